@@ -309,7 +309,7 @@ class HostManager implements Manager {
   close(): Promise<void> {
     this.#closed ??= (async () => {
       this.#closing.abort(unavailable("the manager is stopping"));
-      if (this.#leadership.reign) await this.#leadership.handOver().catch(() => {});
+      if (this.#leadership.leaderServices) await this.#leadership.handOver().catch(() => {});
       this.#leadership.end();
       this.#link.forget("the manager is stopping");
       await this.#undo.disposeAsync();
@@ -330,8 +330,8 @@ class HostManager implements Manager {
       dataKeys: this.#dataKeys,
       addr: () => this.#addr,
       view: () => this.#open?.store.view,
-      reign: () => this.#leadership.reign,
-      ...{ link: this.#link, looks: this.#leaderPoll, clock, log: this.#log },
+      leaderServices: () => this.#leadership.leaderServices,
+      ...{ link: this.#link, leaderPoll: this.#leaderPoll, clock, log: this.#log },
       removed: () => this.#removed,
       closing: this.#closing.signal,
     });
@@ -400,13 +400,20 @@ class HostManager implements Manager {
     if (!bootstrap && !store.view.get("cluster", this.clusterId)) {
       throw unavailable(`the swarm store holds no cluster ${this.clusterId}`);
     }
-    const upkeep = this.#startMaintenance();
+    const maintenance = this.#startMaintenance();
     const control = createControlProxy({
-      upkeep,
+      maintenance,
       backend,
       standing,
       alone: () => this.#alone,
-      ...{ store, clusterId: this.clusterId, lead: this.#leadership, link: this.#link, looks: this.#leaderPoll, clock },
+      ...{
+        store,
+        clusterId: this.clusterId,
+        lead: this.#leadership,
+        link: this.#link,
+        leaderPoll: this.#leaderPoll,
+        clock,
+      },
       refusal: () => this.refusal(),
       faults: () => this.#peerFaults.messages,
     });
@@ -427,7 +434,8 @@ class HostManager implements Manager {
     this.#purgeOldKeys();
     this.#onLeaderChange();
     await this.#leadership.open({ backend, standing, store });
-    if (bootstrap && !this.#leadership.reign) throw unavailable("the new swarm's manager failed to become the leader");
+    if (bootstrap && !this.#leadership.leaderServices)
+      throw unavailable("the new swarm's manager failed to become the leader");
     dropRootKey(stateDir);
     this.#serveWith();
     this.#followLock(store);
@@ -436,7 +444,7 @@ class HostManager implements Manager {
       node: this.nodeId,
       cluster: this.clusterId,
       address: this.#port?.server.address,
-      leads: this.#leadership.reign !== undefined,
+      leads: this.#leadership.leaderServices !== undefined,
     });
   }
 
@@ -459,13 +467,13 @@ class HostManager implements Manager {
   }
 
   #startMaintenance(): StoreMaintenance {
-    const upkeep = new StoreMaintenance({
+    const maintenance = new StoreMaintenance({
       client: () => this.#storeClient(),
       turn: () => this.#staggerIndex,
       ...{ clock: this.#options.clock, log: this.#log },
     });
-    this.#undo.defer(() => upkeep.close());
-    return upkeep;
+    this.#undo.defer(() => maintenance.close());
+    return maintenance;
   }
 
   #storeClient() {

@@ -57,7 +57,7 @@ export class StoreMaintenance {
       clock,
       log,
       debounceMs: 0,
-      work: () => this.look(),
+      work: () => this.check(),
     });
     this.#loop.mark();
   }
@@ -83,7 +83,7 @@ export class StoreMaintenance {
   }
 
   /** Checks the database size and runs the necessary maintenance. */
-  async look(): Promise<void> {
+  async check(): Promise<void> {
     const { client, log, turn } = this.#options;
     this.#loop.markIn(POLL_INTERVAL_MS + turn() * STAGGER_MS);
     const call = { timeoutMs: CALL_MS, signal: this.#closing.signal };

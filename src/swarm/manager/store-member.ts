@@ -139,7 +139,7 @@ export class StoreMember {
 
   /** Whether etcd responds right now and knows a leader. */
   async hasLeader(): Promise<boolean> {
-    await this.#standing?.look();
+    await this.#standing?.refresh();
     return (this.#standing?.current.leader ?? 0n) !== 0n;
   }
 

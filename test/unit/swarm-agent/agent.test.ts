@@ -32,7 +32,7 @@ async function start(stored: StoredTask[] = []) {
   const executor = new FakeExecutor();
   const db = memoryTaskDb(stored);
   const warnings: unknown[][] = [];
-  const log: Logger = { ...nullLogger, warn: (...told) => void warnings.push(told) };
+  const log: Logger = { ...nullLogger, warn: (...args) => void warnings.push(args) };
   const agent = new Agent({
     nodeId: "n1",
     executor,

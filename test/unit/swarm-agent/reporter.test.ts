@@ -102,16 +102,16 @@ describe("the status reporter", () => {
       reporter.report(`t${i}`, create(TaskStatusSchema, { state: TaskState.FAILED, err }));
     }
     const calls: number[] = [];
-    const told = new Set<string>();
+    const reported = new Set<string>();
     reporter.connect(async (updates) => {
       const bytes = updates.map(
         (update) => toBinary(TaskStatusSchema, update.status).length + update.taskId.length + 8,
       );
       calls.push(bytes.reduce((a, b) => a + b));
-      for (const { taskId } of updates) told.add(taskId);
+      for (const { taskId } of updates) reported.add(taskId);
     });
     while (reporter.pending > 0) await turn();
-    assert.equal(told.size, 3000);
+    assert.equal(reported.size, 3000);
     assert.ok(Math.max(...calls) < 512 << 10, `${Math.max(...calls)} bytes in a call`);
     assert.ok(calls.length < 50, `${calls.length} calls`);
   });

@@ -152,17 +152,20 @@ test("dual stack: a generated subnet, paired task addresses, reservations in eit
     const id = "n1";
     const network = planNetwork(create(NetworkSchema, { id, spec: create(NetworkSpecSchema, spec) }), state, pools);
     state.apply({ action: "update", kind: "network", object: network, old: undefined }, 0);
-    const told = network.ipam?.configs.map(({ subnet, gateway }) => `${subnet} ${gateway}`);
+    const subnets = network.ipam?.configs.map(({ subnet, gateway }) => `${subnet} ${gateway}`);
     const next = () => state.allocate(id, "x", 0);
     return {
-      told,
+      subnets,
       vnis: network.driverState?.options["com.docker.network.driver.overlay.vxlanid_list"],
       next,
       network,
     };
   };
   const own = made({ ipv6Enabled: true });
-  assert.match(own.told?.join() ?? "", /^10\.0\.0\.0\/24 10\.0\.0\.1,fd[0-9a-f]{2}:[0-9a-f:]+::\/64 fd[0-9a-f:]+::1$/);
+  assert.match(
+    own.subnets?.join() ?? "",
+    /^10\.0\.0\.0\/24 10\.0\.0\.1,fd[0-9a-f]{2}:[0-9a-f:]+::\/64 fd[0-9a-f:]+::1$/,
+  );
   assert.equal(own.vnis, "4096", "one for each IPv4 subnet");
   const asked = made({
     ipv6Enabled: true,
@@ -173,7 +176,7 @@ test("dual stack: a generated subnet, paired task addresses, reservations in eit
       ],
     },
   });
-  assert.deepEqual(asked.told, ["10.9.0.0/24 10.9.0.3", "fd00:1::/64 fd00:1::4"]);
+  assert.deepEqual(asked.subnets, ["10.9.0.0/24 10.9.0.3", "fd00:1::/64 fd00:1::4"]);
   assert.deepEqual([asked.next(), asked.next()], ["10.9.0.1/24", "10.9.0.6/24"], "2 to 5 are taken");
   assert.deepEqual(ipv6Twin(asked.network, "10.9.0.6/24"), ["fd00:1::6/64"]);
   assert.deepEqual(ipv6Twin(made({}).network, "10.0.0.6/24"), [], "IPv4 only");
@@ -494,8 +497,8 @@ test("explicit addresses and subnets do not move the cursor, so their neighbours
     tx.update("task", { ...task, desiredState: TaskState.SHUTDOWN, status });
   });
   for (const former of [undefined, world.allocator.state]) {
-    const anew = AllocatorState.of(world.store.view, world.clock, former);
-    assert.equal(anew.allocate(id, "next", world.clock.steady()), "10.0.50.4/24");
+    const rebuilt = AllocatorState.of(world.store.view, world.clock, former);
+    assert.equal(rebuilt.allocate(id, "next", world.clock.steady()), "10.0.50.4/24");
   }
   world.close();
 });

@@ -177,8 +177,8 @@ test("the desired root CA: unchanged, generated, user-supplied, or reverted", as
     create(ClusterSpecSchema, {
       caConfig: { signingCaCert: encode(cert), signingCaKey: encode(key), forceRotate },
     });
-  const nobody = { reachable: async () => false, crossSign: () => Promise.reject(new Error("nobody")) };
-  const after = (from: typeof cluster, given: ReturnType<typeof spec>) => rootAfter(from, given, now, nobody);
+  const noExternalCa = { reachable: async () => false, crossSign: () => Promise.reject(new Error("no external CA")) };
+  const after = (from: typeof cluster, given: ReturnType<typeof spec>) => rootAfter(from, given, now, noExternalCa);
   assert.equal(await after(cluster, spec()), cluster.rootCa, "as it is");
   const fresh = await after(cluster, spec("", "", 1n));
   assert.notEqual(decode(fresh.rootRotation?.caCert), old.certPem);

@@ -73,7 +73,7 @@ class World {
   readonly etcd = new FakeEtcd();
   readonly disks = new Map<string, readonly DataKey[]>();
   /** The acknowledged writes, and those in flight when their manager was killed. */
-  readonly told = new Map<string, string[]>();
+  readonly written = new Map<string, string[]>();
   readonly away = new Set<string>();
   readonly old = newKey(0);
 
@@ -131,7 +131,7 @@ class World {
       });
     };
     const write = async (name: string, text: string) => {
-      this.told.set(name, [...(this.told.get(name) ?? [""]), text]);
+      this.written.set(name, [...(this.written.get(name) ?? [""]), text]);
       await store.update((tx) => {
         const last = tx.get("secret", name);
         const spec = { annotations: { name }, data: Buffer.from(text) };
@@ -139,7 +139,7 @@ class World {
           tx.update("secret", { ...last, spec: { ...last.spec, ...create(SecretSchema, { spec }).spec } as never });
         else tx.create("secret", create(SecretSchema, { id: name, spec }));
       });
-      this.told.set(name, [text]);
+      this.written.set(name, [text]);
     };
     const purge = () => new KeyPurge({ keys, client: () => client, nodeId: id, turn: () => 0, clock, log: nullLogger });
     const close = () => {
@@ -176,7 +176,7 @@ class World {
   /** Reads everything with what this manager has on disk. */
   async check(id: string): Promise<void> {
     const manager = await this.start(id);
-    for (const [name, texts] of this.told) {
+    for (const [name, texts] of this.written) {
       const data = manager.store.view.get("secret", name)?.spec?.data;
       assert.ok(texts.includes(Buffer.from(data ?? []).toString()), name);
     }

@@ -104,37 +104,37 @@ test("assignments: only Skein nodes receive IPv6 configuration for overlays", as
       tx.create("task", create(TaskSchema, { id: `on-${id}`, nodeId: id, networks, status }));
     }
   });
-  const told = (node: string) => {
+  const sent = (node: string) => {
     const item = new AssignmentSet(node).complete(store.view).changes[0]?.assignment?.item;
     const attachment = item?.case === "task" ? item.value.networks[0] : undefined;
     const subnets = attachment?.network?.ipam?.configs.map(({ subnet }) => subnet);
     return [attachment?.network?.spec?.ipv6Enabled, subnets, attachment?.addresses];
   };
-  assert.deepEqual(told("ours"), [true, ["10.0.1.0/24", "fd00:1::/64"], ["10.0.1.5/24", "fd00:1::5/64"]]);
-  assert.deepEqual(told("docker"), [false, ["10.0.1.0/24"], ["10.0.1.5/24"]]);
+  assert.deepEqual(sent("ours"), [true, ["10.0.1.0/24", "fd00:1::/64"], ["10.0.1.5/24", "fd00:1::5/64"]]);
+  assert.deepEqual(sent("docker"), [false, ["10.0.1.0/24"], ["10.0.1.5/24"]]);
 });
 
 test("a node of Docker's is given a task half a second after its balancer's address on the task's networks", () => {
-  const told = new SentLbAttachments();
+  const sent = new SentLbAttachments();
   const network = (id: string, name = "overlay") => ({ network: { id, spec: { driverConfig: { name } } } });
   const node = (...ids: string[]) => create(NodeSchema, { id: "n", attachments: ids.map((id) => network(id)) });
   const task = (id: string, ...networks: ReturnType<typeof network>[]) => create(TaskSchema, { id, networks });
-  assert.equal(told.waitFor(task("none"), 1_000), 0);
-  assert.equal(told.waitFor(task("host", network("h", "host")), 1_000), 0);
+  assert.equal(sent.waitFor(task("none"), 1_000), 0);
+  assert.equal(sent.waitFor(task("host", network("h", "host")), 1_000), 0);
   const asks = task("t", network("a"), network("b"));
-  assert.equal(told.waitFor(asks, 1_000), 2_000, "checked again when the address is sent, or on timeout");
-  told.tell(node("a"), 1_200);
-  assert.equal(told.waitFor(asks, 1_250), 1_750);
-  told.tell(node("a", "b"), 1_300);
-  assert.equal(told.waitFor(asks, 1_300), 500);
-  told.tell(node("a", "b"), 1_350);
-  assert.equal(told.waitFor(asks, 1_790), 10);
-  assert.equal(told.waitFor(asks, 1_800), 0);
-  told.tell(node("a"), 1_900);
+  assert.equal(sent.waitFor(asks, 1_000), 2_000, "checked again when the address is sent, or on timeout");
+  sent.tell(node("a"), 1_200);
+  assert.equal(sent.waitFor(asks, 1_250), 1_750);
+  sent.tell(node("a", "b"), 1_300);
+  assert.equal(sent.waitFor(asks, 1_300), 500);
+  sent.tell(node("a", "b"), 1_350);
+  assert.equal(sent.waitFor(asks, 1_790), 10);
+  assert.equal(sent.waitFor(asks, 1_800), 0);
+  sent.tell(node("a"), 1_900);
   const next = task("u", network("b"));
-  assert.equal(told.waitFor(next, 1_900), 2_000, "taken back with the last task");
-  assert.equal(told.waitFor(next, 3_900), 0, "a network without an address to give: the node says so");
-  assert.equal(told.waitFor(next, 3_900), 0);
+  assert.equal(sent.waitFor(next, 1_900), 2_000, "taken back with the last task");
+  assert.equal(sent.waitFor(next, 3_900), 0, "a network without an address to give: the node says so");
+  assert.equal(sent.waitFor(next, 3_900), 0);
 });
 
 test("liveness: two periods or fifteen seconds depending on gossip; the manager's own stall does not count", () => {
@@ -338,11 +338,11 @@ test("a node is not marked down while its session waits for a slow store, but ti
   const dispatcher = new Dispatcher({ ...names, store, authority, clock, log: nullLogger } as never);
   const context = { peer: "10.0.0.2:1", signal: new AbortController().signal };
   const session = dispatcher.handlers().session({ sessionId: "" } as never, context as never);
-  const told = session[Symbol.asyncIterator]().next();
+  const sent = session[Symbol.asyncIterator]().next();
   const state = () => store.view.get("node", "n")?.status?.state;
   await clock.advanceAsync(60_000);
   disk.resolve();
-  await told;
+  await sent;
   await clock.advanceAsync(1_000);
   assert.equal(state(), NodeStatus_State.READY);
   const { revision } = store;

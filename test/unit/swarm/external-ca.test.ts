@@ -399,8 +399,8 @@ test("CAs are tried in order, and outages, refusals and wrong certificates are r
       await new Promise((resolve) => setTimeout(resolve, 5));
     }
     assert.ok(authority.calls >= 4 && authority.calls <= 14, `${authority.calls} calls in a minute`);
-    const stranger = await createRootCa();
-    authority.answer = signs(() => stranger);
+    const foreignRoot = await createRootCa();
+    authority.answer = signs(() => foreignRoot);
     await world.until("n1", (node) => /the certificate is refused: certificate signed by unknown/.test(errOf(node)));
     authority.answer = signs(() => root);
     const issued = await world.until("n1", (node) => stateOf(node) === State.ISSUED);
@@ -418,8 +418,8 @@ test("during an outage one request probes for all, and then all are signed", asy
   try {
     for (let i = 0; i < 20; i++) await world.join(`n${i}`);
     await world.until("n0", (node) => errOf(node) !== "");
-    const told = () => world.store.view.all("node").filter((node) => errOf(node) !== "").length;
-    assert.ok(told() <= 9, `${told()} requests during the outage`);
+    const failures = () => world.store.view.all("node").filter((node) => errOf(node) !== "").length;
+    assert.ok(failures() <= 9, `${failures()} requests during the outage`);
     authority.answer = signs(() => root);
     url = authority.url;
     await world.store.update((tx) => {

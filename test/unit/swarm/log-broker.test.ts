@@ -21,8 +21,8 @@ async function asked(follow = false) {
   const handlers = broker.broker();
   const [link, reader] = [new AbortController(), new AbortController()];
   const context = { signal: link.signal } as never;
-  const told = handlers.listenSubscriptions(undefined as never, context)[Symbol.asyncIterator]();
-  const wish = told.next();
+  const subscriptions = handlers.listenSubscriptions(undefined as never, context)[Symbol.asyncIterator]();
+  const wish = subscriptions.next();
   const selector = { serviceIds: [], nodeIds: ["n1"], taskIds: [] };
   const parcels = broker
     .subscribe(selector, create(LogSubscriptionOptionsSchema, { follow }), reader.signal)
@@ -43,7 +43,7 @@ async function asked(follow = false) {
   };
   const rest = () => Array.fromAsync({ [Symbol.asyncIterator]: () => parcels });
   const listen = () => handlers.listenSubscriptions(undefined as never, context)[Symbol.asyncIterator]();
-  return { broker, first, link, listen, publish, reader, rest, sent, told };
+  return { broker, first, link, listen, publish, reader, rest, sent, subscriptions };
 }
 
 test("a slow reader applies backpressure to the node and loses nothing", async () => {
@@ -57,12 +57,12 @@ test("a slow reader applies backpressure to the node and loses nothing", async (
 });
 
 test("a reader that disconnects unblocks and notifies the node", async () => {
-  const { publish, reader, told } = await asked();
+  const { publish, reader, subscriptions } = await asked();
   const published = publish(100);
   await turn();
   reader.abort();
   await published;
-  assert.equal((await told.next()).value.close, true);
+  assert.equal((await subscriptions.next()).value.close, true);
 });
 
 test("an interrupted stream is reported after the lines that arrived", async () => {
@@ -76,7 +76,7 @@ test("an interrupted stream is reported after the lines that arrived", async () 
   await assert.rejects(cut.rest(), /: node n1 disconnected unexpectedly$/);
 
   const silent = await asked();
-  void silent.told.next();
+  void silent.subscriptions.next();
   silent.link.abort();
   await assert.rejects(silent.first, /: node n1 disconnected unexpectedly$/);
 
@@ -94,14 +94,14 @@ test("a node holds no more than four streams of one subscription", async () => {
 });
 
 test("a node that reconnects while its old connection looks alive is resubscribed or no longer awaited", async () => {
-  const { listen, publish, reader, told } = await asked(true);
-  const anew = listen();
-  assert.deepEqual([(await anew.next()).value.close, (await anew.next()).value.close], [true, false]);
-  assert.equal((await told.next()).done, true);
+  const { listen, publish, reader, subscriptions } = await asked(true);
+  const reconnected = listen();
+  assert.deepEqual([(await reconnected.next()).value.close, (await reconnected.next()).value.close], [true, false]);
+  assert.equal((await subscriptions.next()).done, true);
   // Its previous stream now closes.
   await publish(1);
   reader.abort();
-  assert.equal((await anew.next()).value.close, true);
+  assert.equal((await reconnected.next()).value.close, true);
 
   const once = await asked();
   void once.listen().next();

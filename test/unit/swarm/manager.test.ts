@@ -182,8 +182,8 @@ test("certificates of a foreign CA, and of another swarm, are refused", async ()
   const ca = manager.control.cluster().rootCa;
   const ours = { certPem: root(), keyPem: decode(ca?.caKey) };
   const other = await signCsr({ root: ours, csrPem, cn: "x", ou: "swarm-manager", o: "another-swarm" });
-  using stranger = disposable(secure({ certPem: other, keyPem }));
-  await assert.rejects(stranger.client(Health).check({}), denied);
+  using otherSwarm = disposable(secure({ certPem: other, keyPem }));
+  await assert.rejects(otherSwarm.client(Health).check({}), denied);
 });
 
 test("a Docker manager that wants to join is refused with a reason and leaves nothing", async () => {
@@ -247,9 +247,9 @@ test("a session: assignments arrive, statuses are reported, addresses can be req
     ["ingress", "net"],
   );
   assert.equal(task.endpoint.virtualIps.length, 2);
-  let told = (await session.next()).value;
-  while (told.node.attachments.length < 2) told = (await session.next()).value;
-  assert.ok(told.node.attachments.some((a: { network?: { id: string } }) => a.network?.id === network.id));
+  let received = (await session.next()).value;
+  while (received.node.attachments.length < 2) received = (await session.next()).value;
+  assert.ok(received.node.attachments.some((a: { network?: { id: string } }) => a.network?.id === network.id));
 
   const report = (state: TaskState) => ({ taskId: task.id, status: { state, message: "m" } });
   await dispatcher.updateTaskStatus({ sessionId, updates: [report(TaskState.RUNNING)] });

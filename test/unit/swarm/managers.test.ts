@@ -261,8 +261,8 @@ test("a write goes to the current leader even if the last poll saw its frozen pr
   const sentTo: bigint[] = [];
   const write = async () => ({ id: String(sentTo.push(standing.current.leader)), revision: 0n });
   const leader = { channel: { client: () => ({ write }) } };
-  const link = { get: () => leader, answering: async () => leader };
-  const parts = { store: world.store, clock: world.clock, lead: {}, upkeep: {}, link, standing };
+  const link = { get: () => leader, reachable: async () => leader };
+  const parts = { store: world.store, clock: world.clock, lead: {}, maintenance: {}, link, standing };
   const removed = createControlProxy(parts as unknown as ControlProxyOptions).removeService("s");
   await answer(2, 3n);
   await removed;
@@ -276,8 +276,15 @@ test("a write through a manager that then loses contact reports that it was appl
   for (const lose of ["cut off", "demoted"]) {
     const world = await createWorld();
     const leader = { channel: { client: () => ({ write: async () => ({ id: "s", revision: 1_000n }) }) } };
-    const link = { get: () => leader, answering: async () => leader };
-    const parts = { store: world.store, clock: world.clock, lead: {}, upkeep: {}, link, standing: { look() {} } };
+    const link = { get: () => leader, reachable: async () => leader };
+    const parts = {
+      store: world.store,
+      clock: world.clock,
+      lead: {},
+      maintenance: {},
+      link,
+      standing: { refresh() {} },
+    };
     let answer = "";
     createControlProxy(parts as unknown as ControlProxyOptions)
       .removeService("s")

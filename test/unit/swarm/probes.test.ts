@@ -3,15 +3,15 @@ import { test } from "node:test";
 import { Probes } from "../../../src/swarm/manager/leadership/probes.ts";
 
 test("probes reuse one connection, and a manager is unreachable after two failures", async () => {
-  const told: string[] = [];
+  const events: string[] = [];
   let answers = true;
   const probes = new Probes((addr) => {
-    told.push(`open ${addr}`);
-    return { ask: async () => assert.ok(answers), close: () => void told.push(`close ${addr}`) };
+    events.push(`open ${addr}`);
+    return { ask: async () => assert.ok(answers), close: () => void events.push(`close ${addr}`) };
   });
   const round = async (addr: string) => {
     await probes.round(new Map([["m", addr]]));
-    return [probes.isReachable("m"), ...told.splice(0)];
+    return [probes.isReachable("m"), ...events.splice(0)];
   };
   assert.deepEqual(await round("a"), [true, "open a"]);
   assert.deepEqual(await round("a"), [true]);
@@ -22,5 +22,5 @@ test("probes reuse one connection, and a manager is unreachable after two failur
   assert.deepEqual(await round("a"), [true, "open a"]);
   assert.deepEqual(await round("b"), [true, "close a", "open b"]);
   probes.close();
-  assert.deepEqual(told, ["close b"]);
+  assert.deepEqual(events, ["close b"]);
 });

@@ -215,12 +215,12 @@ class Steps {
 
   async #written(work: Promise<unknown>): Promise<void> {
     let isOver = false;
-    const told = work.finally(() => {
+    const finished = work.finally(() => {
       isOver = true;
     });
-    told.catch(() => {});
+    finished.catch(() => {});
     await this.#pass(() => isOver);
-    await told;
+    await finished;
   }
 
   put(image: string, { task, ...change }: Change = {}, replicas = 3): Promise<void> {

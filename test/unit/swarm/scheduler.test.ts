@@ -129,8 +129,8 @@ test("where hosts reach each other by IPv6, tasks on overlay networks go to no D
   const engine = (id: string, engineVersion: string, ...plugins: [string, string][]) => {
     const info = node(id);
     if (info.node.description?.engine) info.node.description.engine.engineVersion = engineVersion;
-    const told = plugins.map(([type, name]) => create(PluginDescriptionSchema, { type, name }));
-    info.node.description?.engine?.plugins.push(...told);
+    const descriptions = plugins.map(([type, name]) => create(PluginDescriptionSchema, { type, name }));
+    info.node.description?.engine?.plugins.push(...descriptions);
     return info;
   };
   const [old, recent] = [engine("old", "24.0.9"), engine("recent", "25.0.0")];

@@ -138,9 +138,9 @@ test("two stores on one backend see each other's changes and never both win", as
 
 test("a watch whose history was compacted gets a full snapshot, and missing objects are removed", async () => {
   const backend = new MemoryBackend();
-  let tell: OnEntries | undefined;
+  let deliver: OnEntries | undefined;
   const watch: typeof backend.watch = (revision, onEntries) => {
-    tell = onEntries;
+    deliver = onEntries;
     return backend.watch(revision, onEntries);
   };
   const store = await ObjectStore.open(
@@ -155,7 +155,7 @@ test("a watch whose history was compacted gets a full snapshot, and missing obje
   const { entries, revision } = await backend.load();
   const seen: string[] = [];
   store.onCommit((changes) => seen.push(...changes.map(({ action, object }) => `${action} ${object.id}`)));
-  tell?.(
+  deliver?.(
     entries.filter(({ id }) => id === "b"),
     revision + 5n,
     true,

@@ -24,8 +24,8 @@ const node = (id: string, plugin: { type: string; name: string }, seconds = 1, s
 
 test("a node's key and address round-trip, and malformed values are ignored", () => {
   for (const address of ["192.0.2.1", "2001:db8::1"]) {
-    const told = { publicKey: publicKey(1), address, port: 51872 };
-    assert.deepEqual(keyOf(node("a", wireguardPlugin(told))), told);
+    const advertised = { publicKey: publicKey(1), address, port: 51872 };
+    assert.deepEqual(keyOf(node("a", wireguardPlugin(advertised))), advertised);
   }
   for (const name of [
     "",

@@ -123,8 +123,8 @@ test("a forwarded write is refused only if the leader refused it", async () => {
   const store = await ObjectStore.open(new MemoryBackend(), clock, nullLogger);
   const forward = (write: () => Promise<unknown>) => {
     const target = { channel: { client: () => ({ write }) }, gone: new AbortController().signal };
-    const link = { get: () => target, answering: async () => target };
-    const parts = { store, clock, lead: {}, upkeep: {}, link, standing: { look() {} } };
+    const link = { get: () => target, reachable: async () => target };
+    const parts = { store, clock, lead: {}, maintenance: {}, link, standing: { refresh() {} } };
     return createControlProxy(parts as unknown as ControlProxyOptions).createNetwork(create(NetworkSpecSchema));
   };
   for (const code of [status.UNAVAILABLE, status.CANCELLED, status.DEADLINE_EXCEEDED, status.INTERNAL]) {

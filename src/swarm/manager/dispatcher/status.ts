@@ -88,8 +88,8 @@ export class StatusWriter {
     this.#nodes = new Reports("node status update", clock, log, (reports) => {
       const write = (tx: Transaction, [id, report]: [string, NodeReport]) => {
         const node = tx.get("node", id);
-        const told = node && withReport(node, report);
-        if (told) tx.update("node", told);
+        const updated = node && withReport(node, report);
+        if (updated) tx.update("node", updated);
       };
       return store.batch(reports, write, true);
     });
@@ -146,7 +146,7 @@ export function isKnown({ status }: Task, report: TaskStatus): boolean {
 function withReport(node: Node, { state, message, addr, description }: NodeReport): Node | undefined {
   const status = create(NodeStatusSchema, { state, message, addr: addr ?? node.status?.addr ?? "" });
   // Reuse an equal description, because other components compare it by reference.
-  const told = description && node.description && equals(NodeDescriptionSchema, description, node.description);
-  if ((told || !description) && node.status && equals(NodeStatusSchema, status, node.status)) return undefined;
-  return { ...node, status, description: told ? node.description : (description ?? node.description) };
+  const isSame = description && node.description && equals(NodeDescriptionSchema, description, node.description);
+  if ((isSame || !description) && node.status && equals(NodeStatusSchema, status, node.status)) return undefined;
+  return { ...node, status, description: isSame ? node.description : (description ?? node.description) };
 }

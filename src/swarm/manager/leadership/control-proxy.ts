@@ -31,8 +31,8 @@ export interface ControlProxyOptions extends ReadBarrierOptions {
   readonly clusterId: string;
   readonly lead: Leadership;
   readonly link: LeaderLink;
-  readonly standing: Pick<LeaderWatch, "look">;
-  readonly upkeep: Pick<StoreMaintenance, "refusal" | "warning">;
+  readonly standing: Pick<LeaderWatch, "refresh">;
+  readonly maintenance: Pick<StoreMaintenance, "refusal" | "warning">;
   /** The faults of other managers. */
   readonly faults: () => string[];
   readonly clock: Clock;
@@ -46,7 +46,7 @@ export function createControlProxy(options: ControlProxyOptions): ControlApi {
       name,
       async (...given: never[]) => {
         // Updates and removals stay possible in a full store; otherwise users could not free space.
-        const full = name.startsWith("create") ? options.upkeep.refusal : undefined;
+        const full = name.startsWith("create") ? options.maintenance.refusal : undefined;
         if (full) throw full;
         const here = await localWriter(options);
         const act = (here ?? forwarded)[name] as (...given: never[]) => Promise<unknown>;
@@ -58,8 +58,8 @@ export function createControlProxy(options: ControlProxyOptions): ControlApi {
     ...read,
     ...writes,
     catchUp: (signal) => readBarrier(options, signal),
-    isLeader: () => options.lead.reign !== undefined,
-    warnings: () => [options.upkeep.warning ?? [], options.faults().map((fault) => `WARNING: ${fault}`)].flat(),
+    isLeader: () => options.lead.leaderServices !== undefined,
+    warnings: () => [options.maintenance.warning ?? [], options.faults().map((fault) => `WARNING: ${fault}`)].flat(),
     logs: (selector, logOptions, signal) => logs(options, selector, logOptions, signal),
     connect: (nodeId, signal) => connect(options, nodeId, signal),
   };
@@ -82,26 +82,26 @@ function createReads({ clock, clusterId, store }: ControlProxyOptions): ControlA
 }
 
 /** Waits for a leader. Throws Docker's error if there has been none for too long. */
-async function awaitLeader({ lead, link, looks, refusal, standing }: ControlProxyOptions): Promise<void> {
+async function awaitLeader({ lead, link, leaderPoll, refusal, standing }: ControlProxyOptions): Promise<void> {
   // Refresh first: a frozen or partitioned leader keeps its connections open, so requests sent to it after an election
   // would be lost.
-  if (!lead.reign) await standing.look();
+  if (!lead.leaderServices) await standing.refresh();
   for (;;) {
-    if (lead.reign || (await link.answering())) return;
+    if (lead.leaderServices || (await link.reachable())) return;
     const refused = refusal();
     if (refused) throw refused;
-    await looks.next();
+    await leaderPoll.next();
   }
 }
 
 /** Returns the local control API if a quorum confirms this manager as leader, or undefined if another manager leads. */
 async function localWriter(options: ControlProxyOptions): Promise<ControlApi | undefined> {
-  const { lead, looks } = options;
+  const { lead, leaderPoll } = options;
   for (;;) {
     await awaitLeader(options);
-    const { reign } = lead;
-    if (!reign || (await lead.confirm())) return reign?.control;
-    await looks.next();
+    const { leaderServices } = lead;
+    if (!leaderServices || (await lead.confirm())) return leaderServices?.control;
+    await leaderPoll.next();
   }
 }
 
@@ -161,7 +161,7 @@ async function* logs(
   }
   const followed = new LogDeduplicator(options, selectedTasks(all.store.view, selector), all.clock.now());
   for (let isResumed = false; !signal.aborted; isResumed = true) {
-    if (isResumed) await all.looks.next();
+    if (isResumed) await all.leaderPoll.next();
     const filter = followed.sieve(isResumed);
     for await (const messages of logsOfLeader(all, selector, isResumed ? followed.again : options, signal)) {
       const unseen = filter(messages);
@@ -176,7 +176,7 @@ async function* logsOfLeader(
   ...[selector, options, signal]: LogsRequest
 ): AsyncGenerator<LogMessage[], boolean> {
   await awaitLeader(all);
-  const here = all.lead.reign?.control;
+  const here = all.lead.leaderServices?.control;
   if (here) {
     yield* here.logs(selector, options, signal);
     return true;
@@ -198,7 +198,7 @@ async function* logsOfLeader(
 /** Opens a reverse tunnel to a node through the leader, which the nodes are connected to. */
 async function connect(all: ControlProxyOptions, nodeId: string, signal: AbortSignal): Promise<Duplex> {
   await awaitLeader(all);
-  const here = all.lead.reign?.control;
+  const here = all.lead.leaderServices?.control;
   if (here) return here.connect(nodeId, signal);
   const leader = all.link.get();
   if (!leader) throw noLeader();

@@ -43,7 +43,7 @@ export class LeaderLink {
    * Like `get`, but only if the leader is reachable. An unreachable one is replaced soon, so callers wait instead of
    * failing.
    */
-  async answering(): Promise<Link | undefined> {
+  async reachable(): Promise<Link | undefined> {
     const link = this.get();
     return link && (await link.channel.ready(CONNECT_MS)) && !link.gone.aborted ? link : undefined;
   }

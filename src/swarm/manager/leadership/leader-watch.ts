@@ -69,7 +69,7 @@ export class LeaderWatch {
   }
 
   /** Polls immediately, for callers that cannot use a stale view. */
-  async look(): Promise<void> {
+  async refresh(): Promise<void> {
     const turn = ++this.#lastRequest;
     const response = await this.#options.status(this.#closing.signal).catch(() => undefined);
     if (turn < this.#lastResponse) return;
@@ -89,7 +89,7 @@ export class LeaderWatch {
     const { signal } = this.#closing;
     const isSoleLeader = () => alone() && this.leading;
     for (let turn = 0; !signal.aborted; turn++) {
-      if (!isSoleLeader() || turn % ALONE_POLL_EVERY === 0) await this.look();
+      if (!isSoleLeader() || turn % ALONE_POLL_EVERY === 0) await this.refresh();
       const pause = isSoleLeader() ? ALONE_POLL_MS : this.#current.leader === 0n ? LEADERLESS_POLL_MS : POLL_MS;
       await sleep(clock, pause, signal).catch(() => {});
     }

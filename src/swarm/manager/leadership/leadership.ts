@@ -44,7 +44,9 @@ interface Open {
 export class Leadership {
   readonly #options: LeadershipOptions;
   #open: Open | undefined;
-  #current: { readonly term: bigint; readonly reign: LeaderServices; readonly over: AbortController } | undefined;
+  #current:
+    | { readonly term: bigint; readonly leaderServices: LeaderServices; readonly over: AbortController }
+    | undefined;
   #fence: bigint | undefined;
   #settling: Promise<void> | undefined;
   #settleAgain = false;
@@ -55,8 +57,8 @@ export class Leadership {
   }
 
   /** The leader services; undefined unless this manager is the leader. */
-  get reign(): LeaderServices | undefined {
-    return this.#current?.reign;
+  get leaderServices(): LeaderServices | undefined {
+    return this.#current?.leaderServices;
   }
 
   /** The fencing token for commits. Throws unless this manager is the leader. */
@@ -120,7 +122,7 @@ export class Leadership {
     const { log, nodeId } = this.#options;
     log.info("this manager is no longer the leader", { node: nodeId });
     current.over.abort(noLeader());
-    current.reign.close();
+    current.leaderServices.close();
   }
 
   /** Transfers leadership to a reachable manager, which avoids waiting for an election. */
@@ -159,7 +161,7 @@ export class Leadership {
       try {
         const fence = await backend.takeLead(nodeId, term, alone() ? ALONE_MS : LEAD_MS);
         if (fence === undefined) {
-          await standing.look();
+          await standing.refresh();
           continue;
         }
         await store.reached(fence);
@@ -179,7 +181,7 @@ export class Leadership {
 
   #begin(store: ObjectStore, term: bigint): void {
     const { begin, log, nodeId, onChange } = this.#options;
-    this.#current = { term, reign: begin(store), over: new AbortController() };
+    this.#current = { term, leaderServices: begin(store), over: new AbortController() };
     log.info("this manager leads the swarm", { node: nodeId, term: String(term) });
     onChange();
   }

@@ -15,7 +15,7 @@ const ATTEMPT_TIMEOUT_MS = 2_000;
 export interface ReadBarrierOptions {
   readonly backend: Pick<EtcdBackend, "lastCommit">;
   readonly store: Pick<ObjectStore, "reached">;
-  readonly looks: LeaderPoll;
+  readonly leaderPoll: LeaderPoll;
   /** Whether this is the only manager, and therefore the only writer. */
   readonly alone: () => boolean;
   /** The error with which user requests are currently refused, if any. */
@@ -24,13 +24,13 @@ export interface ReadBarrierOptions {
 
 /** Throws the refusal if the quorum is lost, or the signal's reason if it is aborted. */
 export async function readBarrier(options: ReadBarrierOptions, signal: AbortSignal): Promise<void> {
-  const { alone, backend, looks, refusal, store } = options;
+  const { alone, backend, leaderPoll, refusal, store } = options;
   while (!alone()) {
     const revision = await backend.lastCommit(ATTEMPT_TIMEOUT_MS, signal).catch(() => undefined);
     signal.throwIfAborted();
     if (revision !== undefined) return await orAbort(store.reached(revision), signal);
     const refused = refusal();
     if (refused) throw refused;
-    await looks.next();
+    await leaderPoll.next();
   }
 }

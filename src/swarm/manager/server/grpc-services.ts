@@ -54,9 +54,9 @@ export interface PortOptions {
   /** The store's objects, once it is open. */
   readonly view: () => Reader | undefined;
   /** The leader services; undefined unless this manager is the leader. */
-  readonly reign: () => LeaderServices | undefined;
+  readonly leaderServices: () => LeaderServices | undefined;
   readonly link: LeaderLink;
-  readonly looks: LeaderPoll;
+  readonly leaderPoll: LeaderPoll;
   /** Whether the other managers have removed this one. */
   readonly removed: () => boolean;
   readonly closing: AbortSignal;
@@ -147,7 +147,7 @@ function addServices(options: PortOptions, served: Served, grpc: Server): void {
     check: async ({ service }, context) => {
       authority.require(context, managersOnly);
       if (service === STORE_SERVICE) await options.checkStore();
-      const serving = service !== "Raft" || options.reign() !== undefined;
+      const serving = service !== "Raft" || options.leaderServices() !== undefined;
       const { NOT_SERVING, SERVING } = HealthCheckResponse_ServingStatus;
       return { status: serving ? SERVING : NOT_SERVING };
     },
@@ -168,7 +168,7 @@ function addServices(options: PortOptions, served: Served, grpc: Server): void {
 
 /** Routes a call to the local handlers or to the leader, waiting briefly for one to be elected. */
 async function destination<H>(
-  { addr, clock, closing, link, listenAddr, looks, nodeId, reign, removed }: PortOptions,
+  { addr, clock, closing, link, listenAddr, leaderPoll, nodeId, leaderServices, removed }: PortOptions,
   { callers, direct }: Served,
   context: CallContext,
   pick: (handlers: LeaderHandlers) => H,
@@ -176,10 +176,10 @@ async function destination<H>(
   const deadline = clock.steady() + LEADER_TIMEOUT_MS;
   for (;;) {
     if (context.signal.aborted || closing.aborted || removed()) throw noLeaderNow();
-    const here = reign();
+    const here = leaderServices();
     if (here) return { here: pick(here.handlers), context: callers.unwrap(context, direct) };
     // A forwarded call is not forwarded again: this manager is the leader, or is about to learn that it is.
-    const leader = isForwarded(context) ? undefined : await link.answering();
+    const leader = isForwarded(context) ? undefined : await link.reachable();
     if (leader) {
       const caller = callers.identityOf(context);
       // A clone of this host has its certificate, too.
@@ -191,6 +191,6 @@ async function destination<H>(
       refuseSecondHop(context);
       throw noLeaderNow();
     }
-    await looks.next().catch(() => {});
+    await leaderPoll.next().catch(() => {});
   }
 }

@@ -36,7 +36,7 @@ const PER_WORKER = 4;
  * and log lines need a fraction of that, and a signing request far less.
  */
 const peerClasses = {
-  stranger: { "grpc.max_concurrent_streams": 16, "grpc.max_receive_message_length": 64 << 10 },
+  anonymous: { "grpc.max_concurrent_streams": 16, "grpc.max_receive_message_length": 64 << 10 },
   worker: { "grpc.max_concurrent_streams": 512, "grpc.max_receive_message_length": 1 << 20 },
   manager: { "grpc.max_receive_message_length": 4 << 20 },
 } as const;
@@ -104,7 +104,7 @@ export async function listenManager(
     register(grpc, identify);
     return { grpc, injector: grpc.createConnectionInjector(ServerCredentials.createInsecure()) };
   };
-  const servers = { stranger: listen("stranger"), worker: listen("worker"), manager: listen("manager") };
+  const servers = { anonymous: listen("anonymous"), worker: listen("worker"), manager: listen("manager") };
 
   /** Returns the peer's class, or undefined if it is rejected. */
   const admit = (socket: TLSSocket, peer: string): PeerClass | undefined => {
@@ -123,7 +123,7 @@ export async function listenManager(
         cancel();
         leave();
       });
-      return "stranger";
+      return "anonymous";
     }
     // OpenSSL has verified the full chain that the peer sent; Node.js does not always expose the intermediates.
     const refusal = socket.authorized

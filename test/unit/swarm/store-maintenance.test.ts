@@ -46,10 +46,10 @@ test("a full store warns, refuses new objects and recovers after removals, even 
   parts.defer(() => backend.close());
   const store = await ObjectStore.open(backend, systemClock, nullLogger);
   parts.defer(() => store.close());
-  const upkeep = new StoreMaintenance({
+  const maintenance = new StoreMaintenance({
     ...{ client: () => client, turn: () => 0, quotaBytes, clock: systemClock, log: nullLogger },
   });
-  parts.defer(() => upkeep.close());
+  parts.defer(() => maintenance.close());
   const data = new Uint8Array(MiB);
   const put = (id: string) =>
     store.update((tx) => {
@@ -59,33 +59,36 @@ test("a full store warns, refuses new objects and recovers after removals, even 
       else tx.create("config", create(ConfigSchema, { id, spec }));
     });
 
-  const refusal = () => upkeep.refusal?.message ?? "";
-  const look = async () => {
+  const refusal = () => maintenance.refusal?.message ?? "";
+  const check = async () => {
     // etcd counts its pages when it writes them, ten times a second.
     await sleep(systemClock, 300);
-    await upkeep.look();
+    await maintenance.check();
   };
 
   // Rewriting the same key creates only history, which can be compacted.
   for (let i = 0; i < 13; i++) await put("same");
-  await look();
-  assert.equal(upkeep.warning, undefined);
+  await check();
+  assert.equal(maintenance.warning, undefined);
   for (let i = 0; i < 16; i++) await put(`c${i}`);
-  await look();
-  assert.match(upkeep.warning ?? "", /^WARNING: the swarm store is 8\d% full .* remove configs, secrets and services/);
+  await check();
+  assert.match(
+    maintenance.warning ?? "",
+    /^WARNING: the swarm store is 8\d% full .* remove configs, secrets and services/,
+  );
   assert.equal(refusal(), "");
   for (let i = 16; i < 20; i++) await put(`c${i}`);
-  await look();
+  await check();
   assert.match(refusal(), /the swarm store is full .* remove configs, secrets or services/);
 
   // History grew faster than the maintenance interval, so etcd refuses all writes.
   await assert.rejects(async () => {
     for (let i = 0; i < 30; i++) await put("same");
   }, /database space exceeded/);
-  await look();
+  await check();
   for (let i = 0; i < 20; i++) await store.update((tx) => tx.remove("config", `c${i}`));
-  await look();
-  assert.equal(upkeep.warning, undefined);
+  await check();
+  assert.equal(maintenance.warning, undefined);
   await put("new");
   assert.equal(store.view.get("config", "new")?.id, "new");
 });
@@ -95,9 +98,16 @@ test("what users create is refused while the store is full; what is there can be
   await world.addNode("n1");
   const { id } = await world.control.createService(service(1));
   const full = unavailable("the swarm store is full");
-  const upkeep = { refusal: full, warning: "WARNING: full" };
-  const lead = { reign: { control: world.control }, confirm: async () => true };
-  const parts = { store: world.store, clusterId: CLUSTER, clock: world.clock, refusal: () => undefined, lead, upkeep };
+  const maintenance = { refusal: full, warning: "WARNING: full" };
+  const lead = { leaderServices: { control: world.control }, confirm: async () => true };
+  const parts = {
+    store: world.store,
+    clusterId: CLUSTER,
+    clock: world.clock,
+    refusal: () => undefined,
+    lead,
+    maintenance,
+  };
   const control = createControlProxy({ ...parts, faults: () => [] } as unknown as ControlProxyOptions);
   assert.deepEqual(control.warnings(), ["WARNING: full"]);
   await assert.rejects(control.createService(service(1)), full);

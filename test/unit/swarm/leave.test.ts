@@ -4,7 +4,7 @@ import { leaveManagers } from "../../../src/swarm/manager/leadership/leave.ts";
 import { VirtualClock } from "../../support/virtual-clock.ts";
 
 /** Each step of `handOvers` and `answers` is taken once; the last one stays. */
-function leaving(handOvers: (Error | "ok")[], answers: (Error | "ok" | "nobody" | "removed")[]) {
+function leaving(handOvers: (Error | "ok")[], answers: (Error | "ok" | "leaderless" | "removed")[]) {
   const clock = new VirtualClock();
   const next = <T>(steps: T[]) => (steps.length > 1 ? steps.shift() : steps[0]);
   let removed = false;
@@ -18,7 +18,7 @@ function leaving(handOvers: (Error | "ok")[], answers: (Error | "ok" | "nobody" 
       ask: () => {
         const step = next(answers);
         removed = step === "removed";
-        if (step === "nobody") return undefined;
+        if (step === "leaderless") return undefined;
         return step === "ok" ? Promise.resolve({}) : Promise.reject(step);
       },
       isRemoved: () => removed,
@@ -31,7 +31,10 @@ function leaving(handOvers: (Error | "ok")[], answers: (Error | "ok" | "nobody" 
 
 test("a leaving manager retries while leadership changes", async () => {
   const began = new VirtualClock().steady();
-  const spent = await leaving([new Error("not leader"), "ok"], ["nobody", new Error("another manager leads"), "ok"]);
+  const spent = await leaving(
+    [new Error("not leader"), "ok"],
+    ["leaderless", new Error("another manager leads"), "ok"],
+  );
   assert.equal(spent - began, 150);
 });
 
@@ -40,6 +43,6 @@ test("its removal also counts as success", async () => {
 });
 
 test("it times out with the last error", async () => {
-  await assert.rejects(leaving(["ok"], ["nobody", new Error("refused")]), /refused/);
-  await assert.rejects(leaving(["ok"], ["nobody"]), /does not have a leader/);
+  await assert.rejects(leaving(["ok"], ["leaderless", new Error("refused")]), /refused/);
+  await assert.rejects(leaving(["ok"], ["leaderless"]), /does not have a leader/);
 });
