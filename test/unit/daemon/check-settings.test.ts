@@ -50,7 +50,7 @@ test("a missing file and a directory are refused", () => {
     ["none.json", "no such file"],
     [dir, "a directory, not a file"],
   ] as const) {
-    const said = `skeind: ${path}: ${words}\n`;
+    const said = `skeind: ${path}: ${words}\nskeind: check the path; a file that contains {} selects the defaults\n`;
     assert.deepEqual(validate("--config-file", path), { status: EX_CONFIG, said });
   }
 });
