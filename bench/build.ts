@@ -1,6 +1,7 @@
 /**
- * Images built beside the real Docker Engine of this machine, each on a lab host of its own, in turns, by the stock command line
- * with BuildKit. Root. `bin/node bench/build.ts [steps] [files] [context]`, without words all of them.
+ * Compares image builds with this machine's Docker Engine. Each engine runs on its own lab host, and the stock CLI
+ * builds with BuildKit on them alternately. Needs root.
+ * Usage: `bin/node bench/build.ts [steps] [files] [context]`; the default is all of them.
  */
 import { randomBytes } from "node:crypto";
 import { closeSync, mkdirSync, mkdtempSync, openSync, rmSync, writeFileSync, writeSync } from "node:fs";
@@ -12,26 +13,26 @@ import { TestLab } from "../test/support/lab.ts";
 import { inTurns, row, timed } from "./support/rows.ts";
 
 const TIMES = 5;
-const words = process.argv.slice(2);
-const asked = (word: string) => words.length === 0 || words.includes(word);
+const selection = process.argv.slice(2);
+const isSelected = (word: string) => selection.length === 0 || selection.includes(word);
 const hosts = { names: ["skein", "docker"], dockerd: ["docker"], images: ["basic"] } as const;
 await using test = await TestLab.up("builders", "10.74.1.0/24", hosts);
 const scratch = mkdtempSync(join(tmpdir(), "skein-bench-"));
 try {
-  if (asked("steps")) await steps();
-  if (asked("files")) await files();
-  if (asked("context")) await context();
+  if (isSelected("steps")) await steps();
+  if (isSelected("files")) await files();
+  if (isSelected("context")) await context();
 } finally {
   rmSync(scratch, { recursive: true });
 }
 
 async function build(host: HostSpec, dir: string): Promise<void> {
-  const words = ["env", "DOCKER_BUILDKIT=1", "/usr/bin/docker", "-H", `unix://${host.socket}`, "build", "-q", dir];
-  const { code, stderr } = await run(words, { timeoutMs: 300_000 });
+  const command = ["env", "DOCKER_BUILDKIT=1", "/usr/bin/docker", "-H", `unix://${host.socket}`, "build", "-q", dir];
+  const { code, stderr } = await run(command, { timeoutMs: 300_000 });
   if (code !== 0) throw new Error(stderr);
 }
 
-/** Both build once unmeasured; `change` comes before each measured build. */
+/** Both engines run one warm-up build. `change` runs before each measured build. */
 async function compare(name: string, dir: string, change: (turn: number) => void, times = TIMES): Promise<void> {
   for (const host of [test.host("skein"), test.host("docker")]) await build(host, dir);
   const once = (name: string) => async (turn: number) => {
@@ -66,7 +67,7 @@ async function files(): Promise<void> {
   );
 }
 
-/** 1 GB in 64 files that do not compress, each of them changed: all of it is sent, hashed and copied again. */
+/** Changes all 64 incompressible files of a 1 GB context, so that all of it is sent, hashed and copied again. */
 async function context(): Promise<void> {
   const dir = join(scratch, "context");
   mkdirSync(dir);

@@ -1,6 +1,7 @@
 /**
- * One host beside the real Docker Engine of this machine, each on a lab host of its own, in turns.
- * Root. `bin/node bench/engine.ts [run] [api] [network] [dns] [adopt] [swarm]`, without words all of them.
+ * Compares a single host with this machine's Docker Engine. Each engine runs on its own lab host, and they are measured
+ * alternately. Needs root.
+ * Usage: `bin/node bench/engine.ts [run] [api] [network] [dns] [adopt] [swarm]`; the default is all of them.
  */
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { createServer } from "node:http";
@@ -17,10 +18,10 @@ import { TestLab } from "../test/support/lab.ts";
 import { ask } from "./support/api.ts";
 import { inTurns, row, timed } from "./support/rows.ts";
 
-/** Of a command that takes some ten milliseconds. */
+/** Samples for a command that takes tens of milliseconds. */
 const TIMES = 25;
-const words = process.argv.slice(2);
-const asked = (word: string) => words.length === 0 || words.includes(word);
+const selection = process.argv.slice(2);
+const isSelected = (word: string) => selection.length === 0 || selection.includes(word);
 const lab = { name: "peers", subnet: "10.74.0.0/24", names: ["skein", "docker"], dockerd: ["docker"] };
 const image = "bench:1";
 const sleeper = ["sleep", "100000"];
@@ -39,14 +40,14 @@ const both = (times: number, job: (host: HostSpec, turn: number) => Promise<numb
     (turn) => job(theirs, turn),
   );
 
-if (asked("run")) await runs();
-if (asked("api")) await requests();
-if (asked("network")) await networks();
-if (asked("dns")) await names();
-if (asked("adopt")) await adoption();
-if (asked("swarm")) await swarms();
+if (isSelected("run")) await runs();
+if (isSelected("api")) await requests();
+if (isSelected("network")) await networks();
+if (isSelected("dns")) await names();
+if (isSelected("adopt")) await adoption();
+if (isSelected("swarm")) await swarms();
 
-/** The same root file system for both, as one layer. */
+/** Imports the same single-layer root file system into both engines. */
 async function importImage(): Promise<void> {
   const scratch = mkdtempSync(join(tmpdir(), "skein-bench-"));
   try {
@@ -95,7 +96,7 @@ async function runs(): Promise<void> {
   await commandLineAlone();
 }
 
-/** The least that any engine can reach: in Skein's place stands a server that does nothing and says that it is done. */
+/** Measures the lower bound for any engine, by replacing Skein with a stub server that reports success immediately. */
 async function commandLineAlone(): Promise<void> {
   const idle = { ...ours, socket: join(ours.runDir, "nothing.sock") };
   await using _ = createServer((_request, response) => {
@@ -110,7 +111,7 @@ async function commandLineAlone(): Promise<void> {
   }
 }
 
-/** What the engine itself takes: the command line's own start is 24 ms of each figure above. */
+/** Measures the engine alone through the API. CLI startup accounts for 24 ms of each result above. */
 async function requests(): Promise<void> {
   for (const host of [ours, theirs]) await docker(host, "run", "-d", "--name", "target", image, ...sleeper);
   const exec = async (host: HostSpec) => {
@@ -145,11 +146,11 @@ async function networks(): Promise<void> {
   );
 }
 
-/** Questions per second from one container's own namespace, for the name of another. */
+/** Measures DNS queries per second from one container's namespace for the name of another container. */
 async function names(): Promise<void> {
   const scratch = mkdtempSync(join(tmpdir(), "skein-bench-"));
-  const questions = join(scratch, "questions");
-  writeFileSync(questions, "other A\n");
+  const queryFile = join(scratch, "questions");
+  writeFileSync(queryFile, "other A\n");
   const pids = new Map<HostSpec, string>();
   for (const host of [ours, theirs]) {
     await docker(host, "network", "create", "names");
@@ -159,7 +160,7 @@ async function names(): Promise<void> {
   }
   let lost = 0;
   const perf = async (host: HostSpec, figure: RegExp, ...how: string[]) => {
-    const command = ["dnsperf", "-s", "127.0.0.11", "-d", questions, "-l", "3", ...how];
+    const command = ["dnsperf", "-s", "127.0.0.11", "-d", queryFile, "-l", "3", ...how];
     const { stdout, stderr } = await run(
       inside(hostOf(test.lab, host.name).state, ["nsenter", "-t", pids.get(host) ?? "", "-n", "--", ...command]),
     );
@@ -168,7 +169,7 @@ async function names(): Promise<void> {
     if (host === ours) lost += Number(/Queries lost:\s+(\d+)/.exec(stdout)?.[1] ?? 0);
     return found;
   };
-  // With one question open dnsperf itself rests for half of the time, more or less by chance: its rate says nothing then.
+  // With one outstanding query, dnsperf idles for about half of the time, so use its latency and not its rate.
   const wait = async (host: HostSpec) =>
     1e6 * (await perf(host, /Average Latency \(s\):\s+([\d.]+)/, "-c", "1", "-q", "1"));
   const rate = (clients: string) => (host: HostSpec) =>
@@ -200,7 +201,7 @@ async function swarms(): Promise<void> {
   row("docker swarm leave --force", "ms", ...left);
 }
 
-/** Resident megabytes with 30 containers, then the way back with 100 after a kill. dockerd would end them. */
+/** Measures resident memory with 30 containers, then recovery from a kill with 100, which dockerd would stop. */
 async function adoption(): Promise<void> {
   const start = (host: HostSpec, from: number, to: number) =>
     Promise.all(
@@ -210,7 +211,7 @@ async function adoption(): Promise<void> {
       }),
     );
   const resident = async (what: string, one: HostSpec, other?: HostSpec) => {
-    // Both give back some of what they only needed for a moment.
+    // Give both engines time to release temporary memory.
     await delay(5_000);
     row(what, "MB", [residentOf(one)], other ? [residentOf(other)] : []);
   };

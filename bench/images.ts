@@ -1,6 +1,7 @@
 /**
- * Images, archives, registries and logs beside the real Docker Engine of this machine, each on a lab host of its own, in turns, by
- * the stock command line. Root. `bin/node bench/images.ts [archives] [registry] [logs]`, without words all of them.
+ * Compares image, archive, registry and log commands with this machine's Docker Engine. Each engine runs on its own lab
+ * host, and the stock CLI uses them alternately. Needs root.
+ * Usage: `bin/node bench/images.ts [archives] [registry] [logs]`; the default is all of them.
  */
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -13,13 +14,13 @@ import { inTurns, row, timed } from "./support/rows.ts";
 
 const TIMES = 7;
 const write = "head -c 20000000 /dev/urandom > /bytes; seq 3000000 > /lines";
-/** A container that wrote 20 MB that do not compress and 20 MB of text, other ones each time. */
+/** Runs a container that writes 20 MB of new random data and 20 MB of text. */
 const fill = [
   ["rm", "-f", "filled"],
   ["run", "--name", "filled", "alpine", "sh", "-c", write],
 ];
-const words = process.argv.slice(2);
-const asked = (word: string) => words.length === 0 || words.includes(word);
+const selection = process.argv.slice(2);
+const isSelected = (word: string) => selection.length === 0 || selection.includes(word);
 await using test = await TestLab.up("images", "10.74.2.0/24", {
   names: ["skein", "docker"],
   dockerd: ["docker"],
@@ -27,14 +28,14 @@ await using test = await TestLab.up("images", "10.74.2.0/24", {
 });
 const scratch = mkdtempSync(join(tmpdir(), "skein-bench-"));
 try {
-  if (asked("archives")) await archives();
-  if (asked("registry")) await registry();
-  if (asked("logs")) await logs();
+  if (isSelected("archives")) await archives();
+  if (isSelected("registry")) await registry();
+  if (isSelected("logs")) await logs();
 } finally {
   rmSync(scratch, { recursive: true });
 }
 
-/** `before` comes before each measured command, in which HOST stands for the host's name. */
+/** `before` runs before each measured command. HOST in a command is replaced by the host's name. */
 async function compare(name: string, command: readonly string[], before: readonly (readonly string[])[] = []) {
   const once = (which: string) => async () => {
     const host = test.host(which);

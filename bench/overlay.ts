@@ -1,7 +1,8 @@
 /**
- * Overlay networks beside the real Docker Engine of this machine: two hosts of each in one lab, on one switch, in turns.
- * Root, iperf3. `bin/node bench/overlay.ts [throughput] [ping] [names] [memory] [published] [big]`, without words all of these. The
- * word `encrypted` needs a kernel with ESP and WireGuard; `npm run bench -- encrypted` finds one.
+ * Compares overlay networks with this machine's Docker Engine. Two hosts of each engine share one lab bridge and are
+ * measured alternately. Needs root and iperf3.
+ * Usage: `bin/node bench/overlay.ts [throughput] [ping] [names] [memory] [published] [big]`; the default is all of
+ * these. `encrypted` needs a kernel with ESP and WireGuard, which `npm run bench -- encrypted` provides.
  */
 import { spawn } from "node:child_process";
 import { writeFileSync } from "node:fs";
@@ -22,16 +23,16 @@ import { type FlowEnds, overlayByHand } from "./support/bare-vxlan.ts";
 import { engineMb, engineShare, loneEngineMb } from "./support/usage.ts";
 import { inTurns, median, row, timed } from "./support/rows.ts";
 
-const words = process.argv.slice(2);
-const asked = (word: string) => words.length === 0 || words.includes(word);
+const selection = process.argv.slice(2);
+const isSelected = (word: string) => selection.length === 0 || selection.includes(word);
 const name = "ovb";
 const network = "net";
-const sealed = "sealed";
+const espNetwork = "sealed";
 const tunnel = "tunnel";
-/** Between which containers a flow goes; undefined: between the hosts themselves. */
+/** The containers at the ends of each flow; undefined means the hosts themselves. */
 const ends = {
   overlay: { near: "near", far: "far", on: network },
-  encrypted: { near: "near-sealed", far: "far-sealed", on: sealed },
+  encrypted: { near: "near-sealed", far: "far-sealed", on: espNetwork },
   wireguard: { near: "near-tunnel", far: "far-tunnel", on: tunnel },
   bare: { near: undefined, far: undefined, on: undefined },
 } as const;
@@ -48,19 +49,22 @@ await down(name);
 const names = [ours.a, ours.b, theirs.a, theirs.b];
 const made = await up({ name, subnet: "10.88.0.0/24", names, dockerd: [theirs.a, theirs.b] });
 await using lab = new TestLab(made);
-freeCables();
+bypassBridgeFilter();
 await provisionImages(made, "basic");
 for (const pair of [ours, theirs]) await swarm(pair);
-if (asked("throughput")) await throughput("");
-if (asked("ping")) await pings();
-if (asked("names")) await reaching();
-if (asked("memory")) await memory();
-if (asked("big") && hasFeature("bigTcpInVxlan")) await bigTcp();
-if (asked("published")) await published();
-if (words.includes("encrypted")) await encrypted();
+if (isSelected("throughput")) await throughput("");
+if (isSelected("ping")) await pings();
+if (isSelected("names")) await reaching();
+if (isSelected("memory")) await memory();
+if (isSelected("big") && hasFeature("bigTcpInVxlan")) await bigTcp();
+if (isSelected("published")) await published();
+if (selection.includes("encrypted")) await encrypted();
 
-/** The module that dockerd loads has this machine's firewall look at what its bridges pass on, which the lab's switch is one of. */
-function freeCables(): void {
+/**
+ * Exempts the lab's bridge from br_netfilter, which dockerd loads and which passes bridged traffic through the
+ * firewall.
+ */
+function bypassBridgeFilter(): void {
   for (const protocol of ["iptables", "ip6tables"]) {
     const path = `/proc/sys/net/bridge/bridge-nf-call-${protocol}`;
     const before = readFileIfAny(path);
@@ -83,13 +87,13 @@ async function swarm({ a, b }: Pair): Promise<void> {
 
 async function start(host: string, container: string, on: string): Promise<void> {
   await dockerOk(lab.host(host), ["create", "--name", container, "--network", on, image, "sleep", "100000"]);
-  // Docker gives its managers 20 s to let a container join, which on a slow kernel may be too few.
+  // Docker allows 20 s for attaching a container, which may be too short on a slow kernel.
   for (let tries = 6; ; tries--) {
     try {
       await dockerOk(lab.host(host), ["start", container]);
       return;
     } catch (error) {
-      // The network of a try that failed goes and comes.
+      // After a failed attempt, the network is removed and recreated.
       if (tries === 1 || !/context deadline exceeded|network \S+ not found/.test(messageOf(error))) throw error;
       await delay(3_000);
     }
@@ -105,7 +109,7 @@ function addressOf(host: string, container: string, on = network): Promise<strin
   return dockerOk(lab.host(host), ["inspect", "--format", format, container]);
 }
 
-/** A program of the machine in a container's network, or in the host's own. */
+/** Returns a command that runs a program of this machine in a container's network namespace, or in the host's. */
 async function command(host: string, container: string | undefined, args: string[]): Promise<string[]> {
   const enter = container === undefined ? [] : ["nsenter", `--net=${await keyOf(host, container)}`];
   return inside(hostOf(made, host).state, [...enter, ...args]);
@@ -114,15 +118,15 @@ async function command(host: string, container: string | undefined, args: string
 async function flow(pair: Pair, over: keyof typeof ends, streams: number, seconds = 4): Promise<number> {
   const { near, far, on } = ends[over];
   const target = far ? await addressOf(pair.b, far, on) : lab.host(pair.b).address;
-  return await carried(
+  return await measureFlow(
     { near: await command(pair.a, near, []), far: await command(pair.b, far, []), target },
     streams,
     seconds,
   );
 }
 
-/** Gb/s that arrive at `target` within so many seconds. */
-async function carried({ near, far, target }: FlowEnds, streams: number, seconds: number): Promise<number> {
+/** Measures the throughput to `target` in Gb/s. */
+async function measureFlow({ near, far, target }: FlowEnds, streams: number, seconds: number): Promise<number> {
   const [program = "", ...args] = [...far, "iperf3", "--server", "--one-off"];
   const server = spawn(program, args, { stdio: "ignore" });
   const ended = new Promise((resolve) => server.once("close", resolve));
@@ -136,7 +140,7 @@ async function carried({ near, far, target }: FlowEnds, streams: number, seconds
   return Number(bits) / 1e9;
 }
 
-/** Last, because hosts keep what a published port has put in the way of all their packets. */
+/** Must run last: the rules for a published port remain in the path of all of a host's packets. */
 async function published(): Promise<void> {
   const service = [
     "service",
@@ -153,7 +157,7 @@ async function published(): Promise<void> {
   await throughput(", a port published");
 }
 
-/** Of the devices of all hosts, and of the switch. */
+/** Sets the maximum GSO size on the devices of all hosts and on the bridge. */
 async function setGsoMax(gsoMax: number): Promise<void> {
   using machine = openRtnl();
   const bridge = machine.link(made.spec.bridge)?.index;
@@ -163,7 +167,7 @@ async function setGsoMax(gsoMax: number): Promise<void> {
     using rtnl = openRtnl(ns);
     rtnl.setLink(rtnl.link("eth0")?.index ?? 0, { gsoMax });
   }
-  // Until the engines have compared all.
+  // Wait for the engines' periodic reconciliation.
   await delay(32_000);
 }
 
@@ -184,7 +188,7 @@ async function bigTcp(): Promise<void> {
   await setGsoMax(65_536);
 }
 
-/** Many short turns: the machine's own speed changes within seconds. */
+/** Uses many short rounds, because the machine's speed varies within seconds. */
 async function throughput(circumstance: string): Promise<void> {
   using byHand = overlayByHand(made.spec.bridge, ["10.88.0.201", "10.88.0.202"]);
   for (const [streams, goal] of [
@@ -195,7 +199,7 @@ async function throughput(circumstance: string): Promise<void> {
       15,
       () => flow(ours, "overlay", streams, 1),
       () => flow(theirs, "overlay", streams, 1),
-      () => carried(byHand, streams, 1),
+      () => measureFlow(byHand, streams, 1),
       () => flow(ours, "bare", streams, 1),
     );
     const many = `${streams} stream${streams > 1 ? "s" : ""}${circumstance}`;
@@ -206,7 +210,7 @@ async function throughput(circumstance: string): Promise<void> {
   }
 }
 
-/** Where a kernel encrypts without its processor's help, the share of the plain overlay tells more of that than of engines. */
+/** Without hardware AES, the ratio to the plaintext overlay reflects the kernel's cipher more than the engines. */
 async function encrypted(): Promise<void> {
   const make = async (pair: Pair, over: "encrypted" | "wireguard", option: string) => {
     const { near, far, on } = ends[over];
@@ -234,7 +238,7 @@ async function encrypted(): Promise<void> {
   row("WireGuard's share of it", "%", share(wireguard, plain));
 }
 
-/** Each follows the answer to the last: with pauses in between it is the waking of processors that is measured. */
+/** Sends each ping as soon as the previous reply arrives. With pauses, CPU wakeup latency would dominate. */
 async function pings(): Promise<void> {
   const ping = async (pair: Pair): Promise<number> => {
     const target = await addressOf(pair.b, "far");
@@ -249,7 +253,7 @@ async function pings(): Promise<void> {
   row("round-trip time between hosts", "µs", mine, docker, "≤ 0.95");
 }
 
-/** Of hosts that do nothing, each with a container on an overlay network. */
+/** Measures idle hosts, each with one container on an overlay network. */
 async function memory(): Promise<void> {
   await delay(20_000);
   const of = (host: string) => [engineMb(hostOf(made, host).state.init.pid)];
@@ -264,7 +268,10 @@ async function memory(): Promise<void> {
   row("CPU of an idle worker", "%", share(ours.b), share(theirs.b));
 }
 
-/** Times from `docker run` on one host until a container of the other knows the name, reaches it, and `run` returned. */
+/**
+ * Measures the time from `docker run` until a remote container resolves the name, until it connects, and until `run`
+ * returns.
+ */
 async function once(pair: Pair, container: string, on: string, watcher: string) {
   const script = new URL("support/watch-name.ts", import.meta.url).pathname;
   const [program = "", ...args] = await command(pair.a, watcher, [process.execPath, script, container]);

@@ -1,9 +1,9 @@
 /**
- * Measures beside the real Docker Engine of this machine and writes the figures into docs/benchmarks.md. Root, a machine
- * that does nothing else, a checkout that `bin/setup test` has prepared.
+ * Runs the benchmarks against this machine's Docker Engine and writes the results to docs/benchmarks.md. Needs root, an
+ * idle machine, and a checkout prepared with `bin/setup test`.
  *
- * `npm run bench`, or one group and, if need be, its words: `npm run bench -- engine run`. Beside another `dockerd`, which
- * SKEIN_LAB_DOCKERD names, only the ratios to that are written.
+ * Run `npm run bench`, or select a group and optionally its cases: `npm run bench -- engine run`. If SKEIN_LAB_DOCKERD
+ * names another `dockerd`, only the ratios to that one are written.
  */
 import { execFileSync, spawn } from "node:child_process";
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
@@ -17,21 +17,21 @@ import { type Figure, withFigures } from "./support/table.ts";
 const groups = ["engine", "images", "build", "tasks", "overlay", "encrypted"];
 const root = join(import.meta.dirname, "..");
 const page = join(root, "docs", "benchmarks.md");
-const [only, ...words] = process.argv.slice(2);
+const [only, ...selection] = process.argv.slice(2);
 if (only !== undefined && !groups.includes(only)) {
   console.error(`no group ${only}: there are ${groups.join(", ")}`);
   process.exit(2);
 }
 
-/** The Docker that is measured where it is not this machine's own: "Docker 28.5". */
+/** The `dockerd` to compare with, if it is not this machine's own. */
 const given = process.env.SKEIN_LAB_DOCKERD;
-const told = given ? execFileSync(given, ["--version"], { encoding: "utf8" }) : "";
-const release = /version (\d+\.\d+)/.exec(told)?.[1];
-if (given && !release) throw new Error(`${given} tells no version`);
+const versionText = given ? execFileSync(given, ["--version"], { encoding: "utf8" }) : "";
+const release = /version (\d+\.\d+)/.exec(versionText)?.[1];
+if (given && !release) throw new Error(`${given} reports no version`);
 
 const parsed = (lines: readonly string[]) => lines.map((line) => JSON.parse(line) as Figure);
 
-/** Runs to its end; gives the status, and what `take` wants of the output, which is not shown. */
+/** Runs a command to completion and returns its status. Output lines that `take` accepts are not printed. */
 function run(command: readonly string[], env: NodeJS.ProcessEnv, take: (line: string) => boolean) {
   return new Promise<{ status: number | null; taken: string[] }>((resolve, reject) => {
     const [program = "", ...args] = command;
@@ -60,7 +60,7 @@ async function here(script: string, args: readonly string[]) {
   }
 }
 
-/** On Debian's kernel as a process of this machine. Nothing but its output comes back, and its /dev has no stdout. */
+/** Runs a benchmark on Debian's kernel in user mode. Only its output comes back, and its /dev has no stdout. */
 async function inMachine(script: string, args: readonly string[]) {
   const line = `SKEIN_BENCH_FIGURES=/proc/self/fd/1 bin/node bench/${script}.ts ${args.join(" ")}`;
   const machine = ["bin/setup", "vm", "--user-mode", "--", line];
@@ -69,7 +69,7 @@ async function inMachine(script: string, args: readonly string[]) {
 }
 
 const measure = (group: string) => {
-  if (group !== "encrypted") return here(group, words);
+  if (group !== "encrypted") return here(group, selection);
   return (hasFeature("esp") && hasFeature("wireguard") ? here : inMachine)("overlay", ["encrypted"]);
 };
 
@@ -79,11 +79,11 @@ for (const group of only === undefined ? groups : [only]) {
   const { status, figures } = await measure(group);
   const share = stolen();
   if (share > MOST_STOLEN) {
-    console.error(`not written: this machine's host gave ${Math.round(100 * share)} % of its processor time to others`);
+    console.error(`not written: CPU steal was ${Math.round(100 * share)} %`);
     process.exitCode = 1;
     continue;
   }
-  // Figures that were measured before a failure are still valid. The page lists a selection, and only those rows are updated.
+  // Results measured before a failure are still valid. The page lists a selection, and only those rows are updated.
   const text = readFileSync(page, "utf8");
   const listed = figures.filter(({ name }) => text.includes(`\n| ${name} |`));
   if (listed.length > 0) writeFileSync(page, withFigures(text, group, listed, release && `Docker ${release}`));

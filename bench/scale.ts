@@ -1,15 +1,17 @@
 /**
- * How many nodes and tasks a manager bears: `bin/node bench/scale.ts [nodes…] [--tasks-per-node 30] [--managers 1]
- * [--network] [--seconds 20] [--bind 127.0.0.1]`. Default: 10, 100 and 1,000 nodes.
+ * Measures how many nodes and tasks a manager can handle.
+ * Usage: `bin/node bench/scale.ts [nodes…] [--tasks-per-node 30] [--managers 1] [--network] [--seconds 20] [--bind
+ * 127.0.0.1]`. The default is 10, 100 and 1,000 nodes.
  *
- * Managers are the real ones, each a process of its own with its etcd; all nodes are in one more process, each with its
- * own certificate, TLS connection and the real agent (`support/scale-agents.ts`). Measured: joining of all nodes; create
- * to all tasks Running; a service of one replica beside that; CPU when nothing happens; with three managers also the
- * kill of the leader's process and etcd until all nodes have a session with the new one and a new task runs, with the CPU
- * that managers, their etcds and the simulated nodes took meanwhile.
+ * Each manager is a real one, in its own process with its own etcd. All nodes share one more process, each with its own
+ * certificate, TLS connection and real agent (`support/scale-agents.ts`). The benchmark measures:
+ * - the time for all nodes to join;
+ * - the time from create until all tasks are Running, and the same for one more single-replica service;
+ * - idle CPU;
+ * - with three managers, the time from killing the leader and its etcd until all nodes have a session with the new
+ *   leader and a new task runs, and the CPU that managers, etcd and nodes used meanwhile.
  *
- * `SKEIN_BENCH_PROFILE=dir` writes CPU profiles of all processes for joining, the create, the idle time and the
- * change of leader.
+ * `SKEIN_BENCH_PROFILE=dir` writes CPU profiles of all processes for the join, create, idle and failover phases.
  */
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -42,13 +44,12 @@ const { values, positionals } = parseArgs({
 });
 const sizes = positionals.length > 0 ? positionals.map(Number) : [10, 100, 1000];
 const FIRST_PORT = 23_770;
-/** Longer than this and it is given up. */
-const PATIENCE_MS = 120_000;
+const TIMEOUT_MS = 120_000;
 
 async function until(what: string, done: () => Promise<boolean>): Promise<number> {
   const start = performance.now();
   while (!(await done())) {
-    if (performance.now() - start > PATIENCE_MS) throw new Error(`gave up waiting for ${what}`);
+    if (performance.now() - start > TIMEOUT_MS) throw new Error(`gave up waiting for ${what}`);
     await sleep(systemClock, 50);
   }
   return performance.now() - start;
@@ -70,7 +71,7 @@ async function one(nodes: number): Promise<void> {
   });
   const [first] = managers;
   if (!first) throw new Error("no manager");
-  // The managers end first: they would see all nodes fail.
+  // The managers must stop first, or they would see all nodes fail.
   const agents = cleanup.use(new Child("scale-agents.ts"));
   for (const { child } of managers) cleanup.use(child);
   const result: Record<string, unknown> = { nodes, tasks, managers: managers.length, network: values.network };
@@ -93,11 +94,11 @@ async function one(nodes: number): Promise<void> {
     return result;
   };
   if (process.env.SKEIN_BENCH_LOG) {
-    const tell = async () => {
+    const printProgress = async () => {
       const [of, manager, node] = await Promise.all([counts(), look(), agents.ask<Usage>("usage")]);
       console.error(new Date().toISOString(), JSON.stringify(of), manager.own.worstLagMs, node.worstLagMs);
     };
-    const watch = setInterval(() => void tell().catch(() => {}), 1000);
+    const watch = setInterval(() => void printProgress().catch(() => {}), 1000);
     cleanup.defer(() => clearInterval(watch));
   }
   const look = () => first.child.ask<ManagerUsage>("usage");
@@ -187,7 +188,7 @@ async function one(nodes: number): Promise<void> {
       ...{ leader: took[leads]?.[0], itsEtcd: took[leads]?.[1] },
       ...{ otherManagers: took.filter((_, i) => i !== leads).map(([own]) => own), agents: ofAgents },
     };
-    // The dead manager is a node too, and is not ready any more.
+    // The dead manager is a node too, and is no longer ready.
     await until("all nodes ready", async () => ((await now())?.ready ?? 0) >= all - 1);
     result.allReadySeconds = seconds(performance.now() - start);
     await leader?.child.ask("create", { name: "after", replicas: 1, network });

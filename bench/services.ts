@@ -1,22 +1,22 @@
 /**
- * What services cost on the network: requests by a VIP and by the routing mesh beside another way of the same client to the
- * same task, on this host and on another. A lab of two hosts, nginx in the tasks, wrk as the client; the ways take turns, and
- * only the ratios within a group mean anything. What client and task take of the processor for a request depends least on what
- * else the machine does.
+ * Measures the network cost of services: requests through a VIP or the routing mesh, compared with another path from
+ * the same client to the same local or remote task. The lab has two hosts, the tasks run nginx, and the client is wrk.
+ * Paths are measured alternately, and only ratios within a group are meaningful. The CPU time of client and task per
+ * request is the result least affected by other load.
  *
- * - A client in a container: straight to the task's address, by the VIP, by the mesh of its own host.
- * - A program of the entry host itself, which has no address on an overlay: by the mesh of its host beside the container's
- *   straight way. Both are one machine's own programs; what lies between is the host and its leg in the ingress network.
+ * - A client in a container: directly to the task's address, through the VIP, and through its host's mesh.
+ * - A process on the entry host, which has no overlay address: through the mesh, compared with the container's direct
+ *   path. The difference is the host and its ingress veth.
  * - "Last leg": from the entry host's ingress_sbox to the task's ingress address.
- * - A client outside: the task's own host as the entry node beside another one. What lies between is the overlay. The same by an
- *   entry node with a task here.
- * - A client outside of a port with the PROXY protocol, beside one without, and beside HAProxy on the same host before the same
- *   task, where there is one. What the carrying process takes of the processor for each request says more than the rates: those
- *   are of a machine on which wrk and nginx want the same cores. And how long the daemon takes to answer meanwhile.
- * - A program of the host by IPv6, which the daemon carries, beside IPv4, which the kernel translates.
+ * - An external client: entering at the task's host, compared with another host. The difference is the overlay. Also
+ *   entering at a host that has its own task.
+ * - An external client of a PROXY protocol port, compared with a plain port and, if installed, with HAProxy on the same
+ *   host in front of the same task. The proxy's CPU time per request is more informative than the rates, because wrk
+ *   and nginx compete for the same cores. The daemon's API latency is measured meanwhile.
+ * - A process on the host: over IPv6, which the daemon proxies, compared with IPv4, which the kernel translates.
  *
- * Root, wrk. `bin/node bench/services.ts [rounds] [here elsewhere outside proxy ipv6 …] [at-connect]`. The last word starts the
- * client's host with `--vip-at-connect`.
+ * Needs root and wrk. Usage: `bin/node bench/services.ts [rounds] [here elsewhere outside proxy ipv6 …] [at-connect]`.
+ * `at-connect` starts the client's host with `--vip-at-connect`.
  */
 import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
@@ -85,7 +85,10 @@ const inSandbox = inside(hostOf(lab.lab, here).state, ["nsenter", "--net=/run/do
 const entry = lab.host(here).address;
 const onHost = inside(hostOf(lab.lab, here).state, []);
 const other = lab.host(there).address;
-/** HAProxy before the task that wants the header, as somebody would run it on the host; undefined where there is none. */
+/**
+ * Starts HAProxy on the host in front of the task that expects the PROXY header. Returns undefined if it is not
+ * installed.
+ */
 async function startHaproxy(): Promise<ChildProcess | undefined> {
   if ((await run(["sh", "-c", "command -v haproxy"])).code !== 0) return undefined;
   const [id = ""] = (await docker("ps", "-q", "--no-trunc", "--filter", "name=told")).split("\n");
@@ -105,7 +108,7 @@ async function startHaproxy(): Promise<ChildProcess | undefined> {
 const haproxy = await startHaproxy();
 const daemon = hostOf(lab.lab, here).state.daemon?.pid;
 
-/** First of each group: what the others are compared with. */
+/** The first path of each group is the baseline for the others. */
 const groups = {
   here: {
     "container, task here, direct": { by: inClient, url: `http://${await addressOf("near", here)}/` },
@@ -135,19 +138,19 @@ const groups = {
     "host, task here, IPv6": { by: onHost, url: "http://[::1]:8081/", carrier: daemon },
   },
 } as const;
-interface Way {
+interface Route {
   readonly name: string;
   readonly by: readonly string[];
   readonly url: string;
-  /** The process that carries, if one does. */
+  /** The pid of the userland proxy, if there is one. */
   readonly carrier?: number | undefined;
 }
-const ways: Way[][] = Object.entries(groups)
+const routes: Route[][] = Object.entries(groups)
   .filter(([name]) => chosen.length === 0 || chosen.includes(name))
-  .map(([, group]) => Object.entries<Omit<Way, "name">>(group).map(([name, way]) => ({ name, ...way })));
+  .map(([, group]) => Object.entries<Omit<Route, "name">>(group).map(([name, route]) => ({ name, ...route })));
 
 const units: Record<string, number> = { us: 1, ms: 1_000, s: 1_000_000 };
-async function wrk({ name, by, url }: Way, connections: number, ...more: string[]) {
+async function wrk({ name, by, url }: Route, connections: number, ...more: string[]) {
   const timed = "TIMEFORMAT='Processor: %U %S'; time \"$@\"";
   const args = [...by, "bash", "-c", timed, "wrk", "wrk", "-t1", `-c${connections}`, "-d1s", ...more, url];
   const { code, stdout, stderr } = await run(args, { timeoutMs: 20_000 });
@@ -160,7 +163,7 @@ async function wrk({ name, by, url }: Way, connections: number, ...more: string[
   return { rate, requests, used, latency: Number(time) * (units[unit] ?? Number.NaN) };
 }
 
-/** What the tasks of a host have had of the processor, in µs. */
+/** Returns the CPU time of a host's tasks, in µs. */
 async function usedByTasks(host: string): Promise<number> {
   const ids = (await lab.ok(host, "ps", "-q", "--no-trunc", "--filter", "label=com.docker.swarm.service.name")).split(
     "\n",
@@ -179,14 +182,14 @@ interface Stats {
 }
 const usedByAllTasks = async () => (await usedByTasks(here)) + (await usedByTasks(there));
 
-/** What a process has had of the processor, all its threads, in µs. */
+/** Returns the CPU time of all threads of a process, in µs. */
 function spent(pid: number): number {
   const of = (thread: string) => Number(readFileSync(`/proc/${pid}/task/${thread}/schedstat`, "utf8").split(" ")[0]);
   return readdirSync(`/proc/${pid}/task`).reduce((sum, thread) => sum + of(thread) / 1_000, 0);
 }
 
-/** How long the daemon takes to answer a question, in µs. */
-async function answered(): Promise<number> {
+/** Returns the latency of one request to the daemon, in µs. */
+async function daemonLatency(): Promise<number> {
   const start = performance.now();
   const asked = request({ socketPath: lab.host(here).socket, path: "/_ping" }).end();
   const [answer] = await once(asked, "response");
@@ -194,47 +197,47 @@ async function answered(): Promise<number> {
   return (performance.now() - start) * 1_000;
 }
 
-/** As `wrk`, with what it costs who carries, and the daemon's answers meanwhile. */
-async function watched(way: Way, found: Figures): Promise<void> {
-  const { carrier } = way;
+/** Like `wrk`, but also records the proxy's CPU time and the daemon's latency meanwhile. */
+async function watched(route: Route, found: Samples): Promise<void> {
+  const { carrier } = route;
   if (carrier === undefined) return;
   const before = spent(carrier);
-  const running = wrk(way, 16);
+  const running = wrk(route, 16);
   const over = running.then(() => true);
-  while (!(await Promise.race([over, sleep(25, false)]))) found.answers.push(await answered());
+  while (!(await Promise.race([over, sleep(25, false)]))) found.answers.push(await daemonLatency());
   found.costs.push((spent(carrier) - before) / (await running).requests);
 }
 
-interface Figures {
+interface Samples {
   readonly rates: number[];
   readonly latencies: number[];
   readonly connections: number[];
-  /** µs of client and task for a request. */
+  /** CPU time of client and task per request, in µs. */
   readonly uses: number[];
-  /** µs of the carrying process for a request, and of the daemon for a question meanwhile. */
+  /** The proxy's CPU time per request, and the daemon's latency meanwhile, in µs. */
   readonly costs: number[];
   readonly answers: number[];
 }
-const results = new Map<Way, Figures>();
-for (const way of ways.flat()) {
-  results.set(way, { rates: [], latencies: [], connections: [], uses: [], costs: [], answers: [] });
-  await eventually(way.name, async () =>
-    wrk(way, 16).then(
+const results = new Map<Route, Samples>();
+for (const route of routes.flat()) {
+  results.set(route, { rates: [], latencies: [], connections: [], uses: [], costs: [], answers: [] });
+  await eventually(route.name, async () =>
+    wrk(route, 16).then(
       () => true,
       () => false,
     ),
   );
 }
 for (let round = 0; round < rounds; round++) {
-  for (const [way, found] of results) {
+  for (const [route, found] of results) {
     const { rates, latencies, connections, uses } = found;
     const before = await usedByAllTasks();
-    const { rate, used, requests } = await wrk(way, 16);
+    const { rate, used, requests } = await wrk(route, 16);
     uses.push((used + (await usedByAllTasks()) - before) / requests);
     rates.push(rate);
-    latencies.push((await wrk(way, 1)).latency);
-    connections.push((await wrk(way, 16, "-H", "Connection: close")).rate);
-    await watched(way, found);
+    latencies.push((await wrk(route, 1)).latency);
+    connections.push((await wrk(route, 16, "-H", "Connection: close")).rate);
+    await watched(route, found);
   }
 }
 
@@ -242,31 +245,31 @@ const spread = (values: readonly number[], digits = 0) => {
   const [least, most] = [Math.min(...values), Math.max(...values)].map((value) => value.toFixed(digits));
   return `${median(values).toFixed(digits).padStart(6)} [${least}–${most}]`.padEnd(22);
 };
-/** Of the medians, and of what either reaches at its best: what else the machine does only ever takes. */
+/** Formats the ratio of the medians and that of the best values, since other load can only make results worse. */
 const times = (a: readonly number[], b: readonly number[]) =>
   `× ${(median(a) / median(b)).toFixed(2)}, best × ${(Math.max(...a) / Math.max(...b)).toFixed(2)}  `;
 console.log(
   `${"".padEnd(35)}${"requests/s".padEnd(44)}${"latency of one at a time, µs".padEnd(34)}${"new connections/s".padEnd(44)}µs of client and task`,
 );
-for (const group of ways) {
+for (const group of routes) {
   const base = group[0] && results.get(group[0]);
-  for (const way of group) {
-    const found = results.get(way);
+  for (const route of group) {
+    const found = results.get(route);
     if (!base || !found) continue;
     const added = `+ ${(median(found.latencies) - median(base.latencies)).toFixed(0)} µs  `;
     console.log(
-      `${way.name.padEnd(35)}${spread(found.rates)}${times(found.rates, base.rates)}` +
+      `${route.name.padEnd(35)}${spread(found.rates)}${times(found.rates, base.rates)}` +
         `${spread(found.latencies)}${added.padEnd(12)}${spread(found.connections)}${times(found.connections, base.connections)}` +
         `${spread(found.uses, 1)}× ${(median(base.uses) / median(found.uses)).toFixed(3)}, least × ${(Math.min(...base.uses) / Math.min(...found.uses)).toFixed(3)}`,
     );
   }
 }
-for (const [way, { costs, answers }] of results) {
+for (const [route, { costs, answers }] of results) {
   if (costs.length === 0) continue;
   const late = answers.toSorted((x, y) => x - y)[Math.floor(answers.length * 0.95)] ?? Number.NaN;
   console.log(
-    `${way.name.padEnd(35)}µs of the carrying process for a request: ${spread(costs)}` +
-      `the daemon answers within, µs: ${spread(answers)}95 of 100 ${late.toFixed(0)}`,
+    `${route.name.padEnd(35)}proxy CPU per request, µs: ${spread(costs)}` +
+      `daemon latency, µs: ${spread(answers)}95 of 100 ${late.toFixed(0)}`,
   );
 }
 haproxy?.kill();

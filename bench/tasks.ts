@@ -1,10 +1,11 @@
 /**
- * Tasks of a service on three hosts beside the real Docker Engine of this machine: two swarms of three hosts in one lab,
- * in turns. Root. `bin/node bench/tasks.ts [create] [overlay] [replace] [update] [burst] [logs] [--turns 3] [--sizes 3,30,90] [--only skein|docker]`, without
- * words all of them.
+ * Compares service tasks with this machine's Docker Engine, using two three-host swarms in one lab alternately. Needs
+ * root.
+ * Usage: `bin/node bench/tasks.ts [create] [overlay] [replace] [update] [burst] [logs] [--turns 3] [--sizes 3,30,90]
+ * [--only skein|docker]`; the default is all of them.
  *
- * Measured from the request to the manager's API: until all tasks are Running; until no container of theirs is left on
- * any host; from the end of a task's process until its slot has a running task again (`--restart-delay 0s`).
+ * It measures the time from the API request until all tasks are Running, or until no container is left on any host, and
+ * the time from a task's exit until its slot has a running task again (`--restart-delay 0s`).
  */
 import { request } from "node:http";
 import { parseArgs } from "node:util";
@@ -26,15 +27,15 @@ const { values, positionals } = parseArgs({
     sizes: { type: "string", default: "3,30,90" },
   },
 });
-const asked = (word: string) => positionals.length === 0 || positionals.includes(word);
+const isSelected = (word: string) => positionals.length === 0 || positionals.includes(word);
 const turns = Number(values.turns);
 const filter = (of: Record<string, string[]>) => encodeURIComponent(JSON.stringify(of));
 const sizes = values.sizes.split(",").map(Number);
-const LOOK_MS = 5;
-const PATIENCE_MS = 300_000;
+const POLL_INTERVAL_MS = 5;
+const TIMEOUT_MS = 300_000;
 const UPDATED = 150;
 const BURST = 200;
-/** A task that serves, and keeps a connection to its service. */
+/** A task that runs a server and holds a connection to its own service. */
 const talking = "httpd -p 80; sleep 1; sleep 100000 | nc bench 80; exec sleep 100000";
 const name = "tsk";
 const ours = ["skein-a", "skein-b", "skein-c"];
@@ -55,7 +56,7 @@ async function swarm([first = "", ...others]: string[]): Promise<void> {
     await dockerOk(lab.host(host), ["swarm", "join", "--token", token, `${manager.address}:2377`]);
   }
   await dockerOk(manager, ["network", "create", "-d", "overlay", "net"]);
-  // The first service of a swarm pays for its ingress network.
+  // Warm up: the first service of a swarm also pays for creating the ingress network.
   await service(hostsOf([first, ...others]), 3, true);
 }
 
@@ -94,12 +95,12 @@ async function running(manager: HostSpec): Promise<Task[]> {
   return tasks.filter(({ DesiredState, Status }) => DesiredState === "running" && Status.State === "running");
 }
 
-/** Milliseconds until it is so. */
+/** Polls until `done` holds and returns the elapsed milliseconds. */
 async function until(what: string, done: () => Promise<boolean>): Promise<number> {
   const start = performance.now();
   while (!(await done())) {
-    if (performance.now() - start > PATIENCE_MS) throw new Error(`gave up waiting for ${what}`);
-    await sleep(systemClock, LOOK_MS);
+    if (performance.now() - start > TIMEOUT_MS) throw new Error(`gave up waiting for ${what}`);
+    await sleep(systemClock, POLL_INTERVAL_MS);
   }
   return performance.now() - start;
 }
@@ -137,7 +138,7 @@ async function remove(hosts: readonly HostSpec[]): Promise<number> {
   return performance.now() - start;
 }
 
-/** From create to Running, then away with it: the times of both. */
+/** Returns the time from create to Running, and the time for removal. */
 async function service(hosts: readonly HostSpec[], replicas: number, overlay: boolean): Promise<[number, number]> {
   const [manager] = hosts;
   if (!manager) throw new Error("no hosts");
@@ -148,7 +149,7 @@ async function service(hosts: readonly HostSpec[], replicas: number, overlay: bo
   return [made, removed];
 }
 
-/** From the end of a task's process until the manager tells of it, and until another runs in its place. */
+/** Returns the time from a task's exit until the manager reports it, and until its replacement runs. */
 async function replaced(hosts: readonly HostSpec[]): Promise<[number, number]> {
   const [manager] = hosts;
   if (!manager) throw new Error("no hosts");
@@ -167,7 +168,7 @@ async function replaced(hosts: readonly HostSpec[]): Promise<[number, number]> {
   return [known, took];
 }
 
-/** Each task that comes or goes concerns all others of its network. Until they run, and from an update's request to its end. */
+/** Returns the start and update times of a service on an overlay, where each task change affects all other tasks. */
 async function updated(hosts: readonly HostSpec[]): Promise<[number, number]> {
   const [manager] = hosts;
   if (!manager) throw new Error("no hosts");
@@ -185,7 +186,10 @@ async function updated(hosts: readonly HostSpec[]): Promise<[number, number]> {
   return [made, took];
 }
 
-/** All on one worker, whose daemon also answers names and sends heartbeats. Until they run, and its longest `/_ping` meanwhile. */
+/**
+ * Starts all tasks on one worker, which also serves DNS and sends heartbeats. Returns the start time and the highest
+ * `/_ping` latency.
+ */
 async function burst(hosts: readonly HostSpec[]): Promise<[number, number]> {
   const [manager, worker] = hosts;
   if (!manager || !worker) throw new Error("no hosts");
@@ -195,7 +199,7 @@ async function burst(hosts: readonly HostSpec[]): Promise<[number, number]> {
   return [ms, waited];
 }
 
-/** By the command line, which takes a quarter of the processors' time. */
+/** Uses the CLI, which takes a quarter of the CPU time. */
 async function logs(hosts: readonly HostSpec[]): Promise<[number]> {
   const [manager] = hosts;
   if (!manager) throw new Error("no hosts");
@@ -204,12 +208,12 @@ async function logs(hosts: readonly HostSpec[]): Promise<[number]> {
   const start = performance.now();
   const { stdout } = await run(["sh", "-c", `docker -H unix://${manager.socket} service logs bench | wc -l`]);
   const took = performance.now() - start;
-  if (Number(stdout) !== 300_000) throw new Error(`${manager.name} told ${stdout.trim()} lines`);
+  if (Number(stdout) !== 300_000) throw new Error(`${manager.name} returned ${stdout.trim()} lines`);
   await remove(hosts);
   return [took];
 }
 
-async function sideBySide(
+async function compareEngines(
   what: string,
   job: (hosts: readonly HostSpec[]) => Promise<readonly number[]>,
   parts: string[],
@@ -234,19 +238,29 @@ for (const [word, overlay, amounts] of [
   ["create", false, sizes],
   ["overlay", true, sizes.filter((size) => size < 90)],
 ] as const) {
-  if (!asked(word)) continue;
+  if (!isSelected(word)) continue;
   for (const replicas of amounts) {
     const what = `${replicas} tasks${overlay ? " on an overlay," : ","}`;
-    await sideBySide(what, (hosts) => service(hosts, replicas, overlay), parts);
+    await compareEngines(what, (hosts) => service(hosts, replicas, overlay), parts);
   }
 }
-if (asked("replace")) {
-  await sideBySide("a killed task", replaced, [", known to the manager", " replaced"]);
+if (isSelected("replace")) {
+  await compareEngines("a killed task", replaced, [", known to the manager", " replaced"]);
 }
-if (asked("update")) {
-  await sideBySide(`${UPDATED} tasks on an overlay,`, updated, [" create → all Running", " updated ten at a time"], 1);
+if (isSelected("update")) {
+  await compareEngines(
+    `${UPDATED} tasks on an overlay,`,
+    updated,
+    [" create → all Running", " updated ten at a time"],
+    1,
+  );
 }
-if (asked("burst")) {
-  await sideBySide(`${BURST} tasks on one host,`, burst, [" create → all Running", " its longest /_ping meanwhile"], 1);
+if (isSelected("burst")) {
+  await compareEngines(
+    `${BURST} tasks on one host,`,
+    burst,
+    [" create → all Running", " its longest /_ping meanwhile"],
+    1,
+  );
 }
-if (asked("logs")) await sideBySide("service logs, 300,000 lines of three tasks", logs, [""]);
+if (isSelected("logs")) await compareEngines("service logs, 300,000 lines of three tasks", logs, [""]);

@@ -1,14 +1,14 @@
 /**
- * Runs every check and every test and prints `N passed, N failed` last.
+ * Runs every check and every test, and prints `N passed, N failed` last.
  *
- * As many files run side by side as the processors have room for (support/concurrency.ts). Those that hold the machine to a time come
- * first, one after another, and beside them only files that mostly wait and one that only computes; then what takes longest,
- * so that the end is short.
+ * Files run in parallel, as far as idle CPU allows (support/concurrency.ts). Timing-sensitive files run first, one at a
+ * time, alongside only mostly idle files and one CPU-only file. The longest files come next, to shorten the tail of the
+ * run.
  * The unit tests of a folder share a process (support/batches.ts).
- * No test and no file takes longer than its bound (support/timeouts.ts); what hangs is named. What an interrupted run made is
- * taken down, by itself or, where it was killed, by the next.
+ * Every test and file has a timeout (support/timeouts.ts), and a test that hangs is named. An interrupted run cleans up
+ * after itself; a killed run is cleaned up by the next one.
  * A file is rerun only if all its failures are missed deadlines (support/deadline.ts), and never with `SKEIN_RERUN=0`.
- * `test/run.ts PATTERN…` runs the files whose path contains one.
+ * `test/run.ts PATTERN…` runs the files whose path contains one of the patterns.
  */
 import { globSync } from "node:fs";
 import { relative } from "node:path";
@@ -35,10 +35,10 @@ const compiled = process.env.NODE_COMPILE_CACHE ?? `${root}.cache/compiled`;
 process.env.NODE_COMPILE_CACHE = compiled;
 const patterns = process.argv.slice(2);
 
-/** Files that hold the machine to a time: beside them only files that wait, and one that needs no machine. */
+/** Timing-sensitive files. Only mostly idle files and one file without daemons may run at the same time. */
 const ALONE = ["test/e2e/failover.", "test/e2e/updates.", "test/e2e/update-matrix."];
 
-/** Files that mostly wait, for timers of real peers that nobody can shorten: a tenth to a quarter of one processor. */
+/** Mostly idle files, which wait for fixed timers of real peers. Each uses a tenth to a quarter of a CPU. */
 const WAITING = [
   "test/interop/gossip/",
   "test/interop/dockerd-manager.",
@@ -52,7 +52,7 @@ const WAITING = [
   "test/unit/runtime/output.",
 ];
 
-/** What takes longest, the longest first, all others after. */
+/** The slowest files, longest first. All other files run after them. */
 const LONGEST = [
   "test/interop/gossip/dockerd.",
   "test/interop/mixed-",
@@ -78,8 +78,8 @@ const LONGEST = [
   "test/unit/swarm/manager.",
 ];
 
-/** Unit tests that change their process, or measure it. */
-const APART = ["test/unit/engine/follow.", "test/unit/runtime/proxy.", "test/unit/runtime/registry-"];
+/** Unit tests that modify or measure their process, and so cannot share it. */
+const ISOLATED = ["test/unit/engine/follow.", "test/unit/runtime/proxy.", "test/unit/runtime/registry-"];
 
 interface Result {
   passed: number;
@@ -89,7 +89,7 @@ interface Result {
   isFinal?: boolean;
 }
 
-/** How long each file on this machine took, from its first import to its last cleaning up. */
+/** The duration of each file, from its first import to the end of its cleanup. */
 const took: { file: string; seconds: number }[] = [];
 const total: Result = { passed: 0, skipped: 0, failures: [] };
 /** Deadlines that were missed in the first run of a file. */
@@ -102,7 +102,7 @@ function add({ passed, skipped, failures }: Result): void {
   total.failures.push(...failures);
 }
 
-/** Of why a test failed, told again at the end: of a long log often no more is kept. */
+/** Lines of each failure that are repeated at the end, because often only the tail of a long log is retained. */
 const REASON_LINES = 12;
 
 const indented = (detail: string): string => detail && `\n${detail.replace(/^/gm, "       ")}`;
@@ -119,7 +119,7 @@ async function check(name: string, command: string, ...args: string[]): Promise<
   console.log(line(name, ok, performance.now() - start, ok ? "" : `${stdout}${stderr}`.trim()));
 }
 
-/** Ends all tests that run, and begins no others. */
+/** Aborts the running tests and prevents new ones from starting. */
 const stop = new AbortController();
 const owned = new URL("support/preload.ts", import.meta.url).href;
 
@@ -190,7 +190,7 @@ async function tests({ name: batch, files }: Batch, print: (text: string) => voi
   return result;
 }
 
-/** The images that so many files of labs load: made once, so that no two files do it. */
+/** Builds the images that the labs load, once and in advance, so that test files do not race to build them. */
 async function makeImages(files: number): Promise<void> {
   if (files > 1) for (const collection of collections) await archiveOf(imageCache, collection);
   if (files < 10) return;
@@ -201,12 +201,12 @@ async function makeImages(files: number): Promise<void> {
   }
 }
 
-/** One file; what it prints comes in one piece, so that several at a time can be read. */
-async function inOnePiece(file: string): Promise<Result> {
+/** Runs one file and buffers its output, so that parallel files do not interleave. */
+async function runBuffered(file: string): Promise<Result> {
   const lines: string[] = [];
   const began = performance.now();
   const result = await tests({ name: file, files: [file] }, (text) => lines.push(text));
-  // A file that had to be ended could not clean up.
+  // A file that was killed could not clean up.
   if (result.failures.length > 0) await removeLeftovers();
   const seconds = Math.round((performance.now() - began) / 1000);
   took.push({ file, seconds });
@@ -216,7 +216,7 @@ async function inOnePiece(file: string): Promise<Result> {
 
 const isOneOf = (prefixes: string[]) => (file: string) => prefixes.some((prefix) => file.startsWith(prefix));
 
-/** Those of the first prefix first, and last those of none. */
+/** Sorts batches in the order of the prefixes. Batches that match none come last. */
 function inOrder(prefixes: string[], batches: Batch[]): Batch[] {
   const rank = ({ name }: Batch) => {
     const index = prefixes.findIndex((prefix) => name.startsWith(prefix));
@@ -234,21 +234,21 @@ async function runBatch(batch: Batch): Promise<void> {
     add(await tests(batch, (text) => console.log(text)));
     return;
   }
-  const result = await inOnePiece(file);
+  const result = await runBuffered(file);
   if (result.failures.length === 0 || result.isFinal || process.env.SKEIN_RERUN === "0") add(result);
   else failed.push({ file, first: result });
 }
 
-/** Gives the next file, or none for now. */
-function turns(files: string[]): () => (() => Promise<void>) | undefined {
+/** Returns a scheduler that yields the next file, or undefined if none may start yet. */
+function scheduler(files: string[]): () => (() => Promise<void>) | undefined {
   const isAlone = isOneOf(ALONE);
   const waits = isOneOf(WAITING);
-  const isApart = isOneOf([...APART, ...WAITING, ...LONGEST]);
+  const isApart = isOneOf([...ISOLATED, ...WAITING, ...LONGEST]);
   const left = inOrder([...ALONE, ...LONGEST], batchesOf(files, isApart));
   const running = new Set<string>();
   const choose = () => {
     if (stop.signal.aborted) return undefined;
-    // Short ones, or `ALONE` would have to wait for them.
+    // Pick short files, or `ALONE` would have to wait for them.
     if (!hasImages) return left.findLast(({ name }) => name.startsWith("test/unit/"));
     const works = [...running].filter((file) => !waits(file));
     const alone = left.find(({ name }) => isAlone(name));
@@ -266,12 +266,12 @@ function turns(files: string[]): () => (() => Promise<void>) | undefined {
   };
 }
 
-/** Each is rerun once, alone, at the end. */
-async function runAgain(): Promise<void> {
+/** Reruns each file that missed a deadline once, alone, at the end. */
+async function rerunFailed(): Promise<void> {
   for (const { file, first } of failed) {
     if (stop.signal.aborted) break;
     console.log(`\n# ${file} is rerun: ${first.failures.length} missed a deadline`);
-    const second = await inOnePiece(file);
+    const second = await runBuffered(file);
     reruns++;
     missed.push(...first.failures);
     add(second);
@@ -299,10 +299,10 @@ runInBatches();
 ownLabs();
 for (const name of await removeLeftovers()) console.log(`took down the lab ${name} of a test that was killed`);
 
-/** Before all files of tests. */
+/** Jobs that start before all test files. */
 const first: (() => Promise<void>)[] = [];
 let hasImages = false;
-// Where they are to be made, mostly a wait for packages to arrive, and meanwhile there is enough to do.
+// Building the images mostly waits for package downloads, so other jobs run meanwhile.
 first.push(async () => {
   try {
     await makeImages(all.filter((file) => !file.startsWith("test/unit/")).length);
@@ -321,9 +321,9 @@ if (patterns.length === 0) {
     () => check("types of the console's page", "tsc", "--noEmit", "-p", "console"),
   );
 }
-const nextFile = turns(all);
+const nextFile = scheduler(all);
 await inLanes(() => first.shift() ?? nextFile());
-await runAgain();
+await rerunFailed();
 await removeRun(scratch);
 if (interrupted !== undefined) {
   console.log("interrupted");

@@ -1,4 +1,4 @@
-/** The Engine API without a command line, whose own start takes longer than many answers. */
+/** A direct Engine API client, because CLI startup takes longer than many requests. */
 import { Agent, request } from "node:http";
 import { performance } from "node:perf_hooks";
 import { setTimeout as delay } from "node:timers/promises";
@@ -12,7 +12,7 @@ export interface Answered {
   readonly text: string;
 }
 
-/** Throws for an answer that is no success. */
+/** Throws if the response is not a success. */
 export async function ask(host: HostSpec, method: string, path: string, body?: object): Promise<Answered> {
   const start = performance.now();
   const { promise, resolve, reject } = Promise.withResolvers<{ status: number; text: string }>();
@@ -32,7 +32,7 @@ export async function ask(host: HostSpec, method: string, path: string, body?: o
   return { ms: performance.now() - start, text };
 }
 
-/** How long a job takes, and the longest that a `/_ping` waits meanwhile. */
+/** Returns the duration of a job and the highest `/_ping` latency during it. */
 export async function watched(host: HostSpec, job: () => Promise<unknown>): Promise<{ ms: number; waited: number }> {
   let isOver = false;
   let waited = 0;

@@ -1,11 +1,14 @@
-/** An overlay of the same devices as an engine's, without any table or tracking: the most that this kernel's VXLAN carries. */
+/**
+ * An overlay with the same devices as an engine's but no nftables or conntrack: the upper bound of this kernel's VXLAN
+ * throughput.
+ */
 import { execFileSync, spawnSync } from "node:child_process";
 
 export interface FlowEnds {
-  /** Words before a command that run it at this end. */
+  /** The command prefix that runs a program at this end. */
   readonly near: readonly string[];
   readonly far: readonly string[];
-  /** The address of the far one. */
+  /** The address of the far end. */
   readonly target: string;
 }
 
@@ -16,7 +19,10 @@ function remove(): void {
   for (const side of [0, 1]) for (const part of "hsc") spawnSync("ip", ["netns", "delete", nameOf(part, side)]);
 }
 
-/** Two hosts with these addresses on a lab's switch, each with a namespace for the network and one for a container. */
+/**
+ * Creates two hosts with these addresses on a lab's bridge, each with one namespace for the network and one for a
+ * container.
+ */
 export function overlayByHand(bridge: string, addresses: readonly [string, string]): FlowEnds & Disposable {
   remove();
   for (const [side, address] of addresses.entries()) {

@@ -1,10 +1,13 @@
-/** Time that a virtual machine wanted and its host gave to others. It does not meet both sides of a comparison alike. */
+/**
+ * Measures CPU steal: time that the hypervisor gave to other guests. It does not affect both sides of a comparison
+ * equally.
+ */
 import { readFileSync } from "node:fs";
 
-/** A run that lost more of its processor time is no measurement. */
+/** A run with a larger share of stolen time is discarded. */
 export const MOST_STOLEN = 0.05;
 
-/** Of /proc/stat's first line: user, nice, system, idle, iowait, irq, softirq, steal. */
+/** Parses the first line of /proc/stat: user, nice, system, idle, iowait, irq, softirq, steal. */
 function ticks(stat: string): { wanted: number; stolen: number } {
   const [user = 0, nice = 0, system = 0, , , irq = 0, softirq = 0, stolen = 0] = stat
     .split(/\s+/, 9)
@@ -13,7 +16,7 @@ function ticks(stat: string): { wanted: number; stolen: number } {
   return { wanted: user + nice + system + irq + softirq + stolen, stolen };
 }
 
-/** Gives what tells the stolen share from now on, 0 to 1. */
+/** Returns a function that reports the stolen share since this call, from 0 to 1. */
 export function watchStolen(read = () => readFileSync("/proc/stat", "utf8")): () => number {
   const before = ticks(read());
   return () => {

@@ -1,4 +1,4 @@
-/** A node of a swarm in this process: it joins with the token and runs the real agent, which keeps nothing on disk. */
+/** An in-process swarm node. It joins with a token and runs the real agent, with in-memory state. */
 import { systemClock } from "../../src/base/time/clock.ts";
 import { type Logger, nullLogger } from "../../src/base/log.ts";
 import { Agent } from "../../src/swarm/agent/agent.ts";
@@ -13,7 +13,7 @@ const common = { clock: systemClock, log: nullLogger, signal: new AbortControlle
 export const rootOf = (addr: string, token: string): Promise<string> => downloadRoot(addr, token, common);
 
 interface Joining {
-  /** Of a manager. */
+  /** A manager's address. */
   readonly addr: string;
   readonly token: string;
   readonly rootPem: string;
@@ -21,7 +21,7 @@ interface Joining {
   readonly heard?: (nodeId: string, sessionId: string) => void;
 }
 
-/** Resolves when it has a session. */
+/** Resolves when the node has a session. */
 export async function joinAs(executor: Executor, { addr, token, rootPem, log, heard }: Joining): Promise<Agent> {
   const { certPem, keyPem, nodeId } = await requestCertificate({
     ...{ rootPem, token, ...common },

@@ -1,20 +1,22 @@
-/** Parts of a benchmark in processes of their own, asked over node's IPC: what one costs is not hidden in the other. */
+/**
+ * Runs parts of a benchmark in child processes, called over Node's IPC, so that their costs are measured separately.
+ */
 import { type ChildProcess, fork } from "node:child_process";
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { Session } from "node:inspector/promises";
 
-interface Question {
+interface IpcRequest {
   readonly id: number;
   readonly method: string;
   readonly given: unknown;
 }
-type Answer = { readonly id: number; readonly value: unknown } | { readonly id: number; readonly error: string };
+type IpcResponse = { readonly id: number; readonly value: unknown } | { readonly id: number; readonly error: string };
 
-/** What a process used so far. Times in milliseconds. */
+/** A process's resource usage so far. Times are in milliseconds. */
 export interface Usage {
   readonly cpuMs: number;
   readonly rssMb: number;
-  /** The longest that the event loop was busy since the last look. */
+  /** The highest event loop lag since the last sample. */
   readonly worstLagMs: number;
 }
 
@@ -27,7 +29,7 @@ export class Child implements AsyncDisposable {
   constructor(file: string, args: readonly string[] = []) {
     const execArgv = ["--disable-warning=ExperimentalWarning"];
     this.#process = fork(new URL(file, import.meta.url).pathname, args, { execArgv, serialization: "advanced" });
-    this.#process.on("message", (answer: Answer) => {
+    this.#process.on("message", (answer: IpcResponse) => {
       const wait = this.#waiting.get(answer.id);
       this.#waiting.delete(answer.id);
       if ("error" in answer) wait?.reject(new Error(answer.error));
@@ -50,7 +52,7 @@ export class Child implements AsyncDisposable {
     const id = this.#next++;
     const wait = Promise.withResolvers<unknown>();
     this.#waiting.set(id, wait);
-    this.#process.send({ id, method, given } satisfies Question);
+    this.#process.send({ id, method, given } satisfies IpcRequest);
     return wait.promise as Promise<T>;
   }
 
@@ -59,7 +61,7 @@ export class Child implements AsyncDisposable {
     await this.#gone;
   }
 
-  /** Lets it end by itself. */
+  /** Lets the child exit by itself. */
   async [Symbol.asyncDispose](): Promise<void> {
     if (this.#process.connected) this.#process.disconnect();
     const late = setTimeout(() => this.#process.kill("SIGKILL"), 10_000);
@@ -70,7 +72,7 @@ export class Child implements AsyncDisposable {
 
 const inspector = new Session();
 
-/** Starts a CPU profile, or writes the one that runs to a file. */
+/** Starts a CPU profile, or writes the running one to a file. */
 async function profile(file: string): Promise<void> {
   if (file === "") {
     inspector.connect();
@@ -83,15 +85,15 @@ async function profile(file: string): Promise<void> {
   inspector.disconnect();
 }
 
-/** The other side: answers until the parent goes, then runs `end`. */
+/** The child's side: serves calls until the parent disconnects, then runs `end`. */
 export function answer(methods: Record<string, (given: never) => unknown>, end: () => Promise<void>): void {
   const all: typeof methods = { profile, ...methods };
-  process.on("message", ({ id, method, given }: Question) => {
+  process.on("message", ({ id, method, given }: IpcRequest) => {
     Promise.resolve()
       .then(() => all[method]?.(given as never))
       .then(
-        (value) => process.send?.({ id, value } satisfies Answer),
-        (error) => process.send?.({ id, error: String(error?.stack ?? error) } satisfies Answer),
+        (value) => process.send?.({ id, value } satisfies IpcResponse),
+        (error) => process.send?.({ id, error: String(error?.stack ?? error) } satisfies IpcResponse),
       );
   });
   process.once("disconnect", () => void end().finally(() => process.exit(0)));
@@ -113,7 +115,7 @@ export function usage(): Usage {
   return { cpuMs: (user + system) / 1000, rssMb: Math.round(process.memoryUsage.rss() / 2 ** 20), worstLagMs };
 }
 
-/** Ids of processes whose command line has all these words. */
+/** Returns the pids of the processes whose command line contains all these arguments. */
 export function pidsOf(...words: readonly string[]): number[] {
   return readdirSync("/proc").flatMap((name) => {
     if (!/^\d+$/.test(name)) return [];

@@ -1,4 +1,4 @@
-/** Figures side by side: medians and their ratio, with the spread that tells how far to trust them. */
+/** Prints comparisons: both medians, their ratio, and the spread of the samples. */
 import { appendFileSync } from "node:fs";
 import { performance } from "node:perf_hooks";
 import { type Figure, median } from "./table.ts";
@@ -17,7 +17,7 @@ function shown(values: readonly number[]): string {
   return `${mid.toFixed(digits).padStart(8)} [${low.toFixed(digits)}–${high.toFixed(digits)}]`.padEnd(26);
 }
 
-/** One line: ours, theirs where there is one, ours / theirs. `goal`: what that should be, "≤ 0.5". */
+/** Prints one row: Skein, Docker if measured, and their ratio. `goal` is the target for the ratio, such as "≤ 0.5". */
 export function row(
   name: string,
   unit: string,
@@ -35,7 +35,7 @@ export function row(
 
 type Job = (turn: number) => Promise<number>;
 
-/** Takes turns, so that what else the machine does meets all. Gives the figures of each. */
+/** Runs the jobs round-robin, so that other load affects all equally. Returns the samples of each. */
 export async function inTurns<const Jobs extends readonly Job[]>(
   times: number,
   ...jobs: Jobs

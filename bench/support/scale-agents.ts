@@ -1,6 +1,6 @@
 /**
- * The nodes of `bench/scale.ts`, all in this process: each joins with the token, has a certificate and a connection of
- * its own and runs the real agent. Only its containers are simulated, and what it keeps on disk is kept in memory.
+ * The nodes of `bench/scale.ts`, all in this process. Each joins with the token, has its own certificate and
+ * connection, and runs the real agent. Only containers are simulated, and the agent's state is held in memory.
  */
 import { createLogger, nullLogger } from "../../src/base/log.ts";
 import type { Agent } from "../../src/swarm/agent/agent.ts";
@@ -8,11 +8,11 @@ import { joinAs, rootOf } from "./join.ts";
 import { answer, usage } from "./process.ts";
 import { IdleHost } from "./scale-host.ts";
 
-/** Nodes that join at the same time. */
-const AT_ONCE = 50;
+/** The number of nodes that join concurrently. */
+const JOIN_CONCURRENCY = 50;
 const agents: Agent[] = [];
 let registered = 0;
-/** When each node's present session began, wall milliseconds. */
+/** The start of each node's current session, in wall-clock milliseconds. */
 const sessions = new Map<string, { id: string; since: number }>();
 const log = process.env.SKEIN_BENCH_LOG
   ? createLogger((line) => process.stderr.write(`${line}\n`), "warn")
@@ -35,7 +35,7 @@ answer(
       const worker = async () => {
         while (next < count) await join(next++, managers, token, rootPem);
       };
-      await Promise.all(Array.from({ length: AT_ONCE }, worker));
+      await Promise.all(Array.from({ length: JOIN_CONCURRENCY }, worker));
     },
     registered: () => registered,
     sessionsSince: (time: number) => [...sessions.values()].filter(({ since }) => since >= time).length,

@@ -1,4 +1,4 @@
-/** A host on which containers start at once and never end. */
+/** A simulated host whose containers start immediately and never exit. */
 import { create } from "@bufbuild/protobuf";
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { type NodeDescription, NodeDescriptionSchema } from "#proto/docker/swarmkit/types_pb.js";
@@ -35,7 +35,7 @@ export class IdleHost implements Executor {
 
   setManagers(): void {}
 
-  /** As gossip would: all nodes share a process here, and one that is slow for seconds is not gone. */
+  /** Reports what gossip would: all nodes share one process here, and a node that lags for seconds is still alive. */
   isSilent(): boolean {
     return false;
   }

@@ -1,4 +1,4 @@
-/** A manager for `bench/scale.ts`: the real one, with etcd and its port, on a host that runs no tasks itself. */
+/** A real manager for `bench/scale.ts`, with etcd and its port, on a host that runs no tasks. */
 import { create } from "@bufbuild/protobuf";
 import {
   ClusterSpecSchema,
@@ -54,7 +54,7 @@ function follow(): void {
 const availability = NodeSpec_Availability.DRAIN;
 answer(
   {
-    /** `patient`: no node is taken for lost because this machine is busy with something else. */
+    /** With `patient`, no node is marked as down just because this machine is busy. */
     init: async (how?: "patient") => {
       await node.init({
         ...{ listenAddr: addr, advertiseAddr: addr, dataPathAddr: "", dataPathPort: 0, availability },
@@ -81,7 +81,7 @@ answer(
       const spec = { annotations: { name }, driverConfig: { name: "overlay" }, ipam };
       return (await node.control().createNetwork(create(NetworkSpecSchema, spec))).id;
     },
-    /** Many services at once, numbered from `first` on. */
+    /** Creates many services together, numbered from `first`. */
     createAll: async ({ first, count, replicas }: { first: number; count: number; replicas: number }) => {
       await Promise.all(
         Array.from({ length: count }, async (_, at) => {
@@ -107,10 +107,10 @@ answer(
       });
       return (await node.control().createService(spec)).id;
     },
-    /** What a console follows of an engine, at this socket. */
+    /** Serves the watch API that a console uses, on this socket. */
     serve: (path: string) => {
       const host = { hostname: addr, events: { stream: new Emitter() }, registry: { all: () => [] } };
-      // There is no engine here: of its context this is what the looks at a swarm are made of.
+      // There is no engine here. The swarm's watch topics need only this part of its context.
       const context = { clock: systemClock, log: nullLogger, swarm: () => ({ node }), ...host };
       const watch = new WatchHub(context as unknown as EngineContext, async () => []);
       const router = new Router().add(watchRoutes({ watch } as unknown as Engine));

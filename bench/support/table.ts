@@ -1,6 +1,6 @@
 /**
- * Tables of docs/benchmarks.md that `bench/run.ts` writes: between two comments, a row for each figure. Measured beside another
- * release of Docker than the machine's own, a figure gives the last column, and nothing else changes.
+ * Updates the tables in docs/benchmarks.md for `bench/run.ts`. Each table lies between two HTML comments and has one
+ * row per result. A result measured against another Docker release changes only the last column.
  */
 
 export interface Figure {
@@ -8,12 +8,12 @@ export interface Figure {
   readonly unit: string;
   readonly ours: readonly number[];
   readonly theirs: readonly number[];
-  /** What ours / theirs should be: "≤ 0.5". */
+  /** The target for the ratio, such as "≤ 0.5". */
   readonly goal?: string;
 }
 
 const COLUMNS = ["", "Skein", "Docker", "ratio", "goal"];
-const beside = (release: string) => `ratio to ${release}`;
+const ratioHeading = (release: string) => `ratio to ${release}`;
 
 export function median(values: readonly number[]): number {
   const sorted = [...values].sort((a, b) => a - b);
@@ -30,7 +30,7 @@ function cell(values: readonly number[], unit: string): string {
   return `${rounded(middle, middle)} ${unit}${low === high ? "" : ` [${low}–${high}]`}`;
 }
 
-/** The goal, and whether it was missed. */
+/** Formats the goal and marks it if it was missed. */
 function judged(goal: string, ratio: number): string {
   const limit = Number(goal.slice(1));
   const reached = goal.startsWith("≤") ? ratio <= limit : ratio >= limit;
@@ -55,8 +55,8 @@ const read = (row: string): string[] =>
     .map((text) => text.trim());
 
 /**
- * The page with these figures in the table of their group: in place of those of the same name, or behind all others.
- * `release`: the Docker beside which they were measured, where it is another than the one of the third column.
+ * Returns the page with these results in their group's table, replacing rows of the same name and appending the others.
+ * `release` names the Docker that they were compared with, if it is not the one in the third column.
  */
 export function withFigures(page: string, group: string, figures: readonly Figure[], release?: string): string {
   const [begin, end] = [`<!-- bench ${group} -->\n`, `<!-- end of bench ${group} -->`];
@@ -67,7 +67,7 @@ export function withFigures(page: string, group: string, figures: readonly Figur
     .split("\n")
     .filter((row) => row.startsWith("|"))
     .map(read);
-  const other = release === undefined ? head[COLUMNS.length] : beside(release);
+  const other = release === undefined ? head[COLUMNS.length] : ratioHeading(release);
   const isSame = other === head[COLUMNS.length];
   const table = new Map(rows.map((row) => [row[0] ?? "", isSame ? row : row.slice(0, COLUMNS.length)]));
   for (const figure of figures) {

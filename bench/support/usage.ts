@@ -1,8 +1,11 @@
-/** What an engine takes: all processes in the PID namespace of its host's first one. Containers have namespaces of their own. */
+/**
+ * An engine's resource usage: that of all processes in its host's PID namespace. Containers have their own namespaces
+ * and are excluded.
+ */
 import { readdirSync, readFileSync, readlinkSync } from "node:fs";
 import { setTimeout as delay } from "node:timers/promises";
 
-/** A file of /proc for each of them. */
+/** Reads one /proc file of each such process. */
 function filesOf(init: number, name: string): string[] {
   const namespaceOf = (pid: number | string) => readlinkSync(`/proc/${pid}/ns/pid`);
   const host = namespaceOf(init);
@@ -11,7 +14,7 @@ function filesOf(init: number, name: string): string[] {
     try {
       return namespaceOf(pid) === host ? [readFileSync(`/proc/${pid}/${name}`, "utf8")] : [];
     } catch {
-      // It ended meanwhile.
+      // The process has exited.
       return [];
     }
   });
@@ -20,13 +23,13 @@ function filesOf(init: number, name: string): string[] {
 const total = (init: number, field: RegExp): number =>
   filesOf(init, "smaps_rollup").reduce((sum, text) => sum + Number(field.exec(text)?.[1] ?? 0), 0) / 1024;
 
-/** Each process with its share of what it has in common with others, those of the lab's other hosts too. */
+/** Total PSS, which divides shared pages among all processes that map them, including those of other lab hosts. */
 export const engineMb = (init: number): number => total(init, /^Pss:\s+(\d+) kB/m);
 
-/** Each with all of it, as on a machine of its own. The C library, 2 MB, counts for each. */
+/** Total RSS, as on a dedicated machine. The C library (2 MB) is counted for each process. */
 export const loneEngineMb = (init: number): number => total(init, /^Rss:\s+(\d+) kB/m);
 
-/** Processor time until now, ms. After the name in `stat`, its 12th and 13th field count hundredths of seconds. */
+/** CPU time so far, in ms. Fields 12 and 13 after the name in `stat` are in hundredths of a second. */
 export function engineMs(init: number): number {
   const ticks = filesOf(init, "stat").flatMap((text) =>
     text
@@ -37,7 +40,7 @@ export function engineMs(init: number): number {
   return 10 * ticks.reduce((sum, each) => sum + Number(each), 0);
 }
 
-/** Percent of one processor during the next `ms`. */
+/** CPU usage during the next `ms`, in percent of one CPU. */
 export async function engineShare(init: number, ms: number): Promise<number> {
   const before = engineMs(init);
   await delay(ms);

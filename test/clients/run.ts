@@ -1,9 +1,10 @@
 /**
- * What people do with Docker's clients, done by the clients themselves: `npm run test:clients`. Prints for each client of this
- * machine how many of its steps work, and names those that do not.
+ * Runs common workflows with Docker's real clients: `npm run test:clients`. For each installed client, it prints how
+ * many steps pass and lists the failures.
  *
- * It brings up a host of its own; `SKEIN_CONTROL=1` puts the real Docker Engine in the place of Skein's, and an address
- * (`npm run test:clients -- unix:///run/docker.sock`) asks an engine that is there: one without containers, in no swarm.
+ * It starts its own lab host. `SKEIN_CONTROL=1` runs Docker Engine instead of Skein. With an address (`npm run
+ * test:clients -- unix:///run/docker.sock`) it uses an existing engine, which must have no containers and be in no
+ * swarm.
  */
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -33,7 +34,7 @@ async function address(): Promise<string> {
   return `unix://${hostOf(lab, "host").host.socket}`;
 }
 
-/** Each step is a line of shell, as a person types it: `$docker` and `$compose` are the client. */
+/** Each step is a shell command in which `$docker` and `$compose` stand for the client. */
 async function steps(client: string, env: NodeJS.ProcessEnv, all: readonly Step[]): Promise<Tally> {
   const failures: string[] = [];
   for (const [line, expected] of all) {
@@ -46,17 +47,17 @@ async function steps(client: string, env: NodeJS.ProcessEnv, all: readonly Step[
 }
 
 async function python(env: NodeJS.ProcessEnv): Promise<Tally | undefined> {
-  // Debian's own interpreter: the SDK is a package of the system.
+  // Use Debian's interpreter, because the SDK is a system package.
   const interpreter = "/usr/bin/python3";
   const found = await run([interpreter, "-c", "import docker; print(docker.__version__)"]).catch(() => undefined);
   if (found?.code !== 0) return undefined;
   const script = join(import.meta.dirname, "steps.py");
   const { stdout, stderr } = await run([interpreter, script], { env, timeoutMs: 120_000 });
-  const told = stdout.split("\n").filter(Boolean);
-  const ended = told.at(-1) === "end";
-  if (ended) told.pop();
-  const failures = told.filter((line) => !line.startsWith("ok "));
-  const passed = told.length - failures.length;
+  const reported = stdout.split("\n").filter(Boolean);
+  const ended = reported.at(-1) === "end";
+  if (ended) reported.pop();
+  const failures = reported.filter((line) => !line.startsWith("ok "));
+  const passed = reported.length - failures.length;
   if (!ended) failures.push(`it ended early: ${stderr.trim().split("\n").at(-1)}`);
   return { client: `docker-py ${found.stdout.trim()}`, passed, failures };
 }

@@ -1,4 +1,4 @@
-"""What scripts ask by docker-py of the engine at DOCKER_HOST: one line a step, "ok NAME" or "NAME: why not"."""
+"""Common docker-py calls against the engine at DOCKER_HOST. Prints one line per step: "ok NAME" or "NAME: reason"."""
 import docker
 
 client = docker.from_env()
@@ -8,7 +8,7 @@ def step(name, work):
     try:
         result = work()
         print(f"ok {name}" if result in (None, True) else f"{name}: {result!r}", flush=True)
-    except Exception as error:  # a step that fails keeps no other from its turn
+    except Exception as error:  # a failed step does not stop the others
         print(f"{name}: {str(error).splitlines()[0] if str(error) else repr(error)}", flush=True)
 
 

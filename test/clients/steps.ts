@@ -1,6 +1,6 @@
-/** What the command lines are asked, and what they must say. */
+/** The commands that each CLI runs, and their expected output. */
 
-/** A line of shell and what its output has; it must end with 0. */
+/** A shell command, which must exit with 0, and a pattern for its output. */
 export type Step = readonly [line: string, expected: RegExp];
 
 const any = /^/;
@@ -48,7 +48,7 @@ export const dockerSteps: readonly Step[] = [
   ["$docker service rm cs && $docker swarm leave --force", /left the swarm/],
 ];
 
-/** The Dockerfile of what is built; beside it lies the file. */
+/** The Dockerfile for the build steps. `file` is in the same directory. */
 export const dockerfile = `FROM alpine
 COPY file /file
 RUN echo "made of $(cat /file)" >/what

@@ -1,4 +1,7 @@
-/** What runs on users' hosts beside Skein: Docker, other engines, systemd's resolver and network manager, firewalld. */
+/**
+ * Skein alongside other software on users' hosts: Docker, other engines, systemd-resolved, systemd-networkd and
+ * firewalld.
+ */
 import assert from "node:assert/strict";
 import type { Socket } from "node:dgram";
 import { after, before, test } from "node:test";
@@ -14,7 +17,7 @@ let site: Site;
 let machine: Machine;
 let server: Socket;
 
-/** The company's name server, which alone knows its names. */
+/** A corporate DNS server, the only one that knows the intranet's names. */
 async function nameServer(): Promise<Socket> {
   using ns = openNetNs(site.gateway.netns);
   const socket = await udpSocketIn(ns, site.gateway.address, 53);
@@ -57,7 +60,7 @@ after(async () => {
   await site?.[Symbol.asyncDispose]();
 });
 
-test("Docker runs: Skein leaves it alone until it is told to take over, and never runs beside it", async () => {
+test("a running Docker is left alone until the operator switches, and the two never run together", async () => {
   const { code, stdout, stderr } = await install(machine);
   assert.equal(code, 0, `${stdout}${stderr}`);
   const said = `${stdout}${stderr}`;
@@ -76,7 +79,7 @@ test("Docker runs: Skein leaves it alone until it is told to take over, and neve
   }
 });
 
-test("Docker as a snap, as Ubuntu's installer offers it, is Docker, too", async () => {
+test("Docker installed as a snap, as Ubuntu's installer offers, is detected too", async () => {
   const unit = "snap.docker.dockerd.service";
   await sh(`apt-get purge -y skein
 sed 's/^Requires=docker.socket/Type=notify/; s/-H fd:\\/\\//-H unix:\\/\\/\\/run\\/docker.sock/' \\
@@ -106,7 +109,7 @@ ln -sfn /run/other/engine.sock /run/docker.sock`);
   assert.match(await sh("docker ps"), /CONTAINER ID/);
 });
 
-test("systemd-resolved: containers know the names that only the company's server knows", async () => {
+test("systemd-resolved: containers resolve names that only the corporate DNS server knows", async () => {
   assert.match(await sh("cat /etc/resolv.conf"), /^nameserver 127\.0\.0\.53$/m);
   await sh(boxImage);
   await sh(`docker network create own
@@ -116,7 +119,7 @@ for network in bridge own; do docker run -d --name on-$network --network $networ
   for (const container of ["on-bridge", "on-own"]) assert.equal(await found(container), INTRANET, container);
 });
 
-test("systemd-networkd is restarted: no routing rule, route or address of ours is gone for a moment", async () => {
+test("systemd-networkd is restarted: none of Skein's routing rules, routes or addresses disappears, even briefly", async () => {
   await sh(`docker swarm init --advertise-addr ${machine.address}
 docker service create --quiet --name web -p 8080:80 --no-resolve-image box:1 httpd -f -p 80`);
   const all = "ip rule; ip route; ip -4 -br address";

@@ -1,6 +1,6 @@
 /**
- * The first hour on fresh machines, by the commands of docs/install.md only: install, run, a swarm of two, a reboot, an
- * upgrade, one that fails, removal.
+ * The package's life cycle on fresh machines, using only the commands in docs/install.md: install, run, a two-node
+ * swarm, a reboot, an upgrade, a failed upgrade and removal.
  */
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
@@ -23,8 +23,8 @@ async function until(what: string, seconds: number, attempt: () => Promise<boole
   }
 }
 
-/** A database: it ends well by the signal of its image, and only by that. */
-const patient = `sh -c 'trap "echo done >/data/end; exit 0" INT; trap "echo killed >/data/end" TERM; while :; do sleep 0.2; done'`;
+/** Simulates a database that shuts down cleanly only on its image's stop signal. */
+const graceful = `sh -c 'trap "echo done >/data/end; exit 0" INT; trap "echo killed >/data/end" TERM; while :; do sleep 0.2; done'`;
 
 before(async () => {
   packageOf(version);
@@ -69,7 +69,7 @@ test("a swarm of two", async () => {
   await one.run(
     "docker run -d --name fixed --restart always --network net --ip 10.0.1.200 --stop-timeout 1 box:1 sleep 1000d",
   );
-  await one.run(`docker run -d --name database --restart on-failure -v data:/data box:1 ${patient}`);
+  await one.run(`docker run -d --name database --restart on-failure -v data:/data box:1 ${graceful}`);
   await one.run("docker run -d --name stopped --restart unless-stopped --stop-timeout 0 box:1 sleep 1000d");
   await one.run("docker stop stopped");
   const binds = "-v /var/run/docker.sock:/docker.sock -v /run/agent:/state";
@@ -77,7 +77,7 @@ test("a swarm of two", async () => {
   await until("two tasks run", 60, async () => /2\/2/.test(await one.run("docker service ls")));
   for (const machine of [one, two]) {
     const answer = (await two.attempt(`busybox wget -qO- http://${machine.address}:8080/`)).stderr;
-    assert.match(answer, /404 Not Found/, "it answers, and has no page");
+    assert.match(answer, /404 Not Found/, "the server responds, with no page");
   }
 });
 
@@ -98,9 +98,9 @@ test("a restart of the daemon leaves the containers alone", async () => {
   await agentIsServed();
 });
 
-test("a reboot: each container gets its own signal and grace, and what should run runs again", async () => {
+test("a reboot: each container gets its stop signal and grace period, and restart policies apply", async () => {
   const took = await one.powerOff();
-  assert.ok(took < 45_000, `${Math.round(took / 1000)} s until it is off`);
+  assert.ok(took < 45_000, `${Math.round(took / 1000)} s to shut down`);
   assert.equal(one.read(data), "done\n", "the database ended by its own signal");
   await one.boot();
   await until("the containers run again", 60, async () => {
@@ -119,7 +119,7 @@ test("a power cut: a container finds its own address on an overlay network free"
   await until("it runs with it", 120, async () => (await one.attempt(address)).stdout === "running 10.0.1.200\n");
 });
 
-test("an upgrade goes on with the containers, and one that fails with the old version", async () => {
+test("an upgrade keeps containers running, and a failed one restores the old version", async () => {
   const pid = "docker inspect -f '{{.State.Pid}}' database";
   const before = await one.run(pid);
   repacked("9.0.0");
@@ -142,8 +142,8 @@ test("an upgrade goes on with the containers, and one that fails with the old ve
   await agentIsServed();
 });
 
-test("removal: the containers end, their data stays unless it is asked for", async () => {
-  // Containers go on without the daemon, and it ends them all the same.
+test("removal: containers stop, and their data stays unless deletion is requested", async () => {
+  // Containers outlive the daemon, and removing the package must still stop them.
   await two.run("systemctl stop skeind");
   assert.notEqual((await two.attempt("pgrep -f '[c]ontainerd-shim'")).stdout, "");
   await two.run(documented("apt-get purge skein").concat(" -y"), { env: { DEBIAN_FRONTEND: "noninteractive" } });
@@ -152,7 +152,7 @@ test("removal: the containers end, their data stays unless it is asked for", asy
   assert.ok(existsSync(join(two.root, "var/lib/skein/engine-id")));
 });
 
-test("removal with the data: what is mounted in it is not deleted, and named", async () => {
+test("removal with the data: mounts inside it are reported and not deleted", async () => {
   await one.run(`mkdir /srv/photos /var/lib/skein/mine; echo one >/srv/photos/one; mount --bind /srv/photos /var/lib/skein/mine
 docker volume create -o type=none -o o=bind -o device=/srv/photos photos
 docker run -d --name album -v photos:/photos box:1 sleep 1000d

@@ -1,4 +1,7 @@
-/** `npm install -g` of the package and of a git address, each into a place of its own, used from another folder. */
+/**
+ * Runs `npm install -g` on the package and on a git URL, each with its own prefix, and uses them from another
+ * directory.
+ */
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
 import { chmodSync, chownSync, cpSync, existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
@@ -15,19 +18,19 @@ const SUBNET = "10.63.12.0/24";
 const NOBODY = 65_534;
 process.env.SKEIN_LAB_OFFLINE = "1";
 const dir = mkdtempSync(join(tmpdir(), "skein-npm-"));
-const elsewhere = join(dir, "elsewhere");
-mkdirSync(elsewhere);
+const otherDir = join(dir, "elsewhere");
+mkdirSync(otherDir);
 after(() => rmSync(dir, { recursive: true, force: true }));
 
 function run(command: string, ...args: string[]): string {
-  // Not what an npm has told that runs these tests.
+  // Drop the variables of the npm process that runs these tests.
   const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith("npm_")));
-  const { status, stdout, stderr, error } = spawnSync(command, args, { cwd: elsewhere, env, encoding: "utf8" });
+  const { status, stdout, stderr, error } = spawnSync(command, args, { cwd: otherDir, env, encoding: "utf8" });
   assert.equal(status, 0, `${command} ${args.join(" ")}: ${error ?? `${stdout}${stderr}`}`);
   return stdout;
 }
 
-/** Gives the directory of its programs. */
+/** Returns the installation's bin directory. */
 function installed(name: string, what: string): string {
   const prefix = join(dir, name);
   run("npm", "install", "--global", "--prefer-offline", `--prefix=${prefix}`, what);
@@ -149,5 +152,5 @@ test("installing another commit replaces the build; a user who cannot write to i
 
 test("so does the file that `npm pack` makes of a git address", needsGit, () => {
   const { url, head } = repository();
-  assertVersions(installed("packed", join(elsewhere, run("npm", "pack", "--silent", url).trim())), head);
+  assertVersions(installed("packed", join(otherDir, run("npm", "pack", "--silent", url).trim())), head);
 });

@@ -1,4 +1,7 @@
-/** Clones and new addresses with Docker's nodes, and clones that replace their originals. Runs with `SKEIN_CLONES=1`. */
+/**
+ * Cloned hosts and address changes with Docker nodes, and clones that replace their originals. Runs with
+ * `SKEIN_CLONES=1`.
+ */
 import assert from "node:assert/strict";
 import { after, before, describe, test } from "node:test";
 import { eventually, soonStable, TestLab } from "../support/lab.ts";

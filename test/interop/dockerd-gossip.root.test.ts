@@ -1,4 +1,6 @@
-/** Our node in a real dockerd's swarm, with the keys it got there: both see each other's endpoints by gossip. */
+/**
+ * A Skein node in a real dockerd's swarm, using that swarm's gossip keys. Each side must learn the other's endpoints.
+ */
 import assert from "node:assert/strict";
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -81,7 +83,7 @@ describe("gossip with a real dockerd", { skip, timeout: 120_000 }, () => {
     assert.equal(peer.vtep, manager.address);
   });
 
-  it("believes our container, and resolves its name", async () => {
+  it("accepts our container's record and resolves its name", async () => {
     const key = "a".repeat(64);
     const endpoint = { name: "ours", endpointIp: "10.0.1.77" };
     const peer = {
@@ -96,7 +98,7 @@ describe("gossip with a real dockerd", { skip, timeout: 120_000 }, () => {
       toBinary(EndpointRecordSchema, create(EndpointRecordSchema, endpoint)),
     );
     gossip.createEntry(PEER_TABLE, network, key, toBinary(PeerRecordSchema, create(PeerRecordSchema, peer)));
-    const answer = await eventually("their resolver knows ours", async () => {
+    const answer = await eventually("Docker resolves our container", async () => {
       const text = await manager.docker("exec", "theirs", "nslookup", "ours", "127.0.0.11");
       return text.includes("10.0.1.77") && text;
     });
@@ -105,7 +107,7 @@ describe("gossip with a real dockerd", { skip, timeout: 120_000 }, () => {
     gossip.deleteEntry(PEER_TABLE, network, key);
   });
 
-  it("takes its container back", async () => {
+  it("withdraws its container's records", async () => {
     await manager.docker("rm", "--force", "theirs");
     await eventually("the records are gone", async () =>
       [ENDPOINT_TABLE, PEER_TABLE].every((table) =>

@@ -1,4 +1,4 @@
-/** Our worker under a real dockerd's manager. */
+/** A Skein worker under a real dockerd manager. */
 import assert from "node:assert/strict";
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -59,7 +59,7 @@ describe("a real dockerd as manager", { skip, timeout: 240_000 }, () => {
     rmSync(stateDir, { recursive: true, force: true });
   });
 
-  it("refuses what is not a token, and hears the manager refuse a wrong one", async () => {
+  it("rejects a malformed token, and reports the manager's refusal of a wrong one", async () => {
     await assert.rejects(join_("nonsense"), { message: "invalid join token", code: "invalid" });
     const wrong = token.replace(/.$/, (last) => (last === "a" ? "b" : "a"));
     await assert.rejects(join_(wrong), {
@@ -121,7 +121,7 @@ describe("a real dockerd as manager", { skip, timeout: 240_000 }, () => {
     await docker("service", "rm", "vault");
   });
 
-  it("tells why a task failed or was refused", async () => {
+  it("reports why a task failed or was refused", async () => {
     await service("broken", ["--restart-condition", "none"], "fail", "7");
     await state("broken", /^Failed .*\|"task: non-zero exit \(7\)"$/);
     await service("unwanted", ["--restart-condition", "none"], "reject");
@@ -138,7 +138,7 @@ describe("a real dockerd as manager", { skip, timeout: 240_000 }, () => {
     assert.deepEqual(script.calls, ["prepare", "start", "wait", "shutdown", "remove", "close"]);
   });
 
-  it("gets an address on an attachable network and gives it back", async () => {
+  it("gets an address on an attachable network and releases it", async () => {
     await docker("network", "create", "--driver", "overlay", "--attachable", "side");
     await docker("network", "create", "--driver", "overlay", "closed");
     const request = { addresses: [], containerId: "0123abcd" };
@@ -160,7 +160,7 @@ describe("a real dockerd as manager", { skip, timeout: 240_000 }, () => {
     await docker("network", "rm", "closed");
   });
 
-  it("takes up its tasks after a restart, with no manager there", async () => {
+  it("recovers its tasks after a restart while the manager is down", async () => {
     const before = await scripted("web");
     await node[Symbol.asyncDispose]();
     assert.ok(!before.calls.includes("shutdown"));
@@ -174,7 +174,7 @@ describe("a real dockerd as manager", { skip, timeout: 240_000 }, () => {
     assert.deepEqual(again.calls, ["wait"]);
   });
 
-  it("comes back when the manager does, and tells what happened meanwhile", async () => {
+  it("reconnects when the manager returns, and reports what happened meanwhile", async () => {
     (await scripted("web")).exit(3);
     await manager.startDaemon();
     await eventually(
@@ -211,7 +211,7 @@ describe("a real dockerd as manager", { skip, timeout: 240_000 }, () => {
     await state("web", /^Running/);
   });
 
-  it("stays a worker when promoted, and goes on working", async () => {
+  it("stays a worker when promoted, and keeps working", async () => {
     await docker("node", "promote", hostname);
     await docker("service", "update", "--detach", "--force", "web");
     await state("web", /^Shutdown/);
@@ -231,7 +231,7 @@ describe("a real dockerd as manager", { skip, timeout: 240_000 }, () => {
       async () => (await docker("node", "inspect", "-f", "{{.Status.State}}", nodeId)) === "down" || undefined,
       40_000,
     );
-    // By force: to its managers it is a promoted node that never came, which Docker does not let demote.
+    // Force is needed: Docker refuses to demote a promoted node that never joined Raft.
     await docker("node", "rm", "--force", nodeId);
   });
 });

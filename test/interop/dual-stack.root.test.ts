@@ -1,7 +1,7 @@
 /**
- * What a Skein host does beyond the real Docker Engine beside it: an overlay network with IPv6, which Docker knows in IPv4
- * only, and published ports with labels, of which it knows nothing. Nobody is told of what cannot be reached, nor opens what
- * was to be closed.
+ * Skein features in a swarm with a Docker host that lacks them: an overlay network with IPv6, which Docker sees as IPv4
+ * only, and published ports with labels. No host may be given an unreachable address, or open a port that should stay
+ * closed.
  */
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
@@ -23,14 +23,15 @@ after(async () => {
   await lab?.[Symbol.asyncDispose]();
 });
 
-async function beside(host: string, container: string, ...command: string[]): Promise<string> {
+async function inNetworkOf(host: string, container: string, ...command: string[]): Promise<string> {
   const key = await lab.ok(host, "inspect", "--format", "{{.NetworkSettings.SandboxKey}}", container);
   return (await lab.in(host, "nsenter", `--net=${key}`, ...command)).stdout;
 }
 
 /**
- * Docker's agent may take up a task before the address of its load balancer on the task's network, which it was told
- * earlier, while it still makes its ingress network; it gives up then, after 20 s. It does so under its own managers too.
+ * Docker's agent may process a task before its load balancer's address on the task's network, although that was sent
+ * earlier, while it is still creating its ingress network. It then gives up after 20 s. This also happens under
+ * Docker's own managers.
  */
 async function started(host: string): Promise<boolean> {
   const name = `on-${host}`;
@@ -42,7 +43,7 @@ async function started(host: string): Promise<boolean> {
   return false;
 }
 
-test("IPv4 goes both ways, IPv6 is not promised where it does not", async () => {
+test("IPv4 works in both directions, and IPv6 is not advertised where it does not work", async () => {
   const subnets = ["--subnet", "10.41.0.0/24", "--subnet", "fd00:41::/64"];
   await lab.ok("skein", "network", "create", "--driver", "overlay", "--attachable", "--ipv6", ...subnets, "dual");
   const format = "{{.NetworkSettings.Networks.dual.IPAddress}} {{.NetworkSettings.Networks.dual.GlobalIPv6Address}}";
@@ -62,7 +63,7 @@ test("IPv4 goes both ways, IPv6 is not promised where it does not", async () => 
       return code === 0;
     });
   }
-  const ask = (...question: string[]) => beside("skein", "on-skein", "dig", "+short", "@127.0.0.11", ...question);
+  const ask = (...question: string[]) => inNetworkOf("skein", "on-skein", "dig", "+short", "@127.0.0.11", ...question);
   assert.equal((await ask("on-docker", "A")).trim(), addresses.docker);
   assert.equal((await ask("on-docker", "AAAA")).trim(), "");
   assert.match(await ask("on-skein", "AAAA"), /^fd00:41::/);
@@ -72,7 +73,7 @@ test("a service's address in IPv6 leads to the tasks that have one; its IPv4 add
   const create = ["service", "create", "-d", "-q", "--no-resolve-image", "--mode", "global", "--network", "dual"];
   await lab.ok("skein", ...create, "--name", "both", "skein/hello");
   const ask = async (type: string, name: string) =>
-    (await beside("skein", "on-skein", "dig", "+short", "@127.0.0.11", name, type)).split("\n").filter(Boolean);
+    (await inNetworkOf("skein", "on-skein", "dig", "+short", "@127.0.0.11", name, type)).split("\n").filter(Boolean);
   await eventually("two tasks", async () => (await ask("A", "tasks.both")).length === 2, 90_000);
   const [task, ...others] = await ask("AAAA", "tasks.both");
   const [vip, ...more] = await ask("AAAA", "both");
@@ -91,7 +92,7 @@ test("a service's address in IPv6 leads to the tasks that have one; its IPv4 add
   await lab.ok("skein", "service", "rm", "both");
 });
 
-test("a port with an address is told to no Docker host, nor given a task there", async () => {
+test("a port with an address is not sent to Docker hosts, which get none of its tasks", async () => {
   const label = ["--label", "skein.publish.address=127.0.0.1", "--publish", "8103:80"];
   const create = ["service", "create", "-d", "-q", "--no-resolve-image", "--replicas", "2"];
   await lab.ok("skein", ...create, "--name", "inner", ...label, "skein/hello");
@@ -99,9 +100,9 @@ test("a port with an address is told to no Docker host, nor given a task there",
   const code = async (host: string, place: string) =>
     (await lab.in(host, "curl", "-s", "-o", "/dev/null", "-m", "3", `http://${place}/`)).code;
   await eventually("the bound port on the Skein host", async () => (await code("skein", "127.0.0.1:8103")) === 0);
-  // Whether Docker's own mesh works is the kernel's matter (IPVS); what it was told is not.
+  // Docker's mesh works only on a kernel with IPVS, but the configuration that it received can always be checked.
   const known = await eventually("Docker knows both services", async () => {
-    const told = await lab.try(
+    const inspected = await lab.try(
       "docker",
       "network",
       "inspect",
@@ -110,7 +111,7 @@ test("a port with an address is told to no Docker host, nor given a task there",
       "{{json .Services}}",
       "ingress",
     );
-    return /"inner":/.test(told.stdout) && told.stdout.includes("Publish: 8104") && told.stdout;
+    return /"inner":/.test(inspected.stdout) && inspected.stdout.includes("Publish: 8104") && inspected.stdout;
   });
   assert.ok(!known.includes("8103"), known);
   const refused = 7;

@@ -1,6 +1,6 @@
 /**
- * Hosts that reach each other by IPv6, one of them with the real Docker Engine. Before release 25 it makes tunnels over IPv4 only:
- * it gets no task that would be alone on its network, and whoever asks is told why. A newer one takes part.
+ * Hosts connected over IPv6, one of them running Docker Engine. Before release 25, Docker creates tunnels over IPv4
+ * only, so it gets no task that would be isolated on its network, and the reason is reported. Newer releases take part.
  */
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
@@ -37,7 +37,7 @@ test("a service on an overlay network runs where it can reach the others", async
   const docker = canTunnel
     ? /^docker\|Running/
     : /^docker\|Pending .*\(network plain: tunnels over IPv6 missing on 1 node\)/;
-  await eventually("a task runs, and the other one's state is told", async () => {
+  await eventually("a task runs, and the other one's state is reported", async () => {
     const shown = await tasks();
     return shown.some((task) => /^skein\|Running/.test(task)) && shown.some((task) => docker.test(task));
   });

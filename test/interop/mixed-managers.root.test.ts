@@ -1,6 +1,6 @@
 /**
- * Three managers of Skein with a real Docker Engine as their worker: it joins through one that does not lead, and follows
- * the lead when that changes hands, as it would with its own managers.
+ * Three Skein managers with a Docker Engine worker. The worker joins through a follower and follows leadership changes,
+ * as it would with Docker's managers.
  */
 import assert from "node:assert/strict";
 import { after, before, describe, it } from "node:test";
@@ -36,7 +36,7 @@ describe("a real Docker Engine under three managers of Skein", { skip: dockerdMi
   };
   const leader = (among: readonly string[]) =>
     eventually(
-      "somebody leads",
+      "a leader is elected",
       async () => (await nodes(among[0] ?? "")).find((line) => line.endsWith(" Ready Leader"))?.split(" ")[0],
     );
   const ready = (host: string) =>
@@ -68,7 +68,7 @@ describe("a real Docker Engine under three managers of Skein", { skip: dockerdMi
     await lab?.[Symbol.asyncDispose]();
   });
 
-  it("joins through a manager that does not lead", async () => {
+  it("joins through a follower", async () => {
     const token = await lab.ok("m2", "swarm", "join-token", "-q", "worker");
     await lab.ok("docker", "swarm", "join", "--token", token, "--advertise-addr", address("docker"), address("m2"));
     await ready("m1");
@@ -88,13 +88,14 @@ describe("a real Docker Engine under three managers of Skein", { skip: dockerdMi
     await running("m3", "stays", 1);
   });
 
-  it("has containers on attachable networks, whichever manager it asks for an address", async () => {
+  it("has containers on attachable networks, whichever manager allocates the address", async () => {
     const network = ["network", "create", "--driver", "overlay", "--attachable", "--subnet", "10.30.7.0/24", "shared"];
     await lab.ok("m1", ...network);
     const address = (host: string, name: string) =>
       lab.ok(host, "inspect", "--format", '{{(index .NetworkSettings.Networks "shared").IPAddress}}', name);
     await lab.ok("m3", "run", "-d", "--name", "theirs", "--network", "shared", "skein/box", "sleep", "1000000");
-    // The real engine's own race with its balancer's address, which it was told of before, can still be lost on a busy machine.
+    // On a busy machine, Docker can still lose its internal race for the load balancer address that it has already
+    // received.
     await eventually("the real engine attaches", async () => {
       const run = ["run", "-d", "--name", "ran", "--network", "shared", "skein/box", "sleep", "1000000"];
       const { code, stderr } = await lab.try("docker", ...run);
@@ -113,23 +114,23 @@ describe("a real Docker Engine under three managers of Skein", { skip: dockerdMi
       });
     }
     await lab.ok("docker", "network", "disconnect", "shared", "joined");
-    // Given back: another one can have it at once.
+    // The address was released, so another container can use it immediately.
     await lab.ok("docker", "network", "connect", "--ip", "10.30.7.77", "shared", "joined");
     await lab.ok("docker", "rm", "-f", "ran", "joined");
     await lab.ok("m3", "rm", "-f", "theirs");
     await eventually(
-      "nobody has the network any more",
+      "no host has the network any more",
       async () => (await lab.try("m2", "network", "rm", "shared")).code === 0,
     );
   });
 
-  it("follows the lead when the leader is killed; its task runs on, and it takes new ones", async () => {
+  it("follows the new leader when the old one is killed; its task keeps running, and it takes new ones", async () => {
     const before = await containers("stays");
     const old = await leader(managers);
     const rest = managers.filter((host) => host !== old);
     await killDaemon(lab, old);
     const began = Date.now();
-    const next = await eventually("another leads", async () => {
+    const next = await eventually("a new leader is elected", async () => {
       const found = await leader(rest);
       return found !== old && found;
     });
@@ -146,13 +147,13 @@ describe("a real Docker Engine under three managers of Skein", { skip: dockerdMi
     await eventually("the old leader is back", async () => (await nodes(old)).includes(`${old} Ready Reachable`));
   });
 
-  it("waits without a quorum, keeps its tasks, and goes on with it", async () => {
+  it("waits without a quorum, keeps its tasks, and resumes when the quorum returns", async () => {
     const before = await containers("stays");
     const lead = await leader(managers);
     const gone = managers.filter((host) => host !== lead);
     for (const host of gone) await killDaemon(lab, host);
     await eventually(
-      "nobody leads",
+      "there is no leader",
       async () => (await lab.try(lead, "service", "scale", "--detach", "stays=3")).code !== 0,
     );
     assert.deepEqual(await containers("stays"), before);
@@ -173,7 +174,7 @@ describe("a real Docker Engine under three managers of Skein", { skip: dockerdMi
       lab.ok(host, "node", "inspect", "--format", "{{.Description.TLSInfo.TrustRoot}}", "docker");
     const old = await root("m1");
     await lab.ok("m1", "swarm", "ca", "--rotate", "--quiet");
-    // m2 follows: what it shows is a moment behind the leader.
+    // m2 is a follower, so it lags slightly behind the leader.
     await eventually("m2 shows the new root", async () => (await root("m2")) !== old);
     await ready("m2");
   });

@@ -1,4 +1,4 @@
-/** A host that is asked, and how: lines of shell in its namespaces, with its engine up, then down, then up again. */
+/** Runs a row's shell steps in a host's namespaces, stopping and restarting its engine where the row requires it. */
 import { mkdirSync, renameSync } from "node:fs";
 import { join } from "node:path";
 import { messageOf } from "../../src/base/errors.ts";
@@ -16,13 +16,13 @@ export interface Place {
   readonly host: string;
   /** A directory for the rows' own files. */
   readonly scratch: string;
-  /** Where the host's files lie while they are moved. */
+  /** The host's data root while it is moved. */
   moved?: string | undefined;
 }
 
 export type Answer = string;
 
-/** An image with files where volumes are mounted, by the name "seeded". */
+/** Creates the image "seeded", which has files at the volume mount point. */
 export async function prepare(place: Place): Promise<void> {
   mkdirSync(place.scratch, { recursive: true });
   const files = "mkdir -p /data/sub; echo image >/data/conf; head -c 3000000 /dev/urandom >/data/big";
@@ -30,7 +30,7 @@ export async function prepare(place: Place): Promise<void> {
   if ((await shell(place, script)) !== "seed") throw new Error(`no image on ${place.host}`);
 }
 
-/** What the last of a row's steps says, in one line. */
+/** Runs a row's steps and returns the last line of the last step's output. */
 export async function answerOf(place: Place, row: Row): Promise<Answer> {
   let said = "";
   for (const step of row.steps) {
@@ -39,7 +39,7 @@ export async function answerOf(place: Place, row: Row): Promise<Answer> {
       continue;
     }
     await stop(place, step.killed ? "SIGKILL" : "SIGTERM");
-    // A killed dockerd does not start while a process has the number that it had.
+    // A killed dockerd does not start while another process has the pid in its pid file.
     await shell(place, `rm -f $runs/dockerd.pid\n${step.down}`);
     if (step.moved) move(place);
     if ((await start(place)) === undefined) continue;
@@ -64,7 +64,7 @@ docker network prune -f`;
 
 function move(place: Place): void {
   const { stateDir } = place.lab.host(place.host);
-  // Longer than the address of a socket may be.
+  // Longer than the limit for a socket path.
   const other = `${stateDir}${"-moved".repeat(20)}`;
   if (place.moved === undefined) renameSync(stateDir, other);
   else renameSync(other, stateDir);
@@ -104,7 +104,7 @@ async function stop({ lab, host }: Place, signal: "SIGTERM" | "SIGKILL"): Promis
   if (daemon && !(await terminate(daemon, signal, 30_000))) throw new Error(`the engine of ${host} does not stop`);
 }
 
-/** Why it does not start, if it does not. */
+/** Starts the engine. Returns the reason if that fails. */
 async function start({ lab, host, moved }: Place): Promise<string | undefined> {
   const { host: spec, state } = hostOf(lab.lab, host);
   try {

@@ -1,24 +1,26 @@
 /**
- * A row: a promise, the shell that puts it to the test, and the answer that keeps it: the last line that the last step
- * prints. `$data` is where the engine keeps its files, `$runs` where it runs, `$config` what it reads at its start, `$second`
- * the words that start another engine on the same files, `$nobody` those that run a command as a user without rights.
+ * A row is a guarantee, the shell steps that test it, and the expected last line of the last step's output. Steps can
+ * use:
+ * - `$data`, `$runs` and `$config`: the engine's data root, run directory and configuration;
+ * - `$second`: the command that starts another engine on the same files;
+ * - `$nobody`: the prefix that runs a command as an unprivileged user.
  */
 export interface Stop {
   /** Run while the engine is down. */
   readonly down: string;
   /** The engine is killed, not stopped. */
   readonly killed?: boolean;
-  /** Its files are moved, and it is told where they are. */
+  /** The data root is moved, and the engine is started with the new path. */
   readonly moved?: boolean;
-  /** What puts right what keeps the engine from starting. */
+  /** A script that repairs whatever prevents the engine from starting. */
   readonly mend?: string;
 }
 
 export interface Row {
   readonly what: string;
-  /** Skein's answer. */
+  /** The expected result for Skein. */
   readonly right: string;
   readonly steps: readonly (string | Stop)[];
-  /** Clears away what the row made outside the engine. */
+  /** Removes what the row created outside the engine. */
   readonly tidy?: string;
 }

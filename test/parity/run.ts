@@ -1,8 +1,8 @@
 /**
- * What users were promised, asked of two engines at once: `bin/node test/parity/run.ts [--busy] [WORDS…]` runs the same lines
- * of shell on hosts with Skein and on hosts with the real Docker Engine, and prints both answers side by side. Words choose
- * the rows that contain one. `--busy`: another host keeps starting thirty containers at once. Ends with 1 when Skein's
- * answer is not the one that the row expects.
+ * Runs the same shell steps on Skein hosts and Docker Engine hosts, and prints both results. Exits with 1 if Skein's
+ * result is not the expected one.
+ * Usage: `bin/node test/parity/run.ts [--busy] [WORDS…]`. WORDS select the rows that contain one of them. With
+ * `--busy`, another host keeps starting thirty containers concurrently.
  */
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -20,7 +20,7 @@ import { engine } from "./rows/engine.ts";
 import { promises } from "./rows/guarantees.ts";
 import { services } from "./rows/services.ts";
 
-/** Pairs of hosts that rows are asked of at a time: most of them wait. */
+/** The number of host pairs that run rows in parallel. Most rows are mostly idle. */
 const PAIRS = 3;
 
 const { values, positionals: words } = parseArgs({ allowPositionals: true, options: { busy: { type: "boolean" } } });
@@ -48,7 +48,7 @@ await inParallel(chosen, pairs.length, async (row) => {
   );
   free.push(pair);
   lines.set(row, lineOf(row, answers));
-  // In the order of the rows, each as soon as it can be told.
+  // Print results in row order, each as early as possible.
   for (let next = chosen[printed]; next && lines.has(next); next = chosen[++printed]) console.log(lines.get(next));
 });
 if (load) await terminate(load, "SIGTERM", 10_000);

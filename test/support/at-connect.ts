@@ -1,4 +1,4 @@
-/** A lab's host with `vip-at-connect`. */
+/** Helpers for running a lab host with `vip-at-connect`. */
 import assert from "node:assert/strict";
 import { readFileSync, writeFileSync } from "node:fs";
 import { terminate } from "../../src/base/process/process.ts";
@@ -6,7 +6,10 @@ import { startDaemon } from "../../src/lab/host.ts";
 import { hostOf } from "../../src/lab/lab.ts";
 import type { TestLab } from "./lab.ts";
 
-/** With which this machine has mounted cgroups of version 2; undefined where it has not. Another mount sets them anew, for all. */
+/**
+ * This machine's cgroup v2 mount options, or undefined if it is not mounted. A new mount overwrites them for all
+ * mounts.
+ */
 export const unifiedOptions = /^\S+ \S+ cgroup2 (\S+)/m.exec(readFileSync("/proc/self/mounts", "utf8"))?.[1];
 
 export const hasUnified = async (lab: TestLab, host: string): Promise<boolean> =>
@@ -14,7 +17,7 @@ export const hasUnified = async (lab: TestLab, host: string): Promise<boolean> =
     "cgroup2fs",
   );
 
-/** On a machine with both versions the lab shows its hosts version 1 only. */
+/** Mounts cgroup v2 on a lab host. On a machine with both versions, lab hosts otherwise see only v1. */
 export async function showUnified(lab: TestLab, host: string): Promise<void> {
   if (await hasUnified(lab, host)) return;
   const mount = `mkdir /run/cgroup2 && mount -n -t cgroup2 -o ${unifiedOptions} cgroup2 /run/cgroup2`;

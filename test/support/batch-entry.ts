@@ -1,5 +1,5 @@
 /**
- * Runs the files of tests that are its arguments in one process, one after another. Each is a suite, so its hooks stay its own.
+ * Runs the test files given as arguments sequentially in one process. Each is wrapped in a suite to scope its hooks.
  */
 import { resolve } from "node:path";
 import { describe } from "node:test";

@@ -1,6 +1,6 @@
 /**
- * Which files of tests share a process. A unit test takes milliseconds, and loading what it tests half a second: so those of one
- * folder are loaded once.
+ * Groups test files into processes. A unit test takes milliseconds, but loading the code under test takes half a
+ * second, so the unit tests of a folder share one process.
  */
 export interface Batch {
   /** The file, or the folder of several. */
@@ -8,10 +8,10 @@ export interface Batch {
   readonly files: readonly string[];
 }
 
-/** Drives daemons, peers or namespaces, in real time. */
+/** Whether the file drives daemons, peers or namespaces in real time. */
 export const needsMachine = (file: string): boolean => file.endsWith(".root.test.ts") || !file.startsWith("test/unit/");
 
-/** `isApart`: the file is to have a process of its own all the same. */
+/** Files for which `isApart` is true get their own process. */
 export function batchesOf(files: readonly string[], isApart: (file: string) => boolean): Batch[] {
   const folderOf = (file: string) => `${file.split("/", 3).join("/")}/`;
   const groups = Map.groupBy(files, (file) => (needsMachine(file) || isApart(file) ? file : folderOf(file)));

@@ -1,4 +1,4 @@
-/** Debian's Chromium, driven as a person would: what the tests of the console's page and its pictures are made with. */
+/** Drives Debian's Chromium for the console's browser tests and screenshots. */
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { createRequire } from "node:module";
 import { tmpdir } from "node:os";
@@ -21,7 +21,7 @@ export interface Look {
   readonly dark?: boolean;
   readonly width?: number;
   readonly height?: number;
-  /** By which the browser reaches everything, this machine's own addresses too. */
+  /** The proxy for all of the browser's requests, including those to local addresses. */
   readonly proxy?: string;
 }
 
@@ -43,13 +43,13 @@ export class Browser implements AsyncDisposable {
       colorScheme: dark ? "dark" : "light",
       viewport: { width, height },
       reducedMotion: "reduce",
-      // Consoles of tests have certificates of their own.
+      // Test consoles use their own certificates.
       ignoreHTTPSErrors: true,
     });
     context.setDefaultTimeout(20_000);
     reloadWhatFailed(context);
-    for (const page of context.pages()) goAgain(page);
-    context.on("page", goAgain);
+    for (const page of context.pages()) retryNavigation(page);
+    context.on("page", retryNavigation);
     return new Browser(context, profile);
   }
 
@@ -60,8 +60,8 @@ export class Browser implements AsyncDisposable {
 }
 
 /**
- * When an interface of this machine comes or goes, as those of other labs do all the time, a browser gives up what it is loading,
- * and a page without its script stays empty. People would load it again.
+ * Reloads pages whose resources failed to load, as a user would. Chromium aborts its requests when a network interface
+ * appears or disappears, which other labs cause all the time, and a page without its script stays empty.
  */
 function reloadWhatFailed(context: BrowserContext): void {
   const loading = new Set<Page>();
@@ -76,13 +76,13 @@ function reloadWhatFailed(context: BrowserContext): void {
       loading.delete(page);
       await page.reload();
     };
-    // The test may have closed it, or gone elsewhere.
+    // The test may have closed the page or navigated away.
     again().catch(() => loading.delete(page));
   });
 }
 
-/** The same for the page itself. */
-function goAgain(page: Page): void {
+/** Retries the navigation itself when a network change aborts it. */
+function retryNavigation(page: Page): void {
   const goto = page.goto.bind(page);
   page.goto = async (...given) => {
     for (let tries = 5; ; tries--) {
@@ -90,18 +90,18 @@ function goAgain(page: Page): void {
         return await goto(...given);
       } catch (error) {
         if (tries === 1 || !String(error).includes("net::ERR_NETWORK_CHANGED")) throw error;
-        // The browser's own page about it would interrupt the next try.
+        // Chromium's error page would interrupt the retry.
         await page.waitForURL(/^chrome-error:/, { timeout: 1_000 }).catch(() => {});
       }
     }
   };
 }
 
-/** A console of its own for the engine at this socket. */
+/** Starts a dedicated console for the engine at this socket. */
 export const consoleFor = (socket: string, change: boolean, port = 0) =>
   startConsole({ target: { kind: "unix", path: socket }, files: join(root, "dist/console"), port, change });
 
-/** Presses Tab until that has the focus. Fails where nobody would have the patience. */
+/** Presses Tab until the element has the focus. Fails if that takes too many presses. */
 export async function tabTo(page: Page, wanted: Locator, most = 40): Promise<void> {
   await wanted.first().waitFor();
   for (let n = 0; n < most; n++) {
@@ -113,7 +113,7 @@ export async function tabTo(page: Page, wanted: Locator, most = 40): Promise<voi
 
 const axe = readFileSync(createRequire(import.meta.url).resolve("axe-core/axe.min.js"), "utf8");
 
-/** What keeps people out who see, hear or move otherwise, in words; nothing is to be found. */
+/** Returns the page's accessibility violations: axe-core's findings and horizontal overflow. */
 export async function hindrances(page: Page): Promise<string[]> {
   await page.evaluate(axe);
   const found = await page.evaluate<string[]>(

@@ -1,4 +1,4 @@
-/** cfssl (Debian's golang-cfssl) as the external certificate authority of a swarm, on a host of a lab. */
+/** Runs cfssl (Debian's golang-cfssl) on a lab host as a swarm's external CA. */
 import { type ChildProcess, execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
 import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
@@ -9,7 +9,7 @@ import { hostOf } from "../../src/lab/lab.ts";
 import { eventually, type TestLab } from "./lab.ts";
 
 const PORT = 8888;
-/** For nodes, and for the next root when the swarm goes back to a key of its own. */
+/** Signing profiles: for nodes, and for the next root when the swarm returns to its own key. */
 const config = {
   signing: {
     default: {
@@ -36,7 +36,7 @@ export class Cfssl implements AsyncDisposable {
   readonly #dir = mkdtempSync(join(tmpdir(), "skein-cfssl-"));
   #child: ChildProcess | undefined;
 
-  /** A new root, and a certificate under it for the address at which it will be served. */
+  /** Generates a root CA and a server certificate for the address on which cfssl will listen. */
   constructor(lab: TestLab, host: string, key: KeyKind = { algo: "ecdsa", size: 256 }) {
     this.#lab = lab;
     this.#host = host;
@@ -56,7 +56,7 @@ export class Cfssl implements AsyncDisposable {
     this.#generate("server", [...by, this.path("server.json")]);
   }
 
-  /** Why tests with it cannot run here; undefined when they can. */
+  /** Returns the reason to skip cfssl tests, or undefined if they can run. */
   static missing(): string | undefined {
     return existsSync("/usr/bin/cfssl") ? undefined : "needs cfssl: apt-get install golang-cfssl";
   }
@@ -84,11 +84,11 @@ export class Cfssl implements AsyncDisposable {
     writeFileSync(this.path(`${name}-key.pem`), key, { mode: 0o600 });
   }
 
-  /** Serves callers that have a certificate of its own root or of `callers`. */
+  /** Starts the server. It accepts client certificates issued by its own root or by `callers`. */
   async start(callers = ""): Promise<void> {
     writeFileSync(this.path("callers.pem"), `${this.rootPem}\n${callers}`);
     const [command = "", ...args] = inside(hostOf(this.#lab.lab, this.#host).state, [
-      // nsenter forks to enter a namespace of processes: the pid to end is the one seen in there.
+      // nsenter forks to enter a PID namespace, so the pid to kill is the one seen inside.
       ...[
         "sh",
         "-c",

@@ -1,15 +1,14 @@
 /**
- * Each file of tests is a process, and so is much of what they start. A process that finds one source missing in Node's cache loads
- * the program that strips types, which takes longer than most tests; and one that is killed leaves nothing in the cache. So one
- * process fills it for all.
+ * Warms Node's compile cache once for all processes of a test run. A process that misses one source file in the cache
+ * loads the type stripper, which takes longer than most tests, and a killed process writes nothing to the cache.
  */
 import { resolve } from "node:path";
 import { pathToFileURL } from "node:url";
 import { run } from "../../src/lab/process.ts";
 
 /**
- * Has Node compile these modules and all that they import into `cache`, and run none of them: it compiles all before it runs the
- * first, which ends it. What cannot be compiled is left to whoever loads it.
+ * Compiles these modules and their imports into `cache` without running them: Node compiles the whole graph before it
+ * evaluates the first module, which exits. A module that fails to compile is left to the process that imports it.
  */
 export async function compileAhead(files: readonly string[], cache: string): Promise<void> {
   const modules = ["data:text/javascript,process.exit()", ...files.map((file) => pathToFileURL(resolve(file)).href)];

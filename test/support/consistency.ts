@@ -1,6 +1,6 @@
 /**
- * Whether the hosts of a lab agree on a network: what each engine says of its own endpoints must be exactly what all
- * other kernels have as forwarding entries, neighbours and backends. Looks at the kernel with `bridge`, `ip` and `nft`.
+ * Checks that a lab's hosts agree on a network: the endpoints that each engine reports must exactly match the FDB
+ * entries, neighbour entries and backends on all other hosts. Reads kernel state with `bridge`, `ip` and `nft`.
  */
 import type { TestLab } from "./lab.ts";
 
@@ -10,10 +10,10 @@ interface Shown {
   readonly Containers: Record<string, { MacAddress: string; IPv4Address: string }>;
 }
 
-/** The MAC of a host's own leg in the ingress network, from that of its ingress_sbox. */
-const legOf = (mac: string): string => `06${mac.slice(2)}`;
+/** Derives the MAC of a host's ingress veth from that of its ingress_sbox. */
+const ingressVethMac = (mac: string): string => `06${mac.slice(2)}`;
 
-/** What is wrong, one line each; nothing when all is right. */
+/** Returns one line per inconsistency. */
 export async function inconsistencies(lab: TestLab, network: string): Promise<string[]> {
   const hosts = lab.lab.spec.hosts;
   const shown = new Map<string, Shown>();
@@ -39,8 +39,8 @@ export async function inconsistencies(lab: TestLab, network: string): Promise<st
       const ours = [name, other].every((host) => lab.lab.state.engines[host] !== "dockerd");
       for (const [key, { MacAddress, IPv4Address }] of Object.entries(Containers)) {
         want.fdb.push(`${MacAddress} at ${vtep}`);
-        // The other host's own leg in the ingress network, which real Docker nodes know nothing of.
-        if (ours && key === "ingress-sbox") want.fdb.push(`${legOf(MacAddress)} at ${vtep}`);
+        // The other host's ingress veth, which Docker nodes do not know.
+        if (ours && key === "ingress-sbox") want.fdb.push(`${ingressVethMac(MacAddress)} at ${vtep}`);
         want.neigh.push(`${IPv4Address.split("/")[0]} is ${MacAddress}`);
       }
     }
@@ -54,7 +54,7 @@ export async function inconsistencies(lab: TestLab, network: string): Promise<st
   return wrong;
 }
 
-/** Where a host's engine keeps its namespace of an overlay network; the real Docker Engine counts its namespaces. */
+/** Returns the path of an overlay network's namespace on a host. Docker Engine numbers its namespaces. */
 export async function namespaceOf(lab: TestLab, host: string, networkId: string): Promise<string> {
   const short = networkId.slice(0, 10);
   if (lab.lab.state.engines[host] !== "dockerd") return `/run/docker/netns/1-${short}`;
@@ -62,13 +62,15 @@ export async function namespaceOf(lab: TestLab, host: string, networkId: string)
   return (await lab.in(host, "sh", "-c", `ls -d ${dir}/*-${short}`)).stdout.trim();
 }
 
-/** The addresses to which what `nft` lists translates, in order; not the first one again that ends a chain of many. */
+/**
+ * Returns the DNAT targets in an `nft` listing, in order, without the fallback to the first one that ends a long chain.
+ */
 export function dealtTo(listing: string, address = /\d+\.\d+\.\d+\.\d+/): string[] {
   const each = new RegExp(`\\s(?:[\\d.]+ :|dnat to) (${address.source})`, "g");
   return [...listing.replace(/ map @\S+\n\s*dnat to \S+$/gm, "").matchAll(each)].map(([, found]) => found ?? "").sort();
 }
 
-/** Those of a table in a namespace. */
+/** Returns the DNAT targets of an nftables table in a namespace. */
 export async function translations(lab: TestLab, host: string, pin: string, table: string): Promise<string[]> {
   const { stdout } = await lab.in(host, "nsenter", `--net=${pin}`, "nft", "list", "table", "ip", table);
   return dealtTo(stdout);
@@ -78,14 +80,14 @@ export async function translations(lab: TestLab, host: string, pin: string, tabl
 export const meshBackends = (lab: TestLab, host: string) =>
   translations(lab, host, "/run/docker/netns/ingress_sbox", "skein-mesh");
 
-/** Those to which a host sends by its own leg. */
+/** Returns the backends that a host reaches through its ingress veth. */
 export async function legBackends(lab: TestLab, host: string): Promise<string[]> {
   const { stdout } = await lab.in(host, "nft", "list", "table", "ip", "skein-ingress");
-  // What goes to ingress_sbox goes to its address on docker_gwbridge.
+  // Traffic for ingress_sbox goes to its docker_gwbridge address, which this pattern excludes.
   return dealtTo(stdout, /10\.\d+\.\d+\.\d+/);
 }
 
-/** Addresses on a network of the running containers of a service, on whatever host. */
+/** Returns the addresses of a service's running containers on a network, across all hosts. */
 export async function tasksOf(lab: TestLab, service: string, network: string): Promise<string[]> {
   const found: string[] = [];
   for (const { name } of lab.lab.spec.hosts) {
@@ -98,17 +100,17 @@ export async function tasksOf(lab: TestLab, service: string, network: string): P
   return found.sort();
 }
 
-/** MAC addresses on the ingress network of all hosts' doors to the mesh and of their own legs, in order. */
+/** Returns the sorted MAC addresses of all mesh entry points: each host's ingress_sbox and ingress veth. */
 export async function meshDoors(lab: TestLab): Promise<string[]> {
   const format = '{{range $key, $one := .Containers}}{{if eq $key "ingress-sbox"}}{{$one.MacAddress}}{{end}}{{end}}';
   const hosts = lab.lab.spec.hosts;
   return (await Promise.all(hosts.map(({ name }) => lab.ok(name, "network", "inspect", "--format", format, "ingress"))))
     .filter(Boolean)
-    .flatMap((mac) => [mac, legOf(mac)])
+    .flatMap((mac) => [mac, ingressVethMac(mac)])
     .sort();
 }
 
-/** Doors through which a task on a host answers the clients of the mesh: by their MAC addresses, in order. */
+/** Returns the sorted MAC addresses of the entry points through which a task replies to mesh clients. */
 export async function doorsOf(lab: TestLab, host: string, container: string): Promise<string[]> {
   const pin = await lab.ok(host, "inspect", "--format", "{{.NetworkSettings.SandboxKey}}", container);
   const map = ["nft", "list", "map", "netdev", "skein-mesh", "entries"];

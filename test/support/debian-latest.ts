@@ -23,7 +23,7 @@ function unpack(cache: string, packages: readonly string[]): void {
   if (existsSync(cache)) return;
   const work = `${cache}.new`;
   rmSync(work, { recursive: true, force: true });
-  // Lists and state of its own: this machine's packages are none of its business.
+  // Use separate apt lists and state, independent of this machine's packages.
   const apt = join(work, "apt");
   mkdirSync(join(apt, "lists/partial"), { recursive: true });
   mkdirSync(join(apt, "cache/archives/partial"), { recursive: true });

@@ -1,15 +1,15 @@
-/** Disks whose time a test decides, for all of its process. */
+/** Fake disk flushes whose timing a test controls. They apply to the whole process. */
 import fs from "node:fs";
 import { syncBuiltinESMExports } from "node:module";
 import { setImmediate as turn } from "node:timers/promises";
 
-/** For virtual clocks, beside which a real disk takes hours. */
+/** Makes flushes complete immediately. Under a fake clock, a real flush would appear to take hours. */
 export function flushAtOnce(): void {
   Object.assign(fs, { fsync: (_fd: number, done: fs.NoParamCallback) => queueMicrotask(() => done(null)) });
   syncBuiltinESMExports();
 }
 
-/** Flushes when it is told to, and refuses whoever would wait for it on the thread. */
+/** Completes flushes only on request, and throws on a synchronous flush, which would block the event loop. */
 export class SlowDisk implements Disposable {
   readonly #real = { fsync: fs.fsync, fsyncSync: fs.fsyncSync };
   readonly #waiting: fs.NoParamCallback[] = [];
@@ -22,7 +22,7 @@ export class SlowDisk implements Disposable {
     syncBuiltinESMExports();
   }
 
-  /** Whether `work` has ended without another flush. */
+  /** Whether `work` finishes without another flush. */
   async isOver(work: Promise<unknown>): Promise<boolean> {
     const over = work.then(
       () => true,
@@ -32,12 +32,12 @@ export class SlowDisk implements Disposable {
     return await Promise.race([over, turn(false)]);
   }
 
-  /** Ends the one that has waited longest. */
+  /** Completes the oldest pending flush. */
   flushFirst(): void {
     this.#waiting.shift()?.(null);
   }
 
-  /** Ends the flushes that are waited for, and those that follow from them. Gives their number. */
+  /** Completes the pending flushes and those that they trigger. Returns their number. */
   async flush(error: Error | null = null): Promise<number> {
     let count = 0;
     for (;;) {

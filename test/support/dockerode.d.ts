@@ -1,4 +1,4 @@
-/** As much of dockerode as the tests use. */
+/** Types for the part of dockerode that the tests use. */
 declare module "dockerode" {
   interface Stats {
     State: { ExitCode: number };

@@ -1,6 +1,6 @@
 /**
- * One host with one engine for a test file. `SKEIN_CONTROL=1` puts the real Docker Engine in the place of ours: what the
- * tests say of Skein must hold there too, or be named in docs/differences.md.
+ * A single host with one engine, for one test file. `SKEIN_CONTROL=1` runs Docker Engine instead of Skein: every
+ * assertion must hold there too, or be listed in docs/differences.md.
  */
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
@@ -15,12 +15,12 @@ import { TestLab } from "./lab.ts";
 import { seed } from "./preloaded-data.ts";
 
 export const control = process.env.SKEIN_CONTROL === "1";
-/** `SKEIN_RUNTIME=runc`: the OCI runtime of containers that name none, in place of the default. */
+/** `SKEIN_RUNTIME=runc` overrides the default OCI runtime. */
 const ociRuntime = process.env.SKEIN_RUNTIME;
-/** For tests of what only one of the two has. */
+/** Skips a test of a Skein-only feature when running against Docker. */
 export const skipControl = control ? { skip: "Skein's own" } : {};
 
-/** The command lines of this machine, one per version, in the order of `PATH`. */
+/** The `docker` CLIs on this machine, one per version, in `PATH` order. */
 export const clis: readonly (readonly [version: string, path: string])[] = [
   ...new Map(
     [...(process.env.PATH ?? "").split(":"), "/usr/local/bin", "/usr/bin", "/usr/local/lib/skein"]
@@ -30,9 +30,9 @@ export const clis: readonly (readonly [version: string, path: string])[] = [
   ),
 ];
 assert.ok(clis.length > 0, "there is no docker command line");
-/** Of the one that tests use. Debian 12's own is 20, and older ones lack flags and have faults of their own. */
+/** The major version of the CLI that tests use. Debian 12 has 20; older ones lack flags and have their own bugs. */
 export const cliRelease = Number(/version (\d+)/.exec(clis[0]?.[0] ?? "")?.[1]);
-/** What is expected where the command line 20 has words of its own, and later ones pass on the engine's. */
+/** Picks the expected value where CLI 20 prints its own message and later versions pass on the engine's. */
 export const byCli = <T>(later: T, of20: T): T => (cliRelease > 20 ? later : of20);
 
 export class EngineHost extends TestLab {
@@ -56,7 +56,7 @@ export class EngineHost extends TestLab {
     return this.host("host").address;
   }
 
-  /** The words of a `docker …`, with credentials of this test's own. */
+  /** Returns the arguments of a `docker …` command that uses this test's own credentials. */
   command(args: readonly string[], cli = clis[0]?.[1] ?? "docker"): string[] {
     return [cli, "--config", join(this.scratch, "config"), "-H", `unix://${this.host("host").socket}`, ...args];
   }
@@ -65,7 +65,7 @@ export class EngineHost extends TestLab {
     return run(this.command(args), { timeoutMs: 30_000 });
   }
 
-  /** As `attempt`, with a command line of one's choice. */
+  /** Like `attempt`, with the given CLI. */
   attemptWith(cli: string, ...args: string[]): Promise<ProcessOutput> {
     return run(this.command(args, cli), { timeoutMs: 30_000 });
   }
@@ -89,7 +89,7 @@ export class EngineHost extends TestLab {
     return hostOf(this.lab, "host").state;
   }
 
-  /** `ctr …` at the containerd of our engine. */
+  /** Runs `ctr …` against the engine's containerd. */
   async ctr(...words: string[]): Promise<string> {
     const address = `${this.host("host").runDir}/containerd/containerd/containerd.sock`;
     const { code, stdout, stderr } = await run(["ctr", "--address", address, "--namespace", "skein", ...words]);
@@ -97,7 +97,10 @@ export class EngineHost extends TestLab {
     return stdout;
   }
 
-  /** Has containerd collect its garbage. By itself it rests 250 times as long as that took: on a busy machine for minutes. */
+  /**
+   * Triggers containerd's garbage collection. Its own interval is 250 times the duration of a collection, which is
+   * minutes on a busy machine.
+   */
   async collect(): Promise<void> {
     await this.ctr("leases", "create", "--id", "collecting");
     await this.ctr("leases", "delete", "--sync", "collecting");

@@ -1,4 +1,4 @@
-/** What lies in the files of a stopped or running etcd: values of objects, wherever in the file they are, also long deleted ones. */
+/** Scans the files of a stopped or running etcd for object values, including those deleted long ago. */
 import { readFileSync } from "node:fs";
 import { isEncrypted, keyIdOf, decryptAtRest, decryptWithKeyId } from "../../src/swarm/ca/encryption-at-rest.ts";
 
@@ -11,8 +11,9 @@ export interface FoundValue {
 const PREFIX = Buffer.from("/skein/");
 
 /**
- * In the database a value lies in a `KeyValue` (key 1, numbers 2 to 4, value 5), in the log in a `PutRequest` (key 1,
- * value 2): after each key of an object what follows is read as either. A value that is cut by a page is not found.
+ * The database stores a value in a `KeyValue` (key 1, numbers 2 to 4, value 5) and the WAL in a `PutRequest` (key 1,
+ * value 2). The bytes after each object key are parsed as either. A value that is split by a page boundary is not
+ * found.
  */
 export function valuesIn(path: string): FoundValue[] {
   const bytes = readFileSync(path);
@@ -43,7 +44,7 @@ function varint(bytes: Uint8Array, from: number): { value: number; end: number }
   return { value, end };
 }
 
-/** What this key opens of them. */
+/** Returns the values that this key decrypts. */
 export function opened(found: readonly FoundValue[], key: Uint8Array): { object: string; plain: Buffer }[] {
   return found.flatMap(({ object, value }) => {
     try {

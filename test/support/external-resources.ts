@@ -1,6 +1,6 @@
 /**
- * What a test makes outside of labs and of its run's directory. It is written down before it is made, so that it goes also when
- * the test's process is killed (leftovers.ts).
+ * Tracks resources that a test creates outside labs and the run's directory. Each is recorded before it is created, so
+ * that it is removed even if the test's process is killed (leftovers.ts).
  */
 import { spawnSync } from "node:child_process";
 import { randomUUID } from "node:crypto";
@@ -11,12 +11,12 @@ import { type ProcessRef, processRef } from "../../src/base/process/process.ts";
 import { removeTree } from "../../src/base/storage/remove-tree.ts";
 import { removeCgroups } from "../../src/kernel/process/cgroup.ts";
 
-/** None minds what is not there. */
+/** Every remover ignores a missing resource. */
 const removers = {
   netns: (name: string) => void spawnSync("ip", ["netns", "delete", name]),
   link: (name: string) => void spawnSync("ip", ["link", "delete", name]),
   directory: (path: string) => removeTree(path),
-  /** The one above it goes with its last. */
+  /** The parent cgroup is removed with its last child. */
   cgroup(path: string) {
     removeCgroups(path, { deep: true });
     if (dirname(path) !== "/") removeCgroups(dirname(path));
@@ -36,7 +36,7 @@ function remove(file: string, { kind, name }: Entry): void {
   rmSync(file, { force: true });
 }
 
-/** Says that this process is about to make it. Gives what removes it. */
+/** Records a resource that this process is about to create. Disposing of the result removes it. */
 export function outside(kind: Entry["kind"], name: string): Disposable {
   const entry = { owner: processRef(process.pid), kind, name };
   const file = join(tmpdir(), randomUUID());
@@ -45,7 +45,7 @@ export function outside(kind: Entry["kind"], name: string): Disposable {
   return { [Symbol.dispose]: () => remove(file + SUFFIX, entry) };
 }
 
-/** What is written down in the directory of a run. */
+/** Returns the resources recorded in a run's directory. */
 export function outsideOf(dir: string): { owner: Entry["owner"]; remove(): void }[] {
   const files = (existsSync(dir) ? readdirSync(dir) : []).filter((name) => name.endsWith(SUFFIX));
   return files.flatMap((name) => {
@@ -57,7 +57,7 @@ export function outsideOf(dir: string): { owner: Entry["owner"]; remove(): void 
 
 function read(file: string): Entry | undefined {
   try {
-    // Anybody may write there.
+    // The directory is world-writable, so trust only this user's files.
     return lstatSync(file).uid === process.getuid?.() ? JSON.parse(readFileSync(file, "utf8")) : undefined;
   } catch {
     // Its owner has just removed it.

@@ -1,4 +1,4 @@
-/** Faults of a lab, drawn from a seed, and the state in which every run of them must end. */
+/** Seeded fault injection for a lab, and the invariants that must hold after every run. */
 import assert from "node:assert/strict";
 import { sleep, systemClock } from "../../src/base/time/clock.ts";
 import { terminate, isAlive } from "../../src/base/process/process.ts";
@@ -28,7 +28,7 @@ export function seeded(seed: number): () => number {
   };
 }
 
-/** Kills a host's engine and gives it no time. */
+/** Kills a host's engine without a grace period. */
 export async function killDaemon(lab: TestLab, host: string): Promise<void> {
   const { daemon } = hostOf(lab.lab, host).state;
   if (daemon) assert.ok(await terminate(daemon, "SIGKILL", 10_000));
@@ -42,14 +42,14 @@ export async function ensureDaemon(lab: TestLab, host: string): Promise<void> {
   saveState(lab.lab.state);
 }
 
-/** Kills a program of a host by its name; it is for `skeind` to start it again. */
+/** Kills a process on a host by name. `skeind` is expected to restart it. */
 export async function killProgram(lab: TestLab, host: string, program: "containerd" | "etcd"): Promise<void> {
   await lab.in(host, "pkill", "-KILL", "-x", program);
 }
 
-/** Puts a host's state on a disk of its own, of this size; for a host that has nothing yet but images. */
+/** Moves a host's state to a tmpfs of this size. The host must have nothing but images yet. */
 export async function onSmallDisk(lab: TestLab, host: string, megabytes: number): Promise<void> {
-  // A daemon that stops takes its containerd with it.
+  // Stopping the daemon also stops its containerd.
   const { daemon } = hostOf(lab.lab, host).state;
   if (daemon) assert.ok(await terminate(daemon, "SIGTERM", 60_000));
   const dir = lab.host(host).stateDir;
@@ -63,7 +63,7 @@ rm -rf /run/small-disk`;
   await ensureDaemon(lab, host);
 }
 
-/** Takes the last byte of a small disk. */
+/** Fills a small disk completely. */
 export async function fillDisk(lab: TestLab, host: string): Promise<void> {
   const { stderr } = await lab.in(host, "dd", "if=/dev/zero", `of=${lab.host(host).stateDir}/filled`, "bs=4k");
   assert.match(stderr, /No space left on device/);
@@ -90,13 +90,13 @@ export interface Wanted {
   /** A replicated service on the network, published on port 8080 of every host. */
   readonly service: string;
   readonly replicas: number;
-  /** A global service on the same network: a place on each host to look from. */
+  /** A global service on the same network, which gives each host a container to probe from. */
   readonly everywhere: string;
   readonly network: string;
 }
 
-/** What is not as it should be, one line each. */
-export async function wrongs(lab: TestLab, wanted: Wanted): Promise<string[]> {
+/** Returns one line per violated invariant. */
+export async function wrongs(lab: TestLab, desired: Wanted): Promise<string[]> {
   const found: string[] = [];
   const hosts = lab.lab.spec.hosts.map(({ name }) => name);
   const asked = await lab.try(hosts[0] ?? "", "node", "ls", "--format", "{{.Hostname}} {{.Status}}");
@@ -105,8 +105,8 @@ export async function wrongs(lab: TestLab, wanted: Wanted): Promise<string[]> {
   for (const host of hosts) if (!nodes.includes(`${host} Ready`)) found.push(`${host} is not ready`);
   const running = new Set<string>();
   for (const [service, count] of [
-    [wanted.service, wanted.replicas],
-    [wanted.everywhere, hosts.length],
+    [desired.service, desired.replicas],
+    [desired.everywhere, hosts.length],
   ] as const) {
     const args = ["service", "ps", service, "--no-trunc", "--filter", "desired-state=running"];
     const { stdout } = await lab.try(hosts[0] ?? "", ...args, "--format", "{{.ID}} {{.Name}} {{.CurrentState}}");
@@ -122,11 +122,11 @@ export async function wrongs(lab: TestLab, wanted: Wanted): Promise<string[]> {
   for (const host of hosts) found.push(...(await runningTwice(lab, host, running)));
   if (running.size > 0) found.push(`not in any containerd: ${[...running]}`);
   if (found.length > 0) return found;
-  found.push(...(await givenTwice(lab, wanted.network)), ...(await disagreements(lab, wanted)));
+  found.push(...(await duplicateAddresses(lab, desired.network)), ...(await disagreements(lab, desired)));
   return found;
 }
 
-/** Containers of a host against the tasks that are to run; strikes off what it found. Looks at containerd's shims too. */
+/** Compares a host's containers and containerd shims with the desired tasks, and removes the matches from `running`. */
 async function runningTwice(lab: TestLab, host: string, running: Set<string>): Promise<string[]> {
   const found: string[] = [];
   const format = '{{.ID}} {{.Label "com.docker.swarm.task.id"}}';
@@ -145,7 +145,7 @@ async function runningTwice(lab: TestLab, host: string, running: Set<string>): P
 }
 
 /** Addresses of the network that more than one endpoint has. */
-async function givenTwice(lab: TestLab, network: string): Promise<string[]> {
+async function duplicateAddresses(lab: TestLab, network: string): Promise<string[]> {
   const owners = new Map<string, string[]>();
   for (const { name } of lab.lab.spec.hosts) {
     const { stdout } = await lab.try(name, "network", "inspect", network);
@@ -157,7 +157,7 @@ async function givenTwice(lab: TestLab, network: string): Promise<string[]> {
   return [...owners].filter(([, of]) => of.length > 1).map(([address, of]) => `${address} belongs to ${of.join(", ")}`);
 }
 
-/** Kernel entries, balancers and names of all hosts against what runs. */
+/** Compares the kernel entries, load balancers and DNS records of all hosts with the running tasks. */
 async function disagreements(lab: TestLab, { service, everywhere, network }: Wanted): Promise<string[]> {
   const found = [...(await inconsistencies(lab, network)), ...(await inconsistencies(lab, "ingress"))];
   const expected = {
@@ -186,7 +186,7 @@ async function disagreements(lab: TestLab, { service, everywhere, network }: Wan
   return found;
 }
 
-/** Entry host and task between which no connection comes about, for a failure to tell. */
+/** Returns the pairs of entry host and task that cannot connect, for failure messages. */
 export async function brokenPaths(lab: TestLab): Promise<string[]> {
   const broken: string[] = [];
   for (const { name } of lab.lab.spec.hosts) {
@@ -199,14 +199,14 @@ export async function brokenPaths(lab: TestLab): Promise<string[]> {
   return broken;
 }
 
-/** Waits for the state without wrongs; gives the milliseconds it took. Fails with what is still wrong. */
-export async function healed(lab: TestLab, wanted: Wanted, timeoutMs: number): Promise<number> {
+/** Waits until all invariants hold and returns the elapsed milliseconds. Fails with the remaining violations. */
+export async function healed(lab: TestLab, desired: Wanted, timeoutMs: number): Promise<number> {
   const began = Date.now();
   let last: string[] = [];
   await eventually(
-    "everything is right again",
+    "all invariants hold again",
     async () => {
-      last = await wrongs(lab, wanted).catch((error) => [String(error)]);
+      last = await wrongs(lab, desired).catch((error) => [String(error)]);
       if (last.length > 0) await sleep(systemClock, 200);
       return last.length === 0;
     },

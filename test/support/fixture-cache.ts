@@ -1,4 +1,4 @@
-/** What tests make once and keep, and what two test files at a time may want. */
+/** A lock for cached fixtures that several test files may need concurrently. */
 import { spawnSync } from "node:child_process";
 import { mkdirSync } from "node:fs";
 import { join } from "node:path";
@@ -6,7 +6,7 @@ import { lockFile } from "../../src/kernel/lock.ts";
 
 const cache = new URL("../../.cache", import.meta.url).pathname;
 
-/** Runs `make` when no other process does. Whoever had to wait finds it made, and `make` has to see that. */
+/** Runs `make` under a cross-process lock. `make` must check whether another process has already built the fixture. */
 export function madeOnce<T>(make: () => T): T {
   mkdirSync(cache, { recursive: true });
   for (;;) {

@@ -1,6 +1,6 @@
 /**
- * A SYN flood from false addresses, out of the namespace that it is started in: `flood.ts ADDRESS PORT RATE MS` sends RATE
- * half-begun connections per second to a port and prints how many it sent. Root.
+ * A SYN flood with spoofed source addresses, sent from the current namespace. `flood.ts ADDRESS PORT RATE MS` sends
+ * RATE SYNs per second to a port and prints how many it sent. Needs root.
  */
 import * as libc from "../../src/kernel/libc.ts";
 
@@ -24,7 +24,7 @@ packet.writeUInt16BE(Number(port), 22);
 packet.writeUInt16BE((5 << 12) | SYN, 32);
 packet.writeUInt16BE(64_000, 34);
 
-/** Another stranger of 198.18.0.0/15, which is nobody's, with another port each time. */
+/** Returns a SYN from a random port and a random address in the reserved range 198.18.0.0/15. */
 function next(random: () => number): Buffer {
   packet.writeUInt32BE((0xc612_0000 | Math.floor(random() * 0x2_0000)) >>> 0, 12);
   packet.writeUInt16BE(1024 + Math.floor(random() * 60_000), 20);
@@ -48,7 +48,7 @@ let sent = 0;
 const timer = setInterval(() => {
   const due = Math.min(Number(duration), Date.now() - began) * (Number(rate) / 1000);
   for (; sent < due; sent++) libc.send(fd, next(Math.random));
-  // A machine that is too slow for the rate sends them all the same.
+  // A machine that is too slow for the rate still sends the full count.
   if (sent < Number(duration) * (Number(rate) / 1000)) return;
   clearInterval(timer);
   libc.close(fd);

@@ -1,4 +1,4 @@
-/** A real OpenID provider (oidc-provider) on loopback, with a form that asks for no more than a name. */
+/** A real OpenID provider (oidc-provider) on loopback, with a login form that needs only a name. */
 import { once } from "node:events";
 import { createServer, type IncomingMessage } from "node:http";
 import type { AddressInfo } from "node:net";
@@ -20,7 +20,10 @@ export interface IdentityProvider extends AsyncDisposable {
 
 export type SecretMethod = "client_secret_basic" | "client_secret_post";
 
-/** `backs`: where it may send people back to. `registered`: the only method that it accepts, as Authelia enforces it. */
+/**
+ * `backs` lists the allowed redirect URIs. `registered` is the only accepted client authentication method, as Authelia
+ * enforces it.
+ */
 export async function identityProvider(
   known: Readonly<Record<string, Known>>,
   backs: readonly string[],
@@ -39,7 +42,7 @@ export async function identityProvider(
     cookies: { keys: ["only for tests"] },
     findAccount: (_ctx, id) => ({ accountId: id, claims: () => ({ sub: id, ...known[id] }) }),
     interactions: { url: (_ctx, { uid }) => `/who/${uid}` },
-    // Nobody is asked for consent: it is the team's own console.
+    // Skip the consent prompt: the console is a first-party client.
     loadExistingGrant: async ({ oidc }) => {
       const grant = new provider.Grant({ clientId: client, accountId: oidc.session?.accountId ?? "" });
       grant.addOIDCScope("openid email groups");
@@ -47,7 +50,7 @@ export async function identityProvider(
       return grant;
     },
   });
-  // Its hints for those who deploy it are none for a test.
+  // The provider's deployment warnings do not apply to tests.
   const callback = provider.callback();
   const methods: SecretMethod[] = [];
   server.on("request", async (request, response) => {

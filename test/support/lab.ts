@@ -1,4 +1,4 @@
-/** A lab of its own for a test file, beside whatever lab runs on this machine. */
+/** A private lab for one test file, independent of other labs on this machine. */
 import assert from "node:assert/strict";
 import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -30,7 +30,7 @@ export class TestLab implements AsyncDisposable {
       dockerd?: readonly string[];
       images?: readonly Collection[];
       mirror?: string;
-      /** In the file of each engine. */
+      /** Written to each engine's settings file. */
       settings?: object;
     } = {},
   ): Promise<TestLab> {
@@ -53,12 +53,12 @@ export class TestLab implements AsyncDisposable {
     return hostOf(this.lab, name).host;
   }
 
-  /** `docker …` on a host; throws with the CLI's words when it fails. */
+  /** Runs `docker …` on a host, and throws with the CLI's error output if it fails. */
   ok(host: string, ...args: string[]): Promise<string> {
     return dockerOk(this.host(host), args);
   }
 
-  /** `docker …` on a host, whatever comes. */
+  /** Runs `docker …` on a host and returns the result, even if it fails. */
   try(host: string, ...args: string[]): Promise<ProcessOutput> {
     return docker(this.host(host), args);
   }
@@ -68,7 +68,7 @@ export class TestLab implements AsyncDisposable {
     return run(inside(hostOf(this.lab, host).state, command));
   }
 
-  /** A swarm of all hosts, the first as its manager. */
+  /** Forms a swarm of all hosts, with the first as its manager. */
   async swarm(): Promise<void> {
     const [manager, ...workers] = this.lab.spec.hosts;
     assert.ok(manager);
@@ -89,8 +89,8 @@ export class TestLab implements AsyncDisposable {
   }
 
   /**
-   * Docker's agent makes its ingress network before it hears anything more of its session: a task that comes earlier
-   * fails for want of a balancer's address, whoever manages the swarm.
+   * Waits for a host's ingress network. Docker's agent creates it before it processes further session messages, so an
+   * earlier task fails for lack of a load balancer address, whichever engine manages the swarm.
    */
   async hasIngress(host: string): Promise<void> {
     await eventually(
@@ -106,12 +106,12 @@ export class TestLab implements AsyncDisposable {
 }
 
 /**
- * For `service create`: the command line returns when the tasks run and have done so for as long as an update of the service
- * watches its tasks, which without this is 5 s. Whoever asks next still has to wait for what other hosts hear of them.
+ * Makes `service create` return sooner. The CLI waits until the tasks have run for the update monitor period, 5 s by
+ * default. The caller must still wait for the tasks to propagate to other hosts.
  */
 export const soonStable = ["--update-monitor", "100ms"] as const;
 
-/** Repeats until `attempt` gives something other than undefined or false; fails with `what` after the time. */
+/** Polls until `attempt` returns something other than undefined or false. On timeout, fails with `what`. */
 export async function eventually<T>(
   what: string,
   attempt: () => Promise<T | undefined | false>,
@@ -125,7 +125,7 @@ export async function eventually<T>(
     const now = Date.now();
     const waited = now - began;
     if (waited > timeoutMs * TIMEOUT_SCALE) throw missedDeadline(timeoutMs, what);
-    // A question is often a command of its own: the longer it takes anyhow, the less the machine is kept busy with asking.
+    // An attempt often spawns a command, so back off as the attempts and the wait get longer.
     await sleep(systemClock, Math.max(50, Math.min(750, 3 * (now - asked)), Math.min(250, waited / 20)));
   }
 }

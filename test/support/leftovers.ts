@@ -1,4 +1,4 @@
-/** What tests leave when their process ends before they have cleared up: labs, processes, mounts, devices, files. */
+/** Removes the labs, processes, mounts, devices and files of tests that exited without cleaning up. */
 import { readdirSync, readFileSync, readlinkSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { terminate, isAlive, type ProcessRef, parentOf, processRef } from "../../src/base/process/process.ts";
@@ -10,12 +10,12 @@ import { ownerOf } from "../../src/lab/owner.ts";
 import { outsideOf } from "./external-resources.ts";
 import { scratchOfDeadRuns } from "./scratch.ts";
 
-/** Scripts clear up themselves when they are asked to end. */
+/** The time that scripts get to clean up after the termination signal. */
 const GRACE_MS = 2_000;
 const END_MS = 5_000;
 
-/** Of a process, which may end at any time. */
-function ask(pid: number, name: string, read = (path: string) => readFileSync(path, "latin1")): string {
+/** Reads a /proc entry of a process, which may exit at any time. */
+function readProc(pid: number, name: string, read = (path: string) => readFileSync(path, "latin1")): string {
   try {
     return read(`/proc/${pid}/${name}`);
   } catch {
@@ -23,19 +23,22 @@ function ask(pid: number, name: string, read = (path: string) => readFileSync(pa
   }
 }
 
-const pidSpaceOf = (pid: number) => ask(pid, "ns/pid", (path) => readlinkSync(path));
+const pidSpaceOf = (pid: number) => readProc(pid, "ns/pid", (path) => readlinkSync(path));
 
-/** Says by what a process has inherited whether it is to go. */
+/** Decides from a process's inherited environment whether to kill it. */
 type Doomed = (env: NodeJS.ProcessEnv) => boolean;
 
-/** With all below them: a container has an environment of its own. Among other pids than ours an owner means somebody else. */
+/**
+ * Returns the matching processes and their descendants, because a container has its own environment. In another PID
+ * namespace, an owner's pid refers to a different process.
+ */
 function processesOf(isDoomed: Doomed): ProcessRef[] {
   const pids = readdirSync("/proc").map(Number).filter(Number.isInteger);
   const children = Map.groupBy(pids, parentOf);
   const ours = pidSpaceOf(process.pid);
   const envOf = (pid: number) =>
     Object.fromEntries(
-      ask(pid, "environ")
+      readProc(pid, "environ")
         .split("\0")
         .map((word) => word.split("=", 2)),
     );
@@ -44,12 +47,14 @@ function processesOf(isDoomed: Doomed): ProcessRef[] {
   return [...found].flatMap((pid) => processRef(pid) ?? []);
 }
 
-async function endAll(isDoomed: Doomed): Promise<void> {
-  // Again, for what was started meanwhile.
+async function killAll(isDoomed: Doomed): Promise<void> {
+  // Repeat for processes that started meanwhile.
   for (let all = processesOf(isDoomed); all.length > 0; all = processesOf(isDoomed)) {
-    // A shim's socket lies in containerd's place whatever it is told, and a paused container does not even die.
-    const sockets = all.map(({ pid }) => /^unix:\/\/(\/run\/containerd\/s\/\w+)$/.exec(ask(pid, "cwd/address"))?.[1]);
-    const freezers = all.map(({ pid }) => /:freezer:\/(skein.+)/.exec(ask(pid, "cgroup"))?.[1]);
+    // A shim's socket is always in containerd's default directory, and a paused container cannot be killed.
+    const sockets = all.map(
+      ({ pid }) => /^unix:\/\/(\/run\/containerd\/s\/\w+)$/.exec(readProc(pid, "cwd/address"))?.[1],
+    );
+    const freezers = all.map(({ pid }) => /:freezer:\/(skein.+)/.exec(readProc(pid, "cgroup"))?.[1]);
     for (const name of freezers) if (name) thawCgroup(name);
     await Promise.all(all.map((ref) => terminate(ref, "SIGTERM", GRACE_MS)));
     const ended = await Promise.all(all.map((ref) => terminate(ref, "SIGKILL", END_MS)));
@@ -59,9 +64,9 @@ async function endAll(isDoomed: Doomed): Promise<void> {
   }
 }
 
-/** All of the run with that directory, which is over. Gives the names of the labs among it. */
+/** Removes everything left by the finished run with this directory. Returns the names of the removed labs. */
 export async function removeRun(dir: string): Promise<string[]> {
-  await endAll(({ TMPDIR }) => `${TMPDIR}/`.startsWith(`${dir}/`));
+  await killAll(({ TMPDIR }) => `${TMPDIR}/`.startsWith(`${dir}/`));
   const labs = await removeOrphans();
   for (const each of outsideOf(dir)) each.remove();
   for (const at of mountPointsIn(dir).reverse()) unmount(at);
@@ -69,12 +74,12 @@ export async function removeRun(dir: string): Promise<string[]> {
   return labs;
 }
 
-/** Of files of tests that are gone, and of runs. Gives the names of the labs among it. */
+/** Removes what dead test files and runs left behind. Returns the names of the removed labs. */
 export async function removeLeftovers(): Promise<string[]> {
-  // Asked first: whoever is gone now has no process left afterwards.
+  // Check the owners first, so that none found dead here still has processes after the kill below.
   const made = outsideOf(tmpdir()).filter(({ owner }) => !isAlive(owner));
   const labs = await removeOrphans();
-  await endAll((env) => ownerOf(env) !== undefined && !isAlive(ownerOf(env)));
+  await killAll((env) => ownerOf(env) !== undefined && !isAlive(ownerOf(env)));
   for (const each of made) each.remove();
   for (const dir of scratchOfDeadRuns()) labs.push(...(await removeRun(dir)));
   return labs;

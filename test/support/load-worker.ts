@@ -1,6 +1,6 @@
 /**
- * A closed loop of HTTP requests in a thread of its own: every client sends its next request when it has the answer to
- * the last one. Nothing is tried twice: whatever is not a whole answer with status 200 is a failure.
+ * A closed-loop HTTP load generator in a worker thread: each client sends its next request after the previous response.
+ * There are no retries, and anything but a complete 200 response counts as a failure.
  */
 import { connect, type Socket } from "node:net";
 import { parentPort, workerData } from "node:worker_threads";
@@ -18,9 +18,9 @@ let paceMs = 0;
 
 interface Connection {
   readonly socket: Socket;
-  /** Both ends, by which to find it in a capture. */
+  /** Both endpoints, for finding the connection in a packet capture. */
   readonly ends: string;
-  /** The answer to one request; "close" after the last one on this connection. */
+  /** Sends one request. Resolves with "close" after the last response on this connection. */
   ask(): Promise<"open" | "close">;
 }
 
@@ -85,7 +85,7 @@ async function client(index: number, keepsAlive: boolean): Promise<void> {
     const [host = "", port = "80"] = (targets[turn % targets.length] ?? "").split(":");
     const at = Date.now();
     try {
-      // A connection that the server was seen to close between two answers is no failure.
+      // It is not a failure if the server closed the connection between two requests.
       if (!connection || connection.socket.destroyed || connection.socket.readableEnded) {
         connection = await open(host, Number(port));
         keep.set(connection.socket, keepsAlive);

@@ -1,9 +1,9 @@
-/** Load from outside: closed loops of HTTP requests, on kept and on fresh connections, with every failure counted. */
+/** External closed-loop HTTP load on keep-alive and new connections. Every failure is counted. */
 import { once } from "node:events";
 import { Worker } from "node:worker_threads";
 
 export interface LoadOptions {
-  /** "address:port"; clients go round. */
+  /** Each is "address:port". Clients use them round-robin. */
   readonly targets: readonly string[];
   /** Clients that keep their connection for `perConnection` requests, as connection pools do, or until the server ends it. */
   readonly keepAlive: number;
@@ -11,7 +11,7 @@ export interface LoadOptions {
   readonly perConnection?: number;
   /** Clients with a new connection for each request. */
   readonly fresh: number;
-  /** One request may take so long. */
+  /** The timeout of one request. */
   readonly timeoutMs?: number;
 }
 
@@ -49,7 +49,7 @@ export class Load implements AsyncDisposable {
     return count;
   }
 
-  /** Milliseconds that each client rests between two requests. */
+  /** Sets each client's pause between two requests. */
   pace(ms: number): void {
     this.#worker.postMessage({ pace: ms });
   }
@@ -58,7 +58,7 @@ export class Load implements AsyncDisposable {
     return this.#ask("count");
   }
 
-  /** Lets the requests under way finish; gives the final count. */
+  /** Waits for the requests in flight and returns the final count. */
   stop(): Promise<LoadCount> {
     return this.#ask("stop");
   }

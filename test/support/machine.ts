@@ -1,13 +1,13 @@
 /**
- * A Debian with systemd, as users have it: made once by mmdebstrap, copied for each machine, booted by systemd-nspawn in a
- * network namespace of its own. Machines of one `site` reach each other over a switch and nobody else. It is Debian 12, unless
- * SKEIN_DEBIAN says another one, such as trixie.
+ * Debian machines with systemd. mmdebstrap builds the root file system once; each machine gets a copy, which
+ * systemd-nspawn boots in its own network namespace. The machines of a `site` share a bridge and can reach nothing
+ * else. The release is Debian 12 unless SKEIN_DEBIAN names another, such as trixie.
  *
  *   await using site = await openSite("10.63.0.0/24");
  *   const one = await site.machine("one");
  *   await one.run("systemctl is-system-running");
  *
- * What a package of ours depends on lies in apt's cache there: `apt-get install` works without a network.
+ * The dependencies of Skein's package are in apt's cache, so `apt-get install` works offline.
  */
 import { type ChildProcess, spawn, spawnSync } from "node:child_process";
 import { existsSync, mkdirSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from "node:fs";
@@ -23,7 +23,7 @@ const cache = new URL("../../.cache/hosts", import.meta.url).pathname;
 const debian = process.env.SKEIN_DEBIAN ?? "bookworm";
 const base = join(cache, debian);
 const BOOT_MS = 120_000 * TIMEOUT_SCALE;
-/** A command that enters a machine is still in a cgroup outside of it. */
+/** Moves a command into the machine's cgroup, which entering its namespaces does not do. */
 const ENTER = `for tree in /sys/fs/cgroup /sys/fs/cgroup/systemd; do
   [ ! -e $tree/user.slice/cgroup.procs ] || echo $$ >$tree/user.slice/cgroup.procs
 done`;
@@ -31,9 +31,9 @@ const sources = [debian, `${debian}-updates`]
   .map((suite) => `deb http://deb.debian.org/debian ${suite} main\n`)
   .concat(`deb http://deb.debian.org/debian-security ${debian}-security main\n`);
 const included = "systemd,systemd-sysv,dbus,iproute2,ca-certificates,procps,less,netbase,ifupdown,busybox-static";
-/** What Skein's package depends on, and what hosts have beside it. */
+/** The dependencies of Skein's package, and other software that hosts commonly run. */
 const cached = "libnftables1 containerd runc crun tini systemd-resolved firewalld docker.io";
-/** Made once for each of these lists. */
+/** The base tree is rebuilt when these lists change. */
 const recipe = `${sources.join("")}${included}\n${cached}\n`;
 
 export interface Outcome {
@@ -49,7 +49,7 @@ function host(command: string, ...args: string[]): string {
   return stdout;
 }
 
-/** The tree that machines are copies of. */
+/** Builds the base tree from which machines are copied. */
 function makeBase(): void {
   if (readFileIfAny(`${base}.recipe`) === recipe) return;
   mkdirSync(cache, { recursive: true });
@@ -68,7 +68,7 @@ function makeBase(): void {
     list,
   );
   host("cp", "-L", "/etc/resolv.conf", join(fresh, "etc/resolv.conf"));
-  // As minimal images of clouds have it.
+  // As in minimal cloud images.
   writeFileSync(join(fresh, "etc/apt/apt.conf.d/minimal"), 'APT::Install-Recommends "false";\n');
   host("chroot", fresh, "apt-get", "install", "-y", "-q", "--download-only", ...cached.split(" "));
   rmSync(join(fresh, "etc/resolv.conf"));
@@ -76,10 +76,10 @@ function makeBase(): void {
   writeFileSync(`${base}.recipe`, recipe);
 }
 
-/** Machines that one test process made, by the names of what they have on this one. */
+/** The prefix of the resources that a test process creates on this machine. */
 const prefix = "skein-site-";
 
-/** What a killed test left: its machines died with it. */
+/** Removes the resources of a killed test, whose machines died with it. */
 function removeStale(): void {
   const isGone = (name: string) => !existsSync(`/proc/${name.slice(prefix.length).split("-")[0]}`);
   const named = (dir: string) => (existsSync(dir) ? readdirSync(dir) : []).filter((name) => name.startsWith(prefix));
@@ -88,13 +88,15 @@ function removeStale(): void {
   for (const name of named(cache).filter(isGone)) rmSync(join(cache, name), { recursive: true, force: true });
 }
 
-/** Every cgroup hierarchy of this machine; one where there are no older ones. The one that can end processes comes first. */
+/**
+ * Lists this machine's cgroup hierarchies (only one without cgroup v1). The one that can kill processes comes first.
+ */
 const trees = () => {
   const isUnified = (tree: string) => Number(existsSync(join(tree, "cgroup.controllers")));
   return cgroupTrees().roots.toSorted((a, b) => isUnified(b) - isUnified(a));
 };
 
-/** With all that runs in it: a machine does not end with its systemd-nspawn. */
+/** Removes a cgroup and kills its processes, because a machine outlives its systemd-nspawn. */
 function removeCgroup(path: string): void {
   if (existsSync(join(path, "cgroup.kill"))) {
     writeFileSync(join(path, "cgroup.kill"), "1");
@@ -104,20 +106,20 @@ function removeCgroup(path: string): void {
   spawnSync("find", [path, "-depth", "-type", "d", "-exec", "rmdir", "{}", "+"], { stdio: "ignore" });
 }
 
-/** What `openSite` wants a network for. */
+/** Performs the part of `openSite` that needs a network. */
 export const prepareMachines = (): void => madeOnce(makeBase);
 
 export interface Site extends AsyncDisposable {
-  /** This end of the switch, in a network namespace of its own: the machines' gateway and name server. */
+  /** The machines' gateway and DNS server, on the bridge in its own network namespace. */
   readonly gateway: { readonly address: string; readonly netns: string };
   /**
-   * Boots a machine with the next address. Its cgroups are of version 2, where it has the controllers that this machine does not
-   * use by version 1, or of version 1, by which Debian 13 no longer boots.
+   * Boots a machine with the next address. With cgroup v2 it has only the controllers that this machine has not bound
+   * to v1. Debian 13 no longer boots with v1.
    */
   machine(name: string, cgroups?: 1 | 2): Promise<Machine>;
 }
 
-/** `trees`: the directory for what the machines write. Engines in them want one that is no overlay. */
+/** `trees` is the directory for the machines' files. Engines inside need it not to be on overlayfs. */
 export async function openSite(subnet: string, { trees: dir = cache } = {}): Promise<Site> {
   removeStale();
   prepareMachines();
@@ -136,7 +138,7 @@ export async function openSite(subnet: string, { trees: dir = cache } = {}): Pro
       host("cp", "-a", "--reflink=auto", base, made.root);
       writeFileSync(join(made.root, "etc/hostname"), `${name}\n`);
       writeFileSync(join(made.root, "etc/resolv.conf"), `nameserver ${gateway.address}\n`);
-      // No power fails here: dpkg need not wait for the disk with each file.
+      // These machines never lose power, so dpkg need not fsync each file.
       writeFileSync(join(made.root, "etc/dpkg/dpkg.cfg.d/unsafe-io"), "force-unsafe-io\n");
       await made.boot();
       return made;
@@ -148,7 +150,7 @@ export async function openSite(subnet: string, { trees: dir = cache } = {}): Pro
   };
 }
 
-/** A command there that makes the image box:1 of busybox; its containers are stopped by SIGINT. */
+/** A script that builds the busybox image box:1, whose stop signal is SIGINT. */
 export const boxImage = `set -e
 mkdir -p image/bin
 cp /bin/busybox image/bin/
@@ -177,10 +179,10 @@ export class Machine {
 
   async boot(): Promise<void> {
     const id = this.#id;
-    // As after a real boot: nothing of the last one's network is there.
+    // Use a fresh network namespace, as after a real boot.
     host("ip", "netns", "add", id);
     const port = `p${this.address.split(".").at(-1)}`;
-    // The kernel may still be busy with what a machine had that was cut off.
+    // The kernel may still be tearing down the devices of a machine that was killed.
     spawnSync("ip", ["-n", this.#site, "link", "delete", port], { stdio: "ignore" });
     host("ip", "-n", this.#site, "link", "add", port, "type", "veth", "peer", "name", "eth0", "netns", id);
     host("ip", "-n", this.#site, "link", "set", port, "master", "switch", "up");
@@ -196,7 +198,7 @@ export class Machine {
         "--resolv-conf=off",
       ],
     ];
-    // In a cgroup of its own in each hierarchy: systemd-nspawn puts what it starts below that.
+    // Use a dedicated cgroup in each hierarchy; systemd-nspawn starts its processes below it.
     const enter = trees().map((tree) => `mkdir -p ${tree}/${id} && echo $$ >${tree}/${id}/cgroup.procs || :`);
     const script = `${enter.join("\n")}\nexec setpriv --pdeathsig KILL systemd-nspawn "$@"`;
     this.#nspawn = spawn("sh", ["-c", script, "sh", ...options], {
@@ -222,11 +224,11 @@ export class Machine {
         throw new Error(`${this.name} does not boot:\n${said}`);
       await sleep(200);
     }
-    // systemd-nspawn gives controllers of version 1 to read only; what is seen of them there is the machine's own part.
+    // systemd-nspawn mounts cgroup v1 controllers read-only. The machine sees only its own subtree of them.
     if (this.#cgroups === 1) await this.run("for tree in /sys/fs/cgroup/*; do mount -o remount,bind,rw $tree; done");
   }
 
-  /** A command line of a shell there, as root. */
+  /** Runs a shell command on the machine as root. */
   attempt(command: string, options: { env?: Record<string, string>; timeout?: number } = {}): Promise<Outcome> {
     const [leader] = childrenOf(this.#nspawn?.pid ?? 0);
     if (!leader) return Promise.resolve({ code: -1, stdout: "", stderr: `${this.name} is down` });
@@ -250,14 +252,14 @@ export class Machine {
     });
   }
 
-  /** As `attempt`; throws when it fails, and gives what it printed. */
+  /** Like `attempt`, but throws on failure and returns the output. */
   async run(command: string, options: { env?: Record<string, string>; timeout?: number } = {}): Promise<string> {
     const { code, stdout, stderr } = await this.attempt(command, options);
     if (code !== 0) throw new Error(`${this.name}: ${command}: exit code ${code}\n${stdout}${stderr}`);
     return stdout.trimEnd();
   }
 
-  /** Puts a file there. */
+  /** Copies a file to the machine. */
   copy(from: string, to: string): void {
     host("cp", from, join(this.root, to));
   }
@@ -266,7 +268,7 @@ export class Machine {
     return readFileSync(join(this.root, path), "utf8");
   }
 
-  /** `systemctl poweroff`; gives the milliseconds until it is off. */
+  /** Runs `systemctl poweroff` and returns the shutdown time in milliseconds. */
   async powerOff(): Promise<number> {
     const began = performance.now();
     await this.attempt("systemctl poweroff");
@@ -276,7 +278,7 @@ export class Machine {
     return took;
   }
 
-  /** As when its power fails. */
+  /** Simulates a power failure. */
   async cut(): Promise<void> {
     if (this.#nspawn?.exitCode === null && this.#nspawn.signalCode === null) {
       this.#nspawn.kill("SIGKILL");

@@ -1,4 +1,4 @@
-/** What happens to a lab's host as a whole: power cuts, new addresses, clones. */
+/** Events that affect a whole lab host: power failures, address changes and cloning. */
 import assert from "node:assert/strict";
 import { cpSync, rmSync } from "node:fs";
 import { startDaemon, startHost, stopHost } from "../../src/lab/host.ts";
@@ -8,7 +8,7 @@ import { saveState } from "../../src/lab/state.ts";
 import { plugIn, plugOut } from "../../src/lab/switch.ts";
 import type { TestLab } from "./lab.ts";
 
-/** Without a goodbye: the cable goes first, so that peers see no connection close. */
+/** Simulates a power failure. The link goes down first, so that peers see no connection close. */
 export async function powerOff({ lab }: TestLab, name: string): Promise<void> {
   const { host, state } = hostOf(lab, name);
   await plugOut(host);

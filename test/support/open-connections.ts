@@ -1,4 +1,4 @@
-/** HTTP connections that stay open, to see what becomes of them when their task goes. */
+/** Long-lived HTTP connections, for observing what happens to them when their task stops. */
 import type { Socket } from "node:net";
 import { sleep, systemClock } from "../../src/base/time/clock.ts";
 
@@ -6,7 +6,7 @@ const request = "GET / HTTP/1.1\r\nHost: x\r\nConnection: keep-alive\r\n\r\n";
 
 export class Talk implements Disposable {
   readonly #socket: Socket;
-  /** The code of what ended it; undefined while it is open. */
+  /** The code with which the connection closed; undefined while it is open. */
   ended: string | undefined;
   #heard: (() => void) | undefined;
 
@@ -22,7 +22,7 @@ export class Talk implements Disposable {
     this.#heard?.();
   }
 
-  /** Asks: "answered", "silent" after the time, or the code of its end. */
+  /** Sends a request. Returns "answered", "silent" on timeout, or the code with which the connection closed. */
   async ask(timeoutMs: number): Promise<string> {
     if (this.ended !== undefined) return this.ended;
     const heard = new Promise<void>((resolve) => {

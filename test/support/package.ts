@@ -1,4 +1,6 @@
-/** Skein's own .deb for tests, made where it is older than the programs, others out of it, and the manual's commands for it. */
+/**
+ * Builds Skein's .deb for tests when it is out of date, repacks it as other versions, and runs the manual's commands.
+ */
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
 import { existsSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
@@ -22,7 +24,10 @@ const own = join(root, `packages/skein_${version}_amd64.deb`);
 const npmOwn = join(root, `packages/skein-${version}.tgz`);
 const parts = ["bin/node", "bin/skein", "bin/skeind", "dist", "etc", "packaging"];
 
-/** The package of a version that there is. SKEIN_PACKAGE names one of this version for where none can be made. */
+/**
+ * Returns the package of an existing version. SKEIN_PACKAGE names a prebuilt one of the current version, for machines
+ * that cannot build it.
+ */
 export const packageOf = (wanted: string): string =>
   wanted === version ? (process.env.SKEIN_PACKAGE ?? madeOnce(made)) : join(repacks, `${wanted}.deb`);
 
@@ -38,13 +43,13 @@ function made(): string {
   return own;
 }
 
-/** A command as the manual has it, with what stands for a value there. */
+/** Asserts that the manual contains a command, and returns it with its placeholders substituted. */
 export function documented(command: string, values: Readonly<Record<string, string>> = {}): string {
   assert.ok(manual.includes(command), `docs/install.md has no ${command}`);
   return Object.entries(values).reduce((text, [name, value]) => text.replaceAll(name, value), command);
 }
 
-/** Installs it on a machine, by the manual's command. */
+/** Installs the package on a machine with the manual's command. */
 export function install(machine: Machine, of = version): Promise<Outcome> {
   machine.copy(packageOf(of), `root/skein_${of}_amd64.deb`);
   return machine.attempt(`${documented("apt-get install ./skein_VERSION_amd64.deb", { VERSION: of })} -y`, {
@@ -52,7 +57,10 @@ export function install(machine: Machine, of = version): Promise<Outcome> {
   });
 }
 
-/** The same programs as another version; `change` gives a file below the tree it is given, and its new text. */
+/**
+ * Repacks the package as another version. `change` receives the unpacked tree and returns a file's path and new
+ * content.
+ */
 export function repacked(as: string, change?: (files: string) => readonly [path: string, text: string]): void {
   const tree = mkdtempSync(join(repacks, "tree-"));
   run("dpkg-deb", "--raw-extract", packageOf(version), tree);

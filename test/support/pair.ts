@@ -1,6 +1,6 @@
 import type { Duplex } from "node:stream";
 
-/** Two connections that end together, however one of them does. `open` has both until then. */
+/** Closes both connections when either closes for any reason. `open` contains both until then. */
 export function endTogether(near: Duplex, far: Duplex, open: Set<Duplex>): void {
   for (const [end, other] of [
     [near, far],

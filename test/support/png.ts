@@ -1,13 +1,13 @@
 /**
- * Screenshots in a quarter of their bytes: a page has few colours, and Chromium writes three numbers for each pixel. What
- * has more than fit into a palette gets its rare ones from their neighbours among the frequent.
+ * Shrinks screenshots to a quarter of their size by converting Chromium's RGB output to a palette. If a page has too
+ * many colours, the rare ones are mapped to the nearest frequent ones.
  */
 import assert from "node:assert/strict";
 import { crc32, deflateSync, inflateSync } from "node:zlib";
 
 const SIGNATURE = Buffer.from("89504e470d0a1a0a", "hex");
 const COLOURS = 256;
-/** The colour types that Chromium writes, and their bytes a pixel. */
+/** Bytes per pixel of the colour types that Chromium writes. */
 const bytesOf: Readonly<Record<number, number>> = { 2: 3, 6: 4 };
 
 export function smallerPng(png: Buffer): Buffer {
@@ -28,7 +28,7 @@ export function smallerPng(png: Buffer): Buffer {
     lines[at + Math.floor(at / width) + 1] = places.get(colourAt(at)) ?? 0;
   }
   const plain = Buffer.from(header);
-  // By palette.
+  // Indexed colour.
   plain[9] = 3;
   return Buffer.concat([
     SIGNATURE,
@@ -64,7 +64,7 @@ function chunk(name: string, data: Buffer): Buffer {
   return Buffer.concat([ends.subarray(0, 4), named, ends.subarray(4)]);
 }
 
-/** Each line says by what its bytes were told: the one to the left, above, their mean, or the best guess of three. */
+/** Reverses PNG's per-line filters: Sub, Up, Average and Paeth. */
 function unfiltered(lines: Buffer, width: number, height: number, size: number): Buffer {
   const pixels = Buffer.alloc(width * height);
   for (let y = 0; y < height; y++) {

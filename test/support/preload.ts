@@ -1,6 +1,6 @@
 /**
- * Loaded before each test file: the labs it makes are its own, each test says that it begins, and a process that does not
- * end says what holds it.
+ * Loaded before each test file. It marks the file as the owner of its labs, announces the start of each test, and
+ * reports what keeps the process alive after the last one.
  */
 import { writeSync } from "node:fs";
 import { after, beforeEach } from "node:test";
@@ -14,12 +14,12 @@ ownLabs();
 
 const parent = process.ppid;
 setInterval(() => {
-  // Who runs the tests was killed.
+  // The test runner was killed.
   if (process.ppid !== parent) process.exit(1);
 }, 1_000).unref();
 
 beforeEach((context) => {
-  // At once, or a test that blocks its thread would keep its own name.
+  // Write synchronously, or a test that blocks the event loop would never be named.
   if ("fullName" in context) writeSync(2, `${begins}${context.fullName}\n`);
 });
 

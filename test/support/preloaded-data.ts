@@ -1,7 +1,7 @@
 /**
- * Data of engines that have loaded images already. To load them takes a host most of the processor time of its start, and a run
- * of all tests starts more than a hundred. So one engine loads them for all, and the others begin with a copy of what it stored, as
- * after a new start. Nothing is kept between runs: what an engine stores is always of the sources under test.
+ * Engine data with preloaded images. Loading images takes most of the CPU time of a host's start, and a full run starts
+ * more than a hundred hosts. So one engine loads them, and the others start from a copy of its data, as after a
+ * restart. Nothing is cached between runs, so the data always comes from the code under test.
  */
 import { execFileSync } from "node:child_process";
 import { existsSync, mkdirSync, mkdtempSync } from "node:fs";
@@ -14,7 +14,7 @@ import { down, hostOf, up } from "../../src/lab/lab.ts";
 import type { HostSpec } from "../../src/lab/spec.ts";
 import { provisionImages } from "../../src/lab/demo.ts";
 
-/** Says where the copies are, to all processes of a run. */
+/** Passes the location of the copies to all processes of a run. */
 const VARIABLE = "SKEIN_TEST_SEEDS";
 const LAB = { name: "seeds", subnet: "10.138.0.0/24", names: ["host"] };
 
@@ -26,7 +26,7 @@ function copy(from: string, to: string): void {
   execFileSync("cp", ["-a", from, to]);
 }
 
-/** Makes them for this process and all that it starts. They go with the directory of the run. */
+/** Creates the copies for this process and its descendants. They are removed with the run's directory. */
 export async function makeSeeds(): Promise<void> {
   const dir = mkdtempSync(join(tmpdir(), "skein-seeds-"));
   try {
@@ -49,8 +49,8 @@ export async function makeSeeds(): Promise<void> {
 }
 
 /**
- * Gives hosts that are still to be started the first of the wanted images, as many as there is a copy with; not those of the real
- * engine.
+ * Preloads hosts that have not started yet with the longest prefix of the requested images for which a copy exists.
+ * Docker hosts are skipped.
  */
 export function seed(hosts: readonly HostSpec[], wanted: readonly Collection[], dockerd: readonly string[] = []): void {
   const dir = process.env[VARIABLE];

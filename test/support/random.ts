@@ -1,4 +1,4 @@
-/** Seeded chance for tests. */
+/** A seeded pseudorandom number generator for tests. */
 
 /** Mulberry32: the same run for the same seed. */
 export function random(seed: number): (below: number) => number {

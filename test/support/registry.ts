@@ -1,4 +1,4 @@
-/** Debian's docker-registry inside a lab host, on its loopback or where the other hosts reach it. */
+/** Runs Debian's docker-registry on a lab host, on loopback or on an address that other hosts can reach. */
 import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { terminate, startDetached } from "../../src/base/process/process.ts";
@@ -13,7 +13,7 @@ const secret = "$2b$05$abcdefghijklmnopqrstuuOQiyCxlgf/oeuTqixKmWdcYUh4Hjl0a";
 export interface TestRegistry extends AsyncDisposable {
   /** "localhost:5000", "10.78.0.11:5000" */
   readonly address: string;
-  /** Where it keeps a blob: a test may lie with it. */
+  /** The path of a stored blob, so that a test can corrupt it. */
   readonly blob: (digest: string) => string;
   /** How many manifests were fetched, which is what Docker Hub limits. */
   readonly pulls: () => number;
@@ -45,7 +45,7 @@ export async function startRegistry(
     inside(host.state, ["docker-registry", "serve", join(dir, "config.yml")]),
     join(dir, "log"),
   );
-  await eventually("the registry answers", async () => {
+  await eventually("the registry responds", async () => {
     const { stdout } = await run(
       inside(host.state, ["curl", "-s", "-o", "/dev/null", "-w", "%{http_code}", `http://${at}:${port}/v2/`]),
     );

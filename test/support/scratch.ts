@@ -1,6 +1,6 @@
 /**
- * Where tests write: a directory for each run, in memory where there is enough of it. Engines force to disk what must outlive a
- * power cut, a thousand times in some files of tests, and whoever writes beside them waits as well.
+ * A scratch directory for each test run, on tmpfs if there is enough memory. Engines fsync up to a thousand times in
+ * some test files, which also stalls other writers on the same disk.
  */
 import { chmodSync, existsSync, mkdirSync, readdirSync, realpathSync, statfsSync } from "node:fs";
 import { freemem, tmpdir } from "node:os";
@@ -8,11 +8,11 @@ import { isAlive, processRef } from "../../src/base/process/process.ts";
 
 const MEMORY = "/dev/shm";
 const TMPFS = 0x01021994;
-/** Images and build contexts lie there too. */
+/** Includes space for images and build contexts. */
 const ENOUGH = 6 * 2 ** 30;
-/** Short, since sockets lie below it: their paths have 107 characters. */
+/** The name is short because socket paths below it are limited to 107 characters. */
 const own = /^skt(\d+)$/;
-/** Without links, as the kernel names mounts. */
+/** Symlinks are resolved, to match the kernel's mount paths. */
 const given = realpathSync(tmpdir());
 const memory = existsSync(MEMORY) ? realpathSync(MEMORY) : undefined;
 
@@ -22,7 +22,7 @@ function place(): string {
   return type === TMPFS && Math.min(freemem(), bavail * bsize) >= ENOUGH ? memory : given;
 }
 
-/** Makes it, and points this process and all that it starts there. */
+/** Creates the directory and makes it the temporary directory of this process and its descendants. */
 export function makeScratch(): string {
   const dir = `${place()}/skt${process.pid}`;
   mkdirSync(dir, { recursive: true });

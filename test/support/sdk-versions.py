@@ -1,4 +1,4 @@
-"""What older and newer clients ask for, by the Python SDK for Docker. Arguments: the engine's address, API versions."""
+"""Sends the requests of older and newer clients with the Python SDK for Docker. Arguments: the engine's address, API versions."""
 import io
 import json
 import sys

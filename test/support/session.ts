@@ -1,4 +1,4 @@
-/** A connection that leaves HTTP for attach or exec, byte by byte as the protocol has it: to half-close, to be rude, to look. */
+/** A raw hijacked connection for attach or exec, for tests that half-close it, misbehave or inspect its bytes. */
 import assert from "node:assert/strict";
 import { connect, type Socket } from "node:net";
 import { createUnframer } from "../../src/api/http/stdcopy.ts";
@@ -25,7 +25,7 @@ export class Session implements Disposable {
     socket.on("error", () => {});
   }
 
-  /** Asks for `path` and waits for the head of the answer. */
+  /** Requests `path` and waits for the response headers. */
   static async open(
     socketPath: string,
     path: string,
@@ -46,21 +46,21 @@ export class Session implements Disposable {
         text,
       ].join("\r\n"),
     );
-    await eventually("the head of the answer", async () => session.#head !== undefined || session.#closed);
+    await eventually("the response headers", async () => session.#head !== undefined || session.#closed);
     return session;
   }
 
-  /** The head of the answer, its status line first. */
+  /** The status line and headers of the response. */
   get head(): string {
     return this.#head ?? "";
   }
 
-  /** All that came after the head, as it came. */
+  /** The raw data received after the headers. */
   get heard(): string {
     return this.#raw.toString();
   }
 
-  /** All that came, without the frames that tell stdout from stderr. */
+  /** The received data without the stdout and stderr frame headers. */
   get unframed(): string {
     return createUnframer()(this.#raw)
       .map(({ data }) => data.toString())
@@ -75,12 +75,12 @@ export class Session implements Disposable {
     this.#socket.write(text);
   }
 
-  /** No more will be typed; what is said is still listened to. */
+  /** Closes the write side and keeps reading. */
   halfClose(): void {
     this.#socket.end();
   }
 
-  /** Waits until all that was heard matches. */
+  /** Waits until the received data matches. */
   async see(pattern: RegExp): Promise<string> {
     await eventually(`${pattern} in ${JSON.stringify(this.heard.slice(-300))}`, async () =>
       pattern.test(this.heard),
@@ -88,13 +88,16 @@ export class Session implements Disposable {
     return this.heard;
   }
 
-  /** Waits until the engine has ended the connection. */
+  /** Waits until the engine has closed the connection. */
   async over(): Promise<void> {
     let ended = false;
     this.#socket.once("end", () => {
       ended = true;
     });
-    await eventually("the engine ends the connection", async () => ended || this.#closed || this.#socket.readableEnded);
+    await eventually(
+      "the engine closes the connection",
+      async () => ended || this.#closed || this.#socket.readableEnded,
+    );
   }
 
   [Symbol.dispose](): void {

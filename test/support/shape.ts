@@ -1,6 +1,6 @@
 /**
- * What keys a JSON document of the API has and of which types, to hold ours against those of the real engine. Names that
- * users choose, or the kernel, stand as "*"; entries of a list as "[]".
+ * Derives the keys and types of an API response, to compare Skein's with Docker's. Keys chosen by users or the kernel
+ * become "*", and list entries become "[]".
  */
 
 /** From a path like ".State.Pid" to the types seen there, "list obj null" and so on, in order. */
@@ -34,7 +34,9 @@ export function shapeOf(document: unknown): Shape {
   );
 }
 
-/** Go has null for what is empty, or not, as the struct happens to be filled: that is no difference. */
+/**
+ * Go encodes an empty collection as null or as empty, depending on how the struct was filled, so these are equivalent.
+ */
 const empty = new Set(["null", "list", "obj"]);
 
 function fits(a: string, b: string): boolean {
@@ -48,7 +50,7 @@ function fits(a: string, b: string): boolean {
 /** Differences as lines: "- path" is missing in ours, "+ path" is ours only, "~ path: a, ours b" of another type. */
 export function differences(theirs: Shape, ours: Shape): string[] {
   const out: string[] = [];
-  // Below what is missing, or empty, nothing can be.
+  // A missing or empty value has no children to compare.
   const hidden = (shape: Shape, path: string): boolean => {
     for (let at = path; ; ) {
       const cut = Math.max(at.lastIndexOf("."), at.endsWith("[]") ? at.length - 2 : -1);

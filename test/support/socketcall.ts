@@ -1,6 +1,6 @@
 /**
- * A 32-bit program for x86 that asks for a socket as old ones do: by socketcall(2), whose arguments lie in memory. It ends
- * with 0 when it got one, else with the number of the error. No compiler is needed.
+ * Assembles, without a compiler, a 32-bit x86 program that creates a socket with the legacy socketcall(2), which takes
+ * its arguments from memory. The program exits with 0 on success, otherwise with the errno.
  */
 const BASE = 0x08048000;
 const HEADERS = 84;

@@ -1,9 +1,9 @@
-/** A machine with systemd that has Skein by its package, an image to run, and settings that change. */
+/** A systemd machine with Skein's package, a test image and changeable settings. */
 import assert from "node:assert/strict";
 import { boxImage, type Machine, openSite, type Site } from "./machine.ts";
 import { install } from "./package.ts";
 
-/** With it systemd makes the containers' cgroups. */
+/** Settings that select the systemd cgroup driver. */
 export const driver = { "exec-opts": ["native.cgroupdriver=systemd"] };
 
 export class SystemdHost implements AsyncDisposable {
@@ -15,7 +15,7 @@ export class SystemdHost implements AsyncDisposable {
     this.machine = machine;
   }
 
-  /** `packages` are installed before. */
+  /** `packages` are installed first. */
   static async make(
     subnet: string,
     options: { trees?: string; cgroups?: 1 | 2; packages?: string } = {},
@@ -34,7 +34,7 @@ export class SystemdHost implements AsyncDisposable {
     return this.machine.run(command);
   }
 
-  /** The daemon begins anew with these. */
+  /** Restarts the daemon with these settings. */
   settings(content: object): Promise<string> {
     return this.sh(`echo '${JSON.stringify(content)}' >/etc/skein/skeind.json; systemctl restart skeind`);
   }

@@ -1,4 +1,4 @@
-/** A team's console over TLS, with an identity provider: for tests in a browser and for pictures. */
+/** A multi-user console over TLS with an identity provider, for browser tests and screenshots. */
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
@@ -12,7 +12,10 @@ import { identityProvider } from "./identity-provider.ts";
 export const PASSWORD = "correct horse battery";
 const files = join(import.meta.dirname, "../../dist/console");
 
-/** Local accounts `vera`, who looks, and `anna`, who owns; `dora` of the provider operates, `nobody` has no role. */
+/**
+ * The local account `vera` is a viewer and `anna` an owner. At the provider, `dora` is an operator and `nobody` has no
+ * role.
+ */
 export async function teamFor(socket: string) {
   const dir = mkdtempSync(join(tmpdir(), "skein-team-"));
   const parts = new AsyncDisposableStack();
@@ -40,7 +43,7 @@ export async function teamFor(socket: string) {
   return { origin, [Symbol.asyncDispose]: () => parts.disposeAsync() };
 }
 
-/** The provider is told the way back before the console that it leads to has a port. */
+/** The provider needs the redirect URI, and so the port, before the console listens. */
 export async function freePort(): Promise<number> {
   const server = createServer();
   await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));

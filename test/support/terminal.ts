@@ -1,4 +1,4 @@
-/** A command on a terminal of its own, typed to and read from, as a person at a keyboard would. */
+/** Runs a command on a pseudo-terminal, which a test types into and reads from. */
 import assert from "node:assert/strict";
 import { type ChildProcess, spawn } from "node:child_process";
 import { sleep, systemClock } from "../../src/base/time/clock.ts";
@@ -29,7 +29,7 @@ export class Terminal implements AsyncDisposable {
     this.#child.stdin?.write(text);
   }
 
-  /** Waits until something new on the screen matches, and gives what came since the last match. */
+  /** Waits until new output matches, and returns the output since the last match. */
   async see(pattern: RegExp, timeoutMs = 10_000): Promise<string> {
     const deadline = Date.now() + timeoutMs;
     for (;;) {
@@ -48,7 +48,7 @@ export class Terminal implements AsyncDisposable {
     }
   }
 
-  /** Waits until the command has ended. */
+  /** Waits until the command has exited. */
   async ended(timeoutMs = 10_000): Promise<number> {
     const deadline = Date.now() + timeoutMs;
     while (this.#code === undefined) {

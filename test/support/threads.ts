@@ -1,4 +1,4 @@
-/** Where the threads of a process are, as the kernel sees it: all that one can tell of a process that answers nothing. */
+/** Reads the thread states of a process from /proc, to diagnose one that hangs. */
 import { readdirSync, readFileSync } from "node:fs";
 import { childrenOf } from "../../src/base/process/process.ts";
 
@@ -14,7 +14,7 @@ function read(path: string): string {
 export const childWith = (argument: string): number | undefined =>
   childrenOf(process.pid).find((pid) => read(`/proc/${pid}/cmdline`).split("\0").includes(argument));
 
-/** A line for each kind of thread, the main one first: name, state, number of the system call, and where it waits. */
+/** Returns one line per kind of thread, main thread first: name, state, system call number and wait channel. */
 export function threadsOf(pid: number): string[] {
   const lines = readdirSync(`/proc/${pid}/task`)
     .toSorted((a, b) => Number(Number(b) === pid) - Number(Number(a) === pid))

@@ -1,6 +1,6 @@
 /**
- * How long a test, and a file of tests, may take: none holds up the others for long, whatever it waits for. Times of a busy
- * machine; a test that says its own (`timeout`) is held to that.
+ * Timeouts for tests and test files, so that a hanging one cannot block the run. They allow for a busy machine. A
+ * test's own `timeout` option takes precedence.
  */
 interface Bounds {
   readonly testS: number;
@@ -9,7 +9,7 @@ interface Bounds {
 
 const usual: Bounds = { testS: 90, fileS: 300 };
 
-/** Files with longer tests: many steps on one lab, or timers of real peers that nobody can shorten. */
+/** Files with longer tests: many steps on one lab, or fixed timers of real peers. */
 const longer: readonly (readonly [prefix: string, Bounds])[] = [
   ["test/unit/swarm/manager.", { testS: 120, fileS: 420 }],
   ["test/unit/gossip/", { testS: 240, fileS: 420 }],
@@ -24,7 +24,7 @@ const longer: readonly (readonly [prefix: string, Bounds])[] = [
   ["test/tutorials/", { testS: 180, fileS: 480 }],
 ];
 
-/** The long forms of some tests, asked for by hand, take as long as they are asked to. */
+/** The variables that enable long forms of tests, for which the timeouts are effectively lifted. */
 const longForms =
   /^SKEIN_(FUZZ|PARTITIONS|GOSSIP_FUZZ|GOSSIP_SEEDS|FAULT_ROUNDS|ROTATIONS|CLOCKS|CLONES|EVERY_STEP|STATEFUL|CLIS|HISTORY_SEEDS|HISTORY_SECONDS|CONTROL)$/;
 const factor = (env: NodeJS.ProcessEnv) => (Object.keys(env).some((name) => longForms.test(name)) ? 100 : 1);
@@ -34,5 +34,5 @@ export function boundsOf(file: string, env: NodeJS.ProcessEnv = process.env): Bo
   return { testS: testS * factor(env), fileS: fileS * factor(env) };
 }
 
-/** What a line of a test process's error output starts with that names the test which begins. */
+/** The prefix of the stderr line with which a test process announces the start of a test. */
 export const begins = "test begins: ";

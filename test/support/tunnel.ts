@@ -1,4 +1,4 @@
-/** The browser's way to the console, which can be cut: as when somebody's SSH tunnel breaks. */
+/** A proxy between the browser and the console that a test can break, like an SSH tunnel. */
 import { createServer, request, type Server } from "node:http";
 import { type AddressInfo, connect } from "node:net";
 import type { Duplex } from "node:stream";
@@ -9,7 +9,7 @@ export class Tunnel implements AsyncDisposable {
   readonly #ends = new Set<Duplex>();
   #port = 0;
   #isHeld = false;
-  /** Requests and connections that came while nothing passed. */
+  /** Requests and connections that arrived while traffic was blocked. */
   lost = 0;
 
   private constructor() {
@@ -27,7 +27,7 @@ export class Tunnel implements AsyncDisposable {
       sent.on("error", () => response.destroy());
       incoming.pipe(sent);
     });
-    // WebSockets come so.
+    // WebSockets use CONNECT.
     this.#server.on("connect", ({ url = "" }, near: Duplex, head: Buffer) => {
       const [host = "", port = ""] = url.split(":");
       if (this.#isHeld) {
@@ -37,7 +37,7 @@ export class Tunnel implements AsyncDisposable {
         return;
       }
       const far = connect(Number(port), host, () => {
-        // It was on its way when the cable was pulled.
+        // The connection was being set up when traffic was blocked.
         if (this.#isHeld) return;
         near.write("HTTP/1.1 200 OK\r\n\r\n");
         far.write(head);
@@ -57,7 +57,7 @@ export class Tunnel implements AsyncDisposable {
     return `http://127.0.0.1:${this.#port}`;
   }
 
-  /** Ends what passes, and refuses what comes. */
+  /** Closes open connections and refuses new ones. */
   async cut(): Promise<void> {
     const closed = new Promise((resolve) => this.#server.close(resolve));
     for (const end of this.#ends) end.destroy();
@@ -65,14 +65,14 @@ export class Tunnel implements AsyncDisposable {
     await closed;
   }
 
-  /** Nothing passes any more, and nobody is told: as when a cable is pulled. What was sent meanwhile is lost. */
+  /** Silently drops all traffic, like an unplugged cable. */
   hold(): void {
     this.#isHeld = true;
-    // A pipe that waits for its other end would go on by itself.
+    // Unpipe first: a pipe that waits for its destination to drain would resume by itself.
     for (const end of this.#ends) end.unpipe().pause();
   }
 
-  /** New connections pass again; those that were held stay dead. */
+  /** Lets new connections through again. Blocked connections stay dead. */
   letGo(): void {
     this.#isHeld = false;
   }

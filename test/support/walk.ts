@@ -1,7 +1,4 @@
-/**
- * A tutorial as an executable walk: its commands, word by word, in the hosts of a lab of its own, with the stock
- * `docker` command line inside each host.
- */
+/** Runs a tutorial's commands verbatim on the hosts of a private lab, with the stock `docker` CLI inside each host. */
 import assert from "node:assert/strict";
 import { inside } from "../../src/lab/host.ts";
 import type { Collection } from "../../src/lab/image/library.ts";
@@ -17,7 +14,7 @@ export class Walk implements AsyncDisposable {
     this.lab = lab;
   }
 
-  /** `images`: what the document runs; loading more takes seconds per host. */
+  /** `images` lists only what the document runs, because loading more takes seconds per host. */
   static async in(
     name: string,
     subnet: string,
@@ -36,14 +33,14 @@ export class Walk implements AsyncDisposable {
     return run(this.#command(host, command), { env: environment, timeoutMs: 120_000 });
   }
 
-  /** Runs a line that the document shows succeeding; gives what it printed. */
+  /** Runs a command that must succeed, and returns its output. */
   async sh(host: string, command: string): Promise<string> {
     const { code, stdout, stderr } = await this.try(host, command);
     assert.equal(code, 0, `(${host}) $ ${command}\n${stdout}${stderr}`);
     return stdout.trim();
   }
 
-  /** Runs a line that the document shows failing; gives its error text. */
+  /** Runs a command that must fail, and returns its error output. */
   async fails(host: string, command: string): Promise<string> {
     const { code, stdout, stderr } = await this.try(host, command);
     assert.notEqual(code, 0, `(${host}) $ ${command} should have failed\n${stdout}`);
@@ -60,10 +57,10 @@ export class Walk implements AsyncDisposable {
   }
 }
 
-/** As a person logs in: no variable points docker anywhere, it finds the engine at its well-known socket. */
+/** A plain login environment, in which `docker` uses the default socket. */
 const environment: NodeJS.ProcessEnv = { PATH: process.env.PATH, HOME: "/root", TERM: "xterm", LANG: "C.UTF-8" };
 
-/** Rows of a table that the CLI printed, its header apart. */
+/** Parses the rows of a table that the CLI printed, without the header. */
 export function rows(text: string): string[][] {
   return text
     .split("\n")

@@ -1,7 +1,7 @@
 /**
- * Hostile peers at the managers' port: two real managers in processes of their own, everything else over TLS and gRPC
- * as it is on the wire. Whatever is tried is refused with SwarmKit's status, told in the log in a few lines without
- * secrets, and an honest node is served meanwhile.
+ * Hostile peers on the managers' port. Two real managers run in their own processes, and all clients use real TLS and
+ * gRPC. Every attempt must be refused with SwarmKit's status and logged in a few lines without secrets, while an honest
+ * node is still served.
  */
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
@@ -26,16 +26,16 @@ import { type Cluster, ManagerHost } from "./support/managers.ts";
 
 const skip = spawnSync("etcd", ["--version"]).error ? "needs etcd" : false;
 const HOUR = 3_600_000;
-/** A manager gives a node fifteen seconds, on a machine of any speed. */
-const PATIENCE_MS = 10_000;
+/** A manager's heartbeat timeout is 15 s, however slow the machine is. */
+const MAX_HEARTBEAT_MS = 10_000;
 
-/** A node that does what nodes do. */
+/** A well-behaved node. */
 class HonestNode {
   readonly nodeId: string;
   readonly pair: Pair;
   readonly channel: Channel;
   sessionId = "";
-  /** The slowest answer to a heartbeat since the last look; infinite when one failed. */
+  /** The highest heartbeat latency since the last check; infinite if a heartbeat failed. */
   #slowest = 0;
   readonly #abort = new AbortController();
 
@@ -62,7 +62,7 @@ class HonestNode {
   async #live(): Promise<void> {
     while (!this.#abort.signal.aborted) {
       const start = performance.now();
-      const beat = this.dispatcher.heartbeat({ sessionId: this.sessionId }, { timeoutMs: PATIENCE_MS });
+      const beat = this.dispatcher.heartbeat({ sessionId: this.sessionId }, { timeoutMs: MAX_HEARTBEAT_MS });
       const failed = await beat.then(
         () => false,
         () => true,
@@ -74,7 +74,7 @@ class HonestNode {
 
   /** Milliseconds. */
   async slowestBeat(): Promise<number> {
-    await this.dispatcher.heartbeat({ sessionId: this.sessionId }, { timeoutMs: PATIENCE_MS });
+    await this.dispatcher.heartbeat({ sessionId: this.sessionId }, { timeoutMs: MAX_HEARTBEAT_MS });
     const slowest = this.#slowest;
     this.#slowest = 0;
     return slowest;
@@ -82,7 +82,7 @@ class HonestNode {
 
   async assertServed(): Promise<void> {
     const slowest = await this.slowestBeat();
-    assert.ok(slowest < PATIENCE_MS, `the slowest heartbeat took ${Math.round(slowest)} ms`);
+    assert.ok(slowest < MAX_HEARTBEAT_MS, `the slowest heartbeat took ${Math.round(slowest)} ms`);
   }
 
   close(): void {
@@ -91,7 +91,7 @@ class HonestNode {
   }
 }
 
-/** The status and words of a refusal; fails when the call succeeds. */
+/** Returns the status and message of a refusal. Fails if the call succeeds. */
 async function refusal(call: Promise<unknown> | AsyncIterable<unknown>): Promise<{ code: number; message: string }> {
   try {
     if (call instanceof Promise) await call;
@@ -107,8 +107,8 @@ async function refusedWith(
   words: RegExp,
   call: Promise<unknown> | AsyncIterable<unknown>,
 ): Promise<void> {
-  const told = await refusal(call);
-  assert.deepEqual({ code: told.code, matches: words.test(told.message) }, { code, matches: true }, told.message);
+  const result = await refusal(call);
+  assert.deepEqual({ code: result.code, matches: words.test(result.message) }, { code, matches: true }, result.message);
 }
 
 const NO_TOKEN = "A valid join token is necessary to join this cluster";
@@ -118,7 +118,7 @@ describe("hostile peers of a manager", { skip, timeout: 120_000 }, () => {
   let follower: ManagerHost;
   let cluster: Cluster;
   let honest: HonestNode;
-  /** Joined like any other, and is up to no good. */
+  /** A malicious node that joined with a valid token. */
   let insider: Pair & { readonly nodeId: string };
   const secrets = new Set<string>();
   const started = performance.now();
@@ -185,7 +185,7 @@ describe("hostile peers of a manager", { skip, timeout: 120_000 }, () => {
     await refusedWith(status.INVALID_ARGUMENT, /./, ca.issueNodeCertificate({ token: cluster.worker }));
     await refusedWith(status.NOT_FOUND, /./, ca.nodeCertificateStatus({ nodeId: "nobody" }));
     const nodes = await leader.nodes();
-    assert.equal(nodes.length, 4, "nobody joined");
+    assert.equal(nodes.length, 4, "no node joined");
     for (const token of [...forged.slice(0, 5), old.worker, old.manager, cluster.worker, cluster.manager])
       secrets.add(token);
   });
@@ -231,12 +231,12 @@ describe("hostile peers of a manager", { skip, timeout: 120_000 }, () => {
     const { id: o, root } = cluster;
     const cn = honest.nodeId;
     const other = to(await forge(root, { cn, ou: MANAGER_OU, o: "another-swarm" }));
-    const nobody = to(await forge(root, { cn, ou: "swarm-emperor", o }));
+    const unknownRole = to(await forge(root, { cn, ou: "swarm-emperor", o }));
     const words = [/remote certificate organization: another-swarm/, /remote certificate role: swarm-emperor/];
     const anonymous = /no client certificates in request/;
     for (const [at, says] of [
       [other, words[0]],
-      [nobody, words[1]],
+      [unknownRole, words[1]],
       [to(), anonymous],
     ] as [Channel, RegExp][]) {
       const denied = (call: Promise<unknown> | AsyncIterable<unknown>) =>
@@ -290,12 +290,12 @@ describe("hostile peers of a manager", { skip, timeout: 120_000 }, () => {
       }
       raw.close();
       for (const pair of [insider, undefined]) {
-        assert.ok(await hungUp(await tlsTo(addr, pair, { alpn: TUNNEL_ALPN })), "no way to the store");
+        assert.ok(await hungUp(await tlsTo(addr, pair, { alpn: TUNNEL_ALPN })), "the store is unreachable");
       }
     }
   });
 
-  it("forged forwarding: from a worker, from nobody, twice", async () => {
+  it("forged forwarding: from a worker, without a certificate, twice", async () => {
     const [self] = await leader.nodes();
     const metadata = {
       ...{ forwarded_cert: "true", forwarded_cert_cn: self?.id ?? "", forwarded_cert_ou: MANAGER_OU },
@@ -311,7 +311,7 @@ describe("hostile peers of a manager", { skip, timeout: 120_000 }, () => {
         const ca = to(pair).client(CA);
         await refusedWith(status.PERMISSION_DENIED, words, ca.getUnlockKey({}, { metadata: given }));
       }
-      // What a manager passes on carries the certificate that it saw itself.
+      // A manager forwards a call with the certificate that it verified itself.
       const through = to(pair, follower.addr).client(Managers);
       await refusedWith(status.PERMISSION_DENIED, words, through.write(write, { metadata }));
     }
@@ -320,8 +320,8 @@ describe("hostile peers of a manager", { skip, timeout: 120_000 }, () => {
         refusal(to(pair, follower.addr).client(Managers).write(write, { metadata: redirected })),
       ),
     );
-    for (const told of twice) {
-      assert.deepEqual(told, { code: 8, message: "more than one redirect to leader from: 127.0.0.1:1" });
+    for (const result of twice) {
+      assert.deepEqual(result, { code: 8, message: "more than one redirect to leader from: 127.0.0.1:1" });
     }
     assert.ok((await leader.nodes()).some(({ id }) => id === honest.nodeId));
   });
@@ -369,7 +369,7 @@ describe("hostile peers of a manager", { skip, timeout: 120_000 }, () => {
       messages: [{ context: { nodeId: honest.nodeId }, data: Buffer.from("x") }],
     });
     await refusedWith(status.NOT_FOUND, /no matching subscription found: guessed/, publishing.response);
-    // One that reports novels neither fills the store nor holds up the others.
+    // A node that reports huge statuses neither fills the store nor blocks other nodes.
     await honest.dispatcher.updateTaskStatus({
       ...{ sessionId: honest.sessionId, updates: [report(task.id, "e".repeat(900_000))] },
     });
@@ -443,14 +443,14 @@ describe("hostile peers of a manager", { skip, timeout: 120_000 }, () => {
     raw.close();
     const stranger = new RawHttp2(await tlsTo(leader.addr));
     const large = await stranger.call("NodeCA/IssueNodeCertificate", new Uint8Array(70_000));
-    assert.equal(large.status, status.RESOURCE_EXHAUSTED, "a stranger has little to say");
+    assert.equal(large.status, status.RESOURCE_EXHAUSTED, "an unauthenticated peer has a lower size limit");
     stranger.close();
     await honest.assertServed();
     const after = await leader.usage();
     assert.ok(after.rssMb < before + 200, `${before} MB before, ${after.rssMb} after`);
   });
 
-  it("thousands of calls that never end, on few connections, cost little memory and stop nobody", async () => {
+  it("thousands of calls that never end, on few connections, cost little memory and block no other client", async () => {
     await using flood = new Child("../../test/swarm/support/flood-child.ts");
     const before = (await leader.usage()).rssMb;
     const unfinished = { addr: leader.addr, calls: 1_000, bytes: 30_000 };
@@ -462,11 +462,11 @@ describe("hostile peers of a manager", { skip, timeout: 120_000 }, () => {
     await join(leader.addr, cluster.root.certPem, cluster.worker);
     const { rssMb } = await leader.usage();
     await flood.ask("close");
-    // 180 MB were offered; of a stranger's calls 16 are begun, of a worker's 512.
+    // The clients sent 180 MB. The manager starts 16 calls of an unauthenticated peer, and 512 of a worker.
     assert.ok(rssMb < before + 250, `${before} MB before, ${rssMb} after`);
   });
 
-  it("floods: handshakes that never begin, idle strangers, requests to join; nodes join and live on", async () => {
+  it("floods: handshakes that never begin, idle unauthenticated peers, join requests; nodes still join and stay up", async () => {
     await using flood = new Child("../../test/swarm/support/flood-child.ts");
     await using forgers = new Child("../../test/swarm/support/flood-child.ts");
     const { addr } = leader;
@@ -520,18 +520,21 @@ describe("hostile peers of a manager", { skip, timeout: 120_000 }, () => {
       .client(Managers)
       .write({ method: "x" }, { metadata: { ...metadata, forwarded_cert_ou: MANAGER_OU } });
     await refusedWith(status.UNAVAILABLE, /no longer a manager/, posing);
-    assert.ok(await hungUp(await tlsTo(leader.addr, kept, { alpn: TUNNEL_ALPN })), "no way to the store");
+    assert.ok(await hungUp(await tlsTo(leader.addr, kept, { alpn: TUNNEL_ALPN })), "the store is unreachable");
     await eventually("a worker's certificate", async () =>
       /OU\s*=\s*swarm-worker/.test(certificateText(follower.credentials().certPem)),
     );
     await join(leader.addr, cluster.root.certPem, cluster.worker);
   });
 
-  it("the managers' logs tell all of that, in few lines and without secrets", async () => {
-    const log = await eventually("the flood's refusals told in one line, ten seconds after the first", async () => {
-      const lines = (await Promise.all([leader, follower].map((host) => host.log()))).flat();
-      return lines.some((line) => Number(/times=(\d+)/.exec(line)?.[1]) > 100) && lines;
-    });
+  it("the managers' logs record all of that, in few lines and without secrets", async () => {
+    const log = await eventually(
+      "the flood's refusals are logged in one line, ten seconds after the first",
+      async () => {
+        const lines = (await Promise.all([leader, follower].map((host) => host.log()))).flat();
+        return lines.some((line) => Number(/times=(\d+)/.exec(line)?.[1]) > 100) && lines;
+      },
+    );
     const all = log.join("\n");
     for (const words of [
       "rejected a join request: invalid join token",
@@ -543,7 +546,7 @@ describe("hostile peers of a manager", { skip, timeout: 120_000 }, () => {
     ]) {
       assert.ok(all.includes(words), `${words}: ${all}`);
     }
-    // Seven kinds of warnings, each at most twice at once and then once in ten seconds, and the daemons' own.
+    // Seven kinds of warnings, each limited to a burst of two and then one per 10 s, plus the daemons' own lines.
     const most = 2 * (7 * (2 + (performance.now() - started) / 10_000) + 20);
     assert.ok(log.length < most, `${log.length} lines: ${all}`);
     for (const line of log) assert.ok(line.length < 1_000, line);

@@ -1,4 +1,4 @@
-/** A swarm of our own: one manager and workers in this process, on loopback, without containers. */
+/** A Skein swarm with one manager and its workers in this process, on loopback, without containers. */
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
 import { existsSync, mkdtempSync, readdirSync, rmSync } from "node:fs";
@@ -53,7 +53,7 @@ class Host {
     return createSwarmNode({ stateDir: join(this.stateDir, "swarm"), executor: this.executor, log });
   }
 
-  /** As if the daemon were started again. */
+  /** Simulates a daemon restart. */
   async restart(): Promise<void> {
     await this.node[Symbol.asyncDispose]();
     this.executor = new ScriptedExecutor(this.name);
@@ -87,7 +87,7 @@ describe("a swarm of our own", { skip, timeout: 120_000 }, () => {
     availability: NodeSpec_Availability.ACTIVE,
     defaultAddressPool: [],
     subnetSize: 0,
-    // Nodes that left are seen to be down after three seconds.
+    // Nodes that leave are marked as down after three seconds.
     spec: create(ClusterSpecSchema, { dispatcher: { heartbeatPeriod: { seconds: 1n } } }),
   });
   const states = () =>
@@ -112,7 +112,7 @@ describe("a swarm of our own", { skip, timeout: 120_000 }, () => {
     const id = await manager.node.init(initRequest());
     executor.configure = configure;
     const networks = executor.node?.attachments.map(({ network }) => network?.spec?.annotations?.name);
-    assert.deepEqual(networks, ["ingress"], "a host that is slow to make its networks has them by the answer");
+    assert.deepEqual(networks, ["ingress"], "init waits for a slow host to create its networks");
     const local = manager.node.local();
     assert.equal(local.state, "active");
     assert.equal(local.nodeId, id);
@@ -175,7 +175,7 @@ describe("a swarm of our own", { skip, timeout: 120_000 }, () => {
     await assert.rejects(worker.node.attachNetwork(asked), { code: "notFound" });
   });
 
-  it("goes on after the worker's daemon was restarted", async () => {
+  it("continues after the worker's daemon was restarted", async () => {
     await worker.restart();
     assert.equal(worker.node.local().state, "active");
     await eventually("waited for again", async () =>
@@ -184,7 +184,7 @@ describe("a swarm of our own", { skip, timeout: 120_000 }, () => {
     assert.deepEqual(states(), ["m1 RUNNING", "w1 RUNNING"]);
   });
 
-  it("goes on after every daemon was restarted", async () => {
+  it("continues after every daemon was restarted", async () => {
     const before = manager.node.local();
     await worker.node[Symbol.asyncDispose]();
     await manager.restart();
@@ -204,12 +204,12 @@ describe("a swarm of our own", { skip, timeout: 120_000 }, () => {
     await worker.node.leave(false);
     assert.equal(worker.node.local().state, "inactive");
     assert.ok(!existsSync(join(worker.stateDir, "swarm")));
-    await eventually("it is down at once", async () => nodeState(id) === "DOWN", 2_000);
+    await eventually("it is down immediately", async () => nodeState(id) === "DOWN", 2_000);
     await control().removeNode(id, false);
     assert.equal(control().node(id), undefined);
   });
 
-  it("is not left by its last manager but by force", async () => {
+  it("lets its last manager leave only with force", async () => {
     await assert.rejects(manager.node.leave(false), /Removing the last manager erases all current state of the swarm/);
     await manager.node.leave(true);
     assert.equal(manager.node.local().state, "inactive");

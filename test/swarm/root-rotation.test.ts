@@ -1,7 +1,7 @@
 /**
- * The root is rotated under several managers while users write through each of them: the next rotation, and the next
- * renewal, come to managers whose etcd knows the new root. `SKEIN_ROTATIONS=10` rotates that often, under three managers;
- * a rotation takes as long as the managers need to start their etcd again one after another.
+ * Rotates the root CA with several managers while clients write through each of them. The next rotation and the next
+ * renewal must find managers whose etcd trusts the new root. `SKEIN_ROTATIONS=10` sets the number of rotations and uses
+ * three managers. A rotation lasts as long as a rolling restart of the managers' etcd.
  */
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
@@ -30,7 +30,10 @@ describe("root rotation under several managers", { skip, timeout: 60_000 + rotat
         (await first.nodes()).some(({ id }) => other.credentials().certPem && id),
       );
     }
-    await eventually("all know all", async () => (await others.at(-1)?.nodes())?.length === managers.length);
+    await eventually(
+      "the last manager lists all nodes",
+      async () => (await others.at(-1)?.nodes())?.length === managers.length,
+    );
   });
 
   after(() => Promise.all(managers.map((manager) => manager.end())));
@@ -64,7 +67,7 @@ describe("root rotation under several managers", { skip, timeout: 60_000 + rotat
       await Promise.all(writers);
     }
     assert.equal(roots.size, rotations + 1);
-    // A write may fall into the moment in which the lead is handed over.
+    // A write may coincide with a leadership transfer.
     assert.ok(written.refused < written.ok / 4, `${written.ok} written, ${written.refused} refused`);
   });
 });

@@ -1,10 +1,9 @@
 /**
- * The networking tutorial for overlay networks: default and user-defined overlay networks, standalone containers on
- * two hosts, and containers on the default bridge. Section numbers are the document's.
+ * The networking tutorial for overlay networks: default and user-defined overlay networks, standalone containers on two
+ * hosts, and containers on the default bridge. Section numbers are the document's.
  *
- * Written otherwise than the document: `docker swarm --join` is no option of any CLI (a slip of the document, whose own
- * section 4 has it right); addresses are the lab's. Not run: ping to a name on the internet, where there is none; the
- * way out is shown by the lab's own switch instead.
+ * Differences: no CLI has `docker swarm --join` (a typo in the document, whose section 4 is correct), and the addresses
+ * are the lab's. There may be no internet, so outbound traffic is tested against the lab's bridge.
  */
 import assert from "node:assert/strict";
 import { after, before, describe, test } from "node:test";
@@ -218,7 +217,7 @@ describe("4. an overlay network for standalone containers", () => {
     assert.equal(await id("host1"), await id("host2"));
   });
 
-  test("4.2.5 attached to alpine2, alpine1 answers by name; CTRL-p CTRL-q leaves it running", async () => {
+  test("4.2.5 attached to alpine2, alpine1 responds by name; CTRL-p CTRL-q leaves it running", async () => {
     await using terminal = walk.terminal("host2", "docker container attach alpine2");
     terminal.type("\n");
     await terminal.see(/# /);
@@ -302,7 +301,7 @@ describe("5. two containers on the default bridge", () => {
     }
   });
 
-  test("step 4-7: attached to alpine1: its addresses, the way out, alpine2 by address and not by name", async () => {
+  test("step 4-7: attached to alpine1: its addresses, outbound traffic, alpine2 by address and not by name", async () => {
     await using terminal = walk.terminal("alone", "docker attach alpine1");
     terminal.type("\n");
     await terminal.see(/# /);

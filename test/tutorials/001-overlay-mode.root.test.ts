@@ -1,6 +1,6 @@
 /**
- * "Docker networks: overlay mode". The document makes its two machines with docker-machine and VirtualBox; here they are
- * two hosts of a lab, `master` and `node01`, whose interface is `eth0` where the document says `eth1`.
+ * "Docker networks: overlay mode". The document creates its two machines with docker-machine and VirtualBox. Here they
+ * are the lab hosts `master` and `node01`, whose interface is `eth0` instead of `eth1`.
  */
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
@@ -37,7 +37,7 @@ test("node ls on the master; the token's command joins node01; its networks appe
   assert.equal(rows(await walk.sh("master", "docker node ls")).length, 2);
 });
 
-test("network inspect ingress tells the peers", async () => {
+test("network inspect ingress lists the peers", async () => {
   const peers = await eventually("two peers", async () => {
     const text = await walk.sh("master", `docker network inspect ingress -f "{{.Peers}}"`);
     return text.includes("10.75.3.12") ? text : undefined;
@@ -46,7 +46,7 @@ test("network inspect ingress tells the peers", async () => {
   assert.match(peers, /10\.75\.3\.11/);
 });
 
-test("a service of two replicas behind localhost:8080 answers from both nodes", async () => {
+test("a service of two replicas behind localhost:8080 responds from both nodes", async () => {
   await walk.sh(
     "master",
     "docker service create --mode replicated --replicas 2  --name helloworld -p 8080:8080 --endpoint-mode vip huyinghuan/helloworld:latest",
@@ -61,7 +61,7 @@ test("a service of two replicas behind localhost:8080 answers from both nodes", 
   assert.equal(seen.size, 2);
 });
 
-test("own overlay networks; a subnet may be given with host bits", async () => {
+test("user-defined overlay networks; a subnet may be given with host bits", async () => {
   await walk.sh("master", "docker network create -d overlay helloNet");
   await walk.sh("master", "docker network create -d overlay --subnet 172.19.0.1/24 --gateway 172.19.0.1 helloNew");
   const [network] = JSON.parse(await walk.sh("master", "docker network inspect helloNew"));

@@ -1,9 +1,10 @@
 /**
- * "Use overlay networks": creating them, the ingress network replaced, docker_gwbridge made by hand, published ports.
+ * "Use overlay networks": creating them, replacing the ingress network, creating docker_gwbridge manually, and
+ * publishing ports.
  *
- * Not run: Windows nodes. `--opt encrypted` needs a kernel with ESP; elsewhere the walk checks that it is refused. The
- * option `--datapath-addr` of the document is spelled `--data-path-addr` by every stock CLI. "Stop and start Docker" is the
- * lab host's skeind.
+ * Windows nodes are not tested. `--opt encrypted` needs a kernel with ESP; without it, the test checks that it is
+ * refused. The document's `--datapath-addr` is `--data-path-addr` in every stock CLI. "Stop and start Docker" applies
+ * to the lab host's skeind.
  */
 import assert from "node:assert/strict";
 import { after, before, describe, test } from "node:test";
@@ -19,7 +20,7 @@ describe("1.1, 1.2, 2 and 3: networks and ports", () => {
   });
   after(() => walk?.[Symbol.asyncDispose]());
 
-  test("1.1 before a swarm an overlay network cannot be made, afterwards it can", async () => {
+  test("1.1 an overlay network can be created only in a swarm", async () => {
     assert.match(
       await walk.fails("one", "docker network create -d overlay my-overlay"),
       /This node is not a swarm manager/,
@@ -115,7 +116,7 @@ describe("1.3 the ingress network replaced", () => {
   });
   after(() => walk?.[Symbol.asyncDispose]());
 
-  test("step 1-2: in use it cannot go; afterwards rm asks, N keeps it, y removes it", async () => {
+  test("step 1-2: it cannot be removed while in use; afterwards rm prompts, N keeps it, y removes it", async () => {
     assert.match(
       await walk.fails("one", "echo y | docker network rm ingress"),
       /is in use by service|cannot be removed because/,
@@ -173,14 +174,14 @@ describe("1.3 the ingress network replaced", () => {
   });
 });
 
-describe("1.4 docker_gwbridge made by hand", () => {
+describe("1.4 docker_gwbridge created manually", () => {
   let walk: Walk;
   before(async () => {
     walk = await Walk.in("walk2c", "10.75.6.0/24", ["one"]);
   });
   after(() => walk?.[Symbol.asyncDispose]());
 
-  test("step 1-5: the bridge of a former swarm goes, one with own settings is made and kept", async () => {
+  test("step 1-5: the bridge of a former swarm is removed, and one with custom settings is created and kept", async () => {
     await walk.sh("one", "docker swarm init --advertise-addr 10.75.6.11");
     await walk.sh("one", "docker swarm leave --force");
     await walk.sh(

@@ -1,10 +1,10 @@
 /**
  * "Swarm mode networking": network basics, bridge networks, overlay networks, discovery, the routing mesh, and the
- * article about how it all works inside. Host names are the document's.
+ * article on the internals. Host names are the document's.
  *
- * Written otherwise: the UCP web pages of a product that is gone are shown with curl; where the kernel has no ESP,
- * `--opt encrypted` of the article is refused, and its net1 made without; IPVS and iptables chains do not exist in Skein (nft
- * maps do their work, docs/architecture.md): the walk shows those instead. Not run: ping to names on the internet.
+ * Differences: curl replaces the web pages of the discontinued UCP. On a kernel without ESP, the article's `--opt
+ * encrypted` is refused and net1 is created without it. Skein uses nftables maps instead of IPVS and iptables chains
+ * (docs/architecture.md), so the test inspects those. Pings to the internet are not run.
  */
 import assert from "node:assert/strict";
 import { after, before, describe, test } from "node:test";
@@ -176,7 +176,7 @@ sixeyed/ubuntu-with-utils sleep infinity`,
     );
     const seen = new Set<string>();
     await eventually(
-      "all ten containers answer in turn",
+      "all ten containers respond",
       async () => {
         const { stdout } = await run(["curl", "-s", "-m", "3", "http://10.75.8.14:5000/"]);
         const host = /Hello from (\S+)/.exec(stdout)?.[1];
@@ -191,7 +191,7 @@ sixeyed/ubuntu-with-utils sleep infinity`,
     await walk.sh("manager1", "docker service rm pets");
     await walk.sh("manager1", "docker service rm ubuntu");
     await eventually(
-      "overnet can go",
+      "overnet can be removed",
       async () => {
         return (await walk.try("manager1", "docker network rm overnet")).code === 0;
       },

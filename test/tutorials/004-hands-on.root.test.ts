@@ -1,6 +1,6 @@
 /**
- * "Hands on: the overlay network": its four experiments and its challenges. `apk add` finds what it is asked for in the
- * image already (docs/lab.md). The cable is pulled from the lab's switch.
+ * "Hands on: the overlay network": its four experiments and its challenges. The packages for `apk add` are already in
+ * the image (docs/lab.md). Unplugging a cable is simulated on the lab's bridge.
  */
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
@@ -82,7 +82,7 @@ test("experiment 4: cleaning up", async () => {
   await walk.sh("manager", "docker service rm my-app my-web");
   await walk.sh("manager", "docker rm -f my-standalone-container");
   await eventually(
-    "the network can go",
+    "the network can be removed",
     async () => {
       return (await walk.try("manager", "docker network rm my-overlay-network")).code === 0;
     },
@@ -95,7 +95,7 @@ test("experiment 4: cleaning up", async () => {
   }
 });
 
-test("challenge 1: networks are apart, a service on both reaches both", async () => {
+test("challenge 1: networks are isolated, a service on both reaches both", async () => {
   for (const one of ["a", "b"]) {
     await walk.sh("manager", `docker network create -d overlay network-${one}`);
     await walk.sh(
@@ -125,7 +125,7 @@ test("challenge 1: networks are apart, a service on both reaches both", async ()
   await walk.sh("manager", "docker service rm service-a service-b service-c");
 });
 
-test("challenge 2: a cable is pulled, the tasks move, the service goes on", async () => {
+test("challenge 2: a cable is pulled, the tasks move, the service stays available", async () => {
   await walk.sh("manager", "docker network create -d overlay heal-net");
   await walk.sh(
     "manager",
@@ -168,7 +168,7 @@ test("challenge 2: a cable is pulled, the tasks move, the service goes on", asyn
     30_000,
   );
   await eventually(
-    "worker-2 answers on the port again",
+    "worker-2 responds on the port again",
     async () => {
       return (await walk.try("manager", "curl -s -m 3 http://10.75.10.13:8080")).stdout.includes("Welcome to nginx!");
     },

@@ -1,4 +1,4 @@
-/** Encrypted overlay networks between two hosts of a whole swarm, whoever manages it and however the hosts reach each other. */
+/** A suite for encrypted overlay networks between two swarm hosts, with either engine as manager, over IPv4 or IPv6. */
 import assert from "node:assert/strict";
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -14,20 +14,20 @@ const pair = ["manager", "worker-1"] as const;
 
 export interface EncryptedPair {
   readonly title: string;
-  /** Of the lab. */
+  /** The lab's name. */
   readonly name: string;
   readonly subnet: string;
-  /** Runs the real Docker Engine. */
+  /** The host that runs Docker Engine. */
   readonly dockerd?: (typeof pair)[number];
-  /** Whether that is a newer one than Debian 12's. */
+  /** Whether that Docker is newer than Debian 12's. */
   readonly newer?: boolean;
-  /** Data path addresses; without them the hosts' own. */
+  /** Data path addresses. The default is each host's own address. */
   readonly addresses?: Readonly<Record<string, string>>;
-  /** Options of the networks by their names, with the largest packet of a container. */
+  /** The encryption option and container MTU of each network, by name. */
   readonly networks: Readonly<Record<string, { readonly option: string; readonly mtu: number }>>;
 }
 
-/** Docker 20.10 encrypts on its default port only: on others its packets leave in clear, and are refused here. */
+/** Docker 20.10 encrypts only on the default port. On other ports it sends plaintext, which Skein drops. */
 const ports = { older: "4789", others: "4790" } as const;
 
 export function encryptedSuite(options: EncryptedPair): void {
@@ -77,7 +77,7 @@ export function encryptedSuite(options: EncryptedPair): void {
     rmSync(dir, { recursive: true, force: true });
   });
 
-  test(`${title}: containers reach each other, with packets that fill the device, and nothing is in clear`, async () => {
+  test(`${title}: containers reach each other, with MTU-sized packets, and no plaintext is sent`, async () => {
     await using capture = await wire.capture();
     for (const [net, { option }] of Object.entries(networks)) {
       await lab.ok("manager", "network", "create", "-d", "overlay", "--attachable", "--opt", option, net);
@@ -101,7 +101,7 @@ export function encryptedSuite(options: EncryptedPair): void {
     closed(`${title}, flood`, await capture.count(), ways);
   });
 
-  // Docker's managers change keys every twelve hours only.
+  // Docker's managers rotate keys only every twelve hours.
   if (dockerd !== "worker-1") return;
   test(`${title}: all keys change because a node is removed, and no packet is lost`, async () => {
     const keys = async () => {

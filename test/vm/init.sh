@@ -1,6 +1,6 @@
 #!/bin/sh
-# Process 1 of the virtual machine, twice: first in the initramfs, where it puts the machine's root together, then in that
-# root, where it runs the command and switches the machine off.
+# PID 1 of the virtual machine. It runs twice: in the initramfs, where it assembles the root file system, and then in that
+# root, where it runs the command and powers off.
 #
 # The root is the host's "/", read only over 9p, under an overlay in memory: what is installed outside is there inside, and
 # what is written inside is gone at the end. Engines keep their state on a tmpfs, because overlayfs does not nest.
@@ -22,7 +22,7 @@ if [ "$1" != inside ]; then
   mkdir /memory/upper /memory/work
   mount -t overlay -o lowerdir=/host,upperdir=/memory/upper,workdir=/memory/work root /new
   for dir in proc sys dev; do mount -o move /$dir /new/$dir; done
-  # Wherever the project lies, the memory over /tmp and its like must not hide it.
+  # The tmpfs mounts on /tmp and similar directories must not hide the checkout.
   project=$(cat /project)
   mkdir /project.d
   mount -o bind "/new$project" /project.d
@@ -47,14 +47,14 @@ ln -sf /proc/self/fd /dev/fd
 ln -sf fd/0 /dev/stdin
 ln -sf fd/1 /dev/stdout
 ln -sf fd/2 /dev/stderr
-# Modules load by themselves as the kernel asks for them, as on any host.
+# Modules are loaded on demand, as on any host.
 release=$(cat /run/vm/release)
 mkdir -p "/lib/modules/$release"
 mount --bind "$(cat /run/vm/cache)/lib/modules/$release" "/lib/modules/$release"
 hostname vm
 ip link set lo up
 status=0
-# Output and status leave by what machine.ts made: two ports, or a terminal and a folder.
+# Output and status use the channels that machine.ts set up: two ports, or a terminal and a directory.
 case $(cat /run/vm/machine) in
   emulated)
     output=$(echo /dev/vport*p1)

@@ -1,11 +1,13 @@
-/** The first root of the virtual machine: BusyBox, the modules that reach the host's files, and what is to be run. */
+/**
+ * Builds the virtual machine's initramfs: BusyBox, the modules for mounting the host's files, and the command to run.
+ */
 import { chmodSync, copyFileSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { basename, dirname, join } from "node:path";
 import { run } from "../../src/lab/process.ts";
 import type { Kernel } from "./kernel.ts";
 
-/** virtio-serial carries the output, 9p the host's files; the other kind of machine has both built in. */
+/** virtio-serial provides the output and 9p the host's files. The user-mode kernel has its equivalents built in. */
 const modules: Readonly<Record<Kernel["machine"], readonly string[]>> = {
   emulated: ["virtio_pci", "virtio_console", "9pnet_virtio", "9p", "overlay"],
   "user-mode": ["overlay"],
@@ -17,7 +19,7 @@ async function output(...command: string[]): Promise<string> {
   return stdout;
 }
 
-/** `exchange`: the folder that both sides write to, where the kind of machine has one. */
+/** `exchange` is the directory shared with the host, if the machine type has one. */
 export async function writeInitramfs(
   target: string,
   kernel: Kernel,

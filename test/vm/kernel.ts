@@ -4,27 +4,27 @@ import { join } from "node:path";
 import { run } from "../../src/lab/process.ts";
 
 export interface Kernel {
-  /** In which kind of machine it boots (`machine.ts`). */
+  /** The type of machine that boots this kernel (`machine.ts`). */
   readonly machine: "emulated" | "user-mode";
   /** As `uname -r` says. */
   readonly release: string;
-  /** What boots. */
+  /** The path of the kernel image. */
   readonly image: string;
   /** The folder with `lib/modules/<release>`. */
   readonly root: string;
 }
 
-/** Building a kernel on a busy machine takes its time. */
-const PATIENCE_MS = 3_600_000;
+/** Building a kernel on a busy machine is slow. */
+const TIMEOUT_MS = 3_600_000;
 
 export async function must(command: readonly string[], cwd?: string): Promise<string> {
   const whole = cwd === undefined ? command : ["env", "-C", cwd, ...command];
-  const { code, stdout, stderr } = await run(whole, { timeoutMs: PATIENCE_MS });
+  const { code, stdout, stderr } = await run(whole, { timeoutMs: TIMEOUT_MS });
   if (code !== 0) throw new Error(`${command.join(" ")}: ${stderr.trim()}`);
   return stdout;
 }
 
-/** The kernel that `linux-image-amd64` stands for; `cache` keeps it. The cloud's kernel would not do: it has no 9p. */
+/** Returns the kernel of `linux-image-amd64`, cached in `cache`. The cloud kernel is unsuitable because it lacks 9p. */
 export async function debianKernel(cache: string): Promise<Kernel> {
   const found = kernelIn(cache);
   if (found) return found;

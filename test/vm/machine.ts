@@ -1,9 +1,10 @@
 /**
- * A virtual machine with Debian's own kernel, for what the kernel of this machine may lack: IPVS, ipvlan, VLANs, ESP,
- * br_netfilter. It needs nothing of this machine but patience. One machine runs one command, which may be a whole suite.
+ * A virtual machine with Debian's kernel, for features that this machine's kernel may lack: IPVS, ipvlan, VLANs, ESP
+ * and br_netfilter. It needs no special support from the host. One machine runs one command, which may be a whole
+ * suite.
  *
- * Emulated by QEMU, a program takes six times as long in there, starting one thirty-five times. In user mode the kernel is
- * a process of this machine, and programs run as fast as outside until they call it.
+ * Under QEMU emulation, programs run 6 times slower and start 35 times slower. In user mode, the kernel is a process on
+ * this machine, and only system calls are slower.
  */
 import { spawn } from "node:child_process";
 import { mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
@@ -15,19 +16,19 @@ import type { Kernel } from "./kernel.ts";
 
 export interface MachineOptions {
   readonly kernel: Kernel;
-  /** A shell's script; its output is this process's own. */
+  /** A shell script, whose output goes to this process's output. */
   readonly command: string;
   /** Whether the command reads this process's input. */
   readonly interactive?: boolean;
-  /** MB; what is written inside is kept in it, too. */
+  /** Memory in MB, which also holds the files written inside. */
   readonly memory?: number;
   readonly signal?: AbortSignal;
 }
 
 /**
- * Boots, runs the command with this machine's root to read, and is gone, whatever happens.
+ * Boots a machine, runs the command with this machine's root mounted read-only, and always shuts it down.
  * @returns the command's exit status.
- * @throws when the machine ends without one; the message has its console's last words.
+ * @throws if the machine exits without one; the message includes the tail of its console.
  */
 export async function runInMachine(options: MachineOptions): Promise<number> {
   const dir = mkdtempSync(join(tmpdir(), "skein-vm-"));
@@ -43,7 +44,7 @@ export async function runInMachine(options: MachineOptions): Promise<number> {
     const ended = await runToEnd(commands[options.kernel.machine](options, files), options, files);
     const code = readFileSync(files.status, "utf8").trim();
     if (/^\d+$/.test(code)) return Number(code);
-    throw new Error(`the virtual machine ended without a result (${ended})\n${lastWords(files)}`);
+    throw new Error(`the virtual machine ended without a result (${ended})\n${consoleTail(files)}`);
   } finally {
     rmSync(dir, { recursive: true, force: true });
   }
@@ -53,16 +54,16 @@ interface Files {
   readonly dir: string;
   readonly initramfs: string;
   readonly console: string;
-  /** The command's exit status, in the end. */
+  /** The file that receives the command's exit status. */
   readonly status: string;
 }
 
-const lastWords = ({ console }: Files): string =>
+const consoleTail = ({ console }: Files): string =>
   readFileSync(console, "utf8").trim().split("\n").slice(-60).join("\n");
 
 const MEMORY = 6144;
-/** How long a machine that has given the command's result may take until it is off. */
-const OFF_MS = 60_000;
+/** The timeout for powering off after the command has finished. */
+const POWER_OFF_TIMEOUT_MS = 60_000;
 
 const commands: Readonly<Record<Kernel["machine"], (options: MachineOptions, files: Files) => string[]>> = {
   emulated: ({ kernel, memory = MEMORY }, { initramfs, console, status }) => [
@@ -70,7 +71,7 @@ const commands: Readonly<Record<Kernel["machine"], (options: MachineOptions, fil
     ...["-accel", "tcg,thread=multi", "-smp", "2", "-cpu", "max", "-m", String(memory)],
     ...["-nodefaults", "-no-user-config", "-no-reboot", "-display", "none"],
     ...["-kernel", kernel.image, "-initrd", initramfs],
-    // Where the machine is busy, the timer comes later than the kernel cares to wait for it.
+    // On a busy host, the timer interrupt arrives too late for the kernel's boot check.
     ...["-append", "no_timer_check console=ttyS0 quiet panic=-1 rdinit=/init mitigations=off"],
     ...["-serial", `file:${console}`],
     ...["-virtfs", "local,path=/,mount_tag=host,security_model=none,readonly=on,multidevs=remap"],
@@ -78,7 +79,7 @@ const commands: Readonly<Record<Kernel["machine"], (options: MachineOptions, fil
     ...["-chardev", "stdio,id=output,signal=off", "-device", "virtserialport,chardev=output,name=output"],
     ...["-chardev", `file,id=status,path=${status}`, "-device", "virtserialport,chardev=status,name=status"],
   ],
-  // On one processor: it is one process that hands over to others and back at each call, and moving costs a multiple.
+  // Pin to one CPU: every system call switches between processes, which costs several times more across CPUs.
   "user-mode": ({ kernel, memory = MEMORY }, { initramfs, console, dir }) => [
     ...["sh", "-c", 'exec taskset -c "$(($(nproc) - 1))" "$@" 3>"$0"', console],
     ...[kernel.image, `mem=${memory}M`, `initrd=${initramfs}`, "rdinit=/init", "quiet", "panic=-1", `uml_dir=${dir}`],
@@ -86,15 +87,15 @@ const commands: Readonly<Record<Kernel["machine"], (options: MachineOptions, fil
   ],
 };
 
-/** Runs the machine to its end; it does not outlive this process's interest in it. */
+/** Runs the machine until it exits, and kills it if this process is interrupted. */
 function runToEnd(
   [program = "", ...args]: readonly string[],
   { signal, interactive }: MachineOptions,
   files: Files,
 ): Promise<string> {
   return new Promise((resolve, reject) => {
-    // Its input stays open: at the end of it QEMU would hang up the machine's output as well. A machine in user mode is
-    // several processes, which end together.
+    // Stdin stays open, because at EOF QEMU would also close the machine's output. A user-mode machine consists of
+    // several processes, which are killed as a group.
     const child = spawn(program, args, { stdio: ["pipe", "pipe", "inherit"], detached: true });
     child.stdout.pipe(process.stdout, { end: false });
     if (interactive) process.stdin.pipe(child.stdin, { end: false });
@@ -109,9 +110,9 @@ function runToEnd(
     const watch = setInterval(() => {
       if (statSync(files.status).size === 0) return;
       since ??= performance.now();
-      if (performance.now() - since < OFF_MS) return;
+      if (performance.now() - since < POWER_OFF_TIMEOUT_MS) return;
       clearInterval(watch);
-      console.error(`the virtual machine has ended its command and does not go off: killed\n${lastWords(files)}`);
+      console.error(`the virtual machine has ended its command and does not go off: killed\n${consoleTail(files)}`);
       kill();
     }, 1000);
     signal?.addEventListener("abort", kill);

@@ -1,4 +1,4 @@
-/** A swarm of both kinds of hosts on a kernel on which the real engine can balance, too. */
+/** A mixed swarm on a kernel with IPVS, where Docker's load balancer works too. */
 import { after, before, describe, it } from "node:test";
 import type { EngineKind } from "../../src/lab/state.ts";
 import { agreed, MixedLab } from "../interop/support/mixed.ts";
@@ -6,7 +6,7 @@ import { balanceTests } from "../interop/support/mixed-balance.ts";
 import { meshTests } from "../interop/support/mixed-mesh.ts";
 import { scene, stage } from "../interop/support/mixed-overlay.ts";
 
-/** `managedBy`: whose managers lead it. */
+/** `managedBy` is the manager's engine. */
 export function mixedSuite(title: string, name: string, subnet: string, managedBy: EngineKind): void {
   describe(title, () => {
     let lab: MixedLab;

@@ -1,13 +1,13 @@
 /**
- * The tests that need Debian's own kernel, in one virtual machine (machine.ts).
+ * Runs the tests that need Debian's kernel in one virtual machine (machine.ts).
  *
  *     npm run test:vm                       all of suite/
- *     npm run test:vm -- parents            the files whose name contains that
- *     npm run test:vm -- -- 'uname -r'      a command instead, for whoever wants to look around
- *     npm run test:vm -- -- sh              reads commands from this terminal
- *     npm run test:vm -- --user-mode …      any of these on a kernel that runs as a process: quicker, without AppArmor
+ *     npm run test:vm -- parents            the files whose name contains that word
+ *     npm run test:vm -- -- 'uname -r'      a command instead of the tests
+ *     npm run test:vm -- -- sh              a shell that reads from this terminal
+ *     npm run test:vm -- --user-mode …      any of these on User-mode Linux: faster, without AppArmor
  *
- * Takes many minutes, so it is no part of `npm test`.
+ * It takes many minutes, so it is not part of `npm test`.
  */
 import { readdirSync } from "node:fs";
 import { basename, join } from "node:path";
@@ -23,8 +23,8 @@ import { userModeKernel } from "./user-mode.ts";
 const root = join(import.meta.dirname, "../..");
 
 /**
- * What users' hosts have: Docker's modules, br_netfilter filtering what is bridged, IPv4 forwarding (which every new
- * namespace copies from the first). What an emulated machine needs: patience, and modules that are compiled once.
+ * Sets up what users' hosts have: Docker's modules, br_netfilter, and IPv4 forwarding, which new namespaces inherit. An
+ * emulated machine also needs longer timeouts and a compile cache.
  */
 const prepare = `
 cd '${root}'
@@ -33,7 +33,7 @@ sysctl -q -w net.ipv4.ip_forward=1 net.bridge.bridge-nf-call-iptables=1
 export SKEIN_LAB_OFFLINE=1 SKEIN_LAB_PATIENCE=10 NODE_COMPILE_CACHE='${root}/.cache/vm/modules'
 `;
 
-/** Engines that were read before start sooner, and Docker gives its containerd fifteen seconds. */
+/** Warms the page cache so that engines start faster, because Docker gives its containerd only 15 s. */
 const warmUp = `
 for program in bin/skeind dockerd etcd docker runc; do $program --version >/dev/null 2>&1 || true; done
 containerd --root /tmp/warm/root --state /tmp/warm/state --address /tmp/warm/socket >/dev/null 2>&1 & warm=$!
@@ -56,7 +56,7 @@ const suite = `bin/node --test --test-reporter=spec --test-concurrency=1 ${files
 const command = dashes < 0 ? suite : args.slice(dashes + 1).join(" ");
 if (dashes < 0 && files.length === 0) throw new Error(`no file of test/vm/suite is called ${patterns.join(" or ")}`);
 
-// Outside, where there is a network.
+// Build the images outside the machine, where there is a network.
 await archiveOf(imageCache, "basic");
 let made = "";
 if (dashes < 0 && files.some((file) => basename(file) === "systemd.ts")) {

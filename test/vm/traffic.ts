@@ -1,4 +1,4 @@
-/** Containers of a lab that ping each other on overlay networks, with packets that can be told on the wire. */
+/** Lab containers that ping each other on overlay networks, with a payload that is recognizable in a capture. */
 import assert from "node:assert/strict";
 import { eventually, type TestLab } from "../support/lab.ts";
 
@@ -14,19 +14,19 @@ export interface Flow {
 export interface Counted extends Flow {
   readonly sent: number;
   readonly lost: number;
-  /** Their numbers, ten a second. */
+  /** The sequence numbers of the lost pings, which are sent ten times a second. */
   readonly missing: readonly number[];
 }
 
 /** A container's name. */
 export const boxOf = (net: string, host: string) => `${net}-${host}`;
 
-/** A container on each of the hosts that does nothing by itself. */
+/** Starts an idle container on each host. */
 export async function boxes(lab: TestLab, net: string, hosts: readonly string[]): Promise<void> {
   for (const host of hosts) {
     const name = boxOf(net, host);
     await lab.ok(host, "create", "--name", name, "--network", net, "skein/box", "sleep", "1000000");
-    // Docker gives its managers 20 s to let it onto the network, which on a busy machine may be too few.
+    // Docker allows 20 s for attaching a container, which may be too short on a busy machine.
     await eventually(`${name} runs`, async () => (await lab.try(host, "start", name)).code === 0);
   }
 }
@@ -34,13 +34,13 @@ export async function boxes(lab: TestLab, net: string, hosts: readonly string[])
 export const addressOf = (lab: TestLab, net: string, host: string): Promise<string> =>
   lab.ok(host, "inspect", "-f", `{{.NetworkSettings.Networks.${net}.IPAddress}}`, boxOf(net, host));
 
-/** `size`: of the whole packet. */
+/** `size` is that of the whole packet. */
 export async function reaches(lab: TestLab, { net, from, to }: Flow, size = 84): Promise<boolean> {
   const ping = ["ping", "-c2", "-W2", "-p", "5a", "-s", String(size - 28), await addressOf(lab, net, to)];
   return / 0% packet loss/.test((await lab.try(from, "exec", boxOf(net, from), ...ping)).stdout);
 }
 
-/** Sends all the while, also when engines are away, as the containers do. Gives what stops and counts it. */
+/** Pings continuously, even while engines are down. Returns a function that stops the pings and counts them. */
 export async function flood(lab: TestLab, flows: readonly Flow[]): Promise<() => Promise<Counted[]>> {
   await Promise.all(
     flows.map(async ({ net, from, to }) => {
@@ -54,7 +54,7 @@ export async function flood(lab: TestLab, flows: readonly Flow[]): Promise<() =>
     const sent = Number(/(\d+) packets transmitted/.exec(out)?.[1]);
     const heard = new Set([...out.matchAll(/^\d+$/gm)].map(([number]) => Number(number)));
     assert.ok(sent > 1 && heard.size > 0, out);
-    // The last one may have been on its way when it was stopped, and does not count.
+    // The last ping may have been in flight at the stop, so it does not count.
     const counted = sent - 1;
     const missing = Array.from({ length: counted }, (_, number) => number).filter((number) => !heard.has(number));
     return { ...flow, sent: counted, lost: missing.length, missing };

@@ -1,6 +1,6 @@
 #!/bin/sh
-# user-mode.sh KERNEL.deb SOURCES.deb DIR: puts Debian's kernel for user mode into DIR/root, with all that it was built without
-# and Skein needs.
+# user-mode.sh KERNEL.deb SOURCES.deb DIR: unpacks Debian's user-mode kernel into DIR/root, and builds the missing modules
+# that Skein needs.
 set -e
 kernel=$1 sources=$2 dir=$3
 mkdir "$dir/package" "$dir/source" "$dir/root"
@@ -11,7 +11,7 @@ zcat "$dir/package/usr/share/doc/user-mode-linux/config.gz" >.config
 scripts/config --disable LOCALVERSION_AUTO --disable DEBUG_INFO_DWARF_TOOLCHAIN_DEFAULT --enable DEBUG_INFO_NONE --module WIREGUARD
 for family in INET NETDEV IPV4 IPV6 ARP; do scripts/config --enable "NF_TABLES_$family"; done
 for part in NAT FIB_INET FIB_IPV4 FIB_IPV6 FWD_NETDEV DUP_NETDEV; do scripts/config --module "NFT_$part"; done
-# Its programs export symbols that nobody lists here: the kernel looks for them when it loads a module.
+# Its programs export symbols that are not listed here; the kernel resolves them when it loads a module.
 export ARCH=um KBUILD_MODPOST_WARN=1
 make olddefconfig </dev/null
 make modules_prepare </dev/null

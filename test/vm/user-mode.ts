@@ -1,12 +1,12 @@
 /**
- * Debian's kernel in user mode: a process of this machine. Its package leaves out WireGuard and the tables of nftables that
- * Skein uses, so they are built from the very sources that it was made of.
+ * Debian's User-mode Linux kernel, which runs as a process. Its package lacks WireGuard and the nftables features that
+ * Skein uses, so they are built from the package's exact sources.
  */
 import { existsSync, mkdirSync, readdirSync, renameSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { type Kernel, must } from "./kernel.ts";
 
-/** `cache` keeps it; making it takes minutes, a compiler, flex and bison. */
+/** The result is cached in `cache`. Building it takes minutes and needs a compiler, flex and bison. */
 export async function userModeKernel(cache: string): Promise<Kernel> {
   const root = join(cache, "user-mode");
   if (!existsSync(root)) await make(cache, root);

@@ -1,9 +1,9 @@
-/** What is on the wire between hosts: packets are written down on the switch, and searched for what must not be there. */
+/** Captures packets on the bridge between hosts, and searches them for plaintext. */
 import assert from "node:assert/strict";
 import { readFileSync, rmSync } from "node:fs";
 import { join } from "node:path";
 
-/** A switch, and how a shell's line is run beside it. */
+/** A bridge, and a way to run shell commands in its namespace. */
 export interface Switch {
   readonly dir: string;
   readonly device: string;
@@ -13,7 +13,7 @@ export interface Switch {
 export interface Found {
   readonly packets: number;
   readonly esp: number;
-  /** Data of WireGuard. */
+  /** WireGuard data packets. */
   readonly wireguard: number;
   /** VXLAN that is not encrypted. */
   readonly clear: number;
@@ -29,13 +29,13 @@ export class Wire {
   readonly #marker: Buffer;
   #captures = 0;
 
-  /** `marker`: what containers send, and nobody may read. */
+  /** `marker` is the containers' payload, which must never be readable on the link. */
   constructor(at: Switch, marker: Buffer) {
     this.#switch = at;
     this.#marker = marker;
   }
 
-  /** Writes down what passes the switch until it is counted. */
+  /** Captures the bridge's traffic until `count` is called. */
   async capture(): Promise<{ count(): Promise<Found> } & AsyncDisposable> {
     const file = join(this.#switch.dir, `capture${this.#captures++}`);
     await this.#switch.run(`tcpdump -i ${this.#switch.device} -U -w ${file} >/dev/null 2>&1 & echo $! >${file}.pid`);
@@ -78,7 +78,7 @@ export function search(pcap: Buffer, marker: Buffer): Found {
     if (protocol === IPPROTO_ESP) esp++;
     const udp = type === 0x0800 ? 34 : 54;
     if (protocol !== IPPROTO_UDP || frame.length < udp + 12) continue;
-    // What the payload begins with: WireGuard's type of message, and the flag of a VXLAN header.
+    // The first word of the payload holds WireGuard's message type or the VXLAN flags.
     const first = frame.readUInt32BE(udp + 8);
     if (first === 0x04000000) wireguard++;
     if (first === 0x08000000) clear++;
@@ -86,7 +86,9 @@ export function search(pcap: Buffer, marker: Buffer): Found {
   return { packets, esp, wireguard, clear, marked };
 }
 
-/** None in clear, and some encrypted in each of these ways: or nothing was looked at. */
+/**
+ * Asserts that there is no plaintext, and that each of these protocols was seen, which proves that the capture worked.
+ */
 export function closed(what: string, found: Found, ways: readonly ("esp" | "wireguard")[] = ["esp"]): void {
   const { packets, esp, wireguard, clear, marked } = found;
   const encrypted = `${esp} of ESP, ${wireguard} of WireGuard`;

@@ -1,6 +1,6 @@
 /**
- * Our gossip beside the real networkdb of a real dockerd: keys from its manager, entries both ways, and the proof
- * that counts: a container there resolves a name that we published.
+ * Skein's gossip against the networkdb of a real dockerd: keys come from its manager, entries flow both ways, and a
+ * container on the Docker host resolves a name that Skein published.
  */
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
@@ -25,7 +25,7 @@ const image = "gs-busybox";
 const names = "endpoint_table";
 const places = "overlay_peer_table";
 
-/** An image of nothing but busybox and its libraries, without a registry. */
+/** Loads an image with only busybox and its libraries, without a registry. */
 async function loadImage(engine: Dockerd): Promise<void> {
   const root = mkdtempSync(join(tmpdir(), "gs-image-"));
   const libraries = execFileSync("ldd", ["/usr/bin/busybox"], { encoding: "utf8" }).match(/\/\S+/g) ?? [];
@@ -126,7 +126,7 @@ describe("a real dockerd's networkdb", { skip, timeout: 300_000 }, () => {
     assert.ok(peer.some((record) => record.tunnelEndpointIp === engine.address));
   });
 
-  it("is believed: a container there resolves our name at once, and no longer after the delete", async () => {
+  it("is accepted: a Docker container resolves our name immediately, and no longer after the delete", async () => {
     publish("e".repeat(64), "skein-one", "10.0.55.99");
     const begun = Date.now();
     assert.equal(await eventually("the name", () => resolves("skein-one"), 5_000), "10.0.55.99");
@@ -136,7 +136,7 @@ describe("a real dockerd's networkdb", { skip, timeout: 300_000 }, () => {
     await eventually("the name goes", async () => (await resolves("skein-one")) === undefined, 5_000);
   });
 
-  it("hears of containers that come and go there", async () => {
+  it("learns of containers that start and stop on the Docker host", async () => {
     await docker("run", "-d", "--name", "c2", "--network", "gsnet", image, "/usr/bin/busybox", "sleep", "100000");
     const of = (kind: TableEvent["kind"]) =>
       tableEvents.find(
@@ -168,7 +168,7 @@ describe("a real dockerd's networkdb", { skip, timeout: 300_000 }, () => {
     assert.deepEqual(suspicions, []);
   });
 
-  it("entries made the moment we join are known there, although it cannot know yet that we joined", async () => {
+  it("entries created right after a join reach Docker, before it knows of the join", async () => {
     us.leaveNetwork(networkId);
     await delay(2_000);
     const joining = us.joinNetwork(networkId);
@@ -201,11 +201,11 @@ describe("a real dockerd's networkdb", { skip, timeout: 300_000 }, () => {
     console.log(`healed there after ${Date.now() - begun} ms`);
   });
 
-  it("many at once, when we join and later: on streams and in parts, and Docker takes them all", async () => {
+  it("Docker accepts large batches, at join and later, over streams and in parts", async () => {
     us.leaveNetwork(networkId);
     await eventually("the name goes", async () => (await resolves("skein-again")) === undefined, 6_000);
     const before = engine.log().length;
-    // More than a part of a sync holds.
+    // More entries than fit in one part of a sync.
     const many = (prefix: string) => {
       for (let i = 0; i < 1_200; i++) {
         const endpointIp = `10.0.55.${100 + (i % 100)}`;
@@ -242,7 +242,7 @@ describe("a real dockerd's networkdb", { skip, timeout: 300_000 }, () => {
     assert.deepEqual(complaints, []);
   });
 
-  it("leaves, and is gone there at once", async () => {
+  it("leaves, and Docker drops its records immediately", async () => {
     const before = engine.log().length;
     await us.leave();
     await eventually("the name goes", async () => (await resolves("later7")) === undefined, 6_000);

@@ -1,6 +1,6 @@
 /**
- * Our memberlist among real ones: `serf` agents (hashicorp's own memberlist, encrypted) on loopback
- * addresses. Skipped where serf is not installed. Takes about a minute of real time.
+ * Skein's memberlist in a cluster of `serf` agents (HashiCorp's memberlist, encrypted) on loopback addresses. Skipped
+ * if serf is not installed. Takes about a minute.
  */
 import assert from "node:assert/strict";
 import { type ChildProcess, execFile, spawn, spawnSync } from "node:child_process";
@@ -16,7 +16,7 @@ import type { Gossip, NodeEvent, Transport } from "../../../src/gossip/types.ts"
 const run = promisify(execFile);
 const port = 17946;
 const key = Buffer.from("0123456789abcdef");
-/** Serf speaks versions 2 to 5 of its own protocol inside; nodes that do not are refused. */
+/** Serf uses versions 2 to 5 of its delegate protocol, and refuses nodes that do not support them. */
 const config = { ...dockerConfig, vsn: Uint8Array.of(1, 5, 2, 2, 5, 4) };
 const installed = spawnSync("serf", ["version"]).status === 0;
 
@@ -30,8 +30,8 @@ const agents = new Map<number, Agent>();
 let us: Gossip;
 let transport: Transport;
 const events: NodeEvent[] = [];
-/** Packets to these addresses are lost on our side; streams pass. */
-const deaf = new Set<string>();
+/** UDP packets to these addresses are dropped on our side; TCP streams pass. */
+const udpDropped = new Set<string>();
 
 const addressOf = (host: number) => `127.0.8.${host}`;
 
@@ -78,7 +78,7 @@ if (installed) {
       address: sockets.address,
       port: sockets.port,
       send: (address, at, packet) => {
-        if (!deaf.has(address)) sockets.send(address, at, packet);
+        if (!udpDropped.has(address)) sockets.send(address, at, packet);
       },
       onPacket: (listener) => sockets.onPacket(listener),
       onStream: (listener) => sockets.onStream(listener),
@@ -131,12 +131,12 @@ test("stays trusted for ten seconds of probes and gossip", options, async () => 
   }
 });
 
-test("vouching through others works in both directions when UDP to one of them is lost", options, async () => {
-  deaf.add(addressOf(2));
+test("indirect probes work in both directions when UDP to one node is lost", options, async () => {
+  udpDropped.add(addressOf(2));
   await wait(12_000);
-  deaf.clear();
-  assert.ok(!happened("suspect", 2), "we heard through the others that serf2 lives");
-  assert.equal(us.stats().udpBlocked ?? 0, 0, "others answered for it, not only its own TCP");
+  udpDropped.clear();
+  assert.ok(!happened("suspect", 2), "indirect probes showed that serf2 is alive");
+  assert.equal(us.stats().udpBlocked ?? 0, 0, "indirect probes succeeded, not only the TCP fallback");
   assert.equal((await serfMembers(2)).get("skein"), "alive");
 });
 
@@ -146,13 +146,13 @@ test("a killed node is suspected and failed", options, async () => {
   await until(() => happened("failed", 3), 30, "failure");
 });
 
-test("a node that leaves is left", options, async () => {
+test("a node that leaves is marked as left", options, async () => {
   await run("serf", ["leave", `-rpc-addr=${agents.get(4)?.rpc}`]);
   await until(() => happened("left", 4), 10, "departure");
   assert.ok(!happened("failed", 4));
 });
 
-test("our departure is believed at once", options, async () => {
+test("our departure is accepted immediately", options, async () => {
   await us.leave();
   for (const host of [1, 2]) {
     await until(async () => (await serfMembers(host)).get("skein") !== "alive", 3, `serf${host} saw us go`);

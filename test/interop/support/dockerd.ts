@@ -1,4 +1,4 @@
-/** A real Docker Engine in a network namespace of its own, joined to this one by a veth pair. */
+/** A real Docker Engine in its own network namespace, connected to this one by a veth pair. */
 import { execFile, execFileSync, spawn } from "node:child_process";
 import { existsSync, mkdtempSync, openSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -11,14 +11,14 @@ import { missedDeadline } from "../../support/deadline.ts";
 const run = promisify(execFile);
 const binary = "/usr/sbin/dockerd";
 
-/** Why these tests cannot run here; undefined when they can. */
+/** Returns the reason to skip these tests, or undefined if they can run. */
 export function dockerdMissing(): string | undefined {
   if (process.getuid?.() !== 0) return "needs root";
   if (!existsSync(binary)) return `needs a real Docker Engine: ${binary} is not installed`;
   return undefined;
 }
 
-/** Tries until `probe` gives something; the last failure is the reason when time is up. */
+/** Retries until `probe` returns a value. On timeout, the last failure is reported. */
 export async function eventually<T>(
   what: string,
   probe: () => Promise<T | undefined | false>,
@@ -46,7 +46,7 @@ export class Dockerd implements AsyncDisposable {
   /** The engine's address, and this end's. */
   readonly address: string;
   readonly peerAddress: string;
-  /** A bridge to which its cable goes; without one, this end has `peerAddress`. */
+  /** The bridge to which the veth pair is attached. Without one, this end has `peerAddress`. */
   readonly bridge: string | undefined;
   readonly #made = new DisposableStack();
   #pid: number | undefined;
@@ -81,13 +81,13 @@ export class Dockerd implements AsyncDisposable {
     const log = openSync(join(this.dir, "log"), "a");
     const options = `--data-root ${this.dir}/data --exec-root ${this.dir}/exec --pidfile ${this.dir}/pid -H unix://${this.dir}/sock`;
     const script = `mount -t tmpfs tmpfs /run; exec ${binary} ${options}`;
-    // It goes with this process, however that ends: a run that is interrupted has nobody who would end it.
+    // Kill dockerd when this process exits, because an interrupted run cannot stop it.
     const bound = ["setpriv", "--pdeathsig", "KILL"];
     const child = spawn("nsenter", [`--net=/run/netns/${this.ns}`, "unshare", "-m", ...bound, "sh", "-c", script], {
       stdio: ["ignore", log, log],
     });
     this.#pid = child.pid;
-    await eventually("dockerd answers", async () => (await this.docker("version")) !== "");
+    await eventually("dockerd responds", async () => (await this.docker("version")) !== "");
   }
 
   async stopDaemon(signal: "SIGTERM" | "SIGKILL" = "SIGTERM"): Promise<void> {
@@ -95,11 +95,11 @@ export class Dockerd implements AsyncDisposable {
     if (pid === undefined) return;
     this.#pid = undefined;
     process.kill(pid, signal);
-    await eventually("dockerd ends", async () => (!existsSync(`/proc/${pid}`) || isZombie(pid) ? true : undefined));
+    await eventually("dockerd exits", async () => (!existsSync(`/proc/${pid}`) || isZombie(pid) ? true : undefined));
     rmSync(join(this.dir, "pid"), { force: true });
   }
 
-  /** `docker …` at this engine: its output, trimmed. */
+  /** Runs `docker …` against this engine and returns the trimmed output. */
   async docker(...args: string[]): Promise<string> {
     const { stdout } = await run("docker", ["-H", `unix://${this.dir}/sock`, ...args], { timeout: 30_000 });
     return stdout.trim();
@@ -116,7 +116,7 @@ export class Dockerd implements AsyncDisposable {
 
   async [Symbol.asyncDispose](): Promise<void> {
     await this.stopDaemon().catch(() => this.stopDaemon("SIGKILL"));
-    // The engine's own containerd is its child and ends with it; what it mounted lived in its mount namespace.
+    // The engine's containerd is its child and exits with it. Its mounts disappear with its mount namespace.
     this.#made.dispose();
     rmSync(this.dir, { recursive: true, force: true, maxRetries: 10, retryDelay: 200 });
   }

@@ -1,21 +1,21 @@
 /**
- * Virtual addresses in a mixed swarm, asked from hosts of both kinds for tasks on both: Skein's nftables and Docker's IPVS.
- * Needs a kernel with IPVS.
+ * Service VIPs in a mixed swarm, with clients and tasks on both engines: Skein's nftables and Docker's IPVS. Needs a
+ * kernel with IPVS.
  */
 import assert from "node:assert/strict";
 import { it } from "node:test";
 import { eventually, HOSTS, type Host, type MixedLab, virtualAddress } from "./mixed.ts";
 import { QUICK, scene } from "./mixed-overlay.ts";
 
-/** A task by its host's name and its own, and whom it took for its client. */
-interface Answer {
+/** The host and name of the responding task, and the client address that it saw. */
+interface Reply {
   readonly host: Host;
   readonly task: string;
   readonly client: string;
 }
 
 export function balanceTests(lab: () => MixedLab): void {
-  async function ask(from: Host, service: string): Promise<Answer | undefined> {
+  async function ask(from: Host, service: string): Promise<Reply | undefined> {
     const url = `http://${service}/cgi-bin/index.cgi`;
     const { stdout } = await lab().try(from, "exec", scene.box(from), "curl", "-s", "-m", "5", url);
     const [, task = "", client = ""] = /^Hello from (\S+)\nclient (?:\[::ffff:)?([\d.]+)/.exec(stdout) ?? [];
@@ -23,9 +23,9 @@ export function balanceTests(lab: () => MixedLab): void {
     return host && { host, task, client };
   }
 
-  /** Asks until as many tasks as are expected have answered since the last that was not expected. */
+  /** Sends requests until the expected number of tasks have responded since the last unexpected one. */
   async function answering(from: Host, service: string, hosts: readonly Host[], count = hosts.length) {
-    const seen = new Map<string, Answer>();
+    const seen = new Map<string, Reply>();
     await eventually(`${count} tasks on ${hosts.join(" and ")} answer ${from}, and no other`, async () => {
       const one = await ask(from, service);
       if (!one || !hosts.includes(one.host)) seen.clear();
@@ -65,7 +65,7 @@ export function balanceTests(lab: () => MixedLab): void {
       await eventually(`it answers ${from}'s ping`, async () =>
         / 0% packet loss/.test((await lab().try(from, "exec", scene.box(from), "ping", "-c1", "-W2", "vip")).stdout),
       );
-      // Docker's balancer shows itself, ours shows who called, whatever the task's host is.
+      // Docker's load balancer masquerades the client; Skein's preserves its address, wherever the task runs.
       const client = lab().engineOf(from) === "skeind" ? await own(from) : await balancerOf(from);
       for (const answer of await answering(from, "vip", HOSTS))
         assert.equal(answer.client, client, `${from}: ${answer.task}`);
@@ -91,7 +91,7 @@ export function balanceTests(lab: () => MixedLab): void {
     for (const from of HOSTS) await answering(from, "vip", HOSTS, 6);
   });
 
-  it("a task that is killed is asked no more, its successor is", async () => {
+  it("requests go to a killed task's replacement and no longer to the task", async () => {
     for (const host of ["docker", "skein"] as const) {
       const filter = ["--filter", "label=com.docker.swarm.service.name=vip"];
       const [victim = ""] = (await lab().ok(host, "ps", "-q", ...filter)).split("\n");

@@ -1,4 +1,4 @@
-/** Published ports in a mixed swarm, what each engine shows of the swarm's own networks, and what is refused. */
+/** Published ports in a mixed swarm, each engine's view of the swarm's built-in networks, and refusals. */
 import assert from "node:assert/strict";
 import { it } from "node:test";
 import { hasFeature } from "../../../src/kernel/feature.ts";
@@ -6,7 +6,7 @@ import { meshBackends, tasksOf } from "../../support/consistency.ts";
 import { eventually, HOSTS, type Host, type MixedLab } from "./mixed.ts";
 import { QUICK } from "./mixed-overlay.ts";
 
-/** Which task answered, and whom it took for its client. */
+/** The task that responded, and the client address that it saw. */
 interface Greeting {
   readonly task: string;
   readonly client: string;
@@ -48,7 +48,7 @@ export function meshTests(lab: () => MixedLab): void {
         if (answer) seen.set(hostOf(answer.task), answer.client);
         return seen.size === HOSTS.length;
       });
-      const door = await doorOf(host);
+      const door = await ingressAddressOf(host);
       for (const [at, client] of seen) {
         const expected = isOurs(host) && isOurs(at) ? lab().lab.spec.gateway : door;
         assert.equal(client, expected, `through ${host} to ${at}`);
@@ -56,14 +56,14 @@ export function meshTests(lab: () => MixedLab): void {
     }
   });
 
-  /** The address of a host's balancer on ingress, by its own words. */
-  async function doorOf(host: Host): Promise<string> {
+  /** Returns the ingress address of a host's load balancer, as that host reports it. */
+  async function ingressAddressOf(host: Host): Promise<string> {
     const format = "{{range .Containers}}{{.Name}} {{.IPv4Address}}\n{{end}}";
     const text = await lab().ok(host, "network", "inspect", "--format", format, "ingress");
     return /^ingress-endpoint (\S+)\/\d+$/m.exec(text)?.[1] ?? assert.fail(`no balancer on ${host}: ${text}`);
   }
 
-  it("a task that goes is no backend any more, wherever it was", async () => {
+  it("a removed task stops being a backend, whichever host it ran on", async () => {
     await lab().manage("service", "update", "--detach", "--quiet", "--constraint-add", "node.hostname!=docker", "pub");
     await eventually("two are left", async () => (await tasksOf(lab(), "pub", "ingress")).length === 2);
     const backends = await tasksOf(lab(), "pub", "ingress");
@@ -71,7 +71,7 @@ export function meshTests(lab: () => MixedLab): void {
       await eventually("two are left", async () => (await meshBackends(lab(), host)).join() === backends.join());
     }
     for (const host of balancing()) {
-      await eventually(`both answer through ${host}, nobody else`, async () => {
+      await eventually(`both answer through ${host}, and no other`, async () => {
         const answers = [];
         for (let i = 0; i < 6; i++) answers.push(await greeting(host, 8080));
         return answers.every((answer) => answer && hostOf(answer.task) !== "docker");
@@ -79,7 +79,7 @@ export function meshTests(lab: () => MixedLab): void {
     }
     await lab().manage("service", "rm", "pub");
     for (const host of balancing()) {
-      await eventually("the port is shut", async () => (await greeting(host, 8080)) === undefined);
+      await eventually("the port is closed", async () => (await greeting(host, 8080)) === undefined);
     }
   });
 
@@ -123,7 +123,7 @@ export function meshTests(lab: () => MixedLab): void {
     }
   });
 
-  it("an encrypted network where the kernel cannot encrypt: our hosts take no task of it, say why, and make nothing", async (t) => {
+  it("an encrypted network where the kernel cannot encrypt: Skein hosts reject its tasks with a reason and create nothing", async (t) => {
     if (hasFeature("esp")) return t.skip("this kernel can: see test/vm");
     const options = ["-d", "overlay", "--attachable", "--opt", "encrypted"];
     const id = (await lab().ok("manager", "network", "create", ...options, "sealed")).trim();
@@ -132,7 +132,9 @@ export function meshTests(lab: () => MixedLab): void {
       skeind: /network sealed is encrypted: ESP with AES-GCM missing on/,
       dockerd: / skein Rejected .*network sealed is encrypted, and this host's kernel has no ESP with AES-GCM/,
     }[lab().managedBy];
-    await eventually("the task tells why", async () => (await lab().tasks("sealed")).some((task) => why.test(task)));
+    await eventually("the task reports the reason", async () =>
+      (await lab().tasks("sealed")).some((task) => why.test(task)),
+    );
     if (lab().managedBy === "skeind") {
       const shown = await lab().try("manager", "info");
       assert.match(shown.stderr, /WARNING: tasks on encrypted networks do not run on nodes without ESP with AES-GCM: /);
@@ -150,7 +152,7 @@ export function meshTests(lab: () => MixedLab): void {
   });
 }
 
-/** An inspection without what is each host's own, and without what 20.10 does not know. */
+/** Strips host-specific fields, and those that Docker 20.10 lacks, from an inspect result. */
 function comparable(shown: Record<string, unknown>): unknown {
   const { Containers: _own, Created: _when, EnableIPv4: _newer, Id, Peers, Scope, IPAM, ...rest } = shown;
   const peers = (Peers as { IP: string }[] | undefined)?.map(({ IP }) => IP).sort();

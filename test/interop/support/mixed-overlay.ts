@@ -1,7 +1,7 @@
 /**
- * One overlay network over real Docker Engines and Skein's: names, forwarding and neighbour entries must agree on every
- * host whatever happens to one of them. `SKEIN_PARTITIONS=N` cuts every host off N times for a minute each, and for some seconds
- * besides; without it one host is cut off once, for as long as it takes gossip to give it up and a little more.
+ * One overlay network across Docker and Skein hosts. DNS records, FDB entries and neighbour entries must agree on every
+ * host after any fault. `SKEIN_PARTITIONS=N` partitions every host N times for a minute, and also for a few seconds. By
+ * default, one host is partitioned once, for slightly longer than gossip needs to declare it dead.
  */
 import assert from "node:assert/strict";
 import { it } from "node:test";
@@ -20,7 +20,7 @@ import {
 import { isNoManager } from "./mixed-roles.ts";
 
 const rounds = Number(process.env.SKEIN_PARTITIONS ?? 0);
-const silenceMs = rounds > 0 ? 60_000 : 13_000;
+const partitionMs = rounds > 0 ? 60_000 : 13_000;
 
 export const scene: Scene = {
   network: "side",
@@ -30,7 +30,7 @@ export const scene: Scene = {
   aliases: { site: "web", friend: "direct" },
 };
 
-/** What makes a task quick to end: the images' programs, as process 1, do not hear SIGTERM. */
+/** Makes tasks stop quickly: as PID 1, the images' programs ignore SIGTERM. */
 export const QUICK = ["--detach", "--no-resolve-image", "--stop-signal", "SIGKILL", "--stop-grace-period", "1s"];
 
 async function startBox(lab: MixedLab, host: Host): Promise<void> {
@@ -48,8 +48,8 @@ async function startBox(lab: MixedLab, host: Host): Promise<void> {
   await eventually(`${scene.box(host)} runs`, async () => {
     const { code, stderr } = await lab.try(host, ...command);
     if (code === 0) return true;
-    // The real engine gives its managers twenty seconds, and all of its parts together, which a slow machine takes longer for.
-    // There it may also lose the network between the address and the start.
+    // Docker allows 20 s for the whole attachment, which a slow machine exceeds. It may then also lose the network
+    // between the address allocation and the start.
     const isLost = lab.engineOf(host) === "dockerd" && /network [0-9a-z]{25} not found/.test(stderr);
     if (!isLost) assert.match(stderr, /attaching to network failed.*context deadline exceeded/);
     await lab.try(host, "rm", "--force", scene.box(host));
@@ -57,21 +57,21 @@ async function startBox(lab: MixedLab, host: Host): Promise<void> {
   });
 }
 
-/** Makes the network, a container on each host and two services on all of them. */
+/** Creates the network, a container on each host, and two services across all hosts. */
 export async function stage(lab: MixedLab): Promise<void> {
   const options = lab.managedBy === "dockerd" ? ["--opt", "com.docker.network.driver.mtu=1400"] : [];
   await lab.manage("network", "create", "--driver", "overlay", "--attachable", ...options, scene.network);
   const global = ["--mode", "global", "--network", `name=${scene.network},alias=site`];
   await lab.manage("service", "create", "--name", "web", ...QUICK, ...global, "skein/hello");
-  // Three tasks wherever there is room: one moves when its host is lost, and must not be seen twice afterwards.
+  // Three unconstrained tasks: one moves when its host is lost, and must not appear twice afterwards.
   const direct = ["--endpoint-mode", "dnsrr", "--replicas", "3", "--network", `name=${scene.network},alias=friend`];
   await lab.manage("service", "create", "--name", "direct", ...QUICK, ...direct, "skein/hello");
   await Promise.all(HOSTS.map((host) => startBox(lab, host)));
 }
 
-/** `stranger` is the host of the kind that does not manage. */
-export function overlayTests(lab: () => MixedLab, stranger: Host): void {
-  /** Tasks of the global service that are to run on these hosts. */
+/** `otherHost` is the host whose engine differs from the manager's. */
+export function overlayTests(lab: () => MixedLab, otherHost: Host): void {
+  /** Returns the global service's tasks that should run on these hosts. */
   const tasksOn = async (hosts: readonly Host[]) => {
     const on = hosts.flatMap((host) => ["--filter", `node=${host}`]);
     const ids = await lab().manage("service", "ps", "-q", "--filter", "desired-state=running", ...on, "web");
@@ -125,15 +125,15 @@ export function overlayTests(lab: () => MixedLab, stranger: Host): void {
   });
 
   const alone: Host[][] = [["skein"], ["docker"]];
-  // Docker's managers need half a minute to find their nodes again: in the long form only.
-  const manager: Host[][] = rounds > 0 || stranger === "docker" ? [["manager"]] : [];
+  // Docker's managers need 30 s to find their nodes again, so only the long form kills them.
+  const manager: Host[][] = rounds > 0 || otherHost === "docker" ? [["manager"]] : [];
   for (const hosts of [...(rounds > 0 ? alone : []), ["skein", "docker"], ...manager] as Host[][]) {
     it(`kill -9 of the engines on ${hosts.join(" and ")}, and a new start`, async () => {
       const others = HOSTS.filter((host) => !hosts.includes(host));
       const before = await tasksOn(others);
       await Promise.all(hosts.map((host) => lab().crash(host, scene.box(host))));
       report(lab(), `after kill -9 of ${hosts}`, await agreed(lab(), scene));
-      assert.deepEqual(await tasksOn(others), before, "nothing was started anew elsewhere");
+      assert.deepEqual(await tasksOn(others), before, "no task was restarted on the other hosts");
     });
   }
 
@@ -166,14 +166,14 @@ export function overlayTests(lab: () => MixedLab, stranger: Host): void {
   }
 
   const cuts: Host[] =
-    rounds > 0 ? Array.from({ length: rounds }, () => ["docker", "skein", "manager"] as const).flat() : [stranger];
+    rounds > 0 ? Array.from({ length: rounds }, () => ["docker", "skein", "manager"] as const).flat() : [otherHost];
   for (const [round, host] of cuts.entries()) {
-    it(`${host} is cut off (${round + 1} of ${cuts.length}), and all are right again without a restart`, async () => {
+    it(`${host} is cut off (${round + 1} of ${cuts.length}), and all hosts recover without a restart`, async () => {
       const others = HOSTS.filter((other) => other !== host);
       cable(lab(), host, false);
       const began = Date.now();
       try {
-        await eventually("each side has given the other up", async () => {
+        await eventually("each side has declared the other dead", async () => {
           const [here, ...there] = await Promise.all(
             [host, ...others].map((one) => lab().ask(one, scene.box(one), HOSTS.map(scene.box))),
           );
@@ -182,17 +182,17 @@ export function overlayTests(lab: () => MixedLab, stranger: Host): void {
           return knows(here) === host && there.every((answers) => knows(answers) === others.join());
         });
         report(lab(), `${host} and the others gave each other up`, Date.now() - began);
-        await sleep(systemClock, Math.max(0, silenceMs - (Date.now() - began)));
+        await sleep(systemClock, Math.max(0, partitionMs - (Date.now() - began)));
       } finally {
         cable(lab(), host, true);
       }
-      await heals(lab(), `${host} was cut off for ${Math.round(silenceMs / 1000)} s`);
+      await heals(lab(), `${host} was cut off for ${Math.round(partitionMs / 1000)} s`);
     });
   }
 
-  // Around the time that gossip takes to give a node up, one side may have done so and the other not.
+  // Near gossip's failure timeout, only one side may have declared the other dead.
   for (const host of rounds > 0 ? (["docker", "skein"] as const) : []) {
-    it(`short silences of ${host} heal, too`, async () => {
+    it(`short partitions of ${host} heal, too`, async () => {
       for (const seconds of [2, 3, 4, 5, 6, 7, 8, 10]) {
         cable(lab(), host, false);
         await sleep(systemClock, seconds * 1000);
@@ -203,13 +203,13 @@ export function overlayTests(lab: () => MixedLab, stranger: Host): void {
   }
 }
 
-/** Waits until all is right again after a fault that has just ended, and tells how long that took. */
+/** Waits for recovery from a fault that has just ended, and reports how long it took. */
 async function heals(lab: MixedLab, fault: string): Promise<void> {
-  // What was there before and stays; then all, with the tasks that the managers had started elsewhere or stopped.
+  // First check the standalone containers, then everything, including the tasks that the managers moved or stopped.
   const began = Date.now();
   await eventually(
     `the containers find each other after ${fault}`,
-    async () => (await Promise.all(HOSTS.map((one) => unheard(lab, one)))).every((lost) => lost === ""),
+    async () => (await Promise.all(HOSTS.map((one) => unreachableFrom(lab, one)))).every((lost) => lost === ""),
     60_000,
   );
   const found = Date.now() - began;
@@ -217,8 +217,8 @@ async function heals(lab: MixedLab, fault: string): Promise<void> {
   report(lab, `${fault}: containers find each other after ${found} ms, all hosts agree after`, Date.now() - began);
 }
 
-/** The other hosts' containers that a host's own does not reach by name. */
-function unheard(lab: MixedLab, host: Host): Promise<string> {
+/** Returns the remote containers that a host's container cannot reach by name. */
+function unreachableFrom(lab: MixedLab, host: Host): Promise<string> {
   const line = `for n in ${HOSTS.map(scene.box).join(" ")}; do ping -c1 -W1 $n >/dev/null 2>&1 || echo $n; done`;
   return lab.sh(host, scene.box(host), line);
 }

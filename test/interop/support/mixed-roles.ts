@@ -1,4 +1,4 @@
-/** Neither engine can be a manager beside the other's: both ways it is refused with the reason, and nothing breaks. */
+/** Skein and Docker managers cannot share a swarm. Both directions are refused with the reason, and nothing breaks. */
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { it } from "node:test";
@@ -6,7 +6,10 @@ import { eventually, type Host, type MixedLab } from "./mixed.ts";
 
 const reason = { skeind: /managed by Skein, whose managers keep their state in etcd/, dockerd: /managed by Docker/ };
 
-/** A host of the other kind, in no swarm, has a manager's token: it hears why that is in vain, and leaves no trace. */
+/**
+ * Joins a host of the other engine with a manager token, and checks that it gets the reason for the refusal and leaves
+ * no state.
+ */
 export async function isNoManager(lab: MixedLab, host: Host): Promise<void> {
   const token = await lab.manage("swarm", "join-token", "-q", "manager");
   const join = (with_: string) => {
@@ -22,7 +25,7 @@ export async function isNoManager(lab: MixedLab, host: Host): Promise<void> {
   assert.match(joined.stderr, reason[lab.managedBy]);
   await lab.try(host, "swarm", "leave", "--force");
   assert.equal(await lab.ok(host, "info", "--format", "{{.Swarm.LocalNodeState}}"), "inactive");
-  // Docker's managers keep an entry without a name for whom they gave a manager's certificate.
+  // Docker's managers keep a nameless entry for a node to which they issued a manager certificate.
   const managers = ["[manager] Ready Active"];
   assert.deepEqual(
     await lab.nodes("role=manager"),
@@ -47,12 +50,12 @@ export function roleTests(lab: () => MixedLab): void {
       assert.notEqual(promoted.code, 0);
       assert.match(promoted.stderr, reason.skeind);
     } else {
-      // A Docker manager asks nobody: the node says so in its log, and works on until it is demoted.
+      // A Docker manager promotes without checking. The node logs the reason and keeps working as a worker.
       assert.equal(promoted.code, 0, promoted.stderr);
       const { logFile } = lab().host(host);
       await eventually("it says that it cannot", async () => reason.dockerd.test(readFileSync(logFile, "utf8")));
       await lab().ok(host, "run", "--rm", "--network", "side", "skein/box", "ping", "-c1", "-W2", "box-manager");
-      // It is in no Raft, so Docker does not demote it either.
+      // The node is not a Raft member, so Docker does not demote it either.
       assert.match(
         (await lab().try("manager", "node", "demote", host)).stderr,
         /can't find manager in raft memberlist/,

@@ -24,7 +24,7 @@ export function serviceTests(lab: () => MixedLab): void {
     return file;
   };
 
-  it("every node tells what it is", async () => {
+  it("every node reports its description", async () => {
     for (const host of workers) {
       const [node] = JSON.parse(await lab().manage("node", "inspect", host)) as {
         Status: { State: string; Addr: string };
@@ -72,7 +72,7 @@ export function serviceTests(lab: () => MixedLab): void {
         "df -k /scratch | tail -1 | tr -s ' ' | cut -d' ' -f2; touch /no 2>/dev/null || echo read-only; exec sleep 1000000",
     );
     const tasks = await lab().running("told", 2);
-    const logs = await eventually("both have spoken", async () => {
+    const logs = await eventually("both have logged", async () => {
       const out = await lab().manage("service", "logs", "--raw", "told");
       return out.split("\n").length === 6 && out;
     });
@@ -82,7 +82,7 @@ export function serviceTests(lab: () => MixedLab): void {
     }
     assert.equal(logs.match(/^64$/gm)?.length, 2, logs);
     assert.equal(logs.match(/^read-only$/gm)?.length, 2, logs);
-    // One task's, with what the command line makes of where it runs.
+    // Also check a single task's logs, with the node name that the CLI resolves.
     for (const host of workers) {
       assert.ok(tasks.some((task) => task.includes(` ${host} `)));
       const id = await lab().manage("service", "ps", "--quiet", "--filter", `node=${host}`, "told");
@@ -157,7 +157,7 @@ export function serviceTests(lab: () => MixedLab): void {
     await remove("upd");
   });
 
-  it("jobs complete on both, and exit codes are told", async () => {
+  it("jobs complete on both, and exit codes are reported", async () => {
     const job = ["--no-resolve-image", "--detach", ...ON_BOTH, "--restart-condition", "none"];
     await lab().manage("service", "create", "--name", "gjob", "--mode", "global-job", ...job, "alpine:latest", "true");
     await lab().manage(
@@ -189,7 +189,7 @@ export function serviceTests(lab: () => MixedLab): void {
     for (const host of workers) {
       for (const name of ["gjob", "rjob"])
         assert.ok((await lab().tasks(name, `node=${host}`)).length > 0, `${name} ${host}`);
-      await eventually("the exit code is told", async () =>
+      await eventually("the exit code is reported", async () =>
         (await lab().tasks("bad", `node=${host}`)).some((task) => / Failed .*task: non-zero exit \(7\)/.test(task)),
       );
     }

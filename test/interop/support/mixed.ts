@@ -1,6 +1,6 @@
 /**
- * A swarm of Skein's engines and real Docker Engines, and what all of them must agree on. Three hosts: `manager`, `docker`
- * (the real engine) and `skein`; which engine manages is the caller's choice.
+ * A swarm of Skein and Docker engines, and the checks that they agree. Its three hosts are `manager`, `docker` and
+ * `skein`; the caller chooses the manager's engine.
  */
 import assert from "node:assert/strict";
 import { rmSync } from "node:fs";
@@ -14,7 +14,7 @@ import { ensureDaemon, killDaemon } from "../../support/faults.ts";
 import { eventually as soon, TestLab } from "../../support/lab.ts";
 import { serveNoNames } from "./nxdomain-server.ts";
 
-/** As the labs' own, with the patience that three engines on a slow machine need. */
+/** Like the lab's `eventually`, with a timeout long enough for three engines on a slow machine. */
 export const eventually: typeof soon = (what, attempt, ms = 60_000) => soon(what, attempt, ms);
 
 export const HOSTS = ["manager", "docker", "skein"] as const;
@@ -45,7 +45,7 @@ export class MixedLab extends TestLab {
     try {
       lab.#names = await serveNoNames(lab);
       await provisionImages(lab.lab, "basic");
-      // One of the two kinds of swarm has nothing that is usual.
+      // One of the two swarms uses non-default settings.
       const unusual = ["--data-path-port", "7789", "--default-addr-pool", "10.40.0.0/16"];
       const options = managedBy === "dockerd" ? unusual : [];
       await lab.manage("swarm", "init", "--advertise-addr", lab.host("manager").address, ...options);
@@ -61,7 +61,7 @@ export class MixedLab extends TestLab {
     return this.lab.state.engines[host] ?? "skeind";
   }
 
-  /** Whether virtual addresses and the mesh work on a host: the real engine's by IPVS, which the kernel may lack. */
+  /** Whether VIPs and the mesh work on a host. Docker needs IPVS, which the kernel may lack. */
   balances(host: Host): boolean {
     return this.engineOf(host) === "skeind" || hasFeature("ipVs");
   }
@@ -71,25 +71,26 @@ export class MixedLab extends TestLab {
     return this.ok("manager", ...args);
   }
 
-  /** A shell's line in a container; what it prints. */
+  /** Runs a shell command in a container and returns its output. */
   async sh(host: Host, container: string, line: string): Promise<string> {
     return this.ok(host, "exec", container, "sh", "-c", line);
   }
 
   /**
-   * kill -9 of a host's engine, and a new start of it. The real engine does not start `containers` on swarm networks
-   * again by itself where it was not yet part of the swarm when it tried.
+   * Kills a host's engine with SIGKILL and restarts it. `containers` are started explicitly, because Docker does not
+   * retry a container on a swarm network that it tried to start before it had rejoined the swarm.
    */
   async crash(host: Host, ...containers: string[]): Promise<void> {
     await killDaemon(this, host);
     if (this.managedBy === "dockerd" && this.engineOf(host) === "dockerd" && host !== "manager") {
-      // Started sooner, it is told by its managers of its former life and takes itself for gone: Docker's own fault.
-      await eventually("the others have given it up", async () => {
+      // If Docker restarts sooner, it learns of its previous incarnation from its managers and considers itself gone.
+      // This is a Docker bug.
+      await eventually("the others have declared it dead", async () => {
         const answers = await this.ask("manager", "box-manager", [`box-${host}`]);
         return answers.get(`box-${host}`)?.length === 0;
       });
     }
-    // The pid in it may be another process's by now, in a host's small space of pids.
+    // The pid in the file may have been reused, because a host's PID namespace has few processes.
     if (this.engineOf(host) === "dockerd") rmSync(`${this.host(host).runDir}/dockerd.pid`, { force: true });
     await ensureDaemon(this, host);
     if (this.engineOf(host) === "skeind") return;
@@ -103,7 +104,7 @@ export class MixedLab extends TestLab {
     const address = this.host(host).address;
     const to = this.host("manager").address;
     await this.ok(host, "swarm", "join", "--token", token, "--advertise-addr", address, to).catch(async (error) => {
-      // Engines wait twenty seconds, which an emulated machine takes longer for.
+      // Engines wait 20 s for a join, which an emulated machine exceeds.
       if (TIMEOUT_SCALE === 1 || !/will continue in the background/.test(error.message)) throw error;
       const state = () => this.ok(host, "info", "--format", "{{.Swarm.LocalNodeState}}");
       await eventually(`${host} has joined`, async () => (await state()) === "active");
@@ -161,13 +162,13 @@ export class MixedLab extends TestLab {
       if (!endpoint?.IPAddress) return [];
       const { IPAddress: address, Aliases } = endpoint;
       const service = one.Config.Labels?.["com.docker.swarm.service.name"];
-      // A task's are its service's, which may mean the virtual address.
+      // A task has its service's aliases, which may resolve to the VIP.
       const aliases = [one.Id.slice(0, 12), ...(service === undefined ? (Aliases ?? []) : [])];
       return [{ host, name: one.Name.slice(1), address, aliases, service }];
     });
   }
 
-  /** Asks 127.0.0.11 in a container: the answers for each name, in order; none for a name that is not known. */
+  /** Queries 127.0.0.11 in a container. Returns the sorted answers for each name, or none for an unknown name. */
   async ask(
     host: Host,
     container: string,
@@ -187,7 +188,7 @@ export class MixedLab extends TestLab {
     return answers;
   }
 
-  /** A program of this machine in a container's network. */
+  /** Runs a program of this machine in a container's network namespace. */
   async beside(host: Host, container: string, ...command: string[]) {
     const key = await this.ok(host, "inspect", "--format", "{{.NetworkSettings.SandboxKey}}", container);
     return this.in(host, "nsenter", `--net=${key}`, ...command);
@@ -199,7 +200,7 @@ export class MixedLab extends TestLab {
   }
 }
 
-/** What there is on the network of the suite. */
+/** The containers and services on the suite's network. */
 export interface Scene {
   readonly network: string;
   /** Attachable containers, one per host, by host. */
@@ -240,7 +241,7 @@ export async function virtualAddress(lab: MixedLab, service: string, network: st
   return shown?.Endpoint.VirtualIPs?.find(({ NetworkID }) => NetworkID === id)?.Addr.split("/")[0] ?? "";
 }
 
-/** What the hosts do not agree on, one line each; nothing when all is as it should be. */
+/** Returns one line per disagreement between the hosts. */
 export async function disagreements(lab: MixedLab, scene: Scene, absent: readonly Host[] = []): Promise<string[]> {
   const found: string[] = [];
   for (const [service, count] of Object.entries({ ...scene.vip, ...scene.dnsrr })) {
@@ -282,7 +283,7 @@ export async function disagreements(lab: MixedLab, scene: Scene, absent: readonl
   return found;
 }
 
-/** Waits until nobody disagrees; gives the milliseconds that took. */
+/** Waits until all hosts agree, and returns the elapsed milliseconds. */
 export async function agreed(lab: MixedLab, scene: Scene, ms = 120_000): Promise<number> {
   const began = Date.now();
   let last: string[] = [];

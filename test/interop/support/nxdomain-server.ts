@@ -1,16 +1,19 @@
-/** A name server on a lab's switch that knows no name, so that neither containers nor the real engine's pulls wait for one. */
+/**
+ * A DNS server on a lab's bridge that returns NXDOMAIN for every name, so that containers and Docker's pulls do not
+ * wait for timeouts.
+ */
 import assert from "node:assert/strict";
 import { createSocket } from "node:dgram";
 import { once } from "node:events";
 import { writeFileSync } from "node:fs";
 import type { TestLab } from "../../support/lab.ts";
 
-/** Makes it every host's server until it is disposed of. */
+/** Configures it as every host's DNS server until the result is disposed of. */
 export async function serveNoNames(lab: TestLab): Promise<Disposable> {
   const server = createSocket("udp4", (question, from) => {
     if (question.length < 12) return;
     const answer = Buffer.from(question);
-    // An answer, NXDOMAIN; the question is said again as it came.
+    // Set the response flags with NXDOMAIN; the question section is echoed.
     answer.writeUInt16BE(0x8183, 2);
     server.send(answer, from.port, from.address);
   });

@@ -1,4 +1,4 @@
-/** An `Executor` without containers: what a task does is written in its command, what happens is recorded. */
+/** A fake `Executor` without containers. A task's command scripts its behaviour, and all calls are recorded. */
 import { create } from "@bufbuild/protobuf";
 import { timestampNow } from "@bufbuild/protobuf/wkt";
 import { LogStream } from "#proto/docker/swarmkit/logbroker_pb.js";
@@ -27,11 +27,14 @@ export interface ScriptedTask {
   readonly dependencies: Dependencies;
   /** Names of the controller's calls, in order. */
   readonly calls: string[];
-  /** Ends its process. */
+  /** Simulates the exit of the task's process. */
   exit(code: number): void;
 }
 
-/** Commands: `reject`, `fail CODE` (exits at once), anything else runs until told. Each task logs its command. */
+/**
+ * Commands: `reject`, or `fail CODE`, which exits immediately. Any other runs until it is stopped. Each task logs its
+ * command.
+ */
 export class ScriptedExecutor implements Executor {
   readonly hostname: string;
   readonly tasks = new Map<string, ScriptedTask>();

@@ -1,4 +1,4 @@
-/** What Docker's own suites and clients expect of one engine. */
+/** Rows for what Docker's own test suites and clients expect of a single engine. */
 import type { Row } from "../row.ts";
 import { SERVE } from "./shell.ts";
 

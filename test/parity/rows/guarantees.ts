@@ -1,7 +1,7 @@
-/** Nothing lost, nobody let in, a stop that stops. */
+/** Rows for basic guarantees: no data loss, no unauthorized access, and reliable stops. */
 import type { Row } from "../row.ts";
 
-/** The record of a container or volume, whatever the engine calls it. */
+/** Corrupts the record of a container or volume, under either engine's file name. */
 const SPOIL = `for file in $(cat $scratch/dir)/{container.json,config.v2.json,volume.json,opts.json}; do
     if [ -e $file ]; then cp -p $file $scratch/record; echo $file >$scratch/where; echo '{"ID": 5' >$file; fi
   done`;
@@ -236,7 +236,7 @@ const output: readonly Row[] = [
   },
 ];
 
-/** Twelve containers that end at once and are started again. */
+/** Starts twelve crash-looping containers. */
 const CRASHING = `for n in $(seq 12); do docker run -d --name c$n --restart always alpine false & done; wait; sleep 3`;
 
 const stops: readonly Row[] = [

@@ -1,4 +1,4 @@
-/** What people do to services in a swarm of one node. */
+/** Rows for common service operations in a single-node swarm. */
 import type { Row } from "../row.ts";
 import { SERVE, UNTIL } from "./shell.ts";
 

@@ -1,6 +1,6 @@
-/** Shell that rows share. */
+/** Shell functions shared by the rows. */
 
-/** Debian's registry on a port of the host: `serve 5001`, with its number in `$registry`. */
+/** `serve 5001` starts Debian's registry on that port of the host, and stores its pid in `$registry`. */
 export const SERVE = `serve() {
     mkdir -p $scratch/registry-$1
     echo "{version: 0.1, storage: {filesystem: {rootdirectory: $scratch/registry-$1}}, http: {addr: '$address:$1'}}" >$scratch/$1.yml
@@ -8,5 +8,5 @@ export const SERVE = `serve() {
   }
   trap 'kill $registry' EXIT`;
 
-/** `until_so 'COMMAND'` waits until a command says yes, half a minute at most. */
+/** `until_so 'COMMAND'` waits up to 30 s for a command to succeed. */
 export const UNTIL = `until_so() { for n in $(seq 60); do eval "$1" && return; sleep 0.5; done; return 1; }`;

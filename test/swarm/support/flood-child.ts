@@ -1,4 +1,6 @@
-/** Floods of connections and calls from a process of their own, so that the test's own clients have one to themselves. */
+/**
+ * Sends floods of connections and calls from a separate process, so that they do not slow down the test's own clients.
+ */
 import type { Socket } from "node:net";
 import { NodeCA } from "#proto/docker/swarmkit/ca_pb.js";
 import { answer } from "../../../bench/support/process.ts";
@@ -19,7 +21,7 @@ answer(
     silent: async ({ addr, count }: { addr: string; count: number }) => {
       for (let i = 0; i < count; i++) keep(await silentTo(addr, source(i % 2)).catch(() => undefined));
     },
-    /** Connections that do nothing after it, from one address. */
+    /** Connections that stay idle after the handshake, from one address. */
     idle: async ({ addr, count }: { addr: string; count: number }) => {
       let left = count;
       const one = async () => {
@@ -27,7 +29,7 @@ answer(
       };
       await Promise.all(Array.from({ length: 20 }, one));
     },
-    /** Calls that say a message of 1 MiB comes, send part of it, and never end. */
+    /** Calls that announce a 1 MiB message, send part of it, and never finish. */
     unfinished: async ({ addr, pair, calls, bytes }: { addr: string; pair?: Pair; calls: number; bytes: number }) => {
       const raw = new RawHttp2(await tlsTo(addr, pair, { from: source(0) }));
       raws.push(raw);
@@ -39,7 +41,7 @@ answer(
         stream.write(part);
       }
     },
-    /** Asks to join with a wrong token, again and again, until the answer `stop`; gives the number of refusals. */
+    /** Repeats join requests with a wrong token until `stop` is called. Returns the number of refusals. */
     forged: async ({ addr, rootPem, token }: { addr: string; rootPem: string; token: string }) => {
       const csr = Buffer.from((await createCsr()).csrPem);
       let refused = 0;

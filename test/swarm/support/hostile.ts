@@ -1,4 +1,4 @@
-/** What hostile peers of a manager do: certificates of any kind, connections of any kind, frames by hand. */
+/** Tools for hostile peers of a manager: arbitrary certificates, raw connections and handwritten frames. */
 import http2 from "node:http2";
 import { connect as connectTcp, createServer, type Socket } from "node:net";
 import { connect as connectTls, type TLSSocket } from "node:tls";
@@ -11,7 +11,7 @@ export interface Pair {
   readonly keyPem: string;
 }
 
-/** A certificate by any root, for anybody, issued at any time (wall milliseconds). */
+/** Issues a certificate from any root, for any subject, at any wall-clock time in milliseconds. */
 export async function forge(
   root: RootCa,
   who: { cn: string; ou: string; o: string; now?: number; expiryMs?: number },
@@ -35,7 +35,7 @@ export async function join(addr: string, rootPem: string, token: string): Promis
   }
 }
 
-/** A gRPC connection of its own. */
+/** Opens a dedicated gRPC connection. */
 export function grpcTo(addr: string, rootPem: string, pair?: Pair, name = "swarm-manager"): Channel {
   const key = pair ? Buffer.from(pair.keyPem) : null;
   const cert = pair ? Buffer.from(pair.certPem) : null;
@@ -48,7 +48,7 @@ export function grpcTo(addr: string, rootPem: string, pair?: Pair, name = "swarm
 
 const where = (addr: string) => ({ host: addr.split(":")[0] ?? "", port: Number(addr.split(":")[1]) });
 
-/** A TLS connection; rejects when the manager hangs up on it before it sent anything. */
+/** Opens a TLS connection. Rejects if the manager closes it before any data is sent. */
 export function tlsTo(addr: string, pair?: Pair, options: { alpn?: string; from?: string } = {}): Promise<TLSSocket> {
   return new Promise((resolve, reject) => {
     const socket = connectTls({
@@ -63,7 +63,7 @@ export function tlsTo(addr: string, pair?: Pair, options: { alpn?: string; from?
   });
 }
 
-/** True when the manager ends the connection within two seconds. */
+/** Whether the manager closes the connection within two seconds. */
 export function closes(socket: Socket): Promise<boolean> {
   if (socket.destroyed) return Promise.resolve(true);
   socket.resume();
@@ -79,7 +79,7 @@ export function closes(socket: Socket): Promise<boolean> {
   });
 }
 
-/** True when it does so without a byte. */
+/** Whether the manager closes the connection without sending a byte. */
 export async function hungUp(socket: Socket): Promise<boolean> {
   let silent = true;
   socket.once("data", () => {
@@ -88,7 +88,7 @@ export async function hungUp(socket: Socket): Promise<boolean> {
   return (await closes(socket)) && silent;
 }
 
-/** A TCP connection that never says anything. */
+/** Opens a TCP connection that never sends anything. */
 export function silentTo(addr: string, from: string): Promise<Socket> {
   return new Promise((resolve, reject) => {
     const socket = connectTcp({ ...where(addr), localAddress: from }, () => resolve(socket));
@@ -102,7 +102,7 @@ export interface RawAnswer {
   readonly message: string;
 }
 
-/** HTTP/2 by hand on a TLS connection. */
+/** A raw HTTP/2 client on a TLS connection. */
 export class RawHttp2 {
   readonly session: http2.ClientHttp2Session;
 
@@ -111,7 +111,7 @@ export class RawHttp2 {
     this.session.on("error", () => {});
   }
 
-  /** Begins a call; `length` is what the message's frame claims. Nothing ends it. */
+  /** Starts a call and leaves it open. */
   begin(path: string, headers: http2.OutgoingHttpHeaders = {}): http2.ClientHttp2Stream {
     const stream = this.session.request({
       ...{
@@ -126,7 +126,7 @@ export class RawHttp2 {
     return stream;
   }
 
-  /** One call with this message as its bytes. */
+  /** Makes one call with these bytes as its message. */
   call(
     path: string,
     message: Uint8Array,

@@ -1,4 +1,4 @@
-/** A manager in a process of its own, asked over node's IPC; what it writes to its log goes to stderr. */
+/** A manager in a child process, controlled over Node's IPC. Its log goes to stderr. */
 import { create } from "@bufbuild/protobuf";
 import {
   ClusterSpecSchema,
@@ -65,7 +65,7 @@ answer(
       await node.control().updateCluster(meta?.version?.index ?? 0n, next, rotation);
     },
     rotating: () => node.control().cluster().rootCa?.rootRotation !== undefined,
-    /** Writes something, as any user of this manager would. */
+    /** Writes to the store, as a client of this manager would. */
     write: async (name: string) => {
       const spec = create(SecretSpecSchema, { annotations: { name }, data: Buffer.from("x") });
       const { id } = await node.control().createSecret(spec);

@@ -1,4 +1,4 @@
-/** Managers in processes of their own, asked over IPC. */
+/** Starts managers in child processes and controls them over IPC. */
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -34,7 +34,7 @@ export class ManagerHost {
   log = () => this.child.ask<string[]>("log");
   usage = () => this.child.ask<Usage>("usage");
 
-  /** The certificate that it has now. */
+  /** The manager's current certificate and key. */
   credentials(): Pair {
     const file = (name: string) => readFileSync(join(this.dir, "swarm/certificates", name), "utf8");
     const key = /-----BEGIN PRIVATE KEY-----[\s\S]+?-----END PRIVATE KEY-----\n/.exec(file("swarm-node.key"));

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { watchStolen } from "../../../bench/support/cpu-steal.ts";
 
-test("what a host took is counted against the time that was wanted, not against idle time", () => {
+test("CPU steal is a share of non-idle time", () => {
   let stat = "cpu  100 0 50 1000 7 0 10 40 0 0\ncpu0 1 2 3\n";
   const stolen = watchStolen(() => stat);
   assert.equal(stolen(), 0);

@@ -17,7 +17,7 @@ test("a row: median and spread, ratio, and whether the goal was reached", () => 
   assert.equal(line({ name: "alone", unit: "1/s", ours: [12_345], theirs: [] }), "| alone | 12,345 1/s |  |  |  |");
 });
 
-test("new figures take the place of old ones of their name; all else stays", () => {
+test("new results replace rows of the same name and leave the rest unchanged", () => {
   const page = "# A\n\n<!-- bench x -->\n<!-- end of bench x -->\n\nafter\n";
   const figure = (name: string, value: number) => ({ name, unit: "ms", ours: [value], theirs: [] });
   const once = withFigures(page, "x", [figure("a", 1), figure("b", 2)]);
@@ -28,7 +28,7 @@ test("new figures take the place of old ones of their name; all else stays", () 
   assert.throws(() => withFigures(page, "y", []), /no place for the figures of y/);
 });
 
-test("measured beside another release of Docker, figures give a column of their own and change nothing else", () => {
+test("results against another Docker release get their own column and change nothing else", () => {
   const page = "<!-- bench x -->\n<!-- end of bench x -->\n";
   const figure = (name: string, ours: number, theirs: number) => ({ name, unit: "ms", ours: [ours], theirs: [theirs] });
   const old = withFigures(page, "x", [figure("a", 1, 2), figure("b", 1, 4)]);

@@ -1,4 +1,4 @@
-/** What the pages point to is there: links between pages, their headings, and files named by their path. */
+/** Checks that the documentation's links, heading anchors and file paths resolve. */
 import assert from "node:assert/strict";
 import { existsSync, globSync, readFileSync, statSync } from "node:fs";
 import { dirname, join, relative, resolve } from "node:path";
@@ -9,7 +9,7 @@ const pages = globSync(["*.md", "docs/**/*.md", "{src,test,bench}/**/*.md"], { c
 
 const withoutBlocks = (text: string): string => text.replace(/^```[\s\S]*?^```/gm, "");
 
-/** The anchors of a page, as GitHub makes them of its headings. */
+/** Returns a page's heading anchors, as GitHub generates them. */
 function anchorsOf(path: string): Set<string> {
   const seen = new Map<string, number>();
   const headings = withoutBlocks(readFileSync(path, "utf8")).matchAll(/^#{1,6} +(.+?) *$/gm);
@@ -24,7 +24,7 @@ function anchorsOf(path: string): Set<string> {
   );
 }
 
-/** Why a page's links and paths lead nowhere; empty when all is well. */
+/** Returns one line per broken link or path in a page. */
 function brokenIn(page: string, text: string): string[] {
   const from = join(root, page);
   const prose = withoutBlocks(text);
@@ -42,7 +42,7 @@ function brokenIn(page: string, text: string): string[] {
   return [...links, ...paths];
 }
 
-test("every link, heading and path in the pages is there", () => {
+test("every link, heading and path in the pages exists", () => {
   assert.ok(pages.includes("README.md") && pages.length > 20, "the pages are found");
   assert.deepEqual(
     pages.flatMap((page) => brokenIn(page, readFileSync(join(root, page), "utf8"))),
@@ -50,7 +50,7 @@ test("every link, heading and path in the pages is there", () => {
   );
 });
 
-test("a link that leads nowhere is found", () => {
+test("a broken link is detected", () => {
   const text =
     "[a](docs/nosuch.md) [b](docs/lab.md#nosuch) [c](#nosuch) `src/nosuch.ts` [d](docs/lab.md#images) `src/base/`";
   assert.equal(brokenIn("README.md", text).length, 4);

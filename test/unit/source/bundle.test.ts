@@ -1,4 +1,4 @@
-/** The bundle that `bin/skeind` runs: what would make each process larger without anybody noticing. */
+/** Guards the bundle that `bin/skeind` runs against changes that would silently increase its memory use. */
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { readFileSync } from "node:fs";
@@ -10,11 +10,11 @@ const root = join(import.meta.dirname, "../../..");
 const daemon = join(root, "dist/skeind/daemon.js");
 execFileSync(join(root, "bin/build"), { stdio: "ignore" });
 
-test("an engine needs one byte for each of its characters", () => {
+test("the bundle can be stored with one byte per character", () => {
   assert.deepEqual(readFileSync(daemon, "utf8").match(/[^\0-\x7f].{0,40}/g), null);
 });
 
-test("of Node's own modules it loads none that nobody uses", () => {
+test("the bundle loads no unused built-in modules", () => {
   const loader = pathToFileURL(join(root, "src/daemon/code-cache.ts"));
   const script = `const { loadWithCodeCache } = await import(${JSON.stringify(loader)});
 loadWithCodeCache(${JSON.stringify(daemon)}, "/nowhere");

@@ -1,6 +1,6 @@
 /**
- * The house as docs/architecture.md draws it: no files import each other in a circle, no room imports one above it, and the
- * linter's rules name every room there is and none that is not.
+ * Enforces the layering in docs/architecture.md: there are no import cycles, no module imports a higher one, and the
+ * linter's rules name exactly the existing modules.
  */
 import assert from "node:assert/strict";
 import { existsSync, globSync, readdirSync, readFileSync } from "node:fs";
@@ -9,7 +9,7 @@ import { test } from "node:test";
 import * as z from "zod";
 
 const root = resolve(import.meta.dirname, "../../..");
-const rooms = readdirSync(join(root, "src")).sort();
+const modules = readdirSync(join(root, "src")).sort();
 
 type Imports = ReadonlyMap<string, readonly string[]>;
 
@@ -22,8 +22,8 @@ function importsIn(file: string, text: string): string[] {
 const files = globSync("src/**/*.ts", { cwd: root });
 const imports: Imports = new Map(files.map((file) => [file, importsIn(file, readFileSync(join(root, file), "utf8"))]));
 
-/** A way from a file back to itself, for each circle that is met; types count too. */
-function circlesIn(graph: Imports): string[] {
+/** Returns each import cycle found as a path from a file back to itself. Type imports count too. */
+function cyclesIn(graph: Imports): string[] {
   const found: string[] = [];
   const done = new Set<string>();
   const walk = (file: string, way: readonly string[]): void => {
@@ -54,7 +54,7 @@ const Rules = z.object({
   ),
 });
 
-/** What each room may not import, by the linter's rules. */
+/** The imports that the linter forbids for each module. */
 const forbidden = new Map(
   Rules.parse(JSON.parse(readFileSync(join(root, "biome.json"), "utf8")))
     .overrides.filter(({ includes: [path] }) => path.startsWith("src/"))
@@ -67,43 +67,46 @@ const forbidden = new Map(
     }),
 );
 const allowed: Imports = new Map(
-  rooms.map((room) => [room, rooms.filter((other) => other !== room && !forbidden.get(room)?.includes(other))]),
+  modules.map((moduleName) => [
+    moduleName,
+    modules.filter((other) => other !== moduleName && !forbidden.get(moduleName)?.includes(other)),
+  ]),
 );
 
-test("no files import each other in a circle", () => {
+test("there are no import cycles", () => {
   assert.ok(files.length > 500 && [...imports.values()].flat().length > 2_000, "the imports are read");
-  assert.deepEqual(circlesIn(imports), []);
+  assert.deepEqual(cyclesIn(imports), []);
   assert.deepEqual(
     [...imports].flatMap(([file, all]) => all.filter((one) => !existsSync(join(root, one))).map((one) => [file, one])),
     [],
   );
 });
 
-test("a circle is found, whatever form the imports have", () => {
+test("a cycle is detected with every form of import", () => {
   const text = `import { a } from "./b.ts";\nimport {\n  type C,\n} from "../c.ts";\nexport * from "./d.ts";\nimport("./e.ts");\n`;
   assert.deepEqual(importsIn("src/x/a.ts", text), ["src/x/b.ts", "src/c.ts", "src/x/d.ts", "src/x/e.ts"]);
-  assert.deepEqual(circlesIn(new Map(Object.entries({ a: ["b", "c"], b: ["c"], c: ["d"], d: ["b"] }))), [
+  assert.deepEqual(cyclesIn(new Map(Object.entries({ a: ["b", "c"], b: ["c"], c: ["d"], d: ["b"] }))), [
     "b → c → d → b",
   ]);
 });
 
-test("the linter's rules name every room, only rooms, and let nobody import upwards", () => {
-  assert.deepEqual([...forbidden.keys()].sort(), rooms);
+test("the linter's rules name exactly the existing modules and forbid upward imports", () => {
+  assert.deepEqual([...forbidden.keys()].sort(), modules);
   assert.deepEqual(
-    [...new Set([...forbidden.values()].flat())].filter((room) => !rooms.includes(room)),
+    [...new Set([...forbidden.values()].flat())].filter((moduleName) => !modules.includes(moduleName)),
     [],
   );
-  assert.deepEqual(circlesIn(allowed), []);
+  assert.deepEqual(cyclesIn(allowed), []);
 });
 
-test("every room has a README", () => {
+test("every module has a README", () => {
   assert.deepEqual(
-    rooms.filter((room) => !existsSync(join(root, "src", room, "README.md"))),
+    modules.filter((moduleName) => !existsSync(join(root, "src", moduleName, "README.md"))),
     [],
   );
 });
 
-test("every room keeps to its rule", () => {
+test("every module follows its import rule", () => {
   const roomOf = (file: string) => file.split("/")[1] ?? "";
   const wrong = [...imports].flatMap(([file, all]) =>
     all.filter((one) => forbidden.get(roomOf(file))?.includes(roomOf(one))).map((one) => `${file} → ${one}`),
@@ -111,7 +114,7 @@ test("every room keeps to its rule", () => {
   assert.deepEqual(wrong, []);
 });
 
-test("others know the network and gossip by their doors only", () => {
+test("other modules import network and gossip only through their entry points", () => {
   const doors: Record<string, readonly string[]> = {
     network: ["src/network/types.ts", "src/network/controller.ts", "src/network/inspect/types.ts"],
     gossip: ["src/gossip/types.ts", "src/gossip/gossip.ts", "src/gossip/keys.ts"],

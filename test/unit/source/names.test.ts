@@ -1,4 +1,4 @@
-/** One way to write names: a type's name stands for one type, and a constant shows whether it is a fixed number or text. */
+/** Naming conventions: exported type names are unique, and only fixed numbers and strings are in upper case. */
 import assert from "node:assert/strict";
 import { globSync, readFileSync } from "node:fs";
 import { join, resolve } from "node:path";

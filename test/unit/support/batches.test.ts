@@ -1,4 +1,4 @@
-/** Which files of tests share a process, and that a failure among them is told. */
+/** Tests how test files are grouped into processes, and that a failure in a batch is reported. */
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
 import { mkdtempSync, writeFileSync } from "node:fs";
@@ -8,7 +8,7 @@ import { test } from "node:test";
 import { removeTree } from "../../../src/base/storage/remove-tree.ts";
 import { batchesOf } from "../../support/batches.ts";
 
-test("the unit tests of a folder go together; what needs the machine, or is set apart, goes alone", () => {
+test("the unit tests of a folder share a process; system tests and isolated files run alone", () => {
   const files = [
     "test/e2e/one.root.test.ts",
     "test/swarm/two.test.ts",

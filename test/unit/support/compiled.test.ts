@@ -1,4 +1,4 @@
-/** Sources that are compiled once for all processes of a run. */
+/** Tests the warm-up of the compile cache. */
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
 import { existsSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
@@ -7,7 +7,7 @@ import { join } from "node:path";
 import { test } from "node:test";
 import { compileAhead } from "../../support/compiled.ts";
 
-test("nothing of what is compiled ahead runs, and whoever runs it strips no types", async (t) => {
+test("precompiling runs no module, and a later run does not load the type stripper", async (t) => {
   const dir = mkdtempSync(join(tmpdir(), "compiled-"));
   t.after(() => rmSync(dir, { recursive: true }));
   const [main, part, ran] = [join(dir, "main.mts"), join(dir, "part.mts"), join(dir, "ran")];

@@ -1,11 +1,11 @@
-/** How many files of tests run side by side. */
+/** Tests how many test files run in parallel. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { inLanes, lanesAfter } from "../../support/concurrency.ts";
 
 const GB = 2 ** 30;
 
-test("lanes follow what the processors and the memory have room for", () => {
+test("the number of lanes follows idle CPU and free memory", () => {
   const after = (lanes: number, idle: number, freeGb = 20) => lanesAfter(lanes, { idle, freeBytes: freeGb * GB }, 2);
   assert.equal(after(3, 0.5), 4);
   assert.equal(after(3, 0.05), 3);
@@ -16,7 +16,7 @@ test("lanes follow what the processors and the memory have room for", () => {
   assert.equal(lanesAfter(1, { idle: 0, freeBytes: 0 }, 1), 1);
 });
 
-test("who may not run beside what runs gets its turn when that has ended", async () => {
+test("an exclusive job starts when the running jobs have finished", async () => {
   const events: string[] = [];
   const left = ["one", "two", "alone", "last"];
   const running = new Set<string>();

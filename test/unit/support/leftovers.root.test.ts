@@ -1,4 +1,7 @@
-/** A run that is interrupted or killed leaves nothing. That run is of this file, which then makes things and waits. */
+/**
+ * An interrupted or killed run leaves nothing behind. The inner run executes this file, which then creates resources
+ * and waits.
+ */
 import assert from "node:assert/strict";
 import { execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
@@ -32,7 +35,7 @@ async function makeAndWait(report: string): Promise<void> {
   await delay(100_000);
 }
 
-/** Gives the run, and what tells how much of it is there. */
+/** Returns the inner run and a function that reports which of its resources exist. */
 async function startRun(t: TestContext) {
   const dir = mkdtempSync(join(tmpdir(), "l"));
   t.after(() => removeTree(dir));
@@ -43,7 +46,7 @@ async function startRun(t: TestContext) {
     stdio: "ignore",
   });
   t.after(() => run.kill());
-  await eventually("the run has made its things", async () => existsSync(report));
+  await eventually("the run has created its resources", async () => existsSync(report));
   const { processes, paths, cgroup } = JSON.parse(readFileSync(report, "utf8"));
   const left = () => [
     ...processes.filter(isAlive),
@@ -57,7 +60,7 @@ async function startRun(t: TestContext) {
 const report = process.env.SKEIN_TEST_REPORT;
 if (report) test("makes things and waits", () => makeAndWait(report));
 else {
-  test("a run that is interrupted clears up, and only what is its own", async (t) => {
+  test("an interrupted run removes its own resources and no others", async (t) => {
     const [one, other] = await Promise.all([startRun(t), startRun(t)]);
     one.run.kill("SIGINT");
     assert.deepEqual(await once(one.run, "exit"), [130, null]);
@@ -68,7 +71,7 @@ else {
     assert.deepEqual(other.left(), []);
   });
 
-  test("the next run clears up after one that was killed", async (t) => {
+  test("the next run cleans up after one that was killed", async (t) => {
     const { run, left } = await startRun(t);
     run.kill("SIGKILL");
     await once(run, "exit");

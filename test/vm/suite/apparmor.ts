@@ -1,4 +1,4 @@
-/** AppArmor on Debian's own kernel: the profile that containers get, and what it keeps them from. */
+/** AppArmor on Debian's kernel: the containers' profile and what it denies. */
 import assert from "node:assert/strict";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -30,7 +30,7 @@ const run = (options: readonly string[], line: string) =>
   lab.try(HOST, "run", "--rm", "-v", `${scratch}:/s`, ...options, "skein/box", "sh", "-c", line);
 const unconfined = ["--security-opt", "apparmor=unconfined"];
 
-test("containers and their commands have the engine's profile, and the engine tells it", async () => {
+test("containers and their commands have the engine's profile, and the engine reports it", async () => {
   assert.match(await ok("info", "-f", "{{.SecurityOptions}}"), /name=apparmor/);
   await ok("run", "-d", "--name", "box", "skein/box", "sleep", "1000000");
   assert.equal(await ok("inspect", "-f", "{{.AppArmorProfile}}", "box"), "skein-default");
@@ -53,11 +53,11 @@ test("a container mounts nothing, whatever its capabilities", async () => {
 test("a 32-bit program gets sockets, but none to the kernel's crypto", async () => {
   assert.equal((await run([], "/s/inet")).code, 0);
   assert.equal((await run([], "/s/alg")).code, EACCES);
-  // It is the profile that keeps it from them: seccomp does not see the family.
+  // The profile is what denies this, because seccomp cannot see the address family.
   assert.equal((await run(unconfined, "/s/alg")).code, 0);
 });
 
-test("the engine signals what it confines, and loads the profile again when somebody has unloaded it", async () => {
+test("the engine can signal confined processes, and reloads the profile after it was unloaded", async () => {
   await ok("exec", "box", "sh", "-c", "kill -0 1");
   await ok("kill", "-s", "KILL", "box");
   const unload = "echo 'profile skein-default {}' | apparmor_parser --remove";

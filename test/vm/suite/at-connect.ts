@@ -1,2 +1,2 @@
-/** The program at connect() before the verifier of Debian's own kernel, on a host with cgroups of version 2 alone. */
+/** Runs the connect() BPF program through the verifier of Debian's kernel, on a host with only cgroup v2. */
 import "../../e2e/at-connect.root.test.ts";

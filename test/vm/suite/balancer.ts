@@ -1,4 +1,4 @@
-/** The tests of translated connections once more, on Debian's own kernel: how they are tracked differs between releases of Linux. */
+/** Repeats the DNAT tests on Debian's kernel, because conntrack's behaviour differs between Linux releases. */
 import "../../unit/kernel/conntrack.root.test.ts";
 import "../../unit/network/balancer/mesh.root.test.ts";
 import "../../unit/network/balancer/ports.root.test.ts";

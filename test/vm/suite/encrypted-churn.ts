@@ -1,8 +1,9 @@
 /**
- * Encrypted networks that come and go on three hosts at once, by chance: containers, whole networks, killed engines, a node that
- * leaves and joins. Containers send from their first moment to their last, and none of it may be seen on the wire.
+ * Random concurrent churn on encrypted networks across three hosts: containers and networks are created and removed,
+ * engines are killed, and a node leaves and rejoins. Containers send throughout their lifetime, and no plaintext may
+ * appear on the link.
  *
- * SKEIN_SEED repeats a run, SKEIN_ROUNDS makes it longer.
+ * SKEIN_SEED repeats a run, and SKEIN_ROUNDS makes it longer.
  */
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -39,7 +40,7 @@ after(async () => {
 const prefixOf = (net: string) => `10.${60 + networks.indexOf(net)}.0`;
 const addressOf = (net: string, host: string) => `${prefixOf(net)}.${100 + hosts.indexOf(host)}`;
 
-/** The managers may refuse for a moment: an address is not given back yet, a network still in use. */
+/** Retries while the managers refuse because an address is not released yet or a network is still in use. */
 const done = (host: string, ...args: string[]): Promise<string> =>
   eventually(`${host}: ${args.join(" ")}`, async () => {
     const { code, stdout, stderr } = await lab.try(host, ...args);
@@ -69,14 +70,14 @@ async function remove(net: string, host: string): Promise<void> {
   if (running.delete(boxOf(net, host))) await lab.ok(host, "rm", "--force", boxOf(net, host));
 }
 
-/** A few steps of one host, drawn before any is taken. */
+/** Generates a few random steps for one host, before any of them runs. */
 function stepsOf(host: string): (() => Promise<unknown>)[] {
   return Array.from({ length: 4 }, () => {
     const [dice, net, wait] = [random(), pick(networks), random() * 300];
     const toggle = () => (running.has(boxOf(net, host)) ? remove(net, host) : start(net, host));
     if (dice < 0.6) return toggle;
     if (dice < 0.75) return () => remove(net, host).then(toggle);
-    // Its overlay networks are being set up or taken away in that moment.
+    // The host's overlay networks are being created or removed at that moment.
     if (dice < 0.93 || host === "manager") {
       return async () => {
         await toggle();
@@ -88,7 +89,7 @@ function stepsOf(host: string): (() => Promise<unknown>)[] {
     return async () => {
       const former = await lab.ok(host, "info", "--format", "{{.Swarm.NodeID}}");
       await lab.ok(host, "swarm", "leave");
-      // A manager that was away has not heard of it, and keeps its addresses.
+      // A manager that was down has missed the leave, and still holds the node's addresses.
       await done("manager", "node", "rm", "--force", former);
       for (const each of networks) await remove(each, host);
       const token = await done("manager", "swarm", "join-token", "-q", "worker");
@@ -108,7 +109,7 @@ async function allReachEachOther(round: number): Promise<void> {
   }
 }
 
-test(`seed ${seed}: whatever comes and goes, all reach each other, nothing is in clear and no key stays`, async () => {
+test(`seed ${seed}: under churn all hosts stay connected, no plaintext is sent and no key is left`, async () => {
   const shell = async (line: string) => ({ out: (await run(["sh", "-c", line])).stdout });
   await using capture = await new Wire({ dir, device: lab.lab.spec.bridge, run: shell }, marker).capture();
   for (const net of networks) await create(net);

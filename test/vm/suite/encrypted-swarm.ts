@@ -1,7 +1,7 @@
 /**
- * Encrypted overlay networks of a whole swarm, both ways: control and data on wires of their own, another data path port,
- * networks with their own subnet and packet size, ingress made anew, and a third host behind a translation of addresses.
- * What containers send is searched for on the wire, whatever happens to the hosts meanwhile.
+ * ESP and WireGuard networks in a full swarm: separate control and data links, a custom data path port, custom subnets
+ * and MTUs, a recreated ingress network, and a third host behind NAT. The link is searched for the containers'
+ * plaintext during every fault.
  */
 import assert from "node:assert/strict";
 import { mkdtempSync, rmSync } from "node:fs";
@@ -27,7 +27,7 @@ const eventually: typeof soon = (what, attempt, ms = 60_000) => soon(what, attem
 
 const dir = mkdtempSync(join(tmpdir(), "wire-"));
 let lab: TestLab;
-/** Between the hosts' second devices. */
+/** The link between the hosts' second interfaces. */
 let data: Wire;
 
 async function sh(line: string): Promise<{ out: string }> {
@@ -37,8 +37,8 @@ async function sh(line: string): Promise<{ out: string }> {
 }
 
 /**
- * The third host is behind a gate, which lets in gossip and whatever answers; on the data wire nothing else reaches it unless
- * it speaks first.
+ * The third host is behind a NAT gateway that admits gossip and replies. On the data link, it is reachable only after
+ * it has sent first.
  */
 const wires = (netns: (host: Host) => string) => `
 ip link add vmd-data type bridge
@@ -104,13 +104,13 @@ after(async () => {
 });
 
 const reaching = (net: Net, from: Host, to: Host, size?: number) => reaches(lab, { net, from, to }, size);
-/** On both networks both ways. */
+/** Both directions on both networks. */
 const flows = networks.flatMap((net): Flow[] => [
   { net, from: "manager", to: "worker-1" },
   { net, from: "worker-1", to: "manager" },
 ]);
 
-test("containers of both networks reach each other, with packets that fill the device", async () => {
+test("containers of both networks reach each other, with MTU-sized packets", async () => {
   await using capture = await data.capture();
   const create = ["network", "create", "-d", "overlay", "--attachable"];
   const mtu = ["--opt", "com.docker.network.driver.mtu=1400"];
@@ -130,7 +130,7 @@ test("containers of both networks reach each other, with packets that fill the d
   closed("first packets", await capture.count(), ways);
 });
 
-test("behind a translation of addresses ESP is refused by name, and WireGuard serves", async () => {
+test("behind NAT, ESP is refused with the reason and WireGuard works", async () => {
   const { stderr } = await lab.try("worker-2", "run", "--rm", "--network", "sealed", "skein/box", "true");
   assert.match(stderr, /ESP with AES-GCM missing on this node: .* translated, .*encrypted=wireguard/);
   await using capture = await data.capture();
@@ -169,7 +169,7 @@ const faults: Record<string, () => Promise<unknown>> = {
   "a host has lost its policies": () => lab.in("worker-1", "ip", "xfrm", "policy", "flush"),
 };
 for (const [what, happens] of Object.entries(faults)) {
-  test(`nothing in clear: ${what}`, async () => {
+  test(`no plaintext: ${what}`, async () => {
     await using capture = await data.capture();
     const stop = await flood(lab, flows);
     await happens();
@@ -180,12 +180,12 @@ for (const [what, happens] of Object.entries(faults)) {
   });
 }
 
-test("plain VXLAN is dropped on arrival and counted, and its sender told", async () => {
+test("plain VXLAN is dropped on arrival and counted, and its sender is reported", async () => {
   const inspect = async () => JSON.parse(await lab.ok("manager", "network", "inspect", "sealed"))[0];
   const { Options, Encryption } = await inspect();
   const vni = Number(Options["com.docker.network.driver.overlay.vxlanid_list"]);
   const packet = `08000000${vni.toString(16).padStart(6, "0")}00`.padEnd(200, "0");
-  // From a host that may send tunnels, and is not on this network.
+  // Send from a host that may send VXLAN but is not on this network.
   const send = `const s = require("dgram").createSocket("udp4");
     s.send(Buffer.from("${packet}", "hex"), 4791, "${dataAddress.manager}", () => s.close());`;
   const { code, stderr } = await lab.in("worker-2", process.execPath, "-e", send);
@@ -200,7 +200,7 @@ test("plain VXLAN is dropped on arrival and counted, and its sender told", async
   );
 });
 
-test("ingress made anew with encryption: what comes in by one host reaches the task on another unseen", async () => {
+test("a recreated ingress network encrypts mesh traffic between hosts", async () => {
   await run(["sh", "-c", `echo y | docker -H unix://${lab.host("manager").socket} network rm ingress`]);
   const create = ["network", "create", "-d", "overlay", "--ingress", "--opt", "encrypted", "ingress"];
   await eventually("ingress is gone", async () => (await lab.try("manager", ...create)).code === 0);
@@ -215,14 +215,14 @@ test("ingress made anew with encryption: what comes in by one host reaches the t
   await lab.ok("manager", "service", "rm", "web");
 });
 
-test("a removed node is cut off from WireGuard at once, and all keys of ESP change without a lost packet", async () => {
+test("a removed node is cut off from WireGuard immediately, and all keys of ESP change without a lost packet", async () => {
   await using capture = await data.capture();
   const stop = await flood(lab, flows);
   const keys = async () =>
     (await lab.in("manager", "sh", "-c", "ip xfrm state list | grep -o 'spi 0x[0-9a-f]*'")).stdout;
   const before = new Set((await keys()).split("\n").filter(Boolean));
   assert.ok(before.size > 0);
-  // It goes on as if nothing had happened: its engine is frozen, and does as nobody says.
+  // Freeze the node's engine, so that it does not react to its removal.
   const there = await addressOf(lab, "tunnel", "manager");
   const sandbox = ["inspect", "-f", "{{.NetworkSettings.SandboxKey}}", boxOf("tunnel", "worker-2")];
   const inside = await lab.ok("worker-2", ...sandbox);

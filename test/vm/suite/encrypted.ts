@@ -1,6 +1,6 @@
 /**
- * Encrypted overlay networks between two hosts' network rooms: containers reach each other, and a marker that they send is
- * never found on the wire, whatever happens to the hosts meanwhile.
+ * Encrypted overlay networks between the network modules of two hosts. Containers reach each other, and a marker that
+ * they send never appears on the link, during any fault.
  */
 import assert from "node:assert/strict";
 import { monitorEventLoopDelay } from "node:perf_hooks";
@@ -16,7 +16,7 @@ import { closed, Wire } from "../wire.ts";
 const ring = (first: number) =>
   [0, 1, 2].map((n) => ({ key: (first + n).toString(16).padStart(32, "0"), lamportTime: String(100 + first + n) }));
 const gossip = ring(1);
-const sealed = spec({
+const encryptedSpec = spec({
   id: "sealedaaaaaaaaaaaaaaaaaaa",
   name: "sealed",
   driver: "overlay",
@@ -62,7 +62,7 @@ async function container(host: TestHost, id: string, name: string, ipv4: string)
     ...{ id, mode: "private", hostname: pin(id), domainname: "", extraHosts: [], ports: [] },
     dns: { servers: [], search: [], options: [] },
   });
-  await host.call("connect", id, { networkId: sealed.id, name, aliases: [], ipv4 });
+  await host.call("connect", id, { networkId: encryptedSpec.id, name, aliases: [], ipv4 });
   await host.call("setActivity", id, "active");
 }
 
@@ -73,7 +73,7 @@ test("containers reach each other, encrypted", async () => {
   await using capture = await wire.capture();
   for (const [index, host] of lab.hosts.entries()) {
     await join(host);
-    await host.call("create", sealed, { lbAddress: `10.0.1.${index + 2}/24` });
+    await host.call("create", encryptedSpec, { lbAddress: `10.0.1.${index + 2}/24` });
   }
   await container(h1, ids.a, "c1", "10.0.1.10/24");
   await container(h2, ids.b, "c2", "10.0.1.11/24");
@@ -85,7 +85,7 @@ test("containers reach each other, encrypted", async () => {
   closed("first packets", await capture.count());
 });
 
-/** Both ways at once, until they are stopped; gives how many were lost. */
+/** Floods both directions until stopped, and reports the lost packets. */
 async function flood() {
   const ends = [
     { host: h1, id: ids.a, to: "10.0.1.11" },
@@ -145,7 +145,7 @@ const faults: Record<string, () => Promise<void>> = {
     await h1.start();
     await join(h1, last);
   },
-  "a container's device is deleted while the daemon stands still": async () => {
+  "a container's device is deleted while the daemon is frozen": async () => {
     h1.signal("SIGSTOP");
     const line = `ip link delete eth0 && ip route get 10.0.1.11 && ping -c3 -i0.2 -W1 -p ${marker.toString("hex")} 10.0.1.11`;
     const { out } = await h1.run(line, pin(ids.a));
@@ -173,7 +173,7 @@ const faults: Record<string, () => Promise<void>> = {
   },
 };
 for (const [what, happens] of Object.entries(faults)) {
-  test(`nothing in clear: ${what}`, async () => {
+  test(`no plaintext: ${what}`, async () => {
     await using capture = await wire.capture();
     const stop = await flood();
     await happens();
@@ -183,13 +183,13 @@ for (const [what, happens] of Object.entries(faults)) {
   });
 }
 
-test("plain VXLAN is dropped on arrival, counted, and its sender told", async () => {
+test("plain VXLAN is dropped on arrival, counted, and its sender is reported", async () => {
   const vxlan = "08000000001001000242000000010242000000020800";
   const before = (await h1.run("nft list counter inet skein-sealed refused")).out;
-  // As a neighbour on the wire would, from a host that is known.
+  // Send from a known host, as a neighbour on the link could.
   const send = `const s = require("dgram").createSocket("udp4");
     s.send(Buffer.from("${vxlan}".padEnd(200, "0"), "hex"), ${port}, "${h1.address}", () => s.close());`;
-  // Its own filter would not let it out, and its daemon would put that back.
+  // The sender's own filter would drop the packet, and its daemon would restore a removed filter.
   h2.signal("SIGSTOP");
   const { code, out } = await h2.run(`nft flush chain inet skein-sealed output && ${process.execPath} -e '${send}'`);
   h2.signal("SIGCONT");
@@ -202,7 +202,7 @@ test("plain VXLAN is dropped on arrival, counted, and its sender told", async ()
   assert.match(after, new RegExp(`${h2.address}[^,}]* counter packets 1 `));
 });
 
-test("a key that half of all numbers were used of begins anew, and no packet is lost", async () => {
+test("an SA that has used half of its sequence numbers is recreated, and no packet is lost", async () => {
   const state = async () => {
     const { out } = await h1.run(`ip xfrm state list src ${h1.address} dst ${h2.address}`);
     const found = /spi (0x\w+) reqid (\d+).*?aead \S+ (0x\w+) 64.*?oseq (0x\w+)/s.exec(out);
@@ -237,7 +237,7 @@ test("hosts that reach each other by IPv6", async () => {
   for (const [index, host] of six.hosts.entries()) {
     await host.run(`ip addr add fd98::${index + 1}/64 dev eth0 nodad`);
     await join(host, ring(10), `fd98::${index + 1}`);
-    await host.call("create", sealed, { lbAddress: `10.0.1.${index + 2}/24` });
+    await host.call("create", encryptedSpec, { lbAddress: `10.0.1.${index + 2}/24` });
   }
   await container(s1, ids.a, "c1", "10.0.1.10/24");
   await container(s2, ids.b, "c2", "10.0.1.11/24");
@@ -247,7 +247,7 @@ test("hosts that reach each other by IPv6", async () => {
   closed("over IPv6", await capture.count());
 });
 
-test("a thousand hosts at once do not keep the daemon from its other work", async () => {
+test("adding a thousand hosts does not block the event loop", async () => {
   using namespaces = new Namespaces(lab.dir);
   const { host } = namespaces;
   const own = { dataPathAddress: "192.0.2.1", dataPathPort: port };

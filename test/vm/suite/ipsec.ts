@@ -1,6 +1,6 @@
 /**
- * The kernel's part of encrypted networks, by plans alone: two hosts as namespaces on one wire, with a tunnel between them and
- * no daemon. Quick, for an emulated machine; `encrypted.ts` has the rest.
+ * The kernel side of encrypted networks, tested by applying plans without a daemon. Two namespaces on one link have a
+ * tunnel between them. It is fast enough for an emulated machine; `encrypted.ts` covers the rest.
  */
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
@@ -50,7 +50,7 @@ class Host {
     this.nft.run(replaceScript(dropPlaintextTable(port, [vni])));
   }
 
-  /** Brings the kernel to what these keys and hosts ask for; gives the steps. */
+  /** Reconciles the kernel with these keys and hosts, and returns the steps taken. */
   async follow(keys: readonly IpsecKey[], hosts: readonly string[]): Promise<string[]> {
     const plan = planIpsec({ dataPathAddress: this.address, dataPathPort: port }, keys, hosts);
     const steps = diffIpsec(
@@ -140,7 +140,7 @@ const faults: Record<string, { happens: () => Promise<unknown>; reaches: boolean
   "the other host has other keys": { happens: async () => two.follow(ring(200), [one.address]), reaches: false },
 };
 for (const [what, { happens, reaches }] of Object.entries(faults)) {
-  test(`nothing in clear: ${what}`, async () => {
+  test(`no plaintext: ${what}`, async () => {
     await using capture = await wire.capture();
     assert.equal((await one.ping(two)).code, 0);
     await happens();
@@ -154,14 +154,14 @@ for (const [what, { happens, reaches }] of Object.entries(faults)) {
   });
 }
 
-test("plain VXLAN is dropped on arrival, counted, and its sender told", async () => {
+test("plain VXLAN is dropped on arrival, counted, and its sender is reported", async () => {
   two.nft.run("flush chain inet skein-sealed output");
   await runIn(two.ns, `bash -c "printf '\\x08\\0\\0\\0\\0\\x10\\x01\\0frame' >/dev/udp/${one.address}/${port}"`);
   const { refused } = dropped(one.nft.list("table inet skein-sealed") ?? [], 0);
   assert.deepEqual(refused, { total: 1, from: [{ host: two.address, packets: 1 }] });
 });
 
-test("a key that half of all numbers were used of begins anew, and no packet is lost", async () => {
+test("an SA that has used half of its sequence numbers is recreated, and no packet is lost", async () => {
   const state = async () => {
     const { out } = await runIn(one.ns, `ip xfrm state list src ${one.address} dst ${two.address}`);
     const found = /spi (0x\w+) reqid (\d+).*?aead \S+ (0x\w+) 64.*?oseq (0x\w+)/s.exec(out);

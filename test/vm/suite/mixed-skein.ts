@@ -1,4 +1,4 @@
-/** A swarm of both kinds of hosts managed by Skein, on a kernel on which the real engine can balance, too. */
+/** A mixed swarm managed by Skein, on a kernel with IPVS, where Docker's load balancer works too. */
 import { mixedSuite } from "../mixed.ts";
 
 mixedSuite("a mixed swarm managed by Skein, with IPVS", "vmx", "10.184.0.0/24", "skeind");

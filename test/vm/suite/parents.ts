@@ -1,6 +1,6 @@
 /**
- * macvlan and ipvlan on a host's wire, with a device, a VLAN and nothing as their parent. This machine is at the other end of
- * the wire, with a VLAN device of its own: who answers there, tagged as asked.
+ * macvlan and ipvlan networks whose parent is a device, a VLAN or nothing. This machine is the peer on the link and has
+ * its own VLAN device, so it responds only to correctly tagged frames.
  */
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
@@ -26,10 +26,10 @@ interface Case {
   readonly parent: string;
   /** macvlan_mode or ipvlan_mode; none is the driver's default. */
   readonly mode?: string;
-  /** Of the device in the container, as `ip -d link` has it. */
+  /** The container's device, as `ip -d link` shows it. */
   readonly shown: RegExp;
 }
-// A device is either's: macvlan and ipvlan do not share one.
+// macvlan and ipvlan cannot share a parent device.
 const cases: Case[] = [
   { driver: "macvlan", parent: "eth0.10", shown: /macvlan mode bridge/ },
   { driver: "macvlan", parent: "eth0.11", mode: "private", shown: /macvlan mode private/ },
@@ -45,7 +45,7 @@ for (const [at, { driver, parent, mode, shown }] of cases.entries()) {
     const name = `net${at}`;
     const routed = mode?.startsWith("l3") ?? false;
     const prefix = `10.190.${at}`;
-    // The other end of the wire: the gateway in the same VLAN, or a router that knows the way.
+    // The peer on the link is the gateway in the same VLAN, or a router with a route to the subnet.
     const { bridge } = lab.lab.spec;
     const device = tag ? `vm.${tag}` : bridge;
     if (tag) ip(`link add link ${bridge} name ${device} up type vlan id ${tag}`);
@@ -60,7 +60,7 @@ for (const [at, { driver, parent, mode, shown }] of cases.entries()) {
       }
       const remembered = () => ip(`neigh show to ${prefix}.2 dev ${device}`);
       if (!routed)
-        await eventually("the wire is told of the new MAC", async () =>
+        await eventually("the new MAC is announced on the link", async () =>
           /lladdr (?!02:00:00:00:00:99)/.test(remembered()),
         );
       const format = `{{(index .NetworkSettings.Networks "${name}").IPAddress}}`;
@@ -71,15 +71,15 @@ for (const [at, { driver, parent, mode, shown }] of cases.entries()) {
       assert.match(await inside("ip", "-d", "link", "show", "eth0"), shown);
       const way = routed ? /^default dev eth0 /m : new RegExp(`^default via ${prefix}\\.1 dev eth0 `, "m");
       assert.match(await inside("ip", "route"), way);
-      // Private ports do not speak to each other.
+      // Private ports cannot reach each other.
       assert.equal(await pings("one", second), mode !== "private", "the neighbour");
       if (mode !== "private") assert.ok(await pings("one", "two"), "the neighbour by its name");
       if (routed) {
-        // The parent's namespace has nothing to do with it: the other end reaches the containers by the host's MAC.
+        // The parent's namespace is not involved: the peer reaches the containers through the host's MAC.
         ip(`addr add 10.191.${at}.1/24 dev ${device}`);
         await lab.in(HOST, "ip", "addr", "add", `10.191.${at}.2/24`, "dev", parent);
         ip(`route add ${prefix}.0/24 via 10.191.${at}.2`);
-        await eventually("the way back", () => pings("one", `10.191.${at}.1`));
+        await eventually("the return route", () => pings("one", `10.191.${at}.1`));
       } else {
         await eventually("the other end of the wire", () => pings("one", `${prefix}.1`));
       }
@@ -116,7 +116,7 @@ test("a VLAN that was there before is used and stays; one that two networks shar
   assert.deepEqual([await there("eth0.40"), await there("eth0.41")], [true, false]);
 });
 
-test("without a parent: a dummy device, neighbours on this host and nobody else", async () => {
+test("without a parent: a dummy device, and only neighbours on this host are reachable", async () => {
   for (const driver of ["macvlan", "ipvlan"]) {
     await ok("network", "create", "-d", driver, "lone");
     for (const box of ["one", "two"]) {

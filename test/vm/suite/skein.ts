@@ -1,7 +1,6 @@
 /**
- * Three hosts of Skein on Debian's own kernel, each with what users' hosts have and this repository's machines may not:
- * a firewall that forwards nothing and lets in only the swarm's ports (as ufw does), strict reverse path filters,
- * br_netfilter switched on, and a kernel with VLANs and ipvlan.
+ * Three Skein hosts on Debian's kernel, configured like users' hosts: a firewall that forwards nothing and admits only
+ * the swarm's ports (as ufw does), strict reverse path filtering, br_netfilter, and support for VLANs and ipvlan.
  */
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
@@ -14,7 +13,7 @@ const eventually: typeof soon = (what, attempt, ms = 120_000) => soon(what, atte
 
 let lab: TestLab;
 
-/** As ufw leaves a host on which it was enabled and the swarm's ports allowed. */
+/** The rules that ufw installs when it is enabled and the swarm's ports are allowed. */
 const firewall = `set -e
 for tables in iptables ip6tables; do
   $tables -A INPUT -i lo -j ACCEPT
@@ -55,7 +54,7 @@ function greetingIn(text: string): Greeting | undefined {
   return task ? { task, client } : undefined;
 }
 
-/** From this machine, which is nobody's host. */
+/** Sends a request from this machine, which is outside the swarm. */
 const outside = (address: string, port: number): Promise<Greeting | undefined> =>
   fetch(`http://${address}:${port}${page}`, { signal: AbortSignal.timeout(5_000), headers: { connection: "close" } })
     .then((response) => response.text())
@@ -67,7 +66,7 @@ const onHost = async (host: Host, url: string) => greetingIn((await lab.in(host,
 const inBox = async (host: Host, box: string, url: string) =>
   greetingIn((await lab.try(host, "exec", box, ...curl, url + page)).stdout);
 
-/** Which tasks answer, asked until as many have as are expected. */
+/** Sends requests until the expected number of tasks have responded, and returns their responses. */
 async function answering(what: string, count: number, ask: () => Promise<Greeting | undefined>): Promise<Greeting[]> {
   const found = new Map<string, Greeting>();
   await eventually(`${count} answer ${what}`, async () => {
@@ -100,7 +99,7 @@ test("br_netfilter stays as the host has it, and `docker info` has no warnings",
   }
 });
 
-test("a bridge network: the way out, neighbours, published ports from everywhere, in spite of FORWARD DROP", async () => {
+test("a bridge network: outbound traffic, neighbours, published ports from everywhere, in spite of FORWARD DROP", async () => {
   await docker("network", "create", "--ipv6", "--subnet", "10.181.0.0/24", "--subnet", "fd81::/64", "own");
   await docker("run", "-d", "--name", "b1", "--network", "own", "-p", "8001:80", "skein/hello");
   await docker("run", "-d", "--name", "b2", "--network", "own", "skein/box", "sleep", "1000000");
@@ -121,7 +120,7 @@ test("a bridge network: the way out, neighbours, published ports from everywhere
   for (const box of ["b2", "b3"]) {
     assert.match(await sh("manager", box, `ping -c1 -W5 ${gateway}`), / 0% packet loss/, `${box} to the outside`);
   }
-  // What is not published stays shut.
+  // Unpublished ports stay closed.
   const address = await docker("inspect", "-f", "{{.NetworkSettings.Networks.own.IPAddress}}", "b1");
   assert.equal(await inBox("manager", "b3", `http://${address}`), undefined);
   await docker("rm", "-f", "b1", "b2", "b3");
@@ -216,10 +215,10 @@ test("services follow: scaled, updated, drained, gone", async () => {
     return one && one.task !== before[0]?.task;
   });
   await docker("service", "rm", "few");
-  await eventually("nobody answers", async () => (await ask()) === undefined);
+  await eventually("no task responds", async () => (await ask()) === undefined);
 });
 
-test("the firewall is still iptables' own to read, and loaded anew it lets pass again", async () => {
+test("iptables can still read the firewall, and traffic passes again after a reload", async () => {
   const rules = async () => {
     const { code, stdout } = await lab.in("manager", "iptables", "-S", "FORWARD");
     assert.equal(code, 0);

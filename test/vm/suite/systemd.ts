@@ -1,6 +1,6 @@
 /**
- * Containers whose cgroups systemd makes, on the one hierarchy of cgroup version 2 with its controllers, as today's hosts have it:
- * a Debian with systemd, with both OCI runtimes. test/host/cgroups.ts has the same by version 1.
+ * The systemd cgroup driver on cgroup v2 with all controllers, as on current hosts: Debian with systemd and both OCI
+ * runtimes. test/host/cgroups.ts covers cgroup v1.
  */
 import assert from "node:assert/strict";
 import { writeFileSync } from "node:fs";
@@ -12,7 +12,7 @@ let host: SystemdHost;
 const sh = (command: string) => host.sh(command);
 const cgroupOf = (pid: string) => sh(`sed s/^0::// /proc/${pid}/cgroup`);
 const ofContainer = async (name: string) => cgroupOf(await sh(`docker inspect -f '{{.State.Pid}}' ${name}`));
-/** systemd's units of containers, what it keeps of them, and their directories. */
+/** Lists the containers' systemd units, unit files and cgroup directories. */
 const left = () =>
   sh(`systemctl list-units --all --plain --no-legend 'docker-*'
     find /sys/fs/cgroup /run/systemd/transient /run/systemd/units -name '*docker-*'`);
@@ -24,7 +24,7 @@ before(async () => {
 });
 after(() => host?.[Symbol.asyncDispose]());
 
-test("docker info tells the driver, the version and the runtimes", async () => {
+test("docker info reports the driver, the version and the runtimes", async () => {
   const format =
     "{{.CgroupDriver}} {{.CgroupVersion}} {{.DefaultRuntime}} {{.MemoryLimit}} {{.CPUCfsQuota}} {{.PidsLimit}}";
   assert.equal(await sh(`docker info -f '${format}'`), "systemd 2 crun true true true");
@@ -33,7 +33,7 @@ test("docker info tells the driver, the version and the runtimes", async () => {
 for (const runtime of ["crun", "runc"]) {
   const run = `docker run --runtime ${runtime}`;
 
-  test(`${runtime}: limits stand in the scope and in systemd, and stay when systemd reads its units again`, async () => {
+  test(`${runtime}: limits apply to the scope and the unit, and survive a daemon-reload`, async () => {
     const limits = "--memory 64m --memory-reservation 32m --cpus 0.5 --cpu-shares 512 --pids-limit 50";
     const id = await sh(`${run} -d --name ${runtime} ${limits} box:1 sleep 1000d`);
     const scope = `docker-${id}.scope`;
@@ -41,21 +41,21 @@ for (const runtime of ["crun", "runc"]) {
     const files = () =>
       sh(`systemctl daemon-reload; cd /sys/fs/cgroup/system.slice/${scope}
         cat memory.max memory.swap.max memory.low cpu.max cpu.weight pids.max | tr '\\n' ,`);
-    // Not that of swap: some versions of crun tell it another number than they write.
-    const told = () =>
+    // Swap is omitted: some crun versions give systemd a different value than they write to the cgroup.
+    const unitProperties = () =>
       sh(`for name in MemoryMax MemoryLow CPUQuotaPerSecUSec CPUWeight TasksMax; do
         systemctl show --value -p $name ${scope}; done | tr '\\n' ,`);
-    const figures = () => sh(`docker stats --no-stream --format '{{.MemUsage}} {{.PIDs}}' ${runtime}`);
+    const stats = () => sh(`docker stats --no-stream --format '{{.MemUsage}} {{.PIDs}}' ${runtime}`);
     assert.equal(await files(), "67108864,67108864,33554432,50000 100000,20,50,");
-    assert.equal(await told(), "67108864,33554432,500ms,20,50,");
-    assert.match(await figures(), /^[\d.]+[KM]iB \/ 64MiB 1$/);
+    assert.equal(await unitProperties(), "67108864,33554432,500ms,20,50,");
+    assert.match(await stats(), /^[\d.]+[KM]iB \/ 64MiB 1$/);
     await sh(`docker update --memory 48m --memory-swap 48m --cpus 0.8 --pids-limit 70 ${runtime}`);
     assert.equal(await files(), "50331648,0,33554432,80000 100000,20,70,");
-    assert.equal(await told(), "50331648,33554432,800ms,20,70,");
+    assert.equal(await unitProperties(), "50331648,33554432,800ms,20,70,");
     await sh(`docker update --pids-limit -1 ${runtime}`);
     assert.match(await files(), /,max,$/);
-    assert.match(await told(), /,infinity,$/);
-    assert.match(await figures(), /\/ 48MiB 1$/);
+    assert.match(await unitProperties(), /,infinity,$/);
+    assert.match(await stats(), /\/ 48MiB 1$/);
   });
 
   test(`${runtime}: exec, pause and another daemon find the container in its scope`, async () => {
@@ -78,8 +78,8 @@ for (const runtime of ["crun", "runc"]) {
     assert.equal(await left(), "");
   });
 
-  test(`${runtime}: who is ended for want of memory is told as such`, async () => {
-    // What is written to a tmpfs cannot be given back: the kernel ends it.
+  test(`${runtime}: an OOM kill is reported`, async () => {
+    // Pages of a tmpfs cannot be reclaimed, so the OOM killer ends the process.
     const greedy = "cat /dev/zero >/dev/shm/all";
     const small = `${run} --memory 16m --memory-swap 16m --shm-size 64m`;
     const state = (name: string) => sh(`docker inspect -f '{{.State.OOMKilled}} {{.State.ExitCode}}' ${name}`);
@@ -98,7 +98,7 @@ for (const runtime of ["crun", "runc"]) {
     assert.equal(await left(), "");
   });
 
-  test(`${runtime}: what does not start leaves nothing`, async () => {
+  test(`${runtime}: a failed start leaves nothing behind`, async () => {
     const { code, stderr } = await host.machine.attempt(`${run} --rm box:1 nosuch`);
     assert.equal(code, 127, stderr);
     assert.equal(await left(), "");
@@ -113,7 +113,7 @@ for (const runtime of ["crun", "runc"]) {
     assert.equal(await left(), "");
   });
 
-  test(`${runtime}: --cgroup-parent is a slice, within those that its name begins with`, async () => {
+  test(`${runtime}: --cgroup-parent is a slice, nested according to the prefixes of its name`, async () => {
     const id = await sh(`${run} -d --name own --memory 64m --cgroup-parent apps-web.slice box:1 sleep 1000d`);
     const slices = "/apps.slice/apps-web.slice";
     assert.equal(await ofContainer("own"), `${slices}/docker-${id}.scope`);

@@ -1,6 +1,6 @@
 /**
- * Overlay networks by WireGuard between two hosts' network rooms, one of them behind a translation of addresses: containers
- * reach each other, a marker that they send is never found on the wire, and a host that was removed is cut off at once.
+ * WireGuard overlay networks between the network modules of two hosts, one of them behind NAT. Containers reach each
+ * other, a marker that they send never appears on the link, and a removed host is cut off immediately.
  */
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
@@ -9,7 +9,7 @@ import { eventually, type TestHost, type TestLab, testLab } from "../../unit/net
 import { closed, Wire } from "../wire.ts";
 
 const keys = [0, 1, 2].map((n) => ({ key: `${n}`.padStart(32, "0"), lamportTime: String(100 + n) }));
-const sealed = spec({
+const encryptedSpec = spec({
   id: "sealedaaaaaaaaaaaaaaaaaaa",
   name: "sealed",
   driver: "overlay",
@@ -22,7 +22,7 @@ const pin = (id: string) => id.slice(0, 12);
 /** `ping -p` fills packets with it. */
 const marker = Buffer.from("skein marker 42!");
 
-interface ToldHost {
+interface AnnouncedHost {
   readonly publicKey: string;
   readonly port: number;
   readonly address: string;
@@ -32,7 +32,7 @@ interface ToldHost {
 let lab: TestLab;
 let h1: TestHost;
 let h2: TestHost;
-let told: ToldHost[];
+let peerList: AnnouncedHost[];
 let wire: Wire;
 before(async () => {
   lab = await testLab(["h1", "h2"], "wireguard");
@@ -55,8 +55,8 @@ async function join(host: TestHost, first: string) {
   await host.call("setManagers", [first]);
 }
 
-/** As managers would. */
-async function tell(hosts: readonly ToldHost[], ...to: readonly TestHost[]) {
+/** Distributes the peer list, as the managers would. */
+async function distribute(hosts: readonly AnnouncedHost[], ...to: readonly TestHost[]) {
   for (const host of to) await host.call("setWireguardHosts", hosts);
 }
 
@@ -65,7 +65,7 @@ async function container(host: TestHost, id: string, name: string, ipv4: string)
     ...{ id, mode: "private", hostname: pin(id), domainname: "", extraHosts: [], ports: [] },
     dns: { servers: [], search: [], options: [] },
   });
-  await host.call("connect", id, { networkId: sealed.id, name, aliases: [], ipv4 });
+  await host.call("connect", id, { networkId: encryptedSpec.id, name, aliases: [], ipv4 });
   await host.call("setActivity", id, "active");
 }
 
@@ -74,9 +74,9 @@ const pings = async (host: TestHost, from: string, to: string, ...more: string[]
   0;
 const reaches = () => pings(h1, ids.a, "10.0.1.11");
 
-test("containers reach each other, encrypted, with packets that fill the device", async () => {
+test("containers reach each other, encrypted, with MTU-sized packets", async () => {
   await using capture = await wire.capture();
-  told = await Promise.all(
+  peerList = await Promise.all(
     lab.hosts.map(async (host) => {
       const own = await host.call<{ publicKey: string; port: number }>("wireguard");
       return { ...own, address: host.address, seen: host.address };
@@ -85,11 +85,11 @@ test("containers reach each other, encrypted, with packets that fill the device"
   for (const [index, host] of lab.hosts.entries()) {
     await join(host, h1.address);
     await assert.rejects(
-      host.call("create", sealed, { lbAddress: `10.0.1.${index + 2}/24` }),
+      host.call("create", encryptedSpec, { lbAddress: `10.0.1.${index + 2}/24` }),
       /do not distribute WireGuard keys/,
     );
-    await tell(told, host);
-    await host.call("create", sealed, { lbAddress: `10.0.1.${index + 2}/24` });
+    await distribute(peerList, host);
+    await host.call("create", encryptedSpec, { lbAddress: `10.0.1.${index + 2}/24` });
   }
   await container(h1, ids.a, "c1", "10.0.1.10/24");
   await container(h2, ids.b, "c2", "10.0.1.11/24");
@@ -112,7 +112,7 @@ const faults: Record<string, () => Promise<unknown>> = {
   },
 };
 for (const [what, happens] of Object.entries(faults)) {
-  test(`nothing in clear: ${what}`, async () => {
+  test(`no plaintext: ${what}`, async () => {
     await using capture = await wire.capture();
     assert.ok(await reaches());
     await happens();
@@ -123,22 +123,22 @@ for (const [what, happens] of Object.entries(faults)) {
   });
 }
 
-test("a host that was removed is cut off at once, and comes back when it is told again", async () => {
+test("a host that was removed is cut off immediately, and reconnects when it is announced again", async () => {
   assert.ok(await reaches());
-  await tell(told.slice(0, 1), h1);
+  await distribute(peerList.slice(0, 1), h1);
   assert.ok(!(await reaches()));
   assert.ok(!(await pings(h2, ids.b, "10.0.1.10")));
-  await tell(told, h1);
+  await distribute(peerList, h1);
   await eventually(reaches, 60_000);
 });
 
-test("a host that others cannot reach at its address is reached as soon as it speaks", async () => {
-  // The second host has moved behind a translation: nobody answers where it is said to be.
-  const lost = told.map((host, index) => (index === 1 ? { ...host, port: 9 } : host));
-  await tell([], h1);
-  // Where it was heard last is forgotten, too.
+test("a host that others cannot reach at its address is reached as soon as it sends", async () => {
+  // The second host has moved behind NAT, so its advertised endpoint is unreachable.
+  const lost = peerList.map((host, index) => (index === 1 ? { ...host, port: 9 } : host));
+  await distribute([], h1);
+  // Its last known endpoint is forgotten too.
   await h1.call("reconcile");
-  await tell(lost, h1);
+  await distribute(lost, h1);
   assert.ok(!(await reaches()));
   assert.ok(await eventually(() => pings(h2, ids.b, "10.0.1.10"), 60_000));
   assert.ok(await reaches());
