@@ -132,7 +132,7 @@ test("containers of both networks reach each other, with MTU-sized packets", asy
 
 test("behind NAT, ESP is refused with the reason and WireGuard works", async () => {
   const { stderr } = await lab.try("worker-2", "run", "--rm", "--network", "sealed", "skein/box", "true");
-  assert.match(stderr, /ESP with AES-GCM missing on this node: .* translated, .*encrypted=wireguard/);
+  assert.match(stderr, /ESP with AES-GCM missing on this node: .* behind NAT, .*encrypted=wireguard/);
   await using capture = await data.capture();
   await eventually("the host behind the gate reaches others", () => reaching("tunnel", "worker-2", "manager"));
   assert.ok(await reaching("tunnel", "manager", "worker-2"));
