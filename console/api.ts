@@ -16,7 +16,7 @@ onDisconnect(() => {
 });
 
 /** Sends a GET request, or a POST request if there is a `body`. */
-export async function ask<T>(path: string, body?: unknown): Promise<T> {
+export async function apiRequest<T>(path: string, body?: unknown): Promise<T> {
   const {
     ok,
     status,
@@ -59,7 +59,7 @@ export function useApi<T>(path: string, when: unknown = 0): Loadable<T> {
     if (path === "") return;
     let current = true;
     let forget = () => {};
-    ask<T>(path).then(
+    apiRequest<T>(path).then(
       (value) => current && set({ value, error: "" }),
       (error: Error) => {
         if (!current) return;

@@ -14,7 +14,7 @@ const TIMEOUT_MS = 10_000;
 export const pause = (ms: number) => new Promise<void>((resolve) => setTimeout(resolve, ms));
 
 /** Returns the first response, or undefined once `isNeeded` returns false. */
-export async function answerOf<T>(path: string, isNeeded = () => true): Promise<T | undefined> {
+export async function fetchWithRetry<T>(path: string, isNeeded = () => true): Promise<T | undefined> {
   const waiting = new Set<AbortController>();
   const { promise: responded, resolve } = Promise.withResolvers<{ readonly value: T }>();
   const attempt = async () => {

@@ -6,7 +6,7 @@
  *
  * In the team console, the session is an HttpOnly cookie, and this module only knows whether it exists.
  */
-import { answerOf, pause } from "./retry.ts";
+import { fetchWithRetry, pause } from "./retry.ts";
 
 const KEY = "skein-session";
 /** The placeholder token for a session that is stored in a cookie. */
@@ -107,7 +107,7 @@ export async function beginSession(): Promise<SessionStart> {
     if (!session) return { is: "out", why: reply.message ?? "" };
   }
   if (session && session !== COOKIE) return { is: "in" };
-  loginMethods = (await answerOf<LoginMethods>("/session")) ?? { by: "link" };
+  loginMethods = (await fetchWithRetry<LoginMethods>("/session")) ?? { by: "link" };
   if (loginMethods.by === "team") {
     if (!loginMethods.isIn) {
       dropSession();

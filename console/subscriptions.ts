@@ -4,7 +4,7 @@
  */
 import { useLayoutEffect, useReducer } from "preact/hooks";
 import type { WatchRows, WatchLine } from "../src/engine/watch/types.ts";
-import { answerOf, pause } from "./retry.ts";
+import { fetchWithRetry, pause } from "./retry.ts";
 import { currentSession, dropSession, onSession } from "./session.ts";
 
 type RowOf<L extends string> = L extends keyof WatchRows
@@ -195,7 +195,7 @@ async function reconnect(): Promise<void> {
   const isNeeded = () => !socket && currentSession() !== "";
   while (isNeeded()) {
     await pause(RETRY_MS);
-    await answerOf("/session", isNeeded);
+    await fetchWithRetry("/session", isNeeded);
     if (isNeeded()) connect();
   }
   isTrying = false;

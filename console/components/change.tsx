@@ -1,7 +1,7 @@
 /** The confirmation dialog for a change. It shows the engine's dry-run plan before the user applies it. */
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import type { PlanView } from "../../src/engine/inspect/types.ts";
-import { ask } from "../api.ts";
+import { apiRequest } from "../api.ts";
 import type { FieldChange } from "../edits.ts";
 import { planSentence } from "../plan.ts";
 import { count, reasonIn } from "../format.ts";
@@ -57,7 +57,7 @@ export function Change({ wish, close }: { readonly wish: RequestedChange; readon
   useEffect(() => {
     if (isRemoval) return;
     let current = true;
-    ask<PlanView>(`${path}/plan`, { act, edits }).then(
+    apiRequest<PlanView>(`${path}/plan`, { act, edits }).then(
       (value) => current && setPlan(value),
       (reason: Error) => current && setError(reason.message),
     );
@@ -74,7 +74,7 @@ export function Change({ wish, close }: { readonly wish: RequestedChange; readon
     setBusy(true);
     setError("");
     try {
-      await ask(`${path}/${isRemoval ? "remove" : "apply"}`, isRemoval ? {} : { act, edits });
+      await apiRequest(`${path}/${isRemoval ? "remove" : "apply"}`, isRemoval ? {} : { act, edits });
       close();
       done?.();
     } catch (reason) {

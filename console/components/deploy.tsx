@@ -1,7 +1,7 @@
 /** The dialog that deploys a Compose file. It shows the differences from the running stack before applying them. */
 import { useState } from "preact/hooks";
 import type { PlanView } from "../../src/engine/inspect/types.ts";
-import { ask } from "../api.ts";
+import { apiRequest } from "../api.ts";
 import { editsBetween } from "../edits.ts";
 import { navigate, stackAt } from "../router.ts";
 import { planSentence } from "../plan.ts";
@@ -26,7 +26,7 @@ export function Deploy({ stack }: { readonly stack: string }) {
   const [file, setFile] = useState<string>();
   const open = async () => {
     if (stack === "") setFile("services:\n  web:\n    image: nginx\n");
-    else setFile((await ask<{ file: string }>(`/api/stacks/${encodeURIComponent(stack)}/compose`)).file);
+    else setFile((await apiRequest<{ file: string }>(`/api/stacks/${encodeURIComponent(stack)}/compose`)).file);
   };
   return (
     <>
@@ -56,7 +56,7 @@ function Sheet({
     setBusy(true);
     setError("");
     try {
-      const response = await ask<Compared>(`/api/stacks/${encodeURIComponent(name)}/${what}`, { file });
+      const response = await apiRequest<Compared>(`/api/stacks/${encodeURIComponent(name)}/${what}`, { file });
       if (what === "compare") setFound(response);
       else {
         close();

@@ -2,7 +2,7 @@
 import { useState } from "preact/hooks";
 import type { Views } from "../../src/engine/inspect/types.ts";
 import type { ServiceRow, TaskRow } from "../../src/engine/watch/types.ts";
-import { ask } from "../api.ts";
+import { apiRequest } from "../api.ts";
 import { useTopic } from "../subscriptions.ts";
 import { reasonIn } from "../format.ts";
 import { Failure } from "./common.tsx";
@@ -24,7 +24,7 @@ const short = (text: string) => text.replace(/\.[a-z0-9]{25}\b/g, "");
 
 const nameOf = (task: TaskRow) => `${task.serviceName}${task.slot > 0 ? `.${task.slot}` : ""} on ${task.nodeName}`;
 
-export function Way({ services, first }: { readonly services: readonly ServiceRow[]; readonly first: string }) {
+export function PacketTrace({ services, first }: { readonly services: readonly ServiceRow[]; readonly first: string }) {
   const [from, setFrom] = useState<TaskRow>();
   const [to, setTo] = useState<TaskRow>();
   const [found, setFound] = useState<Both>();
@@ -36,7 +36,7 @@ export function Way({ services, first }: { readonly services: readonly ServiceRo
     setBusy(true);
     setError("");
     try {
-      setFound(await ask<Both>(`/api/way?${new URLSearchParams({ from: from.id, to: to.id })}`));
+      setFound(await apiRequest<Both>(`/api/way?${new URLSearchParams({ from: from.id, to: to.id })}`));
     } catch (reason) {
       setFound(undefined);
       setError(reasonIn(reason));

@@ -1,7 +1,7 @@
 /** The actions on a service. Each asks for confirmation before it is applied. */
 import { useState } from "preact/hooks";
 import type { ServiceRow } from "../../src/engine/watch/types.ts";
-import { ask } from "../api.ts";
+import { apiRequest } from "../api.ts";
 import { editsBetween } from "../edits.ts";
 import { fields, specFrom } from "../form.ts";
 import { navigate } from "../router.ts";
@@ -28,7 +28,7 @@ export function ServiceButtons({ service }: { readonly service: ServiceRow }) {
       {owns && (
         <button
           type="button"
-          onClick={() => void ask<{ Spec?: unknown }>(`/api/services/${id}`).then(({ Spec }) => setSpec(Spec))}
+          onClick={() => void apiRequest<{ Spec?: unknown }>(`/api/services/${id}`).then(({ Spec }) => setSpec(Spec))}
         >
           Edit …
         </button>

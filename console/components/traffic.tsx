@@ -11,9 +11,9 @@ import { MAX_USAGE_TOPICS, traffic } from "./load.tsx";
 
 export interface TrafficPeer {
   readonly rows: readonly TrafficRow[];
-  /** The number of nodes that run the service; `silent` lists those that do not report traffic. */
+  /** The number of nodes that run the service; `unmeasured` lists those that do not report traffic. */
   readonly nodes: number;
-  readonly silent: readonly string[];
+  readonly unmeasured: readonly string[];
 }
 
 /** Sums a service's traffic over its nodes. `service` is a name, or "" for none. */
@@ -27,8 +27,8 @@ export function useTraffic(service: string): TrafficPeer {
     const known = rows.get(row.id);
     rows.set(row.id, known ? sum(known, row) : row);
   }
-  const silent = queried.filter((_, at) => tables[at]?.refused).map((node) => nodes.get(node) ?? node);
-  return { rows: [...rows.values()].sort((a, b) => weight(b) - weight(a)), nodes: nodes.size, silent };
+  const unmeasured = queried.filter((_, at) => tables[at]?.refused).map((node) => nodes.get(node) ?? node);
+  return { rows: [...rows.values()].sort((a, b) => weight(b) - weight(a)), nodes: nodes.size, unmeasured };
 }
 
 const weight = ({ sent, received }: TrafficRow) => sent + received;
@@ -51,7 +51,7 @@ export function TrafficOf({ service, talk }: { readonly service: string; readonl
     const timer = setTimeout(() => setLate(true), SAMPLE_TIMEOUT_MS);
     return () => clearTimeout(timer);
   }, [service]);
-  const { rows, nodes, silent } = talk;
+  const { rows, nodes, unmeasured } = talk;
   if (nodes === 0) return null;
   return (
     <section class="traffic">
@@ -86,7 +86,7 @@ export function TrafficOf({ service, talk }: { readonly service: string; readonl
           Measured on {MAX_USAGE_TOPICS} of its {count(nodes, "node")}.
         </p>
       )}
-      {silent.length > 0 && <p class="soft">Not measured on {silent.join(", ")}.</p>}
+      {unmeasured.length > 0 && <p class="soft">Not measured on {unmeasured.join(", ")}.</p>}
     </section>
   );
 }

@@ -1,7 +1,7 @@
 /** The Events page: the stored events, newest first. */
 import { useEffect, useState } from "preact/hooks";
 import type { StoredEvent } from "../../src/engine/inspect/types.ts";
-import { ask } from "../api.ts";
+import { apiRequest } from "../api.ts";
 import { folded, nameOf } from "../event-format.ts";
 import { useTopic } from "../subscriptions.ts";
 import { choose, nodeAt, serviceAt, stackAt, useLocation } from "../router.ts";
@@ -44,7 +44,7 @@ export function EventsPage() {
   const nodes = useTopic("nodes").rows;
   const load = async (before: number) => {
     const query = new URLSearchParams({ about, before: String(before) });
-    const found = await ask<readonly StoredEvent[]>(`/api/events?${query}`);
+    const found = await apiRequest<readonly StoredEvent[]>(`/api/events?${query}`);
     setEvents((known) => (before === 0 ? found : [...(known ?? []), ...found]));
     setError("");
   };

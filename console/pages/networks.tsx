@@ -11,7 +11,7 @@ import { EmptyState } from "../components/containers.tsx";
 import { HostsLayer, Layers } from "../components/hosts.tsx";
 import { Filter, isDegraded, Port } from "../components/common.tsx";
 import { TrafficOf, useTraffic } from "../components/traffic.tsx";
-import { Way } from "../components/packet-trace.tsx";
+import { PacketTrace } from "../components/packet-trace.tsx";
 import { choose, nodeAt, serviceAt, useLocation } from "../router.ts";
 import { usePortHost } from "../capabilities.ts";
 import { byName, count, list, rate } from "../format.ts";
@@ -118,7 +118,7 @@ function Rails() {
       <Chosen service={services.find(({ name }) => name === chosen)} host={reach} />
       {chosen !== "" && <TrafficOf service={chosen} talk={talk} />}
       <Broken state={state} />
-      <Way services={[...all.values()].sort(byName)} first={chosen} />
+      <PacketTrace services={[...all.values()].sort(byName)} first={chosen} />
     </>
   );
 }

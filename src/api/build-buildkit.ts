@@ -44,7 +44,7 @@ export function buildkitBuilds(buildkit: Buildkit) {
   const askedOf = async (request: ApiRequest) => {
     const session = request.query.string("session");
     // Validation waits for the session: the CLI hangs if its build fails before it has started serving the session.
-    if (session !== "") await buildkit.sessionAnswered(session);
+    if (session !== "") await buildkit.waitForSession(session);
     const archive = await archiveOf(request);
     return { ...buildFromQuery(request.query), archive };
   };

@@ -27,12 +27,12 @@ export async function* buildLines(
   const queue = new AsyncQueue<Json>();
   const lines = new Lines((document) => quiet || queue.push(document));
   let caughtUp: Deferred<void> | undefined;
-  const room = () => {
+  const drained = () => {
     if (queue.length > MAX_QUEUED_DOCUMENTS) caughtUp ??= deferred();
     return caughtUp?.promise;
   };
   builder
-    .build({ ...request, room }, (event) => lines.add(event))
+    .build({ ...request, drained }, (event) => lines.add(event))
     .then(({ image }) => {
       lines.end();
       if (!image) return;

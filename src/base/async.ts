@@ -137,7 +137,7 @@ export class KeyedSemaphore extends Keyed {
   }
 
   /** Runs a job exclusively by taking all slots of the key: after earlier jobs and before later ones. */
-  async alone<T>(key: string, job: () => Promise<T>): Promise<T> {
+  async runExclusive<T>(key: string, job: () => Promise<T>): Promise<T> {
     const [all, done] = [deferred<void>(), deferred<void>()];
     let held = 0;
     for (let slot = 0; slot < this.#limit; slot++) {

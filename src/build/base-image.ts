@@ -11,7 +11,7 @@ import type { FoundImage } from "./plan/types.ts";
 import type { BuildJob } from "./run/host.ts";
 import type { BuiltImage } from "./types.ts";
 
-type ImageJob = Pick<BuildJob, "host" | "request" | "signal" | "tell" | "work">;
+type ImageJob = Pick<BuildJob, "host" | "request" | "signal" | "emit" | "work">;
 
 /**
  * Resolves each image once for all plans of a build. `guests` collects temporary images: untagged ones that were
@@ -56,7 +56,7 @@ async function findImage(
   called: string,
   guests: Set<string>,
 ): Promise<FoundImage> {
-  const { host, request, signal, tell } = job;
+  const { host, request, signal, emit } = job;
   const { images } = host.engine.runtime;
   const reference = place.kind === "image" ? shownAs(place.reference) : `${called}@${place.digest}`;
   const name =
@@ -64,8 +64,8 @@ async function findImage(
       ? `[internal] load metadata for ${reference}`
       : `[context ${called}] load metadata for ${reference}`;
   const step = stepId(-1, 2, `${formatPlatform(platform)} ${name}`);
-  tell({ kind: "steps", steps: [{ id: step, name, inputs: [] }] });
-  tell({ kind: "started", step, at: host.now() });
+  emit({ kind: "steps", steps: [{ id: step, name, inputs: [] }] });
+  emit({ kind: "started", step, at: host.now() });
   const find = async (): Promise<Image> => {
     if (place.kind === "layout") {
       const before = new Set((await images.list()).map(({ id }) => id));
@@ -81,10 +81,10 @@ async function findImage(
   };
   try {
     const found = await find();
-    tell({ kind: "ended", step, at: host.now(), cached: false });
+    emit({ kind: "ended", step, at: host.now(), cached: false });
     return { ...(await job.work.base(found.id)), id: found.id, reference, platform: normalPlatform(found) };
   } catch (error) {
-    tell({ kind: "ended", step, at: host.now(), cached: false, error: messageOf(error) });
+    emit({ kind: "ended", step, at: host.now(), cached: false, error: messageOf(error) });
     throw error;
   }
 }
@@ -112,14 +112,14 @@ export function registryOf(name: string): string {
 }
 
 async function pull(job: ImageJob, step: string, reference: string, platform: Platform): Promise<Image> {
-  const { host, request, signal, tell } = job;
+  const { host, request, signal, emit } = job;
   const name = withDefaultTag(reference);
   const auth = await request.client.registryAuth?.(registryOf(name));
   const startedAt = host.now();
   const onProgress = ({ id, status, progressDetail }: Progress) => {
     if (id === undefined) return;
     const { current = 0, total = 0 } = progressDetail ?? {};
-    tell({ kind: "progress", step, id, action: status.toLowerCase(), current, total, startedAt });
+    emit({ kind: "progress", step, id, action: status.toLowerCase(), current, total, startedAt });
   };
   const options = { platform: formatPlatform(platform), signal, ...(auth && { auth }) };
   if (!runsOn(hostPlatform(), platform)) {

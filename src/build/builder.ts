@@ -134,7 +134,7 @@ export async function createBuilder({
   };
 }
 
-type Common = Pick<BuildJob, "host" | "signal" | "tell" | "directory" | "work" | "request">;
+type Common = Pick<BuildJob, "host" | "signal" | "emit" | "directory" | "work" | "request">;
 
 class Build {
   readonly #host: BuildHost;
@@ -150,7 +150,7 @@ class Build {
     host: BuildHost,
     caches: ConstructorParameters<typeof Execution>[1],
     request: BuildRequest,
-    tell: (event: BuildEvent) => void,
+    emit: (event: BuildEvent) => void,
     work: LayerWork,
     over: AbortController,
     dir: string,
@@ -158,7 +158,7 @@ class Build {
     this.#host = host;
     this.#caches = caches;
     this.#request = request;
-    this.#emit = tell;
+    this.#emit = emit;
     this.#work = work;
     this.#over = over;
     this.#signal = AbortSignal.any([request.signal, over.signal]);
@@ -177,7 +177,7 @@ class Build {
       request: this.#request,
       host: this.#host,
       signal: this.#signal,
-      tell: this.#emit,
+      emit: this.#emit,
       directory: this.#directory,
       work: this.#work,
     };

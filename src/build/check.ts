@@ -31,17 +31,17 @@ export const checkOptionsOf = ({ parsed, request }: Pick<CheckJob, "parsed" | "r
 /** `stages` are the stages to check. */
 export function findings(job: CheckJob, stages: readonly StagePlan[]): DockerfileFinding[] {
   const { parsed, text, platform, request } = job;
-  const { wanted } = checkOptionsOf(job);
+  const { isEnabled } = checkOptionsOf(job);
   const patterns = new Patterns(job.ignored);
   const found = checkDockerfile({
     ...{ parsed, text },
     globals: globalArgsOf(parsed, platform, request.target, (name) => request.buildArgs.get(name)),
     defaults: defaultArgsOf(parsed, platform, request.target),
-    grounds: new Map(stages.map((stage) => [stage.index, stageBaseOf(parsed, stage, platform)])),
+    stageBases: new Map(stages.map((stage) => [stage.index, stageBaseOf(parsed, stage, platform)])),
     given: (name) => request.buildArgs.get(name),
     ignores: job.ignored.length === 0 ? undefined : (path) => isIgnored(patterns, path),
   });
-  return found.filter(({ rule }) => wanted(rule));
+  return found.filter(({ rule }) => isEnabled(rule));
 }
 
 /** Returns the error message for a Dockerfile whose findings are fatal. */

@@ -17,7 +17,7 @@ import type { BuildRequest, Context, Files, FileTree } from "./types.ts";
 
 const MAX_IGNORE = 1024 * 1024;
 
-type ContextJob = Pick<BuildJob, "signal" | "directory" | "tell" | "host" | "request">;
+type ContextJob = Pick<BuildJob, "signal" | "directory" | "emit" | "host" | "request">;
 
 /** Returns the files of a context, fetching a git repository or HTTP archive if necessary. */
 export async function filesOf(context: Context, job: ContextJob, keepGitDir = false): Promise<Files> {
@@ -107,14 +107,14 @@ export class Contexts implements AsyncDisposable {
   }
 
   async #fetch(name: string): Promise<FileSource> {
-    const { signal, tell, host } = this.#job;
+    const { signal, emit, host } = this.#job;
     const step = stepId(-1, 1, name);
     const shown = name === "" ? "[internal] load build context" : `[context ${name}] load from client`;
-    tell({ kind: "steps", steps: [{ id: step, name: shown, inputs: [] }] });
+    emit({ kind: "steps", steps: [{ id: step, name: shown, inputs: [] }] });
     const startedAt = host.now();
-    tell({ kind: "started", step, at: startedAt });
+    emit({ kind: "started", step, at: startedAt });
     const transfer = (current: number, endedAt?: number) =>
-      tell({
+      emit({
         ...{ kind: "progress", step, id: shown, action: "transferring context", current, total: 0, startedAt },
         ...(endedAt !== undefined && { endedAt }),
       });
@@ -131,10 +131,10 @@ export class Contexts implements AsyncDisposable {
       const tree = await files.open({ exclude, signal, onProgress, ...(only && { only }) });
       this.#trees.push(tree);
       transfer(bytes, host.now());
-      tell({ kind: "ended", step, at: host.now(), cached: false });
+      emit({ kind: "ended", step, at: host.now(), cached: false });
       return { id: name, tree: new Tree([tree.dir], false), known: (path) => tree.digestOf?.(path) };
     } catch (error) {
-      tell({ kind: "ended", step, at: host.now(), cached: false, error: messageOf(error) });
+      emit({ kind: "ended", step, at: host.now(), cached: false, error: messageOf(error) });
       throw error;
     }
   }

@@ -108,7 +108,7 @@ export class Execution {
   /** Whether a stage may be skipped if the steps that read from it are in the imported cache. */
   get #maySkipStages(): boolean {
     const { everyStep, cacheTo = [] } = this.#job.request;
-    return this.#imported.size > 0 && !everyStep && !cacheTo.some(({ whole }) => whole);
+    return this.#imported.size > 0 && !everyStep && !cacheTo.some(({ allStages }) => allStages);
   }
 
   async #importedRecord(stage: StagePlan, step: StepPlan): Promise<ImportedRecord | undefined> {
@@ -142,8 +142,8 @@ export class Execution {
     result: { cached?: boolean; error?: string; image?: string } = {},
   ): void {
     const at = this.#job.host.now();
-    if (kind === "started") this.#job.tell({ kind, step: id, at });
-    else this.#job.tell({ kind, step: id, at, cached: false, ...result });
+    if (kind === "started") this.#job.emit({ kind, step: id, at });
+    else this.#job.emit({ kind, step: id, at, cached: false, ...result });
   }
 
   /** Reports a step that writes no layer, if the client wants those. */

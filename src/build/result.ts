@@ -5,7 +5,7 @@ import { join } from "node:path";
 import type { Readable } from "node:stream";
 import { formatPlatform, hostPlatform, runsOn } from "../base/platform.ts";
 import { normalise, withDefaultTag } from "../base/image-reference.ts";
-import { filled, pack } from "../engine/containers/files/tar.ts";
+import { archiveStream, pack } from "../engine/containers/files/tar.ts";
 import type { IndexEntry } from "../runtime/types.ts";
 import { attestationOf } from "./attest/manifest.ts";
 import { type BuildFacts, provenanceOf } from "./attest/provenance.ts";
@@ -17,7 +17,7 @@ import type { BuildJob } from "./run/host.ts";
 import { type Mounted, mountSeveral } from "./run/overlay.ts";
 import type { BuildResult, BuiltImage } from "./types.ts";
 
-type ResultJob = Pick<BuildJob, "host" | "request" | "work" | "tell">;
+type ResultJob = Pick<BuildJob, "host" | "request" | "work" | "emit">;
 
 export async function results(job: ResultJob, made: readonly TargetResult[], facts: BuildFacts): Promise<BuildResult> {
   const { host, request } = job;
@@ -87,7 +87,7 @@ async function resultDirectory({ host }: ResultJob, all: readonly TargetResult[]
 /** An image that was only created for the archive is removed afterwards. */
 function resultArchive({ host }: ResultJob, id: string, names: readonly string[], stays: boolean): Readable {
   const { images, runtime } = host.engine;
-  return filled(async (out) => {
+  return archiveStream(async (out) => {
     try {
       await runtime.images.save([id], out, { names });
     } finally {
@@ -100,7 +100,7 @@ async function resultFiles(job: ResultJob, all: readonly TargetResult[]): Promis
   const mounted = await resultDirectory(job, all);
   const [only = ""] = isSplit(job.request) ? [] : readdirSync(mounted.path);
   const fd = openSync(join(mounted.path, only), constants.O_RDONLY | constants.O_DIRECTORY);
-  return filled(async (out) => {
+  return archiveStream(async (out) => {
     try {
       // Names of files and of hard links as BuildKit writes them: without "./".
       await pack(fd, ".", out, ["--transform=flags=rh;s,^\\./\\(.\\),\\1,"]);

@@ -151,7 +151,7 @@ export interface CacheTarget {
   /** The display name. */
   readonly name: string;
   /** Export all stages instead of only the result's. */
-  readonly whole: boolean;
+  readonly allStages: boolean;
   /** An export failure does not fail the build. */
   readonly ignoreErrors: boolean;
   readonly open: () => Promise<BlobSink>;
@@ -212,7 +212,7 @@ export interface BuildRequest {
   /** Report every instruction as a step, as the classic builder does, instead of only those that do work. */
   readonly everyStep?: boolean;
   /** Backpressure hook, called after command output. The command blocks until the returned promise resolves. */
-  readonly room?: () => Promise<void> | undefined;
+  readonly drained?: () => Promise<void> | undefined;
   /** The layers of `BuildResult.built` are retained until this settles, also without an image that has them. */
   readonly retainUntil?: Promise<unknown>;
   readonly signal: AbortSignal;

@@ -15,8 +15,8 @@ export const mirrorOption = [
 ] as const;
 
 /** Gives usage errors of `command` and its subcommands the prefix "skein:" and a pointer to `--help`. */
-export function remindOfHelp(command: Command, path: string): void {
+export function addUsageHints(command: Command, path: string): void {
   command.configureOutput({ outputError: (text, write) => write(text.replace(/^error: /, "skein: ")) });
   command.showHelpAfterError(`skein: see ${path} --help`);
-  for (const child of command.commands) remindOfHelp(child, `${path} ${child.name()}`);
+  for (const child of command.commands) addUsageHints(child, `${path} ${child.name()}`);
 }

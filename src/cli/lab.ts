@@ -5,10 +5,10 @@ import { terminate, signal } from "../base/process/process.ts";
 import { hasOwnClock, setClock } from "../lab/clock.ts";
 import { inside, startDaemon } from "../lab/host.ts";
 import { checkMachine } from "../lab/preflight.ts";
-import { borrowedNames, findRegistry, pullImages } from "../lab/registry-images.ts";
+import { upstreamImageNames, findRegistry, pullImages } from "../lab/registry-images.ts";
 import { collections } from "../lab/image/library.ts";
 import { down, type HostReport, hostOf, type Lab, report, requireLab, up } from "../lab/lab.ts";
-import { type Shaping, slowDown } from "../lab/link-shaping.ts";
+import { type Shaping, shapeLink } from "../lab/link-shaping.ts";
 import { hostNames } from "../lab/spec.ts";
 import { saveState } from "../lab/state.ts";
 import { setLink } from "../lab/switch.ts";
@@ -175,7 +175,7 @@ export function labCommand(): Command {
     .option("--loss <percent>", "percentage of packets to drop", parseCount)
     .option("--rate <mbit>", "rate limit in Mbit/s", parseCount)
     .action((name: string, options: Shaping & { name: string }) =>
-      slowDown(hostOf(requireLab(options.name), name).host, options),
+      shapeLink(hostOf(requireLab(options.name), name).host, options),
     );
   lab
     .command("images")
@@ -194,7 +194,7 @@ export function labCommand(): Command {
       for (const collection of collections) print(await provisionImages(found, collection));
       if (registry === undefined) return;
       print(`pulling from ${registry.base}`);
-      const { pulled, missing } = await pullImages(found, collections.flatMap(borrowedNames), registry);
+      const { pulled, missing } = await pullImages(found, collections.flatMap(upstreamImageNames), registry);
       print(`images ${pulled.join(", ")} pulled onto every host`);
       for (const { name, why } of missing) print(`failed to pull image ${name}; using the locally built one: ${why}`);
     });

@@ -1,7 +1,7 @@
 /** Assembles the command tree of `skein`. */
 import { Command } from "commander";
 import { VERSION_TEXT } from "../engine/version.ts";
-import { remindOfHelp } from "./args.ts";
+import { addUsageHints } from "./args.ts";
 import { completionCommand } from "./completion.ts";
 import { consoleCommand } from "./console.ts";
 import { addExamples } from "./examples.ts";
@@ -28,7 +28,7 @@ export function createProgram(): Command {
     .addCommand(completionCommand())
     .addCommand(manCommand())
     .version(VERSION_TEXT);
-  remindOfHelp(program, "skein");
+  addUsageHints(program, "skein");
   addExamples(program, "skein");
   return program;
 }

@@ -1,7 +1,7 @@
 import { Command } from "commander";
 import { skeinCommand } from "../base/installation.ts";
 import { startLabConsole } from "../lab/console.ts";
-import { runDemo, whatNext } from "../lab/demo.ts";
+import { runDemo, suggestedCommands } from "../lab/demo.ts";
 import { mirrorOption, parseCount } from "./args.ts";
 
 /** `skein start`: the demo that `npm start` runs after setting up the machine. */
@@ -18,7 +18,7 @@ export function startCommand(): Command {
       const { lab, steps } = await runDemo({ ...rest, mirror, say });
       const total = steps.reduce((sum, step) => sum + step.ms, 0);
       say(`\nDone in ${(total / 1000).toFixed(1)} s.`);
-      say(whatNext(lab));
+      say(suggestedCommands(lab));
       const link = await startLabConsole(lab);
       say(
         link

@@ -14,7 +14,11 @@ export interface AuditEntry {
 }
 
 /** Records a completed action. It is also written to stderr, in case the engine is unreachable. */
-export async function record(target: EngineAddress, { from, name: by }: ConsoleUser, entry: AuditEntry): Promise<void> {
+export async function recordAudit(
+  target: EngineAddress,
+  { from, name: by }: ConsoleUser,
+  entry: AuditEntry,
+): Promise<void> {
   const { action, change, id, name, type } = entry;
   const attributes = { name, by, from, ...(change && { change }) };
   process.stderr.write(`${JSON.stringify({ type, action, id, ...attributes })}\n`);

@@ -2,7 +2,7 @@
 import { invalid, SkeinError } from "../base/errors.ts";
 import { call, type EngineAddress } from "./client.ts";
 import { edited, parseEdits, valueAt } from "./edit.ts";
-import { record } from "./audit.ts";
+import { recordAudit } from "./audit.ts";
 import { type Kind, roleForSpec, describeChange } from "./permissions.ts";
 import { type PageRequest, type ConsoleRoute, json, route } from "./routes.ts";
 
@@ -64,7 +64,7 @@ export function changeRoutes(target: EngineAddress): ConsoleRoute[] {
         // Do not cancel with the page's request: an update that was sent to the managers takes effect anyway.
         const result = await call(target, { method: "POST", path: `${where}?${query}`, body: spec });
         const entry = { type: typeOf[kind], action: actions[change.act], id: found.ID, name: nameOf(found) };
-        if (!plan) await record(target, request.person, { ...entry, change: describeChange(change.edits) });
+        if (!plan) await recordAudit(target, request.user, { ...entry, change: describeChange(change.edits) });
         return result;
       } catch (error) {
         const isConflict = error instanceof SkeinError && error.message.includes("out of sequence");
@@ -77,10 +77,10 @@ export function changeRoutes(target: EngineAddress): ConsoleRoute[] {
     // `operate` is the minimum. `send` requires a higher role depending on the changed fields.
     route("operate", "POST", `/api/${kind}/:id/plan`, async (request) => json(await send(kind, request, true))),
     route("operate", "POST", `/api/${kind}/:id/apply`, async (request) => json(await send(kind, request, false))),
-    route("own", "POST", `/api/${kind}/:id/remove`, async ({ params, person }) => {
+    route("own", "POST", `/api/${kind}/:id/remove`, async ({ params, user }) => {
       const found = (await call(target, { path: at(kind, params.id) })) as SwarmObject;
       const result = await call(target, { method: "DELETE", path: at(kind, found.ID) });
-      await record(target, person, { type: typeOf[kind], action: "remove", id: found.ID, name: nameOf(found) });
+      await recordAudit(target, user, { type: typeOf[kind], action: "remove", id: found.ID, name: nameOf(found) });
       return json(result);
     }),
   ];

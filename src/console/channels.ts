@@ -4,7 +4,7 @@ import { invalid, messageOf } from "../base/errors.ts";
 import { lines, type EngineAddress } from "./client.ts";
 import { containerLines } from "./container-logs.ts";
 import type { ConsoleUser, Role } from "./roles.ts";
-import { record } from "./audit.ts";
+import { recordAudit } from "./audit.ts";
 import type { Terminals } from "./terminals.ts";
 
 const MAX_CHANNELS = 16;
@@ -40,7 +40,7 @@ export class Channels {
     this.#options = options;
   }
 
-  hear(message: Record<string, unknown>): void {
+  onMessage(message: Record<string, unknown>): void {
     const channel = text(message.channel);
     const { terminals } = this.#options;
     const size = { width: side(message.width, 80), height: side(message.height, 24) };
@@ -153,7 +153,7 @@ export class Channels {
     const leave = await terminals.join(name, node, container, size, viewer);
     this.#shells.add(channel);
     const entry = { type: "container", action: "terminal", id: container, name: text(message.title) || container };
-    if (isNew) void record(target, person, entry);
+    if (isNew) void recordAudit(target, person, entry);
     signal.addEventListener("abort", () => ended.resolve(""), { once: true });
     if (signal.aborted) ended.resolve("");
     const why = await ended.promise;

@@ -16,10 +16,10 @@ interface EngineOptions {
 
 export function engineRoutes({ target, nodeAddress = "" }: EngineOptions): ConsoleRoute[] {
   return [
-    route("look", "GET", "/api/about", ({ person }) => json(aboutFor(person, nodeAddress))),
-    route("look", "GET", "/api/services/:id", async ({ params, person, signal }) => {
+    route("look", "GET", "/api/about", ({ user }) => json(aboutFor(user, nodeAddress))),
+    route("look", "GET", "/api/services/:id", async ({ params, user, signal }) => {
       const service = await call(target, { path: `/services/${encodeURIComponent(params.id ?? "")}`, signal });
-      return json(hasRole(person, "own") ? service : withoutValues(service));
+      return json(hasRole(user, "own") ? service : withoutValues(service));
     }),
     route("look", "GET", "/api/services/:id/backends", async ({ params, signal }) =>
       json(await call(target, { path: `/skein/v1/services/${encodeURIComponent(params.id ?? "")}`, signal })),

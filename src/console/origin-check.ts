@@ -28,7 +28,7 @@ export const terminalHeaders: Readonly<Record<string, string>> = {
 };
 
 /** The console's address as browsers see it. */
-export interface Place {
+export interface ConsoleOrigin {
   /** For example "127.0.0.1:7373". */
   readonly host: string;
   /** For example "http://127.0.0.1:7373". */
@@ -36,7 +36,11 @@ export interface Place {
 }
 
 /** Returns a user-readable reason to reject the request, or undefined if it is allowed. */
-export function refusal(headers: IncomingHttpHeaders, place: Place, needsOrigin: boolean): string | undefined {
+export function originError(
+  headers: IncomingHttpHeaders,
+  place: ConsoleOrigin,
+  needsOrigin: boolean,
+): string | undefined {
   const { host, origin } = headers;
   if (host?.toLowerCase() !== place.host) return `this console is only available at ${place.origin}/`;
   if (origin === undefined ? needsOrigin : origin !== place.origin) {

@@ -9,7 +9,7 @@ import type { Role } from "./roles.ts";
 export type Kind = "services" | "nodes";
 
 /** Fields that affect only scale, restarts and availability, not what runs. */
-export const numbers: Readonly<Record<Kind, readonly (readonly string[])[]>> = {
+export const operationalFields: Readonly<Record<Kind, readonly (readonly string[])[]>> = {
   services: [
     ["Mode", "Replicated", "Replicas"],
     ["TaskTemplate", "ForceUpdate"],
@@ -19,14 +19,17 @@ export const numbers: Readonly<Record<Kind, readonly (readonly string[])[]>> = {
 
 /** Returns the role needed to change a spec. `before` is undefined for a new object. */
 export function roleForSpec(kind: Kind, before: unknown, after: unknown): Role {
-  const rest = (spec: unknown) => numbers[kind].reduce((now, path) => withValue(now, path, undefined), spec);
+  const rest = (spec: unknown) => operationalFields[kind].reduce((now, path) => withValue(now, path, undefined), spec);
   return before !== undefined && isDeepStrictEqual(rest(before), rest(after)) ? "operate" : "own";
 }
 
 /** Fields whose values are safe to record in events, because they hold no secrets. */
-const safeFields = [...numbers.services, ...numbers.nodes, ["Role"], ["TaskTemplate", "ContainerSpec", "Image"]].map(
-  (path) => path.join("."),
-);
+const safeFields = [
+  ...operationalFields.services,
+  ...operationalFields.nodes,
+  ["Role"],
+  ["TaskTemplate", "ContainerSpec", "Image"],
+].map((path) => path.join("."));
 
 interface Edit {
   readonly path: readonly string[];

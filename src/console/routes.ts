@@ -20,7 +20,7 @@ export interface AnonymousRequest extends BaseRequest {
 }
 
 export interface PageRequest extends BaseRequest {
-  readonly person: ConsoleUser;
+  readonly user: ConsoleUser;
   /** Throws if the user lacks the role. For checks that depend on the request's content. */
   readonly require: (needed: Role) => void;
 }
@@ -62,13 +62,13 @@ export interface Authenticator {
   /**
    * Identifies the sender. `token` comes from a WebSocket's first message. Returns undefined without a valid session.
    */
-  readonly personOf: (request: IncomingMessage, token?: string) => ConsoleUser | undefined;
+  readonly userOf: (request: IncomingMessage, token?: string) => ConsoleUser | undefined;
   /** Returns the error message for a user who lacks a role. */
-  readonly remedy: (person: ConsoleUser, needed: Role) => string;
+  readonly roleError: (person: ConsoleUser, needed: Role) => string;
 }
 
-export function checkRole(authenticator: Pick<Authenticator, "remedy">, person: ConsoleUser, needed: Role): void {
-  if (!hasRole(person, needed)) throw forbidden(authenticator.remedy(person, needed));
+export function checkRole(authenticator: Pick<Authenticator, "roleError">, person: ConsoleUser, needed: Role): void {
+  if (!hasRole(person, needed)) throw forbidden(authenticator.roleError(person, needed));
 }
 
 export const noSession = () =>

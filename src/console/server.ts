@@ -12,7 +12,7 @@ import { keepAlive } from "../base/net/keep-alive.ts";
 import type { EngineAddress } from "./client.ts";
 import { engineRoutes } from "./engine.ts";
 import { fileRoutes, indexOf } from "./static-files.ts";
-import { type Place, pageHeaders, refusal } from "./origin-check.ts";
+import { type ConsoleOrigin, pageHeaders, originError } from "./origin-check.ts";
 import { serveTab } from "./websocket.ts";
 import {
   type ConsoleRoute,
@@ -36,7 +36,7 @@ export interface ServedConsole {
   readonly files: string;
   readonly gate: Authenticator;
   /** Called for each request, because the port is known only once the server listens. */
-  readonly place: () => Place;
+  readonly place: () => ConsoleOrigin;
   /** The address for links to published ports; undefined selects the node's address. */
   readonly nodeAddress?: string | undefined;
   readonly clock: Clock;
@@ -56,22 +56,22 @@ export function serveConsole(server: Server, options: ServedConsole): RunningCon
     const disconnected = new AbortController();
     response.on("close", () => disconnected.abort());
     try {
-      const refused = refusal(request.headers, place(), false);
+      const refused = originError(request.headers, place(), false);
       if (refused !== undefined) throw new SkeinError("forbidden", refused);
       const { pathname, searchParams: query } = new URL(request.url ?? "/", place().origin);
       const { route, params } = findRoute(routes, request.method ?? "", pathname);
       const isOpen = route.role === "anyone";
-      const person = isOpen ? undefined : gate.personOf(request);
+      const user = isOpen ? undefined : gate.userOf(request);
       if (!isOpen) {
-        if (!person) throw noSession();
-        checkRole(gate, person, route.role);
+        if (!user) throw noSession();
+        checkRole(gate, user, route.role);
       }
       const body = route.method === "POST" ? await readBody(request) : undefined;
       const common = { params, query, body, signal: disconnected.signal };
       if (route.role === "anyone") send(response, await route.handle({ ...common, request }));
-      else if (person) {
-        const require: Parameters<typeof route.handle>[0]["require"] = (needed) => checkRole(gate, person, needed);
-        send(response, await route.handle({ ...common, person, require }));
+      else if (user) {
+        const require: Parameters<typeof route.handle>[0]["require"] = (needed) => checkRole(gate, user, needed);
+        send(response, await route.handle({ ...common, user, require }));
       }
     } catch (error) {
       const status = error instanceof SkeinError ? error.status : 500;
@@ -87,7 +87,8 @@ export function serveConsole(server: Server, options: ServedConsole): RunningCon
   const sockets = new WebSocketServer({ noServer: true, maxPayload: 64 << 10, perMessageDeflate: compression });
   server.on("upgrade", (request: IncomingMessage, socket: Duplex, head: Buffer) => {
     socket.on("error", () => socket.destroy());
-    const refused = refusal(request.headers, place(), true) ?? (request.url === "/live" ? undefined : "no such page");
+    const refused =
+      originError(request.headers, place(), true) ?? (request.url === "/live" ? undefined : "no such page");
     if (refused !== undefined) {
       socket.end(`HTTP/1.1 403 Forbidden\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\n${refused}\n`);
       return;
@@ -95,7 +96,7 @@ export function serveConsole(server: Server, options: ServedConsole): RunningCon
     sockets.handleUpgrade(request, socket, head, (client) =>
       serveTab(client, {
         ...{ target, clock, gate, nodeAddress, terminals },
-        personOf: (token) => gate.personOf(request, token),
+        personOf: (token) => gate.userOf(request, token),
       }),
     );
   });

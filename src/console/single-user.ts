@@ -53,8 +53,8 @@ export function linkAuthenticator(
         throw new SkeinError("unauthorized", "this link has already been used or is older than five minutes");
       }),
     ],
-    personOf: (request, token = keyIn(request)) => (keys.isSession(token) ? person : undefined),
-    remedy: () => "this console is read-only; start it with skein console --change",
+    userOf: (request, token = keyIn(request)) => (keys.isSession(token) ? person : undefined),
+    roleError: () => "this console is read-only; start it with skein console --change",
   };
 }
 

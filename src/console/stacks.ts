@@ -5,7 +5,7 @@ import { invalid } from "../base/errors.ts";
 import { call, type EngineAddress } from "./client.ts";
 import { networkKeys, networkName, readCompose, specFor, writeCompose } from "./compose.ts";
 import { STACK_LABEL } from "./compose-mounts.ts";
-import { record } from "./audit.ts";
+import { recordAudit } from "./audit.ts";
 import { type ConsoleRoute, json, route } from "./routes.ts";
 
 interface Service {
@@ -82,7 +82,7 @@ export function stackRoutes(target: EngineAddress): ConsoleRoute[] {
       );
       return json({ services, networks, others });
     }),
-    route("own", "POST", "/api/stacks/:name/deploy", async ({ body, params: { name = "" }, person }) => {
+    route("own", "POST", "/api/stacks/:name/deploy", async ({ body, params: { name = "" }, user }) => {
       const { networks, wanted: desired } = await compared(name, body);
       for (const network of networks) {
         const options = { Name: network, Driver: "overlay", Labels: { [STACK_LABEL]: name } };
@@ -99,7 +99,7 @@ export function stackRoutes(target: EngineAddress): ConsoleRoute[] {
         }
       }
       const change = ready.filter((one) => !isSame(one)).map((one) => one.name);
-      await record(target, person, { type: "stack", action: "deploy", id: name, name, change: change.join(", ") });
+      await recordAudit(target, user, { type: "stack", action: "deploy", id: name, name, change: change.join(", ") });
       return json({});
     }),
   ];

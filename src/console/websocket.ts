@@ -154,7 +154,7 @@ export function serveTab(socket: WebSocket, options: LiveOptions): void {
       return;
     }
     if (received.channel !== undefined) {
-      channels.hear(received);
+      channels.onMessage(received);
       return;
     }
     const topics = received.looks;

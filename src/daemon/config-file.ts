@@ -117,9 +117,9 @@ function textsOf(setting: Known, value: unknown): string[] {
 /** Returns an error message for each value of a Docker setting that Skein does not support. */
 export function refused(values: Values): string[] {
   const isOn = (name: string | undefined) => name !== undefined && values.get(name)?.at(-1) === "true";
-  return fixedSettings.flatMap(({ name, taken, impliedBy, why }) =>
+  return fixedSettings.flatMap(({ name, accepted, impliedBy, why }) =>
     (isOn(impliedBy) ? [] : (values.get(name) ?? []))
-      .filter((text) => !taken.includes(text) && !taken.includes("*"))
+      .filter((text) => !accepted.includes(text) && !accepted.includes("*"))
       .map((text) => `${name} ${JSON.stringify(text)} is not supported: ${why}`),
   );
 }

@@ -128,7 +128,7 @@ export async function runDaemon(argv: readonly string[], keepCode: () => void): 
   const all = reason === "SIGPWR" || (await isHostShuttingDown());
   log.info(all ? "stopping, including all containers" : "stopping", { reason });
   if (all) {
-    using _ = supervisor.patience();
+    using _ = supervisor.extendTimeout();
     await engine.powerOff().catch((error) => log.error("failed to stop all containers", { error: messageOf(error) }));
   }
   await bounded(parts.disposeAsync()).catch((error) =>
@@ -237,14 +237,14 @@ async function start(
   };
   const apiLog = log.with({ room: "api" });
   let remoteApi: ReturnType<typeof createApi> | undefined;
-  const answer = (connection: Duplex) => {
+  const serve = (connection: Duplex) => {
     remoteApi ??= createApi(
       { engine, builder, buildkit, log: apiLog, interfaces },
       { isRemote: true, exec: config.remoteExec },
     );
     remoteApi.emit("connection", connection);
   };
-  await joinSwarm(config, engine, interfaces, answer, log.with({ room: "swarm" }), parts);
+  await joinSwarm(config, engine, interfaces, serve, log.with({ room: "swarm" }), parts);
   swarmRestored.resolve();
   mark("swarmMs");
   for (const endpoint of config.endpoints) {
@@ -288,7 +288,7 @@ async function joinSwarm(
   config: DaemonConfig,
   engine: Engine,
   interfaces: () => ReturnType<typeof hostInterfaces>,
-  answer: (connection: Duplex) => void,
+  serve: (connection: Duplex) => void,
   log: Logger,
   parts: AsyncDisposableStack,
 ): Promise<void> {
@@ -297,7 +297,7 @@ async function joinSwarm(
     engine,
     log,
     interfaces,
-    answer,
+    serve,
     clock: systemClock,
     hostname: config.hostname,
     labels,

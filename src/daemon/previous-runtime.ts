@@ -6,7 +6,7 @@
 import { readdirSync, readFileSync } from "node:fs";
 import { basename, dirname } from "node:path";
 import { isSameFile } from "../base/storage/file.ts";
-import { ownPaths } from "../runtime/containerd/config.ts";
+import { containerdPaths } from "../runtime/containerd/config.ts";
 
 export interface RuntimeDirectories {
   readonly dataRoot: string;
@@ -40,7 +40,7 @@ export function configOf(argv: readonly string[]): string | undefined {
 
 /** Returns a process that uses exactly one of the two directories, if there is one. */
 export function strayOf(places: RuntimeDirectories): PreviousRuntime | undefined {
-  const { root, config } = ownPaths(runtimeDirectories(places));
+  const { root, config } = containerdPaths(runtimeDirectories(places));
   for (const name of readdirSync("/proc")) {
     if (!/^\d+$/.test(name)) continue;
     try {

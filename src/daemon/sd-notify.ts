@@ -13,7 +13,7 @@ export interface ServiceManager {
   status(text: string): void;
   stopping(): void;
   /** Extends systemd's timeout until disposed, because shutdown takes as long as the containers need to stop. */
-  patience(): Disposable;
+  extendTimeout(): Disposable;
 }
 
 export function systemdSupervisor(env: NodeJS.ProcessEnv = process.env): ServiceManager {
@@ -35,7 +35,7 @@ export function systemdSupervisor(env: NodeJS.ProcessEnv = process.env): Service
     ready: () => notify("READY=1", status("")),
     status: (text) => notify(status(text)),
     stopping: () => notify("STOPPING=1"),
-    patience() {
+    extendTimeout() {
       extend();
       const timer = setInterval(extend, EXTEND_EVERY_MS);
       return { [Symbol.dispose]: () => clearInterval(timer) };

@@ -40,7 +40,7 @@ export interface EngineContext {
   readonly hostname: string;
   readonly defaults: ContainerDefaults;
   /** Counters for metrics. */
-  readonly tally: ActionCounters;
+  readonly counters: ActionCounters;
   readonly registry: ContainerStore;
   /** Files whose removal failed and will be retried. */
   readonly leftovers: DeferredCleanup;

@@ -102,7 +102,7 @@ export async function createEngine(options: EngineOptions): Promise<Engine> {
       return options.hostname ?? hostname();
     },
     defaults: options.defaults ?? containerDefaults,
-    tally: new ActionCounters(),
+    counters: new ActionCounters(),
     registry,
     leftovers,
     diskPressure: new DiskPressure([paths.root, join(paths.root, "containerd"), paths.volumes], clock, log),
@@ -114,7 +114,7 @@ export async function createEngine(options: EngineOptions): Promise<Engine> {
     swarmRestored: options.swarmRestored ?? Promise.resolve(),
   };
   const stopNetworkEvents = forwardNetworkEvents(ctx);
-  for (const stream of [ctx.events.stream, ctx.events.tasks]) stream.on(() => ctx.tally.events++);
+  for (const stream of [ctx.events.stream, ctx.events.tasks]) stream.on(() => ctx.counters.events++);
   const history = new EventStore(join(paths.root, "events"), ctx.events, clock, log);
   try {
     sweepParts(paths.run);
@@ -131,8 +131,8 @@ export async function createEngine(options: EngineOptions): Promise<Engine> {
   return {
     runtime,
     network,
-    containers: ctx.tally.timedContainers(createContainers(ctx)),
-    images: ctx.tally.timedImages(createImages(ctx)),
+    containers: ctx.counters.timedContainers(createContainers(ctx)),
+    images: ctx.counters.timedImages(createImages(ctx)),
     volumes: createVolumes(ctx),
     networks: createNetworks(ctx),
     system: createSystem(ctx, {
@@ -166,7 +166,7 @@ export async function createEngine(options: EngineOptions): Promise<Engine> {
       for (const container of ctx.registry.all()) {
         container.cancelRestart?.();
         container.health?.stop();
-        container.run?.intake.handOver();
+        container.run?.logBuffer.handOver();
       }
       await registry.allWritten();
       await history[Symbol.asyncDispose]();

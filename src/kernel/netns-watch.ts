@@ -54,15 +54,15 @@ export interface Seen extends Touched {
 }
 
 export interface KernelWatch extends Disposable {
-  /** Returns the changes since the last `look` or `forget`. Never blocks. */
-  look(): Seen;
+  /** Returns the changes since the last `poll` or `forget`. Never blocks. */
+  poll(): Seen;
   /** Discards the changes so far, which the caller made itself. */
   forget(): void;
-  /** The nftables generation ID at the last `look` or `forget`. */
+  /** The nftables generation ID at the last `poll` or `forget`. */
   readonly generation: number;
   /**
    * A number that is constant while nftables is unchanged. It grows with every transaction, and with every device
-   * change that `look` has seen, because deleting a device deletes its chains. It does not consume pending changes.
+   * change that `poll` has seen, because deleting a device deletes its chains. It does not consume pending changes.
    */
   stamp(): number;
 }
@@ -84,7 +84,7 @@ class Watcher implements KernelWatch {
     this.#generation = this.#readGeneration();
   }
 
-  look(): Seen {
+  poll(): Seen {
     const links = this.#drain();
     const routing = links !== undefined;
     if (routing) this.#routingChanges++;
@@ -95,7 +95,7 @@ class Watcher implements KernelWatch {
   }
 
   forget(): void {
-    this.look();
+    this.poll();
   }
 
   get generation(): number {

@@ -89,14 +89,14 @@ class Socket implements Rtnl {
   delAddr = (link: number, address: string, prefix: number) => addrs.del(this.#socket, link, address, prefix);
 
   routes = (table?: number) => routes.list(this.#socket, table);
-  routesMeeting = (subnets: readonly string[]) => routes.overlapping(this.#socket, subnets);
+  routesOverlapping = (subnets: readonly string[]) => routes.overlapping(this.#socket, subnets);
   setRoute = (route: NewRoute) => routes.set(this.#socket, route);
   delRoute = (route: NewRoute) => routes.del(this.#socket, route);
   routeTo = (address: string) => routes.to(this.#socket, address);
 
   neighs = () => neighs.list(this.#socket);
   setNeigh = (link: number, address: string, mac: string) => neighs.set(this.#socket, link, address, mac);
-  askNeigh = (link: number, address: string) => neighs.solicit(this.#socket, link, address);
+  solicitNeigh = (link: number, address: string) => neighs.solicit(this.#socket, link, address);
   delNeigh = (link: number, address: string) => neighs.del(this.#socket, link, address);
 
   fdb = () => fdb.list(this.#socket);

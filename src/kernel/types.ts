@@ -219,7 +219,7 @@ export interface Rtnl extends Disposable {
   /** The routes of all tables, or of one. The main table may hold a full Internet routing table. */
   routes(table?: number): Route[];
   /** The routes of all tables that overlap one of these subnets, including default routes. */
-  routesMeeting(subnets: readonly string[]): Route[];
+  routesOverlapping(subnets: readonly string[]): Route[];
   /** Creates or replaces. */
   setRoute(route: NewRoute): void;
   delRoute(route: NewRoute): void;
@@ -230,7 +230,7 @@ export interface Rtnl extends Disposable {
   /**
    * Makes the kernel send an ARP request or neighbour solicitation for this address immediately, and create an entry.
    */
-  askNeigh(link: number, address: string): void;
+  solicitNeigh(link: number, address: string): void;
   delNeigh(link: number, address: string): void;
   fdb(): FdbEntry[];
   setFdb(link: number, mac: string, dst: string): void;
@@ -401,7 +401,7 @@ export interface ConntrackFlow {
   readonly srcPort: number;
   readonly dstPort: number;
   /** Whether a reply has been seen (IPS_SEEN_REPLY). */
-  readonly answered: boolean;
+  readonly replied: boolean;
 }
 
 export interface Conntrack extends Disposable {

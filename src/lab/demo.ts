@@ -321,7 +321,7 @@ async function ensureStandalone(host: HostSpec): Promise<string> {
 }
 
 /** Returns the suggested next commands, for this lab's name and sockets. */
-export function whatNext(lab: Lab): string {
+export function suggestedCommands(lab: Lab): string {
   const [manager] = lab.spec.hosts;
   const last = lab.spec.hosts.at(-1);
   if (!manager || !last) return "";

@@ -30,7 +30,7 @@ function qdiscOf(shaping: Shaping): string[] {
  * Shapes a host's link. Without any value, removes the shaping.
  * @throws notImplemented if the kernel lacks the queueing discipline.
  */
-export async function slowDown(host: HostSpec, shaping: Shaping): Promise<void> {
+export async function shapeLink(host: HostSpec, shaping: Shaping): Promise<void> {
   if ((shaping.loss ?? 0) > 100) throw invalid(`--loss ${shaping.loss}: must be at most 100 percent`);
   const qdisc = qdiscOf(shaping);
   await run(["tc", "qdisc", "del", "dev", host.port, "root"]);

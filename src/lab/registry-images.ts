@@ -59,7 +59,7 @@ async function has({ base, hub: anywhere }: Registry, name: string): Promise<boo
 }
 
 /** Returns the names in a collection that also exist on Docker Hub, which excludes `skein/*`. */
-export const borrowedNames = (collection: Collection): string[] =>
+export const upstreamImageNames = (collection: Collection): string[] =>
   imageNames(collection).filter((name) => !name.startsWith("skein/"));
 
 export interface Pulled {
@@ -119,7 +119,7 @@ export async function removeSubstitutes(lab: Lab): Promise<void> {
     lab.spec.hosts.map(async (host) => {
       const ids = await idsOf(host);
       const own = ids.get("skein/box:latest");
-      const standIns = borrowedNames("basic").filter((name) => ids.get(name) === own);
+      const standIns = upstreamImageNames("basic").filter((name) => ids.get(name) === own);
       if (own && standIns.length > 0) await docker(host, ["rmi", ...standIns]);
     }),
   );

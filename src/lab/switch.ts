@@ -10,7 +10,7 @@
 import { SkeinError } from "../base/errors.ts";
 import { skeinCommand } from "../base/installation.ts";
 import {
-  closeRule,
+  deleteForwardRule,
   forwardPolicies,
   forwardRuleChanges,
   forwardAcceptRule,
@@ -69,7 +69,7 @@ table ip ${table(spec)} {
 /** Reconciles the lab's accept rules in iptables' FORWARD chains so that they cover exactly these devices. */
 function syncForwardRules(nft: Nft, spec: LabSpec, devices: readonly string[]): void {
   const { add, remove } = forwardRuleChanges(forwardPolicies(nft, table(spec)), devices);
-  for (const rule of remove) nft.run(closeRule(rule));
+  for (const rule of remove) nft.run(deleteForwardRule(rule));
   for (const rule of add) nft.run(forwardAcceptRule(rule, table(spec)));
 }
 

@@ -92,20 +92,30 @@ export class Core {
     });
     this.#reconciler = new Reconciler(this.namespaces, options.log);
     this.#ingressVethNeeded = this.namespaces.host.rtnl.link(INGRESS_VETH_NAME) !== undefined;
-    this.lookAtHost();
+    this.readHostSettings();
   }
 
   /** Reads the host settings that plans depend on and that other programs may change. */
-  lookAtHost(): void {
+  readHostSettings(): void {
     this.filtersFrames = bridgeSysctls.some((name) => hostSysctl(name) === "1");
   }
 
   get world(): PlanInputs {
     const { networks, sandboxes, cluster, discovered, pathMtu, filtersFrames, tunnelEnd } = this;
     const { meshRouting, forwardsAll = false } = this.options;
-    const legless = !this.#ingressVethNeeded || this.#ingressVethFailed || !this.#hasIngress();
+    const withoutIngressVeth = !this.#ingressVethNeeded || this.#ingressVethFailed || !this.#hasIngress();
     return {
-      ...{ networks, sandboxes, cluster, discovered, pathMtu, legless, filtersFrames, tunnelEnd, forwardsAll },
+      ...{
+        networks,
+        sandboxes,
+        cluster,
+        discovered,
+        pathMtu,
+        withoutIngressVeth,
+        filtersFrames,
+        tunnelEnd,
+        forwardsAll,
+      },
       ...(meshRouting !== undefined && { meshRouting }),
     };
   }
@@ -118,7 +128,7 @@ export class Core {
   }
 
   /** Creates the ingress veth when the routing mesh gets a port. It stays for the lifetime of the network. */
-  async wantLeg(networkId: string): Promise<void> {
+  async ensureIngressVeth(networkId: string): Promise<void> {
     if (this.#ingressVethNeeded) return;
     this.#ingressVethNeeded = true;
     // The overlay's plan creates both ends.
@@ -127,12 +137,12 @@ export class Core {
   }
 
   /** Called when a network was removed. A new ingress network starts without an ingress veth. */
-  forgetLeg(): void {
+  forgetIngressVeth(): void {
     this.#ingressVethNeeded &&= this.#hasIngress();
   }
 
   /** Allows another attempt to create the ingress veth. */
-  retryLeg(): void {
+  retryIngressVeth(): void {
     this.#ingressVethFailed = false;
   }
 
@@ -182,7 +192,7 @@ export class Core {
   }
 
   /** Verifies large tables at the start of a resync, without holding the namespace's lock. */
-  async lookIntoLarge(key: NamespaceKey): Promise<void> {
+  async verifyLargeTablesOf(key: NamespaceKey): Promise<void> {
     const open = this.namespaces.find(key);
     const isLarge = open && [...open.loaded.values()].some(({ table }) => table.body.length > BIG_TABLE);
     if (isLarge) await verifyLargeTables(open);
@@ -192,13 +202,13 @@ export class Core {
    * Leaves the removal of outer veth ends to the kernel. Dispose of the result after destroying the namespace of the
    * inner ends.
    */
-  letGo(links: readonly OuterLink[]): Disposable {
-    for (const { key, name } of links) this.#reconciler.letGo(key, name);
+  leaveToKernel(links: readonly OuterLink[]): Disposable {
+    for (const { key, name } of links) this.#reconciler.leaveToKernel(key, name);
     return { [Symbol.dispose]: () => this.#leaving.add(links) };
   }
 
   /** Destroys an overlay's namespace or the WireGuard namespace. `file` is its pin. */
-  endOverlay(key: NamespaceKey, file: string): Promise<void> {
+  destroyOverlay(key: NamespaceKey, file: string): Promise<void> {
     return this.#reconciler.end(key, async ({ rtnl }) => {
       // The kernel frees a namespace asynchronously. Until then its tunnel would hold the VNI or the port, and the
       // ingress veth would hold the name that the next ingress network needs.
@@ -262,7 +272,7 @@ export class Core {
     this.#cancelNote?.();
     this.#cancelNote = undefined;
     try {
-      this.namespaces.noteTables();
+      this.namespaces.writeCheckpoint();
     } catch (error) {
       this.log.warn("failed to write the nftables checkpoint; the next start will reload all tables", {
         error: messageOf(error),

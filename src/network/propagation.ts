@@ -118,7 +118,8 @@ export class Propagation {
     }
     if (!changed.has("endpoints")) return;
     await datapath.prepare(network);
-    for (let wait = datapath.gone.inTheWay(networkId); wait; wait = datapath.gone.inTheWay(networkId)) await wait;
+    for (let wait = datapath.gone.blockingFlush(networkId); wait; wait = datapath.gone.blockingFlush(networkId))
+      await wait;
     names.changed(networkId);
     datapath.changed(network);
     const participants = cluster.participants(networkId);
@@ -128,7 +129,7 @@ export class Propagation {
     // The network was removed in the meantime.
     if (!core.networks.has(networkId)) return;
     if (took > cooldownMs.from) this.#cooldownUntil.set(networkId, began + took + Math.min(took, cooldownMs.most));
-    const early = network.spec.ingress && datapath.forgetEarly();
+    const early = network.spec.ingress && datapath.flushEarlyUdpFlows();
     this.#noteShown(networkId, participants);
     applied(networkId);
     // Local networks use no VIPs, and the kernel itself closes the connections of a process that exits.

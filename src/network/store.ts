@@ -180,7 +180,7 @@ export class NetworkStore {
 
   deleteNetwork(id: string): void {
     const path = join(this.#networks, fileOf(id));
-    this.#files.giveUp(path);
+    this.#files.cancel(path);
     rmSync(path, { force: true });
   }
 

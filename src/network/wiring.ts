@@ -128,7 +128,7 @@ export function assemble(core: Core) {
   });
   core.sandboxSettled = (id) => datapath.sandboxSettled(id);
   core.hostSettled = async (touched) => {
-    const devices = core.namespaces.host.settled?.passages;
+    const devices = core.namespaces.host.settled?.forwardAccepts;
     const joined = devices && firewalld.follow(devices, touched);
     // Wait only for a new network, whose first container needs the zone. Nothing else waits, least of all daemon
     // startup.
@@ -174,7 +174,7 @@ export function assemble(core: Core) {
 
   /** Resyncs the plans' inputs, and everything that no plan covers, with their sources. */
   async function compareAll(): Promise<void> {
-    core.lookAtHost();
+    core.readHostSettings();
     ensureUserChain(core, ports);
     for (const networkId of cluster.resync()) {
       const network = core.networks.get(networkId);

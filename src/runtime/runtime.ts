@@ -16,13 +16,13 @@ import {
   removeCgroups,
 } from "../kernel/process/cgroup.ts";
 import { expectMove } from "../kernel/process/cgroup-migration-warmup.ts";
-import { mountWith, unmountAll, unmountAside, withRootOf } from "../kernel/mounts/mount.ts";
+import { mountWith, unmountAll, unmountAsync, withRootOf } from "../kernel/mounts/mount.ts";
 import { OomLog } from "../kernel/process/oom.ts";
 import { AppArmor } from "./apparmor.ts";
 import { type CgroupDriver, type CgroupLocation, cgroupOf, cgroupLocation, scopeNamed, scopeOf } from "./cgroups.ts";
 import { changesOf } from "./container-diff.ts";
 import { RECONNECT_TIMEOUT_MS, type Containerd, connectContainerd } from "./containerd/client.ts";
-import { ownPaths } from "./containerd/config.ts";
+import { containerdPaths } from "./containerd/config.ts";
 import { translate } from "./containerd/errors.ts";
 import { Supervisor } from "./containerd/supervisor.ts";
 import { clearIncoming } from "./images/blob-files.ts";
@@ -77,7 +77,7 @@ export async function startRuntime(options: RuntimeOptions, log: Logger): Promis
   // This directory holds mounted root file systems and shared memory of containers.
   makeDirectory(options.run, 0o700);
   mkdirSync(options.root, { recursive: true, mode: 0o711 });
-  const paths = ownPaths(options);
+  const paths = containerdPaths(options);
   for (const left of unmountRootfs(`${options.run}/rootfs`))
     log.warn("failed to unmount a container's root file system from an earlier run", left);
   // This must precede containerd's start, which queries its shims and kills the containers of unresponsive ones.
@@ -187,7 +187,7 @@ class ContainerdRuntime implements Runtime {
   #sweepAfter(delays: readonly number[]): void {
     if (this.#disposed) return;
     const sweep = async (isLast: boolean) => {
-      const socket = this.#options.address ?? ownPaths(this.#options).socket;
+      const socket = this.#options.address ?? containerdPaths(this.#options).socket;
       const done = await this.#containers.sweepShims(socket).catch((error) => {
         this.#log.warn("failed to clean up orphaned shims", { error: messageOf(error) });
         return false;
@@ -399,7 +399,7 @@ class ContainerdRuntime implements Runtime {
       try {
         return await fn(path);
       } finally {
-        await unmountAside(path);
+        await unmountAsync(path);
       }
     } finally {
       rmdirSync(path);

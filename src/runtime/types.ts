@@ -543,7 +543,7 @@ export interface ListedContainer {
   /** A paused container also counts as running. */
   readonly paused: boolean;
   /** The shim does not respond, so the state is unknown. */
-  readonly silent: boolean;
+  readonly unresponsive: boolean;
   /** Whether a task exists in any state, including created and stopped. */
   readonly task: boolean;
   /** 0 unless it runs. */

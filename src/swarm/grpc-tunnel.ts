@@ -7,7 +7,7 @@ import { finished } from "node:stream/promises";
 import type { BidiStream } from "../base/grpc/grpc.ts";
 import { writeTo } from "../base/grpc/grpc.ts";
 
-export interface SnapshotPiece {
+export interface TunnelChunk {
   readonly data: Uint8Array;
   readonly end?: boolean;
 }
@@ -20,7 +20,7 @@ const PIECE = 64 << 10;
  * everything or is destroyed, and `over` when the call has finished.
  */
 export function intoConnection(
-  from: AsyncIterable<SnapshotPiece>,
+  from: AsyncIterable<TunnelChunk>,
   to: Duplex,
 ): { said: Promise<void>; over: Promise<void> } {
   const said = finished(to, { readable: false }).catch(() => {});
@@ -37,7 +37,7 @@ export function intoConnection(
 }
 
 /** Reads the connection as a series of messages. */
-export async function* outOfConnection(from: Duplex): AsyncIterable<SnapshotPiece> {
+export async function* outOfConnection(from: Duplex): AsyncIterable<TunnelChunk> {
   try {
     for await (const part of from.iterator({ destroyOnReturn: false }) as AsyncIterable<Buffer>) {
       for (let at = 0; at < part.length; at += PIECE) yield { data: part.subarray(at, at + PIECE) };
@@ -51,8 +51,8 @@ export async function* outOfConnection(from: Duplex): AsyncIterable<SnapshotPiec
 /** Pipes a connection through an outgoing call until both directions are done or one is aborted. */
 export async function joinCall(
   stream: Pick<BidiStream<never, never>, "end"> & {
-    write(piece: SnapshotPiece): Promise<void>;
-  } & AsyncIterable<SnapshotPiece>,
+    write(piece: TunnelChunk): Promise<void>;
+  } & AsyncIterable<TunnelChunk>,
   connection: Duplex,
 ): Promise<void> {
   const received = intoConnection(stream, connection);

@@ -20,7 +20,7 @@ export class IncrementalIndex<T> {
    * Updates the index to a new version of the list and returns the changes. It costs one `changesBetween` plus the
    * affected groups.
    */
-  follow(list: readonly T[]): ListChanges<T> {
+  update(list: readonly T[]): ListChanges<T> {
     const { gone, came } = changesBetween(this.#list, list);
     this.#list = list;
     const leaving = new Set(gone);

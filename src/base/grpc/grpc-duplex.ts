@@ -47,7 +47,7 @@ export class DuplexChannel {
   readonly #session: ClientHttp2Session;
   readonly #closed = new AbortController();
   /** Resolves when the peer has sent its HTTP/2 settings or has disconnected. */
-  readonly answered: Promise<void>;
+  readonly connected: Promise<void>;
 
   constructor(socket: Duplex) {
     this.#session = connect("http://localhost", {
@@ -59,7 +59,7 @@ export class DuplexChannel {
     const leave = () => this.#closed.abort(new GrpcError(status.UNAVAILABLE, "the client disconnected"));
     this.#session.on("close", leave);
     socket.on("close", leave);
-    this.answered = new Promise((resolve) => {
+    this.connected = new Promise((resolve) => {
       this.#session.once("remoteSettings", () => resolve());
       this.#closed.signal.addEventListener("abort", () => resolve(), { once: true });
     });

@@ -130,7 +130,7 @@ export function readRequest(method: DescMethod, bytes: Uint8Array): MessageShape
 }
 
 /** Builds the response message from a handler's result. */
-export function answerOf(method: DescMethod, message: unknown): MessageShape<DescMessage> {
+export function responseOf(method: DescMethod, message: unknown): MessageShape<DescMessage> {
   return create(method.output, message as MessageInitShape<DescMessage>);
 }
 
@@ -152,7 +152,7 @@ export function addService<S extends DescService>(
     return {
       handler,
       decode: (bytes) => readRequest(method, bytes),
-      reply: (message) => answerOf(method, message),
+      reply: (message) => responseOf(method, message),
       serialize: codec(method).responseSerialize as (message: unknown) => Buffer,
     };
   });

@@ -241,7 +241,7 @@ export class Channel {
   }
 
   /** Returns a client method that sends and receives serialized messages. */
-  passing(method: DescMethod): (...given: unknown[]) => unknown {
+  passthrough(method: DescMethod): (...given: unknown[]) => unknown {
     const form = { encode: same as (bytes: unknown) => Buffer, decode: same };
     return this.#method(method, form) as (...given: unknown[]) => unknown;
   }

@@ -54,7 +54,7 @@ export class AddressPool {
     if (this.#isInRange(address)) this.#free--;
   }
 
-  giveBack(address: bigint, now: number): void {
+  release(address: bigint, now: number): void {
     if (!this.#owners.delete(address)) return;
     this.#freedAt.set(address, now);
     if (this.#isInRange(address)) this.#free++;
@@ -64,7 +64,7 @@ export class AddressPool {
    * Quarantines an address with a release time that was recorded outside this pool. Does nothing if the address has an
    * owner.
    */
-  rest(address: bigint, freedAt: number): void {
+  quarantine(address: bigint, freedAt: number): void {
     if (!this.#owners.has(address)) this.#freedAt.set(address, Math.max(freedAt, this.#freedAt.get(address) ?? 0));
   }
 

@@ -24,7 +24,7 @@ export interface ProcessSupervisorOptions {
   /** Makes one attempt to start the process, using `launch`. If it throws, the launched process is terminated. */
   readonly start: (signal: AbortSignal) => Promise<void> | void;
   /** Called after an unexpected exit. Returning false prevents the restart. */
-  readonly worthwhile?: () => boolean;
+  readonly shouldRestart?: () => boolean;
   /** Called after a successful restart. */
   readonly restarted?: () => void;
 }
@@ -143,8 +143,8 @@ export class ProcessSupervisor {
     if (process !== this.#process || this.#attempting) return;
     this.#process = undefined;
     this.#stopWatch();
-    const { name, clock, log, worthwhile } = this.#options;
-    if (worthwhile?.() === false) return;
+    const { name, clock, log, shouldRestart } = this.#options;
+    if (shouldRestart?.() === false) return;
     log.error(`${name} exited unexpectedly; restarting it`, { pid: process.pid, how });
     if (clock.steady() - this.#startedAt > STABLE_UPTIME_MS) this.#restarts = 0;
     this.#restarting ??= this.#retryStart(this.#nextDelay()).finally(() => {

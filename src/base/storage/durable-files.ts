@@ -70,7 +70,7 @@ export class DurableFiles {
   }
 
   /** Cancels the pending writes to a path, so that they do not recreate a file that the caller is removing. */
-  giveUp(path: string): void {
+  cancel(path: string): void {
     const write = this.#last.get(path);
     if (write) write.file.isWanted = false;
     this.#last.delete(path);

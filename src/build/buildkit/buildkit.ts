@@ -40,7 +40,7 @@ export interface Buildkit extends Disposable {
   /** Throws if a session with this ID is open. */
   checkSession(id: string): void;
   /** Resolves once the client serves this session. Rejects after a few seconds. */
-  sessionAnswered(name: string): Promise<void>;
+  waitForSession(name: string): Promise<void>;
 }
 
 export function createBuildkit({ engine, builder, log }: BuildkitOptions): Buildkit {
@@ -65,7 +65,7 @@ export function createBuildkit({ engine, builder, log }: BuildkitOptions): Build
     serve: (socket) => connections.injectConnection(socket),
     session: (socket, options) => sessions.serve(socket, options),
     checkSession: (id) => sessions.check(id),
-    sessionAnswered: async (name) => void (await sessions.get(name)),
+    waitForSession: async (name) => void (await sessions.get(name)),
     [Symbol.dispose]() {
       sessions[Symbol.dispose]();
       connections.destroy();

@@ -57,7 +57,7 @@ export function cacheTargetsOf(
       if (name === "compression" && value === "uncompressed") continue;
       if (!known.has(name)) throw notImplemented(`${name}=${value} for the cache exporter ${type}`);
     }
-    const common = { whole: mode === "max", ignoreErrors: /^(?:1|t|true)$/i.test(attrs["ignore-error"] ?? "") };
+    const common = { allStages: mode === "max", ignoreErrors: /^(?:1|t|true)$/i.test(attrs["ignore-error"] ?? "") };
     if (type === "local") {
       if (!session) throw invalid("local cache exporter requires a session");
       const open = async () => contentOf(session, `local:${dest}`, signal);

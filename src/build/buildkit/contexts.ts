@@ -21,7 +21,7 @@ export interface ContextOptions {
   /** Results of other builds, by input name. */
   readonly inputs: ReadonlyMap<string, readonly BuiltImage[]>;
   readonly signal: AbortSignal;
-  readonly tell: (event: BuildEvent) => void;
+  readonly emit: (event: BuildEvent) => void;
   /** Called with the Dockerfile's text. */
   readonly onSource: (source: SourceText) => void;
 }
@@ -43,9 +43,9 @@ export async function contextsOf(options: ContextOptions): Promise<Contexts> {
 }
 
 async function mainContext(options: ContextOptions, url: string): Promise<Context> {
-  const { archive, local, session, signal, tell } = options;
+  const { archive, local, session, signal, emit } = options;
   if (archive) return { kind: "archive", archive };
-  if (url === "") return { kind: "files", files: ignoringFiles(await local("context"), tell) };
+  if (url === "") return { kind: "files", files: ignoringFiles(await local("context"), emit) };
   if (session && /^https?:\/\/buildkit-session\//.test(url)) {
     return { kind: "archive", archive: uploadOf(session, new URL(url), signal) };
   }
@@ -94,13 +94,13 @@ async function namedContext(
 }
 
 /** Reports loading the Dockerfile as a step, and falls back to the lowercase file name. */
-function sourceFiles(files: Files, dockerfile: string, { tell, onSource }: ContextOptions): Files {
+function sourceFiles(files: Files, dockerfile: string, { emit, onSource }: ContextOptions): Files {
   const name = `[internal] load build definition from ${dockerfile}`;
   return {
     ...files,
     async read(path, options) {
       if (path !== dockerfile) return await files.read(path, options);
-      const found = await withTransferProgress(tell, name, "transferring dockerfile", async (progress) => {
+      const found = await withTransferProgress(emit, name, "transferring dockerfile", async (progress) => {
         let there = await files.read(path, options);
         if (!there && posix.basename(path) === "Dockerfile") {
           there = await files.read(posix.join(posix.dirname(path), "dockerfile"), options);
@@ -114,13 +114,13 @@ function sourceFiles(files: Files, dockerfile: string, { tell, onSource }: Conte
   };
 }
 
-function ignoringFiles(files: Files, tell: (event: BuildEvent) => void): Files {
+function ignoringFiles(files: Files, emit: (event: BuildEvent) => void): Files {
   return {
     ...files,
     async read(path, options) {
       const read = () => files.read(path, options);
       return path === ".dockerignore"
-        ? await withTransferProgress(tell, `[internal] load ${path}`, "transferring context", read)
+        ? await withTransferProgress(emit, `[internal] load ${path}`, "transferring context", read)
         : await read();
     },
   };

@@ -73,7 +73,7 @@ export async function exportFiles(
   session: BuildSession | undefined,
   isSplit: boolean,
 ): Promise<void> {
-  const { exporters } = job.asked;
+  const { exporters } = job.order;
   for (const [index, { type, attrs }] of exporters.entries()) {
     if (type === "moby" || type === "image") continue;
     if (!session?.supports(METHOD)) throw notFound(`method ${METHOD} not supported by the client`);
@@ -83,12 +83,12 @@ export async function exportFiles(
     const call = session.channel.call(METHOD, { signal: job.signal, metadata });
     const archive = type === "tar" ? result.files : result.archive;
     if (tree) {
-      await withTransferProgress(job.tell, "exporting to client directory", "copying files", (progress) =>
+      await withTransferProgress(job.emit, "exporting to client directory", "copying files", (progress) =>
         send(call, tree, progress),
       );
     } else if (archive) {
       const step = type === "tar" ? "exporting to client tarball" : `exporting to ${type} image format`;
-      await withTransferProgress(job.tell, step, "sending tarball", async (progress) => {
+      await withTransferProgress(job.emit, step, "sending tarball", async (progress) => {
         let sent = 0;
         for await (const data of archive) {
           sent += data.length;
@@ -103,15 +103,15 @@ export async function exportFiles(
 }
 
 /** Reports the export steps that clients expect. The image is already in the store when the builder finishes. */
-export function reportImageExport({ tell }: SolveJob, id: string, names: readonly string[]): void {
+export function reportImageExport({ emit }: SolveJob, id: string, names: readonly string[]): void {
   const step = "exporting to image";
   const at = Date.now();
-  tell({ kind: "steps", steps: [{ id: step, name: step, inputs: [] }] });
-  tell({ kind: "started", step, at });
+  emit({ kind: "steps", steps: [{ id: step, name: step, inputs: [] }] });
+  emit({ kind: "started", step, at });
   for (const action of [`writing image ${id}`, ...names.map((name) => `naming to ${name}`)]) {
-    tell({ kind: "progress", step, id: action, action, current: 0, total: 0, startedAt: at, endedAt: at });
+    emit({ kind: "progress", step, id: action, action, current: 0, total: 0, startedAt: at, endedAt: at });
   }
-  tell({ kind: "ended", step, at, cached: false });
+  emit({ kind: "ended", step, at, cached: false });
 }
 
 const pushed = struct({
@@ -133,17 +133,17 @@ export async function pushImage(
 ): Promise<{ digest: string; size: number } | undefined> {
   const { repository, tag } = splitReference(full);
   const auth = await client.registryAuth?.(registryOf(full));
-  const { signal, tell } = job;
+  const { signal, emit } = job;
   const step = `pushing ${full}`;
   let done: { digest: string; size: number } | undefined;
-  await withTransferProgress(tell, step, "pushing layers", async () => {
+  await withTransferProgress(emit, step, "pushing layers", async () => {
     const startedAt = Date.now();
     for await (const line of images.push({ name: repository, tag, signal, ...(auth && { auth }) })) {
       const { aux, id, status, progressDetail } = pushed(line, "");
       if (aux) done = { digest: aux.Digest, size: aux.Size };
       if (id === undefined || status === undefined) continue;
       const { current = 0, total = 0 } = progressDetail ?? {};
-      tell({ kind: "progress", step, id, action: status.toLowerCase(), current, total, startedAt });
+      emit({ kind: "progress", step, id, action: status.toLowerCase(), current, total, startedAt });
     }
   });
   return done;

@@ -79,15 +79,17 @@ export function gatewayService({ engine, jobs, solver }: GatewayOptions): Handle
           retainUntil: job.ended.promise,
         });
         results.set(job, solved);
-        const { built = [], answer } = solved;
-        if (answer) {
-          const metadata = Object.fromEntries(Object.entries(answer).map(([name, text]) => [name, Buffer.from(text)]));
+        const { built = [], subrequestResult } = solved;
+        if (subrequestResult) {
+          const metadata = Object.fromEntries(
+            Object.entries(subrequestResult).map(([name, text]) => [name, Buffer.from(text)]),
+          );
           return { result: { result: { case: "ref", value: {} }, metadata } };
         }
         const id = hexId();
         offered.set(id, built);
         void job.ended.promise.then(() => setTimeout(() => offered.delete(id), OFFER_MS).unref());
-        const ref = { id: job.asked.ref, def: definitionOf(id) };
+        const ref = { id: job.order.ref, def: definitionOf(id) };
         return { result: { result: { case: "ref", value: ref } } };
       } catch (error) {
         job.returned.reject(error);

@@ -25,7 +25,7 @@ export interface SolveOrder {
 }
 
 export class SolveJob {
-  readonly asked: SolveOrder;
+  readonly order: SolveOrder;
   /** Aborted when the client disconnects or the engine stops. */
   readonly signal: AbortSignal;
   /** Resolves with the metadata that the gateway client returns when it is done. */
@@ -37,13 +37,13 @@ export class SolveJob {
   #over = false;
 
   constructor(asked: SolveOrder, signal: AbortSignal) {
-    this.asked = asked;
+    this.order = asked;
     this.#lines = new StatusLines(asked.ref);
     this.signal = signal;
     this.returned.promise.catch(() => {});
   }
 
-  readonly tell = (event: BuildEvent): void => {
+  readonly emit = (event: BuildEvent): void => {
     const line = this.#lines.add(event);
     if (!line) return;
     this.#history.push(line);
@@ -81,7 +81,7 @@ export class Jobs {
   readonly #waiting = new Map<string, Set<(job: SolveJob) => void>>();
 
   add(job: SolveJob): Disposable {
-    const { ref } = job.asked;
+    const { ref } = job.order;
     this.#jobs.set(ref, job);
     for (const resolve of this.#waiting.get(ref) ?? []) resolve(job);
     return {

@@ -46,7 +46,7 @@ export class Sessions implements Disposable {
     const known = new Set(options.methods.map((method) => method.toLowerCase()));
     const session: BuildSession = { ...options, channel, supports: (method) => known.has(method.toLowerCase()) };
     this.#sessions.set(id, session);
-    await channel.answered;
+    await channel.connected;
     for (const waiting of this.#waiting.get(id) ?? []) waiting.resolve(session);
     const gone = deferred<void>();
     if (channel.signal.aborted) gone.resolve();
@@ -62,7 +62,7 @@ export class Sessions implements Disposable {
     const id = /^[^:]*:(.+)$/.exec(name)?.[1] ?? name;
     const waiting = deferred<BuildSession>();
     const known = this.#sessions.get(id);
-    void known?.channel.answered.then(() => waiting.resolve(known));
+    void known?.channel.connected.then(() => waiting.resolve(known));
     const others = this.#waiting.get(id) ?? new Set();
     this.#waiting.set(id, others.add(waiting));
     const timer = setTimeout(() => waiting.reject(notFound(`no active session for ${id}`)), WAIT_MS);

@@ -35,7 +35,7 @@ export interface Solved {
   readonly image?: string;
   readonly built?: readonly BuiltImage[];
   /** The result of a subrequest. */
-  readonly answer?: SubrequestResult;
+  readonly subrequestResult?: SubrequestResult;
 }
 
 export class Solver {
@@ -70,8 +70,8 @@ export class Solver {
   ): Promise<Solved> {
     checkFrontend(frontend, attributes);
     const answer = attributes.requestid ? handleSubrequest(attributes.requestid) : undefined;
-    const { asked, signal, tell } = job;
-    const session = asked.session === "" ? undefined : await this.#sessions.get(asked.session);
+    const { order, signal, emit } = job;
+    const session = order.session === "" ? undefined : await this.#sessions.get(order.session);
     const others = attributesOf(attributes, "local-sessionid:");
     const local = async (name: string): Promise<Files> => {
       const other = others.get(name);
@@ -84,28 +84,31 @@ export class Solver {
       source = read;
       onSource(read);
     };
-    const contexts = await contextsOf({ attributes, local, session, inputs, archive, signal, tell, onSource: noted });
-    const outputs = outputsOf(asked.exporters);
+    const contexts = await contextsOf({ attributes, local, session, inputs, archive, signal, emit, onSource: noted });
+    const outputs = outputsOf(order.exporters);
     const client = session ? sessionClient(session) : {};
     const caches = { images: this.#store, client, session, signal };
     const request: BuildRequest = {
       ...optionsOf(attributes),
       ...contexts,
       client,
-      allow: asked.entitlements,
+      allow: order.entitlements,
       outputs,
       ...(retainUntil && !answer && !outputs.some(({ kind }) => kind === "image") && { retainUntil }),
       cacheFrom: cacheSourcesOf(attributes, session, signal),
-      cacheTo: cacheTargetsOf(asked.cacheExports, caches),
+      cacheTo: cacheTargetsOf(order.cacheExports, caches),
       inlineCache:
-        asked.cacheExports.some(({ type }) => type === "inline") ||
+        order.cacheExports.some(({ type }) => type === "inline") ||
         parseBool(attributes["build-arg:BUILDKIT_INLINE_CACHE"] ?? "") === true,
       signal: session ? AbortSignal.any([signal, session.channel.signal]) : signal,
     };
     if (answer) {
-      return { response: {}, answer: await answer({ builder: this.#builder, request, tell, source: () => source }) };
+      return {
+        response: {},
+        subrequestResult: await answer({ builder: this.#builder, request, emit, source: () => source }),
+      };
     }
-    const result = await this.#builder.build(request, tell);
+    const result = await this.#builder.build(request, emit);
     try {
       await exportFiles(job, result, session, isSplit(request));
     } finally {
@@ -119,7 +122,7 @@ export class Solver {
     const names = image.names.map((name) => normalise(name).replace(/:latest$/, ""));
     if (outputs.some(({ kind }) => kind === "image")) reportImageExport(job, image.id, names);
     let sent: { digest: string; size: number } | undefined;
-    if (asked.exporters.some(isPushed)) {
+    if (order.exporters.some(isPushed)) {
       for (const name of image.names) sent = await pushImage(job, this.#images, client, name);
     }
     return {

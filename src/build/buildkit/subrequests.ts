@@ -22,18 +22,18 @@ const described = [
 interface Subrequest {
   readonly builder: Builder;
   readonly request: BuildRequest;
-  readonly tell: (event: BuildEvent) => void;
+  readonly emit: (event: BuildEvent) => void;
   /** Returns the Dockerfile, once it has been read. */
   readonly source: () => SourceText | undefined;
 }
 
 const handlers: Record<string, (subrequest: Subrequest) => Promise<SubrequestResult>> = {
-  "frontend.lint": async ({ builder, request, tell, source }) =>
-    lintResult(await builder.check(request, tell), source()),
-  "frontend.outline": async ({ builder, request, tell, source }) =>
-    outlineResult(await builder.outline(request, tell), source()),
-  "frontend.targets": async ({ builder, request, tell, source }) =>
-    targetsResult(await builder.targets(request, tell), source()),
+  "frontend.lint": async ({ builder, request, emit, source }) =>
+    lintResult(await builder.check(request, emit), source()),
+  "frontend.outline": async ({ builder, request, emit, source }) =>
+    outlineResult(await builder.outline(request, emit), source()),
+  "frontend.targets": async ({ builder, request, emit, source }) =>
+    targetsResult(await builder.targets(request, emit), source()),
   [DESCRIBE]: async () => describeResult(),
 };
 

@@ -3,7 +3,7 @@ import { messageOf } from "../../base/errors.ts";
 import type { BuildEvent } from "../types.ts";
 
 export async function withTransferProgress<T>(
-  tell: (event: BuildEvent) => void,
+  emit: (event: BuildEvent) => void,
   step: string,
   action: string,
   work: (progress: (bytes: number) => void) => Promise<T>,
@@ -11,14 +11,14 @@ export async function withTransferProgress<T>(
   const startedAt = Date.now();
   let current = 0;
   const progress = (end: { endedAt?: number } = {}) =>
-    tell({ kind: "progress", step, id: action, action, current, total: 0, startedAt, ...end });
+    emit({ kind: "progress", step, id: action, action, current, total: 0, startedAt, ...end });
   const end = (error?: string) => {
     const at = Date.now();
     progress({ endedAt: at });
-    tell({ kind: "ended", step, at, cached: false, ...(error !== undefined && { error }) });
+    emit({ kind: "ended", step, at, cached: false, ...(error !== undefined && { error }) });
   };
-  tell({ kind: "steps", steps: [{ id: step, name: step, inputs: [] }] });
-  tell({ kind: "started", step, at: startedAt });
+  emit({ kind: "steps", steps: [{ id: step, name: step, inputs: [] }] });
+  emit({ kind: "started", step, at: startedAt });
   try {
     const result = await work((bytes) => {
       current = bytes;

@@ -6,7 +6,7 @@ import type { BuildHost } from "../run/host.ts";
 import type { BuildCache, CacheRecord } from "../types.ts";
 import type { CacheMounts, StoredCacheMount } from "./cache-mounts.ts";
 import type { ContextCache } from "./context-cache.ts";
-import { choose } from "./eviction.ts";
+import { selectForEviction } from "./eviction.ts";
 import type { StepRecords } from "./records.ts";
 
 export function buildCache(
@@ -47,7 +47,7 @@ export function buildCache(
     list,
     async prune(options) {
       const { bavail, bsize } = statfsSync(host.paths.root);
-      const chosen = choose(await list(), options, { now: host.now(), free: bavail * bsize });
+      const chosen = selectForEviction(await list(), options, { now: host.now(), free: bavail * bsize });
       const removed: CacheRecord[] = [];
       for (const record of chosen) {
         const { id, kind } = record;

@@ -13,7 +13,7 @@ export const defaultEviction = (disk: number): PruneOptions => ({
 const own = ({ shared, size }: CacheRecord): number => (shared ? 0 : size);
 
 /** Selects records in LRU order until the remaining size meets the limits. */
-export function choose(
+export function selectForEviction(
   records: readonly CacheRecord[],
   options: PruneOptions,
   { now, free }: { readonly now: number; readonly free: number },

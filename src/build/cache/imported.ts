@@ -8,24 +8,24 @@ import type { CacheSource } from "../types.ts";
 import { type ImportedRecord, inlineCacheRecords } from "./inline.ts";
 import { importCache } from "./remote.ts";
 
-type ImportJob = Pick<BuildJob, "host" | "request" | "signal" | "tell" | "work">;
+type ImportJob = Pick<BuildJob, "host" | "request" | "signal" | "emit" | "work">;
 
 export async function importedSteps(
   job: ImportJob,
   source: CacheSource,
   platform: Platform,
 ): Promise<ReadonlyMap<string, ImportedRecord>> {
-  const { host, tell } = job;
+  const { host, emit } = job;
   const name = source.kind === "image" ? source.reference : source.name;
   const step = `importing cache manifest from ${name}`;
-  tell({ kind: "steps", steps: [{ id: step, name: step, inputs: [] }] });
-  tell({ kind: "started", step, at: host.now() });
+  emit({ kind: "steps", steps: [{ id: step, name: step, inputs: [] }] });
+  emit({ kind: "started", step, at: host.now() });
   try {
     const imported = await find(job, source, platform);
-    tell({ kind: "ended", step, at: host.now(), cached: false });
+    emit({ kind: "ended", step, at: host.now(), cached: false });
     return imported;
   } catch (error) {
-    tell({ kind: "ended", step, at: host.now(), cached: false, error: messageOf(error) });
+    emit({ kind: "ended", step, at: host.now(), cached: false, error: messageOf(error) });
     throw error;
   }
 }

@@ -57,34 +57,38 @@ async function documentOf(source: BlobSource, { digest, size }: { digest: string
   return bytes;
 }
 
-type CacheJob = Pick<BuildJob, "work" | "host" | "tell">;
+type CacheJob = Pick<BuildJob, "work" | "host" | "emit">;
 
 /** Exports a build's steps and returns the descriptor of the cache index. */
 export async function exportCache(
-  { work, host, tell }: CacheJob,
+  { work, host, emit }: CacheJob,
   all: readonly TargetResult[],
-  { name, whole, ignoreErrors, open }: CacheTarget,
+  { name, allStages, ignoreErrors, open }: CacheTarget,
 ): Promise<IndexEntry["manifest"] | undefined> {
   const step = `exporting cache to ${name}`;
-  tell({ kind: "steps", steps: [{ id: step, name: step, inputs: [] }] });
-  tell({ kind: "started", step, at: host.now() });
+  emit({ kind: "steps", steps: [{ id: step, name: step, inputs: [] }] });
+  emit({ kind: "started", step, at: host.now() });
   try {
-    const index = await indexOf(work, all, whole);
+    const index = await indexOf(work, all, allStages);
     await work.send(index, await open());
-    tell({ kind: "ended", step, at: host.now(), cached: false });
+    emit({ kind: "ended", step, at: host.now(), cached: false });
     return index;
   } catch (error) {
-    tell({ kind: "ended", step, at: host.now(), cached: false, error: messageOf(error) });
+    emit({ kind: "ended", step, at: host.now(), cached: false, error: messageOf(error) });
     if (ignoreErrors) return undefined;
     throw error;
   }
 }
 
-async function indexOf(work: LayerWork, all: readonly TargetResult[], whole: boolean): Promise<IndexEntry["manifest"]> {
+async function indexOf(
+  work: LayerWork,
+  all: readonly TargetResult[],
+  allStages: boolean,
+): Promise<IndexEntry["manifest"]> {
   const entries: IndexEntry[] = [];
   for (const { platform, made, stages } of all) {
     const { os, architecture, variant } = platform;
-    for (const { steps, layers, diffIds } of whole ? stages : [made]) {
+    for (const { steps, layers, diffIds } of allStages ? stages : [made]) {
       if (steps.length === 0) continue;
       const config = {
         ...{ architecture, os, ...(variant && { variant }), config: {} },

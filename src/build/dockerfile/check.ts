@@ -40,7 +40,7 @@ export interface CheckedFile {
   /** The client's value of an argument. */
   readonly given: (name: string) => string | undefined;
   /** By stage index. Only the stages that the build needs are checked. */
-  readonly grounds: ReadonlyMap<number, StageBase>;
+  readonly stageBases: ReadonlyMap<number, StageBase>;
   /** Undefined where there is no .dockerignore. */
   readonly ignores: ((path: string) => boolean) | undefined;
 }
@@ -72,7 +72,7 @@ export function checkDockerfile(file: CheckedFile): DockerfileFinding[] {
   const done = new Map<number, StageCheck>();
   for (const [index, stage] of stages.entries()) {
     checkFrom(file, stage, report);
-    const ground = file.grounds.get(index);
+    const ground = file.stageBases.get(index);
     const own = ground && "stage" in ground ? done.get(ground.stage)?.end : ground;
     if (!own) continue;
     const check = new StageCheck(file, own, report);

@@ -47,7 +47,7 @@ export const addressOf = (name: RuleName): string =>
     : `${ROOT}${name.replace(/([a-z])([A-Z])|([A-Z])([A-Z][a-z])/g, "$1$3-$2$4").toLowerCase()}/`;
 
 export interface CheckOptions {
-  readonly wanted: (rule: RuleName) => boolean;
+  readonly isEnabled: (rule: RuleName) => boolean;
   /** A finding fails the build. */
   readonly fail: boolean;
 }
@@ -70,7 +70,7 @@ export function readCheckOptions(text: string): CheckOptions {
   const [skipped, extra] = [names("skip"), names("experimental")];
   const has = (all: readonly string[], rule: string) => all.includes("all") || all.includes(rule);
   return {
-    wanted: (rule) => !has(skipped, rule) && (!experimental.includes(rule) || has(extra, rule)),
+    isEnabled: (rule) => !has(skipped, rule) && (!experimental.includes(rule) || has(extra, rule)),
     fail: /^(?:1|t|true)$/i.test(said.get("error") ?? ""),
   };
 }

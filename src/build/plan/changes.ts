@@ -19,7 +19,7 @@ export function applyChanges(base: ImageConfig, changes: readonly string[]): Ima
     {
       ...{ index: 0, shown: "", where: "", scope: "", token, draft, allow: [] },
       ...{ buildArgs: none, globalArgs: none, inherited: none, variables: none },
-      ...{ origin: () => ({ kind: "nothing" }), uses: () => {}, asked: () => {} },
+      ...{ origin: () => ({ kind: "nothing" }), uses: () => {}, onArgUsed: () => {} },
     },
     instructions.length,
   );

@@ -194,7 +194,7 @@ class Planner {
         allow: this.#options.request.allow,
         origin: (from) => origins.get(from) ?? { kind: "nothing" },
         uses: (origin, path) => this.#uses(origin, path),
-        asked: (arg) => this.#asked.add(arg),
+        onArgUsed: (arg) => this.#asked.add(arg),
       },
       writers + (base.plan.kind === "image" ? 1 : 0),
     );

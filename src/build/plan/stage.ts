@@ -37,7 +37,7 @@ export interface StageContext {
   readonly origin: (from: string) => Origin;
   /** Records that a context path is used. */
   readonly uses: (origin: Origin, path: string) => void;
-  readonly asked: (arg: string) => void;
+  readonly onArgUsed: (arg: string) => void;
 }
 
 const HISTORY = "buildkit.dockerfile.v0";
@@ -221,7 +221,7 @@ export class StagePlanner {
 
   #arg(args: readonly { name: string; value?: string }[]): void {
     const texts = args.map(({ name, value: fallback }) => {
-      this.#ctx.asked(name);
+      this.#ctx.onArgUsed(name);
       const given = this.#ctx.buildArgs.get(name);
       const value = given ?? (fallback === undefined ? this.#ctx.globalArgs.get(name) : this.#word(fallback));
       if (value === undefined) return name;

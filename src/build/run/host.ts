@@ -37,7 +37,7 @@ export interface BuildJob {
   readonly signal: AbortSignal;
   /** Cancels the remaining work after a step has failed. */
   readonly cancel: (reason: unknown) => void;
-  readonly tell: (event: BuildEvent) => void;
+  readonly emit: (event: BuildEvent) => void;
   /** Resolves when the source is available. */
   readonly source: (origin: Origin) => Promise<FileSource>;
   /** Creates a temporary directory on the images' file system. It is removed when the build ends. */

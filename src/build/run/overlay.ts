@@ -3,7 +3,7 @@ import { existsSync, mkdirSync, readdirSync, rmdirSync } from "node:fs";
 import { join } from "node:path";
 import { errnoOf } from "../../base/errors.ts";
 import { hexId } from "../../base/id.ts";
-import { mountWith, unmount, unmountAside } from "../../kernel/mounts/mount.ts";
+import { mountWith, unmount, unmountAsync } from "../../kernel/mounts/mount.ts";
 import { mountOverlay } from "../../runtime/layer-mount.ts";
 
 export interface Mounted extends Disposable {
@@ -37,7 +37,7 @@ export function mountLayers(
       rmdirSync(path);
     },
     [Symbol.asyncDispose]: async () => {
-      await unmountAside(path);
+      await unmountAsync(path);
       rmdirSync(path);
     },
   };

@@ -63,7 +63,7 @@ export async function runStep(
     const why = /exec format error/.test(messageOf(error)) ? missingEmulator(platform) : undefined;
     throw why === undefined ? error : invalid(why);
   });
-  job.tell({ kind: "container", step: step.id, id });
+  job.emit({ kind: "container", step: step.id, id });
   forwardOutput(job, step, process.io);
   const kill = () => void runtime.kill(id, KILL, { all: true }).catch(() => {});
   signal.addEventListener("abort", kill, { once: true });
@@ -81,15 +81,15 @@ export async function runStep(
 }
 
 /** Forwards the command's output. A slow client applies backpressure, as a slow terminal would. */
-function forwardOutput({ request, signal, tell }: BuildJob, step: StepPlan, io: ProcessIo): void {
+function forwardOutput({ request, signal, emit }: BuildJob, step: StepPlan, io: ProcessIo): void {
   let isHeld = false;
   const release = () => {
     isHeld = false;
     io.resume?.();
   };
   io.onOutput(({ stream, data, at }) => {
-    tell({ kind: "output", step: step.id, stream, data, at });
-    const room = isHeld || signal.aborted ? undefined : request.room?.();
+    emit({ kind: "output", step: step.id, stream, data, at });
+    const room = isHeld || signal.aborted ? undefined : request.drained?.();
     if (!room) return;
     isHeld = true;
     io.pause?.();

@@ -101,7 +101,7 @@ export function teamAuthenticator({
         const { users: known } = users.file;
         const user = Object.hasOwn(known, name) ? known[name] : undefined;
         const other = Object.values(known).find(({ password }) => password !== undefined)?.password ?? "";
-        if (!(await passwords.fits(textIn(body, "password"), user?.password, other))) {
+        if (!(await passwords.verify(textIn(body, "password"), user?.password, other))) {
           rateLimiter.failed(from);
           log(`sign-in from ${from} failed: wrong name or password`);
           throw new SkeinError("unauthorized", "name or password is wrong");
@@ -137,12 +137,12 @@ export function teamAuthenticator({
         }
       }),
     ],
-    personOf: (request, token) => {
+    userOf: (request, token) => {
       const identity = sessions.find(cookieIn(request, SESSION), token === undefined);
       const role = identity && roleIn(users.file, identity);
       return role && { name: identity.name, from: fromOf(request), role };
     },
-    remedy: ({ name, role }, needed: Role) =>
+    roleError: ({ name, role }, needed: Role) =>
       `${name} has the role ${roleNames[role]}, but this action requires ${roleNames[needed]}`,
   };
 }

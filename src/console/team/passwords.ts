@@ -62,7 +62,7 @@ export class PasswordCheck {
    * Verifies a password against the hash `known`. For an unknown user it hashes against `other`, so that timing does
    * not reveal which users exist.
    */
-  async fits(password: string, known: string | undefined, other: string): Promise<boolean> {
+  async verify(password: string, known: string | undefined, other: string): Promise<boolean> {
     const hashed = parseHash(known ?? other);
     if (!hashed) return false;
     if (this.#waiting >= MAX_WAITING) {

@@ -24,8 +24,8 @@ export interface ContainerRun {
   /** Resolves when the exit has been handled: the state is saved and the networks are released. */
   readonly over: Deferred<void>;
   /** Applies backpressure to the process when a reader is slow. */
-  readonly flow: Backpressure;
-  readonly intake: LogWriteBuffer;
+  readonly backpressure: Backpressure;
+  readonly logBuffer: LogWriteBuffer;
   /** This run's section of the log. It ends before `over` resolves. */
   readonly logged: LoggedRun;
 }
@@ -72,7 +72,7 @@ export class Container {
   /** A start is waiting for `writes`. */
   awaitsWrites = false;
   /** A commit has frozen the container, which `record.state` does not show. */
-  isStill = false;
+  isFrozenForCommit = false;
   /** Number of times that it has been unfrozen. */
   thaws = 0;
   /** A removal is in progress, so it must not be started. */
@@ -108,7 +108,7 @@ export class Container {
   }
 
   get frozen(): boolean {
-    return this.isStill || this.record.state.status === "paused";
+    return this.isFrozenForCommit || this.record.state.status === "paused";
   }
 
   get up(): boolean {

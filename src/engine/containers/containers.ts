@@ -26,7 +26,7 @@ import {
 import { inspectContainer } from "./inspect.ts";
 import { linked, removeLink } from "./network/links.ts";
 import { listContainers, writeContainers } from "./list.ts";
-import { queryProcess, hasExited, reach } from "./lifecycle/exit-race.ts";
+import { queryProcess, hasExited, runtimeCall } from "./lifecycle/exit-race.ts";
 import { networkToJoin } from "./network/networking.ts";
 import { claim, remove } from "./lifecycle/remove.ts";
 import { streamStats, top } from "./stats.ts";
@@ -112,7 +112,7 @@ export function createContainers(ctx: EngineContext): Containers {
       container.size = size;
       await queryProcess(ctx, container, () => {
         if (!container.up) throw new SkeinError("conflict", `container ${container.id} is not running`);
-        return reach(ctx.runtime.resize(container.id, size.width, size.height));
+        return runtimeCall(ctx.runtime.resize(container.id, size.width, size.height));
       });
       emitContainer(ctx, container, "resize", { height: String(height), width: String(width) });
     },

@@ -9,7 +9,7 @@ import type { EngineContext } from "../context.ts";
 import { NEVER } from "../time.ts";
 import type { Json } from "../types.ts";
 import type { Container } from "./container.ts";
-import { queryProcess, reach } from "./lifecycle/exit-race.ts";
+import { queryProcess, runtimeCall } from "./lifecycle/exit-race.ts";
 
 const NS_PER_TICK = 1e7;
 
@@ -158,7 +158,7 @@ export async function top(
 ): Promise<{ Titles: string[]; Processes: string[][] }> {
   const found = await queryProcess(ctx, container, () => {
     if (!container.up) throw conflict(`container ${container.id} is not running`);
-    return reach(ctx.runtime.pids(container.id));
+    return runtimeCall(ctx.runtime.pids(container.id));
   });
   const args = (psArgs || "-ef").split(/\s+/).filter(Boolean);
   if (args.some((arg) => !/^[\w\-,.:=%+]+$/.test(arg))) throw invalid(`ps: invalid arguments: ${psArgs}`);

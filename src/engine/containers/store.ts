@@ -188,7 +188,7 @@ export class ContainerStore {
    * Saves in the background, for changes that cannot be undone: a full disk must not prevent a container from exiting.
    * After a failure, the next save writes the change. Responses wait for `written` (`locks.ts`).
    */
-  note(container: Container): void {
+  saveInBackground(container: Container): void {
     this.save(container).catch((error) =>
       this.#log.warn("failed to save a container's state; will retry on its next change", {
         container: container.id,
@@ -208,7 +208,7 @@ export class ContainerStore {
     this.#unknownFields.delete(id);
     this.release(name, id);
     const dir = this.dir(id);
-    this.#files.giveUp(join(dir, FILE));
+    this.#files.cancel(join(dir, FILE));
     if (record.state.status !== "removing") {
       this.#leftovers.remove(dir);
       return;

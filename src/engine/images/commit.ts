@@ -4,7 +4,7 @@ import { familiar, withDefaultTag, withTag } from "../../base/image-reference.ts
 import type { ImageConfig } from "../../runtime/types.ts";
 import { emitContainer } from "../containers/event-attributes.ts";
 import type { Container } from "../containers/container.ts";
-import { hasExited, reach, withProcess } from "../containers/lifecycle/exit-race.ts";
+import { hasExited, runtimeCall, withProcess } from "../containers/lifecycle/exit-race.ts";
 import type { EngineContext } from "../context.ts";
 import type { ContainerConfig } from "../request-schemas.ts";
 import type { CommitRequest } from "../types.ts";
@@ -45,16 +45,16 @@ async function whilePaused<T>(
   // The container was removed while this call waited for the lock.
   if (ctx.registry.byId(container.id) !== container) throw notFound(`No such container: ${container.id}`);
   if (!shouldPause || container.record.state.status !== "running") return work();
-  container.isStill = true;
+  container.isFrozenForCommit = true;
   try {
-    await reach(ctx.runtime.pause(container.id));
+    await runtimeCall(ctx.runtime.pause(container.id));
     try {
       return await work();
     } finally {
       await thaw(ctx, container);
     }
   } finally {
-    container.isStill = false;
+    container.isFrozenForCommit = false;
     container.thaws++;
   }
 }

@@ -3,7 +3,7 @@ import { Emitter } from "../../base/async.ts";
 
 /** A position in a log: the number of rotations before its file, and the byte offset in that file. */
 export interface LogLocation {
-  readonly turn: number;
+  readonly rotation: number;
   readonly at: number;
 }
 
@@ -16,22 +16,22 @@ export interface LoggedRun {
 export class FollowNotifier {
   readonly #changes = new Emitter<void>();
   /** Number of rotations so far. */
-  turns = 0;
+  rotations = 0;
   run: LoggedRun = {};
   /** Counts notifications, so that a follower that was busy can detect that it missed one. */
-  told = 0;
+  notifications = 0;
 
   /** Signals that there is more to read. */
-  tell(): void {
-    this.told++;
+  notify(): void {
+    this.notifications++;
     this.#changes.emit();
   }
 
   /** Marks the end of the current run at offset `at`. */
   endRun(at: number): void {
-    this.run.end = { turn: this.turns, at };
+    this.run.end = { rotation: this.rotations, at };
     this.run = {};
-    this.tell();
+    this.notify();
   }
 
   /** Resolves at the next change, or when the signal aborts. */

@@ -29,7 +29,7 @@ export class ContainerLog {
   readonly buffer: number | undefined;
   readonly #config: HostConfig["LogConfig"];
   readonly #report: Logger;
-  readonly growth = new FollowNotifier();
+  readonly notifier = new FollowNotifier();
   /** Set for forwarding drivers. */
   forwarder: LogForwarder | undefined;
   readonly #batch: LineBatch;
@@ -56,7 +56,7 @@ export class ContainerLog {
     this.#report = report;
   }
 
-  get kept(): boolean {
+  get isEnabled(): boolean {
     return this.#config.Type !== "none";
   }
 
@@ -73,7 +73,7 @@ export class ContainerLog {
 
   /** Writes process output. Its complete lines are in the file when this returns. */
   write(chunk: OutputChunk): void {
-    if (this.kept) this.#add(this.#cutter.push(chunk));
+    if (this.isEnabled) this.#add(this.#cutter.push(chunk));
   }
 
   /** The batch size limit. A file may exceed its maximum size by one line, but not by a batch. */
@@ -94,10 +94,10 @@ export class ContainerLog {
     if (this.#batch.size === 0) return;
     const bytes = this.#batch.take();
     try {
-      this.#rotated ??= new RotatedFiles(this.path, this.#rotation, this.growth);
+      this.#rotated ??= new RotatedFiles(this.path, this.#rotation, this.notifier);
       this.#file ??= new RotatingFile(this.path, this.#rotation, this.#rotated);
       this.#file.append(bytes, this.#mayRotate(this.#file.size));
-      this.growth.tell();
+      this.notifier.notify();
     } catch (error) {
       this.#report.error("failed to write a container's log; lines were lost", { path: this.path, error });
     }
@@ -112,7 +112,7 @@ export class ContainerLog {
   end(): void {
     this.#add(this.#cutter.end());
     this.#cutter = new LineCutter();
-    this.growth.endRun(this.#file?.size ?? statSync(this.path, { throwIfNoEntry: false })?.size ?? 0);
+    this.notifier.endRun(this.#file?.size ?? statSync(this.path, { throwIfNoEntry: false })?.size ?? 0);
     this.#file?.close();
     this.#file = undefined;
   }
@@ -124,15 +124,15 @@ export class ContainerLog {
 
   /** Reads entries in batches. `running` is whether there is a process whose output can be followed. */
   readSome(options: LogOptions, running: boolean): AsyncIterable<readonly LogEntry[]> {
-    if (!this.kept || isQueue(this.#config))
+    if (!this.isEnabled || isQueue(this.#config))
       throw new SkeinError("notImplemented", "configured logging driver does not support reading");
     const { tail, since, signal } = options;
-    const follow = options.follow && running ? this.growth.run : undefined;
+    const follow = options.follow && running ? this.notifier.run : undefined;
     return this.#read({ tail, since, follow, signal }, selector(options));
   }
 
   async *#read(options: ReadOptions, verdictOn: ReturnType<typeof selector>): AsyncGenerator<readonly LogEntry[]> {
-    for await (const entries of readEntries(this.path, this.growth, options)) {
+    for await (const entries of readEntries(this.path, this.notifier, options)) {
       if (options.signal.aborted) return;
       const verdicts = entries.map(verdictOn);
       const end = verdicts.indexOf("done");

@@ -33,10 +33,10 @@ export interface ReadOptions {
  */
 export async function* readEntries(
   path: string,
-  growth: FollowNotifier,
+  notifier: FollowNotifier,
   options: ReadOptions,
 ): AsyncGenerator<LogEntry[]> {
-  const { turns: turn } = growth;
+  const { rotations: rotation } = notifier;
   const files = openSnapshot(path);
   try {
     const { first, start } = await beginning(files, path, options);
@@ -46,8 +46,8 @@ export async function* readEntries(
     }
     if (!options.follow) return;
     const last = files.pop();
-    const from = { turn, at: last?.size ?? 0 };
-    yield* followed(path, growth, options.follow, from, last?.fd, options.signal);
+    const from = { rotation, at: last?.size ?? 0 };
+    yield* followed(path, notifier, options.follow, from, last?.fd, options.signal);
   } finally {
     for (const { fd } of files) closeLast(fd);
   }
@@ -110,35 +110,35 @@ let reading = 0;
  */
 async function* followed(
   path: string,
-  growth: FollowNotifier,
+  notifier: FollowNotifier,
   run: LoggedRun,
   from: LogLocation,
   begun: number | undefined,
   signal: AbortSignal,
 ): AsyncGenerator<LogEntry[]> {
-  let { turn, at } = from;
+  let { rotation, at } = from;
   let fd = begun;
   try {
     while (!signal.aborted) {
-      fd ??= await openPlain(path, growth.turns - turn);
+      fd ??= await openPlain(path, notifier.rotations - rotation);
       const { end } = run;
-      const { told } = growth;
+      const { notifications } = notifier;
       const size = fd === undefined ? 0 : fstatSync(fd).size;
       // Another process has truncated the file.
       if (size < at) at = 0;
-      const to = end?.turn === turn ? Math.min(end.at, size) : size;
+      const to = end?.rotation === rotation ? Math.min(end.at, size) : size;
       if (fd !== undefined && to > at) {
         const before = at;
         at = yield* entriesOf(fd, at, to);
         if (at > before) continue;
       }
-      if (end && end.turn <= turn) return;
-      if (growth.turns > turn) {
+      if (end && end.rotation <= rotation) return;
+      if (notifier.rotations > rotation) {
         if (fd !== undefined) closeLast(fd);
         fd = undefined;
-        turn++;
+        rotation++;
         at = 0;
-      } else if (growth.told === told) await growth.next(signal);
+      } else if (notifier.notifications === notifications) await notifier.next(signal);
     }
   } finally {
     if (fd !== undefined) closeLast(fd);

@@ -26,13 +26,13 @@ interface Job {
 export class RotatedFiles {
   readonly #path: string;
   readonly #options: RotatedFilesOptions;
-  readonly #growth: FollowNotifier;
+  readonly #notifier: FollowNotifier;
   readonly #jobs: Job[] = [];
   #working: Promise<void> | undefined;
 
-  constructor(path: string, options: RotatedFilesOptions, growth: FollowNotifier) {
+  constructor(path: string, options: RotatedFilesOptions, notifier: FollowNotifier) {
     this.#path = path;
-    this.#growth = growth;
+    this.#notifier = notifier;
     this.#options = options;
     // Remove the output of a compression that a crash interrupted.
     if (options.compress) rmSync(`${path}.gz.tmp`, { force: true });
@@ -41,7 +41,7 @@ export class RotatedFiles {
   /** Rotates the current file and deletes the oldest. Readers that have it open can still finish. */
   take(): void {
     const { maxFiles, compress } = this.#options;
-    this.#growth.turns++;
+    this.#notifier.rotations++;
     if (maxFiles <= 1) {
       removeTree(this.#path);
       return;

@@ -30,7 +30,7 @@ export class LogWriteBuffer {
   }
 
   take(chunk: OutputChunk): void {
-    if (!this.#log.kept) return;
+    if (!this.#log.isEnabled) return;
     const { buffer } = this.#log;
     if (buffer !== undefined && this.#waiting > 0 && this.#waiting + chunk.data.length > buffer) return;
     this.#waiting += chunk.data.length;

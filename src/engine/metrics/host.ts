@@ -24,7 +24,7 @@ export function engineMetrics(ctx: EngineContext, id: string): MetricFamily[] {
     restarts += status === "restarting" ? 1 : 0;
     unhealthy += health?.status === "unhealthy" ? 1 : 0;
   }
-  const { containerActions, events, failedProbes, probes } = ctx.tally;
+  const { containerActions, events, failedProbes, probes } = ctx.counters;
   const info = {
     ...{ architecture: archNames[arch()] ?? arch(), commit: COMMIT, daemon_id: id, graphdriver: "overlay2" },
     ...{ kernel: release(), os_type: "linux", version: VERSION },
@@ -57,8 +57,8 @@ export function engineMetrics(ctx: EngineContext, id: string): MetricFamily[] {
 
 const startedAt = Date.now() / 1000 - process.uptime();
 
-export function processMetrics({ tally }: EngineContext): MetricFamily[] {
-  tally.watchLoop();
+export function processMetrics({ counters }: EngineContext): MetricFamily[] {
+  counters.watchLoop();
   const { user, system } = process.cpuUsage();
   const { active, idle } = performance.eventLoopUtilization();
   return [
@@ -70,7 +70,7 @@ export function processMetrics({ tally }: EngineContext): MetricFamily[] {
       name: "skein_event_loop_delay_seconds",
       help: "Event-loop delay in seconds, sampled once a second after the first scrape.",
       type: "histogram",
-      samples: [{ value: tally.delay }],
+      samples: [{ value: counters.delay }],
     },
     counter("skein_event_loop_active_seconds_total", "Time that the event loop was busy, in seconds.", active / 1000),
     counter("skein_event_loop_idle_seconds_total", "Time that the event loop was idle, in seconds.", idle / 1000),

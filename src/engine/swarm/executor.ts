@@ -29,7 +29,7 @@ export interface ExecutorOptions {
   readonly log: Logger;
   readonly hostname: () => string;
   /** Serves a connection on which a manager sends requests to this host. */
-  readonly answer?: ((connection: Duplex) => void) | undefined;
+  readonly serve?: ((connection: Duplex) => void) | undefined;
   /** Labels of the daemon (`skeind --label`). */
   readonly labels: Readonly<Record<string, string>>;
   readonly genericResources: readonly HostResource[];
@@ -58,8 +58,8 @@ export class HostExecutor implements Executor {
   }
 
   answer(connection: Duplex): void {
-    const { answer } = this.#options;
-    if (answer) answer(connection);
+    const { serve } = this.#options;
+    if (serve) serve(connection);
     else connection.destroy();
   }
 

@@ -30,7 +30,7 @@ export interface SwarmHostOptions {
   readonly hostname?: string | undefined;
   readonly labels?: Readonly<Record<string, string>>;
   /** Serves a connection on which a manager sends requests to this host. */
-  readonly answer?: (connection: Duplex) => void;
+  readonly serve?: (connection: Duplex) => void;
   readonly genericResources?: readonly HostResource[];
 }
 
@@ -70,7 +70,7 @@ export function createSwarmHost(options: SwarmHostOptions): SwarmHost {
     log,
     hostname: () => options.hostname ?? hostname(),
     labels: options.labels ?? {},
-    answer: options.answer,
+    serve: options.serve,
     genericResources: options.genericResources ?? [],
     place: () => {
       const local = node?.local();

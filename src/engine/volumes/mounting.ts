@@ -5,7 +5,7 @@
  */
 import { existsSync } from "node:fs";
 import { messageOf, notFound, SkeinError } from "../../base/errors.ts";
-import { untilServed } from "../../kernel/mounts/network-fs.ts";
+import { awaitNetworkFs } from "../../kernel/mounts/network-fs.ts";
 import { isMounted } from "../../kernel/mounts/mount.ts";
 import { mountInSubprocess, unmountInSubprocess } from "../../kernel/mounts/mount-process.ts";
 import type { Container } from "../containers/container.ts";
@@ -73,7 +73,7 @@ export async function borrowVolumes(
 export function mountsRespond(ctx: EngineContext, mounts: readonly MountPoint[]): Promise<void> {
   const mayBeRemote = ({ type, name }: MountPoint) =>
     type === "bind" || (type === "volume" && ctx.volumes.find(name)?.options.type);
-  return untilServed(mounts.filter(mayBeRemote).map(({ source }) => source));
+  return awaitNetworkFs(mounts.filter(mayBeRemote).map(({ source }) => source));
 }
 
 async function mountMatching(

@@ -30,7 +30,7 @@ const subpathMarker = (volume: string): string => `${stagingDir(volume)}-for`;
 const exists = (path: string): boolean => lstatSync(path, { throwIfNoEntry: false }) !== undefined;
 
 /** Whether a crash interrupted the population of a volume without mount options. */
-export const isCutOff = (volume: string): boolean =>
+export const isPopulateInterrupted = (volume: string): boolean =>
   [stagingDir(volume), stagingDir(volume) + COMPLETE_SUFFIX, subpathMarker(volume)].some(exists);
 
 /** Completes or discards an interrupted population. */
@@ -43,7 +43,7 @@ export async function finishPopulate(volume: string): Promise<void> {
 
 /** With `subpath`, populates only that directory of the volume, if it exists. */
 export async function populateIfEmpty(volume: string, from: string, subpath = ""): Promise<void> {
-  if (isCutOff(volume)) await finishPopulate(volume);
+  if (isPopulateInterrupted(volume)) await finishPopulate(volume);
   using place = openPlace(volume, subpath);
   if (!place) return;
   const { dir, path } = place;

@@ -15,7 +15,7 @@ import { unmountInSubprocess } from "../../kernel/mounts/mount-process.ts";
 import { populateVolume } from "../file-copy-process.ts";
 import { rfc3339Nano } from "../time.ts";
 import { fileSystemOf } from "./file-system.ts";
-import { finishPopulate, isCutOff } from "./populate.ts";
+import { finishPopulate, isPopulateInterrupted } from "./populate.ts";
 import { verifyOptions } from "./options.ts";
 import { readVolume, refuseUnreadable, type Volume } from "./stored.ts";
 
@@ -60,7 +60,7 @@ export class VolumeStore {
           volume: name,
           error: volume.unread,
         });
-      else if (isCutOff(volume.path)) {
+      else if (isPopulateInterrupted(volume.path)) {
         this.#filling
           .run(name, () => finishPopulate(volume.path))
           .catch((error) =>
@@ -92,7 +92,7 @@ export class VolumeStore {
     return volume;
   }
 
-  /** Finds or creates the named volume; `made` is true if it was created. Await `whole` before writing to it. */
+  /** Finds or creates the named volume; `made` is true if it was created. Await `durable` before writing to it. */
   create(request: {
     name: string;
     driver?: string;
@@ -134,7 +134,7 @@ export class VolumeStore {
   /**
    * Resolves when the volume's record is durable. Throws if the write failed, in which case the volume does not exist.
    */
-  async whole(name: string): Promise<void> {
+  async durable(name: string): Promise<void> {
     await this.#pendingWrites.get(name);
   }
 
@@ -145,7 +145,7 @@ export class VolumeStore {
    */
   async remove(name: string, force: boolean, mounts?: MountWatch): Promise<boolean> {
     if (this.find(name)?.options.type) await this.mounts.run(name, () => this.#unmountUnused(name));
-    while (this.#pendingWrites.has(name) && this.#volumes.has(name)) await this.whole(name).catch(() => {});
+    while (this.#pendingWrites.has(name) && this.#volumes.has(name)) await this.durable(name).catch(() => {});
     const volume = this.find(name);
     if (!volume) {
       if (force) return false;

@@ -35,7 +35,7 @@ export function createVolumes(ctx: EngineContext): Volumes {
         options: request.DriverOpts,
       });
       if (made) emit("create", volume.name);
-      await ctx.volumes.whole(volume.name);
+      await ctx.volumes.durable(volume.name);
       return volumeDocument(volume);
     },
     async list(filters) {

@@ -8,7 +8,7 @@ export interface RowSource {
   /** The rows that a store change affects; undefined means possibly all. */
   readonly touched: (change: ControlChange) => readonly string[] | undefined;
   /** The rows that a local event affects. */
-  readonly heard?: (event: EngineEvent) => readonly string[] | undefined;
+  readonly touchedByEvent?: (event: EngineEvent) => readonly string[] | undefined;
   /** Samples continuously changing statistics. Any row may differ afterwards. */
   readonly sample?: () => Promise<void>;
   /** Called when the last reader leaves. */

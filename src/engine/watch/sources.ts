@@ -16,7 +16,7 @@ import { usageSource } from "./usage.ts";
 /** The swarm state that is available on a manager. */
 export interface Swarm {
   readonly control: ControlApi;
-  readonly census: TaskIndex;
+  readonly taskIndex: TaskIndex;
   readonly shared: RowCache;
 }
 
@@ -37,30 +37,30 @@ function lookupsOf({ control }: Swarm, now: number): SwarmRows {
 }
 
 function services(swarm: Swarm, now: () => number): RowSource {
-  const { control, census } = swarm;
+  const { control, taskIndex } = swarm;
   return {
     ids: () => idsOf(control.services()),
     row: (id) => {
       const service = control.service(id);
-      return service && serviceRow(service, census.ofService(id), lookupsOf(swarm, now()));
+      return service && serviceRow(service, taskIndex.ofService(id), lookupsOf(swarm, now()));
     },
     touched: (change) => {
       const { object } = change;
       if (object.$typeName === `${TYPE}Service`) return [object.id];
       if (isTask(object)) return [object.serviceId];
       if (object.$typeName !== `${TYPE}Node` || !isRelevantNodeChange(change)) return [];
-      return [...new Set(census.ofNode(object.id).map(({ serviceId }) => serviceId))];
+      return [...new Set(taskIndex.ofNode(object.id).map(({ serviceId }) => serviceId))];
     },
     aged: () => {},
   };
 }
 
-function nodes({ control, census }: Swarm): RowSource {
+function nodes({ control, taskIndex }: Swarm): RowSource {
   return {
     ids: () => idsOf(control.nodes()),
     row: (id) => {
       const node = control.node(id);
-      return node && nodeRow(node, census.ofNode(id));
+      return node && nodeRow(node, taskIndex.ofNode(id));
     },
     touched: ({ object, old }) => {
       if (object.$typeName === `${TYPE}Node`) return [object.id];
@@ -99,8 +99,8 @@ function networks({ control }: Swarm): RowSource {
 
 /** The tasks of one service, or of one node. */
 function tasks(swarm: Swarm, by: "serviceId" | "nodeId", ref: string, now: () => number): RowSource {
-  const { control, census } = swarm;
-  const all = () => (by === "serviceId" ? census.ofService(ref) : census.ofNode(ref));
+  const { control, taskIndex } = swarm;
+  const all = () => (by === "serviceId" ? taskIndex.ofService(ref) : taskIndex.ofNode(ref));
   return {
     ids: () => idsOf(all()),
     row: (id) => {
@@ -140,7 +140,7 @@ function containers({ registry }: EngineContext): RowSource {
       };
     },
     touched: () => [],
-    heard: ({ type, id, attributes }) => {
+    touchedByEvent: ({ type, id, attributes }) => {
       if (type === "container") return [id];
       return type === "network" && attributes.container ? [attributes.container] : [];
     },
@@ -171,7 +171,7 @@ export function sourceOf(topic: string, swarm: Swarm | undefined, ctx: EngineCon
     case "networks":
       return swarm ? networks(swarm) : nothing;
     case "placement":
-      return swarm ? placementSource(swarm.control, swarm.census, now) : nothing;
+      return swarm ? placementSource(swarm.control, swarm.taskIndex, now) : nothing;
     case "containers":
       return containers(ctx);
     case "load":

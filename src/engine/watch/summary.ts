@@ -65,7 +65,7 @@ export function summarySource(
       const both = [services.touch(change), nodes.touch(change)];
       return both.includes(true) ? undefined : [];
     },
-    heard: ({ type }) => (type === "container" ? undefined : []),
+    touchedByEvent: ({ type }) => (type === "container" ? undefined : []),
     aged: () => services.age(),
   };
 }

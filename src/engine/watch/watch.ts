@@ -184,7 +184,8 @@ export class WatchHub implements EngineWatch {
     this.#stops = [
       node?.onChange(() => this.#follow(node)) ?? (() => {}),
       events.stream.on((event) => {
-        for (const entry of this.#live.values()) if (entry.source.heard) this.#mark(entry, entry.source.heard(event));
+        for (const entry of this.#live.values())
+          if (entry.source.touchedByEvent) this.#mark(entry, entry.source.touchedByEvent(event));
       }),
       clock.every(WARNINGS_MS, () => void this.#pollWarnings()),
       clock.every(AGE_MS, () => {
@@ -216,11 +217,11 @@ export class WatchHub implements EngineWatch {
     const waits = !control && local?.isManager && local.state === "active";
     if (control !== this.#swarm?.control && !waits) {
       this.#stopControl();
-      const swarm = control && { control, census: new TaskIndex(control), shared: new RowCache() };
+      const swarm = control && { control, taskIndex: new TaskIndex(control), shared: new RowCache() };
       this.#swarm = swarm;
       this.#stopControl =
         control?.onChange((change) => {
-          swarm?.census.apply(change);
+          swarm?.taskIndex.apply(change);
           swarm?.shared.apply(change);
           for (const entry of this.#live.values()) this.#mark(entry, entry.source.touched(change));
         }) ?? (() => {});

@@ -188,7 +188,7 @@ export class Memberlist {
         failed: (target) => {
           if (this.#closed) return;
           counters.add("probeFailures");
-          this.#perform(this.#state.unanswered(target, clock.now()));
+          this.#perform(this.#state.probeFailed(target, clock.now()));
         },
         heardAgain: (target) => this.#delegate.heardAgain(target),
         onlyStream: (target) => {

@@ -166,7 +166,7 @@ export class MemberState {
   }
 
   /** Handles a probe of this node that timed out. */
-  unanswered(target: KnownMember, now: number): Action[] {
+  probeFailed(target: KnownMember, now: number): Action[] {
     const from = this.#options.name;
     return this.suspect({ kind: "suspect", node: target.name, incarnation: target.incarnation, from }, now);
   }

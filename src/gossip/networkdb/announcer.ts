@@ -25,7 +25,7 @@ export class Announcer {
    * Repeats all announcements for peers that may have dropped our networks and entries, after they have learned that we
    * are alive. A Docker node would otherwise wait for its next push/pull and bulk sync, 30 seconds each.
    */
-  again(): void {
+  reannounce(): void {
     const { later, networkClock, peers, own, plan } = this.#core;
     later.run("announce", REANNOUNCE_DELAY_MS, () => {
       const ltime = networkClock.increment();

@@ -105,7 +105,7 @@ export class BulkSyncer {
   async verify(peer: string, networks: readonly string[]): Promise<boolean> {
     if (!this.#comparing.has(peer)) return this.sync(peer, networks);
     const digests = new Map(networks.map((networkId) => [networkId, this.#deps.digest(networkId)]));
-    return this.tell(peer, [], digests);
+    return this.push(peer, [], digests);
   }
 
   /** When this network was last exchanged with the peer. */
@@ -147,7 +147,7 @@ export class BulkSyncer {
   }
 
   /** Sends a peer events that are too many for packets. Returns false on failure. */
-  async tell(peer: string, events: readonly Uint8Array[], digests = noDigests): Promise<boolean> {
+  async push(peer: string, events: readonly Uint8Array[], digests = noDigests): Promise<boolean> {
     try {
       await this.#send(peer, [], { unsolicited: false, ownOnly: true, digests }, events);
       return true;

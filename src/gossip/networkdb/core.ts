@@ -67,7 +67,7 @@ export class NetworkDbCore {
       if (member) this.list?.sendPacket(member, payload);
     };
     const stream = async (peer: string, networkId: string, events: readonly Uint8Array[]) => {
-      if (!(await this.bulk.tell(peer, events))) this.plan.soon(peer, networkId);
+      if (!(await this.bulk.push(peer, events))) this.plan.soon(peer, networkId);
     };
     this.gossip = new TableGossip({ ...options, send, stream, others: (networkId) => this.peers.others(networkId) });
     this.bulk = new BulkSyncer({
@@ -104,7 +104,7 @@ export class NetworkDbCore {
   }
 
   /** Notifies watchers. */
-  tell(changes: readonly EntryChange[]): void {
+  notify(changes: readonly EntryChange[]): void {
     for (const change of changes) this.options.onTable({ ...change, ...this.place(change.owner) });
   }
 

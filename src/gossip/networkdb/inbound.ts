@@ -83,7 +83,7 @@ export class InboundHandler {
   }
 
   /** Replays the buffered events of a node that memberlist has just learned of. */
-  explained(name: string): void {
+  onNodeKnown(name: string): void {
     for (const event of this.#pendingNetworks.take(name)) this.#onNetwork(event, true);
   }
 
@@ -161,7 +161,7 @@ export class InboundHandler {
     }
     if (verdict !== "fresh") return;
     if (passOn) queue.push({ key: `net/${event.node}/${event.networkId}`, message: encodeDb(event) });
-    if (event.type === "leave") this.#core.tell(tables.bury(event.node, event.networkId, 0n, clock.now()));
+    if (event.type === "leave") this.#core.notify(tables.bury(event.node, event.networkId, 0n, clock.now()));
     else this.#attached(event.node, event.networkId);
   }
 
@@ -190,7 +190,7 @@ export class InboundHandler {
     }
     const { change, fresh, unknownTombstone, full } = tables.apply(event, clock.now());
     if (full) counters.add("dropped.tablesFull");
-    if (change) this.#core.tell([change]);
+    if (change) this.#core.notify([change]);
     const worthy = fresh || (unknownTombstone && bulk && event.residualReap * 1000 > YOUNG_TOMBSTONE_MS);
     if (!worthy || !own.inSync || (bulk && gossip.queuedFor(event.networkId) > BUSY_QUEUE)) return;
     gossip.push(event.networkId, `${event.table}/${event.key}`, encodeDb(event), false);

@@ -36,7 +36,7 @@ export class NetworkDb implements Delegate {
     this.#announcer = new Announcer(this.#core);
     this.#defence = new Refuter(this.#core, this.#announcer);
     this.#intake = new InboundHandler(this.#core, this.#defence, (name) => this.#roster.gone(name, "left"));
-    this.#roster = new NodeEventHandler(this.#core, this.#announcer, (name) => this.#intake.explained(name));
+    this.#roster = new NodeEventHandler(this.#core, this.#announcer, (name) => this.#intake.onNodeKnown(name));
   }
 
   start(list: Memberlist): void {
@@ -105,7 +105,7 @@ export class NetworkDb implements Delegate {
     // Those tombstones are one tick ahead of their entries, and an entry created after rejoining must be newer still.
     tableClock.increment();
     gossip.drop(networkId);
-    this.#core.tell([...buried, ...tables.dropOthers(name, networkId)]);
+    this.#core.notify([...buried, ...tables.dropOthers(name, networkId)]);
   }
 
   createEntry(table: string, networkId: string, key: string, value: Uint8Array): void {
@@ -204,7 +204,7 @@ export class NetworkDb implements Delegate {
         break;
       case "alive":
       case "suspect":
-        this.#roster.doubted(member, change);
+        this.#roster.onSuspicion(member, change);
         break;
       case "failed":
       case "left":
@@ -215,7 +215,7 @@ export class NetworkDb implements Delegate {
 
   declaredDead(): void {
     this.#options.counters.add("declaredDead");
-    this.#announcer.again();
+    this.#announcer.reannounce();
   }
 
   heardAgain({ name }: KnownMember): void {
@@ -241,7 +241,7 @@ export class NetworkDb implements Delegate {
       // The event is too large for a packet, so a bulk sync delivers it.
       for (const peer of peers.others(networkId)) plan.soon(peer, networkId);
     }
-    this.#core.tell([{ kind: type, networkId, table, key, value, owner }]);
+    this.#core.notify([{ kind: type, networkId, table, key, value, owner }]);
   }
 
   #mustExist(what: "update" | "delete", table: string, networkId: string, key: string): { value: Uint8Array } {

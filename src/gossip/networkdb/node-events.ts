@@ -55,14 +55,14 @@ export class NodeEventHandler {
     if (!before) return;
     // The node was declared dead and its networks and entries were dropped, possibly without its knowledge, so sync
     // with it. It may also have declared us dead.
-    this.#announcer.again();
+    this.#announcer.reannounce();
     later.run(`learn/${name}`, 300 + options.random() * 700, () => {
       if (peers.networks(name).length === 0) this.#core.exchange(name);
     });
   }
 
   /** Handles a suspicion or its refutation. */
-  doubted(member: KnownMember, kind: "alive" | "suspect"): void {
+  onSuspicion(member: KnownMember, kind: "alive" | "suspect"): void {
     const { name, address } = member;
     if (this.#core.peers.get(name)?.status === "active") this.#core.options.onNode({ kind, name, address });
   }
@@ -87,7 +87,7 @@ export class NodeEventHandler {
     peers.detachAll(name);
     bulk.forget(name);
     options.onNode({ kind: eventKind, name, address: moved.address });
-    this.#core.tell(tables.dropOwner(name));
+    this.#core.notify(tables.dropOwner(name));
   }
 
   /**

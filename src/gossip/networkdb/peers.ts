@@ -142,7 +142,7 @@ export class Peers {
   }
 
   /** Returns the Lamport time of the latest event about a node's membership of a network. */
-  saidOf(name: string, networkId: string): bigint | undefined {
+  attachmentTime(name: string, networkId: string): bigint | undefined {
     return this.#attached.get(name)?.get(networkId)?.ltime;
   }
 

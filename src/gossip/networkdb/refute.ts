@@ -42,7 +42,7 @@ export class Refuter {
     const { own, peers, options, networkClock, tables } = this.#core;
     const { networkId } = event;
     const within = own.has(networkId);
-    const said = peers.saidOf(options.name, networkId);
+    const said = peers.attachmentTime(options.name, networkId);
     if (within === (event.type === "join") || (said !== undefined && event.ltime < said)) return;
     if (!this.#may()) return;
     const ltime = networkClock.increment();

@@ -89,7 +89,7 @@ export function unmount(target: string): void {
  * Like `unmount`, for a file system's last mount, whose teardown runs on a pool thread. A writable overlay first syncs
  * the whole underlying file system, including other processes' writes.
  */
-export async function unmountAside(target: string): Promise<void> {
+export async function unmountAsync(target: string): Promise<void> {
   // The teardown happens when the last reference is closed, which is this one.
   await using _held = await open(target, "r").catch(() => undefined);
   unmount(target);

@@ -39,7 +39,7 @@ export function maySeeNetworkFs(pid: number): boolean {
 }
 
 /** Resolves when the file systems of these paths and their ancestors have responded, even if with ENOENT. */
-export async function untilServed(paths: readonly string[]): Promise<void> {
+export async function awaitNetworkFs(paths: readonly string[]): Promise<void> {
   // The cheap check comes first, because reading the mount table takes 10 ms with 400 containers.
   if (paths.every(staysOnRootMount) || !hasNetworkFs()) return;
   const all = new Set<string>();

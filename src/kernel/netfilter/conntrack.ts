@@ -164,7 +164,7 @@ function flowOf(entry: NetlinkAttributes): ConntrackFlow {
     dst: address(CTA_IP_V4_DST, CTA_IP_V6_DST),
     srcPort: proto.get(CTA_PROTO_SRC_PORT)?.readUInt16BE() ?? 0,
     dstPort: proto.get(CTA_PROTO_DST_PORT)?.readUInt16BE() ?? 0,
-    answered: ((entry.get(CTA_STATUS)?.readUInt32BE() ?? 0) & IPS_SEEN_REPLY) !== 0,
+    replied: ((entry.get(CTA_STATUS)?.readUInt32BE() ?? 0) & IPS_SEEN_REPLY) !== 0,
   };
 }
 

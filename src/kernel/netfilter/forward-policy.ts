@@ -25,7 +25,7 @@ export interface ForwardPolicy {
   /** Whether the chain's policy is DROP. */
   readonly drops: boolean;
   /** The rules with the given mark, and their handles. */
-  readonly passages: readonly (ForwardRule & { readonly handle: number })[];
+  readonly acceptRules: readonly (ForwardRule & { readonly handle: number })[];
 }
 
 interface Item {
@@ -39,11 +39,11 @@ export function forwardPolicies(nft: Pick<Nft, "list">, mark: string): ForwardPo
     const listed = listOf(nft, `chain ${family} filter FORWARD`);
     if (!listed) return [];
     const drops = listed.some(({ chain }) => chain?.hook === "forward" && chain.policy === "drop");
-    const passages = listed.flatMap(({ rule }) => {
+    const acceptRules = listed.flatMap(({ rule }) => {
       const accept = rule?.comment === mark ? parseAcceptRule(rule.expr) : undefined;
       return rule && accept ? [{ family, ...accept, handle: rule.handle }] : [];
     });
-    return [{ family, drops, passages }];
+    return [{ family, drops, acceptRules }];
   });
 }
 
@@ -67,7 +67,7 @@ function parseAcceptRule(expressions: readonly unknown[]): Omit<ForwardRule, "fa
 export const forwardAcceptRule = ({ family, direction, device }: ForwardRule, mark: string): string =>
   `add rule ${family} filter FORWARD ${direction} "${device}" counter accept comment "${mark}"\n`;
 
-export const closeRule = ({ family, handle }: { family: PolicyFamily; handle: number }): string =>
+export const deleteForwardRule = ({ family, handle }: { family: PolicyFamily; handle: number }): string =>
   `delete rule ${family} filter FORWARD handle ${handle}\n`;
 
 /** A script that sets the policy, and creates the chain as `iptables` would if it is missing. */
@@ -81,10 +81,10 @@ export const policyScript = (family: PolicyFamily, policy: "drop" | "accept"): s
 export function forwardRuleChanges(
   policies: readonly ForwardPolicy[],
   devices: readonly string[],
-): { add: ForwardRule[]; remove: ForwardPolicy["passages"][number][] } {
+): { add: ForwardRule[]; remove: ForwardPolicy["acceptRules"][number][] } {
   const add: ForwardRule[] = [];
-  const remove: ForwardPolicy["passages"][number][] = [];
-  for (const { family, drops, passages } of policies) {
+  const remove: ForwardPolicy["acceptRules"][number][] = [];
+  for (const { family, drops, acceptRules } of policies) {
     const missing = new Map<string, ForwardRule>();
     for (const device of drops ? devices : []) {
       for (const direction of ["iifname", "oifname"] as const) {
@@ -92,7 +92,7 @@ export function forwardRuleChanges(
       }
     }
     // Duplicates are removed too.
-    for (const accept of passages) {
+    for (const accept of acceptRules) {
       if (!missing.delete(`${accept.direction} ${accept.device}`)) remove.push(accept);
     }
     add.push(...missing.values());

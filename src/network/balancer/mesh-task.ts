@@ -41,7 +41,7 @@ import {
 import type { SandboxExtras } from "../plan/types.ts";
 import { udpParts } from "./mesh-udp.ts";
 import { CLAMP_MSS, hex, quoted, targetMap } from "./nft-fragments.ts";
-import type { MeshEntry, MeshTask, MeshWay } from "./types.ts";
+import type { MeshEntry, MeshTask, MeshPath } from "./types.ts";
 
 const MARK = 0x50000000;
 /** Leaves out the bit that distinguishes a node's two paths. */
@@ -53,7 +53,7 @@ const TABLE = 5100;
 /** The dummy next hop. */
 const dummyNextHop = { address: "169.254.51.0", mac: "02:00:00:00:51:00" };
 
-function pathsOf(entry: MeshEntry): MeshWay[] {
+function pathsOf(entry: MeshEntry): MeshPath[] {
   const mark = markOf(entry);
   const zone = zoneOf(entry);
   const way = { address: entry.address, mac: entry.mac, mark, zone };

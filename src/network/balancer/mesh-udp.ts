@@ -17,7 +17,7 @@
  */
 import { baseChain, chain, DSTNAT, namedMap, namedSet, RAW, SRCNAT, type TablePart } from "../plan/nft-table.ts";
 import { quoted, targetMap } from "./nft-fragments.ts";
-import type { MeshTask, MeshWay } from "./types.ts";
+import type { MeshTask, MeshPath } from "./types.ts";
 
 /** The bit that is flipped in the conntrack zone of a masqueraded flow. */
 const MASQUERADED = 0x4000;
@@ -30,7 +30,7 @@ interface UdpParts {
 }
 
 /** Undefined for a task without UDP ports. */
-export function udpParts(state: MeshTask, ways: readonly MeshWay[]): UdpParts | undefined {
+export function udpParts(state: MeshTask, ways: readonly MeshPath[]): UdpParts | undefined {
   const ports = state.ports.filter(({ protocol }) => protocol === "udp");
   if (ports.length === 0) return undefined;
   const { ingressAddress, ingressSubnet, defaultSource } = state;

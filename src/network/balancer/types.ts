@@ -102,7 +102,7 @@ export interface MeshEntry {
 }
 
 /** One path on which client packets arrive from a node, identified by the source MAC. */
-export interface MeshWay {
+export interface MeshPath {
   /** The node's address on the ingress network. */
   readonly address: string;
   readonly mac: string;

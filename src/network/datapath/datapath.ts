@@ -76,7 +76,7 @@ export class Datapath {
   async prepare({ spec }: NetworkState): Promise<void> {
     if (!spec.ingress || ingressVethOf(this.#core.world)) return;
     const services = servicesOf(this.#cluster.participants(spec.id));
-    if (services.some(({ ports }) => ports.length > 0)) await this.#core.wantLeg(spec.id);
+    if (services.some(({ ports }) => ports.length > 0)) await this.#core.ensureIngressVeth(spec.id);
   }
 
   sandboxExtras(sandbox: SandboxState): SandboxExtras {
@@ -181,7 +181,7 @@ export class Datapath {
   }
 
   /** Flushes the conntrack entries of UDP flows that predate their port. Call after the mesh's tables were loaded. */
-  async forgetEarly(): Promise<void> {
+  async flushEarlyUdpFlows(): Promise<void> {
     const ports = this.#meshPorts().filter(({ protocol }) => protocol === "udp");
     const before = this.#udpPorts;
     this.#udpPorts = new Map(ports.map(({ publishedPort, bound }) => [publishedPort, bound]));
@@ -205,7 +205,7 @@ export class Datapath {
   forget(networkId: string): void {
     this.#vips.forget(networkId);
     this.#outdated.delete(networkId);
-    this.#core.forgetLeg();
+    this.#core.forgetIngressVeth();
     this.gone.forget(networkId);
     this.#mesh = undefined;
     if (!ingressOf(this.#core.world)) this.#udpPorts = new Map();

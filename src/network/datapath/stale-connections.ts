@@ -45,17 +45,17 @@ interface PerNetwork {
 }
 
 function takenAmong({ byAddress }: PerNetwork, everybody: readonly Participant[]): (address: string) => boolean {
-  byAddress.follow(everybody);
+  byAddress.update(everybody);
   return (address) => byAddress.get(address) !== undefined;
 }
 
 export class StaleConnectionReaper {
   readonly #core: Core;
-  readonly #cluster: Pick<GossipCluster, "everybody" | "isFinal">;
+  readonly #cluster: Pick<GossipCluster, "allParticipants" | "isFinal">;
   readonly #networks = new Map<string, PerNetwork>();
   readonly #closing = new AbortController();
 
-  constructor(core: Core, cluster: Pick<GossipCluster, "everybody" | "isFinal">) {
+  constructor(core: Core, cluster: Pick<GossipCluster, "allParticipants" | "isFinal">) {
     this.#core = core;
     this.#cluster = cluster;
   }
@@ -66,7 +66,7 @@ export class StaleConnectionReaper {
    */
   follow(id: string): void {
     const network = this.#networks.get(id) ?? this.#add(id);
-    const now = this.#cluster.everybody(id);
+    const now = this.#cluster.allParticipants(id);
     const isTaken = takenAmong(network, now);
     const left = changesBetween(network.known, now).gone.filter(({ address }) => !isTaken(address));
     const gone = [...new Map(left.map(({ address, owner }) => [address, owner]))];
@@ -77,7 +77,7 @@ export class StaleConnectionReaper {
     if (lost.length === 0) return;
     void this.#after(RETURN_GRACE_MS).then(() => {
       if (this.#closing.signal.aborted) return;
-      const isBack = takenAmong(network, this.#cluster.everybody(id));
+      const isBack = takenAmong(network, this.#cluster.allParticipants(id));
       this.#end(
         network,
         lost.filter((address) => !isBack(address)),
@@ -89,10 +89,10 @@ export class StaleConnectionReaper {
    * Returns the flush that must finish before the tables use the current addresses. Otherwise it would close the
    * connections of a new task that reuses an address.
    */
-  inTheWay(id: string): Promise<void> | undefined {
+  blockingFlush(id: string): Promise<void> | undefined {
     const network = this.#networks.get(id);
     if (!network?.pending.size) return undefined;
-    const isTaken = takenAmong(network, this.#cluster.everybody(id));
+    const isTaken = takenAmong(network, this.#cluster.allParticipants(id));
     return [...network.pending].find(({ address }) => isTaken(address))?.swept.promise;
   }
 
@@ -162,7 +162,7 @@ export class StaleConnectionReaper {
         ];
         if (space() !== ns) continue;
         // An unreplied connection goes to another task when the SYN is retransmitted.
-        const streams = flows.filter(({ protocol, answered }) => protocol === IPPROTO_TCP && answered);
+        const streams = flows.filter(({ protocol, replied }) => protocol === IPPROTO_TCP && replied);
         // A namespace without NAT has no conntrack entries, so check its sockets too.
         const ended = abortTcp(ns, [...streams, ...tcpConnectionsTo(ns, new Set([...addresses, ...twins]))]);
         if (ended > 0) core.log.info("closed connections to removed tasks", { sandbox: sandbox.id, ended });

@@ -98,7 +98,7 @@ export class VipTables {
     const known = this.#services.get(key);
     if (known) return known;
     const services = vipsOf(networkId, this.#cluster.participants(networkId), family);
-    const all = apart([...services, ...this.#recentlyRemoved(networkId, family, services)]);
+    const all = withUniqueIds([...services, ...this.#recentlyRemoved(networkId, family, services)]);
     this.#services.set(key, all);
     return all;
   }
@@ -137,7 +137,7 @@ const keyOf = (family: Family, ...networks: readonly string[]): string => [famil
  * Makes service IDs unique. One service may have several VIPs while they change (`--endpoint-mode`, networks),
  * including recently removed ones.
  */
-export function apart(services: readonly VipService[]): VipService[] {
+export function withUniqueIds(services: readonly VipService[]): VipService[] {
   const ids = new Set<string>();
   return services.map((service) => {
     const id = ids.has(service.id) ? `${service.id}.${service.vip.replaceAll(":", "-")}` : service.id;

@@ -118,7 +118,7 @@ export class WireguardTunnels {
     const core = this.#core;
     if (this.#networks().length > 0 || !core.namespaces.find(WIREGUARD_KEY)) return;
     core
-      .endOverlay(WIREGUARD_KEY, WIREGUARD_KEY)
+      .destroyOverlay(WIREGUARD_KEY, WIREGUARD_KEY)
       .catch((error) => core.log.error("failed to remove the WireGuard device", { error: messageOf(error) }));
   }
 

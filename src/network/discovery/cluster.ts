@@ -387,7 +387,7 @@ export class GossipCluster {
   }
 
   /** Like `participants`, but includes suspected nodes and hosts whose daemon is down, and is IPv4 only. */
-  everybody(networkId: string): readonly Participant[] {
+  allParticipants(networkId: string): readonly Participant[] {
     const remote = this.#tables.get(networkId)?.running() ?? [];
     return remote.concat(localParticipants(this.#core.world, networkId));
   }
@@ -409,8 +409,8 @@ export class GossipCluster {
   }
 
   /** Returns all remote records of a network, including unused ones. */
-  heard(networkId: string): RemoteEndpointRecord[] {
-    return this.#tables.get(networkId)?.heard() ?? [];
+  remoteRecords(networkId: string): RemoteEndpointRecord[] {
+    return this.#tables.get(networkId)?.remoteRecords() ?? [];
   }
 
   /** Whether gossip currently suspects the node or has declared it dead. */

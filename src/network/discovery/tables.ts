@@ -229,7 +229,7 @@ export class NetworkTables {
   }
 
   /** Returns all records, used or not, joined by endpoint. */
-  heard(): RemoteEndpointRecord[] {
+  remoteRecords(): RemoteEndpointRecord[] {
     return [...new Set([...this.#peers.keys(), ...this.#endpoints.keys()])].flatMap((endpointId) => {
       const peer = this.#peers.get(endpointId);
       const named = this.#endpoints.get(endpointId);

@@ -34,7 +34,7 @@ export class DnsRecords implements NameNetwork {
   follow(participants: readonly Participant[]): this {
     // The ingress network serves only the mesh, so its addresses are not in DNS.
     if (!this.#isIngress) this.#participants = participants;
-    this.#byName.follow(this.#participants);
+    this.#byName.update(this.#participants);
     return this;
   }
 
@@ -44,7 +44,7 @@ export class DnsRecords implements NameNetwork {
   };
 
   readonly reverse = (address: string): string | undefined => {
-    this.#byAddress.follow(this.#participants);
+    this.#byAddress.update(this.#participants);
     const [owner] = ownFirst(this.#byAddress.get(address) ?? []);
     return owner && `${owner.name}.${this.name}`;
   };

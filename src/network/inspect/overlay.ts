@@ -7,7 +7,7 @@ import type { Link } from "../../kernel/types.ts";
 import type { RemoteEndpointRecord } from "../discovery/tables.ts";
 import { type OverlayOptions, parseOverlay } from "../drivers/overlay.ts";
 import { endOf, subnetIndex } from "../plan/fdb.ts";
-import { wayOf } from "../plan/overlay.ts";
+import { tunnelEndsOf } from "../plan/overlay.ts";
 import type { NamespacePlan, PlannedLink } from "../plan/types.ts";
 import { attachedTo, type PlanInputs } from "../plan/inputs.ts";
 import type { Actual } from "../reconcile/diff.ts";
@@ -45,7 +45,7 @@ export function remoteEndpoints(
   announcer: Announcer,
 ): RemoteEndpoint[] {
   const options = parseOverlay(network.spec, world);
-  const way = wayOf(world, options.encryption);
+  const way = tunnelEndsOf(world, options.encryption);
   const planned = new Set(plan?.fdb.map(({ mac, dst }) => `${mac} ${dst}`));
   const answered = new Set(plan?.neighs.map(({ address, mac }) => `${address} ${mac}`));
   const neighs = new Map(actual?.neighs.filter((one) => one.permanent).map((one) => [one.address, one.mac]));

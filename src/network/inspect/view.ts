@@ -155,7 +155,7 @@ export class View implements NetworkView {
         const counting = cluster.participants(id);
         const inUse = new Set(counting.flatMap(({ service, endpointId }) => (service ? [endpointId] : [])));
         const suspended = cluster
-          .heard(id)
+          .remoteRecords(id)
           .flatMap(({ participant, peer }) =>
             participant && peer && cluster.isSuspended(participant.owner) && !inUse.has(participant.endpointId)
               ? [participant]
@@ -189,10 +189,17 @@ export class View implements NetworkView {
     const key = overlayKey(spec.id);
     const options = parseOverlay(spec, core.world);
     const compared: Comparison | undefined = await core.compare(key);
-    const elsewhere = remoteEndpoints(cluster.heard(spec.id), network, core.world, compared?.plan, compared?.actual, {
-      stateOf: this.#stateOf(),
-      isSuspended: (node) => cluster.isSuspended(node),
-    });
+    const elsewhere = remoteEndpoints(
+      cluster.remoteRecords(spec.id),
+      network,
+      core.world,
+      compared?.plan,
+      compared?.actual,
+      {
+        stateOf: this.#stateOf(),
+        isSuspended: (node) => cluster.isSuspended(node),
+      },
+    );
     return {
       subnets: spec.ipam.config.map((pool, index) => ({
         subnet: pool.subnet,

@@ -48,7 +48,7 @@ export class LeasePool {
 
   /** Releases an address and starts its cooldown. Unknown addresses are ignored. */
   release(address: Ip, now: number): void {
-    if (this.ownerOf(address) !== undefined) this.#pool.giveBack(address.value, now);
+    if (this.ownerOf(address) !== undefined) this.#pool.release(address.value, now);
   }
 
   ownerOf(address: Ip): string | undefined {

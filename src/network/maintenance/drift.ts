@@ -28,7 +28,7 @@ export class Drift {
     try {
       const { clock, namespaces } = this.#core;
       for (const key of namespaces.keys()) {
-        const { routing, tables } = namespaces.get(key).look();
+        const { routing, tables } = namespaces.get(key).pollChanges();
         if (tables) this.#touched.set(key, "deep");
         else if (routing && !this.#touched.has(key)) this.#touched.set(key, "quick");
       }

@@ -88,7 +88,7 @@ export class PeriodicResync {
 
   async #pass(reason: "restored" | "drift"): Promise<string[]> {
     const { core, before, after } = this.#parts;
-    core.retryLeg();
+    core.retryIngressVeth();
     await core.sweep();
     await before();
     const repaired = this.#repin(reason, "all");
@@ -101,7 +101,7 @@ export class PeriodicResync {
     for (const key of keys) {
       await maybeYield();
       if (this.#closed) return repaired;
-      if (depth === "deep") await core.lookIntoLarge(key);
+      if (depth === "deep") await core.verifyLargeTablesOf(key);
       pushAll(
         repaired,
         await this.#repair(key, this.#reducedDepth(key) ?? (waiting?.has(key) ? "plan" : depth), reason),

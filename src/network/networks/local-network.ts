@@ -177,7 +177,7 @@ function takenSubnets(host: LocalWorld): TakenSubnets {
     get hostRoutes() {
       return (
         host.namespaces.host.rtnl
-          .routesMeeting(blocks.flatMap(({ base }) => parseCidr(base)?.subnet ?? []).map(formatSubnet))
+          .routesOverlapping(blocks.flatMap(({ base }) => parseCidr(base)?.subnet ?? []).map(formatSubnet))
           .filter((route) => route.type === "unicast")
           .flatMap((route) => parseCidr(route.dst)?.subnet ?? [])
           // A /1 route is effectively a default route.

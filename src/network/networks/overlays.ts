@@ -255,7 +255,7 @@ export class Overlays {
     // Remove the keys before the tunnel and the table, which stops the kernel from quoting decrypted packets in ICMP
     // errors.
     if (encryptionOf(network.spec) === "esp") await core.settle(["host"]);
-    await core.endOverlay(overlayKey(network.spec.id), overlayPin(network.spec.id));
+    await core.destroyOverlay(overlayKey(network.spec.id), overlayPin(network.spec.id));
     await this.#networks.remove(network);
   }
 

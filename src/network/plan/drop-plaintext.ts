@@ -57,7 +57,7 @@ const dropIcmpErrors = (port: number): string[] => [
  * Keeps traffic for an encrypted network from leaking through the default route (`egressRoute`) if the container loses
  * its interface on that network.
  */
-export function keptInTable(subnets: readonly Subnet[], egressDevice: string): PlannedTable {
+export function leakGuardTable(subnets: readonly Subnet[], egressDevice: string): PlannedTable {
   const rules = subnets.map(
     (subnet) =>
       `oifname ${JSON.stringify(egressDevice)} ${subnet.family === 6 ? "ip6" : "ip"} daddr ${formatSubnet(subnet)} drop`,

@@ -68,7 +68,7 @@ class Peers {
   }
 
   entriesOf(remote: readonly RemotePeer[]): TunnelEntries {
-    const { gone, came } = this.#claims.follow(remote);
+    const { gone, came } = this.#claims.update(remote);
     if (gone.length + came.length === 0) return this.#entries;
     const changed = [...gone, ...came];
     // A record that wins or loses an address does so with its MAC, which a third record may also claim.

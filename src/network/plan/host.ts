@@ -61,7 +61,7 @@ export function planHost(
     tables: [bridgeFirewall(bridges, openPorts(world)), ...tables],
     forwardPolicy: world.forwardsAll ? "accept" : "drop",
     // The bridge firewall decides what passes between bridges. The ingress veth admits only replies.
-    passages: bridges.names.concat(leg.links.map(({ name }) => name)),
+    forwardAccepts: bridges.names.concat(leg.links.map(({ name }) => name)),
     ipsec,
   };
 }

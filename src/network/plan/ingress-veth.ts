@@ -46,7 +46,7 @@ export const ingressVethMac = (mac: string): string => `06${mac.slice(2)}`;
 export function ingressVethOf({
   networks,
   sandboxes,
-  legless,
+  withoutIngressVeth,
   meshRouting: routing = defaultRouting,
 }: PlanInputs): IngressVeth | undefined {
   const sandbox = sandboxes.get(INGRESS_SANDBOX_ID);
@@ -54,7 +54,8 @@ export function ingressVethOf({
   const network = entry && networks.get(entry.networkId);
   const pools = network?.spec.ipam.config.filter(({ subnet }) => !subnet.includes(":")) ?? [];
   const subnet = parseCidr(pools[0]?.subnet ?? "")?.subnet;
-  if (legless || !sandbox?.path || !entry || !network?.spec.ingress || !subnet || pools.length !== 1) return undefined;
+  if (withoutIngressVeth || !sandbox?.path || !entry || !network?.spec.ingress || !subnet || pools.length !== 1)
+    return undefined;
   return routing ? { network, routing, mac: ingressVethMac(entry.mac), subnet: formatSubnet(subnet) } : undefined;
 }
 

@@ -45,7 +45,7 @@ export interface PlanInputs {
   /** The smallest path MTU to the other hosts on this host's overlays, at most 1500. */
   readonly pathMtu: number;
   /** The ingress veth is not needed yet or could not be created, so the mesh uses only `ingress_sbox`. */
-  readonly legless?: boolean;
+  readonly withoutIngressVeth?: boolean;
   /** Undefined while the host has no address to send from. */
   readonly tunnelEnd?: TunnelEnd | undefined;
   /** br_netfilter passes bridged frames to the host's firewall, as Kubernetes requires. */

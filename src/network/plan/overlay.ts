@@ -27,7 +27,7 @@ function sourcesOf(world: PlanInputs, encryption: EncryptionMode) {
 /**
  * Returns the network's tunnel endpoints. A host whose WireGuard key is unknown is unreachable; there is no fallback.
  */
-export function wayOf(
+export function tunnelEndsOf(
   { cluster, discovered, tunnelEnd }: Pick<PlanInputs, "cluster" | "discovered" | "tunnelEnd">,
   encryption: EncryptionMode,
 ): TunnelEnds {
@@ -40,7 +40,7 @@ export function planOverlay(world: PlanInputs, network: NetworkState, remote: re
   const { spec } = network;
   const options = parseOverlay(spec, world);
   const sizes = { mtu: options.mtu, gsoMax: gsoMaxOf(world, network) };
-  const way = wayOf(world, options.encryption);
+  const way = tunnelEndsOf(world, options.encryption);
   const local = way.own;
   const links: PlannedLink[] = [{ kind: "loopback", name: "lo" }];
   const addrs: PlannedAddr[] = [];

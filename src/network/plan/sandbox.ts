@@ -10,7 +10,7 @@ import { parseBridge } from "../drivers/bridge.ts";
 import { parseIpvlan, parseMacvlan } from "../drivers/macvlan.ts";
 import { encryptionOf, parseOverlay } from "../drivers/overlay.ts";
 import { type EndpointState, type NetworkState, overlayKey, type SandboxState, sandboxKey } from "../state.ts";
-import { keptInTable } from "./drop-plaintext.ts";
+import { leakGuardTable } from "./drop-plaintext.ts";
 import type { PlannedTable } from "./nft-table.ts";
 import { conntrackPinTable } from "./conntrack-pin.ts";
 import {
@@ -94,7 +94,7 @@ function leakGuards(world: PlanInputs, sandbox: SandboxState): PlannedTable[] {
   if (!out) return [];
   const beside = [out.ipv4, out.ipv6].flatMap((cidr) => parseCidr(cidr)?.subnet ?? []);
   const subnets = sealed.filter((subnet) => !beside.some((own) => overlaps(own, subnet)));
-  return subnets.length > 0 ? [keptInTable(subnets, out.ifName)] : [];
+  return subnets.length > 0 ? [leakGuardTable(subnets, out.ifName)] : [];
 }
 
 /** Sysctls that the kernel changes together with another. */

@@ -144,7 +144,7 @@ export interface NamespacePlan {
   readonly sysctls: Readonly<Record<string, string>>;
   readonly tables: readonly PlannedTable[];
   /** Devices that get accept rules in iptables' FORWARD chain, so that its policy does not affect them. */
-  readonly passages?: readonly string[];
+  readonly forwardAccepts?: readonly string[];
   /** The FORWARD policy for unrelated traffic, if Skein enabled forwarding. Undefined: unmanaged. */
   readonly forwardPolicy?: "drop" | "accept";
   /** Host only: IPsec for encrypted overlays. */

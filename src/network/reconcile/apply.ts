@@ -2,7 +2,7 @@
 import { randomBytes } from "node:crypto";
 import { createYielder } from "../../base/yield.ts";
 import { errnoOf } from "../../base/errors.ts";
-import { closeRule, forwardAcceptRule, policyScript } from "../../kernel/netfilter/forward-policy.ts";
+import { deleteForwardRule, forwardAcceptRule, policyScript } from "../../kernel/netfilter/forward-policy.ts";
 import { currentNetNs } from "../../kernel/netns.ts";
 import { readSysctl, writeSysctl } from "../../kernel/sysctl.ts";
 import { tableId } from "../plan/nft-table.ts";
@@ -154,7 +154,7 @@ function perform(
       open.nft.run(forwardAcceptRule(step, RULE_MARK));
       return undefined;
     case "delete passage":
-      open.nft.run(closeRule(step));
+      open.nft.run(deleteForwardRule(step));
       return undefined;
     case "set wireguard key":
     case "delete wireguard peers":
@@ -173,7 +173,7 @@ function perform(
 function keepDefaultRoutes({ rtnl, ns }: OpenNamespace): void {
   const routed = new Set(
     rtnl
-      .routesMeeting(["::/128"])
+      .routesOverlapping(["::/128"])
       .flatMap(({ dst, protocol, link, table }) =>
         dst === "default" && protocol === "ra" && table === MAIN_TABLE ? [link] : [],
       ),
@@ -243,7 +243,7 @@ function addLink(open: OpenNamespace, link: PlannedLink, all: Namespaces): void 
       return;
     }
     case "vxlan": {
-      if (link.sealed) host.ipsec.requireSeal(link.local, link.port);
+      if (link.sealed) host.ipsec.requirePlaintextDrop(link.local, link.port);
       // Create the device through the host's socket, so that its outer packets use the host's addresses and routes.
       const below = link.below ? all.get(link.below) : host;
       const made = below.rtnl.addLink({

@@ -133,8 +133,8 @@ export function driftAmong(steps: readonly RepairStep[], applied: NamespacePlan,
 }
 
 function diffForwardRules(plan: NamespacePlan, forwarding: readonly ForwardPolicy[] | undefined): RepairStep[] {
-  if (!plan.passages || !forwarding) return [];
-  const { add, remove } = forwardRuleChanges(forwarding, plan.passages);
+  if (!plan.forwardAccepts || !forwarding) return [];
+  const { add, remove } = forwardRuleChanges(forwarding, plan.forwardAccepts);
   return [
     ...remove.map((passage) => ({ do: "delete passage", ...passage }) as const),
     ...add.map((passage) => ({ do: "add passage", ...passage }) as const),

@@ -67,13 +67,13 @@ export function afterwards(
   const changed = steps.map(({ family, policy }) => ({
     family,
     drops: policy === "drop",
-    passages: forwarding.find((one) => one.family === family)?.passages ?? [],
+    acceptRules: forwarding.find((one) => one.family === family)?.acceptRules ?? [],
   }));
   return [...forwarding.filter(({ family }) => !changed.some((one) => one.family === family)), ...changed];
 }
 
 /** Records the families for which Skein set the DROP policy, in a file that disappears at reboot, like the sysctls. */
-export class ClosedNote {
+export class DropPolicyMarker {
   readonly #path: string;
 
   constructor(path: string) {

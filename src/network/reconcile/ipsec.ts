@@ -219,7 +219,7 @@ export class HostIpsec implements Disposable {
   }
 
   /** Throws unless the kernel drops plaintext that encrypted networks' tunnels send from this address. */
-  requireSeal(src: string, port: number): void {
+  requirePlaintextDrop(src: string, port: number): void {
     const sealed = this.#open()
       .policies()
       .some((one) => isOurPolicy(one) && one.action === "block" && one.src === src && one.port === port);

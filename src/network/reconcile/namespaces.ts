@@ -10,7 +10,7 @@ import type { NetNs, Nft, Rtnl } from "../../kernel/types.ts";
 import { openWatch, type Touched, type KernelWatch } from "../../kernel/netns-watch.ts";
 import type { NamespacePlan } from "../plan/types.ts";
 import type { KnownEntries } from "./fdb-cache.ts";
-import { ClosedNote } from "./forwarding.ts";
+import { DropPolicyMarker } from "./forwarding.ts";
 import { HostIpsec } from "./ipsec.ts";
 import { type LoadedTable, NftCheckpoint, type CheckpointedTables } from "./nft-checkpoint.ts";
 import type { NamespaceKey } from "../state.ts";
@@ -37,15 +37,15 @@ export class OpenNamespace implements Disposable {
   /** An overlay's FDB cache. Cleared by external changes to its tunnels. */
   entries: KnownEntries | undefined;
   /** The devices for which iptables' FORWARD rules were last reconciled. */
-  passages: readonly string[] | undefined;
+  forwardAccepts: readonly string[] | undefined;
   /** Host only. */
-  readonly closed: ClosedNote | undefined;
+  readonly closed: DropPolicyMarker | undefined;
   /** Host only. */
   readonly ipsec = new HostIpsec();
   #noticed: Touched = untouched;
   readonly #watch: KernelWatch;
 
-  constructor(key: NamespaceKey, ns: NetNs | undefined, closed?: ClosedNote) {
+  constructor(key: NamespaceKey, ns: NetNs | undefined, closed?: DropPolicyMarker) {
     this.key = key;
     this.ns = ns;
     this.closed = closed;
@@ -55,7 +55,7 @@ export class OpenNamespace implements Disposable {
   }
 
   /** Returns the external changes since the last call. */
-  look(): Touched {
+  pollChanges(): Touched {
     this.aboutToChange();
     const { routing, tables } = this.#noticed;
     this.#noticed = untouched;
@@ -73,7 +73,7 @@ export class OpenNamespace implements Disposable {
 
   /** Call before a change. Saves the pending notifications as external changes for the next poll. */
   aboutToChange(): void {
-    const { routing, tables, links } = this.#watch.look();
+    const { routing, tables, links } = this.#watch.poll();
     if (routing && this.entries?.indexes.values().some((index) => links === "any" || links.has(index)))
       this.entries = undefined;
     this.ipsec.touched();
@@ -116,7 +116,7 @@ export class Namespaces implements Disposable {
   constructor(dir: string) {
     this.#dir = dir;
     this.#checkpoint = new NftCheckpoint(`${dir}.tables`);
-    this.#take(new OpenNamespace("host", undefined, new ClosedNote(`${dir}.forwarding`)));
+    this.#take(new OpenNamespace("host", undefined, new DropPolicyMarker(`${dir}.forwarding`)));
   }
 
   #take(open: OpenNamespace): void {
@@ -139,7 +139,7 @@ export class Namespaces implements Disposable {
   }
 
   /** Writes the nftables checkpoint for the next daemon. */
-  noteTables(): void {
+  writeCheckpoint(): void {
     this.#checkpoint.write(this.#open.values());
   }
 

@@ -113,7 +113,7 @@ export class Reconciler {
     if (!change || change.plan.links.some(({ name }) => leaving?.has(name))) return undefined;
     const links = [...change.links].filter((name) => !leaving?.has(name));
     const actual = snapshotLinks(open, change.plan, links);
-    if (actual.forwarding) open.passages = desired.passages;
+    if (actual.forwarding) open.forwardAccepts = desired.forwardAccepts;
     return diff(change.plan, actual);
   }
 
@@ -127,7 +127,7 @@ export class Reconciler {
     if (open.key.startsWith("overlay/")) open.aboutToChange();
     const entries = depth === "quick" ? open.entries && entriesChange(open.entries, desired) : undefined;
     const actual = snapshot(open, desired, { depth, brokenPairs, entries: entries?.listed });
-    if (actual.forwarding) open.passages = desired.passages;
+    if (actual.forwarding) open.forwardAccepts = desired.forwardAccepts;
     const leaving = this.#leaving.get(open.key);
     // A name that is planned again is no longer ignored: its old link is deleted, and its new one must be visible.
     const again = new Set(desired.links.flatMap(({ name }) => (leaving?.delete(name) ? [name] : [])));
@@ -143,7 +143,7 @@ export class Reconciler {
   }
 
   /** Ignores a link until `expect` is called, because its peer's namespace is about to be destroyed. */
-  letGo(key: NamespaceKey, link: string): void {
+  leaveToKernel(key: NamespaceKey, link: string): void {
     const links = this.#leaving.get(key) ?? new Set();
     this.#leaving.set(key, links.add(link));
   }

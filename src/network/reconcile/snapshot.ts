@@ -75,9 +75,10 @@ function switches(
   depth: Depth,
 ): Pick<Actual, "sysctls" | "forwarding" | "closed"> {
   const now = sysctls(open, plan);
-  if (plan.passages === undefined || depth === "tables") return { sysctls: now };
+  if (plan.forwardAccepts === undefined || depth === "tables") return { sysctls: now };
   const begins = beginsToForward(plan, now, "ip") || beginsToForward(plan, now, "ip6");
-  if (depth === "quick" && !begins && open.passages && sameList(open.passages, plan.passages)) return { sysctls: now };
+  if (depth === "quick" && !begins && open.forwardAccepts && sameList(open.forwardAccepts, plan.forwardAccepts))
+    return { sysctls: now };
   const closed = open.closed?.read();
   return { sysctls: now, forwarding: forwardPolicies(open.nft, RULE_MARK), ...(closed && { closed }) };
 }

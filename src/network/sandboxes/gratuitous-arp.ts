@@ -80,7 +80,7 @@ export class GratuitousArp {
         open.aboutToChange();
         // Gratuitous ARP is a request for one's own address. A packet socket would block the event loop when it is
         // closed.
-        open.rtnl.askNeigh(link.index, addresses.ipv4);
+        open.rtnl.solicitNeigh(link.index, addresses.ipv4);
         open.rtnl.delNeigh(link.index, addresses.ipv4);
         open.forget();
       }

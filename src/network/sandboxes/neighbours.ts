@@ -58,7 +58,7 @@ export class Neighbours {
       claims: new IncrementalIndex<Claim>(({ address }) => [address]),
       last: new Map(),
     };
-    const { gone, came } = claims.follow(this.#claims(networkId));
+    const { gone, came } = claims.update(this.#claims(networkId));
     const known: Known = { get: (address) => claims.get(address)?.at(-1)?.mac };
     let outdates = anyway || !compared;
     for (const { address } of [...gone, ...came]) {

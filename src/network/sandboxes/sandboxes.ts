@@ -118,7 +118,7 @@ export class Sandboxes {
       core.store.deleteSandbox(id);
       // After the last process exits, the kernel destroys the namespace and both ends of each veth in the background.
       // Links that remain after a grace period are deleted.
-      using _left = core.letGo(
+      using _left = core.leaveToKernel(
         endpoints.flatMap((endpoint) => this.#outer(endpoint).map((key) => ({ key, name: endpoint.outerName }))),
       );
       try {

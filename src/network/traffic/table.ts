@@ -19,14 +19,14 @@ import {
 
 /** Outbound and inbound connections. */
 export const directions = ["calls", "called"] as const;
-export type Way = (typeof directions)[number];
+export type TrafficDirection = (typeof directions)[number];
 
 /** Connections opened; bytes that the container sent and received on them. */
 export const measures = ["opened", "sent", "received"] as const;
 export type Measure = (typeof measures)[number];
 
 export interface Counted extends Readonly<Record<Measure, number>> {
-  readonly way: Way;
+  readonly way: TrafficDirection;
   /** "" for all peers outside the subnets. */
   readonly peer: string;
 }
@@ -42,7 +42,7 @@ const families = [
 ] as const;
 
 /** The peer's side of the connection's first packet. */
-const sides: Readonly<Record<Way, "saddr" | "daddr">> = { calls: "daddr", called: "saddr" };
+const sides: Readonly<Record<TrafficDirection, "saddr" | "daddr">> = { calls: "daddr", called: "saddr" };
 
 /** `subnets`: the CIDRs of the container's overlay networks. */
 export function trafficTable(subnets: readonly string[]): PlannedTable {
@@ -56,7 +56,7 @@ export function trafficTable(subnets: readonly string[]): PlannedTable {
       : names(family).map((name) => filledSet(name, type, `size ${MAX_PEERS}`, "flags dynamic", "counter")),
   );
   const others = names("far").map(counter);
-  const count = (way: Way, measure: Measure, when: string): string[] =>
+  const count = (way: TrafficDirection, measure: Measure, when: string): string[] =>
     near.flatMap(({ family, subnets: own, loopback }) => {
       const peer = `ct original ${family} ${sides[way]}`;
       const rest = `${when}${peer} != { ${[...own, loopback].join(", ")} } counter name ${nameOf("far", way, measure)}`;
@@ -83,7 +83,7 @@ export function trafficTable(subnets: readonly string[]): PlannedTable {
 
 type Place = (typeof families)[number]["family"] | "far";
 
-const nameOf = (place: Place, way: Way, measure: Measure): string => `${place}-${way}-${measure}`;
+const nameOf = (place: Place, way: TrafficDirection, measure: Measure): string => `${place}-${way}-${measure}`;
 
 const names = (place: Place): string[] =>
   directions.flatMap((way) => measures.map((measure) => nameOf(place, way, measure)));
@@ -103,9 +103,9 @@ interface Listed {
 }
 
 export function countedIn(listing: readonly unknown[]): Counted[] {
-  const found = new Map<string, { way: Way; peer: string } & Record<Measure, number>>();
+  const found = new Map<string, { way: TrafficDirection; peer: string } & Record<Measure, number>>();
   const add = (name: string, peer: string, counter: Counter) => {
-    const [, way, measure] = name.split("-") as [string, Way, Measure];
+    const [, way, measure] = name.split("-") as [string, TrafficDirection, Measure];
     const key = `${way} ${peer}`;
     const entry = found.get(key) ?? { way, peer, opened: 0, sent: 0, received: 0 };
     entry[measure] += measure === "opened" ? counter.packets : counter.bytes;

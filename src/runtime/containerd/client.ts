@@ -23,7 +23,7 @@ const watchdog = { quietMs: 30_000, probeMs: 60_000 };
 export interface Containerd {
   readonly namespace: string;
   /** Free space on the disk that holds content and snapshots. */
-  readonly room: DiskSpace;
+  readonly diskSpace: DiskSpace;
   /** Direct access to blob files; only for a containerd that Skein manages. */
   readonly files: BlobFiles | undefined;
   readonly containers: GrpcClient<typeof Containers>;
@@ -45,7 +45,7 @@ export interface Containerd {
 export function connectContainerd(
   socketPath: string,
   namespace: string,
-  room: DiskSpace,
+  diskSpace: DiskSpace,
   files?: BlobFiles,
 ): Containerd {
   const options = {
@@ -64,11 +64,11 @@ export function connectContainerd(
   const plain: CallOptions = { metadata: { "containerd-namespace": namespace } };
   return {
     namespace,
-    room,
+    diskSpace,
     files,
     containers: channel.client(Containers),
     content: channel.client(Content),
-    writeContent: channel.passing(Content.method.write) as Containerd["writeContent"],
+    writeContent: channel.passthrough(Content.method.write) as Containerd["writeContent"],
     diff: channel.client(Diff),
     events: channel.client(Events),
     images: channel.client(Images),

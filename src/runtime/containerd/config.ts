@@ -1,6 +1,6 @@
 /** Paths, configuration file and environment of the containerd that Skein manages. */
 
-export interface OwnPaths {
+export interface ContainerdPaths {
   /** Images, snapshots, metadata: survives a reboot. */
   readonly root: string;
   /** Bundles of running tasks: gone after a reboot. */
@@ -17,7 +17,7 @@ export interface OwnPaths {
 }
 
 /** The managed containerd's paths below the runtime's `root` and `run`. */
-export function ownPaths(options: { root: string; run: string }): OwnPaths {
+export function containerdPaths(options: { root: string; run: string }): ContainerdPaths {
   return {
     root: `${options.root}/containerd`,
     state: `${options.run}/containerd/state`,
@@ -81,7 +81,7 @@ const quote = (text: string): string => JSON.stringify(text);
  * Renders config.toml, version 2. `temp` also applies to shims, which would otherwise inherit the daemon's TMPDIR and
  * might outlive that directory.
  */
-export function containerdConfig(paths: OwnPaths): string {
+export function containerdConfig(paths: ContainerdPaths): string {
   return `version = 2
 root = ${quote(paths.root)}
 state = ${quote(paths.state)}

@@ -14,7 +14,7 @@ import type { Logger } from "../../base/log.ts";
 import { type ProcessRef, processRef } from "../../base/process/process.ts";
 import { findProgram } from "../oci.ts";
 import { type Containerd, SNAPSHOTTER } from "./client.ts";
-import { containerdConfig, containerdEnvironment, type OwnPaths } from "./config.ts";
+import { containerdConfig, containerdEnvironment, type ContainerdPaths } from "./config.ts";
 import { fileIdentity, installedVersion, Upgrades } from "./upgrades.ts";
 
 /**
@@ -29,7 +29,7 @@ const UPGRADE_WAIT_MS = 60_000;
 const installedBinary = () => fileIdentity(findProgram("containerd"));
 
 export class Supervisor implements AsyncDisposable {
-  #paths: OwnPaths;
+  #paths: ContainerdPaths;
   #client: Containerd;
   #log: Logger;
   #clock: Clock;
@@ -41,7 +41,7 @@ export class Supervisor implements AsyncDisposable {
   /** containerd had died or was upgraded, and responds again. */
   onRestart: (() => void) | undefined;
 
-  constructor(paths: OwnPaths, client: Containerd, log: Logger, clock: Clock = systemClock) {
+  constructor(paths: ContainerdPaths, client: Containerd, log: Logger, clock: Clock = systemClock) {
     this.#paths = paths;
     this.#client = client;
     this.#log = log;
@@ -174,7 +174,7 @@ function logTail(log: string): string {
  * Pids are reused, and other lab hosts run a containerd too, so check that the process uses our configuration file, by
  * any path.
  */
-function isContainerd(pid: number, paths: OwnPaths): boolean {
+function isContainerd(pid: number, paths: ContainerdPaths): boolean {
   if (pid <= 0) return false;
   try {
     const argv = readFileSync(`/proc/${pid}/cmdline`, "utf8").split("\0");
@@ -185,7 +185,7 @@ function isContainerd(pid: number, paths: OwnPaths): boolean {
   }
 }
 
-function running(paths: OwnPaths): ProcessRef | undefined {
+function running(paths: ContainerdPaths): ProcessRef | undefined {
   const pid = Number.parseInt(readFileIfAny(paths.pidFile) ?? "", 10);
   return Number.isInteger(pid) && isContainerd(pid, paths) ? processRef(pid) : undefined;
 }

@@ -35,7 +35,7 @@ export function orFull(error: unknown): unknown {
 }
 
 /** Runs a job that consumes disk space, and aborts it when the reserve is reached. */
-export async function watched<T>(room: DiskSpace, job: (signal: AbortSignal) => Promise<T>): Promise<T> {
+export async function withDiskSpaceGuard<T>(room: DiskSpace, job: (signal: AbortSignal) => Promise<T>): Promise<T> {
   room.check();
   const full = new AbortController();
   const timer = setInterval(() => {

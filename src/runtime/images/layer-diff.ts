@@ -12,7 +12,7 @@ import type { Containerd, Lease } from "../containerd/client.ts";
 import { lookup, sortEntries } from "../rootfs.ts";
 import type { OpenLayer } from "../types.ts";
 import type { Descriptor } from "./content.ts";
-import { watched } from "./disk-space.ts";
+import { withDiskSpaceGuard } from "./disk-space.ts";
 import { type LayerListing, layerTar } from "./layer-tar.ts";
 import { mediaTypes } from "./manifest.ts";
 import { type WrittenBlob, writeBlob } from "./write.ts";
@@ -54,7 +54,7 @@ function compared(
   options: readonly string[],
 ): Promise<WrittenBlob> {
   const trees = { left: merged(lower, options), right: merged([upper, ...lower], options) };
-  return watched(containerd.room, async (signal) => {
+  return withDiskSpaceGuard(containerd.diskSpace, async (signal) => {
     const request = { ...trees, mediaType: mediaTypes.ociLayer, ref: `skein-${hexId()}` };
     const { diff } = await containerd.diff.diff(request, containerd.call({ lease, signal }));
     if (!diff) throw new Error("containerd returned no layer");

@@ -5,7 +5,7 @@ import { hexId } from "../../base/id.ts";
 import { type Containerd, type Lease, SNAPSHOTTER } from "../containerd/client.ts";
 import { commitChain, takeChain } from "./chains.ts";
 import type { Descriptor } from "./content.ts";
-import { watched } from "./disk-space.ts";
+import { withDiskSpaceGuard } from "./disk-space.ts";
 import { chainIds, mediaTypes } from "./manifest.ts";
 import { type Compression, compressionOf } from "./sniff.ts";
 
@@ -68,7 +68,7 @@ async function unpackLayer(
   const key = `extract-${hexId().slice(0, 24)}`;
   const { mounts } = await snapshots.prepare({ snapshotter: SNAPSHOTTER, key, parent }, call);
   try {
-    const { applied } = await watched(containerd.room, (signal) =>
+    const { applied } = await withDiskSpaceGuard(containerd.diskSpace, (signal) =>
       diff
         .apply({ diff: { ...layer, mediaType, size: BigInt(layer.size) }, mounts }, containerd.call({ lease, signal }))
         .catch((error) => Promise.reject(unpackError(error))),

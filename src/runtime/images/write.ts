@@ -82,7 +82,7 @@ async function takeExisting(
 
 /** Reads the source in chunks, passes them to `take`, and verifies the digest. */
 async function digested(
-  { room }: Containerd,
+  { diskSpace }: Containerd,
   source: Source,
   { expected, onBytes, signal }: WriteOptions,
   take: (chunk: Pieces, offset: number) => Promise<void>,
@@ -91,7 +91,7 @@ async function digested(
   let size = 0;
   for await (const chunk of pieces(source, CHUNK_SIZE)) {
     signal?.throwIfAborted();
-    if (size % SPACE_CHECK_BYTES === 0) room.check();
+    if (size % SPACE_CHECK_BYTES === 0) diskSpace.check();
     for (const part of chunk.parts) hash.update(part);
     await take(chunk, size);
     size += chunk.length;

@@ -35,7 +35,7 @@ import { type Exits, exitStatus, isoOf } from "./exits.ts";
 import { ShimLimiter } from "./shim-limiter.ts";
 import { type Shim, shimAt, shims } from "./shims.ts";
 import { SharedMemory } from "./shm.ts";
-import { BEGIN_MS, makeFifos, type Stdio, taskIo } from "./stdio.ts";
+import { START_TIMEOUT_MS, makeFifos, type Stdio, taskIo } from "./stdio.ts";
 import { allowExisting, type StoredContainers } from "./stored.ts";
 
 export interface ContainersOptions {
@@ -156,7 +156,7 @@ export class TaskContainers {
   async #start(spec: ContainerSpec, mounts: SnapshotMount[]): Promise<StartedProcess> {
     const { id } = spec;
     const { tasks } = this.#containerd;
-    const call = this.#containerd.call({ timeoutMs: BEGIN_MS });
+    const call = this.#containerd.call({ timeoutMs: START_TIMEOUT_MS });
     const oci = runtimeNamed(this.#options.ociRuntimes(), spec.ociRuntime ?? "");
     const whole = await withReadOnlyBelow(spec, oci);
     const wanted = await this.#recordFor(whole, this.#shm.open(spec));
@@ -453,9 +453,16 @@ export class TaskContainers {
     return containers.map(({ id }) => {
       const task = byId.get(id);
       const paused = task?.status === Status.PAUSED;
-      const silent = task?.status === Status.UNKNOWN;
+      const unresponsive = task?.status === Status.UNKNOWN;
       const running = paused || task?.status === Status.RUNNING;
-      return { id, running, paused, silent, task: task !== undefined, pid: running ? (task?.pid ?? 0) : 0 };
+      return {
+        id,
+        running,
+        paused,
+        unresponsive,
+        task: task !== undefined,
+        pid: running ? (task?.pid ?? 0) : 0,
+      };
     });
   }
 

@@ -69,7 +69,7 @@ export function unmountRootfs(dir: string): { path: string; reason: string }[] {
   });
 }
 
-export interface LeftExecsOptions {
+export interface OrphanedExecsOptions {
   readonly containerd: Containerd;
   readonly exits: Exits;
   readonly log: Logger;
@@ -79,12 +79,12 @@ export interface LeftExecsOptions {
 }
 
 /** Orphaned execs, which no client waits for. They run to completion, and their output is discarded. */
-export class LeftExecs implements Disposable {
-  readonly #options: LeftExecsOptions;
+export class OrphanedExecs implements Disposable {
+  readonly #options: OrphanedExecsOptions;
   readonly #clock: Clock;
   readonly #abort = new AbortController();
 
-  constructor(options: LeftExecsOptions) {
+  constructor(options: OrphanedExecsOptions) {
     this.#options = options;
     this.#clock = options.clock ?? systemClock;
   }

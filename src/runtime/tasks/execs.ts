@@ -13,9 +13,9 @@ import { execProcess } from "../spec/generate.ts";
 import type { ExecSpec, StartedProcess } from "../types.ts";
 import { processAny } from "./encode.ts";
 import { type Exits, exitStatus } from "./exits.ts";
-import { LeftExecs } from "./crash-cleanup.ts";
+import { OrphanedExecs } from "./crash-cleanup.ts";
 import { restoreNullDevice } from "./null-device.ts";
-import { BEGIN_MS, DRAIN_MS, makeFifos, outputsIn, removeFifos, type Stdio, taskIo } from "./stdio.ts";
+import { START_TIMEOUT_MS, DRAIN_MS, makeFifos, outputsIn, removeFifos, type Stdio, taskIo } from "./stdio.ts";
 import type { StoredContainers } from "./stored.ts";
 
 /**
@@ -46,7 +46,7 @@ export interface ExecsOptions {
 
 export class Execs implements Disposable {
   readonly #options: ExecsOptions;
-  readonly #left: LeftExecs;
+  readonly #left: OrphanedExecs;
   /** The open FIFO ends of execs that are running or not yet drained, with their container ids. */
   readonly #open = new Map<Stdio, string>();
   readonly #starts = new KeyedSemaphore(MAX_CONCURRENT_STARTS);
@@ -55,7 +55,7 @@ export class Execs implements Disposable {
     this.#options = options;
     const { containerd, exits, log } = options;
     const open = (id: string, execId: string, dir: string) => taskIo(containerd, id, execId, outputsIn(dir));
-    this.#left = new LeftExecs({ containerd, exits, log, open });
+    this.#left = new OrphanedExecs({ containerd, exits, log, open });
     // An earlier daemon may have exited during an exec's start.
     restoreNullDevice();
   }
@@ -67,7 +67,7 @@ export class Execs implements Disposable {
 
   /** Runs `job` while no exec of the container is starting. */
   between(id: string, job: () => Promise<unknown>): Promise<unknown> {
-    return this.#starts.alone(id, job);
+    return this.#starts.runExclusive(id, job);
   }
 
   async #start(id: string, spec: ExecSpec): Promise<StartedProcess> {
@@ -85,8 +85,8 @@ export class Execs implements Disposable {
     const call = (timeoutMs: number) => containerd.call({ timeoutMs });
     const discard = () => tasks.deleteProcess(command, call(DELETE_TIMEOUT_MS)).catch(() => {});
     try {
-      await tasks.exec({ ...command, ...fifos, terminal: spec.tty, spec: processAny(process) }, call(BEGIN_MS));
-      const { pid } = await tasks.start(command, call(BEGIN_MS)).finally(restoreNullDevice);
+      await tasks.exec({ ...command, ...fifos, terminal: spec.tty, spec: processAny(process) }, call(START_TIMEOUT_MS));
+      const { pid } = await tasks.start(command, call(START_TIMEOUT_MS)).finally(restoreNullDevice);
       exits.started(id, execId, pid);
       adjustOomScore(pid, process.oomScoreAdj);
       this.#open.set(io, id);

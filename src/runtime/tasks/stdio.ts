@@ -19,7 +19,7 @@ import { mkfifo } from "../libc.ts";
 import type { OutputChunk, ProcessIo } from "../types.ts";
 
 /** Timeout for containerd and the shim to start a process. The deadline also unblocks a stuck shim. */
-export const BEGIN_MS = 120_000;
+export const START_TIMEOUT_MS = 120_000;
 /** How long an exited exec's output is read while its children hold the pipes open. Later output is dropped. */
 export const DRAIN_MS = 2_000;
 /** The interval of checking an exited process's pipes. */

@@ -95,12 +95,12 @@ export function startLeaderServices(options: LeaderServicesOptions): LeaderServi
     managerId: nodeId,
     managerHost: splitAddress(addr).host,
     isSilent: options.isSilent,
-    knock: probeTcp,
+    probe: probeTcp,
   });
   const broker = new LogBroker(store, authority, clock);
   const tunnels = new NodeTunnelBroker(authority, clock);
   const stopWatching = store.onCommit((changes) => {
-    for (const lost of changes.map(lostBy)) if (lost !== undefined) tunnels.hangUp(lost);
+    for (const lost of changes.map(lostBy)) if (lost !== undefined) tunnels.disconnect(lost);
   });
   // Created in the order of a task's life cycle, which is the order in which simultaneous ticks run.
   const orchestrator = new Orchestrator(store, clusterId, clock, log);

@@ -142,7 +142,7 @@ class HostManager implements Manager {
     this.#dataKeys = new DataKeys({
       keys: credentials.dataKeys,
       save: (dataKeys) => writeCredentials(options.stateDir, { dataKeys }),
-      ask: (id, signal) => this.#requestKey(id, signal),
+      request: (id, signal) => this.#requestKey(id, signal),
     });
     this.#failed.promise.catch(() => {});
     const closing = this.#closing.signal;
@@ -290,8 +290,8 @@ class HostManager implements Manager {
     const leader = () => (this.#open?.standing.leading ? undefined : this.#link.get());
     const resignation: LeaveOptions = {
       clock: this.#options.clock,
-      handOver: () => this.#leadership.handOver(),
-      ask: (timeoutMs) => leader()?.channel.client(Managers).leave({}, { signal, timeoutMs }),
+      handOver: () => this.#leadership.transfer(),
+      requestRemoval: (timeoutMs) => leader()?.channel.client(Managers).leave({}, { signal, timeoutMs }),
       isRemoved: () => this.#removed,
       pause: () => this.#leaderPoll.next(),
     };
@@ -309,7 +309,7 @@ class HostManager implements Manager {
   close(): Promise<void> {
     this.#closed ??= (async () => {
       this.#closing.abort(unavailable("the manager is stopping"));
-      if (this.#leadership.leaderServices) await this.#leadership.handOver().catch(() => {});
+      if (this.#leadership.leaderServices) await this.#leadership.transfer().catch(() => {});
       this.#leadership.end();
       this.#link.forget("the manager is stopping");
       await this.#undo.disposeAsync();
@@ -502,7 +502,7 @@ class HostManager implements Manager {
     return new DataKeyRotation({
       ...{ keys: this.#dataKeys, backend, members: this.#members, nodeId: this.nodeId },
       client: () => this.#storeClient(),
-      bring: (node, key) => {
+      sendKey: (node, key) => {
         const addr = store.view.get("node", node)?.managerStatus?.addr ?? this.#addressBook.addrOf(node) ?? "";
         return pushKey((to) => nodeConnection(to, this.#credentials), addr, key, this.#log);
       },

@@ -156,7 +156,7 @@ export class StoreMember {
     const etcd = this.#etcd;
     if (!etcd || !this.#client) return;
     etcd.setCertificates(credentials);
-    etcd.followRoots(etcd.believes(credentials.certPem) ? turn * RESTART_STAGGER_MS : 0);
+    etcd.followRoots(etcd.trusts(credentials.certPem) ? turn * RESTART_STAGGER_MS : 0);
     if (this.#clientAs && sameCredentials(this.#clientAs, credentials)) return;
     this.#connect(credentials);
   }

@@ -180,7 +180,7 @@ export class SwarmMember implements AsyncDisposable {
    * Notifies the managers that this node is leaving, so that they need not wait for a timeout. Docker's managers do not
    * implement the call.
    */
-  async sayGoodbye(timeoutMs: number): Promise<void> {
+  async notifyLeaving(timeoutMs: number): Promise<void> {
     const channel = this.#connect();
     try {
       await channel.client(Managers).leave({ node: true }, { timeoutMs });

@@ -103,7 +103,7 @@ export class Membership {
     const certPem = await signOwnCertificate(this.#options);
     if (certPem === undefined) return;
     const { notAfter } = validityOf(certPem);
-    this.keep({ ...state, selfSigned: { at: clock.now(), notAfter } });
+    this.persist({ ...state, selfSigned: { at: clock.now(), notAfter } });
     identity.extendCertificate(certPem);
     log.warn("this manager's certificate had expired; it signed a new one with the swarm's root key", {
       until: new Date(notAfter).toISOString(),
@@ -174,7 +174,7 @@ export class Membership {
     if (!before) return false;
     const next = await this.address.follow(before, nodeId);
     const { manager, remotes } = this.state ?? before;
-    if (next !== before) this.keep({ ...next, manager, remotes });
+    if (next !== before) this.persist({ ...next, manager, remotes });
     // A cloned manager that started before its network did has not yet been able to look for the original.
     const lost = parseHostPort(next.advertiseAddr);
     const isGone = manager && this.address.gone.includes(lost.host);
@@ -193,7 +193,7 @@ export class Membership {
     const { message } = messages.duplicate(reason);
     log.error(message);
     this.#stopWatching();
-    this.keep({ ...state, duplicate: reason });
+    this.persist({ ...state, duplicate: reason });
     if (member) {
       await limited(clock, LEAVE_MS, member.agent.removeTasks(), () => log.warn("timed out removing tasks"));
       await member.close();
@@ -316,7 +316,7 @@ export class Membership {
   /** Persists a promotion or demotion. */
   #onRole(member: SwarmMember, manager: Manager | undefined): void {
     if (this.phase.kind !== "member" || this.phase.member !== member || !this.state) return;
-    this.keep({ ...this.state, manager: manager !== undefined });
+    this.persist({ ...this.state, manager: manager !== undefined });
     this.#watchManager(member, manager);
     this.#changes.emit(this.local());
   }
@@ -327,12 +327,12 @@ export class Membership {
 
   #onMemberChange(member: SwarmMember): void {
     if (this.phase.kind !== "member" || this.phase.member !== member || !this.state) return;
-    this.keep({ ...this.state, remotes: member.remotes.peers() });
+    this.persist({ ...this.state, remotes: member.remotes.peers() });
     this.#changes.emit(this.local());
   }
 
   /** Persists the state. A full disk must not close the session, so a failed write is retried with the next change. */
-  keep(state: StoredNode): void {
+  persist(state: StoredNode): void {
     this.state = state;
     try {
       writeState(this.#options.stateDir, state);

@@ -167,7 +167,7 @@ class HostNode implements SwarmNode {
     await membership.stop();
     await membership.followAddress(identity);
     const state = followRole(stateDir, stateOfRejoin(membership.state, requested, membership.address.gone), identity);
-    membership.keep(state);
+    membership.persist(state);
     await membership.resume(identity, state);
     const phase = membership.phase;
     if (phase.kind !== "member") throw unavailable(this.local().error);
@@ -211,7 +211,7 @@ class HostNode implements SwarmNode {
           .catch((error) => log.warn("failed to leave the etcd cluster; leaving the swarm anyway", { error }));
         await limited(clock, LEAVE_MS, phase.member.agent.removeTasks(), () => log.warn("timed out removing tasks"));
         await phase.member
-          .sayGoodbye(GOODBYE_MS)
+          .notifyLeaving(GOODBYE_MS)
           .catch((error) => log.debug("failed to notify the managers of leaving", { error }));
       }
       await membership.abandon();
@@ -224,7 +224,7 @@ class HostNode implements SwarmNode {
     const { member } = this.#membership.phase;
     await member.agent.stopTasks();
     await member
-      .sayGoodbye(GOODBYE_MS)
+      .notifyLeaving(GOODBYE_MS)
       .catch((error) => this.#options.log.debug("failed to notify the managers of the shutdown", { error }));
   }
 

@@ -28,7 +28,7 @@ export interface DataKeysOptions {
   /** Replaces the keys on disk. Throws on failure. */
   readonly save: (keys: readonly DataKey[]) => void;
   /** Requests keys from the other managers until one has this id. Rejects if no manager could have it. */
-  readonly ask?: (id: string, signal: AbortSignal) => Promise<readonly DataKey[]>;
+  readonly request?: (id: string, signal: AbortSignal) => Promise<readonly DataKey[]>;
 }
 
 export class DataKeys {
@@ -104,9 +104,9 @@ export class DataKeys {
   /** Requests this key from the other managers unless it is known. */
   async fetch(id: string, signal: AbortSignal): Promise<void> {
     if (this.#known.has(id)) return;
-    const { ask } = this.#options;
-    if (!ask) throw unavailable("the swarm store is encrypted, and its data key is missing");
-    this.add(await ask(id, signal));
+    const { request } = this.#options;
+    if (!request) throw unavailable("the swarm store is encrypted, and its data key is missing");
+    this.add(await request(id, signal));
   }
 
   /** The id of the key that this value needs, if that key is missing. */
@@ -115,7 +115,7 @@ export class DataKeys {
     return id === undefined || this.#known.has(id) ? undefined : id;
   }
 
-  seal(plain: Uint8Array, context: string): Uint8Array {
+  encrypt(plain: Uint8Array, context: string): Uint8Array {
     if (this.#ring) {
       const { current } = this.#ring;
       return encryptWithKeyId(current, this.#cipher(current), plain, context);
@@ -125,7 +125,7 @@ export class DataKeys {
   }
 
   /** Returns a function that decrypts the value. It captures the key, which may be deleted before it is called. */
-  opener(value: Uint8Array, context: string): () => Uint8Array {
+  decryptor(value: Uint8Array, context: string): () => Uint8Array {
     const id = keyIdOf(value);
     if (id !== undefined) {
       const known = this.#known.get(id);

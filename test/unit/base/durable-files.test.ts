@@ -48,7 +48,7 @@ test("pending writes do not recreate a removed file", async (t) => {
     const begun = files.write(path, "begun");
     await disk.isOver(begun);
     const waits = files.write(path, "waits");
-    files.giveUp(path);
+    files.cancel(path);
     removeTree(what === "file" ? path : join(dir, "below"));
     await Promise.all([begun, waits, disk.flush()]);
     assert.deepEqual(readdirSync(dir, { recursive: true }).sort(), what === "file" ? ["below", "record"] : ["record"]);

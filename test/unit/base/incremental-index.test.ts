@@ -24,7 +24,7 @@ test("incremental updates match a rebuilt index, and unchanged groups keep their
         list.splice(below(2) === 0 ? list.length : below(list.length + 1), 0, entry);
       }
       if (below(10) === 0) list.reverse();
-      const { gone, came } = grouped.follow(list);
+      const { gone, came } = grouped.update(list);
       assert.ok(sameList([...before.filter((entry) => !gone.includes(entry)), ...came], list), `seed ${seed}`);
       for (const [n, key] of KEYS.entries()) {
         const wanted = list.filter(({ keys }) => keys.includes(key));
@@ -40,9 +40,9 @@ test("keys are not recomputed for unchanged entries", () => {
   const asked: number[] = [];
   const grouped = new IncrementalIndex<number>((n) => [String(asked.push(n) && n % 10)]);
   const list = Array.from({ length: 1_000 }, (_, n) => n);
-  grouped.follow(list);
+  grouped.update(list);
   asked.length = 0;
-  grouped.follow([...list.filter((n) => n !== 3 && n !== 500), 1_000]);
+  grouped.update([...list.filter((n) => n !== 3 && n !== 500), 1_000]);
   assert.deepEqual(asked, [3, 500, 1_000]);
   assert.deepEqual(changesBetween([1, 2, 3], [1, 9, 2, 3]), { gone: [2, 3], came: [9, 2, 3] });
 });

@@ -50,7 +50,7 @@ test("a process that exits is restarted until the supervisor stops", async () =>
 
 test("a process is not restarted if the owner declines", async () => {
   let asked = 0;
-  await using one = supervise(["sleep", "0.05"], { worthwhile: () => ++asked === 0 });
+  await using one = supervise(["sleep", "0.05"], { shouldRestart: () => ++asked === 0 });
   await one.daemon.start();
   await until("its exit is detected", () => asked === 1);
   await sleep(systemClock, 300);

@@ -21,7 +21,7 @@ function found(text: string, ignored: readonly string[] = []): string[] {
   );
   const ignores = (path: string) => ignored.includes(path);
   const all = checkDockerfile({
-    ...{ parsed, text, globals, defaults: globals, grounds, ignores },
+    ...{ parsed, text, globals, defaults: globals, stageBases: grounds, ignores },
     given: () => undefined,
   });
   return all.map(({ rule, first, detail }) => `${rule} ${first} ${detail}`);
@@ -99,13 +99,13 @@ test("the checks report the same findings and messages as BuildKit", () => {
 
 test("checks are selected by name, and experimental ones only run on request", () => {
   const all = readCheckOptions("");
-  assert.equal(all.wanted("StageNameCasing"), true);
-  assert.equal(all.wanted("CopyIgnoredFile"), false);
+  assert.equal(all.isEnabled("StageNameCasing"), true);
+  assert.equal(all.isEnabled("CopyIgnoredFile"), false);
   const some = readCheckOptions("skip=StageNameCasing, Foo;experimental=CopyIgnoredFile;error=true");
-  assert.equal(some.wanted("StageNameCasing"), false);
-  assert.equal(some.wanted("CopyIgnoredFile"), true);
+  assert.equal(some.isEnabled("StageNameCasing"), false);
+  assert.equal(some.isEnabled("CopyIgnoredFile"), true);
   assert.equal(some.fail, true);
-  assert.equal(readCheckOptions("skip=all").wanted("UndefinedVar"), false);
+  assert.equal(readCheckOptions("skip=all").isEnabled("UndefinedVar"), false);
   assert.throws(() => readCheckOptions("foo=Foo"), /failed to parse check options: invalid check option "foo"/);
   assert.match(addressOf("JSONArgsRecommended"), /\/json-args-recommended\/$/);
 });

@@ -26,7 +26,7 @@ test("interleaved files of all sizes arrive intact, even if the sender reuses it
     for (let at = 0; at < size; at++) bytes[at] = (at * 31 + id) % 251;
     return bytes;
   });
-  for (const [id, { length }] of contents.entries()) assert.ok(mirror.told(file(`${id}`, length), id));
+  for (const [id, { length }] of contents.entries()) assert.ok(mirror.onStat(file(`${id}`, length), id));
   const lent = Buffer.alloc(1_500_000);
   const rest = contents.map((bytes, id) => ({ id, bytes }));
   for (let turn = 0; rest.some(({ bytes }) => bytes.length > 0); turn++) {
@@ -54,11 +54,11 @@ for (const [what, end] of [
     using made = scratch();
     const large = Buffer.alloc(5_000_000, "x");
     const first = new ContextCopy(made.dir, () => {});
-    first.told(file("large", large.length), 0);
+    first.onStat(file("large", large.length), 0);
     await first.data(0, large);
     await end(first);
     const next = new ContextCopy(made.dir, () => {});
-    next.told(file("large", large.length), 0);
+    next.onStat(file("large", large.length), 0);
     await next.data(0, large);
     await next.end(0);
     next.finish();
@@ -69,8 +69,8 @@ for (const [what, end] of [
 test("non-UTF-8 names are transferred, and removed when the client deletes them", () => {
   using made = scratch();
   const first = new ContextCopy(made.dir, () => {});
-  first.told({ ...file("\xe9", 0), kind: "directory", mode: 0o755 }, 0);
-  first.told({ ...file("\xff", 0), kind: "fifo" }, 1);
+  first.onStat({ ...file("\xe9", 0), kind: "directory", mode: 0o755 }, 0);
+  first.onStat({ ...file("\xff", 0), kind: "fifo" }, 1);
   first.finish();
   assert.deepEqual(readdirSync(first.files, "latin1").sort(), ["\xe9", "\xff"]);
   new ContextCopy(made.dir, () => {}).finish();

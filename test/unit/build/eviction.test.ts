@@ -1,7 +1,7 @@
 /** Eviction from the build cache. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { choose, defaultEviction } from "../../../src/build/cache/eviction.ts";
+import { selectForEviction, defaultEviction } from "../../../src/build/cache/eviction.ts";
 import type { CacheRecord, PruneOptions } from "../../../src/build/types.ts";
 
 const HOUR = 3_600_000;
@@ -16,7 +16,7 @@ const record = (id: string, more: Partial<CacheRecord> = {}): CacheRecord => ({
 const records = ["1", "2", "3", "4"].map((id) => record(id));
 
 const chosen = (options: Partial<PruneOptions>, free = 1000, of: readonly CacheRecord[] = records): string =>
-  choose(of, { all: false, filters: new Map(), ...options }, { now, free })
+  selectForEviction(of, { all: false, filters: new Map(), ...options }, { now, free })
     .map(({ id }) => id)
     .join("");
 

@@ -24,7 +24,7 @@ const subrequest = {
     ],
   },
   request: {} as BuildRequest,
-  tell: () => {},
+  emit: () => {},
   source: () => ({ name: "Dockerfile", text }),
 };
 const at = (...lines: number[]) => ({ ranges: lines.map((line) => ({ start: { line }, end: { line } })) });

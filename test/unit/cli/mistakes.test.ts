@@ -7,7 +7,7 @@ import { createServer } from "node:http";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
-import { whatNext } from "../../../src/lab/demo.ts";
+import { suggestedCommands } from "../../../src/lab/demo.ts";
 import { labSpec } from "../../../src/lab/spec.ts";
 
 const dir = mkdtempSync(join(tmpdir(), "skein-mistakes-"));
@@ -100,7 +100,7 @@ for (const [mistake, program, args, expected] of cases) {
 test("every command suggested after start --name refers to that lab", () => {
   const spec = labSpec({ name: "demo", subnet: "10.99.0.0/24" });
   const state = { name: "demo", subnet: spec.subnet, hosts: [], engines: {}, mirror: "", complete: true, running: {} };
-  const commands = whatNext({ spec, state })
+  const commands = suggestedCommands({ spec, state })
     .split("\n")
     .filter((line) => line.startsWith("  "));
   assert.ok(commands.length > 5);

@@ -345,12 +345,12 @@ test("password hashing with scrypt enforces its limits", async () => {
   await assert.rejects(hashPassword("short"), /at least 12/);
   const check = new PasswordCheck();
   assert.match(await hashPassword(password), /^\$scrypt\$ln=16,r=8,p=2\$/);
-  assert.ok(await check.fits(password, hash, ""));
-  assert.ok(!(await check.fits(`${password} `, hash, "")));
-  assert.ok(!(await check.fits(password, undefined, hash)));
+  assert.ok(await check.verify(password, hash, ""));
+  assert.ok(!(await check.verify(`${password} `, hash, "")));
+  assert.ok(!(await check.verify(password, undefined, hash)));
   assert.equal(parseHash(hash.replace("ln=14", "ln=30")), undefined, "a hash cannot demand unbounded memory");
   assert.equal(parseHash(hash.replace("ln=14", "ln=1")), undefined);
-  const many = await Promise.allSettled(Array.from({ length: 20 }, () => check.fits("x", undefined, hash)));
+  const many = await Promise.allSettled(Array.from({ length: 20 }, () => check.verify("x", undefined, hash)));
   assert.ok(
     many.some(({ status }) => status === "rejected"),
     "the queue is bounded",

@@ -52,7 +52,7 @@ test("each key of Docker's daemon.json is applied, or refused with a reason", ()
     .split(/\s+/)
     .filter((key) => !known.has(key));
   assert.deepEqual(missing, []);
-  for (const { name, alias, kind, taken, why } of fixedSettings) {
+  for (const { name, alias, kind, accepted: taken, why } of fixedSettings) {
     assert.ok(why.length > 10, name);
     for (const key of [name, ...(alias ? [alias] : [])]) {
       const wrong = { switch: taken[0] !== "true", number: 7, text: "x", list: ["x"], map: { x: "y" }, size: "1" }[
@@ -262,7 +262,7 @@ function tables(): [string, string] {
       : `\`${(kind === "list" || kind === "map") && alias ? alias : name}\`: ${json[kind]}${reloads ? " ↻" : ""}`;
     return `| ${flag}${given ? ` ${given}` : ""} | ${key} | ${fallback ?? ""} | ${help} |`;
   });
-  const fixed = fixedSettings.map(({ name, alias, kind, taken, why }) => {
+  const fixed = fixedSettings.map(({ name, alias, kind, accepted: taken, why }) => {
     const words = taken.map((text) => (text === "*" ? "any" : text === "" ? "empty" : `\`${text}\``)).join(", ");
     return `| \`${kind === "list" || kind === "map" ? (alias ?? name) : name}\` | ${words || "none"} | ${why} |`;
   });

@@ -33,7 +33,7 @@ test("systemd is notified of readiness, status and timeout extensions; children 
       supervisor.ready();
       assert.match(heard(), /^READY=1$/m);
       {
-        using _ = supervisor.patience();
+        using _ = supervisor.extendTimeout();
         assert.match(heard(), /^EXTEND_TIMEOUT_USEC=\d{7,}$/);
       }
       supervisor.stopping();

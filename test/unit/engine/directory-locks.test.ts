@@ -11,7 +11,7 @@ import { join } from "node:path";
 import { test } from "node:test";
 import { claim } from "../../../src/daemon/directory-locks.ts";
 import { configOf, runtimeDirectories } from "../../../src/daemon/previous-runtime.ts";
-import { containerdConfig, ownPaths } from "../../../src/runtime/containerd/config.ts";
+import { containerdConfig, containerdPaths } from "../../../src/runtime/containerd/config.ts";
 
 function places() {
   const dir = mkdtempSync(join(tmpdir(), "skein-claim-"));
@@ -70,7 +70,7 @@ test("processes that outlived a daemon can only be adopted with the same directo
 }, async () => {
   using at = places();
   const { dataRoot, runDir, other } = at;
-  const paths = ownPaths(runtimeDirectories({ dataRoot, runDir }));
+  const paths = containerdPaths(runtimeDirectories({ dataRoot, runDir }));
   for (const dir of [paths.root, `${runDir}/containerd/containerd`]) mkdirSync(dir, { recursive: true });
   writeFileSync(paths.config, containerdConfig(paths));
   const args = ["-e", "setInterval(() => {}, 1000); console.log(1)", "--", "--config", paths.config];

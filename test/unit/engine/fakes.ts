@@ -182,7 +182,7 @@ export class FakeRuntime implements Runtime {
     [...this.specs.keys()].map((id) => {
       const there = this.processes.has(id);
       const silent = this.silent.has(id);
-      return { id, running: there && !silent, paused: this.paused.has(id), silent, task: there, pid: 1 };
+      return { id, running: there && !silent, paused: this.paused.has(id), unresponsive: silent, task: there, pid: 1 };
     });
   madeFrom: Runtime["madeFrom"] = async () => [];
   async end(id: string): Promise<void> {
@@ -398,7 +398,7 @@ export const fakeBuildkit: Buildkit = {
   serve: (socket) => void socket.destroy(),
   session: async (socket) => void socket.destroy(),
   checkSession: () => {},
-  sessionAnswered: async () => {},
+  waitForSession: async () => {},
   [Symbol.dispose]() {},
 };
 

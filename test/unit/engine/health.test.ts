@@ -15,7 +15,7 @@ test("a probe that overlaps a pause does not count; the next one does", async ()
     StartPeriod: 0,
   } as HealthMonitorOptions["check"];
   let thaws = 0;
-  const probe: HealthMonitorOptions["probe"] = (_, { began }) => new Promise(() => began(() => true));
+  const probe: HealthMonitorOptions["probe"] = (_, { onStart: began }) => new Promise(() => began(() => true));
   const monitor = new HealthMonitor({ containerId: "c", check, clock, probe, thaws: () => thaws, onChange: () => {} });
   await clock.advanceAsync(1_500);
   thaws++;
@@ -40,7 +40,7 @@ test("a probe's timeout excludes its startup and a late exit event", async () =>
   const outcome = async (times: { begins: number; runs: number; reportedAfter: number }) => {
     const clock = new VirtualClock();
     const check = { Interval: 100 * SECOND_NS, Timeout: SECOND_NS, StartPeriod: 0 } as HealthMonitorOptions["check"];
-    const probe: HealthMonitorOptions["probe"] = async (_, { began }) => {
+    const probe: HealthMonitorOptions["probe"] = async (_, { onStart: began }) => {
       await sleep(clock, times.begins);
       const end = clock.steady() + times.runs;
       began(() => clock.steady() < end);

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import {
-  closeRule,
+  deleteForwardRule,
   type ForwardPolicy,
   forwardPolicies,
   forwardRuleChanges,
@@ -19,7 +19,7 @@ test("a DROP policy gets two rules per device after the operator's rules, and an
   using nft = openNft(ns);
   const bring = (...devices: string[]) => {
     const { add, remove } = forwardRuleChanges(forwardPolicies(nft, "ours"), devices);
-    for (const one of remove) nft.run(closeRule(one));
+    for (const one of remove) nft.run(deleteForwardRule(one));
     for (const one of add) nft.run(forwardAcceptRule(one, "ours"));
     return add.length + remove.length;
   };
@@ -59,8 +59,8 @@ test("a DROP policy gets two rules per device after the operator's rules, and an
 
 test("IPv4 and IPv6 are handled separately", () => {
   const policies: ForwardPolicy[] = [
-    { family: "ip", drops: false, passages: [] },
-    { family: "ip6", drops: true, passages: [{ family: "ip6", direction: "oifname", device: "b0", handle: 7 }] },
+    { family: "ip", drops: false, acceptRules: [] },
+    { family: "ip6", drops: true, acceptRules: [{ family: "ip6", direction: "oifname", device: "b0", handle: 7 }] },
   ];
   assert.deepEqual(forwardRuleChanges(policies, ["b0"]), {
     add: [{ family: "ip6", direction: "iifname", device: "b0" }],

@@ -292,7 +292,7 @@ test("filtering routes by subnets returns exactly those that overlap", () => {
     const expected = all.filter(({ dst, family }) =>
       subnets.map(subnetOf).some((one) => (dst === "default" ? one.family === family : overlaps(one, subnetOf(dst)))),
     );
-    assert.deepEqual(new Set(ours(rtnl.routesMeeting(subnets))), new Set(expected), subnets.join(" "));
+    assert.deepEqual(new Set(ours(rtnl.routesOverlapping(subnets))), new Set(expected), subnets.join(" "));
   }
 });
 

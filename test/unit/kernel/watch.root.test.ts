@@ -16,11 +16,11 @@ test("the stamp changes only with transactions and device changes", () => {
   using nft = openNft(ns);
   using rtnl = openRtnl(ns);
   const first = watch.stamp();
-  assert.deepEqual(watch.look(), { routing: false, tables: false, links: new Set() });
+  assert.deepEqual(watch.poll(), { routing: false, tables: false, links: new Set() });
   assert.equal(watch.stamp(), first);
   nft.run("add table ip t");
   assert.equal(watch.stamp(), first + 1);
-  assert.deepEqual(watch.look(), { routing: false, tables: true, links: new Set() });
+  assert.deepEqual(watch.poll(), { routing: false, tables: true, links: new Set() });
   rtnl.addLink({ kind: "veth", name: "a", up: false, peer: { name: "b", up: false } });
   watch.forget();
   assert.equal(watch.stamp(), first + 2);

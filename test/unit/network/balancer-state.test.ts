@@ -129,14 +129,14 @@ test("mesh: draining tasks serve no port, but keep it; an update with two sets o
 test("mesh: the host forwards to ingress_sbox, which forwards to tasks; entry nodes are sorted", () => {
   const w = world([ingress, gwbridge], [door]);
   const ports = meshPorts([task(11, "")], doors, true);
-  assert.deepEqual(meshHost({ ...w, legless: true }, ports), {
+  assert.deepEqual(meshHost({ ...w, withoutIngressVeth: true }, ports), {
     bridge: "docker_gwbridge",
     bridgeSubnet: "172.18.0.0/16",
     sandbox: "172.18.0.2",
     ingressSubnet: "10.0.0.0/24",
     ports: [{ protocol: "tcp", publishedPort: 8080 }],
   });
-  assert.equal(meshHost({ ...w, legless: true }, []), undefined, "nothing published, nothing there");
+  assert.equal(meshHost({ ...w, withoutIngressVeth: true }, []), undefined, "nothing published, nothing there");
   assert.deepEqual(meshHost(w, [])?.leg?.ports, [], "the table stays for connections through the ingress veth");
   assert.equal(meshHost(world([ingress, gwbridge], []), ports), undefined, "no ingress_sbox yet");
   const { ports: _, ...devices } = meshSandbox(w, ports) ?? { ports: [] };

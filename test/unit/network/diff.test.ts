@@ -263,13 +263,17 @@ test("a rule that other programs would delete is recreated as a kernel rule", ()
 });
 
 test("the FORWARD policy is set to drop before forwarding starts, reverted on request, and otherwise left alone", () => {
-  const plan = { ...emptyPlan("host", "", "shared"), passages: ["docker0"], sysctls: { "net.ipv4.ip_forward": "1" } };
+  const plan = {
+    ...emptyPlan("host", "", "shared"),
+    forwardAccepts: ["docker0"],
+    sysctls: { "net.ipv4.ip_forward": "1" },
+  };
   const found = (forwardPolicy: "drop" | "accept", now: string, partial: Partial<Actual>) =>
     diff(
       { ...plan, forwardPolicy },
       { ...nothing, sysctls: { "net.ipv4.ip_forward": now }, forwarding: [], ...partial },
     ).map(describe);
-  const chain = (drops: boolean) => [{ family: "ip", drops, passages: [] }] as const;
+  const chain = (drops: boolean) => [{ family: "ip", drops, acceptRules: [] }] as const;
   const passages = ["iifname", "oifname"].map((way) => `add rule for ${way} docker0 in ip filter FORWARD`);
   const close = "set table ip filter FORWARD policy to drop";
   assert.deepEqual(found("drop", "0", {}), [close, "set sysctl net.ipv4.ip_forward = 1 (was 0)", ...passages]);

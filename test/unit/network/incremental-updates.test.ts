@@ -102,7 +102,7 @@ test("after any changes, DNS, load balancers and the FDB equal a computation fro
 
       const what = `seed ${seed}, turn ${turn}`;
       const now = participants();
-      const expected = tables.heard().flatMap(({ endpointId, peer, participant }) => {
+      const expected = tables.remoteRecords().flatMap(({ endpointId, peer, participant }) => {
         if (!peer || !participant || suspended.has(participant.owner)) return [];
         return [`${endpointId} ${participant.name} ${participant.draining} ${ours.has(participant.owner)}`];
       });

@@ -6,7 +6,7 @@ import { openNft } from "../../../src/kernel/netfilter/nft.ts";
 import type { Nft } from "../../../src/kernel/types.ts";
 import type { VipService } from "../../../src/network/balancer/types.ts";
 import { vipTable } from "../../../src/network/balancer/vip.ts";
-import { apart } from "../../../src/network/datapath/vips.ts";
+import { withUniqueIds } from "../../../src/network/datapath/vips.ts";
 import {
   baseChain,
   chain,
@@ -65,7 +65,7 @@ test("from any set of services to any other, including reused addresses", () => 
       const vip = `10.0.1.${pick(5)}`;
       vips.set(vip, { id: `s${pick(3)}`, vip, backends: some(3).map((one) => `10.0.1.${100 + one}`) });
     }
-    return vipTable(apart([...vips.values()]));
+    return vipTable(withUniqueIds([...vips.values()]));
   });
 });
 

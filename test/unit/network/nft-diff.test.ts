@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { vipTable } from "../../../src/network/balancer/vip.ts";
-import { apart } from "../../../src/network/datapath/vips.ts";
+import { withUniqueIds } from "../../../src/network/datapath/vips.ts";
 import { diffNftTables } from "../../../src/network/plan/nft-diff.ts";
 import {
   baseChain,
@@ -84,7 +84,7 @@ test("a changed set type or hook requires replacing the table", () => {
 });
 
 test("a service that gets another address keeps the former one for those who still use it", () => {
-  const services = apart([
+  const services = withUniqueIds([
     { id: "a.net", vip: "10.0.1.9", backends: ["10.0.1.4"] },
     { id: "a.net", vip: "10.0.1.2", backends: [] },
   ]);

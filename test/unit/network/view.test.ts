@@ -91,7 +91,7 @@ test("a remote endpoint shows its announcer, whether it is used, and the kernel'
   hear(tables, 3, "192.0.2.2", { ipv4: "10.0.1.7/24" });
   tables.markStale("overlay_peer_table", "e6", "node-192.0.2.3", 1);
   const plan = planOverlay(w, overlay, tables.peers());
-  const looks = remoteEndpoints(tables.heard(), overlay, w, plan, kernel, {
+  const looks = remoteEndpoints(tables.remoteRecords(), overlay, w, plan, kernel, {
     stateOf: (node) => (node.endsWith(".4") ? "unknown" : "alive"),
     isSuspended: (node) => node === "node-192.0.2.2",
   });
@@ -116,7 +116,7 @@ test("no kernel state is reported if the namespace was not dumped", () => {
   const tables = new NetworkTables();
   hear(tables, 5, "192.0.2.2");
   const plan = planOverlay(w, overlay, tables.peers());
-  const [one] = remoteEndpoints(tables.heard(), overlay, w, plan, undefined, {
+  const [one] = remoteEndpoints(tables.remoteRecords(), overlay, w, plan, undefined, {
     stateOf: () => "alive",
     isSuspended: () => false,
   });

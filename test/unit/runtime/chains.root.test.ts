@@ -5,7 +5,7 @@ import { PassThrough, Readable } from "node:stream";
 import { test } from "node:test";
 import { nullLogger } from "../../../src/base/log.ts";
 import { type Containerd, connectContainerd, releaseLease, openLease } from "../../../src/runtime/containerd/client.ts";
-import { ownPaths } from "../../../src/runtime/containerd/config.ts";
+import { containerdPaths } from "../../../src/runtime/containerd/config.ts";
 import { hasChain, leaseChain } from "../../../src/runtime/images/chains.ts";
 import { diskSpaceAt } from "../../../src/runtime/images/disk-space.ts";
 import { ContainerdImages } from "../../../src/runtime/images/store.ts";
@@ -14,7 +14,7 @@ import { bench, busyboxTar } from "./support.ts";
 
 test("layers that are collected between the check and the lease are recreated", async (t) => {
   await using b = await bench();
-  const paths = ownPaths({ root: `${b.dir}/root`, run: `${b.dir}/run` });
+  const paths = containerdPaths({ root: `${b.dir}/root`, run: `${b.dir}/run` });
   const containerd = connectContainerd(paths.socket, "skein", diskSpaceAt(b.dir), paths);
   t.after(() => containerd.close());
   let beforeHold: (() => Promise<void>) | undefined;

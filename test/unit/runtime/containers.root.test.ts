@@ -71,7 +71,7 @@ describe("containers on containerd", () => {
       return true;
     });
     assert.deepEqual(await b.runtime.list(), [
-      { id: "nocmd", running: false, paused: false, silent: false, task: false, pid: 0 },
+      { id: "nocmd", running: false, paused: false, unresponsive: false, task: false, pid: 0 },
     ]);
     assert.equal((await output(await b.runtime.start(b.spec("nocmd", ["true"])))).code, 0);
     await b.runtime.remove("nocmd");

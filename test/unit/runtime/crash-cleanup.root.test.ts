@@ -64,7 +64,9 @@ test("a container is adopted although its shim is blocked on the FIFOs of a dead
   const address = `${b.dir}/run/containerd/containerd.sock`;
   const options = { root: `${b.dir}/root`, run: `${b.dir}/run`, cgroupParent: b.cgroupParent, address };
   await using again = await startRuntime(options, nullLogger);
-  assert.deepEqual(await again.list(), [{ id: "busy", running: true, paused: false, silent: false, task: true, pid }]);
+  assert.deepEqual(await again.list(), [
+    { id: "busy", running: true, paused: false, unresponsive: false, task: true, pid },
+  ]);
   assert.equal((await again.adopt("busy"))?.pid, pid);
   await eventually("the exec has exited and is cleaned up", async () => !existsSync(dir));
 });

@@ -4,7 +4,7 @@ import { existsSync } from "node:fs";
 import { test } from "node:test";
 import { nullLogger } from "../../../src/base/log.ts";
 import { connectContainerd } from "../../../src/runtime/containerd/client.ts";
-import { ownPaths } from "../../../src/runtime/containerd/config.ts";
+import { containerdPaths } from "../../../src/runtime/containerd/config.ts";
 import { diskSpaceAt } from "../../../src/runtime/images/disk-space.ts";
 import { startRuntime } from "../../../src/runtime/runtime.ts";
 import { processAny, readRecord } from "../../../src/runtime/tasks/encode.ts";
@@ -31,7 +31,7 @@ test("200 concurrent execs each get their own output and exit code", async () =>
 test("after a daemon crash during an exec's start, the next daemon adopts the container, runs execs and cleans up", async () => {
   await using b = await bench();
   const { pid } = await b.runtime.start(b.spec("c", ["sleep", "100"]));
-  const address = ownPaths(dirsOf(b)).socket;
+  const address = containerdPaths(dirsOf(b)).socket;
   const dir = `${b.dir}/run/io/c-exec/cut`;
   const containerd = connectContainerd(address, "skein", diskSpaceAt(b.dir));
   const record = readRecord((await containerd.containers.get({ id: "c" }, containerd.call())).container?.spec);

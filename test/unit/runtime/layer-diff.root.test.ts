@@ -6,7 +6,7 @@ import { buffer } from "node:stream/consumers";
 import { after, test } from "node:test";
 import { changesOf } from "../../../src/runtime/container-diff.ts";
 import { connectContainerd, withLease } from "../../../src/runtime/containerd/client.ts";
-import { ownPaths } from "../../../src/runtime/containerd/config.ts";
+import { containerdPaths } from "../../../src/runtime/containerd/config.ts";
 import { archiveLayer } from "../../../src/runtime/images/layer-diff.ts";
 import { diskSpaceAt } from "../../../src/runtime/images/disk-space.ts";
 import { layerTar } from "../../../src/runtime/images/layer-tar.ts";
@@ -19,7 +19,7 @@ import { bench } from "./support.ts";
 
 const b = await bench();
 const { dir } = b;
-const paths = ownPaths({ root: `${dir}/root`, run: `${dir}/run` });
+const paths = containerdPaths({ root: `${dir}/root`, run: `${dir}/run` });
 const containerd = connectContainerd(paths.socket, "skein", diskSpaceAt(dir), paths);
 after(async () => {
   containerd.close();

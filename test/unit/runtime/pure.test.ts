@@ -4,7 +4,7 @@ import { mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from "node
 import { tmpdir } from "node:os";
 import { test } from "node:test";
 import { parseTrees } from "../../../src/kernel/process/cgroup.ts";
-import { containerdConfig, ownPaths } from "../../../src/runtime/containerd/config.ts";
+import { containerdConfig, containerdPaths } from "../../../src/runtime/containerd/config.ts";
 import { chainIds, parseManifest } from "../../../src/runtime/images/manifest.ts";
 import { familiar, normalise, parseReference } from "../../../src/base/image-reference.ts";
 import { planRemoval } from "../../../src/runtime/images/remove.ts";
@@ -170,7 +170,7 @@ test("cgroup statistics are parsed", () => {
 });
 
 test("containerd's configuration keeps to the given directories", () => {
-  const text = containerdConfig(ownPaths({ root: "/var/r", run: '/run/"q"' }));
+  const text = containerdConfig(containerdPaths({ root: "/var/r", run: '/run/"q"' }));
   const paths = [...text.matchAll(/= "(\/[^\n]*)"$/gm)].map(([, path]) => path);
   assert.ok(
     paths.length === 4 && paths.every((path) => path?.startsWith("/var/r/") || path?.startsWith('/run/\\"q\\"/')),

@@ -24,7 +24,7 @@ test("two runtimes on one host are isolated", async () => {
   await one.runtime.remove("same");
   assert.equal((await first.exit).exitCode, 137);
   assert.deepEqual(await two.runtime.list(), [
-    { id: "same", running: true, paused: false, silent: false, task: true, pid: second.pid },
+    { id: "same", running: true, paused: false, unresponsive: false, task: true, pid: second.pid },
   ]);
   assert.match(readFileSync(`/proc/${second.pid}/cgroup`, "utf8"), new RegExp(`${two.cgroupParent}/same`));
 });

@@ -7,7 +7,7 @@ import { test } from "node:test";
 import { gzipSync } from "node:zlib";
 import { pack } from "tar-stream";
 import { type Containerd, connectContainerd, withLease } from "../../../src/runtime/containerd/client.ts";
-import { ownPaths } from "../../../src/runtime/containerd/config.ts";
+import { containerdPaths } from "../../../src/runtime/containerd/config.ts";
 import { readBlob, readBytes, sha256 } from "../../../src/runtime/images/content.ts";
 import { diskSpaceAt } from "../../../src/runtime/images/disk-space.ts";
 import { writeBlob } from "../../../src/runtime/images/write.ts";
@@ -17,7 +17,7 @@ const pieces = (bytes: Buffer) => [bytes.subarray(0, 10), bytes.subarray(10, 3_0
 
 test("a blob is written as a file, with containerd's API as the fallback", async (t) => {
   await using b = await bench();
-  const paths = ownPaths({ root: `${b.dir}/root`, run: `${b.dir}/run` });
+  const paths = containerdPaths({ root: `${b.dir}/root`, run: `${b.dir}/run` });
   const connected: Containerd[] = [];
   t.after(() => {
     for (const one of connected) one.close();
@@ -104,7 +104,7 @@ test("a blob is written as a file, with containerd's API as the fallback", async
 
 test("an existing layer is not read from the archive, and its compression is detected", async (t) => {
   await using b = await bench();
-  const paths = ownPaths({ root: `${b.dir}/root`, run: `${b.dir}/run` });
+  const paths = containerdPaths({ root: `${b.dir}/root`, run: `${b.dir}/run` });
   const containerd = connectContainerd(paths.socket, "skein", diskSpaceAt(b.dir), paths);
   t.after(() => containerd.close());
   const plain = Buffer.concat(await Array.fromAsync(busyboxTar()));

@@ -67,10 +67,10 @@ test("addresses restored as released get a cooldown unless they are in use", () 
   const gateway = ip("10.0.1.1");
   const pool = new SubnetPool(cidr("10.0.1.0/29"), gateway);
   pool.claim("10.0.1.3/29", "x");
-  pool.rest("10.0.1.2/29", 50_000);
-  pool.rest("10.0.1.3/29", 50_000);
-  pool.rest("10.0.1.5/29", 50_000);
-  pool.rest("10.9.9.9/29", 50_000);
+  pool.startCooldown("10.0.1.2/29", 50_000);
+  pool.startCooldown("10.0.1.3/29", 50_000);
+  pool.startCooldown("10.0.1.5/29", 50_000);
+  pool.startCooldown("10.9.9.9/29", 50_000);
   const heir = new SubnetPool(cidr("10.0.1.0/29"), gateway);
   heir.claim("10.0.1.3/29", "x");
   heir.remember(pool);

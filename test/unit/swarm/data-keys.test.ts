@@ -96,7 +96,7 @@ class World {
         disks.set(id, [...list]);
         step();
       },
-      ask: async (name) => {
+      request: async (name) => {
         for (const other of ids) {
           const list = disks.get(other) ?? [];
           if (other !== id && !this.away.has(other) && list.some(({ key }) => keyId(key) === name)) return list;
@@ -120,7 +120,7 @@ class World {
       const list = ids.map((nodeId, at) => ({ id: BigInt(at), nodeId, learner: false }));
       return new DataKeyRotation({
         ...{ keys, backend, client: () => client, members: { list: async () => list }, nodeId: id },
-        bring: async (nodeId, key): Promise<KeyringResponse> => {
+        sendKey: async (nodeId, key): Promise<KeyringResponse> => {
           step();
           if (this.away.has(nodeId)) return "away";
           disks.set(nodeId, [...(disks.get(nodeId) ?? []), key]);

@@ -123,14 +123,14 @@ test("a node of Docker's is given a task half a second after its balancer's addr
   assert.equal(sent.waitFor(task("host", network("h", "host")), 1_000), 0);
   const asks = task("t", network("a"), network("b"));
   assert.equal(sent.waitFor(asks, 1_000), 2_000, "checked again when the address is sent, or on timeout");
-  sent.tell(node("a"), 1_200);
+  sent.record(node("a"), 1_200);
   assert.equal(sent.waitFor(asks, 1_250), 1_750);
-  sent.tell(node("a", "b"), 1_300);
+  sent.record(node("a", "b"), 1_300);
   assert.equal(sent.waitFor(asks, 1_300), 500);
-  sent.tell(node("a", "b"), 1_350);
+  sent.record(node("a", "b"), 1_350);
   assert.equal(sent.waitFor(asks, 1_790), 10);
   assert.equal(sent.waitFor(asks, 1_800), 0);
-  sent.tell(node("a"), 1_900);
+  sent.record(node("a"), 1_900);
   const next = task("u", network("b"));
   assert.equal(sent.waitFor(next, 1_900), 2_000, "taken back with the last task");
   assert.equal(sent.waitFor(next, 3_900), 0, "a network without an address to give: the node says so");

@@ -104,7 +104,7 @@ for (const here of [false, true]) {
 
   test(`${here ? "local" : "forwarded"}: a malformed message is rejected`, async () => {
     leads = here;
-    const call = toOther.passing(NodeCA.method.issueNodeCertificate);
+    const call = toOther.passthrough(NodeCA.method.issueNodeCertificate);
     await assert.rejects(call(Buffer.from([0x0a, 0x05, 0x01])) as Promise<unknown>, (error) => {
       return grpcCodeOf(error) === status.INTERNAL && /unmarshalling/.test(grpcMessageOf(error));
     });

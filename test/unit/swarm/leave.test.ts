@@ -15,7 +15,7 @@ function leaving(handOvers: (Error | "ok")[], answers: (Error | "ok" | "leaderle
         const step = next(handOvers);
         if (step instanceof Error) throw step;
       },
-      ask: () => {
+      requestRemoval: () => {
         const step = next(answers);
         removed = step === "removed";
         if (step === "leaderless") return undefined;

@@ -26,7 +26,7 @@ test("each line is delivered once wherever streams are interrupted, including id
       return line(now, String(pick(2)), `task${pick(2)}`);
     });
     const followed = following();
-    const got = [pick(40), pick(40), pick(40), 40].flatMap((end, n) => followed.sieve(n > 0)(log.slice(0, end)));
+    const got = [pick(40), pick(40), pick(40), 40].flatMap((end, n) => followed.createFilter(n > 0)(log.slice(0, end)));
     assert.deepEqual(got, log);
   }
 });
@@ -34,27 +34,27 @@ test("each line is delivered once wherever streams are interrupted, including id
 test("a tail that began among lines with one timestamp resumes after its last line", () => {
   const log = [line(1, "a"), line(2, "b"), line(2, "c"), line(2, "d"), line(2, "e"), line(200, "f")];
   const followed = following(-2n);
-  assert.equal(texts(followed.sieve(false)(log.slice(3, 4))), "d");
-  assert.equal(texts(followed.sieve(true)(log)), "ef");
+  assert.equal(texts(followed.createFilter(false)(log.slice(3, 4))), "d");
+  assert.equal(texts(followed.createFilter(true)(log)), "ef");
   assert.equal(followed.again.tail, -10_002n);
   assert.equal(following().again.tail, 0n);
 });
 
 test("a reader who requested no history gets none on replay; a new task's lines all pass, regardless of its clock", () => {
-  assert.equal(texts(following(-1n).sieve(true)([line(99, "a"), line(100, "b"), line(5, "c", "new")])), "bc");
+  assert.equal(texts(following(-1n).createFilter(true)([line(99, "a"), line(100, "b"), line(5, "c", "new")])), "bc");
 });
 
 test("a clock that is set back hides no line", () => {
   const log = [line(200, "a"), line(150, "b"), line(151, "c")];
-  assert.equal(texts(following().sieve(false)(log)), "abc");
+  assert.equal(texts(following().createFilter(false)(log)), "abc");
   const followed = following();
-  assert.equal(texts([...followed.sieve(false)(log.slice(0, 1)), ...followed.sieve(true)(log)]), "abc");
+  assert.equal(texts([...followed.createFilter(false)(log.slice(0, 1)), ...followed.createFilter(true)(log)]), "abc");
 });
 
 test("late lines from a previous connection are not duplicated", () => {
   const log = [line(1, "a"), line(2, "b"), line(3, "c"), line(4, "d")];
   const followed = following();
-  const [former, present] = [followed.sieve(false), followed.sieve(true)];
+  const [former, present] = [followed.createFilter(false), followed.createFilter(true)];
   const got = [former(log.slice(0, 1)), present(log.slice(0, 3)), former(log.slice(1, 3)), present(log.slice(3))];
   assert.equal(texts(got.flat()), "abcd");
 });

@@ -7,7 +7,7 @@ test("probes reuse one connection, and a manager is unreachable after two failur
   let answers = true;
   const probes = new Probes((addr) => {
     events.push(`open ${addr}`);
-    return { ask: async () => assert.ok(answers), close: () => void events.push(`close ${addr}`) };
+    return { check: async () => assert.ok(answers), close: () => void events.push(`close ${addr}`) };
   });
   const round = async (addr: string) => {
     await probes.round(new Map([["m", addr]]));

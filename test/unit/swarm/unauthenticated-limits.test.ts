@@ -47,18 +47,18 @@ test("a flood of refusals is a line in ten seconds, with their number", async ()
     clock,
     "refused",
   );
-  for (let i = 0; i < 1000; i++) warning.tell({ peer: i });
+  for (let i = 0; i < 1000; i++) warning.warn({ peer: i });
   assert.equal(lines.length, 1);
   await clock.advanceAsync(10_000);
   assert.equal(lines.length, 2);
   assert.match(lines[1] ?? "", /peer=999.* times=999/);
   await clock.advanceAsync(60_000);
   assert.equal(lines.length, 2, "nothing is logged without new refusals");
-  for (let i = 0; i < 3; i++) warning.tell({ peer: i });
+  for (let i = 0; i < 3; i++) warning.warn({ peer: i });
   warning.close();
   assert.equal(lines.length, 4);
   assert.match(lines[3] ?? "", /peer=2.* times=2/);
-  warning.tell({ peer: 4 });
+  warning.warn({ peer: 4 });
   await clock.advanceAsync(60_000);
   assert.equal(lines.length, 4, "closed: no warning is pending");
 });

@@ -114,7 +114,7 @@ export class ContextCopy implements Receiver {
     return this.#now.get(path)?.digest;
   }
 
-  told(file: FileStat, id: number): boolean {
+  onStat(file: FileStat, id: number): boolean {
     const { path, kind } = file;
     const old = this.#before.get(path);
     const entry: Entry = { summary: summaryOf(file), directory: kind === "directory" };

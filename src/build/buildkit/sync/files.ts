@@ -69,7 +69,7 @@ async function readOne(call: DuplexCall, path: string, limit: number): Promise<B
   const pieces: Uint8Array[] = [];
   let found = false;
   await receive(call, {
-    told(file, id) {
+    onStat(file, id) {
       files.set(file.path, { file, id });
       return false;
     },

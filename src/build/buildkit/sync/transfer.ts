@@ -26,7 +26,7 @@ export interface FileStat {
 
 export interface Receiver {
   /** Returns true to request the file's content. */
-  told(file: FileStat, id: number): boolean;
+  onStat(file: FileStat, id: number): boolean;
   /** `bytes` is only valid until the call returns or its promise resolves. */
   data(id: number, bytes: Uint8Array): Promise<void> | undefined;
   /** Called when the file's content is complete. */
@@ -61,7 +61,7 @@ export async function receive(call: DuplexCall, receiver: Receiver): Promise<voi
             const file = fileStatOf(packet.stat);
             order.check(file);
             const id = next++;
-            if (receiver.told(file, id) && file.kind === "file") request(id);
+            if (receiver.onStat(file, id) && file.kind === "file") request(id);
             break;
           }
           case Kind.PACKET_DATA:

@@ -9,7 +9,7 @@ import type { Container } from "../container.ts";
 import { readFiles, writeFiles } from "./files.ts";
 import { abortWhenStalled } from "./stalled-upload.ts";
 import { openInRoot } from "./rootpath.ts";
-import { filled, pack } from "./tar.ts";
+import { archiveStream, pack } from "./tar.ts";
 
 interface SplitPath {
   /** The directory to open. */
@@ -80,7 +80,7 @@ export function archives(
   return {
     async export(ref) {
       const container = get(ref);
-      return filled((out) =>
+      return archiveStream((out) =>
         // Secrets, volumes and other mounted files are not the container's own.
         ctx.runtime.withLayers(container.id, async (root) => {
           using open = openInRoot(root, "/");
@@ -103,7 +103,7 @@ export function archives(
       const container = get(ref);
       const document = await stat(container, cleaned(path), path);
       const { dir, name, follow } = splitPath(cleaned(path));
-      const body = filled((out) =>
+      const body = archiveStream((out) =>
         readFiles(ctx, container, posix.join(dir, name), async (inRoot) => {
           await inRoot({ kind: "pack", dir, name, follow, shown: shown(container, path) }, { output: out });
           requireNotRemoved(container);

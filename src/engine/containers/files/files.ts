@@ -21,7 +21,7 @@ import { openParts } from "../../volumes/subpath.ts";
 import type { Container } from "../container.ts";
 import { resolveInRoot } from "./copyup.ts";
 import { etcFiles } from "../network/etc-files.ts";
-import { queryProcess, reach } from "../lifecycle/exit-race.ts";
+import { queryProcess, runtimeCall } from "../lifecycle/exit-race.ts";
 import type { MountPoint } from "../record.ts";
 import { openInRoot } from "./rootpath.ts";
 
@@ -75,7 +75,7 @@ async function withFiles<T>(
       const running = pid !== undefined;
       const open = (use: Use<T>) =>
         ctx.runtime.withRootfs(id, (root) => use(jobsIn(root, !running || maySeeNetworkFs(pid))), { running });
-      return container.up && (await reach(opened(open, use)));
+      return container.up && (await runtimeCall(opened(open, use)));
     });
     if (live) return await live.done;
     // This can block, so do it before taking the lock.

@@ -72,7 +72,7 @@ export async function pack(fd: number, name: string, out: Writable, options: rea
  * Returns the archive stream that `work` writes. The end-of-archive marker is held back until `work` succeeds: clients
  * stop reading at the marker and would miss a later error.
  */
-export function filled(work: (out: PassThrough) => Promise<void>): PassThrough {
+export function archiveStream(work: (out: PassThrough) => Promise<void>): PassThrough {
   const buffered: Buffer[] = [];
   let size = 0;
   const out = new PassThrough({

@@ -8,7 +8,7 @@ import type { AttachIo, AttachOptions, AttachSession, LogEntry } from "../../typ
 import { attributesOf } from "../event-attributes.ts";
 import type { Container } from "../container.ts";
 import { parseDetachKeys } from "./detach.ts";
-import { Backlog, CLIENT_HIGH } from "./backpressure.ts";
+import { Backlog, CLIENT_HIGH_WATER_MARK } from "./backpressure.ts";
 import { runSession } from "./session.ts";
 
 /**
@@ -26,7 +26,7 @@ export function attach(ctx: EngineContext, container: Container, options: Attach
   }
   const keys = parseDetachKeys(options.detachKeys);
   const output = new AsyncQueue<OutputChunk>();
-  const backlog = new Backlog(() => container.run?.flow, CLIENT_HIGH);
+  const backlog = new Backlog(() => container.run?.backpressure, CLIENT_HIGH_WATER_MARK);
   const stops: (() => void)[] = [];
   const listen = () =>
     stops.push(
@@ -89,7 +89,7 @@ function stdinOf(container: Container): Promise<Writable | undefined> {
 
 /** The log so far, including output that was still buffered. */
 function pastOf(container: Container, options: AttachOptions, io: AttachIo): AsyncIterable<readonly LogEntry[]> {
-  container.run?.intake.finish();
+  container.run?.logBuffer.finish();
   return container.log.readSome(
     { stdout: options.stdout, stderr: options.stderr, follow: false, signal: io.signal },
     container.up,

@@ -33,7 +33,7 @@ export class Backpressure {
 }
 
 /** High-water mark in bytes for a client of `attach` or `exec`. */
-export const CLIENT_HIGH = 1024 * 1024;
+export const CLIENT_HIGH_WATER_MARK = 1024 * 1024;
 
 /**
  * One reader's backlog in bytes. Applies backpressure above the high-water mark and releases it at a quarter of that.

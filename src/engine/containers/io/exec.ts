@@ -9,7 +9,7 @@ import type { AttachIo, AttachSession, Json } from "../../types.ts";
 import { emitContainer } from "../event-attributes.ts";
 import type { Container, Exec } from "../container.ts";
 import { parseDetachKeys } from "./detach.ts";
-import { Backlog, CLIENT_HIGH, Backpressure } from "./backpressure.ts";
+import { Backlog, CLIENT_HIGH_WATER_MARK, Backpressure } from "./backpressure.ts";
 import { EXIT_EVENT_WAIT_MS, hasExited } from "../lifecycle/exit-race.ts";
 import { processEnv } from "../config/merge-config.ts";
 import { delegateNetwork, hostNames } from "../network/network-owner.ts";
@@ -146,7 +146,7 @@ async function streamExec(exec: Exec, process: StartedProcess, io: AttachIo, key
   const { config } = exec;
   const output = new AsyncQueue<OutputChunk>();
   const flow = new Backpressure(process.io);
-  const backlog = new Backlog(() => flow, CLIENT_HIGH);
+  const backlog = new Backlog(() => flow, CLIENT_HIGH_WATER_MARK);
   const stop = process.io.onOutput((chunk) => {
     if (!(chunk.stream === "stdout" ? config.AttachStdout || config.Tty : config.AttachStderr)) return;
     backlog.add(chunk.data.length);

@@ -19,7 +19,7 @@ async function recoverPause(ctx: EngineContext, container: Container, frozen: bo
   if (frozen) await ctx.runtime.unpause(container.id);
   else {
     state.status = "running";
-    ctx.registry.note(container);
+    ctx.registry.saveInBackground(container);
   }
 }
 

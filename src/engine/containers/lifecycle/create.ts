@@ -10,7 +10,7 @@ import { conflict, invalid, messageOf, notFound } from "../../../base/errors.ts"
 import { hexId, shortId } from "../../../base/id.ts";
 import { formatPlatform, isCompatible, normalPlatform, parsePlatform } from "../../../base/platform.ts";
 import { cgroupVersion } from "../../../kernel/process/cgroup.ts";
-import { untilServed } from "../../../kernel/mounts/network-fs.ts";
+import { awaitNetworkFs } from "../../../kernel/mounts/network-fs.ts";
 import type { NetworkSpec } from "../../../network/types.ts";
 import { checkParent } from "../../../runtime/cgroups.ts";
 import { runtimeNamed } from "../../../runtime/oci.ts";
@@ -142,8 +142,10 @@ async function build(
     config.Hostname = hostConfig.NetworkMode === "host" || hostConfig.UTSMode === "host" ? ctx.hostname : shortId(id);
   }
   const sources = hostPaths(hostConfig);
-  await untilServed(sources);
-  await untilServed(sources.map((source) => bindSource(ctx.paths, source)).filter((path) => !sources.includes(path)));
+  await awaitNetworkFs(sources);
+  await awaitNetworkFs(
+    sources.map((source) => bindSource(ctx.paths, source)).filter((path) => !sources.includes(path)),
+  );
   const images = await mountedImages(ctx, hostConfig);
   const find = await findNetworks(ctx, id, [
     hostConfig.NetworkMode,
@@ -206,7 +208,7 @@ async function build(
     if (!(await ctx.runtime.images.remains(id))) throw notFound(`No such image: ${withTag(ref)}`);
   }
   for (const { name } of mounts.filter(({ type }) => type === "volume")) {
-    await ctx.volumes.whole(name);
+    await ctx.volumes.durable(name);
     await ctx.volumes.filled(name);
   }
   const recorded = deferred<void>();

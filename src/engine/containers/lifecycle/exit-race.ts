@@ -14,7 +14,7 @@ export const EXIT_EVENT_WAIT_MS = 250;
 class RuntimeCallFailed extends Error {}
 
 /** Wraps a runtime call inside `withProcess` or `queryProcess`, so that its failure is checked against an exit. */
-export async function reach<T>(call: Promise<T>): Promise<T> {
+export async function runtimeCall<T>(call: Promise<T>): Promise<T> {
   try {
     return await call;
   } catch (cause) {

@@ -51,9 +51,9 @@ export function applyProbeResult(health: Health, result: ProbeResult, retries: n
 /** Callbacks through which a running probe reports progress. */
 export interface ProbeProgress {
   /** The probe's process has started. `isRunning` reports whether it still exists. */
-  began(isRunning: () => boolean): void;
+  onStart(isRunning: () => boolean): void;
   /** Receives all of the probe's output so far. */
-  heard(output: string): void;
+  onOutput(output: string): void;
 }
 
 export interface HealthMonitorOptions {
@@ -121,13 +121,13 @@ export class HealthMonitor {
     let exitCode = -1;
     let output = "";
     const progress: ProbeProgress = {
-      began: (isRunning) => {
+      onStart: (isRunning) => {
         timeoutMessage = `Health check exceeded timeout (${timeout >= 1000 ? `${timeout / 1000}s` : `${timeout}ms`})`;
         timer();
         // Do not fail a probe that has exited just because containerd reports the exit late.
         timer = clock.after(timeout, () => isRunning() && abort.abort());
       },
-      heard: (soFar) => {
+      onOutput: (soFar) => {
         output = soFar;
       },
     };

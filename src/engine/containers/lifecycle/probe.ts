@@ -14,7 +14,7 @@ export async function runProbe(
   container: Container,
   args: readonly string[],
   signal: AbortSignal,
-  { began, heard }: ProbeProgress,
+  { onStart, onOutput }: ProbeProgress,
 ): Promise<{ exitCode: number; output: string }> {
   const { config } = container.record;
   const execId = hexId();
@@ -36,12 +36,12 @@ export async function runProbe(
     if (size > MAX_OUTPUT) return;
     parts.push(data.subarray(0, MAX_OUTPUT - size));
     size += data.length;
-    heard(output());
+    onOutput(output());
   });
   const kill = () => void ctx.runtime.kill(container.id, 9, { execId }).catch(() => {});
   signal.addEventListener("abort", kill, { once: true });
   if (signal.aborted) kill();
-  else began(() => processRef(process.pid) !== undefined);
+  else onStart(() => processRef(process.pid) !== undefined);
   try {
     const { exitCode } = await process.exit;
     await process.io.drained;

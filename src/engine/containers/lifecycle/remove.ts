@@ -7,7 +7,7 @@ import { emitContainer } from "../event-attributes.ts";
 import type { Container } from "../container.ts";
 import { ownVolumes } from "../files/mounts.ts";
 import { volumeUsers } from "../store.ts";
-import { isMoving, next } from "./states.ts";
+import { isActiveStatus, next } from "./states.ts";
 import { forceKill } from "./stop.ts";
 import { removeTaskFiles } from "../files/task-files.ts";
 
@@ -26,7 +26,7 @@ export async function remove(
   }
   const rejectIfActive = () => {
     if (state.status === "paused") throw refuse("container is paused and must be unpaused first");
-    if (isMoving(state.status)) {
+    if (isActiveStatus(state.status)) {
       throw refuse(`container is ${state.status}: stop the container before removing or force remove`);
     }
   };

@@ -52,8 +52,8 @@ export async function restoreContainers(ctx: EngineContext): Promise<void> {
   const found = new Map(known.map((one) => [one.id, one]));
   const unread = new Set(ctx.registry.unread().map(({ id }) => id));
   const alive = new Set<string>();
-  for (const { id, running, silent } of known) {
-    if ((ctx.registry.byId(id)?.up || unread.has(id)) && (running || silent)) alive.add(id);
+  for (const { id, running, unresponsive } of known) {
+    if ((ctx.registry.byId(id)?.up || unread.has(id)) && (running || unresponsive)) alive.add(id);
   }
   await during("the networks of containers", ctx.network.restore(alive));
   const foreign = known.filter(({ id }) => !ctx.registry.byId(id) && !unread.has(id));

@@ -111,7 +111,7 @@ export async function startNow(
   record.started = true;
   record.endedByHost = undefined;
   watch(ctx, container, process);
-  ctx.registry.note(container);
+  ctx.registry.saveInBackground(container);
   for (const other of linkersOf(ctx, container)) updateEtc(ctx, other);
   emitContainer(ctx, container, "start");
 }
@@ -127,7 +127,7 @@ async function failStart(ctx: EngineContext, container: Container, error: unknow
   container.runs.emit("end");
   container.ends.emit({ what: "exit", exitCode: state.exitCode });
   if (container.record.hostConfig.AutoRemove) await removeNow(ctx, container, { volumes: true });
-  else ctx.registry.note(container);
+  else ctx.registry.saveInBackground(container);
 }
 
 /** A command that cannot be executed is a client error (400), as in dockerd. */
@@ -139,17 +139,17 @@ function startError(error: unknown): unknown {
 
 /** Connects a started or adopted process to its container: output, health checks and exit handling. */
 export function watch(ctx: EngineContext, container: Container, process: StartedProcess): void {
-  const flow = new Backpressure(process.io);
+  const backpressure = new Backpressure(process.io);
   const run: ContainerRun = {
     process,
     over: deferred(),
-    flow,
-    intake: new LogWriteBuffer(container.log, flow),
-    logged: container.log.growth.run,
+    backpressure,
+    logBuffer: new LogWriteBuffer(container.log, backpressure),
+    logged: container.log.notifier.run,
   };
   container.run = run;
   process.io.onOutput((chunk) => {
-    run.intake.take(chunk);
+    run.logBuffer.take(chunk);
     container.output.emit(chunk);
   });
   container.runs.emit("begin");
@@ -172,7 +172,7 @@ function beginHealth(ctx: EngineContext, container: Container): void {
     containerId: container.id,
     check,
     clock: ctx.clock,
-    probe: (signal, progress) => ctx.tally.probe(runProbe(ctx, container, command, signal, progress)),
+    probe: (signal, progress) => ctx.counters.probe(runProbe(ctx, container, command, signal, progress)),
     thaws: () => (container.frozen ? undefined : container.thaws),
     onChange: (status) => emitContainer(ctx, container, `health_status: ${status}`),
   });
@@ -184,7 +184,7 @@ async function handleExit(
   run: ContainerRun,
   status: ExitStatus,
 ): Promise<void> {
-  run.flow.open();
+  run.backpressure.open();
   await run.process.io.drained;
   try {
     await ctx.locks.run(container.id, () => settle(ctx, container, run, status));
@@ -198,7 +198,7 @@ async function settle(ctx: EngineContext, container: Container, run: ContainerRu
   const { record } = container;
   const { state } = record;
   container.health?.stop();
-  run.intake.finish();
+  run.logBuffer.finish();
   // An unfinished last line normally stays unfinished. It gets a newline if it will be merged with other tasks' lines
   // or forwarded.
   if (!record.task && !container.log.forwarder) container.log.writeUnfinished();
@@ -233,7 +233,7 @@ async function settle(ctx: EngineContext, container: Container, run: ContainerRu
   const last = delay === undefined && container.restarts === 0;
   if (delay !== undefined) scheduleRestart(ctx, container, delay);
   if (last && record.hostConfig.AutoRemove) await removeNow(ctx, container, { volumes: true });
-  else ctx.registry.note(container);
+  else ctx.registry.saveInBackground(container);
   container.ends.emit({ what: "exit", exitCode: status.exitCode });
   await unmounted;
 }
@@ -285,7 +285,7 @@ async function restartNow(ctx: EngineContext, container: Container): Promise<voi
     if (delay === undefined) return;
     record.restartDelay = delay;
     state.status = "restarting";
-    ctx.registry.note(container);
+    ctx.registry.saveInBackground(container);
     scheduleRestart(ctx, container, delay);
   }
 }

@@ -5,14 +5,14 @@ import { emitContainer } from "../event-attributes.ts";
 import type { Container } from "../container.ts";
 import { removeNow } from "./remove.ts";
 import { startNow } from "./run.ts";
-import { isMoving } from "./states.ts";
+import { isActiveStatus } from "./states.ts";
 import { type StopOptions, stop } from "./stop.ts";
 
 /** Throws Docker's error if the container is already running, paused or restarting. */
 function rejectIfActive({ record }: Container): void {
   const { status } = record.state;
   if (status === "paused") throw conflict("cannot start a paused container, try unpause instead");
-  if (isMoving(status)) throw new SkeinError("notModified", "");
+  if (isActiveStatus(status)) throw new SkeinError("notModified", "");
 }
 
 /**
@@ -37,7 +37,7 @@ export async function restart(ctx: EngineContext, container: Container, options:
   const { record } = container;
   container.restarts++;
   try {
-    if (isMoving(record.state.status)) await stop(ctx, container, options);
+    if (isActiveStatus(record.state.status)) await stop(ctx, container, options);
     await ctx.locks.run(container.id, async () => {
       // If it is running, a concurrent restart has started it after this request arrived, which is sufficient.
       if (!container.up) await startManually(ctx, container);

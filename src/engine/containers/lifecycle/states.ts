@@ -44,4 +44,4 @@ export function next(status: Status, transition: Transition): Status {
 export const isUp = (status: Status): boolean => status === "running" || status === "paused";
 
 /** Docker's notion of running: the container has a process, or its restart policy is about to start one. */
-export const isMoving = (status: Status): boolean => isUp(status) || status === "restarting";
+export const isActiveStatus = (status: Status): boolean => isUp(status) || status === "restarting";

@@ -9,9 +9,9 @@ import type { EngineContext } from "../../context.ts";
 import { rfc3339Nano } from "../../time.ts";
 import { emitContainer } from "../event-attributes.ts";
 import type { Container, ContainerRun } from "../container.ts";
-import { hasExited, reach, withProcess } from "./exit-race.ts";
+import { hasExited, runtimeCall, withProcess } from "./exit-race.ts";
 import { parseSignal } from "./signals.ts";
-import { isMoving, next } from "./states.ts";
+import { isActiveStatus, next } from "./states.ts";
 
 const DEFAULT_GRACE = 10;
 const SIGKILL = 9;
@@ -31,7 +31,7 @@ function markStopped(ctx: EngineContext, container: Container): void {
   if (container.record.manuallyStopped || ctx.ending.signal.aborted) return;
   container.record.manuallyStopped = true;
   // Without a restart policy, the flag need not be saved before the exit is.
-  if (container.record.hostConfig.RestartPolicy.Name !== "no") ctx.registry.note(container);
+  if (container.record.hostConfig.RestartPolicy.Name !== "no") ctx.registry.saveInBackground(container);
 }
 
 /** Cancels a pending restart and marks the container as exited. Call it under the container's lock. */
@@ -42,7 +42,7 @@ export function cancelRestart(ctx: EngineContext, container: Container): void {
   container.cancelRestart = undefined;
   state.status = next(state.status, "cancelRestart");
   state.finishedAt = rfc3339Nano(ctx.clock.now());
-  ctx.registry.note(container);
+  ctx.registry.saveInBackground(container);
   container.ends.emit({ what: "exit", exitCode: state.exitCode });
 }
 
@@ -65,7 +65,7 @@ interface StopSignalResult {
 
 /** Sends a stop signal and prevents the restart policy from starting a new process. */
 async function signalStop(ctx: EngineContext, container: Container, signal: number): Promise<StopSignalResult> {
-  if (isMoving(container.record.state.status)) markStopped(ctx, container);
+  if (isActiveStatus(container.record.state.status)) markStopped(ctx, container);
   return await ctx.locks.run(container.id, async () => {
     cancelRestart(ctx, container);
     if (!container.up) return { run: undefined };
@@ -107,7 +107,7 @@ async function waitForExit(ctx: EngineContext, run: ContainerRun, ms: number): P
 
 export async function stop(ctx: EngineContext, container: Container, options: StopOptions = {}): Promise<void> {
   const { config, state } = container.record;
-  const isActive = isMoving(state.status);
+  const isActive = isActiveStatus(state.status);
   const signal = options.signal ? parseSignal(options.signal) : stopSignal(container);
   const grace = options.timeout ?? config.StopTimeout ?? DEFAULT_GRACE;
   const { run } = await signalStop(ctx, container, signal);
@@ -118,7 +118,7 @@ export async function stop(ctx: EngineContext, container: Container, options: St
 
 /** Sends SIGKILL and waits until the exit has been handled. Returns false if nothing was running. */
 export async function forceKill(ctx: EngineContext, container: Container): Promise<boolean> {
-  const isActive = isMoving(container.record.state.status);
+  const isActive = isActiveStatus(container.record.state.status);
   const { run } = await signalStop(ctx, container, SIGKILL);
   if (run && !(await waitForExit(ctx, run, KILL_WAIT_MS))) {
     throw new SkeinError("internal", `tried to kill container, but did not receive an exit event`);
@@ -140,7 +140,7 @@ export async function kill(ctx: EngineContext, container: Container, signal = "S
   }
   const { state } = container.record;
   if (number === stopSignal(container)) {
-    const isActive = isMoving(state.status);
+    const isActive = isActiveStatus(state.status);
     const { run, failure } = await signalStop(ctx, container, number);
     if (!run && !isActive) throw notRunning();
     if (run && failure !== undefined && !(await hasExited(ctx, run))) throw failure;
@@ -151,7 +151,7 @@ export async function kill(ctx: EngineContext, container: Container, signal = "S
       throw refuse(`Container ${container.id} is restarting, wait until the container is running`);
     }
     if (!container.up) throw notRunning();
-    await reach(signalProcess(ctx, container, number));
+    await runtimeCall(signalProcess(ctx, container, number));
   });
 }
 
@@ -163,9 +163,9 @@ export async function pause(ctx: EngineContext, container: Container): Promise<v
       throw conflict(`Container ${container.id} is restarting, wait until the container is running`);
     }
     if (state.status !== "running") throw conflict(`Container ${container.id} is not running`);
-    await reach(ctx.runtime.pause(container.id));
+    await runtimeCall(ctx.runtime.pause(container.id));
     state.status = next(state.status, "pause");
-    ctx.registry.note(container);
+    ctx.registry.saveInBackground(container);
     emitContainer(ctx, container, "pause");
   });
 }
@@ -179,10 +179,10 @@ export async function unpause(ctx: EngineContext, container: Container): Promise
 
 /** Call it under the container's lock. */
 async function thaw(ctx: EngineContext, container: Container): Promise<void> {
-  await reach(ctx.runtime.unpause(container.id));
+  await runtimeCall(ctx.runtime.unpause(container.id));
   container.thaws++;
   const { state } = container.record;
   state.status = next(state.status, "unpause");
-  ctx.registry.note(container);
+  ctx.registry.saveInBackground(container);
   emitContainer(ctx, container, "unpause");
 }

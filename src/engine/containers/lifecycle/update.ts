@@ -8,7 +8,7 @@ import type { Container } from "../container.ts";
 import { updateEtc } from "../network/etc-files.ts";
 import { discardUnsupported } from "../config/limits.ts";
 import { pinnedLinks } from "../network/links.ts";
-import { reach, withProcess } from "./exit-race.ts";
+import { runtimeCall, withProcess } from "./exit-race.ts";
 import { checkName } from "../config/names.ts";
 import { checkRestartPolicy } from "./restart-policy.ts";
 import { joined, resourcesOf } from "../config/spec.ts";
@@ -86,7 +86,7 @@ export async function update(
     const { host, warnings } = discardUnsupported(requested);
     if (container.up) {
       const resources = { ...resourcesOf(host), pidsLimit: host.PidsLimit || -1 };
-      await reach(ctx.runtime.update(record.id, resources, resourcesOf(record.hostConfig)));
+      await runtimeCall(ctx.runtime.update(record.id, resources, resourcesOf(record.hostConfig)));
     }
     record.hostConfig = host;
     await ctx.registry.save(container);

@@ -3,11 +3,11 @@
  */
 import type { WaitCondition } from "../../types.ts";
 import type { Container, ContainerExit } from "../container.ts";
-import { isMoving } from "./states.ts";
+import { isActiveStatus } from "./states.ts";
 
 export function waitFor(container: Container, condition: WaitCondition, signal?: AbortSignal): Promise<ContainerExit> {
   const { state } = container.record;
-  if (condition === "not-running" && !isMoving(state.status)) {
+  if (condition === "not-running" && !isActiveStatus(state.status)) {
     return Promise.resolve({ what: "exit", exitCode: state.exitCode });
   }
   return new Promise((resolve, reject) => {

@@ -115,7 +115,7 @@ export async function disconnect(ctx: EngineContext, container: Container, netwo
       if (container.up) await disconnectUse(ctx, container, known);
     } catch (error) {
       record.networks = before;
-      ctx.registry.note(container);
+      ctx.registry.saveInBackground(container);
       throw error;
     }
   });

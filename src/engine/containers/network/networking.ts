@@ -14,7 +14,7 @@ import type { ConnectedSwarm, EngineContext } from "../../context.ts";
 import { dnsWithDefaults } from "../../defaults.ts";
 import type { Container } from "../container.ts";
 import { etcFiles, updateLinked, writeEtc } from "./etc-files.ts";
-import { dropSwarmNetworks, isInNoSwarm } from "./swarm-leave.ts";
+import { dropSwarmNetworks, isOutsideSwarm } from "./swarm-leave.ts";
 import { nameLinks } from "./links.ts";
 import { notRunning } from "../config/shared-namespaces.ts";
 import { networkOwner, networkSysctls, shares } from "./network-owner.ts";
@@ -37,7 +37,7 @@ export async function joinNetworks(ctx: EngineContext, container: Container): Pr
   const other = shares(container);
   if (other !== undefined) return joinOther(ctx, other);
   const { record } = container;
-  if (isInNoSwarm(ctx)) dropSwarmNetworks(ctx, container);
+  if (isOutsideSwarm(ctx)) dropSwarmNetworks(ctx, container);
   const { config, hostConfig: host } = record;
   const hostMode = host.NetworkMode === "host" && !config.NetworkDisabled;
   const sandbox = await ctx.network.createSandbox({

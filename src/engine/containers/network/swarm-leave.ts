@@ -6,7 +6,7 @@ import type { Container } from "../container.ts";
 const isOfSwarm = (networkId: string): boolean => /^[0-9a-z]{25}$/.test(networkId);
 
 /** A node that has not yet restored its membership is also inactive, but has an address. */
-export function isInNoSwarm(ctx: EngineContext): boolean {
+export function isOutsideSwarm(ctx: EngineContext): boolean {
   const local = ctx.swarm()?.node.local();
   return local?.state === "inactive" && local.nodeAddr === "";
 }
@@ -18,7 +18,7 @@ export function dropSwarmNetworks(ctx: EngineContext, container: Container): voi
   const gone = all.flatMap(([key, { networkId }]) => (isOfSwarm(networkId) ? [key] : []));
   if (gone.length === 0) return;
   record.networks = Object.fromEntries(all.filter(([key]) => !gone.includes(key)));
-  ctx.registry.note(container);
+  ctx.registry.saveInBackground(container);
   ctx.log.warn("removed swarm networks from a container because this host has left the swarm", {
     container: container.name,
     networks: gone.join(","),

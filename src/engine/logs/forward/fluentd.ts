@@ -129,7 +129,7 @@ export const fluentd: LogDriver = {
       retry: {
         first,
         longest: Math.max(first, defaultRetry.longest),
-        most: read.count("fluentd-max-retries", defaultRetry.most),
+        maxRetries: read.count("fluentd-max-retries", defaultRetry.maxRetries),
       },
       lines: Math.max(1, read.size("fluentd-buffer-limit", 2 ** 20)),
       ...(writeMs > 0 && { writeMs }),

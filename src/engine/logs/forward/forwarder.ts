@@ -18,7 +18,7 @@ import { backoffDelay } from "../../../base/time/backoff.ts";
 import type { FollowNotifier } from "../follow-notifier.ts";
 import { type ReceiverLink, openLink, withinMs } from "./connection.ts";
 import { PartialLines } from "./partial-lines.ts";
-import { type LogPosition, type Spot, Tail } from "./tail.ts";
+import { type LogPosition, type TailPosition, Tail } from "./tail.ts";
 import type { LogConfig, LogDriver, LogFacts, Sink } from "./types.ts";
 
 /** Unacknowledged data counts as received (settled) after this long without an error. */
@@ -30,7 +30,7 @@ const LINES = 10_000;
 export interface ForwarderOptions {
   /** The log's current file. */
   readonly path: string;
-  readonly growth: FollowNotifier;
+  readonly notifier: FollowNotifier;
   readonly driver: LogDriver;
   readonly config: LogConfig;
   readonly facts: () => LogFacts;
@@ -39,7 +39,7 @@ export interface ForwarderOptions {
 }
 
 interface Sent {
-  readonly spot: Spot;
+  readonly spot: TailPosition;
   readonly at: number;
 }
 
@@ -55,7 +55,7 @@ export class LogForwarder implements Disposable {
   #link: { readonly link: ReceiverLink; readonly since: number } | undefined;
   /** Batches that were sent but may not have been received. */
   #sent: Sent[] = [];
-  #settled: Spot | undefined;
+  #settled: TailPosition | undefined;
   #cancelSettling: (() => void) | undefined;
   #failures = 0;
   #isUnreachable = false;
@@ -65,7 +65,7 @@ export class LogForwarder implements Disposable {
   constructor(options: ForwarderOptions) {
     this.#options = options;
     this.#sink = options.driver.open(options.config);
-    this.#tail = new Tail(options.path, options.growth);
+    this.#tail = new Tail(options.path, options.notifier);
     void this.#run();
   }
 
@@ -84,24 +84,24 @@ export class LogForwarder implements Disposable {
   mayRotate(size: number, maxFiles: number): boolean {
     const mode = this.#options.config.mode ?? "";
     if (mode === "non-blocking" || (mode === "" && this.#isUnreachable)) return true;
-    const { turn, at } = this.#tail.spot;
-    const { turns } = this.#options.growth;
-    return turn > turns + 1 - maxFiles || (turn === turns && at >= size);
+    const { rotation, at } = this.#tail.spot;
+    const { rotations } = this.#options.notifier;
+    return rotation > rotations + 1 - maxFiles || (rotation === rotations && at >= size);
   }
 
   /** Continues from `path`, where the files of a removed container were moved. Resolves when everything is sent. */
   leave(path: string): Promise<void> {
     this.#tail.path = path;
     this.#leaving = true;
-    this.#options.growth.tell();
+    this.#options.notifier.notify();
     return this.#empty.promise;
   }
 
   /** Whether the whole log, whose current file has this size, has been sent and settled. */
   hasSent(size: number): boolean {
-    const { turns } = this.#options.growth;
-    if (turns === 0 && size === 0) return true;
-    return this.#settled?.turn === turns && this.#settled.at >= size;
+    const { rotations } = this.#options.notifier;
+    if (rotations === 0 && size === 0) return true;
+    return this.#settled?.rotation === rotations && this.#settled.at >= size;
   }
 
   [Symbol.dispose](): void {
@@ -132,19 +132,19 @@ export class LogForwarder implements Disposable {
   }
 
   async #next(): Promise<void> {
-    const { growth, facts, clock, log } = this.#options;
+    const { notifier, facts, clock, log } = this.#options;
     const lost = this.#link?.link.lost;
     if (lost?.aborted) {
       this.#unlink();
       // Unsettled data may have been lost with the connection.
       if (this.#sent.length > 0) throw lost.reason;
     }
-    const { told } = growth;
+    const { notifications } = notifier;
     const entries = await this.#tail.take(Math.min(LINES, this.#sink.lines ?? LINES));
     this.#reportMissed();
     if (entries.length === 0) {
       if (this.#leaving && this.#sent.length === 0) this.#empty.resolve();
-      if (growth.told === told) await growth.next(this.#stop.signal);
+      if (notifier.notifications === notifications) await notifier.next(this.#stop.signal);
       return;
     }
     const link = await this.#connected();
@@ -168,7 +168,7 @@ export class LogForwarder implements Disposable {
   }
 
   async #connected(): Promise<ReceiverLink> {
-    const { clock, growth } = this.#options;
+    const { clock, notifier } = this.#options;
     const { renewMs } = this.#sink;
     if (this.#link && renewMs !== undefined && clock.steady() - this.#link.since > renewMs) this.#unlink();
     if (!this.#link) {
@@ -178,7 +178,7 @@ export class LogForwarder implements Disposable {
         this.#stop.signal.throwIfAborted();
       }
       // Wake the send loop, which also handles a lost connection.
-      link.lost.addEventListener("abort", () => growth.tell());
+      link.lost.addEventListener("abort", () => notifier.notify());
       this.#link = { link, since: clock.steady() };
     }
     return this.#link.link;
@@ -201,7 +201,7 @@ export class LogForwarder implements Disposable {
       log.warn("a log receiver is unreachable; buffering lines in the log files", { error: messageOf(error) });
     this.#isUnreachable = true;
     this.changes.emit();
-    if (++this.#failures > retry.most) {
+    if (++this.#failures > retry.maxRetries) {
       log.warn("log lines were dropped: the retry limit for their receiver was reached", {
         tries: this.#failures,
       });
@@ -225,10 +225,10 @@ export class LogForwarder implements Disposable {
     if (this.#settled) this.#store(this.#settled);
     if (this.#sent.length > 0) this.#cancelSettling = clock.after(SETTLES_MS / 2, () => this.#settle());
     // Wake the send loop, so that `leave` can resolve.
-    else if (this.#leaving) this.#options.growth.tell();
+    else if (this.#leaving) this.#options.notifier.notify();
   }
 
-  #settledAt(spot: Spot): void {
+  #settledAt(spot: TailPosition): void {
     this.#settled = spot;
     this.#failures = 0;
     if (!this.#isUnreachable) return;
@@ -246,7 +246,7 @@ export class LogForwarder implements Disposable {
 
   #stored(): LogPosition | undefined {
     try {
-      const value: unknown = JSON.parse(readFileIfAny(markPath(this.#tail.path)) ?? "null");
+      const value: unknown = JSON.parse(readFileIfAny(checkpointPath(this.#tail.path)) ?? "null");
       if (typeof value !== "object" || value === null || !("file" in value) || !("at" in value)) return undefined;
       const { file, at } = value;
       return typeof file === "string" && typeof at === "number" ? { file, at } : undefined;
@@ -259,7 +259,7 @@ export class LogForwarder implements Disposable {
   #store({ file, at }: LogPosition): void {
     if (file === "") return;
     try {
-      writeFileAtomicNoSync(markPath(this.#tail.path), JSON.stringify({ file, at }));
+      writeFileAtomicNoSync(checkpointPath(this.#tail.path), JSON.stringify({ file, at }));
     } catch (error) {
       this.#options.log.debug("failed to save a log's send position; lines may be sent twice", { error });
     }
@@ -267,4 +267,4 @@ export class LogForwarder implements Disposable {
 }
 
 /** The checkpoint file that stores how much of a log has been sent. */
-export const markPath = (path: string): string => `${path}.sent`;
+export const checkpointPath = (path: string): string => `${path}.sent`;

@@ -51,17 +51,17 @@ export class Forwarding implements Disposable {
 
   /** Returns undefined for a driver that does not forward. */
   start(
-    log: { readonly path: string; readonly growth: FollowNotifier },
+    log: { readonly path: string; readonly notifier: FollowNotifier },
     { Type, Config }: HostConfig["LogConfig"],
     facts: () => LogFacts,
   ): LogForwarder | undefined {
     const driver = forwardingDriver(Type);
     if (!driver) return undefined;
-    const { path, growth } = log;
+    const { path, notifier } = log;
     const report = this.#log.with({ container: facts().id, driver: Type });
     const forwarder = new LogForwarder({
       path,
-      growth,
+      notifier,
       driver,
       config: Config,
       facts,
@@ -112,7 +112,7 @@ export class Forwarding implements Disposable {
           continue;
         }
         const { driver, config, facts } = remains(parseDocument("unsent log", text), "");
-        const log = { path: join(place, LOG), growth: new FollowNotifier() };
+        const log = { path: join(place, LOG), notifier: new FollowNotifier() };
         const forwarder = this.start(log, { Type: driver, Config: config }, () => facts);
         if (!forwarder) throw new Error(`there is no log driver ${driver}`);
         void this.#drain(forwarder, place);

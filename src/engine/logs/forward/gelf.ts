@@ -49,7 +49,7 @@ function retryOf(config: LogConfig): Retry {
   return {
     first: delay || defaultRetry.first,
     longest: delay || defaultRetry.longest,
-    most: count("gelf-tcp-max-reconnect", defaultRetry.most),
+    maxRetries: count("gelf-tcp-max-reconnect", defaultRetry.maxRetries),
   };
 }
 

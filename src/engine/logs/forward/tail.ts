@@ -20,52 +20,52 @@ export interface LogPosition {
   readonly at: number;
 }
 
-export interface Spot extends LogPosition, LogLocation {}
+export interface TailPosition extends LogPosition, LogLocation {}
 
 export class Tail {
   /** The log's current file. It changes when the files are moved. */
   path: string;
   /** Number of files that were deleted before they were read. */
   missed = 0;
-  readonly #growth: FollowNotifier;
+  readonly #notifier: FollowNotifier;
   #fd: number | undefined;
-  #spot: Spot;
+  #spot: TailPosition;
 
-  constructor(path: string, growth: FollowNotifier) {
+  constructor(path: string, notifier: FollowNotifier) {
     this.path = path;
-    this.#growth = growth;
-    this.#spot = { turn: growth.turns, at: 0, file: "" };
+    this.#notifier = notifier;
+    this.#spot = { rotation: notifier.rotations, at: 0, file: "" };
   }
 
-  get spot(): Spot {
+  get spot(): TailPosition {
     return this.#spot;
   }
 
   /** Seeks to a checkpoint, or to the oldest line if there is none or its file is gone. */
   async find(mark: LogPosition | undefined): Promise<void> {
-    let oldest = this.#growth.turns;
-    for (let turn = this.#growth.turns; ; turn--) {
-      const fd = await this.#open(turn);
+    let oldest = this.#notifier.rotations;
+    for (let rotation = this.#notifier.rotations; ; rotation--) {
+      const fd = await this.#open(rotation);
       if (fd === undefined) {
-        if (turn < this.#growth.turns) break;
+        if (rotation < this.#notifier.rotations) break;
         continue;
       }
-      oldest = turn;
+      oldest = rotation;
       const [first] = linesOf(fd, 0, fstatSync(fd).size).entries;
       closeSync(fd);
-      if (mark && first && first.time === mark.file) return this.seek({ ...mark, turn });
+      if (mark && first && first.time === mark.file) return this.seek({ ...mark, rotation });
     }
-    this.seek({ turn: oldest, at: 0, file: "" });
+    this.seek({ rotation: oldest, at: 0, file: "" });
   }
 
-  seek(spot: Spot): void {
+  seek(spot: TailPosition): void {
     this.close();
     this.#spot = spot;
   }
 
   /** Skips to the end of the log. */
   skip(): void {
-    this.seek({ turn: this.#growth.turns, at: 0, file: "" });
+    this.seek({ rotation: this.#notifier.rotations, at: 0, file: "" });
     const file = openLogFile(this.path, 0);
     if (!file) return;
     const [first] = linesOf(file.fd, 0, file.size).entries;
@@ -76,20 +76,20 @@ export class Tail {
   /** Reads up to `limit` entries. Returns none at the end of the log. */
   async take(limit: number): Promise<LogEntry[]> {
     for (;;) {
-      const { turn } = this.#spot;
-      this.#fd ??= await this.#open(turn);
+      const { rotation } = this.#spot;
+      this.#fd ??= await this.#open(rotation);
       if (this.#fd !== undefined) {
         const { size } = fstatSync(this.#fd);
         // Another process has truncated the file.
-        if (size < this.#spot.at) this.#spot = { turn, at: 0, file: "" };
+        if (size < this.#spot.at) this.#spot = { rotation, at: 0, file: "" };
         const { at, file } = this.#spot;
         const { entries, end } = linesOf(this.#fd, at, size, limit);
-        this.#spot = { turn, at: end, file: file || (entries[0]?.time ?? "") };
+        this.#spot = { rotation, at: end, file: file || (entries[0]?.time ?? "") };
         if (entries.length > 0) return entries;
         if (end > at) continue;
-      } else if (turn < this.#growth.turns) this.missed++;
-      if (turn >= this.#growth.turns) return [];
-      this.seek({ turn: turn + 1, at: 0, file: "" });
+      } else if (rotation < this.#notifier.rotations) this.missed++;
+      if (rotation >= this.#notifier.rotations) return [];
+      this.seek({ rotation: rotation + 1, at: 0, file: "" });
     }
   }
 
@@ -98,8 +98,8 @@ export class Tail {
     this.#fd = undefined;
   }
 
-  #open(turn: number): Promise<number | undefined> {
-    return openPlain(this.path, this.#growth.turns - turn);
+  #open(rotation: number): Promise<number | undefined> {
+    return openPlain(this.path, this.#notifier.rotations - rotation);
   }
 }
 

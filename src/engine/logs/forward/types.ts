@@ -63,7 +63,7 @@ export interface Retry {
   /** The maximum backoff delay in milliseconds. */
   readonly longest: number;
   /** After this many consecutive failures, all pending lines are dropped. */
-  readonly most: number;
+  readonly maxRetries: number;
 }
 
 export interface Sink {
@@ -85,4 +85,4 @@ export interface LogDriver {
   open(config: LogConfig): Sink;
 }
 
-export const defaultRetry: Retry = { first: 250, longest: 10_000, most: Number.POSITIVE_INFINITY };
+export const defaultRetry: Retry = { first: 250, longest: 10_000, maxRetries: Number.POSITIVE_INFINITY };

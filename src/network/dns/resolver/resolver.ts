@@ -11,7 +11,7 @@ import { DnsForwarder } from "./forwarder.ts";
 import { Framer, frame } from "./framing.ts";
 import { RESOLVER_ADDRESS } from "./nft-redirect.ts";
 import type { AnswerOptions, Resolver, ResolverOptions, ResolverStats, Upstream } from "./types.ts";
-import { ask } from "./upstream.ts";
+import { queryUpstream } from "./upstream.ts";
 import type { ResolverPorts } from "../../state.ts";
 
 /** The idle timeout of TCP connections. */
@@ -61,7 +61,7 @@ class Server implements Resolver {
     this.#udp = udp;
     this.#tcp = tcp;
     this.#forwarder = new DnsForwarder(
-      (upstream, query, transport, signal) => ask(upstream, query, transport, options.ns, signal),
+      (upstream, query, transport, signal) => queryUpstream(upstream, query, transport, options.ns, signal),
       options.log,
       options.clock,
     );

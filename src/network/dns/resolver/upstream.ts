@@ -6,7 +6,7 @@ import { tcpConnectIn, udpSocketIn } from "../../../kernel/sockets/socket.ts";
 import type { NetNs } from "../../../kernel/types.ts";
 import { Framer, frame } from "./framing.ts";
 import type { Upstream } from "./types.ts";
-import { answers, inWordsOf } from "./wire.ts";
+import { isResponseTo, restoreIdAndCase } from "./wire.ts";
 
 const DNS_PORT = 53;
 
@@ -14,7 +14,7 @@ const DNS_PORT = 53;
  * Resolves to the response, with the query's original ID and letter case. Rejects if the server refuses the packet, the
  * connection breaks, or `signal` aborts.
  */
-export function ask(
+export function queryUpstream(
   upstream: Upstream,
   query: Buffer,
   transport: "udp" | "tcp",
@@ -34,7 +34,7 @@ async function queryUdp(upstream: Upstream, query: Buffer, ns: NetNs, signal: Ab
   signal.addEventListener("abort", onAbort, { once: true });
   socket.on("error", result.reject);
   socket.on("message", (message) => {
-    if (message.length >= 12 && message.readUInt16BE(0) === id && answers(message, query)) result.resolve(message);
+    if (message.length >= 12 && message.readUInt16BE(0) === id && isResponseTo(message, query)) result.resolve(message);
   });
   try {
     signal.throwIfAborted();
@@ -44,7 +44,7 @@ async function queryUdp(upstream: Upstream, query: Buffer, ns: NetNs, signal: Ab
       if (failure) result.reject(failure);
       else socket.send(question, (error) => error && result.reject(error));
     });
-    return inWordsOf(query, await result.promise);
+    return restoreIdAndCase(query, await result.promise);
   } finally {
     signal.removeEventListener("abort", onAbort);
     socket.close();
@@ -69,7 +69,7 @@ async function queryTcp(upstream: Upstream, query: Buffer, ns: NetNs, signal: Ab
   socket.on("close", () => result.reject(new Error("the name server closed the connection")));
   socket.on("data", (chunk: Buffer) => {
     for (const message of framer.push(chunk)) {
-      if (message.length >= 12 && message.readUInt16BE(0) === query.readUInt16BE(0) && answers(message, query)) {
+      if (message.length >= 12 && message.readUInt16BE(0) === query.readUInt16BE(0) && isResponseTo(message, query)) {
         result.resolve(message);
       }
     }
@@ -77,7 +77,7 @@ async function queryTcp(upstream: Upstream, query: Buffer, ns: NetNs, signal: Ab
   try {
     signal.throwIfAborted();
     socket.write(frame(query));
-    return inWordsOf(query, await result.promise);
+    return restoreIdAndCase(query, await result.promise);
   } finally {
     signal.removeEventListener("abort", onAbort);
     socket.destroy();

@@ -174,7 +174,7 @@ export function rcodeOf(message: Buffer): number | undefined {
 }
 
 /** Whether `message` is a response to `query`: it has the same question, ignoring ID and letter case. */
-export function answers(message: Buffer, query: Buffer): boolean {
+export function isResponseTo(message: Buffer, query: Buffer): boolean {
   if (message.length < 12 || !(message.readUInt16BE(2) & QR)) return false;
   const parsed = parse(query);
   // Some servers omit the question section in error responses.
@@ -191,7 +191,7 @@ export function answers(message: Buffer, query: Buffer): boolean {
 const lower = (byte = 0): number => (byte >= 0x41 && byte <= 0x5a ? byte | 0x20 : byte);
 
 /** Restores the query's ID and letter case in a response. Some clients check the case to detect spoofing (DNS 0x20). */
-export function inWordsOf(query: Buffer, message: Buffer): Buffer {
+export function restoreIdAndCase(query: Buffer, message: Buffer): Buffer {
   const copy = Buffer.from(message);
   copy.writeUInt16BE(query.readUInt16BE(0), 0);
   const parsed = parse(query);

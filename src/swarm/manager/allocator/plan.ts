@@ -265,7 +265,7 @@ function attach(
     task.spec?.runtime.case === "attachment" ? requestedAddress(network, config?.addresses ?? []) : undefined;
   if (requested !== undefined) {
     const address = state.inNetwork(network.id, requested);
-    if (address === undefined || !state.claimAsked(network.id, address, owner, now)) {
+    if (address === undefined || !state.claimStatic(network.id, address, owner, now)) {
       throw new CannotAllocate(
         address === undefined
           ? `address ${requested} is not in network ${network.spec?.annotations?.name}`

@@ -57,24 +57,24 @@ export class SubnetPool {
   release(cidr: string, owner: string, now: number): void {
     const address = this.#parse(cidr);
     if (address === undefined || this.#pool.ownerOf(address) !== owner) return;
-    this.#pool.giveBack(address, now);
+    this.#pool.release(address, now);
     const left = (this.#held.get(owner) ?? 1) - 1;
     if (left > 0) this.#held.set(owner, left);
     else this.#held.delete(owner);
   }
 
   /** Starts the cooldown of an address that was released at `freedAt`. Does nothing if the address is in use. */
-  rest(cidr: string, freedAt: number, isStatic = false): void {
+  startCooldown(cidr: string, freedAt: number, isStatic = false): void {
     const address = this.#parse(cidr);
     if (address === undefined || this.#pool.ownerOf(address) !== undefined) return;
-    this.#pool.rest(address, freedAt);
+    this.#pool.quarantine(address, freedAt);
     if (!isStatic) this.#advancePast(address);
   }
 
   /** Copies the cooldowns and the cursor from a previous pool for the same subnet. */
   remember(former: SubnetPool): void {
     for (const [address, freedAt] of former.#pool.freed()) {
-      if (this.#pool.ownerOf(address) === undefined) this.#pool.rest(address, freedAt);
+      if (this.#pool.ownerOf(address) === undefined) this.#pool.quarantine(address, freedAt);
     }
     this.#cursor = former.#cursor;
   }

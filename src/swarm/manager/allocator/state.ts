@@ -124,7 +124,7 @@ export class AllocatorState {
       // The timestamp may come from another manager's clock, or from ours before it was stepped.
       const freedAt = now - Math.max(0, wall - Number(task.meta?.updatedAt?.seconds ?? 0n) * 1000);
       for (const { networkId, address, isAsked } of taskClaims(task)) {
-        for (const pool of state.#pools.get(networkId) ?? []) pool.rest(address, freedAt, isAsked);
+        for (const pool of state.#pools.get(networkId) ?? []) pool.startCooldown(address, freedAt, isAsked);
       }
     }
     for (const [networkId, pools] of former ? former.#pools : []) {
@@ -273,7 +273,7 @@ export class AllocatorState {
   }
 
   /** Claims a static address as part of a plan. */
-  claimAsked(networkId: string, address: string, owner: string, now: number): boolean {
+  claimStatic(networkId: string, address: string, owner: string, now: number): boolean {
     const pool = this.#pools.get(networkId)?.find((candidate) => candidate.claim(address, owner, true));
     if (pool) this.#undoLog?.push(() => pool.release(address, owner, now));
     return pool !== undefined;

@@ -133,7 +133,7 @@ export class CaServer {
   }
 
   #badToken({ peer }: CallContext): GrpcError {
-    this.#refused.tell({ peer });
+    this.#refused.warn({ peer });
     return new GrpcError(status.INVALID_ARGUMENT, "A valid join token is necessary to join this cluster");
   }
 

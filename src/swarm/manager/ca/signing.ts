@@ -221,7 +221,7 @@ export class Signing {
         backoff.failed(this.#clock.steady());
         this.#refused.set(request.cn, backoff);
       }
-      this.#warning.tell({ node: request.cn, error: messageOf(error) });
+      this.#warning.warn({ node: request.cn, error: messageOf(error) });
       throw error;
     }
   }

@@ -38,7 +38,7 @@ import { isIngressPort } from "../allocator/plan.ts";
 import type { AllocatorState } from "../allocator/state.ts";
 import { PREDEFINED_LABEL } from "../bootstrap.ts";
 import { durationMs } from "../defaults.ts";
-import { encryptionOf, noCapableNode, words } from "../overlay/encryption.ts";
+import { encryptionOf, noCapableNode, encryptionNames } from "../overlay/encryption.ts";
 import { parseConstraints } from "../scheduler/constraints.ts";
 import { rpcError } from "./errors.ts";
 
@@ -327,7 +327,7 @@ export function checkNetwork(spec: NetworkSpec, store: Reader, state: AllocatorS
   if (encryption && noCapableNode(encryption, store)) {
     throw rpcError(
       "Unimplemented",
-      `encrypted overlay networks (--opt encrypted${encryption === "esp" ? "" : `=${encryption}`}) need ${words[encryption]}, which no node of this swarm has`,
+      `encrypted overlay networks (--opt encrypted${encryption === "esp" ? "" : `=${encryption}`}) need ${encryptionNames[encryption]}, which no node of this swarm has`,
     );
   }
   checkIpv6(spec, store);

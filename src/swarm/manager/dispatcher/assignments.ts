@@ -91,7 +91,7 @@ export class AssignmentSet {
   }
 
   /** The final message for a node that was removed while connected. It removes all assignments. */
-  farewell(): AssignmentsMessage | undefined {
+  removeAll(): AssignmentsMessage | undefined {
     const tasks = [...this.#tasks.values()];
     this.#tasks.clear();
     if (tasks.length === 0) return undefined;

@@ -53,7 +53,7 @@ export interface DispatcherOptions {
   /** Whether gossip suspects a host; undefined if gossip does not know it. */
   readonly isSilent?: ((host: string) => boolean | undefined) | undefined;
   /** Sends a TCP probe to a host whose daemon is unresponsive. */
-  readonly knock?: ((host: string) => Promise<TcpProbeResult>) | undefined;
+  readonly probe?: ((host: string) => Promise<TcpProbeResult>) | undefined;
   readonly clock: Clock;
   readonly log: Logger;
 }
@@ -78,7 +78,7 @@ export class Dispatcher {
   #wireguard: WireguardHosts | undefined;
 
   constructor(options: DispatcherOptions) {
-    const { store, clusterId, managerId, managerHost, authority, isSilent, knock, clock, log } = options;
+    const { store, clusterId, managerId, managerHost, authority, isSilent, probe, clock, log } = options;
     this.#store = store;
     this.#clusterId = clusterId;
     this.#managerId = managerId;
@@ -98,10 +98,10 @@ export class Dispatcher {
         const addr = addrOf(nodeId);
         return addr ? isSilent?.(addr) : undefined;
       },
-      knock &&
+      probe &&
         (async (nodeId) => {
           const addr = addrOf(nodeId);
-          return addr ? await knock(addr) : "nothing";
+          return addr ? await probe(addr) : "nothing";
         }),
       managerId,
     );
@@ -258,7 +258,7 @@ export class Dispatcher {
       // The node was removed. Only the assignment stream has anything left to send.
       if (!message) continue;
       if (!last || !sameMessage(last, message)) {
-        session.balancers.tell(message.node, this.#clock.steady());
+        session.balancers.record(message.node, this.#clock.steady());
         for (const waiting of this.#assignmentFeeds.of(nodeId)) if (waiting.tasks.size > 0) waiting.mark();
         yield message;
       }
@@ -336,7 +336,7 @@ export class Dispatcher {
         feed.tasks.clear();
         feed.dependencies.clear();
         const removed = !this.#store.view.get("node", nodeId);
-        const message = removed ? set.farewell() : set.next(this.#store.view, tasks, dependencies);
+        const message = removed ? set.removeAll() : set.next(this.#store.view, tasks, dependencies);
         if (message) yield message;
       }
       if (!context.signal.aborted) throw signal.reason;

@@ -26,7 +26,7 @@ export class SentLbAttachments {
   readonly #waiting = new Map<string, number>();
 
   /** Records that the session is sending this node object at `now` (ms). */
-  tell(node: Node | undefined, now: number): void {
+  record(node: Node | undefined, now: number): void {
     const networks = new Set(node?.attachments.flatMap(({ network }) => network?.id ?? []));
     for (const id of this.#sentAt.keys()) if (!networks.has(id)) this.#sentAt.delete(id);
     for (const id of networks) if (!this.#sentAt.has(id)) this.#sentAt.set(id, now);

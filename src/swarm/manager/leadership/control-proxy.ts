@@ -162,7 +162,7 @@ async function* logs(
   const followed = new LogDeduplicator(options, selectedTasks(all.store.view, selector), all.clock.now());
   for (let isResumed = false; !signal.aborted; isResumed = true) {
     if (isResumed) await all.leaderPoll.next();
-    const filter = followed.sieve(isResumed);
+    const filter = followed.createFilter(isResumed);
     for await (const messages of logsOfLeader(all, selector, isResumed ? followed.again : options, signal)) {
       const unseen = filter(messages);
       if (unseen.length > 0) yield unseen;

@@ -29,7 +29,7 @@ export interface DataKeyRotationOptions {
   readonly members: { list(): Promise<EtcdMember[]> };
   readonly nodeId: string;
   /** Sends the key to a manager. */
-  readonly bring: (nodeId: string, key: DataKey) => Promise<KeyringResponse>;
+  readonly sendKey: (nodeId: string, key: DataKey) => Promise<KeyringResponse>;
   readonly clock: Clock;
   readonly log: Logger;
 }
@@ -70,13 +70,13 @@ export class DataKeyRotation {
   }
 
   async #change(): Promise<void> {
-    const { backend, bring, keys, log, members, nodeId } = this.#options;
+    const { backend, sendKey, keys, log, members, nodeId } = this.#options;
     const key = { generation: nextGeneration(keys.ring), key: randomBytes(KEY_BYTES) };
     keys.add([key]);
     keys.save();
     const others = (await members.list()).filter((member) => member.nodeId !== nodeId);
     const responses = await Promise.all(
-      others.map(async (member) => ({ member, answer: await bring(member.nodeId, key) })),
+      others.map(async (member) => ({ member, answer: await sendKey(member.nodeId, key) })),
     );
     const older = responses.find(({ answer }) => answer === "older");
     if (older) {

@@ -15,7 +15,7 @@ import {
 import {
   type AnyHandler,
   addRawService,
-  answerOf,
+  responseOf,
   type CallContext,
   type Failure,
   type Handlers,
@@ -53,7 +53,7 @@ export function addRoutedService<S extends DescService>(
         return handleLocally(method, handler, to.context);
       }
       const signal = AbortSignal.any([context.signal, to.signal]);
-      return forwardCall(method, to.channel.passing(method), { signal, metadata: to.metadata }, to.signal);
+      return forwardCall(method, to.channel.passthrough(method), { signal, metadata: to.metadata }, to.signal);
     };
     return streamsOut(method)
       ? async function* (input, context) {
@@ -70,7 +70,7 @@ const streamsOut = ({ methodKind }: DescMethod) => methodKind === "server_stream
 /** Handles a call locally, decoding and encoding its messages as for any other service. */
 function handleLocally(method: DescMethod, handler: AnyHandler, context: CallContext): (input: unknown) => unknown {
   const read = (bytes: unknown) => readRequest(method, bytes as Uint8Array);
-  const write = (message: unknown) => Buffer.from(toBinary(method.output, answerOf(method, message)));
+  const write = (message: unknown) => Buffer.from(toBinary(method.output, responseOf(method, message)));
   return (input) => {
     const output = handler(streamsIn(method) ? each(input, read) : read(input), context);
     return streamsOut(method) ? each(output, write) : Promise.resolve(output).then(write);

@@ -126,7 +126,7 @@ export class Leadership {
   }
 
   /** Transfers leadership to a reachable manager, which avoids waiting for an election. */
-  async handOver(): Promise<void> {
+  async transfer(): Promise<void> {
     const { members, nodeId } = this.#options;
     if (!this.#open?.standing.leading) return;
     const candidates = this.#open.store.view
@@ -146,7 +146,7 @@ export class Leadership {
       this.#scheduleStepAside();
       if (alone() || !this.#open?.standing.leading) return;
       log.warn("failed to start leading the swarm; transferring leadership");
-      this.handOver().catch((error) => log.warn("failed to transfer leadership", { error }));
+      this.transfer().catch((error) => log.warn("failed to transfer leadership", { error }));
     });
   }
 

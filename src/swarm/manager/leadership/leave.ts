@@ -7,7 +7,7 @@ export interface LeaveOptions {
   /** Transfers leadership if this manager has it. */
   readonly handOver: () => Promise<void>;
   /** Requests the removal and resolves when it is done. Returns undefined while no other manager is the leader. */
-  readonly ask: (timeoutMs: number) => Promise<unknown> | undefined;
+  readonly requestRemoval: (timeoutMs: number) => Promise<unknown> | undefined;
   readonly isRemoved: () => boolean;
   /** Rejects when the manager stops. */
   readonly pause: () => Promise<void>;
@@ -15,7 +15,7 @@ export interface LeaveOptions {
 
 /** Retries until the timeout, because the leadership transfer itself can make the request fail. */
 export async function leaveManagers(
-  { clock, handOver, ask, isRemoved, pause }: LeaveOptions,
+  { clock, handOver, requestRemoval, isRemoved, pause }: LeaveOptions,
   timeoutMs: number,
 ): Promise<void> {
   const deadline = clock.steady() + timeoutMs;
@@ -24,7 +24,7 @@ export async function leaveManagers(
     if (clock.steady() > deadline) throw failure;
     try {
       await handOver();
-      if (await ask(Math.max(1, deadline - clock.steady()))) return;
+      if (await requestRemoval(Math.max(1, deadline - clock.steady()))) return;
     } catch (error) {
       failure = error;
     }

@@ -8,7 +8,7 @@ const FAILURES = 2;
 
 export interface ProbeLink {
   /** Throws if the manager is not serving. */
-  ask(): Promise<unknown>;
+  check(): Promise<unknown>;
   close(): void;
 }
 
@@ -45,7 +45,7 @@ export class Probes {
     this.#probed.set(nodeId, probed);
     try {
       probed.link ??= this.#connect(addr);
-      await probed.link.ask();
+      await probed.link.check();
       probed.failures = 0;
     } catch {
       probed.failures++;

@@ -19,13 +19,13 @@ export function healthProbe(channel: Channel, service: string, clock: Clock): Pr
     using limit = responsiveLimit(clock, PROBE_MS);
     return await health.check({ service }, { signal: limit.signal });
   };
-  return { ask, close: () => channel.close() };
+  return { check: ask, close: () => channel.close() };
 }
 
 /** One check on a connection of its own. */
 export async function probeOnce(link: ProbeLink): Promise<void> {
   try {
-    await link.ask();
+    await link.check();
   } finally {
     link.close();
   }

@@ -183,7 +183,7 @@ export class LogBroker {
         if (messages.some((message) => message.context?.nodeId !== nodeId)) {
           throw new GrpcError(status.PERMISSION_DENIED, "nodes may only publish messages that they own");
         }
-        filter ??= subscription.followed?.sieve((subscription.asked.get(nodeId) ?? 0) > 1);
+        filter ??= subscription.followed?.createFilter((subscription.asked.get(nodeId) ?? 0) > 1);
         const unseen = filter?.(messages) ?? messages;
         if (unseen.length > 0 && this.#subscriptions.has(subscriptionId)) await deliver(subscription, unseen);
         if (close) return;

@@ -42,7 +42,7 @@ export class LogDeduplicator {
   }
 
   /** Creates the filter for one stream. `isReplay` means that it was requested with `again`. */
-  sieve(isReplay: boolean): LogFilter {
+  createFilter(isReplay: boolean): LogFilter {
     const positions = new Map<string, Position>();
     const isNew = ({ context, data, timestamp }: LogMessage): boolean => {
       if (!context || !timestamp) return true;

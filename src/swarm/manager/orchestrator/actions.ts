@@ -21,7 +21,7 @@ export class Actions {
     return task;
   }
 
-  want(task: Task, state: TaskState): void {
+  setDesired(task: Task, state: TaskState): void {
     if (task.desiredState >= state) return;
     this.desired.set(task.id, state);
   }
@@ -30,7 +30,7 @@ export class Actions {
   giveUp(task: Task, state: TaskState): void {
     const at = this.created.indexOf(task);
     if (at >= 0) this.created.splice(at, 1);
-    else this.want(task, state);
+    else this.setDesired(task, state);
   }
 
   wake(at: number): void {

@@ -24,13 +24,13 @@ export function planJob(service: Service, tasks: readonly Task[], world: Orchest
     tasks.filter((task) => iterationOf(task) !== iteration),
   ];
   for (const task of [...old.filter((one) => !isOver(one)), ...surplus(service, old.filter(isOver), world)]) {
-    actions.want(task, TaskState.REMOVE);
+    actions.setDesired(task, TaskState.REMOVE);
   }
   const live = current.filter((task) => {
     if (task.desiredState > TaskState.COMPLETE) return false;
     const unfinished = !isOver(task) && (task.nodeId === "" || !isInvalid(world.node(task.nodeId)));
     if (unfinished || stateOf(task) === TaskState.COMPLETE || awaitsNode(service, task, world, actions)) return true;
-    actions.want(task, TaskState.SHUTDOWN);
+    actions.setDesired(task, TaskState.SHUTDOWN);
     return false;
   });
   const mode = service.spec?.mode;

@@ -146,7 +146,7 @@ export class Orchestrator {
       this.#history.forget(id);
       this.#runs.delete(id);
       this.#wakeAt.delete(id);
-      for (const task of tasks) actions.want(task, TaskState.REMOVE);
+      for (const task of tasks) actions.setDesired(task, TaskState.REMOVE);
     } else {
       const wall = this.#clock.now();
       const world: OrchestratorInputs = {

@@ -69,7 +69,7 @@ export function planRestarts(
       after.push(task);
       continue;
     }
-    actions.want(task, TaskState.SHUTDOWN);
+    actions.setDesired(task, TaskState.SHUTDOWN);
     after.push({ ...task, desiredState: TaskState.SHUTDOWN });
     // In global mode a node that is gone or drained gets no replacement.
     if (isGlobal(service) && misplaced) continue;
@@ -140,7 +140,7 @@ export function planReplicas(
           .slice(replicas)
           .map(([, slot]) => slot)
       : surplus(filled, replicas, world);
-    for (const slot of removed) for (const task of slot) actions.want(task, TaskState.REMOVE);
+    for (const slot of removed) for (const task of slot) actions.setDesired(task, TaskState.REMOVE);
   }
 }
 
@@ -197,7 +197,8 @@ export function planGlobal(
   for (const [nodeId, list] of byNode) {
     if (eligible.has(nodeId)) continue;
     for (const task of list) {
-      if (isDesiredRunning(task) && !awaitsNode(service, task, world, actions)) actions.want(task, TaskState.SHUTDOWN);
+      if (isDesiredRunning(task) && !awaitsNode(service, task, world, actions))
+        actions.setDesired(task, TaskState.SHUTDOWN);
     }
   }
 }
@@ -244,7 +245,7 @@ export function planStarts(
     const at = stopping
       ? assumedRunningUntil(service, stopping, world)
       : since + delayAfter(service, task, leaving, world);
-    if (at <= world.now) actions.want(task, TaskState.RUNNING);
+    if (at <= world.now) actions.setDesired(task, TaskState.RUNNING);
     else actions.wake(at);
     const isLong = world.now >= since + EXPLAIN_WAIT_MS;
     if (stopping && !isLong) actions.wake(since + EXPLAIN_WAIT_MS);

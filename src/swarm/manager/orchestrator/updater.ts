@@ -221,7 +221,7 @@ function work(
       // the new one runs.
       if (running)
         for (const other of tasks)
-          if (sameSlot(other, task) && isDesiredRunning(other)) actions.want(other, TaskState.SHUTDOWN);
+          if (sameSlot(other, task) && isDesiredRunning(other)) actions.setDesired(other, TaskState.SHUTDOWN);
       worker.job = undefined;
       worker.nextAt = now + durationMs(config?.delay, 0);
     }
@@ -270,7 +270,7 @@ function begin(
   const old = tasks.filter((task) => task !== fresh);
   // Only one old task keeps serving, even if an earlier update left two.
   const serving = startFirst ? (old.findLast((task) => stateOf(task) === TaskState.RUNNING) ?? old.at(-1)) : undefined;
-  for (const task of old) if (task !== serving) actions.want(task, TaskState.SHUTDOWN);
+  for (const task of old) if (task !== serving) actions.setDesired(task, TaskState.SHUTDOWN);
   return { slot, taskId: fresh.id };
 }
 

@@ -13,7 +13,10 @@ import { releaseOf, shown } from "./overlay-support.ts";
 const PLUGIN_TYPE = "Encryption";
 
 export type RequiredEncryption = "esp" | "wireguard";
-export const words: Readonly<Record<RequiredEncryption, string>> = { esp: "ESP with AES-GCM", wireguard: "WireGuard" };
+export const encryptionNames: Readonly<Record<RequiredEncryption, string>> = {
+  esp: "ESP with AES-GCM",
+  wireguard: "WireGuard",
+};
 
 /** A network's encryption method, or undefined. As in Docker, the presence of the option enables it. */
 export function encryptionOf(spec: Network["spec"]): RequiredEncryption | undefined {
@@ -53,7 +56,7 @@ export function skippedNodes(networks: readonly Network[], nodes: readonly Node[
     if (lacking.length === 0) return [];
     const names = shown(lacking.map(({ description, id }) => description?.hostname || id));
     const which = how === "esp" ? "encrypted networks" : "networks encrypted by WireGuard";
-    return `tasks on ${which} do not run on nodes without ${words[how]}: ${names}`;
+    return `tasks on ${which} do not run on nodes without ${encryptionNames[how]}: ${names}`;
   });
   return sentences.length > 0 ? sentences.join("; ") : undefined;
 }

@@ -5,7 +5,7 @@ import { type EngineDescription, Mount_Type, NodeStatus_State } from "#proto/doc
 import { memoize } from "../../../base/collections/memo.ts";
 import { hasPublishLabels } from "../../../base/net/publish-labels.ts";
 import { isSkeinNode } from "../control/roles.ts";
-import { canEncrypt, encryptionOf, words } from "../overlay/encryption.ts";
+import { canEncrypt, encryptionOf, encryptionNames } from "../overlay/encryption.ts";
 import { isOverIpv6, isTunnelled, lacksIpv6, TUNNEL } from "../overlay/overlay-support.ts";
 import { type Constraint, meets, parseConstraints } from "./constraints.ts";
 import { hostPorts, type NodeInfo } from "./nodes.ts";
@@ -142,7 +142,7 @@ function encryption(task: Task): Filter | undefined {
   if (!first) return undefined;
   return {
     check: ({ node }) => encrypted.every(({ how }) => canEncrypt(node, how)),
-    explain: (nodes) => `network ${first.name} is encrypted: ${words[first.how]} missing ${on(nodes)}`,
+    explain: (nodes) => `network ${first.name} is encrypted: ${encryptionNames[first.how]} missing ${on(nodes)}`,
   };
 }
 

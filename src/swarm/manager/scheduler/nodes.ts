@@ -43,7 +43,7 @@ export class NodeInfo {
   readonly tasks = new Map<string, Task>();
   /** The number of tasks of each service that should run here. */
   readonly byService = new Map<string, number>();
-  wanted = 0;
+  desired = 0;
   nanoCpus = 0n;
   memoryBytes = 0n;
   readonly #generic = new HeldResources();
@@ -69,7 +69,7 @@ export class NodeInfo {
 
   #count(task: Task, sign: 1 | -1): void {
     if (isDesired(task)) {
-      this.wanted += sign;
+      this.desired += sign;
       bump(this.byService, task.serviceId, sign);
     }
     const reserved = task.spec?.resources?.reservations;

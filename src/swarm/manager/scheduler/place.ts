@@ -105,7 +105,7 @@ class Placer {
   }
 
   #key(node: NodeInfo): Key {
-    return [node.isPenalised(this.#task, this.#now) ? 1 : 0, this.#ofService(node), node.wanted];
+    return [node.isPenalised(this.#task, this.#now) ? 1 : 0, this.#ofService(node), node.desired];
   }
 
   #push(heap: NodeInfo[], node: NodeInfo): void {

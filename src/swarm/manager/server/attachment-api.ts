@@ -12,7 +12,7 @@ import type { ObjectStore } from "../../store/store.ts";
 import { staticAddressProblem } from "../allocator/static-addresses.ts";
 import { isAllocated } from "../allocator/drivers.ts";
 import { type Authorizer, anyNode } from "./auth.ts";
-import { canEncrypt, encryptionOf, words } from "../overlay/encryption.ts";
+import { canEncrypt, encryptionOf, encryptionNames } from "../overlay/encryption.ts";
 import { isOverIpv6, isTunnelled, lacksIpv6, TUNNEL } from "../overlay/overlay-support.ts";
 
 export function resourceHandlers(
@@ -34,7 +34,7 @@ export function resourceHandlers(
         const how = encryptionOf(network.spec);
         const node = tx.get("node", nodeId);
         if (how && node && !canEncrypt(node, how)) {
-          const why = `network ${network.spec.annotations?.name} is encrypted: ${words[how]} missing on this node`;
+          const why = `network ${network.spec.annotations?.name} is encrypted: ${encryptionNames[how]} missing on this node`;
           // The node does not report the cause, so list both.
           const reasons =
             ": its kernel lacks it, or its data path address is behind NAT, which only WireGuard supports (--opt encrypted=wireguard)";

@@ -11,7 +11,7 @@ import { unavailable } from "../../../base/errors.ts";
 import { GrpcError, status } from "../../../base/grpc/grpc.ts";
 import type { CallContext, Handlers } from "../../../base/grpc/grpc-server.ts";
 import { swarmId } from "../../../base/id.ts";
-import { intoConnection, outOfConnection, type SnapshotPiece } from "../../grpc-tunnel.ts";
+import { intoConnection, outOfConnection, type TunnelChunk } from "../../grpc-tunnel.ts";
 import { type Authorizer, managersOnly, anyNode } from "./auth.ts";
 
 /** A live node responds to a tunnel request immediately. */
@@ -76,7 +76,7 @@ export class NodeTunnelBroker {
   }
 
   /** Closes the tunnels to a lost node, which cannot close them itself. */
-  hangUp(nodeId: string): void {
+  disconnect(nodeId: string): void {
     for (const connection of this.#open.get(nodeId) ?? []) connection.destroy();
   }
 
@@ -93,7 +93,7 @@ export class NodeTunnelBroker {
     const queue = new AsyncQueue<Ring>();
     // The node may reconnect before its previous connection is known to be dead.
     this.#listeners.get(nodeId)?.end();
-    this.hangUp(nodeId);
+    this.disconnect(nodeId);
     this.#listeners.set(nodeId, queue);
     context.signal.addEventListener("abort", () => queue.end(), { once: true });
     try {
@@ -103,7 +103,7 @@ export class NodeTunnelBroker {
     }
   }
 
-  async *#accept(chunks: AsyncIterable<Chunk>, context: CallContext): AsyncIterable<SnapshotPiece> {
+  async *#accept(chunks: AsyncIterable<Chunk>, context: CallContext): AsyncIterable<TunnelChunk> {
     const nodeId = this.#authorizer.require(context, anyNode).cn;
     const { first, rest } = await headOf(chunks);
     const waiting = this.#waiting.get(first?.id ?? "");
@@ -113,7 +113,7 @@ export class NodeTunnelBroker {
     yield* join(waiting.connection, rest, context);
   }
 
-  async *#call(chunks: AsyncIterable<Chunk>, context: CallContext): AsyncIterable<SnapshotPiece> {
+  async *#call(chunks: AsyncIterable<Chunk>, context: CallContext): AsyncIterable<TunnelChunk> {
     this.#authorizer.require(context, managersOnly);
     const { first, rest } = await headOf(chunks);
     const connection = await this.call(first?.id ?? "");
@@ -131,9 +131,9 @@ async function headOf(chunks: AsyncIterable<Chunk>): Promise<{ first: Chunk | un
 
 async function* join(
   connection: Duplex,
-  chunks: AsyncIterable<SnapshotPiece>,
+  chunks: AsyncIterable<TunnelChunk>,
   { signal }: CallContext,
-): AsyncIterable<SnapshotPiece> {
+): AsyncIterable<TunnelChunk> {
   const leave = () => connection.destroy();
   signal.addEventListener("abort", leave, { once: true });
   try {

@@ -39,7 +39,7 @@ export function refusalLog(
     if (!warning) return;
     // Log the original error, since the caller gets no details of an unknown one.
     const reason = (error instanceof Error ? error.message : String(error)).slice(0, MAX_REASON);
-    warning.tell({
+    warning.warn({
       method: path.slice(path.lastIndexOf(".") + 1),
       peer: context.peer,
       node: callerOf(context)?.cn,

@@ -109,7 +109,7 @@ export async function listenManager(
   /** Returns the peer's class, or undefined if it is rejected. */
   const admit = (socket: TLSSocket, peer: string): PeerClass | undefined => {
     const evict = (reason: string) => () => {
-      refused.tell({ peer, reason });
+      refused.warn({ peer, reason });
       socket.destroy();
     };
     const leaf = socket.getPeerX509Certificate()?.raw;
@@ -130,7 +130,7 @@ export async function listenManager(
       ? undefined
       : (verifyChain([leaf], credentials.rootPem, clock.now(), "client") ?? String(socket.authorizationError));
     if (refusal) {
-      refused.tell({ peer, reason: refusal });
+      refused.warn({ peer, reason: refusal });
       return undefined;
     }
     const identity = identityOf(leaf);
@@ -177,7 +177,7 @@ export async function listenManager(
   tls.on("connection", (socket: Socket) => {
     const peer = peerOf(socket);
     const leave = handshakes.enter(socket.remoteAddress ?? "", () => {
-      refused.tell({ peer, reason: "too many connections that have not finished their handshake" });
+      refused.warn({ peer, reason: "too many connections that have not finished their handshake" });
       socket.destroy();
     });
     const done = () => {

@@ -94,7 +94,7 @@ export class RateLimitedWarning {
     this.#message = message;
   }
 
-  tell(fields: Fields): void {
+  warn(fields: Fields): void {
     if (this.#closed) return;
     if (this.#quiet) {
       this.#suppressed++;
@@ -118,6 +118,6 @@ export class RateLimitedWarning {
     this.#quiet = false;
     const times = this.#suppressed;
     this.#suppressed = 0;
-    if (times > 0) this.tell({ ...this.#last, times });
+    if (times > 0) this.warn({ ...this.#last, times });
   }
 }

@@ -237,7 +237,7 @@ export class EtcdBackend implements StoreBackend {
           const key = keyOf(kind, id);
           if (!object) return create(RequestOpSchema, { request: { case: "requestDeleteRange", value: { key } } });
           const plain = encode(kind, object as never);
-          const value = this.#keys ? this.#keys.seal(plain, `${kind}/${id}`) : plain;
+          const value = this.#keys ? this.#keys.encrypt(plain, `${kind}/${id}`) : plain;
           return create(RequestOpSchema, { request: { case: "requestPut", value: { key, value } } });
         }),
         create(RequestOpSchema, { request: { case: "requestPut", value: { key: this.#writer, value: number } } }),
@@ -375,7 +375,7 @@ export class EtcdBackend implements StoreBackend {
     if (!place) return undefined;
     const { kind, id } = place;
     if (removed) return { kind, id, revision: modRevision, object: () => undefined };
-    const plain = this.#keys ? this.#keys.opener(value, `${kind}/${id}`) : () => value;
+    const plain = this.#keys ? this.#keys.decryptor(value, `${kind}/${id}`) : () => value;
     return { kind, id, revision: modRevision, object: () => decode(kind, plain(), modRevision) };
   }
 }

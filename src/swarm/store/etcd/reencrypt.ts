@@ -75,7 +75,7 @@ async function reencryptAll(options: ReencryptOptions, kvs: readonly KeyValue[])
     success: kvs.map(({ key, value }) => {
       const { id, kind } = objectOf(key) ?? { id: "", kind: "" };
       const context = `${kind}/${id}`;
-      const ciphertext = keys.seal(keys.opener(value, context)(), context);
+      const ciphertext = keys.encrypt(keys.decryptor(value, context)(), context);
       return create(RequestOpSchema, { request: { case: "requestPut", value: { key, value: ciphertext } } });
     }),
   });

@@ -138,7 +138,7 @@ export class EtcdSupervisor {
           this.#failed({ message: messageOf(error), damaged: error instanceof MissingLog });
           throw error;
         }),
-      worthwhile: () => !this.#isOver(),
+      shouldRestart: () => !this.#isOver(),
     });
     if (!peers) return;
     this.#peers = new PeerSockets({ ...peers, dir: this.#dir, self: name, log });
@@ -239,7 +239,7 @@ export class EtcdSupervisor {
   }
 
   /** Whether the running etcd trusts this certificate. Assumed true for an adopted process. */
-  believes(certPem: string): boolean {
+  trusts(certPem: string): boolean {
     return this.#trustedRoots === undefined || verifyChain(certPem, this.#trustedRoots) === undefined;
   }
 

@@ -264,14 +264,14 @@ test("a socket waiting on a removed task is aborted immediately; an unreplied on
   const { localPort } = waiting;
   const tuple = { protocol: 6, src: "10.0.1.3", dst: "10.0.1.2", dstPort: 80 };
   assert.deepEqual(
-    flows.find(({ answered }) => answered),
+    flows.find(({ replied: answered }) => answered),
     { ...tuple, srcPort: localPort, answered: true },
   );
   assert.deepEqual(
-    flows.find(({ answered }) => !answered),
+    flows.find(({ replied: answered }) => !answered),
     { ...tuple, srcPort: trying.localPort, answered: false },
   );
-  const answered = flows.filter((flow) => flow.answered);
+  const answered = flows.filter((flow) => flow.replied);
   assert.equal(abortTcp(caller, answered), 1);
   assert.equal(await failure, "ECONNABORTED");
   assert.equal(abortTcp(caller, answered), 0, "no socket any more");

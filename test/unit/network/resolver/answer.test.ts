@@ -3,7 +3,7 @@ import { test } from "node:test";
 import { decode, encode, type Packet } from "dns-packet";
 import { addressOf, resolveQuery } from "../../../../src/network/dns/resolver/answer.ts";
 import type { AnswerOptions, NameNetwork, NameRecord, NameView } from "../../../../src/network/dns/resolver/types.ts";
-import { answers, codeReply, inWordsOf, NXDOMAIN } from "../../../../src/network/dns/resolver/wire.ts";
+import { isResponseTo, codeReply, restoreIdAndCase, NXDOMAIN } from "../../../../src/network/dns/resolver/wire.ts";
 
 const record = (...addresses: string[]): NameRecord => ({
   ipv4: addresses.filter((one) => !one.includes(":")),
@@ -217,9 +217,9 @@ test("error responses keep the question and match their query", () => {
   const reply = codeReply(query, NXDOMAIN);
   assert.equal(decode(reply).questions?.[0]?.name, "gone.example");
   assert.equal((decode(reply) as { rcode?: string }).rcode, "NXDOMAIN");
-  assert.ok(answers(reply, query));
-  assert.ok(!answers(reply, question("other.example")));
-  assert.ok(!answers(query, query));
+  assert.ok(isResponseTo(reply, query));
+  assert.ok(!isResponseTo(reply, question("other.example")));
+  assert.ok(!isResponseTo(query, query));
 });
 
 test("a response in another letter case is accepted, and the client gets its own case back", () => {
@@ -231,9 +231,9 @@ test("a response in another letter case is accepted, and the client gets its own
   };
   const query = asking("Gone.eXample", 65);
   const reply = codeReply(asking("gOnE.exAMPle", 65), NXDOMAIN);
-  assert.ok(answers(reply, query));
-  assert.equal(decode(inWordsOf(query, reply)).questions?.[0]?.name, "Gone.eXample");
-  assert.ok(!answers(codeReply(asking("gone.example", 97), NXDOMAIN), query));
+  assert.ok(isResponseTo(reply, query));
+  assert.equal(decode(restoreIdAndCase(query, reply)).questions?.[0]?.name, "Gone.eXample");
+  assert.ok(!isResponseTo(codeReply(asking("gone.example", 97), NXDOMAIN), query));
 });
 
 test("no input causes an exception, and every response can be parsed", () => {
