@@ -134,7 +134,7 @@ for (const archive of archives) {
       };
       await lab.try("manager", "start", "client");
       // Some fields appear only when gossip has converged.
-      await eventually("all are there", isComplete).catch((error: Error) => {
+      await eventually("all interfaces are present", isComplete).catch((error: Error) => {
         throw new Error(`${error.message}; missing: ${missing.join(", ")}`);
       });
     });

@@ -7,12 +7,12 @@ const bin = join(import.meta.dirname, "../../bin");
 
 const flagsIn = (help: string) => [...help.matchAll(/^ +(?:-\w, )?(--[\w-]+)/gm)].map(([, flag]) => flag);
 
-async function commandsBelow(words: readonly string[]): Promise<string[]> {
-  const help = await must([join(bin, "skein"), ...words, "--help"]);
-  const name = ["skein", ...words].join(" ");
+async function commandsBelow(args: readonly string[]): Promise<string[]> {
+  const help = await must([join(bin, "skein"), ...args, "--help"]);
+  const name = ["skein", ...args].join(" ");
   const found = [name, ...flagsIn(help).map((flag) => `${name} ${flag}`)];
   for (const [, command = ""] of (help.split("Commands:")[1] ?? "").matchAll(/^ {2}([a-z][\w-]*)/gm)) {
-    if (command !== "help") found.push(...(await commandsBelow([...words, command])));
+    if (command !== "help") found.push(...(await commandsBelow([...args, command])));
   }
   return found;
 }
@@ -38,7 +38,7 @@ const routes = [
   ...["ports", "ports/8080", "ports/8081", "trace?from=client&to=api"],
 ];
 
-/** Of the manager of a fixture's swarm. */
+/** Lists the JSON fields and metrics that the manager of a fixture's swarm serves. */
 export async function served(lab: TestLab): Promise<string[]> {
   const found: string[] = [];
   for (const route of routes) {

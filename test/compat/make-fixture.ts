@@ -126,7 +126,7 @@ writeFileSync(join(root, "manifest.json"), JSON.stringify(manifest, undefined, 1
 // etcd preallocates 64 MB.
 await must(["find", root, "-type", "f", "-size", "+1M", "-exec", "fallocate", "--dig-holes", "{}", ";"]);
 mkdirSync(FIXTURES, { recursive: true });
-// What describes this machine: copies of its programs, which a daemon makes again at its start, and logs.
+// Exclude machine-specific files: logs, and copies of host programs, which the daemon recreates at startup.
 const excluded = [
   "--exclude=*/containerd/oci",
   "--exclude=skeind.lock",

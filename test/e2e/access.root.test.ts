@@ -1,4 +1,4 @@
-/** What a local user without rights can read, write and run of what the engine keeps: nothing but what is meant for him. */
+/** An unprivileged local user cannot read, write or execute the engine's files, except those intended for all users. */
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { after, before, test } from "node:test";
@@ -12,12 +12,12 @@ before(async () => {
 after(() => host[Symbol.asyncDispose]());
 
 const nobody = ["setpriv", "--reuid=65534", "--regid=65534", "--clear-groups"];
-/** As a local user of the host, who knows all paths. */
+/** Runs a command as an unprivileged user of the host who knows every path. */
 const asUser = (...command: string[]) => host.in("host", ...nobody, ...command);
 const engine = { skip: process.env.SKEIN_CONTROL === "1" ? "Skein's own paths" : false };
 
 test(
-  "volumes, and programs with their owner's rights that a container left there, are out of reach",
+  "an unprivileged user cannot access volumes, or setuid programs that a container left in them",
   engine,
   async () => {
     await host.docker("volume", "create", "left");
@@ -33,35 +33,39 @@ test(
   },
 );
 
-test("nothing that the engine keeps can be opened, but its socket's directory passed", engine, async () => {
-  await host.docker("run", "-d", "--name", "c1", "--ipc", "shareable", "-u", "1000", "skein/box", "sleep", "600");
-  const { runDir, stateDir } = host.host("host");
-  const search = 'find "$@" ! -type d ! -type l \\( -readable -o -writable -o -executable \\) 2>/dev/null; true';
-  const { stdout } = await asUser("sh", "-c", search, "sh", stateDir, runDir);
-  assert.deepEqual(stdout.split("\n").filter(Boolean), []);
-  // He cannot list the run directory: he is told the names.
-  const { stdout: all } = await host.in("host", "find", runDir, stateDir, "-xdev", "!", "-type", "l");
-  const tries = 'while read -r path; do [ -r "$path" ] || [ -w "$path" ] && echo "$path"; done; true';
-  const told = await host.in(
-    "host",
-    "sh",
-    "-c",
-    `printf '%s\\n' "$0" | ${nobody.join(" ")} sh -c "$1"`,
-    all.slice(0, 100_000),
-    tries,
-  );
-  const open = told.stdout.split("\n").filter(Boolean);
-  assert.deepEqual(
-    open
-      .map((path) => path.replace(runDir, ""))
-      .filter((path) => !/^\/(hosts|ready|netns.*|skeind\.pid|\.run)$/.test(path)),
-    [],
-  );
-  await host.docker("rm", "-f", "c1");
-});
+test(
+  "an unprivileged user can open none of the engine's files, but can traverse the socket's directory",
+  engine,
+  async () => {
+    await host.docker("run", "-d", "--name", "c1", "--ipc", "shareable", "-u", "1000", "skein/box", "sleep", "600");
+    const { runDir, stateDir } = host.host("host");
+    const search = 'find "$@" ! -type d ! -type l \\( -readable -o -writable -o -executable \\) 2>/dev/null; true';
+    const { stdout } = await asUser("sh", "-c", search, "sh", stateDir, runDir);
+    assert.deepEqual(stdout.split("\n").filter(Boolean), []);
+    // The user cannot list the run directory, so root supplies the paths.
+    const { stdout: all } = await host.in("host", "find", runDir, stateDir, "-xdev", "!", "-type", "l");
+    const tries = 'while read -r path; do [ -r "$path" ] || [ -w "$path" ] && echo "$path"; done; true';
+    const openPaths = await host.in(
+      "host",
+      "sh",
+      "-c",
+      `printf '%s\\n' "$0" | ${nobody.join(" ")} sh -c "$1"`,
+      all.slice(0, 100_000),
+      tries,
+    );
+    const open = openPaths.stdout.split("\n").filter(Boolean);
+    assert.deepEqual(
+      open
+        .map((path) => path.replace(runDir, ""))
+        .filter((path) => !/^\/(hosts|ready|netns.*|skeind\.pid|\.run)$/.test(path)),
+      [],
+    );
+    await host.docker("rm", "-f", "c1");
+  },
+);
 
 test(
-  "secrets: in a memory of their own, closed to others, through a restart, and gone with the last task",
+  "secrets are on their own tmpfs, are private, survive a restart, and are removed with the last task",
   engine,
   async () => {
     const { runDir } = host.host("host");
@@ -97,6 +101,9 @@ test(
     ]);
     assert.equal(exported.toString(), "", "an export has the container's own files only");
     await host.docker("service", "rm", "s");
-    await eventually("nothing is left", async () => (await host.in("host", "ls", `${runDir}/tasks`)).code !== 0);
+    await eventually(
+      "the tasks directory is removed",
+      async () => (await host.in("host", "ls", `${runDir}/tasks`)).code !== 0,
+    );
   },
 );

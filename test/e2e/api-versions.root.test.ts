@@ -1,4 +1,7 @@
-/** What API 1.52 to 1.55 add and a host in memory cannot show: platforms of archives, attestations, I/O limits, addresses. */
+/**
+ * Features of API 1.52 to 1.55 that an in-memory host cannot test: archive platforms, attestations, I/O limits and
+ * address counts.
+ */
 import assert from "node:assert/strict";
 import { createHash } from "node:crypto";
 import { once } from "node:events";
@@ -78,7 +81,7 @@ const platforms = (...architectures: string[]) =>
     .join("&");
 
 test("save and load take several platforms, and attestations follow their images", skipControl, async () => {
-  /** Replaces the image by an archive's; gives the architecture of each manifest, or "attestation". */
+  /** Replaces the image with the one in an archive. Returns the architecture of each manifest, or "attestation". */
   const reload = async (archive: Buffer, query = "") => {
     await host.attempt("rmi", "multi:1");
     assert.match(String(await call(`/images/load?quiet=1&${query}`, archive)), /Loaded image: multi:1/);

@@ -1,4 +1,4 @@
-/** `--vip-at-connect`: whom a container's socket is connected to when it calls a service. */
+/** `--vip-at-connect`: which peer a container's socket is connected to when it dials a service's virtual IP. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { terminate } from "../../src/base/process/process.ts";
@@ -7,7 +7,7 @@ import { run } from "../../src/lab/process.ts";
 import { hasUnified, restartAtConnect, showUnified, unifiedOptions } from "../support/at-connect.ts";
 import { eventually, soonStable, TestLab } from "../support/lab.ts";
 
-/** Calls port 80 sixty times; says each peer, as the kernel tells it to the socket, or the error. */
+/** Connects to port 80 sixty times and prints each distinct peer address (getpeername) or error code. */
 const CALLS = `
 const found = new Set();
 for (let times = 0; times < 60; times++) {
@@ -24,13 +24,9 @@ test("virtual IPs at connect()", { skip }, async (t) => {
   await using lab = await TestLab.up("atc", "10.141.0.0/24", { names: ["a", "b"] });
   const docker = (...args: string[]) => lab.ok("a", ...args);
 
-  await t.test(
-    "a host that cannot do it says so",
-    { skip: (await hasUnified(lab, "a")) && "this one can" },
-    async () => {
-      await assert.rejects(restartAtConnect(lab, "a", true), /--vip-at-connect needs .* cgroup v2: none is mounted/);
-    },
-  );
+  await t.test("an unsupported host reports it", { skip: (await hasUnified(lab, "a")) && "this one can" }, async () => {
+    await assert.rejects(restartAtConnect(lab, "a", true), /--vip-at-connect needs .* cgroup v2: none is mounted/);
+  });
 
   await showUnified(lab, "a");
   await restartAtConnect(lab, "a", true);
@@ -58,7 +54,7 @@ test("virtual IPs at connect()", { skip }, async (t) => {
   const peers = async (address: string) =>
     (await inClient(process.execPath, "--input-type=module", "-e", CALLS, address)).stdout.trim().split(" ");
   const reachesTasks = (count: number) =>
-    eventually(`calls to reach ${count} tasks`, async () => {
+    eventually(`connections to reach ${count} tasks`, async () => {
       const tasks = await named("tasks.web");
       return tasks.length === count && `${await peers(vip)}` === `${tasks}` && tasks;
     });
@@ -76,11 +72,11 @@ test("virtual IPs at connect()", { skip }, async (t) => {
     assert.match(ways.stdout, /connect\(\): TCP to \S+ goes directly to a task of web/);
   });
 
-  await t.test("other protocols go by the table", async () => {
+  await t.test("other protocols use the nftables load balancer", async () => {
     assert.equal((await inClient("ping", "-c1", "-W2", vip)).code, 0);
   });
 
-  await t.test("the calls follow the tasks; a service without any refuses", async () => {
+  await t.test("connections follow the tasks; a service without tasks refuses them", async () => {
     for (const count of [1, 4]) {
       await docker("service", "scale", "-d", `web=${count}`);
       await reachesTasks(count);
@@ -91,7 +87,7 @@ test("virtual IPs at connect()", { skip }, async (t) => {
     await reachesTasks(2);
   });
 
-  await t.test("who has left the network keeps the address for itself", async () => {
+  await t.test("the virtual IP is not translated for a container that has left the network", async () => {
     await docker("network", "disconnect", "net", "client");
     await inClient("ip", "addr", "add", `${vip}/32`, "dev", "lo");
     assert.deepEqual(await peers(vip), ["ECONNREFUSED"]);
@@ -100,10 +96,10 @@ test("virtual IPs at connect()", { skip }, async (t) => {
     await reachesTasks(2);
   });
 
-  await t.test("without the daemon the table translates, and the next daemon takes over", async () => {
+  await t.test("nftables translates while the daemon is down, and the next daemon takes over", async () => {
     const { daemon } = hostOf(lab.lab, "a").state;
     assert.ok(daemon && (await terminate(daemon, "SIGKILL", 5_000)));
-    await eventually("calls to go by the table", async () => `${await peers(vip)}` === vip);
+    await eventually("connections to use nftables", async () => `${await peers(vip)}` === vip);
     await restartAtConnect(lab, "a", true);
     await reachesTasks(2);
   });

@@ -1,6 +1,7 @@
 /**
- * Compatibility checks that no change of this repository can alter: they lie beside the checkout, in ../shared/promises, or where
- * SKEIN_PROMISES says. They open what earlier versions stored and use their interfaces. The project's own are in test/compat.
+ * Runs compatibility checks that live outside this repository, so no commit can alter them: in ../shared/promises, or
+ * in SKEIN_PROMISES. They open data that earlier versions stored and use their interfaces. The project's own checks are
+ * in test/compat.
  */
 import assert from "node:assert/strict";
 import { existsSync, readdirSync } from "node:fs";
@@ -23,7 +24,10 @@ async function passes(command: readonly string[]): Promise<void> {
   assert.equal(code, 0, [...failed, ...`${stdout}${stderr}`.trim().split("\n").slice(-3)].join("\n"));
 }
 
-/** For a program that knows only the lab of `npm start`: in a private mount namespace, the test's lab has that one's path. */
+/**
+ * Bind-mounts the test's lab at the default lab's path in a private mount namespace, for programs that only know the
+ * lab of `npm start`.
+ */
 const asDefaultLab = [
   ...["unshare", "--mount", "sh", "-ec"],
   `cd /run/skein/${LAB.name}; mount -n -t tmpfs labs /run/skein; mkdir /run/skein/lab
@@ -33,7 +37,7 @@ const asDefaultLab = [
 
 describe("promises", { skip: files.length > 0 ? false : `there is no ${promises}` }, () => {
   for (const archive of files.filter((name) => name.endsWith(".tar.zst"))) {
-    test(`what an earlier version stored opens, whole: ${archive}`, () =>
+    test(`data stored by an earlier version opens intact: ${archive}`, () =>
       passes([join(promises, "check-state.sh"), root, join(promises, archive)]));
   }
 

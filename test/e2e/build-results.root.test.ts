@@ -40,7 +40,7 @@ test("a child stage sees ENV and not ARG; here-documents ignore the escape direc
   assert.equal((await client.files(dir)).text("out"), "env inherited `date` $V\nenv inherited\n");
 });
 
-test("a seeded cache has the owner of its seed, and starts again when the seed changes", async () => {
+test("a seeded cache has the owner of its seed, and is reset when the seed changes", async () => {
   const dir = dockerfile(
     ...["FROM alpine AS seed", "ARG NAME", "RUN mkdir -m 750 /seed && touch /seed/$NAME && chown 1000:7 /seed"],
     "FROM alpine AS user",
@@ -73,7 +73,7 @@ test("owners that the image does not know, symbolic modes, and directories below
   ]);
 });
 
-test("WORKDIR keeps its last slash, and an image knows when it was tagged", async () => {
+test("WORKDIR keeps its trailing slash, and an image records when it was tagged", async () => {
   const began = Date.now();
   await client.build(dockerfile("FROM alpine", "WORKDIR /app/"), "-t", "slash");
   assert.equal(await host.inspect("slash", "{{.Config.WorkingDir}}"), "/app/");
@@ -82,7 +82,7 @@ test("WORKDIR keeps its last slash, and an image knows when it was tagged", asyn
   assert.ok(began <= tagged && tagged <= Date.now(), new Date(tagged).toISOString());
 });
 
-test("names and patterns are characters", async () => {
+test("names and patterns are matched by Unicode character", async () => {
   const names = ["a\u3000b", "x-é", "x-😀", "x-ab", "y-ä", "y-ü", "z-語", "z-ab", "sub/é", "sub/ab"];
   const dir = client.context({
     ...Object.fromEntries(names.map((name) => [name, ""])),

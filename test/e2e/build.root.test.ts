@@ -1,4 +1,4 @@
-/** Images built by the stock command line's classic builder, from Dockerfiles as people write them. */
+/** Builds typical Dockerfiles with the stock CLI's classic builder. */
 import assert from "node:assert/strict";
 import { type ChildProcess, spawn } from "node:child_process";
 import { chmodSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, utimesSync, writeFileSync } from "node:fs";
@@ -20,7 +20,7 @@ after(async () => {
   await host?.[Symbol.asyncDispose]();
 });
 
-/** A context of its own: names and contents. */
+/** Creates a build context from file names and contents. */
 function context(files: Readonly<Record<string, string>>): string {
   const dir = mkdtempSync(join(host.scratch, "context-"));
   for (const [name, content] of Object.entries(files)) {
@@ -47,7 +47,7 @@ async function build(dir: string, ...args: string[]): Promise<string> {
 const sh = (image: string, script: string): Promise<string> =>
   host.docker("run", "--rm", "--entrypoint", "sh", image, "-c", script);
 
-test("stages, arguments and configuration; the same again is taken from the cache, and is the same image", async () => {
+test("stages, arguments and configuration; a repeated build is cached and yields the same image", async () => {
   const dir = context({
     Dockerfile: [
       "ARG BASE=alpine",
@@ -88,7 +88,7 @@ test("stages, arguments and configuration; the same again is taken from the cach
     await sh("base:1", "cat out; echo $LONG; test -e /etc/services || echo gone"),
     "hello world\nworld.tar.gz\ngone",
   );
-  // Of the deleted file nothing is in an archive either: what another engine reads is the same.
+  // The deleted file is also absent from a saved archive, so another engine sees the same contents.
   await host.docker("save", "-o", join(dir, "base.tar"), "base:1");
   await host.docker("rmi", "base:1");
   await host.docker("load", "-i", join(dir, "base.tar"));
@@ -98,7 +98,7 @@ test("stages, arguments and configuration; the same again is taken from the cach
   );
 });
 
-test("a touched file is the same one; other contents are not, nor is another mode", async () => {
+test("touching a file keeps the cache; changing its contents or mode invalidates it", async () => {
   const dir = context({
     Dockerfile: "FROM alpine\nCOPY data /data\nRUN cat /proc/sys/kernel/random/uuid > /when",
     data: "one",
@@ -119,7 +119,7 @@ test("a touched file is the same one; other contents are not, nor is another mod
   assert.notEqual(await sh("when", "cat /when"), second);
 });
 
-test("a step that mounts runs again when the mounted files are others, and only then", skipControl, async () => {
+test("a step with a mount reruns only when the mounted files change", skipControl, async () => {
   const dir = context({
     Dockerfile: `FROM alpine AS tools
 ARG TOOL BESIDE
@@ -139,23 +139,27 @@ RUN --mount=from=tools,source=/out,target=/out --mount=source=[id],target=/page 
   assert.match(await made("b", "2"), /^b\ntwo /);
 });
 
-test("a stage of sixty layers is mounted whole and in part, and takes an archive", skipControl, async () => {
-  const dir = context({
-    Dockerfile: [
-      "FROM alpine AS deep",
-      ...Array.from({ length: 60 }, (_, n) => `COPY file /a:b/${n}`),
-      "FROM deep",
-      "ADD files.tar /added/",
-      "RUN --mount=from=deep,target=/all --mount=from=deep,source=/a:b,target=/part,rw ls /all/a:b/* /part/* /added/* | wc -l > /n",
-    ].join("\n"),
-    file: "",
-  });
-  await run(["tar", "-C", dir, "-cf", join(dir, "files.tar"), "file"]);
-  await build(dir, "-t", "deep");
-  assert.equal(await sh("deep", "cat /n"), "121");
-});
+test(
+  "a stage of sixty layers can be mounted whole or in part, and can have an archive added",
+  skipControl,
+  async () => {
+    const dir = context({
+      Dockerfile: [
+        "FROM alpine AS deep",
+        ...Array.from({ length: 60 }, (_, n) => `COPY file /a:b/${n}`),
+        "FROM deep",
+        "ADD files.tar /added/",
+        "RUN --mount=from=deep,target=/all --mount=from=deep,source=/a:b,target=/part,rw ls /all/a:b/* /part/* /added/* | wc -l > /n",
+      ].join("\n"),
+      file: "",
+    });
+    await run(["tar", "-C", dir, "-cf", join(dir, "files.tar"), "file"]);
+    await build(dir, "-t", "deep");
+    assert.equal(await sh("deep", "cat /n"), "121");
+  },
+);
 
-test("steps join the network of a container that has another's, or the host's", skipControl, async () => {
+test("steps can join a container that shares another container's or the host's network", skipControl, async () => {
   const dir = context({ Dockerfile: "FROM alpine\nRUN readlink /proc/self/ns/net" });
   for (const [name, network] of Object.entries({ own: "bridge", guest: "container:own", bare: "host" })) {
     await host.docker("run", "-d", "--name", name, "--network", network, "alpine", "sleep", "1000");
@@ -232,12 +236,9 @@ RUN [[ 1 == 1 ]] && echo shell >> /one
   assert.match(left.stderr, /secret s: not found/);
 });
 
-test(
-  "COPY and ADD: owners, modes, parents, exclusions, archives, and links of the image by their text",
-  skipControl,
-  async () => {
-    const dir = context({
-      Dockerfile: `FROM alpine
+test("COPY and ADD: owners, modes, parents, exclusions, archives, and symlinks in the image", skipControl, async () => {
+  const dir = context({
+    Dockerfile: `FROM alpine
 RUN mkdir /real /real/sub && ln -s /real /link && ln -s ../../../../../real /up && ln -s /nowhere/x /dangling
 COPY --chown=nobody:nogroup --chmod=640 a.txt /owned/
 COPY --chown=55 --chmod=u=rwX,go= dir /d
@@ -250,40 +251,39 @@ ADD dir.tar.gz a.gz /u/
 COPY --link dir/sub /l
 RUN cp /w/a.txt /link/a.txt && mv /owned/a.txt /owned/c.txt
 `,
-      ".dockerignore": "*.md\n!dir/keep.md\n**/secret",
-      "a.txt": "a",
-      "b.md": "ignored",
-      "dir/t.txt": "t",
-      "dir/keep.md": "k",
-      "dir/other.md": "o",
-      "dir/sub/s.txt": "s",
-      "dir/sub/secret/key": "hidden",
-    });
-    const tar = await run(["sh", "-c", `cd ${dir} && tar czf dir.tar.gz dir/t.txt && gzip -c a.txt > a.gz`]);
-    assert.equal(tar.code, 0, tar.stderr);
-    await build(dir, "-t", "files");
-    const list = "find /real /owned /d /p /e /w /u /l ! -type d | sort | xargs ls -ln | awk '{print $1, $3, $4, $9}'";
-    assert.deepEqual((await sh("files", list)).split("\n"), [
-      "-rw------- 55 55 /d/keep.md",
-      "-rw------- 55 55 /d/other.md",
-      "-rw------- 55 55 /d/sub/s.txt",
-      "-rw------- 55 55 /d/t.txt",
-      "-rw-r--r-- 0 0 /e/t.txt",
-      "-rw-r--r-- 0 0 /l/s.txt",
-      "-rw-r----- 65534 65534 /owned/c.txt",
-      "-rw-r--r-- 0 0 /p/dir/t.txt",
-      "-rw-r--r-- 0 0 /p/sub/s.txt",
-      "-rw-r--r-- 0 0 /real/a.txt",
-      "-rw-r--r-- 0 0 /real/sub/b.txt",
-      "-rw-r--r-- 0 0 /u/a.gz",
-      "-rw-r--r-- 0 0 /u/dir/t.txt",
-      "-rw-r--r-- 0 0 /w/a.txt",
-    ]);
-  },
-);
+    ".dockerignore": "*.md\n!dir/keep.md\n**/secret",
+    "a.txt": "a",
+    "b.md": "ignored",
+    "dir/t.txt": "t",
+    "dir/keep.md": "k",
+    "dir/other.md": "o",
+    "dir/sub/s.txt": "s",
+    "dir/sub/secret/key": "hidden",
+  });
+  const tar = await run(["sh", "-c", `cd ${dir} && tar czf dir.tar.gz dir/t.txt && gzip -c a.txt > a.gz`]);
+  assert.equal(tar.code, 0, tar.stderr);
+  await build(dir, "-t", "files");
+  const list = "find /real /owned /d /p /e /w /u /l ! -type d | sort | xargs ls -ln | awk '{print $1, $3, $4, $9}'";
+  assert.deepEqual((await sh("files", list)).split("\n"), [
+    "-rw------- 55 55 /d/keep.md",
+    "-rw------- 55 55 /d/other.md",
+    "-rw------- 55 55 /d/sub/s.txt",
+    "-rw------- 55 55 /d/t.txt",
+    "-rw-r--r-- 0 0 /e/t.txt",
+    "-rw-r--r-- 0 0 /l/s.txt",
+    "-rw-r----- 65534 65534 /owned/c.txt",
+    "-rw-r--r-- 0 0 /p/dir/t.txt",
+    "-rw-r--r-- 0 0 /p/sub/s.txt",
+    "-rw-r--r-- 0 0 /real/a.txt",
+    "-rw-r--r-- 0 0 /real/sub/b.txt",
+    "-rw-r--r-- 0 0 /u/a.gz",
+    "-rw-r--r-- 0 0 /u/dir/t.txt",
+    "-rw-r--r-- 0 0 /w/a.txt",
+  ]);
+});
 
 test(
-  "stages hand on their variables; copies keep hard links, follow links at their destination",
+  "stages inherit variables; copies preserve hard links and follow symlinks at the destination",
   skipControl,
   async () => {
     const dir = context({
@@ -321,14 +321,14 @@ COPY --parents ./d /p
   },
 );
 
-test("triggers of a base image run in the build that stands on it", async () => {
+test("ONBUILD triggers of a base image run in the child build", async () => {
   const base = context({ Dockerfile: "FROM alpine\nONBUILD COPY data /data\nONBUILD RUN echo more >> /data" });
   await build(base, "-t", "trigger");
   await build(context({ Dockerfile: "FROM trigger\nRUN echo last >> /data", data: "first\n" }), "-t", "triggered");
   assert.equal(await sh("triggered", "cat /data"), "first\nmore\nlast");
 });
 
-test("what is wrong is said in Docker's words, before anything runs", async () => {
+test("invalid builds fail with Docker's error messages", async () => {
   const words = async (dockerfile: string, ...args: string[]) => {
     const { code, stderr } = await attempt(context({ Dockerfile: dockerfile }), ...args);
     assert.notEqual(code, 0);
@@ -351,7 +351,7 @@ test("what is wrong is said in Docker's words, before anything runs", async () =
   );
 });
 
-test("a build that its client leaves ends, and nothing of it stays", skipControl, async () => {
+test("a build is cancelled when its client disconnects, and leaves nothing behind", skipControl, async () => {
   const dir = context({ Dockerfile: "FROM alpine\nRUN echo begun && sleep 1234" });
   const [command = "", ...args] = words(dir, []);
   const client: ChildProcess = spawn(command, args, { stdio: ["ignore", "pipe", "ignore"] });
@@ -361,26 +361,30 @@ test("a build that its client leaves ends, and nothing of it stays", skipControl
   assert.equal(await host.docker("ps", "-aq"), "");
 });
 
-test("a command waits for a client that does not read, and ends with one that leaves", skipControl, async () => {
-  const dir = context({ Dockerfile: "FROM alpine\nRUN yes 0123456789% | dd bs=12000 count=2500 iflag=fullblock" });
-  const yes = "yes 0123456789%";
-  const stalled = async () => {
-    const [command = "", ...args] = words(dir, ["--no-cache"]);
-    const client = spawn(command, args, { stdio: ["ignore", "pipe", "ignore"] });
-    const runs = async () => (await host.in("host", "ps", "-eo", "args")).stdout.split("\n").includes(yes);
-    await eventually("the command runs", runs);
-    await delay(2_000);
-    assert.ok(await runs(), "it has not waited");
-    return client;
-  };
-  const said = await text((await stalled()).stdout);
-  assert.equal(said.split("%").length - 1, 2_500_001, "one is the step's own");
-  assert.match(said.slice(-100), /Successfully built/);
-  (await stalled()).kill("SIGKILL");
-  await gone(yes);
-});
+test(
+  "a client that does not read applies backpressure to a step, and one that disconnects cancels it",
+  skipControl,
+  async () => {
+    const dir = context({ Dockerfile: "FROM alpine\nRUN yes 0123456789% | dd bs=12000 count=2500 iflag=fullblock" });
+    const yes = "yes 0123456789%";
+    const stalled = async () => {
+      const [command = "", ...args] = words(dir, ["--no-cache"]);
+      const client = spawn(command, args, { stdio: ["ignore", "pipe", "ignore"] });
+      const runs = async () => (await host.in("host", "ps", "-eo", "args")).stdout.split("\n").includes(yes);
+      await eventually("the command runs", runs);
+      await delay(2_000);
+      assert.ok(await runs(), "the step was not blocked");
+      return client;
+    };
+    const said = await text((await stalled()).stdout);
+    assert.equal(said.split("%").length - 1, 2_500_001, "one % comes from the step's own command line");
+    assert.match(said.slice(-100), /Successfully built/);
+    (await stalled()).kill("SIGKILL");
+    await gone(yes);
+  },
+);
 
-test("a daemon killed in the middle of a build leaves nothing, and builds on", skipControl, async () => {
+test("a daemon killed during a build leaves nothing behind, and can build again", skipControl, async () => {
   const dir = context({
     Dockerfile: "FROM alpine\nRUN echo done > /done\nRUN --mount=target=/c,rw echo begun && sleep 4321",
   });
@@ -403,14 +407,14 @@ async function gone(process: string): Promise<void> {
     if (!stdout.split("\n").some((line) => line === process)) return;
     await new Promise((resolve) => setTimeout(resolve, 500));
   }
-  assert.fail(`${process} goes on`);
+  assert.fail(`${process} is still running`);
 }
 
-test("a hostile context reaches nothing of the host", skipControl, async () => {
+test("a malicious context cannot reach the host's files", skipControl, async () => {
   const dir = context({ Dockerfile: "FROM alpine\nCOPY up down /x/\nRUN cat /x/* 2>&1 | head -3" });
   symlinkSync("../../../../../../../../etc/shadow", join(dir, "up"));
   symlinkSync("/etc/shadow", join(dir, "down"));
-  // Followed inside the context, where there is no such file.
+  // The symlinks are resolved inside the context, where the target does not exist.
   assert.match((await attempt(dir)).stderr, /not found/);
   writeFileSync(join(dir, "Dockerfile"), "FROM alpine\nCOPY . /x/\nRUN cat /x/up /x/down 2>&1; echo over");
   assert.match(await build(dir), /No such file or directory[\s\S]*over/);
@@ -425,7 +429,7 @@ test("a hostile context reaches nothing of the host", skipControl, async () => {
   assert.match((await attempt(step)).stderr, /cannot copy to non-directory/);
 });
 
-test("an image is whole whose base is removed, and whose cached step is made anew, while it is built", async () => {
+test("an image is intact if its base is removed and its cached step is rebuilt during the build", async () => {
   await host.docker("run", "--name", "ground", "alpine", "sh", "-c", "echo $RANDOM$RANDOM > /ground");
   await host.docker("commit", "ground", "ground");
   await host.docker("rm", "ground");
@@ -450,12 +454,12 @@ test("an image is whole whose base is removed, and whose cached step is made ane
   assert.equal(await sh("upon", "wc -c < /first"), "64");
 });
 
-test("the cache is told, and pruned", skipControl, async () => {
+test("the build cache is reported and pruned", skipControl, async () => {
   const df = await host.docker("system", "df", "--format", "{{.Type}} {{.TotalCount}}");
   assert.match(df, /^Build Cache [1-9]/m);
   assert.match(await host.docker("builder", "prune", "-af"), /Total reclaimed space|Total:/);
   assert.match(await host.docker("system", "df", "--format", "{{.Type}} {{.TotalCount}}"), /^Build Cache 0/m);
-  // Images stay whole.
+  // Pruning leaves images intact.
   assert.equal(await host.docker("run", "--rm", "app:1"), "hello anna");
 });
 
@@ -466,7 +470,7 @@ test("a Dockerfile from stdin has its context", async () => {
   assert.equal(await host.docker("run", "--rm", "piped", "cat", "/file"), "content");
 });
 
-test("an image is no ancestor of its base, though they have the same layers", async (t) => {
+test("an image is not an ancestor of its base, although they have the same layers", async (t) => {
   await build(context({ Dockerfile: "FROM alpine\nLABEL child=1\n" }), "-t", "child");
   await host.docker("create", "--name", "of-base", "alpine", "true");
   await host.docker("create", "--name", "of-child", "child", "true");

@@ -1,6 +1,6 @@
 /**
- * Images built over BuildKit's protocol: by the stock command line, which has it in itself up to 20.10, and by Debian's latest
- * buildx.
+ * Builds over BuildKit's protocol, with the stock CLI (which has a built-in client up to 20.10) and with Debian's
+ * latest buildx.
  */
 import assert from "node:assert/strict";
 import { once } from "node:events";
@@ -25,7 +25,7 @@ after(async () => {
 
 const buildx = newerBuildx();
 
-/** A context of its own: names and contents. */
+/** Creates a build context from file names and contents. */
 function context(files: Readonly<Record<string, string>>): string {
   const dir = mkdtempSync(join(host.scratch, "context-"));
   for (const [name, content] of Object.entries(files)) {
@@ -35,24 +35,24 @@ function context(files: Readonly<Record<string, string>>): string {
   return dir;
 }
 
-/** The words of a build by each client. */
+/** The build command line of each client. */
 const clients: readonly (readonly [name: string, words: (args: readonly string[]) => string[]])[] = [
   [
     "docker",
     (args) => ["env", "DOCKER_BUILDKIT=1", ...host.command(["build", "--progress=plain", ...args], "/usr/bin/docker")],
   ],
-  ["buildx", (args) => buildxWords("build", "--progress=plain", ...args)],
+  ["buildx", (args) => buildxCommand("build", "--progress=plain", ...args)],
 ];
 
-const buildxWords = (...args: string[]): string[] => [
+const buildxCommand = (...args: string[]): string[] => [
   ...["env", `DOCKER_CONFIG=${join(host.scratch, "config")}`, `DOCKER_HOST=unix://${host.host("host").socket}`],
   ...[buildx, ...args],
 ];
 
-const attempt = (words: readonly string[]): Promise<ProcessOutput> => run([...words], { timeoutMs: 120_000 });
+const attempt = (argv: readonly string[]): Promise<ProcessOutput> => run([...argv], { timeoutMs: 120_000 });
 
-async function ok(words: readonly string[]): Promise<string> {
-  const { code, stdout, stderr } = await attempt(words);
+async function ok(argv: readonly string[]): Promise<string> {
+  const { code, stdout, stderr } = await attempt(argv);
   assert.equal(code, 0, `${stderr}${stdout}`);
   return `${stderr}${stdout}`;
 }
@@ -70,7 +70,7 @@ test("the copy of a context counts as cache, and is pruned with it", async () =>
   assert.match(await ok(build([dir])), /transferring context: 3\.00MB/);
 });
 
-test("a build ends in an image that runs; the same again is cached, and only changes are sent", async () => {
+test("a build produces a runnable image; a repeated build is cached, and only changes are transferred", async () => {
   for (const [name, build] of clients) {
     const dir = context({
       Dockerfile: `FROM alpine\nARG WHO=nobody\nCOPY . /src\nRUN echo "${name} $WHO" | cat - /src/file > /out\nCMD cat /out`,
@@ -94,16 +94,16 @@ test("a build ends in an image that runs; the same again is cached, and only cha
 
 test("docker build -q prints the image's id and nothing else", async () => {
   const dir = context({ Dockerfile: "FROM alpine\nENV A=quiet" });
-  const words = host.command(["build", "-q", "-t", "quiet", dir], "/usr/bin/docker");
-  assert.equal(await ok(["env", "DOCKER_BUILDKIT=1", ...words]), `${await host.inspect("quiet", "{{.Id}}")}\n`);
+  const argv = host.command(["build", "-q", "-t", "quiet", dir], "/usr/bin/docker");
+  assert.equal(await ok(["env", "DOCKER_BUILDKIT=1", ...argv]), `${await host.inspect("quiet", "{{.Id}}")}\n`);
 });
 
-test("a step that asks for it reaches the client's ssh agent", async () => {
+test("a step with an ssh mount reaches the client's ssh agent", async () => {
   const text = (value: string) => Buffer.concat([uint32(value.length), Buffer.from(value)]);
   const uint32 = (value: number) => Buffer.from([0, 0, value >> 8, value & 255]);
   const key = Buffer.concat([text("ssh-ed25519"), text("k".repeat(32))]).toString("latin1");
-  // Asked for its keys (11), an agent answers (12) with one.
-  const answer = Buffer.concat([
+  // The agent replies to SSH_AGENTC_REQUEST_IDENTITIES (11) with SSH_AGENT_IDENTITIES_ANSWER (12) and one key.
+  const agentReply = Buffer.concat([
     Buffer.from([12]),
     uint32(1),
     uint32(key.length),
@@ -111,17 +111,17 @@ test("a step that asks for it reaches the client's ssh agent", async () => {
     text("anna"),
   ]);
   const agent = createServer((socket) =>
-    socket.on("data", () => socket.write(Buffer.concat([uint32(answer.length), answer]))),
+    socket.on("data", () => socket.write(Buffer.concat([uint32(agentReply.length), agentReply]))),
   );
   const at = join(host.scratch, "agent");
   await once(agent.listen(at), "listening");
-  // The test's image has no program that speaks to such a socket: Debian's perl goes along, with its libraries.
-  const ask =
+  // The test image has no client for a Unix socket, so the context includes Debian's perl and its libraries.
+  const agentQuery =
     'socket(S, 1, 1, 0); connect(S, pack("Sa*", 1, $ENV{SSH_AUTH_SOCK})) or die $!; syswrite S, pack("NC", 1, 11); read S, $a, 4; read S, $a, unpack("N", $a); print $a';
   const dir = context({
     Dockerfile: `FROM alpine
 COPY perl /perl
-RUN --mount=type=ssh /perl/ld-linux-* --library-path /perl /perl/perl -e '${ask}' >/out
+RUN --mount=type=ssh /perl/ld-linux-* --library-path /perl /perl/perl -e '${agentQuery}' >/out
 RUN test -z "$SSH_AUTH_SOCK"
 CMD cat /out`,
   });
@@ -137,7 +137,7 @@ CMD cat /out`,
   }
 });
 
-test("a client's secret is there for the step that asks for it, and for no other", async () => {
+test("a client's secret is visible only to the step that mounts it", async () => {
   const dir = context({
     Dockerfile: `FROM alpine
 RUN --mount=type=secret,id=token cat /run/secrets/token | rev >/out
@@ -152,7 +152,7 @@ CMD cat /out`,
   }
 });
 
-test("a step that fails is shown with its output, a mistake with its line", async () => {
+test("a failed step is reported with its output, and a syntax error with its line", async () => {
   for (const [, build] of clients) {
     const failed = await attempt(build([context({ Dockerfile: "FROM alpine\nRUN echo before && exit 3" })]));
     assert.notEqual(failed.code, 0);
@@ -168,20 +168,20 @@ test("a step that fails is shown with its output, a mistake with its line", asyn
   }
 });
 
-test("an image that is pushed is told by the digest that the registry has", async () => {
+test("a pushed image is reported with the registry's digest", async () => {
   await using registry = await startRegistry(host, 5001);
   const dir = context({ Dockerfile: "FROM alpine\nRUN seq 10000 > /lines\n" });
-  const told = join(host.scratch, "told.json");
+  const metadataFile = join(host.scratch, "told.json");
   const image = `${registry.address}/told:1`;
-  await ok(buildxWords("build", "--push", "-t", image, "--metadata-file", told, dir));
+  await ok(buildxCommand("build", "--push", "-t", image, "--metadata-file", metadataFile, dir));
   const { "containerimage.digest": digest, "containerimage.descriptor": descriptor } = JSON.parse(
-    readFileSync(told, "utf8"),
+    readFileSync(metadataFile, "utf8"),
   );
   assert.equal(descriptor.digest, digest);
   assert.match(await host.docker("pull", `${registry.address}/told@${digest}`), new RegExp(`Digest: ${digest}`));
 });
 
-test("bake builds several targets at once, one on the other", async () => {
+test("bake builds several targets in one run, one based on another", async () => {
   const dir = context({
     "docker-bake.json": JSON.stringify({
       target: {
@@ -192,13 +192,13 @@ test("bake builds several targets at once, one on the other", async () => {
     a: "one ",
     b: "two",
   });
-  await ok(["env", "-C", dir, ...buildxWords("bake", "--progress=plain", "default", "below").slice(1)]);
+  await ok(["env", "-C", dir, ...buildxCommand("bake", "--progress=plain", "default", "below").slice(1)]);
   assert.equal(await host.docker("run", "--rm", "baked", "cat", "/a", "/b"), "one two");
   assert.equal(await host.docker("run", "--rm", "below", "ls", "/a"), "/a");
 });
 
-test("an image leaves as an archive, and its steps are taken over from it", {
-  // Docker Engine does it with its newer image store only, which is not its default.
+test("an image is exported as an archive, which then serves as a cache source", {
+  // Docker Engine supports this only with the containerd image store, which is not its default.
   skip: control,
 }, async () => {
   const dir = context({
@@ -206,7 +206,7 @@ test("an image leaves as an archive, and its steps are taken over from it", {
     file: "x",
   });
   const archive = join(host.scratch, "image.tar");
-  const build = (...args: string[]) => ok(buildxWords("build", "--progress=plain", ...args, dir));
+  const build = (...args: string[]) => ok(buildxCommand("build", "--progress=plain", ...args, dir));
   await build("-t", "sent:1", "-o", `type=oci,dest=${archive}`);
   assert.equal(await host.docker("images", "-q", "sent"), "");
   assert.match(await host.docker("load", "-i", archive), /sent:1/);
@@ -223,13 +223,13 @@ test("an image leaves as an archive, and its steps are taken over from it", {
     ["--sbom=true", "attestations of type sbom"],
     ["--output=type=image,annotation.a=b", "annotation.a=b"],
   ]) {
-    const { code, stderr } = await attempt(buildxWords("build", "--progress=plain", option, dir));
+    const { code, stderr } = await attempt(buildxCommand("build", "--progress=plain", option, dir));
     assert.notEqual(code, 0, option);
     assert.match(stderr, new RegExp(`skein does not support .*${name}`));
   }
 });
 
-/** Programs of this machine alone run here; the other image gets what they have made. */
+/** Cross-compiles: only native programs run, and the target platform's image copies their output. */
 const cross = `FROM --platform=$BUILDPLATFORM alpine AS build
 ARG TARGETARCH
 RUN echo "for $TARGETARCH" > /out
@@ -239,7 +239,7 @@ CMD ["/out"]
 `;
 const [own, other] = process.arch === "arm64" ? ["arm64", "amd64"] : ["amd64", "arm64"];
 
-/** The file that an image is there for; nothing of it needs to run. */
+/** Returns the image's /out file without running the image. */
 async function outOf(image: string, ...options: string[]): Promise<string> {
   const id = await host.docker("create", ...options, image);
   try {
@@ -249,14 +249,14 @@ async function outOf(image: string, ...options: string[]): Promise<string> {
   }
 }
 
-/** As `docker image inspect --platform` asks, which older command lines do not have. */
+/** Sends the request of `docker image inspect --platform`, which older CLIs lack. */
 async function architectureOf(image: string, architecture: string): Promise<string> {
   const platform = encodeURIComponent(JSON.stringify({ os: "linux", architecture }));
   const url = `http://skein/images/${image}/json?platform=${platform}`;
   return JSON.parse(await ok(["curl", "-sf", "--unix-socket", host.host("host").socket, url])).Architecture;
 }
 
-test("one build makes an image for several platforms: it runs, is saved, loaded and pushed with all of them", {
+test("a multi-platform image runs, and is saved, loaded and pushed with all its platforms", {
   ...skipControl,
 }, async () => {
   await using registry = await startRegistry(host, 5000, { address: host.address });
@@ -277,7 +277,7 @@ test("one build makes an image for several platforms: it runs, is saved, loaded 
     const pushed = await host.docker("push", image);
     const kept = (digest = "") => JSON.parse(readFileSync(registry.blob(digest), "utf8"));
     const { manifests } = kept(/sha256:\w+/.exec(pushed)?.[0]);
-    // Without attestations, which buildx may add, layers go packed.
+    // Layers are pushed compressed. buildx may add attestation manifests, so its manifests are not counted.
     if (name !== "buildx") assert.equal(manifests.length, 2);
     for (const { digest } of manifests.length === 2 ? manifests : []) {
       for (const { mediaType } of kept(digest).layers) assert.match(mediaType, /\+gzip$/);
@@ -294,9 +294,9 @@ test("one build makes an image for several platforms: it runs, is saved, loaded 
   }
 });
 
-test("a step for another architecture says that there is no emulator", skipControl, async () => {
+test("a step for another architecture reports that there is no emulator", skipControl, async () => {
   const dir = context({ Dockerfile: "FROM foreign\nRUN true" });
-  // A program of a machine that nobody emulates: its header names number 0xfffe.
+  // A binary for an architecture that has no emulator: its ELF header has machine type 0xfffe.
   const program = readFileSync("/bin/busybox");
   program.writeUInt16LE(0xfffe, 18);
   mkdirSync(join(dir, "root/bin"), { recursive: true });
@@ -310,7 +310,7 @@ test("a step for another architecture says that there is no emulator", skipContr
   }
 });
 
-test("the cache goes to a directory or a registry and comes back from there", {
+test("the cache is exported to and imported from a directory or a registry", {
   skip: control,
 }, async () => {
   await using registry = await startRegistry(host, 5001, { address: host.address });
@@ -329,21 +329,21 @@ COPY --from=below /when /
     [`type=registry,ref=${registry.address}/cache,mode=max`, `type=registry,ref=${registry.address}/cache`],
   ]) {
     await host.docker("builder", "prune", "-af");
-    await ok(buildxWords("build", "-t", "cached", "--cache-to", to ?? "", dir));
+    await ok(buildxCommand("build", "-t", "cached", "--cache-to", to ?? "", dir));
     const first = await when();
     await host.docker("rmi", "cached");
     await host.docker("builder", "prune", "-af");
-    const again = await ok(buildxWords("build", "--progress=plain", "-t", "cached", "--cache-from", from ?? "", dir));
+    const again = await ok(buildxCommand("build", "--progress=plain", "-t", "cached", "--cache-from", from ?? "", dir));
     assert.match(again, /importing cache manifest from/);
     assert.equal(await when(), first);
   }
-  // A stage that the result could do without is in a cache of all stages all the same.
+  // A cache of all stages includes even a stage that the result could do without.
   const first = await when();
   const from = `--cache-from=type=registry,ref=${registry.address}/cache`;
   await host.docker("builder", "prune", "-af");
-  await ok(buildxWords("build", from, `--cache-to=type=local,dest=${local}-next,mode=max`, dir));
+  await ok(buildxCommand("build", from, `--cache-to=type=local,dest=${local}-next,mode=max`, dir));
   await host.docker("builder", "prune", "-af");
-  await ok(buildxWords("build", "-t", "cached", "--target=below", `--cache-from=type=local,src=${local}-next`, dir));
+  await ok(buildxCommand("build", "-t", "cached", "--target=below", `--cache-from=type=local,src=${local}-next`, dir));
   assert.equal(await when(), first);
 });
 
@@ -352,7 +352,7 @@ test("an image of an OCI layout is a context, and leaves nothing behind", {
 }, async () => {
   const from = context({ Dockerfile: "FROM scratch\nCOPY file /", file: "laid out" });
   const archive = join(host.scratch, "layout.tar");
-  await ok(buildxWords("build", "-o", `type=oci,dest=${archive}`, from));
+  await ok(buildxCommand("build", "-o", `type=oci,dest=${archive}`, from));
   const layout = mkdtempSync(join(host.scratch, "layout-"));
   await ok(["tar", "-C", layout, "-xf", archive]);
   const index = JSON.parse(readFileSync(join(layout, "index.json"), "utf8")) as { manifests: { digest: string }[] };
@@ -363,28 +363,28 @@ test("an image of an OCI layout is a context, and leaves nothing behind", {
   const option = `--build-context=laid=oci-layout://${layout}@${index.manifests[0]?.digest}`;
   await host.docker("image", "prune", "-f");
   const before = await host.docker("images", "-aq");
-  await ok(buildxWords("build", "-t", "copied", option, dir));
+  await ok(buildxCommand("build", "-t", "copied", option, dir));
   assert.equal(await host.docker("run", "--rm", "copied", "cat", "/file"), "laid out");
-  await ok(buildxWords("build", "-t", "copied", "-f", join(dir, "on/Dockerfile"), option, dir));
+  await ok(buildxCommand("build", "-t", "copied", "-f", join(dir, "on/Dockerfile"), option, dir));
   await host.docker("rmi", "copied");
   await host.docker("image", "prune", "-f");
   assert.equal(await host.docker("images", "-aq"), before);
 });
 
-test("a Dockerfile's checks, stages and arguments are told without a build; checks with every build too", async () => {
+test("a Dockerfile's checks, stages and arguments are reported without a build; checks also run with every build", async () => {
   const dir = context({ Dockerfile: "FROM alpine\nCMD x" });
-  const checked = await attempt(buildxWords("build", "--check", dir));
+  const checked = await attempt(buildxCommand("build", "--check", dir));
   assert.equal(checked.code, 1);
   assert.match(checked.stdout + checked.stderr, /WARNING: JSONArgsRecommended[\s\S]*>>> CMD x/);
-  assert.match(await ok(buildxWords("build", dir)), /JSONArgsRecommended: .* \(line 2\)/);
+  assert.match(await ok(buildxCommand("build", dir)), /JSONArgsRecommended: .* \(line 2\)/);
   const asked = context({
     Dockerfile: "ARG TAG=latest\n# app is it\nFROM alpine:$TAG AS app\nRUN --mount=type=ssh true",
   });
-  assert.match(await ok(buildxWords("build", "--call=targets", asked)), /app \(default\) +is it\n/);
-  assert.match(await ok(buildxWords("build", "--call=outline", asked)), /TAG +latest[\s\S]*SSH +REQUIRED\ndefault/);
+  assert.match(await ok(buildxCommand("build", "--call=targets", asked)), /app \(default\) +is it\n/);
+  assert.match(await ok(buildxCommand("build", "--call=outline", asked)), /TAG +latest[\s\S]*SSH +REQUIRED\ndefault/);
   writeFileSync(join(dir, "Dockerfile"), "# check=error=true\nFROM alpine\nCMD x");
   assert.match(
-    (await attempt(buildxWords("build", dir))).stderr,
+    (await attempt(buildxCommand("build", dir))).stderr,
     /lint violation found for rules: JSONArgsRecommended/,
   );
 });
@@ -392,7 +392,7 @@ test("a Dockerfile's checks, stages and arguments are told without a build; chec
 const stock = (...args: string[]): string[] => clients[0]?.[1](args) ?? [];
 
 test(
-  "arguments that speak to the builder: the image's time, the host's name, a result by platform",
+  "build arguments that configure the builder: image timestamp, hostname, per-platform output",
   skipControl,
   async () => {
     const dir = context({ Dockerfile: "FROM alpine\nRUN hostname > /name && grep -w sandbox /etc/hosts\nLABEL a=b\n" });
@@ -403,41 +403,45 @@ test(
     assert.equal(await host.docker("run", "--rm", "fixed", "cat", "/name"), "sandbox");
     assert.match(await host.inspect("fixed", "{{.Created}}"), /^2015-10-21T07:28:00/);
     assert.match((await attempt(stock("--build-arg=SOURCE_DATE_EPOCH=now", dir))).stderr, /invalid SOURCE_DATE_EPOCH/);
-    // Without any layer.
+    // An image without layers.
     const [empty, out] = [context({ Dockerfile: "FROM scratch\nLABEL a=b\n" }), join(host.scratch, "by-platform")];
     await ok(stock("-o", out, "--build-arg=BUILDKIT_MULTI_PLATFORM=1", empty));
     assert.match(readdirSync(out).join(), /^linux_\w+$/);
   },
 );
 
-test("a build that is refused at once ends its client, also where the session is late", skipControl, async (t) => {
-  const path = join(host.scratch, "late.sock");
-  const relay = createServer({ allowHalfOpen: true }, (client) => {
-    client.once("data", (first) => {
-      const engine = connect({ path: host.host("host").socket, allowHalfOpen: true });
-      for (const one of [client, engine]) one.on("error", () => {});
-      engine.write(first);
-      client.pipe(engine);
-      setTimeout(() => engine.pipe(client), /^POST \S*\/session /.test(String(first)) ? 400 : 0);
-    });
-  }).listen(path);
-  t.after(() => relay.close());
-  const dir = context({ Dockerfile: "FROM alpine\n" });
-  const refusals = [
-    ["--build-arg=SOURCE_DATE_EPOCH=now", /invalid SOURCE_DATE_EPOCH/],
-    ["--build-arg=BUILDKIT_ATTEST_SBOM=1", /attestations of type sbom/],
-    ["--output=type=other", /"other"/],
-  ] as const;
-  for (const [flag, words] of refusals) {
-    const late = stock(flag, dir).map((word) => (word.startsWith("unix://") ? `unix://${path}` : word));
-    // The command line does not end by a gentler signal.
-    const { code, stderr } = await attempt(["timeout", "-s", "KILL", "20", ...late]);
-    assert.match(stderr, words);
-    assert.equal(code, 1, flag);
-  }
-});
+test(
+  "the client exits when a build is rejected immediately, even if its session connects late",
+  skipControl,
+  async (t) => {
+    const path = join(host.scratch, "late.sock");
+    const relay = createServer({ allowHalfOpen: true }, (client) => {
+      client.once("data", (first) => {
+        const engine = connect({ path: host.host("host").socket, allowHalfOpen: true });
+        for (const one of [client, engine]) one.on("error", () => {});
+        engine.write(first);
+        client.pipe(engine);
+        setTimeout(() => engine.pipe(client), /^POST \S*\/session /.test(String(first)) ? 400 : 0);
+      });
+    }).listen(path);
+    t.after(() => relay.close());
+    const dir = context({ Dockerfile: "FROM alpine\n" });
+    const refusals = [
+      ["--build-arg=SOURCE_DATE_EPOCH=now", /invalid SOURCE_DATE_EPOCH/],
+      ["--build-arg=BUILDKIT_ATTEST_SBOM=1", /attestations of type sbom/],
+      ["--output=type=other", /"other"/],
+    ] as const;
+    for (const [flag, argv] of refusals) {
+      const late = stock(flag, dir).map((word) => (word.startsWith("unix://") ? `unix://${path}` : word));
+      // The CLI does not exit on a milder signal.
+      const { code, stderr } = await attempt(["timeout", "-s", "KILL", "20", ...late]);
+      assert.match(stderr, argv);
+      assert.equal(code, 1, flag);
+    }
+  },
+);
 
-test("an image with an inline cache spares the stages that it copied from, as long as nothing leads to other ones", async () => {
+test("an inline cache skips the stages that the image copied from, as long as their inputs are unchanged", async () => {
   const dir = context({
     Dockerfile: `FROM alpine AS tools
 ARG FLAVOUR
@@ -468,7 +472,7 @@ COPY page /`,
   assert.match(await made("other", "--cache-from=lender"), /^(\S+)\n\1\nsecond$/);
 });
 
-test("a change in a stage of which the same files come gives the same image", async () => {
+test("a changed stage that produces the same files yields the same image", async () => {
   const built = async (n: number) => {
     const Dockerfile = `FROM alpine AS make\nRUN echo ${n} > /other; echo same > /made\nFROM alpine\nCOPY --from=make /made /`;
     await ok(stock("-t", "same", context({ Dockerfile })));
@@ -490,25 +494,21 @@ test("cache mounts are empty with --no-cache, and in another namespace", skipCon
   assert.equal(await seen("d", "--no-cache"), "d");
 });
 
-test(
-  "an argument before FROM may insist on a value; --parents has wildcards before its pivot",
-  skipControl,
-  async () => {
-    const dir = context({
-      Dockerfile: `ARG BASE=\${BASE:?needed}\nFROM $BASE\nCOPY --parents apps/w*/./conf/*.ini /out/\n`,
-      "apps/web/conf/a.ini": "",
-      "apps/worker/conf/b.ini": "",
-    });
-    assert.match((await attempt(stock(dir))).stderr, /BASE: needed/);
-    await ok(stock("-t", "insisted", "--build-arg=BASE=alpine", dir));
-    assert.equal(
-      await host.docker("run", "--rm", "insisted", "sh", "-c", "echo /out/*/*"),
-      "/out/conf/a.ini /out/conf/b.ini",
-    );
-  },
-);
+test("an argument before FROM can be required; --parents accepts wildcards before its pivot", skipControl, async () => {
+  const dir = context({
+    Dockerfile: `ARG BASE=\${BASE:?needed}\nFROM $BASE\nCOPY --parents apps/w*/./conf/*.ini /out/\n`,
+    "apps/web/conf/a.ini": "",
+    "apps/worker/conf/b.ini": "",
+  });
+  assert.match((await attempt(stock(dir))).stderr, /BASE: needed/);
+  await ok(stock("-t", "insisted", "--build-arg=BASE=alpine", dir));
+  assert.equal(
+    await host.docker("run", "--rm", "insisted", "sh", "-c", "echo /out/*/*"),
+    "/out/conf/a.ini /out/conf/b.ini",
+  );
+});
 
-test("ADD --unpack unpacks what it fetches, and an error tells no password", skipControl, async (t) => {
+test("ADD --unpack extracts a download, and errors do not reveal passwords", skipControl, async (t) => {
   const served = context({ "tool/run": "packed" });
   await ok(["tar", "-C", served, "-czf", join(served, "tool.tgz"), "tool"]);
   const serve = ["busybox", "httpd", "-f", "-p", "127.0.0.1:8121", "-h", "/srv"];
@@ -516,7 +516,7 @@ test("ADD --unpack unpacks what it fetches, and an error tells no password", ski
   t.after(() => host.attempt("rm", "-f", "server"));
   const missing = context({ Dockerfile: "FROM alpine\nADD http://me:hunter2@127.0.0.1:8121/none /\n" });
   const error = await eventually(
-    "the server answers",
+    "the server responds",
     async () => /invalid response status 404.*/.exec((await attempt(stock(missing))).stderr)?.[0],
   );
   assert.doesNotMatch(error, /hunter2/);
@@ -530,13 +530,13 @@ test("ADD --unpack unpacks what it fetches, and an error tells no password", ski
   assert.equal(await host.docker("run", "--rm", "unpacked", "cat", "/opt/tool/run"), "packed");
 });
 
-/** Builds with each client: the steps fail where they find something wrong. */
+/** Builds with each client. The Dockerfile's steps are the assertions. */
 async function passes(dockerfile: readonly string[], dir = context({})): Promise<void> {
   writeFileSync(join(dir, "Dockerfile"), dockerfile.join("\n"));
   for (const [, build] of clients) await ok(build(["--no-cache", "--network=none", dir]));
 }
 
-test("names that are no ASCII are ignored and copied as others, and so are those beside them", async () => {
+test("non-ASCII names and their siblings are ignored and copied like any others", async () => {
   const dir = context({
     ".dockerignore": "Entwürfe\nconf/secret\n",
     Entwürfe: "",
@@ -548,7 +548,7 @@ test("names that are no ASCII are ignored and copied as others, and so are those
   await passes(["FROM alpine", 'COPY ["voilà", "conf/a b", "/c/"]'], dir);
 });
 
-test("a mount leaves nothing at a target that lies behind a link", async () => {
+test("a mount leaves nothing at a target behind a symlink", async () => {
   await passes([
     "FROM alpine",
     "RUN mkdir /real && ln -s real /link",
@@ -569,7 +569,7 @@ test("a step may lock one cache twice, and stages may lock two in any order", sk
   ]);
 });
 
-test("who is not root reads a mounted context, and writes into a mount of a directory of their own", async () => {
+test("a non-root user can read a mounted context and write to a mounted directory that it owns", async () => {
   const reads = ["FROM alpine", "USER 1000", "RUN --mount=target=/m cat /m/Dockerfile"];
   const dir = context({});
   await passes(reads, dir);
@@ -580,7 +580,7 @@ test("who is not root reads a mounted context, and writes into a mount of a dire
   ]);
 });
 
-test("a cache mount has the owner that it names, also where root had one of that name", async () => {
+test("a cache mount has the requested owner, even if root used a cache of the same name", async () => {
   await passes([
     ...["FROM alpine", "RUN --mount=type=cache,target=/owned touch /owned/file"],
     ...["USER 1000", "RUN --mount=type=cache,target=/owned,uid=1000 touch /owned/file"],
@@ -593,18 +593,14 @@ test("several sources go into a directory that is named without a slash", async 
   if (!control) await assert.rejects(passes(["FROM alpine", "COPY a b /new"], dir), /must be a directory/);
 });
 
-test(
-  "the client is asked for sources that begin above the context, and for mounts with brackets",
-  skipControl,
-  async () => {
-    const dir = context({ file: "", "app/[id]/page": "" });
-    await passes(["FROM alpine", "COPY ../file /"], dir);
-    await passes(["FROM alpine", "RUN --mount=source=app/[id],target=/m cat /m/page"], dir);
-  },
-);
+test("sources above the context root and mounts with brackets are requested from the client", skipControl, async () => {
+  const dir = context({ file: "", "app/[id]/page": "" });
+  await passes(["FROM alpine", "COPY ../file /"], dir);
+  await passes(["FROM alpine", "RUN --mount=source=app/[id],target=/m cat /m/page"], dir);
+});
 
 test(
-  "two stars reach any depth with every client; a file of any name is mounted to be written to",
+  "** matches any depth with every client; a file with any name can be mounted read-write",
   skipControl,
   async () => {
     const dir = context({ "a/b/c/x": "", é: "" });

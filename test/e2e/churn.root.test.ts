@@ -1,6 +1,6 @@
 /**
- * Daemons that restart, are killed, services that grow and shrink meanwhile: what is running stays connected, and
- * afterwards no host has anything of what is gone.
+ * Daemons are restarted and killed while services scale up and down. Running containers stay connected, and afterwards
+ * no host has stale state.
  */
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
@@ -65,8 +65,8 @@ async function restart(host: string, signal: "SIGTERM" | "SIGKILL"): Promise<voi
 const pinOf = (host: (typeof hosts)[number]) =>
   lab.ok(host, "inspect", "--format", "{{.NetworkSettings.SandboxKey}}", boxes[host]);
 
-/** What is not yet as it should be: entries, backends, names. */
-async function wrongs(tasks: number): Promise<string[]> {
+/** Lists the entries, backends and DNS records that differ from the expected state. */
+async function mismatches(tasks: number): Promise<string[]> {
   const found = [...(await inconsistencies(lab, "net")), ...(await inconsistencies(lab, "ingress"))];
   const expected = { net: await tasksOf(lab, "web", "net"), ingress: await tasksOf(lab, "web", "ingress") };
   if (expected.net.length !== tasks) found.push(`${expected.net.length} tasks, not ${tasks}`);
@@ -84,14 +84,14 @@ async function wrongs(tasks: number): Promise<string[]> {
   return found;
 }
 
-/** Waits until all is right; gives the milliseconds. */
+/** Waits until all hosts converge. Returns the elapsed milliseconds. */
 async function settled(when: string, tasks: number, timeoutMs = 8_000): Promise<number> {
   const began = Date.now();
   let last: string[] = [];
   await eventually(
     `${when}: all hosts agree`,
     async () => {
-      last = await wrongs(tasks);
+      last = await mismatches(tasks);
       return last.length === 0;
     },
     timeoutMs,
@@ -101,7 +101,10 @@ async function settled(when: string, tasks: number, timeoutMs = 8_000): Promise<
   return Date.now() - began;
 }
 
-/** Runs `during` while every host's box pings all tasks and reads slowly through the VIP; nothing may break. */
+/**
+ * Runs `during` while a container on every host pings all tasks and reads slowly through the VIP. Fails on any
+ * interruption.
+ */
 async function undisturbed(during: () => Promise<void>): Promise<void> {
   const tasks = await tasksOf(lab, "web", "net");
   const pins = new Map(await Promise.all(hosts.map(async (host) => [host, await pinOf(host)] as const)));
@@ -123,13 +126,13 @@ async function undisturbed(during: () => Promise<void>): Promise<void> {
   }
   for (const { stdout } of await Promise.all(pingers)) {
     const [, sent, received] = /(\d+) packets transmitted, (\d+) received/.exec(stdout) ?? [];
-    // The last answer may be cut off by the time limit.
+    // The time limit may cut off the last reply.
     assert.ok(Number(sent) - Number(received) <= 1, stdout);
   }
 }
 
 for (const signal of ["SIGTERM", "SIGKILL"] as const) {
-  test(`${signal} and a new start of each daemon: connections stay, entries agree`, async (t) => {
+  test(`${signal} and a restart of each daemon: connections survive and entries converge`, async (t) => {
     for (const host of hosts) {
       const containers = await lab.ok(host, "ps", "--quiet", "--no-trunc");
       await undisturbed(() => restart(host, signal));
@@ -139,14 +142,14 @@ for (const signal of ["SIGTERM", "SIGKILL"] as const) {
   });
 }
 
-test("all daemons restarted one after another, at once scaled to 4 and to 2: nothing stale", async (t) => {
+test("a rolling restart of all daemons, with scaling to 4 and to 2, leaves no stale state", async (t) => {
   for (const host of hosts) await restart(host, "SIGTERM");
   await lab.ok("manager", "service", "scale", "web=4");
   await lab.ok("manager", "service", "scale", "web=2");
   t.diagnostic(`agreed after ${await settled("scaled", 2)} ms`);
 });
 
-test("scaled down while a daemon is away: nothing stale when it is back", async (t) => {
+test("scaling down while a daemon is down leaves no stale state when it returns", async (t) => {
   await lab.ok("manager", "service", "scale", "web=4");
   await settled("four", 4);
   const { host, state } = hostOf(lab.lab, "worker-2");

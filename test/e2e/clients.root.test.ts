@@ -1,6 +1,6 @@
 /**
- * Clients that are not the stock command line: Compose, which keeps its projects on labels, links and checksums of the
- * engine's answers, and the Python SDK, with a swarm of its own.
+ * Clients other than the stock CLI: Compose, which tracks projects by labels, links and hashes of the engine's
+ * responses, and the Python SDK, with its own swarm.
  */
 import assert from "node:assert/strict";
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
@@ -71,33 +71,33 @@ test("Compose: up, scale, run, restart, logs, down", async () => {
   const [first] = lines(await compose("ps", "-q", "web"));
   assert.match(await compose("up", "-d", "--scale", "cache=3"), /^/);
   assert.equal(lines(await compose("ps", "-q", "cache")).length, 3);
-  assert.deepEqual(lines(await compose("ps", "-q", "web")), [first], "what did not change is not made anew");
+  assert.deepEqual(lines(await compose("ps", "-q", "web")), [first], "an unchanged container is not recreated");
   assert.equal(await compose("run", "--rm", "web", "sh", "-c", "ping -c 1 -w 3 cache >/dev/null && echo $A"), "1\n");
   await compose("restart", "-t", "0", "web");
   await eventually("the page again", async () => (await page()).code === 0);
   writeFileSync(join(dir, "docker-compose.yml"), project.replace('A: "1"', 'A: "2"'));
   await compose("up", "-d");
-  assert.notDeepEqual(lines(await compose("ps", "-q", "web")), [first], "what changed is");
+  assert.notDeepEqual(lines(await compose("ps", "-q", "web")), [first], "a changed container is recreated");
   await compose("down", "-v", "-t", "0");
   assert.equal(await host.docker("ps", "-aq"), "");
   assert.equal(await host.docker("volume", "ls", "-q"), "");
   assert.equal(await host.docker("network", "ls", "-q", "--filter", "type=custom"), "");
 });
 
-// Real Docker conflicts with what its own managers write to a service meanwhile ("update out of sequence").
+// On Docker Engine these updates race with the managers' own writes to the service ("update out of sequence").
 test("the Python SDK: a swarm, services, containers, secrets, errors", skipControl, async () => {
   const script = new URL("../support/sdk.py", import.meta.url).pathname;
-  // Debian's own interpreter: the SDK is a package of the system.
+  // Use Debian's interpreter, because the SDK is a system package.
   const { code, stdout, stderr } = await run(
     ["/usr/bin/python3", script, `unix://${host.host("host").socket}`, host.address],
     { timeoutMs: 60_000 },
   );
   assert.equal(code, 0, stderr + stdout);
-  const told = lines(stdout).map((line): unknown => JSON.parse(line));
-  const { found, tar, ...container } = told[2] as { found: number; tar: number };
+  const results = lines(stdout).map((line): unknown => JSON.parse(line));
+  const { found, tar, ...container } = results[2] as { found: number; tar: number };
   assert.ok(found >= 3 && tar > 1024, `${found} tasks, ${tar} bytes ${stderr}`);
-  told[2] = container;
-  assert.deepEqual(told, [
+  results[2] = container;
+  assert.deepEqual(results, [
     { step: "swarm", state: "active", nodes: ["ready"] },
     { step: "service", mode: { Replicated: { Replicas: 3 } }, labels: { a: "b" } },
     { step: "container", code: 0, usage: true, file: "hostname" },
@@ -110,30 +110,30 @@ test("the Python SDK: a swarm, services, containers, secrets, errors", skipContr
   ]);
 });
 
-/** What Docker 20.10 has not: fields of newer versions, which older clients do not look at. */
+/** Fields of newer API versions, which Docker 20.10 lacks and older clients ignore. */
 const newer = [
   /^\+ .*NetworkSettings\.Networks\.\*\.(DNSNames|GwPriority)$/,
   /^\+ (\[\])?\.EnableIPv4$/,
   /^\+ (\.Containers)?\[\]\.Health$/,
   /^\+ \.os_type$/,
-  // The default bridge's gateway, which 20.10 tells only where it was asked for.
+  // The default bridge's gateway, which 20.10 reports only if it was configured.
   /^\+ \.IPAM\.Config\[\]\.Gateway$/,
 ];
 
-/** The golden file was made with cgroup v1; what v2 does not count, or cannot do, is not there. */
+/** The golden file was recorded with cgroup v1. These fields do not exist with cgroup v2. */
 const unified = existsSync("/sys/fs/cgroup/cgroup.controllers")
   ? [/^- .*(max_usage|percpu_usage)$/, /^. .*OomKillDisable/, /^- \.blkio_stats/]
   : [];
 
 const golden = new URL("../support/docker-20.10-shapes.json", import.meta.url);
 
-test("documents have the keys and types of Docker's, by the versions of the API", async () => {
+test("responses have Docker's keys and types in each API version", async () => {
   const socketPath = host.host("host").socket;
   const ask = (version: string, path: string, method = "GET", body?: object): Promise<unknown> =>
     new Promise((resolve, reject) => {
       const headers = body ? { "Content-Type": "application/json" } : {};
       const call = request({ socketPath, path: `/v${version}${path}`, method, headers }, (response) => {
-        // Of a stream the first document.
+        // For a stream, use the first document.
         text(response).then((all) => resolve(JSON.parse(all.split("\n")[0] ?? "")), reject);
       });
       call.on("error", reject);
@@ -217,11 +217,11 @@ test("documents have the keys and types of Docker's, by the versions of the API"
   assert.deepEqual(found, []);
 });
 
-/** The oldest and the newest version; with `SKEIN_CLIS=all` two between as well. */
+/** The oldest and the newest API version. `SKEIN_CLIS=all` adds two in between. */
 const newest = control ? "1.41" : "1.55";
 const versions = ["1.24", ...(process.env.SKEIN_CLIS === "all" ? ["1.30", "1.40"] : []), newest];
 
-test("the Python SDK by old and new versions of the API finds the same", async () => {
+test("the Python SDK gets the same results with old and new API versions", async () => {
   const script = new URL("../support/sdk-versions.py", import.meta.url).pathname;
   const { code, stdout, stderr } = await run(
     ["/usr/bin/python3", script, `unix://${host.host("host").socket}`, ...versions],
@@ -234,7 +234,7 @@ test("the Python SDK by old and new versions of the API finds the same", async (
       ...{ version, status: "running", network: ["old"], port: "8098", mount: ["/v"], memory: 67108864 },
       ...{ exec: [4, "1\n", "bad\n"], archive: ["put", 4], listed: ["old"], summary: ["old"], stats: 67108864, top: 1 },
       ...{ logs: ["cried", "said"], wait: 137, tags: ["old:made"], info: "linux", missing: 404, events: [] },
-      // Fields that were given up go to those who may look for them.
+      // Removed fields are still sent to API versions that had them.
       image: [
         "Config",
         ...(version === "1.55" ? [] : ["Container"]),
@@ -258,7 +258,7 @@ test("the Python SDK by old and new versions of the API finds the same", async (
   }
 });
 
-test("dockerode by old and new versions of the API; versions that are not spoken", async () => {
+test("dockerode works with old and new API versions; unsupported versions are rejected", async () => {
   for (const version of versions) {
     const docker = new Docker({ socketPath: host.host("host").socket, version: `v${version}` });
     const container = await docker.createContainer({
@@ -279,7 +279,7 @@ test("dockerode by old and new versions of the API; versions that are not spoken
   }
   const socketPath = host.host("host").socket;
   for (const [version, words] of [
-    // 20.10 spoke versions down to 1.12.
+    // 20.10 supports API versions down to 1.12.
     [control ? "1.11" : "1.23", /client version 1\.\d+ is too old\. Minimum supported API version is 1\.\d+/],
     ["1.99", /client version 1\.99 is too new\. Maximum supported API version is 1\.\d+/],
   ] as const) {

@@ -1,8 +1,9 @@
 /**
- * Hosts whose clocks are an hour off, jump by an hour, or are past a certificate's end (libfaketime before `skeind`). etcd
- * keeps the machine's time, so a manager's clock goes no further than a certificate bears.
- * `SKEIN_CLOCKS=18` lives through half a day of certificates that hold for an hour, in so many steps of forty minutes (each
- * takes half a minute), and then beyond the end of one.
+ * Hosts whose clocks are an hour off, jump by an hour, or are past a certificate's expiry (`skeind` runs under
+ * libfaketime). etcd uses the machine's real time, so a manager's clock is only shifted within its certificate's
+ * validity.
+ * `SKEIN_CLOCKS=18` simulates half a day with one-hour certificates, in that many steps of forty minutes (about 30 s
+ * each), and then lets one certificate expire.
  */
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
@@ -40,7 +41,7 @@ async function restart(host: Host): Promise<void> {
   await ensureDaemon(lab, host);
 }
 
-/** By how many minutes a host's clock is off. */
+/** Returns a host's clock offset in minutes. */
 async function offBy(host: Host): Promise<number> {
   const time = await lab.ok(host, "info", "--format", "{{.SystemTime}}");
   return Math.round((Date.parse(time) - Date.now()) / 60_000) + 0;
@@ -82,7 +83,7 @@ const join = async (host: Host) => {
 };
 const update = (value: number) => lab.ok("manager", "service", "update", "--env-add", `A=${value}`, "web");
 
-test("a host an hour behind joins and runs tasks; a clock that jumps ends no session and holds nothing up", async (t) => {
+test("a host an hour behind joins and runs tasks; a clock jump closes no session and blocks nothing", async (t) => {
   if (without) return t.skip(without);
   assert.deepEqual(await Promise.all(hosts.map(offBy)), [0, -60]);
   const service = ["--name", "web", "--mode", "global", "--update-delay", "0s", "--update-monitor", "500ms"];
@@ -108,7 +109,7 @@ test("a host an hour behind joins and runs tasks; a clock that jumps ends no ses
   }
 });
 
-test("a node whose certificate ended while it was off says so, and comes back when only its clock was wrong", async (t) => {
+test("a node whose certificate expired while it was off reports it, and recovers if only its clock was wrong", async (t) => {
   if (without) return t.skip(without);
   await jump({ worker: "+100d" });
   await restart("worker");
@@ -116,13 +117,17 @@ test("a node whose certificate ended while it was off says so, and comes back wh
     await info("worker"),
     /"LocalNodeState":"error".*Swarm certificates have expired. To get a new certificate, run/,
   );
-  // An hour ahead, it takes up its part as well.
+  // The node also rejoins with a clock that is an hour ahead.
   await jump({ worker: "+1h" });
-  await eventually("it is back", async () => (await info("worker")).includes('"LocalNodeState":"active"'), 15_000);
+  await eventually(
+    "the worker is active",
+    async () => (await info("worker")).includes('"LocalNodeState":"active"'),
+    15_000,
+  );
   await eventually("all are ready", async () => (await ready()) === "Ready Ready", 15_000);
 });
 
-test("certificates that hold for an hour", { skip: steps === 0 }, async (t) => {
+test("certificates that are valid for an hour", { skip: steps === 0 }, async (t) => {
   if (without) return t.skip(without);
   await jump({ worker: "+0m" });
   await lab.ok("manager", "swarm", "update", "--cert-expiry", "1h");
@@ -137,20 +142,21 @@ test("certificates that hold for an hour", { skip: steps === 0 }, async (t) => {
   for (let i = 0; i < steps; i++) {
     const before = await certificate("worker");
     await step(40);
-    await eventually("it has another certificate", async () => (await certificate("worker")) !== before, 60_000);
+    await eventually("the worker has a new certificate", async () => (await certificate("worker")) !== before, 60_000);
     await eventually("both are ready", both, 15_000);
   }
-  // Cut off beyond its end: managers refuse it, it says what to do, and is readmitted.
+  // The worker is partitioned until its certificate expires. Managers reject it, it logs what to do, and it is
+  // readmitted.
   setLink(lab.host("worker"), false);
   await step(80);
   setLink(lab.host("worker"), true);
-  const says = (host: Host, words: RegExp) =>
-    eventually(`${host} says so`, async () => logged(host).some((line) => words.test(line)), 120_000);
+  const says = (host: Host, pattern: RegExp) =>
+    eventually(`${host} logs the message`, async () => logged(host).some((line) => pattern.test(line)), 120_000);
   await says("manager", /refused.*certificate has expired/);
   assert.match(await info("worker"), /Swarm certificates have expired/);
   await says("worker", /this node's certificate has expired\. To get a new certificate/);
   assert.equal((await join("worker")).code, 0);
-  await eventually("it is back", both, 15_000);
+  await eventually("the worker is readmitted", both, 15_000);
 });
 
 test("after 120 days the manager renews its own certificate, and a readmitted worker has lost nothing", async (t) => {

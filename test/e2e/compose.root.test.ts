@@ -1,4 +1,4 @@
-/** Compose v2, as Debian's latest has it. */
+/** Tests with Debian's latest Compose v2. */
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
@@ -62,7 +62,7 @@ test("up --watch continues after a restart, and runs a rule's command for a dele
   const build = { dockerfile_inline: "FROM alpine\nCOPY conf /conf\nCOPY src /src" };
   const dir = project("watch", { build, develop: { watch } }, { "conf/x": "", "src/old": "" });
   const [command = "", ...args] = client.command(dir, "compose", "--ansi=never", "up", "--watch");
-  // A group of its own: the plugin is a child of the command line.
+  // Use a separate process group, because the plugin is a child process of the CLI.
   const child = spawn(command, args, { stdio: ["ignore", "pipe", "pipe"], detached: true });
   const closed = once(child, "close");
   let log = "";

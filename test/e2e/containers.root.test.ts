@@ -1,6 +1,6 @@
 /**
- * What users do with containers beyond running them, and what they do wrong: lists, sizes, copies, logs, links, volumes that
- * are mounts, requests that make no sense, clients that go away. With `SKEIN_CONTROL=1` the real Docker Engine answers.
+ * Container operations beyond `run`, and their error cases: listing, sizes, cp, logs, links, volumes backed by mounts,
+ * invalid requests and client disconnects. `SKEIN_CONTROL=1` runs the tests against Docker Engine.
  */
 import assert from "node:assert/strict";
 import { execFileSync, spawn } from "node:child_process";
@@ -28,7 +28,7 @@ before(async () => {
 afterEach(() => host.clear());
 after(() => host?.[Symbol.asyncDispose]());
 
-/** A request as no command line would send it: its status and message. */
+/** Sends a request that the CLI would not send. Returns its status and message. */
 async function raw(method: string, path: string, body?: string, type = "application/json"): Promise<[number, string]> {
   const { stdout } = await run([
     ...["curl", "-s", "-m", "5", "-X", method, "--unix-socket", host.host("host").socket, "-w", "\n%{http_code}"],
@@ -36,8 +36,8 @@ async function raw(method: string, path: string, body?: string, type = "applicat
     `http://d/v1.41${path}`,
   ]);
   const at = stdout.lastIndexOf("\n");
-  const answer = stdout.slice(0, at);
-  const { message = answer } = answer.startsWith('{"message"') ? (JSON.parse(answer) as { message: string }) : {};
+  const reply = stdout.slice(0, at);
+  const { message = reply } = reply.startsWith('{"message"') ? (JSON.parse(reply) as { message: string }) : {};
   return [Number(stdout.slice(at + 1)), message.trim()];
 }
 
@@ -113,7 +113,7 @@ test("sizes are those of the files that were written", async () => {
   assert.match(await host.docker("ps", "-s", "--format", "{{.Size}}"), /^1\.01kB \(virtual /);
 });
 
-test("cp: owners, directories onto files, archives from stdin, places that are not there", async () => {
+test("cp: owners, directories onto files, archives from stdin, missing paths", async () => {
   const dir = join(host.scratch, "t");
   mkdirSync(join(dir, "sub"), { recursive: true });
   writeFileSync(join(dir, "f"), "one");
@@ -152,14 +152,14 @@ test("cp: owners, directories onto files, archives from stdin, places that are n
   assert.equal(await host.docker("exec", "c1", "cat", "/tmp/t/sub/g"), "two");
   assert.match((await pipe(`docker cp c1:/t - | tar t`)).stdout, /^t\/sub\/g$/m);
   assert.notEqual((await pipe(`tar c -C ${host.scratch} t | docker cp - c1:/nosuch`)).code, 0);
-  // What a file may do goes with it.
+  // File capabilities are preserved.
   const pid = await host.inspect("c1", "{{.State.Pid}}");
   const give = `import os; os.setxattr("/proc/${pid}/root/t/f", "security.capability", bytes([1,0,0,2,0,4]) + bytes(14))`;
   assert.equal((await run(inside(host.state, ["/usr/bin/python3", "-c", give]))).code, 0);
   for (const command of ["docker cp c1:/t/f -", "docker export c1"]) {
     assert.equal((await pipe(`${command} | grep -c SCHILY.xattr.security.capability=`)).stdout, "1\n", command);
   }
-  // Links of the container are its own: a planted file lands inside, or nowhere.
+  // Symlinks are resolved inside the container: a copied file lands there or the copy fails.
   await host.docker("exec", "c1", "sh", "-c", "ln -s ../../../../../../etc /up; ln -s /nosuch /dangling");
   await host.docker("cp", join(dir, "f"), "c1:/up/planted-by-test");
   assert.equal(existsSync("/etc/planted-by-test"), false);
@@ -170,7 +170,7 @@ test("cp: owners, directories onto files, archives from stdin, places that are n
   assert.match((await host.attempt("cp", join(dir, "f"), "c3:/ro/x")).stderr, /volume is marked read-only/);
 });
 
-test("cp: a container that does not run has its volumes in their places", async () => {
+test("cp: volumes are mounted for a container that is not running", async () => {
   const dir = join(host.scratch, "rest");
   mkdirSync(join(dir, "db"), { recursive: true });
   writeFileSync(join(dir, "db/new"), "new");
@@ -193,7 +193,7 @@ test("cp: a container that does not run has its volumes in their places", async 
   const seen = await host.docker("run", "--rm", "--volumes-from", "rest", "alpine", "ls", "/var/lib/db", "/far");
   assert.deepEqual(lines(seen).filter(Boolean).sort(), ["/far:", "/var/lib/db:", "new", "new", "old"]);
   assert.equal((await on("cat", "/run/far/new")).stdout, "new");
-  // A start waits for a copy: two that write to one layer would lose what either does.
+  // A start waits for a copy in progress, because two concurrent writers to one layer would lose changes.
   const command = host.command(["cp", "-", "rest:/var"]).join(" ");
   const copy = run(["sh", "-c", `(sleep 1; tar c -C ${dir} db) | ${command}`]);
   await new Promise((resolve) => setTimeout(resolve, 500));
@@ -207,11 +207,11 @@ test("cp: a container that does not run has its volumes in their places", async 
   assert.doesNotMatch((await on("cat", "/proc/self/mounts")).stdout, /rootfs\//);
 });
 
-test("cp: a container that ends in the middle of it keeps its volumes in their places, both ways", async () => {
+test("cp: volumes stay mounted if the container exits during a copy, in both directions", async () => {
   const dir = join(host.scratch, "midway");
   mkdirSync(join(dir, "in/db"), { recursive: true });
   writeFileSync(join(dir, "in/db/new"), "new");
-  // Far more than sockets and pipes hold lies before the volumes, in whichever order they are read.
+  // Each volume holds far more than socket and pipe buffers do, so the copy blocks whichever is read first.
   const volumes = ["db", "other"].flatMap((name) => ["-v", `midway-${name}:/var/lib/${name}`]);
   const script = "for d in db other; do head -c 8000000 /dev/zero > /var/lib/$d/big; done; echo ready; exec sleep 1000";
   await host.docker("run", "-d", "--name", "midway", ...volumes, "alpine", "sh", "-c", script);
@@ -244,7 +244,7 @@ test("cp: a container that ends in the middle of it keeps its volumes in their p
   await host.docker("volume", "rm", "midway-db", "midway-other");
 });
 
-test("export of a container that is removed in the middle of it fails, or is whole", skipControl, async () => {
+test("export of a container that is removed meanwhile either fails or is complete", skipControl, async () => {
   const script = "for d in a b; do mkdir /$d; head -c 8000000 /dev/zero > /$d/big; done";
   await host.docker("run", "--name", "going", "alpine", "sh", "-c", script);
   const [program = "", ...args] = host.command(["export", "going"]);
@@ -263,7 +263,7 @@ test("export of a container that is removed in the middle of it fails, or is who
   assert.ok(code !== 0 || lines(stdout).filter((name) => name.endsWith("/big")).length === 2, stdout);
 });
 
-test("pause among commands that begin: it thaws, and is no less healthy for it", skipControl, async () => {
+test("pause while execs are starting: the container unpauses and stays healthy", skipControl, async () => {
   const check = ["--health-cmd", "true", "--health-interval", "20ms", "--health-retries", "1"];
   await host.docker("run", "-d", "--name", "frozen", ...check, "alpine", "sleep", "1000");
   const health = () => host.inspect("frozen", "{{.State.Health.Status}}");
@@ -283,7 +283,7 @@ test("pause among commands that begin: it thaws, and is no less healthy for it",
   await container.unpause();
 });
 
-test("logs: ranges, details, drivers that keep nothing", async () => {
+test("logs: ranges, details, drivers that store nothing", async () => {
   await host.docker(
     ...["run", "--name", "l1", "--log-opt", "labels=x,y", "--log-opt", "env=E", "--log-opt", "tag={{.Name}}"],
     ...["-l", "x=1", "-e", "E=a b", "alpine", "sh", "-c", "echo one; echo two"],
@@ -308,9 +308,9 @@ test("logs: ranges, details, drivers that keep nothing", async () => {
   assert.match((await host.attempt("logs", "l2")).stderr, /configured logging driver does not support reading/);
 });
 
-test("logs: rotated files are compressed, and told whole", async () => {
+test("logs: rotated files are compressed, and are returned in full", async () => {
   const options = ["--log-opt", "max-size=4k", "--log-opt", "max-file=3", "--log-opt", "compress=true"];
-  // In lines of their own time: Docker rotates between writes.
+  // Write each line separately, because Docker rotates only between writes.
   const say = "i=0; while [ $i -lt 100 ]; do echo line $i; i=$((i+1)); sleep 0.002; done";
   await host.docker("run", "--name", "lc", ...options, "alpine", "sh", "-c", say);
   const path = await host.inspect("lc", "{{.LogPath}}");
@@ -333,7 +333,7 @@ test("logs: rotated files are compressed, and told whole", async () => {
 });
 
 test(
-  "a part of a volume: mounted as it was found inside the volume, whatever links lie there",
+  "a volume subpath is resolved inside the volume, whatever symlinks it contains",
   cliRelease < 26 ? { skip: "this command line has no `volume-subpath`" } : skipControl,
   async () => {
     const run = (mount: string, ...command: string[]) =>
@@ -356,7 +356,7 @@ test(
     assert.match((await run("volume-subpath=a,readonly", "touch", "/p/x")).stderr, /Read-only file system/);
     for (const [part, words] of [
       ["nosuch", /cannot access path \S+\/nosuch: no such file or directory/],
-      // A link of the volume means a place in the volume.
+      // A symlink in the volume is resolved relative to the volume.
       ["host", /cannot access path \S+\/host: no such file or directory/],
       ["fifo", /neither a directory nor a file/],
       ["../x", /subpath must be a relative path within the volume/],
@@ -371,7 +371,7 @@ test(
     assert.equal(
       (await run("volume-subpath=a", "ls", "/p/etc/passwd")).code,
       0,
-      "an empty part gets the image's files",
+      "an empty subpath is populated from the image",
     );
     const anonymous = ["--mount", "type=volume,dst=/p,volume-subpath=a"];
     assert.match(
@@ -387,7 +387,7 @@ test(
   },
 );
 
-test("networks have any name, the host's own knows the host's names, and a link's name finds its container", async () => {
+test("networks can have any name, the host network resolves the host's names, and a link's name resolves to its container", async () => {
   for (const name of ["my net", "n".repeat(100)]) {
     await host.docker("network", "create", name);
     assert.equal(await host.docker("run", "--rm", "--network", name, "alpine", "echo", "works"), "works");
@@ -404,7 +404,7 @@ test("networks have any name, the host's own knows the host's names, and a link'
   assert.equal(await host.inspect("app/store", "{{.Name}}"), "/database");
 });
 
-test("a link follows its target to another address, names it in ps and goes with rm --link", async () => {
+test("a link follows its target to a new address, appears in ps and is removed by rm --link", async () => {
   await host.docker("run", "-d", "--name", "target", "alpine", "sleep", "1000");
   await host.docker("run", "-d", "--name", "linker", "--link", "target:pal", "alpine", "sleep", "1000");
   assert.equal(await host.inspect("linker", "{{json .HostConfig.Links}}"), '["/target:/linker/pal"]');
@@ -425,7 +425,7 @@ test("a link follows its target to another address, names it in ps and goes with
   assert.match((await host.attempt("rm", "--link", "linker/pal")).stderr, /linker\/pal/);
 });
 
-test("volumes that are mounts: shared while they are used, gone after, what they show is never deleted", async () => {
+test("volumes backed by mounts are shared while in use and unmounted afterwards, and their contents are never deleted", async () => {
   const dir = join(host.scratch, "shown");
   mkdirSync(dir, { recursive: true });
   writeFileSync(join(dir, "precious"), "kept");
@@ -466,11 +466,11 @@ test("volumes that are mounts: shared while they are used, gone after, what they
   assert.equal(await host.docker("volume", "ls", "-q"), "");
 });
 
-test("requests that make no sense: a status of the client's, words, and nothing made", async () => {
+test("invalid requests get a client error with a message, and create nothing", async () => {
   await host.docker("run", "-d", "--name", "b1", "alpine", "sleep", "1000");
   await host.docker("run", "--name", "b2", "alpine", "true");
   const create = "/containers/create";
-  // 20.10 has 500 for some of what is the client's fault.
+  // 20.10 returns 500 for some client errors.
   const faults = control ? [400, 500] : [400];
   for (const [method, path, body, statuses, words] of [
     ["POST", create, "{bad", faults, /invalid/],
@@ -522,25 +522,25 @@ test("requests that make no sense: a status of the client's, words, and nothing 
     ["DELETE", "/containers/nosuch?force=1", undefined, [404], /No such container: nosuch/],
     ["GET", "/nosuch", undefined, [404], /page not found/],
   ] as const) {
-    const [status, answer] = await raw(method, path, body);
-    assert.ok((statuses as readonly number[]).includes(status), `${method} ${path} ${body ?? ""}: ${status} ${answer}`);
-    assert.match(answer, words, `${method} ${path}`);
+    const [status, reply] = await raw(method, path, body);
+    assert.ok((statuses as readonly number[]).includes(status), `${method} ${path} ${body ?? ""}: ${status} ${reply}`);
+    assert.match(reply, words, `${method} ${path}`);
   }
   assert.deepEqual(lines(await host.docker("ps", "-a", "--format", "{{.Names}}")).sort(), ["b1", "b2"]);
   assert.equal(await host.docker("volume", "ls", "-q"), "");
 });
 
-test("archives that are none make no image", { skip: control ? "Docker makes one" : false }, async () => {
+test("invalid archives create no image", { skip: control ? "Docker makes one" : false }, async () => {
   const before = await host.docker("images", "-aq");
   for (const path of ["/images/load", "/images/create?fromSrc=-"]) {
-    const [status, answer] = await raw("POST", path, "garbage", "application/x-tar");
-    assert.equal(status, 400, answer);
-    assert.doesNotMatch(answer, /\/containerd\/|UNKNOWN/, "nothing of the engine's own paths");
+    const [status, reply] = await raw("POST", path, "garbage", "application/x-tar");
+    assert.equal(status, 400, reply);
+    assert.doesNotMatch(reply, /\/containerd\/|UNKNOWN/, "the error reveals none of the engine's paths");
   }
   assert.equal(await host.docker("images", "-aq"), before);
 });
 
-test("clients that go away in the middle leave nothing behind", async () => {
+test("clients that disconnect mid-request leave nothing behind", async () => {
   await host.docker("run", "-d", "--name", "g1", "-i", "alpine", "sh", "-c", "while :; do echo x; sleep 0.01; done");
   for (const args of [
     ["logs", "-f", "g1"],
@@ -563,7 +563,7 @@ test("clients that go away in the middle leave nothing behind", async () => {
   await host.docker("rm", "-f", "g1");
 });
 
-test("a registry that hangs is let go of when the client leaves, and nothing is half-made", async () => {
+test("the connection to a hanging registry is closed when the client disconnects, and no partial image remains", async () => {
   const script = `let open = 0;
     const server = require("node:net").createServer((socket) => {
       console.log(++open);
@@ -574,25 +574,25 @@ test("a registry that hangs is let go of when the client leaves, and nothing is 
     server.listen(5998, "127.0.0.1", () => console.log(open));`;
   const [program = "", ...rest] = inside(host.state, [process.execPath, "-e", script]);
   const registry = spawn(program, rest, { stdio: ["ignore", "pipe", "inherit"] });
-  let said = "";
+  let printed = "";
   registry.stdout.on("data", (chunk: Buffer) => {
-    said += chunk.toString();
+    printed += chunk.toString();
   });
   try {
-    await eventually("it listens", async () => said.startsWith("0"));
+    await eventually("the registry listens", async () => printed.startsWith("0"));
     const before = await host.docker("images", "-aq");
     const [docker = "", ...args] = host.command(["pull", "localhost:5998/x"]);
     const client = spawn(docker, args, { stdio: "ignore" });
-    await eventually("it is asked", async () => /[1-9]/.test(said));
+    await eventually("the registry has a connection", async () => /[1-9]/.test(printed));
     client.kill("SIGKILL");
-    await eventually("it is left alone", async () => lines(said).at(-1) === "0");
+    await eventually("the registry's connections are closed", async () => lines(printed).at(-1) === "0");
     assert.equal(await host.docker("images", "-aq"), before);
   } finally {
     registry.kill("SIGKILL");
   }
 });
 
-test("exec on a terminal: other detach keys, and it goes on", async () => {
+test("exec with a TTY: custom detach keys, and the process keeps running", async () => {
   await host.docker("run", "-d", "--name", "x1", "alpine", "sleep", "1000");
   await using terminal = new Terminal(
     host.command([
@@ -609,7 +609,7 @@ test("exec on a terminal: other detach keys, and it goes on", async () => {
   await terminal.see(/ready/);
   terminal.type("\x18q");
   await terminal.ended();
-  assert.match(await host.docker("top", "x1"), /sleep 1000[\s\S]*sleep 1000/, "the exec runs on");
+  assert.match(await host.docker("top", "x1"), /sleep 1000[\s\S]*sleep 1000/, "the exec keeps running");
   assert.match((await host.attempt("exec", "--detach-keys", "bogus", "-it", "x1", "true")).stderr, /./);
 });
 
@@ -620,7 +620,7 @@ const attachTo = (name: string, query = "", options: { upgrade?: boolean } = {})
     options,
   );
 
-test("terminals have the size that they are given, before their process starts and after", async () => {
+test("a TTY can be resized before and after its process starts", async () => {
   const { socket } = host.host("host");
   await host.docker("run", "-dit", "--name", "tty", "alpine", "sh");
   using attached = await attachTo("tty");
@@ -639,7 +639,7 @@ test("terminals have the size that they are given, before their process starts a
     '{"AttachStdin":true,"AttachStdout":true,"Tty":true,"Cmd":["sh"]}',
   );
   const { Id: id } = JSON.parse(made[1]) as { Id: string };
-  // The command line asks for the size while its exec is about to start.
+  // The CLI sends the resize request just before its exec starts.
   const early = raw("POST", `/exec/${id}/resize?h=33&w=77`);
   using exec = await Session.open(socket, `/v1.41/exec/${id}/start`, { body: { Tty: true } });
   await early;
@@ -666,7 +666,7 @@ test("terminals have the size that they are given, before their process starts a
   assert.equal((await raw("POST", "/containers/tty/resize?h=1&w=1"))[0], 409);
 });
 
-test("several clients on one terminal: all hear, all type, one leaves by keys of its own", async () => {
+test("several clients on one TTY: all receive output, all send input, and one detaches with its own keys", async () => {
   await host.docker("run", "-dit", "--name", "many", "alpine", "sh");
   using first = await attachTo("many");
   using second = await attachTo("many", "&detachKeys=ctrl-a,d");
@@ -674,7 +674,7 @@ test("several clients on one terminal: all hear, all type, one leaves by keys of
   first.type("echo from-$((1+0))\n");
   second.type("echo from-$((1+1))\n");
   for (const each of [first, second, third]) await each.see(/from-1\r\n[\s\S]*from-2\r\n|from-2\r\n[\s\S]*from-1\r\n/);
-  // Half of the keys and something else are typed text; the default keys are no keys to who has others.
+  // An incomplete detach sequence is passed on as input, and so are the default keys of a client with custom keys.
   second.type("\x01");
   second.type("x\x15echo still-$((2+1))\n");
   await second.see(/still-3/);
@@ -692,7 +692,7 @@ test("several clients on one terminal: all hear, all type, one leaves by keys of
   assert.equal((await raw("POST", "/containers/many/attach?stream=1&detachKeys=bogus"))[0], 400);
 });
 
-test("stdin: its end by half a connection, kept open for the next client, over an old connection without upgrade", async () => {
+test("stdin: EOF by half-close, kept open for the next client, and over a connection without an upgrade", async () => {
   const make = async (name: string, once: boolean) => {
     const body = { Image: "alpine", OpenStdin: true, StdinOnce: once, Cmd: ["sh", "-c", "cat; echo over >&2"] };
     const [status, text] = await raw("POST", `/containers/create?name=${name}`, JSON.stringify(body));
@@ -705,7 +705,7 @@ test("stdin: its end by half a connection, kept open for the next client, over a
   await one.see(/typed/);
   one.halfClose();
   await one.over();
-  assert.equal(one.unframed, "typed\nover\n", "what comes after the half-close is still heard");
+  assert.equal(one.unframed, "typed\nover\n", "output after the half-close is still delivered");
 
   await make("kept", false);
   using a = await attachTo("kept");
@@ -724,7 +724,7 @@ test("stdin: its end by half a connection, kept open for the next client, over a
   await host.docker("kill", "kept");
   for (const each of [b, old]) await each.over();
 
-  // An exec takes what follows its body at once as input.
+  // Bytes that immediately follow the request body are the exec's input.
   await host.docker("run", "-d", "--name", "host", "alpine", "sleep", "1000");
   const [, text] = await raw(
     "POST",
@@ -739,7 +739,7 @@ test("stdin: its end by half a connection, kept open for the next client, over a
   assert.equal(exec.unframed.trim(), "100000");
 });
 
-test("attach over WebSocket: typed to and heard, ended by either side", async () => {
+test("attach over WebSocket: input, output, and closing by either side", async () => {
   await host.docker("run", "-dit", "--name", "ws", "alpine", "sh");
   const address = (name: string) =>
     `ws+unix://${host.host("host").socket}:/v1.41/containers/${name}/attach/ws?stream=1&stdin=1&stdout=1&stderr=1`;
@@ -803,12 +803,12 @@ test("dockerode: attach, wait, logs, exec, errors", async () => {
   const asking = await running.exec({ Cmd: ["head", "-n1"], AttachStdin: true, AttachStdout: true });
   const unhijacked = await asking.start({ stdin: true });
   unhijacked.write("plain\n");
-  const [said] = await once(unhijacked, "data", { signal: AbortSignal.timeout(20_000) });
-  assert.equal(String(said).slice(8), "plain\n");
+  const [printed] = await once(unhijacked, "data", { signal: AbortSignal.timeout(20_000) });
+  assert.equal(String(printed).slice(8), "plain\n");
   assert.equal((await docker.listContainers()).length, 1);
 });
 
-test("stats: a stream of moments, each beside the one before; one alone; of what does not run", async () => {
+test("stats: a stream of samples, each with the previous one; a single sample; a stopped container", async () => {
   interface Moment {
     readonly name: string;
     readonly read: string;
@@ -834,13 +834,13 @@ test("stats: a stream of moments, each beside the one before; one alone; of what
   const limits = ["-m", "64m", "--cpus", "0.1"];
   await host.docker("run", "-d", "--name", "busy", ...limits, "alpine", "sh", "-c", "while :; do :; done");
   const [, second, third] = await moments("busy/stats", 3);
-  assert.ok(second && third, "it goes on");
+  assert.ok(second && third, "the stream continues");
   assert.deepEqual([third.preread, third.precpu_stats], [second.read, second.cpu_stats]);
   const used = third.cpu_stats.cpu_usage.total_usage - second.cpu_stats.cpu_usage.total_usage;
   const all = third.cpu_stats.system_cpu_usage - second.cpu_stats.system_cpu_usage;
   assert.ok(used > 0 && used < all * 1.5, `${used} ns of ${all}`);
   const { periods, throttled_periods, throttled_time } = third.cpu_stats.throttling_data;
-  assert.ok(periods >= throttled_periods && throttled_periods > 0 && throttled_time > 0, "held up by --cpus");
+  assert.ok(periods >= throttled_periods && throttled_periods > 0 && throttled_time > 0, "throttled by --cpus");
   assert.equal(third.memory_stats.limit, 64 * 2 ** 20);
   assert.ok(third.memory_stats.usage > 0 && third.pids_stats.current === 1 && third.networks.eth0.rx_bytes >= 0);
   const [once] = await moments("busy/stats?stream=0&one-shot=1", 2);
@@ -855,44 +855,47 @@ test("stats: a stream of moments, each beside the one before; one alone; of what
   assert.equal((await raw("GET", "/containers/nosuch/stats"))[0], 404);
 });
 
-test("events: filters choose, and name what happened", async () => {
+test("events: filters select the matching events", async () => {
   const since = String(Math.floor(Date.now() / 1000) - 1);
   await host.docker("run", "--name", "e1", "-l", "k=v", "-v", "evol:/v", "alpine", "true");
   await host.docker("rm", "e1");
   await host.docker("volume", "rm", "evol");
   const until = String(Math.floor(Date.now() / 1000) + 1);
-  const told = async (...filters: string[]) => {
+  const eventsFor = async (...filters: string[]) => {
     const words = filters.flatMap((filter) => ["--filter", filter]);
     const format = "{{.Type}} {{.Action}}";
     return lines(await host.docker("events", "--since", since, "--until", until, ...words, "--format", format));
   };
-  assert.deepEqual(await told("container=e1", "event=die"), ["container die"]);
-  assert.deepEqual(await told("type=volume", "volume=evol"), [
+  assert.deepEqual(await eventsFor("container=e1", "event=die"), ["container die"]);
+  assert.deepEqual(await eventsFor("type=volume", "volume=evol"), [
     "volume create",
     "volume mount",
     "volume unmount",
     "volume destroy",
   ]);
-  assert.deepEqual(await told("label=k=v", "event=create", "event=destroy"), ["container create", "container destroy"]);
-  assert.deepEqual(await told("container=e1", "event=start"), ["container start"]);
-  assert.deepEqual(await told("image=alpine", "container=e1", "event=die"), ["container die"]);
-  assert.deepEqual(await told("type=network", "event=connect").then((all) => all.slice(-1)), ["network connect"]);
-  assert.deepEqual(await told("container=nosuch"), []);
-  assert.deepEqual(await told("scope=swarm"), []);
-  assert.deepEqual((await told("network=bridge")).slice(-2), ["network connect", "network disconnect"]);
-  assert.deepEqual(await told("volume=evol", "event=mount"), ["volume mount"]);
+  assert.deepEqual(await eventsFor("label=k=v", "event=create", "event=destroy"), [
+    "container create",
+    "container destroy",
+  ]);
+  assert.deepEqual(await eventsFor("container=e1", "event=start"), ["container start"]);
+  assert.deepEqual(await eventsFor("image=alpine", "container=e1", "event=die"), ["container die"]);
+  assert.deepEqual(await eventsFor("type=network", "event=connect").then((all) => all.slice(-1)), ["network connect"]);
+  assert.deepEqual(await eventsFor("container=nosuch"), []);
+  assert.deepEqual(await eventsFor("scope=swarm"), []);
+  assert.deepEqual((await eventsFor("network=bridge")).slice(-2), ["network connect", "network disconnect"]);
+  assert.deepEqual(await eventsFor("volume=evol", "event=mount"), ["volume mount"]);
   for (const filter of ["daemon=x", "node=x", "service=x", "secret=x", "config=x", "type=plugin", "label=nosuch"]) {
-    assert.deepEqual(await told(filter), [], filter);
+    assert.deepEqual(await eventsFor(filter), [], filter);
   }
 });
 
-test("prune: containers, images, volumes, networks, by labels and age, with what was freed, told as events", async () => {
+test("prune: containers, images, volumes and networks, by label and age, with reclaimed space and events", async () => {
   const since = String(Math.floor(Date.now() / 1000) - 1);
   await host.docker("run", "--name", "p1", "-l", "keep=yes", "alpine", "true");
   await host.docker("run", "--name", "p2", "alpine", "sh", "-c", "head -c 100000 /dev/zero > /x");
   await host.docker("network", "create", "--label", "keep=yes", "pn1");
   await host.docker("network", "create", "pn2");
-  // Other networks are made from it, though none uses it now.
+  // A config-only network is a template for other networks, even if none uses it now.
   await host.docker("network", "create", "--config-only", "--subnet", "10.201.0.0/24", "pn3");
   await host.docker("volume", "create", "--label", "keep=yes", "pv1");
   await host.docker("volume", "create", "pv2");
@@ -902,7 +905,7 @@ test("prune: containers, images, volumes, networks, by labels and age, with what
   assert.deepEqual(lines(await host.docker("ps", "-aq", "--filter", "name=p1")).length, 1);
   assert.equal(await prune("network", "--filter", "label!=keep=yes"), "Deleted Networks:\npn2");
   assert.match(await prune("volume", "--filter", "label=nosuch"), /reclaimed space: 0B/);
-  // By an older API without names spared, by a newer one with `all` only.
+  // Older API versions also prune named volumes; newer ones do so only with `all`.
   const [status, text] = await raw("POST", `/volumes/prune?filters=${encodeURIComponent('{"label!":["keep"]}')}`);
   assert.equal(status, 200, text);
   assert.deepEqual(JSON.parse(text), { VolumesDeleted: ["pv2"], SpaceReclaimed: 0 });
@@ -915,8 +918,8 @@ test("prune: containers, images, volumes, networks, by labels and age, with what
   assert.deepEqual(lines(await host.docker("ps", "-a", "--format", "{{.Names}}")), ["p1"]);
   await host.docker("rmi", "pi:1");
   const until = String(Math.ceil(Date.now() / 1000));
-  const told = ["events", "--since", since, "--until", until, "--filter", "event=prune", "--format", "{{.Type}}"];
-  const types = new Set(lines(await host.docker(...told)));
+  const eventsArgs = ["events", "--since", since, "--until", until, "--filter", "event=prune", "--format", "{{.Type}}"];
+  const types = new Set(lines(await host.docker(...eventsArgs)));
   assert.deepEqual(
     [...types].sort(),
     ["container", "image", "network", "volume", ...(types.has("builder") ? ["builder"] : [])].sort(),

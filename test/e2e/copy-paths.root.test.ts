@@ -1,4 +1,4 @@
-/** Which file a path of `docker cp` means. With `SKEIN_CONTROL=1` the real Docker Engine answers. */
+/** Path resolution in `docker cp`. `SKEIN_CONTROL=1` runs the tests against Docker Engine. */
 import assert from "node:assert/strict";
 import { lstatSync, mkdtempSync, readdirSync, readFileSync, readlinkSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -22,7 +22,7 @@ async function copied(source: string, ...flags: string[]): Promise<string> {
   return dir;
 }
 
-test("a link before a slash is its directory, under the link's name", async () => {
+test("a symlink with a trailing slash copies its target directory under the symlink's name", async () => {
   const make = "mkdir /v2; cd /v2; echo two > file; ln file hard; ln -s ./file soft; ln -s v2 '/now&'";
   await host.docker("run", "--name", "app", "alpine", "sh", "-c", make);
   assert.equal(readlinkSync(join(await copied("app:/now&"), "now&")), "v2");
@@ -33,33 +33,33 @@ test("a link before a slash is its directory, under the link's name", async () =
   assert.equal(readlinkSync(join(dir, "soft")), "./file");
 });
 
-test("-L follows a row of links to its end", async () => {
+test("-L follows a chain of symlinks", async () => {
   const make =
     "mkdir -p /lib2/deep; echo code > /lib2/a.1.2; ln -s a.1.2 /lib2/a.1; ln -s ../a.1 /lib2/deep/a; ln -s lib2/deep /in";
   await host.docker("run", "--name", "app", "alpine", "sh", "-c", make);
   assert.equal(readFileSync(join(await copied("app:/in/a", "-L"), "a"), "utf8"), "code\n");
 });
 
-test("what is read-only is decided by where a path leads", async () => {
+test("the read-only check uses the resolved path", async () => {
   const make = "mkdir /vol /conf; ln -s /vol /to-vol; ln -s /conf /vol/to-conf";
   await host.docker("run", "--name", "maker", "alpine", "sh", "-c", make);
   await host.docker("commit", "maker", "linked");
   await host.docker("create", "--name", "app", "--read-only", "-v", "/vol", "linked", "cat", "/vol/sent");
   await host.docker("cp", file, "app:/to-vol/");
   assert.equal(await host.docker("start", "-a", "app"), "sent");
-  // The command line follows the link itself; SDKs do not.
+  // The CLI resolves the symlink itself; SDKs do not.
   const put = (path: string) => ask(host.host("host"), "PUT", `/containers/app/archive?path=${path}`);
   await put("/to-vol");
   await assert.rejects(put("/vol/to-conf"), /rootfs is marked read-only/);
 });
 
-test("the working directory is there before the first start", async () => {
+test("the working directory exists before the first start", async () => {
   await host.docker("create", "--name", "job", "-w", "/work/space", "alpine", "cat", "sent");
   await host.docker("cp", file, "job:/work/space");
   assert.equal(await host.docker("start", "-a", "job"), "sent");
 });
 
-test("a container that has ended has the files of its last run in /etc", async () => {
+test("an exited container has the /etc files of its last run", async () => {
   const said = await host.docker(
     "run",
     "--name",
@@ -73,13 +73,13 @@ test("a container that has ended has the files of its last run in /etc", async (
   assert.equal(readFileSync(join(await copied("ended:/etc/hosts"), "hosts"), "utf8").trim(), said);
 });
 
-test("a backslash in a name is no escape", async () => {
+test("a backslash in a name is not an escape character", async () => {
   const name = String.raw`corp\tom`;
   await host.docker("run", "--name", "app", "alpine", "sh", "-c", `echo mine > '/${name}'`);
   assert.equal(readFileSync(join(await copied(`app:/${name}`), name), "utf8"), "mine\n");
 });
 
-test("the root goes into the new directory that is named, without the kernel's files", async () => {
+test("the root is copied into a new directory, without the kernel's file systems", async () => {
   await host.docker("run", "-d", "--name", "app", "alpine", "sleep", "100");
   await host.docker("exec", "app", "sh", "-c", "mkdir /etc/sys; touch /etc/sys/own; ln /etc/sys/own /hard");
   const dir = mkdtempSync(join(host.scratch, "out-"));

@@ -11,11 +11,14 @@ import { cable, ensureDaemon, killDaemon } from "../support/faults.ts";
 import { eventually, soonStable, TestLab } from "../support/lab.ts";
 import { Talk } from "../support/open-connections.ts";
 
-/** After the suspicion: gossip declares its node failed, and a dead host's connections would be reset. */
-const AWAY_MS = 16_000;
+/**
+ * Exceeds the suspicion timeout: gossip has declared the node failed, and a dead host's connections would have been
+ * reset.
+ */
+const DOWNTIME_MS = 16_000;
 
 let lab: TestLab;
-const talks = new Map<string, Talk>();
+const connections = new Map<string, Talk>();
 
 /** How the manager's gossip sees worker-1's task. */
 async function taskState(): Promise<string | undefined> {
@@ -25,7 +28,7 @@ async function taskState(): Promise<string | undefined> {
   return elsewhere.find(({ service }) => service === "there")?.state;
 }
 
-/** New connections to the only task of the service: by name, and by the mesh. */
+/** Asserts that new connections reach the service's only task, by name and through the routing mesh. */
 async function assertReachable(): Promise<void> {
   for (const host of ["manager", "worker-2"]) {
     await lab.ok(host, "exec", `${host}-box`, "curl", "-sSf", "-m", "20", "http://there./");
@@ -40,7 +43,7 @@ function openIn(host: string, path: string, address: string, port: number): Talk
 }
 
 async function assertAllOpen(): Promise<void> {
-  const results = await Promise.all([...talks].map(async ([name, talk]) => [name, await talk.ask(20_000)]));
+  const results = await Promise.all([...connections].map(async ([name, talk]) => [name, await talk.ask(20_000)]));
   assert.deepEqual(
     results.filter(([, result]) => result !== "answered"),
     [],
@@ -58,7 +61,7 @@ before(async () => {
     await lab.ok(
       "manager",
       ...["service", "create", "--quiet", "--name", name, "--network", "net", `--publish=${port}:80`, ...soonStable],
-      // The managers are not to replace the task, however slow the machine.
+      // Keep the managers from replacing the task, however slow the machine is.
       ...[`--constraint=node.hostname==${node}`, "--label=skein.failover.delay=1h", "nginx"],
     );
   }
@@ -71,18 +74,18 @@ before(async () => {
     await lab.ok(host, "run", "--detach", "--init", "--name", box, "--network", "net", "alpine/git", "sleep", "1d");
     await eventually("reachable", async () => (await lab.try(host, "exec", box, "curl", "-sm2", vip)).code === 0);
     const pin = `root${await lab.ok(host, "inspect", "--format", "{{.NetworkSettings.SandboxKey}}", box)}`;
-    talks.set(`VIP from ${host}`, openIn(host, pin, vip, 80));
-    talks.set(`task address from ${host}`, openIn(host, pin, address, 80));
-    talks.set(`mesh at ${host}`, new Talk(connect(8080, lab.host(host).address)));
-    talks.set(`mesh at localhost of ${host}`, openIn(host, "ns/net", "127.0.0.1", 8080));
+    connections.set(`VIP from ${host}`, openIn(host, pin, vip, 80));
+    connections.set(`task address from ${host}`, openIn(host, pin, address, 80));
+    connections.set(`mesh at ${host}`, new Talk(connect(8080, lab.host(host).address)));
+    connections.set(`mesh at localhost of ${host}`, openIn(host, "ns/net", "127.0.0.1", 8080));
   }
-  talks.set("mesh over IPv6", openIn("manager", "ns/net", "::1", 8080));
-  talks.set("mesh at worker-1", new Talk(connect(8080, lab.host("worker-1").address)));
-  talks.set("mesh at worker-1 to another host's task", new Talk(connect(8081, lab.host("worker-1").address)));
+  connections.set("mesh over IPv6", openIn("manager", "ns/net", "::1", 8080));
+  connections.set("mesh at worker-1", new Talk(connect(8080, lab.host("worker-1").address)));
+  connections.set("mesh at worker-1 to another host's task", new Talk(connect(8081, lab.host("worker-1").address)));
   await assertAllOpen();
 });
 after(async () => {
-  for (const talk of talks.values()) talk[Symbol.dispose]();
+  for (const talk of connections.values()) talk[Symbol.dispose]();
   await lab?.[Symbol.asyncDispose]();
 });
 
@@ -91,15 +94,15 @@ test("while the daemon is down its task keeps its connections and gets new ones,
   await eventually("gossip suspects the node", async () => (await taskState()) === "suspended");
   await killDaemon(lab, "worker-2");
   await ensureDaemon(lab, "worker-2");
-  for (let waited = 0; waited < AWAY_MS; waited += AWAY_MS / 4) {
-    await sleep(systemClock, AWAY_MS / 4);
+  for (let waited = 0; waited < DOWNTIME_MS; waited += DOWNTIME_MS / 4) {
+    await sleep(systemClock, DOWNTIME_MS / 4);
     await assertAllOpen();
     await assertReachable();
   }
   assert.equal(await taskState(), "suspended");
 });
 
-test("they stay open when it returns", async () => {
+test("connections stay open when the daemon returns", async () => {
   await ensureDaemon(lab, "worker-1");
   await eventually("the task is announced", async () => (await taskState()) === "active");
   await sleep(systemClock, 2_000);
@@ -112,7 +115,7 @@ test("a host that dies while its daemon is down is noticed: waiting clients get 
   await killDaemon(lab, "worker-1");
   await eventually("gossip suspects the node", async () => (await taskState()) === "suspended");
   cable(lab, "worker-1", false);
-  const waiting = [...talks].filter(([name]) => /^(VIP|task address) /.test(name));
+  const waiting = [...connections].filter(([name]) => /^(VIP|task address) /.test(name));
   await eventually("aborted", async () => waiting.every(([, talk]) => talk.ended === "ECONNABORTED"));
-  assert.match((await talks.get("mesh at manager")?.ask(20_000)) ?? "", /^(ECONNRESET|closed)$/);
+  assert.match((await connections.get("mesh at manager")?.ask(20_000)) ?? "", /^(ECONNRESET|closed)$/);
 });

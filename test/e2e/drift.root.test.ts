@@ -1,6 +1,6 @@
 /**
- * What somebody breaks by hand in a host's network is found, mended and told: with `ip`, `bridge` and `nft`, against
- * a ping or a request that must work again.
+ * Manual changes to a host's network (with `ip`, `bridge` and `nft`) are detected, repaired and reported. A ping or a
+ * request verifies each repair.
  */
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
@@ -11,8 +11,11 @@ import { run } from "../../src/lab/process.ts";
 import { inconsistencies } from "../support/consistency.ts";
 import { eventually, soonStable, TestLab } from "../support/lab.ts";
 
-/** What the product promises is 30 s, its pass over everything; what is noticed from the kernel is mended at once. */
-const promiseMs = 30_000;
+/**
+ * The periodic reconciliation guarantees a repair within 30 s. Changes that the kernel announces are repaired
+ * immediately.
+ */
+const repairDeadlineMs = 30_000;
 let lab: TestLab;
 let overlay = "";
 let box = "";
@@ -39,7 +42,7 @@ before(async () => {
   const format = "{{.NetworkSettings.Networks.net.IPAddress}} {{.NetworkSettings.Networks.net.MacAddress}}";
   const [address = "", mac = ""] = (await lab.ok("worker-1", "inspect", "--format", format, "far")).split(" ");
   remote = { address, mac };
-  await eventually("all is well at first", works);
+  await eventually("the network works initially", works);
   await delay(1_500);
   const socket = `unix://${lab.host("manager").socket}`;
   const reader = spawn("docker", [
@@ -62,7 +65,7 @@ after(async () => {
 
 const within = (pin: string, ...command: string[]) => lab.in("manager", "nsenter", `--net=${pin}`, ...command);
 
-/** The far container by ping and name, the service by its VIP and by its published port, the way out. */
+/** Checks the remote container by ping and name, the service by its VIP and published port, and outbound traffic. */
 async function works(): Promise<boolean> {
   const script = [
     `ping -c1 -W1 ${remote.address}`,
@@ -77,19 +80,19 @@ async function works(): Promise<boolean> {
   return (await inconsistencies(lab, "net")).length === 0;
 }
 
-/** Breaks something; it must work again in time, and be told. */
-async function mends(what: string, expected: RegExp, breaking: () => Promise<unknown>): Promise<void> {
+/** Breaks something, and asserts that it is repaired in time and reported. */
+async function repairs(what: string, expected: RegExp, breaking: () => Promise<unknown>): Promise<void> {
   events.length = 0;
   const began = Date.now();
   await breaking();
-  await eventually(`${what}: told`, async () => events.some((line) => expected.test(line)), promiseMs).catch(
+  await eventually(`${what}: reported`, async () => events.some((line) => expected.test(line)), repairDeadlineMs).catch(
     (error) => {
       throw new Error(`${error.message}: ${events.join(" | ")}`);
     },
   );
-  const told = Date.now() - began;
-  await eventually(`${what}: works`, works, promiseMs);
-  times.push(`${what} ${told} ms`);
+  const reportedMs = Date.now() - began;
+  await eventually(`${what}: works`, works, repairDeadlineMs);
+  times.push(`${what} ${reportedMs} ms`);
   await delay(1_000);
 }
 
@@ -175,9 +178,9 @@ const cases: [string, RegExp, () => Promise<unknown>][] = [
   ],
 ];
 
-for (const [what, expected, breaking] of cases) test(what, () => mends(what, expected, breaking));
+for (const [what, expected, breaking] of cases) test(what, () => repairs(what, expected, breaking));
 
-test("what was mended can be looked up: by people, by programs, from inside a host", async () => {
+test("repairs can be listed as text, as JSON, and from inside a host", async () => {
   const skein = (...args: string[]) =>
     run(["bin/skein", "lab", "exec", "--name", "ovd", "manager", "--", "skein", ...args]);
   const status = await skein("show");
@@ -187,10 +190,10 @@ test("what was mended can be looked up: by people, by programs, from inside a ho
   const network = await skein("show", "network", "net", "--json");
   const parsed = JSON.parse(network.stdout) as { differences: string[]; repairs: { difference: string }[] };
   assert.deepEqual(parsed.differences, []);
-  const mended = parsed.repairs.map(({ difference }) => difference).join("\n");
+  const repaired = parsed.repairs.map(({ difference }) => difference).join("\n");
   for (const [what, expected] of cases) {
     const words = /^\^drift overlay\\\/\.\*(.*)/.exec(expected.source)?.[1];
-    if (words) assert.match(mended, new RegExp(words), what);
+    if (words) assert.match(repaired, new RegExp(words), what);
   }
   const socket = `unix://${lab.host("manager").socket}`;
   const way = await run(["bin/skein", "trace", "--host", socket, "box", "far"]);
@@ -199,7 +202,7 @@ test("what was mended can be looked up: by people, by programs, from inside a ho
   assert.match(service.stdout, /web\.1\..* serving +50 %/);
 });
 
-test("in quiet times nothing is mended", async (t) => {
+test("nothing is repaired when nothing has changed", async (t) => {
   t.diagnostic(times.join("; "));
   events.length = 0;
   await delay(3_000);

@@ -1,4 +1,6 @@
-/** One host, driven by every stock CLI of this machine (20.10 and 28 where both are there): what `docker` users do. */
+/**
+ * Everyday `docker` commands on one host, with every stock CLI on this machine (20.10 and 28 if both are installed).
+ */
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { existsSync, readFileSync, rmSync, writeFileSync } from "node:fs";
@@ -39,7 +41,7 @@ for (const [version, cli] of clis) {
   describe(version, () => {
     after(clear);
 
-    test("run: output, errors and exit codes arrive apart", async () => {
+    test("run: stdout, stderr and exit codes are delivered separately", async () => {
       const { code, stdout, stderr } = await attempt(
         "run",
         "--rm",
@@ -54,10 +56,10 @@ for (const [version, cli] of clis) {
       const unknown = await attempt("run", "--rm", "nosuchimage:1", "true");
       assert.equal(unknown.code, 125);
       assert.match(unknown.stderr, /Unable to find image 'nosuchimage:1' locally/);
-      assert.equal(await ok("ps", "-aq"), "", "nothing is left of them");
+      assert.equal(await ok("ps", "-aq"), "", "no container is left");
     });
 
-    test("run -i hands on stdin and its end", async () => {
+    test("run -i forwards stdin and EOF", async () => {
       const input = join(scratch, "input");
       writeFileSync(input, "a\nb\nc\n");
       const { stdout } = await run(
@@ -82,7 +84,7 @@ for (const [version, cli] of clis) {
       assert.equal(await second.ended(), 5);
     });
 
-    test("exec: exit codes, user, workdir, env, terminal; a missing command is told", async () => {
+    test("exec: exit codes, user, workdir, env, terminal; a missing command is reported", async () => {
       await ok("run", "-d", "--name", "e1", "-e", "A=1", "alpine", "sleep", "1000");
       const { code, stdout } = await attempt(
         "exec",
@@ -138,7 +140,7 @@ for (const [version, cli] of clis) {
       await ok("rm", "s2");
     });
 
-    test("names are taken once; a running container is not removed", async () => {
+    test("names are unique; a running container is not removed", async () => {
       await ok("run", "-d", "--name", "n1", "alpine", "sleep", "1000");
       assert.match((await attempt("run", "--name", "n1", "alpine", "true")).stderr, /is already in use by container/);
       assert.match((await attempt("rm", "n1")).stderr, /container is running|remove a running container/);
@@ -215,7 +217,7 @@ for (const [version, cli] of clis) {
       assert.equal(await ok("run", "--rm", "--network", "container:base", "alpine", "cat", "/etc/hostname"), own);
     });
 
-    test("volumes: kept, copied up, in use, removed with -v", async () => {
+    test("volumes: persistent, populated from the image, in use, removed with -v", async () => {
       await ok("volume", "create", "--label", "k=v", "vol1");
       await ok("run", "--rm", "-v", "vol1:/data", "alpine", "sh", "-c", "echo kept > /data/file");
       assert.equal(await ok("run", "--rm", "-v", "vol1:/data:ro", "alpine", "cat", "/data/file"), "kept");
@@ -307,7 +309,7 @@ for (const [version, cli] of clis) {
       assert.ok((await ok("history", "-q", "alpine")).length > 0);
     });
 
-    test("cp both ways, export; links in a container lead nowhere else", async () => {
+    test("cp in both directions, export; symlinks cannot escape the container", async () => {
       await ok("run", "-d", "--name", "cp1", "-v", "cpvol:/vol", "alpine", "sleep", "1000");
       writeFileSync(join(scratch, "in.txt"), "copied");
       await ok("cp", join(scratch, "in.txt"), "cp1:/tmp/");
@@ -329,7 +331,7 @@ for (const [version, cli] of clis) {
       await ok("volume", "rm", "cpvol");
     });
 
-    test("events tell what happened", async () => {
+    test("events report what happened", async () => {
       const since = String(Math.floor(Date.now() / 1000) - 1);
       await ok("run", "--rm", "--name", "ev1", "alpine", "true");
       const text = await ok(
@@ -350,7 +352,7 @@ for (const [version, cli] of clis) {
         assert.ok(actions.includes(action), `${action} in ${text}`);
     });
 
-    test("what is not done is refused by name", async () => {
+    test("unsupported features are rejected by name", async () => {
       assert.match(
         (await attempt("run", "--rm", "--storage-opt", "size=1G", "alpine", "true")).stderr,
         /StorageOpt|storage-opt/,
@@ -361,42 +363,46 @@ for (const [version, cli] of clis) {
       );
     });
 
-    test("kill -9 of the engine: containers go on, are adopted, their logs and ports too", skipControl, async () => {
-      await ok("run", "-d", "--name", "k1", "-p", "8125:80", "skein/hello", "httpd", "-f", "-p", "80", "-h", "/www");
-      await ok(
-        "run",
-        "-d",
-        "--name",
-        "k2",
-        "alpine",
-        "sh",
-        "-c",
-        "i=0; while :; do echo $i; i=$((i+1)); sleep 0.1; done",
-      );
-      const pid = await inspect("k1", "{{.State.Pid}}");
-      const { daemon } = hostOf(requireLab(lab.name), "host").state;
-      assert.ok(daemon);
-      assert.ok(await terminate(daemon, "SIGKILL", 5_000));
-      await up(lab);
-      assert.equal(await inspect("k1", "{{.State.Pid}} {{.State.Running}}"), `${pid} true`);
-      const reached = await run(
-        ["curl", "-s", "-m", "3", "-o", "/dev/null", "-w", "%{http_code}", `http://${address}:8125/`],
-        { timeoutMs: 5_000 },
-      );
-      assert.match(reached.stdout, /^[1-5]\d\d$/);
-      await eventually("logs go on", async () => Number(await ok("logs", "--tail", "1", "k2")) > 5);
-      const numbers = (await ok("logs", "k2")).split("\n").map(Number);
-      assert.deepEqual(
-        numbers,
-        numbers.map((_, index) => index),
-        "no line is lost or doubled",
-      );
-      await ok("stop", "-t", "0", "k1", "k2");
-    });
+    test(
+      "kill -9 of the engine: containers keep running and are adopted with their logs and ports",
+      skipControl,
+      async () => {
+        await ok("run", "-d", "--name", "k1", "-p", "8125:80", "skein/hello", "httpd", "-f", "-p", "80", "-h", "/www");
+        await ok(
+          "run",
+          "-d",
+          "--name",
+          "k2",
+          "alpine",
+          "sh",
+          "-c",
+          "i=0; while :; do echo $i; i=$((i+1)); sleep 0.1; done",
+        );
+        const pid = await inspect("k1", "{{.State.Pid}}");
+        const { daemon } = hostOf(requireLab(lab.name), "host").state;
+        assert.ok(daemon);
+        assert.ok(await terminate(daemon, "SIGKILL", 5_000));
+        await up(lab);
+        assert.equal(await inspect("k1", "{{.State.Pid}} {{.State.Running}}"), `${pid} true`);
+        const reached = await run(
+          ["curl", "-s", "-m", "3", "-o", "/dev/null", "-w", "%{http_code}", `http://${address}:8125/`],
+          { timeoutMs: 5_000 },
+        );
+        assert.match(reached.stdout, /^[1-5]\d\d$/);
+        await eventually("logging continues", async () => Number(await ok("logs", "--tail", "1", "k2")) > 5);
+        const numbers = (await ok("logs", "k2")).split("\n").map(Number);
+        assert.deepEqual(
+          numbers,
+          numbers.map((_, index) => index),
+          "no line is lost or duplicated",
+        );
+        await ok("stop", "-t", "0", "k1", "k2");
+      },
+    );
   });
 }
 
-test("version and info name what is there", async () => {
+test("version and info report the components", async () => {
   const info = JSON.parse(await host.ok("host", "info", "--format", "{{json .}}"));
   assert.equal(info.Swarm.LocalNodeState, "inactive");
   assert.ok(info.Plugins.Network.includes("bridge"));
@@ -407,6 +413,6 @@ test("version and info name what is there", async () => {
   const own = (JSON.parse(readFileSync("package.json", "utf8")) as { version: string }).version;
   const format =
     "{{.Server.Version}} {{.Server.Platform.Name}}{{range .Server.Components}} {{.Name}}={{.Version}}{{end}}";
-  const told = await host.ok("host", "version", "--format", format);
-  assert.ok(told.startsWith(`29.7.2 Skein ${own} Engine=29.7.2 Skein=${own} `), told);
+  const reported = await host.ok("host", "version", "--format", format);
+  assert.ok(reported.startsWith(`29.7.2 Skein ${own} Engine=29.7.2 Skein=${own} `), reported);
 });

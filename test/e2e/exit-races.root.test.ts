@@ -1,6 +1,6 @@
 /**
- * Requests that meet a container at the moment of its end. Each is answered, as one to a running container or as one to an ended
- * one, and none changes what the process said or how it ended. `SKEIN_ROUNDS`: more containers than the usual few.
+ * Requests that race with a container's exit. Each gets the response for either a running or an exited container, and
+ * none changes the process's output or exit code. `SKEIN_ROUNDS` raises the number of containers.
  */
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
@@ -14,19 +14,19 @@ import { eventually } from "../support/lab.ts";
 import { random } from "../support/random.ts";
 
 const ROUNDS = Number(process.env.SKEIN_ROUNDS ?? 48);
-const AT_ONCE = 4;
+const CONCURRENCY = 4;
 const EXIT_CODE = 7;
-/** The process lives for this long, and requests come during twice that. */
+/** The maximum lifetime of the process. Requests arrive during twice this time. */
 const LIFE_MS = 40;
 
-test("requests at the moment of a container's end", skipControl, async () => {
+test("requests that race with a container's exit", skipControl, async () => {
   await using host = await EngineHost.make("ending", "10.142.0.0/24");
   const { socket, logFile } = host.host("host");
   await host.docker("network", "create", "side");
   const faults: string[] = [];
 
-  /** Undefined where it is refused with one of these statuses. */
-  async function ask(method: string, path: string, refusals: number[] = [], body?: object) {
+  /** Returns undefined if the request fails with one of the `refusals` statuses. */
+  async function send(method: string, path: string, refusals: number[] = [], body?: object) {
     const headers = { "content-type": "application/json" };
     const call = request({ socketPath: socket, method, path, headers, signal: AbortSignal.timeout(30_000) });
     try {
@@ -47,37 +47,37 @@ test("requests at the moment of a container's end", skipControl, async () => {
   const whole = /first\r?\n.*last\r?\n$/s;
   const exited = new RegExp(`"StatusCode":${EXIT_CODE}\\b`);
   const requests: ((at: string, id: string) => Promise<unknown>)[] = [
-    async (at) => expect(`${at}: logs`, await ask("GET", `${at}/logs?stdout=1&follow=1`), whole),
-    async (at) => expect(`${at}: wait`, await ask("POST", `${at}/wait`), exited),
+    async (at) => expect(`${at}: logs`, await send("GET", `${at}/logs?stdout=1&follow=1`), whole),
+    async (at) => expect(`${at}: wait`, await send("POST", `${at}/wait`), exited),
     async (at) => {
-      const made = await ask("POST", `${at}/exec`, [409], { Cmd: ["sleep", "0.02"], AttachStdout: true });
+      const made = await send("POST", `${at}/exec`, [409], { Cmd: ["sleep", "0.02"], AttachStdout: true });
       if (made === undefined) return;
       const exec = `/exec/${JSON.parse(made).Id}`;
-      await ask("POST", `${exec}/start`, [404, 409], {});
-      expect(`${at}: exec`, await ask("GET", `${exec}/json`, [404]), /"Running":false/);
+      await send("POST", `${exec}/start`, [404, 409], {});
+      expect(`${at}: exec`, await send("GET", `${exec}/json`, [404]), /"Running":false/);
     },
     async (at) => {
-      if ((await ask("POST", `${at}/pause`, [409])) !== undefined) await ask("POST", `${at}/unpause`, [409]);
+      if ((await send("POST", `${at}/pause`, [409])) !== undefined) await send("POST", `${at}/unpause`, [409]);
     },
     async (_, id) => {
-      await ask("POST", "/networks/side/connect", [], { Container: id });
-      await ask("POST", "/networks/side/disconnect", [], { Container: id });
+      await send("POST", "/networks/side/connect", [], { Container: id });
+      await send("POST", "/networks/side/disconnect", [], { Container: id });
     },
-    (at) => ask("POST", `${at}/kill?signal=WINCH`, [409]),
-    (at) => ask("POST", `${at}/stop?signal=WINCH&t=60`),
-    (at) => ask("POST", `${at}/update`, [], { CpuShares: 512 }),
-    (at) => ask("POST", `${at}/resize?h=20&w=80`, [409]),
-    (at) => ask("GET", `${at}/top`, [409]),
-    (at) => ask("GET", `${at}/stats?stream=false&one-shot=true`),
-    (at) => ask("GET", `${at}/archive?path=/etc/passwd`),
-    (at) => ask("GET", `${at}/changes`),
-    (_, id) => ask("POST", `/commit?container=${id}`),
-    (at) => ask("GET", `${at}/json?size=1`),
+    (at) => send("POST", `${at}/kill?signal=WINCH`, [409]),
+    (at) => send("POST", `${at}/stop?signal=WINCH&t=60`),
+    (at) => send("POST", `${at}/update`, [], { CpuShares: 512 }),
+    (at) => send("POST", `${at}/resize?h=20&w=80`, [409]),
+    (at) => send("GET", `${at}/top`, [409]),
+    (at) => send("GET", `${at}/stats?stream=false&one-shot=true`),
+    (at) => send("GET", `${at}/archive?path=/etc/passwd`),
+    (at) => send("GET", `${at}/changes`),
+    (_, id) => send("POST", `/commit?container=${id}`),
+    (at) => send("GET", `${at}/json?size=1`),
   ];
 
   async function round(seed: number): Promise<void> {
     const below = random(seed);
-    const made = await ask("POST", "/containers/create", [], {
+    const made = await send("POST", "/containers/create", [], {
       Image: "skein/box",
       Cmd: ["sh", "-c", `echo first; sleep ${below(LIFE_MS) / 1000}; echo last; exit ${EXIT_CODE}`],
       Tty: below(2) === 0,
@@ -87,23 +87,23 @@ test("requests at the moment of a container's end", skipControl, async () => {
     assert.ok(made, `${faults}`);
     const { Id: id } = JSON.parse(made);
     const at = `/containers/${id}`;
-    await ask("POST", `${at}/start`);
+    await send("POST", `${at}/start`);
     const chosen = requests.filter(() => below(3) === 0);
     await Promise.all(chosen.map((one) => delay(below(2 * LIFE_MS)).then(() => one(at, id))));
-    expect(`${at}: its end`, await ask("POST", `${at}/wait`), exited);
-    expect(`${at}: its log`, await ask("GET", `${at}/logs?stdout=1`), whole);
-    await ask("DELETE", at);
+    expect(`${at}: its end`, await send("POST", `${at}/wait`), exited);
+    expect(`${at}: its log`, await send("GET", `${at}/logs?stdout=1`), whole);
+    await send("DELETE", at);
   }
 
   let next = 0;
   const lane = async () => {
     while (next < ROUNDS) await round(next++);
   };
-  await Promise.all(Array.from({ length: AT_ONCE }, lane));
-  const told = readFileSync(logFile, "utf8")
+  await Promise.all(Array.from({ length: CONCURRENCY }, lane));
+  const loggedErrors = readFileSync(logFile, "utf8")
     .split("\n")
     .filter((line) => /level=error|repaired drift/.test(line));
-  assert.deepEqual([...faults, ...told], []);
+  assert.deepEqual([...faults, ...loggedErrors], []);
   await eventually(
     "no shim to be left",
     async () => (await host.in("host", "pgrep", "-f", "^[^ ]*shim-runc")).code !== 0,

@@ -1,6 +1,6 @@
 /**
- * External certificate authorities: cfssl signs what Skein's manager and a real Docker Engine ask for, under a root whose
- * key the swarm does not have; its going and coming back is survived, and the swarm returns to a key of its own.
+ * External CAs: cfssl signs the requests of a Skein manager and of Docker Engine, under a root whose key the swarm does
+ * not have. The swarm survives an outage of the CA, and can return to its own key.
  */
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
@@ -32,10 +32,10 @@ const ca = (url: string) => `protocol=cfssl,url=${url}`;
 const none = (which: string) =>
   `rpc error: code = InvalidArgument desc = there must be at least one valid, reachable external CA corresponding to the ${which} CA certificate`;
 
-async function refused(args: readonly string[], words: string): Promise<void> {
+async function refused(args: readonly string[], message: string): Promise<void> {
   const { code, stderr } = await lab.try("m1", ...args);
   assert.notEqual(code, 0, args.join(" "));
-  assert.equal(stderr.replace("Error response from daemon: ", "").trim(), words);
+  assert.equal(stderr.replace("Error response from daemon: ", "").trim(), message);
 }
 
 interface Cluster {
@@ -45,7 +45,7 @@ interface Cluster {
 const cluster = async (): Promise<Cluster> =>
   JSON.parse(await lab.ok("m1", "info", "--format", "{{json .Swarm.Cluster}}"));
 
-/** The rotation is over, and every node is there with a certificate of the swarm's root. */
+/** Waits until the rotation is complete and every node is ready with a certificate of the swarm's root. */
 const rotated = (nodes = 3) =>
   eventually("all nodes have certificates of the new root", async () => {
     if ((await cluster()).RootRotationInProgress) return false;
@@ -53,14 +53,14 @@ const rotated = (nodes = 3) =>
     return lines.length === nodes && lines.every((line) => line === "Ready Ready");
   });
 
-test("what is no authority of the root is refused in Docker's words", { skip }, async () => {
+test("a CA that does not match the root is rejected with Docker's message", { skip }, async () => {
   const rotate = ["swarm", "ca", "--rotate", "-q", "--ca-cert", cfssl.path("root.pem")];
   await refused([...rotate, "--external-ca", ca(cfssl.url)], none("desired"));
   await refused([...rotate, "--external-ca", ca(cfssl.url.replace("https", "http"))], none("desired"));
   await refused([...rotate, "--external-ca", "protocol=cfssl,url=nonsense"], none("desired"));
 });
 
-test("the root becomes one whose key only cfssl has: all nodes follow, Docker's too", { skip }, async () => {
+test("all nodes, including Docker's, rotate to a root whose key only cfssl has", { skip }, async () => {
   await cfssl.start(await lab.ok("m1", "swarm", "ca"));
   const rotate = ["swarm", "ca", "--rotate", "-q", "--ca-cert", cfssl.path("root.pem")];
   await lab.ok("m1", ...rotate, "--external-ca", ca(cfssl.url));
@@ -69,12 +69,12 @@ test("the root becomes one whose key only cfssl has: all nodes follow, Docker's 
   const { Spec } = await cluster();
   assert.deepEqual(Spec.CAConfig.ExternalCAs, [{ Protocol: "cfssl", URL: cfssl.url, CACert: cfssl.rootPem }]);
   assert.match(await lab.ok("m1", "info"), new RegExp(`External CAs:\\s+cfssl: ${cfssl.url}`));
-  // Who has no key needs the authority.
+  // A swarm without the root key depends on the external CA.
   await refused(["swarm", "update", "--external-ca", ca("https://10.137.0.254:1/")], none("current"));
   await lab.ok("m1", "swarm", "update", "--external-ca", ca("https://127.0.0.1:1/"), "--external-ca", ca(cfssl.url));
 });
 
-test("a node waits while the authority is away, is told why, joins and is promoted when it is back", {
+test("a node waits while the CA is down and reports why, then joins and is promoted", {
   skip,
 }, async () => {
   await cfssl.stop();
@@ -107,7 +107,7 @@ test("a node waits while the authority is away, is told why, joins and is promot
   await eventually("m2 serves users", async () => (await lab.try("m2", "node", "ls")).stdout.includes("docker"));
 });
 
-test("the swarm returns to a key of its own, which cfssl vouches for", { skip }, async () => {
+test("the swarm returns to its own key, which cfssl cross-signs", { skip }, async () => {
   await lab.ok("m1", "swarm", "ca", "--rotate", "-q");
   await rotated();
   await cfssl.stop();

@@ -1,7 +1,6 @@
 /**
- * What a container was made with changes later: a directory of the host, its image, the name of another container,
- * the engine's own socket.
- * With `SKEIN_CONTROL=1` the real Docker Engine answers.
+ * Something that a container depends on changes after its creation: a host directory, its image, another container's
+ * name, or the engine's socket. `SKEIN_CONTROL=1` runs the tests against Docker Engine.
  */
 import assert from "node:assert/strict";
 import { existsSync, mkdirSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
@@ -21,7 +20,7 @@ before(async () => {
 afterEach(() => host.clear());
 after(() => host?.[Symbol.asyncDispose]());
 
-test("a directory of -v that is gone is made again at the start, one of --mount is missed", async () => {
+test("a missing source directory is recreated at start for -v, and is an error for --mount", async () => {
   const dir = join(host.scratch, "run/app");
   mkdirSync(dir, { recursive: true });
   await host.docker("create", "--name", "loose", "-v", `${dir}:/m`, "alpine", "touch", "/m/file");
@@ -33,7 +32,7 @@ test("a directory of -v that is gone is made again at the start, one of --mount 
   assert.ok(existsSync(join(dir, "file")));
 });
 
-test("no directory takes the place of a socket that is not there yet", skipControl, async () => {
+test("no directory is created in place of a socket that does not exist yet", skipControl, async () => {
   const socket = join(host.scratch, "docker.sock");
   writeFileSync(socket, "");
   await host.docker("create", "--name", "early", "-v", `${socket}:/docker.sock`, "alpine", "true");
@@ -56,14 +55,14 @@ test("a cp over a mounted file is refused, and the container keeps the mount", a
 test("a container that shares namespaces follows the other when that is renamed", async () => {
   await host.docker("run", "-d", "--name", "vpn", "--ipc", "shareable", "alpine", "sleep", "1000");
   const modes = ["--network", "--pid", "--ipc"].flatMap((flag) => [flag, "container:vpn"]);
-  const look = ["sh", "-c", "for one in net pid ipc; do readlink /proc/self/ns/$one; done"];
-  await host.docker("create", "--name", "behind", ...modes, "alpine", ...look);
+  const readNamespaces = ["sh", "-c", "for one in net pid ipc; do readlink /proc/self/ns/$one; done"];
+  await host.docker("create", "--name", "behind", ...modes, "alpine", ...readNamespaces);
   await host.docker("rename", "vpn", "tunnel");
   await host.docker("run", "-d", "--name", "vpn", "--ipc", "shareable", "alpine", "sleep", "1000");
-  assert.equal(await host.docker("start", "-a", "behind"), await host.docker("exec", "tunnel", ...look));
+  assert.equal(await host.docker("start", "-a", "behind"), await host.docker("exec", "tunnel", ...readNamespaces));
 });
 
-test("so does a link", async () => {
+test("a link follows a renamed container", async () => {
   await host.docker("run", "-d", "--name", "db", "alpine", "sleep", "1000");
   await host.docker("create", "--name", "app", "--link", "db:sql", "alpine", "ping", "-c1", "-W5", "sql");
   await host.docker("rename", "db", "former");
@@ -71,26 +70,26 @@ test("so does a link", async () => {
   assert.equal(await host.inspect("app", "{{.HostConfig.Links}}"), "[/former:/app/sql]");
 });
 
-test("what a container has written into /etc stays while it joins and leaves networks", async (t) => {
+test("a container's edits in /etc survive joining and leaving networks", async (t) => {
   await host.docker("network", "create", "--subnet", "10.147.1.0/24", "first");
   await host.docker("network", "create", "--subnet", "10.147.2.0/24", "second");
   t.after(() => host.docker("network", "rm", "first", "second"));
   await host.docker("run", "-d", "--name", "writer", "--network", "first", "alpine", "sleep", "1000");
   const sh = (script: string) => host.docker("exec", "writer", "sh", "-c", script);
   await sh("echo 192.0.2.1 mine >> /etc/hosts; echo search mine >> /etc/resolv.conf; echo mine > /etc/hostname");
-  const told = () =>
+  const etcSummary = () =>
     sh("grep -oE '^(10.147.[12]|192.0.2)' /etc/hosts | xargs; cat /etc/resolv.conf /etc/hostname | grep -c mine");
   await host.docker("network", "connect", "second", "writer");
-  assert.equal(await told(), "10.147.1 192.0.2 10.147.2\n2");
-  // Docker takes out the lines of all its networks.
+  assert.equal(await etcSummary(), "10.147.1 192.0.2 10.147.2\n2");
+  // Docker removes the lines of all the container's networks.
   if (control) return;
   await killDaemon(host, "host");
   await ensureDaemon(host, "host");
   await host.docker("network", "disconnect", "first", "writer");
-  assert.equal(await told(), "192.0.2 10.147.2\n2");
+  assert.equal(await etcSummary(), "192.0.2 10.147.2\n2");
 });
 
-test("a container that is made while its image is pruned starts, or is not made", async () => {
+test("a container that is created while its image is pruned either starts or is not created", async () => {
   const api = (method: string, path: string, body?: object) => ask(host.host("host"), method, path, body);
   await host.docker("run", "--name", "source", "alpine", "touch", "/own");
   const filters = JSON.stringify({ dangling: ["false"], label: ["racer"] });
@@ -109,7 +108,7 @@ test("a container that is made while its image is pruned starts, or is not made"
   }
 });
 
-test("a container that has the engine's socket reaches the next daemon by it", skipControl, async () => {
+test("a container that mounts the engine's socket reaches the restarted daemon", skipControl, async () => {
   const { socket } = host.host("host");
   const link = join(host.scratch, "link.sock");
   symlinkSync(socket, link);
@@ -127,7 +126,7 @@ test("a container that has the engine's socket reaches the next daemon by it", s
   for (const signal of ["SIGTERM", "SIGKILL"] as const) {
     assert.ok(host.state.daemon && (await terminate(host.state.daemon, signal, 20_000)));
     await ensureDaemon(host, "host");
-    await eventually(`it is answered after ${signal}`, async () => (await pings()) === "OKOK", 10_000);
+    await eventually(`the daemon responds after ${signal}`, async () => (await pings()) === "OKOK", 10_000);
     assert.equal(await mounted(), before);
   }
   assert.equal(await sh("cat /other"), "kept");

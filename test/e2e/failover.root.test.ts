@@ -1,7 +1,7 @@
 /**
- * Hosts that go without a word: their tasks get no new connection within two seconds, replacements run within five, and
- * when the host is back nothing runs twice. Docker in such a lab: 5.4 s until the name is right, 10.3 s until the node
- * is Down, 15.9 s until the replacement runs.
+ * Hosts that fail without notice: their tasks stop getting new connections within 2 s, replacements run within 5 s, and
+ * no task is duplicated when the host returns. In the same lab Docker takes 5.4 s to correct DNS, 10.3 s to mark the
+ * node Down, and 15.9 s to run the replacement.
  */
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
@@ -35,14 +35,14 @@ after(async () => {
   await lab?.[Symbol.asyncDispose]();
 });
 
-/** Addresses that new connections go to, by the balancer of a host's routing mesh. */
+/** Returns the backends of a host's routing mesh load balancer. */
 async function backends(host: string): Promise<string[]> {
   const sandbox = "--net=/run/docker/netns/ingress_sbox";
   const { stdout } = await lab.in(host, "nsenter", sandbox, "nft", "list", "chain", "ip", "skein-mesh", "tcp-8080");
   return dealtTo(stdout);
 }
 
-/** Nodes of running tasks whose node is not the given one. */
+/** Returns the nodes of the running tasks. */
 async function running(): Promise<string[]> {
   const format = "{{.Node}} {{.CurrentState}}";
   const text = await lab.ok("manager", "service", "ps", "web", "--filter", "desired-state=running", "--format", format);
@@ -54,13 +54,13 @@ async function resolved(): Promise<number> {
   return [...stdout.matchAll(/^Address(?: \d+)?:\s+\d+\.\d+\.\d+\.\d+\s*$/gm)].length;
 }
 
-/** Milliseconds from now until it is so. */
+/** Waits for a condition and returns the milliseconds since `began`. */
 async function since<T>(began: number, what: string, attempt: () => Promise<T | undefined | false>): Promise<number> {
   await eventually(what, attempt, 40_000);
   return Date.now() - began;
 }
 
-/** New connections through the manager, one after another; when the last one began that led nowhere. */
+/** Opens connections through the manager in a loop, and records when the last failed one started. */
 class Dialler {
   lastFailure = 0;
   dialled = 0;
@@ -102,7 +102,7 @@ async function ready(): Promise<void> {
   for (const host of hosts) await eventually("balanced", async () => (await backends(host)).length === 3, 20_000);
 }
 
-/** Loses a host in some way and measures. */
+/** Fails a host with `how` and measures the failover. */
 async function lose(t: TestContext, victim: string, how: () => Promise<void> | void, cutsOff: boolean): Promise<void> {
   await ready();
   assert.ok((await running()).includes(victim), "a task to lose");
@@ -124,7 +124,7 @@ async function lose(t: TestContext, victim: string, how: () => Promise<void> | v
   ]).finally(() => dialler.stop());
   const cut = dialler.lastFailure ? `${dialler.lastFailure - began} ms` : "none";
   t.diagnostic(
-    `${victim}: out of the balancers ${withdrawn} ms, out of DNS ${unnamed} ms, last new connection that led nowhere ` +
+    `${victim}: out of the balancers ${withdrawn} ms, out of DNS ${unnamed} ms, last new connection that failed ` +
       `${cut} (of ${dialler.dialled}), Down ${down} ms, replaced and balanced ${replaced} ms`,
   );
   assertWithin(2_000, withdrawn, "withdrawal from the balancers");
@@ -133,8 +133,8 @@ async function lose(t: TestContext, victim: string, how: () => Promise<void> | v
   else assert.ok(down >= 13_000, `a host whose kernel responds has Docker's timeout, not ${down} ms`);
 }
 
-/** All hosts agree on three tasks, and three containers run. */
-async function nothingTwice(t: TestContext, began: number): Promise<void> {
+/** Waits until all hosts agree on three tasks and exactly three containers run. */
+async function assertNoDuplicates(t: TestContext, began: number): Promise<void> {
   await eventually(
     "three containers",
     async () => {
@@ -143,8 +143,8 @@ async function nothingTwice(t: TestContext, began: number): Promise<void> {
     },
     20_000,
   );
-  t.diagnostic(`nothing runs twice ${Date.now() - began} ms after the return`);
-  await eventually("one view", async () => {
+  t.diagnostic(`no duplicate tasks ${Date.now() - began} ms after the return`);
+  await eventually("all hosts agree", async () => {
     const views = await Promise.all(hosts.map(backends));
     return views.every((view) => view.length === 3 && view.join() === views[0]?.join()) && (await resolved()) === 3;
   });
@@ -165,8 +165,8 @@ async function nothingTwice(t: TestContext, began: number): Promise<void> {
   }
 }
 
-/** Open connections to all tasks, by the VIP from a container and by the mesh from outside. */
-async function talks(): Promise<{ vip: Talk[]; mesh: Talk[] }> {
+/** Opens connections to all tasks: through the VIP from a container, and through the routing mesh from outside. */
+async function openConnections(): Promise<{ vip: Talk[]; mesh: Talk[] }> {
   const { init } = hostOf(lab.lab, "manager").state;
   const pin = await lab.ok("manager", "inspect", "--format", "{{.NetworkSettings.SandboxKey}}", "box");
   const addresses = await lab.ok("manager", "service", "inspect", "--format", "{{json .Endpoint.VirtualIPs}}", "web");
@@ -183,33 +183,33 @@ async function talks(): Promise<{ vip: Talk[]; mesh: Talk[] }> {
   return both;
 }
 
-test("a cable is pulled, and plugged in again; who talked to the lost task is told, the others talk on", async (t) => {
+test("a link goes down and comes back: connections to the lost task are closed, and the others stay open", async (t) => {
   const host = lab.host("worker-2");
   await ready();
-  const open = await talks();
+  const open = await openConnections();
   await lose(t, "worker-2", () => setLink(host, false), true);
-  const told = await since(Date.now(), "programs that only wait are told of the end", async () => {
+  const closedMs = await since(Date.now(), "idle clients see their connections close", async () => {
     return open.vip.some((talk) => talk.ended === "ECONNABORTED");
   });
-  t.diagnostic(`connections by the VIP ended ${told} ms after the replacement`);
+  t.diagnostic(`connections by the VIP ended ${closedMs} ms after the replacement`);
   for (const [name, all] of Object.entries(open)) {
     const answers = await Promise.all(all.map((talk) => talk.ask(3_000)));
     const ends = Map.groupBy(answers, (answer) => answer);
     t.diagnostic(`${name}: ${[...ends].map(([end, list]) => `${list.length} ${end}`).join(", ")}`);
     assert.equal(ends.get("silent"), undefined, `${name}: none hangs`);
-    assert.ok(ends.has("answered"), `${name}: tasks elsewhere talk on`);
+    assert.ok(ends.has("answered"), `${name}: tasks on other nodes keep responding`);
     assert.ok(
       answers.some((answer) => answer !== "answered"),
-      `${name}: the lost task's connections end`,
+      `${name}: the lost task's connections are closed`,
     );
     for (const talk of all) talk[Symbol.dispose]();
   }
   const began = Date.now();
   setLink(host, true);
-  await nothingTwice(t, began);
+  await assertNoDuplicates(t, began);
 });
 
-test("an idle connection is remembered for days, wherever it is", async () => {
+test("conntrack keeps an idle connection for days in every namespace", async () => {
   const key = "/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_established";
   const pin = await lab.ok("manager", "inspect", "--format", "{{.NetworkSettings.SandboxKey}}", "box");
   const filter = ["--quiet", "--filter", "label=com.docker.swarm.service.name=web"];
@@ -231,7 +231,7 @@ test("an engine freezes, and thaws", async (t) => {
   await lose(t, "worker-1", () => signal(daemon, "SIGSTOP"), false);
   const began = Date.now();
   signal(daemon, "SIGCONT");
-  await nothingTwice(t, began);
+  await assertNoDuplicates(t, began);
   assert.match(readFileSync(lab.host("worker-1").logFile, "utf8"), /this daemon stalled.* lateMs=\d{4}/);
 });
 
@@ -257,7 +257,7 @@ test("a short freeze restarts nothing", async () => {
   assert.equal(await ids(), before);
 });
 
-test("the manager's own cable is out for seconds: no task of the others moves", async () => {
+test("the manager's link is down for seconds: no task of the other nodes moves", async () => {
   await ready();
   const ids = () => lab.ok("manager", "service", "ps", "web", "--quiet", "--filter", "desired-state=running");
   const before = await ids();
@@ -268,7 +268,7 @@ test("the manager's own cable is out for seconds: no task of the others moves", 
   assert.equal(await ids(), before);
 });
 
-test("etcd and containerd stand still, as on a busy disk: the only manager leads on, and healthy tasks stay", async () => {
+test("etcd and containerd stall, as on a busy disk: the only manager stays leader, and healthy tasks stay", async () => {
   const ok = (...args: string[]) => lab.ok("manager", ...args);
   const checked = [
     "--health-cmd",
@@ -285,12 +285,12 @@ test("etcd and containerd stand still, as on a busy disk: the only manager leads
   const taskOn = (host: string) => lab.ok(host, "ps", "--quiet", "--filter", "name=checked");
   const logs = () => hosts.map((host) => readFileSync(lab.host(host).logFile, "utf8"));
   const [before, task] = [logs(), await taskOn("manager")];
-  // The first one asks containerd for its version.
+  // The first `info` queries containerd for its version.
   await ok("info");
   await lab.in("manager", "pkill", "-STOP", "-x", "etcd|containerd");
   const made = lab.try("manager", "secret", "create", "meanwhile", import.meta.filename);
   try {
-    // Its report waits for the store.
+    // The task's status report blocks on the store.
     await lab.ok("worker-1", "kill", await taskOn("worker-1"));
     await sleep(systemClock, 8_500);
     assert.equal(await ok("node", "ls", "--format", "{{.Status}}"), "Ready\nReady\nReady");
@@ -306,7 +306,7 @@ test("etcd and containerd stand still, as on a busy disk: the only manager leads
   await ok("service", "rm", "checked");
 });
 
-test("an engine is killed and away for seconds: its tasks stay where they are and can be talked to", async () => {
+test("an engine is killed and down for seconds: its tasks stay in place and remain reachable", async () => {
   await ready();
   const { host, state } = hostOf(lab.lab, "worker-2");
   const before = await lab.ok("worker-2", "ps", "--quiet", "--no-trunc");
@@ -327,13 +327,13 @@ test("a host dies", async (t) => {
   const { host, state } = hostOf(lab.lab, "worker-2");
   const die = () => {
     signal(state.init, "SIGKILL");
-    // Its network namespace lives on; the kernel of a dead host refuses no connections.
+    // The network namespace outlives the processes. Take the link down, because a dead host would not send resets.
     setLink(host, false);
   };
   await lose(t, "worker-2", die, true);
 });
 
-test("the heartbeat is the operator's to choose", async () => {
+test("the heartbeat period is configurable", async () => {
   const period = () => lab.ok("manager", "info", "--format", "{{.Swarm.Cluster.Spec.Dispatcher.HeartbeatPeriod}}");
   assert.equal(await period(), "1s");
   await lab.ok("manager", "swarm", "update", "--dispatcher-heartbeat", "5s");

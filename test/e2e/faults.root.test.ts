@@ -1,11 +1,11 @@
 /**
  * Three managers and a worker under random faults and churn: any daemon, containerd or etcd is killed at any moment,
- * cables are pulled, tasks die, services are scaled and updated meanwhile; disks are full or lost. Every round ends with: each replica runs
- * exactly once and nothing else does, no address is given twice, all hosts have the same entries, balancers and names,
- * and the published port answers through every host.
+ * links go down, tasks die, services are scaled and updated, and disks fill up or are lost. After every round each
+ * replica runs exactly once and nothing else runs, no address is allocated twice, all hosts have the same entries, load
+ * balancers and DNS records, and the published port responds on every host.
  *
- * Long form: `SKEIN_FAULT_ROUNDS=50` (default 2). `SKEIN_FAULT_SEED=n` repeats a run as far as the machine does. `SKEIN_FAULT_KEEP=1`
- * leaves the lab up.
+ * `SKEIN_FAULT_ROUNDS=50` runs longer (default 2). `SKEIN_FAULT_SEED=n` repeats a run, apart from timing.
+ * `SKEIN_FAULT_KEEP=1` leaves the lab up.
  */
 import assert from "node:assert/strict";
 import { after, before, beforeEach, type TestContext, test } from "node:test";
@@ -33,8 +33,8 @@ const names = ["m1", "m2", "m3", "w1"];
 const rounds = Number(process.env.SKEIN_FAULT_ROUNDS ?? 2);
 const seed = Number(process.env.SKEIN_FAULT_SEED ?? Date.now() % 1_000_000);
 const random = seeded(seed);
-const wanted = { service: "web", replicas: 6, everywhere: "glob", network: "net" };
-/** Hosts whose state is on a disk of its own. */
+const desired = { service: "web", replicas: 6, everywhere: "glob", network: "net" };
+/** Hosts that keep their state on a separate disk. */
 const small = ["m2", "w1"];
 const HEAL_MS = 90_000;
 let lab: TestLab;
@@ -51,10 +51,10 @@ before(async () => {
   await lab.ok("m1", "network", "create", "--driver", "overlay", "--attachable", "net");
   const script = "mkdir -p /tmp/www && hostname > /tmp/www/index.html && exec httpd -f -p 80 -h /tmp/www";
   const common = ["--detach", "--network", "net", "--stop-signal", "KILL", "--restart-delay", "100ms"];
-  const web = [...common, "--publish", "8080:80", "--replicas", String(wanted.replicas)];
+  const web = [...common, "--publish", "8080:80", "--replicas", String(desired.replicas)];
   await lab.ok("m1", "service", "create", ...web, "--name", "web", "skein/box", "sh", "-c", script);
   await lab.ok("m1", "service", "create", ...common, "--name", "glob", "--mode", "global", "skein/box", "sleep", "1d");
-  await healed(lab, wanted, HEAL_MS);
+  await healed(lab, desired, HEAL_MS);
 });
 after(async () => {
   if (process.env.SKEIN_FAULT_KEEP) return;
@@ -62,16 +62,16 @@ after(async () => {
 });
 
 const done: string[] = [];
-/** Set by the first fault that does not heal: what follows would only wait for the same again. */
-let sick = "";
-beforeEach(() => assert.equal(sick, "", "an earlier fault has not healed"));
+/** Set by the first fault that does not heal. Later tests fail fast instead of waiting for the same timeout. */
+let unhealed = "";
+beforeEach(() => assert.equal(unhealed, "", "an earlier fault has not healed"));
 
 async function heal(t: TestContext): Promise<void> {
   try {
-    t.diagnostic(`healed after ${await healed(lab, wanted, HEAL_MS)} ms`);
+    t.diagnostic(`healed after ${await healed(lab, desired, HEAL_MS)} ms`);
   } catch (error) {
-    sick = `seed ${seed}, ${done.join("; ")}: ${messageOf(error)}`;
-    throw new Error(sick);
+    unhealed = `seed ${seed}, ${done.join("; ")}: ${messageOf(error)}`;
+    throw new Error(unhealed);
   }
 }
 
@@ -83,7 +83,7 @@ const pick = <T>(from: readonly T[]): T => {
 
 type Fault = (host: string) => Promise<void>;
 
-/** Each leaves its host able to heal; what it took away comes back after a random while. */
+/** Every fault is recoverable: whatever it takes down is restored after a random delay. */
 const faults: Record<string, Fault> = {
   "kill skeind": async (host) => {
     await killDaemon(lab, host);
@@ -108,30 +108,30 @@ const faults: Record<string, Fault> = {
   "kill a task": (host) => killTask(lab, host, random),
 };
 
-/** What users do meanwhile; they may be told that there is no leader. */
+/** Concurrent user operations, which may fail because there is no leader. */
 async function churn(): Promise<Wanted> {
   const host = pick(["m1", "m2", "m3"]);
   const replicas = 2 + Math.floor(random() * 7);
   await lab.try(host, "service", "scale", "--detach", `web=${replicas}`);
   if (random() < 0.3) await lab.try(host, "service", "update", "--detach", "--quiet", "--force", "glob");
-  return { ...wanted, replicas };
+  return { ...desired, replicas };
 }
 
-/** The last word is heard: it is said until it is. */
+/** Retries the final scale command until it is accepted. */
 async function settle(): Promise<void> {
   for (const host of names) {
     cable(lab, host, true);
     await ensureDaemon(lab, host);
   }
   await eventually(
-    "a scale that is taken",
-    async () => (await lab.try("m1", "service", "scale", "--detach", `web=${wanted.replicas}`)).code === 0,
+    "the scale command is accepted",
+    async () => (await lab.try("m1", "service", "scale", "--detach", `web=${desired.replicas}`)).code === 0,
     20_000,
   );
 }
 
-/** From this machine, which is no host of the lab, through each of them, one new connection each time. */
-async function answersEverywhere(times: number): Promise<void> {
+/** Requests the published port on every host from outside the lab, with a new connection each time. */
+async function assertAllHostsRespond(times: number): Promise<void> {
   for (const host of names) {
     for (let i = 0; i < times; i++) {
       const url = `http://${lab.host(host).address}:8080/`;
@@ -151,7 +151,7 @@ for (let round = 1; round <= rounds; round++) {
       return [pick(Object.keys(faults)), pick(names), random() * 3_000] as const;
     });
     done.push(chosen.map(([what, host]) => `${what} on ${host}`).join(", "));
-    // One after another on a host: two starts of one daemon would meet.
+    // Faults on one host run sequentially, because two starts of the same daemon would race.
     const byHost = Map.groupBy(chosen, ([, host]) => host);
     await Promise.all([
       ...[...byHost.values()].map(async (list) => {
@@ -169,25 +169,25 @@ for (let round = 1; round <= rounds; round++) {
     ]);
     await settle();
     await heal(t);
-    await answersEverywhere(3);
+    await assertAllHostsRespond(3);
   });
 }
 
-test("all daemons are killed at the same time and started again: requests from outside are answered at once", async (t) => {
+test("all daemons are killed together and restarted: external requests are served immediately", async (t) => {
   await Promise.all(names.map((host) => killDaemon(lab, host)));
   // The data path is in the kernel: no daemon is needed for it.
-  await answersEverywhere(2);
+  await assertAllHostsRespond(2);
   await Promise.all(names.map((host) => ensureDaemon(lab, host)));
-  await answersEverywhere(10);
+  await assertAllHostsRespond(10);
   await heal(t);
-  await answersEverywhere(5);
+  await assertAllHostsRespond(5);
 });
 
-test("a manager's disk is full: the others go on, its containers too; with room again it is one of them", async (t) => {
+test("a manager's disk is full: the other managers and its containers keep running, and it rejoins once space is free", async (t) => {
   const idsOn = (host: string) => lab.ok(host, "ps", "--quiet", "--no-trunc", "--filter", "name=glob");
   const before = await idsOn("m2");
   await fillDisk(lab, "m2");
-  for (const replicas of [wanted.replicas + 2, wanted.replicas]) {
+  for (const replicas of [desired.replicas + 2, desired.replicas]) {
     await eventually(
       `a scale to ${replicas}`,
       async () => (await lab.try("m1", "service", "scale", "--detach", `web=${replicas}`)).code === 0,
@@ -195,7 +195,7 @@ test("a manager's disk is full: the others go on, its containers too; with room 
   }
   await eventually(
     "all run",
-    async () => (await lab.try("m1", "service", "ls")).stdout.includes(` ${wanted.replicas}/${wanted.replicas} `),
+    async () => (await lab.try("m1", "service", "ls")).stdout.includes(` ${desired.replicas}/${desired.replicas} `),
     HEAL_MS,
   );
   assert.equal(await idsOn("m2"), before);
@@ -207,14 +207,14 @@ test("a manager's disk is full: the others go on, its containers too; with room 
   });
 });
 
-test("a worker's disk is full: what it runs runs on, what it cannot start runs elsewhere", async (t) => {
+test("a worker's disk is full: its tasks keep running, and new ones run on other nodes", async (t) => {
   const running = async () => (await lab.ok("w1", "ps", "--quiet", "--no-trunc")).split("\n").filter(Boolean);
   const before = await running();
   await fillDisk(lab, "w1");
-  const replicas = wanted.replicas + 4;
+  const replicas = desired.replicas + 4;
   await lab.ok("m1", "service", "scale", "--detach", `web=${replicas}`);
   await eventually(
-    "all run, the new ones elsewhere",
+    "all tasks run, the new ones on other nodes",
     async () => (await lab.try("m1", "service", "ls")).stdout.includes(` ${replicas}/${replicas} `),
     HEAL_MS,
   );
@@ -225,7 +225,7 @@ test("a worker's disk is full: what it runs runs on, what it cannot start runs e
   await ensureDaemon(lab, "w1");
   for (const id of before) assert.ok((await running()).includes(id), `${id} is gone after a restart`);
   await freeDisk(lab, "w1");
-  await lab.ok("m1", "service", "scale", "--detach", `web=${wanted.replicas}`);
+  await lab.ok("m1", "service", "scale", "--detach", `web=${desired.replicas}`);
   await heal(t);
 });
 
@@ -240,7 +240,7 @@ test("a manager's disk is lost: it is replaced by a new member on the same host"
     return (await lab.ok("m3", "info", "--format", "{{.Swarm.LocalNodeState}}")) === "inactive";
   });
   await eventually(
-    "the loss is seen",
+    "the loss is detected",
     async () => {
       const { stdout } = await lab.try("m1", "node", "inspect", "--format", "{{.Status.State}}", nodeId);
       return stdout.trim() === "down";
@@ -249,7 +249,7 @@ test("a manager's disk is lost: it is replaced by a new member on the same host"
   );
   await lab.ok("m1", "node", "demote", nodeId);
   await eventually(
-    "m3's old self is removed",
+    "m3's old node is removed",
     async () => (await lab.try("m1", "node", "rm", "--force", nodeId)).code === 0,
   );
   const token = await lab.ok("m1", "swarm", "join-token", "--quiet", "manager");
@@ -257,5 +257,5 @@ test("a manager's disk is lost: it is replaced by a new member on the same host"
   await heal(t);
   const managers = await lab.ok("m3", "node", "ls", "--format", "{{.Hostname}} {{.ManagerStatus}}");
   assert.equal(managers.match(/Leader|Reachable/g)?.length, 3, managers);
-  await answersEverywhere(3);
+  await assertAllHostsRespond(3);
 });

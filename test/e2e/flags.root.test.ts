@@ -1,6 +1,6 @@
 /**
- * Every flag of `docker run`, as the command line's own help lists them: each either does what it says or is refused by
- * name, and a flag that no row below knows fails. With `SKEIN_CONTROL=1` the real Docker Engine answers.
+ * Every flag in the CLI's help for `docker run` either works or is rejected by name. A flag without a row in the table
+ * fails the test. `SKEIN_CONTROL=1` runs the tests against Docker Engine.
  */
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
@@ -10,31 +10,31 @@ import { after, before, describe, test } from "node:test";
 import { clis, control, EngineHost } from "../support/engine.ts";
 import { Terminal } from "../support/terminal.ts";
 
-/** One use of a flag: what the container's output says, or the words of the refusal. */
+/** One use of a flag, with the expected container output or error message. */
 interface Use {
   readonly args: readonly string[];
-  /** A shell command; `true` where the outcome lies elsewhere. */
+  /** A shell command, or `true` if the output is not what is checked. */
   readonly run?: string;
   readonly says?: RegExp | string;
   readonly refused?: RegExp;
-  /** A template of `docker inspect`, and what it gives, of a container that was made and not run. */
+  /** A `docker inspect` template and its expected result, for a container that is created but not started. */
   readonly inspect?: readonly [format: string, value: RegExp | string];
-  /** What the real Docker Engine of the control does instead; listed in docs/differences.md. */
-  /** The command lines that have it at all; absent: every one. */
+  /** How Docker Engine behaves instead in a control run. See docs/differences.md. */
+  /** The CLI versions that have this flag. Defaults to all. */
   readonly cli?: RegExp;
   readonly docker?: { readonly refused?: RegExp; readonly says?: RegExp | string; readonly inspect?: RegExp };
 }
 
-/** A limit's file, by the version of the machine's cgroups. */
+/** Returns a command that prints a limit's file under cgroup v1 or v2. */
 const cgroup = (v1: string, v2: string) => `cat /sys/fs/cgroup/${v1} 2>/dev/null || cat /sys/fs/cgroup/${v2}`;
 
-/** Version 2 has no swappiness and no switch for the OOM killer: these are discarded, as by Docker. */
+/** cgroup v2 has no swappiness and cannot disable the OOM killer. These options are discarded, as in Docker. */
 const unified = existsSync("/sys/fs/cgroup/cgroup.controllers");
 
 let host: EngineHost;
-/** A block device of this machine, which the kernel lets a cgroup throttle. */
+/** A block device of this machine that a cgroup can throttle. */
 const block = ["/dev/vda", "/dev/sda", "/dev/nvme0n1", "/dev/loop0"].find((path) => existsSync(path)) ?? "/dev/loop0";
-/** Newer kernels take the soft limit of cgroup version 1 and ignore it. */
+/** Newer kernels accept the cgroup v1 soft limit and ignore it. */
 const softLimits = (() => {
   const dir = "/sys/fs/cgroup/memory/skein-soft-limit";
   if (!existsSync("/sys/fs/cgroup/memory")) return true;
@@ -46,8 +46,8 @@ const softLimits = (() => {
     rmdirSync(dir);
   }
 })();
-/** The control's API ends at 1.41: the newer command line does not send it what is younger. */
-const young = (uses: readonly Use[]): readonly Use[] => (control ? [] : uses);
+/** Skips uses in a control run: that engine's API stops at 1.41, so the CLI does not send it newer options. */
+const newerApiOnly = (uses: readonly Use[]): readonly Use[] => (control ? [] : uses);
 const file = (name: string) => join(host.scratch, name);
 
 const one = (args: readonly string[], run: string, says: Use["says"]): Use[] => [
@@ -60,15 +60,15 @@ const refused = (args: readonly string[], words: RegExp, docker?: Use["docker"])
   { args, refused: words, ...(docker && { docker }) },
 ];
 
-/** By the long name of the flag; files exist when a use is asked for. */
+/** Uses by long flag name. They are functions so that their files exist when they are evaluated. */
 const table: Record<string, () => readonly Use[]> = {
   "add-host": () => [
     ...one(["--add-host", "friend:10.9.8.7"], "cat /etc/hosts", /^10\.9\.8\.7\s+friend$/m),
     ...refused(["--add-host", "friend:nonsense"], /invalid IP address in add-host/),
   ],
-  annotation: () => young(shown(["--annotation", "a=b"], "{{.HostConfig.Annotations}}", "map[a:b]")),
+  annotation: () => newerApiOnly(shown(["--annotation", "a=b"], "{{.HostConfig.Annotations}}", "map[a:b]")),
   attach: () => one(["-a", "stderr"], "echo out; echo err >&2", ""),
-  // A kernel without it: left out with a warning.
+  // If the kernel lacks support, the option is dropped with a warning.
   "blkio-weight": () => [
     ...shown(["--blkio-weight", "300"], "{{.HostConfig.BlkioWeight}}", /^(300|0)$/),
     { args: ["--blkio-weight", "5"], refused: /[Rr]ange of blkio weight is from 10 to 1000/, docker: {} },
@@ -101,7 +101,7 @@ const table: Record<string, () => readonly Use[]> = {
     ...refused(["--cpu-period", "1"], /CPU cfs period cannot be less than 1ms|CPU cfs period can not be less than 1ms/),
   ],
   "cpu-quota": () => one(["--cpu-quota", "25000"], cgroup("cpu/cpu.cfs_quota_us", "cpu.max"), /25000/),
-  // Kernels have it or not, and the parent's cgroup must hand it on.
+  // Support depends on the kernel, and on the parent cgroup having a real-time budget.
   "cpu-rt-period": () =>
     existsSync("/sys/fs/cgroup/cpu/cpu.rt_period_us")
       ? one(["--cpu-rt-period", "100000"], "cat /sys/fs/cgroup/cpu/cpu.rt_period_us", "100000")
@@ -125,7 +125,7 @@ const table: Record<string, () => readonly Use[]> = {
     ...refused(["--device", "/dev/nosuch"], /error gathering device information.*\/dev\/nosuch.*no such file/s),
   ],
   "device-cgroup-rule": () => [
-    // A device that is not there: what the cgroup lets through fails in the driver, not for want of permission.
+    // The device does not exist, so an access that the cgroup allows fails in the driver instead of with EPERM.
     ...one(["--device-cgroup-rule", "c 240:9 rwm"], "mknod /k c 240 9; cat /k 2>&1 || true", /No such device/),
     ...one(["--cap-add", "MKNOD"], "mknod /k c 240 9; cat /k 2>&1 || true", /not permitted/),
     ...refused(["--device-cgroup-rule", "nonsense"], /invalid device cgroup format 'nonsense'/),
@@ -156,7 +156,7 @@ const table: Record<string, () => readonly Use[]> = {
   ],
   "health-start-interval": () =>
     control
-      ? [] // younger than the control
+      ? [] // newer than the control engine
       : health("--health-start-interval", "StartInterval"),
   "health-start-period": () => health("--health-start-period", "StartPeriod"),
   "health-timeout": () => health("--health-timeout", "Timeout"),
@@ -186,7 +186,7 @@ const table: Record<string, () => readonly Use[]> = {
     ...one(["--isolation", "default"], "true", ""),
     ...refused(["--isolation", "hyperv"], /isolation/i),
   ],
-  // The newer command line takes it and does nothing, as it says.
+  // The newer CLI accepts the flag and warns that it has no effect.
   "kernel-memory": () => [{ args: ["--kernel-memory", "64m"], run: "true", says: "", cli: /version 20/ }],
   label: () => shown(["-l", "a=b"], "{{.Config.Labels.a}}", "b"),
   "label-file": () => {
@@ -216,7 +216,7 @@ const table: Record<string, () => readonly Use[]> = {
     ...refused(["--log-opt", "mode=x"], /logger: logging mode not supported: x/),
   ],
   "mac-address": () =>
-    young(one(["--mac-address", "02:42:ac:11:99:99"], "cat /sys/class/net/eth0/address", "02:42:ac:11:99:99")),
+    newerApiOnly(one(["--mac-address", "02:42:ac:11:99:99"], "cat /sys/class/net/eth0/address", "02:42:ac:11:99:99")),
   memory: () => [
     ...one(["-m", "32m"], cgroup("memory/memory.limit_in_bytes", "memory.max"), "33554432"),
     ...refused(["-m", "1m"], /Minimum memory limit allowed is 6MB/),
@@ -241,13 +241,13 @@ const table: Record<string, () => readonly Use[]> = {
     mkdirSync(file("dir/sub"), { recursive: true });
     writeFileSync(file("dir/f"), "from the host");
     const bind = `type=bind,src=${file("dir")},dst=/m`;
-    // With what is mounted below it.
+    // Submounts are included.
     const devices = "type=bind,src=/dev,dst=/m";
     const shm = "grep ' /m/shm ' /proc/mounts | head -1 | cut -d' ' -f4 | cut -d, -f1";
     return [
       ...one(["--mount", bind], "cat /m/f", "from the host"),
       ...one(["--mount", `${bind},readonly`], "touch /m/x 2>/dev/null || echo ro", "ro"),
-      ...young([
+      ...newerApiOnly([
         { args: ["--mount", `${devices},readonly`], run: shm, says: "ro", cli: /version 2[5-9]/ },
         {
           args: ["--mount", `${devices},readonly,bind-recursive=writable`],
@@ -332,7 +332,7 @@ const table: Record<string, () => readonly Use[]> = {
     ...one(["--platform", `linux/${process.arch === "arm64" ? "arm64" : "amd64"}`], "true", ""),
     ...refused(["--pull", "never", "--platform", "linux/s390x"], /platform|[Nn]o such image/),
   ],
-  // The control asks for every capability it knows; inside another container the machine may have fewer.
+  // Docker Engine requests every capability that it knows, but a machine that is itself a container may have fewer.
   privileged: () => [
     {
       args: ["--privileged"],
@@ -463,15 +463,15 @@ function fewerCapabilities(): boolean {
   return BigInt(`0x${mine}`) !== (1n << BigInt(last + 1)) - 1n;
 }
 
-/** The namespace of the lab's host, in which its engine runs. */
+/** Returns a namespace of the lab host that runs the engine. */
 function hostNamespace(kind: string): string {
   const pid = host.state.daemon?.pid ?? 0;
   return execFileSync("readlink", [`/proc/${pid}/ns/${kind}`], { encoding: "utf8" }).trim();
 }
 
-function matches(actual: string, wanted: RegExp | string, what: string): void {
-  if (typeof wanted === "string") assert.equal(actual, wanted, what);
-  else assert.match(actual, wanted, what);
+function matches(actual: string, expected: RegExp | string, what: string): void {
+  if (typeof expected === "string") assert.equal(actual, expected, what);
+  else assert.match(actual, expected, what);
 }
 
 before(async () => {
@@ -523,7 +523,7 @@ async function check(use: Use, cli: string): Promise<void> {
   if (says !== undefined) matches(stdout.trim(), says, words);
 }
 
-// One command line in the suite, every one with `SKEIN_CONTROL` or `SKEIN_CLIS=all`: it is the engine that differs.
+// The engine is under test, so one CLI suffices. `SKEIN_CONTROL` or `SKEIN_CLIS=all` uses all of them.
 for (const [version, cli] of control || process.env.SKEIN_CLIS === "all" ? clis : clis.slice(0, 1)) {
   describe(version, () => {
     const help = execFileSync(cli, ["run", "--help"], { encoding: "utf8" });
@@ -549,7 +549,7 @@ for (const [version, cli] of control || process.env.SKEIN_CLIS === "all" ? clis 
       await terminal.see(/\/dev\/pts\/0/);
       assert.equal(await terminal.ended(), 0);
     });
-    test("nothing is left but what the file made", async () => {
+    test("only the test file's own fixtures remain", async () => {
       assert.deepEqual((await host.docker("ps", "-a", "--format", "{{.Names}}")).split("\n").sort(), [
         "exposer",
         "friend",

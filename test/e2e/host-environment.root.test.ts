@@ -1,4 +1,7 @@
-/** What is around a daemon: a log that cannot be written, no files to open, a hardened host, somebody who asks for its stacks as of dockerd. */
+/**
+ * The daemon in a difficult environment: an unwritable log, no free file descriptors, a hardened host, and a request
+ * for a stack dump as with dockerd.
+ */
 import assert from "node:assert/strict";
 import { execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
@@ -23,15 +26,15 @@ const running = () => {
 
 test("SIGUSR1 writes a report for root, and opens no debugger", async () => {
   process.kill(running().daemon.pid, "SIGUSR1");
-  const told = async () => /path=(\S+report-\S+)/.exec(readFileSync(lab.host("host").logFile, "utf8"))?.[1];
-  const path = await eventually("the log tells of a report", told, 10_000);
+  const reportPath = async () => /path=(\S+report-\S+)/.exec(readFileSync(lab.host("host").logFile, "utf8"))?.[1];
+  const path = await eventually("the log names the report", reportPath, 10_000);
   const report = JSON.parse(readFileSync(path, "utf8"));
   assert.ok(report.javascriptHeap.usedMemory > 0 && report.libuv.length > 0);
   assert.deepEqual([report.environmentVariables, statSync(path).mode & 0o777], [undefined, 0o600]);
   assert.doesNotMatch((await lab.in("host", "ss", "-Hlnt")).stdout, /:9229/);
 });
 
-test("containers that end while the daemon can open no file have ended, and can be started and removed", async () => {
+test("containers that exit while the daemon is out of file descriptors are marked exited, and can be started and removed", async () => {
   const { pid } = running().daemon;
   const docker = (...args: string[]) => lab.ok("host", ...args);
   await docker("run", "-d", "--name", "kept", "alpine", "sleep", "7777");
@@ -41,25 +44,30 @@ test("containers that end while the daemon can open no file have ended, and can 
   limit("3");
   try {
     await lab.in("host", "pkill", "-KILL", "-f", "^sleep 7777");
-    const told = async () => /failed to save a container's state/.test(readFileSync(lab.host("host").logFile, "utf8"));
-    await eventually("its end is dealt with", told, 10_000);
+    const isLogged = async () =>
+      /failed to save a container's state/.test(readFileSync(lab.host("host").logFile, "utf8"));
+    await eventually("the exit is handled", isLogged, 10_000);
   } finally {
     limit(before);
   }
   const states = () => docker("ps", "-a", "--format", "{{.Names}} {{.State}}");
-  await eventually("one has ended, one is gone", async () => (await states()) === "kept exited", 10_000);
+  await eventually(
+    "one container has exited and one is removed",
+    async () => (await states()) === "kept exited",
+    10_000,
+  );
   await docker("start", "kept");
   await docker("rm", "-f", "kept");
 });
 
-/** In place of the lab's own. `script`: of a shell, in which "$@" is the daemon. */
+/** Replaces the lab's daemon with one that a shell script starts. In `script`, "$@" is the daemon's command. */
 async function daemonBy(script: string): Promise<AsyncDisposable> {
   const { state, daemon } = running();
   const host = lab.host("host");
   await terminate(daemon, "SIGTERM", 20_000);
   const [program = "", ...args] = inside(state, ["sh", "-ec", script, "sh", ...daemonCommand(host)]);
   const ended = once(spawn(program, args, { stdio: "ignore" }), "exit");
-  await eventually(`it answers: ${script}`, () => respondsToPing(host.socket), 20_000);
+  await eventually(`the daemon responds: ${script}`, () => respondsToPing(host.socket), 20_000);
   return {
     async [Symbol.asyncDispose]() {
       await lab.in("host", "pkill", "--pidfile", `${host.runDir}/skeind.pid`);
@@ -68,14 +76,14 @@ async function daemonBy(script: string): Promise<AsyncDisposable> {
   };
 }
 
-test("a log on a full disk, or one that nobody reads any more, keeps no engine from working", async () => {
+test("the engine works with its log on a full disk or a closed pipe", async () => {
   for (const where of ["2>/dev/full", "2>&1 | true"]) {
     await using _ = await daemonBy(`"$@" ${where}`);
     await lab.ok("host", "volume", "create");
   }
 });
 
-test("a daemon that ends waits for no attached client, and leaves the container's input open", async () => {
+test("a daemon that shuts down does not wait for attached clients, and leaves the container's stdin open", async () => {
   const { socket, stateDir } = lab.host("host");
   {
     await using _ = await daemonBy(`exec "$@" 2> ${stateDir}/told`);
@@ -83,15 +91,15 @@ test("a daemon that ends waits for no attached client, and leaves the container'
     client.stdin.write("here\n");
     await once(client.stdout, "data");
   }
-  const told = readFileSync(`${stateDir}/told`, "utf8");
-  assert.match(told, /stopped/);
-  assert.doesNotMatch(told, /failed to shut down cleanly/);
+  const daemonLog = readFileSync(`${stateDir}/told`, "utf8");
+  assert.match(daemonLog, /stopped/);
+  assert.doesNotMatch(daemonLog, /failed to shut down cleanly/);
   await using _ = await daemonBy(`exec "$@"`);
   assert.equal(await lab.ok("host", "inspect", "--format", "{{.State.Status}}", "attached"), "running");
   await lab.ok("host", "rm", "-f", "attached");
 });
 
-test("on a hardened host, with umask 077 and its data on a disk that runs no programs, containers are as everywhere", async () => {
+test("containers work normally on a hardened host with umask 077 and a noexec data root", async () => {
   const { stateDir } = lab.host("host");
   const noexec = `mount -n --bind ${stateDir} ${stateDir}; mount -n -o remount,bind,noexec,nosuid,nodev ${stateDir}`;
   await using _ = await daemonBy(`${noexec}; umask 077; exec "$@"`);
@@ -100,7 +108,7 @@ test("on a hardened host, with umask 077 and its data on a disk that runs no pro
   assert.deepEqual(seen.split("\n"), ["755", "644", "644", "755"]);
 });
 
-test("a data root whose name is no ASCII holds builds, images and volumes", async () => {
+test("builds, images and volumes work under a non-ASCII data root", async () => {
   const { stateDir } = lab.host("host");
   const [archive, context] = [`${stateDir}/alpine.tar`, `${stateDir}/context`];
   {

@@ -1,4 +1,4 @@
-/** Hosts as users have them: what else runs there, and how they are connected. Driven by the stock command line. */
+/** Common host configurations, tested with the stock CLI: other services on the host, and how hosts are connected. */
 import assert from "node:assert/strict";
 import type { Socket } from "node:dgram";
 import { after, before, describe, test } from "node:test";
@@ -29,7 +29,7 @@ describe("systemd-resolved: resolv.conf names its stub only", () => {
     for (const socket of sockets) socket.close();
   });
 
-  /** A name server on another host that gives every name its own address. */
+  /** Starts a DNS server on another host that resolves every name to the server's own address. */
   async function nameServer(host: string, address: string): Promise<void> {
     using ns = openNetNs(lab.host(host).netnsPath);
     const socket = await udpSocketIn(ns, address, 53);
@@ -46,7 +46,7 @@ describe("systemd-resolved: resolv.conf names its stub only", () => {
   const found = async (container: string) =>
     /Name:\s+\S+\s+Address: (\S+)/.exec(await sh(container, "nslookup intranet.corp"))?.[1];
 
-  test("containers ask the real servers, of the families that they have, and follow a change", async () => {
+  test("containers query the upstream servers of their address families, and pick up changes", async () => {
     await nameServer("near", servers[0]);
     await nameServer("far", servers[1]);
     await realServers(`nameserver 2001:db8::53`, `nameserver ${servers[0]}`, "search corp");
@@ -57,23 +57,27 @@ describe("systemd-resolved: resolv.conf names its stub only", () => {
     await ok("run", "-d", "--name", "edited", "skein/box", "sleep", "1000");
     await ok("run", "-d", "--name", "shared", "--network", "host", "skein/box", "sleep", "1000");
     assert.equal(await resolvConf("plain"), `search corp\nnameserver ${servers[0]}`);
-    assert.equal(await resolvConf("shared"), "nameserver 127.0.0.53", "in the host's network the stub answers");
+    assert.equal(await resolvConf("shared"), "nameserver 127.0.0.53", "the host network uses the stub resolver");
     assert.equal(await found("plain"), servers[0]);
     assert.equal(await found("named"), servers[0], "by the engine's resolver");
 
     await sh("edited", `echo nameserver ${servers[0]} >/etc/resolv.conf`);
     await realServers(`nameserver ${servers[1]}`);
-    await eventually("the file follows", async () => (await resolvConf("plain")) === `nameserver ${servers[1]}`, 5_000);
+    await eventually(
+      "resolv.conf is updated",
+      async () => (await resolvConf("plain")) === `nameserver ${servers[1]}`,
+      5_000,
+    );
     assert.equal(await found("plain"), servers[1]);
     assert.equal(await found("named"), servers[1]);
-    assert.equal(await resolvConf("edited"), `nameserver ${servers[0]}`, "what a user wrote stays");
+    assert.equal(await resolvConf("edited"), `nameserver ${servers[0]}`, "a user's edits are preserved");
     await ok("rm", "-f", "plain", "named", "edited", "shared");
     await ok("network", "rm", "own");
     await onHost("umount /etc/resolv.conf; rm -r /run/systemd");
   });
 });
 
-describe("hosts behind public addresses that a gateway translates, as on clouds", () => {
+describe("hosts behind one-to-one NAT, as in public clouds", () => {
   const publicOf = { near: "203.0.113.12", far: "203.0.113.13" } as const;
   const hosts = ["near", "far"] as const;
   const onBoth = async (...command: string[]) => {
@@ -122,7 +126,7 @@ EOF`);
       ...soonStable,
     ];
     await lab.ok("near", "service", "create", "--quiet", ...web, "skein/hello:latest");
-    await eventually("the mesh answers at the host without a task", async () => {
+    await eventually("the routing mesh responds on the host without a task", async () => {
       const { stdout } = await lab.in(
         "host",
         "curl",

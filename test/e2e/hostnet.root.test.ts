@@ -1,6 +1,6 @@
 /**
- * What one host shows to others and to its containers: published ports, networks and their options, macvlan, names,
- * the operator's firewall, the API over TLS. Driven by the stock CLI; packets are real.
+ * Networking of a single host: published ports, networks and their options, macvlan, DNS, the operator's firewall, and
+ * the API over TLS. The tests use the stock CLI and real packets.
  */
 import assert from "node:assert/strict";
 import { existsSync, mkdirSync, mkdtempSync, rmSync, statSync, writeFileSync } from "node:fs";
@@ -26,27 +26,30 @@ let lab: TestLab;
 
 const ok = (...args: string[]) => lab.ok("host", ...args);
 const attempt = (...args: string[]) => lab.try("host", ...args);
-/** The command line 20 writes addresses of IPv6 without brackets. */
+/** CLI 20 prints IPv6 addresses without brackets. */
 const portsOf = async (ref: string, port: string) =>
   (await ok("port", ref, port))
     .split("\n")
     .map((line) => byCli(line, line.replace(/^([0-9a-f]*:[0-9a-f:]*):(\d+)$/, "[$1]:$2")));
 const inspect = (ref: string, format: string) => ok("inspect", "-f", format, ref);
 
-/** Whom the page names as its client; "" when no answer comes. Whoever expects none gives a short time. */
-async function ask(from: "host" | "outside", url: string, seconds = 10): Promise<string> {
+/**
+ * Returns the client address that the page reports, or "" without a response. Pass a short timeout if no response is
+ * expected.
+ */
+async function clientSeen(from: "host" | "outside", url: string, seconds = 10): Promise<string> {
   const { stdout } = await lab.in(from, "curl", "-sg", "--noproxy", "*", "--max-time", String(seconds), url);
   return clientIn(stdout);
 }
-/** As `ask`, in a container. */
-async function askIn(container: string, url: string, seconds = 10): Promise<string> {
+/** Like `clientSeen`, but from a container. */
+async function clientSeenIn(container: string, url: string, seconds = 10): Promise<string> {
   const { stdout } = await attempt("exec", container, "curl", "-sg", "--max-time", String(seconds), url);
   return clientIn(stdout);
 }
-/** A server on both families shows IPv4 clients as mapped. */
+/** A dual-stack server reports IPv4 clients as IPv4-mapped addresses. */
 const clientIn = (page: string) => /client \[?(?:::ffff:)?([^\]\s]+)/.exec(page)?.[1] ?? "";
-const answered = (what: string, from: "host" | "outside", url: string) =>
-  eventually(what, async () => (await ask(from, url)) || undefined, 5_000);
+const awaitResponse = (what: string, from: "host" | "outside", url: string) =>
+  eventually(what, async () => (await clientSeen(from, url)) || undefined, 5_000);
 
 async function dig(container: string, ...args: string[]): Promise<string> {
   const pid = await inspect(container, "{{.State.Pid}}");
@@ -65,8 +68,8 @@ async function dig(container: string, ...args: string[]): Promise<string> {
   return stdout;
 }
 
-const withoutHost = (words: readonly string[]) =>
-  words.filter((word, i, all) => word !== "--host" && all[i - 1] !== "--host");
+const withoutHost = (argv: readonly string[]) =>
+  argv.filter((word, i, all) => word !== "--host" && all[i - 1] !== "--host");
 
 async function restart(signal: "SIGTERM" | "SIGKILL"): Promise<void> {
   const { host, state } = hostOf(lab.lab, "host");
@@ -104,10 +107,10 @@ describe("published ports", () => {
     ];
     const udp = ["5353:53/udp", "8000-8002:8000-8002"];
     await ok("run", "-d", "--name", "web", ...[...ports, ...udp].flatMap((port) => ["-p", port]), "skein/hello");
-    await answered("the first container", "host", `http://127.0.0.1:8080/`);
+    await awaitResponse("the first container", "host", `http://127.0.0.1:8080/`);
   });
 
-  test("they are told as Docker tells them", async () => {
+  test("ports are reported as Docker reports them", async () => {
     assert.deepEqual(
       (await portsOf("web", "80/tcp")).sort(),
       [
@@ -125,17 +128,18 @@ describe("published ports", () => {
   });
 
   test("from another host: IPv4 with the client's own address, IPv6 although the container has none", async () => {
-    assert.equal(await ask("outside", `http://${own}:8080/`), other);
-    assert.equal(await ask("outside", `http://${own}:8083/`), other);
-    // What carries them begins with the first client, and takes its time on a busy machine.
-    for (const port of [8080, 8084, 8085]) await answered(`port ${port}`, "outside", `http://[${own6}]:${port}/`);
+    assert.equal(await clientSeen("outside", `http://${own}:8080/`), other);
+    assert.equal(await clientSeen("outside", `http://${own}:8083/`), other);
+    // The userland proxy starts with the first client, which is slow on a busy machine.
+    for (const port of [8080, 8084, 8085]) await awaitResponse(`port ${port}`, "outside", `http://[${own6}]:${port}/`);
   });
 
-  test("from another host: what is bound to loopback is not there, whatever route the packets take", async () => {
+  test("from another host: ports bound to loopback are unreachable by any route", async () => {
     for (const port of [8081, 8082]) {
-      for (const address of [own, `[${own6}]`]) assert.equal(await ask("outside", `http://${address}:${port}/`, 1), "");
+      for (const address of [own, `[${own6}]`])
+        assert.equal(await clientSeen("outside", `http://${address}:${port}/`, 1), "");
     }
-    // A neighbour that sends 127.0.0.1 to us over the wire.
+    // A neighbour sends packets for 127.0.0.1 to this host over the link.
     const link = await lab.in("host", "sh", "-c", "cat /sys/class/net/eth0/address");
     const mac = link.stdout.trim();
     const spoof = [
@@ -152,22 +156,22 @@ describe("published ports", () => {
 
   test("from this host: every address, 127.0.0.1 and ::1", async () => {
     for (const address of ["127.0.0.1", own, "[::1]", `[${own6}]`, "localhost"]) {
-      assert.ok(await ask("host", `http://${address}:8080/`), address);
+      assert.ok(await clientSeen("host", `http://${address}:8080/`), address);
     }
-    assert.ok(await ask("host", "http://127.0.0.1:8081/"));
-    assert.ok(await ask("host", "http://[::1]:8082/"));
-    assert.equal(await ask("host", "http://127.0.0.1:8082/", 1), "");
-    assert.equal(await ask("host", "http://127.0.0.1:8083/", 1), "");
+    assert.ok(await clientSeen("host", "http://127.0.0.1:8081/"));
+    assert.ok(await clientSeen("host", "http://[::1]:8082/"));
+    assert.equal(await clientSeen("host", "http://127.0.0.1:8082/", 1), "");
+    assert.equal(await clientSeen("host", "http://127.0.0.1:8083/", 1), "");
   });
 
   test("from containers: of another network, and hairpin", async () => {
-    assert.ok(await askIn("box", `http://${own}:8080/`));
+    assert.ok(await clientSeenIn("box", `http://${own}:8080/`));
     await ok("run", "-d", "--name", "third", "-p", "8090:80", "alpine", "httpd", "-f", "-p", "80", "-h", "/www");
-    await eventually("hairpin", async () => (await askIn("third", `http://${own}:8090/`)) || undefined, 5_000);
-    assert.ok(await askIn("third", `http://${own}:8080/`), "and a neighbour's on the same bridge");
+    await eventually("hairpin", async () => (await clientSeenIn("third", `http://${own}:8090/`)) || undefined, 5_000);
+    assert.ok(await clientSeenIn("third", `http://${own}:8080/`), "and a neighbour's on the same bridge");
   });
 
-  test("a range gives the first free port; what is taken is told, and leaves nothing", async () => {
+  test("a range allocates the first free port; a port in use is reported and leaks nothing", async () => {
     await ok("run", "-d", "--name", "second", "-p", "8080-8086:80", "skein/hello");
     assert.equal(
       (await ok("port", "second", "80")).split("\n")[0],
@@ -187,7 +191,7 @@ describe("published ports", () => {
     );
     assert.match(mixed.stderr, /listen tcp4 0\.0\.0\.0:7777: bind: address already in use/);
     await ok("rm", "late");
-    // 9000 was given back both times.
+    // Port 9000 was released both times.
     await ok("run", "--rm", "-p", "9000:81", "alpine", "true");
     const nowhere = await attempt("run", "--rm", "-p", "192.0.2.77:9000:80", "alpine", "true");
     assert.match(nowhere.stderr, /bind: cannot assign requested address/);
@@ -200,37 +204,37 @@ describe("published ports", () => {
     await ok("run", "-d", "--name", "second", "-P", "--expose", "90-91", "skein/hello");
     const port = /0\.0\.0\.0:(\d+)/.exec(await ok("port", "second", "80"))?.[1];
     assert.ok(Number(port) >= 32768);
-    assert.equal(await answered("a chosen port", "outside", `http://${own}:${port}/`), other);
+    assert.equal(await awaitResponse("a chosen port", "outside", `http://${own}:${port}/`), other);
     assert.match(await ok("port", "second", "91"), /:\d+/);
   });
 
-  test("the operator's rules go first, for what is relayed as well, and outlive the daemon", async () => {
-    const nft = (...words: string[]) => lab.in("host", "nft", ...words);
+  test("the operator's rules take precedence, also for proxied ports, and outlive the daemon", async () => {
+    const nft = (...argv: string[]) => lab.in("host", "nft", ...argv);
     const chain = ["inet", "operator", "skein-user"];
     await nft("add", "rule", ...chain, "ip", "saddr", other, "drop");
     await nft("add", "rule", ...chain, "ip6", "saddr", other6, "drop");
     const closed = async (when: string) => {
-      assert.equal(await ask("outside", `http://${own}:8080/`, 1), "", when);
-      assert.equal(await ask("outside", `http://[${own6}]:8080/`, 1), "", when);
-      assert.ok(await ask("host", "http://127.0.0.1:8080/"), when);
+      assert.equal(await clientSeen("outside", `http://${own}:8080/`, 1), "", when);
+      assert.equal(await clientSeen("outside", `http://[${own6}]:8080/`, 1), "", when);
+      assert.ok(await clientSeen("host", "http://127.0.0.1:8080/"), when);
     };
     await closed("at once");
     await restart("SIGKILL");
     await closed("after a restart");
     await nft("flush", "chain", ...chain);
-    assert.equal(await ask("outside", `http://${own}:8080/`), other);
-    await answered("IPv6 after a restart", "outside", `http://[${own6}]:8080/`);
-    assert.ok(await ask("host", "http://[::1]:8082/"), "relays came back with the daemon");
+    assert.equal(await clientSeen("outside", `http://${own}:8080/`), other);
+    await awaitResponse("IPv6 after a restart", "outside", `http://[${own6}]:8080/`);
+    assert.ok(await clientSeen("host", "http://[::1]:8082/"), "the proxies restarted with the daemon");
     await restart("SIGTERM");
-    assert.ok(await ask("host", "http://[::1]:8082/"), "and after a regular end");
+    assert.ok(await clientSeen("host", "http://[::1]:8082/"), "also after a clean shutdown");
   });
 
-  test("a container of both families is reached over both by the kernel, with the client's own address", async () => {
+  test("a dual-stack container is reached over both families through the kernel, with the client's own address", async () => {
     await ok("network", "create", "--ipv6", "--subnet", "172.30.0.0/24", "--subnet", "fd30::/64", "dual");
     await ok("run", "-d", "--name", "both", "--network", "dual", "-p", "8091:80", "skein/hello");
-    assert.equal(await answered("IPv4", "outside", `http://${own}:8091/`), other);
-    assert.equal(await ask("outside", `http://[${own6}]:8091/`), other6);
-    assert.ok(await ask("host", "http://[::1]:8091/"));
+    assert.equal(await awaitResponse("IPv4", "outside", `http://${own}:8091/`), other);
+    assert.equal(await clientSeen("outside", `http://[${own6}]:8091/`), other6);
+    assert.ok(await clientSeen("host", "http://[::1]:8091/"));
     assert.equal(await inspect("both", "{{.NetworkSettings.Networks.dual.GlobalIPv6Address}}"), "fd30::2");
     assert.ok((await attempt("exec", "both", "ping", "-c1", "-W2", other6)).stdout.includes("1 packets received"));
     await ok("rm", "-f", "both");
@@ -245,19 +249,19 @@ describe("networks", () => {
     await ok("network", "prune", "-f");
   });
 
-  test("addresses: range, auxiliary, gateway; what was released rests", async () => {
+  test("addresses: range, auxiliary, gateway; a released address has a cooldown", async () => {
     const where = ["--subnet", "10.201.0.0/16", "--ip-range", "10.201.5.0/24", "--gateway", "10.201.5.254"];
     await ok("network", "create", ...where, "--aux-address", "router=10.201.5.1", "ranged");
     const run = (name: string, ...more: string[]) =>
       ok("run", "-d", "--name", name, "--network", "ranged", ...more, "alpine", "sleep", "1000");
     const address = (name: string) => inspect(name, "{{.NetworkSettings.Networks.ranged.IPAddress}}");
     await run("r1");
-    assert.equal(await address("r1"), "10.201.5.0", "which is no network address: the subnet is larger");
+    assert.equal(await address("r1"), "10.201.5.0", "not a network address, because the subnet is larger");
     await ok("rm", "-f", "r1");
     await run("r2");
-    assert.equal(await address("r2"), "10.201.5.2", "5.0 was released and rests, 5.1 is the router's");
+    assert.equal(await address("r2"), "10.201.5.2", "5.0 was released and is in cooldown, 5.1 is the router's");
     await run("r3", "--ip", "10.201.9.9");
-    assert.equal(await address("r3"), "10.201.9.9", "outside of the range, when asked for");
+    assert.equal(await address("r3"), "10.201.9.9", "an address outside the range can be requested");
     assert.match(
       (await attempt("run", "--rm", "--network", "ranged", "--ip", "10.201.9.9", "alpine", "true")).stderr,
       /Address already in use/,
@@ -270,7 +274,7 @@ describe("networks", () => {
     assert.match(clash.stderr, /Pool overlaps with other one on this address space/);
   });
 
-  test("an address that a container names is not chosen for another while it does not run, unless it is the last", async () => {
+  test("a stopped container's static address is not allocated to another, unless it is the last free one", async () => {
     await ok(
       "network",
       "create",
@@ -295,7 +299,7 @@ describe("networks", () => {
     await ok("network", "rm", "few");
   });
 
-  test("a free subnet is chosen beside networks and the host's routes", async () => {
+  test("an automatic subnet avoids existing networks and the host's routes", async () => {
     await ok("network", "create", "n1");
     const subnet = (name: string) => inspect(name, "{{(index .IPAM.Config 0).Subnet}}");
     const first = Number((await subnet("n1")).split(".")[1]);
@@ -305,7 +309,7 @@ describe("networks", () => {
     await ok("network", "rm", "n1", "n2");
   });
 
-  test("options of the bridge: name, prefix, MTU, binding, no talk between containers, no masquerading", async () => {
+  test("bridge options: name, prefix, MTU, binding address, icc off, masquerading off", async () => {
     const options = {
       [`${prefix}name`]: "brtest",
       [`${prefix}enable_icc`]: "false",
@@ -330,10 +334,10 @@ describe("networks", () => {
     assert.equal(await ok("port", "o1"), "80/tcp -> 127.0.0.1:8100");
     assert.match(await ok("exec", "o2", "cat", "/sys/class/net/lan0/mtu"), /^1400$/);
     assert.match((await lab.in("host", "ip", "-br", "link", "show", "brtest")).stdout, /UP/);
-    assert.ok(await answered("the bound port", "host", "http://127.0.0.1:8100/"));
-    assert.equal(await ask("outside", `http://${own}:8100/`, 1), "");
-    assert.equal(await askIn("o2", "http://o1/", 1), "", "icc is off");
-    // Without masquerading the other host sees the container's address, and answers once it has a route to it.
+    assert.ok(await awaitResponse("the bound port", "host", "http://127.0.0.1:8100/"));
+    assert.equal(await clientSeen("outside", `http://${own}:8100/`, 1), "");
+    assert.equal(await clientSeenIn("o2", "http://o1/", 1), "", "icc is off");
+    // Without masquerading the other host sees the container's address, and can reply only once it has a route to it.
     assert.doesNotMatch((await attempt("exec", "o2", "ping", "-c1", "-W1", other)).stdout, /1 packets received/);
     await lab.in("outside", "ip", "route", "add", "10.202.0.0/24", "via", own);
     assert.match((await attempt("exec", "o2", "ping", "-c1", "-W1", other)).stdout, /1 packets received/);
@@ -341,7 +345,7 @@ describe("networks", () => {
     await ok("network", "rm", "opts");
   });
 
-  test("the address that ports are bound to may be one of IPv6, and addresses have any of their spellings", async () => {
+  test("ports can be bound to an IPv6 address, and addresses are accepted in any notation", async () => {
     await ok("network", "create", "-o", `${prefix}host_binding_ipv4=0::0`, "only6");
     const ports = ["8101:80", "[0:0:0:0:0:0:0:1]:8102:80", "[::ffff:127.0.0.1]:8103:80"].flatMap((port) => [
       "-p",
@@ -361,9 +365,9 @@ describe("networks", () => {
     );
     assert.deepEqual((await portsOf("s1", "80")).sort(), ["127.0.0.1:8103", "[::1]:8102", "[::]:8101"]);
     assert.equal(await ok("exec", "s1", "cat", "/sys/class/net/eth0/address"), "02:ab:00:00:00:01");
-    await answered("the port of IPv6", "outside", `http://[${own6}]:8101/`);
-    await answered("the port of IPv4", "host", "http://127.0.0.1:8103/");
-    assert.equal(await ask("outside", `http://${own}:8101/`, 1), "");
+    await awaitResponse("the port of IPv6", "outside", `http://[${own6}]:8101/`);
+    await awaitResponse("the port of IPv4", "host", "http://127.0.0.1:8103/");
+    assert.equal(await clientSeen("outside", `http://${own}:8101/`, 1), "");
     await ok("rm", "-f", "s1");
     await ok("network", "rm", "only6");
   });
@@ -372,16 +376,16 @@ describe("networks", () => {
     await ok("network", "create", "-o", `${prefix}gateway_mode_ipv4=routed`, "--subnet", "10.203.0.0/24", "routed");
     await ok("run", "-d", "--name", "g1", "--network", "routed", "-p", "80", "skein/hello");
     await lab.in("outside", "ip", "route", "add", "10.203.0.0/24", "via", own);
-    assert.equal(await answered("the published port", "outside", "http://10.203.0.2/"), other);
+    assert.equal(await awaitResponse("the published port", "outside", "http://10.203.0.2/"), other);
     assert.equal(await inspect("g1", '{{(index .NetworkSettings.Ports "80/tcp" 0).HostPort}}'), "");
     assert.match((await attempt("exec", "g1", "ping", "-c1", "-W1", other)).stdout, /1 packets received/);
     await ok("run", "-d", "--name", "g2", "--network", "routed", "skein/hello");
-    assert.equal(await ask("outside", "http://10.203.0.3/", 1), "", "nothing was published there");
+    assert.equal(await clientSeen("outside", "http://10.203.0.3/", 1), "", "nothing was published there");
 
     await lab.in("outside", "ip", "route", "add", "10.204.0.0/24", "via", own);
     await ok("network", "create", "--subnet", "10.204.0.0/24", "-o", `${prefix}trusted_host_interfaces=eth0`, "trust");
     await ok("run", "-d", "--name", "g3", "--network", "trust", "-p", "8110:80", "skein/hello");
-    assert.equal(await answered("from a trusted device", "outside", "http://10.204.0.2/"), other);
+    assert.equal(await awaitResponse("from a trusted device", "outside", "http://10.204.0.2/"), other);
     await ok(
       "network",
       "create",
@@ -394,7 +398,7 @@ describe("networks", () => {
     );
     await ok("run", "-d", "--name", "g4", "--network", "lone", "alpine", "sleep", "1000");
     await ok("run", "-d", "--name", "g5", "--network", "lone", "skein/hello");
-    await eventually("a neighbour", async () => (await askIn("g4", "http://g5/")) || undefined, 5_000);
+    await eventually("a neighbour", async () => (await clientSeenIn("g4", "http://g5/")) || undefined, 5_000);
     assert.match((await attempt("exec", "g4", "ping", "-c1", "-W1", "10.205.0.1")).stdout, / 0 packets received/);
     assert.match(
       (await attempt("network", "create", "-o", `${prefix}gateway_mode_ipv4=isolated`, "bad")).stderr,
@@ -404,32 +408,32 @@ describe("networks", () => {
     await ok("network", "rm", "routed", "trust", "lone");
   });
 
-  test("internal: neighbours, and nobody else", async () => {
+  test("an internal network reaches only its own containers", async () => {
     await ok("network", "create", "--internal", "inner");
     await ok("run", "-d", "--name", "i1", "--network", "inner", "-p", "8120:80", "skein/hello");
     await ok("run", "-d", "--name", "i2", "--network", "inner", "alpine", "sleep", "1000");
-    await eventually("a neighbour", async () => (await askIn("i2", "http://i1/")) || undefined, 5_000);
+    await eventually("a neighbour", async () => (await clientSeenIn("i2", "http://i1/")) || undefined, 5_000);
     assert.doesNotMatch((await attempt("exec", "i2", "ping", "-c1", "-W1", other)).stdout, /1 packets received/);
-    assert.equal(await ask("outside", `http://${own}:8120/`, 1), "");
+    assert.equal(await clientSeen("outside", `http://${own}:8120/`, 1), "");
     await ok("rm", "-f", "i1", "i2");
     await ok("network", "rm", "inner");
   });
 
-  test("a firewall that forwards nothing by default (ufw's, Docker's) lets our networks' packets pass, and its own rules count", async () => {
+  test("a firewall with a FORWARD drop policy (ufw's, Docker's) accepts our networks' packets, and its own rules still apply", async () => {
     const nft = (script: string) => lab.in("host", "nft", script);
-    // What `iptables -P FORWARD DROP` makes.
+    // The equivalent of `iptables -P FORWARD DROP`.
     const chain = "add chain ip filter FORWARD { type filter hook forward priority 0; policy drop; }";
     await nft(`add table ip filter; ${chain}; add rule ip filter FORWARD tcp dport 81 drop`);
     const listed = async () => (await nft("list chain ip filter FORWARD")).stdout;
     await ok("network", "create", "walled");
     await ok("run", "-d", "--name", "w1", "--network", "walled", "-p", "8140:80", "-p", "8141:81", "skein/hello");
-    assert.equal(await answered("in spite of the policy", "outside", `http://${own}:8140/`), other);
+    assert.equal(await awaitResponse("in spite of the policy", "outside", `http://${own}:8140/`), other);
     assert.match(await ok("exec", "w1", "ping", "-c1", "-W2", other), / 0% packet loss/);
     await ok("exec", "-d", "w1", "httpd", "-p", "81", "-h", "/www");
-    await answered("within the host", "host", `http://${own}:8141/`);
-    assert.equal(await ask("outside", `http://${own}:8141/`, 1), "", "the operator's own rule");
+    await awaitResponse("within the host", "host", `http://${own}:8141/`);
+    assert.equal(await clientSeen("outside", `http://${own}:8141/`, 1), "", "the operator's own rule");
     await nft("flush chain ip filter FORWARD");
-    assert.equal(await answered("when it was loaded anew", "outside", `http://${own}:8141/`), other);
+    assert.equal(await awaitResponse("after a firewall reload", "outside", `http://${own}:8141/`), other);
     const device = `br-${(await ok("network", "inspect", "-f", "{{.Id}}", "walled")).slice(0, 12)}`;
     const rules = async () => (await listed()).match(new RegExp(`"${device}" .*accept comment "skeind"`, "g")) ?? [];
     assert.equal((await rules()).length, 2);
@@ -439,7 +443,7 @@ describe("networks", () => {
     await nft("delete table ip filter");
   });
 
-  test("an address that comes back with another MAC is reached at once", async () => {
+  test("an address that is reused with another MAC is reachable immediately", async () => {
     const [v4, v6] = ["10.88.7.50", "fd88:7::50"];
     await ok("network", "create", "--ipv6", "--subnet", "10.88.7.0/24", "--subnet", "fd88:7::/64", "back");
     await ok("run", "-d", "--name", "asks", "--network", "back", "alpine", "sleep", "1000");
@@ -470,7 +474,7 @@ describe("networks", () => {
     await ok("network", "rm", "back");
   });
 
-  test("a wire is told of an address as often as its network says", async () => {
+  test("an address is advertised as many times as its network specifies", async () => {
     const [times, pause] = ["com.docker.network.advertise_addr_nmsgs", "com.docker.network.advertise_addr_ms"];
     for (const option of [`${times}=4`, `${times}=often`, `${pause}=99`]) {
       const { stderr } = await attempt("network", "create", "-o", option, "told");
@@ -485,7 +489,7 @@ describe("networks", () => {
     }
   });
 
-  test("macvlan: a container on the host's own wire", { skip: !hasFeature("macvlan") }, async () => {
+  test("macvlan: a container on the host's L2 segment", { skip: !hasFeature("macvlan") }, async () => {
     const wire = ["--subnet", "10.89.0.0/24", "--ip-range", "10.89.0.128/25", "--gateway", other];
     await ok("network", "create", "-d", "macvlan", "-o", "parent=eth0", ...wire, "wire");
     await ok("run", "-d", "--name", "m1", "--network", "wire", "skein/hello");
@@ -504,22 +508,26 @@ describe("networks", () => {
     );
     const address = await inspect("m1", "{{.NetworkSettings.Networks.wire.IPAddress}}");
     assert.match(address, /^10\.89\.0\.1[23]\d$/);
-    assert.equal(await answered("macvlan", "outside", `http://${address}/`), other);
-    assert.ok(await askIn("m2", `http://m1/`), "bridge mode, and by name");
+    assert.equal(await awaitResponse("macvlan", "outside", `http://${address}/`), other);
+    assert.ok(await clientSeenIn("m2", `http://m1/`), "bridge mode, and by name");
     assert.equal(await ok("exec", "m2", "cat", "/sys/class/net/eth0/address"), "02:42:0a:59:00:99");
-    assert.equal(await ask("host", `http://${address}/`, 1), "", "the kernel keeps parent and child apart");
+    assert.equal(
+      await clientSeen("host", `http://${address}/`, 1),
+      "",
+      "the kernel isolates the parent from its macvlan devices",
+    );
     await restart("SIGKILL");
-    assert.equal(await ask("outside", `http://${address}/`), other);
+    assert.equal(await clientSeen("outside", `http://${address}/`), other);
     await ok("rm", "-f", "m1");
     await ok("run", "-d", "--name", "m1", "--network", "wire", "--ip", address, "alpine", "sleep", "1000");
     const again = await lab.in("outside", "busybox", "ping", "-c1", "-W3", address);
-    assert.equal(again.code, 0, "the wire has heard of its new MAC");
+    assert.equal(again.code, 0, "the new MAC was announced on the link");
     assert.equal(await ok("exec", "m1", "ip", "neigh", "show", "to", address), "");
     await ok("rm", "-f", "m1", "m2");
     await ok("network", "rm", "wire");
   });
 
-  test("what this kernel lacks is named; `docker info` promises nothing else", async () => {
+  test("missing kernel features are named, and `docker info` does not advertise them", async () => {
     const plugins = (await ok("info", "-f", "{{.Plugins.Network}}")).replace(/[[\]]/g, "").split(" ");
     for (const driver of ["ipvlan", "macvlan"] as const) assert.equal(plugins.includes(driver), hasFeature(driver));
     for (const driver of ["bridge", "host", "null"]) assert.ok(plugins.includes(driver), driver);
@@ -562,7 +570,7 @@ describe("names", () => {
     await ok("network", "rm", "names");
   });
 
-  test("names, ids and aliases; both families; backwards; over TCP; nothing of it on the default bridge", async () => {
+  test("names, ids and aliases; both families; reverse lookups; TCP; none of it on the default bridge", async () => {
     const id = (await inspect("d2", "{{.Id}}")).slice(0, 12);
     for (const name of ["d2", "db", id, "D2", "d2.names"]) {
       assert.equal((await dig("d1", "+short", name)).trim(), "10.206.0.3", name);
@@ -580,8 +588,9 @@ describe("names", () => {
     assert.doesNotMatch(await ok("exec", "many", "cat", "/etc/resolv.conf"), /127\.0\.0\.11/);
   });
 
-  test("many addresses: EDNS0 has room for them, without it the answer says that there is more", async () => {
-    // 40 aliases of one container are one address; 40 containers would be slow. The limit is the message's.
+  test("many addresses fit with EDNS0; without it the response is marked truncated", async () => {
+    // 40 aliases of one container yield one address, and 40 containers would be slow. The limit applies to the message
+    // size.
     const edns = await dig("d1", "+bufsize=4096", "d2");
     assert.match(edns, /status: NOERROR/);
     assert.match(edns, /EDNS: version: 0/);
@@ -589,7 +598,7 @@ describe("names", () => {
     assert.match(await dig("d1", "nosuchname.names.invalid"), /status: (NXDOMAIN|SERVFAIL)/);
   });
 
-  test("names that come late and names that go", async () => {
+  test("DNS records are added and removed", async () => {
     await ok("rename", "d2", "d3");
     assert.equal((await dig("d1", "+short", "d3")).trim(), "10.206.0.3");
     assert.equal((await dig("d1", "+short", "d2")).trim(), "");
@@ -612,7 +621,7 @@ describe("the API on TCP", () => {
     if (dir) rmSync(dir, { recursive: true });
   });
 
-  test("TLS on both sides: the stock CLI with all its streams, nobody else", async () => {
+  test("mutual TLS: the stock CLI works with all its streams, and other clients are rejected", async () => {
     dir = mkdtempSync(join(tmpdir(), "skein-api-tls-"));
     mkdirSync(join(dir, "foreign"));
     const ours = await writeCertificates(dir, ["server", "client"], [own]);
@@ -620,7 +629,7 @@ describe("the API on TCP", () => {
     const { host, state } = hostOf(lab.lab, "host");
     assert.ok(state.daemon && (await terminate(state.daemon, "SIGTERM", 15_000)));
     const refused = await lab.in("host", ...daemonCommand(host), "--host", `tcp://${own}:2375`);
-    assert.equal(refused.code, 78, "by which systemd knows not to try again");
+    assert.equal(refused.code, 78, "the exit code that stops systemd from restarting the daemon");
     assert.match(refused.stderr, /root on this host; TCP requires --tlsverify/);
 
     const file = join(dir, "skeind.json");
@@ -642,14 +651,14 @@ describe("the API on TCP", () => {
     const streams = await sh(`echo words | ${ours1} run -i --rm alpine sh -c 'cat; echo bad >&2; exit 3'`);
     assert.deepEqual([streams.code, streams.stdout, streams.stderr], [3, "words\n", "bad\n"]);
     await sh(`${ours1} run -d --name far alpine sleep 1000`);
-    // wc answers only after the end of its input: a half-closed stream inside TLS.
+    // wc prints only after EOF, which tests a half-close inside TLS.
     assert.equal((await sh(`echo 12345 | ${ours1} exec -i far wc -c`)).stdout.trim(), "6");
     assert.equal((await sh(`${ours1} exec far head -c 3000000 /dev/zero | wc -c`)).stdout.trim(), "3000000");
     const tar = await sh(`${ours1} cp far:/etc/passwd - | tar -xO`);
     assert.match(tar.stdout, /^root:/);
 
-    const stranger = await sh(`${cli(foreign.client)} ps`);
-    assert.equal(stranger.code, 1);
+    const untrusted = await sh(`${cli(foreign.client)} ps`);
+    assert.equal(untrusted.code, 1);
     const plain = await sh(`${cli(undefined)} ps`);
     assert.match(plain.stderr, /Client sent an HTTP request to an HTTPS server/);
     assert.equal(
@@ -663,7 +672,7 @@ describe("the API on TCP", () => {
   });
 });
 
-describe("containerd of somebody else", () => {
+describe("an external containerd", () => {
   test("is used, not stopped, and the containers on it are adopted", async () => {
     const { host, state } = hostOf(lab.lab, "outside");
     assert.ok(state.daemon && (await terminate(state.daemon, "SIGTERM", 15_000)));
@@ -702,7 +711,7 @@ describe("containerd of somebody else", () => {
       assert.equal((await docker("run", "--rm", "alpine", "echo", "hi")).stdout, "hi\n");
       assert.equal((await docker("run", "-d", "--name", "stays", "alpine", "sleep", "1000")).code, 0);
       assert.ok(await terminate(first, "SIGTERM", 15_000));
-      assert.ok(existsSync(socket), "it was not ours to stop");
+      assert.ok(existsSync(socket), "the external containerd was not stopped");
       const second = await up();
       assert.equal((await docker("inspect", "-f", "{{.State.Running}}", "stays")).stdout, "true\n");
       assert.equal((await docker("exec", "stays", "echo", "there")).stdout, "there\n");

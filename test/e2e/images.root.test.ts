@@ -1,4 +1,4 @@
-/** Images between a host and a registry, and what containers make of them. */
+/** Image operations on a host and with a registry, and containers created from the images. */
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { createHash } from "node:crypto";
@@ -36,7 +36,7 @@ after(async () => {
   await host?.[Symbol.asyncDispose]();
 });
 
-test("diff tells added, changed and deleted paths, and nothing of the engine's own files", async () => {
+test("diff reports added, changed and deleted paths, and none of the engine's own files", async () => {
   await host.docker("run", "--name", "d0", "alpine", "true");
   assert.equal(await host.docker("diff", "d0"), "");
   await host.docker(
@@ -115,7 +115,7 @@ test("commit: files, configuration, changes, history and sizes", async () => {
     Number,
   );
   assert.equal((first ?? 0) - (base ?? 0), Number(size), "an image is as large as its layers");
-  // A running one, without a name; its processes go on afterwards.
+  // Commit a running container without an image name. Its processes keep running afterwards.
   await host.docker("run", "-d", "--name", "c2", "alpine", "sleep", "1000");
   const nameless = await host.docker("commit", "c2");
   assert.equal(await host.inspect("c2", "{{.State.Status}}"), "running");
@@ -126,7 +126,7 @@ test("commit: files, configuration, changes, history and sizes", async () => {
   assert.match((await host.attempt("commit", "nosuch", "x")).stderr, /No such container: nosuch/);
 });
 
-test("commit keeps and deletes names that are no text", async () => {
+test("commit preserves and deletes file names that are not valid UTF-8", async () => {
   const names = String.raw`dir=$(printf '/caf\351'); file=$(printf '/\377');`;
   const step = async (from: string, to: string, script: string) => {
     await host.docker("run", "--name", "odd", from, "sh", "-ec", `${names} ${script}`);
@@ -136,12 +136,12 @@ test("commit keeps and deletes names that are no text", async () => {
   await step("alpine", "odd:1", "mkdir $dir /anew; touch $dir/a $dir/b $file /anew$file");
   await step("odd:1", "odd:2", "rm $dir/a $file");
   await step("odd:2", "odd:3", "rm -r /anew; mkdir /anew");
-  const look = `${names} ls $dir; ls /anew; test -e $file || echo gone`;
-  assert.equal(await host.docker("run", "--rm", "odd:3", "sh", "-c", look), "b\ngone");
+  const inspectFiles = `${names} ls $dir; ls /anew; test -e $file || echo gone`;
+  assert.equal(await host.docker("run", "--rm", "odd:3", "sh", "-c", inspectFiles), "b\ngone");
   await host.docker("rmi", "odd:3", "odd:2", "odd:1");
 });
 
-test("an image with several names is listed by those that were asked for", async () => {
+test("an image with several names is listed under the requested ones", async () => {
   for (const name of ["names/one:1", "names/one:2", "names/two"]) await host.docker("tag", "alpine", name);
   const listed = (wanted: string) => host.docker("images", "--format", "{{.Repository}}:{{.Tag}}", wanted);
   assert.equal(await listed("names/two"), "names/two:latest");
@@ -149,7 +149,7 @@ test("an image with several names is listed by those that were asked for", async
   await host.docker("rmi", "names/one:1", "names/one:2", "names/two");
 });
 
-test("prune frees what no other image has", async () => {
+test("prune frees only data that no other image uses", async () => {
   await host.docker("run", "--name", "p1", "alpine", "dd", "if=/dev/zero", "of=/big", "bs=1000000", "count=3");
   const id = await host.docker("commit", "p1");
   await host.docker("rm", "p1");
@@ -158,7 +158,7 @@ test("prune frees what no other image has", async () => {
   assert.match(text, /Total reclaimed space: 3(\.\d+)?MB/);
 });
 
-test("push and pull: a round trip, layers told one by one, nothing sent twice", async () => {
+test("push and pull: a round trip, with progress per layer and nothing sent twice", async () => {
   const name = `${open.address}/team/app:1`;
   await host.docker(
     "run",
@@ -206,7 +206,7 @@ test("push and pull: a round trip, layers told one by one, nothing sent twice", 
   const pulls = open.pulls();
   assert.match(await host.docker("pull", name), /Image is up to date/);
   assert.ok(pulls > 0);
-  assert.equal(open.pulls(), pulls, "what is up to date counts against no limit of pulls");
+  assert.equal(open.pulls(), pulls, "an up-to-date image does not count against the pull rate limit");
   assert.match(await host.docker("pull", `${open.address}/team/app@${digest}`), /Digest: /);
   await host.docker("tag", name, `${open.address}/team/app:3`);
   const all = await host.docker("push", "-a", `${open.address}/team/app`);
@@ -224,7 +224,7 @@ test("push and pull: a round trip, layers told one by one, nothing sent twice", 
   );
 });
 
-test("pull -a: each tag; what is here is not told as pulled; a repository that is none", async () => {
+test("pull -a: every tag; existing data is not reported as pulled; a nonexistent repository", async () => {
   const repository = `${open.address}/team/many`;
   for (const tag of ["1", "2"]) {
     await host.docker("run", "--name", "many", "alpine", "sh", "-c", `echo ${tag} > /tag`);
@@ -247,7 +247,7 @@ test("pull -a: each tag; what is here is not told as pulled; a repository that i
   assert.match(none.stderr, /repository \S+\/team\/none not found: name unknown/);
 });
 
-/** As SDKs ask, which leave an image's tag in its name. */
+/** Sends a request as SDKs do, with the tag left in the image name. */
 async function post(path: string): Promise<void> {
   const curl = ["curl", "-s", "-X", "POST", "-H", "X-Registry-Auth: e30=", "--unix-socket", host.host("host").socket];
   assert.doesNotMatch((await run([...curl, `http://d/v1.41/${path}`])).stdout, /"message"/, path);
@@ -262,7 +262,7 @@ test("a tag in the name is the only one that is pushed", async () => {
   assert.deepEqual(JSON.parse(stdout).tags, ["1"]);
 });
 
-test("a tag in the name gives way to the one beside it", async () => {
+test("the tag parameter overrides a tag in the name", async () => {
   const repository = `${open.address}/twice`;
   await post(`images/alpine/tag?repo=${repository}:0&tag=1`);
   await post(`images/${repository}:0/push?tag=1`);
@@ -274,7 +274,7 @@ test("a tag in the name gives way to the one beside it", async () => {
   await host.docker("rmi", `${repository}:2`, `${repository}:1`);
 });
 
-test("layers packed with zstd go to a registry and come back", {
+test("zstd-compressed layers are pushed and pulled", {
   skip: control ? "unknown to 20.10" : false,
 }, async () => {
   const name = `${open.address}/team/zstd`;
@@ -292,7 +292,7 @@ test("layers packed with zstd go to a registry and come back", {
 });
 
 test(
-  "an image for several platforms is pushed and saved whole, or for the one that is asked for",
+  "a multi-platform image is pushed and saved whole, or for the requested platform",
   cliRelease < 28 ? { skip: "this command line has no `save --platform`" } : skipControl,
   async () => {
     const name = `${open.address}/team/several:1`;
@@ -333,7 +333,7 @@ test(
       assert.match(stderr, /does not match the specified platform: wanted linux\/s390x/);
     }
 
-    // The same image comes once more, alone: a new tag stands for what its source stands for.
+    // The same image arrives again with a single platform. A new tag must refer to whatever its source refers to.
     await host.docker("tag", name, "whole:1");
     await host.docker("save", "--platform", "linux/amd64", "-o", saved, name);
     await host.docker("load", "-i", saved);
@@ -374,7 +374,7 @@ async function severalPlatforms(name: string, architectures: readonly string[]):
   return `${layout}.tar`;
 }
 
-test("an image's manifest, platform, sizes and containers, for who asks", skipControl, async () => {
+test("an image's manifest, platform, sizes and containers are returned on request", skipControl, async () => {
   const id = await host.docker("create", "alpine");
   const ask = async (path: string) => {
     const socket = host.host("host").socket;
@@ -389,20 +389,20 @@ test("an image's manifest, platform, sizes and containers, for who asks", skipCo
   const listed = async (version: string) =>
     (await ask(`v${version}/images/json?manifests=1`)).find(({ Id }: { Id: string }) => Id === image.Id).Manifests;
   assert.deepEqual(await listed("1.47"), [manifest]);
-  assert.equal(await listed("1.46"), undefined, "what this version does not know");
+  assert.equal(await listed("1.46"), undefined, "this API version lacks the field");
   await host.clear();
 });
 
-test("what cannot be pushed or pulled is told so", async () => {
+test("failed pushes and pulls report the cause", async () => {
   const missing = await host.attempt("push", `${open.address}/none:1`);
   assert.equal(missing.code, 1);
   assert.match(missing.stderr, new RegExp(`does not exist locally with the tag: ${open.address}/none`));
   assert.match((await host.attempt("pull", `${open.address}/none:1`)).stderr, /not found/);
-  const nobody = await host.attempt("pull", "localhost:5999/x");
-  assert.match(nobody.stderr, /connection refused|ECONNREFUSED/);
+  const unreachable = await host.attempt("pull", "localhost:5999/x");
+  assert.match(unreachable.stderr, /connection refused|ECONNREFUSED/);
 });
 
-test("login: wrong and right passwords; pull and push want them; logout", async () => {
+test("login: wrong and right passwords; pull and push require credentials; logout", async () => {
   const name = `${locked.address}/private`;
   await host.docker("tag", "alpine", name);
   assert.match((await host.attempt("push", name)).stderr, /no basic auth credentials/);
@@ -423,7 +423,7 @@ test("login: wrong and right passwords; pull and push want them; logout", async 
   assert.match(denied.stderr, /no basic auth credentials|unauthorized|denied/);
 });
 
-test("a registry that lies about a layer is not believed, and leaves nothing", async () => {
+test("a corrupt layer from a registry is rejected and leaves nothing behind", async () => {
   const name = `${open.address}/liar`;
   await host.docker("run", "--name", "li", "alpine", "sh", "-c", "echo honest > /file");
   await host.docker("commit", "li", name);
@@ -454,7 +454,7 @@ test("a registry that lies about a layer is not believed, and leaves nothing", a
   assert.equal(await host.docker("run", "--rm", name, "cat", "/file"), "honest");
 });
 
-test("cp: links are kept, followed with -L, and lead nowhere outside", async () => {
+test("cp: symlinks are preserved, are followed with -L, and cannot escape the container", async () => {
   await host.docker("run", "-d", "--name", "cp", "alpine", "sleep", "1000");
   const dir = join(host.scratch, "tree");
   mkdirSync(join(dir, "sub"), { recursive: true });
@@ -470,7 +470,7 @@ test("cp: links are kept, followed with -L, and lead nowhere outside", async () 
     "readlink /tree/good; readlink /tree/absolute; cat /tree/good",
   );
   assert.deepEqual(seen.split("\n"), ["sub/file", "/etc/hostname", "content"]);
-  // A directory's contents into one that is there.
+  // Copy a directory's contents into an existing directory.
   await host.docker("exec", "cp", "mkdir", "/into");
   await host.docker("cp", `${dir}/.`, "cp:/into");
   assert.equal(await host.docker("exec", "cp", "cat", "/into/sub/file"), "content");
@@ -479,7 +479,7 @@ test("cp: links are kept, followed with -L, and lead nowhere outside", async () 
   await host.docker("cp", "-L", "cp:/tree/good", join(host.scratch, "followed"));
   assert.equal(lstatSync(join(host.scratch, "followed")).isFile(), true);
   assert.equal(readFileSync(join(host.scratch, "followed"), "utf8"), "content");
-  // A link in the container that points at a host path means the container's.
+  // An absolute symlink in the container resolves to the container's path, not the host's.
   await host.docker("exec", "cp", "ln", "-s", "/etc", "/etclink");
   await host.docker("cp", join(dir, "sub/file"), "cp:/etclink/planted");
   assert.equal(await host.docker("exec", "cp", "cat", "/etc/planted"), "content");
@@ -492,62 +492,58 @@ test("cp: links are kept, followed with -L, and lead nowhere outside", async () 
   await host.clear();
 });
 
-test(
-  "an image that is removed while it is saved or pushed gets there whole, and stays removed",
-  skipControl,
-  async () => {
-    const name = `${open.address}/leaving`;
-    const make = async () => {
-      await host.docker("tag", "alpine", name);
-      for (const layer of ["one", "two"]) {
-        await host.docker("run", "--name", layer, name, "sh", "-c", `head -c 8000000 /dev/urandom > /${layer}`);
-        await host.docker("commit", layer, name);
-      }
-      await host.clear();
-    };
-    const remove = async () => {
-      await host.docker("rmi", name);
-      await host.docker("image", "prune", "-f");
-    };
-    const begin = (...args: string[]) => {
-      const [cli = "", ...words] = host.command(args);
-      const { stdout } = spawn(cli, words, { stdio: ["ignore", "pipe", "inherit"] });
-      return stdout;
-    };
-    await make();
-    const saving = begin("save", name);
-    await once(saving, "readable");
-    await remove();
-    const loaded = await run(host.command(["load"]), { input: saving });
-    assert.match(loaded.stdout, /^Loaded image: .*leaving:latest$/m, `${loaded.stdout}${loaded.stderr}`);
-    assert.equal(await host.docker("run", "--rm", name, "sh", "-c", "cat /one /two | wc -c"), "16000000");
-    await remove();
-    await make();
-    const id = await host.inspect(name, "{{.Id}}");
-    const registry = (signal: string) =>
-      host.in("host", "pkill", signal, "-f", `^docker-registry serve ${host.scratch}/`);
-    await registry("-STOP");
-    let said = "";
-    const pushing = begin("push", name).on("data", (part) => {
-      said += part;
-    });
-    const pushed = once(pushing, "end");
-    try {
-      const unread = async () => (await host.in("host", "ss", "-Htn", "state", "established", "sport", ":5000")).stdout;
-      await eventually("the registry is asked", async () => /^[1-9]/m.test(await unread()));
-      await remove();
-    } finally {
-      await registry("-CONT");
+test("an image that is removed during a save or push arrives intact, and stays removed", skipControl, async () => {
+  const name = `${open.address}/leaving`;
+  const make = async () => {
+    await host.docker("tag", "alpine", name);
+    for (const layer of ["one", "two"]) {
+      await host.docker("run", "--name", layer, name, "sh", "-c", `head -c 8000000 /dev/urandom > /${layer}`);
+      await host.docker("commit", layer, name);
     }
-    await pushed;
-    assert.match(said, /latest: digest: sha256:/);
-    assert.match((await host.attempt("image", "inspect", id)).stderr, /No such image/);
-    assert.equal(await host.docker("run", "--rm", name, "sh", "-c", "cat /one /two | wc -c"), "16000000");
+    await host.clear();
+  };
+  const remove = async () => {
+    await host.docker("rmi", name);
+    await host.docker("image", "prune", "-f");
+  };
+  const begin = (...args: string[]) => {
+    const [cli = "", ...words] = host.command(args);
+    const { stdout } = spawn(cli, words, { stdio: ["ignore", "pipe", "inherit"] });
+    return stdout;
+  };
+  await make();
+  const saving = begin("save", name);
+  await once(saving, "readable");
+  await remove();
+  const loaded = await run(host.command(["load"]), { input: saving });
+  assert.match(loaded.stdout, /^Loaded image: .*leaving:latest$/m, `${loaded.stdout}${loaded.stderr}`);
+  assert.equal(await host.docker("run", "--rm", name, "sh", "-c", "cat /one /two | wc -c"), "16000000");
+  await remove();
+  await make();
+  const id = await host.inspect(name, "{{.Id}}");
+  const registry = (signal: string) =>
+    host.in("host", "pkill", signal, "-f", `^docker-registry serve ${host.scratch}/`);
+  await registry("-STOP");
+  let said = "";
+  const pushing = begin("push", name).on("data", (part) => {
+    said += part;
+  });
+  const pushed = once(pushing, "end");
+  try {
+    const unread = async () => (await host.in("host", "ss", "-Htn", "state", "established", "sport", ":5000")).stdout;
+    await eventually("the registry has a pending request", async () => /^[1-9]/m.test(await unread()));
     await remove();
-  },
-);
+  } finally {
+    await registry("-CONT");
+  }
+  await pushed;
+  assert.match(said, /latest: digest: sha256:/);
+  assert.match((await host.attempt("image", "inspect", id)).stderr, /No such image/);
+  assert.equal(await host.docker("run", "--rm", name, "sh", "-c", "cat /one /two | wc -c"), "16000000");
+  await remove();
+});
 
-test("rmi -f of an id leaves the image of a running container its names", async (t) => {
+test("rmi -f by id keeps the tags of a running container's image", async (t) => {
   await host.docker("run", "--name", "maker", "alpine", "touch", "/needed");
   const id = await host.docker("commit", "maker", "needed:1");
   await host.docker("run", "-d", "--name", "user", "needed:1", "sleep", "1000");
@@ -558,7 +554,7 @@ test("rmi -f of an id leaves the image of a running container its names", async 
   assert.match(await host.docker("rmi", "-f", id), /Untagged: needed:1/);
 });
 
-test("images of one second are in their order, and events name them by their ids", async (t) => {
+test("images created in the same second are ordered correctly, and events name them by id", async (t) => {
   await host.docker("create", "--name", "quick", "alpine", "true");
   t.after(() => host.attempt("rm", "quick"));
   const ids: string[] = [];
@@ -566,10 +562,10 @@ test("images of one second are in their order, and events name them by their ids
   const between = await host.docker("images", "--format", "{{.Tag}}", "-f", "since=quick:a", "-f", "before=quick:d");
   assert.deepEqual(between.split("\n").sort(), ["b", "c"]);
   await host.docker("rmi", "quick:d");
-  // Without --since: all that is remembered.
+  // Without --since, all stored events are returned.
   const now = (Date.now() / 1000).toFixed(3);
-  const told = await host.docker("events", "--until", now, "-f", "event=untag", "--format", "{{.Actor.ID}}");
-  assert.equal(told.split("\n").at(-1), ids[3]);
+  const untagged = await host.docker("events", "--until", now, "-f", "event=untag", "--format", "{{.Actor.ID}}");
+  assert.equal(untagged.split("\n").at(-1), ids[3]);
 });
 
 test("import fetches a URL", async (t) => {
@@ -580,7 +576,7 @@ test("import fetches a URL", async (t) => {
   const serve = ["busybox", "httpd", "-f", "-p", "127.0.0.1:8149", "-h", "/srv"];
   await host.docker("run", "-d", "--name", "server", "--network", "host", "-v", `${dir}:/srv`, "alpine", ...serve);
   t.after(() => host.attempt("rm", "-f", "exported", "server"));
-  await eventually("the server answers", async () =>
+  await eventually("the server responds", async () =>
     /404/.test((await host.attempt("import", "http://127.0.0.1:8149/none.tar")).stderr),
   );
   await host.docker("import", "-c", "ENV FROM=url", "http://127.0.0.1:8149/root.tar", "fetched");

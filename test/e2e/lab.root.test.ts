@@ -1,4 +1,4 @@
-/** The lab as a newcomer meets it: idempotent, honest about what is in its way, and gone without a trace. */
+/** The lab commands are idempotent, report conflicts clearly, and leave nothing behind. */
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { existsSync, mkdirSync, readFileSync } from "node:fs";
@@ -32,7 +32,7 @@ async function leftovers(): Promise<string[]> {
 before(() => skein("lab", "down", "--name", name));
 after(() => skein("lab", "down", "--name", name));
 
-test("without root it says so", async () => {
+test("running without root is reported", async () => {
   for (const command of [
     ["bin/setup", "start"],
     ["bin/skein", "lab", "up"],
@@ -44,7 +44,7 @@ test("without root it says so", async () => {
       "--regid",
       "65534",
       "--clear-groups",
-      // The checkout may lie in root's home.
+      // The checkout may be in root's home directory.
       ...["--inh-caps", "+dac_read_search", "--ambient-caps", "+dac_read_search"],
       ...command,
     ]);
@@ -53,7 +53,7 @@ test("without root it says so", async () => {
   }
 });
 
-test("a subnet in use is refused by name, and nothing is half-made", async () => {
+test("a subnet in use is rejected by name, and no partial lab remains", async () => {
   await skein("lab", "down", "--name", name);
   {
     using _link = outside("link", "sklabtx");
@@ -82,7 +82,7 @@ for (const [what, args, message] of [
   });
 }
 
-/** What shows that a lab of two hosts has got so far. */
+/** Signs that a two-host lab has reached each step of its setup. */
 const [firstHost, lastHost] = labSpec({ name, subnet, hosts: ["manager", "worker-1"] }).hosts;
 const steps: [string, () => boolean][] = [
   ["its state is written", () => existsSync(`${spec.runDir}/lab.json`)],
@@ -92,14 +92,14 @@ const steps: [string, () => boolean][] = [
 ];
 const readIfAny = (path: string) => (existsSync(path) ? readFileSync(path, "utf8") : "");
 
-test("killed at any step, going up or down, it leaves nothing that the next `down` does not find", async (t) => {
+test("a lab killed at any step of up or down is fully removed by the next `down`", async (t) => {
   const args = ["lab", "up", "--name", name, "--subnet", subnet, "--hosts", "2"];
   for (const [what, reached] of steps) {
     const child = spawn("bin/skein", args, { stdio: "ignore" });
     await eventually(what, async () => reached());
     child.kill("SIGKILL");
     const began = Date.now();
-    // The first is killed, too.
+    // Kill the first `down` as well.
     const going = spawn("bin/skein", ["lab", "down", "--name", name], { stdio: "ignore" });
     await delay(400);
     going.kill("SIGKILL");
@@ -119,7 +119,7 @@ test("killed at any step, going up or down, it leaves nothing that the next `dow
 
 test("a set-up killed in the middle is recovered by the next one", async () => {
   const child = spawn("bin/skein", ["lab", "up", "--name", name, "--subnet", subnet], { stdio: "ignore" });
-  await eventually("a half-made lab", async () => existsSync(spec.hosts[0]?.netnsPath ?? ""));
+  await eventually("a partially created lab", async () => existsSync(spec.hosts[0]?.netnsPath ?? ""));
   child.kill("SIGKILL");
   const second = await up();
   assert.equal(second.code, 0, second.stderr);
@@ -134,7 +134,7 @@ test("a set-up killed in the middle is recovered by the next one", async () => {
   );
 });
 
-test("up again changes nothing; another shape of the same lab is refused", async () => {
+test("a second up changes nothing; a different configuration of the same lab is rejected", async () => {
   const state = () => JSON.parse(readFileSync(`${spec.runDir}/lab.json`, "utf8"));
   const before = state();
   assert.equal((await up()).code, 0);
@@ -170,7 +170,7 @@ test("env points docker at a host", async () => {
   assert.equal(stdout.trim(), `export DOCKER_HOST=unix://${spec.runDir}/worker-2/docker.sock`);
 });
 
-test("the cable", async () => {
+test("link control", async () => {
   const ping = () => run(["ping", "-c", "1", "-W", "1", "10.79.0.12"]);
   assert.equal((await ping()).code, 0);
   await skein("lab", "unplug", "--name", name, "worker-1");
@@ -180,13 +180,13 @@ test("the cable", async () => {
   await eventually("ping", async () => (await ping()).code === 0);
 });
 
-test("what the kernel cannot do to a cable is refused by name", async () => {
+test("link settings that the kernel lacks are rejected by name", async () => {
   const { code, stderr } = await skein("lab", "slow", "--name", name, "worker-1", "--delay", "10");
   if (code !== 0) assert.match(stderr, /netem/);
   assert.equal((await skein("lab", "slow", "--name", name, "worker-1")).code, 0);
 });
 
-test("a frozen skeind is told as such", async () => {
+test("a frozen skeind is reported as frozen", async () => {
   const state = async () => /worker-2 +\S+ +skeind +(\S+)/.exec((await skein("lab", "ls", "--name", name)).stdout)?.[1];
   await skein("lab", "pause", "--name", name, "worker-2");
   assert.equal(await state(), "paused");
@@ -244,17 +244,17 @@ test("wget -T works in the lab's images, in every spelling", async () => {
       words.join(" "),
     );
   }
-  // Nobody answers there: the listener takes the connection and says nothing.
+  // The listener accepts the connection and never responds.
   const silent = "sleep 5 | nc -l -p 80 >/dev/null & sleep 0.3; wget -T 1 -O- http://127.0.0.1/ 2>&1";
   assert.match((await run([...docker, "sh", "-c", silent])).stdout, /download timed out/);
 });
 
-test("unknown hosts and labs are told with what there is", async () => {
+test("errors for unknown hosts and labs list the existing ones", async () => {
   assert.match((await skein("lab", "unplug", "--name", name, "nix")).stderr, /its hosts: manager, worker-1, worker-2/);
   assert.match((await skein("lab", "ls", "--name", "nolab")).stderr, /there is no lab "nolab"/);
 });
 
-test("a lab goes with the process that it belongs to, and no sooner", async () => {
+test("a lab is removed when its owner process exits, and no sooner", async () => {
   const made = (name: string, owner: ProcessRef) => {
     const state = { name, subnet: "", hosts: [], engines: {}, mirror: "", complete: false, running: {}, owner };
     mkdirSync(`/run/skein/${name}`, { recursive: true });
@@ -262,7 +262,7 @@ test("a lab goes with the process that it belongs to, and no sooner", async () =
   };
   const own = processRef(process.pid);
   assert.ok(own);
-  assert.deepEqual(loadState(name)?.owner, own, "what tests bring up is theirs");
+  assert.deepEqual(loadState(name)?.owner, own, "a test owns the labs that it starts");
   made("labo1", own);
   made("labo2", { ...own, startTime: "1" });
   await removeOrphans();
@@ -273,7 +273,7 @@ test("a lab goes with the process that it belongs to, and no sooner", async () =
   await skein("lab", "down", "--name", "labo1");
 });
 
-test("down takes everything along, a paused container too; twice is no error", async () => {
+test("down removes everything, including a paused container, and is idempotent", async () => {
   const docker = ["docker", "-H", `unix://${spec.runDir}/worker-1/docker.sock`];
   assert.equal((await run([...docker, "run", "-d", "--name", "frozen", "skein/hello"])).code, 0);
   assert.equal((await run([...docker, "pause", "frozen"])).code, 0);

@@ -1,6 +1,6 @@
 /**
- * Logs on their way from `docker run --log-driver` to who collects them: Debian's rsyslog and journald, and readers of Fluentd's and Graylog's
- * protocols. Each is killed in the middle and comes back; `docker logs` has it all in any case.
+ * Log delivery from `docker run --log-driver` to Debian's rsyslog and journald, and to receivers of the Fluentd and
+ * GELF protocols. Each receiver is killed midway and restarted. `docker logs` always has every line.
  */
 import assert from "node:assert/strict";
 import { existsSync, readFileSync, writeFileSync } from "node:fs";
@@ -15,10 +15,10 @@ import { eventually } from "../support/lab.ts";
 
 const limit = { timeout: 180_000, ...skipControl };
 const LINES = 400;
-/** About six seconds of output, so that a receiver can go and come in between. */
-const talk = `i=0; while [ $i -lt ${LINES} ]; do i=$((i+1)); echo "line $i"; [ $((i%20)) = 0 ] && sleep 0.3; done; sleep 600`;
+/** Prints for about six seconds, long enough to kill and restart a receiver. */
+const printLines = `i=0; while [ $i -lt ${LINES} ]; do i=$((i+1)); echo "line $i"; [ $((i%20)) = 0 ] && sleep 0.3; done; sleep 600`;
 const all = Array.from({ length: LINES }, (_, index) => `line ${index + 1}`);
-/** The lab's switch: this machine, as its hosts reach it. */
+/** This machine's address on the lab's bridge. */
 const here = "10.188.0.1";
 let host: EngineHost;
 
@@ -27,7 +27,7 @@ before(async () => {
 });
 after(() => host?.[Symbol.asyncDispose]());
 
-/** A receiver on the host. What is killed is the command that entered the host, and the receiver with it. */
+/** Starts a receiver on the host. Killing the command that entered the host also kills the receiver. */
 function started(command: readonly string[]): ProcessRef {
   const words = inside(host.state, ["setpriv", "--pdeathsig", "KILL", ...command]);
   return startDetached(words, join(host.scratch, "receiver.log"));
@@ -35,10 +35,10 @@ function started(command: readonly string[]): ProcessRef {
 
 async function start(name: string, driver: string, ...options: string[]): Promise<void> {
   const words = options.flatMap((option) => ["--log-opt", option]);
-  await host.docker("run", "-d", "--name", name, "--log-driver", driver, ...words, "alpine", "sh", "-c", talk);
+  await host.docker("run", "-d", "--name", name, "--log-driver", driver, ...words, "alpine", "sh", "-c", printLines);
 }
 
-/** Kills the receiver when it has some of the lines, and has it back when others were said. */
+/** Kills the receiver after it has some lines, and restarts it after the container has printed more. */
 async function interrupt(
   name: string,
   had: () => number | Promise<number>,
@@ -48,12 +48,12 @@ async function interrupt(
   await eventually("the receiver has the first lines", async () => (await had()) > 20);
   const before = await had();
   kill();
-  const said = async () => (await host.docker("logs", name)).split("\n").length;
-  await eventually("lines are said that nobody receives", async () => (await said()) > before + 60);
+  const printed = async () => (await host.docker("logs", name)).split("\n").length;
+  await eventually("lines are printed while the receiver is down", async () => (await printed()) > before + 60);
   again();
 }
 
-/** Lines may come twice after a broken connection, and none is missing. */
+/** Asserts that no line is missing. Duplicates are allowed after a broken connection. */
 async function received(name: string, lines: () => readonly string[] | Promise<readonly string[]>): Promise<void> {
   await eventually(`all lines of ${name}`, async () => new Set(await lines()).size >= LINES, 90_000);
   assert.deepEqual([...new Set(await lines())].toSorted(), all.toSorted());
@@ -91,8 +91,8 @@ template(name="plain" type="string" string="%syslogfacility-text% %syslogseverit
   );
 });
 
-test("journald: the journal has every line with its container, though journald was away", limit, async () => {
-  // Debian's own, with its sockets and files where only this host sees them.
+test("journald: the journal has every line with its container, although journald was down", limit, async () => {
+  // Debian's journald, with its sockets and files on mounts that are private to this host.
   for (const dir of ["/run/systemd", "/run/log"]) {
     const { code, stderr } = await host.in("host", "sh", "-c", `mkdir -p ${dir} && mount -t tmpfs journal ${dir}`);
     assert.equal(code, 0, stderr);
@@ -121,7 +121,7 @@ test("journald: the journal has every line with its container, though journald w
   signal(server, "SIGKILL");
 });
 
-/** Something that listens, can be killed with all its connections, and listens again. */
+/** A server that can be killed with all its connections and then listen again. */
 class Receiver implements Disposable {
   readonly #port: number;
   readonly #read: (socket: net.Socket) => void;
@@ -153,7 +153,7 @@ class Receiver implements Disposable {
   }
 }
 
-test("fluentd: what is not confirmed comes again, and nothing else", limit, async () => {
+test("fluentd: only unacknowledged messages are sent again", limit, async () => {
   const records: Record<string, string>[] = [];
   using receiver = new Receiver(24224, async (socket) => {
     try {
@@ -163,7 +163,7 @@ test("fluentd: what is not confirmed comes again, and nothing else", limit, asyn
         socket.write(encode({ ack: options.chunk }));
       }
     } catch {
-      // Killed in the middle of a message, which was not confirmed.
+      // Killed in the middle of a message, which was not acknowledged.
     }
   });
   const options = [`fluentd-address=${here}:24224`, "fluentd-request-ack=true", "tag=app.{{.Name}}", "labels=team"];
@@ -179,7 +179,7 @@ test("fluentd: what is not confirmed comes again, and nothing else", limit, asyn
   assert.deepEqual([first?.tag, first?.container_name, first?.source], ["app.fluent", "/fluent", "stdout"]);
 });
 
-test("gelf: messages end with a null byte, and are there again after the receiver is", limit, async () => {
+test("gelf: messages end with a null byte, and delivery resumes when the receiver returns", limit, async () => {
   const messages: Record<string, string>[] = [];
   using receiver = new Receiver(12201, (socket) => {
     let rest = "";

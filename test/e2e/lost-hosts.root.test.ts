@@ -1,4 +1,4 @@
-/** What is open when a host vanishes without a word, a worker or the leader: it goes on, or ends and says why. */
+/** When a worker or the leader fails without notice, open streams either continue or close with an explanation. */
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { createInterface } from "node:readline";
@@ -8,7 +8,7 @@ import { setLink } from "../../src/lab/switch.ts";
 import { eventually, TestLab } from "../support/lab.ts";
 
 let lab: TestLab;
-const PATIENCE_MS = 60_000;
+const TIMEOUT_MS = 60_000;
 
 before(async () => {
   lab = await TestLab.up("lost", "10.74.45.0/24", { names: ["m1", "m2", "m3", "w1"] });
@@ -34,11 +34,11 @@ function follow(host: string, ...options: string[]) {
     lines.push({ task, number: Number(number) });
   });
   return {
-    /** Until more comes of these hosts; by then no line of any task is missing, and none is there twice. */
+    /** Waits for more lines from these hosts, and asserts that no line of any task is missing or duplicated. */
     async hears(...hosts: string[]) {
       const from = lines.length;
       const isHeard = (name: string) => lines.slice(from).filter(({ task }) => task.endsWith(`@${name}`)).length > 4;
-      await eventually(`${host} tells of ${hosts}`, async () => hosts.every(isHeard), PATIENCE_MS);
+      await eventually(`${host} streams logs of ${hosts}`, async () => hosts.every(isHeard), TIMEOUT_MS);
       for (const [task, own] of Map.groupBy(lines, (line) => line.task)) {
         const numbers = own.map(({ number }) => number);
         assert.deepEqual(
@@ -52,35 +52,35 @@ function follow(host: string, ...options: string[]) {
   };
 }
 
-const told = (node: string, field: string) => lab.ok("m2", "node", "inspect", "--format", `{{.${field}}}`, node);
+const nodeField = (node: string, field: string) => lab.ok("m2", "node", "inspect", "--format", `{{.${field}}}`, node);
 
-test("a worker is lost: logs end without it, the way to it closes, and who follows misses nothing", async () => {
+test("a worker is lost: logs finish without it, its tunnel closes, and a follower misses nothing", async () => {
   using all = follow("m1");
   await all.hears("w1");
   using last = follow("m2", "--tail", "0");
   await last.hears("w1");
-  const id = await told("w1", "ID");
+  const id = await nodeField("w1", "ID");
   const engine = { kind: "unix", path: lab.host("m2").socket } as const;
-  const way = await hijack(engine, { method: "POST", path: `/skein/v1/nodes/${id}/connect` });
-  way.on("error", () => {}).resume();
+  const tunnel = await hijack(engine, { method: "POST", path: `/skein/v1/nodes/${id}/connect` });
+  tunnel.on("error", () => {}).resume();
   setLink(lab.host("w1"), false);
   try {
-    // The first is asked before the managers know of the loss.
+    // The first request is sent before the managers have detected the loss.
     for (const why of ["(disconnected unexpectedly|is not available)", "is not available"]) {
       const { stdout, stderr } = await lab.try("m1", "service", "logs", "--tail", "1", "count");
       assert.match(stdout, /@m1 /);
       assert.match(stderr, new RegExp(`incomplete log stream.*node ${id} ${why}`));
     }
-    await eventually("the way is closed", async () => !way.readable);
+    await eventually("the tunnel is closed", async () => !tunnel.readable);
   } finally {
-    way.destroy();
+    tunnel.destroy();
     setLink(lab.host("w1"), true);
   }
-  await eventually("it is back", async () => (await told("w1", "Status.State")) === "ready", PATIENCE_MS);
+  await eventually("the worker is ready", async () => (await nodeField("w1", "Status.State")) === "ready", TIMEOUT_MS);
   await Promise.all([all.hears("w1"), last.hears("w1")]);
 });
 
-test("connections to a manager are asked whether their other end is still there", async () => {
+test("connections to a manager use TCP keepalive", async () => {
   await eventually("each has a timer", async () => {
     const { stdout } = await lab.in("m1", "ss", "-Htno", "state", "established", "sport = :2377");
     return stdout
@@ -90,9 +90,9 @@ test("connections to a manager are asked whether their other end is still there"
   });
 });
 
-test("the leader is lost: who follows logs goes on with the next one", async () => {
+test("the leader is lost: followed logs continue with the next leader", async () => {
   const managers = ["m1", "m2", "m3"];
-  const leads = await Promise.all(managers.map((name) => told(name, "ManagerStatus.Leader")));
+  const leads = await Promise.all(managers.map((name) => nodeField(name, "ManagerStatus.Leader")));
   const [leader = ""] = managers.splice(leads.indexOf("true"), 1);
   const [one = "", other = ""] = managers;
   using all = follow(one);
@@ -100,9 +100,9 @@ test("the leader is lost: who follows logs goes on with the next one", async () 
   await Promise.all([all.hears("w1", ...managers), last.hears("w1", ...managers)]);
   setLink(lab.host(leader), false);
   await eventually(
-    "another one leads",
+    "a new leader is elected",
     async () => (await lab.try(one, "swarm", "update", "--task-history-limit", "6")).code === 0,
-    PATIENCE_MS,
+    TIMEOUT_MS,
   );
   await Promise.all([all.hears("w1", ...managers), last.hears("w1", ...managers)]);
 });

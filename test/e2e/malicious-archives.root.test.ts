@@ -1,7 +1,7 @@
 /**
- * Archives that mean harm, given to `load`, `import` and `cp` of a running engine: each is refused in the client's terms or
- * stays within its image or container, and leaves nothing half-made: no content, snapshot, lease, mount or file.
- * With `SKEIN_CONTROL=1` the real Docker Engine answers; what it says of bad archives it says in a stream of status 200.
+ * Malicious archives for `load`, `import` and `cp` on a running engine. Each is either rejected with a client error or
+ * confined to its image or container, and leaks no content, snapshot, lease, mount or file.
+ * `SKEIN_CONTROL=1` runs the tests against Docker Engine, which reports bad archives inside a stream with status 200.
  */
 import assert from "node:assert/strict";
 import { createHash } from "node:crypto";
@@ -15,7 +15,7 @@ import { control, EngineHost, skipControl } from "../support/engine.ts";
 import { eventually } from "../support/lab.ts";
 
 let host: EngineHost;
-/** A directory of this machine that archives try to write into. */
+/** A directory of this machine that the archives try to write to. */
 let outside: string;
 
 before(async () => {
@@ -45,7 +45,7 @@ interface Image {
   readonly tags?: readonly string[];
 }
 
-/** An archive as `docker save` writes it, but for what is asked for. */
+/** Builds an archive in the format of `docker save`, with the given overrides. */
 function image({ layers = [], config = {}, manifest, extra = [], tags = ["hostile:1"] }: Image): Promise<Buffer> {
   const document = {
     ...{ architecture: "amd64", os: "linux", config: { Cmd: ["sh"] } },
@@ -61,7 +61,7 @@ function image({ layers = [], config = {}, manifest, extra = [], tags = ["hostil
   );
 }
 
-/** Sends a body to the engine's socket. `cut`: the client leaves after so many bytes. */
+/** Sends a body to the engine's socket. With `cut`, the client disconnects after that many bytes. */
 function send(method: string, path: string, body: Buffer, cut?: number): Promise<{ status: number; text: string }> {
   return new Promise((resolve, reject) => {
     const call = request(
@@ -84,8 +84,8 @@ function send(method: string, path: string, body: Buffer, cut?: number): Promise
 
 const load = (body: Buffer) => send("POST", "/images/load?quiet=1", body);
 
-/** Everything that the engine and its containerd keep: by name, in order. */
-async function kept(): Promise<string[]> {
+/** Returns the sorted names of everything that the engine and its containerd store. */
+async function storedState(): Promise<string[]> {
   const { stateDir, runDir } = host.host("host");
   const ctr = async (...words: string[]) => {
     const stdout = await host.ctr(...words);
@@ -105,17 +105,18 @@ async function kept(): Promise<string[]> {
   return [...all.flat(), ...files].sort();
 }
 
-/** Runs `job`, which makes nothing that stays, and looks for what it left. */
+/** Runs `job` and asserts that it leaks nothing. */
 async function leavesNothing(job: () => Promise<void>): Promise<void> {
   if (control) return await job();
-  const before = await kept();
+  const before = await storedState();
   await job();
-  await eventually("all is as it was", async () => JSON.stringify(await kept()) === JSON.stringify(before)).catch(
-    async (error) => {
-      assert.deepEqual(await kept(), before);
-      throw error;
-    },
-  );
+  await eventually(
+    "the stored state is unchanged",
+    async () => JSON.stringify(await storedState()) === JSON.stringify(before),
+  ).catch(async (error) => {
+    assert.deepEqual(await storedState(), before);
+    throw error;
+  });
 }
 
 test("load: layers stay within their image", async () => {
@@ -139,7 +140,7 @@ test("load: layers stay within their image", async () => {
       const { text } = await load(await image({ layers: [layer] }));
       const loaded = text.includes("Loaded image: hostile:1");
       assert.ok(loaded || /"message"/.test(text), `${name}: ${text}`);
-      if (!control) assert.doesNotMatch(text, /containerd|\/var\/lib/, "no paths of the engine's own");
+      if (!control) assert.doesNotMatch(text, /containerd|\/var\/lib/, "the error reveals none of the engine's paths");
       if (loaded) await host.docker("rmi", "-f", "hostile:1");
       assert.deepEqual(readdirSync(outside), ["kept"], name);
       assert.equal(readFileSync(join(outside, "kept"), "utf8"), "kept", name);
@@ -147,7 +148,7 @@ test("load: layers stay within their image", async () => {
   });
 });
 
-test("load: archives that do not hold what they say", async () => {
+test("load: archives with invalid or inconsistent contents", async () => {
   const layer = await tar(file("hello"));
   const cut = await image({ layers: [await tar(file("a", Buffer.alloc(300_000, 1)))] });
   const layers = [layer];
@@ -204,7 +205,7 @@ test("load: archives that do not hold what they say", async () => {
   });
 });
 
-test("import: what is no root file system makes no image", skipControl, async () => {
+test("import: an invalid root file system creates no image", skipControl, async () => {
   await leavesNothing(async () => {
     for (const [name, archive] of Object.entries({
       garbage: Buffer.alloc(3000, 7),
@@ -219,7 +220,7 @@ test("import: what is no root file system makes no image", skipControl, async ()
   assert.deepEqual(readdirSync(outside), ["kept"]);
 });
 
-test("an image whose files are not what they should be starts, or is told why not", async () => {
+test("an image with malformed files either starts or fails with a reason", async () => {
   const etc = await tar(
     [{ name: "etc/", type: "directory" }],
     ...(control ? [] : ([[{ name: "etc/passwd", type: "fifo" }]] as Entry[])),
@@ -235,7 +236,7 @@ test("an image whose files are not what they should be starts, or is told why no
   });
 });
 
-test("cp: links of a container, and of an archive, lead nowhere outside", async () => {
+test("cp: symlinks in a container or an archive cannot escape the container", async () => {
   const name = "in";
   await host.docker("run", "-d", "--name", name, "alpine", "sh", "-c", `ln -s ${outside} /out; exec sleep 1000`);
   const put = async (entries: readonly Entry[], more = "") =>
@@ -263,7 +264,7 @@ test("cp: links of a container, and of an archive, lead nowhere outside", async 
   assert.equal(await host.docker("exec", name, "cat", "/etc/planted-by-test"), "inside");
   assert.equal(existsSync("/etc/planted-by-test"), false);
   assert.match((await put([file("../x")])).text, control ? /./ : /invalid tar header: "..\/x" is outside of/);
-  // A client that sends nothing holds nobody up.
+  // A client that sends nothing does not block other requests.
   const hanging = send("PUT", `/containers/${name}/archive?path=/tmp`, Buffer.alloc(100_000), 0);
   assert.equal(await host.docker("exec", name, "echo", "goes on"), "goes on");
   await hanging;
@@ -272,11 +273,11 @@ test("cp: links of a container, and of an archive, lead nowhere outside", async 
     assert.ok(status === 400 || (control && status === 500), String(status));
   }
   const keep = await put([file("cut/x")], "&noOverwriteDirNonDir=1");
-  assert.ok(keep.status >= 400, "a file is no directory");
+  assert.ok(keep.status >= 400, "a file is not a directory");
   await host.clear();
 });
 
-test("cp -a gives the container's user what it copies", async () => {
+test("cp -a makes the container's user the owner of the copied files", async () => {
   const dir = join(host.scratch, "mine");
   mkdirSync(dir);
   writeFileSync(join(dir, "f"), "x");

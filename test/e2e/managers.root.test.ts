@@ -1,6 +1,6 @@
 /**
- * Three managers and a worker, driven by the stock CLI: managers come and go, the leader dies, the quorum is lost and
- * comes back, a swarm begins anew from one manager.
+ * Three managers and a worker, tested with the stock CLI: managers join and leave, the leader fails, quorum is lost and
+ * regained, and a new cluster is forced from one manager.
  */
 import assert from "node:assert/strict";
 import { cpSync, existsSync, readdirSync, readFileSync, rmSync, statSync } from "node:fs";
@@ -21,8 +21,8 @@ const root = new URL("../..", import.meta.url).pathname.replace(/\/$/, "");
 const names = ["m1", "m2", "m3", "w1"];
 const managers = ["m1", "m2", "m3"];
 const noLeader = /The swarm does not have a leader\. It's possible that too few managers are online\./;
-/** A host with this table hears no other manager. */
-const deaf = `table inet deaf {
+/** An nftables table that partitions a host from the other managers. */
+const partitionTable = `table inet deaf {
   chain in { type filter hook input priority -300; iifname != "lo" tcp dport 2377 drop; iifname != "lo" tcp sport 2377 drop; }
   chain out { type filter hook output priority -300; oifname != "lo" tcp dport 2377 drop; oifname != "lo" tcp sport 2377 drop; }
 }`;
@@ -50,7 +50,7 @@ async function start(host: string): Promise<void> {
   lab.lab.state.running[host] = await startDaemon(spec, state);
 }
 
-/** Name, status and manager status of each node, as a host tells them; undefined while it does not. */
+/** Returns each node's name, status and manager status as a host reports them, or undefined if the request fails. */
 async function nodes(host: string): Promise<Map<string, string> | undefined> {
   const { code, stdout } = await lab.try(
     host,
@@ -72,7 +72,7 @@ async function leaderOf(host: string): Promise<string | undefined> {
   return [...((await nodes(host)) ?? [])].find(([, text]) => text.endsWith("Leader"))?.[0];
 }
 
-/** Containers of all hosts: none of them may be started anew by what happens to managers. */
+/** Lists the containers of all hosts. No manager fault may restart any of them. */
 async function containers(): Promise<string[]> {
   const lists = await Promise.all(
     names.map((host) => lab.ok(host, "ps", "-q", "--no-trunc", "--filter", "name=still")),
@@ -80,7 +80,7 @@ async function containers(): Promise<string[]> {
   return lists.flatMap((list) => list.split("\n").filter(Boolean)).sort();
 }
 
-/** No container was started anew; when one was, the tasks' history tells why. */
+/** Asserts that no container was restarted. On failure, the task history shows why. */
 async function unchanged(before: readonly string[]): Promise<void> {
   const now = await containers();
   if (now.join() === before.join()) return;
@@ -102,8 +102,8 @@ const unlock = (host: string, key: string) =>
 const swarmDir = (host: string) => `${lab.host(host).stateDir}/swarm`;
 const member = (host: string) => `${swarmDir(host)}/etcd/data/member`;
 
-/** What these keys open in a manager's database, and in its log. */
-function openedOn(host: string, keys: readonly DataKey[]): { db: string[]; log: string[] } {
+/** Returns what these keys decrypt in a manager's database and in its log. */
+function decryptedOn(host: string, keys: readonly DataKey[]): { db: string[]; log: string[] } {
   const names = (path: string) => {
     const found = valuesIn(path);
     return keys.flatMap(({ key }) =>
@@ -114,7 +114,7 @@ function openedOn(host: string, keys: readonly DataKey[]): { db: string[]; log: 
   return { db: names(`${member(host)}/snap/db`), log: logs.flatMap((name) => names(`${member(host)}/wal/${name}`)) };
 }
 
-/** The data keys on a copy of a manager's disk, opened with an unlock key. */
+/** Returns the data keys on a copy of a manager's disk, decrypted with an unlock key. */
 function keysOnCopy(host: string, unlockKey: string): readonly DataKey[] {
   const copy = `${lab.host(host).stateDir}/copy`;
   cpSync(`${swarmDir(host)}/certificates`, `${copy}/certificates`, { recursive: true });
@@ -134,13 +134,14 @@ async function createSecret(host: string, name: string, payload: string): Promis
   assert.equal(code, 0, stderr);
 }
 
-test("managers join by their token, and every one of them answers", async () => {
-  // Docker's heartbeat: with ours a host that is frozen or cut off for seconds is rightly given up.
+test("managers join with their token, and each of them serves requests", async () => {
+  // Use Docker's heartbeat period. With Skein's, a host that is frozen or partitioned for seconds is correctly marked
+  // down.
   await lab.ok("m1", "swarm", "init", "--advertise-addr", address("m1"), "--dispatcher-heartbeat", "5s");
   const token = await lab.ok("m1", "swarm", "join-token", "-q", "manager");
   for (const host of ["m2", "m3"]) {
-    const said = await lab.ok(host, "swarm", "join", "--token", token, `${address("m1")}:2377`);
-    assert.equal(said, "This node joined a swarm as a manager.");
+    const joinOutput = await lab.ok(host, "swarm", "join", "--token", token, `${address("m1")}:2377`);
+    assert.equal(joinOutput, "This node joined a swarm as a manager.");
   }
   const workers = await lab.ok("m3", "swarm", "join-token", "-q", "worker");
   await lab.ok("w1", "swarm", "join", "--token", workers, `${address("m2")}:2377`);
@@ -157,7 +158,7 @@ test("managers join by their token, and every one of them answers", async () => 
   }
 });
 
-test("a manager that does not lead takes writes, reads its own, and gives logs", async () => {
+test("a follower accepts writes, reads its own writes, and serves logs", async () => {
   await lab.ok("m2", "network", "create", "-d", "overlay", "ov");
   assert.match(await lab.ok("m2", "network", "ls"), /ov/);
   const script = "echo alive; exec sleep 100000";
@@ -180,14 +181,14 @@ test("a manager that does not lead takes writes, reads its own, and gives logs",
     script,
   );
   await eventually("8 tasks run", async () => (await lab.ok("m2", "service", "ls")).includes("8/8"));
-  // Running is what a task is before its first line.
+  // A task is Running before it prints its first line.
   const lines = async () => (await lab.ok("m2", "service", "logs", "--raw", "still")).split("\n").sort();
-  await eventually("each has told", async () => (await lines()).join() === Array(8).fill("alive").join());
+  await eventually("every task has logged", async () => (await lines()).join() === Array(8).fill("alive").join());
   const twice = await lab.try("m2", "network", "create", "-d", "overlay", "ov");
   assert.match(twice.stderr, /already exists/);
 });
 
-test("the leader is killed, frozen, or cut off: another one leads within seconds and nothing is started anew", async () => {
+test("the leader is killed, frozen or partitioned: a new one is elected within seconds and no task restarts", async () => {
   const before = await containers();
   assert.equal(before.length, 8);
   const ways = [
@@ -209,7 +210,7 @@ test("the leader is killed, frozen, or cut off: another one leads within seconds
     await how(old);
     try {
       await eventually(
-        "another one leads",
+        "a new leader is elected",
         async () => {
           const leader = await leaderOf(witness);
           return leader !== undefined && leader !== old;
@@ -234,9 +235,9 @@ test("the leader is killed, frozen, or cut off: another one leads within seconds
   await unchanged(before);
 });
 
-test("without a quorum nothing is changed and nothing is lost; with it again everything goes on", async () => {
+test("without a quorum nothing is changed or lost; the swarm resumes when the quorum returns", async () => {
   const before = await containers();
-  // The leader is left alone: what it is asked for must not come true later, when it has been refused.
+  // Only the leader survives. A write that it rejects must not take effect later.
   const left = await leaderOf("m1");
   assert.ok(left);
   const [first, second] = managers.filter((name) => name !== left);
@@ -247,10 +248,10 @@ test("without a quorum nothing is changed and nothing is lost; with it again eve
   assert.match((await lab.try(left, "node", "ls")).stderr, noLeader);
   assert.equal((await lab.ok(left, "info", "--format", "{{.Swarm.LocalNodeState}}")).trim(), "active");
   await start(second);
-  await eventually("a leader is there", async () => (await leaderOf(left)) !== undefined, 30_000);
+  await eventually("a leader is elected", async () => (await leaderOf(left)) !== undefined, 30_000);
   await start(first);
   await eventually(
-    "all are there",
+    "all nodes are back",
     async () => {
       const seen = await nodes(first);
       return seen && managers.every((host) => /^Ready (Reachable|Leader)$/.test(seen.get(host) ?? ""));
@@ -267,7 +268,7 @@ test("locked: each manager's keys follow the swarm's, and open with the newest k
     managers.map((host) => readFileSync(`${lab.host(host).stateDir}/swarm/certificates/swarm-node.key`, "utf8"));
   const locked = (text: string) => !/PRIVATE KEY|DATA KEY/.test(text);
   const inTheClear = readCredentials(swarmDir("m1"))?.dataKeys ?? [];
-  assert.notEqual(openedOn("m1", inTheClear).db.length, 0);
+  assert.notEqual(decryptedOn("m1", inTheClear).db.length, 0);
   const first = /SWMKEY-1-\S+/.exec(await lab.ok("m2", "swarm", "update", "--autolock=true"))?.[0];
   assert.ok(first);
   await eventually("all are locked", async () => keys().every(locked));
@@ -275,14 +276,16 @@ test("locked: each manager's keys follow the swarm's, and open with the newest k
   await eventually("one data key is left", async () => keysOnCopy("m3", first).length === 1);
   const copied = keysOnCopy("m3", first);
   const second = await lab.ok("m3", "swarm", "unlock-key", "--rotate", "-q");
-  await eventually("all are locked anew", async () => keys().every((text, i) => locked(text) && text !== under[i]));
+  await eventually("all keys are re-encrypted", async () =>
+    keys().every((text, i) => locked(text) && text !== under[i]),
+  );
   const leads = await leaderOf("m1");
   const follower = managers.find((host) => host !== leads);
   assert.ok(follower);
   await kill(follower);
   assert.ok(leads);
   await createSecret(leads, "new", "made-after-the-copies");
-  // One that is away when keys change opens with the unlock key it knows, and asks the others for the data key.
+  // A manager that is down during a rotation unlocks with its old unlock key, and fetches the data key from the others.
   await lab.ok(leads, "swarm", "unlock-key", "--rotate", "-q");
   await start(follower);
   assert.match((await unlock(follower, first)).stderr, /invalid key provided/);
@@ -290,21 +293,21 @@ test("locked: each manager's keys follow the swarm's, and open with the newest k
   await eventually("it serves", async () => (await nodes(follower))?.size === names.length);
   const old = [...inTheClear, ...copied];
   for (const host of managers) {
-    await eventually(`old keys open nothing in the database of ${host}`, async () => {
-      return openedOn(host, old).db.length === 0;
+    await eventually(`old keys decrypt nothing in the database of ${host}`, async () => {
+      return decryptedOn(host, old).db.length === 0;
     });
-    assert.ok(!openedOn(host, old).log.some((text) => text.includes("made-after")));
+    assert.ok(!decryptedOn(host, old).log.some((text) => text.includes("made-after")));
   }
   await lab.ok(follower, "swarm", "update", "--autolock=false");
-  await eventually("all are in the clear", async () => !keys().some(locked));
+  await eventually("all keys are in plaintext", async () => !keys().some(locked));
   for (const host of managers) {
     const now = await eventually(`${host} has one data key`, async () => {
       const { dataKeys } = readCredentials(swarmDir(host)) ?? {};
       return dataKeys?.length === 1 && dataKeys;
     });
     assert.ok(
-      openedOn(host, now).db.some((text) => text.includes("made-after-the-copies")),
-      "the file is read rightly",
+      decryptedOn(host, now).db.some((text) => text.includes("made-after-the-copies")),
+      "the file is parsed correctly",
     );
   }
   await eventually("all are reachable", async () => {
@@ -314,13 +317,13 @@ test("locked: each manager's keys follow the swarm's, and open with the newest k
   await unchanged(before);
 });
 
-test("a manager that is behind tells nothing old of the swarm, and still what its own host has", async () => {
+test("a lagging manager serves no stale swarm state, but still serves its host's local state", async () => {
   const leader = await eventually("there is a leader", () => leaderOf("m1"));
   const behind = await others(leader);
   const label = () => lab.try(behind, "node", "inspect", "-f", "{{.Spec.Labels.age}}", "w1");
   await lab.ok(leader, "node", "update", "--label-add", "age=old", "w1");
-  await eventually("it follows", async () => (await label()).stdout === "old\n");
-  assert.equal((await lab.in(behind, "nft", deaf)).code, 0);
+  await eventually("the follower has caught up", async () => (await label()).stdout === "old\n");
+  assert.equal((await lab.in(behind, "nft", partitionTable)).code, 0);
   let asked: ReturnType<typeof label>;
   try {
     await lab.ok(leader, "node", "update", "--label-add", "age=new", "w1");
@@ -331,14 +334,17 @@ test("a manager that is behind tells nothing old of the swarm, and still what it
     await lab.in(behind, "nft", "delete table inet deaf");
   }
   const { code, stdout, stderr } = await asked;
-  // On a machine that stalls it was cut off for so long that it has given its leader up.
+  // On a stalling machine the partition may last so long that the follower has given up on its leader.
   if (code === 0) assert.equal(stdout, "new\n");
   else assert.match(stderr, noLeader);
-  await eventually("it follows again", async () => (await label()).stdout === "new\n");
-  await eventually("it counts again", async () => (await nodes(leader))?.get(behind) === "Ready Reachable");
+  await eventually("the follower has caught up again", async () => (await label()).stdout === "new\n");
+  await eventually(
+    "the follower is reachable again",
+    async () => (await nodes(leader))?.get(behind) === "Ready Reachable",
+  );
 });
 
-test("demoted, also as the leader, promoted again: its containers stay", async () => {
+test("a manager, even the leader, keeps its containers when demoted and promoted again", async () => {
   const before = await containers();
   const leader = await leaderOf("m1");
   assert.ok(leader);
@@ -350,7 +356,7 @@ test("demoted, also as the leader, promoted again: its containers stay", async (
     30_000,
   );
   assert.equal(await lab.ok(leader, "info", "--format", "{{.Swarm.ControlAvailable}}"), "false");
-  await eventually("it is no manager in the list", async () => (await nodes(witness))?.get(leader) === "Ready");
+  await eventually("it is no longer listed as a manager", async () => (await nodes(witness))?.get(leader) === "Ready");
   await eventually("it is promoted", async () => (await lab.try(witness, "node", "promote", leader)).code === 0);
   await eventually(`${leader} is a manager`, async () => (await nodes(leader))?.get(leader) === "Ready Reachable");
   await eventually("the worker is promoted", async () => (await lab.try(witness, "node", "promote", "w1")).code === 0);
@@ -359,14 +365,21 @@ test("demoted, also as the leader, promoted again: its containers stay", async (
     assert.doesNotMatch(
       readFileSync(logFile, "utf8"),
       /permission denied.*Managers\/Write/,
-      "a promotion is no trespass",
+      "a promotion is not treated as unauthorized access",
     );
   }
-  // Demoted and promoted again while it hears no manager: it never was a worker, but the others have removed its member.
-  assert.equal((await lab.in("w1", "nft", deaf)).code, 0);
-  await eventually("w1 is to be a worker", async () => (await lab.try(witness, "node", "demote", "w1")).code === 0);
+  // w1 is demoted and promoted while partitioned. It never becomes a worker, but the others have removed its etcd
+  // member.
+  assert.equal((await lab.in("w1", "nft", partitionTable)).code, 0);
+  await eventually(
+    "the demotion of w1 is accepted",
+    async () => (await lab.try(witness, "node", "demote", "w1")).code === 0,
+  );
   await eventually("its member is removed", async () => /^\w+$/.test((await nodes(witness))?.get("w1") ?? ""));
-  await eventually("w1 is to be a manager", async () => (await lab.try(witness, "node", "promote", "w1")).code === 0);
+  await eventually(
+    "the promotion of w1 is accepted",
+    async () => (await lab.try(witness, "node", "promote", "w1")).code === 0,
+  );
   assert.equal((await lab.in("w1", "nft", "delete table inet deaf")).code, 0);
   await eventually("w1 is a manager again", async () => (await nodes("w1"))?.get("w1") === "Ready Reachable");
   await eventually("w1 is demoted", async () => (await lab.try("w1", "node", "demote", "w1")).code === 0);
@@ -378,8 +391,8 @@ test("a manager leaves: the others keep their quorum, and it can be removed", as
   const without = await lab.try("m3", "swarm", "leave");
   assert.match(without.stderr, /participating as a manager/);
   await lab.ok("m3", "swarm", "leave", "--force");
-  // It may have led: who leads now, and what that one knows, takes a moment.
-  await eventually("it is no manager in the list", async () => {
+  // The manager may have been the leader. The election and the new leader's view take a moment.
+  await eventually("it is no longer listed as a manager", async () => {
     const status = (await nodes("m1"))?.get("m3");
     return status !== undefined && !/Reachable|Leader/.test(status);
   });
@@ -400,7 +413,7 @@ test("one manager is left: a new swarm is forced from its data, and the other co
   await eventually("8 tasks run", async () => (await lab.ok("m1", "service", "ls")).includes("8/8"), 60_000);
 });
 
-test("locked: a restarted manager gives nothing away until it is unlocked", async () => {
+test("locked: a restarted manager reveals nothing until it is unlocked", async () => {
   await createSecret("m1", "kept", "payload-of-the-secret");
   await lab.ok(
     "m1",
@@ -426,15 +439,15 @@ test("locked: a restarted manager gives nothing away until it is unlocked", asyn
   const keyFile = readFileSync(`${state}/certificates/swarm-node.key`, "utf8");
   assert.doesNotMatch(keyFile, /PRIVATE KEY|DATA KEY/);
   assert.doesNotMatch(readFileSync(`${state}/etcd/data/member/snap/db`, "latin1"), /PRIVATE KEY|skein\/box/);
-  await eventually("the old key opens nothing", async () => openedOn("m1", before).db.length === 0);
+  await eventually("the old key decrypts nothing", async () => decryptedOn("m1", before).db.length === 0);
   assert.equal(await terminate(daemonOf("m1"), "SIGTERM", 15_000), true);
   await start("m1");
   assert.equal(await lab.ok("m1", "info", "--format", "{{.Swarm.LocalNodeState}}"), "locked");
-  // Nothing of all that is on the disk, the containers of tasks among it, tells a secret or a key.
-  // Libraries of TLS in images hold keys of their own, for their self-tests.
-  const elsewhere = ["--devices=skip", "--exclude-dir=blobs", "--exclude=*.so.*"];
+  // No file on the disk, including those of task containers, contains a secret or a key. TLS libraries in images are
+  // excluded, because they embed keys for their self-tests.
+  const exclusions = ["--devices=skip", "--exclude-dir=blobs", "--exclude=*.so.*"];
   const grep = (pattern: string) =>
-    run(["env", "LC_ALL=C", "grep", "-rlazP", ...elsewhere, pattern, lab.host("m1").stateDir]);
+    run(["env", "LC_ALL=C", "grep", "-rlazP", ...exclusions, pattern, lab.host("m1").stateDir]);
   const pem = "-----BEGIN ([A-Z]+ )*(PRIVATE|DATA) KEY[ 0-9]*-----(\\n|\\\\n)[A-Za-z0-9+/]{40}";
   assert.equal((await grep(`payload-of-the-secret|${pem}`)).stdout, "");
   assert.match((await grep("SKEIN LOCKED KEYS")).stdout, /swarm-node\.key/);
@@ -460,12 +473,12 @@ test("locked: a restarted manager gives nothing away until it is unlocked", asyn
   const rotated = await lab.ok("m1", "swarm", "unlock-key", "--rotate", "-q");
   assert.notEqual(rotated, key);
   await lab.ok("m1", "swarm", "update", "--autolock=false");
-  await eventually("the key is in the clear", async () =>
+  await eventually("the key is in plaintext", async () =>
     readFileSync(`${state}/certificates/swarm-node.key`, "utf8").includes("PRIVATE KEY"),
   );
 });
 
-test("backup and restore: what was lost with the manager's disk is there again", async () => {
+test("backup and restore recover the data of a manager's lost disk", async () => {
   const { stateDir } = lab.host("m1");
   const file = `${stateDir}/kept.tar`;
   const skein = (...args: string[]) => run([`${root}/bin/skein`, "swarm", ...args, "--data-root", stateDir]);

@@ -1,4 +1,4 @@
-/** The metrics of a swarm of two, as a real Prometheus reads them, with our rules and for every panel of our dashboard. */
+/** A real Prometheus scrapes a two-node swarm and evaluates the shipped rules and every dashboard panel. */
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { copyFileSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
@@ -43,21 +43,21 @@ after(async () => {
 const page = async (host: string) =>
   (await lab.in("one", "curl", "-sf", `http://${lab.host(host).address}:${PORT}/metrics`)).stdout;
 
-async function figure(host: string, series: string): Promise<number> {
+async function metricValue(host: string, series: string): Promise<number> {
   const line = (await page(host)).split("\n").find((one) => one.startsWith(`${series} `));
   return Number(line?.split(" ").at(-1));
 }
 
 const expect = (host: string, series: string, right: (value: number) => boolean) =>
-  eventually(`${series} on ${host}`, async () => right(await figure(host, series)));
+  eventually(`${series} on ${host}`, async () => right(await metricValue(host, series)));
 
-test("both nodes tell of the swarm what is so", async () => {
+test("both nodes report accurate swarm metrics", async () => {
   await expect("one", 'swarm_manager_nodes{state="ready"}', (value) => value === 2);
-  // Two of the service, and the other container's place in the network, which SwarmKit counts, too.
+  // Two service tasks, plus the standalone container's network attachment, which SwarmKit also counts.
   await expect("one", 'swarm_manager_tasks_total{state="running"}', (value) => value === 3);
   await expect("one", "skein_tasks_missing", (value) => value === 0);
   await expect("one", "swarm_manager_leader", (value) => value === 1);
-  assert.ok(Number.isNaN(await figure("two", "swarm_manager_leader")), "a worker knows nothing of it");
+  assert.ok(Number.isNaN(await metricValue("two", "swarm_manager_leader")), "a worker does not export it");
   for (const host of ["one", "two"]) {
     await expect(host, "skein_node_active", (value) => value === 1);
     await expect(host, "skein_node_certificate_used_ratio", (value) => value > 0 && value < 0.01);
@@ -69,20 +69,20 @@ test("both nodes tell of the swarm what is so", async () => {
   await expect("two", 'engine_daemon_container_states_containers{state="running"}', (value) => value === 2);
 });
 
-test("promtool finds nothing wrong but what Docker's own names are", async () => {
+test("promtool objects only to Docker's own metric names", async () => {
   for (const host of ["one", "two"]) {
-    let told = "";
+    let findings = "";
     try {
       execFileSync("promtool", ["check", "metrics"], { input: await page(host), encoding: "utf8", stdio: "pipe" });
     } catch (error) {
-      told = String((error as { stderr?: unknown }).stderr);
+      findings = String((error as { stderr?: unknown }).stderr);
     }
-    const ours = told.split("\n").filter((line) => line !== "" && !/^(?:engine_daemon|swarm)_/.test(line));
+    const ours = findings.split("\n").filter((line) => line !== "" && !/^(?:engine_daemon|swarm)_/.test(line));
     assert.deepEqual(ours, []);
   }
 });
 
-test("what others change in a host's network is counted", async () => {
+test("external changes to a host's network are counted", async () => {
   await lab.in("two", "ip", "link", "set", "docker0", "down");
   const total = async () =>
     (await page("two"))
@@ -92,8 +92,8 @@ test("what others change in a host's network is counted", async () => {
   await eventually("a repair is counted", async () => (await total()) > 0);
 });
 
-const answer = z.object({ status: z.literal("success"), data: z.object({ result: z.array(z.unknown()) }) });
-const rulesAnswer = z.object({
+const queryResponse = z.object({ status: z.literal("success"), data: z.object({ result: z.array(z.unknown()) }) });
+const rulesResponse = z.object({
   data: z.object({
     groups: z.array(
       z.object({
@@ -102,13 +102,13 @@ const rulesAnswer = z.object({
     ),
   }),
 });
-const labelAnswer = z.object({ data: z.array(z.string()) });
+const labelResponse = z.object({ data: z.array(z.string()) });
 const dashboard = z.object({
   templating: z.object({ list: z.array(z.object({ name: z.string(), query: z.unknown() })) }),
   panels: z.array(z.object({ title: z.string(), targets: z.array(z.object({ expr: z.string() })) })),
 });
 
-test("Prometheus reads both, evaluates every rule, and has something for each panel", async () => {
+test("Prometheus scrapes both nodes, evaluates every rule, and has data for each panel", async () => {
   const dir = join(lab.host("one").stateDir, "prometheus");
   mkdirSync(dir);
   copyFileSync(join(files, "skein-alerts.yml"), join(dir, "skein-alerts.yml"));
@@ -131,22 +131,25 @@ test("Prometheus reads both, evaluates every rule, and has something for each pa
   let chosen = ".*";
   const query = async (expr: string) => {
     const asked = expr.replaceAll("$instance", chosen);
-    const found = answer.safeParse(await get("query", "--data-urlencode", `query=${asked}`));
+    const found = queryResponse.safeParse(await get("query", "--data-urlencode", `query=${asked}`));
     return found.success ? found.data.data.result.length : 0;
   };
-  await eventually("both are read twice", async () => (await query("count_over_time(up[1m]) > 1 and up == 1")) === 2);
+  await eventually(
+    "both nodes are scraped twice",
+    async () => (await query("count_over_time(up[1m]) > 1 and up == 1")) === 2,
+  );
   await eventually("every rule was evaluated", async () => {
-    const rules = rulesAnswer.parse(await get("rules")).data.groups.flatMap((group) => group.rules);
+    const rules = rulesResponse.parse(await get("rules")).data.groups.flatMap((group) => group.rules);
     return rules.length > 10 && rules.every(({ health }) => health === "ok");
   });
   const { panels, templating } = dashboard.parse(
     JSON.parse(readFileSync(join(files, "grafana-dashboard.json"), "utf8")),
   );
-  // The hosts to choose from, and how Grafana puts several that were chosen into a query.
+  // The dashboard's host variable, and how Grafana interpolates several selected hosts into a query.
   const { query: choice } = templating.list.find(({ name }) => name === "instance") ?? {};
   const [, metric = "", label = ""] = /label_values\((\w+), (\w+)\)/.exec(JSON.stringify(choice)) ?? [];
   const found = await get(`label/${label}/values`, "--data-urlencode", `match[]=${metric}`);
-  const hosts = labelAnswer.parse(found).data;
+  const hosts = labelResponse.parse(found).data;
   assert.deepEqual(hosts.sort(), targets.sort());
   chosen = `(${hosts.map((host) => host.replaceAll(".", "\\\\.")).join("|")})`;
   for (const { title, targets: asked } of panels) {

@@ -1,6 +1,6 @@
 /**
- * Containers that have a say in their network: by sysctls, by CAP_NET_ADMIN, by the namespace of another, by having none.
- * With `SKEIN_CONTROL=1` the real Docker Engine answers.
+ * Containers that control their own networking: with sysctls, with CAP_NET_ADMIN, by sharing another container's
+ * namespace, or by having no network. `SKEIN_CONTROL=1` runs the tests against Docker Engine.
  */
 import assert from "node:assert/strict";
 import { after, afterEach, before, test } from "node:test";
@@ -34,7 +34,7 @@ async function startByApi(name: string, body: object, version = "1.41"): Promise
   await host.docker("start", name);
 }
 
-/** Each compares the namespaces of these containers with their plans, as the daemon does twice a minute. */
+/** Each function reconciles these containers' namespaces with their desired state, as the daemon does every 30 s. */
 const comparisons: readonly ((...names: string[]) => Promise<unknown>)[] = [
   async (...names) => {
     for (const name of names) await host.docker("network", "connect", "inner", name);
@@ -46,7 +46,7 @@ const comparisons: readonly ((...names: string[]) => Promise<unknown>)[] = [
   },
 ];
 
-test("sysctls of a container's network stay as it was started with", async () => {
+test("a container's network sysctls keep their initial values", async () => {
   const sysctls = {
     "net.ipv4.ip_forward": "0",
     "net.ipv4.ip_unprivileged_port_start": "1024",
@@ -60,7 +60,7 @@ test("sysctls of a container's network stay as it was started with", async () =>
   }
 });
 
-test("one that switches IPv6 off has no such address, nor a name for one", skipControl, async () => {
+test("a container that disables IPv6 has no IPv6 address or AAAA record", skipControl, async () => {
   await start("four", "--network", "six", "--sysctl", "net.ipv6.conf.all.disable_ipv6=1");
   await start("both", "--network", "six");
   await comparisons[0]?.("four");
@@ -70,7 +70,7 @@ test("one that switches IPv6 off has no such address, nor a name for one", skipC
   assert.doesNotMatch(await sh("both", "nslookup four 2>&1; true"), /fd00:148::/);
 });
 
-test("what a container with CAP_NET_ADMIN makes of its network stays, whoever has the capability", async () => {
+test("network changes made with CAP_NET_ADMIN are preserved, whichever process has the capability", async () => {
   const vpn = "ip route replace default via 10.148.1.99; ip link set eth0 mtu 1280";
   await start("itself", "--network", "front", "--cap-add", "net_admin");
   await sh("itself", vpn);
@@ -92,7 +92,7 @@ test("what a container with CAP_NET_ADMIN makes of its network stays, whoever ha
   await sh("itself", "ping -c1 -W5 served.inner");
 });
 
-test("what the host does to a container's network is mended all the same", skipControl, async () => {
+test("changes that the host makes to a container's network are still repaired", skipControl, async () => {
   await start("plain", "--network", "front");
   await start("admin", "--network", "front", "--cap-add", "NET_ADMIN");
   const pin = await host.inspect("plain", "{{.NetworkSettings.SandboxKey}}");
@@ -104,12 +104,12 @@ test("what the host does to a container's network is mended all the same", skipC
   const outer = new RegExp(`^${index}: (\\w+)@`, "m").exec((await host.in("host", "ip", "link")).stdout)?.[1] ?? "";
   assert.equal((await host.in("host", "ip", "link", "del", outer)).code, 0);
   await comparisons[0]?.("admin");
-  await eventually("the device is made again", async () =>
+  await eventually("the device is recreated", async () =>
     /^default via 10\.148\.1\.1 /.test(await sh("admin", "ip route")),
   );
 });
 
-test("a request that names networks and no mode gets no default bridge beside them", async () => {
+test("a request with networks and no network mode is not also attached to the default bridge", async () => {
   await startByApi("kept-in", {
     MacAddress: "02:42:00:00:01:49",
     NetworkingConfig: { EndpointsConfig: { inner: {} } },
@@ -119,7 +119,7 @@ test("a request that names networks and no mode gets no default bridge beside th
   assert.equal(await sh("kept-in", "cat /sys/class/net/eth0/address"), "02:42:00:00:01:49");
 });
 
-test("NetworkDisabled leaves a container its loopback alone, whatever its mode", async () => {
+test("NetworkDisabled leaves a container only its loopback, in every mode", async () => {
   for (const NetworkMode of ["default", "host"]) {
     await startByApi(`off-${NetworkMode}`, { NetworkDisabled: true, HostConfig: { NetworkMode } });
     assert.deepEqual(await devices(`off-${NetworkMode}`), []);
@@ -127,7 +127,7 @@ test("NetworkDisabled leaves a container its loopback alone, whatever its mode",
   }
 });
 
-test("the namespace of a container that is in another's is joined, and linked to", async () => {
+test("a container that shares another's namespace can be joined and linked to", async () => {
   await start("first", "--hostname", "db.example.test");
   await start("second", "--network", "container:first");
   await start("third", "--network", "container:second");
@@ -137,7 +137,7 @@ test("the namespace of a container that is in another's is joined, and linked to
   assert.match(await sh("client", "grep -w sql /etc/hosts"), new RegExp(`^${address}\\tsql db\\.example\\.test `));
 });
 
-test("a sidecar's image may expose ports; it has the other's host name, and takes updates", async () => {
+test("a sidecar's image may expose ports; it shares the other container's hostname and can be updated", async () => {
   await host.docker("create", "--name", "maker", "alpine", "true");
   await host.docker("commit", "-c", "EXPOSE 80", "-c", "VOLUME data", "maker", "server");
   await start("vpn");
@@ -157,7 +157,7 @@ test("exposed ports are listed once each, however they are written", skipControl
   assert.deepEqual(ports, ["53/udp", "80/tcp", "7000/tcp", "7001/tcp", "7002/tcp"]);
 });
 
-test("one on the host's network, on none or on another's has no ports to show", async () => {
+test("a container in host, none or container mode lists no ports", async () => {
   await start("own", "--expose", "80");
   await host.docker("commit", "own", "exposing");
   await start("on-host", "--network", "host", "-p", "80:80");
@@ -174,7 +174,7 @@ test("one on the host's network, on none or on another's has no ports to show", 
   assert.equal(await ports("own"), '{"80/tcp":null}');
 });
 
-test("who waits for a container of a local network hears of its end; a connection outlives a disconnect", async () => {
+test("on a local network a waiting client sees its peer exit; a connection outlives a disconnect", async () => {
   const fixed = ["--network", "front", "--ip", "10.148.1.200"];
   await host.docker("run", "-d", "--name", "server", ...fixed, "alpine", "nc", "-l", "-p", "80", "-e", "cat");
   await eventually("it listens", async () => (await sh("server", "netstat -ltn")).includes(":80"));
@@ -189,14 +189,14 @@ test("who waits for a container of a local network hears of its end; a connectio
   await host.docker("network", "connect", "--ip", "10.148.1.200", "front", "server");
   await isEchoed("second");
   await host.docker("kill", "server");
-  await eventually("the connection has ended", async () => {
+  await eventually("the connection is closed", async () => {
     const { code, stdout } = await host.attempt("exec", "client", "netstat", "-tn");
     if (code === 0) return !stdout.includes("ESTABLISHED");
     return (await host.inspect("client", "{{.State.Status}}")) === "exited";
   });
 });
 
-test("a link on a network of one's own follows its container in and out", async () => {
+test("a link on a user-defined network follows its container through connect and disconnect", async () => {
   await start("early", "--network", "front", "--link", "late:sql");
   await start("late", "--network", "front");
   await sh("early", "ping -c1 -W5 sql");
@@ -208,7 +208,7 @@ test("a link on a network of one's own follows its container in and out", async 
   await sh("early", "ping -c1 -W5 backup && ping -4 -c1 -W5 third && ! grep sql /etc/hosts");
 });
 
-test("a link is a name of the name server, for the container that has it alone; also after a restart of the daemon", async () => {
+test("a link is a DNS name for the linking container only, also after a daemon restart", async () => {
   const address = async (asker: string, name: string) =>
     /Address: (10\.148\.1\.\d+)/.exec(await sh(asker, `nslookup -type=a ${name} 127.0.0.11; true`))?.[1];
   await start("bystander", "--network", "front", "--ip", "10.148.1.7");
@@ -225,7 +225,7 @@ test("a link is a name of the name server, for the container that has it alone; 
 });
 
 test(
-  "a MAC address is told before the start, and holds on a network that is named by a short id",
+  "a MAC address is reported before the start, and applies on a network that is named by a short id",
   skipControl,
   async () => {
     const id = await host.docker("network", "inspect", "-f", "{{.Id}}", "front");
@@ -237,14 +237,14 @@ test(
   },
 );
 
-test("a port that is chosen is none that the container names", skipControl, async () => {
+test("an allocated port never collides with one that the container specifies", skipControl, async () => {
   await start("one", "-p", "80");
   const next = Number(/:(\d+)$/m.exec(await host.docker("port", "one", "80"))?.[1]) + 1;
   await start("two", "-p", "80", "-p", `${next}:8080`);
   assert.match(await host.docker("port", "two", "8080"), new RegExp(`:${next}$`, "m"));
 });
 
-test("a name server on the loopback is the container's, or else the host's", skipControl, async () => {
+test("a loopback DNS server is the container's, or otherwise the host's", skipControl, async () => {
   await start("asker", "--network", "front", "--dns", "127.0.0.2", "--dns", "127.0.0.1");
   using made = new DisposableStack();
   const { pid } = host.state.init;
@@ -268,7 +268,7 @@ test("an IPv6 subnet of a bridge without IPv6 is not used", async () => {
   assert.deepEqual((await sh("plain", "ip addr show eth0")).match(/inet6? \S+/g), ["inet 10.148.9.2/24"]);
 });
 
-test("one that has left all its networks may be connected to none", async () => {
+test("a container that has left all its networks can be connected to the none network", async () => {
   await start("apart", "--network", "front");
   await assert.rejects(host.docker("network", "connect", "none", "apart"), /private \(none\) mode/);
   await host.docker("network", "disconnect", "front", "apart");

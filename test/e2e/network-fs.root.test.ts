@@ -1,6 +1,6 @@
 /**
- * Volumes and directories that lie on a disk of their own or on a file server, and a server that says nothing: who needs it waits,
- * and nobody else. With `SKEIN_CONTROL=1` the real Docker Engine answers.
+ * Volumes and directories on a separate disk or a network file system. An unresponsive server blocks only the
+ * operations that need it. `SKEIN_CONTROL=1` runs the tests against Docker Engine.
  */
 import assert from "node:assert/strict";
 import { execFileSync, spawn } from "node:child_process";
@@ -32,8 +32,8 @@ async function sh(script: string): Promise<string> {
   return stdout.trim();
 }
 
-/** Mounts a file system whose server never reads a request. Who waits for it gets an error when this is disposed of. */
-async function silentServer(path: string): Promise<AsyncDisposable> {
+/** Mounts a FUSE file system whose server never reads a request. Disposing of it fails the blocked callers. */
+async function unresponsiveServer(path: string): Promise<AsyncDisposable> {
   const mount = `mount -n -i -t fuse -o fd=3,rootmode=40000,user_id=0,group_id=0 silent ${path}`;
   const [program = "", ...args] = inside(host.state, ["sh", "-ec", `exec 3<>/dev/fuse; ${mount}; echo; cat`]);
   const server = spawn(program, args, { stdio: ["pipe", "pipe", "inherit"] });
@@ -47,10 +47,10 @@ async function silentServer(path: string): Promise<AsyncDisposable> {
   };
 }
 
-test("a disk as a volume: mounted once for all who start together, and unmounted behind the last", async () => {
+test("a disk volume is mounted once for containers that start together, and unmounted after the last", async () => {
   const image = join(host.scratch, "disk");
   const device = await sh(`truncate -s 16M ${image}; mkfs.ext4 -q ${image}; losetup --find --show ${image}`);
-  // It goes with the last who has it open, however this process ends.
+  // The loop device is detached on its last close, however this process exits.
   await using _held = await open(device);
   await sh(`losetup --detach ${device}`);
   await volume("disk", { type: "ext4", device, o: "noatime" });
@@ -67,23 +67,23 @@ test("a disk as a volume: mounted once for all who start together, and unmounted
   await host.docker("volume", "create", "plain");
   const [cli = "", ...words] = host.command(["volume", "prune", "-f"]);
   await host.in("host", "env", "DOCKER_API_VERSION=1.41", cli, ...words);
-  assert.equal(await host.docker("volume", "ls", "-q"), "disk", "prune leaves what is a mount");
+  assert.equal(await host.docker("volume", "ls", "-q"), "disk", "prune skips volumes that are backed by a mount");
   await host.docker("volume", "rm", "disk");
 });
 
-test("a mount that fails tells no password, and a server's name that nobody knows is told", skipControl, async () => {
+test("a failed mount reveals no password, and an unresolvable server name is reported", skipControl, async () => {
   await volume("share", { type: "cifs", device: "//127.0.0.1/music", o: "port=1,username=me,password=hunter2" });
   const refused = await host.attempt("run", "--rm", "-v", "share:/m", "alpine", "true");
   assert.match(refused.stderr, /failed to mount local volume: mount \/\/127.0.0.1\/music:.*password=\*{8}/);
   assert.doesNotMatch(refused.stderr, /hunter2/);
-  // No name at all, so that no name server is asked.
+  // The name is invalid, so no DNS query is sent.
   await volume("export", { type: "nfs", device: ":/export", o: "addr=no..name" });
   const unknown = await host.attempt("run", "--rm", "-v", "export:/m", "alpine", "true");
   assert.match(unknown.stderr, /error resolving passed in network volume address: lookup no\.\.name/);
   await host.docker("volume", "rm", "share", "export");
 });
 
-test("a silent file server holds up those who need it, and nobody else", skipControl, async () => {
+test("an unresponsive network file system blocks only the operations that need it", skipControl, async () => {
   await sh("mkdir -p /run/silent/below; ln -s /run/silent /run/link");
   await volume("shown", { type: "none", device: "/run/silent", o: "bind" });
   await volume("below", { type: "none", device: "/run/silent/below", o: "bind" });
@@ -100,7 +100,7 @@ test("a silent file server holds up those who need it, and nobody else", skipCon
   ];
   const waiting = [];
   {
-    await using _ = await silentServer("/run/silent");
+    await using _ = await unresponsiveServer("/run/silent");
     waiting.push(...commands.map((words) => host.attempt(...words)));
     const asleep = () => sh("pgrep -c -f '^xargs|mount-[c]hild' || :");
     await eventually("all of them wait for the server", async () => Number(await asleep()) >= commands.length, 20_000);
@@ -115,7 +115,7 @@ test("a silent file server holds up those who need it, and nobody else", skipCon
   assert.equal(await sh("grep -c /volumes/ /proc/self/mounts || :"), "0");
 });
 
-/** A directory of the scratch, served at `/run/served` by a process that can be stopped. */
+/** Serves a scratch directory at `/run/served` through a FUSE process that can be stopped. */
 async function server() {
   const disk = mkdtempSync(join(host.scratch, "disk"));
   const options = "attr_timeout=0,entry_timeout=0";
@@ -123,14 +123,14 @@ async function server() {
   const pid = await sh(`pgrep --ns $$ -x bindfs -n`);
   return {
     disk,
-    /** Holds that the daemon serves others while this server says nothing. */
+    /** Asserts that the daemon serves other requests while this server is stopped. */
     async isSilent(meanwhile = async () => {}) {
       await sh(`kill -STOP ${pid}`);
       try {
         await meanwhile();
         await delay(300);
         const { stdout } = await run(host.command(["run", "--rm", "alpine", "echo", "served"]), { timeoutMs: 15_000 });
-        assert.equal(stdout, "served\n", "the daemon waits for the file server");
+        assert.equal(stdout, "served\n", "the daemon is blocked on the network file system");
       } finally {
         await sh(`kill -CONT ${pid}`);
       }
@@ -143,7 +143,7 @@ async function server() {
 }
 
 for (const state of ["running", "stopped"]) {
-  test(`a file server that falls silent during a cp into a ${state} container holds up that alone`, async () => {
+  test(`a network file system that stalls during a cp into a ${state} container blocks only that copy`, async () => {
     await using served = await server();
     await host.docker("create", "--name", "db", "-v", "/run/served:/m", "alpine", "sleep", "1000");
     if (state === "running") await host.docker("start", "db");
@@ -161,7 +161,7 @@ for (const state of ["running", "stopped"]) {
   });
 }
 
-test("a cp that reaches a silent file server by a link waits alone, and is answered as any other", async () => {
+test("a cp that reaches a stalled network file system through a symlink blocks nothing else, and gets a normal response", async () => {
   await using served = await server();
   writeFileSync(join(served.disk, "file"), "far away");
   await host.docker("run", "-d", "--name", "db", "-v", "/run/served:/m", "alpine", "sleep", "1000");
@@ -178,7 +178,7 @@ test("a cp that reaches a silent file server by a link waits alone, and is answe
   assert.match(garbage.stderr, /invalid tar header/);
 });
 
-test("a file server that falls silent while a new volume is filled holds up that container alone", async (t) => {
+test("a network file system that stalls while a new volume is populated blocks only that container", async (t) => {
   await using served = await server();
   const files = 1_500;
   await host.docker("run", "--name", "made", "alpine", "sh", "-c", `mkdir /many; cd /many; seq ${files} | xargs touch`);
@@ -186,7 +186,7 @@ test("a file server that falls silent while a new volume is filled holds up that
   await volume("far", { type: "none", device: "/run/served", o: "bind" });
   t.after(() => Promise.all([host.docker("rmi", "many"), host.docker("volume", "rm", "far")]));
   const counted = host.docker("run", "--rm", "-v", "far:/many", "many", "sh", "-c", "ls -A /many | wc -l");
-  await eventually("the first files are in their place", async () => readdirSync(served.disk).length > 1);
+  await eventually("the first files are copied", async () => readdirSync(served.disk).length > 1);
   await served.isSilent();
   assert.equal(await counted, String(files));
 });

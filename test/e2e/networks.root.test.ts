@@ -1,6 +1,6 @@
 /**
- * `docker network create` for a swarm, all of its options, as seen by the stock CLI, ping, dig and ip: IPv6, ranges,
- * what is reserved, networks of other drivers, and what Docker says to what cannot be.
+ * Every option of `docker network create` in a swarm, checked with the stock CLI, ping, dig and ip: IPv6, ranges,
+ * reserved addresses, other drivers, and Docker's errors for invalid configurations.
  */
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
@@ -25,22 +25,22 @@ const start = (host: string, name: string, network: string, ...options: string[]
 const inspect = (host: string, network: string, format: string) =>
   lab.ok(host, "network", "inspect", "--format", format, network);
 
-/** A program of the host in a container's network. */
-async function beside(host: string, container: string, ...command: string[]): Promise<string> {
+/** Runs a host program in a container's network namespace. */
+async function inNetns(host: string, container: string, ...command: string[]): Promise<string> {
   const key = await lab.ok(host, "inspect", "--format", "{{.NetworkSettings.SandboxKey}}", container);
   return (await lab.in(host, "nsenter", `--net=${key}`, ...command)).stdout;
 }
 
-async function dig(host: string, container: string, ...question: string[]): Promise<string[]> {
+async function dig(host: string, container: string, ...query: string[]): Promise<string[]> {
   const options = ["+noall", "+answer", "+time=2", "+tries=1", "@127.0.0.11"];
-  const lines = (await beside(host, container, "dig", ...options, ...question)).split("\n").filter((line) => line);
+  const lines = (await inNetns(host, container, "dig", ...options, ...query)).split("\n").filter((line) => line);
   return lines.map((line) => line.split(/\s+/).slice(3).join(" ")).sort();
 }
 
 const reaches = (host: string, container: string, target: string) =>
   eventually(
     `${container} reaches ${target}`,
-    async () => (await beside(host, container, "ping", "-c", "1", "-W", "1", target)).includes(" 0% packet"),
+    async () => (await inNetns(host, container, "ping", "-c", "1", "-W", "1", target)).includes(" 0% packet"),
     5_000,
   );
 
@@ -50,7 +50,7 @@ const addressesOf = async (host: string, container: string, network: string) => 
   return { v4, v6 };
 };
 
-test("dual stack: both addresses from the managers, names, reverse names, and a way between the hosts", async () => {
+test("dual stack: the managers allocate both addresses; DNS, reverse DNS and cross-host traffic work", async () => {
   await create("dual", "--ipv6", "--subnet", "10.21.0.0/24", "--subnet", "fd00:21::/64");
   await start("manager", "one", "dual");
   await start("worker-1", "two", "dual", "--network-alias", "pair");
@@ -75,14 +75,14 @@ test("dual stack: both addresses from the managers, names, reverse names, and a 
   await reaches("worker-1", "two", one.v4);
   const full = String(1450 - 40 - 8);
   assert.match(
-    await beside("manager", "one", "ping", "-6", "-c", "1", "-W", "1", "-M", "do", "-s", full, two.v6),
+    await inNetns("manager", "one", "ping", "-6", "-c", "1", "-W", "1", "-M", "do", "-s", full, two.v6),
     / 0% /,
   );
   await lab.ok("worker-1", "rm", "--force", "two");
   await eventually("gone", async () => (await dig("manager", "one", "two", "AAAA")).length === 0, 2_000);
 });
 
-test("dual stack: services by a virtual address in IPv6, too; an address may be asked for in either family", async () => {
+test("dual stack: services also have an IPv6 virtual IP; an address of either family can be requested", async () => {
   await lab.ok(
     "manager",
     "service",
@@ -117,11 +117,11 @@ test("dual stack: services by a virtual address in IPv6, too; an address may be 
   await reaches("manager", "one", twin.split(" ")[1] ?? "");
   for (const task of tasks) {
     const url = `http://[${task.split(" ")[1]}]/`;
-    assert.match(await beside("manager", "one", "curl", "-sS", "--max-time", "3", url), /./);
+    assert.match(await inNetns("manager", "one", "curl", "-sS", "--max-time", "3", url), /./);
   }
-  for (const question of ["_http._tcp.web", "_80._tcp.web.dual"]) {
-    const targets = (await dig("manager", "one", question, "SRV")).map((line) => /^SRV 0 0 80 (.*)\.$/.exec(line)?.[1]);
-    assert.equal(targets.length, 2, question);
+  for (const query of ["_http._tcp.web", "_80._tcp.web.dual"]) {
+    const targets = (await dig("manager", "one", query, "SRV")).map((line) => /^SRV 0 0 80 (.*)\.$/.exec(line)?.[1]);
+    assert.equal(targets.length, 2, query);
     const addresses = await Promise.all(targets.map((target) => dig("manager", "one", target ?? "", "AAAA")));
     assert.deepEqual(addresses.flat().sort(), tasks, "they are the tasks");
   }
@@ -133,7 +133,7 @@ test("dual stack: services by a virtual address in IPv6, too; an address may be 
   await lab.ok("manager", "rm", "--force", "one");
 });
 
-test("dual stack without an IPv6 subnet: one of the swarm's own", async () => {
+test("dual stack without an IPv6 subnet: the swarm allocates one", async () => {
   await create("own", "--ipv6");
   const [, subnet = ""] = await eventually("allocated", async () => {
     const found = (await inspect("manager", "own", "{{range .IPAM.Config}}{{.Subnet}} {{end}}")).trim().split(" ");
@@ -158,7 +158,7 @@ test("a network that has the VNI of a removed one waits until the last task on t
   await reaches("manager", "heir-2", (await addressesOf("worker-1", "heir-1", "heir")).v4);
 });
 
-test("gateway, range, auxiliary addresses, VNI, labels and internal are what was asked for", async () => {
+test("gateway, range, auxiliary addresses, VNI, labels and internal are set as requested", async () => {
   await create(
     "full", "--internal", "--subnet", "10.22.0.0/24", "--gateway", "10.22.0.254", "--ip-range", "10.22.0.64/29",
     "--aux-address", "printer=10.22.0.64", "--aux-address", "router=10.22.0.65", "--label", "a=b",
@@ -177,14 +177,22 @@ test("gateway, range, auxiliary addresses, VNI, labels and internal are what was
     ),
     "10.22.0.254 10.22.0.64/29 10.22.0.64",
   );
-  assert.match(await beside("worker-1", "in", "ip", "link", "show", "eth0"), /mtu 1350 /);
-  assert.doesNotMatch(await beside("worker-1", "in", "ip", "route"), /default/);
+  assert.match(await inNetns("worker-1", "in", "ip", "link", "show", "eth0"), /mtu 1350 /);
+  assert.doesNotMatch(await inNetns("worker-1", "in", "ip", "route"), /default/);
   await lab.ok("worker-1", "rm", "--force", "in");
   await lab.ok("manager", "network", "rm", "full");
 });
 
-/** A network of this driver, a service and a guest on it; its subnets on the two hosts are the configuration's. */
-async function ownMatter(driver: string, config: string, subnets: Record<string, string>, options: string[] = []) {
+/**
+ * Tests a network of this driver with a service and a standalone container. Each host takes its subnet from its
+ * config-only network.
+ */
+async function checkLocalDriver(
+  driver: string,
+  config: string,
+  subnets: Record<string, string>,
+  options: string[] = [],
+) {
   for (const [host, subnet] of Object.entries(subnets)) {
     await lab.ok(host, "network", "create", "--config-only", "--subnet", subnet, ...options, config);
   }
@@ -205,7 +213,7 @@ async function ownMatter(driver: string, config: string, subnets: Record<string,
     assert.equal(address.replace(/\.\d+\/24$/, ".0/24"), subnet);
   }
   await start("worker-1", guest, name);
-  const links = await beside("worker-1", guest, "ip", "-o", "-d", "link");
+  const links = await inNetns("worker-1", guest, "ip", "-o", "-d", "link");
   assert.match(links, driver === "bridge" ? /eth0@.*veth/ : /eth0@.*macvlan mode bridge/);
   assert.equal((await dig("worker-1", guest, service, "A")).length, 1, "the neighbour on the same host");
   const refusal = await lab.try("worker-1", "network", "rm", config);
@@ -215,17 +223,17 @@ async function ownMatter(driver: string, config: string, subnets: Record<string,
   await eventually("removable", async () => (await lab.try("manager", "network", "rm", name)).code === 0);
 }
 
-test("networks of other drivers: the name from the managers, the rest from each node's own configuration", async () => {
+test("networks of other drivers take their name from the managers and their settings from each node's configuration", async () => {
   await Promise.all([
-    ownMatter("bridge", "plain-config", { manager: "10.31.1.0/24", "worker-1": "10.31.2.0/24" }),
-    ownMatter("macvlan", "wire-config", { manager: "10.31.3.0/24", "worker-1": "10.31.4.0/24" }, [
+    checkLocalDriver("bridge", "plain-config", { manager: "10.31.1.0/24", "worker-1": "10.31.2.0/24" }),
+    checkLocalDriver("macvlan", "wire-config", { manager: "10.31.3.0/24", "worker-1": "10.31.4.0/24" }, [
       "--opt",
       "parent=eth0",
     ]),
   ]);
 });
 
-test("what cannot be is refused in Docker's words, and leaves nothing", async () => {
+test("invalid networks are rejected with Docker's messages, and leave nothing behind", async () => {
   const before = await lab.ok("manager", "network", "ls", "--quiet");
   await create("taken", "--subnet", "10.23.0.0/24", "--opt", "com.docker.network.driver.overlay.vxlanid_list=6001");
   const config = "invalid network config:\n";
@@ -281,18 +289,18 @@ test("a host leaves and joins again: a stopped container has its network, and a 
   );
 });
 
-test("a path that takes less than 1500 bytes: found when the host appears, told, and no packet too large is made", async () => {
+test("a path MTU below 1500 is detected when the host appears, is reported, and limits the packet size", async () => {
   await create("wide");
   await start("manager", "w1", "wide");
-  assert.match(await beside("manager", "w1", "ip", "link", "show", "eth0"), /mtu 1450 /);
+  assert.match(await inNetns("manager", "w1", "ip", "link", "show", "eth0"), /mtu 1450 /);
   await lab.ok("worker-1", "swarm", "leave");
   await lab.in("worker-1", "ip", "link", "set", "eth0", "mtu", "1400");
   const token = await lab.ok("manager", "swarm", "join-token", "-q", "worker");
   await lab.ok("worker-1", "swarm", "join", "--token", token, `${lab.host("manager").address}:2377`);
   await start("worker-1", "w2", "wide");
-  // A veth lets pass what a VLAN's tag would make of a packet: four bytes more than its MTU.
+  // A veth accepts four bytes more than its MTU, to allow for a VLAN tag.
   const mtu = await eventually("measured", async () => {
-    const found = /mtu (135[0-4]) /.exec(await beside("manager", "w1", "ip", "link", "show", "eth0"))?.[1];
+    const found = /mtu (135[0-4]) /.exec(await inNetns("manager", "w1", "ip", "link", "show", "eth0"))?.[1];
     return found !== undefined && Number(found);
   });
   const warning = new RegExp(`more than ${mtu + 50} bytes do not reach 10\\.85\\.0\\.12 \\(1500 expected\\)`);
@@ -301,7 +309,7 @@ test("a path that takes less than 1500 bytes: found when the host appears, told,
   const { v4 } = await addressesOf("worker-1", "w2", "wide");
   await reaches("manager", "w1", v4);
   const sized = (bytes: number) =>
-    beside("manager", "w1", "ping", "-c", "1", "-W", "1", "-M", "do", "-s", String(bytes - 28), v4);
+    inNetns("manager", "w1", "ping", "-c", "1", "-W", "1", "-M", "do", "-s", String(bytes - 28), v4);
   assert.match(await sized(mtu), / 0% packet loss/);
   assert.doesNotMatch(await sized(mtu + 1), / 0% packet loss/);
   await lab.in("worker-1", "ip", "link", "set", "eth0", "mtu", "1500");
@@ -331,10 +339,10 @@ test("IPv6 between the hosts: managers, gossip and tunnels", async () => {
   await eventually("its name", async () => (await dig("manager", "o1", "o2", "A")).join() === `A ${o2.v4}`);
   await reaches("manager", "o1", o2.v4);
   await reaches("manager", "o1", o2.v6);
-  assert.match(await beside("manager", "o1", "ip", "link", "show", "eth0"), /mtu 1430 /, "IPv6 headers are longer");
+  assert.match(await inNetns("manager", "o1", "ip", "link", "show", "eth0"), /mtu 1430 /, "IPv6 headers are longer");
   const full = String(1430 - 28);
   assert.match(
-    await beside("manager", "o1", "ping", "-c", "1", "-W", "1", "-M", "do", "-s", full, o2.v4),
+    await inNetns("manager", "o1", "ping", "-c", "1", "-W", "1", "-M", "do", "-s", full, o2.v4),
     / 0% packet/,
   );
   const peers = await inspect("manager", "over", "{{range .Peers}}{{.IP}} {{end}}");

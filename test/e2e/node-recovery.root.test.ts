@@ -67,7 +67,7 @@ const registeredAt = (name: string, address: string) =>
     90_000,
   );
 
-test("a worker that boots with a new address takes it", async () => {
+test("a worker that boots with a new address adopts it", async () => {
   const id = await info("w1", ".Swarm.NodeID");
   await powerOff(lab, "w1");
   await powerOn(lab, "w1", ip(114));
@@ -76,7 +76,7 @@ test("a worker that boots with a new address takes it", async () => {
   assert.equal(await node(id, "{{.Status.State}} {{.Status.Addr}}"), `ready ${ip(114)}`);
 });
 
-test("so does a running manager, and a renamed host reports its name", async () => {
+test("a running manager adopts a new address, and a renamed host reports its name", async () => {
   assert.equal((await lab.in("w1", "hostname", "renamed")).code, 0);
   assert.equal(await info("w1", ".Name"), "renamed");
   await changeAddress(lab, "m2", ip(112));

@@ -1,4 +1,4 @@
-/** What containers and commands say reaches whoever asks, whole: many at once, much at once, with slow clients. */
+/** Container and exec output reaches clients intact: with many containers, large volumes and slow clients. */
 import assert from "node:assert/strict";
 import { createHash, randomBytes } from "node:crypto";
 import { writeFileSync } from "node:fs";
@@ -21,7 +21,7 @@ before(async () => {
 });
 after(() => host?.[Symbol.asyncDispose]());
 
-/** A shell's line in which `docker` is the command line for this host. */
+/** Runs a shell command in which `docker` is the CLI for this host. */
 async function shell(line: string): Promise<string> {
   const docker = host.command([]).join(" ");
   const { code, stdout, stderr } = await run(["sh", "-c", `docker() { ${docker} "$@"; }; ${line}`], {
@@ -31,7 +31,7 @@ async function shell(line: string): Promise<string> {
   return stdout.trim();
 }
 
-test("many containers started at once: every line is there", limit, async () => {
+test("no line is lost when many containers start concurrently", limit, async () => {
   const each = Array.from({ length: MANY }, (_, n) => n);
   const said = await Promise.all(
     each.map((n) =>
@@ -45,28 +45,32 @@ test("many containers started at once: every line is there", limit, async () => 
   assert.deepEqual(said, each.map(String));
 });
 
-test("both ways at once, more than any pipe holds", limit, async () => {
+test("input and output flow concurrently, beyond the size of any pipe buffer", limit, async () => {
   const data = randomBytes(20_000_000);
   const input = join(host.scratch, "input");
   writeFileSync(input, data);
   const sum = createHash("md5").update(data).digest("hex");
   assert.match(await shell(`docker exec -i main cat < ${input} | md5sum`), new RegExp(sum));
   assert.match(await shell(`docker run --rm -i --log-driver none alpine cat < ${input} | md5sum`), new RegExp(sum));
-  assert.equal(await shell(`docker run --rm -i alpine echo hi < ${input}`), "hi", "nobody reads it");
+  assert.equal(
+    await shell(`docker run --rm -i alpine echo hi < ${input}`),
+    "hi",
+    "the container does not read its input",
+  );
 });
 
-test("a client that is slow gets all, one that leaves holds nothing up", limit, async () => {
+test("a slow client gets all output, and a disconnected client blocks nothing", limit, async () => {
   const much = "yes 0123456789 | head -c 5000000";
   assert.equal(await shell(`docker exec main sh -c '${much}' | (sleep 3; wc -c)`), "5000000");
   assert.equal(await shell(`docker run --rm alpine sh -c '${much}' | (sleep 3; wc -c)`), "5000000");
   assert.equal(await shell(`docker exec main sh -c '${much}; touch /tmp/over' | head -c 5`), "01234");
   await eventually(
-    "the command went on",
+    "the command kept running",
     async () => (await host.attempt("exec", "main", "ls", "/tmp/over")).code === 0,
   );
 });
 
-test("so does one that asks for no upgrade, and the command waits for it", limit, async () => {
+test("a slow client without an upgrade gets all output, and applies backpressure", limit, async () => {
   const curl = `curl -sS --unix-socket ${host.host("host").socket} -H 'Content-Type: application/json'`;
   const Cmd = ["sh", "-c", "dd if=/dev/zero bs=1M count=30; touch /tmp/told"];
   const body = JSON.stringify({ AttachStdout: true, Cmd });
@@ -84,7 +88,7 @@ test("a command's user has the container's additional groups", limit, async () =
   assert.match(await host.docker("exec", "-u", "0", "main", "id"), /uid=0\b.*\b777\b/);
 });
 
-test("a command's output is framed as the request that starts it says", limit, async () => {
+test("exec output is framed as the start request specifies", limit, async () => {
   for (const [created, started, framed] of [
     [true, false, true],
     [false, true, false],
@@ -100,7 +104,7 @@ test("a command's output is framed as the request that starts it says", limit, a
   }
 });
 
-test("service logs tell what the log tells of its container", limit, async () => {
+test("service logs include the container's log attributes", limit, async () => {
   await host.docker("swarm", "init", "--advertise-addr", host.address);
   const service = [
     "service",
@@ -117,15 +121,15 @@ test("service logs tell what the log tells of its container", limit, async () =>
     "E=a b",
   ];
   await host.docker(...service, "alpine", "sh", "-c", "echo said; sleep 1000");
-  const told = await eventually("it has told", async () => {
+  const logOutput = await eventually("the task has logged", async () => {
     const { stdout } = await host.attempt("service", "logs", "--details", "told");
     return stdout.includes("said") && stdout;
   });
-  assert.match(told, /\| E=a b said/);
+  assert.match(logOutput, /\| E=a b said/);
 });
 
-test("the daemon is restarted while containers talk: their logs have every line, whole", limit, async () => {
-  // Always in the middle of a line; and faster than the log is written.
+test("logs have every line intact when the daemon restarts while containers write", limit, async () => {
+  // One container is always in the middle of a line; the other writes faster than the log is stored.
   const halves = 'n=0; while :; do n=$((n+1)); printf "$n"; sleep 0.05; printf ":\\n"; done';
   await host.docker("run", "-d", "--name", "halves", "alpine", "sh", "-c", halves);
   const floods = "n=0; while :; do seq $((n+1)) $((n+100000)); n=$((n+100000)); sleep 0.05; done";

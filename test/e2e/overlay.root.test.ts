@@ -1,6 +1,4 @@
-/**
- * Overlay networks on three hosts, as seen by things that are not ours: the stock CLI, ping, dig and tcpdump.
- */
+/** Overlay networks on three hosts, checked with third-party tools: the stock CLI, ping, dig and tcpdump. */
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 import { setTimeout as delay } from "node:timers/promises";
@@ -29,20 +27,20 @@ const gone = async (...containers: [string, ...string[]][]) => {
   await Promise.all(containers.map(([host, ...names]) => lab.ok(host, "rm", "--force", ...names)));
 };
 
-/** A program of the host in a container's network. */
-async function beside(host: string, container: string, ...command: string[]) {
+/** Runs a host program in a container's network namespace. */
+async function inNetns(host: string, container: string, ...command: string[]) {
   const key = await lab.ok(host, "inspect", "--format", "{{.NetworkSettings.SandboxKey}}", container);
   return lab.in(host, "nsenter", `--net=${key}`, ...command);
 }
 
-interface Answer {
+interface DnsResponse {
   readonly status: string;
   readonly answers: string[];
 }
 
-async function dig(host: string, container: string, ...question: string[]): Promise<Answer> {
+async function dig(host: string, container: string, ...question: string[]): Promise<DnsResponse> {
   const options = ["+noall", "+comments", "+answer", "+time=2", "+tries=1"];
-  const { stdout } = await beside(host, container, "dig", ...options, "@127.0.0.11", ...question);
+  const { stdout } = await inNetns(host, container, "dig", ...options, "@127.0.0.11", ...question);
   return {
     status: /status: (\w+)/.exec(stdout)?.[1] ?? "NO ANSWER",
     answers: stdout
@@ -64,9 +62,9 @@ const reaches = (host: string, container: string, target: string) =>
 const addressOf = (host: string, container: string, network: string) =>
   lab.ok(host, "inspect", "--format", `{{(index .NetworkSettings.Networks "${network}").IPAddress}}`, container);
 
-const linksOf = async (host: string, container: string) => (await beside(host, container, "ip", "-o", "link")).stdout;
+const linksOf = async (host: string, container: string) => (await inNetns(host, container, "ip", "-o", "link")).stdout;
 
-test("host bits of a subnet are ignored; every host answers to names, aliases and short ids", async () => {
+test("host bits of a subnet are ignored; names, aliases and short ids resolve on every host", async () => {
   await create("back", "--attachable", "--subnet", "10.11.1.77/24");
   const subnets = "{{range .IPAM.Config}}{{.Subnet}}{{end}}";
   await eventually(
@@ -108,12 +106,12 @@ test("host bits of a subnet are ignored; every host answers to names, aliases an
   }
 });
 
-test("a network is pruned while the containers of its ended tasks are still there", async () => {
+test("a network is pruned while the containers of its exited tasks still exist", async () => {
   await create("spent", "--label", "spent");
   const job = ["--detach", "--name", "once", "--restart-condition", "none", "--constraint", "node.role==manager"];
   await lab.ok("manager", "service", "create", ...job, "--network", "spent", "skein/box", "true");
   const ended = () => lab.ok("manager", "ps", "-aq", "-f", "name=once", "-f", "status=exited");
-  await eventually("the task has ended", async () => (await ended()) !== "");
+  await eventually("the task has exited", async () => (await ended()) !== "");
   const container = await ended();
   await lab.ok("manager", "service", "update", "--detach", "--network-rm", "spent", "once");
   await eventually("it is pruned", async () =>
@@ -162,12 +160,12 @@ function forged(vni: number, to: { mac: string; address: string }): Buffer {
   let sum = 0;
   for (let at = 0; at < ip.length; at += 2) sum += ip.readUInt16BE(at);
   ip.writeUInt16BE(~((sum & 0xffff) + (sum >> 16)) & 0xffff, 10);
-  // Ports 9999, length 12, no checksum, "skein" cut short.
+  // Ports 9999, length 12, no checksum, and a truncated "skein" as payload.
   const udp = Buffer.from("270f270f000c0000736b6569", "hex");
   return Buffer.concat([header, ethernet, ip, udp]);
 }
 
-test("VXLAN from strangers, of foreign networks, and from the wrong side is not heard", async () => {
+test("VXLAN packets from foreign hosts, for unknown networks, or from containers are dropped", async () => {
   const option = '{{index .Options "com.docker.network.driver.overlay.vxlanid_list"}}';
   const vni = Number(await lab.ok("manager", "network", "inspect", "--format", option, "back"));
   const format = "{{.NetworkSettings.Networks.back.MacAddress}}";
@@ -177,7 +175,7 @@ test("VXLAN from strangers, of foreign networks, and from the wrong side is not 
   };
   const arrives = async (send: () => Promise<unknown>) => {
     const filter = ["tcpdump", "-i", "eth0", "-nn", "-c", "1", "udp port 9999"];
-    const heard = beside("manager", "one", "timeout", "2", ...filter);
+    const heard = inNetns("manager", "one", "timeout", "2", ...filter);
     await delay(700);
     await send();
     return (await heard).stdout.includes("9999");
@@ -185,15 +183,23 @@ test("VXLAN from strangers, of foreign networks, and from the wrong side is not 
   const text = (packet: Buffer) => `echo ${packet.toString("base64")} | base64 -d |`;
   const target = `UDP-SENDTO:${address.manager}:4789`;
   const from = (host: string, packet: Buffer) => lab.in(host, "sh", "-c", `${text(packet)} socat -u - ${target}`);
-  assert.equal(await arrives(() => from("worker-1", forged(vni, to))), true, "a host of the swarm is heard");
-  assert.equal(await arrives(() => from("worker-1", forged(vni + 77, to))), false, "a network that is not here");
-  const stranger = () => run(["sh", "-c", `${text(forged(vni, to))} socat -u - ${target}`]);
-  assert.equal(await arrives(stranger), false, "a machine on the same switch that is none of the swarm");
+  assert.equal(await arrives(() => from("worker-1", forged(vni, to))), true, "packets from a swarm host are accepted");
+  assert.equal(
+    await arrives(() => from("worker-1", forged(vni + 77, to))),
+    false,
+    "a network that is not on this host",
+  );
+  const foreignHost = () => run(["sh", "-c", `${text(forged(vni, to))} socat -u - ${target}`]);
+  assert.equal(await arrives(foreignHost), false, "a machine on the same L2 segment that is not in the swarm");
   const container = `ip addr add ${address["worker-1"]}/32 dev lo && ${text(forged(vni, to))} socat -u - ${target},bind=${address["worker-1"]}; ip addr del ${address["worker-1"]}/32 dev lo`;
-  assert.equal(await arrives(() => beside("manager", "one", "sh", "-c", container)), false, "a container as a host");
+  assert.equal(
+    await arrives(() => inNetns("manager", "one", "sh", "-c", container)),
+    false,
+    "a container that spoofs a host",
+  );
 });
 
-test("MTU: 1450 on a path of 1500, and by option; the largest packet passes undivided", async () => {
+test("MTU: 1450 on a path of 1500, and by option; the largest packet passes unfragmented", async () => {
   await create("slim", "--attachable", "--opt", "com.docker.network.driver.mtu=1300");
   await start("manager", "slim1", "slim");
   await start("worker-2", "slim2", "slim");
@@ -206,14 +212,14 @@ test("MTU: 1450 on a path of 1500, and by option; the largest packet passes undi
   ] as const) {
     const to = await addressOf(host, target, container === "one" ? "back" : "slim");
     const sized = (bytes: number) =>
-      beside("manager", container, "ping", "-c", "1", "-W", "1", "-M", "do", "-s", String(bytes - 28), to);
+      inNetns("manager", container, "ping", "-c", "1", "-W", "1", "-M", "do", "-s", String(bytes - 28), to);
     assert.equal((await sized(mtu)).code, 0, `${mtu} bytes`);
     assert.notEqual((await sized(mtu + 1)).code, 0, `${mtu + 1} bytes`);
   }
   await gone(["manager", "slim1"], ["worker-2", "slim2"]);
 });
 
-test("10 MB arrive as they were sent, both ways at once", async () => {
+test("10 MB arrive intact, in both directions concurrently", async () => {
   for (const [host, container] of [
     ["manager", "one"],
     ["worker-2", "three"],
@@ -248,7 +254,7 @@ test("networks that are not attachable are refused, by run and by connect", asyn
   await lab.ok("manager", "network", "rm", "closed");
 });
 
-test("the managers tell which containers hold an address, when asked for attachments", async () => {
+test("the managers list the containers that hold an address as attachments", async () => {
   const tasks = async (query: string) => JSON.parse((await ask(lab.host("manager"), "GET", `/tasks${query}`)).text);
   const attachments = await tasks(`?filters=${encodeURIComponent('{"runtime":["attachment"]}')}`);
   const id = await lab.ok("manager", "inspect", "--format", "{{.Id}}", "one");
@@ -263,7 +269,7 @@ test("a drained node's own containers get addresses", async (t) => {
   await lab.ok("worker-1", "run", "--rm", "--network", "back", "skein/box", "sh", "-c", "ip a | grep -F 10.11.1.");
 });
 
-test("on a worker the name of an overlay network goes before a local network whose id begins so", async () => {
+test("on a worker an overlay network's name takes precedence over a local network's id prefix", async () => {
   const id = await lab.ok("worker-1", "network", "inspect", "--format", "{{.Id}}", "bridge");
   const [name, prefix] = [id.slice(0, 6), id.slice(0, 7)];
   await create(name, "--attachable", "--subnet", "10.0.77.0/24");
@@ -282,12 +288,12 @@ test("on a worker the name of an overlay network goes before a local network who
   await eventually("its removal", async () => (await lab.try("manager", "network", "rm", name)).code === 0);
 });
 
-test("networks are apart; a container on both is on both, for as long as it is", async () => {
+test("networks are isolated; a container on two reaches both while it is connected", async () => {
   await create("front", "--attachable");
   await start("worker-1", "edge", "front");
   const edge = await addressOf("worker-1", "edge", "front");
   assert.equal((await dig("manager", "one", "edge")).status, "NXDOMAIN");
-  assert.equal(await pings("manager", "one", edge), false, "by address either");
+  assert.equal(await pings("manager", "one", edge), false, "not by address either");
 
   await lab.ok("worker-2", "network", "connect", "--alias", "hub", "front", "three");
   await reaches("worker-2", "three", "edge");
@@ -297,11 +303,11 @@ test("networks are apart; a container on both is on both, for as long as it is",
   const onFront = await addressOf("worker-2", "three", "front");
   assert.deepEqual((await dig("manager", "one", "three")).answers, [`A ${onBack}`]);
   assert.deepEqual((await dig("worker-1", "edge", "three")).answers, [`A ${onFront}`]);
-  assert.equal(await pings("worker-1", "edge", onBack), false, "no way through the container's other side");
+  assert.equal(await pings("worker-1", "edge", onBack), false, "no route through the container's other interface");
 
   await lab.ok("worker-1", "rename", "edge", "rim");
   await reaches("worker-2", "three", "rim");
-  assert.equal((await dig("worker-2", "three", "edge")).status, "NXDOMAIN", "its name that is over");
+  assert.equal((await dig("worker-2", "three", "edge")).status, "NXDOMAIN", "the name no longer resolves");
   await lab.ok("worker-1", "rename", "rim", "edge");
 
   await lab.ok("worker-2", "network", "disconnect", "front", "three");
@@ -312,7 +318,7 @@ test("networks are apart; a container on both is on both, for as long as it is",
   await gone(["worker-1", "edge"]);
 });
 
-test("an internal network has no way out", async () => {
+test("an internal network has no external connectivity", async () => {
   await create("inner", "--internal", "--attachable");
   await start("manager", "in1", "inner");
   await start("worker-1", "in2", "inner");
@@ -320,10 +326,10 @@ test("an internal network has no way out", async () => {
   const links = await linksOf("manager", "in1");
   assert.match(links, /eth0@/);
   assert.doesNotMatch(links, /eth1/);
-  const routes = (await beside("manager", "in1", "ip", "route")).stdout;
+  const routes = (await inNetns("manager", "in1", "ip", "route")).stdout;
   assert.doesNotMatch(routes, /default/);
   assert.equal(await pings("manager", "in1", "10.74.0.1"), false);
-  assert.equal(await pings("manager", "one", "10.74.0.1"), true, "others have one");
+  assert.equal(await pings("manager", "one", "10.74.0.1"), true, "other networks have external connectivity");
   assert.doesNotMatch(
     await lab.ok(
       "manager",
@@ -335,7 +341,7 @@ test("an internal network has no way out", async () => {
     ),
     /in1/,
   );
-  // The way out comes and goes with a network that has one.
+  // External connectivity follows the connection to a non-internal network.
   await lab.ok("manager", "network", "connect", "back", "in1");
   assert.equal(await pings("manager", "in1", "10.74.0.1"), true);
   await reaches("manager", "in1", "three");
@@ -345,10 +351,10 @@ test("an internal network has no way out", async () => {
   await gone(["manager", "in1"], ["worker-1", "in2"]);
 });
 
-test("names are right within a second of a container's start and end elsewhere (95 of 100)", async (t) => {
+test("DNS is updated within a second of a remote container's start and exit (95 of 100)", async (t) => {
   const watch = (name: string, there: boolean) => {
     const found = `dig +short +time=1 +tries=1 @127.0.0.11 ${name} | grep -q .`;
-    return beside(
+    return inNetns(
       "manager",
       "one",
       "sh",
@@ -380,7 +386,7 @@ test("names are right within a second of a container's start and end elsewhere (
   assertWithin(1_000, p95(down), `p95 of stops (${down})`);
 });
 
-test("a network's namespace goes with its last container on a worker", async () => {
+test("a network's namespace is removed with its last container on a worker", async () => {
   const id = await lab.ok("manager", "network", "inspect", "--format", "{{.Id}}", "back");
   const pins = async (host: string) => (await lab.in(host, "ls", "/run/docker/netns")).stdout.split("\n");
   assert.ok((await pins("worker-1")).includes(`1-${id.slice(0, 10)}`));

@@ -106,11 +106,11 @@ test("Dokploy: installs, deploys, redeploys, rolls back, runs a database and rea
     UpdateConfig: { Parallelism: 1, Order: "start-first", FailureAction: "rollback", Monitor: SECOND },
     EndpointSpec: { Ports: [] as object[] },
   });
-  /** A rollback is a deployment of older settings. Dokploy takes any error of the update for a service that is missing. */
-  const deploy = (wanted: ReturnType<typeof settings>) =>
-    update(docker, wanted.Name, (spec, version) => ({
-      ...{ version, ...wanted },
-      TaskTemplate: { ...wanted.TaskTemplate, ForceUpdate: (spec.TaskTemplate.ForceUpdate ?? Number.NaN) + 1 },
+  /** A rollback redeploys older settings. Dokploy treats any update error as a missing service. */
+  const deploy = (desired: ReturnType<typeof settings>) =>
+    update(docker, desired.Name, (spec, version) => ({
+      ...{ version, ...desired },
+      TaskTemplate: { ...desired.TaskTemplate, ForceUpdate: (spec.TaskTemplate.ForceUpdate ?? Number.NaN) + 1 },
     }));
 
   await assert.rejects(deploy(settings("shop", "1")), { statusCode: 404 });
@@ -174,7 +174,7 @@ test("CapRover: installs itself by updates, builds, deploys, reloads its proxy, 
   });
   assert.equal((await settled("captain-captain", "0")).NodeID, leader.ID);
 
-  /** The inspected spec goes back with the version and credentials in it. */
+  /** CapRover sends the inspected spec back, with the version and credentials added to it. */
   const change = (release: string, container: object, task: object = {}) =>
     update(captain, "captain-captain", (spec, version) => {
       const own = { Env: [`RELEASE=${release}`], Labels: { randomLabelForceUpdate: release } };
@@ -275,7 +275,7 @@ test("Portainer: creates, edits and rolls back a service, reads logs, and saves 
   };
   assert.deepEqual(await networksOf("1"), ["front", "ingress"]);
 
-  // Its pages send the version in the query alone, and their own state in the body.
+  // Portainer's pages send the version only in the query, and their own UI state in the body.
   const Networks = networks.map(({ id }) => ({ Target: id }));
   await update(docker, "blog", (spec, version) => {
     const ContainerSpec = { ...spec.TaskTemplate.ContainerSpec, Env: ["RELEASE=2"], Hosts: [] };

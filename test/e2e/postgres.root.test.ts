@@ -92,7 +92,7 @@ async function unplugged(meanwhile: () => Promise<unknown>): Promise<void> {
   await meanwhile().finally(() => setLink(lab.host(WORKER), true));
 }
 
-/** As a paused virtual machine: no process runs, and its kernel does not respond. */
+/** Freezes the worker like a paused virtual machine: no process runs, and its kernel does not respond. */
 async function frozen(ms: number): Promise<void> {
   const tree = (pid: number): number[] => [pid, ...childrenOf(pid).flatMap(tree)];
   const processes = tree(hostOf(lab.lab, WORKER).state.init.pid).flatMap((pid) => processRef(pid) ?? []);
@@ -183,7 +183,7 @@ test("a reboot", () =>
     await powerCycle();
   }));
 
-test("services that are removed and created again at once", () =>
+test("services that are removed and immediately recreated", () =>
   survives("replaced", () =>
     each(async (name) => {
       await manager("service", "rm", name);

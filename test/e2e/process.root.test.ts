@@ -1,6 +1,6 @@
 /**
- * What a container's processes begin with, and what is kept of their words: terminals, variables, limits, output.
- * With `SKEIN_CONTROL=1` the real Docker Engine answers; some of this wants a newer one than 20.10.
+ * The initial state of a container's processes, and how their output is stored: terminals, variables, limits and logs.
+ * `SKEIN_CONTROL=1` runs the tests against Docker Engine; some need a version newer than 20.10.
  */
 import assert from "node:assert/strict";
 import { existsSync, writeFileSync } from "node:fs";
@@ -30,9 +30,9 @@ test("a terminal has the client's size from the first instruction on", async () 
     HostConfig: { ConsoleSize: [57, 123] },
   });
   await host.docker("start", "sized");
-  await eventually("it has spoken", async () => (await host.attempt("logs", "sized")).stdout !== "");
+  await eventually("the container has logged", async () => (await host.attempt("logs", "sized")).stdout !== "");
   assert.equal(await host.docker("logs", "sized"), "57 123");
-  // crun gives a command's terminal no size: that follows at once.
+  // crun sets no initial size on an exec's TTY. The resize follows immediately afterwards.
   await start("other", "--runtime", "runc");
   for (let height = 31; height < 36; height++) {
     const exec = { Cmd: ["stty", "size"], Tty: true, AttachStdout: true, ConsoleSize: [height, 99] };
@@ -42,7 +42,7 @@ test("a terminal has the client's size from the first instruction on", async () 
   await assert.rejects(post("/containers/sized/resize?h=-1&w=80"), /400 .*invalid resize height/);
 });
 
-test("a variable without a value is taken away, and TERM is for processes on a terminal", async () => {
+test("a variable without a value is unset, and TERM is set only with a TTY", async () => {
   await post("/containers/create?name=bare", { Image: "alpine", Cmd: ["env"], Env: ["HOSTNAME"] });
   assert.doesNotMatch(await host.docker("start", "-a", "bare"), /HOSTNAME/);
   await start("tty", "-t");
@@ -51,24 +51,24 @@ test("a variable without a value is taken away, and TERM is for processes on a t
   assert.match(await host.docker("exec", "own", "env"), /^TERM=vt100$/m);
 });
 
-test("a command has its user's HOME, or the root, and the container's score for want of memory", async () => {
+test("an exec has its user's HOME, or /, and the container's OOM score adjustment", async () => {
   await start("app", "--user", "1234", "--oom-score-adj", "300");
   const home = (...flags: string[]) => host.docker("exec", ...flags, "app", "sh", "-c", "echo $HOME");
   assert.deepEqual([await home(), await home("-u", "root"), await home("-e", "HOME=/x")], ["/", "/root", "/x"]);
   assert.equal(await host.docker("exec", "app", "sh", "-c", "sleep 1; cat /proc/$$/oom_score_adj"), "300");
 });
 
-test("the host's /dev/null stays root's after a command of another user", async () => {
+test("the host's /dev/null stays owned by root after an exec as another user", async () => {
   await start("app");
   const late = "sleep 1; stat -L -c '%u %F' /proc/$$/fd/0";
   assert.equal(await host.docker("exec", "-u", "4321", "app", "sh", "-c", late), "0 character special file");
 });
 
-test("a VPN may make its tun device itself", { skip: !existsSync("/dev/net/tun") }, async () => {
+test("a VPN can create its own tun device", { skip: !existsSync("/dev/net/tun") }, async () => {
   await host.docker("run", "--rm", "alpine", "sh", "-c", "mknod /dev/tun c 10 200 && : <> /dev/tun");
 });
 
-test("a seccomp profile holds for a privileged container", async () => {
+test("a seccomp profile applies to a privileged container", async () => {
   const profile = join(host.scratch, "no-mkdir.json");
   const syscalls = [{ names: ["mkdir", "mkdirat"], action: "SCMP_ACT_ERRNO" }];
   writeFileSync(profile, JSON.stringify({ defaultAction: "SCMP_ACT_ALLOW", syscalls }));
@@ -84,7 +84,7 @@ test("a seccomp profile holds for a privileged container", async () => {
   assert.match(stderr, /Operation not permitted/);
 });
 
-test("cgroups can be written to where that is asked for", async () => {
+test("cgroups are writable on request", async () => {
   const mounts = (...flags: string[]) =>
     host.docker("run", "--rm", ...flags, "alpine", "grep", "-E", " cgroup2? ", "/proc/mounts");
   assert.doesNotMatch(await mounts(), / rw,/);
@@ -92,7 +92,7 @@ test("cgroups can be written to where that is asked for", async () => {
   assert.doesNotMatch(await mounts("--privileged", "--security-opt", "writable-cgroups=false"), / rw,/);
 });
 
-test("a quota of processor time can be lifted", async () => {
+test("a CPU quota can be removed", async () => {
   await start("busy", "--cpu-quota", "20000", "--cpu-period", "100000");
   const quota = () =>
     host.docker("exec", "busy", "sh", "-c", "cd /sys/fs/cgroup; cat cpu.max cpu/cpu.cfs_quota_us 2>&-; true");
@@ -109,7 +109,7 @@ test("the log has no newline that the process did not write", async () => {
   assert.equal((await host.attempt("logs", "--tail", "1", "brief")).stdout, "two");
 });
 
-test("a health check that takes too long is told with what it has said", async () => {
+test("a health check that times out is reported with its output", async () => {
   await start(
     "slow",
     "--health-cmd",
@@ -119,12 +119,12 @@ test("a health check that takes too long is told with what it has said", async (
     "--health-timeout",
     "1s",
   );
-  await eventually("a probe was ended", async () =>
+  await eventually("a probe has timed out", async () =>
     (await host.inspect("slow", "{{json .State.Health.Log}}")).includes("exceeded timeout (1s): connecting"),
   );
 });
 
-test("--volumes-from is read-only whatever other modes it names, and knows no mistyped one", async () => {
+test("--volumes-from is read-only whatever other modes it names, and rejects an unknown mode", async () => {
   await host.docker("create", "--name", "keeper", "-v", "/data", "alpine", "true");
   const write = (mode: string) => host.attempt("run", "--volumes-from", `keeper:${mode}`, "alpine", "touch", "/data/x");
   assert.match((await write("ro,z")).stderr, /Read-only file system/);

@@ -1,6 +1,6 @@
 /**
- * Pulls and pushes of a host that reaches its registry by the company's proxy alone. The company has signed the registry's
- * certificate itself, and the registry wants one of its clients.
+ * Pulls and pushes from a host that reaches its registry only through a corporate proxy. The registry's certificate is
+ * signed by a private CA, and the registry requires a client certificate.
  */
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
@@ -20,11 +20,11 @@ const IMAGE = `${REGISTRY}/team/box:1`;
 let host: EngineHost;
 let registry: ProcessRef | undefined;
 let proxy: Server | undefined;
-/** Whom the proxy was asked for. */
-const asked: string[] = [];
+/** The targets that clients requested from the proxy. */
+const requestedTargets: string[] = [];
 const certificates = () => join(host.scratch, "certificates");
 
-function makeCertificates(): void {
+function createCertificates(): void {
   mkdirSync(certificates());
   const openssl = (...args: string[]) => execFileSync("openssl", args, { cwd: certificates(), stdio: "pipe" });
   const key = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes"];
@@ -37,7 +37,7 @@ function makeCertificates(): void {
   }
 }
 
-/** On this machine's loopback, where no lab host gets. */
+/** Starts the registry on this machine's loopback, which no lab host can reach. */
 async function startTlsRegistry(): Promise<number> {
   const free = createServer();
   await new Promise<void>((resolve) => free.listen(0, "127.0.0.1", resolve));
@@ -57,11 +57,11 @@ async function startTlsRegistry(): Promise<number> {
   return port;
 }
 
-/** Passes connections on to the registry for who has the password, and nobody to anybody else. */
+/** Starts a proxy that forwards only to the registry, and only for clients with the password. */
 async function startProxy(registryPort: number): Promise<string> {
   const server = createServer((_, response) => response.writeHead(403).end());
   server.on("connect", (request, client) => {
-    asked.push(request.url ?? "");
+    requestedTargets.push(request.url ?? "");
     client.on("error", () => {});
     const known = request.headers["proxy-authorization"] === `Basic ${Buffer.from("anna:secret").toString("base64")}`;
     if (!known || request.url !== `${REGISTRY}:443`) {
@@ -89,7 +89,7 @@ async function restart(env: Record<string, string>): Promise<void> {
   for (const name of Object.keys(env)) delete process.env[name];
 }
 
-/** A command in the host, which sees files of its own below /etc. */
+/** Runs a command on the host, which has private files under /etc. */
 async function inHost(script: string): Promise<void> {
   const { code, stderr } = await host.in("host", "sh", "-ec", script);
   assert.equal(code, 0, stderr);
@@ -97,7 +97,7 @@ async function inHost(script: string): Promise<void> {
 
 before(async () => {
   host = await EngineHost.make("proxy", "10.60.0.0/24");
-  makeCertificates();
+  createCertificates();
   const address = await startProxy(await startTlsRegistry());
   await restart({ HTTPS_PROXY: `http://anna:secret@${address}`, NO_PROXY: "localhost,.example" });
   await host.docker("tag", "skein/box", IMAGE);
@@ -108,19 +108,19 @@ after(async () => {
   await host?.[Symbol.asyncDispose]();
 });
 
-test("docker info tells of the proxy, without its password", async () => {
-  const told = await host.docker("info", "-f", "{{.HTTPSProxy}} {{.NoProxy}}");
-  assert.match(told, /^http:\/\/xxxxx:xxxxx@10\.60\.0\.1:\d+\/? localhost,\.example$/);
+test("docker info reports the proxy without its password", async () => {
+  const reported = await host.docker("info", "-f", "{{.HTTPSProxy}} {{.NoProxy}}");
+  assert.match(reported, /^http:\/\/xxxxx:xxxxx@10\.60\.0\.1:\d+\/? localhost,\.example$/);
 });
 
-test("a registry whose authority nobody knows is refused, and the error says where to put it", async () => {
+test("a registry with an unknown CA is rejected, and the error says where to install the CA", async () => {
   const { code, stderr } = await host.attempt("push", IMAGE);
   assert.equal(code, 1);
   assert.match(stderr, /x509: certificate signed by unknown authority.*certs\.d\/registry\.corp\.test\/ca\.crt/);
-  assert.deepEqual([...new Set(asked)], [`${REGISTRY}:443`]);
+  assert.deepEqual([...new Set(requestedTargets)], [`${REGISTRY}:443`]);
 });
 
-test("the system's authorities count at once; then the registry asks for a certificate", async () => {
+test("the system's CAs apply immediately; the registry then requires a client certificate", async () => {
   const bundle = join(host.scratch, "bundle.crt");
   const system = "/etc/ssl/certs/ca-certificates.crt";
   await inHost(`cat ${system} ${certificates()}/ca.crt >${bundle}; mount -n --bind ${bundle} ${system}`);
@@ -144,15 +144,18 @@ test("with a client certificate in certs.d the image is pushed and pulled", asyn
   assert.equal(await host.docker("run", "--rm", IMAGE, "echo", "works"), "works");
 });
 
-test("who is in no-proxy is asked directly, from a reload on", async () => {
-  asked.length = 0;
+test("after a reload, hosts in no-proxy are contacted directly", async () => {
+  requestedTargets.length = 0;
   const daemon = host.lab.state.running.host?.daemon;
   assert.ok(daemon);
   writeFileSync(join(host.host("host").stateDir, "engine.json"), JSON.stringify({ "no-proxy": ".corp.test" }));
   process.kill(daemon.pid, "SIGHUP");
-  await eventually("the setting holds", async () => (await host.docker("info", "-f", "{{.NoProxy}}")) === ".corp.test");
+  await eventually(
+    "the setting is applied",
+    async () => (await host.docker("info", "-f", "{{.NoProxy}}")) === ".corp.test",
+  );
   const { code, stderr } = await host.attempt("pull", IMAGE);
   assert.equal(code, 1);
   assert.match(stderr, /getaddrinfo|no such host/);
-  assert.deepEqual(asked, []);
+  assert.deepEqual(requestedTargets, []);
 });

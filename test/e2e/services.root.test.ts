@@ -1,6 +1,4 @@
-/**
- * Services on three hosts with the stock CLI: what users ask of them, what they are told, and what becomes of them.
- */
+/** Services on three hosts, tested with the stock CLI: commands, their output and errors, and the resulting tasks. */
 import assert from "node:assert/strict";
 import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { get, type IncomingMessage } from "node:http";
@@ -30,14 +28,14 @@ after(async () => {
 });
 
 const docker = (...args: string[]) => lab.ok("manager", ...args);
-/** The CLI's words when it fails, which it must. */
+/** Runs a command that must fail, and returns the CLI's error output. */
 async function refusal(...args: string[]): Promise<string> {
   const { code, stdout, stderr } = await lab.try("manager", ...args);
   assert.notEqual(code, 0, `docker ${args.join(" ")} was accepted: ${stdout}`);
   return stderr.trim();
 }
 const lines = (text: string) => text.split("\n").filter(Boolean);
-/** The CLI waits until the tasks are stable, which here is soon. */
+/** Uses a short monitor period, because the CLI waits until the tasks are stable. */
 const create = (name: string, ...args: string[]) => createJob(name, "--update-monitor", "50ms", ...args);
 const createJob = (name: string, ...args: string[]) =>
   docker("service", "create", "-q", "--no-resolve-image", "--name", name, "--stop-grace-period", "1s", ...args);
@@ -72,7 +70,7 @@ test("a node has its own address in its status, the manager too", async () => {
   );
 });
 
-test("networks: overlapping and invalid subnets are refused, also when asked for at the same moment", async () => {
+test("networks: overlapping and invalid subnets are rejected, also in concurrent requests", async () => {
   const overlay = (name: string, subnet: string) =>
     lab.try("manager", "network", "create", "-d", "overlay", "--subnet", subnet, name);
   const both = await Promise.all([overlay("a", "10.50.0.0/24"), overlay("b", "10.50.0.0/25")]);
@@ -95,7 +93,7 @@ test("a network that is not attachable refuses a container once", async () => {
   await docker("network", "rm", "closed");
 });
 
-test("a full subnet: tasks that run have all they need, the others say what is missing", async () => {
+test("a full subnet: running tasks have their addresses, and pending ones report what is missing", async () => {
   await docker("network", "create", "-d", "overlay", "--subnet", "10.60.0.0/29", "tiny");
   await create("full", "-d", "--replicas", "6", "--network", "tiny", ...sleeper);
   const waiting = await eventually("the tasks without an address", async () => {
@@ -112,7 +110,7 @@ test("a full subnet: tasks that run have all they need, the others say what is m
   );
 });
 
-test("what can be placed nowhere says why; a task that fails while it waits is retried at the pace of its policy", async () => {
+test("unschedulable tasks report why; a task that fails before it starts is retried at its policy's rate", async () => {
   const pace = ["--restart-delay", "2s", "--restart-max-attempts", "2"];
   await create("nowhere", "-d", "--constraint", "node.labels.x==y", ...sleeper);
   await create("large", "-d", "--reserve-cpu", "500", ...sleeper);
@@ -125,10 +123,10 @@ test("what can be placed nowhere says why; a task that fails while it waits is r
   assert.deepEqual(reasons[1], ['"no suitable node (insufficient resources on 3 nodes)"']);
   for (const reason of reasons[2] ?? []) assert.match(reason, /bind source path does not exist: \/not\/there/);
   const missing = await eventually(
-    "one attempt and its replacement, which has prepared in vain and waits",
+    "one attempt and its replacement, which failed to prepare and is waiting",
     async () => {
-      const told = await error("image");
-      return told.length === 2 && told;
+      const reported = await error("image");
+      return reported.length === 2 && reported;
     },
   );
   for (const reason of missing) assert.match(reason, /No such image: skein\/none:latest/);
@@ -137,7 +135,7 @@ test("what can be placed nowhere says why; a task that fails while it waits is r
   await docker("service", "rm", "nowhere", "large", "bind", "image");
 });
 
-test("a task answers to its container's short id and to its hostname on every host", async () => {
+test("a task's short container id and hostname resolve on every host", async () => {
   await docker("network", "create", "-d", "overlay", "names");
   await create("named", "--replicas", "2", "--hostname", "box-{{.Task.Slot}}", "--network", "names", ...sleeper);
   const [first = "", second = ""] = await running("named", "{{.Node}} {{.Name}}.{{.ID}}");
@@ -145,14 +143,14 @@ test("a task answers to its container's short id and to its hostname on every ho
   const [other = "", otherName = ""] = second.split(" ");
   const id = (await lab.ok(other, "inspect", "--format", "{{.Id}}", otherName)).slice(0, 12);
   for (const alias of [id, otherName, `box-${otherName.split(".")[1]}`]) {
-    await eventually(`an answer to ${alias}`, async () => {
+    await eventually(`${alias} resolves`, async () => {
       return (await lab.try(host, "exec", name, "ping", "-c", "1", "-W", "1", alias)).code === 0;
     });
   }
   await docker("service", "rm", "named");
 });
 
-test("history: five tasks of a slot are shown, the oldest go; ended tasks keep their reason", async () => {
+test("history: a slot shows five tasks and drops the oldest; terminated tasks keep their error", async () => {
   await create("brief", "-d", "--restart-delay", "100ms", "skein/box", "sh", "-c", "exit 3");
   const shown = await eventually("a full history", async () => {
     const tasks = await ps("brief", "{{.ID}} {{.DesiredState}} {{.CurrentState}} {{.Error}}");
@@ -162,12 +160,12 @@ test("history: five tasks of a slot are shown, the oldest go; ended tasks keep t
   assert.ok(ended.length >= 3, shown.join("\n"));
   for (const task of ended) assert.match(task, /task: non-zero exit \(3\)/);
   const oldest = shown.at(-1)?.split(" ")[0] ?? "";
-  await eventually("the oldest to be forgotten", async () => !(await ps("brief", "{{.ID}}")).includes(oldest));
+  await eventually("the oldest task to be removed", async () => !(await ps("brief", "{{.ID}}")).includes(oldest));
   assert.ok((await ps("brief", "{{.ID}}")).length <= 6);
   await docker("service", "rm", "brief");
 });
 
-test("node update: labels, and what is wrong with others", async () => {
+test("node update: labels, and errors for invalid updates", async () => {
   await docker("node", "update", "--label-add", "zone=a", "--label-add", "disk=ssd", "manager");
   await docker("node", "update", "--label-add", "zone=a", "worker-1");
   await docker("node", "update", "--label-add", "zone=b", "worker-2");
@@ -220,7 +218,11 @@ test("placement: constraints, spread, one per node; drain empties a node, pause 
   const before = (await running("zoned", "{{.Node}}")).filter((node) => node === "worker-1").length;
   await docker("service", "scale", "zoned=6");
   const nodes = await running("zoned", "{{.Node}}");
-  assert.equal(nodes.filter((node) => node === "worker-1").length, before, "what runs there stays, nothing comes");
+  assert.equal(
+    nodes.filter((node) => node === "worker-1").length,
+    before,
+    "existing tasks stay, and no new ones are placed",
+  );
   assert.equal(nodes.filter((node) => node === "manager").length, 6 - before);
   assert.equal(await docker("node", "inspect", "--format", "{{.Spec.Availability}}", "worker-1"), "pause");
   for (const worker of ["worker-1", "worker-2"]) await docker("node", "update", "--availability", "active", worker);
@@ -269,7 +271,7 @@ test("global services follow the nodes' labels and availability", async () => {
   await docker("service", "rm", "everywhere");
 });
 
-test("jobs run to their end, a few at a time, and again when updated", async () => {
+test("jobs run to completion with limited concurrency, and again when updated", async () => {
   await createJob(
     "job",
     "--mode",
@@ -337,7 +339,7 @@ test("lists are filtered as Docker filters them", async () => {
   await docker("service", "rm", "f1", "f2");
 });
 
-test("published ports by labels: at some addresses, or where a task is; what is wrong with a label is refused", async () => {
+test("labels restrict published ports to some addresses or to nodes with a task; invalid labels are rejected", async () => {
   const wrong: [string, RegExp][] = [
     ["skein.publish.address=localhost", /'localhost' is not an IP address or subnet/],
     ["skein.publish.80.address=127.0.0.1", /the service does not publish port 80/],
@@ -350,14 +352,14 @@ test("published ports by labels: at some addresses, or where a task is; what is 
       words,
     );
   }
-  /** "ok", or "refused"; silence is neither. */
-  const answer = ({ code, stdout }: { code: number; stdout: string }) =>
+  /** Classifies a curl result as "ok" or "refused". A timeout is neither. */
+  const classify = ({ code, stdout }: { code: number; stdout: string }) =>
     code === 7 ? "refused" : /^Hello from/m.test(stdout) ? "ok" : `curl ${code} ${stdout}`;
   const curl = (place: string) => ["curl", "-s", "-m", "3", `http://${place}/cgi-bin/index.cgi`];
   const outside = async (port: number) =>
-    Promise.all(hosts.map(async (host) => answer(await run(curl(`${lab.host(host).address}:${port}`)))));
+    Promise.all(hosts.map(async (host) => classify(await run(curl(`${lab.host(host).address}:${port}`)))));
   const within = async (place: string) =>
-    Promise.all(hosts.map(async (host) => answer(await lab.in(host, ...curl(place)))));
+    Promise.all(hosts.map(async (host) => classify(await lab.in(host, ...curl(place)))));
   const on = (host: string) => ["--constraint", `node.hostname==${host}`];
 
   const at = (places: string) => ["--label", `skein.publish.address=${places}`];
@@ -379,15 +381,18 @@ test("published ports by labels: at some addresses, or where a task is; what is 
   const local = ["--label-rm", "skein.publish.address", "--label-add", "skein.publish.8101.policy=local"];
   await docker("service", "update", "-q", ...local, "bound");
   const [after] = await running("bound", "{{.ID}}");
-  assert.notEqual(after, before, "labels that concern tasks make them anew");
-  await eventually("the port where its task is", async () => (await outside(8101)).join() === "refused,ok,refused");
+  assert.notEqual(after, before, "labels that affect tasks recreate them");
+  await eventually(
+    "the port is open only on the task's node",
+    async () => (await outside(8101)).join() === "refused,ok,refused",
+  );
   assert.deepEqual(await within("127.0.0.1:8101"), ["refused", "ok", "refused"]);
   await docker("service", "update", "-q", "--label-add", "other=1", "bound");
   assert.deepEqual(await running("bound", "{{.ID}}"), [after], "other labels do not");
   await docker("service", "rm", "bound", "here");
 });
 
-/** Flags of `service update` that go together, and what the spec then holds. */
+/** Groups of `service update` flags, and the spec values that each group must produce. */
 const updates: [string[], Record<string, unknown>][] = [
   [
     ["--args", "sleep 999", "--env-add", "B=2", "--user", "nobody", "--workdir", "/tmp"],
@@ -560,7 +565,7 @@ test("service update: every flag changes what it names", async () => {
   );
 });
 
-test("service update: what is wrong has Docker's words", async () => {
+test("service update: invalid updates get Docker's messages", async () => {
   const wrong: [string[], RegExp][] = [
     [["--constraint-add", "node.role~x"], /constraint expected one operator from ==, !=/],
     [["--config-add", "none"], /config not found: none/],
@@ -618,14 +623,14 @@ test("a network joined and left, a published port taken twice", async () => {
   }
 });
 
-test("updates: an image that cannot run pauses or rolls back; rollback by hand", async () => {
+test("updates: an image that cannot run pauses or rolls back; manual rollback", async () => {
   const quick = ["--update-monitor", "500ms", "--rollback-monitor", "100ms", "--restart-delay", "10s"];
   await create("app", "--replicas", "3", "--update-failure-action", "rollback", ...quick, "--env", "V=1", ...sleeper);
   const state = () =>
     docker("service", "inspect", "--format", "{{with .UpdateStatus}}{{.State}} {{.Message}}{{end}}", "app");
   const update = (...flags: string[]) => docker("service", "update", "-d", "-q", "--no-resolve-image", ...flags, "app");
   await update("--args", "false");
-  await eventually("the roll back", async () => (await state()).startsWith("rollback_completed"), 20_000);
+  await eventually("the rollback", async () => (await state()).startsWith("rollback_completed"), 20_000);
   assert.deepEqual((await spec("app")).TaskTemplate.ContainerSpec.Args, ["sleep", "1000"]);
   assert.equal((await running("app", "{{.ID}}")).length, 3);
   await update("--update-failure-action", "pause", "--image", "skein/none");
@@ -638,7 +643,7 @@ test("updates: an image that cannot run pauses or rolls back; rollback by hand",
   await docker("service", "rm", "app");
 });
 
-test("service logs: a reader that waits loses nothing, and its node is heard meanwhile", async () => {
+test("service logs: a stalled reader loses nothing, and does not block its node's status reports", async () => {
   const there = ["--constraint", "node.hostname==worker-1", "--detach"];
   await create("flood", ...there, "skein/box", "sh", "-c", "seq 150000; exec sleep 1000");
   await eventually(
@@ -646,11 +651,11 @@ test("service logs: a reader that waits loses nothing, and its node is heard mea
     async () => (await docker("service", "logs", "--raw", "-n1", "flood")) === "150000",
   );
   const asked = { socketPath: lab.host("manager").socket, path: "/services/flood/logs?stdout=1" };
-  const answer = await new Promise<IncomingMessage>((resolve) => get(asked, resolve));
+  const response = await new Promise<IncomingMessage>((resolve) => get(asked, resolve));
   await create("beside", ...there, "skein/box", "sleep", "1000");
   await eventually("another task there", async () => (await running("beside", "{{.ID}}")).length === 1);
   await delay(2_000);
-  const pieces = createUnframer()(await buffer(answer));
+  const pieces = createUnframer()(await buffer(response));
   assert.equal(pieces.length, 150_000);
   assert.equal(
     pieces.findIndex(({ data }, n) => String(data) !== `${n + 1}\n`),
@@ -662,7 +667,7 @@ test("service logs: a reader that waits loses nothing, and its node is heard mea
 test("service logs: all tasks, one task, tail, since, times, raw, follow", async () => {
   const say = 'echo "hello $S"; sleep 2; echo "late $S" >&2; exec sleep 1000';
   await create("talk", "--replicas", "2", "--env", "S={{.Task.Slot}}", "--detach", "skein/box", "sh", "-c", say);
-  const both = await eventually("both tasks' words", async () => {
+  const both = await eventually("the output of both tasks", async () => {
     const { stdout, stderr } = await lab.try("manager", "service", "logs", "talk");
     const all = lines(stdout + stderr);
     return all.length === 4 ? all.sort() : undefined;
@@ -708,7 +713,7 @@ test("service logs: all tasks, one task, tail, since, times, raw, follow", async
   await docker("service", "rm", "talk");
 });
 
-test("configs and secrets: made, shown, used with templates, kept while in use", async () => {
+test("configs and secrets: created, inspected, templated, and not removable while in use", async () => {
   const made = async (kind: string, input: string, ...args: string[]) => {
     const { code, stderr } = await stdin("manager", input, kind, "create", ...args, "-");
     assert.equal(code, 0, stderr);
@@ -733,7 +738,7 @@ test("configs and secrets: made, shown, used with templates, kept while in use",
     assert.equal(await lab.ok(host, "exec", name, "cat", "/tmp/key"), "swordfish");
     assert.match(await lab.ok(host, "exec", name, "ls", "-ln", "/tmp/key"), /^-r-------- +1 65534 /);
     const mounts = await lab.ok(host, "exec", name, "mount");
-    assert.match(mounts, /tmpfs on .*(key|secrets)/, "a secret is on no disk");
+    assert.match(mounts, /tmpfs on .*(key|secrets)/, "a secret is not stored on disk");
   }
   const wrong: [string[], RegExp][] = [
     [["secret", "rm", "key"], /secret 'key' is in use by the following service: reader/],
@@ -747,7 +752,7 @@ test("configs and secrets: made, shown, used with templates, kept while in use",
     (await stdin("manager", "x", "config", "create", "bad name", "-")).stderr,
     /invalid name, only 64 \[a-zA-Z0-9-_\.\]/,
   );
-  // Each node's next task needs what its last one gave up.
+  // Each node's next task needs the objects that its previous task released.
   for (const round of [1, 2, 3, 4]) {
     await docker("service", "update", "-q", "--env-add", `COLOR=c${round}`, "--update-parallelism", "0", "reader");
   }
@@ -824,8 +829,8 @@ test("a stack: networks, ports, secrets, configs, deploy; deployed again; remove
   const services = async () =>
     lines(await docker("stack", "services", "--format", "{{.Name}} {{.Mode}} {{.Replicas}}", "st")).sort();
   const whole = ["st_box replicated 2/2 (max 1 per node)", "st_web global 3/3"];
-  // The older command line does not wait for what it deploys.
-  const isWhole = () => eventually("the stack to be whole", async () => `${await services()}` === `${whole}`, 30_000);
+  // The older CLI does not wait for the deployment.
+  const isWhole = () => eventually("the stack to converge", async () => `${await services()}` === `${whole}`, 30_000);
   await isWhole();
   assert.equal(await docker("stack", "ls", "--format", "{{.Name}} {{.Services}}"), "st 2");
   const tasks = lines(
@@ -860,7 +865,7 @@ test("a stack: networks, ports, secrets, configs, deploy; deployed again; remove
     assert.match((await run(["curl", "-s", "-m", "3", `http://${address}:${port}/`])).stdout, /^Hello from/);
   }
   await deploy("blue");
-  // The command line is content when all new tasks of a global service run that it sees, also between two batches.
+  // The CLI returns once all new tasks of a global service that it sees are running, even between two batches.
   const updateState = () => docker("service", "inspect", "--format", "{{.UpdateStatus.State}}", "st_web");
   await eventually("the update to be completed", async () => (await updateState()) === "completed", 30_000);
   await isWhole();
@@ -892,7 +897,7 @@ test("a stack: networks, ports, secrets, configs, deploy; deployed again; remove
   });
 });
 
-test("a network torn down and made again at once, many times", async () => {
+test("a network is repeatedly removed and immediately recreated", async () => {
   await docker("network", "create", "-d", "overlay", "again");
   for (let round = 0; round < 4; round++) {
     await create("quick", "--mode", "global", "--network", "again", "-d", "skein/hello");

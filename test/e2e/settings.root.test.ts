@@ -1,6 +1,6 @@
 /**
- * One file of settings as Docker's users have it, read by the engine of a host: what containers, networks and `docker info`
- * make of it. With SKEIN_CONTROL=1 the real Docker Engine reads the same file.
+ * The engine reads a typical Docker settings file; the tests check its effect on containers, networks and `docker
+ * info`. With `SKEIN_CONTROL=1`, Docker Engine reads the same file.
  */
 import assert from "node:assert/strict";
 import { mkdtempSync, readFileSync, writeFileSync } from "node:fs";
@@ -52,7 +52,7 @@ after(async () => {
   await host?.[Symbol.asyncDispose]();
 });
 
-test("containers have the file's limits, name servers and log options", async () => {
+test("containers have the file's limits, DNS servers and log options", async () => {
   await ok("run", "-d", "--name", "one", "-p", "8080:80", "skein/box", "sleep", "1000");
   const [one] = JSON.parse(await ok("inspect", "one"));
   assert.deepEqual(one.HostConfig.LogConfig, { Type: "json-file", Config: file["log-opts"] });
@@ -60,7 +60,7 @@ test("containers have the file's limits, name servers and log options", async ()
   assert.equal(one.NetworkSettings.Networks.bridge.IPAddress, "172.26.0.2");
   assert.equal(one.NetworkSettings.Ports["80/tcp"][0].HostIp, "127.0.0.1");
   const sh = (script: string) => ok("exec", "one", "sh", "-c", script);
-  // Of the first process: Go raises the soft limit of what Docker executes in a container.
+  // Read the limits of PID 1, because Go raises the soft limit of processes that Docker execs in a container.
   assert.match(await sh("cat /proc/1/limits"), /^Max open files +1000 +2000 /m);
   const resolv = await sh("cat /etc/resolv.conf");
   for (const line of ["nameserver 192.0.2.53", "search corp.example", "options timeout:3"])
@@ -69,7 +69,7 @@ test("containers have the file's limits, name servers and log options", async ()
   assert.match(await sh("df -k /dev/shm"), /\s32768\s/);
 });
 
-test("a build's commands have the file's name servers", async () => {
+test("build steps have the file's DNS servers", async () => {
   const dir = mkdtempSync(`${host.scratch}/context-`);
   writeFileSync(`${dir}/Dockerfile`, "FROM skein/box\nRUN cp /etc/resolv.conf /seen\n");
   const { code, stderr } = await run(["env", "DOCKER_BUILDKIT=0", ...host.command(["build", "-t", "asked", dir])]);
@@ -77,7 +77,7 @@ test("a build's commands have the file's name servers", async () => {
   assert.match(await ok("run", "--rm", "asked", "cat", "/seen"), /^nameserver 192\.0\.2\.53$/m);
 });
 
-test("a container that says something itself has that", async () => {
+test("a container's own options override the file", async () => {
   const own = ["--log-opt", "max-file=5", "--ulimit", "nofile=500", "--dns", "192.0.2.1", "--shm-size", "16m"];
   await ok("create", "--name", "two", ...own, "skein/box", "true");
   const [two] = JSON.parse(await ok("inspect", "two"));
@@ -89,7 +89,7 @@ test("a container that says something itself has that", async () => {
   assert.deepEqual(three.HostConfig.LogConfig, { Type: "none", Config: {} });
 });
 
-test("networks are cut from the file's pools; docker info has the labels", async () => {
+test("subnets are allocated from the file's pools; docker info has the labels", async () => {
   await ok("network", "create", "n");
   assert.equal(await ok("network", "inspect", "-f", "{{(index .IPAM.Config 0).Subnet}}", "n"), "172.30.0.0/24");
   assert.equal(
@@ -98,7 +98,7 @@ test("networks are cut from the file's pools; docker info has the labels", async
   );
 });
 
-test("SIGHUP reloads, and keeps everything where the file is wrong", skipControl, async () => {
+test("SIGHUP reloads the file, and changes nothing if it is invalid", skipControl, async () => {
   const path = `${host.host("host").stateDir}/engine.json`;
   const daemon = host.lab.state.running.host?.daemon;
   assert.ok(daemon);
@@ -109,8 +109,8 @@ test("SIGHUP reloads, and keeps everything where the file is wrong", skipControl
     "the label is new",
     async () => (await ok("info", "-f", "{{.Labels}} {{.Debug}}")) === "[room=2] true",
   );
-  // The command line asks for events up to the last whole second.
-  await eventually("an event tells of it", async () => {
+  // The CLI requests events up to the last whole second.
+  await eventually("an event reports the reload", async () => {
     const events = await ok("events", "--since", String(since), "--until", "0s", "--filter", "type=daemon");
     return /daemon reload .*labels=\["room=2"\]/.test(events);
   });
@@ -123,7 +123,7 @@ test("SIGHUP reloads, and keeps everything where the file is wrong", skipControl
   assert.equal(await ok("info", "-f", "{{.Labels}}"), "[room=2]");
 });
 
-test("metrics are for this host, and have what the engine does", skipControl, async () => {
+test("metrics are served only locally, and reflect the engine's activity", skipControl, async () => {
   const { stdout } = await host.in("host", "curl", "-s", "http://127.0.0.1:9323/metrics");
   const value = (name: string) =>
     Number(
@@ -137,10 +137,10 @@ test("metrics are for this host, and have what the engine does", skipControl, as
   assert.ok(value('engine_daemon_container_actions_seconds_count{action="create"}') >= 4);
   assert.ok(value("engine_daemon_events_total") > 5);
   const outside = await host.in("host", "curl", "-s", "-m", "3", `http://${host.address}:9323/metrics`);
-  assert.equal(outside.code, 7, "nobody listens at the host's other addresses");
+  assert.equal(outside.code, 7, "nothing listens on the host's other addresses");
 });
 
-test("another address of the default bridge takes hold when nobody is on it", skipControl, async () => {
+test("a new address of the default bridge takes effect when no container is attached", skipControl, async () => {
   await restartWith({ ...file, bip: "172.27.0.1/24" });
   assert.match(await ok("network", "inspect", "bridge"), /172\.26\.0\.0\/24/, "a container is on it");
   await ok("rm", "-f", "one");

@@ -1,4 +1,7 @@
-/** What lies on a host's disk: one engine has it at a time, leaving a swarm costs no volume, and a backup can be put back. */
+/**
+ * A host's on-disk state: only one engine uses it at a time, leaving a swarm loses no volume, and a backup can be
+ * restored.
+ */
 import assert from "node:assert/strict";
 import { existsSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { after, before, test } from "node:test";
@@ -56,18 +59,18 @@ test("another run directory, or another data root, starts no container a second 
     assert.match(await second(stateDir, "/run/second"), still);
     assert.match(await second("/run/second-data", runDir), still);
     await start("m1");
-    assert.equal(await pid(), first, "it ran on all the while");
+    assert.equal(await pid(), first, "the container kept running");
   }
   await lab.ok("m1", "rm", "-f", "one");
 });
 
-test("commands wait for a containerd that is started again", { timeout: 120_000 }, async () => {
+test("commands wait for containerd to restart", { timeout: 120_000 }, async () => {
   await killProgram(lab, "m1", "containerd");
   await Promise.all([lab.ok("m1", "tag", "skein/box", "meanwhile"), lab.ok("m1", "run", "--rm", "skein/box", "true")]);
   await lab.ok("m1", "rmi", "meanwhile");
 });
 
-test("what a killed daemon left mounted, and files that are nobody's, end no start", { timeout: 120_000 }, async () => {
+test("stale mounts of a killed daemon and unknown files do not prevent a start", { timeout: 120_000 }, async () => {
   const { stateDir, runDir } = lab.host("m1");
   const id = (await lab.ok("m1", "create", "--name", "copied", "skein/box", "true")).trim();
   await stop("m1", "SIGKILL");
@@ -76,10 +79,10 @@ test("what a killed daemon left mounted, and files that are nobody's, end no sta
     const mounted = await lab.in("m1", "sh", "-c", `mkdir -p ${place} && mount -t tmpfs left ${place}`);
     assert.equal(mounted.code, 0, mounted.stderr);
   }
-  const strangers = [`${stateDir}/containers/file`, `${runDir}/containerd/io/x-exec`, `${runDir}/netns/dir`];
+  const unknownFiles = [`${stateDir}/containers/file`, `${runDir}/containerd/io/x-exec`, `${runDir}/netns/dir`];
   assert.equal((await lab.in("m1", "mkdir", "-p", `${runDir}/netns/dir`)).code, 0);
   assert.equal((await lab.in("m1", "mkdir", "-p", `${runDir}/containerd/io`)).code, 0);
-  for (const path of strangers.slice(0, 2)) assert.equal((await lab.in("m1", "touch", path)).code, 0);
+  for (const path of unknownFiles.slice(0, 2)) assert.equal((await lab.in("m1", "touch", path)).code, 0);
   const later = `${stateDir}/network/networks/${"ab".repeat(32)}.json`;
   const text = '{"spec":{"id":"x","name":"later","driver":"wireguard","ipam":{"config":[{"subnet":"172.31.0.0/16"}]}}}';
   writeFileSync(later, text);
@@ -92,14 +95,14 @@ test("what a killed daemon left mounted, and files that are nobody's, end no sta
   assert.match(
     (await lab.try("m1", "network", "create", "--subnet", "172.31.1.0/24", "near")).stderr,
     /overlap/i,
-    "its addresses are its own",
+    "the container keeps its addresses",
   );
   assert.equal(readFileSync(later, "utf8"), text);
   removeTree(later);
   await lab.ok("m1", "rm", "copied");
 });
 
-test("a host's files, copied as the documentation says, are a host again", { timeout: 240_000 }, async () => {
+test("a host can be restored from files that were copied as documented", { timeout: 240_000 }, async () => {
   const { stateDir } = lab.host("m1");
   await lab.ok("m1", "network", "create", "--config-only", "--subnet", "172.30.9.0/24", "conf");
   await lab.ok("m1", "network", "prune", "-f");
@@ -149,18 +152,14 @@ test("a host's files, copied as the documentation says, are a host again", { tim
     async () => (await lab.try("m1", "inspect", "-f", "{{.State.Status}}", "db")).stdout.trim() === "running",
   );
   assert.equal((await lab.ok("m1", "exec", "db", "cat", "/written")).trim(), "layer");
-  assert.equal(
-    (await lab.try("m1", "exec", "db", "test", "-e", "/etc/group")).code,
-    1,
-    "what it had removed stays removed",
-  );
+  assert.equal((await lab.try("m1", "exec", "db", "test", "-e", "/etc/group")).code, 1, "deleted files stay deleted");
   const now = Number((await lab.ok("m1", "exec", "db", "sh", "-c", "wc -l < /data/log")).trim());
   assert.ok(now > 0 && kept > 0);
   assert.match(await lab.ok("m1", "network", "ls"), /conf/);
   await lab.ok("m1", "rm", "-f", "db");
 });
 
-test("who leaves a swarm, or loses what it knew of it, keeps its volumes", { timeout: 180_000 }, async () => {
+test("a node that leaves a swarm or loses its swarm state keeps its volumes", { timeout: 180_000 }, async () => {
   const { address, stateDir } = lab.host("m1");
   for (const way of ["leave", "lose"]) {
     await lab.ok("m1", "swarm", "init", "--advertise-addr", address);
@@ -203,7 +202,7 @@ test("who leaves a swarm, or loses what it knew of it, keeps its volumes", { tim
   }
 });
 
-test("one manager's backup is not put into the living swarm, and what that does is told", {
+test("restoring one manager's backup into a live swarm is refused, and the consequence is reported", {
   timeout: 300_000,
 }, async () => {
   const [m1, m2] = [lab.host("m1"), lab.host("m2")];
@@ -213,14 +212,14 @@ test("one manager's backup is not put into the living swarm, and what that does 
     lab.ok(host, "swarm", "join", "--token", token, "--advertise-addr", lab.host(host).address, `${m1.address}:2377`);
   for (const host of ["m2", "m3"]) await join(host);
   const manages = async (host: string) => (await lab.try(host, "node", "ls")).code === 0;
-  for (const host of managers) await eventually(`${host} manages`, () => manages(host), 60_000);
+  for (const host of managers) await eventually(`${host} is a manager`, () => manages(host), 60_000);
   assert.match((await skein("m2", "backup", "/run/m2.tar")).stderr, /is in use\nskein: stop skeind first/);
   await stop("m2");
   assert.equal((await skein("m2", "backup", "/run/m2.tar")).code, 0);
   await start("m2");
-  await eventually("m2 manages again", () => manages("m2"), 60_000);
+  await eventually("m2 is a manager again", () => manages("m2"), 60_000);
   for (let n = 0; n < 5; n++) await lab.ok("m1", "network", "create", "-d", "overlay", `later${n}`);
-  await eventually("m2 has it", async () => (await lab.ok("m2", "network", "ls")).includes("later4"));
+  await eventually("m2 has the network", async () => (await lab.ok("m2", "network", "ls")).includes("later4"));
   await stop("m2");
   removeTree(`${m2.stateDir}/swarm`);
   const refused = await skein("m2", "restore", "/run/m2.tar");
@@ -233,16 +232,16 @@ test("one manager's backup is not put into the living swarm, and what that does 
   assert.equal(forced.code, 0, forced.stderr);
   assert.match(forced.stdout, /docker swarm init --force-new-cluster/);
   await start("m2");
-  const told = async () =>
+  const isReported = async () =>
     (await lab.try("m2", "info", "-f", "{{.Swarm.Error}}")).stdout.includes("older than what the other managers");
-  await eventually("m2 says what is wrong", told, 60_000);
+  await eventually("m2 reports the error", isReported, 60_000);
   const log = () => readFileSync(`${m2.stateDir}/swarm/etcd/etcd.log`, "utf8").split("tocommit").length;
   const ends = log();
   await new Promise((resolve) => setTimeout(resolve, 3_000));
-  assert.equal(log(), ends, "its etcd is not started again and again");
+  assert.equal(log(), ends, "its etcd is not restarted in a loop");
   await lab.ok("m1", "node", "demote", "m2");
   await lab.ok("m2", "swarm", "leave", "--force");
   await lab.ok("m1", "node", "rm", "--force", "m2");
   await join("m2");
-  await eventually("m2 manages once more", () => manages("m2"), 60_000);
+  await eventually("m2 is a manager once more", () => manages("m2"), 60_000);
 });

@@ -90,7 +90,7 @@ test("a manager whose etcd cannot start is unreachable, and a demotion that need
   const [broken, healthy] = followers;
   writeFileSync(`${etcdDir(broken)}/version`, "3.9.1\n");
   signal(lab.etcd(broken), "SIGKILL");
-  // Immediately: the periodic probes have not noticed yet.
+  // Demote immediately, before the periodic probes notice the failure.
   assert.match((await lab.try(leader, "node", "demote", healthy)).stderr, /would result in a loss of quorum/);
   await eventually("it is unreachable", async () => (await lab.statuses(healthy))[broken] === "Unreachable");
   await reports(managerNames, /written by etcd 3\.9\.1 and is too new for etcd 3\./);
@@ -126,7 +126,7 @@ test("a damaged member waits for a quorum of the others, then rebuilds itself an
   assert.match(keyFile(broken), /LOCKED/);
   assert.ok(readFileSync(`${etcdDir(broken)}/${aside}/${path}`).includes(DAMAGE));
   assert.match(await lab.ok(broken, "network", "ls"), /before/);
-  // It votes: the quorum now consists of it and one other.
+  // The rebuilt member must vote, because the quorum now consists of it and one other manager.
   await lab.stopDaemon(absent);
   await writes(broken, "after=rebuild");
 });

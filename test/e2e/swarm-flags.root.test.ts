@@ -1,7 +1,7 @@
 /**
- * Every flag of `docker swarm`, `service`, `node`, `stack`, `config` and `secret`: each either does what it says or is
- * refused by name, and specs that Docker rejects are rejected in its words. At the end the help of each command is read:
- * a flag that no call here used fails. With `SKEIN_CONTROL=1` the real Docker Engine answers.
+ * Every flag of `docker swarm`, `service`, `node`, `stack`, `config` and `secret` either works or is rejected by name,
+ * and specs that Docker rejects are rejected with its messages. The last test reads each command's help and fails for
+ * any flag that was not used. `SKEIN_CONTROL=1` runs the tests against Docker Engine.
  */
 import assert from "node:assert/strict";
 import { execFileSync, spawn } from "node:child_process";
@@ -13,7 +13,7 @@ import { eventually } from "../interop/support/dockerd.ts";
 import { byCli, cliRelease, clis, control, EngineHost } from "../support/engine.ts";
 
 const [version = "", cli = "docker"] = clis[0] ?? [];
-/** Flags by the command that they were given to. */
+/** The flags used so far, by command. */
 const used = new Map<string, Set<string>>();
 const commands = [
   ...["init", "join", "join-token", "update", "ca", "unlock-key", "leave"].map((verb) => `swarm ${verb}`),
@@ -53,7 +53,7 @@ async function call(args: readonly string[]) {
   return host.attempt(...args);
 }
 
-/** What a call prints; fails when it is refused. */
+/** Runs a command that must succeed, and returns its output. */
 async function ok(...args: string[]): Promise<string> {
   const { code, stderr, stdout } = await call(args);
   assert.equal(code, 0, `docker ${args.join(" ")}: ${stderr}${stdout}`);
@@ -68,7 +68,7 @@ async function refused(args: readonly string[], words: RegExp | string): Promise
   else assert.match(said, words, args.join(" "));
 }
 
-/** The first lines of a call that does not end. */
+/** Returns the first lines of a command that does not exit. */
 async function followed(lines: number, ...args: string[]): Promise<string[]> {
   used.get(args.slice(0, 2).join(" "))?.add("follow");
   const [file = "", ...rest] = host.command(args);
@@ -82,7 +82,7 @@ async function followed(lines: number, ...args: string[]): Promise<string[]> {
   }
 }
 
-/** Many that do not depend on each other; tells all that fail. */
+/** Checks independent rows and reports every failure. */
 async function each<T>(rows: readonly T[], check: (row: T) => Promise<void>): Promise<void> {
   const failures: unknown[] = [];
   const queue = [...rows];
@@ -95,10 +95,10 @@ async function each<T>(rows: readonly T[], check: (row: T) => Promise<void>): Pr
   if (failures.length) throw new AggregateError(failures, failures.map(String).join("\n"));
 }
 
-/** Skein refuses what the real engine of the control takes. */
-const ours = (rows: readonly [string, RegExp | string][]) => (control ? [] : rows);
-/** What the control's API (1.41) is too old for, and a command line older than `since`. */
-const young = (since: number, ...args: string[]) => (control || cliRelease < since ? [] : args);
+/** Rows that Skein rejects and Docker Engine accepts. A control run skips them. */
+const skeinOnly = (rows: readonly [string, RegExp | string][]) => (control ? [] : rows);
+/** Omits arguments that are too new for the control engine's API (1.41) or for a CLI older than `since`. */
+const sinceCli = (since: number, ...args: string[]) => (control || cliRelease < since ? [] : args);
 const noNetwork = (name: string) => byCli(`network ${name} not found`, `Error: No such network: ${name}`);
 
 before(async () => {
@@ -109,7 +109,7 @@ after(() => host?.[Symbol.asyncDispose]());
 const notManager = /^This node is not a swarm manager\. Use "docker swarm init"/;
 const digest = "SWMTKN-1-27gwpqy8zrr16lkorbxjgux3bumowvt4v6hdq9lyyb887iohs3-0054v5h7phl5wc4e458l6ckxr";
 
-test("swarm: what is refused before there is one", async () => {
+test("swarm: commands that are rejected before a swarm exists", async () => {
   const init = (rest: string) => `swarm init --advertise-addr ${host.address} ${rest}`;
   const addr = /address must be (a non-zero|an) IP address or network interface/;
   const rows: [string, RegExp | string][] = [
@@ -128,7 +128,7 @@ test("swarm: what is refused before there is one", async () => {
     ],
     [init("--default-addr-pool 10.0.0.0/16 --default-addr-pool-mask-length 30"), "subnet size is out of range: 30"],
     [init("--availability nonsense"), /invalid availability "nonsense"/],
-    ...ours([
+    ...skeinOnly([
       [
         init("--cert-expiry 10m"),
         "error updating cluster settings: rpc error: code = InvalidArgument desc = minimum certificate expiry time is: 1h0m0s",
@@ -142,13 +142,13 @@ test("swarm: what is refused before there is one", async () => {
     [`swarm join --data-path-addr nosuch0 --token ${digest} 127.0.0.1:1`, addr],
     [`swarm join --listen-addr nonsense --token ${digest} 127.0.0.1:1`, addr],
     [`swarm join --availability nonsense --token ${digest} 127.0.0.1:1`, /invalid availability/],
-    ...ours([[`swarm join --advertise-addr nosuch0 --token ${digest} 127.0.0.1:1`, addr]]),
+    ...skeinOnly([[`swarm join --advertise-addr nosuch0 --token ${digest} 127.0.0.1:1`, addr]]),
     ["swarm join-token worker", notManager],
     ["swarm update --autolock", notManager],
     ["swarm ca --rotate", notManager],
     ["swarm leave --force", "This node is not part of a swarm"],
   ];
-  // One at a time: each asks for the swarm's own lock.
+  // Run sequentially, because each command takes the swarm lock.
   for (const [words, says] of rows) await refused(words.split(" "), says);
 });
 
@@ -171,13 +171,13 @@ const cluster = async () =>
 
 test("swarm init, join-token, update: each flag", async () => {
   const address = host.address;
-  // One that signs under another root than the swarm's is kept for when that is wanted.
-  const elsewhere = { URL: "https://127.0.0.1:1/sign", cacert: root("elsewhere", 3650).cert };
-  const external = `protocol=cfssl,url=${elsewhere.URL},cacert=${elsewhere.cacert}`;
+  // An external CA for a root other than the swarm's is stored for later use.
+  const otherCa = { URL: "https://127.0.0.1:1/sign", cacert: root("elsewhere", 3650).cert };
+  const external = `protocol=cfssl,url=${otherCa.URL},cacert=${otherCa.cacert}`;
   // An older command line sends no `cacert` with `init`, and the swarm's own root with `update`.
   const shown = (sentByOlder: string) => ({
-    ...{ Protocol: "cfssl", URL: elsewhere.URL },
-    CACert: cliRelease < 28 ? sentByOlder : readFileSync(elsewhere.cacert, "utf8"),
+    ...{ Protocol: "cfssl", URL: otherCa.URL },
+    CACert: cliRelease < 28 ? sentByOlder : readFileSync(otherCa.cacert, "utf8"),
   });
   await ok(
     ...[
@@ -258,7 +258,7 @@ function root(name: string, days: number): { cert: string; key: string } {
   return { cert, key };
 }
 
-test("swarm ca --rotate: as often as one likes, to a root of one's own, and what is refused", async () => {
+test("swarm ca --rotate: repeated rotations, a custom root, and invalid requests", async () => {
   const shown = await ok("swarm", "ca");
   await ok("swarm", "ca", "--rotate", "-q", "--cert-expiry", "77h");
   assert.notEqual(await ok("swarm", "ca"), shown);
@@ -284,8 +284,8 @@ test("swarm ca --rotate: as often as one likes, to a root of one's own, and what
   assert.equal((await cluster()).Spec.CAConfig.ForceRotate, 2);
 });
 
-/** Everything that a container can show of its service's flags. */
-const look =
+/** A script that prints every effect of the service's flags that is visible inside a container. */
+const printSettings =
   "id; hostname; pwd; echo A=$A B=$B; cat /etc/hosts /etc/resolv.conf /etc/cfg; grep CapBnd /proc/self/status; " +
   "cat /proc/sys/net/ipv4/ip_default_ttl; ulimit -Sn; ulimit -Hn; cat /run/secrets/s; stat -c secret=%u:%g:%a /run/secrets/s; " +
   "stat -c config=%a /etc/cfg; touch /x 2>/dev/null || echo read-only; cat /proc/1/comm; df -k /t; exec sleep 1000";
@@ -299,7 +299,7 @@ interface ServiceSpec {
 const specOf = async (name: string) =>
   JSON.parse(await ok("service", "inspect", "-f", "{{json .Spec}}", name)) as ServiceSpec;
 
-test("service create: each flag that a container shows, and each that the spec does", { timeout: 60_000 }, async () => {
+test("service create: each flag that is visible in the container or in the spec", { timeout: 60_000 }, async () => {
   const self = await ok("node", "ls", "-q");
   await ok("node", "update", "--availability", "active", "--label-add", "rack=r1", "--label-add", "gone=1", self);
   await ok("node", "update", "--label-rm", "gone", self);
@@ -343,11 +343,11 @@ test("service create: each flag that a container shows, and each that the spec d
     ...["--ulimit", "nofile=99:100", "--update-delay", "1s", "--update-failure-action", "rollback"],
     ...["--update-max-failure-ratio", "0.3", "--update-monitor", "2s", "--update-order", "start-first"],
     ...["--update-parallelism", "2", "-u", "1234", "--with-registry-auth", "-w", "/tmp"],
-    ...young(25, "--health-start-interval", "9s"),
-    ...young(27, "--oom-score-adj", "77"),
-    ...["alpine", "-c", look],
+    ...sinceCli(25, "--health-start-interval", "9s"),
+    ...sinceCli(27, "--oom-score-adj", "77"),
+    ...["alpine", "-c", printSettings],
   );
-  const said = await eventually("its words", async () => {
+  const said = await eventually("the task's output", async () => {
     const text = await ok("service", "logs", "--raw", "all");
     return text.includes("/t\n") || text.endsWith("/t") ? text : undefined;
   });
@@ -391,8 +391,8 @@ test("service create: each flag that a container shows, and each that the spec d
     '"Isolation":"default"',
     '"EndpointSpec":{"Mode":"vip","Ports":[{"Protocol":"tcp","TargetPort":80,"PublishedPort":8099,"PublishMode":"ingress"}]}',
     '"Aliases":["al"]',
-    ...young(25, '"StartInterval":9000000000'),
-    ...young(27, '"OomScoreAdj":77'),
+    ...sinceCli(25, '"StartInterval":9000000000'),
+    ...sinceCli(27, '"OomScoreAdj":77'),
   ]) {
     assert.ok(text.includes(part), `${part} in ${text}`);
   }
@@ -440,7 +440,7 @@ test("service create: modes, terminals, no health check, generic resources", asy
   );
 });
 
-test("service create: what Docker rejects is rejected in its words", { timeout: 60_000 }, async () => {
+test("service create: specs that Docker rejects are rejected with its messages", { timeout: 60_000 }, async () => {
   const bad = "rpc error: code = InvalidArgument desc =";
   await ok(
     ...["service", "create", ...idle, "--name", "taken", "-p", "8082:80", "-p", "8082:80/udp"],
@@ -526,7 +526,7 @@ test("service create: what Docker rejects is rejected in its words", { timeout: 
     ["--generic-resource gpu=x alpine", /gpu/],
     ["--credential-spec nonsense alpine", /credential spec/],
     ["--mode global --replicas-max-per-node 2 alpine", /replicas-max-per-node can only be used with replicated/],
-    ...ours([
+    ...skeinOnly([
       ["--credential-spec file://x alpine", /credential specs/],
       ["--isolation hyperv alpine", /isolation hyperv/],
       [
@@ -543,7 +543,7 @@ test("service create: what Docker rejects is rejected in its words", { timeout: 
     return refused(["service", "create", ...mode, ...args], says);
   });
   const names = (await ok("service", "ls", "--format", "{{.Name}}")).split("\n").sort();
-  assert.deepEqual(names, ["all", "gen", "gjob", "glob", "job", "nohc", "rr", "taken", "tty"], "nothing was made");
+  assert.deepEqual(names, ["all", "gen", "gjob", "glob", "job", "nohc", "rr", "taken", "tty"], "nothing was created");
   const before = JSON.stringify(await specOf("taken"));
   const updates: [string, RegExp | string][] = [
     ["--publish-add 8082:81", duplicate],
@@ -558,13 +558,14 @@ test("service create: what Docker rejects is rejected in its words", { timeout: 
     refused(["service", "update", "-d", "-q", "--no-resolve-image", ...words.split(" "), "taken"], says),
   );
   assert.equal(JSON.stringify(await specOf("taken")), before, "nothing was changed");
-  // Docker takes these: the same port of another protocol, or of two services in host mode; the host's network or bridge.
+  // Docker accepts these: the same port with another protocol or for two services in host mode, and the host or bridge
+  // network.
   const fine = ["-p 8082:80/sctp", "-p published=8083,target=80,mode=host", "--network host", "--network bridge"];
   const made = await Promise.all(fine.map((words) => ok("service", "create", ...idle, ...words.split(" "), "alpine")));
   await ok("service", "rm", ...made);
 });
 
-test("addresses asked for on an overlay: what is none, outside, or the network's own is refused", async () => {
+test("a requested overlay address is rejected if it is invalid, outside the subnet or reserved", async () => {
   const name = "asked";
   await host.docker("network", "create", "-d", "overlay", "--attachable", "--subnet", "10.77.9.0/24", name);
   await host.docker("run", "-d", "--name", "asks", "alpine", "sleep", "1000000");
@@ -574,7 +575,7 @@ test("addresses asked for on an overlay: what is none, outside, or the network's
     assert.notEqual(code, 0);
     assert.match(stderr, new RegExp(`invalid IPv4 address: ${address}`));
   }
-  // Docker has the others found out by its managers, in twenty seconds: "attaching to network failed, …".
+  // In Docker the managers detect the other cases, after twenty seconds: "attaching to network failed, …".
   const refusals: [string, string][] = [
     ["10.78.0.5", "Invalid address 10.78.0.5: It does not belong to any of this network's subnets"],
     ["10.77.9.0", "Address already in use"],
@@ -593,10 +594,10 @@ test("addresses asked for on an overlay: what is none, outside, or the network's
   const again = await host.attempt("network", "connect", name, "asks");
   assert.match(again.stderr, /asks is already attached to network asked/);
   await host.docker("rm", "-f", "asks");
-  await eventually("nobody is on it", async () => (await host.attempt("network", "rm", name)).code === 0);
+  await eventually("the network is unused", async () => (await host.attempt("network", "rm", name)).code === 0);
 });
 
-test("service update: what is added is there, what is removed is gone", { timeout: 60_000 }, async () => {
+test("service update: flags add and remove what they name", { timeout: 60_000 }, async () => {
   await ok("service", "create", ...idle, "--name", "u", "--no-healthcheck", "alpine", "true");
   const before = JSON.stringify(await specOf("u"));
   await host.docker("network", "create", "-d", "overlay", "second");
@@ -652,7 +653,7 @@ test("service update: what is added is there, what is removed is gone", { timeou
       "-w",
       "/tmp",
     ],
-    ...["--isolation", "default", "--force", ...young(27, "--oom-score-adj", "77"), "u"],
+    ...["--isolation", "default", "--force", ...sinceCli(27, "--oom-score-adj", "77"), "u"],
   );
   const text = JSON.stringify(await specOf("u"));
   for (const part of [
@@ -699,7 +700,7 @@ test("service update: what is added is there, what is removed is gone", { timeou
     ...["--placement-pref-rm", "spread=node.labels.rack", "--publish-rm", "8100:80", "--secret-rm", "sec"],
     ...["--sysctl-rm", "net.ipv4.ip_default_ttl", "--ulimit-rm", "nofile"],
     ...["--health-cmd", "true", "--health-interval", "7s", "--health-retries", "7", "--health-start-period", "2s"],
-    ...["--health-timeout", "3s", ...young(25, "--health-start-interval", "9s"), "--replicas", "0", "u"],
+    ...["--health-timeout", "3s", ...sinceCli(25, "--health-start-interval", "9s"), "--replicas", "0", "u"],
   );
   const after = JSON.stringify(await specOf("u"));
   for (const part of [
@@ -733,7 +734,7 @@ test("service update: what is added is there, what is removed is gone", { timeou
   assert.ok(JSON.stringify(await specOf("u")).includes('"Test":["NONE"]'), "a second rollback undoes the first");
   await refused(["service", "rollback", "-d", "taken"], /service \w{25} does not have a previous spec$/);
   assert.ok(before.includes('"Test":["NONE"]'));
-  // The command line takes it and sends nothing of it.
+  // The CLI accepts this flag but does not send it.
   await ok(...quick, "--max-concurrent", "3", "job");
   if (!control) await refused([...quick, "--credential-spec", "file://x", "u"], /credential specs/);
   await refused([...quick, "--image", "UPPER", "u"], /is not a valid repository\/tag/);
@@ -867,14 +868,14 @@ test("stack: each flag", { timeout: 60_000 }, async () => {
 
 test("every flag of every command was used", async () => {
   await ok("swarm", "leave", "--force");
-  // No engine hears of these.
-  const ofItsOwn = new Set(["help", "orchestrator"]);
+  // These flags never reach the engine.
+  const clientOnly = new Set(["help", "orchestrator"]);
   const left = [...known].flatMap(([command, { long }]) =>
     [...long]
-      .filter((flag) => !ofItsOwn.has(flag) && !used.get(command)?.has(flag))
+      .filter((flag) => !clientOnly.has(flag) && !used.get(command)?.has(flag))
       .map((flag) => `${command} --${flag}`),
   );
-  // What the control is too old for, and what it takes that Skein refuses.
+  // Flags that are too new for the control engine, and flags that it accepts but Skein rejects.
   const excused = control
     ? /start-interval|oom-score-adj|external-ca|credential-spec|swarm join --advertise-addr/
     : /^$/;

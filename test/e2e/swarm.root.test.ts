@@ -1,6 +1,4 @@
-/**
- * Three hosts, one swarm, one overlay network, driven by the stock CLI only: what the project is for.
- */
+/** The core scenario, using only the stock CLI: three hosts, one swarm and one overlay network. */
 import assert from "node:assert/strict";
 import { existsSync } from "node:fs";
 import { after, before, test } from "node:test";
@@ -54,7 +52,7 @@ test("swarm join: three nodes Ready, the first one leads", async () => {
   assert.deepEqual(workers.split("\n").sort(), ["worker-1", "worker-2"]);
 });
 
-test("init again, and a worker asked for manager things: Docker's words", async () => {
+test("a second init, and manager commands on a worker, fail with Docker's messages", async () => {
   const again = await lab.try("manager", "swarm", "init");
   assert.match(again.stderr, /This node is already part of a swarm/);
   const worker = await lab.try("worker-1", "node", "ls");
@@ -151,7 +149,7 @@ test("a standalone container on a worker resolves the service and reaches every 
   }
 });
 
-test("the VIP answers ping and spreads its requests over the three tasks", async () => {
+test("the VIP responds to ping and balances requests across the three tasks", async () => {
   assert.equal((await lab.try("worker-2", "exec", "box", "ping", "-c", "1", "-W", "2", "web")).code, 0);
   const loop = "for i in $(seq 60); do curl -s -m 3 http://web/ | head -1; done";
   const answers = (await lab.ok("worker-2", "exec", "box", "sh", "-c", loop)).split("\n");
@@ -162,7 +160,7 @@ test("the VIP answers ping and spreads its requests over the three tasks", async
   for (const count of counts.values()) assert.ok(count >= 6, `a task got only ${count} of 60`);
 });
 
-test("every host answers on the published port, also one without a task", async () => {
+test("every host serves the published port, including one without a task", async () => {
   await lab.ok("manager", "service", "scale", "web=1");
   await eventually(
     "one task",
@@ -188,7 +186,7 @@ test("containers on the bridge do not resolve the overlay's names", async () => 
   assert.notEqual(code, 0);
 });
 
-test("what is unknown has Docker's words", async () => {
+test("unknown objects get Docker's error messages", async () => {
   assert.match((await lab.try("manager", "service", "inspect", "nix")).stderr, /no such service: nix/i);
   assert.match(
     (await lab.try("manager", "network", "inspect", "nix")).stderr,
@@ -237,14 +235,14 @@ test("a registry on a host of the lab: every host pulls from it, and a service r
   const place = { scratch: lab.host("manager").stateDir, state: hostOf(lab.lab, "manager").state };
   await using registry = await startRegistry(place, 5000, { address });
   const image = `${registry.address}/only/here:1`;
-  // A layer of its own, so that its like is nowhere but in the registry.
+  // Add a unique layer, so that the image exists only in the registry.
   await lab.ok("manager", "run", "--name", "made", "skein/hello", "sh", "-c", "echo made >/made");
   await lab.ok("manager", "commit", "made", image);
   await lab.ok("manager", "push", image);
   await lab.ok("manager", "rm", "made");
   await lab.ok("manager", "rmi", image);
   assert.match(await lab.ok("worker-1", "pull", image), /Status: Downloaded newer image/);
-  // The command line asks the manager for the digest: all nodes run the same, wherever the tag points later.
+  // The CLI gets the digest from the manager, so all nodes run the same image even if the tag moves later.
   const service = ["--detach", "--name", "only", "--mode", "global", image, "sleep", "600"];
   await lab.ok("manager", "service", "create", ...service);
   for (const host of hosts) {
@@ -262,13 +260,13 @@ test("a registry on a host of the lab: every host pulls from it, and a service r
   assert.equal(spec.Placement.Platforms.length, 1);
   await lab.ok("manager", "service", "rm", "only");
 
-  // The same one as the lab's mirror of Docker Hub: what it has is pulled, once, and passed on.
+  // Use the same registry as the lab's Docker Hub mirror. Its images are pulled once and distributed to the hosts.
   await lab.ok("manager", "pull", image);
   await lab.ok("manager", "tag", image, `${registry.address}/library/redis:latest`);
   await lab.ok("manager", "push", `${registry.address}/library/redis:latest`);
   const base = `http://${registry.address}`;
   assert.equal((await findRegistry(base))?.base, base);
-  // As where Docker Hub cannot be reached: a test asks nobody outside of the lab.
+  // Behave as if Docker Hub were unreachable: tests send no requests outside the lab.
   const { pulled, missing } = await pullImages(lab.lab, ["redis:latest", "nginx:latest"], { base, hub: false });
   assert.deepEqual(pulled, ["redis:latest"]);
   assert.deepEqual(missing, [{ name: "nginx:latest", why: `${base} does not have it` }]);

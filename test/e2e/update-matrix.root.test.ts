@@ -87,7 +87,7 @@ async function create(service: Service, mounts: readonly string[]): Promise<void
     "manager",
     ...["service", "create", "--detach", "--no-resolve-image", "--name", name, "--network", "net", ...mounts],
     ...[`--replicas=${replicas}`, `--update-order=${order}`, `--stop-grace-period=${GRACE}`, ...soonStable],
-    // A loaded machine may take longer to start the server than a task's ports are waited for.
+    // On a loaded machine the server may take longer to start than the agent waits for a task's ports.
     ...["--health-cmd", `curl -sf 127.0.0.1:${ports.http}`, "--health-interval=3s", "--health-start-period=5m"],
     publish(ports.http, "tcp"),
     ...(isMixed ? [publish(ports.grpc, "tcp"), publish(ports.udp, "udp")] : []),
@@ -184,7 +184,7 @@ async function update(): Promise<void> {
   await Promise.all(clients.map((client) => (client.stdin?.end() ? once(client, "close") : undefined)));
 }
 
-test("no client holds up an update: neither an idle one, nor a steady one of a single replica", {
+test("neither an idle client nor a steady client of a single replica blocks an update", {
   timeout: 300_000,
 }, () => {
   updated = update();

@@ -1,7 +1,7 @@
 /**
- * Updates that drop nothing: closed loops of requests through the published port of all three nodes, on fresh and on
- * kept connections, while a service is updated in both orders, scaled, and its nodes are drained. Not one may fail.
- * SKEIN_TEST_REQUESTS says how many requests there are to be at least (default 20000).
+ * Zero-downtime updates: closed-loop clients send requests through the published port of all three nodes, on new and
+ * keep-alive connections, while a service is updated in both orders, is scaled, and has its nodes drained. No request
+ * may fail. SKEIN_TEST_REQUESTS sets the minimum number of requests (default 20000).
  */
 import assert from "node:assert/strict";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
@@ -12,7 +12,7 @@ import { run } from "../../src/lab/process.ts";
 import { eventually, TestLab } from "../support/lab.ts";
 import { Load } from "../support/load.ts";
 
-const wanted = Number(process.env.SKEIN_TEST_REQUESTS ?? 20_000);
+const minRequests = Number(process.env.SKEIN_TEST_REQUESTS ?? 20_000);
 let lab: TestLab;
 
 before(async () => {
@@ -65,16 +65,16 @@ test("updates of both orders, scaling and draining lose no request", async (t) =
       );
     }
     const { requests, failed } = await load.count();
-    if (failed > 0 || (round >= 1 && requests >= wanted)) break;
+    if (failed > 0 || (round >= 1 && requests >= minRequests)) break;
   }
   const { requests, failed, connections, failures } = await load.stop();
   t.diagnostic(`${failed} failed of ${requests} requests on ${connections} connections`);
   assert.deepEqual(failures, []);
   assert.equal(failed, 0);
-  assert.ok(requests >= wanted);
+  assert.ok(requests >= minRequests);
 });
 
-/** nginx that wants the PROXY protocol, and says whom it was told. */
+/** An nginx configuration that requires the PROXY protocol and responds with the client address from its header. */
 const proxied = `daemon off;
 user root;
 worker_processes 1;
@@ -90,7 +90,7 @@ http {
 }
 `;
 
-test("with the PROXY protocol tasks are told their clients, and an update loses no request", async (t) => {
+test("with the PROXY protocol tasks see client addresses, and an update loses no request", async (t) => {
   const dir = mkdtempSync(join(tmpdir(), "skein-proxied-"));
   t.after(() => rmSync(dir, { recursive: true, force: true }));
   writeFileSync(join(dir, "nginx.conf"), proxied);
@@ -100,10 +100,14 @@ test("with the PROXY protocol tasks are told their clients, and an update loses 
   await service("create", "-q", "--name", "proxied", "--replicas", "2", ...publish, ...config, "nginx");
   const client = async (target: string) => (await run(["curl", "-s", "-m", "3", `http://${target}/`])).stdout;
   for (const { name, address } of lab.lab.spec.hosts) {
-    const told = /^client (.*)$/m.exec(await client(`${address}:8080`))?.[1];
-    assert.equal(await client(`${address}:8081`), `client ${told}\n`, "as without it");
+    const clientAddress = /^client (.*)$/m.exec(await client(`${address}:8080`))?.[1];
+    assert.equal(
+      await client(`${address}:8081`),
+      `client ${clientAddress}\n`,
+      "the same address as without the PROXY protocol",
+    );
     const six = await lab.in(name, "curl", "-s", "-m", "3", "http://[::1]:8081/");
-    assert.equal(six.stdout, "client ::1\n", "over IPv6, which the mesh cannot carry as itself");
+    assert.equal(six.stdout, "client ::1\n", "over IPv6, whose source address the routing mesh cannot preserve");
   }
   await using load = new Load({
     targets: lab.lab.spec.hosts.map(({ address }) => `${address}:8081`),
