@@ -11,22 +11,22 @@ import { setTimeout as delay } from "node:timers/promises";
 import { promisify } from "node:util";
 import { cgroupDir, cgroupTrees } from "./cgroup.ts";
 
-/** Shorter than the way stays open, ms. */
-const AGAIN_MS = 4;
+/** Shorter than the time for which one migration exempts the next from the grace period. */
+const INTERVAL_MS = 4;
 const writeTo = promisify(write);
 
-/** The file of /sys/fs/cgroup that names the processes which are where this one is. */
+/** Returns the path of `cgroup.procs` for this process's own cgroup. */
 export function ownProcs(cgroups = readFileSync("/proc/self/cgroup", "utf8")): string | undefined {
-  const wanted = cgroupTrees().unified ? "" : "pids";
-  const line = cgroups.split("\n").find((one) => one.split(":")[1]?.split(",").includes(wanted));
-  const dir = line && cgroupDir(line.slice(line.indexOf(":", line.indexOf(":") + 1) + 1), wanted);
+  const controller = cgroupTrees().unified ? "" : "pids";
+  const line = cgroups.split("\n").find((one) => one.split(":")[1]?.split(",").includes(controller));
+  const dir = line && cgroupDir(line.slice(line.indexOf(":", line.indexOf(":") + 1) + 1), controller);
   return dir && `${dir}/cgroup.procs`;
 }
 
 let jobs = 0;
 let moving = false;
 
-/** Runs `job`, whose moves into cgroups need not wait. Where this process may not move itself they take as long as ever. */
+/** Runs `job` while the warm-up is active. If this process may not migrate itself, `job` runs at its normal speed. */
 export async function withCgroupWarmup<T>(job: () => Promise<T>): Promise<T> {
   jobs++;
   if (!moving) void keepMoving();
@@ -37,7 +37,10 @@ export async function withCgroupWarmup<T>(job: () => Promise<T>): Promise<T> {
   }
 }
 
-/** Begins to open the way for a job that is some milliseconds off: a runtime is at its move sooner than the way is open. */
+/**
+ * Starts the warm-up shortly before a job: an OCI runtime reaches its migration before the first grace period would
+ * have ended.
+ */
 export function expectMove(): void {
   void withCgroupWarmup(async () => {});
 }
@@ -45,20 +48,20 @@ export function expectMove(): void {
 async function keepMoving(): Promise<void> {
   moving = true;
   try {
-    // Looked up each time, right before: somebody may have moved us, and there we stay.
-    for (; jobs > 0; await delay(AGAIN_MS)) {
+    // The path is read before every write, so that a migration by another process is not undone.
+    for (; jobs > 0; await delay(INTERVAL_MS)) {
       const path = ownProcs();
       if (!path) return;
       const file = openSync(path, "w");
       try {
-        // Refused, it has opened the way all the same.
+        // A refused write has the same warm-up effect.
         await writeTo(file, "0").catch(() => {});
       } finally {
         closeSync(file);
       }
     }
   } catch {
-    // Not ours to write to.
+    // The cgroup is not writable by this process.
   } finally {
     moving = false;
   }

@@ -1,4 +1,4 @@
-/** This process moves itself while others are put into cgroups: it must stay where it is, wherever that is. */
+/** The warm-up migrates this process to its own cgroup, so the process must never end up in a different one. */
 import assert from "node:assert/strict";
 import { mkdirSync, readFileSync, rmdirSync, writeFileSync } from "node:fs";
 import { dirname } from "node:path";
@@ -15,15 +15,15 @@ after(() => {
 
 const isIn = (file: string) => readFileSync(file, "utf8").split("\n").includes(String(process.pid));
 
-test("the file that names this process is found", () => {
+test("finds this process's cgroup.procs", () => {
   assert.ok(isIn(home), home);
 });
 
-test("who is moved by somebody else meanwhile is not moved back; a job's result and error are its own", async () => {
+test("an external migration is not undone, and a job's result or error is passed through", async () => {
   mkdirSync(away);
   const result = await withCgroupWarmup(async () => {
     await delay(30);
-    // At the very moment of a move of its own it may be taken back; not again and again.
+    // An external migration that races with the warm-up's own may be undone once, but not repeatedly.
     for (let tries = 0; tries < 20 && !isIn(`${away}/cgroup.procs`); tries++) {
       writeFileSync(`${away}/cgroup.procs`, String(process.pid));
       await delay(30);
