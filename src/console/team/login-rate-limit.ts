@@ -2,6 +2,7 @@
  * Rate-limits failed sign-ins per client address. Accounts are not locked, since that would let an attacker lock out
  * any user.
  */
+import { formatSubnet, parseIp, subnetOf } from "../../base/net/address.ts";
 import type { Clock } from "../../base/time/clock.ts";
 import { SkeinError } from "../../base/errors.ts";
 
@@ -10,8 +11,11 @@ const WINDOW_MS = 10 * 60_000;
 const MAX_ADDRESSES = 10_000;
 
 /** Returns the rate limit key. IPv6 clients are grouped by /64, because a household or server controls a whole one. */
-export const networkOf = (address: string): string =>
-  address.includes(":") ? address.split(":").slice(0, 4).join(":") : address;
+export function networkOf(address: string): string {
+  const plain = address.replace(/^::ffff:(?=\d+\.)|%.*$/, "");
+  const ip = parseIp(plain);
+  return ip?.family === 6 ? formatSubnet(subnetOf(ip, 64)) : plain;
+}
 
 export class LoginRateLimiter {
   readonly #clock: Clock;
