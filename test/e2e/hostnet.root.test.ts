@@ -588,7 +588,7 @@ describe("names", () => {
     assert.doesNotMatch(await ok("exec", "many", "cat", "/etc/resolv.conf"), /127\.0\.0\.11/);
   });
 
-  test("many addresses fit with EDNS0; without it the response is marked truncated", async () => {
+  test("EDNS0 is echoed, and an unknown name fails", async () => {
     // 40 aliases of one container yield one address, and 40 containers would be slow. The limit applies to the message
     // size.
     const edns = await dig("d1", "+bufsize=4096", "d2");
