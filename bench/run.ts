@@ -11,7 +11,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { hasFeature } from "../src/kernel/feature.ts";
-import { MOST_STOLEN, watchStolen } from "./support/cpu-steal.ts";
+import { MAX_STOLEN, watchStolen } from "./support/cpu-steal.ts";
 import { type Figure, withFigures } from "./support/table.ts";
 
 const groups = ["engine", "images", "build", "tasks", "overlay", "encrypted"];
@@ -78,7 +78,7 @@ for (const group of only === undefined ? groups : [only]) {
   const stolen = watchStolen();
   const { status, figures } = await measure(group);
   const share = stolen();
-  if (share > MOST_STOLEN) {
+  if (share > MAX_STOLEN) {
     console.error(`not written: CPU steal was ${Math.round(100 * share)} %`);
     process.exitCode = 1;
     continue;

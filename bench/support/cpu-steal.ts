@@ -5,7 +5,7 @@
 import { readFileSync } from "node:fs";
 
 /** A run with a larger share of stolen time is discarded. */
-export const MOST_STOLEN = 0.05;
+export const MAX_STOLEN = 0.05;
 
 /** Parses the first line of /proc/stat: user, nice, system, idle, iowait, irq, softirq, steal. */
 function ticks(stat: string): { wanted: number; stolen: number } {

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 import type { Locator, Page } from "playwright-core";
 import type { Console } from "../../src/console/single-user.ts";
-import { Browser, consoleFor, hindrances, tabTo } from "../support/browser.ts";
+import { Browser, consoleFor, accessibilityViolations, tabTo } from "../support/browser.ts";
 import { eventually, TestLab } from "../support/lab.ts";
 
 let lab: TestLab;
@@ -115,7 +115,7 @@ test("the grid is an accessible listbox of nodes and their tasks", async () => {
     for (const width of [1280, 360]) {
       await page.emulateMedia({ colorScheme: dark ? "dark" : "light" });
       await page.setViewportSize({ width, height: 800 });
-      assert.deepEqual(await hindrances(page), [], `dark: ${dark}, ${width} px`);
+      assert.deepEqual(await accessibilityViolations(page), [], `dark: ${dark}, ${width} px`);
     }
   }
   await page.emulateMedia({ colorScheme: "light" });

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 import type { Page } from "playwright-core";
 import type { Console } from "../../src/console/single-user.ts";
-import { Browser, consoleFor, hindrances, tabTo } from "../support/browser.ts";
+import { Browser, consoleFor, accessibilityViolations, tabTo } from "../support/browser.ts";
 import { eventually, TestLab } from "../support/lab.ts";
 import { PASSWORD, teamFor } from "../support/team.ts";
 import { Tunnel } from "../support/tunnel.ts";
@@ -421,7 +421,7 @@ test("team users are limited by their roles, and their changes are audited", asy
   await own.getByText(/nobody has no role/).waitFor();
   for (const appearance of appearances) {
     await setAppearance(own, appearance);
-    assert.deepEqual(await hindrances(own), [], JSON.stringify(appearance));
+    assert.deepEqual(await accessibilityViolations(own), [], JSON.stringify(appearance));
   }
   // The provider would otherwise remember the previous user.
   await browser.context.clearCookies();
@@ -439,7 +439,7 @@ test("team users are limited by their roles, and their changes are audited", asy
   await line.getByText(/Mode.Replicated.Replicas \d → 5/).waitFor();
   for (const appearance of appearances) {
     await setAppearance(own, appearance);
-    assert.deepEqual(await hindrances(own), [], JSON.stringify(appearance));
+    assert.deepEqual(await accessibilityViolations(own), [], JSON.stringify(appearance));
   }
   // Simulate a network change: one request is lost, and the page cannot be reloaded.
   let requests = 0;
@@ -487,7 +487,7 @@ for (const appearance of appearances) {
     const found: string[] = [];
     const check = async (where: string) => {
       await page.waitForTimeout(400);
-      found.push(...(await hindrances(page)).map((what) => `${where}: ${what}`));
+      found.push(...(await accessibilityViolations(page)).map((what) => `${where}: ${what}`));
     };
     for (const path of pages) {
       await page.goto(at(changing, path));

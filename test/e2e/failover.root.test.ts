@@ -15,7 +15,7 @@ import { startDaemon } from "../../src/lab/host.ts";
 import { hostOf } from "../../src/lab/lab.ts";
 import { saveState } from "../../src/lab/state.ts";
 import { setLink } from "../../src/lab/switch.ts";
-import { dealtTo } from "../support/consistency.ts";
+import { dnatTargets } from "../support/consistency.ts";
 import { eventually, soonStable, TestLab } from "../support/lab.ts";
 import { Talk } from "../support/open-connections.ts";
 import { assertWithin } from "../support/deadline.ts";
@@ -39,7 +39,7 @@ after(async () => {
 async function backends(host: string): Promise<string[]> {
   const sandbox = "--net=/run/docker/netns/ingress_sbox";
   const { stdout } = await lab.in(host, "nsenter", sandbox, "nft", "list", "chain", "ip", "skein-mesh", "tcp-8080");
-  return dealtTo(stdout);
+  return dnatTargets(stdout);
 }
 
 /** Returns the nodes of the running tasks. */

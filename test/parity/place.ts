@@ -44,7 +44,7 @@ export async function answerOf(place: Place, row: Row): Promise<Answer> {
     if (step.moved) move(place);
     if ((await start(place)) === undefined) continue;
     said = "the engine does not start";
-    await shell(place, step.mend ?? "");
+    await shell(place, step.repair ?? "");
     const still = await start(place);
     if (still !== undefined) throw new Error(`the engine of ${place.host} does not start: ${still}`);
     break;

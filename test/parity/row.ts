@@ -13,7 +13,7 @@ export interface Stop {
   /** The data root is moved, and the engine is started with the new path. */
   readonly moved?: boolean;
   /** A script that repairs whatever prevents the engine from starting. */
-  readonly mend?: string;
+  readonly repair?: string;
 }
 
 export interface Row {

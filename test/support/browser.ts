@@ -114,7 +114,7 @@ export async function tabTo(page: Page, wanted: Locator, most = 40): Promise<voi
 const axe = readFileSync(createRequire(import.meta.url).resolve("axe-core/axe.min.js"), "utf8");
 
 /** Returns the page's accessibility violations: axe-core's findings and horizontal overflow. */
-export async function hindrances(page: Page): Promise<string[]> {
+export async function accessibilityViolations(page: Page): Promise<string[]> {
   await page.evaluate(axe);
   const found = await page.evaluate<string[]>(
     `axe.run(document, { iframes: false }).then(({ violations }) =>

@@ -7,7 +7,7 @@ import { spawnSync } from "node:child_process";
 import { cpus, freemem } from "node:os";
 import { setTimeout as sleep } from "node:timers/promises";
 
-export interface Look {
+export interface LoadSample {
   /** The idle share of all CPUs since the last sample, from 0 to 1. */
   readonly idle: number;
   readonly freeBytes: number;
@@ -22,7 +22,7 @@ const LANES_PER_CPU = 3;
 const ENOUGH_MEMORY = 3 * 2 ** 30;
 
 /** Returns the new number of lanes, given the current number and a sample. */
-export function lanesAfter(lanes: number, { idle, freeBytes }: Look, cpuCount: number): number {
+export function lanesAfter(lanes: number, { idle, freeBytes }: LoadSample, cpuCount: number): number {
   const least = Math.min(2, cpuCount);
   if (idle <= FULL || freeBytes < ENOUGH_MEMORY) return Math.max(least, lanes - 1);
   return idle >= HEADROOM ? Math.min(LANES_PER_CPU * cpuCount, lanes + 1) : lanes;

@@ -65,7 +65,7 @@ export async function namespaceOf(lab: TestLab, host: string, networkId: string)
 /**
  * Returns the DNAT targets in an `nft` listing, in order, without the fallback to the first one that ends a long chain.
  */
-export function dealtTo(listing: string, address = /\d+\.\d+\.\d+\.\d+/): string[] {
+export function dnatTargets(listing: string, address = /\d+\.\d+\.\d+\.\d+/): string[] {
   const each = new RegExp(`\\s(?:[\\d.]+ :|dnat to) (${address.source})`, "g");
   return [...listing.replace(/ map @\S+\n\s*dnat to \S+$/gm, "").matchAll(each)].map(([, found]) => found ?? "").sort();
 }
@@ -73,7 +73,7 @@ export function dealtTo(listing: string, address = /\d+\.\d+\.\d+\.\d+/): string
 /** Returns the DNAT targets of an nftables table in a namespace. */
 export async function translations(lab: TestLab, host: string, pin: string, table: string): Promise<string[]> {
   const { stdout } = await lab.in(host, "nsenter", `--net=${pin}`, "nft", "list", "table", "ip", table);
-  return dealtTo(stdout);
+  return dnatTargets(stdout);
 }
 
 /** Backends of the routing mesh on a host. */
@@ -81,10 +81,10 @@ export const meshBackends = (lab: TestLab, host: string) =>
   translations(lab, host, "/run/docker/netns/ingress_sbox", "skein-mesh");
 
 /** Returns the backends that a host reaches through its ingress veth. */
-export async function legBackends(lab: TestLab, host: string): Promise<string[]> {
+export async function ingressVethBackends(lab: TestLab, host: string): Promise<string[]> {
   const { stdout } = await lab.in(host, "nft", "list", "table", "ip", "skein-ingress");
   // Traffic for ingress_sbox goes to its docker_gwbridge address, which this pattern excludes.
-  return dealtTo(stdout, /10\.\d+\.\d+\.\d+/);
+  return dnatTargets(stdout, /10\.\d+\.\d+\.\d+/);
 }
 
 /** Returns the addresses of a service's running containers on a network, across all hosts. */
@@ -101,7 +101,7 @@ export async function tasksOf(lab: TestLab, service: string, network: string): P
 }
 
 /** Returns the sorted MAC addresses of all mesh entry points: each host's ingress_sbox and ingress veth. */
-export async function meshDoors(lab: TestLab): Promise<string[]> {
+export async function meshEntryMacs(lab: TestLab): Promise<string[]> {
   const format = '{{range $key, $one := .Containers}}{{if eq $key "ingress-sbox"}}{{$one.MacAddress}}{{end}}{{end}}';
   const hosts = lab.lab.spec.hosts;
   return (await Promise.all(hosts.map(({ name }) => lab.ok(name, "network", "inspect", "--format", format, "ingress"))))
@@ -111,7 +111,7 @@ export async function meshDoors(lab: TestLab): Promise<string[]> {
 }
 
 /** Returns the sorted MAC addresses of the entry points through which a task replies to mesh clients. */
-export async function doorsOf(lab: TestLab, host: string, container: string): Promise<string[]> {
+export async function entryMacsOf(lab: TestLab, host: string, container: string): Promise<string[]> {
   const pin = await lab.ok(host, "inspect", "--format", "{{.NetworkSettings.SandboxKey}}", container);
   const map = ["nft", "list", "map", "netdev", "skein-mesh", "entries"];
   const { stdout } = await lab.in(host, "nsenter", `--net=${pin}`, ...map);

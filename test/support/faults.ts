@@ -7,11 +7,11 @@ import { hostOf } from "../../src/lab/lab.ts";
 import { saveState } from "../../src/lab/state.ts";
 import { isPlugged, setLink } from "../../src/lab/switch.ts";
 import {
-  doorsOf,
+  entryMacsOf,
   inconsistencies,
-  legBackends,
+  ingressVethBackends,
   meshBackends,
-  meshDoors,
+  meshEntryMacs,
   tasksOf,
   translations,
 } from "./consistency.ts";
@@ -96,7 +96,7 @@ export interface Wanted {
 }
 
 /** Returns one line per violated invariant. */
-export async function wrongs(lab: TestLab, desired: Wanted): Promise<string[]> {
+export async function violations(lab: TestLab, desired: Wanted): Promise<string[]> {
   const found: string[] = [];
   const hosts = lab.lab.spec.hosts.map(({ name }) => name);
   const asked = await lab.try(hosts[0] ?? "", "node", "ls", "--format", "{{.Hostname}} {{.Status}}");
@@ -163,7 +163,7 @@ async function disagreements(lab: TestLab, { service, everywhere, network }: Wan
   const expected = {
     net: await tasksOf(lab, service, network),
     ingress: await tasksOf(lab, service, "ingress"),
-    doors: await meshDoors(lab),
+    doors: await meshEntryMacs(lab),
   };
   for (const { name: host } of lab.lab.spec.hosts) {
     const filter = `label=com.docker.swarm.service.name=${everywhere}`;
@@ -173,10 +173,10 @@ async function disagreements(lab: TestLab, { service, everywhere, network }: Wan
       if (have.join() !== want.join()) found.push(`${host}: ${what} ${have}, not ${want}`);
     };
     compare("mesh", await meshBackends(lab, host), expected.ingress);
-    compare("mesh by the host's leg", await legBackends(lab, host), expected.ingress);
+    compare("mesh by the host's leg", await ingressVethBackends(lab, host), expected.ingress);
     const mine = `label=com.docker.swarm.service.name=${service}`;
     const tasks = (await lab.ok(host, "ps", "--quiet", "--filter", mine)).split("\n").filter(Boolean);
-    for (const task of tasks) compare(`doors of ${task}`, await doorsOf(lab, host, task), expected.doors);
+    for (const task of tasks) compare(`doors of ${task}`, await entryMacsOf(lab, host, task), expected.doors);
     const vips = await translations(lab, host, pin, "skein-vips");
     for (const address of expected.net) if (!vips.includes(address)) found.push(`${host}: no VIP backend ${address}`);
     const query = ["dig", "+short", "+tries=1", "+time=2", "@127.0.0.11", `tasks.${service}`];
@@ -206,7 +206,7 @@ export async function healed(lab: TestLab, desired: Wanted, timeoutMs: number): 
   await eventually(
     "all invariants hold again",
     async () => {
-      last = await wrongs(lab, desired).catch((error) => [String(error)]);
+      last = await violations(lab, desired).catch((error) => [String(error)]);
       if (last.length > 0) await sleep(systemClock, 200);
       return last.length === 0;
     },

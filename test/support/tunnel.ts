@@ -49,7 +49,7 @@ export class Tunnel implements AsyncDisposable {
 
   static async open(): Promise<Tunnel> {
     const tunnel = new Tunnel();
-    await tunnel.mend();
+    await tunnel.restore();
     return tunnel;
   }
 
@@ -77,7 +77,7 @@ export class Tunnel implements AsyncDisposable {
     this.#isHeld = false;
   }
 
-  async mend(): Promise<void> {
+  async restore(): Promise<void> {
     await new Promise<void>((resolve) => this.#server.listen(this.#port, "127.0.0.1", resolve));
     this.#port = (this.#server.address() as AddressInfo).port;
   }

@@ -7,8 +7,8 @@ import { after, before, test } from "node:test";
 import { run } from "../../src/lab/process.ts";
 import { eventually, TestLab } from "../support/lab.ts";
 import { newerDocker } from "../support/newer-docker.ts";
-import { boxes, flood, marker, reaches, tell } from "./traffic.ts";
-import { closed, Wire } from "./wire.ts";
+import { boxes, flood, marker, reaches, printLosses } from "./traffic.ts";
+import { assertEncrypted, Wire } from "./wire.ts";
 
 const pair = ["manager", "worker-1"] as const;
 
@@ -88,7 +88,7 @@ export function encryptedSuite(options: EncryptedPair): void {
       await eventually(`${from} reaches ${to} on ${net}`, () => reaches(lab, flow), 60_000);
       assert.ok(await reaches(lab, flow, networks[net]?.mtu), `full packets from ${from} on ${net}`);
     }
-    closed(title, await capture.count(), ways);
+    assertEncrypted(title, await capture.count(), ways);
   });
 
   test(`${title}: a flood both ways loses nothing`, async () => {
@@ -96,9 +96,9 @@ export function encryptedSuite(options: EncryptedPair): void {
     const stop = await flood(lab, flows);
     await new Promise((resolve) => setTimeout(resolve, 10_000));
     const counts = await stop();
-    tell(title, counts);
+    printLosses(title, counts);
     assert.ok(counts.every(({ lost }) => lost === 0));
-    closed(`${title}, flood`, await capture.count(), ways);
+    assertEncrypted(`${title}, flood`, await capture.count(), ways);
   });
 
   // Docker's managers rotate keys only every twelve hours.
@@ -120,8 +120,8 @@ export function encryptedSuite(options: EncryptedPair): void {
     };
     await eventually("Docker's node has other keys", isNew, 240_000);
     const counts = await stop();
-    tell(`${title}, all keys changed`, counts);
+    printLosses(`${title}, all keys changed`, counts);
     assert.ok(counts.every(({ lost }) => lost === 0));
-    closed(`${title}, all keys changed`, await capture.count(), ways);
+    assertEncrypted(`${title}, all keys changed`, await capture.count(), ways);
   });
 }

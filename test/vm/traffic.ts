@@ -62,7 +62,7 @@ export async function flood(lab: TestLab, flows: readonly Flow[]): Promise<() =>
   return () => Promise.all(flows.map(stop));
 }
 
-export const tell = (what: string, counts: readonly Counted[]): void => {
+export const printLosses = (what: string, counts: readonly Counted[]): void => {
   for (const { net, from, to, sent, lost, missing } of counts) {
     const which = lost > 0 ? `: ${missing.slice(0, 20).join(" ")}` : "";
     console.log(`${what}: ${lost} of ${sent} packets lost from ${from} to ${to} on ${net}${which}`);

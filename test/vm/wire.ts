@@ -89,7 +89,7 @@ export function search(pcap: Buffer, marker: Buffer): Found {
 /**
  * Asserts that there is no plaintext, and that each of these protocols was seen, which proves that the capture worked.
  */
-export function closed(what: string, found: Found, ways: readonly ("esp" | "wireguard")[] = ["esp"]): void {
+export function assertEncrypted(what: string, found: Found, ways: readonly ("esp" | "wireguard")[] = ["esp"]): void {
   const { packets, esp, wireguard, clear, marked } = found;
   const encrypted = `${esp} of ESP, ${wireguard} of WireGuard`;
   console.log(`${what}: ${packets} packets on the wire, ${encrypted}, ${clear} of plain VXLAN, marker in ${marked}`);

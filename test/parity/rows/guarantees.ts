@@ -115,7 +115,7 @@ const files: readonly Row[] = [
     right: "there",
     steps: [
       `docker volume create --label a=b -o type=tmpfs -o device=tmpfs rec; echo $data/volumes/rec >$scratch/dir`,
-      { down: SPOIL, mend: UNSPOIL },
+      { down: SPOIL, repair: UNSPOIL },
       "docker volume prune -f; docker run --rm -v rec:/r alpine true",
       { down: UNSPOIL },
       `docker volume inspect -f '{{.Labels.a}}' rec | grep -q b && echo there || echo gone`,
@@ -127,7 +127,7 @@ const files: readonly Row[] = [
     steps: [
       `docker volume create fixed; echo x >$data/volumes/fixed/_data/file; chattr +i $data/volumes/fixed/_data/file || exit
        docker volume rm fixed && echo removed`,
-      { down: "", mend: "chattr -R -i $data/volumes" },
+      { down: "", repair: "chattr -R -i $data/volumes" },
       "docker volume inspect fixed >/dev/null && echo 'the engine runs, the volume is there'",
     ],
     tidy: "chattr -R -i $data/volumes",
@@ -137,7 +137,7 @@ const files: readonly Row[] = [
     right: "the engine runs, 1 container",
     steps: [
       "docker create --name one -v vol:/v alpine",
-      { down: "touch $data/volumes/file $data/containers/file", mend: "rm -f $data/{volumes,containers}/file" },
+      { down: "touch $data/volumes/file $data/containers/file", repair: "rm -f $data/{volumes,containers}/file" },
       'echo "the engine runs, $(docker ps -aq | wc -l) container"',
     ],
     tidy: "rm -f $data/{volumes,containers}/file",

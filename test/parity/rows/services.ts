@@ -97,7 +97,7 @@ export const services: readonly Row[] = [
     steps: [
       {
         down: `echo '{"node-generic-resources": ["gpu=one", "gpu=two"]}' >$config`,
-        mend: "echo '{}' >$config",
+        repair: "echo '{}' >$config",
       },
       `${SWARM}; ${UNTIL}; ${create("--name web --replicas 3 --generic-resource gpu=1 alpine sleep 600")}
        until_so '[ "$(docker ps -q | wc -l)" -ge 2 ]'; sleep 3

@@ -14,7 +14,7 @@ import { run } from "../../../src/lab/process.ts";
 import { ensureDaemon, killDaemon, seeded } from "../../support/faults.ts";
 import { eventually as soon, TestLab } from "../../support/lab.ts";
 import { boxOf, marker, reaches } from "../traffic.ts";
-import { closed, Wire } from "../wire.ts";
+import { assertEncrypted, Wire } from "../wire.ts";
 
 const hosts = ["manager", "worker-1", "worker-2"];
 const encryption: Record<string, string> = { one: "encrypted", two: "encrypted", tunnel: "encrypted=wireguard" };
@@ -135,5 +135,5 @@ test(`seed ${seed}: under churn all hosts stay connected, no plaintext is sent a
       return stdout === "";
     });
   }
-  closed("churn", await capture.count(), ["esp", "wireguard"]);
+  assertEncrypted("churn", await capture.count(), ["esp", "wireguard"]);
 });

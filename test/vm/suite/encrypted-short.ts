@@ -8,8 +8,8 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { run } from "../../../src/lab/process.ts";
 import { ensureDaemon, killDaemon } from "../../support/faults.ts";
 import { eventually, TestLab } from "../../support/lab.ts";
-import { boxes, type Flow, flood, marker, reaches, tell } from "../traffic.ts";
-import { closed, Wire } from "../wire.ts";
+import { boxes, type Flow, flood, marker, reaches, printLosses } from "../traffic.ts";
+import { assertEncrypted, Wire } from "../wire.ts";
 
 const networks = { esp: "encrypted", wireguard: "encrypted=wireguard" } as const;
 const ways = ["esp", "wireguard"] as const;
@@ -45,7 +45,7 @@ test("the first packets are encrypted", async () => {
     await boxes(lab, net, ["manager", "worker-1"]);
   }
   await allReachable();
-  closed("first packets", await capture.count(), ways);
+  assertEncrypted("first packets", await capture.count(), ways);
 });
 
 async function flushFirewall(): Promise<void> {
@@ -72,7 +72,7 @@ for (const [what, inject] of Object.entries(faults)) {
     await inject();
     await sleep(2_000);
     await allReachable();
-    tell(what, await stop());
-    closed(what, await capture.count(), ways);
+    printLosses(what, await stop());
+    assertEncrypted(what, await capture.count(), ways);
   });
 }

@@ -14,8 +14,8 @@ import { hostOf } from "../../../src/lab/lab.ts";
 import { run } from "../../../src/lab/process.ts";
 import { cable, ensureDaemon, killDaemon } from "../../support/faults.ts";
 import { eventually as soon, TestLab } from "../../support/lab.ts";
-import { addressOf, boxes, boxOf, type Flow, flood, marker, reaches, tell } from "../traffic.ts";
-import { closed, Wire } from "../wire.ts";
+import { addressOf, boxes, boxOf, type Flow, flood, marker, reaches, printLosses } from "../traffic.ts";
+import { assertEncrypted, Wire } from "../wire.ts";
 
 const hosts = ["manager", "worker-1", "worker-2"] as const;
 type Host = (typeof hosts)[number];
@@ -127,7 +127,7 @@ test("containers of both networks reach each other, with MTU-sized packets", asy
     const peer = Encryption.Peers.find(({ IP }: { IP: string }) => IP === dataAddress["worker-1"]);
     assert.ok(peer?.SendKey && peer.ReceiveKey, JSON.stringify(Encryption));
   }
-  closed("first packets", await capture.count(), ways);
+  assertEncrypted("first packets", await capture.count(), ways);
 });
 
 test("behind NAT, ESP is refused with the reason and WireGuard works", async () => {
@@ -137,7 +137,7 @@ test("behind NAT, ESP is refused with the reason and WireGuard works", async () 
   await eventually("the host behind the gate reaches others", () => reaching("tunnel", "worker-2", "manager"));
   assert.ok(await reaching("tunnel", "manager", "worker-2"));
   await eventually("and the other one", () => reaching("tunnel", "worker-1", "worker-2"));
-  closed("behind a translation", await capture.count(), ["wireguard"]);
+  assertEncrypted("behind a translation", await capture.count(), ["wireguard"]);
 });
 
 const faults: Record<string, () => Promise<unknown>> = {
@@ -175,8 +175,8 @@ for (const [what, happens] of Object.entries(faults)) {
     await happens();
     await pause(2000);
     for (const net of networks) await eventually(`${net} is back`, () => reaching(net, "manager", "worker-1"));
-    tell(what, await stop());
-    closed(what, await capture.count(), ways);
+    printLosses(what, await stop());
+    assertEncrypted(what, await capture.count(), ways);
   });
 }
 
@@ -211,7 +211,7 @@ test("a recreated ingress network encrypts mesh traffic between hosts", async ()
   const ask = async () => (await run(["curl", "-s", "-m", "5", url])).stdout.startsWith("Hello from");
   await eventually("the service answers by the manager's host", ask);
   for (let i = 0; i < 5; i++) assert.ok(await ask());
-  closed("ingress", await capture.count());
+  assertEncrypted("ingress", await capture.count());
   await lab.ok("manager", "service", "rm", "web");
 });
 
@@ -240,10 +240,10 @@ test("a removed node is cut off from WireGuard immediately, and all keys of ESP 
   const isNew = async () => (await keys()).split("\n").every((spi) => !before.has(spi));
   await eventually("all keys have changed", isNew, 240_000);
   const counts = await stop();
-  tell("a node is removed", counts);
+  printLosses("a node is removed", counts);
   assert.deepEqual(
     counts.map(({ lost }) => lost),
     [0, 0, 0, 0],
   );
-  closed("a removed node", await capture.count(), ways);
+  assertEncrypted("a removed node", await capture.count(), ways);
 });

@@ -11,7 +11,7 @@ import { diffIpsec } from "../../../src/network/reconcile/ipsec.ts";
 import { Namespaces } from "../../../src/network/reconcile/namespaces.ts";
 import { ipam, spec } from "../../unit/network/fixtures.ts";
 import { eventually, type TestHost, type TestLab, testLab } from "../../unit/network/lab.ts";
-import { closed, Wire } from "../wire.ts";
+import { assertEncrypted, Wire } from "../wire.ts";
 
 const ring = (first: number) =>
   [0, 1, 2].map((n) => ({ key: (first + n).toString(16).padStart(32, "0"), lamportTime: String(100 + first + n) }));
@@ -82,7 +82,7 @@ test("containers reach each other, encrypted", async () => {
   const full = await h1.run("ping -c2 -W2 -M do -s 1396 10.0.1.11", pin(ids.a));
   assert.equal(full.code, 0, full.out);
   assert.deepEqual(await h1.call("reconcile"), [], "nothing left to do");
-  closed("first packets", await capture.count());
+  assertEncrypted("first packets", await capture.count());
 });
 
 /** Floods both directions until stopped, and reports the lost packets. */
@@ -122,7 +122,7 @@ test("100 rotations under a flood lose no packet, with each host ahead in turn",
     counts.map(({ lost }) => lost),
     [0, 0],
   );
-  closed("rotations", await capture.count());
+  assertEncrypted("rotations", await capture.count());
   assert.match((await h1.run("ip xfrm state count")).out, /SAD count 4\b/);
 });
 
@@ -179,7 +179,7 @@ for (const [what, happens] of Object.entries(faults)) {
     await happens();
     await stop();
     await eventually(() => pings(h1, ids.a, "10.0.1.11"), 60_000);
-    closed(what, await capture.count());
+    assertEncrypted(what, await capture.count());
   });
 }
 
@@ -225,7 +225,7 @@ test("an SA that has used half of its sequence numbers is recreated, and no pack
     (await stop()).map(({ lost }) => lost),
     [0, 0],
   );
-  closed("numbers begun anew", await capture.count());
+  assertEncrypted("numbers begun anew", await capture.count());
 });
 
 test("hosts that reach each other by IPv6", async () => {
@@ -244,7 +244,7 @@ test("hosts that reach each other by IPv6", async () => {
   await eventually(() => pings(s1, ids.a, "10.0.1.11"), 60_000);
   const full = await s2.run("ping -c2 -W2 -M do -s 1376 10.0.1.10", pin(ids.b));
   assert.equal(full.code, 0, full.out);
-  closed("over IPv6", await capture.count());
+  assertEncrypted("over IPv6", await capture.count());
 });
 
 test("adding a thousand hosts does not block the event loop", async () => {

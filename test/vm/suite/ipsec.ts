@@ -18,7 +18,7 @@ import { dropPlaintextTable } from "../../../src/network/plan/drop-plaintext.ts"
 import { replaceScript } from "../../../src/network/plan/nft-table.ts";
 import { describeIpsec, diffIpsec, HostIpsec, performAll } from "../../../src/network/reconcile/ipsec.ts";
 import { dropped } from "../../../src/network/datapath/encryption-stats.ts";
-import { closed, Wire } from "../wire.ts";
+import { assertEncrypted, Wire } from "../wire.ts";
 
 const [port, vni] = [4790, 4097];
 const marker = Buffer.from("skein marker 42!");
@@ -112,7 +112,7 @@ test("nothing leaves before there are keys; with them packets are encrypted, and
     const { code, out } = await from.ping(to, "-c2 -W5 -M do -s 1396");
     assert.equal(code, 0, out);
   }
-  closed("first packets", await capture.count());
+  assertEncrypted("first packets", await capture.count());
 });
 
 test("100 changes of keys under a flood lose no packet, with each host ahead in turn", async () => {
@@ -129,7 +129,7 @@ test("100 changes of keys under a flood lose no packet, with each host ahead in 
     assert.match(out, /1000 packets transmitted, 1000 received/);
   }
   assert.match((await runIn(one.ns, "ip xfrm state count")).out, /SAD count 4\b/);
-  closed("100 changes of keys", await capture.count());
+  assertEncrypted("100 changes of keys", await capture.count());
 });
 
 const last = ring(110);
@@ -150,7 +150,7 @@ for (const [what, { happens, reaches }] of Object.entries(faults)) {
     one.nft.run(replaceScript(dropPlaintextTable(port, [vni])));
     const { code, out } = await one.ping(two);
     assert.equal(code, 0, out);
-    closed(what, await capture.count());
+    assertEncrypted(what, await capture.count());
   });
 }
 
@@ -187,7 +187,7 @@ test("hosts that reach each other by IPv6", async () => {
   await both(six, last);
   const { code, out } = await six.one.ping(six.two, "-c3 -W5 -M do -s 1376");
   assert.equal(code, 0, out);
-  closed("over IPv6", await capture.count());
+  assertEncrypted("over IPv6", await capture.count());
 });
 
 test("a host without a tunnel, or whose firewall rejects its port, quotes nothing of what it has decrypted", async () => {
@@ -202,7 +202,7 @@ test("a host without a tunnel, or whose firewall rejects its port, quotes nothin
       assert.equal(code, 0, out);
       assert.notEqual((await hosts.one.ping(hosts.two)).code, 0);
     }
-    closed("refused", await capture.count());
+    assertEncrypted("refused", await capture.count());
   }
 });
 

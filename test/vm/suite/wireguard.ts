@@ -6,7 +6,7 @@ import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 import { ipam, spec } from "../../unit/network/fixtures.ts";
 import { eventually, type TestHost, type TestLab, testLab } from "../../unit/network/lab.ts";
-import { closed, Wire } from "../wire.ts";
+import { assertEncrypted, Wire } from "../wire.ts";
 
 const keys = [0, 1, 2].map((n) => ({ key: `${n}`.padStart(32, "0"), lamportTime: String(100 + n) }));
 const encryptedSpec = spec({
@@ -97,7 +97,7 @@ test("containers reach each other, encrypted, with MTU-sized packets", async () 
   assert.ok(await pings(h2, ids.b, "10.0.1.10", "-M do", "-s 1342"));
   assert.ok(!(await pings(h2, ids.b, "10.0.1.10", "-M do", "-s 1343")), "larger than the device");
   assert.deepEqual(await h1.call("reconcile"), [], "nothing left to do");
-  closed("first packets", await capture.count(), ["wireguard"]);
+  assertEncrypted("first packets", await capture.count(), ["wireguard"]);
 });
 
 const faults: Record<string, () => Promise<unknown>> = {
@@ -119,7 +119,7 @@ for (const [what, happens] of Object.entries(faults)) {
     for (let i = 0; i < 3; i++) await pings(h1, ids.a, "10.0.1.11");
     await h1.call("reconcile");
     await eventually(reaches, 60_000);
-    closed(what, await capture.count(), ["wireguard"]);
+    assertEncrypted(what, await capture.count(), ["wireguard"]);
   });
 }
 
