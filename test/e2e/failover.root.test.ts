@@ -49,9 +49,9 @@ async function running(): Promise<string[]> {
   return text.split("\n").flatMap((line) => (line.includes(" Running ") ? [line.split(" ")[0] ?? ""] : []));
 }
 
-async function resolved(): Promise<number> {
+async function resolved(): Promise<string[]> {
   const { stdout } = await lab.try("manager", "exec", "box", "nslookup", "tasks.web");
-  return [...stdout.matchAll(/^Address(?: \d+)?:\s+\d+\.\d+\.\d+\.\d+\s*$/gm)].length;
+  return stdout.match(/(?<=^Address(?: \d+)?:\s+)\d+\.\d+\.\d+\.\d+(?=\s*$)/gm) ?? [];
 }
 
 /** Waits for a condition and returns the milliseconds since `began`. */
@@ -107,12 +107,19 @@ async function lose(t: TestContext, victim: string, how: () => Promise<void> | v
   await ready();
   assert.ok((await running()).includes(victim), "a task to lose");
   const before = await backends("manager");
+  const records = await eventually("three DNS records", async () => {
+    const addresses = await resolved();
+    return addresses.length === 3 && addresses;
+  });
   const dialler = new Dialler();
   const began = Date.now();
   await how();
   const [withdrawn, unnamed, down, replaced] = await Promise.all([
     since(began, "withdrawn", async () => (await backends("manager")).length < before.length),
-    since(began, "unnamed", async () => (await resolved()) < 3),
+    since(began, "removed from DNS", async () => {
+      const addresses = await resolved();
+      return records.some((address) => !addresses.includes(address));
+    }),
     since(began, "Down", async () => {
       const status = await lab.ok("manager", "node", "inspect", "--format", "{{.Status.State}}", victim);
       return status === "down";
@@ -146,7 +153,9 @@ async function assertNoDuplicates(t: TestContext, began: number): Promise<void> 
   t.diagnostic(`no duplicate tasks ${Date.now() - began} ms after the return`);
   await eventually("all hosts agree", async () => {
     const views = await Promise.all(hosts.map(backends));
-    return views.every((view) => view.length === 3 && view.join() === views[0]?.join()) && (await resolved()) === 3;
+    return (
+      views.every((view) => view.length === 3 && view.join() === views[0]?.join()) && (await resolved()).length === 3
+    );
   });
   for (let i = 0; i < 30; i++) {
     const { stdout } = await lab.in(
