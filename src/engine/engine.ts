@@ -183,9 +183,8 @@ function forwardNetworkEvents(ctx: EngineContext): () => void {
       return;
     }
     if (event.kind === "drift") {
-      const repaired = event.differences.join("; ");
-      // `mended` is the original name of `repaired` and remains for compatibility.
-      const attributes = { name: event.namespace, repaired, mended: repaired, total: String(event.total) };
+      // The attribute names are a public interface.
+      const attributes = { name: event.namespace, mended: event.differences.join("; "), total: String(event.total) };
       ctx.events.emit({ type: "network", action: "drift", id: event.namespace, scope: "local", attributes });
       return;
     }

@@ -552,11 +552,11 @@ test("a client disconnect closes the stdin of its process; a daemon shutdown doe
   assert.equal(host.runtime.processes.get(id)?.inputClosed, false);
 });
 
-test("a drift event lists its repairs as `repaired`, and under the earlier name `mended`", async () => {
+test("a drift event lists its repairs in the attribute `mended`", async () => {
   await using host = await testHost();
   const seen: object[] = [];
   host.engine.events.stream.on(({ action, attributes }) => void seen.push({ action, ...attributes }));
   host.network.events.emit({ kind: "drift", namespace: "host", differences: ["add a", "add b"], total: 2 });
   const repairs = "add a; add b";
-  assert.deepEqual(seen, [{ action: "drift", name: "host", repaired: repairs, mended: repairs, total: "2" }]);
+  assert.deepEqual(seen, [{ action: "drift", name: "host", mended: repairs, total: "2" }]);
 });
