@@ -198,7 +198,7 @@ export function Scale({
         });
       }}
     >
-      <button type="button" aria-label={`Remove a replica of ${name}`} onClick={() => set(value - 1)}>
+      <button type="button" aria-label={`One fewer replica of ${name}`} onClick={() => set(value - 1)}>
         −
       </button>
       <input
@@ -210,7 +210,7 @@ export function Scale({
           if (Number.isInteger(next)) set(next);
         }}
       />
-      <button type="button" aria-label={`Add a replica of ${name}`} onClick={() => set(value + 1)}>
+      <button type="button" aria-label={`One more replica of ${name}`} onClick={() => set(value + 1)}>
         +
       </button>
       {value !== wanted && (
