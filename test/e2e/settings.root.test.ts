@@ -119,7 +119,7 @@ test("SIGHUP reloads the file, and changes nothing if it is invalid", skipContro
   writeFileSync(path, '{"labels":["room=3"],"lable":1}');
   process.kill(daemon.pid, "SIGHUP");
   const log = () => readFileSync(host.host("host").logFile, "utf8");
-  await eventually("the log says why", async () => /not reloaded.*unknown setting .*lable/.test(log()));
+  await eventually("the log says why", async () => /failed to reload settings.*unknown setting .*lable/.test(log()));
   assert.equal(await ok("info", "-f", "{{.Labels}}"), "[room=2]");
 });
 

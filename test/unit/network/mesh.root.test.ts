@@ -319,12 +319,18 @@ test("a service on three hosts", async (t) => {
     });
 
     await t.test("a frozen host's tasks are withdrawn, and come back when it wakes", async () => {
+      assert.ok((await dig("tasks.web")).includes("10.0.1.12"));
       const started = Date.now();
       h3.signal("SIGSTOP");
-      await eventually(async () => (await dig("web.2.x"))[0] === "", 15_000);
-      t.diagnostic(`withdrawn after ${Date.now() - started} ms`);
-      h3.signal("SIGCONT");
-      await eventually(async () => (await dig("web.2.x"))[0] === "10.0.1.12", 15_000);
+      const isListed = async () => (await dig("tasks.web")).includes("10.0.1.12");
+      try {
+        await eventually(async () => !(await isListed()), 15_000);
+        t.diagnostic(`withdrawn after ${Date.now() - started} ms`);
+        assert.deepEqual(await dig("web.2.x"), ["10.0.1.12"], "its own name stays while the host's kernel responds");
+      } finally {
+        h3.signal("SIGCONT");
+      }
+      await eventually(isListed, 15_000);
     });
 
     await t.test(
