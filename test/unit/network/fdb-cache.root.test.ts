@@ -142,7 +142,13 @@ test("resyncs dump a small overlay's entries every time, and a large one's every
   const { namespaces, state, run, listings, calm } = await withPeers(t, 5);
   const nothing = async () => {};
   const core = {
-    ...{ clock: new VirtualClock(), log: nullLogger, retryLeg: nothing, sweep: nothing, lookIntoLarge: nothing },
+    ...{
+      clock: new VirtualClock(),
+      log: nullLogger,
+      retryIngressVeth: nothing,
+      sweep: nothing,
+      verifyLargeTablesOf: nothing,
+    },
     namespaces,
     async settle([key]: [NamespaceKey], depth: Depth) {
       if (key === KEY) await run(depth);

@@ -318,19 +318,22 @@ test("a service on three hosts", async (t) => {
       assert.deepEqual(await dig("web"), [vip]);
     });
 
-    await t.test("a frozen host's tasks are withdrawn, and come back when it wakes", async () => {
-      assert.ok((await dig("tasks.web")).includes("10.0.1.12"));
-      const started = Date.now();
-      h3.signal("SIGSTOP");
+    await t.test("a stalled daemon's last backend stays; a frozen host's is withdrawn, and comes back", async () => {
       const isListed = async () => (await dig("tasks.web")).includes("10.0.1.12");
+      h3.signal("SIGSTOP");
       try {
-        await eventually(async () => !(await isListed()), 15_000);
+        // Gossip suspects the node after about a second.
+        await new Promise((resolve) => setTimeout(resolve, 3_000));
+        assert.ok(await isListed());
+        const started = Date.now();
+        await h3.run("nft 'table inet frozen { chain in { type filter hook input priority -500; drop; }; }'");
+        await eventually(async () => (await dig("web.2.x"))[0] === "" && !(await isListed()), 15_000);
         t.diagnostic(`withdrawn after ${Date.now() - started} ms`);
-        assert.deepEqual(await dig("web.2.x"), ["10.0.1.12"], "its own name stays while the host's kernel responds");
       } finally {
+        await h3.run("nft delete table inet frozen");
         h3.signal("SIGCONT");
       }
-      await eventually(isListed, 15_000);
+      await eventually(async () => (await dig("web.2.x"))[0] === "10.0.1.12" && (await isListed()), 15_000);
     });
 
     await t.test(

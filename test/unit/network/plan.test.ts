@@ -148,7 +148,7 @@ test("the ingress veth: a pair to the ingress bridge, a policy rule and its own 
   const small = { ...ingress.spec, options: { ...ingress.spec.options, "com.docker.network.driver.mtu": "1200" } };
   const narrow = planHost(world([gwbridge, { ...ingress, spec: small }], [door]), []);
   assert.equal("net.ipv6.conf.veth-ingress.disable_ipv6" in narrow.sysctls, false, "which has no IPv6 at all");
-  const without = { ...w, legless: true };
+  const without = { ...w, withoutIngressVeth: true };
   assert.doesNotMatch(explain(planOverlay(without, ingress, [])), /veth-host/);
   assert.deepEqual([planHost(without, []).rules, planHost(without, []).ownTable], [[], 5100]);
 });

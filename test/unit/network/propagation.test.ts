@@ -36,7 +36,7 @@ function host(driver: "overlay" | "bridge") {
   };
   const cluster = {
     participants: () => state.participants,
-    everybody: () => state.participants,
+    allParticipants: () => state.participants,
     ...{ taken: () => [], entryNodes: () => new Map(), isFinal: () => true },
   };
   const names = { changed() {}, resolver() {} };

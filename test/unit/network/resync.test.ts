@@ -11,7 +11,13 @@ function host() {
   const compared: string[] = [];
   const nothing = async () => {};
   const core = {
-    ...{ clock: new VirtualClock(), log: nullLogger, retryLeg: nothing, sweep: nothing, lookIntoLarge: nothing },
+    ...{
+      clock: new VirtualClock(),
+      log: nullLogger,
+      retryIngressVeth: nothing,
+      sweep: nothing,
+      verifyLargeTablesOf: nothing,
+    },
     namespaces: { keys: () => Array.from({ length: 20 }, (_, n) => `sandbox/${n}`), find: () => undefined },
     async settle(keys: string[]) {
       Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 5);

@@ -23,7 +23,7 @@ test("table updates continue during a conntrack flush, but reuse an address only
   };
   let addresses: string[] = [];
   const cluster = {
-    everybody: () => addresses.map((address) => ({ address, owner: "node" })),
+    allParticipants: () => addresses.map((address) => ({ address, owner: "node" })),
     isFinal: () => true,
     participants: () => [],
   };

@@ -265,11 +265,11 @@ test("a socket waiting on a removed task is aborted immediately; an unreplied on
   const tuple = { protocol: 6, src: "10.0.1.3", dst: "10.0.1.2", dstPort: 80 };
   assert.deepEqual(
     flows.find(({ replied: answered }) => answered),
-    { ...tuple, srcPort: localPort, answered: true },
+    { ...tuple, srcPort: localPort, replied: true },
   );
   assert.deepEqual(
     flows.find(({ replied: answered }) => !answered),
-    { ...tuple, srcPort: trying.localPort, answered: false },
+    { ...tuple, srcPort: trying.localPort, replied: false },
   );
   const answered = flows.filter((flow) => flow.replied);
   assert.equal(abortTcp(caller, answered), 1);
