@@ -5,13 +5,13 @@
  */
 import { stringify } from "yaml";
 import { invalid, messageOf } from "../base/errors.ts";
+import { isObject } from "../base/collections/object.ts";
 import { type ComposeFile, parseComposeFile } from "./compose-file.ts";
 import { isExpressible, mergeMounts, parseMount, STACK_LABEL, shortForm } from "./compose-mounts.ts";
 import { valueAt, withValue } from "./edit.ts";
 
 type Values = Readonly<Record<string, unknown>>;
 
-const isMap = (value: unknown): value is Values => typeof value === "object" && value !== null && !Array.isArray(value);
 const IMAGE = "com.docker.stack.image";
 
 interface Stack {
@@ -45,7 +45,7 @@ const orNothing = <T extends readonly unknown[] | Values>(value: T): T | undefin
 
 /** Parses key-value pairs in list form ("A=1") or mapping form (A: 1). */
 function pairs(value: unknown): Values | undefined {
-  const entries = isMap(value)
+  const entries = isObject(value)
     ? Object.entries(value).map(([name, one]) => [name, one === null ? undefined : text(one)] as const)
     : texts(value).map((pair) => {
         const at = pair.indexOf("=");
@@ -112,7 +112,7 @@ function plain(
   };
 }
 
-const list = (value: unknown): readonly Values[] => (Array.isArray(value) ? value.filter(isMap) : []);
+const list = (value: unknown): readonly Values[] => (Array.isArray(value) ? value.filter(isObject) : []);
 
 const ports: Field = {
   key: "ports",
@@ -128,8 +128,8 @@ const ports: Field = {
   normal: (value) =>
     orNothing(
       (Array.isArray(value) ? value : []).map((port: unknown) => {
-        const given = isMap(port) ? port : {};
-        const short = isMap(port) ? undefined : /^(?:(\d+):)?(\d+)(?:\/(tcp|udp|sctp))?$/.exec(text(port));
+        const given = isObject(port) ? port : {};
+        const short = isObject(port) ? undefined : /^(?:(\d+):)?(\d+)(?:\/(tcp|udp|sctp))?$/.exec(text(port));
         if (short === null)
           throw invalid(`invalid port ${text(port)}: expected a value such as "8080:80" or "53:53/udp"`);
         const published = short ? short[1] : given.published;
@@ -194,7 +194,7 @@ const labels = (key: string, path: readonly string[]): Field => ({
 
 /** The keys of the networks that a service of the file joins. */
 export function networkKeys({ networks: joined }: Values): string[] {
-  const keys = isMap(joined) ? Object.keys(joined) : texts(joined ?? []);
+  const keys = isObject(joined) ? Object.keys(joined) : texts(joined ?? []);
   return keys.length > 0 ? keys : ["default"];
 }
 
@@ -346,13 +346,13 @@ export function specFor(key: string, before: unknown, stack: Deployment): unknow
 function unescaped(value: unknown): unknown {
   if (typeof value === "string") return value.replaceAll("$$", "$");
   if (Array.isArray(value)) return value.map(unescaped);
-  return isMap(value) ? Object.fromEntries(Object.entries(value).map(([key, one]) => [key, unescaped(one)])) : value;
+  return isObject(value) ? Object.fromEntries(Object.entries(value).map(([key, one]) => [key, unescaped(one)])) : value;
 }
 
 function escaped(value: unknown): unknown {
   if (typeof value === "string") return value.replaceAll("$", "$$$$");
   if (Array.isArray(value)) return value.map(escaped);
-  return isMap(value) ? Object.fromEntries(Object.entries(value).map(([key, one]) => [key, escaped(one)])) : value;
+  return isObject(value) ? Object.fromEntries(Object.entries(value).map(([key, one]) => [key, escaped(one)])) : value;
 }
 
 /** Spec fields that the table cannot express. The export lists them in a comment, to show that it is incomplete. */
