@@ -57,7 +57,9 @@ for (const [name, original, copy, periodMs] of [
     const { claim, claims, duplicates, keepBeating } = setup({ periodMs });
     await claim(original);
     keepBeating();
-    assert.equal((await claim(copy))[0], "ALREADY_EXISTS");
+    const [outcome, tookMs] = await claim(copy);
+    assert.equal(outcome, "ALREADY_EXISTS");
+    assert.ok(tookMs <= 3 * periodMs, `refused after ${tookMs} ms`);
     assert.deepEqual(duplicates, [`${A} ${copy.host}`]);
     assert.equal(claims.holderOf("n"), original);
     assert.deepEqual(
