@@ -9,6 +9,7 @@ import {
 } from "#proto/docker/swarmkit/types_pb.js";
 import type { DriverName } from "../../network/types.ts";
 import { diskPressurePlugin } from "../../swarm/conditions.ts";
+import { FEATURE_PLUGIN_TYPE } from "../../swarm/features.ts";
 import { tunnelPlugins } from "../../swarm/manager/overlay/overlay-support.ts";
 import { wireguardPlugin } from "../../swarm/manager/overlay/wireguard.ts";
 import type { HostResource } from "../generic-resources.ts";
@@ -27,6 +28,8 @@ export interface HostFacts {
   /** This host's WireGuard key and endpoint. */
   readonly wireguard?: Parameters<typeof wireguardPlugin>[0] | undefined;
   readonly hasDiskPressure?: boolean;
+  /** See `swarm/features.ts`. */
+  readonly features?: readonly string[];
   /** The architecture as Node.js names it. Defaults to this machine's. */
   readonly arch?: string;
   readonly nanoCpus?: bigint;
@@ -62,6 +65,7 @@ export function describeHost(facts: HostFacts): NodeDescription {
         ...(facts.hasDiskPressure ? [diskPressurePlugin] : []),
         // Lets the managers avoid placing tasks whose encryption this node does not support.
         ...named("Encryption", facts.encryption),
+        ...named(FEATURE_PLUGIN_TYPE, facts.features ?? []),
         ...named("Log", logDrivers),
         // Lets the managers know that this node can be promoted, which a Docker node cannot.
         ...named("Manager", ["skein"]),

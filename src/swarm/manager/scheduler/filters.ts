@@ -4,6 +4,7 @@ import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
 import { type EngineDescription, Mount_Type, NodeStatus_State } from "#proto/docker/swarmkit/types_pb.js";
 import { memoize } from "../../../base/collections/memo.ts";
 import { hasPublishLabels } from "../../../base/net/publish-labels.ts";
+import { hasFeature, requiredFeatures } from "../../features.ts";
 import { isSkeinNode } from "../control/roles.ts";
 import { canEncrypt, encryptionOf, encryptionNames } from "../overlay/encryption.ts";
 import { isOverIpv6, isTunnelled, lacksIpv6, TUNNEL } from "../overlay/overlay-support.ts";
@@ -162,6 +163,12 @@ function tunnels(task: Task, all: readonly NodeInfo[]): Filter | undefined {
   };
 }
 
+const features = (task: Task): Filter[] =>
+  requiredFeatures(task).map(({ feature, reason }) => ({
+    check: ({ node }) => hasFeature(node, feature),
+    explain: (nodes) => `${reason} ${on(nodes)}`,
+  }));
+
 function maxReplicas(task: Task): Filter | undefined {
   const limit = task.spec?.placement?.maxReplicas ?? 0n;
   if (limit === 0n) return undefined;
@@ -174,7 +181,7 @@ function maxReplicas(task: Task): Filter | undefined {
 /** The filters that apply to this task. */
 function filtersFor(task: Task, all: readonly NodeInfo[]): Filter[] {
   const optional = [resources, plugins, constraints, platforms, ports, publishing, encryption, tunnels, maxReplicas];
-  return [ready(task), ...optional.flatMap((make) => make(task, all) ?? [])];
+  return [ready(task), ...optional.flatMap((make) => make(task, all) ?? []), ...features(task)];
 }
 
 /** Counts the first filter that rejects each node, and lists the most frequent reason first. */

@@ -1,0 +1,21 @@
+/**
+ * Features that a task may need from its node. A node lists those that it supports among its plugins, so Docker's nodes
+ * and older versions of Skein, which would run such a task wrongly, never get it. Pure.
+ */
+import type { Node, Task } from "#proto/docker/swarmkit/objects_pb.js";
+
+export const FEATURE_PLUGIN_TYPE = "Feature";
+
+export interface FeatureRequirement {
+  readonly feature: string;
+  /** What `service ps` shows for a pending task, followed by "on 2 nodes". */
+  readonly reason: string;
+}
+
+/** Each returns what a task needs for one feature, if it uses that feature. */
+const requirements: readonly ((task: Task) => FeatureRequirement | undefined)[] = [];
+
+export const requiredFeatures = (task: Task): FeatureRequirement[] => requirements.flatMap((of) => of(task) ?? []);
+
+export const hasFeature = ({ description }: Node, feature: string): boolean =>
+  description?.engine?.plugins.some(({ type, name }) => type === FEATURE_PLUGIN_TYPE && name === feature) ?? false;
