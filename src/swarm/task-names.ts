@@ -1,0 +1,49 @@
+/** Resolves `SERVICE.SLOT`, `SERVICE.NODE` and `SERVICE.any` to a task. Pure. */
+import type { Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
+import { NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
+
+export interface TaskDirectory {
+  serviceNamed(name: string): Service | undefined;
+  tasksOf(serviceId: string): readonly Task[];
+  node(id: string): Node | undefined;
+}
+
+export interface ResolvedTaskName {
+  readonly service: Service;
+  /** What follows the service's name: a slot, a node, or `any`. */
+  readonly selector: string;
+  /** The matching tasks, best first: running ones, on nodes that are up, that are meant to stay; then the newest. */
+  readonly tasks: readonly Task[];
+}
+
+const ANY = "any";
+
+const createdMs = ({ meta }: Task) => Number(meta?.createdAt?.seconds ?? 0) * 1e3 + (meta?.createdAt?.nanos ?? 0) / 1e6;
+
+/**
+ * Undefined if the name does not begin with a service's name and a dot. Service names have no dots, and host names may.
+ * The order is deterministic, so that consecutive requests of one command reach the same task.
+ */
+export function resolveTaskName(name: string, directory: TaskDirectory): ResolvedTaskName | undefined {
+  const dot = name.indexOf(".");
+  const service = dot > 0 ? directory.serviceNamed(name.slice(0, dot)) : undefined;
+  const selector = name.slice(dot + 1);
+  if (!service || selector === "") return undefined;
+  const matches = (task: Task): boolean => {
+    if (selector === ANY) return task.status?.state === TaskState.RUNNING;
+    if (task.slot > 0n) return selector === String(task.slot);
+    const node = directory.node(task.nodeId);
+    return [task.nodeId, node?.description?.hostname, node?.spec?.annotations?.name].includes(selector);
+  };
+  const rank = (task: Task): number =>
+    (task.status?.state === TaskState.RUNNING ? 0 : 4) +
+    (directory.node(task.nodeId)?.status?.state === NodeStatus_State.READY ? 0 : 2) +
+    (task.desiredState <= TaskState.RUNNING ? 0 : 1);
+  const tasks = directory
+    .tasksOf(service.id)
+    .filter(matches)
+    .sort(
+      (a, b) => rank(a) - rank(b) || Number(a.slot - b.slot) || createdMs(b) - createdMs(a) || a.id.localeCompare(b.id),
+    );
+  return { service, selector, tasks };
+}
