@@ -8,7 +8,18 @@ const CRASH_LOOP_FAILURES = 3;
 export function serviceFinding(service: ServiceRow): Finding | undefined {
   const { id, name, running, wanted, failures, update, why } = service;
   const mark = (level: Finding["level"], what: string, reason: string): Finding => {
-    return { id: `service/${id}`, kind: "service", about: id, name, level, what, why: reason };
+    const remedy = `See \`docker service ps --no-trunc ${name}\` and \`docker service logs ${name}\`.`;
+    return {
+      id: `service/${id}`,
+      check: "services",
+      kind: "service",
+      about: id,
+      name,
+      level,
+      what,
+      why: reason,
+      remedy,
+    };
   };
   if (update.state.endsWith("paused")) {
     return mark("bad", update.state === "paused" ? "update paused" : "rollback paused", update.message);
@@ -32,7 +43,17 @@ export function nodeFindings(nodes: readonly NodeRow[]): Finding[] {
   const spare = reachable - Math.floor(managers.length / 2) - 1;
   return nodes.flatMap((node): Finding[] => {
     const mark = (level: Finding["level"], what: string, why: string): Finding[] => [
-      { id: `node/${node.id}`, kind: "node", about: node.id, name: node.name, level, what, why },
+      {
+        id: `node/${node.id}`,
+        check: "nodes",
+        kind: "node",
+        about: node.id,
+        name: node.name,
+        level,
+        what,
+        why,
+        remedy: `See \`docker node inspect ${node.name}\`.`,
+      },
     ];
     if (node.role !== "worker" && node.reachable === false) {
       const rest = spare > 0 ? `${count(spare, "more manager")} may fail` : "if one more fails, nothing can be changed";
@@ -48,5 +69,15 @@ export function nodeFindings(nodes: readonly NodeRow[]): Finding[] {
 export function hostFindings(host: string, warnings: readonly string[]): Finding[] {
   return warnings
     .filter((text) => !/^(node|manager) /.test(text))
-    .map((text) => ({ id: `host/${text}`, kind: "host", about: "", name: host, level: "warn", what: text, why: "" }));
+    .map((text) => ({
+      id: `host/${text}`,
+      check: "host",
+      kind: "host",
+      about: "",
+      name: host,
+      level: "warn",
+      what: text,
+      why: "",
+      remedy: "See `skein show`.",
+    }));
 }

@@ -95,11 +95,31 @@ export interface Summary {
   readonly nodes?: { readonly ready: number; readonly total: number };
 }
 
+export type CheckName =
+  | "nodes"
+  | "quorum"
+  | "manager-port"
+  | "gossip"
+  | "data-path"
+  | "mtu"
+  | "certificates"
+  | "clocks"
+  | "disks"
+  | "versions"
+  | "services"
+  | "listeners"
+  | "volumes"
+  | "kernel"
+  | "packages"
+  | "host";
+
 /** A problem that needs attention. */
 export interface Finding {
   readonly id: string;
-  readonly kind: "service" | "node" | "host";
-  /** The id of the affected object. */
+  /** The check of `skein doctor` that reports it. */
+  readonly check: CheckName;
+  readonly kind: "service" | "node" | "host" | "swarm";
+  /** The id of the affected service or node; otherwise "". */
   readonly about: string;
   readonly name: string;
   /** `bad`: something does not work. `warn`: it works, but has no redundancy or needs an operator's action. */
@@ -107,6 +127,8 @@ export interface Finding {
   readonly what: string;
   /** The reason that the engine reported. */
   readonly why: string;
+  /** What to do about it. Commands are in backquotes. */
+  readonly remedy: string;
 }
 
 export interface ServiceRow {
