@@ -75,6 +75,7 @@ export function apiRoutes({
 /** Routes that managers may call remotely: reads and exec. Managers can already start any workload on the node. */
 const remote = [
   /^GET \/skein\/v1\/(?:status|networks|gossip|services|ports|trace|watch)(?:\/|$)/,
+  /^GET \/skein\/v1\/policy\/check$/,
   /^GET \/containers\/(?:json|[^/]+\/(?:json|logs|stats|top))$/,
   /^POST \/containers\/[^/]+\/exec$/,
   /^POST \/exec\/[^/]+\/(?:start|resize)$/,

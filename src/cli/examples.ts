@@ -38,6 +38,12 @@ export const examples: Readonly<Record<string, readonly string[]>> = {
   "skein show port": ["skein show port 8080", "skein show port 53/udp"],
   "skein trace": ["skein trace box web", "skein trace box 10.0.1.5"],
   "skein watch": ["skein watch services tasks:web"],
+  "skein policy": ["skein policy check shop_api shop_db:5432"],
+  "skein policy check": [
+    "skein policy check shop_api shop_db:5432",
+    "skein policy check --expect refused shop/db api.example.com:443",
+    "skein policy check container:backup dns:53/udp",
+  ],
   "skein service": ["skein service release db.1"],
   "skein service release": ["skein service release db.1"],
   "skein swarm": ["sudo skein swarm backup swarm.tar", "sudo skein swarm restore swarm.tar"],

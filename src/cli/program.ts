@@ -7,6 +7,7 @@ import { consoleCommand } from "./console.ts";
 import { addExamples } from "./examples.ts";
 import { labCommand } from "./lab.ts";
 import { manCommand } from "./man.ts";
+import { policyCommand } from "./policy.ts";
 import { serviceCommand } from "./service.ts";
 import { showCommand, traceCommand } from "./show/command.ts";
 import { startCommand } from "./start.ts";
@@ -23,6 +24,7 @@ export function createProgram(): Command {
     .addCommand(showCommand())
     .addCommand(traceCommand())
     .addCommand(watchCommand())
+    .addCommand(policyCommand())
     .addCommand(serviceCommand())
     .addCommand(swarmCommand())
     .addCommand(completionCommand())

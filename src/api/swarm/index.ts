@@ -6,6 +6,7 @@ import { planRoutes } from "./dry-run.ts";
 import { searchRoutes } from "./log-search.ts";
 import type { SwarmApi } from "./lookup.ts";
 import { nodeRoutes } from "./nodes.ts";
+import { policyRoutes } from "./policy.ts";
 import { caughtUp } from "./read-barrier.ts";
 import { releaseRoutes } from "./release.ts";
 import { configRoutes, secretRoutes } from "./secrets.ts";
@@ -33,6 +34,7 @@ export function allSwarmRoutes(api: SwarmApi): ApiRoute[] {
     ...taskRoutes(api),
     ...planRoutes(api),
     ...releaseRoutes(api),
+    ...policyRoutes(api),
     ...searchRoutes(api),
     ...secretRoutes(api),
     ...configRoutes(api),

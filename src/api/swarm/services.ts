@@ -2,6 +2,7 @@
 import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
 import type { ContainerSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import { forbidden, invalid } from "../../base/errors.ts";
+import { missingCallers } from "../../swarm/policy/warnings.ts";
 import { randomName } from "../../engine/containers/config/names.ts";
 import type { Filters } from "../../engine/types.ts";
 import { withDefaults } from "../../swarm/defaults.ts";
@@ -119,7 +120,7 @@ export function serviceRoutes(api: SwarmApi): ApiRoute[] {
       const control = controlOf(api);
       const { spec, container } = await readSpec(api, control, request);
       setAuth(container, auth(request));
-      const warnings = pinWarnings(request, container.image);
+      const warnings = [...pinWarnings(request, container.image), ...missingCallers({ spec }, control)];
       const service = await control.createService(spec);
       return json({ ID: service.id, ...(warnings.length && { Warnings: warnings }) }, 201);
     }),
@@ -137,7 +138,7 @@ export function serviceRoutes(api: SwarmApi): ApiRoute[] {
       setAuth(container, auth(request) || storedAuth(service, request.query.string("registryAuthFrom")));
       const rollback = request.query.string("rollback");
       if (!["", "none", "previous"].includes(rollback)) throw invalid(`unrecognized rollback option ${rollback}`);
-      const warnings = pinWarnings(request, container.image);
+      const warnings = [...pinWarnings(request, container.image), ...missingCallers({ spec }, control)];
       await control.updateService(service.id, version, spec, rollback === "previous");
       return json({ Warnings: warnings.length ? warnings : null });
     }),

@@ -5,7 +5,8 @@ import { commentsAbove } from "./comments.ts";
 import type { Instruction } from "./lines.ts";
 import { quotedWords } from "./parse.ts";
 import type { RuleName } from "./rules.ts";
-import { hint, nearest } from "./suggest.ts";
+import { nearest } from "../../base/spelling.ts";
+import { hint } from "./suggest.ts";
 import { usageOf } from "./variable-refs.ts";
 
 export interface DockerfileFinding {

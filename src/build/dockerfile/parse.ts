@@ -13,7 +13,8 @@ import type {
 } from "./commands.ts";
 import { readFlags } from "./flags.ts";
 import { chomped, fieldsOf, hereDocument, type Instruction, jsonList, parseError, readDockerfile } from "./lines.ts";
-import { hint, nearest } from "./suggest.ts";
+import { nearest } from "../../base/spelling.ts";
+import { hint } from "./suggest.ts";
 
 export function parseDockerfile(text: string): ParsedDockerfile {
   const { token, syntax, check, instructions, warnings } = readDockerfile(text);

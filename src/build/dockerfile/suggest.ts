@@ -2,28 +2,3 @@
 
 /** " (did you mean FROM?)" */
 export const hint = (name: string | undefined, sign = ""): string => (name ? ` (did you mean ${sign}${name}?)` : "");
-
-/** Returns the closest known word with an edit distance below three, as BuildKit does. */
-export function nearest(word: string, known: readonly string[]): string | undefined {
-  if (known.includes(word)) return undefined;
-  let [best, least]: [string | undefined, number] = [undefined, 3];
-  for (const one of known) {
-    const away = distance(word, one);
-    if (away < least) [best, least] = [one, away];
-  }
-  return best;
-}
-
-function distance(a: string, b: string): number {
-  if (Math.abs(a.length - b.length) > 2) return 3;
-  let row = Array.from({ length: b.length + 1 }, (_, index) => index);
-  for (let i = 1; i <= a.length; i++) {
-    const next = [i];
-    for (let j = 1; j <= b.length; j++) {
-      const change = (row[j - 1] ?? 0) + (a[i - 1] === b[j - 1] ? 0 : 1);
-      next.push(Math.min(change, (row[j] ?? 0) + 1, (next[j - 1] ?? 0) + 1));
-    }
-    row = next;
-  }
-  return row[b.length] ?? 0;
-}

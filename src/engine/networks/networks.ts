@@ -2,6 +2,7 @@
  * `docker network`: manages local networks through the network controller, and swarm-scoped ones through the managers.
  */
 import { conflict, forbidden, invalid, messageOf, notFound, SkeinError } from "../../base/errors.ts";
+import { misplacedPolicyProblem } from "../../base/policy/misplaced.ts";
 import { hexId } from "../../base/id.ts";
 import { isDriver, type NetworkSpec } from "../../network/types.ts";
 import type { EngineContext } from "../context.ts";
@@ -68,6 +69,8 @@ export function createNetworks(ctx: EngineContext): Networks {
         }
         return { Id: await swarm.networks.create(request), Warning: "" };
       }
+      const misplaced = misplacedPolicyProblem(Object.keys(request.Labels), "local network");
+      if (misplaced) throw invalid(misplaced);
       const spec = await ctx.network.create(specOf(ctx, request, driver));
       return { Id: spec.id, Warning: "" };
     },

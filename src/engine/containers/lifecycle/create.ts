@@ -36,6 +36,7 @@ import type { ContainerRecord, NetworkUse } from "../record.ts";
 import { removeVolumes } from "./remove.ts";
 import { rootfsSpec } from "../config/spec.ts";
 import { storeTask } from "../files/task-files.ts";
+import { misplacedPolicyProblem } from "../../../base/policy/misplaced.ts";
 import { refuseConflicts, validateConfig } from "../config/validate.ts";
 
 /** Adds ":latest" to a reference without a tag or digest. */
@@ -131,6 +132,8 @@ async function build(
   const config = mergeConfig(request.config, image.config);
   refuseConflicts(request.config, requested);
   validateConfig(config, requested);
+  const misplaced = !request.task && misplacedPolicyProblem(Object.keys(request.config.Labels), "container");
+  if (misplaced) throw invalid(misplaced);
   checkParent(ctx.runtime.cgroupDriver, requested.CgroupParent);
   requested.Runtime ||= runtimeNamed(ctx.runtime.ociRuntimes, "").name;
   runtimeNamed(ctx.runtime.ociRuntimes, requested.Runtime);

@@ -31,6 +31,7 @@ import { rpcText } from "../../../base/grpc/rpc-error.ts";
 import { isImageReference } from "../../../base/image-reference.ts";
 import { checkTemplates } from "../../templates.ts";
 import { serviceLabelProblem } from "../../labels.ts";
+import { networkPolicyProblem, servicePolicyProblem } from "../../policy/validate.ts";
 import type { Reader } from "../../store/memory.ts";
 import { driverName, isAllocated, isIngress, isKnownDriver, isNodeLocal, VNI_OPTION } from "../allocator/drivers.ts";
 import { isIpv6Config } from "../allocator/ipv6.ts";
@@ -296,6 +297,8 @@ function checkLabels(spec: ServiceSpec, previous: ServiceSpec | undefined): void
 export function checkService(spec: ServiceSpec, store: Reader, serviceId?: string): void {
   checkName(spec.annotations);
   checkLabels(spec, serviceId === undefined ? undefined : store.get("service", serviceId)?.spec);
+  const unenforceable = servicePolicyProblem(spec, store.get("service", serviceId ?? "")?.spec, store);
+  if (unenforceable) throw invalidArgument(unenforceable);
   checkMode(spec);
   checkTask(spec.task, spec.annotations);
   checkUpdate("update", spec.update);
@@ -323,6 +326,8 @@ export function checkNetwork(spec: NetworkSpec, store: Reader, state: AllocatorS
     );
   }
   if (driver === "overlay") checkOverlayOptions(spec.driverConfig?.options ?? {}, state);
+  const unenforceable = networkPolicyProblem(spec);
+  if (unenforceable) throw invalidArgument(unenforceable);
   const encryption = encryptionOf(spec);
   if (encryption && noCapableNode(encryption, store)) {
     throw rpcError(

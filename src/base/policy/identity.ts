@@ -1,0 +1,48 @@
+/** Who a workload is for network policy, and how labels name it. Aliases never count, because any service can take one. */
+
+export const STACK_LABEL = "com.docker.stack.namespace";
+
+export type Workload =
+  /** `name` is the full name, such as shop_api. `stack` is "" outside stacks. */
+  | { readonly kind: "service"; readonly name: string; readonly stack: string }
+  /** Attached to an overlay by `docker run` or `docker network connect`. */
+  | { readonly kind: "container"; readonly name: string };
+
+export const serviceWorkload = (name: string, labels: Readonly<Record<string, string>> = {}): Workload => ({
+  kind: "service",
+  name,
+  stack: labels[STACK_LABEL] ?? "",
+});
+
+/** `shop_api` or `container:backup`. */
+export const workloadName = ({ kind, name }: Workload): string => (kind === "service" ? name : `container:${name}`);
+
+/** The absolute caller that names exactly this workload: `shop/api`, `/name` or `container:name`. */
+export function callerOf(workload: Workload): string {
+  if (workload.kind === "container") return workloadName(workload);
+  const { name, stack } = workload;
+  return `${stack}/${stack !== "" && name.startsWith(`${stack}_`) ? name.slice(stack.length + 1) : name}`;
+}
+
+export const ANY_CALLER = "*";
+
+/** The absolute callers that match a workload, apart from `*`. */
+export const callersMatching = (workload: Workload): string[] =>
+  workload.kind === "service" && workload.stack !== ""
+    ? [callerOf(workload), `${workload.stack}/*`]
+    : [callerOf(workload)];
+
+const NAME = "[a-zA-Z0-9][a-zA-Z0-9_.-]{0,254}";
+const callerSyntax = new RegExp(`^(?:\\*|container:${NAME}|/?${NAME}|${NAME}/(?:\\*|${NAME}))$`);
+
+/** Makes a caller of a label absolute. `stack` is that of the label's service. Undefined if the text is no caller. */
+export function absoluteCaller(text: string, stack: string): string | undefined {
+  if (!callerSyntax.test(text)) return undefined;
+  return /[*:/]/.test(text) ? text : `${stack}/${text}`;
+}
+
+/** The shortest way for a service of `stack` to name an absolute caller. */
+export function relativeCaller(caller: string, stack: string): string {
+  const short = caller.slice(stack.length + 1);
+  return caller.startsWith(`${stack}/`) && short !== "*" && short !== "none" ? short : caller;
+}

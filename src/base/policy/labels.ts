@@ -1,0 +1,126 @@
+/** Parses the `skein.policy.*` labels of services and networks. docs/policy.md describes them. */
+import { type Destination, parseDestination } from "./destinations.ts";
+import { absoluteCaller } from "./identity.ts";
+
+type Labels = Readonly<Record<string, string>>;
+
+export const POLICY_PREFIX = "skein.policy.";
+export const POLICY_MODE_LABEL = "skein.policy.mode";
+/** A network's label. */
+export const POLICY_DEFAULT_LABEL = "skein.policy.default";
+
+export type PolicyProtocol = "tcp" | "udp" | "sctp";
+
+export interface PolicyPorts {
+  readonly protocol: PolicyProtocol;
+  readonly first: number;
+  readonly last: number;
+}
+
+export interface PolicyRule<Peer> {
+  readonly label: string;
+  /** Undefined for all ports and protocols. */
+  readonly ports: PolicyPorts | undefined;
+  /** Empty for `none`. */
+  readonly peers: readonly Peer[];
+  /** The peers as the label lists them. */
+  readonly text: string;
+  /** Set if the label is invalid. Such a rule allows nothing, but still closes its direction. */
+  readonly problem?: string;
+}
+
+/** A direction without rules is open. Rules are sorted with the narrowest ports first. */
+export interface Policy {
+  /** The peers are absolute callers (`identity.ts`). */
+  readonly from: readonly PolicyRule<string>[];
+  readonly to: readonly PolicyRule<Destination>[];
+  /** Nothing is refused. */
+  readonly audit: boolean;
+}
+
+export const noPolicy: Policy = { from: [], to: [], audit: false };
+
+/** Parses `5432`, `53/udp` or `8000-8100`. */
+export function parsePorts(text: string): PolicyPorts | undefined {
+  const [, first, last = first, protocol = "tcp"] = /^([1-9]\d*)(?:-([1-9]\d*))?(?:\/([a-z]+))?$/.exec(text) ?? [];
+  if (protocol !== "tcp" && protocol !== "udp" && protocol !== "sctp") return undefined;
+  const ports = { protocol, first: Number(first), last: Number(last) } as const;
+  return ports.first <= ports.last && ports.last <= 65_535 ? ports : undefined;
+}
+
+export const formatPorts = ({ protocol, first, last }: PolicyPorts): string =>
+  `${first}${last === first ? "" : `-${last}`}${protocol === "tcp" ? "" : `/${protocol}`}`;
+
+export const isPolicyLabel = (label: string): boolean => label.toLowerCase().startsWith(POLICY_PREFIX);
+
+export const isDenyNetwork = (labels: Labels = {}): boolean => (labels[POLICY_DEFAULT_LABEL] ?? "allow") !== "allow";
+
+/** The service labels that reach running tasks without a restart: those of policy and of the flow log. */
+export const liveLabels = (labels: Labels = {}): Record<string, string> =>
+  Object.fromEntries(
+    Object.entries(labels)
+      .filter(([label]) => isPolicyLabel(label) || /^skein\.flows(?:\.|$)/.test(label))
+      .sort(([a], [b]) => (a < b ? -1 : 1)),
+  );
+
+const MAX_PEERS = 1_000;
+const expected = {
+  from: "callers such as api, monitoring/prometheus, monitoring/*, /name, container:name or *",
+  to: "addresses, subnets, DNS names such as api.example.com or *.example.com, or internet",
+};
+
+const invalidRule = (label: string, problem: string): PolicyRule<never> => ({
+  ...{ label, problem },
+  ...{ ports: undefined, peers: [], text: "none" },
+});
+
+function parseRule<Peer>(
+  label: string,
+  value: string,
+  direction: keyof typeof expected,
+  parsePeer: (text: string) => Peer | undefined,
+): PolicyRule<Peer> {
+  const hasPorts = label !== POLICY_PREFIX + direction;
+  const ports = hasPorts ? parsePorts(label.slice(POLICY_PREFIX.length, -direction.length - 1)) : undefined;
+  if (hasPorts && !ports) {
+    return invalidRule(label, `invalid port in label ${label}: must be like 5432, 53/udp or 8000-8100`);
+  }
+  const words = [...new Set(value.split(/[\s,]+/).filter((word) => word !== ""))];
+  const text = words.join(", ");
+  if (text === "none") return { label, ports, peers: [], text };
+  if (words.length > MAX_PEERS) return invalidRule(label, `label ${label} lists more than ${MAX_PEERS} entries`);
+  const peers: Peer[] = [];
+  for (const word of words.length > 0 ? words : [""]) {
+    const peer = word === "none" ? undefined : parsePeer(word);
+    if (peer === undefined) {
+      const problem = `invalid value of label ${label}: '${word}': must be none, or a list of ${expected[direction]}`;
+      return invalidRule(label, problem);
+    }
+    peers.push(peer);
+  }
+  return { label, ports, peers, text };
+}
+
+function unknownLabel(label: string, value: string): string {
+  if (label === POLICY_MODE_LABEL) return `invalid value of label ${label}: '${value}': must be enforce or audit`;
+  if (label === POLICY_DEFAULT_LABEL) return `${label} is a network label: set it when you create the network`;
+  return `unknown label ${label}: must be skein.policy.[PORT.]from, skein.policy.[PORT.]to or ${POLICY_MODE_LABEL}`;
+}
+
+const width = ({ ports }: PolicyRule<unknown>): number => (ports ? ports.last - ports.first : 65_536);
+const narrowestFirst = (a: PolicyRule<unknown>, b: PolicyRule<unknown>): number =>
+  width(a) - width(b) || (a.label < b.label ? -1 : 1);
+
+/** `stack` is the service's stack, or "". A label that is not understood closes the service in both directions. */
+export function parsePolicy(labels: Labels, stack: string): Policy {
+  const from: PolicyRule<string>[] = [];
+  const to: PolicyRule<Destination>[] = [];
+  for (const [label, value] of Object.entries(labels)) {
+    if (!isPolicyLabel(label) || (label === POLICY_MODE_LABEL && (value === "enforce" || value === "audit"))) continue;
+    const direction = /^skein\.policy\.(?:.*\.)?(from|to)$/.exec(label)?.[1];
+    if (direction === "from") from.push(parseRule(label, value, "from", (text) => absoluteCaller(text, stack)));
+    else if (direction === "to") to.push(parseRule(label, value, "to", parseDestination));
+    else for (const rules of [from, to]) rules.push(invalidRule(label, unknownLabel(label, value)));
+  }
+  return { from: from.sort(narrowestFirst), to: to.sort(narrowestFirst), audit: labels[POLICY_MODE_LABEL] === "audit" };
+}

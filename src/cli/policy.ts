@@ -1,0 +1,52 @@
+/** `skein policy`: commands for network policy. */
+import { Command, Option } from "commander";
+import { invalid } from "../base/errors.ts";
+import type { PolicyCheck } from "../base/policy/verdict.ts";
+import { call, targetOf } from "../console/client.ts";
+
+/** Distinct from 1, so that a script can tell an unexpected verdict from a failed check. */
+const UNEXPECTED_EXIT_CODE = 2;
+
+interface CheckOptions {
+  readonly host?: string;
+  readonly json?: boolean;
+  readonly expect: "allowed" | "refused";
+}
+
+export function policyCommand(): Command {
+  const command = new Command("policy").description("check the network policy that service labels define");
+  command
+    .command("check")
+    .description("show whether policy allows a connection, and the label that decides; exits with 2 if not as expected")
+    .argument("<from>", "caller: a service, STACK/SERVICE or container:NAME")
+    .argument("<to:port>", "a service, address or DNS name, and a port such as 5432, 53/udp or ping")
+    .addOption(
+      new Option("--expect <verdict>", "the verdict that exits with 0; an audited connection counts as allowed")
+        .choices(["allowed", "refused"])
+        .default("allowed"),
+    )
+    .option("-H, --host <socket>", "manager to connect to (default: DOCKER_HOST, or the local engine)")
+    .option("--json", "print JSON")
+    .action(check);
+  return command;
+}
+
+async function check(from: string, destination: string, options: CheckOptions): Promise<void> {
+  const [, bracketed, to = bracketed, port] = /^(?:\[(.+)\]|((?:container:)?[^:]+)):([^:]+)$/.exec(destination) ?? [];
+  if (to === undefined || port === undefined) {
+    throw invalid(`expected a destination and port such as db:5432 or [fd00::5]:53/udp, not '${destination}'`);
+  }
+  const path = `/skein/v1/policy/check?${new URLSearchParams({ from, to, port })}`;
+  const result = (await call(targetOf(options.host, process.env), { path })) as PolicyCheck;
+  process.stdout.write(options.json ? `${JSON.stringify(result, null, 2)}\n` : checkText(result));
+  if ((result.verdict === "refused") !== (options.expect === "refused")) process.exitCode = UNEXPECTED_EXIT_CODE;
+}
+
+function checkText({ verdict, reason, networks, warnings }: PolicyCheck): string {
+  const lines = [
+    `${verdict === "audited" ? "audited (passes, but would be refused)" : verdict}: ${reason}`,
+    ...networks.flatMap((one) => (one.verdict === verdict ? [] : `on ${one.network} ${one.verdict}: ${one.reason}`)),
+    ...warnings.map((warning) => `warning: ${warning}`),
+  ];
+  return `${lines.join("\n")}\n`;
+}
