@@ -66,6 +66,7 @@ const service = z.object({
   ),
   masquerade: z.boolean().optional(),
   localAddresses: z.array(z.string()).optional(),
+  balance: z.enum(["local", "client"]).optional().catch(undefined),
 });
 
 const published = z.object({

@@ -83,6 +83,9 @@ export interface Sandbox {
   readonly path: string | undefined;
 }
 
+/** `skein.balance`: prefer the host's own tasks, or give each client address one task. Undefined means at random. */
+export type Balance = "local" | "client";
+
 /** How a service task takes part in discovery and balancing on one network. */
 export interface ServiceBinding {
   readonly id: string;
@@ -99,6 +102,7 @@ export interface ServiceBinding {
    * a client that has one of them, so entry nodes masquerade such clients.
    */
   readonly localAddresses?: readonly string[] | undefined;
+  readonly balance?: Balance | undefined;
 }
 
 /** A port of the routing mesh, with its publishing options. */

@@ -41,6 +41,7 @@ export function assemble(core: Core) {
       ...reachOf(core.world, owner),
       ...(!core.sandboxes.has(owner) && {
         routeOf: (port, client, at) => proxies.routeOf(datapath.meshPort(port), client, at),
+        datagramRouteOf: (port, client) => datapath.datagramRoute(port, client),
       }),
     }),
     relaying: (relayed, which) => core.runOnHost(relayedScript(relayed, which)),

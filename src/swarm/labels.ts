@@ -9,6 +9,7 @@ type Labels = Readonly<Record<string, string>>;
 export const STAY_LABEL = "skein.placement.stay";
 export const FAILOVER_DELAY_LABEL = "skein.failover.delay";
 export const DRAIN_TIMEOUT_LABEL = "skein.drain.timeout";
+export const BALANCE_LABEL = "skein.balance";
 export const MESH_LABEL = "skein.mesh";
 
 export interface ServiceOptions {
@@ -20,6 +21,8 @@ export interface ServiceOptions {
   readonly drainTimeoutMs: number | undefined;
   /** The routing mesh hides the client's address, as Docker's does. */
   readonly masquerade: boolean;
+  /** New connections prefer the host's own tasks, or the task of the client's address. Undefined means at random. */
+  readonly balance: "local" | "client" | undefined;
 }
 
 /** Timers overflow at 2^31 ms. */
@@ -35,6 +38,7 @@ export const serviceOptions = (labels: Labels = {}): ServiceOptions => ({
   failoverDelayMs: duration(labels[FAILOVER_DELAY_LABEL]),
   drainTimeoutMs: duration(labels[DRAIN_TIMEOUT_LABEL]),
   masquerade: labels[MESH_LABEL] === "masquerade",
+  balance: (["local", "client"] as const).find((mode) => mode === labels[BALANCE_LABEL]),
 });
 
 interface Rule {
@@ -55,6 +59,7 @@ const rules = new Map<string, Rule>([
   [STAY_LABEL, oneOf("true", "false")],
   [FAILOVER_DELAY_LABEL, durationRule],
   [DRAIN_TIMEOUT_LABEL, durationRule],
+  [BALANCE_LABEL, oneOf("random", "local", "client")],
   [MESH_LABEL, oneOf("direct", "masquerade")],
 ]);
 

@@ -241,6 +241,11 @@ export function servicesText(services: readonly ServiceView[]): string {
   );
 }
 
+const balanceText = {
+  local: "local: this host's tasks, or all tasks if it has no healthy one",
+  client: "client: each client address gets one task",
+};
+
 const portText = (port: ServiceView["ports"][number]) => `${port.published}->${port.target}/${port.protocol}`;
 
 export function serviceText(service: ServiceView): string {
@@ -248,6 +253,7 @@ export function serviceText(service: ServiceView): string {
     fields([
       ["service", `${service.name}  ${service.id}`],
       ["ports", service.ports.map(portText).join(", ")],
+      ["balance", service.networks.flatMap(({ balance }) => (balance ? balanceText[balance] : []))[0]],
     ]),
     ...service.networks.map((network) =>
       section(
@@ -312,11 +318,12 @@ export function onePortText(port: PortView): string {
   }
   const serving = port.backends.filter(({ share }) => share > 0);
   const hidden = serving.filter(({ keepsClientAddress }) => !keepsClientAddress).length;
-  const oneOf = `one of ${count(serving.length, "task")}, chosen at random`;
+  const oneOf = `one of ${count(serving.length, "task")}, chosen ${port.balance === "client" ? "by the client's address" : "at random"}`;
   return [
     fields([
       ["port", `${port.port}/${port.protocol} at ${at}: routing mesh, ${port.services.join(", ")}`],
       ["policy", port.policy === "local" ? "local: only tasks on this host receive connections" : undefined],
+      ["balance", port.balance && balanceText[port.balance]],
       ["proxy", port.proxy ? "tasks receive the client address through the PROXY protocol" : undefined],
     ]),
     "\npath\n",

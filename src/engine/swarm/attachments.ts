@@ -35,6 +35,7 @@ function bindingOf(task: Task, attachment: NetworkAttachment, networkId: string,
   const vip = task.endpoint?.virtualIps.find((entry) => entry.networkId === networkId)?.addr ?? "";
   const ports = ingress ? (task.endpoint?.ports ?? []) : [];
   const localAddresses = ingress ? [...new Set(localAddressesOf(task))] : [];
+  const { masquerade, balance } = serviceOptions(task.serviceAnnotations?.labels);
   return {
     id: task.serviceId,
     name: task.serviceAnnotations?.name ?? "",
@@ -49,7 +50,8 @@ function bindingOf(task: Task, attachment: NetworkAttachment, networkId: string,
         publishedPort: port.publishedPort,
         ...optionsOf(task, port),
       })),
-    ...(ingress && serviceOptions(task.serviceAnnotations?.labels).masquerade && { masquerade: true }),
+    ...(ingress && masquerade && { masquerade: true }),
+    ...(balance && { balance }),
     ...(localAddresses.length > 0 && { localAddresses }),
   };
 }

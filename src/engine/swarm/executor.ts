@@ -76,7 +76,7 @@ export class HostExecutor implements Executor {
       encryption: engine.network.encryption(address),
       dataPathAddress: address,
       hasDiskPressure: engine.diskPressure.problem !== undefined,
-      features: [],
+      features: ["balance"],
       wireguard: wireguard && { ...wireguard, address },
     });
     this.#description = description;

@@ -44,6 +44,7 @@ import {
   tableOf,
   type TablePart,
 } from "../plan/nft-table.ts";
+import { STAND_IN_OF_PACKET } from "./affinity.ts";
 import { CLAMP_MSS, portDnatRules, hex, portKey, quoted } from "./nft-fragments.ts";
 import type { MeshHost, MeshIngressVeth } from "./types.ts";
 
@@ -67,6 +68,9 @@ export function meshHostTable(state: MeshHost): PlannedTable {
     if (!port.bound) ports.push(portKey(port));
     for (const subnet of port.bound ?? []) bound.push(`${subnet} . ${portKey(port)}`);
   }
+  const sticky = state.ports.filter(({ isSticky }) => isSticky).map(portKey);
+  const from = (subnet: string) => `oifname ${bridge} ip saddr ${subnet} ct status dnat`;
+  const toStandIn = `ip daddr ${state.sandbox} meta l4proto . th dport @sticky snat to ${STAND_IN_OF_PACKET}`;
   return tableOf("ip", "skein-ingress", [
     namedSet("ports", "inet_proto . inet_service", ports),
     intervalSet("bound", "ipv4_addr . inet_proto . inet_service", bound),
@@ -74,15 +78,11 @@ export function meshHostTable(state: MeshHost): PlannedTable {
     // The kernel's martian check runs only at routing, so external packets for 127.0.0.1 still get here.
     baseChain("prerouting", "nat", "prerouting", DSTNAT, ["ip daddr 127.0.0.0/8 return", ...publish]),
     baseChain("output", "nat", "output", DSTNAT, publish),
-    baseChain(
-      "postrouting",
-      "nat",
-      "postrouting",
-      SRCNAT,
-      ["127.0.0.0/8", state.bridgeSubnet, state.ingressSubnet].map(
-        (subnet) => `oifname ${bridge} ip saddr ${subnet} ct status dnat masquerade`,
-      ),
-    ),
+    ...(sticky.length > 0 ? [namedSet("sticky", "inet_proto . inet_service", sticky)] : []),
+    baseChain("postrouting", "nat", "postrouting", SRCNAT, [
+      ...(sticky.length > 0 ? [`${from(state.ingressSubnet)} ${toStandIn}`] : []),
+      ...["127.0.0.0/8", state.bridgeSubnet, state.ingressSubnet].map((subnet) => `${from(subnet)} masquerade`),
+    ]),
   ]);
 }
 

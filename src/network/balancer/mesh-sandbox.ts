@@ -11,6 +11,7 @@
  *      that requests masquerading;
  *    - sources that are a local address of a task (`local-to-tasks`);
  *    - sources on docker_gwbridge, whose addresses exist on every host.
+ *    With client affinity, the source address chooses the task (affinity.ts).
  *    The overlay has a smaller MTU, so `clamping` clamps the TCP MSS.
  * 3. The reply arrives here, conntrack reverses the NAT, and it leaves by the default route through docker_gwbridge.
  */
@@ -24,6 +25,7 @@ import {
   SRCNAT,
   tableOf,
 } from "../plan/nft-table.ts";
+import { standIn } from "./affinity.ts";
 import { CLAMP_MSS, portDnatRules, localToTasks, quoted } from "./nft-fragments.ts";
 import type { MeshSandbox } from "./types.ts";
 
@@ -31,8 +33,9 @@ export function meshSandboxTable(state: MeshSandbox): PlannedTable {
   const hidden = new Set(
     state.ports.flatMap(({ backends }) => backends.filter((one) => !one.returnsToEntry).map((one) => one.address)),
   );
+  const { affinity } = state;
   const ports = state.ports.map((port) => ({ ...port, tasks: port.backends.map(({ address }) => address) }));
-  const services = portDnatRules("services", ports);
+  const services = portDnatRules("services", ports, affinity && { subnet: state.gatewaySubnet, client: affinity.host });
   const out = `oifname ${quoted(state.ingressDevice)}`;
   return tableOf("ip", "skein-mesh", [
     services.map,
@@ -45,6 +48,7 @@ export function meshSandboxTable(state: MeshSandbox): PlannedTable {
     baseChain("clamping", "filter", "forward", MANGLE, [CLAMP_MSS]),
     baseChain("postrouting", "nat", "postrouting", SRCNAT, [
       `${out} ip saddr ${state.gatewaySubnet} snat to ${state.ingressAddress}`,
+      ...(affinity ? [`${out} ip saddr ${standIn(affinity.ingressSubnet)} snat to ${state.ingressAddress}`] : []),
       `${out} ip saddr @local-to-tasks snat to ${state.ingressAddress}`,
       `${out} ip daddr @hidden snat to ${state.ingressAddress}`,
     ]),

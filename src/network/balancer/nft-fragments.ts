@@ -1,10 +1,12 @@
 /** Rules and set elements that several nftables tables share. */
 
+import { memoize } from "../../base/collections/memo.ts";
 import { familyOf } from "../../kernel/sockets/inet.ts";
 import { MAX_INLINE_BACKENDS } from "../../kernel/types.ts";
 import { chain, mapTypedAs, namedMap, type TablePart } from "../plan/nft-table.ts";
+import { BUCKET_OF_PACKET, bucketOwners, taskForClient } from "./affinity.ts";
 import { inSlots } from "./slots.ts";
-import type { MeshPort } from "./types.ts";
+import type { MeshPort, NamedTask } from "./types.ts";
 
 interface Port {
   readonly protocol: string;
@@ -70,19 +72,46 @@ export function dnatRules(name: string, addresses: readonly string[], otherwise:
   return [mapTypedAs(name, types, elements), chain(name, rules)].map((part) => ({ ...part, deals }));
 }
 
+/** Packets from `subnet` count as coming from `client`. */
+interface KnownClient {
+  readonly subnet: string;
+  readonly client: string;
+}
+
+const bucketElements = memoize((tasks: readonly NamedTask[]) =>
+  bucketOwners(tasks).map((address, bucket) => `${bucket} : ${address}`),
+);
+
+/** Builds a chain that DNATs each new connection to the task of its source address. There must be a task. */
+function stickyDnatRules(name: string, tasks: readonly NamedTask[], known: KnownClient | undefined): TablePart[] {
+  const map = `${name}-clients`;
+  const toTask = `dnat to ${BUCKET_OF_PACKET} map @${map}`;
+  const fixed = known ? [`ip saddr ${known.subnet} dnat to ${taskForClient(tasks, known.client)?.address}`] : [];
+  return [
+    mapTypedAs(map, "numgen random mod 2 : ip daddr", bucketElements(tasks)),
+    // A lookup can miss while an element is being replaced. After two misses the client retransmits.
+    chain(name, [...fixed, toTask, toTask, "drop"]),
+  ];
+}
+
 /**
  * Builds a verdict map from published ports to DNAT chains, plus those chains and their maps. Ports with the same tasks
  * share the first one's chain, because the kernel walks all maps whenever one is added.
  */
 export function portDnatRules(
   name: string,
-  ports: readonly (Port & { readonly tasks: readonly string[] })[],
+  ports: readonly (Port & { readonly tasks: readonly string[]; readonly sticky?: readonly NamedTask[] })[],
+  known?: KnownClient,
 ): { readonly map: TablePart; readonly chains: TablePart[] } {
   const chains = new Map<string, { readonly name: string; readonly parts: TablePart[] }>();
   const elements = ports.map((port) => {
     const own = `${port.protocol}-${port.publishedPort}`;
-    const key = port.tasks.join() || own;
-    const shared = chains.get(key) ?? { name: own, parts: dnatRules(own, port.tasks, refusalRules) };
+    const { tasks, sticky } = port;
+    const key = tasks.length > 0 ? `${sticky ? "sticky " : ""}${tasks.join()}` : own;
+    const shared = chains.get(key) ?? {
+      name: own,
+      parts: sticky?.length ? stickyDnatRules(own, sticky, known) : dnatRules(own, tasks, refusalRules),
+    };
     chains.set(key, shared);
     return `${portKey(port)} : goto ${shared.name}`;
   });

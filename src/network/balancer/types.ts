@@ -4,6 +4,12 @@
  */
 export type Protocol = "tcp" | "udp" | "sctp";
 
+export interface NamedTask {
+  /** "web.1.<task id>". */
+  readonly task: string;
+  readonly address: string;
+}
+
 /** A service's virtual IP in one address family on one network, as seen from one container. */
 export interface VipService {
   /** Unique in the namespace; letters, digits, `-`, `_`, `.`. Several networks: "<service>.<network>". */
@@ -11,6 +17,8 @@ export interface VipService {
   readonly vip: string;
   /** Task addresses in the VIP's family. If empty, connections are refused. */
   readonly backends: readonly string[];
+  /** With client affinity: the same tasks, with their names. */
+  readonly sticky?: readonly NamedTask[];
 }
 
 /** A published port of the routing mesh, with its backends. */
@@ -20,6 +28,8 @@ export interface MeshPort {
   readonly backends: readonly MeshBackend[];
   /** CIDRs of the host addresses at which the port is published; undefined means all. */
   readonly bound?: readonly string[];
+  /** With client affinity: the same tasks, with their names. */
+  readonly sticky?: readonly NamedTask[];
 }
 
 export interface MeshBackend {
@@ -68,6 +78,8 @@ export interface MeshIngressVeth {
     readonly protocol: Protocol;
     readonly publishedPort: number;
     readonly tasks: readonly string[];
+    /** With client affinity: the same tasks, with their names. */
+    readonly sticky?: readonly NamedTask[];
   }[];
 }
 
@@ -79,6 +91,7 @@ export interface MeshHostPort {
    * means everywhere, including loopback.
    */
   readonly bound?: readonly string[];
+  readonly isSticky?: true;
 }
 
 /** The part of the routing mesh in ingress_sbox. */
@@ -90,6 +103,8 @@ export interface MeshSandbox {
   readonly gatewayDevice: string;
   readonly gatewaySubnet: string;
   readonly ports: readonly MeshPort[];
+  /** Set if a port has client affinity: the address that clients on this host count as, and the ingress network's CIDR. */
+  readonly affinity?: { readonly host: string; readonly ingressSubnet: string };
 }
 
 /** A node's entry points on the ingress network: its ingress_sbox and its ingress veth. */

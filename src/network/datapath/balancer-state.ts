@@ -21,6 +21,8 @@ import { type IngressVeth, ingressVethMac, INGRESS_VETH_NAME, ingressVethOf } fr
 import { bridgesOf } from "../plan/bridges.ts";
 import { bridgeName, type PlanInputs, egressRoute } from "../plan/inputs.ts";
 import { GATEWAY_BRIDGE, INGRESS_SANDBOX_ID, type NetworkState, type SandboxState } from "../state.ts";
+import type { Balance } from "../types.ts";
+import { balanceOf, eligible, hostAsClient } from "./balance.ts";
 import type { Reach } from "./host-ports.ts";
 import { type ServiceBackends, servicesOf } from "./services.ts";
 
@@ -29,25 +31,30 @@ import { type ServiceBackends, servicesOf } from "./services.ts";
  * unchanged.
  */
 export function vipsOf(networkId: string, participants: readonly Participant[], family: 4 | 6 = 4): VipService[] {
-  const byVip = new Map<string, VipService>();
+  const byVip = new Map<string, ServiceBackends>();
   for (const service of servicesOf(participants)) {
-    const one = vipOf[family](service, networkId);
-    if (!one.vip) continue;
-    const known = byVip.get(one.vip);
+    const vip = family === 4 ? service.vip : service.vip6;
+    if (!vip) continue;
+    const known = byVip.get(vip);
     // During a rolling update one service may have two sets of ports.
-    byVip.set(one.vip, known ? { ...one, backends: [...known.backends, ...one.backends] } : one);
+    byVip.set(vip, known ? { ...service, backends: [...known.backends, ...service.backends] } : service);
   }
-  return [...byVip.values()];
+  return [...byVip.values()].map((service) => vipOf[family](service, networkId));
 }
 
 const vipIn = (family: 4 | 6) =>
-  memoizeLast(
-    (service: ServiceBackends, networkId: string): VipService => ({
+  memoizeLast((service: ServiceBackends, networkId: string): VipService => {
+    const field = family === 4 ? "address" : "address6";
+    const balance = balanceOf(service.backends);
+    const reachable = serving(service).filter((backend) => backend[field]);
+    const tasks = eligible(reachable, balance);
+    return {
       id: `${service.id}.${networkId.slice(0, 12)}`,
       vip: family === 4 ? service.vip : service.vip6,
-      backends: serving(service).flatMap(({ address, address6 }) => (family === 4 ? address : address6) || []),
-    }),
-  );
+      backends: tasks.map((backend) => backend[field]),
+      ...(balance === "client" && { sticky: tasks.map((one) => ({ task: one.task, address: one[field] })) }),
+    };
+  });
 const vipOf = { 4: vipIn(4), 6: vipIn(6) };
 
 /** Returns the overlays whose virtual IPs a container can reach. */
@@ -82,17 +89,20 @@ export function meshPorts(
         publishedPort,
         bound: undefined,
         local: false,
+        balance: undefined,
         backends: new Map(),
       };
       ports.set(key, port);
       if (bound) port.bound = [...(port.bound ?? []), ...bound];
       if (onlyLocal) port.local = true;
-      for (const { address, local, owner, headed, masquerade, localAddresses } of serving(service)) {
+      port.balance = balanceOf([port, ...service.backends]);
+      for (const { task, address, local, owner, headed, masquerade, localAddresses } of serving(service)) {
         if (port.backends.has(address)) continue;
         const headedPort = headed.get(publishedPort);
         const entry = entryNodes.get(owner);
         const returnsToEntry = !masquerade && (local ? returnsHere : (entry?.returns ?? false));
         port.backends.set(address, {
+          task,
           address,
           local,
           returnsToEntry,
@@ -105,13 +115,15 @@ export function meshPorts(
   }
   return [...ports]
     .sort(([a], [b]) => (a < b ? -1 : 1))
-    .flatMap(([, { protocol, publishedPort, bound, local: onlyLocal, backends: byAddress }]) => {
+    .flatMap(([, { protocol, publishedPort, bound, local: onlyLocal, balance, backends: byAddress }]) => {
       const all = [...byAddress.values()];
-      const chosen = onlyLocal ? all.filter(({ local }) => local) : all;
+      const chosen = onlyLocal ? all.filter(({ local }) => local) : eligible(all, balance);
       // Without a local task the port is not published, so the host refuses connections.
       if (onlyLocal && chosen.length === 0) return [];
-      const backends = chosen.map(({ local: _, ...backend }) => backend);
-      return [{ protocol, publishedPort, backends, ...(bound && { bound: [...new Set(bound)].sort() }) }];
+      const backends = chosen.map(({ local: _, task: __, ...backend }) => backend);
+      const sticky = balance === "client" && chosen.map(({ task, address }) => ({ task, address }));
+      const options = { ...(bound && { bound: [...new Set(bound)].sort() }), ...(sticky && { sticky }) };
+      return [{ protocol, publishedPort, backends, ...options }];
     });
 }
 
@@ -120,8 +132,9 @@ interface TaskedPort {
   readonly publishedPort: number;
   bound: readonly string[] | undefined;
   local: boolean;
+  balance: Balance | undefined;
   /** By address. */
-  readonly backends: Map<string, MeshBackend & { readonly local: boolean }>;
+  readonly backends: Map<string, MeshBackend & { readonly local: boolean; readonly task: string }>;
 }
 
 /** The ingress network of this host, if it has one. */
@@ -155,10 +168,11 @@ export function meshHost(world: PlanInputs, ports: readonly MeshPort[]): MeshHos
     sandbox: plainIp(ends.gateway.ipv4),
     ingressSubnet: ingressOf(world)?.spec.ipam.config[0]?.subnet ?? "",
     ...(leg && { leg: meshIngressVeth(world, leg, ports) }),
-    ports: ports.map(({ protocol, publishedPort, bound }) => ({
+    ports: ports.map(({ protocol, publishedPort, bound, sticky }) => ({
       protocol,
       publishedPort,
       ...(bound && { bound: subnetsOf(bound, 4) }),
+      ...(sticky && { isSticky: true }),
     })),
   };
 }
@@ -178,10 +192,11 @@ function meshIngressVeth(
     localToTasks: localToTasks(ports),
     ports: ports
       .filter(({ backends }) => backends.length > 0 && backends.every(({ returnsToLeg }) => returnsToLeg === true))
-      .map(({ protocol, publishedPort, backends }) => ({
+      .map(({ protocol, publishedPort, backends, sticky }) => ({
         protocol,
         publishedPort,
         tasks: backends.map(({ address }) => address),
+        ...(sticky && { sticky }),
       })),
   };
 }
@@ -196,6 +211,9 @@ export function meshSandbox(world: PlanInputs, ports: readonly MeshPort[]): Mesh
     gatewayDevice: ends.gateway.ifName,
     gatewaySubnet: bridge.subnet,
     ports,
+    ...(ports.some(({ sticky }) => sticky) && {
+      affinity: { host: hostAsClient(world), ingressSubnet: ingressOf(world)?.spec.ipam.config[0]?.subnet ?? "" },
+    }),
   };
 }
 

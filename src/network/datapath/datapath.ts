@@ -3,6 +3,7 @@
  * shared by all sandboxes.
  */
 import { isDeepStrictEqual } from "node:util";
+import { memoize } from "../../base/collections/memo.ts";
 import { hasFeature } from "../../kernel/feature.ts";
 import { meshHostSysctls, meshHostTable } from "../balancer/mesh-host.ts";
 import { meshSandboxTable } from "../balancer/mesh-sandbox.ts";
@@ -22,12 +23,14 @@ import { resolverTable, translatingTable } from "../dns/resolver/nft-redirect.ts
 import { INGRESS_SANDBOX_ID, type NetworkState, type SandboxState, sandboxKey, type NamespaceKey } from "../state.ts";
 import type { PublishedPort } from "../types.ts";
 import { VipBpfMaps } from "./vip-bpf-maps.ts";
+import { stickyMeshTask } from "./balance.ts";
 import { hostState, ingressOf, meshEntries, meshHost, meshPorts, meshSandbox, meshTask } from "./balancer-state.ts";
 import { flushUntranslated } from "./udp-conntrack.ts";
 import { StaleConnectionReaper } from "./stale-connections.ts";
 import type { HostPorts } from "./host-ports.ts";
 import { MeshReservations } from "./mesh-ports.ts";
 import type { Proxies } from "./proxies.ts";
+import type { DatagramRoute } from "./relay.ts";
 import { servicesOf } from "./services.ts";
 import { VipTables } from "./vips.ts";
 
@@ -155,6 +158,24 @@ export class Datapath {
   meshPort({ protocol, hostPort }: Pick<PublishedPort, "protocol" | "hostPort">): MeshPort | undefined {
     return this.#meshPorts().find((port) => port.protocol === protocol && port.publishedPort === hostPort);
   }
+
+  /** The task that a UDP client of the userland proxy gets on a port with client affinity. */
+  datagramRoute(published: PublishedPort, client: string): DatagramRoute | undefined {
+    const { world, namespaces } = this.#core;
+    const port = this.meshPort(published);
+    const task = port && stickyMeshTask(world, port, client);
+    if (!task) return undefined;
+    const ns = namespaces.find(sandboxKey(INGRESS_SANDBOX_ID))?.ns;
+    // Like a NATed flow, it stays with a draining task.
+    const isGone = () => !this.#meshTaskNames(this.#meshPorts()).has(task.task);
+    return ns && { ns, address: task.address, port: port.publishedPort, isGone };
+  }
+
+  /** Includes draining tasks. The list of ports is the cache key: it is rebuilt whenever the participants change. */
+  readonly #meshTaskNames = memoize((_: readonly MeshPort[]) => {
+    const participants = this.#cluster.participants(ingressOf(this.#core.world)?.spec.id ?? "");
+    return new Set(participants.map(({ name }) => name));
+  });
 
   #meshPorts(): readonly MeshPort[] {
     const ingress = ingressOf(this.#core.world);

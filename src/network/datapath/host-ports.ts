@@ -12,7 +12,7 @@ import { bindHostPort } from "../../kernel/sockets/socket.ts";
 import type { RelayedPort } from "../balancer/user-chain.ts";
 import type { ProxyTarget, ProxyEndpoint } from "../userland-proxy/types.ts";
 import type { PortBinding, PublishedPort } from "../types.ts";
-import { openRelay } from "./relay.ts";
+import { type DatagramRoute, openRelay } from "./relay.ts";
 
 /** The range for automatically assigned ports: Linux's default ephemeral range. */
 const ephemeral = { first: 32768, last: 60999 };
@@ -23,8 +23,10 @@ export interface Reach {
   readonly ipv6: string;
   /** The owner fronts other backends, so connections outlive the port. */
   readonly lingers?: boolean;
-  /** Returns a route that sends a PROXY header for this client, or undefined if none is needed. */
+  /** Returns a route straight to a task for this TCP client, or undefined if none is needed. */
   readonly routeOf?: (port: PublishedPort, client: ProxyEndpoint, at: ProxyEndpoint) => ProxyTarget | undefined;
+  /** The same for a UDP client. */
+  readonly datagramRouteOf?: (port: PublishedPort, client: string) => DatagramRoute | undefined;
 }
 
 /** How a network publishes ports. */
@@ -268,7 +270,7 @@ export class HostPorts {
       const to = now.ipv4 || now.ipv6;
       return to ? { address: to, port: containerPort } : undefined;
     };
-    const { lingers = false, routeOf } = this.#options.reach(owner);
+    const { lingers = false, routeOf, datagramRouteOf } = this.#options.reach(owner);
     const relay = openRelay({
       protocol,
       address: hostIp || "0.0.0.0",
@@ -276,6 +278,7 @@ export class HostPorts {
       target,
       lingers,
       routeOf: routeOf && ((client, at) => routeOf(port, client, at)),
+      datagramRouteOf: datagramRouteOf && ((client) => datagramRouteOf(port, client)),
       log: this.#options.log,
     });
     return { owner, port, relayed, release: () => void relay[Symbol.asyncDispose]() };

@@ -10,6 +10,7 @@ import { proxyHeader } from "../userland-proxy/proxy-protocol.ts";
 import type { ProxyTarget, ProxyEndpoint } from "../userland-proxy/types.ts";
 import type { Core } from "../core.ts";
 import { INGRESS_SANDBOX_ID, type SandboxState, sandboxKey } from "../state.ts";
+import { stickyMeshTask } from "./balance.ts";
 import { openProxy, type ProxiedPort } from "./proxy.ts";
 
 export class Proxies {
@@ -60,14 +61,19 @@ export class Proxies {
   }
 
   /**
-   * Returns a route with a PROXY header from a client of this host to one of the port's tasks, or undefined if no task
-   * expects a header.
+   * Returns a route from a client of this host straight to one of the port's tasks, if they expect a PROXY header or
+   * the port has client affinity. Otherwise the client takes the mesh's ordinary path.
    */
   routeOf(port: MeshPort | undefined, client: ProxyEndpoint, at: ProxyEndpoint): ProxyTarget | undefined {
     const tasks = port?.backends.filter(({ headedPort }) => headedPort !== undefined) ?? [];
     const { ns } = this.#core.namespaces.find(sandboxKey(INGRESS_SANDBOX_ID)) ?? { ns: undefined };
-    if (!ns || tasks.length === 0) return undefined;
-    const { address = "", headedPort = 0 } = tasks[randomInt(tasks.length)] ?? {};
+    if (!ns || !port) return undefined;
+    const sticky = stickyMeshTask(this.#core.world, port, client.address);
+    const candidates = sticky ? port.backends.filter(({ address }) => address === sticky.address) : tasks;
+    const task = candidates.length > 0 ? candidates[randomInt(candidates.length)] : undefined;
+    if (!task) return undefined;
+    const { address, headedPort } = task;
+    if (headedPort === undefined) return { ns: duplicate(ns.fd), address, port: port.publishedPort };
     return { ns: duplicate(ns.fd), address, port: headedPort, preface: proxyHeader(client, at) };
   }
 

@@ -12,8 +12,15 @@ import { type Clock, systemClock } from "../../base/time/clock.ts";
 import { messageOf } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import { hostSocket } from "../../kernel/sockets/socket.ts";
+import type { NetNs } from "../../kernel/types.ts";
 import { userlandProxy } from "../userland-proxy/proxy.ts";
 import type { ProxyTarget, ProxyEndpoint } from "../userland-proxy/types.ts";
+
+/** A target for one UDP client, reached from another namespace. */
+export interface DatagramRoute extends ProxyEndpoint {
+  readonly ns: NetNs;
+  readonly isGone: () => boolean;
+}
 
 export interface RelayOptions {
   readonly protocol: "tcp" | "udp";
@@ -24,6 +31,8 @@ export interface RelayOptions {
   readonly target: () => { readonly address: string; readonly port: number } | undefined;
   /** TCP only: returns an alternative route for this client, if any. */
   readonly routeOf?: ((client: ProxyEndpoint, at: ProxyEndpoint) => ProxyTarget | undefined) | undefined;
+  /** UDP only: the same. */
+  readonly datagramRouteOf?: ((client: string) => DatagramRoute | undefined) | undefined;
   /** Connections stay open after the relay is closed, until one side closes them. */
   readonly lingers?: boolean;
   readonly log: Logger;
@@ -59,11 +68,13 @@ function relayTcp({ address, target, routeOf, lingers, log, ...options }: RelayO
 
 interface UdpClient {
   readonly socket: dgram.Socket;
+  readonly route: DatagramRoute | undefined;
+  isAnswered: boolean;
   forget: () => void;
 }
 
 function relayUdp(options: RelayOptions): Relay {
-  const { target, log, clock = systemClock } = options;
+  const { target, datagramRouteOf, log, clock = systemClock } = options;
   const { fd, port } = hostSocket("udp", options.address, options.port);
   const server = dgram.createSocket(net.isIPv6(options.address) ? "udp6" : "udp4");
   const clients = new Map<string, UdpClient>();
@@ -75,15 +86,20 @@ function relayUdp(options: RelayOptions): Relay {
     client.socket.close();
   };
 
-  const admit = (key: string, from: dgram.RemoteInfo, to: { address: string; port: number }): UdpClient => {
+  const admit = (key: string, from: dgram.RemoteInfo, to: ProxyEndpoint, route?: DatagramRoute): UdpClient => {
+    const fd = route?.ns.run(() => hostSocket("udp", "0.0.0.0", 0)).fd;
     const socket = dgram.createSocket(net.isIPv6(to.address) ? "udp6" : "udp4");
-    socket.on("message", (data) => {
+    if (fd !== undefined) socket.bind({ fd });
+    socket.on("message", (data, sender) => {
+      // Other tasks on the ingress network can reach this socket too.
+      if (route && sender.address !== route.address) return;
+      client.isAnswered = true;
       touch(key);
       server.send(data, from.port, from.address);
     });
     // The target refused the datagram. The client may retry.
     socket.on("error", () => drop(key));
-    const client = { socket, forget: () => {} };
+    const client = { socket, route, isAnswered: false, forget: () => {} };
     clients.set(key, client);
     return client;
   };
@@ -96,12 +112,21 @@ function relayUdp(options: RelayOptions): Relay {
 
   server.on("message", (data, from) => {
     const key = `${from.address} ${from.port}`;
+    if (clients.get(key)?.route?.isGone()) drop(key);
+    const before = clients.get(key);
+    // A client that arrived while the port had no task has no route yet.
+    const route = before?.route ?? (before?.isAnswered ? undefined : datagramRouteOf?.(from.address));
+    if (route !== before?.route) drop(key);
     const known = clients.get(key);
-    const to = target();
+    const to = route ?? target();
     if (!to || (!known && clients.size >= MAX_UDP_CLIENTS)) return;
-    const { socket } = known ?? admit(key, from, to);
-    touch(key);
-    socket.send(data, to.port, to.address);
+    try {
+      const { socket } = known ?? admit(key, from, to, route);
+      touch(key);
+      socket.send(data, to.port, to.address);
+    } catch (error) {
+      log.debug("failed to relay a datagram", { port, error: messageOf(error) });
+    }
   });
   server.on("error", (error) => log.warn("relay failed", { port, error: messageOf(error) }));
   server.bind({ fd });

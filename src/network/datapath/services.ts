@@ -3,7 +3,7 @@ import { pushAll } from "../../base/collections/list.ts";
 import { memoizeList } from "../../base/collections/memo.ts";
 import { ownFirst } from "../discovery/participants.ts";
 import type { Participant } from "../discovery/records.ts";
-import type { IngressPort } from "../types.ts";
+import type { Balance, IngressPort } from "../types.ts";
 
 /** A service as the balancer sees it on one network. */
 export interface ServiceBackends {
@@ -14,6 +14,7 @@ export interface ServiceBackends {
   readonly vip6: string;
   readonly ports: readonly Omit<IngressPort, "name" | "headedPort">[];
   readonly backends: readonly {
+    readonly task: string;
     readonly address: string;
     /** "" for none. */
     readonly address6: string;
@@ -24,6 +25,7 @@ export interface ServiceBackends {
     readonly headed: ReadonlyMap<number, number>;
     readonly masquerade?: boolean;
     readonly localAddresses?: readonly string[];
+    readonly balance?: Balance;
   }[];
 }
 
@@ -43,13 +45,14 @@ export function servicesOf(participants: readonly Participant[]): ServiceBackend
 type Backend = ServiceBackends["backends"][number];
 
 /** Converts a task into a backend and the key of its service entry. */
-function taskOf({ service, address, address6, local, draining, owner }: Participant) {
+function taskOf({ name, service, address, address6, local, draining, owner }: Participant) {
   const announced = service?.ingressPorts ?? [];
   const ports = announced.map(({ name: _, headedPort: __, ...port }) => port);
   const headed = announced.flatMap(({ publishedPort, headedPort }) =>
     headedPort === undefined ? [] : [[publishedPort, headedPort] as const],
   );
   const backend: Backend = {
+    task: name,
     address,
     address6,
     local,
@@ -58,6 +61,7 @@ function taskOf({ service, address, address6, local, draining, owner }: Particip
     headed: headed.length > 0 ? new Map(headed) : noHeaded,
     ...(service?.masquerade && { masquerade: true }),
     ...(service?.localAddresses && { localAddresses: service.localAddresses }),
+    ...(service?.balance && { balance: service.balance }),
   };
   return { key: `${service?.vip} ${JSON.stringify(ports)}`, ports, backend };
 }

@@ -85,7 +85,8 @@ export class VipBpfMaps implements Disposable {
   #bring(group: Group, lists: Callable["lists"]): void {
     if (lists.length === group.lists.length && lists.every((list, index) => list === group.lists[index])) return;
     group.lists = lists;
-    const wanted = new Map(lists.flat().map(({ vip, backends }) => [vip, backends]));
+    // Client affinity differs within a group, so it is left to each container's own table.
+    const wanted = new Map(lists.flat().map(({ vip, backends, sticky }) => [vip, sticky ? [] : backends]));
     for (const vip of group.tasks.keys()) if (!wanted.has(vip)) this.#write(group, vip, []);
     for (const [vip, tasks] of wanted) {
       if (this.#try(() => this.#write(group, vip, tasks))) continue;

@@ -3,9 +3,13 @@
  * combination.
  */
 import { isDeepStrictEqual } from "node:util";
+import { memoize } from "../../base/collections/memo.ts";
+import { plainIp } from "../../base/net/address.ts";
 import { toIpv4 } from "../../base/net/dual-stack.ts";
+import { taskForClient } from "../balancer/affinity.ts";
 import type { VipService } from "../balancer/types.ts";
 import { vipTable } from "../balancer/vip.ts";
+import { stickyVipTable } from "../balancer/vip-sticky.ts";
 import type { Core } from "../core.ts";
 import type { GossipCluster } from "../discovery/cluster.ts";
 import { dualStack } from "../drivers/overlay.ts";
@@ -65,7 +69,24 @@ export class VipTables {
   tablesOf(sandbox: SandboxState): PlannedTable[] {
     const networks = callableNetworks(this.#core.world, sandbox);
     const dual = networks.filter((id) => this.#dual(id));
-    return [this.#tableOf(4, networks), this.#tableOf(6, dual)].flatMap((table) => table ?? []);
+    return [
+      this.#tableOf(4, networks),
+      this.#tableOf(6, dual),
+      this.#stickyTableOf(4, networks, sandbox),
+      this.#stickyTableOf(6, dual, sandbox),
+    ].flatMap((table) => table ?? []);
+  }
+
+  /** The container counts by its IPv4 address on the service's network, so it gets one task in both families. */
+  #stickyTableOf(family: Family, networks: readonly string[], { endpoints }: SandboxState): PlannedTable | undefined {
+    const choices = networks.flatMap((id) =>
+      stickyAmong(this.#servicesOf(id, family)).flatMap(({ vip, sticky = [] }) => {
+        const client = plainIp(endpoints.find(({ networkId }) => networkId === id)?.ipv4 ?? "");
+        const task = client && taskForClient(sticky, client)?.address;
+        return task ? { vip, task } : [];
+      }),
+    );
+    return choices.length > 0 ? stickyVipTable(choices, family) : undefined;
   }
 
   /** Returns the same services as the sandbox's tables contain. */
@@ -112,7 +133,7 @@ export class VipTables {
     const here = new Set(services.map(({ vip }) => vip));
     for (const service of there) {
       if (!here.has(service.vip))
-        late.set(service.vip, { service: { ...service, backends: [] }, until: now + REMOVED_VIP_TTL_MS });
+        late.set(service.vip, { service: { id: service.id, vip: service.vip, backends: [] }, until: now + REMOVED_VIP_TTL_MS });
     }
     if (late.size === 0) return [];
     const dual = family === 6 ? this.#dual(networkId) : undefined;
@@ -130,6 +151,8 @@ export class VipTables {
     }
   }
 }
+
+const stickyAmong = memoize((services: readonly VipService[]) => services.filter(({ sticky }) => sticky));
 
 const keyOf = (family: Family, ...networks: readonly string[]): string => [family, ...networks].join(" ");
 

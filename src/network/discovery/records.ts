@@ -79,6 +79,7 @@ export function encodeEndpoint(endpoint: EndpointState, draining: boolean): Uint
             ),
             masquerade: service.masquerade ?? false,
             localAddresses: [...(service.localAddresses ?? [])],
+            balance: service.balance ?? "",
           }
         : {}),
     }),
@@ -128,6 +129,7 @@ export function decodeEndpoint(
           ].map((port) => ({ ...port, ...proxiedOf(record.proxiedPorts, port) })),
           ...(record.masquerade && { masquerade: true }),
           ...(localAddresses.length > 0 && { localAddresses }),
+          ...((record.balance === "local" || record.balance === "client") && { balance: record.balance }),
         }
       : undefined,
   };

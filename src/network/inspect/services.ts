@@ -2,9 +2,11 @@
 import { plainIp } from "../../base/net/address.ts";
 import { portKey } from "../balancer/nft-fragments.ts";
 import type { MeshIngressVeth, MeshPort } from "../balancer/types.ts";
+import { balanceOf, eligible } from "../datapath/balance.ts";
 import type { meshSandboxOf } from "../datapath/balancer-state.ts";
 import type { Participant } from "../discovery/records.ts";
 import type { PlanInputs } from "../plan/inputs.ts";
+import type { Balance } from "../types.ts";
 import { compareAddresses } from "./overlay.ts";
 import type { BackendView, PortInfo, ServiceInfo } from "./types.ts";
 
@@ -32,6 +34,7 @@ export function serviceInfos(networks: readonly Participants[]): ServiceInfo[] {
         ingress: network.ingress,
         vip6: all.find(({ vip6 }) => vip6)?.vip6 ?? "",
         vip: all.find(({ service }) => service?.vip)?.service?.vip ?? "",
+        ...balanceField(members.counting),
         backends: backends(members.counting, members.suspended),
       });
       for (const { service } of all) {
@@ -66,8 +69,14 @@ function groupsOf(participants: Participants, keysOf: (one: Participant) => stri
 type Port = ServiceInfo["ports"][number];
 type Entry = { name: string; networks: ServiceInfo["networks"][number][]; ports: Map<string, Port> };
 
+function balanceField(counting: readonly Participant[]): { balance?: Balance } {
+  const balance = balanceOf(counting.flatMap(({ service }) => service ?? []));
+  return balance ? { balance } : {};
+}
+
 function backends(counting: readonly Participant[], suspended: readonly Participant[]): BackendView[] {
-  const serving = new Set(counting.filter((one) => !one.draining).map((one) => one.address));
+  const healthy = counting.filter((one) => !one.draining);
+  const serving = new Set(eligible(healthy, balanceField(counting).balance).map((one) => one.address));
   const look = (one: Participant, state: BackendView["state"]): BackendView => ({
     task: one.name,
     endpointId: one.endpointId,
@@ -76,7 +85,7 @@ function backends(counting: readonly Participant[], suspended: readonly Particip
     host: one.hostAddress,
     here: one.local,
     state,
-    share: state === "serving" ? 1 / serving.size : 0,
+    share: state === "serving" && serving.has(one.address) ? 1 / serving.size : 0,
   });
   return [
     ...counting.map((one) => look(one, one.draining ? "draining" : "serving")),
@@ -111,6 +120,7 @@ export function meshInfos(
       port: publishedPort,
       ...(planned?.bound && { addresses: planned.bound }),
       policy: announced.some(({ local }) => local) ? "local" : "mesh",
+      ...balanceField(counting),
       proxy: announced.some(({ proxy }) => proxy === true),
       services: [...new Set(all.map(({ service }) => service?.name ?? ""))],
       target: [...new Set(announced.map(({ targetPort }) => targetPort))],

@@ -223,6 +223,8 @@ export interface ServiceInfo {
     readonly vip: string;
     /** "" on networks without IPv6. */
     readonly vip6: string;
+    /** The service's `skein.balance`; absent means at random. */
+    readonly balance?: "local" | "client";
     readonly backends: readonly BackendView[];
   }[];
   readonly ports: readonly { readonly protocol: string; readonly published: number; readonly target: number }[];
@@ -251,6 +253,8 @@ export type PortInfo =
       readonly addresses?: readonly string[];
       /** "local": only this host's tasks are used, and connections are refused if there is none. */
       readonly policy: "mesh" | "local";
+      /** The service's `skein.balance`; absent means at random. */
+      readonly balance?: "local" | "client";
       /** Tasks receive the client's address through the PROXY protocol. */
       readonly proxy: boolean;
       readonly services: readonly string[];

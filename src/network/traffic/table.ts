@@ -68,7 +68,7 @@ export function trafficTable(subnets: readonly string[]): PlannedTable {
     ...sets,
     ...others,
     // NAT chains see only a connection's first packet. This one must run before any chain that translates it.
-    baseChain("calling", "nat", "output", DSTNAT - 1, count("calls", "opened", "")),
+    baseChain("calling", "nat", "output", DSTNAT - 2, count("calls", "opened", "")),
     baseChain("called", "nat", "input", SRCNAT - 1, count("called", "opened", "")),
     baseChain("sent", "filter", "output", FILTER, [
       ...count("calls", "sent", original),

@@ -30,8 +30,8 @@ import { type PublishedPortSpec, publishProblem } from "../../../base/net/publis
 import { rpcText } from "../../../base/grpc/rpc-error.ts";
 import { isImageReference } from "../../../base/image-reference.ts";
 import { checkTemplates } from "../../templates.ts";
-import { serviceLabelProblem } from "../../labels.ts";
 import { networkPolicyProblem, servicePolicyProblem } from "../../policy/validate.ts";
+import { BALANCE_LABEL, serviceLabelProblem, serviceOptions } from "../../labels.ts";
 import type { Reader } from "../../store/memory.ts";
 import { driverName, isAllocated, isIngress, isKnownDriver, isNodeLocal, VNI_OPTION } from "../allocator/drivers.ts";
 import { isIpv6Config } from "../allocator/ipv6.ts";
@@ -291,6 +291,9 @@ function checkLabels(spec: ServiceSpec, previous: ServiceSpec | undefined): void
   });
   const problem = serviceLabelProblem(labelsOf(spec), previous && labelsOf(previous));
   if (problem) throw invalidArgument(problem);
+  if (spec.endpoint?.mode === EndpointSpec_ResolutionMode.DNSRR && serviceOptions(spec.annotations?.labels).balance) {
+    throw invalidArgument(`label ${BALANCE_LABEL} needs endpoint mode vip: with dnsrr, clients choose the task`);
+  }
 }
 
 /** Checks a new spec of a service (`serviceId` undefined = new). */
