@@ -133,7 +133,10 @@ export class VipTables {
     const here = new Set(services.map(({ vip }) => vip));
     for (const service of there) {
       if (!here.has(service.vip))
-        late.set(service.vip, { service: { id: service.id, vip: service.vip, backends: [] }, until: now + REMOVED_VIP_TTL_MS });
+        late.set(service.vip, {
+          service: { id: service.id, vip: service.vip, backends: [] },
+          until: now + REMOVED_VIP_TTL_MS,
+        });
     }
     if (late.size === 0) return [];
     const dual = family === 6 ? this.#dual(networkId) : undefined;
