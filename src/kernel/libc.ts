@@ -39,6 +39,9 @@ const raw = {
   recv: lib.func("intptr_t recv(int fd, void *data, size_t length, int flags)") as Call<
     [number, Buffer, number, number]
   >,
+  recvfrom: lib.func("intptr_t recvfrom(int fd, void *data, size_t length, int flags, void *from, void *size)") as Call<
+    [number, Buffer, number, number, Buffer, Buffer]
+  >,
   memfd: lib.func("int memfd_create(str name, uint flags)") as Call<[string, number]>,
   ioctl: lib.func("int ioctl(int fd, unsigned long request, int argument)") as Call<[number, number, number]>,
   syscall: lib.func("long syscall(long number, long command, void *attributes, long length)") as Call<
@@ -192,6 +195,10 @@ export function setsockopt(fd: number, level: number, name: number, value: numbe
   check("setsockopt", () => raw.setsockopt(fd, level, name, bytes, 4));
 }
 
+export function setsockoptBytes(fd: number, level: number, name: number, value: Buffer): void {
+  check("setsockopt", () => raw.setsockopt(fd, level, name, value, value.length));
+}
+
 /** Sets SO_RCVTIMEO or SO_SNDTIMEO. A call that times out fails with EAGAIN. */
 export function setTimeoutOption(fd: number, level: number, name: number, seconds: number): void {
   const timeval = Buffer.alloc(16);
@@ -231,6 +238,13 @@ const onPool = (call: "send" | "recv", args: [number, Buffer, number, number]): 
 /** Receives one datagram into `buffer` and returns its length. With MSG_TRUNC that is the untruncated length. */
 export function recv(fd: number, buffer: Buffer, flags = 0): number {
   return check("recv", () => raw.recv(fd, buffer, buffer.length, flags));
+}
+
+/** Like `recv`, and writes the sender's sockaddr into `from`. */
+export function recvfrom(fd: number, buffer: Buffer, from: Buffer): number {
+  const size = Buffer.alloc(4);
+  size.writeUInt32LE(from.length);
+  return check("recvfrom", () => raw.recvfrom(fd, buffer, buffer.length, 0, from, size));
 }
 
 /** Hot-path calls that return -1 instead of throwing, since EAGAIN is routine for them. Check `errno()` afterwards. */

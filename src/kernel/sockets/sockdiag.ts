@@ -187,18 +187,38 @@ export function abortTcp(ns: NetNs, connections: readonly TcpConnection[]): numb
   return aborted;
 }
 
-/**
- * Whether `ns` has an unconnected UDP socket on a non-loopback address. Reads /proc, because sock_diag for UDP is a
- * separate module.
- */
-export function hasUdpServer(ns: NetNs): boolean {
+/** Whether `ns` has an unconnected UDP socket on a non-loopback address. */
+export const hasUdpServer = (ns: NetNs): boolean =>
+  unconnectedUdp(ns).some(({ family, address }) => !isLoopback(family, address));
+
+/** Reads /proc, because sock_diag for UDP is a separate module. */
+function unconnectedUdp(ns: NetNs): { family: number; address: Buffer; port: number }[] {
   const tables = ns.run(() => ["udp", "udp6"].map((name) => readFileIfAny(`/proc/thread-self/net/${name}`) ?? ""));
-  return [...tables.join("").matchAll(/^ *\d+: ([0-9A-F]+):[0-9A-F]{4} 0+:0000 /gm)].some(([, hex = ""]) => {
-    const address = Buffer.from(hex, "hex");
-    // Printed as 32-bit words in host byte order.
-    if (endianness() === "LE") address.swap32();
-    return !isLoopback(address.length === 4 ? AF_INET : AF_INET6, address);
-  });
+  return [...tables.join("").matchAll(/^ *\d+: ([0-9A-F]+):([0-9A-F]{4}) 0+:0000 /gm)].map(
+    ([, hex = "", port = ""]) => {
+      const address = Buffer.from(hex, "hex");
+      // Printed as 32-bit words in host byte order.
+      if (endianness() === "LE") address.swap32();
+      return { family: address.length === 4 ? AF_INET : AF_INET6, address, port: Number.parseInt(port, 16) };
+    },
+  );
+}
+
+/** The listening TCP or unconnected UDP sockets of `ns`. A wildcard address is "0.0.0.0" or "::". */
+export function boundSockets(ns: NetNs, protocol: "tcp" | "udp"): { address: string; port: number }[] {
+  if (protocol === "udp") {
+    return unconnectedUdp(ns).map(({ family, address, port }) => ({ address: addressAt(family, address, 0), port }));
+  }
+  using socket = ns.run(() => new NetlinkSocket(NETLINK_SOCK_DIAG));
+  return tcpInUse(ns).flatMap(({ family }) =>
+    socket
+      .dump("list sockets", SOCK_DIAG_BY_FAMILY, new MessageBuilder(request(family, LISTENING)))
+      .filter(({ body }) => body.length >= fieldOffsets.attributes)
+      .map(({ body }) => ({
+        address: addressAt(family, body, fieldOffsets.local),
+        port: body.readUInt16BE(fieldOffsets.localPort),
+      })),
+  );
 }
 
 /** struct inet_diag_req_v2 with an empty socket id. */
