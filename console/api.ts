@@ -74,3 +74,18 @@ export function useApi<T>(path: string, when: unknown = 0): Loadable<T> {
   }, [path, when, losses]);
   return result;
 }
+
+/** Returns a number for `useApi`'s `when`, which changes every `ms` while the tab is visible, and a function that changes it now. */
+export function useRefresh(ms: number): readonly [number, () => void] {
+  const [count, refresh] = useReducer<number, void>((n) => n + 1, 0);
+  useEffect(() => {
+    const tick = () => document.hidden || refresh();
+    const timer = setInterval(tick, ms);
+    document.addEventListener("visibilitychange", tick);
+    return () => {
+      clearInterval(timer);
+      document.removeEventListener("visibilitychange", tick);
+    };
+  }, [ms]);
+  return [count, refresh];
+}

@@ -37,3 +37,15 @@ export function usePortHost(): string {
   const summary = useTopic("now").rows.get("summary");
   return configured || (summary && "address" in summary ? summary.address : "");
 }
+
+/** Reports whether the connected engine is a manager that can show the swarm's objects. */
+export function useIsManager(): boolean {
+  const summary = useTopic("now").rows.get("summary");
+  return summary !== undefined && "services" in summary;
+}
+
+/** Reports whether the user can create swarm objects here. */
+export function useSwarmAdmin(): boolean {
+  const [isAdmin, isManager] = [usePermission("own"), useIsManager()];
+  return isAdmin && isManager;
+}

@@ -5,7 +5,7 @@ export interface FieldChange {
   readonly to: unknown;
 }
 
-const isObject = (value: unknown): value is Readonly<Record<string, unknown>> =>
+export const isObject = (value: unknown): value is Readonly<Record<string, unknown>> =>
   typeof value === "object" && value !== null && !Array.isArray(value);
 
 export function editsBetween(from: unknown, to: unknown, path: readonly string[] = []): FieldChange[] {

@@ -17,3 +17,20 @@ export function folded(events: readonly StoredEvent[]): readonly (readonly Store
 
 /** Returns the object's name without the task ID. */
 export const nameOf = ({ attributes, id }: StoredEvent) => (attributes.name || id).replace(/\.[a-z0-9]{25}$/, "");
+
+/** An engine event and the audit event of the same action are at most this far apart. */
+const SAME_ACTION_MS = 5_000;
+
+/** Keeps one event of each burst about an object, and prefers one that names the user. Newest first. */
+export function recentChanges(events: readonly StoredEvent[]): StoredEvent[] {
+  const changes: StoredEvent[] = [];
+  for (const event of events) {
+    const at = changes.findIndex(
+      (known) => known.type === event.type && known.id === event.id && known.at - event.at < SAME_ACTION_MS,
+    );
+    const hasUser = Boolean(changes[at]?.attributes.by);
+    if (at < 0 || (hasUser && event.attributes.by)) changes.push(event);
+    else if (!hasUser && event.attributes.by) changes[at] = event;
+  }
+  return changes;
+}

@@ -1,5 +1,5 @@
 /** Converts between a service spec and the text fields of the edit form. Pure. */
-import { at, put } from "./edits.ts";
+import { at, isObject, put } from "./edits.ts";
 
 export interface Field {
   readonly name: string;
@@ -7,6 +7,8 @@ export interface Field {
   readonly hint: string;
   /** True for a multi-line field. */
   readonly tall?: boolean;
+  /** The field offers these objects of the swarm. Its text has a line for each chosen one. */
+  readonly choices?: "networks" | "secrets" | "configs";
   readonly read: (spec: unknown) => string;
   /** Returns the spec with the field set. Throws if the text is invalid. */
   readonly write: (spec: unknown, text: string) => unknown;
@@ -20,11 +22,78 @@ const linesOf = (text: string) =>
     .filter(Boolean);
 const list = (value: unknown): readonly unknown[] => (Array.isArray(value) ? value : []);
 
+/** A line-based field would split such a value into several. */
+function refuseLineBreaks(label: string, values: readonly unknown[]): void {
+  if (values.some((value) => String(value).includes("\n")))
+    throw new Error(`${label}: a value has several lines; use Edit as JSON`);
+}
+
 const lines = (name: string, label: string, hint: string, path: readonly string[]): Field => ({
   ...{ name, label, hint, tall: true },
   read: (spec) => list(at(spec, ...path)).join("\n"),
-  write: (spec, text) => put(spec, path, linesOf(text).length > 0 ? linesOf(text) : undefined),
+  write: (spec, text) => {
+    refuseLineBreaks(label, list(at(spec, ...path)));
+    return put(spec, path, linesOf(text).length > 0 ? linesOf(text) : undefined);
+  },
 });
+
+/** A list with a line per item. An item whose line is unchanged retains the fields that the line cannot express. */
+function itemLines<T>(path: readonly string[], format: (item: T) => string, parse: (line: string) => T) {
+  const itemsOf = (spec: unknown) => list(at(spec, ...path)) as readonly T[];
+  return {
+    read: (spec: unknown) => itemsOf(spec).map(format).join("\n"),
+    write: (spec: unknown, text: string) => {
+      const items = linesOf(text).map((line) => itemsOf(spec).find((item) => format(item) === line) ?? parse(line));
+      return put(spec, path, items.length > 0 ? items : undefined);
+    },
+  };
+}
+
+export const labelsText = (labels: unknown): string =>
+  Object.entries(isObject(labels) ? labels : {})
+    .map((pair) => pair.join("="))
+    .join("\n");
+
+/** Parses `name=value` lines that replace the labels `before`. */
+export function parseLabels(text: string, before: unknown = {}): Record<string, string> {
+  refuseLineBreaks("Labels", Object.values(isObject(before) ? before : {}));
+  return Object.fromEntries(
+    linesOf(text).map((line) => {
+      const [name = "", value = ""] = line.split(/=(.*)/s);
+      if (name.trim() === "") throw new Error(`invalid label ${line}: expected name=value`);
+      return [name.trim(), value.trim()];
+    }),
+  );
+}
+
+interface Mount {
+  readonly Type?: string;
+  readonly Source?: string;
+  readonly Target?: string;
+  readonly ReadOnly?: boolean;
+}
+
+const mountText = ({ Source, Target, ReadOnly, Type }: Mount): string =>
+  `${Source ? `${Source}:` : ""}${Target}${ReadOnly ? ":ro" : ""}${Type === "tmpfs" ? " tmpfs" : ""}`;
+
+function parseMount(text: string): Mount {
+  const [, Source, Target, readOnly, tmpfs] = /^(?:([\w/{][^:]*):)?(\/[^:]*?)(:ro)?(\s+tmpfs)?$/.exec(text) ?? [];
+  if (Target === undefined || (tmpfs && Source))
+    throw new Error(`invalid mount ${text}: expected a value such as data:/data, /etc/ssl:/ssl:ro or /tmp tmpfs`);
+  const Type = tmpfs ? "tmpfs" : Source?.startsWith("/") ? "bind" : "volume";
+  return { Type, ...(Source && { Source }), Target, ...(readOnly && { ReadOnly: true }) };
+}
+
+/** A line has the ID and the name. A new reference gets the CLI's default file. */
+const references = (kind: "Secret" | "Config") =>
+  itemLines<Readonly<Record<string, unknown>>>(
+    [...container, `${kind}s`],
+    (item) => `${item[`${kind}ID`]} ${item[`${kind}Name`]}`,
+    (line) => {
+      const [id, name] = line.split(" ");
+      return { File: { Name: name, UID: "0", GID: "0", Mode: 0o444 }, [`${kind}ID`]: id, [`${kind}Name`]: name };
+    },
+  );
 
 const units: Readonly<Record<string, number>> = { "": 1, k: 1024, m: 1024 ** 2, g: 1024 ** 3, t: 1024 ** 4 };
 
@@ -97,16 +166,16 @@ export const fields: readonly Field[] = [
   lines("args", "Arguments", "one per line", [...container, "Args"]),
   {
     ...{ name: "ports", label: "Ports", hint: "8080:80, one per line", tall: true },
-    read: (spec) =>
-      list(at(spec, "EndpointSpec", "Ports"))
-        .map((port) => portText(port as Port))
-        .join("\n"),
-    write: (spec, text) => {
-      const before = list(at(spec, "EndpointSpec", "Ports")) as Port[];
-      // An unchanged port retains the fields that the form cannot express.
-      const ports = linesOf(text).map((line) => before.find((port) => portText(port) === line) ?? parsePort(line));
-      return put(spec, ["EndpointSpec", "Ports"], ports.length > 0 ? ports : undefined);
-    },
+    ...itemLines(["EndpointSpec", "Ports"], portText, parsePort),
+  },
+  {
+    ...{ name: "mounts", label: "Mounts", hint: "data:/data or /host/path:/path:ro, one per line", tall: true },
+    ...itemLines([...container, "Mounts"], mountText, parseMount),
+  },
+  {
+    ...{ name: "labels", label: "Labels", hint: "name=value, one per line", tall: true },
+    read: (spec) => labelsText(at(spec, "Labels")),
+    write: (spec, text) => put(spec, ["Labels"], parseLabels(text, at(spec, "Labels"))),
   },
   lines("constraints", "Constraints", "node.role==worker, one per line", ["TaskTemplate", "Placement", "Constraints"]),
   {
@@ -135,9 +204,20 @@ export const fields: readonly Field[] = [
     write: (spec, text) => {
       if (text !== "stop-first" && text !== "start-first")
         throw new Error("the order must be stop-first or start-first");
-      return put(spec, ["UpdateConfig", "Order"], text);
+      // A policy without a parallelism would update all tasks at once.
+      return put(spec, ["UpdateConfig"], { ...(at(spec, "UpdateConfig") ?? { Parallelism: 1 }), Order: text });
     },
   },
+  {
+    ...{ name: "networks", label: "Networks", hint: "", choices: "networks" },
+    ...itemLines<{ readonly Target: string }>(
+      ["TaskTemplate", "Networks"],
+      ({ Target }) => Target,
+      (Target) => ({ Target }),
+    ),
+  },
+  { ...{ name: "secrets", label: "Secrets", hint: "", choices: "secrets" }, ...references("Secret") },
+  { ...{ name: "configs", label: "Configs", hint: "", choices: "configs" }, ...references("Config") },
 ];
 
 /** Applies the form's values to a spec. Unchanged fields are skipped. */

@@ -22,6 +22,21 @@ export function bytes(n: number): string {
   return `${n >= 10 || at === 0 ? Math.round(n) : n.toFixed(1)} ${units[at]}`;
 }
 
+/** Formats a size without rounding, so that different sizes never look alike. */
+export function exactBytes(n: number): string {
+  const units = ["B", "KiB", "MiB", "GiB", "TiB"];
+  let at = 0;
+  for (; n >= 1024 && n % 1024 === 0 && at < units.length - 1; at++) n /= 1024;
+  return `${number(n)} ${units[at]}`;
+}
+
+/** Formats a duration without rounding: "500 ms", "90 s", "2 min". */
+export function duration(ms: number): string {
+  if (ms > 0 && ms % 3_600_000 === 0) return `${ms / 3_600_000} h`;
+  if (ms > 0 && ms % 60_000 === 0) return `${ms / 60_000} min`;
+  return ms > 0 && ms < 1_000 ? `${ms} ms` : `${ms / 1_000} s`;
+}
+
 /** Formats a rate: "0.4/s", "120/s", "3.1k/s". */
 export function rate(n: number): string {
   if (n >= 1_000) return `${n >= 10_000 ? Math.round(n / 1_000) : (n / 1_000).toFixed(1)}k/s`;
@@ -54,3 +69,14 @@ export function byName(a: { readonly name: string }, b: { readonly name: string 
 
 /** Returns the message of a thrown value. */
 export const reasonIn = (error: unknown): string => (error instanceof Error ? error.message : String(error));
+
+/** Separates a task's error from the log lines that the engine appends as JSON strings. */
+export function splitReason(text: string): { readonly message: string; readonly lines: readonly string[] } {
+  const [, message, quoted = ""] = /^(.*?)[\s;,.]*last log lines: ((?:"(?:[^"\\]|\\.)*"[\s,]*)+)$/s.exec(text) ?? [];
+  try {
+    const lines = (quoted.match(/"(?:[^"\\]|\\.)*"/g) ?? []).map((line) => String(JSON.parse(line)));
+    return { message: message ?? text, lines };
+  } catch {
+    return { message: text, lines: [] };
+  }
+}

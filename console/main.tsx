@@ -6,13 +6,16 @@ import { pause } from "./retry.ts";
 import { connect, disconnect, useConnection, useTopic, whenComplete } from "./subscriptions.ts";
 import { EventsPage } from "./pages/events.tsx";
 import { LogsPage } from "./pages/logs.tsx";
+import { NetworkPage } from "./pages/network.tsx";
 import { NetworksPage } from "./pages/networks.tsx";
 import { NodePage } from "./pages/node.tsx";
 import { NodesPage } from "./pages/nodes.tsx";
 import { OverviewPage } from "./pages/overview.tsx";
+import { SecretsPage } from "./pages/secrets.tsx";
 import { ServicePage } from "./pages/service.tsx";
 import { ServicesPage } from "./pages/services.tsx";
 import { StackPage, StacksPage } from "./pages/stacks.tsx";
+import { ImagesPage, VolumesPage } from "./pages/storage.tsx";
 import { Help, Jump } from "./components/shortcuts.tsx";
 import { SignIn } from "./components/sign-in.tsx";
 import { Ago } from "./components/common.tsx";
@@ -27,6 +30,10 @@ const sections = [
   { at: "networks", title: "Networks" },
   { at: "nodes", title: "Nodes" },
   { at: "stacks", title: "Stacks" },
+  { at: "secrets", title: "Secrets" },
+  { at: "configs", title: "Configs" },
+  { at: "volumes", title: "Volumes" },
+  { at: "images", title: "Images" },
   { at: "logs", title: "Logs" },
   { at: "events", title: "Events" },
 ] as const;
@@ -43,7 +50,11 @@ function Page({ place: { path } }: { readonly place: PageLocation }) {
   if (section === "services") return name === undefined ? <ServicesPage /> : <ServicePage key={name} name={name} />;
   if (section === "nodes") return name === undefined ? <NodesPage /> : <NodePage key={name} name={name} />;
   if (section === "stacks") return name === undefined ? <StacksPage /> : <StackPage key={name} name={name} />;
-  if (section === "networks") return <NetworksPage />;
+  if (section === "networks") return name === undefined ? <NetworksPage /> : <NetworkPage key={name} name={name} />;
+  if (section === "secrets") return <SecretsPage key={section} type="secret" />;
+  if (section === "configs") return <SecretsPage key={section} type="config" />;
+  if (section === "volumes") return <VolumesPage />;
+  if (section === "images") return <ImagesPage />;
   if (section === "logs") return <LogsPage />;
   if (section === "events") return <EventsPage />;
   return <h1>Page not found</h1>;
@@ -71,7 +82,7 @@ function Frame() {
   }, [at]);
   const isLost = link.state === "lost" || link.state === "ended";
   return (
-    <div class={`frame${isLost ? " lost" : ""}${change ? " changes" : ""}`}>
+    <div class={`frame${isLost ? " lost" : ""}`}>
       {isLost && (
         <div class="bar" role="status">
           {link.state === "ended" &&

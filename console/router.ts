@@ -61,4 +61,5 @@ export function useLocation(): PageLocation {
 
 export const serviceAt = (name: string) => `/services/${encodeURIComponent(name)}`;
 export const stackAt = (name: string) => `/stacks/${encodeURIComponent(name)}`;
+export const networkAt = (name: string) => `/networks/${encodeURIComponent(name)}`;
 export const nodeAt = (name: string) => `/nodes/${encodeURIComponent(name)}`;

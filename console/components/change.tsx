@@ -1,11 +1,13 @@
 /** The confirmation dialog for a change. It shows the engine's dry-run plan before the user applies it. */
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import type { PlanView } from "../../src/engine/inspect/types.ts";
-import { apiRequest } from "../api.ts";
+import { apiRequest, useApi } from "../api.ts";
 import type { FieldChange } from "../edits.ts";
 import { planSentence } from "../plan.ts";
 import { count, reasonIn } from "../format.ts";
 import { Command, Dialog, Failure } from "./common.tsx";
+import type { InspectedService } from "./configuration.tsx";
+import { Differences, Edits } from "./differences.tsx";
 
 export interface RequestedChange {
   readonly kind: "services" | "nodes";
@@ -23,27 +25,13 @@ export interface RequestedChange {
   readonly done?: () => void;
 }
 
-const shown = (value: unknown): string =>
-  value === undefined || value === null ? "nothing" : typeof value === "object" ? JSON.stringify(value) : String(value);
+export { Edits };
 
-/** Lists the changed fields with their old and new values. */
-export function Edits({ edits }: { readonly edits: readonly FieldChange[] }) {
-  if (edits.length === 0) return null;
-  return (
-    <ul class="edits">
-      {edits.map((edit) => (
-        <li key={edit.path.join(".")}>
-          <span class="soft">{edit.path.join(".")}</span>{" "}
-          {edit.from !== undefined && (
-            <>
-              <del>{shown(edit.from)}</del> <span aria-hidden="true">→</span>{" "}
-            </>
-          )}
-          <ins>{shown(edit.to)}</ins>
-        </li>
-      ))}
-    </ul>
-  );
+/** Shows the spec that a rollback restores. */
+function RollbackTarget({ path }: { readonly path: string }) {
+  const { value } = useApi<InspectedService>(path);
+  if (value?.PreviousSpec === undefined) return null;
+  return <Differences before={value.Spec} after={value.PreviousSpec} heads={["Now", "Returns to"]} />;
 }
 
 export function Change({ wish, close }: { readonly wish: RequestedChange; readonly close: () => void }) {
@@ -93,6 +81,7 @@ export function Change({ wish, close }: { readonly wish: RequestedChange; readon
       >
         <h2>{title}</h2>
         <Edits edits={edits} />
+        {act === "rollback" && <RollbackTarget path={path} />}
         {plan ? <Plan plan={plan} /> : !isRemoval && !error && <p class="soft">Planning the change …</p>}
         {loses.map((text) => (
           <p key={text}>{text}</p>

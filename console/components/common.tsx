@@ -2,8 +2,8 @@
 import type { ComponentChildren } from "preact";
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import type { PortRow, ServiceRow } from "../../src/engine/watch/types.ts";
-import { choose } from "../router.ts";
-import { ago, number } from "../format.ts";
+import { choose, serviceAt } from "../router.ts";
+import { ago, number, splitReason } from "../format.ts";
 
 /** Shows a relative time, with the absolute time as a tooltip. */
 export function Ago({ at }: { readonly at: number }) {
@@ -241,5 +241,32 @@ export function Failure({ text }: { readonly text: string | undefined }) {
     <p class="bad" role="alert">
       {text}
     </p>
+  );
+}
+
+/** Shows the reason of a failure, with the log lines that it quotes on lines of their own. */
+export function Reason({ text }: { readonly text: string }) {
+  const { message, lines } = splitReason(text);
+  return (
+    <>
+      {message}
+      {lines.length > 0 && <samp>{lines.join("\n")}</samp>}
+    </>
+  );
+}
+
+/** Links to services, separated by commas. */
+export function ServiceLinks({ names }: { readonly names: readonly string[] }) {
+  return (
+    <>
+      {names.map((name, at) => (
+        <span key={name}>
+          {at > 0 && ", "}
+          <a class="text" href={serviceAt(name)}>
+            {name}
+          </a>
+        </span>
+      ))}
+    </>
   );
 }

@@ -1,5 +1,5 @@
 /**
- * Shows task placement, with a tile per node and a dot per task. Grey means healthy, colours mark problems, and the
+ * Shows task placement, with a tile per node and a dot per task. Green means healthy, amber and red mark problems, and the
  * selected service is highlighted. Problems are also listed as text below the grid.
  */
 import type { NodeRow, PlacementRow } from "../../src/engine/watch/types.ts";

@@ -3,12 +3,10 @@ import { useState } from "preact/hooks";
 import type { ServiceRow } from "../../src/engine/watch/types.ts";
 import { apiRequest } from "../api.ts";
 import { editsBetween } from "../edits.ts";
-import { fields, specFrom } from "../form.ts";
 import { navigate } from "../router.ts";
 import { usePermission } from "../capabilities.ts";
-import { reasonIn } from "../format.ts";
 import { Change, Scale, type RequestedChange } from "./change.tsx";
-import { Dialog, Failure } from "./common.tsx";
+import { EditService } from "./service-form.tsx";
 
 export function ServiceButtons({ service }: { readonly service: ServiceRow }) {
   const [reads, operates, owns] = [usePermission("logs"), usePermission("operate"), usePermission("own")];
@@ -81,7 +79,7 @@ export function ServiceButtons({ service }: { readonly service: ServiceRow }) {
         </button>
       )}
       {spec !== undefined && (
-        <Edit
+        <EditService
           name={name}
           spec={spec}
           close={() => setSpec(undefined)}
@@ -96,106 +94,5 @@ export function ServiceButtons({ service }: { readonly service: ServiceRow }) {
       )}
       {request && <Change key={request.title} wish={request} close={() => setRequest(undefined)} />}
     </span>
-  );
-}
-
-/** Edits a service through a form or as JSON. Only changed fields are sent. */
-function Edit({
-  name,
-  spec,
-  close,
-  next,
-}: {
-  readonly name: string;
-  readonly spec: unknown;
-  readonly close: () => void;
-  readonly next: (after: unknown) => void;
-}) {
-  const [typed, setTyped] = useState<Readonly<Record<string, string>>>({});
-  const [text, setText] = useState<string>();
-  const [error, setError] = useState("");
-  const result = () => (text === undefined ? specFrom(spec, typed) : (JSON.parse(text) as unknown));
-  return (
-    <Dialog label={`Edit ${name}`} className="edit" close={close}>
-      <form
-        onSubmit={(event) => {
-          event.preventDefault();
-          try {
-            const after = result();
-            if (editsBetween(spec, after).length === 0) setError("No changes to apply.");
-            else next(after);
-          } catch (reason) {
-            setError(reasonIn(reason));
-          }
-        }}
-      >
-        <h2>Edit {name}</h2>
-        {text === undefined ? (
-          <div class="fields">
-            {fields
-              .filter((field) => field.name !== "replicas" || field.read(spec) !== "")
-              .map((field) => {
-                const value = typed[field.name] ?? field.read(spec);
-                const set = (next: string) => setTyped({ ...typed, [field.name]: next });
-                return (
-                  <div key={field.name} class={field.tall ? "field tall" : "field"}>
-                    <label for={`field-${field.name}`}>{field.label}</label>
-                    {field.tall ? (
-                      <textarea
-                        id={`field-${field.name}`}
-                        rows={Math.min(8, Math.max(2, value.split("\n").length))}
-                        placeholder={field.hint}
-                        value={value}
-                        onInput={(event) => set(event.currentTarget.value)}
-                      />
-                    ) : (
-                      <input
-                        id={`field-${field.name}`}
-                        placeholder={field.hint}
-                        value={value}
-                        onInput={(event) => set(event.currentTarget.value)}
-                      />
-                    )}
-                  </div>
-                );
-              })}
-          </div>
-        ) : (
-          <textarea
-            class="all"
-            aria-label="Specification"
-            spellcheck={false}
-            rows={22}
-            value={text}
-            onInput={(event) => setText(event.currentTarget.value)}
-          />
-        )}
-        <Failure text={error} />
-        <div class="buttons end">
-          {text === undefined && (
-            <button
-              type="button"
-              class="plain before"
-              onClick={() => {
-                try {
-                  setText(JSON.stringify(specFrom(spec, typed), null, 2));
-                  setError("");
-                } catch (reason) {
-                  setError(reasonIn(reason));
-                }
-              }}
-            >
-              Edit as JSON
-            </button>
-          )}
-          <button type="button" onClick={close}>
-            Cancel
-          </button>
-          <button type="submit" class="main">
-            Preview changes
-          </button>
-        </div>
-      </form>
-    </Dialog>
   );
 }

@@ -1,7 +1,7 @@
 /** Keyboard shortcuts. `?` lists them, and `:` opens a fuzzy search for services and nodes. */
 import { useEffect, useState } from "preact/hooks";
 import { useTopic } from "../subscriptions.ts";
-import { navigate, nodeAt, serviceAt } from "../router.ts";
+import { navigate, networkAt, nodeAt, serviceAt } from "../router.ts";
 import { Dialog } from "./common.tsx";
 
 interface Shown {
@@ -11,7 +11,7 @@ interface Shown {
 
 const keys: readonly (readonly [string, string])[] = [
   ["/", "filter the list"],
-  [": or Ctrl K", "jump to a service or node"],
+  [": or Ctrl K", "jump to a service, node or network"],
   ["j, k", "down and up in a list"],
   ["Enter", "open"],
   ["g, then n s w o k l e", "overview (Now), Services, netWorks, nOdes, stacKs, Logs, Events"],
@@ -115,7 +115,12 @@ function Finder({ close }: { readonly close: () => void }) {
     at: serviceAt(name),
   }));
   const nodes = [...useTopic("nodes").rows.values()].map(({ name }) => ({ name, kind: "node", at: nodeAt(name) }));
-  const found = [...services, ...nodes]
+  const networks = [...useTopic("networks").rows.values()].map(({ name }) => ({
+    name,
+    kind: "network",
+    at: networkAt(name),
+  }));
+  const found = [...services, ...nodes, ...networks]
     .filter(({ name }) => fuzzyMatches(name, text))
     .sort((a, b) => a.name.length - b.name.length || (a.name < b.name ? -1 : 1))
     .slice(0, MAX_RESULTS);
@@ -127,8 +132,8 @@ function Finder({ close }: { readonly close: () => void }) {
   return (
     <Dialog label="Jump" className="jump" close={close}>
       <input
-        aria-label="Name of a service or node"
-        placeholder="Search services and nodes"
+        aria-label="Name of a service, node or network"
+        placeholder="Search services, nodes and networks"
         value={text}
         onInput={(event) => set(event.currentTarget.value)}
         onKeyDown={(event) => {

@@ -74,13 +74,36 @@ export function Drawer() {
   );
 }
 
+const controlKeys = new Map(
+  Object.entries({
+    ...{ Enter: "\r", Tab: "\t", Backspace: "\x7f", Escape: "\x1b", Delete: "\x1b[3~", Home: "\x1b[H", End: "\x1b[F" },
+    ...{ ArrowUp: "\x1b[A", ArrowDown: "\x1b[B", ArrowRight: "\x1b[C", ArrowLeft: "\x1b[D" },
+  }),
+);
+
+/** Returns what a terminal sends for a key that inserts no text. Ctrl-V is left to paste. */
+function controlInput({ key, ctrlKey, altKey }: KeyboardEvent): string | undefined {
+  if (ctrlKey && !altKey && /^[a-uw-z]$/.test(key)) return String.fromCharCode(key.charCodeAt(0) - 96);
+  return controlKeys.get(key);
+}
+
 function Screen({ terminal, hidden }: { readonly terminal: SavedTerminal; readonly hidden: boolean }) {
   const frame = useRef<HTMLIFrameElement>(null);
   const [end, setEnd] = useState<string>();
+  const keyboard = useRef<HTMLTextAreaElement>(null);
+  const [isCatching, setCatching] = useState(pendingFocus === terminal.id);
+  /** Sends input to the shell, or holds it until the channel is open. */
+  const type = useRef((_input: string) => {});
   // Register the listener before the frame reports its size.
   useLayoutEffect(() => {
     let size = { width: 80, height: 24 };
     let channel: ReturnType<typeof openChannel> | undefined;
+    let early = "";
+    type.current = (input) => {
+      if (channel) channel.say({ input });
+      else early += input;
+    };
+    keyboard.current?.focus({ preventScroll: true });
     const postToFrame = (message: unknown) => frame.current?.contentWindow?.postMessage(message, location.origin);
     const begin = () => {
       const { container, id, node, title } = terminal;
@@ -96,17 +119,17 @@ function Screen({ terminal, hidden }: { readonly terminal: SavedTerminal; readon
           if (message.end !== undefined) setEnd(message.end || "The shell has exited.");
         },
       );
+      if (early !== "") channel.say({ input: early });
     };
     const onMessage = ({ data, origin, source }: MessageEvent) => {
       if (origin !== location.origin || source !== frame.current?.contentWindow) return;
-      if (typeof data.input === "string") channel?.say({ input: data.input });
+      if (typeof data.input === "string") type.current(data.input);
       if (typeof data.width !== "number") return;
       size = { width: data.width, height: data.height };
       if (channel) channel.say(size);
       else begin();
-      if (pendingFocus !== terminal.id) return;
-      pendingFocus = "";
-      postToFrame({ focus: true });
+      // The user may have clicked elsewhere while the frame was loading.
+      if (keyboard.current === document.activeElement) postToFrame({ focus: true });
     };
     addEventListener("message", onMessage);
     return () => {
@@ -120,6 +143,28 @@ function Screen({ terminal, hidden }: { readonly terminal: SavedTerminal; readon
         <p role="status" class="soft">
           {end}
         </p>
+      )}
+      {isCatching && (
+        // Receives the keys until the frame has loaded and takes the focus.
+        <textarea
+          ref={keyboard}
+          class="unseen"
+          aria-label={`Input of ${terminal.title}`}
+          autocapitalize="off"
+          spellcheck={false}
+          onKeyDown={(event) => {
+            event.stopPropagation();
+            const input = controlInput(event);
+            if (input === undefined) return;
+            event.preventDefault();
+            type.current(input);
+          }}
+          onInput={({ currentTarget }) => {
+            type.current(currentTarget.value.replaceAll("\n", "\r"));
+            currentTarget.value = "";
+          }}
+          onBlur={() => setCatching(false)}
+        />
       )}
       <iframe ref={frame} src="/terminal" title={`Terminal: ${terminal.title}`} />
     </div>

@@ -1,5 +1,5 @@
 /**
- * Shows a tile per node. Healthy nodes are grey, and darker with more tasks; colours mark problems. The table has the
+ * Shows a tile per node. Healthy nodes are green, and darker with more tasks. The table has the
  * same data.
  */
 import type { NodeRow } from "../../src/engine/watch/types.ts";
@@ -21,18 +21,20 @@ function gridFor(width: number, nodes: number): Grid {
   return Math.ceil(nodes / large.columns) * large.height > MAX_HEIGHT ? fit(sizes.small) : large;
 }
 
-export const isHealthy = ({ availability, reachable, state }: NodeRow) =>
-  state === "ready" && availability === "active" && reachable !== false;
+export const isHealthy = ({ availability, blockedPaths, reachable, state }: NodeRow) =>
+  state === "ready" && availability === "active" && reachable !== false && !blockedPaths?.length;
 
 /** Returns a short label for a node's state. */
-export const stateOf = ({ availability, reachable, state }: NodeRow) =>
+export const stateOf = ({ availability, blockedPaths, reachable, state }: NodeRow) =>
   state !== "ready"
     ? state
     : reachable === false
       ? "manager unreachable"
-      : availability === "active"
-        ? "ready"
-        : availability;
+      : blockedPaths?.length
+        ? "cut off from a peer"
+        : availability === "active"
+          ? "ready"
+          : availability;
 
 /** Returns the colour of a node's tile. */
 export const toneOf = (node: NodeRow) => (isHealthy(node) ? "well" : node.state === "ready" ? "warn" : "bad");

@@ -2,6 +2,7 @@
 import { useEffect, useState } from "preact/hooks";
 import type { StoredEvent } from "../../src/engine/inspect/types.ts";
 import { apiRequest } from "../api.ts";
+import { Reason } from "../components/common.tsx";
 import { folded, nameOf } from "../event-format.ts";
 import { useTopic } from "../subscriptions.ts";
 import { choose, nodeAt, serviceAt, stackAt, useLocation } from "../router.ts";
@@ -23,14 +24,15 @@ export function changeOf({ attributes }: StoredEvent): string {
     .join(", ");
 }
 
-const addressOf = ({ attributes, id, type }: StoredEvent): string | undefined => {
+export const addressOf = ({ action, attributes, id, type }: StoredEvent): string | undefined => {
+  if (action === "remove") return undefined;
   if (type === "service") return serviceAt(attributes.name || id);
   if (type === "task") return serviceAt(attributes.service ?? "");
   if (type === "stack") return stackAt(id);
   return type === "node" ? nodeAt(attributes.name || id) : undefined;
 };
 
-const isBad = ({ attributes }: StoredEvent) =>
+export const isBad = ({ attributes }: StoredEvent) =>
   ["failed", "rejected", "orphaned", "down", "paused", "rollback_paused"].includes(
     attributes["state.new"] ?? attributes["updatestate.new"] ?? "",
   );
@@ -104,7 +106,11 @@ function Line({ event, more }: { readonly event: StoredEvent; readonly more: rea
         )}
         {type === "task" && attributes.node && <span class="soft"> on {attributes.node}</span>}
         {attributes.change && <span class="why">{attributes.change}</span>}
-        {attributes.error && <span class="why bad">{attributes.error}</span>}
+        {attributes.error && (
+          <span class="why bad">
+            <Reason text={attributes.error} />
+          </span>
+        )}
         {attributes.warning && <span class="why warn">{attributes.warning}</span>}
         {first && (
           <details>

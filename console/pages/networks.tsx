@@ -1,25 +1,27 @@
 /**
- * The Networks page: a map with a row per network, a column per service and a dot for each attachment. The layout is
- * stable, and it is an HTML table for accessibility. The alternative view by node is in components/hosts.tsx.
+ * The Networks page: a map with a row per network that lists its services by name. Rows wrap, so the map grows
+ * downwards and stays readable with many services. The alternative view by node is in components/hosts.tsx.
  */
 import type { ShownNetwork as HostNetwork } from "../../src/engine/inspect/types.ts";
 import type { NetworkRow, ServiceRow, TrafficRow } from "../../src/engine/watch/types.ts";
 import { useApi } from "../api.ts";
 import { matches, parseFilter } from "../filter.ts";
 import { useTopic } from "../subscriptions.ts";
+import { Opener } from "../components/action.tsx";
 import { EmptyState } from "../components/containers.tsx";
+import { CreateNetwork } from "../components/create-network.tsx";
 import { HostsLayer, Layers } from "../components/hosts.tsx";
-import { Filter, isDegraded, Port } from "../components/common.tsx";
+import { Filter, isDegraded, Port, Table } from "../components/common.tsx";
 import { TrafficOf, useTraffic } from "../components/traffic.tsx";
 import { PacketTrace } from "../components/packet-trace.tsx";
-import { choose, nodeAt, serviceAt, useLocation } from "../router.ts";
-import { usePortHost } from "../capabilities.ts";
+import { choose, networkAt, nodeAt, serviceAt, useLocation } from "../router.ts";
+import { usePortHost, useSwarmAdmin } from "../capabilities.ts";
 import { byName, count, list, rate } from "../format.ts";
 
-/** The maximum number of service columns. The user filters by network or stack to see the others. */
-const MAX_COLUMNS = 60;
+/** The most services in one row. The network's page has all of them. */
+const MAX_MEMBERS = 80;
 
-interface Hosts {
+export interface Hosts {
   readonly hosts: readonly {
     readonly id: string;
     readonly name: string;
@@ -30,32 +32,30 @@ interface Hosts {
 }
 
 export function NetworksPage() {
-  return useLocation().query.get("on") === "nodes" ? <HostsLayer /> : <Rails />;
+  return useLocation().query.get("on") === "nodes" ? <HostsLayer /> : <NetworkMap />;
 }
 
-function Rails() {
+function NetworkMap() {
   const { rows, ready } = useTopic("networks");
   const all = useTopic("services").rows;
   const place = useLocation();
   const query = place.query.get("q") ?? "";
   const terms = parseFilter(query, ["name", "stack", "network"]);
   const reach = usePortHost();
+  const creates = useSwarmAdmin();
   const { value: state } = useApi<Hosts>(ready && rows.size > 0 ? "/api/networks/state" : "", [...rows.keys()].join());
-  const matching = [...all.values()]
-    .filter((service) =>
-      matches(
-        { name: service.name, stack: service.stack, network: service.networks.map(({ name }) => name).join(" ") },
-        terms,
-      ),
-    )
-    .sort(byName);
-  const chosen = place.query.get("service") ?? "";
-  const services = columnsFor(matching, chosen);
-  const ids = new Set(services.map(({ id }) => id));
+  const chosen = [...all.values()].find(({ name }) => name === place.query.get("service"));
+  const talk = useTraffic(chosen?.name ?? "");
   const networks = [...rows.values()]
-    .filter((network) => query === "" || network.services.some((id) => ids.has(id)))
-    .sort((a, b) => Number(b.ingress) - Number(a.ingress) || byName(a, b));
-  const talk = useTraffic(services.some(({ name }) => name === chosen) ? chosen : "");
+    .sort((a, b) => Number(b.ingress) - Number(a.ingress) || byName(a, b))
+    .map((network) => ({
+      network,
+      members: network.services
+        .flatMap((id) => all.get(id) ?? [])
+        .filter(({ name, stack }) => matches({ name, stack, network: network.name }, terms))
+        .sort(byName),
+    }))
+    .filter(({ network: { name, stack }, members }) => members.length > 0 || matches({ stack, network: name }, terms));
   return (
     <>
       <div class="head">
@@ -65,80 +65,35 @@ function Rails() {
         <span class="push">
           <Filter value={query} example="network:backend stack:shop" />
         </span>
+        {creates && <Opener label="Create a network …" dialog={(close) => <CreateNetwork close={close} />} />}
       </div>
       {ready && rows.size === 0 && <EmptyState otherwise="No overlay networks." />}
       {rows.size > 0 && networks.length === 0 && <p class="none">No network matches the filter.</p>}
-      {networks.length > 0 && (
-        <div class="scroll">
-          <table class="map">
-            <caption class="unseen">Which service is on which network</caption>
-            <thead>
-              <tr>
-                <th>Network</th>
-                {services.map((service) => (
-                  <th
-                    key={service.id}
-                    ref={service.name === chosen ? intoView : null}
-                    scope="col"
-                    class={service.name === chosen ? "column chosen" : "column"}
-                  >
-                    <button
-                      type="button"
-                      aria-pressed={service.name === chosen}
-                      title={service.name}
-                      onClick={() => choose({ service: service.name === chosen ? "" : service.name })}
-                    >
-                      {service.name}
-                    </button>
-                  </th>
-                ))}
-                <th class="rest">Subnet</th>
-              </tr>
-            </thead>
-            <tbody>
-              {networks.map((network) => (
-                <Rail
-                  key={network.id}
-                  network={network}
-                  services={services}
-                  chosen={chosen}
-                  rates={ratesOn(network, chosen, talk.rows)}
-                />
-              ))}
-            </tbody>
-          </table>
-        </div>
-      )}
-      {matching.length > services.length && (
-        <p class="soft">
-          {services.length} of {matching.length} services: filter by network or stack for the others, or see{" "}
-          <a href="/networks?on=nodes">all of them on their nodes</a>.
-        </p>
-      )}
-      <Chosen service={services.find(({ name }) => name === chosen)} host={reach} />
-      {chosen !== "" && <TrafficOf service={chosen} talk={talk} />}
+      <div class="map">
+        {networks.length > 0 && (
+          <Table
+            heads={["Network", "Services: select one to see its networks and traffic"]}
+            rows={networks}
+            row={({ network, members }) => (
+              <NetworkLine
+                key={network.id}
+                {...{ network, members, chosen }}
+                rates={ratesOn(network, chosen?.name ?? "", talk.rows)}
+              />
+            )}
+          />
+        )}
+        {chosen && (
+          <div class="card selection">
+            <Chosen service={chosen} host={reach} />
+            <TrafficOf service={chosen.name} talk={talk} />
+          </div>
+        )}
+      </div>
       <Broken state={state} />
-      <PacketTrace services={[...all.values()].sort(byName)} first={chosen} />
+      <PacketTrace services={[...all.values()].sort(byName)} first={place.query.get("service") ?? ""} />
     </>
   );
-}
-
-/** Scrolls a column into view, unless it is already visible. */
-const intoView = (column: HTMLElement | null) => column?.scrollIntoView({ block: "nearest", inline: "nearest" });
-
-/**
- * Selects the columns. If there are too many, the selected service and those that share a network with it take
- * priority.
- */
-function columnsFor(matching: readonly ServiceRow[], chosen: string): readonly ServiceRow[] {
-  if (matching.length <= MAX_COLUMNS) return matching;
-  const own = new Set(matching.find(({ name }) => name === chosen)?.networks.map(({ id }) => id));
-  const distance = ({ name, networks }: ServiceRow) =>
-    name === chosen ? 0 : networks.some(({ id }) => own.has(id)) ? 1 : 2;
-  return [...matching]
-    .sort((a, b) => distance(a) - distance(b))
-    .slice(0, MAX_COLUMNS)
-    .sort(byName);
 }
 
 /**
@@ -161,66 +116,68 @@ function ratesOn(
   return found;
 }
 
-function Rail({
-  network,
-  services,
-  chosen,
-  rates,
-}: {
+interface NetworkLineProps {
   readonly network: NetworkRow;
-  readonly services: readonly ServiceRow[];
-  readonly chosen: string;
+  readonly members: readonly ServiceRow[];
+  readonly chosen: ServiceRow | undefined;
   readonly rates: ReadonlyMap<string, number>;
-}) {
-  const on = services.map(({ id }) => network.services.includes(id));
-  const [first, last] = [on.indexOf(true), on.lastIndexOf(true)];
-  // Highlight the row from the selected service to its farthest active peer on each side.
-  const active = services.flatMap(({ name }, at) => (name === chosen || rates.has(name) ? [at] : []));
-  const [from = 0, to = 0] = rates.size > 0 ? [active[0], active.at(-1)] : [];
+}
+
+function NetworkLine({ network, members, chosen, rates }: NetworkLineProps) {
+  const shown = members.filter((service, at) => at < MAX_MEMBERS || service === chosen || rates.has(service.name));
   return (
-    <tr>
-      <th scope="row" title={network.name}>
-        {network.name}
-        {network.internal && <span class="soft"> internal</span>}
-      </th>
-      {services.map((service, at) => {
-        const isBetween = at >= first && at <= last && first >= 0;
-        const ends = `${at === first ? " begins" : ""}${at === last ? " ends" : ""}`;
-        const degraded = isDegraded(service);
-        const perSecond = rates.get(service.name);
-        const busy = from < to && at >= from && at <= to;
-        const busyEnds = busy ? ` busy${at === from ? " busy-begins" : ""}${at === to ? " busy-ends" : ""}` : "";
-        return (
-          <td
-            key={service.id}
-            class={`${isBetween ? `rail${ends}` : ""}${busyEnds}${service.name === chosen ? " chosen" : ""}`}
-          >
-            {on[at] && (
-              <>
-                <i
-                  class={`dot${service.running === 0 ? " empty" : ""}${degraded ? " short" : ""}`}
-                  title={`${service.name} on ${network.name}: ${service.running} of ${service.wanted} tasks`}
-                />
-                <span class="unseen">
-                  {service.running} of {service.wanted} tasks
-                </span>
+    <tr class={chosen && network.services.includes(chosen.id) ? "joined" : ""}>
+      <td class="name">
+        <a href={networkAt(network.name)} data-row>
+          {network.name}
+        </a>
+        <span class="why soft mono">
+          {network.subnets.join(" ")}
+          {network.internal && " internal"}
+        </span>
+      </td>
+      <td class="members">
+        <div>
+          {members.length === 0 && <span class="soft">No services</span>}
+          {shown.map((service) => {
+            const { id, name, ports, running, wanted, failures } = service;
+            const tone = isDegraded(service) ? (failures > 0 ? "bad" : "warn") : running > 0 ? "ok" : "skipped";
+            const perSecond = rates.get(name);
+            const published = ports.filter(({ mode }) => mode === "ingress").map((port) => ` :${port.published}`);
+            return (
+              <button
+                key={id}
+                type="button"
+                class={`status is-${tone}`}
+                aria-pressed={service === chosen}
+                title={`${running} of ${count(wanted, "task")} running`}
+                onClick={() => choose({ service: service === chosen ? "" : name })}
+              >
+                {name}
+                {network.ingress && <span class="soft">{published.slice(0, 3)}</span>}
+                {isDegraded(service) && (
+                  <span class={tone}>
+                    {" "}
+                    {running}/{wanted}
+                  </span>
+                )}
                 {perSecond !== undefined && (
                   <span class="rate" title="New connections per second">
+                    {" "}
                     {rate(perSecond)}
                   </span>
                 )}
-              </>
-            )}
-          </td>
-        );
-      })}
-      <td class="rest mono">{network.subnets.join(" ")}</td>
+              </button>
+            );
+          })}
+          {members.length > shown.length && <a href={networkAt(network.name)}>{members.length - shown.length} more</a>}
+        </div>
+      </td>
     </tr>
   );
 }
 
-function Chosen({ service, host }: { readonly service: ServiceRow | undefined; readonly host: string }) {
-  if (!service) return null;
+function Chosen({ service, host }: { readonly service: ServiceRow; readonly host: string }) {
   return (
     <p class="chosen-line">
       <a href={serviceAt(service.name)}>{service.name}</a>{" "}

@@ -1,17 +1,22 @@
 /** The page of one node: its role, tasks, containers and engine status. */
 import { useState } from "preact/hooks";
 import type { StatusView } from "../../src/engine/inspect/types.ts";
-import type { NodeRow, TaskRow, UsageRow } from "../../src/engine/watch/types.ts";
+import type { Finding, NodeRow, TaskRow, UsageRow } from "../../src/engine/watch/types.ts";
 import { useApi } from "../api.ts";
 import { useTopic } from "../subscriptions.ts";
 import { Change, type RequestedChange } from "../components/change.tsx";
 import { ContainerTable } from "../components/containers.tsx";
 import { Load, traffic, useUsage } from "../components/load.tsx";
 import { State, Table } from "../components/common.tsx";
+import { Findings } from "../components/findings.tsx";
+import { NodeLabels } from "../components/node-actions.tsx";
+import { Opener } from "../components/action.tsx";
+import { UsageGraphs, useUsageHistory } from "../components/usage-graphs.tsx";
 import { serviceAt } from "../router.ts";
 import { usePermission } from "../capabilities.ts";
 import { bytes, count } from "../format.ts";
 import { InUse, NodeState } from "./nodes.tsx";
+import { TaskReason, taskTone } from "./service.tsx";
 
 export function NodePage({ name }: { readonly name: string }) {
   const { rows, ready } = useTopic("nodes");
@@ -37,6 +42,10 @@ function Known({ node }: { readonly node: NodeRow }) {
   const owns = usePermission("own");
   const usage = useUsage("usage", node.skein && node.state === "ready" ? [node.id] : []);
   const own = usage.get(node.id);
+  const history = useUsageHistory([node.id]);
+  const findings = [...useTopic("now").rows.values()].filter(
+    (row): row is Finding => "level" in row && row.about === node.id,
+  );
   return (
     <>
       <div class="head">
@@ -44,6 +53,7 @@ function Known({ node }: { readonly node: NodeRow }) {
         <NodeState node={node} />
         {operates && <Buttons node={node} owns={owns} />}
       </div>
+      <Findings findings={findings} linked={false} />
       <dl class="facts">
         <dt>Role</dt>
         <dd>{node.role}</dd>
@@ -76,8 +86,24 @@ function Known({ node }: { readonly node: NodeRow }) {
             </dd>
           </>
         )}
+        <dt>Storage</dt>
+        <dd>
+          <a class="text" href={`/volumes?node=${node.id}`}>
+            Volumes
+          </a>{" "}
+          and{" "}
+          <a class="text" href={`/images?node=${node.id}`}>
+            images
+          </a>{" "}
+          of this node
+        </dd>
       </dl>
       <NodeStatus node={node} />
+      {node.skein && (
+        <div class="card wide-graphs">
+          <UsageGraphs history={history} node={node.id} />
+        </div>
+      )}
       <h2>Tasks</h2>
       {tasks.length === 0 ? (
         <p class="none">No tasks are assigned to this node.</p>
@@ -103,8 +129,8 @@ function Line({ task, usage }: { readonly task: TaskRow; readonly usage: UsageRo
         </a>
       </td>
       <td>
-        <State text={task.state} tone={task.state === "running" ? "" : task.error ? "bad" : "warn"} at={task.since} />
-        {task.error && <span class="why bad">{task.error}</span>}
+        <State text={task.state} tone={taskTone(task)} at={task.since} />
+        <TaskReason task={task} />
       </td>
       <td>
         <Load row={usage} />
@@ -190,6 +216,9 @@ function Buttons({ node, owns }: { readonly node: NodeRow; readonly owns: boolea
         <button type="button" onClick={() => available("pause", "Pause")}>
           Pause …
         </button>
+      )}
+      {owns && (
+        <Opener label="Labels …" dialog={(close) => <NodeLabels node={node} close={close} next={setRequest} />} />
       )}
       {owns && (
         <button type="button" onClick={() => setRole(role === "worker" ? "manager" : "worker")}>

@@ -4,6 +4,9 @@ import { matches, parseFilter } from "../filter.ts";
 import { useTopic } from "../subscriptions.ts";
 import { memo } from "../memo.ts";
 import { EmptyState } from "../components/containers.tsx";
+import { Opener } from "../components/action.tsx";
+import { JoinCommand } from "../components/node-actions.tsx";
+import { useSwarmAdmin } from "../capabilities.ts";
 import { useUsage } from "../components/load.tsx";
 import { Filter, Table } from "../components/common.tsx";
 import { isHealthy, Tiles } from "../components/tiles.tsx";
@@ -32,6 +35,7 @@ export function NodesPage() {
   const nodes = [...rows.values()]
     .filter((node) => terms.length === 0 || matches(columnsOf(node), terms))
     .sort((a, b) => Number(isHealthy(a)) - Number(isHealthy(b)) || byName(a, b));
+  const adds = useSwarmAdmin();
   const usage = useUsage(
     "load",
     nodes.filter(({ skein, state }) => skein && state === "ready").map(({ id }) => id),
@@ -47,6 +51,7 @@ export function NodesPage() {
         <span class="push">
           <Filter value={query} example="role:manager -state:ready" />
         </span>
+        {adds && <Opener label="Add a node …" dialog={(close) => <JoinCommand close={close} />} />}
       </div>
       {ready && rows.size === 0 && <EmptyState otherwise="No nodes." />}
       {rows.size > 0 && nodes.length === 0 && <p class="none">No node matches the filter.</p>}
@@ -66,7 +71,12 @@ export function NodesPage() {
 export function NodeState({ node }: { readonly node: NodeRow }) {
   if (node.state !== "ready") return <span class="bad">{node.state}</span>;
   if (node.reachable === false) return <span class="bad">manager unreachable</span>;
-  return node.availability === "active" ? <span>ready</span> : <span class="warn">{node.availability}</span>;
+  if (node.blockedPaths?.length) return <span class="bad">overlay traffic blocked</span>;
+  return node.availability === "active" ? (
+    <span class="good">ready</span>
+  ) : (
+    <span class="warn">{node.availability}</span>
+  );
 }
 
 const Line = memo(({ node, usage }: { readonly node: NodeRow; readonly usage: UsageRow | undefined }) => {

@@ -1,10 +1,24 @@
-/** The Overview page: a one-sentence status, followed by the problems and their causes. */
-import type { Finding, ServiceRow, Summary } from "../../src/engine/watch/types.ts";
-import { useTopic } from "../subscriptions.ts";
+/** The Overview page: the status, the problems and their remedies, the nodes' load, endpoints and recent changes. */
+import type { StoredEvent } from "../../src/engine/inspect/types.ts";
+import type { Finding, NodeRow, ServiceRow, Summary } from "../../src/engine/watch/types.ts";
+import { useApi, useRefresh } from "../api.ts";
+import { usePortHost } from "../capabilities.ts";
+import { Ago, isDegraded, Port, ReplicaBar } from "../components/common.tsx";
 import { StandaloneContainers } from "../components/containers.tsx";
-import { ReplicaBar } from "../components/common.tsx";
-import { nodeAt, serviceAt } from "../router.ts";
+import { DoctorChecks, Findings, mergeFindings, useDoctor } from "../components/findings.tsx";
+import { isHealthy } from "../components/tiles.tsx";
+import { UsageGraphs, useUsageHistory } from "../components/usage-graphs.tsx";
+import { nameOf, recentChanges } from "../event-format.ts";
 import { byName, count } from "../format.ts";
+import { nodeAt, serviceAt } from "../router.ts";
+import { useTopic } from "../subscriptions.ts";
+import { addressOf, changeOf, isBad } from "./events.tsx";
+import { NodeState } from "./nodes.tsx";
+
+/** The lengths of the lists. Each links to the page that has the rest. */
+const MAX_NODES = 9;
+const MAX_LINES = 10;
+const EVENTS_REFRESH_MS = 30_000;
 
 /** Summarizes the state of the swarm or host in one sentence. */
 export function summaryOf(summary: Summary, findings: readonly Finding[]): string {
@@ -26,66 +40,37 @@ export function summaryOf(summary: Summary, findings: readonly Finding[]): strin
   return findings.some(({ level }) => level === "bad") ? `${all}, but there are errors.` : `${all}.`;
 }
 
-const placeOf = ({ kind, name }: Finding): { href: string; text: string } | undefined => {
-  if (kind === "service") return { href: serviceAt(name), text: "View tasks" };
-  if (kind === "node") return { href: nodeAt(name), text: "View node" };
-  return undefined;
-};
-
 export function OverviewPage() {
   const { rows, ready } = useTopic("now");
-  const services = [...useTopic("services").rows.values()].sort(byName);
-  const nodes = [...useTopic("nodes").rows.values()].sort(byName);
+  const services = [...useTopic("services").rows.values()];
+  const nodes = [...useTopic("nodes").rows.values()];
+  const doctor = useDoctor();
   const all = [...rows.values()];
   const summary = all.find((row): row is Summary => row.id === "summary");
-  const findings = all
-    .filter((row): row is Finding => "level" in row)
-    .sort((a, b) => (a.level === b.level ? byName(a, b) : a.level === "bad" ? -1 : 1));
+  const live = all.filter((row): row is Finding => "level" in row);
+  const findings = mergeFindings(live, doctor.result?.report);
   if (!ready || !summary) return <h1 class="unseen">Overview</h1>;
+  const hasNoLeader = summary.role === "manager" && !summary.services;
   return (
     <>
-      <h1 class="sentence">{summaryOf(summary, findings)}</h1>
-      <p class="under">{under(summary)}</p>
+      <div class={`banner is-${hasNoLeader ? "bad" : (findings[0]?.level ?? "ok")}`}>
+        <h1 class="sentence">{summaryOf(summary, findings)}</h1>
+        <p class="under">{under(summary)}</p>
+      </div>
       {findings.length > 0 && (
         <>
           <h2>Needs attention</h2>
-          <ul class="marks">
-            {findings.map((mark) => (
-              <MarkLine key={mark.id} mark={mark} />
-            ))}
-          </ul>
+          <Findings findings={findings} linked />
         </>
       )}
+      {!summary.services && <ThisHost />}
+      {nodes.length > 0 && <Nodes nodes={nodes} />}
       {!summary.services && <StandaloneContainers host={summary.host} />}
-      <div class="columns">
-        {services.length > 0 && (
-          <section>
-            <h2>Services</h2>
-            <ul class="lines">
-              {services.slice(0, 24).map((service) => (
-                <ServiceLine key={service.id} service={service} />
-              ))}
-            </ul>
-            {services.length > 24 && <a href="/services">All {services.length}</a>}
-          </section>
-        )}
-        {nodes.length > 0 && (
-          <section>
-            <h2>Nodes</h2>
-            <ul class="lines">
-              {nodes.slice(0, 24).map((node) => (
-                <li key={node.id}>
-                  <a href={nodeAt(node.name)}>{node.name}</a>
-                  <span class={node.state === "ready" ? "soft" : "bad"}>
-                    {node.state === "ready" ? count(node.tasks.running, "task") : node.state}
-                    {node.role !== "worker" && `, ${node.role}`}
-                  </span>
-                </li>
-              ))}
-            </ul>
-            {nodes.length > 24 && <a href="/nodes">All {nodes.length}</a>}
-          </section>
-        )}
+      <div class="columns two">
+        {summary.services && <Endpoints services={services} />}
+        <RecentChanges changedAt={Math.max(0, ...services.map(({ updatedAt }) => updatedAt))} />
+        {services.length > 0 && <Services services={services} />}
+        <DoctorChecks doctor={doctor} />
       </div>
     </>
   );
@@ -99,30 +84,143 @@ function under({ tasks, nodes, managers, role }: Summary): string {
   return "Run docker swarm init to create a swarm.";
 }
 
-function MarkLine({ mark }: { readonly mark: Finding }) {
-  const place = placeOf(mark);
+function Heading({ title, href, more }: { readonly title: string; readonly href: string; readonly more: string }) {
   return (
-    <li class={mark.level === "bad" ? "is-bad" : ""}>
-      <span>
-        <b>{mark.name}</b> {mark.what}
-        <span class="unseen">{mark.level === "bad" ? " (broken)" : " (warning)"}</span>
-      </span>
-      {place && (
-        <a class="next" href={place.href}>
-          {place.text}
-          <span class="unseen"> of {mark.name}</span>
-        </a>
-      )}
-      {mark.why && <span class="why">{mark.why}</span>}
-    </li>
+    <div class="head tight-head">
+      <h2>{title}</h2>
+      <a class="push" href={href}>
+        {more}
+      </a>
+    </div>
   );
 }
 
-function ServiceLine({ service }: { readonly service: ServiceRow }) {
+function ThisHost() {
   return (
-    <li>
-      <a href={serviceAt(service.name)}>{service.name}</a>
-      <ReplicaBar service={service} />
-    </li>
+    <div class="card wide-graphs">
+      <UsageGraphs history={useUsageHistory([])} node={undefined} />
+    </div>
+  );
+}
+
+function Nodes({ nodes }: { readonly nodes: readonly NodeRow[] }) {
+  const shown = [...nodes]
+    .sort((a, b) => Number(isHealthy(a)) - Number(isHealthy(b)) || byName(a, b))
+    .slice(0, MAX_NODES);
+  const history = useUsageHistory(shown.map(({ id }) => id));
+  return (
+    <section>
+      <Heading title="Nodes" href="/nodes" more={`All ${count(nodes.length, "node")}`} />
+      <ul class="node-cards">
+        {shown.map((node) => (
+          <li key={node.id} class="card">
+            <div class="card-head">
+              <a href={nodeAt(node.name)}>{node.name}</a>
+              <span class="soft">
+                {node.role}, {count(node.tasks.running, "task")}
+              </span>
+              <span class="push">
+                <NodeState node={node} />
+              </span>
+            </div>
+            {node.skein ? (
+              <UsageGraphs history={history} node={node.id} />
+            ) : (
+              <p class="soft graphs-missing">Docker Engine does not report its usage.</p>
+            )}
+          </li>
+        ))}
+      </ul>
+    </section>
+  );
+}
+
+function Endpoints({ services }: { readonly services: readonly ServiceRow[] }) {
+  const host = usePortHost();
+  const endpoints = services
+    .flatMap((service) => service.ports.map((port) => ({ service, port })))
+    .sort((a, b) => a.port.published - b.port.published);
+  return (
+    <section>
+      <Heading
+        title="Published endpoints"
+        href="/services?q=published:yes"
+        more={`All ${count(endpoints.length, "port")}`}
+      />
+      {endpoints.length === 0 && <p class="soft">No service publishes a port.</p>}
+      <ul class="lines">
+        {endpoints.slice(0, MAX_LINES).map(({ service, port }) => (
+          <li key={`${service.id}/${port.protocol}/${port.published}/${port.target}`}>
+            <span class="endpoint">
+              {/* A port in host mode is served only by the nodes that run a task. */}
+              <span class="port">
+                <Port port={port} host={port.mode === "host" ? "" : host} />
+              </span>
+              <a href={serviceAt(service.name)}>{service.name}</a>
+              <span class="soft">
+                port {port.target}
+                {port.mode === "host" && ", on its tasks' nodes"}
+              </span>
+            </span>
+            <ReplicaBar service={service} />
+          </li>
+        ))}
+      </ul>
+    </section>
+  );
+}
+
+function Services({ services }: { readonly services: readonly ServiceRow[] }) {
+  const sorted = [...services].sort(
+    (a, b) => Number(isDegraded(b)) - Number(isDegraded(a)) || b.wanted - a.wanted || byName(a, b),
+  );
+  return (
+    <section>
+      <Heading title="Services" href="/services" more={`All ${count(services.length, "service")}`} />
+      <ul class="lines">
+        {sorted.slice(0, MAX_LINES).map((service) => (
+          <li key={service.id}>
+            <a href={serviceAt(service.name)}>{service.name}</a>
+            <ReplicaBar service={service} />
+          </li>
+        ))}
+      </ul>
+    </section>
+  );
+}
+
+/** Task events are left out, because a single crash loop would fill the list. */
+function RecentChanges({ changedAt }: { readonly changedAt: number }) {
+  const [tick] = useRefresh(EVENTS_REFRESH_MS);
+  // Reload at most every two seconds while services change.
+  const { value } = useApi<readonly StoredEvent[]>(
+    "/api/events?exclude=task",
+    `${tick}/${Math.floor(changedAt / 2_000)}`,
+  );
+  return (
+    <section>
+      <Heading title="Recent changes" href="/events" more="All events" />
+      {value?.length === 0 && <p class="soft">Nothing has changed in the last seven days.</p>}
+      <ul class="lines recent">
+        {recentChanges(value ?? [])
+          .slice(0, MAX_LINES)
+          .map((event) => {
+            const address = addressOf(event);
+            return (
+              <li key={`${event.at}/${event.id}/${event.action}`}>
+                <span>
+                  <span class="soft">{event.type}</span>{" "}
+                  {address ? <a href={address}>{nameOf(event)}</a> : nameOf(event)}{" "}
+                  <span class={isBad(event) ? "bad" : "soft"}>{changeOf(event) || event.action}</span>
+                  {event.attributes.by && ` by ${event.attributes.by}`}
+                </span>
+                <span class="soft tight">
+                  <Ago at={event.at} />
+                </span>
+              </li>
+            );
+          })}
+      </ul>
+    </section>
   );
 }

@@ -5,11 +5,13 @@ import type { ServiceRow, TaskRow, UsageRow } from "../../src/engine/watch/types
 import { useApi } from "../api.ts";
 import { matches, parseFilter } from "../filter.ts";
 import { useTopic } from "../subscriptions.ts";
+import { Configuration } from "../components/configuration.tsx";
+import { PolicyCheck } from "../components/policy-check.tsx";
 import { Load, useUsage } from "../components/load.tsx";
 import { ServiceButtons } from "../components/service-buttons.tsx";
-import { Ago, Filter, Port, State, Table, ReplicaBar } from "../components/common.tsx";
+import { Ago, Filter, Port, Reason, State, Table, ReplicaBar } from "../components/common.tsx";
 import { openTerminal } from "../components/terminals.tsx";
-import { nodeAt, stackAt, useLocation } from "../router.ts";
+import { networkAt, nodeAt, stackAt, useLocation } from "../router.ts";
 import { usePermission, usePortHost } from "../capabilities.ts";
 import { count } from "../format.ts";
 
@@ -37,6 +39,23 @@ export function slotsOf(tasks: readonly TaskRow[]): Slot[] {
 
 /** Reports whether a task is running, has completed or was shut down on request. */
 const isNormal = ({ state }: TaskRow) => ["running", "complete", "shutdown"].includes(state);
+
+/** A task that waits is a warning; only one that has failed is an error. */
+export function taskTone(task: TaskRow): string {
+  if (task.state === "running") return "good";
+  return isNormal(task) ? "" : ["failed", "rejected", "orphaned"].includes(task.state) ? "bad" : "warn";
+}
+
+/** Shows why a task failed, or what it is waiting for. */
+export function TaskReason({ task }: { readonly task: TaskRow }) {
+  const text = task.error || (isNormal(task) || task.message === task.state ? "" : task.message);
+  if (text === "") return null;
+  return (
+    <span class={`why ${taskTone(task) === "bad" ? "bad" : "warn"}`}>
+      <Reason text={text} />
+    </span>
+  );
+}
 
 export function ServicePage({ name }: { readonly name: string }) {
   const { rows, ready } = useTopic("services");
@@ -87,7 +106,11 @@ function Known({ service }: { readonly service: ServiceRow }) {
         </span>
         <ServiceButtons service={service} />
       </div>
-      {service.why && <p class={service.failures > 0 ? "bad" : "warn"}>{service.why}</p>}
+      {service.why && (
+        <p class={service.failures > 0 ? "bad" : "warn"}>
+          <Reason text={service.why} />
+        </p>
+      )}
       <dl class="facts">
         <dt>Image</dt>
         <dd class="mono">{service.image}</dd>
@@ -103,7 +126,14 @@ function Known({ service }: { readonly service: ServiceRow }) {
         <dd>
           {service.networks.length === 0
             ? "none"
-            : service.networks.map(({ name, vip }) => (vip ? `${name} (${vip})` : name)).join(", ")}
+            : service.networks.map(({ id, name, vip }) => (
+                <span key={id} class="address">
+                  <a class="text" href={networkAt(name)}>
+                    {name}
+                  </a>{" "}
+                  <span class="mono soft">{vip}</span>
+                </span>
+              ))}
         </dd>
         {service.update.state && (
           <>
@@ -133,8 +163,9 @@ function Known({ service }: { readonly service: ServiceRow }) {
         rows={shown}
         row={(slot) => <SlotLine key={slot.key} slot={slot} change={owns} usage={usage.get(slot.task.container)} />}
       />
+      <Configuration id={service.id} version={service.version} />
       <Balance service={service} />
-      <Spec service={service} />
+      <PolicyCheck to={service.name} />
     </>
   );
 }
@@ -154,9 +185,9 @@ function SlotLine({
     <tr>
       <td class="tight">{task.slot > 0 ? task.slot : task.nodeName}</td>
       <td>
-        <State text={task.state} tone={isNormal(task) ? "" : task.error ? "bad" : "warn"} at={task.since} />
+        <State text={task.state} tone={taskTone(task)} at={task.since} />
         {!task.current && task.state === "running" && <span class="soft">, previous version</span>}
-        {task.error && <span class="why bad">{task.error}</span>}
+        <TaskReason task={task} />
       </td>
       <td class="tight">{task.node && <a href={nodeAt(task.nodeName)}>{task.nodeName}</a>}</td>
       <td>
@@ -194,8 +225,9 @@ function SlotLine({
             {past.map((one) => (
               <span key={one.id} class="why">
                 <Ago at={one.since} /> {one.state} on {one.nodeName || "no node"}
-                {one.error && `: ${one.error}`}
                 {one.exitCode !== 0 && ` (exit ${one.exitCode})`}
+                {one.error && ": "}
+                <Reason text={one.error} />
               </span>
             ))}
           </details>
@@ -249,19 +281,6 @@ function Balance({ service }: { readonly service: ServiceRow }) {
           ))}
         </tbody>
       </table>
-    </details>
-  );
-}
-
-function Spec({ service }: { readonly service: ServiceRow }) {
-  const { value } = useApi<{ Spec?: unknown }>(`/api/services/${service.id}`, service.version);
-  return (
-    <details>
-      <summary>
-        <h2 class="inline">Specification</h2> as JSON
-      </summary>
-      {/* biome-ignore lint/a11y/noNoninteractiveTabindex: a scrollable region must be focusable */}
-      <pre tabIndex={0}>{JSON.stringify(value?.Spec ?? null, null, 2)}</pre>
     </details>
   );
 }

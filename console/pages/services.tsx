@@ -4,11 +4,13 @@ import type { ServiceRow } from "../../src/engine/watch/types.ts";
 import { matches, parseFilter } from "../filter.ts";
 import { useTopic } from "../subscriptions.ts";
 import { memo } from "../memo.ts";
+import { Opener } from "../components/action.tsx";
+import { CreateService } from "../components/service-form.tsx";
 import { Change, Scale, type RequestedChange } from "../components/change.tsx";
 import { EmptyState } from "../components/containers.tsx";
 import { Filter, isDegraded, Port, Table, ReplicaBar } from "../components/common.tsx";
 import { serviceAt, stackAt, useLocation } from "../router.ts";
-import { usePermission, usePortHost } from "../capabilities.ts";
+import { usePermission, usePortHost, useSwarmAdmin } from "../capabilities.ts";
 import { byName, count, number } from "../format.ts";
 
 const columnsOf = (service: ServiceRow) => ({
@@ -17,6 +19,7 @@ const columnsOf = (service: ServiceRow) => ({
   image: service.image,
   network: networksOf(service),
   port: service.ports.map(({ published }) => published).join(" "),
+  published: service.ports.length > 0 ? "yes" : "no",
   mode: service.mode,
   // Saved filter URLs may use the older names.
   state: isDegraded(service) ? "degraded lacking" : "healthy well",
@@ -26,10 +29,11 @@ const columnsOf = (service: ServiceRow) => ({
 export function ServicesPage() {
   const { rows, ready } = useTopic("services");
   const query = useLocation().query.get("q") ?? "";
-  const terms = parseFilter(query, ["name", "stack", "image", "network", "port", "mode", "state", "why"]);
+  const terms = parseFilter(query, ["name", "stack", "image", "network", "port", "published", "mode", "state", "why"]);
   const services = [...rows.values()].filter((service) => matches(columnsOf(service), terms)).sort(byName);
   const reach = usePortHost();
   const canChange = usePermission("operate");
+  const creates = useSwarmAdmin();
   const [request, setRequest] = useState<RequestedChange>();
   return (
     <>
@@ -42,10 +46,11 @@ export function ServicesPage() {
         <span class="push">
           <Filter value={query} example="web state:degraded -image:redis" />
         </span>
+        {creates && <Opener label="Create a service …" dialog={(close) => <CreateService close={close} />} />}
       </div>
       {ready && services.length === 0 ? (
         rows.size === 0 ? (
-          <EmptyState otherwise="No services. Create one with docker service create." />
+          <EmptyState otherwise="No services yet." />
         ) : (
           <p class="none">No service matches the filter.</p>
         )

@@ -4,8 +4,9 @@ import type { ServiceRow } from "../../src/engine/watch/types.ts";
 import { useTopic } from "../subscriptions.ts";
 import { EmptyState } from "../components/containers.tsx";
 import { Deploy } from "../components/deploy.tsx";
-import { isDegraded, Port, ReplicaBar } from "../components/common.tsx";
-import { serviceAt, stackAt } from "../router.ts";
+import { isDegraded, Port, Reason, ReplicaBar } from "../components/common.tsx";
+import { RemoveStack } from "../components/remove-stack.tsx";
+import { networkAt, serviceAt, stackAt } from "../router.ts";
 import { usePermission, usePortHost } from "../capabilities.ts";
 import { byName, count } from "../format.ts";
 
@@ -67,6 +68,7 @@ export function StackPage({ name }: { readonly name: string }) {
               Map
             </a>
             {change && <Deploy stack={name} />}
+            {change && <RemoveStack name={name} />}
           </span>
         )}
       </div>
@@ -82,7 +84,8 @@ export function StackPage({ name }: { readonly name: string }) {
           <ul class="lines">
             {networks.map((network) => (
               <li key={network.id}>
-                {network.name} <span class="mono soft">{network.subnets.join(" ")}</span>
+                <a href={networkAt(network.name)}>{network.name}</a>{" "}
+                <span class="mono soft">{network.subnets.join(" ")}</span>
               </li>
             ))}
           </ul>
@@ -105,7 +108,11 @@ function Line({ service, host }: { readonly service: ServiceRow; readonly host: 
             <Port key={`${port.protocol}${port.published}`} port={port} host={host} />
           ))}
         </span>
-        {service.why && <span class="why bad">{service.why}</span>}
+        {service.why && (
+          <span class={`why ${service.failures > 0 ? "bad" : "warn"}`}>
+            <Reason text={service.why} />
+          </span>
+        )}
       </span>
       <ReplicaBar service={service} />
     </li>

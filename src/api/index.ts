@@ -76,10 +76,11 @@ export function apiRoutes({
 const remote = [
   /^GET \/skein\/v1\/(?:status|networks|gossip|services|ports|trace|watch)(?:\/|$)/,
   /^GET \/skein\/v1\/policy\/check$/,
+  /^GET \/skein\/v1\/usage$/,
   /^GET \/containers\/(?:json|[^/]+\/(?:json|logs|stats|top))$/,
   /^POST \/containers\/[^/]+\/exec$/,
   /^POST \/exec\/[^/]+\/(?:start|resize)$/,
-  /^GET \/(?:exec\/[^/]+\/json|images\/json|system\/df|info|version)$/,
+  /^GET \/(?:exec\/[^/]+\/json|images\/json|volumes|system\/df|info|version)$/,
 ];
 
 const refuseOthers = (exec: boolean) => (request: ApiRequest) => {

@@ -11,12 +11,12 @@ const eventBody = struct({ type: str, action: str, id: str, attributes: dict(str
 /** Stored events are meant to be read by people, so their size is limited. */
 const MAX_EVENT = 4_096;
 
-export function watchRoutes({ history, watch }: Engine): ApiRoute[] {
+export function watchRoutes({ history, usageHistory, watch }: Engine): ApiRoute[] {
   return [
     route("GET", "/skein/v1/events", async ({ query }) => {
       const [before, limit] = [query.int("before") ?? 0, query.int("limit") ?? 200];
       if (limit < 1 || limit > MAX_EVENTS_RETURNED) throw invalid(`limit must be between 1 and ${MAX_EVENTS_RETURNED}`);
-      return json(await history.read({ about: query.string("about"), before, limit }));
+      return json(await history.read({ about: query.string("about"), before, limit, exclude: query.all("exclude") }));
     }),
     route("POST", "/skein/v1/events", async (request) => {
       const event = await request.json(eventBody, { required: true });
@@ -25,6 +25,7 @@ export function watchRoutes({ history, watch }: Engine): ApiRoute[] {
       history.add(event);
       return empty(201);
     }),
+    route("GET", "/skein/v1/usage", () => json(usageHistory.read())),
     route("GET", "/skein/v1/watch", ({ query, signal }) => {
       const topics = [...query.all("topic"), ...query.all("look")]
         .flatMap((given) => given.split(","))

@@ -4,7 +4,7 @@ import { call, type EngineAddress } from "./client.ts";
 import type { ConsoleUser } from "./roles.ts";
 
 export interface AuditEntry {
-  /** "service", "node", "container" or "stack". */
+  /** The kind of object, such as "service", "secret" or "stack". */
   readonly type: string;
   readonly action: string;
   readonly id: string;

@@ -5,12 +5,14 @@ import { lines, type EngineAddress } from "./client.ts";
 import { containerLines } from "./container-logs.ts";
 import type { ConsoleUser, Role } from "./roles.ts";
 import { recordAudit } from "./audit.ts";
-import type { Terminals } from "./terminals.ts";
+import type { Size, Terminals } from "./terminals.ts";
 
 const MAX_CHANNELS = 16;
 /** The interval at which log lines are sent in batches. */
 const BATCH_INTERVAL_MS = 50;
 const MAX_LINES = 1_000;
+/** The most input that is held for a terminal whose shell is still starting, in characters. */
+const MAX_EARLY_INPUT = 1 << 20;
 
 export interface ChannelOptions {
   readonly target: EngineAddress;
@@ -35,6 +37,8 @@ export class Channels {
   readonly #open = new Map<string, AbortController>();
   /** The open channels that are terminals. Only these accept input. */
   readonly #shells = new Set<string>();
+  /** What was typed into each terminal whose shell is still starting, and its latest size. */
+  readonly #starting = new Map<string, { input: string; size: Size }>();
 
   constructor(options: ChannelOptions) {
     this.#options = options;
@@ -44,8 +48,12 @@ export class Channels {
     const channel = text(message.channel);
     const { terminals } = this.#options;
     const size = { width: side(message.width, 80), height: side(message.height, 24) };
+    const starting = this.#starting.get(channel);
     if (message.open !== undefined) void this.#openChannel(channel, message, size);
     else if (message.close === true) this.#open.get(channel)?.abort();
+    else if (starting && typeof message.input === "string") {
+      starting.input = (starting.input + message.input).slice(0, MAX_EARLY_INPUT);
+    } else if (starting && message.width !== undefined) starting.size = size;
     else if (!this.#shells.has(channel)) return;
     else if (typeof message.input === "string") terminals.input(this.#scopedName(channel), message.input);
     else if (message.width !== undefined) void terminals.resize(this.#scopedName(channel), size);
@@ -150,8 +158,16 @@ export class Channels {
       room: () => room(signal),
     };
     const isNew = !terminals.has(name);
-    const leave = await terminals.join(name, node, container, size, viewer);
-    this.#shells.add(channel);
+    const early = { input: "", size };
+    this.#starting.set(channel, early);
+    const leave = await terminals.join(name, node, container, size, viewer).finally(() => {
+      if (this.#starting.get(channel) !== early) return;
+      this.#starting.delete(channel);
+      this.#shells.add(channel);
+      if (early.size !== size) void terminals.resize(name, early.size);
+      // A terminal that was closed meanwhile must not run what was typed.
+      if (early.input !== "" && !signal.aborted) terminals.input(name, early.input);
+    });
     const entry = { type: "container", action: "terminal", id: container, name: text(message.title) || container };
     if (isNew) void recordAudit(target, person, entry);
     signal.addEventListener("abort", () => ended.resolve(""), { once: true });

@@ -2,45 +2,63 @@
  * The console's API routes. Each request that the page can make has its own route; there is no generic proxy to the
  * engine.
  */
+import type { Clock } from "../base/time/clock.ts";
 import { changeRoutes } from "./change.ts";
 import { call, type EngineAddress } from "./client.ts";
+import { creationRoutes } from "./create.ts";
 import { hostRoutes } from "./hosts.ts";
+import { joinRoutes } from "./join.ts";
+import { nodeResourceRoutes } from "./node-resources.ts";
+import { redactService } from "./redact.ts";
 import { aboutFor, hasRole } from "./roles.ts";
 import { type ConsoleRoute, json, route } from "./routes.ts";
+import { secretRoutes } from "./secrets.ts";
+import { stackRemovalRoutes } from "./stack-removal.ts";
 import { stackRoutes } from "./stacks.ts";
 
 interface EngineOptions {
   readonly target: EngineAddress;
+  readonly clock: Clock;
   readonly nodeAddress?: string | undefined;
 }
 
-export function engineRoutes({ target, nodeAddress = "" }: EngineOptions): ConsoleRoute[] {
+export function engineRoutes({ target, clock, nodeAddress = "" }: EngineOptions): ConsoleRoute[] {
+  // A run asks every node, so concurrent requests share one.
+  let running: Promise<unknown> | undefined;
+  const doctor = () => {
+    running ??= call(target, { path: "/skein/v1/doctor" }).finally(() => {
+      running = undefined;
+    });
+    return running;
+  };
   return [
     route("look", "GET", "/api/about", ({ user }) => json(aboutFor(user, nodeAddress))),
     route("look", "GET", "/api/services/:id", async ({ params, user, signal }) => {
       const service = await call(target, { path: `/services/${encodeURIComponent(params.id ?? "")}`, signal });
-      return json(hasRole(user, "own") ? service : withoutValues(service));
+      return json(hasRole(user, "own") ? service : redactService(service));
     }),
     route("look", "GET", "/api/services/:id/backends", async ({ params, signal }) =>
       json(await call(target, { path: `/skein/v1/services/${encodeURIComponent(params.id ?? "")}`, signal })),
     ),
     route("look", "GET", "/api/events", async ({ query, signal }) => {
       const wanted = new URLSearchParams({ about: query.get("about") ?? "", before: query.get("before") ?? "0" });
+      for (const type of query.getAll("exclude")) wanted.append("exclude", type);
       return json(await call(target, { path: `/skein/v1/events?${wanted}`, signal }));
     }),
+    route("look", "GET", "/api/doctor", async () => json(await doctor())),
+    route("look", "GET", "/api/policy/check", async ({ query, signal }) => {
+      const wanted = new URLSearchParams(
+        ["from", "to", "port"].map((name): [string, string] => [name, query.get(name) ?? ""]),
+      );
+      return json(await call(target, { path: `/skein/v1/policy/check?${wanted}`, signal }));
+    }),
     ...hostRoutes(target),
+    ...nodeResourceRoutes(target),
     ...changeRoutes(target),
+    ...creationRoutes(target),
+    ...secretRoutes(target),
+    ...joinRoutes(target),
+    ...stackRemovalRoutes(target, clock),
     ...stackRoutes(target),
   ];
-}
-
-/** Returns a copy with the values of environment variables redacted, since they may contain passwords. */
-export function withoutValues(value: unknown, key = ""): unknown {
-  if (Array.isArray(value)) {
-    return value.map((item) =>
-      key === "Env" && typeof item === "string" ? item.replace(/=.*/s, "=…") : withoutValues(item),
-    );
-  }
-  if (typeof value !== "object" || value === null) return value;
-  return Object.fromEntries(Object.entries(value).map(([name, item]) => [name, withoutValues(item, name)]));
 }

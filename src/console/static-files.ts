@@ -12,12 +12,17 @@ const pages = [
   "/services",
   "/services/:name",
   "/networks",
+  "/networks/:name",
   "/nodes",
   "/nodes/:name",
   "/logs",
   "/events",
   "/stacks",
   "/stacks/:name",
+  "/secrets",
+  "/configs",
+  "/volumes",
+  "/images",
 ];
 
 const types: Readonly<Record<string, string>> = {

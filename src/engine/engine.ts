@@ -44,6 +44,8 @@ import { createViews } from "./inspect/view.ts";
 import { VolumeStore } from "./volumes/store.ts";
 import { sweepParts } from "./volumes/subpath.ts";
 import { createVolumes } from "./volumes/volumes.ts";
+import { readHost } from "./watch/usage.ts";
+import { UsageHistory } from "./watch/usage-history.ts";
 import { WatchHub } from "./watch/watch.ts";
 
 interface EngineOptions {
@@ -128,6 +130,7 @@ export async function createEngine(options: EngineOptions): Promise<Engine> {
   await ctx.diskPressure.check();
   const views = createViews(ctx);
   const id = engineId(options.root);
+  const usageHistory = new UsageHistory(clock, readHost);
   return {
     runtime,
     network,
@@ -150,6 +153,7 @@ export async function createEngine(options: EngineOptions): Promise<Engine> {
     defaults: ctx.defaults,
     diskPressure: ctx.diskPressure,
     history,
+    usageHistory,
     views,
     watch: new WatchHub(ctx, async () => (await views.status()).warnings),
     get swarm() {
@@ -162,6 +166,7 @@ export async function createEngine(options: EngineOptions): Promise<Engine> {
     powerOff: () => powerOff(ctx),
     async [Symbol.asyncDispose]() {
       stopNetworkEvents();
+      usageHistory[Symbol.dispose]();
       ctx.diskPressure[Symbol.dispose]();
       for (const container of ctx.registry.all()) {
         container.cancelRestart?.();

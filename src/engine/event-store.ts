@@ -74,7 +74,7 @@ export class EventStore implements AsyncDisposable {
   }
 
   /** Newest first. */
-  async read({ about, before, limit }: EventQuery): Promise<StoredEvent[]> {
+  async read({ about, before, limit, exclude = [] }: EventQuery): Promise<StoredEvent[]> {
     await this.flush();
     const terms = about.toLowerCase().split(/\s+/).filter(Boolean);
     const found: StoredEvent[] = [];
@@ -85,7 +85,7 @@ export class EventStore implements AsyncDisposable {
         const lower = line.toLowerCase();
         if (line === "" || !terms.every((word) => lower.includes(word))) continue;
         const event = parse(line);
-        if (!event || (before > 0 && event.at >= before)) continue;
+        if (!event || (before > 0 && event.at >= before) || exclude.includes(event.type)) continue;
         found.push(event);
         if (found.length >= Math.min(limit, MAX_EVENTS_RETURNED)) return found;
       }

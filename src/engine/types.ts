@@ -21,7 +21,7 @@ import type {
   VolumeCreate,
 } from "./request-schemas.ts";
 import type { StoredEvent, EventQuery, Views } from "./inspect/types.ts";
-import type { EngineWatch } from "./watch/types.ts";
+import type { EngineWatch, HostUsageHistory } from "./watch/types.ts";
 
 /** Filter name to its values, in order. */
 export type Filters = ReadonlyMap<string, readonly string[]>;
@@ -73,6 +73,8 @@ export interface Engine extends AsyncDisposable {
   metrics(): string;
   /** Streams state changes. */
   readonly watch: EngineWatch;
+  /** The host's CPU and memory usage over the last hour. */
+  readonly usageHistory: { read(): HostUsageHistory };
   /** This host's swarm node; undefined until `connectSwarm`. */
   readonly swarm: SwarmNode | undefined;
   /** Gives the engine its swarm node and the networks that come with it. Called once, before the API is served. */

@@ -180,6 +180,8 @@ export interface EventQuery {
   /** Return events before this time; 0 returns the newest. */
   readonly before: number;
   readonly limit: number;
+  /** Event types to leave out. */
+  readonly exclude?: readonly string[];
 }
 
 /** The volume pins that a release removed. `source`: a volume's name or a bind mount's path. */

@@ -76,6 +76,20 @@ export interface UsageRow {
   readonly sent: number;
 }
 
+/** The response of `GET /skein/v1/usage`. */
+export interface HostUsageHistory {
+  /** The period that the history covers once the daemon has run for that long. */
+  readonly spanMs: number;
+  /** The host's capacity, in nanoCPUs and bytes. */
+  readonly cpuTotal: number;
+  readonly memoryTotal: number;
+  /**
+   * Oldest first. Times are ages, which do not depend on the host's clock. `cpu` is the average since the previous sample,
+   * in nanoCPUs.
+   */
+  readonly samples: readonly { readonly ageMs: number; readonly cpu: number; readonly memory: number }[];
+}
+
 /** The overall status of this engine and its swarm. */
 export interface Summary {
   readonly id: "summary";

@@ -2,6 +2,7 @@
  * The `load` and `usage` topics: CPU, memory and network usage of this host and its containers. A rate needs two
  * readings, so the counters are sampled every few seconds, but only while there are watchers.
  */
+import { readFileSync } from "node:fs";
 import { readFile } from "node:fs/promises";
 import type { EngineContext } from "../context.ts";
 import { netCounters } from "../containers/stats.ts";
@@ -17,6 +18,11 @@ export interface Reading {
   readonly limit: number;
   readonly received: number;
   readonly sent: number;
+}
+
+export interface HostReading extends Reading {
+  /** The number of CPUs that `cpuNs` covers. */
+  readonly cpus: number;
 }
 
 const HOST = "host";
@@ -40,11 +46,21 @@ export function busyNs(procStat: string): number {
   return (user + nice + system + irq + softirq + steal) * NS_PER_TICK;
 }
 
-async function readHost(atMs: number): Promise<Reading> {
-  const [stat, info] = await Promise.all([textOf("/proc/stat"), textOf("/proc/meminfo")]);
+/** These files are generated in memory, so a synchronous read is cheaper than waking the thread pool. */
+function procText(path: string): string {
+  try {
+    return readFileSync(path, "utf8");
+  } catch {
+    return "";
+  }
+}
+
+export function readHost(atMs: number): HostReading {
+  const [stat, info] = [procText("/proc/stat"), procText("/proc/meminfo")];
   const bytes = (name: string) => 1024 * Number(new RegExp(`^${name}:\\s+(\\d+)`, "m").exec(info)?.[1] ?? 0);
   const limit = bytes("MemTotal");
-  return { atMs, cpuNs: busyNs(stat), memory: limit - bytes("MemAvailable"), limit, received: 0, sent: 0 };
+  const cpus = stat.match(/^cpu\d/gm)?.length ?? 0;
+  return { atMs, cpus, cpuNs: busyNs(stat), memory: limit - bytes("MemAvailable"), limit, received: 0, sent: 0 };
 }
 
 async function readContainer(ctx: EngineContext, id: string, atMs: number): Promise<Reading | undefined> {
@@ -79,7 +95,7 @@ export function usageSource(ctx: EngineContext, withContainers: boolean): RowSou
     row: (id) => rows.get(id),
     touched: () => [],
     sample: async () => {
-      const now = new Map<string, Reading>([[HOST, await readHost(ctx.clock.steady())]]);
+      const now = new Map<string, Reading>([[HOST, readHost(ctx.clock.steady())]]);
       const ids = withContainers ? ctx.registry.all().map(({ record }) => record.id) : [];
       for (let at = 0; at < ids.length; at += BATCH_SIZE) {
         await Promise.all(

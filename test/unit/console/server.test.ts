@@ -9,7 +9,7 @@ import { join } from "node:path";
 import { Readable, type Writable } from "node:stream";
 import { after, before, test } from "node:test";
 import { setTimeout as delay } from "node:timers/promises";
-import { withoutValues } from "../../../src/console/engine.ts";
+import { withoutValues } from "../../../src/console/redact.ts";
 import { SessionTokens } from "../../../src/console/session-tokens.ts";
 import { json, route } from "../../../src/console/routes.ts";
 import { type Console, startConsole } from "../../../src/console/single-user.ts";

@@ -1,0 +1,86 @@
+/** Shows a service's configuration as readable sections, and what its last update changed. */
+import { useApi } from "../api.ts";
+import { type Fact, factSections, factsOf } from "../spec-facts.ts";
+import { Failure } from "./common.tsx";
+import { Differences, useNetworkName } from "./differences.tsx";
+
+export interface InspectedService {
+  readonly Spec?: unknown;
+  readonly PreviousSpec?: unknown;
+}
+
+/** The sections that are mentioned even when they are empty, since their absence matters. */
+const absences: Partial<Record<Fact["section"], string>> = {
+  Ports: "published ports",
+  Mounts: "mounts",
+  Environment: "environment variables",
+  Secrets: "secrets",
+  Configs: "configs",
+  Resources: "resource limits",
+  "Health check": "health check (other than the image's)",
+  Placement: "placement constraints",
+};
+
+export function Configuration({ id, version }: { readonly id: string; readonly version: number }) {
+  const { value, error } = useApi<InspectedService>(`/api/services/${id}`, version);
+  const networkName = useNetworkName();
+  if (!value) return <Failure text={error} />;
+  const sections = Map.groupBy(factsOf(value.Spec, networkName), ({ section }) => section);
+  const absent = factSections.flatMap((section) => (sections.has(section) ? [] : (absences[section] ?? [])));
+  return (
+    <>
+      <h2>Configuration</h2>
+      <div class="cards">
+        {[...sections].map(([section, facts]) => (
+          <section key={section} class="card">
+            <h3>{section}</h3>
+            <Facts facts={facts} />
+          </section>
+        ))}
+      </div>
+      {absent.length > 0 && <p class="soft">Not set: {absent.join(", ")}.</p>}
+      {value.PreviousSpec !== undefined && (
+        <details>
+          <summary>
+            <h2 class="inline">Last change</h2> field by field
+          </summary>
+          <Differences before={value.PreviousSpec} after={value.Spec} heads={["Before", "Now"]} />
+        </details>
+      )}
+      <details>
+        <summary>
+          <h2 class="inline">Specification</h2> as JSON
+        </summary>
+        {/* biome-ignore lint/a11y/noNoninteractiveTabindex: a scrollable region must be focusable */}
+        <pre tabIndex={0}>{JSON.stringify(value.Spec, null, 2)}</pre>
+      </details>
+    </>
+  );
+}
+
+export function Facts({ facts }: { readonly facts: readonly Fact[] }) {
+  if (facts.some(({ note }) => note)) {
+    return (
+      <ul class="explained">
+        {facts.map(({ label, value, note }) => (
+          <li key={label}>
+            {note}
+            <code class="why soft">
+              {label}={value}
+            </code>
+          </li>
+        ))}
+      </ul>
+    );
+  }
+  return (
+    <dl class="facts">
+      {facts.map(({ label, value }) => (
+        <>
+          <dt>{label}</dt>
+          <dd>{value}</dd>
+        </>
+      ))}
+    </dl>
+  );
+}

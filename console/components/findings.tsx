@@ -1,0 +1,132 @@
+/** The problems that the engine reports live, and the results of `skein doctor`. */
+import { useEffect, useState } from "preact/hooks";
+import type { DoctorReport } from "../../src/engine/doctor/types.ts";
+import type { Finding } from "../../src/engine/watch/types.ts";
+import { apiRequest } from "../api.ts";
+import { byName, count, reasonIn } from "../format.ts";
+import { nodeAt, serviceAt } from "../router.ts";
+import { Ago, Reason } from "./common.tsx";
+
+/** A run asks every node, so a page that is opened again within this time shows the previous result. */
+const FRESH_MS = 60_000;
+const RERUN_MS = 300_000;
+
+interface DoctorRun {
+  readonly at: number;
+  readonly report?: DoctorReport;
+  readonly error?: string;
+}
+
+let latest: DoctorRun | undefined;
+
+/** The IDs of the findings that the live topic has reported. It also reports when they are resolved; the doctor does not. */
+const seenLive = new Set<string>();
+
+/** Returns the live findings and those that only the doctor has, errors first. */
+export function mergeFindings(live: readonly Finding[], report: DoctorReport | undefined): Finding[] {
+  for (const { id } of live) seenLive.add(id);
+  const others = (report?.findings ?? []).filter(({ id }) => !seenLive.has(id));
+  return [...live, ...others].sort((a, b) => (a.level === b.level ? byName(a, b) : a.level === "bad" ? -1 : 1));
+}
+
+export function useDoctor() {
+  const [result, setResult] = useState(latest && Date.now() - latest.at < FRESH_MS ? latest : undefined);
+  const [busy, setBusy] = useState(false);
+  const run = async () => {
+    setBusy(true);
+    latest = await apiRequest<DoctorReport>("/api/doctor").then(
+      (report) => ({ at: Date.now(), report }),
+      (reason) => ({ at: Date.now(), error: reasonIn(reason) }),
+    );
+    setResult(latest);
+    setBusy(false);
+  };
+  useEffect(() => {
+    if (!result) void run();
+    const timer = setInterval(() => document.hidden || void run(), RERUN_MS);
+    return () => clearInterval(timer);
+  }, []);
+  return { result, busy, run };
+}
+
+const placeOf = ({ kind, name }: Finding): { href: string; text: string } | undefined => {
+  if (kind === "service") return { href: serviceAt(name), text: "View tasks" };
+  if (kind === "node") return { href: nodeAt(name), text: "View node" };
+  return undefined;
+};
+
+/** `linked` adds a link to the page of each finding's service or node. */
+export function Findings({ findings, linked }: { readonly findings: readonly Finding[]; readonly linked: boolean }) {
+  if (findings.length === 0) return null;
+  return (
+    <ul class="marks">
+      {findings.map((finding) => {
+        const { id, level, name, remedy, what, why } = finding;
+        const place = linked ? placeOf(finding) : undefined;
+        return (
+          <li key={id} class={level === "bad" ? "is-bad" : ""}>
+            <span>
+              <b>{name}</b> {what}
+              <span class="unseen">{level === "bad" ? " (broken)" : " (warning)"}</span>
+            </span>
+            {place && (
+              <a class="next" href={place.href}>
+                {place.text}
+                <span class="unseen"> of {name}</span>
+              </a>
+            )}
+            <span class="why">
+              <Reason text={why} />
+              {remedy && (
+                <span class="why remedy">
+                  {remedy.split("`").map((part, at) => (at % 2 === 1 ? <code key={at}>{part}</code> : part))}
+                </span>
+              )}
+            </span>
+          </li>
+        );
+      })}
+    </ul>
+  );
+}
+
+const statusWords = { ok: "passed", warn: "warning", bad: "failed", skipped: "skipped" } as const;
+
+export function DoctorChecks({ doctor: { result, busy, run } }: { readonly doctor: ReturnType<typeof useDoctor> }) {
+  const checks = result?.report?.checks ?? [];
+  const passed = checks.filter(({ status }) => status === "ok").length;
+  return (
+    <section>
+      <div class="head tight-head">
+        <h2>Doctor</h2>
+        <span class="soft">
+          {result?.report && (
+            <>
+              {passed} of {count(checks.length, "check")} passed · <Ago at={result.at} />
+            </>
+          )}
+        </span>
+        <button type="button" class="plain push" disabled={busy} onClick={() => void run()}>
+          {busy ? "Checking …" : "Check again"}
+        </button>
+      </div>
+      {result?.error && <p class="warn">The checks did not run: {result.error}</p>}
+      <ul class="lines checks">
+        {checks.map(({ check, title, status, detail }) => (
+          <li key={check}>
+            <span class={`status is-${status}`}>
+              {title}
+              <span class="unseen">: {statusWords[status]}</span>
+            </span>
+            <span class="soft">{detail}</span>
+          </li>
+        ))}
+      </ul>
+      {result?.report?.notes.map((note) => (
+        <p key={note} class="soft">
+          {note}
+        </p>
+      ))}
+    </section>
+  );
+}

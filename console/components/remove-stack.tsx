@@ -1,0 +1,38 @@
+/** The button and dialog that remove a stack. The dialog lists what is removed, and asks for the stack's name. */
+import type { StackContents } from "../../src/console/types.ts";
+import { apiRequest, useApi } from "../api.ts";
+import { navigate } from "../router.ts";
+import { Action, Opener } from "./action.tsx";
+import { Failure } from "./common.tsx";
+
+export function RemoveStack({ name }: { readonly name: string }) {
+  return <Opener label="Remove …" className="danger" dialog={(close) => <Confirmation name={name} close={close} />} />;
+}
+
+function Confirmation({ name, close }: { readonly name: string; readonly close: () => void }) {
+  const path = `/api/stacks/${encodeURIComponent(name)}`;
+  const { value, error } = useApi<StackContents>(`${path}/contents`);
+  const run = async () => {
+    await apiRequest(`${path}/remove`, {});
+    navigate("/stacks");
+  };
+  return (
+    <Action
+      {...{ title: `Remove the stack ${name}`, verb: "Remove", run, close, confirm: name }}
+      {...{ danger: true, disabled: !value, command: `docker stack rm ${name}` }}
+    >
+      <Failure text={error} />
+      <dl class="facts">
+        {Object.entries(value ?? {})
+          .filter(([, names]) => names.length > 0)
+          .map(([kind, names]) => (
+            <>
+              <dt>Removes {kind}</dt>
+              <dd>{names.join(", ")}</dd>
+            </>
+          ))}
+      </dl>
+      <p>Volumes and their data stay on the nodes.</p>
+    </Action>
+  );
+}

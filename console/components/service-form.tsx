@@ -1,0 +1,151 @@
+/** The dialogs that create and edit a service, through a form or as JSON. */
+import type { ComponentChildren } from "preact";
+import { useState } from "preact/hooks";
+import type { ListedSecret } from "../../src/console/types.ts";
+import { apiRequest, useApi } from "../api.ts";
+import { at, editsBetween } from "../edits.ts";
+import { type Field, fields, specFrom } from "../form.ts";
+import { byName, reasonIn } from "../format.ts";
+import { navigate, serviceAt } from "../router.ts";
+import { useTopic } from "../subscriptions.ts";
+import { Action, CheckField, TextField } from "./action.tsx";
+import { Failure } from "./common.tsx";
+
+export function CreateService({ close }: { readonly close: () => void }) {
+  const [name, setName] = useState("");
+  const [isGlobal, setGlobal] = useState(false);
+  const Mode = isGlobal ? { Global: {} } : { Replicated: { Replicas: 1 } };
+  const create = async (spec: unknown) => {
+    await apiRequest("/api/services/create", { spec });
+    navigate(serviceAt(String(at(spec, "Name"))));
+  };
+  const spec = { Name: name.trim(), Mode, TaskTemplate: { ContainerSpec: {} } };
+  return (
+    <SpecForm title="Create a service" verb="Create" spec={spec} submit={create} close={close}>
+      <TextField label="Name" value={name} set={setName} required />
+      <CheckField label="Global: one task on every node" value={isGlobal} set={setGlobal} />
+    </SpecForm>
+  );
+}
+
+/** `next` receives the edited spec, from which only the changed fields are sent. */
+export function EditService({
+  name,
+  spec,
+  close,
+  next,
+}: {
+  readonly name: string;
+  readonly spec: unknown;
+  readonly close: () => void;
+  readonly next: (after: unknown) => void;
+}) {
+  const submit = async (after: unknown) => {
+    if (editsBetween(spec, after).length === 0) throw new Error("No changes to apply.");
+    next(after);
+  };
+  return <SpecForm title={`Edit ${name}`} verb="Preview changes" spec={spec} submit={submit} close={close} />;
+}
+
+interface SpecFormProps {
+  readonly title: string;
+  readonly verb: string;
+  readonly spec: unknown;
+  readonly submit: (spec: unknown) => Promise<void>;
+  readonly close: () => void;
+  /** Further fields, before the others. */
+  readonly children?: ComponentChildren;
+}
+
+function SpecForm({ title, verb, spec, submit, close, children }: SpecFormProps) {
+  const [typed, setTyped] = useState<Readonly<Record<string, string>>>({});
+  const [json, setJson] = useState<string>();
+  const [error, setError] = useState("");
+  const run = async () => {
+    setError("");
+    await submit(json === undefined ? specFrom(spec, typed) : JSON.parse(json));
+  };
+  const showJson = () => {
+    try {
+      setJson(JSON.stringify(specFrom(spec, typed), null, 2));
+      setError("");
+    } catch (reason) {
+      setError(reasonIn(reason));
+    }
+  };
+  const extra = json === undefined && (
+    <button type="button" class="plain before" onClick={showJson}>
+      Edit as JSON
+    </button>
+  );
+  return (
+    <Action {...{ title, verb, run, close, extra }} className="edit">
+      {json === undefined ? (
+        <div class="fields">
+          {children}
+          {fields
+            .filter((field) => field.name !== "replicas" || field.read(spec) !== "")
+            .map((field) => {
+              const { name, label, hint, tall } = field;
+              const value = typed[name] ?? field.read(spec);
+              const set = (next: string) => setTyped((known) => ({ ...known, [name]: next }));
+              if (field.choices) return <Choices key={name} field={field} value={value} set={set} />;
+              return (
+                <TextField
+                  key={name}
+                  {...{ label, hint, value, set }}
+                  rows={tall ? 2 : 0}
+                  required={name === "image"}
+                />
+              );
+            })}
+        </div>
+      ) : (
+        <textarea
+          class="all"
+          aria-label="Specification"
+          spellcheck={false}
+          rows={22}
+          value={json}
+          onInput={(event) => setJson(event.currentTarget.value)}
+        />
+      )}
+      <Failure text={error} />
+    </Action>
+  );
+}
+
+/** A checkbox for each network, secret or config of the swarm. */
+function Choices({
+  field: { choices, label },
+  value,
+  set,
+}: {
+  readonly field: Field;
+  readonly value: string;
+  readonly set: (value: string) => void;
+}) {
+  const networks = [...useTopic("networks").rows.values()].filter(({ ingress }) => !ingress);
+  const { value: objects = [] } = useApi<readonly ListedSecret[]>(choices === "networks" ? "" : `/api/${choices}`);
+  const options =
+    choices === "networks"
+      ? networks.map(({ id, name }) => ({ name, line: id }))
+      : objects.map(({ id, name }) => ({ name, line: `${id} ${name}` }));
+  if (options.length === 0) return null;
+  const chosen = value.split("\n").filter(Boolean);
+  return (
+    <fieldset class="choices">
+      <legend>{label}</legend>
+      <div>
+        {options.sort(byName).map(({ name, line }) => (
+          <CheckField
+            key={line}
+            label={name}
+            value={chosen.includes(line)}
+            set={(isOn) => set((isOn ? [...chosen, line] : chosen.filter((one) => one !== line)).join("\n"))}
+          />
+        ))}
+      </div>
+    </fieldset>
+  );
+}

@@ -1,0 +1,164 @@
+/** The Secrets and Configs pages. A secret's value can be entered, but never read. */
+import { useState } from "preact/hooks";
+import type { ListedSecret } from "../../src/console/types.ts";
+import { apiRequest, useApi, useRefresh } from "../api.ts";
+import { useIsManager, useSwarmAdmin } from "../capabilities.ts";
+import { Action, Opener, TextField } from "../components/action.tsx";
+import { Ago, Dialog, Failure, Filter, ServiceLinks, Table } from "../components/common.tsx";
+import { EmptyState } from "../components/containers.tsx";
+import { matches, parseFilter } from "../filter.ts";
+import { byName, bytes, list } from "../format.ts";
+import { stackAt, useLocation } from "../router.ts";
+
+type Type = "secret" | "config";
+
+const REFRESH_MS = 10_000;
+/** SwarmKit's limit for a secret. For a config it is the most that fits a request to the console. */
+const maxBytes = { secret: 500 << 10, config: 750 << 10 } as const;
+
+export function SecretsPage({ type }: { readonly type: Type }) {
+  const [tick, refresh] = useRefresh(REFRESH_MS);
+  const [isManager, isAdmin] = [useIsManager(), useSwarmAdmin()];
+  const { value, error } = useApi<readonly ListedSecret[]>(isManager ? `/api/${type}s` : "", tick);
+  const query = useLocation().query.get("q") ?? "";
+  const terms = parseFilter(query, ["name", "stack", "service"]);
+  const shown = (value ?? [])
+    .filter(({ name, stack, services }) => matches({ name, stack, service: services.join(" ") }, terms))
+    .sort((a, b) => byName(a, b) || b.created - a.created);
+  return (
+    <>
+      <div class="head">
+        <h1>{type === "secret" ? "Secrets" : "Configs"}</h1>
+        <span class="soft">{value?.length}</span>
+        <span class="push">
+          <Filter value={query} example="stack:shop service:db" />
+        </span>
+        {isAdmin && (
+          <Opener label={`Create a ${type} …`} dialog={(close) => <Creation {...{ type, close, refresh }} />} />
+        )}
+      </div>
+      <Failure text={error} />
+      {(!isManager || value?.length === 0) && <EmptyState otherwise={isManager ? `No ${type}s yet.` : ""} />}
+      {shown.length === 0 && Boolean(value?.length) && <p class="none">No {type} matches the filter.</p>}
+      {shown.length > 0 && (
+        <Table
+          heads={["Name", "Used by", "Age"]}
+          {...(isAdmin && { last: "Actions" })}
+          rows={shown}
+          row={(object) => <Line key={object.id} {...{ type, object, isAdmin, refresh }} />}
+        />
+      )}
+    </>
+  );
+}
+
+interface LineProps {
+  readonly type: Type;
+  readonly object: ListedSecret;
+  readonly isAdmin: boolean;
+  readonly refresh: () => void;
+}
+
+function Line({ type, object, isAdmin, refresh }: LineProps) {
+  const { id, name, stack, created, services, rollbacks } = object;
+  const named = (verb: string) => (
+    <>
+      {verb}
+      <span class="unseen"> {name}</span>
+    </>
+  );
+  return (
+    <tr>
+      <td class="name">
+        {name}
+        {stack && (
+          <a class="stack soft" href={stackAt(stack)}>
+            <span class="unseen">stack </span>
+            {stack}
+          </a>
+        )}
+      </td>
+      <td>
+        <ServiceLinks names={services} />
+        {services.length + rollbacks.length === 0 && <span class="soft">unused</span>}
+        {rollbacks.length > 0 && <span class="why soft">a rollback of {list(rollbacks)}</span>}
+      </td>
+      <td class="soft tight">
+        <Ago at={created} />
+      </td>
+      {isAdmin && (
+        <td class="actions">
+          {type === "config" && (
+            <Opener label={named("View")} className="plain" dialog={(close) => <Content {...{ id, name, close }} />} />
+          )}
+          {services.length === 0 && (
+            <Opener
+              label={named("Remove")}
+              className="plain"
+              dialog={(close) => (
+                <Action
+                  {...{ title: `Remove the ${type} ${name}`, verb: "Remove", danger: true, close }}
+                  run={() => apiRequest(`/api/${type}s/${id}/remove`, {}).then(refresh)}
+                  command={`docker ${type} rm ${name}`}
+                >
+                  <p>Its content cannot be recovered.</p>
+                  {rollbacks.length > 0 && (
+                    <p class="warn">A rollback of {list(rollbacks)} needs it, and would fail.</p>
+                  )}
+                </Action>
+              )}
+            />
+          )}
+        </td>
+      )}
+    </tr>
+  );
+}
+
+function Creation({ type, close, refresh }: Pick<LineProps, "type" | "refresh"> & { readonly close: () => void }) {
+  const [name, setName] = useState("");
+  const [text, setText] = useState("");
+  const [file, setFile] = useState<File>();
+  const run = async () => {
+    const content = file ?? new Blob([text]);
+    if (content.size >= maxBytes[type]) throw new Error(`The content must be smaller than ${bytes(maxBytes[type])}.`);
+    const data = btoa(
+      Array.from(new Uint8Array(await content.arrayBuffer()), (byte) => String.fromCharCode(byte)).join(""),
+    );
+    await apiRequest(`/api/${type}s/create`, { name: name.trim(), data });
+    refresh();
+  };
+  return (
+    <Action title={`Create a ${type}`} verb="Create" run={run} close={close} className={`change new-${type}`}>
+      <TextField label="Name" value={name} set={setName} required />
+      {!file && <TextField label="Content" rows={type === "secret" ? 3 : 10} value={text} set={setText} required />}
+      <label class="field">
+        <span>Or upload a file</span>
+        <input type="file" onChange={(event) => setFile(event.currentTarget.files?.[0])} />
+      </label>
+      {type === "secret" && (
+        <p class="soft">The value cannot be shown again. Only the services that use it can read it.</p>
+      )}
+    </Action>
+  );
+}
+
+function Content({ id, name, close }: { readonly id: string; readonly name: string; readonly close: () => void }) {
+  const { value, error } = useApi<{ readonly data: string }>(`/api/configs/${id}/data`);
+  const data = Uint8Array.from(atob(value?.data ?? ""), (character) => character.charCodeAt(0));
+  return (
+    <Dialog label={name} className="edit" close={close}>
+      <h2>{name}</h2>
+      <Failure text={error} />
+      {/* biome-ignore lint/a11y/noNoninteractiveTabindex: a scrollable region must be focusable */}
+      <pre tabIndex={0}>
+        {data.includes(0) ? `${bytes(data.length)} of binary data` : new TextDecoder().decode(data)}
+      </pre>
+      <div class="buttons end">
+        <button type="button" onClick={close}>
+          Close
+        </button>
+      </div>
+    </Dialog>
+  );
+}

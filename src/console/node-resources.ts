@@ -1,0 +1,80 @@
+/** Routes for what each node has of its own: usage history, volumes and images. */
+import { dict, int, list, optional, str, struct } from "../base/go-json.ts";
+import { recordAudit } from "./audit.ts";
+import { call, type EngineAddress } from "./client.ts";
+import { queryNodes } from "./node-queries.ts";
+import { type ConsoleRoute, json, route } from "./routes.ts";
+import { STACK_NAMESPACE } from "./stack-removal.ts";
+import type { ListedImage, ListedVolume, ResourceUsers } from "./types.ts";
+
+const SERVICE_LABEL = "com.docker.swarm.service.name";
+/** Measuring reads every directory of every volume. */
+const MEASURE_TIMEOUT_MS = 25_000;
+
+const containersShape = list(
+  struct({ Names: list(str), ImageID: str, Labels: dict(str), Mounts: list(struct({ Type: str, Name: str })) }),
+);
+const volumesShape = struct({
+  Volumes: list(
+    struct({ Name: str, Driver: str, CreatedAt: str, Labels: dict(str), UsageData: optional(struct({ Size: int })) }),
+  ),
+});
+const imagesShape = list(struct({ Id: str, RepoTags: list(str), RepoDigests: list(str), Size: int, Created: int }));
+
+type Get = (path: string) => Promise<unknown>;
+type Containers = ReturnType<typeof containersShape>;
+
+const containersOf = async (get: Get) => containersShape(await get("/containers/json?all=1"), "");
+
+function usersOf(containers: Containers = []): ResourceUsers {
+  return {
+    services: [...new Set(containers.flatMap(({ Labels }) => Labels[SERVICE_LABEL] ?? []))],
+    containers: containers.flatMap(({ Labels, Names }) => (Labels[SERVICE_LABEL] ? [] : (Names[0]?.slice(1) ?? []))),
+  };
+}
+
+async function volumesOf(get: Get, measure: boolean): Promise<ListedVolume[]> {
+  // Newer API versions of system/df have another layout.
+  const { Volumes } = volumesShape(await get(measure ? "/v1.47/system/df?type=volume" : "/volumes"), "");
+  const mounts = (await containersOf(get)).flatMap((container) =>
+    container.Mounts.filter(({ Type }) => Type === "volume").map(({ Name }) => ({ ...container, volume: Name })),
+  );
+  const byVolume = Map.groupBy(mounts, ({ volume }) => volume);
+  return Volumes.map(({ Name, Driver, CreatedAt, Labels, UsageData }) => ({
+    ...{ name: Name, driver: Driver, stack: Labels[STACK_NAMESPACE] ?? "", created: Date.parse(CreatedAt) || 0 },
+    ...usersOf(byVolume.get(Name)),
+    ...(UsageData && UsageData.Size >= 0 && { size: UsageData.Size }),
+  }));
+}
+
+async function imagesOf(get: Get): Promise<ListedImage[]> {
+  const images = imagesShape(await get("/images/json"), "");
+  const byImage = Map.groupBy(await containersOf(get), ({ ImageID }) => ImageID);
+  return images.map(({ Id, RepoTags, RepoDigests, Size, Created }) => ({
+    ...{ id: Id, names: RepoTags.length > 0 ? RepoTags : RepoDigests, size: Size, created: Created * 1000 },
+    ...usersOf(byImage.get(Id)),
+  }));
+}
+
+export function nodeResourceRoutes(target: EngineAddress): ConsoleRoute[] {
+  const across = (path: string, run: (get: Get, measure: boolean) => Promise<unknown>) =>
+    route("look", "GET", path, async ({ query, signal }) => {
+      const measure = query.has("sizes");
+      const options = { nodes: query.getAll("node"), signal, timeoutMs: measure ? MEASURE_TIMEOUT_MS : undefined };
+      return json(await queryNodes(target, { ...options, run: (get) => run(get, measure) }));
+    });
+  // On the connected engine only, because nodes accept no removals from managers. Never forced.
+  const removal = (type: "volume" | "image") =>
+    route("own", "POST", `/api/${type}s/:name/remove`, async ({ params: { name = "" }, user }) => {
+      await call(target, { method: "DELETE", path: `/${type}s/${encodeURIComponent(name)}` });
+      await recordAudit(target, user, { type, action: "remove", id: name, name });
+      return json({});
+    });
+  return [
+    across("/api/usage", (get) => get("/skein/v1/usage")),
+    across("/api/volumes", volumesOf),
+    across("/api/images", imagesOf),
+    removal("volume"),
+    removal("image"),
+  ];
+}

@@ -1,0 +1,70 @@
+/** Routes that remove a stack as `docker stack rm` does: its services, secrets, configs and networks. Volumes stay. */
+import { conflict, messageOf, notFound, SkeinError } from "../base/errors.ts";
+import { dict, list, str, struct } from "../base/go-json.ts";
+import { type Clock, sleep } from "../base/time/clock.ts";
+import { recordAudit } from "./audit.ts";
+import { call, type EngineAddress } from "./client.ts";
+import { type ConsoleRoute, json, route } from "./routes.ts";
+
+export const STACK_NAMESPACE = "com.docker.stack.namespace";
+
+/** In the order of removal. */
+const kinds = ["services", "secrets", "configs", "networks"] as const;
+/** A network is in use until the managers have marked the tasks of the removed services for shutdown. */
+const IN_USE_ATTEMPTS = 20;
+const RETRY_MS = 250;
+
+/** Networks have their name and labels at the top level, and the other kinds in their spec. */
+const annotations = { Name: str, Labels: dict(str) };
+const objectsShape = list(struct({ ID: str, ...annotations, Spec: struct(annotations) }));
+
+export function stackRemovalRoutes(target: EngineAddress, clock: Clock): ConsoleRoute[] {
+  async function objectsOf(stack: string) {
+    const query = new URLSearchParams({ filters: JSON.stringify({ label: [`${STACK_NAMESPACE}=${stack}`] }) });
+    const lists = await Promise.all(
+      kinds.map(async (kind) =>
+        objectsShape(await call(target, { path: `/${kind}?${query}` }), "")
+          .filter(({ Labels, Spec }) => (Spec.Labels[STACK_NAMESPACE] ?? Labels[STACK_NAMESPACE]) === stack)
+          .map(({ ID, Name, Spec }) => ({ kind, id: ID, name: Spec.Name || Name })),
+      ),
+    );
+    if (lists.flat().length === 0) throw notFound(`nothing found in stack: ${stack}`);
+    return lists.flat();
+  }
+
+  /** Returns the error message if the object remains. */
+  async function remove(kind: string, id: string): Promise<string | undefined> {
+    for (let attempt = 1; ; attempt++) {
+      try {
+        await call(target, { method: "DELETE", path: `/${kind}/${encodeURIComponent(id)}` });
+        return undefined;
+      } catch (error) {
+        if (error instanceof SkeinError && error.code === "notFound") return undefined;
+        if (!messageOf(error).includes("in use by task") || attempt === IN_USE_ATTEMPTS) return messageOf(error);
+        await sleep(clock, RETRY_MS);
+      }
+    }
+  }
+
+  return [
+    route("look", "GET", "/api/stacks/:name/contents", async ({ params: { name = "" } }) => {
+      const objects = await objectsOf(name);
+      const namesOf = (kind: string) => objects.filter((one) => one.kind === kind).map((one) => one.name);
+      return json(Object.fromEntries(kinds.map((kind) => [kind, namesOf(kind).sort()])));
+    }),
+    route("own", "POST", "/api/stacks/:name/remove", async ({ params: { name = "" }, user }) => {
+      const removed: string[] = [];
+      const failures: string[] = [];
+      for (const object of await objectsOf(name)) {
+        const failure = await remove(object.kind, object.id);
+        if (failure === undefined) removed.push(object.name);
+        else failures.push(`failed to remove ${object.name}: ${failure}`);
+      }
+      const change = removed.join(", ").slice(0, 1_000);
+      if (removed.length > 0)
+        await recordAudit(target, user, { type: "stack", action: "remove", id: name, name, change });
+      if (failures.length > 0) throw conflict(failures.join("; "));
+      return json({});
+    }),
+  ];
+}

@@ -1,0 +1,57 @@
+/** The responses of the console's own routes, shared with the page. */
+
+export interface NodeResult<T> {
+  readonly id: string;
+  readonly name: string;
+  /** The node is the connected engine. */
+  readonly local: boolean;
+  /** Either `value` or `error` is set. */
+  readonly value?: T;
+  readonly error?: string;
+}
+
+export interface AcrossNodes<T> {
+  readonly nodes: readonly NodeResult<T>[];
+  /** The number of nodes beyond the limit, which were not queried. */
+  readonly left: number;
+}
+
+/** What uses a volume or an image on a node. */
+export interface ResourceUsers {
+  readonly services: readonly string[];
+  /** Standalone containers. */
+  readonly containers: readonly string[];
+}
+
+/** Driver options are left out, because those of network file systems contain passwords. */
+export interface ListedVolume extends ResourceUsers {
+  readonly name: string;
+  readonly driver: string;
+  readonly stack: string;
+  readonly created: number;
+  /** In bytes; present only if it was requested and could be measured. */
+  readonly size?: number;
+}
+
+export interface ListedImage extends ResourceUsers {
+  readonly id: string;
+  /** Its tags, or else its digest references. */
+  readonly names: readonly string[];
+  readonly size: number;
+  readonly created: number;
+}
+
+/** A secret or a config, without its data. */
+export interface ListedSecret {
+  readonly id: string;
+  readonly name: string;
+  readonly stack: string;
+  readonly created: number;
+  /** The services whose current spec refers to it. */
+  readonly services: readonly string[];
+  /** The services that need it only to roll back. */
+  readonly rollbacks: readonly string[];
+}
+
+/** The names of the objects that removing a stack removes. */
+export type StackContents = Readonly<Record<"services" | "secrets" | "configs" | "networks", readonly string[]>>;
