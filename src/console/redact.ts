@@ -1,5 +1,6 @@
-/** Hides the parts of a service that only admins may see. Pure. */
+/** Hides what a user's role may not see. Pure. */
 import { valueAt, withValue } from "./edit.ts";
+import { type ConsoleUser, hasRole } from "./roles.ts";
 
 const envPath = ["TaskTemplate", "ContainerSpec", "Env"];
 
@@ -26,4 +27,14 @@ export function redactService(service: unknown): unknown {
   );
   const redacted = withoutValues(service);
   return previous.length === 0 ? redacted : withValue(redacted, ["PreviousSpec", ...envPath], previous);
+}
+
+/** The engine appends a container's output to the reason of a failure, which appears in tasks, findings and events. */
+const quotedOutput = /\b(last log lines|health check output): .*/s;
+
+/** Returns the `JSON.stringify` replacer for everything that is sent to this user. */
+export function replacerFor(user: ConsoleUser | undefined) {
+  if (!user || hasRole(user, "logs")) return undefined;
+  return (_key: string, value: unknown) =>
+    typeof value === "string" ? value.replace(quotedOutput, "$1: hidden from viewers") : value;
 }

@@ -13,6 +13,8 @@ import type { EngineAddress } from "./client.ts";
 import { engineRoutes } from "./engine.ts";
 import { fileRoutes, indexOf } from "./static-files.ts";
 import { type ConsoleOrigin, pageHeaders, originError } from "./origin-check.ts";
+import { replacerFor } from "./redact.ts";
+import type { ConsoleUser } from "./roles.ts";
 import { serveTab } from "./websocket.ts";
 import {
   type ConsoleRoute,
@@ -71,7 +73,7 @@ export function serveConsole(server: Server, options: ServedConsole): RunningCon
       if (route.role === "anyone") send(response, await route.handle({ ...common, request }));
       else if (user) {
         const require: Parameters<typeof route.handle>[0]["require"] = (needed) => checkRole(gate, user, needed);
-        send(response, await route.handle({ ...common, user, require }));
+        send(response, await route.handle({ ...common, user, require }), 200, user);
       }
     } catch (error) {
       const status = error instanceof SkeinError ? error.status : 500;
@@ -144,9 +146,9 @@ async function readBody(request: IncomingMessage): Promise<unknown> {
   }
 }
 
-function send(response: ServerResponse, reply: PageResponse, status = 200): void {
+function send(response: ServerResponse, reply: PageResponse, status = 200, user?: ConsoleUser): void {
   const isRedirect = reply.kind === "redirect";
-  const data = reply.kind === "file" ? reply.data : Buffer.from(isRedirect ? "" : JSON.stringify(reply.value ?? null));
+  const data = reply.kind === "file" ? reply.data : Buffer.from(isRedirect ? "" : JSON.stringify(reply.value ?? null, replacerFor(user)));
   response.writeHead(isRedirect ? 303 : status, {
     ...pageHeaders,
     ...(isRedirect

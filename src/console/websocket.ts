@@ -8,6 +8,7 @@ import { type Clock, sleep } from "../base/time/clock.ts";
 import { messageOf, SkeinError } from "../base/errors.ts";
 import { Channels } from "./channels.ts";
 import { lines, type EngineAddress } from "./client.ts";
+import { replacerFor } from "./redact.ts";
 import { checkRole, type Authenticator } from "./routes.ts";
 import { aboutFor, type ConsoleUser, type Role } from "./roles.ts";
 import type { Terminals } from "./terminals.ts";
@@ -51,8 +52,9 @@ export function serveTab(socket: WebSocket, options: LiveOptions): void {
   const subscriptions = new Map<string, AbortController>();
   let channels: Channels | undefined;
   let cancel = clock.after(AUTH_TIMEOUT_MS, () => socket.close(CLOSE_NO_SESSION, "no session"));
+  let replacer: ReturnType<typeof replacerFor>;
   const send = (value: unknown) => {
-    if (socket.readyState === socket.OPEN) socket.send(JSON.stringify(value));
+    if (socket.readyState === socket.OPEN) socket.send(JSON.stringify(value, replacer));
   };
 
   const isBehind = () => socket.bufferedAmount > HIGH_WATER_MARK;
@@ -91,6 +93,7 @@ export function serveTab(socket: WebSocket, options: LiveOptions): void {
       socket.close(CLOSE_NO_SESSION, "no session");
       return;
     }
+    replacer = replacerFor(person);
     const check = (needed: Role) => checkRole(gate, person, needed);
     channels = new Channels({ target, clock, person, check, terminals, send, isBehind, room: drained });
     if (wantsAbout) send({ about: aboutFor(person, nodeAddress) });

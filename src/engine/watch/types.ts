@@ -219,6 +219,8 @@ export interface NodeRow {
   readonly memory: { readonly reserved: number; readonly total: number };
   readonly labels: Readonly<Record<string, string>>;
   readonly version: number;
+  /** The overlay paths from or to this node that are blocked, by node name. */
+  readonly blockedPaths?: readonly { readonly from: string; readonly to: string }[];
 }
 
 /**
