@@ -21,7 +21,7 @@ export const nameOf = ({ attributes, id }: StoredEvent) => (attributes.name || i
 /** An engine event and the audit event of the same action are at most this far apart. */
 const SAME_ACTION_MS = 5_000;
 
-/** Keeps one event of each burst about an object, and prefers one that names the user. Newest first. */
+/** Keeps one event of each burst about an object, and prefers one that names the user, or else the creation. Newest first. */
 export function recentChanges(events: readonly StoredEvent[]): StoredEvent[] {
   const changes: StoredEvent[] = [];
   for (const event of events) {
@@ -30,7 +30,39 @@ export function recentChanges(events: readonly StoredEvent[]): StoredEvent[] {
     );
     const hasUser = Boolean(changes[at]?.attributes.by);
     if (at < 0 || (hasUser && event.attributes.by)) changes.push(event);
-    else if (!hasUser && event.attributes.by) changes[at] = event;
+    else if (!hasUser && (event.attributes.by || (event.action === "create" && changes[at]?.action === "update")))
+      changes[at] = event;
   }
   return changes;
+}
+
+const pastTense = new Map(
+  Object.entries({
+    ...{ create: "created", update: "updated", remove: "removed", destroy: "removed", deploy: "deployed" },
+    ...{
+      restart: "restarted",
+      rollback: "rolled back",
+      start: "started",
+      die: "exited",
+      show: "shown",
+      rotate: "rotated",
+    },
+  }),
+);
+
+/** Describes an event by its pairs of `.old` and `.new` attributes, or else by its action. */
+export function changeOf({ action, attributes }: StoredEvent): string {
+  const changes = Object.entries(attributes).flatMap(([key, value]) => {
+    const [what, which] = key.split(/\.(new|old)$/);
+    if (which !== "new") return [];
+    if (what === "updatestate") {
+      return [
+        value.startsWith("rollback") ? value.replace("_", " ") : `update ${value === "updating" ? "started" : value}`,
+      ];
+    }
+    const before = attributes[`${what}.old`];
+    const name = what === "state" ? "" : `${what} `;
+    return [before === undefined ? name + value : `${name}${before} → ${value}`];
+  });
+  return changes.join(", ") || (pastTense.get(action) ?? action);
 }

@@ -39,7 +39,7 @@ const joined = (...parts: readonly unknown[]) => parts.filter(Boolean).join(", "
 const quoted = (word: unknown) => (/^[\w@%+=:,./-]+$/.test(text(word)) ? text(word) : JSON.stringify(word));
 const words = (value: unknown) => items(value).map(quoted).join(" ");
 const time = (value: unknown) => duration(Number(value) / 1e6);
-const cpus = (value: unknown) => `${Number(value) / 1e9} CPUs`;
+const cpus = (value: unknown) => `${Number(value) / 1e9} ${value === 1e9 ? "CPU" : "CPUs"}`;
 const size = (value: unknown) => exactBytes(Number(value));
 
 /** Lists the fields of an object, other than the `known` ones, as `Name=value`. */

@@ -25,7 +25,9 @@ export function Configuration({ id, version }: { readonly id: string; readonly v
   const { value, error } = useApi<InspectedService>(`/api/services/${id}`, version);
   const networkName = useNetworkName();
   if (!value) return <Failure text={error} />;
-  const sections = Map.groupBy(factsOf(value.Spec, networkName), ({ section }) => section);
+  // The stack's own labels repeat what the page shows above.
+  const facts = factsOf(value.Spec, networkName).filter(({ label }) => !label.startsWith("com.docker.stack."));
+  const sections = Map.groupBy(facts, ({ section }) => section);
   const absent = factSections.flatMap((section) => (sections.has(section) ? [] : (absences[section] ?? [])));
   return (
     <>
@@ -58,15 +60,19 @@ export function Configuration({ id, version }: { readonly id: string; readonly v
   );
 }
 
-export function Facts({ facts }: { readonly facts: readonly Fact[] }) {
-  if (facts.some(({ note }) => note)) {
+/** These sections have names of any length, which would not fit a column. */
+const assignments: readonly Fact["section"][] = ["Skein options", "Environment", "Labels", "Container labels", "Other"];
+
+function Facts({ facts }: { readonly facts: readonly Fact[] }) {
+  if (facts.some(({ section }) => assignments.includes(section))) {
     return (
       <ul class="explained">
         {facts.map(({ label, value, note }) => (
           <li key={label}>
             {note}
-            <code class="why soft">
-              {label}={value}
+            <code class={note ? "why soft" : "why"}>
+              <span class="soft">{label}=</span>
+              {value}
             </code>
           </li>
         ))}

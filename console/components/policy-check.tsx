@@ -30,7 +30,8 @@ export function PolicyCheck({ to }: { readonly to: string }) {
       <span>{label}</span>
       <input
         required
-        {...(name !== "port" && { list: names })}
+        type="text"
+        list={name === "port" ? "" : names}
         placeholder={hint}
         value={question[name]}
         onInput={({ currentTarget: { value } }) => {

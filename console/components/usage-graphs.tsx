@@ -3,11 +3,11 @@ import { useState } from "preact/hooks";
 import type { AcrossNodes } from "../../src/console/types.ts";
 import type { HostUsageHistory } from "../../src/engine/watch/types.ts";
 import { useApi, useRefresh } from "../api.ts";
-import { ago, bytes } from "../format.ts";
+import { ago, bytes, count } from "../format.ts";
 
 const REFRESH_MS = 15_000;
 /** The shortest time axis, for a daemon that has just started. */
-const MIN_SPAN_MS = 60_000;
+const MIN_SPAN_MS = 5_000;
 /** Usage above this fraction is shown as a warning. */
 const FULL = 0.9;
 const HEIGHT = 40;
@@ -40,7 +40,7 @@ export function UsageGraphs({ history: { results, spanMs, error }, node }: Usage
         points={samples.map(({ ageMs, cpu }) => ({ ageMs, share: Math.min(1, cpu / Math.max(1, cpuTotal)) }))}
         spanMs={spanMs}
         format={percent}
-        total={`${Math.round(cpuTotal / 1e9)} CPUs`}
+        total={count(Math.round(cpuTotal / 1e9), "CPU")}
       />
       <Graph
         title="Memory"
@@ -71,7 +71,7 @@ function Graph({ title, points, spanMs, format, total }: GraphProps) {
   const distance = ({ ageMs }: typeof last) => Math.abs(ageMs - (pointedAge ?? 0));
   const shown = points.reduce((best, point) => (distance(point) < distance(best) ? point : best));
   const peak = format(Math.max(...points.map(({ share }) => share)));
-  const span = `${Math.round(spanMs / 60_000)} min`;
+  const span = spanMs < 60_000 ? ago(spanMs) : `${Math.round(spanMs / 60_000)} min`;
   return (
     <figure class={last.share > FULL ? "graph full" : "graph"}>
       <figcaption>

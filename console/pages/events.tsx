@@ -3,26 +3,13 @@ import { useEffect, useState } from "preact/hooks";
 import type { StoredEvent } from "../../src/engine/inspect/types.ts";
 import { apiRequest } from "../api.ts";
 import { Reason } from "../components/common.tsx";
-import { folded, nameOf } from "../event-format.ts";
+import { changeOf, folded, nameOf } from "../event-format.ts";
 import { useTopic } from "../subscriptions.ts";
 import { choose, nodeAt, serviceAt, stackAt, useLocation } from "../router.ts";
 import { count } from "../format.ts";
 
 const PAGE = 200;
 const WAIT_MS = 250;
-
-/** Describes a change from the pairs of `.old` and `.new` attributes. */
-export function changeOf({ attributes }: StoredEvent): string {
-  return Object.entries(attributes)
-    .flatMap(([key, value]) => {
-      const [what, which] = key.split(/\.(new|old)$/);
-      if (which !== "new") return [];
-      const before = attributes[`${what}.old`];
-      const name = what === "state" ? "" : `${what} `;
-      return [before === undefined ? name + value : `${name}${before} → ${value}`];
-    })
-    .join(", ");
-}
 
 export const addressOf = ({ action, attributes, id, type }: StoredEvent): string | undefined => {
   if (action === "remove") return undefined;
@@ -96,7 +83,7 @@ function Line({ event, more }: { readonly event: StoredEvent; readonly more: rea
       <time dateTime={new Date(at).toISOString()}>{new Date(at).toLocaleString()}</time>
       <span>
         <span class="soft">{type}</span> {address ? <a href={address}>{nameOf(event)}</a> : <b>{nameOf(event)}</b>}{" "}
-        <span class={isBad(event) ? "bad" : ""}>{changeOf(event) || event.action}</span>
+        <span class={isBad(event) ? "bad" : ""}>{changeOf(event)}</span>
         {attributes.by && (
           <>
             {" "}

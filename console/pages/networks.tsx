@@ -56,6 +56,8 @@ function NetworkMap() {
         .sort(byName),
     }))
     .filter(({ network: { name, stack }, members }) => members.length > 0 || matches({ stack, network: name }, terms));
+  const attached = new Set([...rows.values()].flatMap(({ services }) => services));
+  const detached = ready ? [...all.keys()].filter((id) => !attached.has(id)).length : 0;
   return (
     <>
       <div class="head">
@@ -90,6 +92,7 @@ function NetworkMap() {
           </div>
         )}
       </div>
+      {detached > 0 && <p class="soft">{count(detached, "service is", "services are")} on no overlay network.</p>}
       <Broken state={state} />
       <PacketTrace services={[...all.values()].sort(byName)} first={place.query.get("service") ?? ""} />
     </>

@@ -8,11 +8,11 @@ import { StandaloneContainers } from "../components/containers.tsx";
 import { DoctorChecks, Findings, mergeFindings, useDoctor } from "../components/findings.tsx";
 import { isHealthy } from "../components/tiles.tsx";
 import { UsageGraphs, useUsageHistory } from "../components/usage-graphs.tsx";
-import { nameOf, recentChanges } from "../event-format.ts";
+import { changeOf, nameOf, recentChanges } from "../event-format.ts";
 import { byName, count } from "../format.ts";
 import { nodeAt, serviceAt } from "../router.ts";
 import { useTopic } from "../subscriptions.ts";
-import { addressOf, changeOf, isBad } from "./events.tsx";
+import { addressOf, isBad } from "./events.tsx";
 import { NodeState } from "./nodes.tsx";
 
 /** The lengths of the lists. Each links to the page that has the rest. */
@@ -36,7 +36,7 @@ export function summaryOf(summary: Summary, findings: readonly Finding[]): strin
     if (services.total === 1) return "The service is degraded.";
     return `${degraded} of ${services.total} services ${degraded === 1 ? "is" : "are"} degraded.`;
   }
-  const all = services.total === 1 ? "The service is running" : `All ${services.total} services are running`;
+  const all = services.total === 1 ? "The service is healthy" : `All ${services.total} services are healthy`;
   return findings.some(({ level }) => level === "bad") ? `${all}, but there are errors.` : `${all}.`;
 }
 
@@ -50,12 +50,16 @@ export function OverviewPage() {
   const live = all.filter((row): row is Finding => "level" in row);
   const findings = mergeFindings(live, doctor.result?.report);
   if (!ready || !summary) return <h1 class="unseen">Overview</h1>;
+  const stopped = services.filter(({ mode, wanted }) => mode === "replicated" && wanted === 0).length;
   const hasNoLeader = summary.role === "manager" && !summary.services;
   return (
     <>
       <div class={`banner is-${hasNoLeader ? "bad" : (findings[0]?.level ?? "ok")}`}>
         <h1 class="sentence">{summaryOf(summary, findings)}</h1>
-        <p class="under">{under(summary)}</p>
+        <p class="under">
+          {under(summary)}
+          {stopped > 0 && ` ${count(stopped, "service is", "services are")} scaled to zero.`}
+        </p>
       </div>
       {findings.length > 0 && (
         <>
@@ -211,7 +215,7 @@ function RecentChanges({ changedAt }: { readonly changedAt: number }) {
                 <span>
                   <span class="soft">{event.type}</span>{" "}
                   {address ? <a href={address}>{nameOf(event)}</a> : nameOf(event)}{" "}
-                  <span class={isBad(event) ? "bad" : "soft"}>{changeOf(event) || event.action}</span>
+                  <span class={isBad(event) ? "bad" : "soft"}>{changeOf(event)}</span>
                   {event.attributes.by && ` by ${event.attributes.by}`}
                 </span>
                 <span class="soft tight">

@@ -29,7 +29,11 @@ export function secretRoutes(target: EngineAddress): ConsoleRoute[] {
     );
     const uses = servicesShape(services, "").flatMap(({ Spec, PreviousSpec }) => {
       const current = idsIn(Spec);
-      return [...new Set([...current, ...idsIn(PreviousSpec)])].map((id) => ({ id, name: Spec.Name, isCurrent: current.has(id) }));
+      return [...new Set([...current, ...idsIn(PreviousSpec)])].map((id) => ({
+        id,
+        name: Spec.Name,
+        isCurrent: current.has(id),
+      }));
     });
     const byId = Map.groupBy(uses, ({ id }) => id);
     const usersOf = (id: string, current: boolean) =>

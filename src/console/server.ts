@@ -148,7 +148,10 @@ async function readBody(request: IncomingMessage): Promise<unknown> {
 
 function send(response: ServerResponse, reply: PageResponse, status = 200, user?: ConsoleUser): void {
   const isRedirect = reply.kind === "redirect";
-  const data = reply.kind === "file" ? reply.data : Buffer.from(isRedirect ? "" : JSON.stringify(reply.value ?? null, replacerFor(user)));
+  const data =
+    reply.kind === "file"
+      ? reply.data
+      : Buffer.from(isRedirect ? "" : JSON.stringify(reply.value ?? null, replacerFor(user)));
   response.writeHead(isRedirect ? 303 : status, {
     ...pageHeaders,
     ...(isRedirect

@@ -31,11 +31,10 @@ export class UsageHistory implements Disposable {
     const now = this.#readHost(this.#clock.steady());
     const readings = [...this.#readings.filter(({ atMs }) => now.atMs - atMs >= MIN_PERIOD_MS), now];
     const samples = readings.flatMap((reading, at) => {
-      const before = readings[at - 1];
+      // The oldest reading has no predecessor, and takes the rate of the period that follows it.
+      const [from, to] = at === 0 ? [reading, readings[1]] : [readings[at - 1], reading];
       const ageMs = Math.round(now.atMs - reading.atMs);
-      return before && ageMs <= SPAN_MS
-        ? [{ ageMs, cpu: usageBetween(before, reading).cpu, memory: reading.memory }]
-        : [];
+      return from && to && ageMs <= SPAN_MS ? [{ ageMs, cpu: usageBetween(from, to).cpu, memory: reading.memory }] : [];
     });
     return { spanMs: SPAN_MS, cpuTotal: now.cpus * 1e9, memoryTotal: now.limit, samples };
   }
