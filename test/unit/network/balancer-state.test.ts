@@ -345,3 +345,19 @@ test("tunnels: behind NAT the local address is used; an address without a link a
   assert.match(body, /^ {4}iifname \{ "docker0", "br-1" \} counter name elsewhere drop$/m);
   assert.doesNotMatch(body, /fib/);
 });
+
+test("skein.balance applies while any task has it, and local falls back when the own task drains", () => {
+  const withMode = (one: Participant, balance: "local" | "client"): Participant =>
+    one.service ? { ...one, service: { ...one.service, balance } } : one;
+  const chosen = (...tasks: Participant[]) => {
+    const [vip, mesh] = [vipsOf("net", tasks)[0], meshPorts(tasks, doors, true)[0]];
+    assert.deepEqual(mesh?.backends.map(({ address }) => address).sort(), vip?.backends.toSorted());
+    assert.equal(mesh?.sticky?.length, vip?.sticky?.length);
+    return [vip?.backends.toSorted().join(" "), vip?.sticky !== undefined];
+  };
+  const [own, remote] = [task(5, ""), task(6, "b", [port(8080), port(9090)])];
+  assert.deepEqual(chosen(own, remote), ["10.0.0.5 10.0.0.6", false]);
+  assert.deepEqual(chosen(own, withMode(remote, "local")), ["10.0.0.5", false]);
+  assert.deepEqual(chosen({ ...own, draining: true }, withMode(remote, "local")), ["10.0.0.6", false]);
+  assert.deepEqual(chosen(withMode(own, "local"), withMode(remote, "client")), ["10.0.0.5 10.0.0.6", true]);
+});

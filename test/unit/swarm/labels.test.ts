@@ -10,6 +10,7 @@ test("service labels are parsed, and invalid values fall back to the defaults", 
     "skein.failover.delay": "1m30s",
     "skein.drain.timeout": "0",
     "skein.mesh": "masquerade",
+    "skein.balance": "client",
   };
   assert.equal(problem(labels), "");
   assert.deepEqual(serviceOptions(labels), {
@@ -17,12 +18,14 @@ test("service labels are parsed, and invalid values fall back to the defaults", 
     failoverDelayMs: 90_000,
     drainTimeoutMs: 0,
     masquerade: true,
+    balance: "client",
   });
   assert.deepEqual(serviceOptions({ "skein.drain.timeout": "soon", "skein.failover.delay": "9999h" }), {
     stay: false,
     failoverDelayMs: undefined,
     drainTimeoutMs: undefined,
     masquerade: false,
+    balance: undefined,
   });
 });
 

@@ -77,6 +77,20 @@ test("the emptiest node of the service wins, then the emptiest", () => {
   assert.deepEqual(counts(nodes), [2, 2, 2]);
 });
 
+test("tasks with skein.balance go only to nodes that announce it to the others", () => {
+  const ours = node("ours");
+  ours.node.description?.engine?.plugins.push(create(PluginDescriptionSchema, { type: "Feature", name: "balance" }));
+  const labelled = (mode: string) => tasks(2, { serviceAnnotations: { labels: { "skein.balance": mode } } });
+  const both = [node("docker"), ours];
+  run(labelled("client"), both);
+  assert.deepEqual(counts(both), [0, 2]);
+  assert.equal(
+    run(labelled("local"), [node("docker")]).explanation,
+    "no suitable node (label skein.balance not supported on 1 node)",
+  );
+  assert.equal(run(labelled("random"), [node("docker")]).explanation, "");
+});
+
 test("tasks with ports and skein.publish labels go only to Skein nodes; others go anywhere", () => {
   const ours = node("ours");
   ours.node.description?.engine?.plugins.push(create(PluginDescriptionSchema, { type: "Manager", name: "skein" }));

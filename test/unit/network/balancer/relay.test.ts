@@ -4,6 +4,7 @@ import { once } from "node:events";
 import net from "node:net";
 import { after, test } from "node:test";
 import { nullLogger } from "../../../../src/base/log.ts";
+import type { NetNs } from "../../../../src/kernel/types.ts";
 import type { ProxyEndpoint } from "../../../../src/network/userland-proxy/types.ts";
 import { openRelay } from "../../../../src/network/datapath/relay.ts";
 import { VirtualClock } from "../../../support/virtual-clock.ts";
@@ -125,4 +126,33 @@ test("TCP: a lingering relay accepts no new clients and keeps existing ones", as
   assert.equal(error.code, "ECONNREFUSED");
   socket.end("and after");
   assert.equal(Buffer.concat(await socket.toArray()).toString(), "before, and after");
+});
+
+test("UDP: a client with its own route stays on it until that task is gone", async () => {
+  const named = async (name: string) => {
+    const socket = dgram.createSocket("udp4", (_, from) => socket.send(name, from.port, from.address));
+    await new Promise<void>((resolve) => socket.bind(0, "127.0.0.1", resolve));
+    after(() => socket.close());
+    return { address: "127.0.0.1", port: socket.address().port };
+  };
+  const [old, next] = [await named("old"), await named("next")];
+  const ns = { run: (inside: () => unknown) => inside() } as NetNs;
+  const gone = new Set<ProxyEndpoint>();
+  let chosen = old;
+  const datagramRouteOf = () => {
+    const task = chosen;
+    return { ...task, ns, isGone: () => gone.has(task) };
+  };
+  await using relay = openRelay({ ...tcp, protocol: "udp", datagramRouteOf });
+  const client = dgram.createSocket("udp6");
+  after(() => client.close());
+  const ask = async () => {
+    client.send("?", relay.port, "::1");
+    return String((await once(client, "message"))[0]);
+  };
+  assert.equal(await ask(), "old");
+  chosen = next;
+  assert.equal(await ask(), "old");
+  gone.add(old);
+  assert.equal(await ask(), "next");
 });
