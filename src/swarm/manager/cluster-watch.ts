@@ -31,11 +31,15 @@ export function watchCluster(store: ObjectStore, steps: Steps): () => void {
   });
 }
 
-/** Locks or unlocks the keys on disk according to the cluster's autolock setting. */
+/** Locks or unlocks the keys on disk according to the cluster's autolock setting. Only an explicit "off" unlocks them. */
 export function applyAutolock(stateDir: string, cluster: Cluster | undefined, log: Logger): void {
   const desired = unlockKeyOf(cluster);
   const held = heldUnlockKey(stateDir);
-  if (Buffer.compare(desired ?? none, held ?? none) === 0) return;
+  if (!desired && cluster?.spec?.encryptionConfig?.autoLockManagers) {
+    log.error('the swarm has autolock but no unlock key; run "docker swarm unlock-key --rotate"');
+    return;
+  }
+  if (!cluster || Buffer.compare(desired ?? none, held ?? none) === 0) return;
   lockKeysWith(stateDir, desired);
   log.info(desired ? "locked this manager's keys" : "unlocked this manager's keys");
 }

@@ -16,12 +16,12 @@ import { swarmId } from "../../../base/id.ts";
 import { sameList } from "../../../base/collections/list.ts";
 import { memoize } from "../../../base/collections/memo.ts";
 import { publishLabels } from "../../../base/net/publish-labels.ts";
-import { taskWithDefaults } from "../../defaults.ts";
 import { serviceOptions } from "../../labels.ts";
 import { attachmentConfigs, hasIngressPort } from "../allocator/plan.ts";
 import { timestampMs } from "../defaults.ts";
 import { constraintsOf, meets } from "../scheduler/constraints.ts";
 import { isOver, stateOf } from "../tasks.ts";
+import { canonicalTaskSpec } from "./canonical-spec.ts";
 
 export interface NewTask {
   readonly service: Service;
@@ -75,7 +75,7 @@ function isSameWork({ spec }: Service, task: Task, node: Node | undefined): bool
   const has = task.spec ?? create(TaskSpecSchema);
   if (equals(TaskSpecSchema, desired, has)) return true;
   const mode = spec?.mode ?? { case: undefined };
-  const [a, b] = [taskWithDefaults(desired, mode), taskWithDefaults(has, mode)];
+  const [a, b] = [canonicalTaskSpec(desired, mode), canonicalTaskSpec(has, mode)];
   if (a.runtime.case === "container" && b.runtime.case === "container" && hasItsImage(task)) {
     a.runtime.value.pullOptions = b.runtime.value.pullOptions;
   }
@@ -131,13 +131,12 @@ function hasSameEndpoint(service: Service, task: Task): boolean {
   );
 }
 
-const portsOf = ({ ports }: Endpoint): number[] =>
-  ports.flatMap(({ protocol, targetPort, publishedPort, publishMode }) => [
-    protocol,
-    targetPort,
-    publishedPort,
-    publishMode,
-  ]);
+/** Sorted, because order means nothing, and a new Docker leader lists a service's ports in another. */
+const portsOf = ({ ports }: Pick<Endpoint, "ports">): string[] =>
+  ports.map((port) => `${port.protocol} ${port.targetPort} ${port.publishedPort} ${port.publishMode}`).sort();
+
+const isSameEndpointSpec = (a = noEndpoint, b = noEndpoint): boolean =>
+  a.mode === b.mode && sameList(portsOf(a), portsOf(b));
 
 /** Whether the task differs from its service's current spec. `node` is the task's node. */
 export function isDirty(service: Service, task: Task, node: Node | undefined): boolean {
@@ -145,10 +144,7 @@ export function isDirty(service: Service, task: Task, node: Node | undefined): b
   if (service.specVersion && task.specVersion && service.specVersion.index === task.specVersion.index) return false;
   if (!isKnownSameWork(service, task, node)) return true;
   if (!hasSameLabels(service, task)) return true;
-  return (
-    task.endpoint !== undefined &&
-    !equals(EndpointSpecSchema, service.spec?.endpoint ?? noEndpoint, task.endpoint.spec ?? noEndpoint)
-  );
+  return task.endpoint !== undefined && !isSameEndpointSpec(service.spec?.endpoint, task.endpoint.spec);
 }
 
 export const createdAt = (task: Task) => timestampMs(task.meta?.createdAt);
