@@ -6,10 +6,11 @@
  * daemon crash. A power failure loses the containers along with the unwritten data, and a task restored in an older
  * state only repeats idempotent steps.
  */
-import { mkdirSync, readdirSync, readFileSync } from "node:fs";
+import { existsSync, mkdirSync, readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { fromBinary, toBinary } from "@bufbuild/protobuf";
 import { type Task, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
+import { errnoOf } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import { removeTree } from "../../base/storage/remove-tree.ts";
 import { replaceFile, TEMPORARY_SUFFIX } from "../../base/storage/file.ts";
@@ -33,6 +34,18 @@ const ASSIGNED = ".task";
 const REMOVING = ".removing";
 /** Earlier versions named their temporary files with this suffix. */
 const LEGACY_TEMPORARY = ".new";
+
+/** For another process than the daemon, which may be removing tasks meanwhile. Changes nothing. */
+export function readAssignedTasks(dir: string): Task[] {
+  return (existsSync(dir) ? readdirSync(dir) : []).flatMap((name) => {
+    try {
+      return name.endsWith(ASSIGNED) ? fromBinary(TaskSchema, readFileSync(join(dir, name))) : [];
+    } catch (error) {
+      if (errnoOf(error) === "ENOENT") return [];
+      throw error;
+    }
+  });
+}
 
 /** Opens the task files in `dir`. Unreadable files are logged and left in place. */
 export function openTaskDb(dir: string, log: Logger): TaskDb {

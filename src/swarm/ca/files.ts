@@ -63,6 +63,9 @@ const lockedPattern = /-----BEGIN SKEIN LOCKED KEYS-----\n([\s\S]+?)\n-----END S
 const block = (label: string, bytes: Uint8Array) =>
   `-----BEGIN ${label}-----\n${Buffer.from(bytes).toString("base64")}\n-----END ${label}-----\n`;
 
+export const hasLockedKeys = (stateDir: string): boolean =>
+  lockedPattern.test(readFileIfAny(certificatePaths(stateDir).key) ?? "");
+
 function readKeys(stateDir: string, unlockKey = held.get(stateDir)): Keys | undefined {
   const text = readFileIfAny(certificatePaths(stateDir).key);
   const locked = text && lockedPattern.exec(text)?.[1];

@@ -23,7 +23,9 @@ export function checkNewCluster(spec: ClusterSpec): void {
   }
 }
 
-export function stateOfInit(request: InitRequest): StoredNode {
+export function stateOfInit(
+  request: Pick<InitRequest, "listenAddr" | "advertiseAddr" | "dataPathAddr" | "autoAddress">,
+): StoredNode {
   const listen = parseHostPort(request.listenAddr || ANY_HOST);
   const advertise = parseHostPort(request.advertiseAddr, listen.port);
   return {

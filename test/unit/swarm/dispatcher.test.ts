@@ -22,7 +22,7 @@ import { probeTcp } from "../../../src/base/net/tcp-probe.ts";
 import { firstKeys, rotateKeys, subsystems } from "../../../src/swarm/manager/keys/network-keys.ts";
 import { LogBroker } from "../../../src/swarm/manager/logs/log-broker.ts";
 import { ObjectStore } from "../../../src/swarm/store/store.ts";
-import { MemoryBackend } from "../../support/memory-backend.ts";
+import { MemoryBackend } from "../../../src/swarm/store/memory-backend.ts";
 import { VirtualClock } from "../../support/virtual-clock.ts";
 
 const openStore = () => ObjectStore.open(new MemoryBackend(), new VirtualClock(), nullLogger);

@@ -28,7 +28,7 @@ import { addressesFor, ExternalCas } from "../../../src/swarm/manager/ca/externa
 import { rootAfter } from "../../../src/swarm/manager/ca/desired-root-ca.ts";
 import { Signing } from "../../../src/swarm/manager/ca/signing.ts";
 import { ObjectStore } from "../../../src/swarm/store/store.ts";
-import { MemoryBackend } from "../../support/memory-backend.ts";
+import { MemoryBackend } from "../../../src/swarm/store/memory-backend.ts";
 import { VirtualClock } from "../../support/virtual-clock.ts";
 
 const CLUSTER = "cluster1";

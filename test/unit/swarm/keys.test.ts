@@ -6,7 +6,7 @@ import { ClusterSchema, NetworkSchema } from "#proto/docker/swarmkit/objects_pb.
 import { nullLogger } from "../../../src/base/log.ts";
 import { firstKeys, KeyManager, rotationsDue } from "../../../src/swarm/manager/keys/network-keys.ts";
 import { ObjectStore } from "../../../src/swarm/store/store.ts";
-import { MemoryBackend } from "../../support/memory-backend.ts";
+import { MemoryBackend } from "../../../src/swarm/store/memory-backend.ts";
 import { VirtualClock } from "../../support/virtual-clock.ts";
 
 const minute = 60_000;

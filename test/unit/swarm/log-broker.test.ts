@@ -6,7 +6,7 @@ import { LogSubscriptionOptionsSchema, PublishLogsMessageSchema } from "#proto/d
 import { nullLogger } from "../../../src/base/log.ts";
 import { LogBroker } from "../../../src/swarm/manager/logs/log-broker.ts";
 import { ObjectStore } from "../../../src/swarm/store/store.ts";
-import { MemoryBackend } from "../../support/memory-backend.ts";
+import { MemoryBackend } from "../../../src/swarm/store/memory-backend.ts";
 import { VirtualClock } from "../../support/virtual-clock.ts";
 
 /** A subscription to the logs of node n1, which is listening. */

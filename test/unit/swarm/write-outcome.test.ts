@@ -13,7 +13,7 @@ import { noLeader, noLeaderNow } from "../../../src/swarm/manager/leadership/err
 import { EtcdBackend } from "../../../src/swarm/store/etcd/backend.ts";
 import type { EtcdClient } from "../../../src/swarm/store/etcd/client.ts";
 import { ObjectStore } from "../../../src/swarm/store/store.ts";
-import { MemoryBackend } from "../../support/memory-backend.ts";
+import { MemoryBackend } from "../../../src/swarm/store/memory-backend.ts";
 import { VirtualClock } from "../../support/virtual-clock.ts";
 import { FakeEtcd } from "./support/fake-etcd.ts";
 

@@ -6,24 +6,24 @@ import type { ClusterSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import { type EncryptionKey, EncryptionKeySchema } from "#proto/docker/swarmkit/types_pb.js";
 import { KEY_BYTES } from "../../ca/encryption-at-rest.ts";
 
-const SUBSYSTEM = "manager";
+export const UNLOCK_SUBSYSTEM = "manager";
 
 /** The cluster's unlock keys under this spec: none, the existing key, or a new one. */
 export function unlockKeysFor(spec: ClusterSpec, present: readonly EncryptionKey[], rotate: boolean): EncryptionKey[] {
   if (!spec.encryptionConfig?.autoLockManagers) return [];
-  const own = present.filter(({ subsystem }) => subsystem === SUBSYSTEM);
+  const own = present.filter(({ subsystem }) => subsystem === UNLOCK_SUBSYSTEM);
   if (own.length > 0 && !rotate) return [...own];
-  return [create(EncryptionKeySchema, { subsystem: SUBSYSTEM, key: randomBytes(KEY_BYTES) })];
+  return [create(EncryptionKeySchema, { subsystem: UNLOCK_SUBSYSTEM, key: randomBytes(KEY_BYTES) })];
 }
 
 /** Whether `unlockKeysFor` would generate a new key. */
 export function generatesUnlockKey(spec: ClusterSpec, { unlockKeys }: Cluster, rotate: boolean): boolean {
   if (!spec.encryptionConfig?.autoLockManagers) return false;
-  return rotate || !unlockKeys.some(({ subsystem }) => subsystem === SUBSYSTEM);
+  return rotate || !unlockKeys.some(({ subsystem }) => subsystem === UNLOCK_SUBSYSTEM);
 }
 
 /** The key that locks this cluster's managers; undefined if autolock is off. */
 export function unlockKeyOf(cluster: Cluster | undefined): Uint8Array | undefined {
   if (!cluster?.spec?.encryptionConfig?.autoLockManagers) return undefined;
-  return cluster.unlockKeys.find(({ subsystem }) => subsystem === SUBSYSTEM)?.key;
+  return cluster.unlockKeys.find(({ subsystem }) => subsystem === UNLOCK_SUBSYSTEM)?.key;
 }

@@ -68,6 +68,14 @@ const Running = z.object({
 });
 type Running = z.infer<typeof Running>;
 
+const runningFile = (stateDir: string) => join(etcdDir(stateDir), "running.json");
+
+/** The etcd that serves this directory now, whichever process started it. */
+export function runningEtcd(stateDir: string): { record: Running; process: ProcessRef } | undefined {
+  const { data: record } = Running.safeParse(parseJson(readFileIfAny(runningFile(stateDir)) ?? ""));
+  return record && isAlive(processOf(record)) ? { record, process: processOf(record) } : undefined;
+}
+
 /**
  * A leader that sends nothing for one to two election timeouts is replaced. Raft messages pass through the event loops
  * of two managers (`tunnel.ts`), and a manager that stalls for less than the timeout remains the leader. A busy host
@@ -339,21 +347,18 @@ export class EtcdSupervisor {
   }
 
   get #stateFile(): string {
-    return join(this.#dir, "running.json");
+    return runningFile(this.#options.stateDir);
   }
 
   async #adopt(): Promise<boolean> {
-    const text = readFileIfAny(this.#stateFile);
-    if (text === undefined) return false;
-    const parsed = Running.safeParse(parseJson(text));
-    if (!parsed.success) return false;
-    const found = processOf(parsed.data);
-    if (!isAlive(found)) return false;
-    if (this.#options.forceNewCluster || parsed.data.peerPort === undefined) {
+    const running = runningEtcd(this.#options.stateDir);
+    if (!running) return false;
+    const found = running.process;
+    if (this.#options.forceNewCluster || running.record.peerPort === undefined) {
       await terminateThenKill(found, STOP_TIMEOUT_MS, this.#options.clock);
       return false;
     }
-    this.#running = parsed.data;
+    this.#running = running.record;
     this.#daemon.adopt(found);
     return true;
   }

@@ -29,7 +29,7 @@ export class TlsFiles {
   constructor(name: string, owner: string, root = memoryDir()) {
     this.#dir = join(root, name);
     this.#owner = owner;
-    sweep(root);
+    sweepTlsFiles(root);
   }
 
   get paths(): { readonly root: string; readonly cert: string; readonly key: string } {
@@ -51,7 +51,7 @@ export class TlsFiles {
 }
 
 /** Removes the files of managers that were killed and whose state directory is gone. */
-function sweep(root: string): void {
+export function sweepTlsFiles(root = memoryDir()): void {
   if (!existsSync(root)) return;
   for (const name of readdirSync(root)) {
     try {

@@ -23,7 +23,7 @@ import { Scheduler } from "../../../../src/swarm/manager/scheduler/scheduler.ts"
 import { isDesiredRunning, stateOf } from "../../../../src/swarm/manager/tasks.ts";
 import { ObjectStore } from "../../../../src/swarm/store/store.ts";
 import type { ControlApi } from "../../../../src/swarm/types.ts";
-import { MemoryBackend } from "../../../support/memory-backend.ts";
+import { MemoryBackend } from "../../../../src/swarm/store/memory-backend.ts";
 import { VirtualClock } from "../../../support/virtual-clock.ts";
 
 /** What a simulated host does with a task: the state it ends in after starting, or keeps running. */

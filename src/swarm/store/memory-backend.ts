@@ -1,7 +1,7 @@
-/** An in-memory replacement for etcd behind the swarm store. `delay` pauses each commit, so that concurrent ones are batched. */
-import type { CommitResult, Entry, OnEntries, StoreBackend } from "../../src/swarm/store/backend.ts";
-import { withVersion } from "../../src/swarm/store/objects.ts";
-import type { Write } from "../../src/swarm/store/transaction.ts";
+/** An in-memory replacement for etcd, for dry runs and tests. `delay` pauses each commit, so that concurrent ones are batched. */
+import type { CommitResult, Entry, OnEntries, StoreBackend } from "./backend.ts";
+import { withVersion } from "./objects.ts";
+import type { Write } from "./transaction.ts";
 
 export class MemoryBackend implements StoreBackend {
   #revision = 0n;

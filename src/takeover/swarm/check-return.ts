@@ -1,0 +1,67 @@
+/** The swarm's obstacles to returning this Skein node to Docker. */
+import { join } from "node:path";
+import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
+import { messageOf } from "../../base/errors.ts";
+import { readAssignedTasks } from "../../swarm/agent/task-db.ts";
+import { newTask } from "../../swarm/manager/orchestrator/task.ts";
+import { isDesiredRunning, isOver } from "../../swarm/manager/tasks.ts";
+import { runningEtcd } from "../../swarm/store/etcd/supervisor.ts";
+import type { Reader } from "../../swarm/store/memory.ts";
+import { taskName } from "./convert.ts";
+import { hasOtherManagers, readSkeinStore } from "./export.ts";
+import { confirm, refuse } from "./findings.ts";
+import { readSkeinNode, skeinMembership } from "./skein-node.ts";
+import { skeinOnlyInNetwork, skeinOnlyInTask } from "./skein-only.ts";
+import { expiredCertificate, swarmHealth } from "./swarm-health.ts";
+import type { Finding, ReturnCheckOptions } from "./types.ts";
+
+export async function checkReturn({ skeinDir, unlockKey }: ReturnCheckOptions, now = Date.now()): Promise<Finding[]> {
+  try {
+    if (!skeinMembership(skeinDir)) return [];
+    const node = readSkeinNode(skeinDir, unlockKey);
+    const { certPem, identity } = node.credentials;
+    const expired = expiredCertificate(certPem, now);
+    if (expired.length > 0) return expired;
+    if (!node.state.manager) return workerFindings(skeinDir);
+    if (hasOtherManagers(skeinDir) && !runningEtcd(skeinDir)) {
+      return [refuse("swarm", "it has other managers", "start skeind, then demote either this node or all the others")];
+    }
+    return returnFindings((await readSkeinStore(skeinDir, node, true)).objects, identity.cn);
+  } catch (error) {
+    const remedy = "for a locked swarm, give the key that `docker swarm unlock-key` shows; else see skeind's log";
+    return [refuse("swarm", messageOf(error), remedy)];
+  }
+}
+
+/** The scheduler keeps new tasks that need Skein off a Docker node, but those that are assigned to it would start again. */
+function workerFindings(skeinDir: string): Finding[] {
+  const remedy = "drain this node first, so that its tasks move to nodes that run Skein";
+  const tasks = readAssignedTasks(join(skeinDir, "worker")).filter((task) => isDesiredRunning(task) && !isOver(task));
+  const findings = tasks.flatMap((task) => [
+    ...(task.serviceId ? skeinOnlyInTask(task, remedy) : []),
+    ...task.networks.flatMap(({ network }) => (network ? skeinOnlyInNetwork(network, remedy) : [])),
+  ]);
+  return [...new Map(findings.map((finding) => [JSON.stringify(finding), finding])).values()];
+}
+
+/** The findings on a manager. */
+export function returnFindings(objects: Reader, ownId: string): Finding[] {
+  const members = objects.all("node").flatMap(({ id, managerStatus }) => (managerStatus ? id : []));
+  const [cluster] = objects.all("cluster");
+  const held = objects.all("task").filter((task) => task.desiredState === TaskState.READY && task.waitReason);
+  return [
+    ...swarmHealth(objects, ownId, members),
+    ...objects.all("network").flatMap((network) => skeinOnlyInNetwork(network)),
+    ...objects.all("service").flatMap((service) => {
+      const slot = { service, slot: 1n, nodeId: "", desiredState: TaskState.RUNNING };
+      return skeinOnlyInTask(newTask(slot, [], { cluster, wall: 0 }));
+    }),
+    ...held.map((task) =>
+      confirm(
+        `task ${taskName(task)}`,
+        `Docker would start it, although it is held back: ${task.waitReason}`,
+        "wait until it runs, or accept that",
+      ),
+    ),
+  ];
+}

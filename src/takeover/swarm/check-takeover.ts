@@ -1,0 +1,115 @@
+/** The swarm's obstacles to a takeover of this Docker node. */
+import { existsSync } from "node:fs";
+import { join } from "node:path";
+import { messageOf } from "../../base/errors.ts";
+import { unlockKeyOf } from "../../swarm/manager/keys/autolock.ts";
+import { encryptionOf } from "../../swarm/manager/overlay/encryption.ts";
+import { supportedVersionOf } from "../../swarm/store/etcd/version.ts";
+import { dockerMembership, isJoining } from "./docker/node-files.ts";
+import { WAL_DIR } from "./docker/raft-reader.ts";
+import { DamagedRaftLog } from "./docker/wal.ts";
+import { dryRun } from "./dry-run.ts";
+import { hostnameOf, nameIn, refuse, warn } from "./findings.ts";
+import { type DockerNode, readDockerNode } from "./import.ts";
+import { skeinMembership } from "./skein-node.ts";
+import { expiredCertificate, swarmHealth } from "./swarm-health.ts";
+import type { Finding, SwarmCheckOptions } from "./types.ts";
+import { unsupportedObjects } from "./unsupported.ts";
+
+const foreignNames: Readonly<Record<string, string>> = { volume: "cluster volume" };
+
+/** A running manager may replace a snapshot or a segment between two reads, so only a repeated failure counts. */
+function readTwice(options: SwarmCheckOptions): DockerNode {
+  try {
+    return readDockerNode(options);
+  } catch {
+    return readDockerNode(options);
+  }
+}
+
+export async function checkTakeover(options: SwarmCheckOptions, now = Date.now()): Promise<Finding[]> {
+  const { dockerDir, skeinDir } = options;
+  let node: DockerNode;
+  try {
+    const membership = dockerMembership(dockerDir);
+    if (!membership) return [];
+    const isPromoting = membership.role === "manager" && !existsSync(join(dockerDir, WAL_DIR));
+    if (isJoining(dockerDir) || membership.nodeId === "" || isPromoting) {
+      return [
+        refuse("this node", "it is joining the swarm or its managers", "wait until `docker info` shows it as active"),
+      ];
+    }
+    node = readTwice(options);
+  } catch (error) {
+    const remedy =
+      error instanceof DamagedRaftLog
+        ? "promote another node and take that one over instead, or restore Docker's swarm directory from a backup"
+        : "for a locked swarm, give the key that `docker swarm unlock-key` shows; else repair the file";
+    return [refuse("swarm", messageOf(error), remedy)];
+  }
+  const findings = expiredCertificate(node.credentials.certPem, now);
+  if (skeinMembership(skeinDir)) {
+    findings.push(
+      refuse("Skein", `it is already in a swarm (${skeinDir})`, "leave that swarm, or choose another data root"),
+    );
+  }
+  if (!node.state.manager && node.state.remotes.length === 0) {
+    findings.push(refuse("this node", "it knows no manager", "wait until it is connected to the swarm"));
+  }
+  return node.store ? [...findings, ...(await managerFindings(node, node.store, options, now))] : findings;
+}
+
+async function managerFindings(
+  { clusterId, nodeId, unlockKey }: DockerNode,
+  store: NonNullable<DockerNode["store"]>,
+  { whyNoEncryption }: SwarmCheckOptions,
+  now: number,
+): Promise<Finding[]> {
+  const { foreign, members, objects } = store;
+  const cluster = objects.get("cluster", clusterId);
+  const findings = swarmHealth(
+    objects,
+    nodeId,
+    members.map((member) => member.nodeId),
+  );
+  await supportedVersionOf("etcd").catch((error) =>
+    findings.push(refuse("etcd", messageOf(error), "install it; Skein's managers store the swarm in it")),
+  );
+  if (cluster?.fips)
+    findings.push(refuse("swarm", "it runs in FIPS mode, which Skein does not support", "keep it on Docker"));
+  if (Buffer.compare(unlockKeyOf(cluster) ?? Buffer.of(), unlockKey ?? Buffer.of()) !== 0) {
+    findings.push(
+      refuse(
+        "swarm",
+        "a change of its autolock setting or unlock key has not reached this manager's key file",
+        "wait a moment, and use the key that `docker swarm unlock-key` shows",
+      ),
+    );
+  }
+  for (const { id, kind } of foreign) {
+    findings.push(
+      refuse(`${foreignNames[kind] ?? kind} ${id}`, "Skein does not support this kind of object", "remove it"),
+    );
+  }
+  const encrypted = objects.all("network").filter(({ spec }) => encryptionOf(spec));
+  const why = encrypted.length > 0 ? await whyNoEncryption?.() : undefined;
+  for (const network of why ? encrypted : []) {
+    findings.push(
+      refuse(`network ${nameIn(network)}`, `it is encrypted, and ${why}`, "use a kernel with ESP and AES-GCM"),
+    );
+  }
+  for (const node of objects.all("node")) {
+    if (node.description?.platform?.os.toLowerCase() !== "windows") continue;
+    findings.push(warn(`node ${hostnameOf(node)}`, "it runs Windows", "leave it on Docker, as a worker"));
+  }
+  for (const { url } of cluster?.spec?.caConfig?.externalCas ?? []) {
+    findings.push(
+      warn(
+        `external CA ${url}`,
+        "Skein's managers will request node certificates from it",
+        "join a node afterwards to verify that",
+      ),
+    );
+  }
+  return [...findings, ...unsupportedObjects(objects, cluster), ...(await dryRun(store, clusterId, now))];
+}

@@ -1,0 +1,133 @@
+/** What must change in the swarm's objects when their managers change between Docker and Skein. Pure. */
+import { clone, create } from "@bufbuild/protobuf";
+import { DurationSchema } from "@bufbuild/protobuf/wkt";
+import type { Cluster, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
+import { NodeSpec_Membership, type ServiceSpec, ServiceSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
+import {
+  ManagerStatusSchema,
+  NodeStatus_State,
+  RaftMemberStatus_Reachability,
+  TaskState,
+  UpdateStatus_UpdateState,
+  type Version,
+} from "#proto/docker/swarmkit/types_pb.js";
+import { UNLOCK_SUBSYSTEM } from "../../swarm/manager/keys/autolock.ts";
+import { isDirty } from "../../swarm/manager/orchestrator/task.ts";
+import { isOver, stateOf } from "../../swarm/manager/tasks.ts";
+import { ObjectTables, type Reader } from "../../swarm/store/memory.ts";
+import { objectKinds, withVersion } from "../../swarm/store/objects.ts";
+import type { SwarmSummary } from "./types.ts";
+
+const DOCKER_UNLOCK_SUBSYSTEM = "swarm-manager";
+
+function copyOf(source: Reader): ObjectTables {
+  const copy = new ObjectTables();
+  for (const kind of objectKinds) for (const object of source.all(kind)) copy.put(kind, object);
+  return copy;
+}
+
+const withUnlockSubsystem = (cluster: Cluster, from: string, subsystem: string): Cluster => ({
+  ...cluster,
+  unlockKeys: cluster.unlockKeys.map((key) => (key.subsystem === from ? { ...key, subsystem } : key)),
+});
+
+export interface ImportedObjects {
+  readonly objects: Reader;
+  /** The store's revision must be above this before it is served, or an update could reuse an old task's spec version. */
+  readonly highestSpecVersion: bigint;
+}
+
+/** `self` is the node that becomes the only manager. */
+export function fromDocker(source: Reader, self: { nodeId: string; addr: string }): ImportedObjects {
+  const objects = copyOf(source);
+  for (const cluster of source.all("cluster")) {
+    objects.put("cluster", withUnlockSubsystem(cluster, DOCKER_UNLOCK_SUBSYSTEM, UNLOCK_SUBSYSTEM));
+  }
+  // Docker does not store the status, and nodes that are told of no manager forget the ones they know.
+  const { REACHABLE } = RaftMemberStatus_Reachability;
+  const status = create(ManagerStatusSchema, { raftId: 1n, addr: self.addr, leader: true, reachability: REACHABLE });
+  for (const node of source.all("node")) {
+    // Every `docker node update` resets the membership, which Docker ignores and Skein's orchestrator does not.
+    const spec = node.spec && { ...node.spec, membership: NodeSpec_Membership.ACCEPTED };
+    objects.put("node", { ...node, spec, managerStatus: node.id === self.nodeId ? status : undefined });
+  }
+  let highestSpecVersion = 0n;
+  for (const service of source.all("service")) {
+    const tasks = source.tasksOfService(service.id);
+    // Spec versions are Raft indexes, far above a new etcd's revisions. Only their order matters.
+    const used = [service.specVersion, service.previousSpecVersion, ...tasks.map((task) => task.specVersion)];
+    const sorted = [...new Set([0n, ...used.map((version) => version?.index ?? 0n)])].sort((a, b) => (a < b ? -1 : 1));
+    const ranks = new Map(sorted.map((index, rank) => [index, BigInt(rank)]));
+    const ranked = (version: Version | undefined) => version && { ...version, index: ranks.get(version.index) ?? 0n };
+    if (sorted.length - 1 > highestSpecVersion) highestSpecVersion = BigInt(sorted.length - 1);
+    const { specVersion, previousSpecVersion } = service;
+    objects.put("service", {
+      ...service,
+      specVersion: ranked(specVersion),
+      previousSpecVersion: ranked(previousSpecVersion),
+    });
+    for (const task of tasks) objects.put("task", { ...task, specVersion: ranked(task.specVersion) });
+  }
+  return { objects, highestSpecVersion };
+}
+
+/** `index` is the Raft index of the export, above every version in the store. */
+export function toDocker(source: Reader, index: bigint): Reader {
+  const objects = copyOf(source);
+  for (const cluster of source.all("cluster")) {
+    objects.put("cluster", withUnlockSubsystem(cluster, UNLOCK_SUBSYSTEM, DOCKER_UNLOCK_SUBSYSTEM));
+  }
+  for (const node of source.all("node")) objects.put("node", { ...node, managerStatus: undefined });
+  for (const service of source.all("service")) {
+    // Docker gives the next spec the service's version, which therefore must differ from every task's spec version.
+    const exported = withVersion({ ...service, spec: service.spec && asDockerStores(service.spec) }, index);
+    objects.put("service", exported);
+    for (const task of source.tasksOfService(service.id)) {
+      const isCurrent = task.desiredState <= TaskState.RUNNING && !isOver(task);
+      if (isCurrent && !isDirty(service, task, source.get("node", task.nodeId))) {
+        objects.put("task", withCurrentSpec(task, exported));
+      }
+    }
+  }
+  return objects;
+}
+
+/** Docker compares specs literally, and would replace tasks whose spec Skein found equivalent to the service's. */
+const withCurrentSpec = (task: Task, { spec, specVersion }: Service): Task => ({
+  ...task,
+  spec: spec?.task,
+  specVersion,
+  endpoint: task.endpoint && { ...task.endpoint, spec: spec?.endpoint },
+});
+
+/** Spells zero values as a recent Docker does, so that an unchanged `stack deploy` compares equal. Older ones drop these fields. */
+function asDockerStores(given: ServiceSpec): ServiceSpec {
+  const spec = clone(ServiceSpecSchema, given);
+  if (spec.task?.runtime.case !== "container") return spec;
+  const { healthcheck, mounts } = spec.task.runtime.value;
+  if (healthcheck) healthcheck.startInterval ??= create(DurationSchema);
+  for (const { tmpfsOptions } of mounts) if (tmpfsOptions) tmpfsOptions.options ||= "null";
+  return spec;
+}
+
+/** A task of a replicated or global service that runs and is meant to. */
+export const isServing = (task: Task): boolean =>
+  task.serviceId !== "" && task.desiredState === TaskState.RUNNING && stateOf(task) === TaskState.RUNNING;
+
+export const isUpdating = ({ updateStatus }: Service): boolean =>
+  updateStatus?.state === UpdateStatus_UpdateState.UPDATING ||
+  updateStatus?.state === UpdateStatus_UpdateState.ROLLBACK_STARTED;
+
+export const taskName = ({ nodeId, serviceAnnotations, slot }: Task): string =>
+  `${serviceAnnotations?.name}.${slot > 0n ? slot : nodeId}`;
+
+export function summarize(objects: Reader, ownId: string): SwarmSummary {
+  const ready = objects.all("node").filter(({ status }) => status?.state === NodeStatus_State.READY);
+  return {
+    readyNodes: ready.map(({ description, id }) => ({ id, hostname: description?.hostname ?? id })),
+    tasks: objects
+      .all("task")
+      .filter((task) => isServing(task) && task.nodeId !== ownId)
+      .map((task) => ({ id: task.id, name: taskName(task), nodeId: task.nodeId })),
+  };
+}

@@ -1,0 +1,30 @@
+/** Builders of findings. */
+import type { Network, Node, Service } from "#proto/docker/swarmkit/objects_pb.js";
+import { messageOf } from "../../base/errors.ts";
+import type { Finding } from "./types.ts";
+
+const finding =
+  (verdict: Finding["verdict"]) =>
+  (object: string, problem: string, remedy: string): Finding => ({ verdict, object, problem, remedy });
+
+export const refuse = finding("refuse");
+export const confirm = finding("confirm");
+export const warn = finding("warn");
+
+export const nameIn = ({
+  id,
+  spec,
+}: Pick<Service | Network, "id"> & { spec?: { annotations?: { name: string } | undefined } | undefined }): string =>
+  spec?.annotations?.name || id;
+
+export const hostnameOf = ({ description, id }: Node): string => description?.hostname || id;
+
+/** The message with which a validator of the daemon rejects something, if it does. */
+export function rejection(validate: () => unknown): string | undefined {
+  try {
+    validate();
+    return undefined;
+  } catch (error) {
+    return messageOf(error).replace(/^rpc error: code = \w+ desc = /, "");
+  }
+}

@@ -1,0 +1,94 @@
+/** Turns a Docker node's swarm directory into Skein's. */
+import { randomBytes } from "node:crypto";
+import { existsSync } from "node:fs";
+import { join } from "node:path";
+import { conflict, invalid } from "../../base/errors.ts";
+import { terminateThenKill } from "../../base/process/process-supervisor.ts";
+import { makeDirectory, syncDirectory } from "../../base/storage/file.ts";
+import { systemClock } from "../../base/time/clock.ts";
+import { identityOf, MANAGER_OU } from "../../swarm/ca/certificates.ts";
+import { KEY_BYTES, parseUnlockKey } from "../../swarm/ca/encryption-at-rest.ts";
+import { forgetUnlockKey, lockKeysWith, writeCredentials } from "../../swarm/ca/files.ts";
+import { unlockKeyOf } from "../../swarm/manager/keys/autolock.ts";
+import { clearState, type StoredNode, writeState } from "../../swarm/node/state-file.ts";
+import { etcdDir, runningEtcd } from "../../swarm/store/etcd/supervisor.ts";
+import { sweepTlsFiles } from "../../swarm/store/etcd/tls-files.ts";
+import { fromDocker, type ImportedObjects, summarize } from "./convert.ts";
+import {
+  type DockerCredentials,
+  dockerMembership,
+  readDockerAddresses,
+  readDockerCredentials,
+} from "./docker/node-files.ts";
+import { type RaftState, readRaftState } from "./docker/raft-reader.ts";
+import { noSummary, skeinMembership } from "./skein-node.ts";
+import { checkSameObjects, fillStore, loadObjects, withStore } from "./skein-store.ts";
+import type { SwarmLocation, SwarmSummary } from "./types.ts";
+
+const STOP_TIMEOUT_MS = 5_000;
+
+export interface DockerNode {
+  readonly nodeId: string;
+  readonly clusterId: string;
+  readonly credentials: DockerCredentials;
+  /** Set if Docker's key file is locked. */
+  readonly unlockKey: Uint8Array | undefined;
+  readonly state: StoredNode;
+  /** Undefined on a worker. */
+  readonly store: (ImportedObjects & Omit<RaftState, "objects">) | undefined;
+}
+
+/** Reads and converts everything in memory. */
+export function readDockerNode({ dockerDir, nodeAddr, unlockKey: given }: SwarmLocation): DockerNode {
+  const unlockKey = given && dockerMembership(dockerDir)?.locked ? parseUnlockKey(given) : undefined;
+  const credentials = readDockerCredentials(dockerDir, unlockKey);
+  const { cn: nodeId, o: clusterId, ou } = identityOf(credentials.certPem);
+  const state = readDockerAddresses(dockerDir, nodeAddr, ou === MANAGER_OU);
+  const raft = state.manager ? readRaftState(dockerDir, credentials.dataKeys) : undefined;
+  if (raft && !(raft.objects.get("cluster", clusterId) && raft.objects.get("node", nodeId))) {
+    throw invalid(`the Raft log in ${dockerDir} does not hold swarm ${clusterId} with node ${nodeId}`);
+  }
+  const store = raft && { ...raft, ...fromDocker(raft.objects, { nodeId, addr: state.advertiseAddr }) };
+  return { nodeId, clusterId, credentials, unlockKey, state, store };
+}
+
+export async function importSwarm(location: SwarmLocation): Promise<SwarmSummary> {
+  const { skeinDir } = location;
+  const { clusterId, credentials, nodeId, state, store, unlockKey } = readDockerNode(location);
+  // A manager may have been promoted since the check.
+  if (store?.members.some((member) => member.nodeId !== nodeId)) throw conflict("the swarm has other Docker managers");
+  const summary = store ? summarize(store.objects, nodeId) : noSummary;
+  const existing = skeinMembership(skeinDir);
+  if (existing?.nodeId === nodeId) return summary;
+  if (existing) throw conflict(`${skeinDir} belongs to another swarm node`);
+
+  await discardImport(skeinDir);
+  makeDirectory(skeinDir, 0o700);
+  const own = { ...credentials, dataKeys: store ? [{ generation: 0, key: randomBytes(KEY_BYTES) }] : [] };
+  try {
+    // There is no key file yet, so this only makes its first version a locked one.
+    if (store) lockKeysWith(skeinDir, unlockKey ?? unlockKeyOf(store.objects.get("cluster", clusterId)));
+    writeCredentials(skeinDir, own);
+  } finally {
+    forgetUnlockKey(skeinDir);
+  }
+  if (store) {
+    const identity = identityOf(own.certPem);
+    await withStore({ stateDir: skeinDir, credentials: { ...own, identity }, share: false }, async (backend) => {
+      await fillStore(backend, store);
+      checkSameObjects(store.objects, (await loadObjects(backend)).objects);
+    });
+  }
+  // Last, because the daemon ignores everything else without it. Nodes would remove the tasks that a partial store lacks.
+  writeState(skeinDir, state);
+  syncDirectory(join(skeinDir, ".."));
+  return summary;
+}
+
+export async function discardImport(skeinDir: string): Promise<void> {
+  const orphan = runningEtcd(skeinDir);
+  if (orphan) await terminateThenKill(orphan.process, STOP_TIMEOUT_MS, systemClock);
+  const hadEtcd = existsSync(etcdDir(skeinDir));
+  clearState(skeinDir);
+  if (hadEtcd) sweepTlsFiles();
+}

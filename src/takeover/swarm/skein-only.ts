@@ -1,0 +1,60 @@
+/** Finds what only Skein has: Docker would accept these objects, and run them wrongly or unprotected. Pure. */
+import type { Network, Task } from "#proto/docker/swarmkit/objects_pb.js";
+import { requiredFeatures } from "../../swarm/features.ts";
+import { dualStack } from "../../swarm/manager/allocator/ipv6.ts";
+import { encryptionOf } from "../../swarm/manager/overlay/encryption.ts";
+import { nameIn, refuse, warn } from "./findings.ts";
+import type { Finding } from "./types.ts";
+
+/** Without these a service runs as it would have on Docker. Any other label of Skein's is refused, including future ones. */
+const harmlessLabel = /^skein\.(drain|mesh|failover|balance|after|flows|placement\.rebalance)(\.|$)/;
+
+const consequences: readonly (readonly [RegExp, string])[] = [
+  [/^skein\.publish\./, "would publish its ports on every address, without these options"],
+  [/^skein\.policy\./, "would allow all traffic"],
+  [/^skein\.(devices|privileged)/, "would start its tasks without that access"],
+  [/^skein\.placement\.stay$/, "would move its tasks away from their volumes"],
+];
+
+function labelFindings(object: string, labels: Record<string, string>, remedy: (label: string) => string): Finding[] {
+  const own = Object.keys(labels).filter((label) => label.startsWith("skein."));
+  return own.sort().map((label) => {
+    if (harmlessLabel.test(label)) return warn(object, `Docker ignores its label ${label}`, "none is needed");
+    const consequence = consequences.find(([pattern]) => pattern.test(label))?.[1] ?? "would run it differently";
+    return refuse(object, `Docker ignores its label ${label}, and ${consequence}`, remedy(label));
+  });
+}
+
+/** `remedy` replaces the advice to change the service. */
+export function skeinOnlyInTask(task: Task, remedy?: string): Finding[] {
+  const { labels = {}, name } = task.serviceAnnotations ?? {};
+  const object = `service ${name}`;
+  const findings = labelFindings(
+    object,
+    labels,
+    (label) => remedy ?? `run \`docker service update --label-rm ${label} ${name}\``,
+  );
+  if (findings.some(({ verdict }) => verdict === "refuse")) return findings;
+  for (const { feature } of requiredFeatures(task)) {
+    findings.push(
+      refuse(
+        object,
+        `it needs the feature "${feature}", which Docker lacks`,
+        remedy ?? "update the service to do without it",
+      ),
+    );
+  }
+  return findings;
+}
+
+export function skeinOnlyInNetwork(
+  network: Network,
+  remedy = "move its services to a network without it, and remove it",
+): Finding[] {
+  const object = `network ${nameIn(network)}`;
+  const findings = labelFindings(object, network.spec?.annotations?.labels ?? {}, () => remedy);
+  if (encryptionOf(network.spec) === "wireguard")
+    findings.push(refuse(object, "Docker cannot encrypt it with WireGuard", remedy));
+  if (dualStack(network)) findings.push(refuse(object, "Docker's managers do not allocate its IPv6 addresses", remedy));
+  return findings;
+}

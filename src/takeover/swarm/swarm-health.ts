@@ -1,0 +1,100 @@
+/** What stands against a change of the manager's engine, or follows from it, in either direction. Pure. */
+import type { Node, Service } from "#proto/docker/swarmkit/objects_pb.js";
+import {
+  IssuanceStatus_State,
+  NodeRole,
+  NodeStatus_State,
+  RestartPolicy_RestartCondition,
+} from "#proto/docker/swarmkit/types_pb.js";
+import { validityOf } from "../../swarm/ca/certificates.ts";
+import { constraintsOf, meets } from "../../swarm/manager/scheduler/constraints.ts";
+import type { Reader } from "../../swarm/store/memory.ts";
+import { isServing, isUpdating, taskName } from "./convert.ts";
+import { hostnameOf, nameIn, refuse, warn } from "./findings.ts";
+import type { Finding } from "./types.ts";
+
+export function expiredCertificate(certPem: string, now: number): Finding[] {
+  const { notAfter } = validityOf(certPem);
+  if (notAfter > now) return [];
+  const problem = `its certificate expired on ${new Date(notAfter).toISOString()}`;
+  return [refuse("this node", problem, "correct the clock, or leave the swarm and join it again")];
+}
+
+function nodeFindings(node: Node, isOtherManager: boolean): Finding[] {
+  const [object, name] = [`node ${hostnameOf(node)}`, hostnameOf(node)];
+  if (isOtherManager) {
+    const remedy =
+      node.spec?.desiredRole === NodeRole.MANAGER
+        ? `a manager changes its engine only as the last one: run \`docker node demote ${name}\`, or demote this node and convert it as a worker`
+        : "wait until its demotion has finished";
+    return [refuse(object, "it is a manager too", remedy)];
+  }
+  if (node.certificate?.status?.state === IssuanceStatus_State.PENDING && node.certificate.certificate.length === 0) {
+    return [
+      refuse(object, "it is joining the swarm", `wait until it has joined, or run \`docker node rm ${node.id}\``),
+    ];
+  }
+  if (node.status?.state === NodeStatus_State.READY) return [];
+  return [
+    warn(
+      object,
+      "it is not connected",
+      "it finds the swarm again only if it knows this manager's address; start it first",
+    ),
+  ];
+}
+
+function serviceFindings(service: Service, objects: Reader, ownId: string, others: ReadonlySet<string>): Finding[] {
+  const object = `service ${nameIn(service)}`;
+  if (isUpdating(service)) return [refuse(object, "an update is in progress", "wait until it has completed or paused")];
+  const findings: Finding[] = [];
+  const running = objects.tasksOfService(service.id).filter(isServing);
+  const own = running.filter(({ nodeId }) => nodeId === ownId);
+  if (own.length > 0 && service.spec?.task?.restart?.condition === RestartPolicy_RestartCondition.NONE) {
+    const problem = `its restart condition is none, so ${own.map(taskName).join(", ")} on this node will not start again`;
+    findings.push(warn(object, problem, `run \`docker service update --force ${nameIn(service)}\` afterwards`));
+  } else if (own.length > 0 && own.length === running.length) {
+    const problem = "all of its tasks run on this node, so it is unavailable until they have restarted";
+    findings.push(warn(object, problem, "drain this node first if the service can run elsewhere"));
+  }
+  const constraints = constraintsOf(service.spec?.task) ?? [];
+  const displaced = running.filter(({ nodeId }) => {
+    const node = others.has(nodeId) ? objects.get("node", nodeId) : undefined;
+    return node && meets(node, constraints) && !meets({ ...node, role: NodeRole.WORKER }, constraints);
+  });
+  if (displaced.length > 0) {
+    const problem = `it must run on managers, so demoting the others stops ${displaced.map(taskName).join(", ")}`;
+    findings.push(warn(object, problem, "constrain it by a node label instead, if it does not need a manager's API"));
+  }
+  return findings;
+}
+
+/** `members` are the node ids in the Raft group. */
+export function swarmHealth(objects: Reader, ownId: string, members: readonly string[]): Finding[] {
+  const nodes = objects.all("node").filter(({ id }) => id !== ownId);
+  const others = new Set(members.filter((id) => id !== ownId));
+  for (const { id, spec } of nodes) if (spec?.desiredRole === NodeRole.MANAGER) others.add(id);
+  const rotating = objects.all("cluster").some(({ rootCa }) => rootCa?.rootRotation);
+  return [
+    ...(rotating
+      ? [
+          refuse(
+            "swarm",
+            "its root CA is being rotated",
+            "wait until `docker info` shows no rotation; remove nodes that are down",
+          ),
+        ]
+      : []),
+    ...[...others]
+      .filter((id) => !objects.get("node", id))
+      .map((id) =>
+        refuse(
+          `node ${id}`,
+          "it was removed but is still a Raft member",
+          "run `docker swarm init --force-new-cluster` on this manager",
+        ),
+      ),
+    ...nodes.flatMap((node) => nodeFindings(node, others.has(node.id))),
+    ...objects.all("service").flatMap((service) => serviceFindings(service, objects, ownId, others)),
+  ];
+}
