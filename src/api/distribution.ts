@@ -4,15 +4,20 @@ import { json } from "./http/reply.ts";
 import { type ApiRoute, route } from "./http/router.ts";
 import { registryAuth } from "./images.ts";
 
-export function distributionRoutes(engine: Engine): ApiRoute[] {
+export function distributionRoutes(engine: Engine, onFailure: (image: string) => void): ApiRoute[] {
   return [
     route("GET", "/distribution/:name*/json", async (request) => {
       const auth = registryAuth(request.headers["x-registry-auth"]);
-      const { descriptor, platforms } = await engine.runtime.images.distribution(request.params.name, {
-        ...(auth && { auth }),
-        signal: request.signal,
-      });
-      return json({ Descriptor: descriptor, Platforms: platforms });
+      try {
+        const { descriptor, platforms } = await engine.runtime.images.distribution(request.params.name, {
+          ...(auth && { auth }),
+          signal: request.signal,
+        });
+        return json({ Descriptor: descriptor, Platforms: platforms });
+      } catch (error) {
+        onFailure(request.params.name);
+        throw error;
+      }
     }),
   ];
 }

@@ -2,9 +2,11 @@
 import type { Server } from "node:http";
 import { forbidden } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
+import { systemClock } from "../base/time/clock.ts";
 import type { Buildkit } from "../build/buildkit/buildkit.ts";
 import type { Builder } from "../build/types.ts";
 import type { HostInterface } from "../engine/swarm/address.ts";
+import { imageHostOf } from "../engine/swarm/images/swarm-images.ts";
 import type { Engine } from "../engine/types.ts";
 import { VERSION } from "../engine/version.ts";
 import { archiveRoutes } from "./archive.ts";
@@ -22,6 +24,7 @@ import { imageRoutes } from "./images.ts";
 import { networkRoutes } from "./networks.ts";
 import { showRoutes } from "./show.ts";
 import { streamRoutes } from "./streams.ts";
+import { ImagePins, imageTransferRoutes } from "./swarm/image-transfer.ts";
 import { allSwarmRoutes, currentIfPossible, swarmHeader } from "./swarm/index.ts";
 import { systemRoutes } from "./system.ts";
 import { unsupportedRoutes } from "./unsupported.ts";
@@ -46,7 +49,10 @@ export function apiRoutes({
   buildkit,
   interfaces,
   advertise,
-}: Pick<ApiOptions, "engine" | "builder" | "buildkit" | "interfaces" | "advertise">): ApiRoute[] {
+  log,
+}: Omit<ApiOptions, "tls">): ApiRoute[] {
+  const imageHost = imageHostOf(engine, systemClock, log);
+  const imagePins = new ImagePins(imageHost);
   return [
     ...unsupportedRoutes,
     ...systemRoutes(engine, builder),
@@ -58,13 +64,15 @@ export function apiRoutes({
     ...imageRoutes(engine),
     ...buildRoutes(builder, buildkit),
     ...buildkitRoutes(buildkit),
-    ...distributionRoutes(engine),
+    ...distributionRoutes(engine, (image) => imagePins.lookupFailed(image)),
+    ...imageTransferRoutes(imageHost),
     ...currentIfPossible(() => engine.swarm, networkRoutes(engine)),
     ...volumeRoutes(engine),
     ...allSwarmRoutes({
       node: () => engine.swarm,
       interfaces,
       advertise,
+      pinImage: (deployment) => imagePins.pin(deployment),
       localNetwork: (ref) => engine.networks.find(ref),
     }),
     ...showRoutes(engine),
@@ -78,6 +86,7 @@ const remote = [
   /^GET \/skein\/v1\/policy\/check$/,
   /^GET \/skein\/v1\/usage$/,
   /^GET \/containers\/(?:json|[^/]+\/(?:json|logs|stats|top))$/,
+  /^(?:GET \/skein\/v1\/images\/(?:tag|holds)|POST \/skein\/v1\/images\/send)$/,
   /^POST \/containers\/[^/]+\/exec$/,
   /^POST \/exec\/[^/]+\/(?:start|resize)$/,
   /^GET \/(?:exec\/[^/]+\/json|images\/json|volumes|system\/df|info|version)$/,
@@ -98,7 +107,7 @@ export function createApi(
   { engine, builder, buildkit, log, interfaces, tls }: ApiOptions,
   { isRemote = false, exec = true } = {},
 ): Server {
-  const router = new Router().add(apiRoutes({ engine, builder, buildkit, interfaces }));
+  const router = new Router().add(apiRoutes({ engine, builder, buildkit, interfaces, log }));
   return createHttpServer({
     router,
     log,

@@ -8,7 +8,7 @@ import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import type { Emitter } from "../base/async.ts";
 import type { Platform } from "../base/platform.ts";
 import type { EndpointRequest, NetworkController, NetworkSpec } from "../network/types.ts";
-import type { ImageConfig, OutputChunk, Progress, RegistryAuth, Runtime } from "../runtime/types.ts";
+import type { Image, ImageConfig, OutputChunk, Progress, RegistryAuth, Runtime } from "../runtime/types.ts";
 import type { SwarmNode } from "../swarm/types.ts";
 import type { ContainerDefaults } from "./defaults.ts";
 import type { DiskPressure } from "./disk-pressure.ts";
@@ -137,6 +137,8 @@ export interface ContainerCreate {
   /** "" chooses a random name. */
   readonly name: string;
   readonly platform?: string;
+  /** The image to use, whatever `config.Image` names on this host. */
+  readonly imageId?: string;
   readonly config: ContainerConfig;
   readonly hostConfig: HostConfig;
   readonly networking: NetworkingConfig;
@@ -304,7 +306,7 @@ export interface Images {
    */
   pull(
     reference: string,
-    options: { auth?: RegistryAuth; platform?: string; patient?: boolean; signal?: AbortSignal },
+    options: { auth?: RegistryAuth; platform?: string; patient?: boolean; forTask?: boolean; signal?: AbortSignal },
   ): AsyncIterable<Progress>;
   /** Like `pull`, for every tag of a repository. */
   pullAll(
@@ -325,6 +327,8 @@ export interface Images {
   tag(ref: string, repo: string, tag: string): Promise<void>;
   remove(ref: string, options: { force: boolean; platforms?: Platform[] }): Promise<Json[]>;
   prune(filters: Filters): Promise<Json>;
+  /** Removes the matching images that no container uses. */
+  removeUnused(isUnwanted: (image: Image) => boolean): Promise<{ count: number; bytes: number }>;
   /** Whether the image is present locally. */
   has(ref: string): Promise<boolean>;
 }

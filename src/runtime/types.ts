@@ -40,6 +40,27 @@ export interface Image {
   readonly indexes?: Readonly<Record<string, string>>;
   /** The image is a variant of a local multi-platform image, and is not listed separately. */
   readonly hidden?: boolean;
+  /** Those of its id and names that only swarm tasks brought here, and no user's build, load, pull or tag. */
+  readonly fetched?: readonly string[];
+}
+
+/** What a tag names on this host. */
+export interface TaggedImage {
+  /** The image for each platform; this host's default comes first. `platform` has the form "linux/amd64". */
+  readonly variants: readonly { readonly id: string; readonly platform: string }[];
+  /** When the tag was set, in milliseconds since the epoch. */
+  readonly taggedMs: number;
+  /** The image was pulled from or pushed to the tag's repository. */
+  readonly fromRegistry: boolean;
+}
+
+/** One image's blobs, for another node. They are protected from removal until the offer is disposed. */
+export interface ImageOffer extends AsyncDisposable {
+  /** The digest of its manifest, or of an index that lists it. */
+  readonly top: string;
+  /** The size of each blob, by digest. */
+  readonly sizes: ReadonlyMap<string, number>;
+  read(digest: string, offset: number): AsyncIterable<Uint8Array>;
 }
 
 /** A manifest in a multi-platform image's index, other than the default one on this host. */
@@ -224,11 +245,24 @@ export interface ImageStore {
       patient?: boolean;
       /** Do not move the name to the pulled image. */
       unnamed?: boolean;
+      /** See `Image.fetched`. */
+      forTask?: boolean;
       signal?: AbortSignal;
     },
   ): Promise<string>;
-  /** Stores an image from `source` without a name, and returns its id. */
-  take(source: BlobSource, digest: string, options: { platform?: string; signal?: AbortSignal }): Promise<string>;
+  /** Stores an image from `source`, under full `names` if any, and returns its id. */
+  take(
+    source: BlobSource,
+    digest: string,
+    options: { platform?: string; signal?: AbortSignal; names?: readonly string[]; forTask?: boolean },
+  ): Promise<string>;
+  /** `name` is a full name with a tag. */
+  tagged(name: string): Promise<TaggedImage | undefined>;
+  /**
+   * `reference` is an image id or a full name. A name is offered only with the document that its repo digest names, and
+   * only if its image runs on `platform`.
+   */
+  offer(reference: string, platform: Platform): Promise<ImageOffer | undefined>;
   /** Opens a reference in a registry for reading. `top` is the digest that it resolves to. */
   source(
     reference: string,

@@ -3,6 +3,7 @@
  * and older versions of Skein, which would run such a task wrongly, never get it. Pure.
  */
 import type { Node, Task } from "#proto/docker/swarmkit/objects_pb.js";
+import { imageTransferRequirement } from "./image-pin.ts";
 import { BALANCE_LABEL, serviceOptions } from "./labels.ts";
 
 export const FEATURE_PLUGIN_TYPE = "Feature";
@@ -15,6 +16,7 @@ export interface FeatureRequirement {
 
 /** Each returns what a task needs for one feature, if it uses that feature. */
 const requirements: readonly ((task: Task) => FeatureRequirement | undefined)[] = [
+  imageTransferRequirement,
   ({ serviceAnnotations }) =>
     serviceOptions(serviceAnnotations?.labels).balance && {
       feature: "balance",

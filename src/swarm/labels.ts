@@ -3,6 +3,7 @@
  * Skein's managers refuse an invalid value; a node that gets one from a Docker manager uses the default.
  */
 import { parseDuration } from "../base/time/duration.ts";
+import { IMAGE_SOURCE_LABEL, imageSources } from "./image-pin.ts";
 
 type Labels = Readonly<Record<string, string>>;
 
@@ -58,6 +59,7 @@ const durationRule: Rule = {
 const rules = new Map<string, Rule>([
   [STAY_LABEL, oneOf("true", "false")],
   [FAILOVER_DELAY_LABEL, durationRule],
+  [IMAGE_SOURCE_LABEL, oneOf(...imageSources)],
   [DRAIN_TIMEOUT_LABEL, durationRule],
   [BALANCE_LABEL, oneOf("random", "local", "client")],
   [MESH_LABEL, oneOf("direct", "masquerade")],

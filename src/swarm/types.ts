@@ -2,6 +2,7 @@
  * The public interface of the swarm module. Objects are SwarmKit's messages (`#proto/docker/swarmkit/*`). `Executor` is
  * what the agent needs from its host; `SwarmNode` is what the engine and the API use.
  */
+import type { Socket } from "node:net";
 import type { Duplex } from "node:stream";
 import type { WireguardHosts } from "#proto/docker/swarmkit/dispatcher_pb.js";
 import type { LogMessage, LogSubscriptionOptions } from "#proto/docker/swarmkit/logbroker_pb.js";
@@ -51,6 +52,8 @@ export interface Executor {
   left?(): Promise<void>;
   /** Serves a manager's reverse tunnel with the part of the Engine API that managers may use. */
   answer?(connection: Duplex): void;
+  /** On a manager: serves a connection that a member of the swarm opened with `dialImages`. */
+  acceptImages?(socket: Socket, nodeId: string): void;
 }
 
 /** Controls one task on this host. The agent serializes the calls, and each one honours its signal. */
@@ -183,6 +186,8 @@ export interface SwarmNode extends AsyncDisposable {
     signal?: AbortSignal;
   }): Promise<{ attachmentId: string; task: Task }>;
   detachNetwork(attachmentId: string): Promise<void>;
+  /** Opens a connection for image transfers to a manager's port. Throws `notImplemented` if that manager has none. */
+  dialImages(managerId: string): Promise<Socket>;
 }
 
 export type RemoveResult = Promise<void>;

@@ -3,6 +3,7 @@ import { sleepWhile, systemClock } from "../../base/time/clock.ts";
 import type { SwarmNode } from "../../swarm/types.ts";
 import type { ApiRoute } from "../http/router.ts";
 import { planRoutes } from "./dry-run.ts";
+import { serviceImageRoutes } from "./image-transfer.ts";
 import { searchRoutes } from "./log-search.ts";
 import type { SwarmApi } from "./lookup.ts";
 import { nodeRoutes } from "./nodes.ts";
@@ -34,6 +35,7 @@ export function allSwarmRoutes(api: SwarmApi): ApiRoute[] {
     ...taskRoutes(api),
     ...planRoutes(api),
     ...releaseRoutes(api),
+    ...serviceImageRoutes(api),
     ...policyRoutes(api),
     ...searchRoutes(api),
     ...secretRoutes(api),

@@ -2,6 +2,7 @@
 import type { Config, Network, Node, Secret, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { type ErrorCode, invalid, notFound, SkeinError, unavailable } from "../../base/errors.ts";
 import { grpcCodeOf, grpcMessageOf, status } from "../../base/grpc/grpc.ts";
+import type { Deployment } from "../../engine/swarm/images/deploy.ts";
 import type { ControlApi, SwarmNode } from "../../swarm/types.ts";
 import type { Reply } from "../http/reply.ts";
 import type { ApiRequest } from "../http/request.ts";
@@ -15,6 +16,8 @@ export interface SwarmApi {
   readonly interfaces: () => import("../../engine/swarm/address.ts").HostInterface[];
   /** The address or interface that `swarm init` advertises if the request names none. */
   readonly advertise?: string | undefined;
+  /** Pins a tag that no registry has in the spec, and returns warnings. */
+  readonly pinImage: (deployment: Omit<Deployment, "wasLookedUp">) => Promise<string[]>;
   /** Finds a local network by name or ID, to explain why a service cannot use it. */
   readonly localNetwork: (ref: string) => { name: string; driver: string; scope: string } | undefined;
 }

@@ -96,7 +96,14 @@ export async function readSpec(api: SwarmApi, control: ControlApi, request: ApiR
   const spec = serviceSpecToProto(body);
   const runtime = spec.task?.runtime;
   if (runtime?.case !== "container") throw invalid("service does not use container tasks");
-  return { spec, container: runtime.value };
+  const service = updated === undefined ? undefined : findService(control, updated);
+  const container = runtime.value;
+  setAuth(container, auth(request) || (service ? storedAuth(service, request.query.string("registryAuthFrom")) : ""));
+  // An inspected spec states its runtime, so a spec without one was not made by editing it.
+  const isWhole = body.TaskTemplate.Runtime === "";
+  const isRollback = request.query.string("rollback") === "previous";
+  const imageWarnings = isRollback ? [] : await api.pinImage({ control, spec, service, isWhole });
+  return { spec, container, imageWarnings };
 }
 
 function setAuth(container: ContainerSpec, registryAuth: string): void {
@@ -118,9 +125,12 @@ export function serviceRoutes(api: SwarmApi): ApiRoute[] {
 
     swarmRoute("POST", "/services/create", async (request) => {
       const control = controlOf(api);
-      const { spec, container } = await readSpec(api, control, request);
-      setAuth(container, auth(request));
-      const warnings = [...pinWarnings(request, container.image), ...missingCallers({ spec }, control)];
+      const { spec, container, imageWarnings } = await readSpec(api, control, request);
+      const warnings = [
+        ...imageWarnings,
+        ...pinWarnings(request, container.image),
+        ...missingCallers({ spec }, control),
+      ];
       const service = await control.createService(spec);
       return json({ ID: service.id, ...(warnings.length && { Warnings: warnings }) }, 201);
     }),
@@ -133,12 +143,15 @@ export function serviceRoutes(api: SwarmApi): ApiRoute[] {
     swarmRoute("POST", "/services/:id/update", async (request) => {
       const control = controlOf(api);
       const version = versionOf(request, "service");
-      const { spec, container } = await readSpec(api, control, request, request.params.id);
+      const { spec, container, imageWarnings } = await readSpec(api, control, request, request.params.id);
       const service = findService(control, request.params.id);
-      setAuth(container, auth(request) || storedAuth(service, request.query.string("registryAuthFrom")));
       const rollback = request.query.string("rollback");
       if (!["", "none", "previous"].includes(rollback)) throw invalid(`unrecognized rollback option ${rollback}`);
-      const warnings = [...pinWarnings(request, container.image), ...missingCallers({ spec }, control)];
+      const warnings = [
+        ...imageWarnings,
+        ...pinWarnings(request, container.image),
+        ...missingCallers({ spec }, control),
+      ];
       await control.updateService(service.id, version, spec, rollback === "previous");
       return json({ Warnings: warnings.length ? warnings : null });
     }),

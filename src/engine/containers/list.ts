@@ -271,9 +271,11 @@ function summary(ctx: EngineContext, container: Container, lookups: Lookups, siz
 /**
  * The image name that the container was created from, or the id if that name now means another image or is ambiguous.
  */
-function imageName({ images }: Lookups, { config, imageId }: ContainerRecord): string {
+function imageName({ images }: Lookups, { config, imageId, task }: ContainerRecord): string {
   try {
-    return images(config.Image)?.id === imageId ? config.Image : imageId;
+    const named = images(config.Image);
+    // An image that a task fetched from another node has no tag here.
+    return (named ? named.id === imageId : task && images(imageId)?.fetched) ? config.Image : imageId;
   } catch {
     return imageId;
   }

@@ -32,6 +32,18 @@ async function usersOf(ctx: EngineContext): Promise<(imageId: string) => string 
     others.find((other) => other.imageId === imageId)?.id;
 }
 
+async function pinnedByServices({ clock, network, runtime, swarm }: EngineContext): Promise<ReadonlySet<string>> {
+  const node = swarm()?.node;
+  if (node?.local().state !== "active") return new Set();
+  const { pinnedImages } = await import("../swarm/images/collect.ts");
+  return await pinnedImages({
+    store: runtime.images,
+    node: () => node,
+    isSilent: (host) => network.isSilent(host),
+    clock,
+  });
+}
+
 const missing = (ref: string): Error =>
   notFound(`No such image: ${/^sha256:|^[0-9a-f]{12,64}$/.test(ref) ? ref : withDefaultTagIfAny(ref)}`);
 
@@ -196,8 +208,10 @@ export function createImages(ctx: EngineContext): Images {
       const danglingOnly = flag(filters, "dangling") ?? true;
       const [until] = filters.get("until") ?? [];
       const before = until === undefined ? Number.POSITIVE_INFINITY : parseTimestamp(until, ctx.clock.now());
+      const pinned = await pinnedByServices(ctx);
       const inUse = await usersOf(ctx);
       const pruned = await store.prune((image) => {
+        if (pinned.has(image.id)) return false;
         const tagged = image.references.some((name) => !name.includes("@"));
         if (image.hidden || (danglingOnly && tagged) || created(image) > before) return false;
         const have = image.config.Labels ?? {};
@@ -207,6 +221,13 @@ export function createImages(ctx: EngineContext): Images {
       const freed = pruned.reduce((sum, { bytes }) => sum + bytes, 0);
       emitPrune(ctx, "image", freed);
       return { ImagesDeleted: deleted.length ? deleted : null, SpaceReclaimed: freed };
+    },
+
+    async removeUnused(isUnwanted) {
+      const inUse = await usersOf(ctx);
+      const pruned = await store.prune((image) => isUnwanted(image) && !inUse(image.id));
+      for (const { image, parts } of pruned) reportRemoval(ctx, image, parts);
+      return { count: pruned.length, bytes: pruned.reduce((sum, { bytes }) => sum + bytes, 0) };
     },
 
     has: async (ref) => (await store.find(ref)) !== undefined,

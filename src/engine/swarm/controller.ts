@@ -23,7 +23,7 @@ import { containerCreate, TASK_LABEL } from "./container.ts";
 import { secretFiles } from "./secret-files.ts";
 import { type Verdict, verdict } from "./task-health.ts";
 import type { SwarmNetworks } from "./networks.ts";
-import { ensureImage } from "./task-image.ts";
+import { ensureImage, type PeerImages } from "./task-image.ts";
 import { logAttrs, logLine } from "./task-io.ts";
 import { admit, hostPorts, isNamed, type TrafficHost, withdraw } from "./readiness-drain.ts";
 
@@ -31,6 +31,7 @@ import { admit, hostPorts, isNamed, type TrafficHost, withdraw } from "./readine
 export interface TaskHost extends TrafficHost {
   readonly containers: Containers;
   readonly images: Images;
+  readonly peerImages: PeerImages;
   readonly events: Events;
   readonly networks: Pick<SwarmNetworks, "attachments" | "renew">;
 }
@@ -76,10 +77,11 @@ export class ContainerController implements TaskController {
     if (this.#find()) return;
     const attachments = await networks.attachments(this.#task, signal);
     const files = secretFiles(this.#task, this.#spec, this.#dependencies, this.#context);
-    await ensureImage(this.#host, this.#spec, signal);
+    const imageId = await ensureImage(this.#host, this.#spec, this.#task.serviceAnnotations?.labels, signal);
     signal.throwIfAborted();
     try {
-      const { Id } = await containers.create(containerCreate(this.#task, this.#spec, { attachments, files }));
+      const request = containerCreate(this.#task, this.#spec, { attachments, files });
+      const { Id } = await containers.create({ ...request, ...(imageId && { imageId }) });
       this.#containerId = Id;
     } catch (error) {
       // Created before the daemon restarted.

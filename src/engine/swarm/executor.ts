@@ -1,4 +1,5 @@
 /** Implements the agent's `Executor` interface on top of the engine and its network controller. */
+import type { Socket } from "node:net";
 import type { Duplex } from "node:stream";
 import type { WireguardHosts } from "#proto/docker/swarmkit/dispatcher_pb.js";
 import type { Node, Task } from "#proto/docker/swarmkit/objects_pb.js";
@@ -9,6 +10,7 @@ import { messageOf } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import type { GossipKey } from "../../gossip/types.ts";
 import type { ClusterNetworking } from "../../network/types.ts";
+import { IMAGE_TRANSFER } from "../../swarm/image-pin.ts";
 import { expandContainerSpec, templateContext } from "../../swarm/templates.ts";
 import { type Dependencies, type Executor, type TaskController, TaskRejected } from "../../swarm/types.ts";
 import type { HostResource } from "../generic-resources.ts";
@@ -17,6 +19,7 @@ import { VERSION } from "../version.ts";
 import { checkMounts, TASK_LABEL } from "./container.ts";
 import { ContainerController } from "./controller.ts";
 import { describeHost } from "./describe.ts";
+import { SwarmImages } from "./images/swarm-images.ts";
 import type { SwarmNetworks } from "./networks.ts";
 
 const GOSSIP = "networking:gossip";
@@ -45,6 +48,7 @@ export function keysOf(keys: readonly EncryptionKey[], subsystem: string): Gossi
 }
 
 export class HostExecutor implements Executor {
+  readonly images: SwarmImages;
   readonly #options: ExecutorOptions;
   /** Ensures that cluster networking starts once, whichever message from the managers arrives first. */
   readonly #mutex = new Mutex();
@@ -55,6 +59,11 @@ export class HostExecutor implements Executor {
 
   constructor(options: ExecutorOptions) {
     this.#options = options;
+    this.images = new SwarmImages(options.engine, options.clock, options.log);
+  }
+
+  acceptImages(socket: Socket, nodeId: string): void {
+    this.images.accept(socket, nodeId);
   }
 
   answer(connection: Duplex): void {
@@ -76,7 +85,7 @@ export class HostExecutor implements Executor {
       encryption: engine.network.encryption(address),
       dataPathAddress: address,
       hasDiskPressure: engine.diskPressure.problem !== undefined,
-      features: ["balance"],
+      features: [IMAGE_TRANSFER, "balance"],
       wireguard: wireguard && { ...wireguard, address },
     });
     this.#description = description;
@@ -189,6 +198,7 @@ export class HostExecutor implements Executor {
       const host = {
         containers: engine.containers,
         images: engine.images,
+        peerImages: this.images,
         events: engine.events,
         network: engine.network,
         networks,

@@ -94,8 +94,10 @@ export function createSwarmHost(options: SwarmHostOptions): SwarmHost {
       };
       const off = swarmNode.onChange(follow);
       follow(swarmNode.local());
+      const stopCollecting = executor.images.collectUnderPressure();
       return () => {
         off();
+        stopCollecting();
         stopEvents();
         node = undefined;
       };

@@ -1,55 +1,84 @@
 /**
- * Pulls a task's image. A tag may have moved, so the registry is checked at each start, as on Docker nodes; only a
- * digest is immutable. An unresponsive registry does not block a task whose image is already present.
+ * Provides a task's image. A tag may have moved, so the registry is checked at each start, as on Docker nodes; only a
+ * digest is immutable. An unresponsive registry does not block a task whose image is on this node or on another one.
  */
 import type { ContainerSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import { orAbort } from "../../base/async.ts";
 import { type Clock, sleep } from "../../base/time/clock.ts";
 import { messageOf, SkeinError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
+import { imageSourceOf } from "../../swarm/image-pin.ts";
 import type { Images } from "../types.ts";
+import type { FetchRequest } from "./images/fetch.ts";
+import type { PinnedRequest } from "./images/pinned.ts";
+import { referenceOf } from "./images/uses.ts";
 import { registryAuth } from "./task-io.ts";
 
-/** How long to wait for the registry's first response if the image is already present. */
+/** How long to wait for the registry's first response before a copy of a tag is used, which may be out of date. */
 const REGISTRY_TIMEOUT_MS = 10_000;
+/** The same for a digest, whose copies are all equal. */
+const DIGEST_TIMEOUT_MS = 2_000;
+/** How long to wait for unreachable nodes. It outlasts a leader election. */
+const PEER_PATIENCE_MS = 15_000;
 
 /** Whether the reference is a digest or an image id. */
-const isPinned = (image: string): boolean => /(^|@)sha256:[0-9a-f]{64}$/.test(image);
+const isImmutable = (image: string): boolean => /(^|@)sha256:[0-9a-f]{64}$/.test(image);
+
+/** Images from the other nodes of the swarm. */
+export interface PeerImages {
+  /** Returns the id of the image to run. */
+  pinned(request: PinnedRequest, signal: AbortSignal): Promise<string>;
+  fetch(request: FetchRequest): Promise<void>;
+}
 
 interface Host {
   readonly images: Images;
+  readonly peerImages: PeerImages;
   readonly clock: Clock;
   readonly log: Logger;
 }
 
-interface Pull {
-  readonly done: Promise<void>;
+interface Job {
+  readonly done: Promise<string | undefined>;
   readonly stop: AbortController;
   waiting: number;
 }
 
-/**
- * Singleflight: pulls in progress by image and credentials, so that tasks that start together share one registry
- * request.
- */
-const inFlight = new WeakMap<Images, Map<string, Pull>>();
+/** Singleflight: jobs in progress by image and credentials, so that tasks that start together share one download. */
+const inFlight = new WeakMap<Images, Map<string, Job>>();
 
 /**
- * Ensures that the image is present, and current if the registry responds. If it cannot be pulled, throws "No such
- * image".
+ * Ensures that the image is present, and current if the registry responds. Returns its id if the spec's name does not
+ * identify it. If it is not available, throws "No such image". `labels` are the service's.
  */
-export async function ensureImage(host: Host, spec: ContainerSpec, signal: AbortSignal): Promise<void> {
-  const { images, log } = host;
-  const { image } = spec;
+export async function ensureImage(
+  host: Host,
+  spec: ContainerSpec,
+  labels: Readonly<Record<string, string>> | undefined,
+  signal: AbortSignal,
+): Promise<string | undefined> {
+  const { images, log, peerImages } = host;
+  const { image, imagePin: pin } = spec;
+  const source = imageSourceOf(labels);
+  if (pin) {
+    const key = [image, source, ...pin.variants.map(({ id }) => id)];
+    return await shared(host, key, signal, (stop) =>
+      peerImages.pinned({ image, pin, isStrict: source === "swarm" }, stop),
+    );
+  }
   const present = await images.has(image);
-  if (present && isPinned(image)) return;
+  if (present && isImmutable(image)) return undefined;
   try {
-    await shared(host, spec, present, signal);
+    return await shared(host, [image, source, spec.pullOptions?.registryAuth ?? ""], signal, async (stop) => {
+      if (present) await refresh(host, spec, stop);
+      else await (source === "node" ? pull(host, spec, true, stop) : pullOrFetch(host, spec, stop));
+      return undefined;
+    });
   } catch (error) {
     signal.throwIfAborted();
     if (present) {
       log.warn("failed to check the registry; using the local image", { image, error: messageOf(error) });
-      return;
+      return undefined;
     }
     log.error("pulling image failed", { image, error });
     const reference = /[@:][^/]+$/.test(image) ? image : `${image}:latest`;
@@ -57,49 +86,96 @@ export async function ensureImage(host: Host, spec: ContainerSpec, signal: Abort
   }
 }
 
-/** Joins or starts a shared pull. It is cancelled when the last task stops waiting. */
-async function shared(host: Host, spec: ContainerSpec, present: boolean, signal: AbortSignal): Promise<void> {
-  const pulls = inFlight.get(host.images) ?? new Map<string, Pull>();
-  inFlight.set(host.images, pulls);
-  const key = JSON.stringify([spec.image, spec.pullOptions?.registryAuth ?? ""]);
-  let pull = pulls.get(key);
-  if (!pull) {
+/** Joins or starts a shared job. It is cancelled when the last task stops waiting. */
+async function shared(
+  host: Host,
+  identity: readonly string[],
+  signal: AbortSignal,
+  run: (stop: AbortSignal) => Job["done"],
+): Job["done"] {
+  const jobs = inFlight.get(host.images) ?? new Map<string, Job>();
+  inFlight.set(host.images, jobs);
+  const key = JSON.stringify(identity);
+  let job = jobs.get(key);
+  if (!job) {
     const stop = new AbortController();
-    const done = run(host, spec, present, stop).finally(() => {
-      if (pulls.get(key)?.stop === stop) pulls.delete(key);
+    const done = run(stop.signal).finally(() => {
+      if (jobs.get(key)?.stop === stop) jobs.delete(key);
     });
     done.catch(() => {});
-    pull = { done, stop, waiting: 0 };
-    pulls.set(key, pull);
+    job = { done, stop, waiting: 0 };
+    jobs.set(key, job);
   }
-  pull.waiting++;
+  job.waiting++;
   try {
-    await orAbort(pull.done, signal);
+    return await orAbort(job.done, signal);
   } finally {
-    if (--pull.waiting === 0) {
-      if (pulls.get(key) === pull) pulls.delete(key);
-      pull.stop.abort(new Error("no task is waiting for the image any more"));
+    if (--job.waiting === 0) {
+      if (jobs.get(key) === job) jobs.delete(key);
+      job.stop.abort(new Error("no task is waiting for the image any more"));
     }
   }
 }
 
-async function run(host: Host, spec: ContainerSpec, present: boolean, stop: AbortController): Promise<void> {
-  const { images, clock } = host;
-  const { image, pullOptions } = spec;
+async function pull(
+  { images }: Host,
+  { image, pullOptions }: ContainerSpec,
+  patient: boolean,
+  signal: AbortSignal,
+  onResponse = () => {},
+): Promise<void> {
   const auth = registryAuth(pullOptions?.registryAuth ?? "");
-  const responded = new AbortController();
-  if (present) {
-    sleep(clock, REGISTRY_TIMEOUT_MS, responded.signal).then(
-      () => stop.abort(new Error(`no response from the registry within ${REGISTRY_TIMEOUT_MS / 1000} s`)),
-      () => {},
-    );
+  for await (const _ of images.pull(image, { ...(auth && { auth }), patient, forTask: true, signal })) {
+    onResponse();
+    signal.throwIfAborted();
   }
+}
+
+/** Pulls a tag that is present, unless the registry does not respond. */
+async function refresh(host: Host, spec: ContainerSpec, stop: AbortSignal): Promise<void> {
+  const [responded, silent] = [new AbortController(), new AbortController()];
+  sleep(host.clock, REGISTRY_TIMEOUT_MS, responded.signal).then(
+    () => silent.abort(new Error(`no response from the registry within ${REGISTRY_TIMEOUT_MS / 1000} s`)),
+    () => {},
+  );
   try {
-    for await (const _ of images.pull(image, { ...(auth && { auth }), patient: !present, signal: stop.signal })) {
-      responded.abort();
-      stop.signal.throwIfAborted();
-    }
+    await pull(host, spec, false, AbortSignal.any([stop, silent.signal]), () => responded.abort());
   } finally {
     responded.abort();
+  }
+}
+
+/** Asks the other nodes as well once the registry has failed or stays silent. Throws the registry's error. */
+async function pullOrFetch(host: Host, spec: ContainerSpec, stop: AbortSignal): Promise<void> {
+  const { image } = spec;
+  const [responded, over] = [new AbortController(), new AbortController()];
+  const signal = AbortSignal.any([stop, over.signal]);
+  const pulled = pull(host, spec, true, signal, () => responded.abort());
+  const fetch = async () => {
+    const timeoutMs = isImmutable(image) ? DIGEST_TIMEOUT_MS : REGISTRY_TIMEOUT_MS;
+    const hasPulled = pulled.then(
+      () => true,
+      () => false,
+    );
+    const silence = sleep(host.clock, timeoutMs, AbortSignal.any([signal, responded.signal]));
+    const reference = referenceOf(image);
+    const isDone = await Promise.race([
+      hasPulled,
+      silence.then(
+        () => false,
+        () => hasPulled,
+      ),
+    ]);
+    if (isDone || reference === undefined) return await pulled;
+    await host.peerImages.fetch({ reference, image, patienceMs: PEER_PATIENCE_MS, signal }).catch((error) => {
+      if (!signal.aborted)
+        host.log.info("failed to fetch an image from other nodes", { image, error: messageOf(error) });
+      throw error;
+    });
+  };
+  try {
+    await Promise.any([pulled, fetch()]).catch(() => pulled);
+  } finally {
+    over.abort(new Error("the image is no longer awaited"));
   }
 }

@@ -31,11 +31,12 @@ export async function storeImage(
   lease: Lease,
   original?: OriginalManifest,
   index?: string,
+  forTask = false,
 ): Promise<string> {
   const target = await storeManifest(containerd, parts, lease, original, { oci: index !== undefined });
   const id = parts.configDigest;
   await records.changing.run(id, async () => {
-    for (const name of [id, ...names]) await records.point(name, id, target, lease, index);
+    for (const name of [id, ...names]) await records.point(name, id, target, lease, index, forTask);
   });
   return id;
 }

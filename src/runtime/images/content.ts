@@ -47,14 +47,15 @@ export async function* readBlob(
   containerd: Containerd,
   digest: string,
   signal?: AbortSignal,
+  start = 0,
 ): AsyncGenerator<Uint8Array> {
   const file = containerd.files && (await openBlob(containerd.files, digest));
   if (file) {
-    yield* file.createReadStream({ highWaterMark: READ_SIZE, ...(signal && { signal }) });
+    yield* file.createReadStream({ start, highWaterMark: READ_SIZE, ...(signal && { signal }) });
     return;
   }
-  for await (const { data } of containerd.content.read({ digest }, containerd.call(signal ? { signal } : undefined)))
-    yield data;
+  const call = containerd.call(signal ? { signal } : undefined);
+  for await (const { data } of containerd.content.read({ digest, offset: BigInt(start) }, call)) yield data;
 }
 
 const READ_SIZE = 1024 * 1024;

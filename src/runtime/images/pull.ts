@@ -16,7 +16,7 @@ import { chainIds, type ManifestDescriptor, parseConfig, parseManifest } from ".
 import type { Records } from "./records.ts";
 import { familiar, fullName, type Reference, repositoryOf } from "../../base/image-reference.ts";
 import { unpack } from "./unpack.ts";
-import { writeBlob } from "./write.ts";
+import { writeBlob, writeBytes } from "./write.ts";
 
 export interface PullOptions {
   readonly auth?: RegistryAuth;
@@ -29,6 +29,8 @@ export interface PullOptions {
   readonly patient?: boolean;
   /** Do not tag the image. */
   readonly unnamed?: boolean;
+  /** See `Image.fetched`. */
+  readonly forTask?: boolean;
   /** Limits concurrent layer downloads across all pulls. */
   readonly slots?: Semaphore;
   readonly attempts?: number;
@@ -97,7 +99,7 @@ export async function takeImage(
   source: BlobSource,
   top: FetchedManifest,
   names: readonly string[],
-  options: Pick<PullOptions, "platform" | "onProgress" | "signal" | "slots">,
+  options: Pick<PullOptions, "platform" | "onProgress" | "signal" | "slots" | "forTask">,
 ): Promise<string> {
   const report = options.onProgress ?? (() => {});
   const fetched = await choose(source, top, options.platform);
@@ -131,7 +133,8 @@ export async function takeImage(
       },
     }).finally(() => over.abort());
     const parts = { config, configDigest: manifest.config.digest, layers: manifest.layers, diffIds };
-    return await storeImage(containerd, records, parts, names, lease, fetched);
+    if (fetched !== top && names.length > 0) await writeBytes(containerd, top.bytes, { lease });
+    return await storeImage(containerd, records, parts, names, lease, fetched, undefined, options.forTask);
   });
 }
 

@@ -21,6 +21,10 @@ const INDEX_LABEL = "skein.image.index";
 const PART_LABEL = "skein.image.part-of";
 /** When the name was assigned, in RFC 3339 format. */
 const TAGGED_LABEL = "skein.image.tagged";
+/** The record was created for a swarm task. A user's build, load, pull or tag writes it without this label. */
+const FETCHED_LABEL = "skein.image.fetched";
+/** Retains the document that a repo digest names, with which another node can verify the image. */
+const SOURCE_GC_LABEL = "containerd.io/gc.ref.content.source";
 /** Protects the index and its manifests from garbage collection. */
 const INDEX_GC_LABEL = "containerd.io/gc.ref.content.index";
 
@@ -84,16 +88,23 @@ export class Records {
 
   /**
    * Points `name` (a full reference, or the id itself) at an image, moving it from another image if needed. `index` is
-   * the digest of the index that the name refers to.
+   * the digest of the index that the name refers to. `forTask` marks the record as fetched, unless a user created it.
    */
-  async point(name: string, id: string, target: Descriptor, lease?: Lease, index?: string): Promise<void> {
-    await this.#point(
-      name,
-      id,
-      target,
-      index === undefined ? {} : { [INDEX_LABEL]: index, [INDEX_GC_LABEL]: index },
-      lease,
-    );
+  async point(
+    name: string,
+    id: string,
+    target: Descriptor,
+    lease?: Lease,
+    index?: string,
+    forTask = false,
+  ): Promise<void> {
+    const [, source] = name.split("@");
+    const labels = {
+      ...(index !== undefined && { [INDEX_LABEL]: index, [INDEX_GC_LABEL]: index }),
+      ...(source !== undefined && { [SOURCE_GC_LABEL]: source }),
+      ...(forTask && (await this.get(name))?.fetched !== false && { [FETCHED_LABEL]: "true" }),
+    };
+    await this.#point(name, id, target, labels, lease);
   }
 
   /** Records an image that was unpacked from an index on demand. It is hidden while that index exists. */
@@ -128,12 +139,19 @@ export class Records {
   }
 
   /** The image that a record of this name points at. */
-  async get(name: string): Promise<{ id: string; target: Descriptor; index?: string } | undefined> {
+  async get(name: string): Promise<{ id: string; target: Descriptor; index?: string; fetched: boolean } | undefined> {
     const found = (await ifFound(this.#containerd.images.get({ name }, this.#containerd.call())))?.image;
     const record = found && recordOf(found);
     if (!record) return undefined;
     const index = record.labels[INDEX_LABEL];
-    return { id: record.id, target: record.target, ...(index !== undefined && { index }) };
+    const fetched = FETCHED_LABEL in record.labels;
+    return { id: record.id, target: record.target, fetched, ...(index !== undefined && { index }) };
+  }
+
+  /** When a name was last pointed at its image, in milliseconds since the epoch. */
+  async taggedMs(name: string, id: string): Promise<number | undefined> {
+    const at = (await this.#records(id)).of(id).find((record) => record.name === name)?.labels[TAGGED_LABEL];
+    return at === undefined ? undefined : Date.parse(at);
   }
 
   /** The snapshot name of the image's root file system; empty for an image without layers. */
@@ -201,7 +219,13 @@ export class Records {
       .flatMap(({ labels }) => labels[TAGGED_LABEL] ?? [])
       .sort()
       .at(-1);
-    const image = { ...describe(first.id, first.target, names, details), indexes, ...(taggedAt && { taggedAt }) };
+    const fetched = own.filter(({ labels }) => FETCHED_LABEL in labels).map(({ name }) => name);
+    const image = {
+      ...describe(first.id, first.target, names, details),
+      indexes,
+      ...(taggedAt && { taggedAt }),
+      ...(fetched.length > 0 && { fetched }),
+    };
     this.#listed.set(own, { image, partOf, first: first.name });
   }
 

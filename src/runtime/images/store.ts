@@ -15,6 +15,7 @@ import type {
   Distribution,
   Image,
   ImageConfig,
+  ImageOffer,
   ImageRemoval,
   ImageStore,
   IndexMember,
@@ -25,6 +26,7 @@ import type {
   RegistryAuth,
   RemovedPart,
   RuntimeOptions,
+  TaggedImage,
   Transfers,
 } from "../types.ts";
 import { imageOfLayer, storeImage } from "./assemble.ts";
@@ -36,6 +38,7 @@ import { indexFor, statementsOf } from "./index-subset.ts";
 import { ContainerdLayers } from "./layers.ts";
 import { loadArchive } from "./load.ts";
 import { mediaTypes } from "./manifest.ts";
+import { offerImage, taggedImage } from "./offer.ts";
 import { pullImage, tagsOf, takeImage } from "./pull.ts";
 import { pushImage } from "./push.ts";
 import { Records, type StoredImage } from "./records.ts";
@@ -292,7 +295,15 @@ export class ContainerdImages implements ImageStore {
 
   async take(source: BlobSource, digest: string, options: Parameters<ImageStore["take"]>[2]): Promise<string> {
     const top = await source.manifest(digest);
-    return await takeImage(this.#containerd, this.#records, source, top, [], options);
+    return await takeImage(this.#containerd, this.#records, source, top, options.names ?? [], options);
+  }
+
+  tagged(name: string): Promise<TaggedImage | undefined> {
+    return taggedImage(this.#containerd, this.#records, name);
+  }
+
+  offer(reference: string, platform: Platform): Promise<ImageOffer | undefined> {
+    return offerImage(this.#containerd, this.#records, reference, platform);
   }
 
   source(reference: string, options: Parameters<ImageStore["source"]>[1]) {

@@ -7,13 +7,20 @@
  * certificate chain"). Go accepts it.
  */
 import { X509Certificate } from "node:crypto";
-import { createSecureContext, TLSSocket } from "node:tls";
+import { once } from "node:events";
+import { connect, createSecureContext, TLSSocket } from "node:tls";
+import { errnoOf, SkeinError } from "../../base/errors.ts";
 import { Channel, type ChannelCredentials, credentials } from "../../base/grpc/grpc.ts";
+import { splitHostPort } from "../../base/net/host-port.ts";
 import { chainOf, verifyChain } from "./certificates.ts";
 
 /** The server names that a client expects in a manager's certificate. */
 const CA_NAME = "swarm-ca";
 const MANAGER_NAME = "swarm-manager";
+
+/** The ALPN protocol of image transfers. */
+export const IMAGES_ALPN = "skein-images";
+const DIAL_TIMEOUT_MS = 5_000;
 
 /** Returns why a peer is rejected, or undefined. */
 type PeerVerifier = (socket: TLSSocket) => string | undefined;
@@ -32,6 +39,30 @@ export function anonymousConnection(addr: string, rootPem: string): Channel {
 export function nodeConnection(addr: string, node: { rootPem: string; certPem: string; keyPem: string }): Channel {
   const { rootPem, certPem, keyPem } = node;
   return open(addr, MANAGER_NAME, { cert: certPem, key: keyPem }, managerOf(rootPem, MANAGER_NAME));
+}
+
+/** A mutual TLS connection for image transfers. It is separate from the session's, which bulk data would delay. */
+export async function imageConnection(
+  addr: string,
+  { rootPem, certPem, keyPem }: { rootPem: string; certPem: string; keyPem: string },
+): Promise<TLSSocket> {
+  const { host = "", port = Number.NaN } = splitHostPort(addr) ?? {};
+  const secureContext = createSecureContext({ cert: certPem, key: keyPem, minVersion: "TLSv1.2" });
+  const tls = { secureContext, servername: MANAGER_NAME, ALPNProtocols: [IMAGES_ALPN], rejectUnauthorized: false };
+  const socket = connect({ host, port, ...tls }).on("error", () => {});
+  const unsupported = () => new SkeinError("notImplemented", `the manager at ${addr} does not transfer images`);
+  const timeOut = () => socket.destroy(new Error(`timed out connecting to the manager at ${addr}`));
+  socket.setTimeout(DIAL_TIMEOUT_MS, timeOut);
+  try {
+    await once(socket, "secureConnect");
+    const refusal = managerOf(rootPem, MANAGER_NAME)(socket);
+    if (refusal !== undefined) throw new Error(`the manager is not trusted: ${refusal}`);
+    if (socket.alpnProtocol !== IMAGES_ALPN) throw unsupported();
+    return socket.setTimeout(0).off("timeout", timeOut);
+  } catch (error) {
+    socket.destroy();
+    throw errnoOf(error)?.endsWith("NO_APPLICATION_PROTOCOL") ? unsupported() : error;
+  }
 }
 
 function managerOf(rootPem: string, name: string): PeerVerifier {

@@ -326,6 +326,7 @@ class HostManager implements Manager {
     this.#port = await openPort({
       ...{ listenAddr, nodeId: this.nodeId, clusterId: this.clusterId, credentials: this.#credentials },
       peerPort: () => this.#member?.peerPort,
+      acceptImages: this.#options.acceptImages,
       checkStore: () => this.#checkStore(),
       dataKeys: this.#dataKeys,
       addr: () => this.#addr,

@@ -8,6 +8,7 @@
  * The local agent connects to `Manager.localAddr` over mutual TLS like any other worker.
  */
 
+import type { Socket } from "node:net";
 import { join } from "node:path";
 import type { ClusterSpec, NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
 import type { Clock } from "../../base/time/clock.ts";
@@ -51,6 +52,8 @@ export interface ManagerOptions {
   readonly signal?: AbortSignal;
   /** Whether gossip suspects a host; undefined if gossip does not know it. */
   readonly isSilent?: ((host: string) => boolean | undefined) | undefined;
+  /** Serves a member's connection for image transfers. */
+  readonly acceptImages?: ((socket: Socket, nodeId: string) => void) | undefined;
   readonly log: Logger;
   readonly clock: Clock;
   /** The etcd binary; default `etcd` from PATH. */

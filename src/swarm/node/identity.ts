@@ -1,12 +1,13 @@
 /** This node's certificate, key and root CA, synchronized between memory and disk. */
 import { X509Certificate } from "node:crypto";
+import type { Socket } from "node:net";
 import { create } from "@bufbuild/protobuf";
 import { type NodeTLSInfo, NodeTLSInfoSchema } from "#proto/docker/swarmkit/types_pb.js";
 import type { Channel } from "../../base/grpc/grpc.ts";
 import { identityOf, issuerOf, MANAGER_OU, splitPem, validityOf, verifyChain } from "../ca/certificates.ts";
 import { type NodeCredentials, readCredentials, writeCredentials } from "../ca/files.ts";
 import { signRequest } from "../ca/possession.ts";
-import { nodeConnection } from "../ca/transport.ts";
+import { imageConnection, nodeConnection } from "../ca/transport.ts";
 import { checkRoots, type IssuedCertificate } from "./certificate-client.ts";
 
 export class NodeIdentity {
@@ -95,6 +96,10 @@ export class NodeIdentity {
 
   connect(addr: string): Channel {
     return nodeConnection(addr, this.#credentials);
+  }
+
+  dialImages(addr: string): Promise<Socket> {
+    return imageConnection(addr, this.#credentials);
   }
 
   /** The issuer of this node's certificate. During a root rotation it differs from the trusted root. */

@@ -1,4 +1,5 @@
 /** This host's swarm membership (inactive, joining or member) and the commands that change it. Start reading here. */
+import type { Socket } from "node:net";
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { type Clock, systemClock } from "../../base/time/clock.ts";
 import { messageOf, SkeinError, unavailable } from "../../base/errors.ts";
@@ -269,6 +270,18 @@ class HostNode implements SwarmNode {
   async detachNetwork(attachmentId: string): Promise<void> {
     // A node that has left has no addresses to release.
     if (this.#membership.phase.kind === "member") await this.#membership.phase.member.agent.detachNetwork(attachmentId);
+  }
+
+  async dialImages(managerId: string): Promise<Socket> {
+    const { phase } = this.#membership;
+    if (phase.kind !== "member") throw unavailable("this node is not in a swarm");
+    const { identity, manager, remotes } = phase.member;
+    const addr =
+      manager?.nodeId === managerId
+        ? manager.localAddr
+        : remotes.peers().find(({ nodeId }) => nodeId === managerId)?.addr;
+    if (addr === undefined) throw unavailable(`the address of manager ${managerId} is unknown`);
+    return await identity.dialImages(addr);
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

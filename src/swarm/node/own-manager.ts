@@ -51,6 +51,7 @@ export function startOwnManager(
     ...(init ? { bootstrap: { ...init, clusterSpec: init.spec } } : {}),
     ...(signal ? { signal } : {}),
     isSilent: (host) => executor.isSilent?.(host),
+    acceptImages: executor.acceptImages?.bind(executor),
   });
 }
 

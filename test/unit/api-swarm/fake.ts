@@ -332,6 +332,7 @@ export class FakeSwarm {
     attachNetwork: async () => {
       throw unavailable("no");
     },
+    dialImages: () => Promise.reject(new Error("no manager")),
     detachNetwork: async () => {},
     [Symbol.asyncDispose]: async () => {},
   };

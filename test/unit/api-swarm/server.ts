@@ -79,6 +79,7 @@ export async function startFake(socket?: string, advertise?: string) {
         node: () => swarm.node,
         interfaces: () => oneInterface,
         advertise,
+        pinImage: async () => [],
         localNetwork: (ref) =>
           ref === "mybridge" ? { name: "mybridge", driver: "bridge", scope: "local" } : undefined,
       }),

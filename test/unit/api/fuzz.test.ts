@@ -358,6 +358,7 @@ test("every route responds to arbitrary input", async () => {
     builder: fakeBuilder,
     buildkit: fakeBuildkit,
     interfaces: () => oneInterface,
+    log: nullLogger,
   });
   assert.ok(routes.length > 80, `${routes.length} routes`);
   const failures: string[] = [];

@@ -89,6 +89,10 @@ export class FakeHost {
       has: async () => this.hasImage,
       pull: async function* (this: void) {},
     } as unknown as TaskHost["images"],
+    peerImages: {
+      pinned: async ({ pin }) => pin.variants[0]?.id ?? "",
+      fetch: () => Promise.reject(notFound("no other node has it")),
+    },
     containers: {
       create: async (request: ContainerCreate) => {
         if ([...this.containers.values()].some((entry) => entry.name === request.name)) {

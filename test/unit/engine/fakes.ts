@@ -84,6 +84,8 @@ export class FakeRuntime implements Runtime {
   readonly images: Runtime["images"] = {
     list: async () => [busybox],
     finder: async () => (name) => (["alpine", "alpine:latest", busybox.id].includes(name) ? busybox : undefined),
+    tagged: async () => undefined,
+    offer: async () => undefined,
     withAllTags: async (references) => [...references],
     members: () => async () => [],
     attestations: async () => [],

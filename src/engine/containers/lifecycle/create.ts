@@ -59,7 +59,7 @@ export async function createContainer(
   const requested = request.name && checkName(request.name);
   const platform = request.platform ? parsePlatform(request.platform) : undefined;
   await nextTick();
-  const image = await ctx.runtime.images.find(request.config.Image, platform);
+  const image = await ctx.runtime.images.find(request.imageId ?? request.config.Image, platform);
   if (!image) throw notFound(`No such image: ${withTag(request.config.Image)}`);
   requirePlatform(request.config.Image, image, platform, isCompatible);
   // Choose and reserve the name synchronously, because other creations run concurrently.

@@ -12,6 +12,7 @@ import { addService, type CallContext, type Handlers, type Server } from "../../
 import type { Logger } from "../../../base/log.ts";
 import { type Identity, MANAGER_OU } from "../../ca/certificates.ts";
 import type { NodeCredentials } from "../../ca/files.ts";
+import { IMAGES_ALPN } from "../../ca/transport.ts";
 import type { DataKeys } from "../../store/data-keys.ts";
 import { acceptTunnel, TUNNEL_ALPN } from "../../store/etcd/tunnel.ts";
 import type { Reader } from "../../store/memory.ts";
@@ -26,7 +27,8 @@ import type { LeaderPoll } from "../leadership/leader-poll.ts";
 import { STORE_SERVICE } from "../leadership/store-health.ts";
 import { refusalLog } from "./rejection-log.ts";
 import { type LeaderServices, type LeaderHandlers, services } from "../leader-services.ts";
-import { listenManager, type ManagerServer } from "./server.ts";
+import type { ManagerOptions } from "../types.ts";
+import { listenManager, type ManagerServer, type Tunnels } from "./server.ts";
 
 /** How long a call waits for a leader. */
 const LEADER_TIMEOUT_MS = 4_000;
@@ -47,6 +49,7 @@ export interface PortOptions {
   readonly clusterId: string;
   /** The local etcd's peer port, once it is running. */
   readonly peerPort: () => number | undefined;
+  readonly acceptImages: ManagerOptions["acceptImages"];
   /** Throws unless this host's etcd works. */
   readonly checkStore: () => Promise<void>;
   readonly credentials: NodeCredentials;
@@ -85,12 +88,20 @@ export async function openPort(options: PortOptions): Promise<Port> {
   const { clock, clusterId, credentials, listenAddr, log } = options;
   const standing = revocationsOf(options);
   let served: Served | undefined;
-  const tunnels = {
+  const etcd: Tunnels = {
     alpn: TUNNEL_ALPN,
-    accept: (socket: Parameters<typeof acceptTunnel>[0], { cn, o, ou }: Identity) => {
+    accept: (socket, { cn, o, ou }) => {
       const allowed = ou === MANAGER_OU && o === clusterId && !standing.blacklisted(cn) && !standing.demoted(cn);
       const port = options.peerPort();
       if (allowed && port !== undefined) acceptTunnel(socket, port);
+      else socket.destroy();
+    },
+  };
+  const images: Tunnels = {
+    alpn: IMAGES_ALPN,
+    accept: (socket, { cn, o }) => {
+      const allowed = o === clusterId && !standing.blacklisted(cn) && options.view()?.get("node", cn) !== undefined;
+      if (allowed && options.acceptImages) options.acceptImages(socket, cn);
       else socket.destroy();
     },
   };
@@ -99,7 +110,7 @@ export async function openPort(options: PortOptions): Promise<Port> {
     addServices(options, served, grpc);
   };
   try {
-    const server = await listenManager(listenAddr, credentials, register, clock, log, tunnels);
+    const server = await listenManager(listenAddr, credentials, register, clock, log, [etcd, images]);
     if (!served) throw new Error("no service was registered");
     return { server, authority: served.authority };
   } catch (error) {

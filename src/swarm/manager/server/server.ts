@@ -29,6 +29,8 @@ const unauthenticatedLimits = { max: 512, perAddress: 256 };
  * out.
  */
 const PER_WORKER = 4;
+/** Counted separately, so that image transfers never evict a worker's session. */
+const TUNNELS_PER_WORKER = 64;
 
 /**
  * Memory limits per connection: concurrent calls and bytes per message. A worker has its session plus one call per
@@ -81,7 +83,7 @@ export async function listenManager(
   register: (grpc: Server, identityOf: (context: CallContext) => Identity | undefined) => void,
   clock: Clock,
   log: Logger,
-  tunnels?: Tunnels,
+  tunnels: readonly Tunnels[] = [],
 ): Promise<ManagerServer> {
   const { host, port } = splitAddress(address);
   let credentials = initial;
@@ -93,6 +95,8 @@ export async function listenManager(
   const onHandshakeDone = new Map<string, () => void>();
   const unauthenticated = new ConnectionLimiter(unauthenticatedLimits.max, unauthenticatedLimits.perAddress);
   const workers = new ConnectionLimiter(Number.POSITIVE_INFINITY, PER_WORKER);
+  const workerTunnels = new ConnectionLimiter(Number.POSITIVE_INFINITY, TUNNELS_PER_WORKER);
+  const tunnelOf = (socket: TLSSocket) => tunnels.find(({ alpn }) => alpn === socket.alpnProtocol);
   const refused = new RateLimitedWarning(log, clock, "refused a connection");
   const identify = (context: CallContext) => members.get(context.peer)?.identity;
   const listen = (peerClass: PeerClass) => {
@@ -136,7 +140,8 @@ export async function listenManager(
     const identity = identityOf(leaf);
     members.set(peer, { socket, identity });
     if (identity.ou === MANAGER_OU) return "manager";
-    socket.once("close", workers.enter(identity.cn, evict(`node ${identity.cn} has too many connections`)));
+    const limiter = tunnelOf(socket) ? workerTunnels : workers;
+    socket.once("close", limiter.enter(identity.cn, evict(`node ${identity.cn} has too many connections`)));
     return "worker";
   };
 
@@ -145,7 +150,7 @@ export async function listenManager(
       ...tlsOptions(credentials),
       requestCert: true,
       rejectUnauthorized: false,
-      ALPNProtocols: tunnels ? ["h2", tunnels.alpn] : ["h2"],
+      ALPNProtocols: ["h2", ...tunnels.map(({ alpn }) => alpn)],
       minVersion: "TLSv1.2",
       handshakeTimeout: HANDSHAKE_TIMEOUT_MS,
     },
@@ -162,9 +167,10 @@ export async function listenManager(
       socket.once("close", () => {
         if (members.get(peer)?.socket === socket) members.delete(peer);
       });
-      if (tunnels && socket.alpnProtocol === tunnels.alpn) {
+      const tunnel = tunnelOf(socket);
+      if (tunnel) {
         const identity = members.get(peer)?.identity;
-        if (identity) tunnels.accept(socket, identity);
+        if (identity) tunnel.accept(socket, identity);
         else socket.destroy();
         return;
       }

@@ -1,0 +1,101 @@
+/** /skein/v1/images: what managers ask a node about its images. Also pins the image of a service that is deployed. */
+import { invalid } from "../../base/errors.ts";
+import { digestPattern, normalise } from "../../base/image-reference.ts";
+import { parsePlatform } from "../../base/platform.ts";
+import type { Deployment } from "../../engine/swarm/images/deploy.ts";
+import type { ImageHost, ServiceImageView } from "../../engine/swarm/images/types.ts";
+import { referenceOf } from "../../engine/swarm/images/uses.ts";
+import { containerOf } from "../../swarm/image-pin.ts";
+import { json } from "../http/reply.ts";
+import type { ApiRequest } from "../http/request.ts";
+import { type ApiRoute, route } from "../http/router.ts";
+import { controlOf, findService, nodeName, type SwarmApi, swarmRoute } from "./lookup.ts";
+
+/** A client sends the service right after the lookup of its image. */
+const LOOKUP_TTL_MS = 10_000;
+
+export class ImagePins {
+  readonly #host: ImageHost;
+  /** When the registry lookup of each image failed, oldest first. */
+  readonly #failedLookups = new Map<string, number>();
+
+  constructor(host: ImageHost) {
+    this.#host = host;
+  }
+
+  lookupFailed(image: string): void {
+    this.#expire();
+    const name = referenceOf(image) ?? "";
+    this.#failedLookups.delete(name);
+    this.#failedLookups.set(name, this.#host.clock.steady());
+  }
+
+  #expire(): void {
+    for (const [name, at] of this.#failedLookups) {
+      if (this.#host.clock.steady() - at < LOOKUP_TTL_MS) return;
+      this.#failedLookups.delete(name);
+    }
+  }
+
+  /** Sets the pin in the deployment's spec, and returns warnings for the client. */
+  async pin(deployment: Omit<Deployment, "wasLookedUp">): Promise<string[]> {
+    const image = containerOf(deployment.spec.task)?.image ?? "";
+    if (image.includes("@")) return [];
+    this.#expire();
+    const wasLookedUp = this.#failedLookups.delete(referenceOf(image) ?? "");
+    const { pinImage } = await import("../../engine/swarm/images/deploy.ts");
+    return await pinImage(this.#host, { ...deployment, wasLookedUp });
+  }
+}
+
+function wanted({ query }: ApiRequest) {
+  const reference = query.string("reference");
+  return {
+    reference: digestPattern.test(reference) ? reference : normalise(reference),
+    platform: parsePlatform(query.string("platform")),
+  };
+}
+
+/** These work on workers too, and need no read barrier. */
+export function imageTransferRoutes(host: ImageHost): ApiRoute[] {
+  const sender = () => import("../../engine/swarm/images/send.ts");
+  return [
+    route("GET", "/skein/v1/images/tag", async ({ query }) => {
+      const { describeTag } = await import("../../engine/swarm/images/deploy.ts");
+      return json(await describeTag(host, normalise(query.string("name"))));
+    }),
+    route("GET", "/skein/v1/images/holds", async (request) => {
+      const { reference, platform } = wanted(request);
+      return json(await (await sender()).holds(host, reference, platform));
+    }),
+    route("POST", "/skein/v1/images/send", async (request) => {
+      const [managerId, token] = [request.query.string("manager"), request.query.string("token")];
+      if (managerId === "" || token === "") throw invalid("manager and token are required");
+      await (await sender()).sendImage(host, { ...wanted(request), managerId, token });
+      return json({});
+    }),
+  ];
+}
+
+export function serviceImageRoutes(api: SwarmApi): ApiRoute[] {
+  return [
+    swarmRoute("GET", "/skein/v1/services/:id/image", ({ params }) => {
+      const control = controlOf(api);
+      const container = containerOf(findService(control, params.id).spec?.task);
+      const view: ServiceImageView = {
+        image: container?.image ?? "",
+        variants: (container?.imagePin?.variants ?? []).map(({ id, nodeId, platform, taggedMs }) => {
+          const node = control.node(nodeId);
+          return {
+            id,
+            platform,
+            node: node ? nodeName(node) : nodeId,
+            taggedAt: new Date(Number(taggedMs)).toISOString(),
+          };
+        }),
+        needsTransfer: container?.imagePin?.needsTransfer ?? false,
+      };
+      return json(view);
+    }),
+  ];
+}

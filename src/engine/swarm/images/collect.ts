@@ -1,0 +1,34 @@
+/** Removes images that were fetched for tasks and that the swarm no longer refers to. */
+import type { Image } from "../../../runtime/types.ts";
+import type { Images } from "../../types.ts";
+import { askUses } from "./managers.ts";
+import type { ImageHost } from "./types.ts";
+
+/** Whether no user has built, loaded, pulled or tagged the image. */
+const isOnlyFetched = ({ id, references, repoDigests, fetched = [] }: Image): boolean =>
+  [id, ...references, ...repoDigests].every((name) => fetched.includes(name));
+
+/** Throws, and removes nothing, if no manager can tell which images are needed. */
+export async function collectImages(host: ImageHost, images: Pick<Images, "removeUnused">): Promise<void> {
+  const fetched = (await host.store.list()).filter(isOnlyFetched);
+  if (fetched.length === 0) return;
+  const { named, pinned } = await askUses(host, fetched);
+  const needed = new Set([...named, ...pinned]);
+  const unneeded = new Set(fetched.map(({ id }) => id).filter((id) => !needed.has(id)));
+  if (unneeded.size === 0) return;
+  const { count, bytes } = await images.removeUnused((image) => unneeded.has(image.id) && isOnlyFetched(image));
+  if (count > 0) host.log.info("removed unused task images because of disk pressure", { images: count, bytes });
+}
+
+/**
+ * The images that `docker image prune` must leave, because a service or its rollback needs them and no registry has
+ * them. Without a manager's answer, none are protected: pruning must work on a cut-off node with a full disk.
+ */
+export async function pinnedImages(
+  host: Pick<ImageHost, "store" | "node" | "isSilent" | "clock">,
+): Promise<Set<string>> {
+  const isManager = host.node()?.local().isManager === true;
+  const held = (await host.store.list()).filter(({ fetched }) => isManager || fetched !== undefined);
+  const uses = held.length > 0 ? await askUses(host, held).catch(() => undefined) : undefined;
+  return new Set(uses?.pinned);
+}

@@ -1,0 +1,172 @@
+/** The receiving node's side of a transfer. Neither the manager nor the sender is trusted with the content. */
+import { Semaphore } from "../../../base/async.ts";
+import { cpuPlatform } from "../../../base/cpu-level.ts";
+import { invalid, messageOf, notFound } from "../../../base/errors.ts";
+import { digestPattern, familiar, parseReference, repositoryOf } from "../../../base/image-reference.ts";
+import { formatPlatform } from "../../../base/platform.ts";
+import { Backoff } from "../../../base/time/backoff.ts";
+import { sha256 } from "../../../runtime/images/content.ts";
+import { mediaTypes, parseManifest } from "../../../runtime/images/manifest.ts";
+import type { BlobSource } from "../../../runtime/types.ts";
+import { askManagers, hasCode } from "./managers.ts";
+import type { ImageHost } from "./types.ts";
+import { fetchResponse, remoteBlobs, type Wire } from "./wire.ts";
+
+const MAX_MANIFEST_BYTES = 8 << 20;
+/** A sender is given up after this many consecutive connections that brought no data. */
+const MAX_STALLS = 3;
+const retries = { firstMs: 250, maxMs: 4_000 };
+/** As many as `docker pull` downloads at a time. */
+const transfers = new Semaphore(() => 3);
+
+export interface FetchRequest {
+  /** An image id, or a full name with a digest or tag. */
+  readonly reference: string;
+  /** The image in the task's spec. */
+  readonly image: string;
+  /** The manager that is most likely to have it. */
+  readonly origin?: string;
+  /** How long to retry while managers or senders are unreachable. */
+  readonly patienceMs: number;
+  readonly signal: AbortSignal;
+}
+
+/** The blobs of one image, one at a time. An interrupted blob is resumed on a new connection, from any sender. */
+class Download implements BlobSource, Disposable {
+  /** The current sender. */
+  from: { top: string; nodeId: string; name: string } | undefined;
+  received = 0;
+  readonly #host: ImageHost;
+  readonly #request: FetchRequest;
+  readonly #skip: readonly string[];
+  readonly #closed = new AbortController();
+  readonly #signal: AbortSignal;
+  #wire: Wire | undefined;
+  #turn: Promise<void> = Promise.resolve();
+
+  constructor(host: ImageHost, request: FetchRequest, skip: readonly string[]) {
+    this.#host = host;
+    this.#request = request;
+    this.#skip = skip;
+    this.#signal = AbortSignal.any([request.signal, this.#closed.signal]);
+    this.#signal.addEventListener("abort", () => this.#wire?.abort(), { once: true });
+  }
+
+  /** Returns the digest of the image's top document. */
+  async connect(): Promise<{ wire: Wire; top: string }> {
+    const { origin, patienceMs, reference } = this.#request;
+    const { clock } = this.#host;
+    const backoff = new Backoff(clock, retries);
+    const deadline = clock.steady() + patienceMs;
+    for (;;) {
+      try {
+        const { wire, response } = await askManagers(this.#host, origin, this.#signal, async (wire) => {
+          await wire.send({ op: "fetch", reference, platform: formatPlatform(cpuPlatform()), skip: this.#skip });
+          return await wire.receive(fetchResponse);
+        });
+        [this.#wire, this.from] = [wire, response];
+        return { wire, top: response.top };
+      } catch (error) {
+        this.from = undefined;
+        if (!hasCode(error, "unavailable") || clock.steady() >= deadline) throw error;
+        await backoff.wait(this.#signal);
+      }
+    }
+  }
+
+  async manifest(digest: string) {
+    const parts: Uint8Array[] = [];
+    for await (const part of this.blob(digest, MAX_MANIFEST_BYTES)) parts.push(part);
+    const bytes = Buffer.concat(parts);
+    if (sha256(bytes) !== digest) throw invalid(`manifest verification failed for digest ${digest}`);
+    const { mediaType } = JSON.parse(bytes.toString("utf8")) as { mediaType?: unknown };
+    return { bytes, digest, mediaType: typeof mediaType === "string" ? mediaType : mediaTypes.ociManifest };
+  }
+
+  async *blob(digest: string, maxSize: number): AsyncIterable<Uint8Array> {
+    const [before, mine] = [this.#turn, Promise.withResolvers<void>()];
+    this.#turn = mine.promise;
+    let isComplete = false;
+    try {
+      await before;
+      yield* this.#resuming(digest, maxSize);
+      isComplete = true;
+    } finally {
+      // The unread rest of the blob would be taken for the next response.
+      if (!isComplete) this.#closed.abort(new Error("the download of another layer failed"));
+      mine.resolve();
+    }
+  }
+
+  async *#resuming(digest: string, maxSize: number): AsyncIterable<Uint8Array> {
+    for (let offset = 0, stalls = 0; ; stalls++) {
+      this.#signal.throwIfAborted();
+      const wire = this.#wire && !this.#wire.isClosed ? this.#wire : (await this.connect()).wire;
+      try {
+        const { size, chunks } = await remoteBlobs(wire, digest).open(digest, offset);
+        if (offset + size > maxSize) throw invalid(`blob ${digest} is larger than expected`);
+        for await (const chunk of chunks) {
+          [offset, stalls] = [offset + chunk.length, 0];
+          this.received += chunk.length;
+          yield chunk;
+        }
+        return;
+      } catch (error) {
+        wire.abort();
+        if (!hasCode(error, "unavailable") || stalls >= MAX_STALLS) throw error;
+      }
+    }
+  }
+
+  [Symbol.dispose](): void {
+    this.#closed.abort(new Error("the download has ended"));
+  }
+}
+
+/** Checks what can be checked of the sender's first response, and returns the names to store the image under. */
+async function namesFor(download: Download, top: string, { image, reference }: FetchRequest): Promise<string[]> {
+  if (digestPattern.test(reference)) {
+    const { config } = parseManifest((await download.manifest(top)).bytes);
+    if (config.digest !== reference) throw invalid(`the manifest belongs to another image, ${config.digest}`);
+    // The tag is not set: it may name a user's image, and a service and its rollback need different ones.
+    return digestPattern.test(image) ? [] : [`${repositoryOf(parseReference(image))}@${top}`];
+  }
+  const parsed = parseReference(reference);
+  if (parsed.digest !== undefined && parsed.digest !== top) throw invalid(`the manifest has another digest, ${top}`);
+  return [...new Set([reference, `${repositoryOf(parsed)}@${top}`])];
+}
+
+/** Fetches the blobs that this node lacks from other nodes, and stores the image as fetched for a task. */
+export async function fetchImage(host: ImageHost, request: FetchRequest): Promise<void> {
+  const { image, signal } = request;
+  const skip: string[] = [];
+  const failures: string[] = [];
+  for (;;) {
+    using download = new Download(host, request, skip);
+    try {
+      const id = await transfers.run(async () => {
+        const { top } = await download.connect();
+        return await host.store.take(download, top, {
+          names: await namesFor(download, top, request),
+          forTask: true,
+          signal,
+        });
+      });
+      const attributes = { name: familiar(image), from: download.from?.name ?? "", bytes: String(download.received) };
+      host.log.info("image fetched from another node", { id, ...attributes });
+      host.events.emit({ type: "image", action: "pull", id, attributes });
+      return;
+    } catch (error) {
+      signal.throwIfAborted();
+      const { from } = download;
+      const isSendersFault =
+        error instanceof SyntaxError || hasCode(error, "invalid", "notFound", "forbidden", "unavailable");
+      if (!from || !isSendersFault || skip.includes(from.nodeId)) {
+        throw failures.length === 0 ? error : notFound([...failures, messageOf(error)].join("; "));
+      }
+      host.log.warn("rejected another node's copy of an image", { image, from: from.name, error: messageOf(error) });
+      failures.push(`the copy on ${from.name} was rejected: ${messageOf(error)}`);
+      skip.push(from.nodeId);
+    }
+  }
+}

@@ -1,0 +1,82 @@
+/** A node's connections to the managers' image service. */
+import { orAbort } from "../../../base/async.ts";
+import { messageOf, SkeinError, unavailable } from "../../../base/errors.ts";
+import { splitHostPort } from "../../../base/net/host-port.ts";
+import { timeLimit } from "../../../base/time/clock.ts";
+import type { Image } from "../../../runtime/types.ts";
+import { controlIfAny } from "../control.ts";
+import type { ImageHost, ImageUses } from "./types.ts";
+import { usesOf } from "./uses.ts";
+import { usesResponse, Wire } from "./wire.ts";
+
+const USES_TIMEOUT_MS = 5_000;
+
+export const hasCode = (error: unknown, ...codes: SkeinError["code"][]): boolean =>
+  error instanceof SkeinError && codes.includes(error.code);
+
+export async function dial({ node }: Pick<ImageHost, "node">, managerId: string): Promise<Wire> {
+  try {
+    const swarm = node();
+    if (!swarm) throw unavailable("this node is not in a swarm");
+    return new Wire(await swarm.dialImages(managerId));
+  } catch (error) {
+    throw error instanceof SkeinError ? error : unavailable(messageOf(error));
+  }
+}
+
+type Asker = Pick<ImageHost, "node" | "isSilent" | "clock">;
+
+/** `preferred` first, because it needs no relay; then this node; last those that gossip suspects. */
+function managersInOrder({ node, isSilent, clock }: Asker, preferred: string | undefined): string[] {
+  const local = node()?.local();
+  return (local?.remoteManagers ?? [])
+    .map(({ nodeId, addr }) => {
+      if (nodeId !== local?.nodeId && isSilent(splitHostPort(addr)?.host ?? "")) return { nodeId, rank: 3 };
+      return { nodeId, rank: nodeId === preferred ? 0 : nodeId === local?.nodeId ? 1 : 2 + (clock.random?.() ?? 0) };
+    })
+    .sort((a, b) => a.rank - b.rank)
+    .map(({ nodeId }) => nodeId);
+}
+
+/**
+ * Runs `exchange` with one manager after another while they are unreachable or cannot serve. The caller disposes of the
+ * returned connection.
+ */
+export async function askManagers<T>(
+  host: Asker,
+  preferred: string | undefined,
+  signal: AbortSignal,
+  exchange: (wire: Wire) => Promise<T>,
+): Promise<{ wire: Wire; response: T }> {
+  let failure: unknown;
+  for (const managerId of managersInOrder(host, preferred)) {
+    signal.throwIfAborted();
+    let wire: Wire | undefined;
+    try {
+      wire = await dial(host, managerId);
+      return { wire, response: await orAbort(exchange(wire), signal) };
+    } catch (error) {
+      wire?.abort();
+      if (!hasCode(error, "unavailable", "notImplemented")) throw error;
+      if (!hasCode(failure, "unavailable")) failure = error;
+    }
+  }
+  throw failure ?? unavailable("no manager is known");
+}
+
+/** Which of these images the swarm refers to. Throws if no manager can tell. */
+export async function askUses(host: Asker, held: readonly Image[]): Promise<ImageUses> {
+  const images = held.map(({ id, references, repoDigests }) => ({ id, names: [...references, ...repoDigests] }));
+  using limit = timeLimit(host.clock, USES_TIMEOUT_MS);
+  const control = controlIfAny(host.node());
+  if (control) {
+    await control.catchUp(limit.signal);
+    return usesOf(images, control.services(), control.tasks());
+  }
+  const { wire, response } = await askManagers(host, undefined, limit.signal, async (wire) => {
+    await wire.send({ op: "uses", images });
+    return await wire.receive(usesResponse);
+  });
+  wire.abort();
+  return response;
+}

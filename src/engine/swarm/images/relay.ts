@@ -1,0 +1,147 @@
+/**
+ * A manager's side of image connections. It checks that the node has a task with the image, and serves it from its own
+ * store or relays it from a node that has it. Every manager does this, so a transfer does not depend on the leader.
+ */
+import type { Socket } from "node:net";
+import type { Node, Task } from "#proto/docker/swarmkit/objects_pb.js";
+import { orAbort, Semaphore } from "../../../base/async.ts";
+import { forbidden, messageOf, notFound, unavailable } from "../../../base/errors.ts";
+import { swarmId } from "../../../base/id.ts";
+import { parsePlatform } from "../../../base/platform.ts";
+import { timeLimit } from "../../../base/time/clock.ts";
+import type { ControlApi } from "../../../swarm/types.ts";
+import { controlIfAny } from "../control.ts";
+import { askNode, hostnameOf } from "./ask-node.ts";
+import { localBlobs } from "./send.ts";
+import type { BlobProvider, ImageHost } from "./types.ts";
+import { candidatesFor, entitlingTask, originOf, usesOf } from "./uses.ts";
+import { IDLE_TIMEOUT_MS, type Opening, opening, remoteBlobs, serveBlobs, Wire } from "./wire.ts";
+
+/** Each transfer buffers about 2 MiB. Further nodes wait for their turn. */
+const MAX_TRANSFERS = 8;
+const TIMEOUT_MS = 8_000;
+/** How many nodes are asked at a time. */
+const FAN_OUT = 4;
+
+type Fetch = Extract<Opening, { op: "fetch" }>;
+
+interface Source extends AsyncDisposable {
+  readonly nodeId: string;
+  readonly blobs: BlobProvider;
+}
+
+export class ImageRelay {
+  readonly #host: ImageHost;
+  readonly #transfers = new Semaphore(() => MAX_TRANSFERS);
+  /** The connections that sending nodes were asked to open, by token. */
+  readonly #expected = new Map<string, { nodeId: string; arrived: (wire: Wire, top: string) => void }>();
+
+  constructor(host: ImageHost) {
+    this.#host = host;
+  }
+
+  /** Never rejects. */
+  async accept(socket: Socket, nodeId: string): Promise<void> {
+    const wire = new Wire(socket);
+    try {
+      const request = await wire.receive(opening);
+      if (request.op === "send") {
+        const expected = this.#expected.get(request.token);
+        if (expected?.nodeId !== nodeId) throw forbidden("no image was requested from this node");
+        this.#expected.delete(request.token);
+        return expected.arrived(wire, request.top);
+      }
+      if (request.op === "fetch") await this.#transfer(wire, nodeId, request);
+      else {
+        const control = await this.#currentControl();
+        await wire.send(usesOf(request.images, control.services(), control.tasks()));
+      }
+    } catch (error) {
+      await wire.fail(error);
+    }
+    wire[Symbol.dispose]();
+  }
+
+  /** The node may have its task from the leader before this manager's store has it. */
+  async #currentControl(): Promise<ControlApi> {
+    const control = controlIfAny(this.#host.node());
+    if (!control) throw unavailable("the manager cannot read the swarm's state");
+    using limit = timeLimit(this.#host.clock, TIMEOUT_MS);
+    await control.catchUp(limit.signal).catch((error) => Promise.reject(unavailable(messageOf(error))));
+    return control;
+  }
+
+  async #transfer(wire: Wire, nodeId: string, request: Fetch): Promise<void> {
+    const { clock, log } = this.#host;
+    const stopWaiting = clock.every(IDLE_TIMEOUT_MS / 4, () => void wire.send({ wait: true }).catch(() => {}));
+    try {
+      const control = await this.#currentControl();
+      const task = entitlingTask(control.tasks(), nodeId, request.reference);
+      if (!task) throw forbidden(`no task on this node uses the image ${request.reference}`);
+      await this.#transfers.run(async () => {
+        if (wire.isClosed) return;
+        await using source = await this.#source(control, task, request);
+        stopWaiting();
+        const name = hostnameOf(control, source.nodeId);
+        await wire.send({ top: source.blobs.top, nodeId: source.nodeId, name });
+        await serveBlobs(wire, source.blobs).catch((error) => {
+          // An error message would be taken for part of the blob.
+          wire.abort();
+          log.warn("an image transfer ended early", { image: request.reference, from: name, error: messageOf(error) });
+        });
+      });
+    } finally {
+      stopWaiting();
+    }
+  }
+
+  /** Throws `notFound` if the nodes that were asked lack the image, and `unavailable` if one that may have it is away. */
+  async #source(control: ControlApi, task: Task, request: Fetch): Promise<Source> {
+    const { reference, platform, skip } = request;
+    const self = this.#host.node()?.local().nodeId ?? "";
+    const offer = skip.includes(self) ? undefined : await this.#host.store.offer(reference, parsePlatform(platform));
+    if (offer) return { nodeId: self, blobs: localBlobs(offer), [Symbol.asyncDispose]: offer[Symbol.asyncDispose] };
+    const candidates = candidatesFor(task, reference, control.nodes(), control.tasks());
+    const origin = control.node(originOf(task, reference) ?? "");
+    const away = new Set(origin && !candidates.includes(origin) && origin.id !== task.nodeId ? [origin.id] : []);
+    const others = candidates.filter(({ id }) => id !== self && !skip.includes(id));
+    const query = new URLSearchParams({ reference, platform });
+    const holder = async ({ id }: Node) => {
+      const holds = await askNode(this.#host, control, id, "GET", `holds?${query}`, TIMEOUT_MS).catch(() => {
+        away.add(id);
+      });
+      return holds === true ? id : Promise.reject(notFound(reference));
+    };
+    for (let at = 0; at < others.length; at += FAN_OUT) {
+      const nodeId = await Promise.any(others.slice(at, at + FAN_OUT).map(holder)).catch(() => undefined);
+      if (nodeId !== undefined) return await this.#connect(control, nodeId, { reference, platform, manager: self });
+    }
+    if (away.size === 0) throw notFound("no other node has it");
+    const names = [...away].map((id) => hostnameOf(control, id)).join(", ");
+    throw unavailable(`no reachable node has it (unreachable: ${names})`);
+  }
+
+  async #connect(control: ControlApi, nodeId: string, wanted: Record<string, string>): Promise<Source> {
+    const token = swarmId();
+    const { promise, resolve } = Promise.withResolvers<Source>();
+    const arrived = (wire: Wire, top: string) =>
+      resolve({ nodeId, blobs: remoteBlobs(wire, top), [Symbol.asyncDispose]: async () => wire.abort() });
+    this.#expected.set(token, { nodeId, arrived });
+    using limit = timeLimit(this.#host.clock, TIMEOUT_MS);
+    try {
+      await askNode(
+        this.#host,
+        control,
+        nodeId,
+        "POST",
+        `send?${new URLSearchParams({ ...wanted, token })}`,
+        TIMEOUT_MS,
+      );
+      return await orAbort(promise, limit.signal);
+    } catch (error) {
+      throw unavailable(`node ${hostnameOf(control, nodeId)} failed to send it: ${messageOf(error)}`);
+    } finally {
+      this.#expected.delete(token);
+    }
+  }
+}

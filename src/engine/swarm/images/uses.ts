@@ -1,0 +1,90 @@
+/** Which images services and tasks refer to, and which nodes may have them. Pure. */
+import type { Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
+import type { TaskSpec } from "#proto/docker/swarmkit/specs_pb.js";
+import { NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
+import { memoize } from "../../../base/collections/memo.ts";
+import { digestPattern, normalise } from "../../../base/image-reference.ts";
+import { hasFeature } from "../../../swarm/features.ts";
+import { containerOf, IMAGE_TRANSFER } from "../../../swarm/image-pin.ts";
+import { isOnNode, isOver, stateOf } from "../../../swarm/manager/tasks.ts";
+import type { ImageUses } from "./types.ts";
+
+/** An image id as it is, or the full name; undefined for an invalid reference. */
+export function referenceOf(image: string): string | undefined {
+  try {
+    return digestPattern.test(image) ? image : normalise(image);
+  } catch {
+    return undefined;
+  }
+}
+
+const isPinned = (spec: TaskSpec | undefined): boolean => containerOf(spec)?.imagePin !== undefined;
+
+const referencesIn = memoize((spec: TaskSpec): string[] => {
+  const container = containerOf(spec);
+  if (container?.imagePin) return container.imagePin.variants.map(({ id }) => id);
+  const reference = container && referenceOf(container.image);
+  return reference ? [reference] : [];
+});
+
+/** The ids of a pin, or else the spec's own reference. */
+const referencesOf = (spec: TaskSpec | undefined): string[] => (spec ? referencesIn(spec) : []);
+
+export function usesOf(
+  images: readonly { id: string; names: readonly string[] }[],
+  services: readonly Service[],
+  tasks: readonly Task[],
+): ImageUses {
+  const current = [
+    ...services.flatMap(({ spec, previousSpec }) => [spec?.task, previousSpec?.task]),
+    ...tasks.filter((task) => !isOver(task)).map(({ spec }) => spec),
+  ];
+  const matching = (specs: readonly (TaskSpec | undefined)[]) => {
+    const references = new Set(specs.flatMap(referencesOf));
+    return images.filter(({ id, names }) => [id, ...names].some((one) => references.has(one))).map(({ id }) => id);
+  };
+  const ended = tasks.filter(isOver).map(({ spec }) => spec);
+  return {
+    pinned: matching(current.filter(isPinned)),
+    named: matching(current.filter((spec) => !isPinned(spec))),
+    former: matching(ended.filter(isPinned)),
+  };
+}
+
+/** The task that entitles a node to an image. */
+export const entitlingTask = (tasks: readonly Task[], nodeId: string, reference: string): Task | undefined =>
+  tasks.find((task) => task.nodeId === nodeId && isOnNode(task) && referencesOf(task.spec).includes(reference));
+
+/** The manager on which a pinned image was built or loaded. */
+export const originOf = (task: Task, reference: string): string | undefined =>
+  containerOf(task.spec)?.imagePin?.variants.find(({ id }) => id === reference)?.nodeId;
+
+/** Bounds the cost of an image that no node has. */
+const MAX_CANDIDATES = 32;
+
+/**
+ * The nodes to ask for a task's image, the most likely first. Only the source can tell which digest a tag has, so a tag
+ * is taken only from managers and from nodes that were given the same service.
+ */
+export function candidatesFor(task: Task, reference: string, nodes: readonly Node[], tasks: readonly Task[]): Node[] {
+  const isVerifiable = /(^|@)sha256:/.test(reference);
+  const users = tasks.filter(
+    (other) =>
+      stateOf(other) >= TaskState.READY &&
+      (isVerifiable || other.serviceId === task.serviceId) &&
+      referencesOf(other.spec).includes(reference),
+  );
+  const byId = new Map(nodes.map((node) => [node.id, node]));
+  const ids = new Set([
+    originOf(task, reference) ?? "",
+    ...users.filter(isOnNode).map(({ nodeId }) => nodeId),
+    ...nodes.filter(({ managerStatus }) => managerStatus).map(({ id }) => id),
+    ...users.map(({ nodeId }) => nodeId),
+    ...(isVerifiable ? byId.keys() : []),
+  ]);
+  return [...ids]
+    .flatMap((id) => byId.get(id) ?? [])
+    .filter(({ id, status }) => id !== task.nodeId && status?.state !== NodeStatus_State.DOWN)
+    .filter((node) => hasFeature(node, IMAGE_TRANSFER))
+    .slice(0, MAX_CANDIDATES);
+}

@@ -1,0 +1,308 @@
+/** Services whose images are in no registry, or in one that is down: three managers, a worker and a Docker node. */
+import assert from "node:assert/strict";
+import { randomBytes } from "node:crypto";
+import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { after, before, test } from "node:test";
+import { dockerCli } from "../../src/lab/docker.ts";
+import { hostOf } from "../../src/lab/lab.ts";
+import { shapeLink } from "../../src/lab/link-shaping.ts";
+import { run } from "../../src/lab/process.ts";
+import { cable, ensureDaemon, fillDisk, freeDisk, killDaemon, onSmallDisk } from "../support/faults.ts";
+import { eventually, soonStable, TestLab } from "../support/lab.ts";
+import { ManagerLab } from "../support/manager-lab.ts";
+import { startRegistry } from "../support/registry.ts";
+
+/** Debian 12's, which comes with the Docker Engine of the mixed tests. */
+const OLD_CLI = "/usr/bin/docker";
+const skeinHosts = ["m1", "m2", "m3", "w1"];
+const scratch = mkdtempSync(join(tmpdir(), "skein-transfer-"));
+let lab: ManagerLab;
+
+before(async () => {
+  lab = new ManagerLab(
+    (await TestLab.up("imxfer", "10.165.0.0/24", { names: [...skeinHosts, "d1"], dockerd: ["d1"] })).lab,
+  );
+  await onSmallDisk(lab, "w1", 300);
+  await lab.initManagers();
+  await joinAsWorker("w1");
+});
+after(async () => {
+  await lab?.[Symbol.asyncDispose]();
+  rmSync(scratch, { recursive: true });
+});
+
+async function joinAsWorker(host: string): Promise<void> {
+  const token = await lab.ok("m1", "swarm", "join-token", "-q", "worker");
+  await lab.ok(host, "swarm", "join", "--token", token, `${lab.host("m1").address}:2377`);
+}
+
+/** Builds on `skein/box`, which every host has, with `bytes` of random data. Returns the id. */
+async function build(host: string, tag: string, version: string, { bytes = 0, options = [] as string[] } = {}) {
+  const dir = mkdtempSync(join(scratch, "build-"));
+  mkdirSync(join(dir, "files"));
+  writeFileSync(join(dir, "files/version"), version);
+  writeFileSync(join(dir, "files/data"), randomBytes(bytes));
+  const base = options.includes("--platform") ? "scratch" : "skein/box";
+  writeFileSync(join(dir, "Dockerfile"), `FROM ${base}\nCOPY files /\nSTOPSIGNAL SIGKILL\nCMD ["sleep", "1000"]\n`);
+  await lab.ok(host, "build", "-q", ...options, "-t", tag, dir);
+  return await lab.ok(host, "image", "inspect", "-f", "{{.Id}}", tag);
+}
+
+async function deploy(host: string, { resolve = "always", cli = dockerCli() } = {}): Promise<string> {
+  const file = join(scratch, "stack.yml");
+  const policy = { parallelism: 0, monitor: "100ms" };
+  const web = { image: "app", deploy: { mode: "global", update_config: policy, rollback_config: policy } };
+  writeFileSync(file, JSON.stringify({ version: "3.8", services: { web } }));
+  const args = ["stack", "deploy", "-c", file, "--resolve-image", resolve, "shop"];
+  const { code, stdout, stderr } = await run([cli, "-H", `unix://${lab.host(host).socket}`, ...args]);
+  assert.equal(code, 0, stderr);
+  return stdout + stderr;
+}
+
+const create = (host: string, name: string, ...args: string[]) =>
+  lab.ok(host, "service", "create", "-d", "-q", ...soonStable, "--name", name, ...args);
+const on = (host: string) => ["--constraint", `node.hostname==${host}`];
+const ps = (service: string, format: string, host = "m1") =>
+  lab.ok(host, "service", "ps", "--no-trunc", "--format", format, service);
+const containerOf = (host: string, service: string) =>
+  lab.ok(host, "ps", "-q", "--filter", `label=com.docker.swarm.service.name=${service}`);
+const hasImage = async (host: string, ref: string) => (await lab.try(host, "image", "inspect", ref)).code === 0;
+
+async function runs(service: string, version: string, hosts = skeinHosts): Promise<void> {
+  const has = async (host: string) => {
+    const id = await containerOf(host, service);
+    return id !== "" && (await lab.try(host, "exec", id, "cat", "/version")).stdout === version;
+  };
+  for (const host of hosts) await eventually(`${service} runs ${version} on ${host}`, () => has(host), 60_000);
+}
+
+const fails = (service: string, pattern: RegExp) =>
+  eventually(`${service} reports ${pattern}`, async () => pattern.test(await ps(service, "{{.Error}}")));
+
+/** The attributes of the last event in which `host` fetched `name` from another node. */
+async function fetched(host: string, name: string): Promise<{ from: string; bytes: string }> {
+  const window = ["--since", "1", "--until", String(Date.now() / 1000)];
+  const lines = await lab.ok(
+    host,
+    "events",
+    ...window,
+    "--filter",
+    "event=pull",
+    "--format",
+    "{{json .Actor.Attributes}}",
+  );
+  const events = lines.split("\n").map((line) => JSON.parse(line || "{}"));
+  return events.findLast((event) => event.from && event.name.startsWith(name)) ?? assert.fail(`no fetch in: ${lines}`);
+}
+
+async function removeServices(): Promise<void> {
+  await lab.ok("m1", "service", "rm", ...(await lab.ok("m1", "service", "ls", "-q")).split("\n"));
+}
+
+test("an image built on a follower runs on every node, which fetch only the missing layers", async () => {
+  await build("w1", "app", "a stale build");
+  await build("m2", "app", "v1", { bytes: 100_000 });
+  await deploy("m2");
+  await runs("shop_web", "v1");
+  assert.match(await deploy("m2"), /image app:latest needs no registry: nodes fetch [0-9a-f]{12} from m2/);
+  const { bytes, from } = await fetched("w1", "app");
+  assert.equal(from, "m2");
+  assert.ok(Number(bytes) > 100_000 && Number(bytes) < 200_000, bytes);
+  assert.equal(await lab.ok("m3", "ps", "--format", "{{.Image}}"), "app:latest");
+  assert.equal(await lab.ok("w1", "run", "--rm", "app", "cat", "/version"), "a stale build", "the user's tag is kept");
+});
+
+test("an unchanged deploy replaces nothing, with each CLI and --resolve-image, on any manager", async () => {
+  const tasks = await ps("shop_web", "{{.ID}} {{.DesiredState}}");
+  await build("m2", "other", "unrelated");
+  await lab.ok("m2", "tag", "app", "app");
+  for (const [resolve, host] of Object.entries({ always: "m1", changed: "m2", never: "m3" })) {
+    for (const cli of [dockerCli(), OLD_CLI]) await deploy(host, { resolve, cli });
+  }
+  assert.equal(await ps("shop_web", "{{.ID}} {{.DesiredState}}"), tasks);
+});
+
+test("a rebuilt tag rolls out, also if it was built on another manager", async () => {
+  await build("m2", "app", "v2");
+  await deploy("m2", { resolve: "never", cli: OLD_CLI });
+  await runs("shop_web", "v2");
+  await build("m3", "app", "v3");
+  await deploy("m2", { resolve: "changed" });
+  await runs("shop_web", "v3");
+  await build("m3", "app", "v4");
+  await deploy("m1", { cli: OLD_CLI });
+  await runs("shop_web", "v4");
+});
+
+test("a rollback returns to the old image after the tag moved and every node pruned", async () => {
+  for (const host of skeinHosts) {
+    await lab.ok(host, "container", "prune", "-f");
+    await lab.ok(host, "image", "prune", "-f");
+  }
+  const left = await lab.ok("m1", "images", "-q", "app");
+  assert.equal(left.split("\n").length, 2, "only the current and the previous version remain");
+  await lab.ok("m1", "service", "rollback", "-d", "shop_web");
+  await runs("shop_web", "v3");
+  await removeServices();
+});
+
+test("scaling keeps the image; --image and --force take the rebuilt tag, and a worker's newer build", async () => {
+  await build("m1", "api", "v1");
+  await create("m1", "api", ...on("w1"), "--replicas", "0", "api");
+  await build("m1", "api", "v2");
+  await lab.ok("m1", "service", "scale", "-d", "api=1");
+  await runs("api", "v1", ["w1"]);
+  await lab.ok("m1", "service", "update", "-d", "--image", "api", "--label-add", "a=b", "api");
+  await runs("api", "v2", ["w1"]);
+  await build("w1", "api", "the worker's own");
+  await lab.ok("m1", "service", "update", "-d", "--force", "api");
+  await runs("api", "the worker's own", ["w1"]);
+  await lab.ok("m1", "service", "update", "-d", "--label-add", "skein.image.source=swarm", "api");
+  await runs("api", "v2", ["w1"]);
+  await removeServices();
+});
+
+test("a corrupt copy is rejected, and an image for another platform says so", async () => {
+  await build("m1", "broken", "v1", { bytes: 400_000 });
+  const corrupt = `for f in $(find ${lab.host("m1").stateDir} -path '*/blobs/sha256/*' -size +400000c -size -450000c); do
+    printf corrupt | dd of=$f bs=1 seek=5000 conv=notrunc; echo $f; done`;
+  assert.notEqual((await lab.in("m1", "sh", "-c", corrupt)).stdout, "");
+  await create("m1", "broken", ...on("w1"), "broken");
+  await build("m1", "foreign", "v1", { options: ["--platform", "linux/s390x"] });
+  await create("m1", "foreign", ...on("w1"), "foreign");
+  await fails(
+    "broken",
+    /No such image: broken:latest: the copy on m1 was rejected: filesystem layer verification failed/,
+  );
+  assert.equal(await lab.ok("w1", "images", "-q", "broken"), "");
+  await fails(
+    "foreign",
+    /image foreign:latest was built for linux\/s390x, but this node is linux\/\w+: build it with --platform/,
+  );
+  await removeServices();
+});
+
+test("a task moves while the registry is down; disk pressure then removes only what tasks fetched", async () => {
+  const m1 = lab.host("m1");
+  await using registry = await startRegistry({ scratch, state: hostOf(lab.lab, "m1").state }, 5000, {
+    address: m1.address,
+  });
+  const name = `${registry.address}/lib`;
+  await build("m1", name, "pushed");
+  await lab.ok("m1", "push", "-q", name);
+  await lab.ok("m1", "rmi", name);
+  await create("m1", "lib", ...on("m3"), name);
+  await runs("lib", "pushed", ["m3"]);
+  const pulled = `${registry.address}/pulled`;
+  await build("m1", pulled, "pulled by a task and by a user");
+  await lab.ok("m1", "push", "-q", pulled);
+  await create("m1", "pulled", ...on("w1"), pulled);
+  await runs("pulled", "pulled by a task and by a user", ["w1"]);
+  await lab.ok("w1", "pull", "-q", pulled);
+  const outage = "add table ip outage { chain in { type filter hook input priority -10; tcp dport 5000 drop; }; }";
+  assert.equal((await lab.in("m1", "nft", outage)).stderr, "");
+  await lab.ok(
+    "m1",
+    "service",
+    "update",
+    "-d",
+    "--constraint-rm",
+    "node.hostname==m3",
+    "--constraint-add",
+    "node.hostname==w1",
+    "lib",
+  );
+  await runs("lib", "pushed", ["w1"]);
+  assert.equal((await fetched("w1", name)).from, "m3");
+
+  const previous = await build("m1", "kept", "v1");
+  await create("m1", "kept", ...on("w1"), "kept");
+  await runs("kept", "v1", ["w1"]);
+  await build("m1", "kept", "v2");
+  await lab.ok("m1", "service", "update", "-d", "--force", "kept");
+  await runs("kept", "v2", ["w1"]);
+  const unneeded = await lab.ok("w1", "inspect", "-f", "{{.Image}}", await containerOf("w1", "lib"));
+  await lab.ok("m1", "service", "rm", "lib", "pulled");
+  await eventually("only one task remains", async () => !(await lab.ok("w1", "ps", "-q")).includes("\n"));
+  await lab.try("w1", "container", "prune", "-f");
+  await eventually("only its container remains", async () => !(await lab.ok("w1", "ps", "-aq")).includes("\n"));
+  await fillDisk(lab, "w1");
+  await eventually("the unneeded image is removed", async () => !(await hasImage("w1", unneeded)));
+  await freeDisk(lab, "w1");
+  for (const ref of [previous, pulled, "api", "app", "skein/hello"]) assert.ok(await hasImage("w1", ref), ref);
+  await removeServices();
+});
+
+test("a transfer survives the loss of its source, which is the leader, and a restart of the receiver", async () => {
+  const { leader, followers } = await lab.healthy();
+  const [other, receiver] = followers;
+  await build(leader, "large", "v1", { bytes: 6_000_000 });
+  await create(leader, "holder", ...on(other), "large");
+  await runs("holder", "v1", [other]);
+  await shapeLink(lab.host(receiver), { rate: 12 });
+  await create(leader, "large", ...on(receiver), "large");
+  const staging = `find ${lab.host(receiver).stateDir} -path '*incoming/*' -size +500k`;
+  const midway = () =>
+    eventually("the transfer is under way", async () => (await lab.in(receiver, "sh", "-c", staging)).stdout !== "");
+  await midway();
+  await killDaemon(lab, receiver);
+  await ensureDaemon(lab, receiver);
+  await midway();
+  await killDaemon(lab, leader);
+  await runs("large", "v1", [receiver]);
+  await shapeLink(lab.host(receiver), {});
+  assert.equal((await fetched(receiver, "large")).from, other);
+  assert.doesNotMatch(await ps("large", "{{.CurrentState}}", other), /Rejected|Failed/);
+  await ensureDaemon(lab, leader);
+  await lab.healthy();
+  await removeServices();
+});
+
+test("a worker's copy is relayed when the only manager that had the image is lost", {
+  skip: !process.env.SKEIN_TRANSFERS,
+}, async () => {
+  await build("m3", "relayed", "v1");
+  await create("m3", "relayed", ...on("w1"), "relayed");
+  await runs("relayed", "v1", ["w1"]);
+  cable(lab, "m3", false);
+  await eventually("the others have a leader", async () => {
+    const { m1, m2 } = await lab.statuses("m1");
+    return m1 === "Leader" || m2 === "Leader";
+  });
+  const move = ["--constraint-rm", "node.hostname==w1", "--constraint-add", "node.hostname==m2"];
+  await lab.ok("m1", "service", "update", "-d", ...move, "relayed");
+  await runs("relayed", "v1", ["m2"]);
+  assert.equal((await fetched("m2", "relayed")).from, "w1");
+  cable(lab, "m3", true);
+  await lab.healthy();
+  await removeServices();
+});
+
+test("a Docker node gets tasks of images that were copied to every node, and no others", async () => {
+  await joinAsWorker("d1");
+  await lab.hasIngress("d1");
+  await build("m1", "solo", "v1");
+  await create("m1", "solo", "--mode", "global", "--constraint", "node.role==worker", "solo");
+  await runs("solo", "v1", ["w1"]);
+  await fails(
+    "solo",
+    /image solo:latest is in no registry, and fetching it from other nodes is not supported on 1 node/,
+  );
+  await create(
+    "m1",
+    "everywhere",
+    "--mode",
+    "global",
+    "--constraint",
+    "node.role==worker",
+    "--stop-signal",
+    "KILL",
+    "skein/box",
+    "sleep",
+    "1000",
+  );
+  for (const host of ["d1", "w1"])
+    await eventually(`it runs on ${host}`, async () => (await containerOf(host, "everywhere")) !== "");
+});
