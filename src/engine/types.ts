@@ -125,10 +125,18 @@ export interface TaskAttachment {
   readonly request: Omit<EndpointRequest, "networkId">;
 }
 
+/** A task's identity and rules for network policy. `labels` are its service's `liveLabels`. */
+export interface TaskPolicy {
+  readonly service: string;
+  readonly stack: string;
+  readonly labels: Record<string, string>;
+}
+
 /** What a swarm task's container has beyond `docker run`. */
 export interface TaskExtras {
   /** Connected in this order instead of HostConfig's networks. May be empty. */
   readonly attachments: TaskAttachment[];
+  readonly policy?: TaskPolicy;
   /** Secrets and configs: written under a tmpfs, bound read-only at `target`. */
   readonly files: { target: string; data: Uint8Array; uid: number; gid: number; mode: number }[];
 }
@@ -270,6 +278,8 @@ export interface Containers {
    * container, with retries if necessary. After a crash, the next daemon removes it.
    */
   claim(id: string): AsyncDisposable;
+  /** Changes the network policy of a task's container, running or not. */
+  setPolicy(ref: string, policy: TaskPolicy): Promise<void>;
   /** Sets the service discovery state of a task's container. See NetworkController.setActivity. */
   setActivity(ref: string, activity: "active" | "draining" | "inactive"): Promise<void>;
 }

@@ -70,6 +70,10 @@ const probes = {
   ipVs: () => {
     if (!existsSync("/proc/net/ip_vs")) throw new Error("/proc/net/ip_vs is missing");
   },
+  nftBridge: (ns) => tryNft(ns, "table bridge probe { chain c { type filter hook prerouting priority 0; }\n}"),
+  /** nf_conntrack_bridge, and rejections sent by a bridge. */
+  bridgeConntrack: (ns) =>
+    tryNft(ns, "table bridge probe { chain c { type filter hook prerouting priority 0; ct state new reject; }\n}"),
   bridgeNetfilter: () => {
     if (!existsSync("/proc/sys/net/bridge")) throw new Error("/proc/sys/net/bridge is missing");
   },

@@ -390,6 +390,8 @@ export interface ConntrackFilter {
   /** One address or any of several. Separate dumps would each walk the host's whole conntrack table. */
   readonly replySrc?: string | readonly string[];
   readonly mark?: { value: number; mask: number };
+  /** Any further condition. The kernel cannot apply it, so it sees all entries that match the rest. */
+  readonly where?: (flow: ConntrackFlow) => boolean;
 }
 
 /** A connection's original tuple, as its initiator sees it. */

@@ -13,6 +13,7 @@ import { Core } from "./core.ts";
 import { encryptionMethods } from "./datapath/encryption.ts";
 import { explain } from "./plan/explain.ts";
 import { attachedTo } from "./plan/inputs.ts";
+import { bridgeTracking } from "./policy/tracking.ts";
 import { Restore } from "./restore.ts";
 import { busyConnections, hasClients, isListening } from "./sandboxes/connections.ts";
 import { hasSubstitute } from "./sandboxes/substitutes.ts";
@@ -29,6 +30,7 @@ import type {
   PeerTraffic,
   PublishedPort,
   Sandbox,
+  SandboxPolicy,
   SandboxRequest,
   VerboseService,
   WireguardHost,
@@ -181,6 +183,14 @@ class Controller implements NetworkController {
     return this.#parts.presence.rename(sandboxId, name);
   }
 
+  enforcesPolicy(): boolean {
+    return bridgeTracking() !== undefined;
+  }
+
+  setPolicy(sandboxId: string, policy: SandboxPolicy): Promise<void> {
+    return this.#parts.policy.set(sandboxId, policy);
+  }
+
   handOver(sandboxId: string): void {
     this.#parts.sandboxes.handOver(sandboxId);
   }
@@ -256,6 +266,7 @@ class Controller implements NetworkController {
     await Promise.all([...this.#core.sandboxes.values()].map((sandbox) => this.#serveAgain(sandbox)));
     for (const network of this.#core.networks.values()) if (network.spec.ingress) this.#parts.datapath.changed(network);
     await this.#parts.periodicResync.restore();
+    this.#parts.policy.restore();
   }
 
   async #serveAgain(sandbox: SandboxState): Promise<void> {
@@ -344,6 +355,7 @@ class Controller implements NetworkController {
   async [Symbol.asyncDispose](): Promise<void> {
     this.#parts.periodicResync.close();
     this.#parts.propagation.close();
+    this.#parts.policy.close();
     this.#parts.tables[Symbol.dispose]();
     this.#parts.ports.close();
     this.#parts.pathMtu.close();

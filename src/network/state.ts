@@ -2,7 +2,7 @@
  * The controller's state: networks, sandboxes and their endpoints. Plans are computed only from this and the gossip
  * tables. All of it is JSON, so that it can be persisted.
  */
-import type { NameLink, NetworkSpec, PublishedPort, SandboxRequest, ServiceBinding } from "./types.ts";
+import type { NameLink, NetworkSpec, PublishedPort, SandboxPolicy, SandboxRequest, ServiceBinding } from "./types.ts";
 
 export interface NetworkState {
   spec: NetworkSpec;
@@ -39,6 +39,8 @@ export interface SandboxState {
   resolver?: ResolverPorts | undefined;
   /** A process in it may administer its network. */
   handedOver?: boolean | undefined;
+  /** Replaced as a whole when its labels change. */
+  policy?: SandboxPolicy | undefined;
 }
 
 export interface EndpointState {

@@ -120,7 +120,20 @@ const sandbox = z.object({
   ports: z.array(published),
   resolver: z.object({ udp: z.number(), tcp: z.number() }).optional(),
   handedOver: z.boolean().optional(),
+  policy: z
+    .object({
+      workload: z.union([
+        z.object({ kind: z.literal("service"), name: z.string(), stack: z.string() }),
+        z.object({ kind: z.literal("container"), name: z.string() }),
+      ]),
+      labels: strings,
+    })
+    .optional(),
 });
+
+const learnedAddresses = z.array(
+  z.object({ service: z.string(), name: z.string(), address: z.union([z.ipv4(), z.ipv6()]) }),
+);
 
 const cluster = z.object({
   bindAddress: z.string(),
@@ -155,6 +168,7 @@ export class NetworkStore {
   readonly #records: string;
   readonly #cluster: string;
   readonly #wireguard: string;
+  readonly #learned: string;
   readonly #log: Logger;
   readonly #files = new DurableFiles();
   readonly #unread = new Map<string, UnreadableRecord>();
@@ -165,6 +179,7 @@ export class NetworkStore {
     this.#records = join(dir, "records");
     this.#cluster = join(dir, "cluster.json");
     this.#wireguard = join(dir, "wireguard.json");
+    this.#learned = join(dir, "learned-addresses.json");
     this.#log = log;
     mkdirSync(this.#networks, { recursive: true, mode: 0o700 });
     mkdirSync(this.#sandboxes, { recursive: true, mode: 0o700 });
@@ -212,6 +227,16 @@ export class NetworkStore {
   saveWireguardHosts(hosts: readonly WireguardHost[] | undefined): void {
     if (hosts) replaceFile(this.#wireguard, JSON.stringify(hosts));
     else rmSync(this.#wireguard, { force: true });
+  }
+
+  /** Returns the addresses of the DNS names that egress rules allow. */
+  learnedAddresses(): z.infer<typeof learnedAddresses> {
+    return this.#parse(this.#learned, learnedAddresses) ?? [];
+  }
+
+  saveLearnedAddresses(learned: Readonly<z.infer<typeof learnedAddresses>>): void {
+    if (learned.length > 0) replaceFile(this.#learned, JSON.stringify(learned));
+    else rmSync(this.#learned, { force: true });
   }
 
   /**

@@ -4,6 +4,7 @@
  */
 import type { Emitter } from "../base/async.ts";
 import type { PublishOptions } from "../base/net/publish-labels.ts";
+import type { Workload } from "../base/policy/identity.ts";
 import type { UnreadableRecord } from "../base/storage/unreadable-records.ts";
 import type { GossipKey } from "../gossip/types.ts";
 import type { DriverName } from "./driver-names.ts";
@@ -63,6 +64,13 @@ export interface DnsConfig {
   readonly options: string[];
 }
 
+/** A container's identity and rules for network policy. */
+export interface SandboxPolicy {
+  readonly workload: Workload;
+  /** Its service's `liveLabels`. */
+  readonly labels: Readonly<Record<string, string>>;
+}
+
 export interface SandboxRequest {
   /** The container's id. */
   readonly id: string;
@@ -75,6 +83,8 @@ export interface SandboxRequest {
   readonly ports: PortBinding[];
   /** The container's sysctls by dotted name. The runtime writes them, and the reconciler does not revert them. */
   readonly sysctls?: Record<string, string>;
+  /** Without it the container has no identity and no rules. */
+  readonly policy?: SandboxPolicy | undefined;
 }
 
 export interface Sandbox {
@@ -262,6 +272,11 @@ export interface NetworkController extends AsyncDisposable {
   /** The desired contents of /etc/hosts and /etc/resolv.conf. */
   files(sandboxId: string): { hosts: string; resolvConf: string };
   renameEndpoints(sandboxId: string, name: string): Promise<void>;
+
+  /** Whether this kernel can enforce network policy. */
+  enforcesPolicy(): boolean;
+  /** Changes a sandbox's rules, and closes the connections that they refuse. Unknown ids are no error. */
+  setPolicy(sandboxId: string, policy: SandboxPolicy): Promise<void>;
 
   /**
    * Marks a sandbox as administering its own network. Changes to its devices, addresses, routes and sysctls are then

@@ -20,6 +20,8 @@ import { NetworkLifecycle } from "./networks/networks.ts";
 import { Overlays } from "./networks/overlays.ts";
 import { neighbourSysctls } from "./plan/host.ts";
 import { EndpointLifecycle } from "./endpoint-lifecycle.ts";
+import { PolicyEnforcer } from "./policy/enforcer.ts";
+import { OutsideNames } from "./policy/outside-names.ts";
 import { Propagation } from "./propagation.ts";
 import { GratuitousArp } from "./sandboxes/gratuitous-arp.ts";
 import { Neighbours } from "./sandboxes/neighbours.ts";
@@ -63,15 +65,22 @@ export function assemble(core: Core) {
     () => propagation.hostCame(),
   );
   const names = new SandboxDns(core, (networkId) => cluster.participants(networkId));
+  const outsideNames = new OutsideNames(core);
+  names.intercept = (...query) => outsideNames.forward(...query);
+  const policy = new PolicyEnforcer(core, cluster, names, outsideNames);
   const proxies = new Proxies(core);
   const wireguard = new WireguardTunnels(core);
   const encryption = new NetworkEncryption(core, cluster, wireguard);
   const datapath = new Datapath(core, cluster, names, ports, proxies);
   const sandboxes = new Sandboxes(core, ports, {
+    admit: (sandbox, network) => policy.admit(sandbox, network),
     prepareOverlay: (network) => overlays.ensure(network),
     gatewayBridge: () => networks.ensureGatewayBridge(),
     joining: (sandbox) => presence.serve(sandbox),
-    joined: (sandbox, endpoint) => presence.joined(sandbox, endpoint),
+    joined: async (sandbox, endpoint) => {
+      await presence.joined(sandbox, endpoint);
+      await policy.joined(sandbox, endpoint);
+    },
     leaving: (_sandbox, endpoint) => presence.leaving(endpoint),
     left: (sandbox, endpoint) => {
       if (!core.sandboxes.has(sandbox.id)) datapath.atConnect?.forget(sandbox.id);
@@ -167,7 +176,8 @@ export function assemble(core: Core) {
       const counting = traffic.tablesOf(sandbox);
       return counting.length === 0 ? extras : { ...extras, tables: [...extras.tables, ...counting] };
     },
-    hostTables: () => [...datapath.hostTables(), ...[encryption.table() ?? []].flat()],
+    overlayTables: (network) => policy.overlayTables(network),
+    hostTables: () => [...datapath.hostTables(), ...policy.hostTables(), ...[encryption.table() ?? []].flat()],
     hostSysctls: () => ({ ...sysctls, ...datapath.hostSysctls() }),
     hostIpsec: () => encryption.plan(),
     wireguard: () => wireguard.world(),
@@ -195,6 +205,7 @@ export function assemble(core: Core) {
     ...{ acknowledgements, advertiser, cluster, datapath, encryption, liveness, names, networks, overlays, pathMtu },
     ...{
       firewalld,
+      policy,
       ports,
       presence,
       propagation,

@@ -5,6 +5,7 @@
 import type { Node, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { imageTransferRequirement } from "./image-pin.ts";
 import { BALANCE_LABEL, serviceOptions } from "./labels.ts";
+import { needsPolicy, POLICY_FEATURE } from "./policy/specs.ts";
 
 export const FEATURE_PLUGIN_TYPE = "Feature";
 
@@ -16,6 +17,7 @@ export interface FeatureRequirement {
 
 /** Each returns what a task needs for one feature, if it uses that feature. */
 const requirements: readonly ((task: Task) => FeatureRequirement | undefined)[] = [
+  (task) => (needsPolicy(task) ? { feature: POLICY_FEATURE, reason: "network policy not supported" } : undefined),
   imageTransferRequirement,
   ({ serviceAnnotations }) =>
     serviceOptions(serviceAnnotations?.labels).balance && {

@@ -60,6 +60,8 @@ export interface Executor {
 export interface TaskController {
   /** The task changed in a way that does not need a new container. */
   update(task: Task): Promise<void>;
+  /** Applies the task's network policy. Unlike the other methods it may be called during any step. */
+  relabel?(task: Task): Promise<void>;
   /** Creates the networks, volumes, image and container. */
   prepare(signal: AbortSignal): Promise<void>;
   /** Resolves when running, and healthy where there is a health check. */

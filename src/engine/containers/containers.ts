@@ -28,6 +28,7 @@ import { linked, removeLink } from "./network/links.ts";
 import { listContainers, writeContainers } from "./list.ts";
 import { queryProcess, hasExited, runtimeCall } from "./lifecycle/exit-race.ts";
 import { networkToJoin } from "./network/networking.ts";
+import { setTaskPolicy } from "./network/policy.ts";
 import { claim, remove } from "./lifecycle/remove.ts";
 import { streamStats, top } from "./stats.ts";
 import { kill, pause, stop, unpause } from "./lifecycle/stop.ts";
@@ -168,6 +169,7 @@ export function createContainers(ctx: EngineContext): Containers {
       ctx.registry.all().some(({ record }) => Object.values(record.networks).some((use) => use.attachmentId === id)) ||
       ctx.registry.unread().some((one) => mentions(one, id)),
     leaveSwarm: () => leaveSwarm(ctx),
+    setPolicy: (ref, policy) => setTaskPolicy(ctx, get(ref), policy),
     async setActivity(ref, activity) {
       const container = get(ref);
       if (ctx.network.sandbox(container.id)) await ctx.network.setActivity(container.id, activity);

@@ -140,6 +140,7 @@ export const containerRecord = struct({
   task: optional(
     struct({
       attachments: list(taskAttachment),
+      policy: optional(struct({ service: str, stack: str, labels: dict(str) })),
       /** Secrets and configs: `path` is on a tmpfs of this host. */
       files: list(struct({ target: str, path: str })),
     }),

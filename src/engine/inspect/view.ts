@@ -13,6 +13,7 @@ import { VERSION } from "../version.ts";
 import { hostnames, nodeRows, taskRows } from "./swarm.ts";
 import type { NamedGossip, ShownNetwork, PortView, ServiceView, StatusView, Views } from "./types.ts";
 import { warningsOf } from "./warnings.ts";
+import { policyWarnings } from "../../swarm/policy/warnings.ts";
 
 export function createViews(ctx: EngineContext): Views {
   const { view } = ctx.network;
@@ -113,6 +114,7 @@ export function createViews(ctx: EngineContext): Views {
         warnings: [
           ...warningsOf(status, gossip),
           ...conditions,
+          ...policyWarnings(control()),
           ...ctx.network.obstacles(),
           ...unreadableStateWarnings(ctx),
         ],

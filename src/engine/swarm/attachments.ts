@@ -4,10 +4,12 @@ import { type PortConfig, PortConfig_Protocol, PortConfig_PublishMode } from "#p
 import { formatIp, lastOf, parseCidr } from "../../base/net/address.ts";
 import { invalid } from "../../base/errors.ts";
 import { type PublishOptions, publishOptions } from "../../base/net/publish-labels.ts";
+import { STACK_LABEL } from "../../base/policy/identity.ts";
+import { liveLabels } from "../../base/policy/labels.ts";
 import type { ServiceBinding } from "../../network/types.ts";
 import { taskContainerName } from "../../swarm/templates.ts";
 import { serviceOptions } from "../../swarm/labels.ts";
-import type { TaskAttachment } from "../types.ts";
+import type { TaskAttachment, TaskPolicy } from "../types.ts";
 import { isIngress, isPredefined, toNetworkSpec } from "./network-spec.ts";
 
 export const protocolName = (port: PortConfig): "tcp" | "udp" | "sctp" =>
@@ -19,6 +21,12 @@ export const optionsOf = (task: Task, port: PortConfig): PublishOptions =>
     protocol: protocolName(port),
     publishedPort: port.publishedPort,
   });
+
+export const taskPolicy = ({ serviceAnnotations: service }: Task): TaskPolicy => ({
+  service: service?.name ?? "",
+  stack: service?.labels[STACK_LABEL] ?? "",
+  labels: liveLabels(service?.labels),
+});
 
 const plain = (cidr: string): string => cidr.split("/")[0] ?? "";
 

@@ -19,6 +19,7 @@ import type { TemplateValue } from "../../base/template.ts";
 import { taskContainerName } from "../../swarm/templates.ts";
 import { type Dependencies, type TaskLogLine, type TaskController, TaskFailed, TaskRetry } from "../../swarm/types.ts";
 import type { ContainerStatus, Containers, Events, Images } from "../types.ts";
+import { taskPolicy } from "./attachments.ts";
 import { containerCreate, TASK_LABEL } from "./container.ts";
 import { secretFiles } from "./secret-files.ts";
 import { type Verdict, verdict } from "./task-health.ts";
@@ -72,6 +73,12 @@ export class ContainerController implements TaskController {
     this.#task = task;
   }
 
+  async relabel(task: Task): Promise<void> {
+    this.#task = task;
+    const state = this.#find();
+    if (state) await this.#host.containers.setPolicy(state.id, taskPolicy(task));
+  }
+
   async prepare(signal: AbortSignal): Promise<void> {
     const { containers, networks } = this.#host;
     if (this.#find()) return;
@@ -80,7 +87,7 @@ export class ContainerController implements TaskController {
     const imageId = await ensureImage(this.#host, this.#spec, this.#task.serviceAnnotations?.labels, signal);
     signal.throwIfAborted();
     try {
-      const request = containerCreate(this.#task, this.#spec, { attachments, files });
+      const request = containerCreate(this.#task, this.#spec, { attachments, files, policy: taskPolicy(this.#task) });
       const { Id } = await containers.create({ ...request, ...(imageId && { imageId }) });
       this.#containerId = Id;
     } catch (error) {
@@ -96,6 +103,8 @@ export class ContainerController implements TaskController {
     if (before.status === "created") {
       using _ = await networks.renew(this.#task, signal);
       try {
+        // The labels may have changed while the container was being created.
+        await this.relabel(this.#task);
         await containers.start(before.id);
       } catch (error) {
         throw new TaskFailed(`starting container failed: ${messageOf(error)}`, this.#state()?.exitCode || undefined);

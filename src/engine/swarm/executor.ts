@@ -11,6 +11,7 @@ import type { Logger } from "../../base/log.ts";
 import type { GossipKey } from "../../gossip/types.ts";
 import type { ClusterNetworking } from "../../network/types.ts";
 import { IMAGE_TRANSFER } from "../../swarm/image-pin.ts";
+import { POLICY_FEATURE } from "../../swarm/policy/specs.ts";
 import { expandContainerSpec, templateContext } from "../../swarm/templates.ts";
 import { type Dependencies, type Executor, type TaskController, TaskRejected } from "../../swarm/types.ts";
 import type { HostResource } from "../generic-resources.ts";
@@ -85,7 +86,7 @@ export class HostExecutor implements Executor {
       encryption: engine.network.encryption(address),
       dataPathAddress: address,
       hasDiskPressure: engine.diskPressure.problem !== undefined,
-      features: [IMAGE_TRANSFER, "balance"],
+      features: [...(engine.network.enforcesPolicy() ? [POLICY_FEATURE] : []), IMAGE_TRANSFER, "balance"],
       wireguard: wireguard && { ...wireguard, address },
     });
     this.#description = description;

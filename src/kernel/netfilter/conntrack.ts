@@ -245,6 +245,6 @@ function matcher(filter: ConntrackFilter): (entry: NetlinkAttributes) => boolean
       const value = entry.get(CTA_MARK)?.readUInt32BE() ?? 0;
       if ((value & mark.mask) >>> 0 !== (mark.value & mark.mask) >>> 0) return false;
     }
-    return true;
+    return filter.where?.(flowOf(entry)) ?? true;
   };
 }

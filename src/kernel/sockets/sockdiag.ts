@@ -125,7 +125,7 @@ function tcpInUse(ns: NetNs): { family: number; sockets: number }[] {
 /**
  * Lists the connections from `ns` to any of these addresses, including those in SYN_SENT, as their sockets see them.
  */
-export function tcpConnectionsTo(ns: NetNs, addresses: ReadonlySet<string>): TcpConnection[] {
+export function tcpConnectionsTo(ns: NetNs, addresses: Pick<ReadonlySet<string>, "has">): TcpConnection[] {
   const used = tcpInUse(ns);
   if (used.length === 0) return [];
   using socket = ns.run(() => new NetlinkSocket(NETLINK_SOCK_DIAG));

@@ -14,6 +14,7 @@ import type { Core } from "../core.ts";
 import { dualStack } from "../drivers/overlay.ts";
 import type { RemotePeer } from "../plan/fdb.ts";
 import { attachedTo } from "../plan/inputs.ts";
+import { isClosed, workloadOf } from "../policy/members.ts";
 import type { EndpointState, SandboxState } from "../state.ts";
 import type { ClusterNetworking } from "../types.ts";
 import { EntryNodes } from "./ingress-nodes.ts";
@@ -23,7 +24,7 @@ import { LastResort } from "./last-resort.ts";
 import { type EntryNode, MESH_TABLE } from "./mesh-record.ts";
 import { OwnRecords } from "./own-records.ts";
 import { localParticipants, participantsOf } from "./participants.ts";
-import { ENDPOINT_TABLE, type Participant, PEER_TABLE } from "./records.ts";
+import { CLOSED_TABLE, ENDPOINT_TABLE, type Participant, PEER_TABLE } from "./records.ts";
 import { StaleRecords } from "./stale-records.ts";
 import { type Changed, type RemoteEndpointRecord, NetworkTables } from "./tables.ts";
 
@@ -255,9 +256,11 @@ export class GossipCluster {
 
   /** Announces the location of an overlay endpoint and, for ingress_sbox, that this node is a mesh entry. */
   publish(sandbox: SandboxState, endpoint: EndpointState): void {
-    this.own.peer(endpoint);
-    const ingress = this.#core.networks.get(endpoint.networkId)?.spec.ingress;
-    if (ingress && sandbox.kind === "ingress") this.own.entryNode(endpoint);
+    const network = this.#core.networks.get(endpoint.networkId);
+    // First, so that other hosts guard their ports before they can reach the endpoint.
+    this.own.closed(endpoint, network !== undefined && isClosed(sandbox, network));
+    this.own.peer(endpoint, workloadOf(sandbox));
+    if (network?.spec.ingress && sandbox.kind === "ingress") this.own.entryNode(endpoint);
   }
 
   #onTableEvent(event: TableEvent): void {
@@ -331,6 +334,7 @@ export class GossipCluster {
       const count = tables.resync({
         peers: gossip.entries(PEER_TABLE, networkId),
         endpoints: gossip.entries(ENDPOINT_TABLE, networkId),
+        closed: gossip.entries(CLOSED_TABLE, networkId),
       });
       const heard = gossip.entries(MESH_TABLE, networkId);
       const gone = this.#entryNodes.resync(
@@ -347,6 +351,11 @@ export class GossipCluster {
     const peers = this.#tables.get(networkId)?.peers() ?? [];
     if (!this.#core.networks.get(networkId)?.spec.ingress) return peers;
     return withIngressVeths(peers, this.#entryNodes.byNode());
+  }
+
+  /** Whether policy closes an endpoint of the network on another host. */
+  hasClosedPeers(networkId: string): boolean {
+    return this.#tables.get(networkId)?.hasClosed ?? false;
   }
 
   /** Returns the distinct data path addresses in a network's peer records. */

@@ -7,12 +7,13 @@
 import { plainIp } from "../../base/net/address.ts";
 import { messageOf } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
+import type { Workload } from "../../base/policy/identity.ts";
 import type { Gossip } from "../../gossip/types.ts";
 import { hasFeature } from "../../kernel/feature.ts";
 import { ingressVethMac } from "../plan/ingress-veth.ts";
 import type { Activity, EndpointState } from "../state.ts";
 import { encodeEntryNode, MESH_TABLE } from "./mesh-record.ts";
-import { encodeEndpoint, encodePeer, ENDPOINT_TABLE, PEER_TABLE } from "./records.ts";
+import { CLOSED_TABLE, encodeEndpoint, encodePeer, ENDPOINT_TABLE, PEER_TABLE } from "./records.ts";
 
 export interface OwnRecordsOptions {
   /** Returns undefined while gossip is not running. Records are then published when the network is joined. */
@@ -34,9 +35,15 @@ export class OwnRecords {
   }
 
   /** Announces an endpoint's location. */
-  peer(endpoint: EndpointState): void {
+  peer(endpoint: EndpointState, workload?: Workload): void {
     const vtep = this.#options.vtep();
-    if (vtep) this.#create(PEER_TABLE, endpoint, encodePeer(endpoint, vtep));
+    if (vtep) this.#create(PEER_TABLE, endpoint, encodePeer(endpoint, vtep, workload));
+  }
+
+  /** Announces whether policy closes the endpoint, which makes every host of its network guard its ports. */
+  closed(endpoint: EndpointState, isClosed: boolean): void {
+    if (isClosed) this.#create(CLOSED_TABLE, endpoint, Uint8Array.of(1));
+    else if (this.#has(CLOSED_TABLE, endpoint)) this.#delete(CLOSED_TABLE, endpoint);
   }
 
   /** Announces this endpoint of `ingress_sbox` as the node's entry into the routing mesh. */
@@ -65,7 +72,7 @@ export class OwnRecords {
 
   /** Withdraws all records of an endpoint. */
   withdraw(endpoint: EndpointState): void {
-    for (const table of [ENDPOINT_TABLE, PEER_TABLE, MESH_TABLE]) {
+    for (const table of [ENDPOINT_TABLE, PEER_TABLE, MESH_TABLE, CLOSED_TABLE]) {
       if (this.#has(table, endpoint)) this.#delete(table, endpoint);
     }
   }

@@ -12,12 +12,15 @@ import {
 } from "#proto/docker/networkdb/records_pb.js";
 import { isMac, parseCidr, parseIp, plainIp } from "../../base/net/address.ts";
 import type { PublishOptions } from "../../base/net/publish-labels.ts";
+import type { Workload } from "../../base/policy/identity.ts";
 import type { RemotePeer } from "../plan/fdb.ts";
 import type { EndpointState } from "../state.ts";
 import type { IngressPort, ServiceBinding } from "../types.ts";
 
 export const ENDPOINT_TABLE = "endpoint_table";
 export const PEER_TABLE = "overlay_peer_table";
+/** Has an entry for each endpoint that network policy closes. Docker nodes replicate the table and ignore it. */
+export const CLOSED_TABLE = "skein_closed";
 
 /** A local or remote endpoint that takes part in service discovery on one network. */
 export interface Participant {
@@ -159,10 +162,17 @@ function proxiedOf(proxied: readonly ProxiedPort[], { protocol, publishedPort }:
 
 const validPort = (port: number) => port > 0 && port < 65536;
 
-export function encodePeer(endpoint: EndpointState, vtep: string): Uint8Array {
+export function encodePeer(endpoint: EndpointState, vtep: string, workload?: Workload): Uint8Array {
   return toBinary(
     PeerRecordSchema,
-    create(PeerRecordSchema, { endpointIp: endpoint.ipv4, endpointMac: endpoint.mac, tunnelEndpointIp: vtep }),
+    create(PeerRecordSchema, {
+      endpointIp: endpoint.ipv4,
+      endpointMac: endpoint.mac,
+      tunnelEndpointIp: vtep,
+      ...(workload?.kind === "service"
+        ? { service: workload.name, stack: workload.stack }
+        : { container: workload?.name ?? "" }),
+    }),
   );
 }
 
@@ -177,6 +187,8 @@ export function decodePeer(endpointId: string, bytes: Uint8Array): RemotePeer | 
       prefix: parsed.subnet.prefix,
       mac: record.endpointMac.toLowerCase(),
       vtep: record.tunnelEndpointIp,
+      ...(record.container !== "" && { workload: { kind: "container", name: record.container } }),
+      ...(record.service !== "" && { workload: { kind: "service", name: record.service, stack: record.stack } }),
     };
   } catch {
     return undefined;

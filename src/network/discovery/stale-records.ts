@@ -7,7 +7,7 @@ import type { Clock } from "../../base/time/clock.ts";
 import type { Gossip, NodeEvent, TableEvent } from "../../gossip/types.ts";
 import type { EntryNodes } from "./ingress-nodes.ts";
 import type { HostProbes, HostStatus } from "./host-probes.ts";
-import { PEER_TABLE } from "./records.ts";
+import { ENDPOINT_TABLE } from "./records.ts";
 import type { Changed, NetworkTables, StaleRecord } from "./tables.ts";
 
 /** How often stale records are checked while there are any. */
@@ -165,6 +165,6 @@ export class StaleRecords {
 function lifetimeMs({ table }: StaleRecord, as: HostState, status: HostStatus | undefined): number {
   if (status === "up") return ORPHANED_MS;
   if (as !== "lost") return timeoutMs[as];
-  if (table === PEER_TABLE) return timeoutMs.lost;
+  if (table !== ENDPOINT_TABLE) return timeoutMs.lost;
   return status === "down" ? 0 : timeoutMs.lost;
 }

@@ -11,7 +11,7 @@
  */
 import type { TableEntry, TableEvent } from "../../gossip/types.ts";
 import type { RemotePeer } from "../plan/fdb.ts";
-import { decodeEndpoint, decodePeer, ENDPOINT_TABLE, type Participant, PEER_TABLE } from "./records.ts";
+import { CLOSED_TABLE, decodeEndpoint, decodePeer, ENDPOINT_TABLE, type Participant, PEER_TABLE } from "./records.ts";
 
 export type Changed = "peers" | "endpoints";
 
@@ -67,6 +67,7 @@ class Listed<T> {
 export class NetworkTables {
   readonly #peers = new Map<string, Owned<RemotePeer>>();
   readonly #endpoints = new Map<string, Owned<Participant>>();
+  readonly #closed = new Map<string, Owned<true>>();
   /** By endpoint: the peers, and the participants that have a peer record. */
   readonly #placed = new Listed<RemotePeer>();
   readonly #reachable = new Listed<Participant>();
@@ -85,6 +86,7 @@ export class NetworkTables {
     if (event.local) return undefined;
     if (event.table === PEER_TABLE)
       return this.#take(this.#peers, event, () => decodePeer(event.key, event.value), "peers", staleSince);
+    if (event.table === CLOSED_TABLE) return this.#take(this.#closed, event, () => true, "peers", staleSince);
     if (event.table === ENDPOINT_TABLE) {
       const participant = () =>
         decodeEndpoint(event.key, event.value, { address: event.ownerAddress, name: event.owner });
@@ -148,6 +150,7 @@ export class NetworkTables {
     };
     if (name === PEER_TABLE) mark(this.#peers);
     if (name === ENDPOINT_TABLE) mark(this.#endpoints);
+    if (name === CLOSED_TABLE) mark(this.#closed);
   }
 
   /** Takes an endpoint record out of DNS and the balancers until it is announced again. */
@@ -163,6 +166,7 @@ export class NetworkTables {
     for (const [table, entries] of [
       [PEER_TABLE, this.#peers],
       [ENDPOINT_TABLE, this.#endpoints],
+      [CLOSED_TABLE, this.#closed],
     ] as const) {
       for (const [key, { owner, ownerAddress, staleSince }] of entries) {
         if (staleSince !== undefined) found.push({ table, key, owner, ownerAddress, since: staleSince });
@@ -174,15 +178,21 @@ export class NetworkTables {
   /** Drops a stale record that was not confirmed. */
   drop({ table, key }: StaleRecord): Changed | undefined {
     if (table === PEER_TABLE) return this.#delete(this.#peers, key) ? "peers" : undefined;
+    if (table === CLOSED_TABLE) return this.#delete(this.#closed, key) ? "peers" : undefined;
     return this.#delete(this.#endpoints, key) ? "endpoints" : undefined;
   }
 
   /** Syncs the tables with the database, except for stale records. Returns how many entries differed. */
-  resync(entries: { peers: readonly TableEntry[]; endpoints: readonly TableEntry[] }): number {
+  resync(entries: {
+    peers: readonly TableEntry[];
+    endpoints: readonly TableEntry[];
+    closed?: readonly TableEntry[];
+  }): number {
     let differences = 0;
     for (const [name, list, table] of [
       [PEER_TABLE, entries.peers, this.#peers],
       [ENDPOINT_TABLE, entries.endpoints, this.#endpoints],
+      [CLOSED_TABLE, entries.closed ?? [], this.#closed],
     ] as const) {
       const keys = new Set(list.filter((entry) => !entry.local).map((entry) => entry.key));
       for (const [key, { staleSince }] of table) {
@@ -256,7 +266,11 @@ export class NetworkTables {
         owner,
         ownerAddress,
       }));
-    return of(PEER_TABLE, this.#peers).concat(of(ENDPOINT_TABLE, this.#endpoints));
+    return of(PEER_TABLE, this.#peers).concat(of(ENDPOINT_TABLE, this.#endpoints), of(CLOSED_TABLE, this.#closed));
+  }
+
+  get hasClosed(): boolean {
+    return this.#closed.size > 0;
   }
 
   get size(): number {

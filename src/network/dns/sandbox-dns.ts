@@ -3,15 +3,16 @@
  * /etc/hosts and /etc/resolv.conf.
  */
 import { isDeepStrictEqual } from "node:util";
-import { plainIp } from "../../base/net/address.ts";
+import { contains, parseCidr, parseIp, plainIp } from "../../base/net/address.ts";
 import { readFileIfAny } from "../../base/storage/file.ts";
 import type { Core } from "../core.ts";
 import type { Participant } from "../discovery/records.ts";
 import { gatewayOf } from "../plan/inputs.ts";
+import { hasEgressRules, sandboxSubject } from "../policy/members.ts";
 import { lookup } from "./resolver/lookup.ts";
 import { startResolver } from "./resolver/resolver.ts";
 import { RESOLVER_ADDRESS } from "./resolver/nft-redirect.ts";
-import type { NameNetwork, Resolver, ResolverStats, Upstream } from "./resolver/types.ts";
+import type { Forward, NameNetwork, Resolver, ResolverStats, Upstream } from "./resolver/types.ts";
 import { A } from "./resolver/wire.ts";
 import { type SandboxState, sandboxKey } from "../state.ts";
 import { effectiveDns, hostsFile, isLoopback, resolvConf } from "./files.ts";
@@ -37,6 +38,13 @@ const sumOf = (a: ResolverStats, b: ResolverStats): ResolverStats => ({
 });
 
 export class SandboxDns {
+  /** Wraps each forwarded query. `isTrusted`: the container cannot forge the response. */
+  intercept: (
+    sandbox: SandboxState,
+    query: Buffer,
+    isTrusted: boolean,
+    upstream: () => Promise<Buffer>,
+  ) => Promise<Buffer> = (_sandbox, _query, _isTrusted, upstream) => upstream();
   readonly #core: Core;
   readonly #participants: (networkId: string) => readonly Participant[];
   readonly #networks = new Map<string, DnsRecords>();
@@ -115,6 +123,7 @@ export class SandboxDns {
       ns,
       view: { networks: () => this.#view(sandbox.id) },
       upstreams: this.#upstreams(sandbox),
+      intercept: (query, upstream) => this.intercept(sandbox, query, this.#isTrusted(sandbox), upstream),
       ports: sandbox.resolver,
       log: core.log.with({ sandbox: sandbox.id.slice(0, 12) }),
       clock: core.clock,
@@ -156,8 +165,30 @@ export class SandboxDns {
     const inside = sandbox.endpoints.every(({ networkId }) => core.networks.get(networkId)?.spec.internal);
     const own = sandbox.request.dns.servers;
     if (inside && own.length === 0) return [];
-    if (own.length > 0) return own.flatMap((address) => placesOf(address).map((from) => ({ address, from })));
+    if (own.length > 0)
+      return own.flatMap((address) => this.#placesFor(sandbox, address).map((from) => ({ address, from })));
     return hostServers(this.#hostDns()).map((address) => ({ address, from: "host" }));
+  }
+
+  /** Egress rules learn addresses from responses, so such a sandbox's queries leave from the host where they can. */
+  #placesFor(sandbox: SandboxState, address: string): Upstream["from"][] {
+    if (!hasEgressRules(sandbox) && !sandboxSubject(sandbox).policy.audit) return placesOf(address);
+    const ip = parseIp(address);
+    const isOnOverlay = sandbox.endpoints
+      .flatMap(({ role, ipv4, ipv6 }) => (role === "user" ? [ipv4, ipv6] : []))
+      .flatMap((cidr) => parseCidr(cidr)?.subnet ?? [])
+      .some((subnet) => ip && contains(subnet, ip));
+    const hasGateway = sandbox.endpoints.some(({ role }) => role === "gateway");
+    return isOnOverlay || !hasGateway || isLoopback(address) ? placesOf(address) : ["host"];
+  }
+
+  #isTrusted(sandbox: SandboxState): boolean {
+    return sandbox.request.dns.servers.every((address) => !this.#placesFor(sandbox, address).includes("sandbox"));
+  }
+
+  /** Queries the sandbox's upstreams; undefined if the container could forge their responses. */
+  trustedForwarder(sandbox: SandboxState): Forward | undefined {
+    return this.#isTrusted(sandbox) ? this.#resolvers.get(sandbox.id)?.forward : undefined;
   }
 
   #hostDns(): HostDns {

@@ -4,6 +4,7 @@
  */
 import { contains, parseCidr } from "../../base/net/address.ts";
 import { toIpv6 } from "../../base/net/dual-stack.ts";
+import type { Workload } from "../../base/policy/identity.ts";
 import { IncrementalIndex } from "../../base/collections/incremental-index.ts";
 import { memoizeLast, memoize } from "../../base/collections/memo.ts";
 import { type OverlayOptions, type OverlaySpec, parseOverlay } from "../drivers/overlay.ts";
@@ -20,6 +21,8 @@ export interface RemotePeer {
   readonly vtep: string;
   /** For a mesh entry node: the MAC of its host's ingress veth. */
   readonly leg?: string;
+  /** Its identity for network policy. Only Skein nodes send one. */
+  readonly workload?: Workload;
 }
 
 export type TunnelEntries = Pick<NamespacePlan, "fdb" | "neighs">;

@@ -20,6 +20,7 @@ import type { WireguardInputs } from "./wireguard.ts";
 export interface Discovered {
   remotePeers(networkId: string): readonly RemotePeer[];
   sandboxExtras(sandbox: SandboxState): SandboxExtras;
+  overlayTables(network: NetworkState): readonly PlannedTable[];
   hostTables(): readonly PlannedTable[];
   hostSysctls(): Record<string, string>;
   hostIpsec(): PlannedIpsec | undefined;
@@ -31,6 +32,7 @@ export interface Discovered {
 export const nothingDiscovered: Discovered = {
   remotePeers: () => [],
   sandboxExtras: () => ({ tables: [] }),
+  overlayTables: () => [],
   hostTables: () => [],
   hostSysctls: () => ({}),
   hostIpsec: () => undefined,

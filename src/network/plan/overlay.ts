@@ -42,10 +42,19 @@ export function planOverlay(world: PlanInputs, network: NetworkState, remote: re
   const sizes = { mtu: options.mtu, gsoMax: gsoMaxOf(world, network) };
   const way = tunnelEndsOf(world, options.encryption);
   const local = way.own;
+  const tables = world.discovered.overlayTables(network);
+  // An inet table sees bridged frames only through br_netfilter, which is enabled for these bridges alone.
+  const filtersFrames = tables.some(({ family }) => family === "inet");
   const links: PlannedLink[] = [{ kind: "loopback", name: "lo" }];
   const addrs: PlannedAddr[] = [];
   options.subnets.forEach(({ subnet, gateway, vni }, index) => {
-    links.push({ kind: "bridge", name: `br${index}`, ...sizes, alias: `${ALIAS_PREFIX}network ${spec.name}` });
+    links.push({
+      kind: "bridge",
+      name: `br${index}`,
+      ...sizes,
+      alias: `${ALIAS_PREFIX}network ${spec.name}`,
+      filtersFrames,
+    });
     if (gateway) addrs.push({ link: `br${index}`, address: gateway, prefix: subnet.prefix });
     if (index === 0 && options.dual && options.gateway6) {
       addrs.push({ link: "br0", address: options.gateway6, prefix: options.dual.v6.prefix });
@@ -87,9 +96,11 @@ export function planOverlay(world: PlanInputs, network: NetworkState, remote: re
     sysctls: {
       "net.ipv4.ip_forward": "1",
       ...bridgedIsNotRouted,
+      // Tracking may start in the middle of a connection, whose window is then unknown.
+      ...(tables.length > 0 && { "net.netfilter.nf_conntrack_tcp_be_liberal": "1" }),
       "net.ipv6.conf.default.disable_ipv6": spec.enableIPv6 ? "0" : "1",
       "net.ipv6.conf.all.disable_ipv6": spec.enableIPv6 ? "0" : "1",
     },
-    tables: [],
+    tables,
   };
 }

@@ -41,12 +41,12 @@ function fillsNew(open: Holder, table: PlannedTable): boolean {
 
 /**
  * A packet can miss both the old and the new table during a replacement (`plan/nft-diff.ts`). On the host that could be
- * any traffic, so a temporary copy of the new table covers the gap. After a crash the copy is unplanned and gets
- * deleted.
+ * any traffic, and on an overlay a refused connection, so a temporary copy of the new table covers the gap. After a crash
+ * the copy is unplanned and gets deleted.
  */
 function replaceTable(open: Holder, table: PlannedTable): void {
   const { key, nft } = open;
-  const isCovered = key === "host" && isThere(open, table);
+  const isCovered = !key.startsWith("sandbox/") && isThere(open, table);
   const meanwhile = { ...table, name: `${table.name}-meanwhile` };
   if (isCovered) nft.run(replaceScript(meanwhile));
   nft.run(replaceScript(table));

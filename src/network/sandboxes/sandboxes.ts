@@ -21,6 +21,8 @@ import { Endpoints } from "./endpoints.ts";
 
 /** Hooks into the endpoint lifecycle, used by gossip and DNS. */
 export interface EndpointHooks {
+  /** Throws if the sandbox must not join the network. */
+  admit(sandbox: SandboxState, network: NetworkState): void;
   /** Creates the overlay's namespace, which must exist before the veth pair to the sandbox. */
   prepareOverlay(network: NetworkState): Promise<void>;
   /** The endpoint is in the state, not yet in the kernel. */
@@ -66,7 +68,11 @@ export class Sandboxes {
   }
 
   /** `file`: name of the pin; undefined for host mode. */
-  async create(request: SandboxRequest, kind: SandboxKind, file: string | undefined): Promise<SandboxState> {
+  async create(
+    { policy, ...request }: SandboxRequest,
+    kind: SandboxKind,
+    file: string | undefined,
+  ): Promise<SandboxState> {
     const core = this.#core;
     return this.#change(request.id, async () => {
       if (core.sandboxes.has(request.id)) throw forbidden(`sandbox ${request.id} already exists`);
@@ -77,6 +83,7 @@ export class Sandboxes {
         activity: "inactive",
         endpoints: [],
         ports: [],
+        ...(policy && { policy }),
       };
       if (file !== undefined) {
         // A pin of that name without a sandbox is a leftover.
@@ -153,6 +160,7 @@ export class Sandboxes {
       if (attachedTo(core.world, spec.id).some(({ endpoint }) => endpoint.name === request.name)) {
         throw forbidden(`endpoint with name ${request.name} already exists in network ${spec.name}`);
       }
+      this.#hooks.admit(sandbox, network);
       return this.#attach(sandbox, network, request);
     });
   }

@@ -9,6 +9,7 @@ import { type Deferred, deferred } from "../../base/async.ts";
 import { type Clock, sleep } from "../../base/time/clock.ts";
 import { messageOf } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
+import { policyRevision } from "../policy/specs.ts";
 import { type TaskController, TaskFailed, TaskRetry } from "../types.ts";
 import { isTerminal, nextStep, type Outcome, settle, type TaskStep } from "./transitions.ts";
 
@@ -47,6 +48,7 @@ export class TaskRunner {
     this.controller = options.controller;
     this.#task = options.task;
     this.#loop = this.#run();
+    void this.#relabel();
   }
 
   /** The task with its local status. */
@@ -82,12 +84,39 @@ export class TaskRunner {
     this.#task = next;
     this.#stale = true;
     this.#changed.resolve();
+    if (policyRevision(next.serviceAnnotations) !== policyRevision(mine.serviceAnnotations)) void this.#relabel();
     const running = this.#running;
     if (!running) return;
     const required = nextStep(status(next).state, next.desiredState);
     if (running.step.kind !== "call" || running.step.call === "shutdown") return;
     if (running.step.call === "wait" || required.kind !== "call" || required.call !== running.step.call) {
       running.abort.abort(new Error("the task changed"));
+    }
+  }
+
+  /**
+   * Applies the policy labels and reports their revision. It does not wait for the current step, which may take minutes,
+   * or may be waiting for these labels.
+   */
+  async #relabel(): Promise<void> {
+    const { clock, log, report } = this.#options;
+    const { signal } = this.#closing;
+    while (this.controller.relabel && !signal.aborted && !isTerminal(status(this.#task).state)) {
+      const revision = policyRevision(this.#task.serviceAnnotations);
+      try {
+        await this.controller.relabel(this.#task);
+      } catch (error) {
+        log.error("failed to apply a task's network policy; retrying", {
+          task: this.#task.id,
+          error: messageOf(error),
+        });
+        await sleep(clock, RETRY_MS, signal).catch(() => {});
+        continue;
+      }
+      const isCurrent = revision === policyRevision(this.#task.serviceAnnotations);
+      if (signal.aborted || !isCurrent || revision === status(this.#task).policyRevision) return;
+      this.#task = { ...this.#task, status: { ...status(this.#task), policyRevision: revision } };
+      return report(this.#task);
     }
   }
 

@@ -1,7 +1,10 @@
 /** Reads network policy from the swarm's objects. */
+import { createHash } from "node:crypto";
 import type { Network, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import type { ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
-import { isDenyNetwork, isPolicyLabel } from "../../base/policy/labels.ts";
+import type { Annotations } from "#proto/docker/swarmkit/types_pb.js";
+import { memoize } from "../../base/collections/memo.ts";
+import { isDenyNetwork, isPolicyLabel, liveLabels } from "../../base/policy/labels.ts";
 import { type PolicySubject, serviceSubject } from "../../base/policy/verdict.ts";
 
 export const POLICY_FEATURE = "network-policy";
@@ -22,3 +25,22 @@ export const deniesByDefault = (network: Network | undefined): boolean =>
 /** Whether only a node that enforces policy may run the task. */
 export const needsPolicy = ({ serviceAnnotations, networks }: Task): boolean =>
   hasPolicyLabels(serviceAnnotations?.labels) || networks.some(({ network }) => deniesByDefault(network));
+
+const digestOf = memoize(({ labels }: Annotations): string => {
+  const live = Object.entries(liveLabels(labels));
+  return live.length === 0 ? "" : createHash("sha256").update(JSON.stringify(live)).digest("hex").slice(0, 12);
+});
+
+/** Identifies the `liveLabels` of a service, or of a task's copy of them; "" if there are none. */
+export const policyRevision = (annotations: Annotations | undefined): string =>
+  annotations ? digestOf(annotations) : "";
+
+/** The task with the service's current `liveLabels`. Its other labels stay as they were when it was created. */
+export function relabelled(task: Task, { spec }: Service): Task {
+  const { serviceAnnotations: before } = task;
+  if (!before) return task;
+  const live = liveLabels(before.labels);
+  const frozen = Object.entries(before.labels).filter(([label]) => !Object.hasOwn(live, label));
+  const labels = { ...Object.fromEntries(frozen), ...liveLabels(spec?.annotations?.labels) };
+  return { ...task, serviceAnnotations: { ...before, labels } };
+}

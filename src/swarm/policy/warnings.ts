@@ -1,10 +1,11 @@
 /** Finds policies that do not have the effect that their labels suggest. Pure. */
 import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
+import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { ANY_CALLER, callersMatching } from "../../base/policy/identity.ts";
 import { hasFeature } from "../features.ts";
-import { isOnNode } from "../manager/tasks.ts";
+import { stateOf } from "../manager/tasks.ts";
 import type { ControlApi } from "../types.ts";
-import { hasPolicyLabels, POLICY_FEATURE, subjectOf } from "./specs.ts";
+import { hasPolicyLabels, POLICY_FEATURE, policyRevision, subjectOf } from "./specs.ts";
 
 /** A missing caller is no error, because the services of a stack are created in any order. */
 export function missingCallers(service: Pick<Service, "spec">, swarm: Pick<ControlApi, "services">): string[] {
@@ -21,13 +22,23 @@ export function missingCallers(service: Pick<Service, "spec">, swarm: Pick<Contr
 
 /** Names the nodes that run tasks of these services without enforcing their current labels. */
 export function enforcementWarnings(swarm: Pick<ControlApi, "tasks" | "node">, services: readonly Service[]): string[] {
-  const covered = services.filter(({ spec }) => hasPolicyLabels(spec?.annotations?.labels));
-  const names = new Map(covered.map(({ id, spec }) => [id, spec?.annotations?.name]));
+  const covered = new Map(services.map(({ id, spec }) => [id, spec?.annotations]));
   const warnings = new Set<string>();
-  for (const task of names.size > 0 ? swarm.tasks() : []) {
-    const node = names.has(task.serviceId) && isOnNode(task) ? swarm.node(task.nodeId) : undefined;
-    if (!node || hasFeature(node, POLICY_FEATURE)) continue;
-    warnings.add(`node ${node.description?.hostname} cannot enforce the policy of ${names.get(task.serviceId)}`);
+  for (const task of swarm.tasks()) {
+    const service = covered.get(task.serviceId);
+    const enforced = task.status?.policyRevision ?? "";
+    if (!service || stateOf(task) !== TaskState.RUNNING || enforced === policyRevision(service)) continue;
+    const node = swarm.node(task.nodeId);
+    const name = node?.description?.hostname ?? task.nodeId;
+    if (node && hasFeature(node, POLICY_FEATURE)) {
+      warnings.add(`node ${name} has not applied the current policy labels of ${service.name}`);
+    } else if (hasPolicyLabels(service.labels)) {
+      warnings.add(`node ${name} cannot enforce the policy of ${service.name}, and still runs one of its tasks`);
+    }
   }
   return [...warnings];
 }
+
+/** The warnings of `skein show` on a manager. */
+export const policyWarnings = (swarm: Pick<ControlApi, "tasks" | "node" | "services"> | undefined): string[] =>
+  swarm ? enforcementWarnings(swarm, swarm.services()) : [];

@@ -22,6 +22,7 @@ function setup() {
   let address = "10.0.0.5";
   const engine = {
     network: {
+      enforcesPolicy: () => true,
       drivers: () => ["overlay", "bridge", "null"],
       encryption: () => ["esp"],
       wireguard: () => undefined,

@@ -139,6 +139,7 @@ export class FakeHost {
         this.containers.delete(state.id);
       },
       state: (ref: string) => ({ ...this.find(ref) }),
+      setPolicy: async () => {},
       setActivity: async (_ref: string, activity: string) => {
         this.calls.push(activity);
       },

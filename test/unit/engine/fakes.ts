@@ -286,6 +286,8 @@ export function fakeNetwork(): NetworkController & { readonly sandboxes: Map<str
         (sandboxes.get(id) ?? []).map((endpoint) => ({ ...endpoint, name })),
       );
     },
+    enforcesPolicy: () => true,
+    setPolicy: async () => {},
     handOver: () => {},
     setActivity: async () => {},
     acknowledged: async () => [],

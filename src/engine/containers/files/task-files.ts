@@ -98,5 +98,5 @@ export function storeTask(
       service: request.service,
     },
   }));
-  return { attachments, files };
+  return { attachments, files, policy: task.policy };
 }

@@ -19,6 +19,7 @@ import { nameLinks } from "./links.ts";
 import { notRunning } from "../config/shared-namespaces.ts";
 import { networkOwner, networkSysctls, shares } from "./network-owner.ts";
 import { refuseOverlap } from "./subnet-overlap.ts";
+import { sandboxPolicy } from "./policy.ts";
 import { portBindings } from "./ports.ts";
 import type { NetworkUse, StoredAttachment } from "../record.ts";
 
@@ -49,6 +50,7 @@ export async function joinNetworks(ctx: EngineContext, container: Container): Pr
     extraHosts: host.ExtraHosts.map((entry) => (/^[^:]+=/.test(entry) ? entry.replace("=", ":") : entry)),
     ports: hostMode || config.NetworkDisabled ? [] : portBindings(config, host),
     sysctls: networkSysctls(container),
+    policy: sandboxPolicy(container),
   });
   try {
     for (const attachment of record.task?.attachments ?? []) await connectTask(ctx, container, attachment);

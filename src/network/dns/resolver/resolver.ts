@@ -78,6 +78,13 @@ class Server implements Resolver {
     this.#forwarder.setUpstreams(upstreams);
   }
 
+  readonly forward = (query: Buffer): Promise<Buffer> => this.#forwarder.forward(query, "udp");
+
+  #forward(query: Buffer, transport: "udp" | "tcp"): Promise<Buffer> {
+    const upstream = () => this.#forwarder.forward(query, transport);
+    return this.#options.intercept?.(query, upstream) ?? upstream();
+  }
+
   stats(): ResolverStats {
     const { forwarded, failed, pending } = this.#forwarder;
     return { queries: this.#queries, forwarded, failed, pending };
@@ -89,7 +96,7 @@ class Server implements Resolver {
     if (result.kind === "reply") {
       this.#udp.send(result.message, from.port, from.address);
     } else if (result.kind === "forward") {
-      void this.#forwarder.forward(query, "udp").then((message) => {
+      void this.#forward(query, "udp").then((message) => {
         if (!this.#closed) this.#udp.send(message, from.port, from.address);
       });
     }
@@ -136,7 +143,7 @@ class Server implements Resolver {
       case "reply":
         return result.message;
       case "forward":
-        return this.#forwarder.forward(query, "tcp");
+        return this.#forward(query, "tcp");
       case "drop":
         return undefined;
     }

@@ -65,12 +65,17 @@ export interface AnswerOptions {
   readonly random?: () => number;
 }
 
+/** Sends a query to the upstreams. Always resolves to a response. */
+export type Forward = (query: Buffer) => Promise<Buffer>;
+
 export interface ResolverOptions {
   /** The sandbox's namespace. The resolver does not close the handle. */
   readonly ns: NetNs;
   readonly view: NameView;
   /** Tried in order; only the first three are used. If empty, unknown names get NXDOMAIN immediately. */
   readonly upstreams: readonly Upstream[];
+  /** Wraps the forwarding of each query, and may respond in its place. Must not reject. */
+  readonly intercept?: (query: Buffer, upstream: () => Promise<Buffer>) => Promise<Buffer>;
   /** Preferred ports, used if they are free. */
   readonly ports?: ResolverPorts | undefined;
   readonly log: Logger;
@@ -92,5 +97,7 @@ export interface ResolverStats {
 export interface Resolver extends AsyncDisposable {
   readonly ports: ResolverPorts;
   setUpstreams(upstreams: readonly Upstream[]): void;
+  /** Bypasses `intercept`. */
+  readonly forward: Forward;
   stats(): ResolverStats;
 }

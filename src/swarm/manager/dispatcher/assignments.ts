@@ -15,6 +15,7 @@ import {
 import { ConfigSchema, SecretSchema, type Task, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import type { TaskSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import { ResourceType, TaskState } from "#proto/docker/swarmkit/types_pb.js";
+import { policyRevision } from "../../policy/specs.ts";
 import type { Reader } from "../../store/memory.ts";
 import { versionOf } from "../../store/objects.ts";
 import { isSkeinNode } from "../control/roles.ts";
@@ -44,6 +45,7 @@ function sameForAgent(a: Task, b: Task): boolean {
   if (a === b) return true;
   if (stateOf(b) <= TaskState.ASSIGNED && stateOf(a) !== stateOf(b)) return false;
   if (a.desiredState !== b.desiredState || a.nodeId !== b.nodeId) return false;
+  if (policyRevision(a.serviceAnnotations) !== policyRevision(b.serviceAnnotations)) return false;
   if (a.spec === b.spec && a.networks === b.networks && a.endpoint === b.endpoint && a.annotations === b.annotations) {
     return true;
   }

@@ -1,6 +1,7 @@
 /** The changes that a planner requests for one service's tasks, and their application to the store. */
 import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import type { TaskState } from "#proto/docker/swarmkit/types_pb.js";
+import { relabelled } from "../../policy/specs.ts";
 import type { Transaction } from "../../store/transaction.ts";
 
 /** The maximum number of writes per step. The remainder is deferred to the next step. */
@@ -11,6 +12,8 @@ export class Actions {
   readonly desired = new Map<string, TaskState>();
   /** New values of `Task.waitReason`, by task id. */
   readonly waitReasons = new Map<string, string>();
+  /** The ids of tasks that get the service's current policy labels. */
+  readonly relabel = new Set<string>();
   /** A change to the service itself. */
   service: ((service: Service) => Service) | undefined;
   /** When to plan again even without an event, in monotonic milliseconds. */
@@ -38,7 +41,11 @@ export class Actions {
   }
 
   get isEmpty(): boolean {
-    return this.created.length === 0 && this.desired.size + this.waitReasons.size === 0 && this.service === undefined;
+    return (
+      this.created.length === 0 &&
+      this.desired.size + this.relabel.size + this.waitReasons.size === 0 &&
+      this.service === undefined
+    );
   }
 
   /**
@@ -63,6 +70,11 @@ export class Actions {
       else if (task) tx.update("task", { ...task, waitReason });
     }
     if (!service) return left;
+    for (const id of this.relabel) {
+      const task = tx.get("task", id);
+      if (budget-- <= 0) left.relabel.add(id);
+      else if (task) tx.update("task", relabelled(task, service));
+    }
     for (const task of this.created) {
       if (budget-- > 0) tx.create("task", task);
       else left.created.push(task);

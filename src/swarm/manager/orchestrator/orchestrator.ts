@@ -18,6 +18,7 @@ import { Actions } from "./actions.ts";
 import { planJob } from "./jobs.ts";
 import { planStarts, planTasks, type OrchestratorInputs } from "./plan.ts";
 import { RestartHistory } from "./restarts.ts";
+import { hasOutdatedPolicy } from "./task.ts";
 import { stepUpdate, type UpdateRun } from "./updater.ts";
 
 const DEBOUNCE_MS = 1;
@@ -89,9 +90,10 @@ export class Orchestrator {
    * service would be replanned for every status report.
    */
   #taskMatters({ action, object, old }: Extract<StoreChange, { kind: "task" }>): boolean {
-    if (!this.#store.view.get("service", object.serviceId)) return object.desiredState < TaskState.REMOVE;
+    const service = this.#store.view.get("service", object.serviceId);
+    if (!service) return object.desiredState < TaskState.REMOVE;
     if (action === "remove") return true;
-    if (!old) return object.desiredState === TaskState.READY;
+    if (!old) return object.desiredState === TaskState.READY || hasOutdatedPolicy(object, service);
     if (old.desiredState !== object.desiredState) return true;
     if (old.nodeId !== object.nodeId && isInvalid(this.#store.view.get("node", object.nodeId))) return true;
     return stateOf(old) !== stateOf(object) && (isOver(object) || this.#runs.has(object.serviceId));
@@ -172,6 +174,7 @@ export class Orchestrator {
         else this.#runs.delete(id);
       }
       planStarts(service, tasks, world, actions);
+      for (const task of tasks) if (hasOutdatedPolicy(task, service)) actions.relabel.add(task.id);
     }
     if (since.size > 0) this.#since.set(id, since);
     else this.#since.delete(id);

@@ -16,7 +16,9 @@ import { swarmId } from "../../../base/id.ts";
 import { sameList } from "../../../base/collections/list.ts";
 import { memoize } from "../../../base/collections/memo.ts";
 import { publishLabels } from "../../../base/net/publish-labels.ts";
+import { hasFeature } from "../../features.ts";
 import { serviceOptions } from "../../labels.ts";
+import { hasPolicyLabels, POLICY_FEATURE, policyRevision } from "../../policy/specs.ts";
 import { attachmentConfigs, hasIngressPort } from "../allocator/plan.ts";
 import { timestampMs } from "../defaults.ts";
 import { constraintsOf, meets } from "../scheduler/constraints.ts";
@@ -138,12 +140,17 @@ const portsOf = ({ ports }: Pick<Endpoint, "ports">): string[] =>
 const isSameEndpointSpec = (a = noEndpoint, b = noEndpoint): boolean =>
   a.mode === b.mode && sameList(portsOf(a), portsOf(b));
 
+/** Policy labels change in the task itself, without a replacement. */
+export const hasOutdatedPolicy = (task: Task, { spec }: Service): boolean =>
+  !isOver(task) && policyRevision(task.serviceAnnotations) !== policyRevision(spec?.annotations);
+
 /** Whether the task differs from its service's current spec. `node` is the task's node. */
 export function isDirty(service: Service, task: Task, node: Node | undefined): boolean {
   if (!hasSameEndpoint(service, task)) return true;
   if (service.specVersion && task.specVersion && service.specVersion.index === task.specVersion.index) return false;
   if (!isKnownSameWork(service, task, node)) return true;
   if (!hasSameLabels(service, task)) return true;
+  if (node && hasPolicyLabels(service.spec?.annotations?.labels) && !hasFeature(node, POLICY_FEATURE)) return true;
   return task.endpoint !== undefined && !isSameEndpointSpec(service.spec?.endpoint, task.endpoint.spec);
 }
 

@@ -1,0 +1,28 @@
+/** Passes a container's identity and network policy to its sandbox. */
+import { isDeepStrictEqual } from "node:util";
+import type { SandboxPolicy } from "../../../network/types.ts";
+import type { EngineContext } from "../../context.ts";
+import type { TaskPolicy } from "../../types.ts";
+import type { Container } from "../container.ts";
+
+const ofTask = ({ service, stack, labels }: TaskPolicy): SandboxPolicy => ({
+  workload: { kind: "service", name: service, stack },
+  labels,
+});
+
+/** A container's own labels never count, because they include those of its image. */
+export function sandboxPolicy({ record, name }: Container): SandboxPolicy | undefined {
+  if (!record.task) return { workload: { kind: "container", name }, labels: {} };
+  return record.task.policy && ofTask(record.task.policy);
+}
+
+/** The record keeps the policy, so that it also applies if a user restarts the task's container. */
+export async function setTaskPolicy(ctx: EngineContext, container: Container, policy: TaskPolicy): Promise<void> {
+  const { task } = container.record;
+  if (!task) return;
+  if (!isDeepStrictEqual(task.policy, policy)) {
+    task.policy = policy;
+    ctx.registry.saveInBackground(container);
+  }
+  await ctx.network.setPolicy(container.id, ofTask(policy));
+}

@@ -1,0 +1,141 @@
+/**
+ * Closes the open connections that a sandbox's labels do not allow. Deleting a conntrack entry is not enough for TCP,
+ * because the server's next packet creates it again, so the sandbox's socket is aborted too.
+ */
+import { contains, parseCidr, parseIp } from "../../base/net/address.ts";
+import { toIpv4 } from "../../base/net/dual-stack.ts";
+import { workloadName } from "../../base/policy/identity.ts";
+import { judge, type PolicyPort, type PolicySubject } from "../../base/policy/verdict.ts";
+import { openConntrack } from "../../kernel/netfilter/conntrack.ts";
+import { abortTcp, tcpConnectionsTo, tcpListeners } from "../../kernel/sockets/sockdiag.ts";
+import type { ConntrackFlow, NetNs, TcpConnection } from "../../kernel/types.ts";
+import type { Core } from "../core.ts";
+import { dualStack } from "../drivers/overlay.ts";
+import { type EndpointState, type NetworkState, overlayKey, type SandboxState, sandboxKey } from "../state.ts";
+import type { CallerRecord } from "./callers.ts";
+import type { LearnedAddresses } from "./learned.ts";
+import { ephemeralPorts, sandboxSubject } from "./members.ts";
+import { addressOf, ipFamilies } from "./rules.ts";
+
+const TCP = 6;
+const protocols = new Map<number, "tcp" | "udp" | "sctp">([
+  [TCP, "tcp"],
+  [17, "udp"],
+  [132, "sctp"],
+]);
+const icmp = [1, 58];
+
+function portOf(number: number, port: number): PolicyPort {
+  const protocol = protocols.get(number);
+  return protocol ? { protocol, port } : { protocol: icmp.includes(number) ? "ping" : "other" };
+}
+
+const nsOf = (core: Core, { id }: SandboxState) => core.namespaces.find(sandboxKey(id))?.ns;
+
+/** The connections that the sandbox has accepted at one of the endpoint's addresses, as its sockets see them. */
+export function acceptedConnections(core: Core, sandbox: SandboxState, endpoint: EndpointState): TcpConnection[] {
+  const ns = nsOf(core, sandbox);
+  if (!ns) return [];
+  const own = [...addressOf(endpoint, 4), ...addressOf(endpoint, 6)];
+  const listening = new Set(tcpListeners(ns).map(({ localPort }) => localPort));
+  return tcpConnectionsTo(ns, { has: (remote) => !own.includes(remote) }).filter(
+    ({ src, srcPort }) => own.includes(src) && listening.has(srcPort),
+  );
+}
+
+async function takeFlows(
+  ns: NetNs | undefined,
+  endpoint: EndpointState,
+  where: (flow: ConntrackFlow, own: string) => boolean,
+): Promise<ConntrackFlow[]> {
+  using conntrack = openConntrack(ns);
+  let flows: ConntrackFlow[] = [];
+  for (const { family } of ipFamilies) {
+    for (const own of addressOf(endpoint, family)) {
+      flows = flows.concat(await conntrack.take({ family, where: (flow) => where(flow, own) }));
+    }
+  }
+  return flows;
+}
+
+function abort(core: Core, sandbox: SandboxState, connections: readonly TcpConnection[]): void {
+  const ns = nsOf(core, sandbox);
+  const closed = ns ? abortTcp(ns, connections) : 0;
+  if (closed > 0) core.log.info("closed connections that policy does not allow", { sandbox: sandbox.id, closed });
+}
+
+/** `callers` are all endpoints of the network. */
+export async function closeInbound(
+  core: Core,
+  sandbox: SandboxState,
+  endpoint: EndpointState,
+  { spec }: NetworkState,
+  callers: readonly CallerRecord[],
+): Promise<void> {
+  const bridge = core.namespaces.find(overlayKey(spec.id))?.ns;
+  if (!bridge) return;
+  const byAddress = new Map(callers.map((caller) => [caller.address, caller]));
+  const dual = dualStack(spec);
+  const subnet = parseCidr(endpoint.ipv4)?.subnet;
+  const isRefused = (remote: string, port: PolicyPort) => {
+    const address = (dual && toIpv4(dual, remote)) ?? remote;
+    const [caller, ip] = [byAddress.get(address), parseIp(address)];
+    // Without its record the caller may be an allowed one.
+    if (!caller && subnet && ip && contains(subnet, ip)) return false;
+    return (
+      judge({ caller: caller?.workload, callee: sandboxSubject(sandbox), network: spec, port }).verdict === "refused"
+    );
+  };
+  const isServerPort = (port: number) => port < ephemeralPorts(sandbox).first;
+  // A flow whose first tracked packet came from the server has its ends reversed.
+  const flows = await takeFlows(bridge, endpoint, ({ protocol, src, dst, srcPort, dstPort }, own) =>
+    dst === own
+      ? (protocol !== TCP || isServerPort(dstPort)) && isRefused(src, portOf(protocol, dstPort))
+      : src === own &&
+        srcPort > 0 &&
+        isServerPort(srcPort) &&
+        !isServerPort(dstPort) &&
+        isRefused(dst, portOf(protocol, srcPort)),
+  );
+  const own = [...addressOf(endpoint, 4), ...addressOf(endpoint, 6)];
+  abort(core, sandbox, [
+    ...acceptedConnections(core, sandbox, endpoint).filter(({ dst, srcPort }) => isRefused(dst, portOf(TCP, srcPort))),
+    // These include connections whose listener is closed.
+    ...flows
+      .filter(({ protocol, dst }) => protocol === TCP && own.includes(dst))
+      .map(({ src, dst, srcPort, dstPort }) => ({ src: dst, srcPort: dstPort, dst: src, dstPort: srcPort })),
+  ]);
+}
+
+/** `endpoint` is on docker_gwbridge. `before` are the rules under which the connections were opened. */
+export async function closeOutbound(
+  core: Core,
+  sandbox: SandboxState,
+  endpoint: EndpointState,
+  learned: LearnedAddresses,
+  before: PolicySubject,
+): Promise<void> {
+  const caller = sandboxSubject(sandbox);
+  const names = Map.groupBy(learned.of(workloadName(caller.workload)), ({ address }) => address);
+  const hostAddresses = new Set(core.namespaces.host.rtnl.addrs().map(({ address }) => address));
+  const flows = await takeFlows(undefined, endpoint, ({ protocol, src, dst, dstPort }, own) => {
+    if (src !== own) return false;
+    const call = { address: parseIp(dst), isHost: hostAddresses.has(dst), port: portOf(protocol, dstPort) };
+    const resolved = names.get(dst)?.map(({ name }) => name);
+    if (judge({ ...call, caller, names: resolved }).verdict !== "refused") return false;
+    if (resolved || judge({ ...call, caller: before }).verdict !== "refused") return true;
+    // It was allowed by a name whose address has expired since. It stays if every such name is still allowed.
+    const candidates = before.policy.to
+      .flatMap(({ peers }) => peers.flatMap((peer) => (peer.kind === "name" ? peer.pattern : [])))
+      .filter((name) => judge({ ...call, caller: before, names: [name] }).verdict === "allowed");
+    return (
+      candidates.length === 0 ||
+      candidates.some((name) => judge({ ...call, caller, names: [name] }).verdict === "refused")
+    );
+  });
+  abort(
+    core,
+    sandbox,
+    flows.filter(({ protocol }) => protocol === TCP),
+  );
+}

@@ -1,0 +1,211 @@
+/** Enforces network policy on this host: supplies its tables to the plans, and applies label changes to running tasks. */
+import { isDeepStrictEqual } from "node:util";
+import { memoizeLast } from "../../base/collections/memo.ts";
+import { forbidden, messageOf } from "../../base/errors.ts";
+import { plainIp } from "../../base/net/address.ts";
+import type { Workload } from "../../base/policy/identity.ts";
+import { isDenyNetwork, noPolicy } from "../../base/policy/labels.ts";
+import type { PolicySubject } from "../../base/policy/verdict.ts";
+import { sleep } from "../../base/time/clock.ts";
+import type { Core } from "../core.ts";
+import type { GossipCluster } from "../discovery/cluster.ts";
+import type { SandboxDns } from "../dns/sandbox-dns.ts";
+import { dualStack } from "../drivers/overlay.ts";
+import { type Attached, attachedTo } from "../plan/inputs.ts";
+import type { PlannedTable } from "../plan/nft-table.ts";
+import { type EndpointState, type NetworkState, overlayKey, type SandboxState, sandboxKey } from "../state.ts";
+import type { SandboxPolicy } from "../types.ts";
+import { type CallerRecord, CallerSets } from "./callers.ts";
+import { acceptedConnections, closeInbound, closeOutbound } from "./connections.ts";
+import { egressTables } from "./egress.ts";
+import { filterTable, replyOnlyTable } from "./filter.ts";
+import { guardTable } from "./guards.ts";
+import { hasEgressRules, isClosed, isJudged, isRestricted, sandboxSubject, workloadOf } from "./members.ts";
+import type { OutsideNames } from "./outside-names.ts";
+import { bridgeTracking } from "./tracking.ts";
+
+/** How long closing connections waits for the addresses of newly listed names. */
+const PREFETCH_TIMEOUT_MS = 1_000;
+/** A reply in flight can recreate a deleted conntrack entry, so connections are checked again after this delay. */
+const RECHECK_DELAY_MS = 500;
+
+const recordOf = memoizeLast(
+  ({ mac, ipv4 }: EndpointState, workload: Workload | undefined): CallerRecord => ({
+    ...{ mac, address: plainIp(ipv4) },
+    ...(workload && { workload }),
+  }),
+);
+const recordsOf = (local: readonly Attached[]): CallerRecord[] =>
+  local.map(({ sandbox, endpoint }) => recordOf(endpoint, workloadOf(sandbox)));
+
+export class PolicyEnforcer {
+  readonly #core: Core;
+  readonly #cluster: GossipCluster;
+  readonly #dns: SandboxDns;
+  readonly #names: OutsideNames;
+  readonly #callers = new WeakMap<NetworkState, CallerSets>();
+  /** The clients of published ports that were connected when a sandbox got egress rules; see `replyOnlyTable`. */
+  readonly #earlierClients = new WeakMap<SandboxState, readonly string[]>();
+  /** The rules before a change that has not been applied completely. */
+  readonly #pending = new WeakMap<SandboxState, PolicySubject>();
+  readonly #closing = new AbortController();
+
+  constructor(core: Core, cluster: GossipCluster, dns: SandboxDns, names: OutsideNames) {
+    this.#core = core;
+    this.#cluster = cluster;
+    this.#dns = dns;
+    this.#names = names;
+  }
+
+  /** Throws unless the sandbox's policy can be enforced on this network. */
+  admit(sandbox: SandboxState, network: NetworkState): void {
+    if (!isJudged(sandbox, network) && !hasEgressRules(sandbox) && sandboxSubject(sandbox).policy.from.length === 0)
+      return;
+    const { driver, name, ipam } = network.spec;
+    const refuse = (why: string) => forbidden(`network policy cannot be enforced on network ${name}: ${why}`);
+    if (driver !== "overlay") throw refuse("it is not an overlay network");
+    if (ipam.config.filter(({ subnet }) => !subnet.includes(":")).length > 1)
+      throw refuse("it has several IPv4 subnets");
+    if (!bridgeTracking()) throw refuse("this kernel has neither nf_conntrack_bridge nor br_netfilter");
+  }
+
+  overlayTables(network: NetworkState): PlannedTable[] {
+    const { id, ingress, labels } = network.spec;
+    const local = attachedTo(this.#core.world, id).filter(({ endpoint }) => endpoint.outerName !== "");
+    const judged = local.filter(({ sandbox }) => isJudged(sandbox, network));
+    const restricted = local.filter(({ sandbox }) => isRestricted(sandbox));
+    // On ingress, the task's own rules admit only IPv4 for its published ports.
+    const closed = local.filter(({ sandbox }) =>
+      ingress ? this.#closedOn(sandbox).length > 0 : isClosed(sandbox, network),
+    );
+    // Identities hold only if every host of the network keeps its containers from using another's MAC.
+    const isEveryPort = !ingress && (closed.length > 0 || isDenyNetwork(labels) || this.#cluster.hasClosedPeers(id));
+    if (judged.length === 0) this.#callers.delete(network);
+    const isGuarded = isEveryPort || closed.length + restricted.length > 0;
+    const family = (isGuarded || judged.length > 0) && bridgeTracking();
+    if (!family) return [];
+
+    const senders = isEveryPort ? local : restricted;
+    const tables = isGuarded ? [guardTable(network, { senders, isEveryPort, closed, restricted })] : [];
+    if (ingress && restricted.length > 0) {
+      const clients = restricted.flatMap(({ sandbox }) => this.#earlierClients.get(sandbox) ?? []);
+      tables.push(replyOnlyTable(family, restricted, clients));
+    }
+    if (judged.length > 0) {
+      const sets = this.#callers.get(network) ?? new CallerSets(dualStack(network.spec));
+      this.#callers.set(network, sets);
+      const lists = [this.#cluster.remotePeers(id), recordsOf(local)];
+      tables.push(filterTable(family, network, judged, (callers) => sets.parts(callers, lists)));
+    }
+    return tables;
+  }
+
+  hostTables(): PlannedTable[] {
+    const judged: Attached[] = [];
+    for (const sandbox of this.#core.sandboxes.values()) {
+      const endpoint = hasEgressRules(sandbox) && gatewayEndpoint(sandbox);
+      if (endpoint) judged.push({ sandbox, endpoint });
+    }
+    return egressTables(judged, (service) => this.#names.learned.of(service));
+  }
+
+  /** Resolves when the new rules are in the kernel and the connections that they refuse are closed. */
+  async set(sandboxId: string, policy: SandboxPolicy): Promise<void> {
+    const core = this.#core;
+    await core.locks.run(sandboxKey(sandboxId), async () => {
+      const sandbox = core.sandboxes.get(sandboxId);
+      if (!sandbox || (isDeepStrictEqual(sandbox.policy, policy) && !this.#pending.has(sandbox))) return;
+      const before = this.#pending.get(sandbox) ?? sandboxSubject(sandbox);
+      const overlays = this.#networksOf(sandbox);
+      for (const { network } of overlays) this.admit({ ...sandbox, policy }, network);
+      this.#pending.set(sandbox, before);
+      sandbox.policy = policy;
+      for (const { endpoint } of overlays) this.#cluster.publish(sandbox, endpoint);
+      await this.#dns.ensure(sandbox);
+      await core.settle(["host", ...overlays.map(({ network }) => overlayKey(network.spec.id))], "change");
+      core.store.saveSandbox(sandbox);
+      if (before.policy.to.length === 0 || before.policy.audit) await this.#keepEarlierClients(sandbox);
+      await Promise.all([
+        this.#closeInbound(sandbox),
+        this.#prefetch(sandbox).then(() => this.#closeOutbound(sandbox, before)),
+      ]);
+      this.#pending.delete(sandbox);
+      this.#inBackground(async () => {
+        await sleep(core.clock, RECHECK_DELAY_MS, this.#closing.signal);
+        await this.#closeInbound(sandbox);
+      });
+    });
+  }
+
+  /** Call before the container starts. Flows of the address's previous owner must not pass as established. */
+  async joined(sandbox: SandboxState, { role }: EndpointState): Promise<void> {
+    if (role === "gateway") await this.#closeOutbound(sandbox, { ...sandboxSubject(sandbox), policy: noPolicy });
+  }
+
+  /** Completes the label changes that the previous daemon was applying when it stopped. */
+  restore(): void {
+    this.#inBackground(async () => {
+      for (const sandbox of [...this.#core.sandboxes.values()]) {
+        await this.#keepEarlierClients(sandbox);
+        await this.#closeInbound(sandbox);
+        await this.#closeOutbound(sandbox, sandboxSubject(sandbox));
+      }
+    });
+  }
+
+  close(): void {
+    this.#closing.abort();
+    this.#names.close();
+  }
+
+  #inBackground(work: () => Promise<void>): void {
+    work().catch((error) => {
+      if (this.#closing.signal.aborted) return;
+      this.#core.log.warn("failed to close connections that policy does not allow", { error: messageOf(error) });
+    });
+  }
+
+  #networksOf({ endpoints }: SandboxState): { endpoint: EndpointState; network: NetworkState }[] {
+    return endpoints.flatMap((endpoint) => {
+      const network = this.#core.networks.get(endpoint.networkId);
+      return network && endpoint.role === "user" ? { endpoint, network } : [];
+    });
+  }
+
+  #closedOn(sandbox: SandboxState) {
+    return this.#networksOf(sandbox).filter(({ network }) => isClosed(sandbox, network));
+  }
+
+  async #keepEarlierClients(sandbox: SandboxState): Promise<void> {
+    const ingress = isRestricted(sandbox) && this.#networksOf(sandbox).find(({ network }) => network.spec.ingress);
+    if (!ingress) return;
+    const clients = acceptedConnections(this.#core, sandbox, ingress.endpoint).filter(({ dst }) => !dst.includes(":"));
+    this.#earlierClients.set(
+      sandbox,
+      clients.map(({ dst, dstPort }) => `${dst} . ${dstPort}`),
+    );
+    await this.#core.settle([overlayKey(ingress.network.spec.id)], "tables");
+  }
+
+  async #prefetch(sandbox: SandboxState): Promise<void> {
+    const forward = hasEgressRules(sandbox) && this.#dns.trustedForwarder(sandbox);
+    if (!forward) return;
+    const timeout = sleep(this.#core.clock, PREFETCH_TIMEOUT_MS, this.#closing.signal).catch(() => {});
+    await Promise.race([this.#names.prefetch(sandbox, forward), timeout]);
+  }
+
+  async #closeInbound(sandbox: SandboxState): Promise<void> {
+    for (const { endpoint, network } of this.#closedOn(sandbox)) {
+      const { id } = network.spec;
+      const callers = [...this.#cluster.remotePeers(id), ...recordsOf(attachedTo(this.#core.world, id))];
+      await closeInbound(this.#core, sandbox, endpoint, network, callers);
+    }
+  }
+
+  async #closeOutbound(sandbox: SandboxState, before: PolicySubject): Promise<void> {
+    const endpoint = isRestricted(sandbox) && gatewayEndpoint(sandbox);
+    if (endpoint) await closeOutbound(this.#core, sandbox, endpoint, this.#names.learned, before);
+  }
+}
+
+const gatewayEndpoint = ({ endpoints }: SandboxState) => endpoints.find(({ role }) => role === "gateway");

@@ -1,0 +1,140 @@
+/**
+ * Plans the table `skein-ports`, which guards the ports of an overlay's bridge against containers that craft their own
+ * frames. It runs before the bridge learns a source MAC, and needs no connection tracking. Pure.
+ */
+import { lastOf, parseCidr, parseIp } from "../../base/net/address.ts";
+import type { Attached } from "../plan/inputs.ts";
+import {
+  baseChain,
+  chain,
+  mapTypedAs,
+  namedSet,
+  type PlannedTable,
+  RAW,
+  type TablePart,
+  tableOf,
+} from "../plan/nft-table.ts";
+import type { EndpointState, NetworkState } from "../state.ts";
+import { addressOf, ipFamilies, NEIGHBOUR_DISCOVERY, subnetIn } from "./rules.ts";
+
+export interface GuardedPorts {
+  /** The ports whose sources are checked. */
+  readonly senders: readonly Attached[];
+  /** `senders` are all local endpoints, so a port that is not among them sends nothing. */
+  readonly isEveryPort: boolean;
+  /** Ports that receive only packets for their own addresses. */
+  readonly closed: readonly Attached[];
+  /** Those `senders` that must not route through a neighbour. */
+  readonly restricted: readonly Attached[];
+}
+
+/** A tagged frame would bypass br_netfilter, and the receiver accepts VLAN 0 as untagged. */
+export const DROP_VLAN = "ether type { 8021q, 8021ad } drop";
+/** The target address of a neighbour advertisement, which nft 1.0.6 has no name for. */
+const TARGET = "@th,64,128";
+
+const hex = (value: bigint): string => `0x${value.toString(16)}`;
+const portOf = ({ outerName }: EndpointState): string => `"${outerName}"`;
+
+export const portSet = (name: string, ports: readonly Attached[]): TablePart =>
+  namedSet(
+    name,
+    "ifname",
+    ports.map(({ endpoint }) => portOf(endpoint)),
+  );
+
+/** The sets `sources4` and `sources6`: each port with its own MAC and address. */
+export const sourceSets = (ports: readonly Attached[]): TablePart[] =>
+  ipFamilies.map(({ family, type }) =>
+    namedSet(
+      `sources${family}`,
+      `ifname . ether_addr . ${type}`,
+      ports.flatMap(({ endpoint }) =>
+        addressOf(endpoint, family).map((address) => `${portOf(endpoint)} . ${endpoint.mac} . ${address}`),
+      ),
+    ),
+  );
+
+export const OWN_SOURCE_4 = "iifname . ether saddr . ip saddr @sources4";
+export const OWN_SOURCE_6 = "iifname . ether saddr . ip6 saddr @sources6";
+export const OWN_ARP = "iifname . arp saddr ether . arp saddr ip @sources4";
+
+export function guardTable(network: NetworkState, ports: GuardedPorts): PlannedTable {
+  return tableOf("bridge", "skein-ports", [
+    ...(ports.senders.length > 0 ? sending(network, ports) : []),
+    ...(ports.closed.length > 0 ? receiving(ports.closed) : []),
+  ]);
+}
+
+/** Sources outside the subnet pass, without an identity, so that a VPN container can route its clients. */
+function sending(network: NetworkState, { senders, isEveryPort, restricted }: GuardedPorts): TablePart[] {
+  const [v4, v6] = [subnetIn(network, 4), subnetIn(network, 6)];
+  const unchecked = isEveryPort ? 'iifname "vxlan*" accept' : "iifname != @restricted accept";
+  const foreignMac = "iifname . ether saddr != @macs drop";
+  const targets = senders.flatMap(({ endpoint }) =>
+    addressOf(endpoint, 6).map((address) => `${portOf(endpoint)} . ${hex(parseIp(address)?.value ?? 0n)}`),
+  );
+  return [
+    namedSet(
+      "macs",
+      "ifname . ether_addr",
+      senders.map(({ endpoint }) => `${portOf(endpoint)} . ${endpoint.mac}`),
+    ),
+    ...sourceSets(senders),
+    { ...mapTypedAs("targets", `iifname . ${TARGET}`, targets), kind: "set" },
+    portSet("restricted", restricted),
+    chain(
+      "confined",
+      network.spec.ingress
+        ? [`${OWN_SOURCE_4} return`, "ether type != arp drop"]
+        : // Every container forwards packets, and so would carry these past the sender's egress rules.
+          [
+            ...v4.map((subnet) => `ip saddr ${subnet} ip daddr { ${subnet}, 224.0.0.0/3 } return`),
+            ...v6.map((subnet) => `ip6 saddr ${subnet} ip6 daddr { ${subnet}, ff00::/8 } return`),
+            `${NEIGHBOUR_DISCOVERY} ip6 daddr { ${[...v6, "fe80::/10", "ff00::/8"].join(", ")} } return`,
+            "ether type != arp drop",
+          ],
+    ),
+    baseChain("sending", "filter", "prerouting", RAW, [
+      unchecked,
+      DROP_VLAN,
+      ...(restricted.length > 0 ? ["iifname @restricted jump confined"] : []),
+      `${OWN_SOURCE_4} accept`,
+      foreignMac,
+      ...v4.flatMap((subnet) => [`ip saddr ${subnet} drop`, `${OWN_ARP} accept`, `arp saddr ip ${subnet} drop`]),
+      "icmpv6 type { nd-router-advert, nd-redirect } drop",
+      ...v6.flatMap((subnet) => [
+        `icmpv6 type nd-neighbor-advert ${targetIn(subnet)} iifname . ${TARGET} != @targets drop`,
+        `${OWN_SOURCE_6} accept`,
+        `ip6 saddr ${subnet} drop`,
+      ]),
+    ]),
+    // Frames for link-local addresses such as LLDP's skip prerouting, and the bridge learns from them too.
+    baseChain("learning", "filter", "input", RAW, [unchecked, foreignMac]),
+  ];
+}
+
+function targetIn(cidr: string): string {
+  const subnet = parseCidr(cidr)?.subnet;
+  return subnet ? `${TARGET} >= ${hex(subnet.base)} ${TARGET} <= ${hex(lastOf(subnet))}` : "";
+}
+
+/** The filter judges by destination address, but a task also accepts broadcasts and its addresses on other networks. */
+const receiving = (closed: readonly Attached[]): TablePart[] => [
+  portSet("closed", closed),
+  ...ipFamilies.map(({ family, type }) =>
+    namedSet(
+      `closed${family}`,
+      `ifname . ${type}`,
+      closed.flatMap(({ endpoint }) => addressOf(endpoint, family).map((own) => `${portOf(endpoint)} . ${own}`)),
+    ),
+  ),
+  baseChain("receiving", "filter", "postrouting", RAW, [
+    "oifname != @closed accept",
+    DROP_VLAN,
+    ...ipFamilies.map(({ family, ip }) => `oifname . ${ip} daddr @closed${family} accept`),
+    "ether type arp accept",
+    `${NEIGHBOUR_DISCOVERY} accept`,
+    "drop",
+  ]),
+];

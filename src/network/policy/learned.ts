@@ -1,0 +1,72 @@
+/**
+ * The addresses that each service's tasks on this host have resolved from outside DNS names. The daemon holds them, not
+ * the kernel, so that they survive a repair of the table, and do not expire while the daemon is down.
+ */
+import type { Clock } from "../../base/time/clock.ts";
+
+export interface LearnedAddress {
+  readonly service: string;
+  readonly name: string;
+  readonly address: string;
+}
+
+/** Programs cache addresses far beyond their TTL. */
+const MIN_LIFETIME_MS = 3_600_000;
+const MAX_LIFETIME_MS = 7 * 24 * 3_600_000;
+/** Per service. Beyond it, the address that was resolved longest ago is forgotten. */
+export const MAX_LEARNED = 4096;
+const EXPIRY_INTERVAL_MS = 300_000;
+
+export class LearnedAddresses {
+  readonly #clock: Clock;
+  readonly #expired: () => void;
+  /** By service, then by name and address, least recently resolved first. */
+  readonly #services = new Map<string, Map<string, LearnedAddress & { readonly until: number }>>();
+  #cancel: (() => void) | undefined;
+
+  /** The lifetime of `stored` addresses starts again. `expired` is called after some addresses were removed. */
+  constructor(clock: Clock, stored: readonly LearnedAddress[], expired: () => void) {
+    this.#clock = clock;
+    this.#expired = expired;
+    for (const one of stored) this.add(one, 0);
+  }
+
+  /** Returns whether the address is new for this name. */
+  add({ service, name, address }: LearnedAddress, ttlSeconds: number): boolean {
+    const known = this.#services.get(service) ?? new Map();
+    this.#services.set(service, known);
+    const key = `${name} ${address}`;
+    const lifetime = Math.min(MAX_LIFETIME_MS, Math.max(MIN_LIFETIME_MS, ttlSeconds * 1000));
+    const until = Math.max(this.#clock.steady() + lifetime, known.get(key)?.until ?? 0);
+    const isNew = !known.delete(key);
+    known.set(key, { service, name, address, until });
+    if (known.size > MAX_LEARNED) known.delete(known.keys().next().value);
+    this.#cancel ??= this.#clock.after(EXPIRY_INTERVAL_MS, () => this.#expire());
+    return isNew;
+  }
+
+  of(service: string): LearnedAddress[] {
+    return [...(this.#services.get(service)?.values() ?? [])];
+  }
+
+  all(): LearnedAddress[] {
+    return [...this.#services.keys()].flatMap((service) =>
+      this.of(service).map(({ name, address }) => ({ service, name, address })),
+    );
+  }
+
+  #expire(): void {
+    const now = this.#clock.steady();
+    let hasChanged = false;
+    for (const [service, known] of this.#services) {
+      for (const [key, { until }] of known) if (until <= now) hasChanged = known.delete(key);
+      if (known.size === 0) this.#services.delete(service);
+    }
+    this.#cancel = this.#services.size > 0 ? this.#clock.after(EXPIRY_INTERVAL_MS, () => this.#expire()) : undefined;
+    if (hasChanged) this.#expired();
+  }
+
+  close(): void {
+    this.#cancel?.();
+  }
+}

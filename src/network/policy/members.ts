@@ -1,0 +1,45 @@
+/** What network policy means for this host's sandboxes. Pure. */
+import { memoize } from "../../base/collections/memo.ts";
+import type { Workload } from "../../base/policy/identity.ts";
+import { isDenyNetwork, parsePolicy } from "../../base/policy/labels.ts";
+import type { PolicySubject } from "../../base/policy/verdict.ts";
+import type { NetworkState, SandboxState } from "../state.ts";
+import type { SandboxPolicy } from "../types.ts";
+
+const parsed = memoize(
+  ({ workload, labels }: SandboxPolicy): PolicySubject => ({
+    workload,
+    policy: parsePolicy(labels, workload.kind === "service" ? workload.stack : ""),
+  }),
+);
+
+const anonymous: SandboxPolicy = { workload: { kind: "container", name: "" }, labels: {} };
+
+/** The result keeps its identity until the sandbox's labels change. */
+export const sandboxSubject = ({ policy = anonymous }: Pick<SandboxState, "policy">): PolicySubject => parsed(policy);
+
+export const workloadOf = ({ policy }: SandboxState): Workload | undefined => policy?.workload;
+
+/** Whether connections to the sandbox over this network are judged, which they are in audit mode too. */
+export const isJudged = (sandbox: SandboxState, { spec }: NetworkState): boolean =>
+  sandbox.kind === "container" &&
+  spec.driver === "overlay" &&
+  !spec.ingress &&
+  (sandboxSubject(sandbox).policy.from.length > 0 || isDenyNetwork(spec.labels));
+
+/** Whether some connections to the sandbox over this network are refused. */
+export const isClosed = (sandbox: SandboxState, network: NetworkState): boolean =>
+  isJudged(sandbox, network) && !sandboxSubject(sandbox).policy.audit;
+
+/** Whether the sandbox's outside connections are judged, which they are in audit mode too. */
+export const hasEgressRules = (sandbox: SandboxState): boolean => sandboxSubject(sandbox).policy.to.length > 0;
+
+/** Whether some of the sandbox's outside connections are refused. */
+export const isRestricted = (sandbox: SandboxState): boolean =>
+  hasEgressRules(sandbox) && !sandboxSubject(sandbox).policy.audit;
+
+/** The ports from which the sandbox's outgoing connections originate, at least. */
+export function ephemeralPorts({ request }: SandboxState): { first: number; last: number } {
+  const [, own = 32_768] = /^\s*(\d{1,5})\s/.exec(request.sysctls?.["net.ipv4.ip_local_port_range"] ?? "") ?? [];
+  return { first: Math.min(Number(own), 32_768), last: 65_535 };
+}

@@ -1,0 +1,14 @@
+/** Chooses how connections are tracked on an overlay's bridge. */
+import { hasFeature } from "../../kernel/feature.ts";
+
+/** The nftables family that sees tracked frames: "bridge" with nf_conntrack_bridge, "inet" with br_netfilter. */
+export type TrackingFamily = "bridge" | "inet";
+
+/**
+ * Returns undefined if this kernel cannot enforce policy. br_netfilter is used only where it is already loaded, because
+ * loading it enables filtering on the host's other bridges.
+ */
+export function bridgeTracking(): TrackingFamily | undefined {
+  if (hasFeature("bridgeConntrack")) return "bridge";
+  return hasFeature("bridgeNetfilter") && hasFeature("nftBridge") ? "inet" : undefined;
+}
