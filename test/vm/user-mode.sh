@@ -11,12 +11,13 @@ zcat "$dir/package/usr/share/doc/user-mode-linux/config.gz" >.config
 scripts/config --disable LOCALVERSION_AUTO --disable DEBUG_INFO_DWARF_TOOLCHAIN_DEFAULT --enable DEBUG_INFO_NONE --module WIREGUARD
 for family in INET NETDEV IPV4 IPV6 ARP; do scripts/config --enable "NF_TABLES_$family"; done
 for part in NAT FIB_INET FIB_IPV4 FIB_IPV6 FWD_NETDEV DUP_NETDEV; do scripts/config --module "NFT_$part"; done
+for option in NF_TABLES_BRIDGE NFT_BRIDGE_REJECT NF_CONNTRACK_BRIDGE; do scripts/config --module "$option"; done
 # Its programs export symbols that are not listed here; the kernel resolves them when it loads a module.
 export ARCH=um KBUILD_MODPOST_WARN=1
 make olddefconfig </dev/null
 make modules_prepare </dev/null
 
-# What these options change or add: all of nftables, WireGuard and its ciphers.
+# What these options change or add: all of nftables, bridge conntrack, WireGuard and its ciphers.
 chosen() {
   awk -v names="^($2)[a-z0-9_-]*[.]o$" 'match($1, /CONFIG_[A-Z0-9_]+/) {
     for (i = 2; i <= NF; i++) if ($i ~ names) print substr($1, RSTART, RLENGTH), substr($i, 1, length($i) - 2)
@@ -25,6 +26,7 @@ chosen() {
   done
 }
 wanted="$(chosen net/netfilter 'nf_nat|nf_tables|nft_|nf_dup_|nf_flow_') $(chosen net/ipv4/netfilter 'nft_|nf_dup_')
+  $(chosen net/bridge/netfilter 'nft_|nf_conntrack_')
   $(chosen net/ipv6/netfilter 'nft_|nf_dup_') $(chosen lib/crypto lib) drivers/net/wireguard/wireguard.ko"
 echo "$wanted"
 make $wanted
