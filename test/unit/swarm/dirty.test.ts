@@ -1,7 +1,9 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { create } from "@bufbuild/protobuf";
+import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import { NodeSchema, ServiceSchema, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
+import type { ContainerSpecSchema, TaskSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
+import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { isDirty } from "../../../src/swarm/manager/orchestrator/task.ts";
 
 const serviceIn = (zone: string) =>
@@ -20,4 +22,54 @@ test("a task comparison is cached until its service or node changes", () => {
   const moved = nodeIn("west");
   assert.equal(isDirty(service, task, moved), true);
   assert.equal(isDirty(serviceIn("west"), task, moved), false);
+});
+
+type TaskFields = MessageInitShape<typeof TaskSpecSchema>;
+const running = (value: MessageInitShape<typeof ContainerSpecSchema>) => ({
+  runtime: { case: "container" as const, value },
+});
+const differs = (a: TaskFields, b: TaskFields) =>
+  isDirty(create(ServiceSchema, { spec: { task: a } }), create(TaskSchema, { spec: b }), undefined);
+
+test("an absent value equals a zero value", () => {
+  const test = ["CMD", "true"];
+  const pairs = [
+    [running({ healthcheck: { test } }), running({ healthcheck: { test, startInterval: {}, interval: {} } })],
+    [
+      running({ mounts: [{ tmpfsOptions: { mode: 1 } }] }),
+      running({ mounts: [{ tmpfsOptions: { mode: 1, options: "null" } }] }),
+    ],
+    [running({ mounts: [{}] }), running({ mounts: [{ volumeOptions: { driverConfig: {} } }] })],
+    [running({}), running({ privileges: { seccomp: {}, apparmor: {} } })],
+    [{ restart: { maxAttempts: 1n } }, { restart: { maxAttempts: 1n, window: {} } }],
+  ] satisfies [TaskFields, TaskFields][];
+  for (const [at, [a, b]] of pairs.entries())
+    assert.deepEqual([differs(a, b), differs(b, a)], [false, false], `pair ${at}`);
+});
+
+test("a zero value differs from an absent one where the default is not zero", () => {
+  const zeros = [
+    running({ stopGracePeriod: {} }),
+    running({ init: false }),
+    running({ mounts: [{}] }),
+    { ...running({}), restart: {} },
+    { ...running({}), restart: { condition: 2, delay: {} } },
+    { ...running({}), resources: { swapBytes: 0n } },
+    { ...running({}), logDriver: {} },
+  ] satisfies TaskFields[];
+  for (const [at, zero] of zeros.entries()) assert.equal(differs(zero, running({})), true, `case ${at}`);
+});
+
+test("ports are compared without their order", () => {
+  const [dynamic, named] = [{ targetPort: 80 }, { targetPort: 81, publishedPort: 8081 }];
+  const spec = { ports: [dynamic, named] };
+  const endpoint = { spec, ports: [{ ...dynamic, publishedPort: 30000 }, named] };
+  const service = create(ServiceSchema, { spec: { endpoint: spec }, endpoint });
+  const taskWith = (publishedPort: number) =>
+    create(TaskSchema, {
+      status: { state: TaskState.RUNNING },
+      endpoint: { spec: { ports: [named, dynamic] }, ports: [named, { ...dynamic, publishedPort }] },
+    });
+  assert.equal(isDirty(service, taskWith(30000), undefined), false);
+  assert.equal(isDirty(service, taskWith(30001), undefined), true);
 });

@@ -147,6 +147,8 @@ function entriesAfter(dir: string, snapshot: Position): { entry: RaftEntry; plac
       at(place, () => {
         if (type === WalRecord_Type.ENTRY) {
           const entry = fromBinary(RaftEntrySchema, data);
+          // The checksum does not cover a record's type, and a state record would pass for an empty entry.
+          if (entry.data.length === 0) throw new Error("invalid entry");
           const before = Number(entry.index - snapshot.index - 1n);
           if (before > entries.length) throw new Error(`the entries before index ${entry.index} are missing`);
           // A new leader overwrites its predecessor's uncommitted entries.

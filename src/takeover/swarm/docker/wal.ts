@@ -1,5 +1,6 @@
 /** The framing of one segment of etcd's write-ahead log. Pure. */
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
+import { BinaryReader } from "@bufbuild/protobuf/wire";
 import { type WalRecord, WalRecord_Type, WalRecordSchema } from "#proto/docker/swarmkit/raftlog_pb.js";
 import { SkeinError } from "../../../base/errors.ts";
 import { crc32c } from "./crc32c.ts";
@@ -7,6 +8,7 @@ import { crc32c } from "./crc32c.ts";
 /** Docker allocates each segment at this size, and starts the next after the write that exceeds it. */
 export const SEGMENT_BYTES = 64_000_000;
 const HEADER_BYTES = 8;
+const RECORD_HEADER_BYTES = 14;
 const SECTOR_BYTES = 512;
 
 export class DamagedRaftLog extends SkeinError {
@@ -52,16 +54,17 @@ export function* walRecords({ file, bytes, isLast, crc }: WalSegment): Generator
     const frame = frameAt(bytes, offset);
     if (!frame) throw damaged("invalid record length");
     const start = offset + HEADER_BYTES;
+    const mayBeTorn = () => !contradictsLength(bytes, start, frame.length) && !hasSyncedWrite(bytes, offset);
     if (frame.next > bytes.length) {
       // Only the write that outgrows the allocated size can be cut short by a crash.
-      if (isLast && bytes.length >= SEGMENT_BYTES && !hasSyncedWrite(bytes, offset)) return;
+      if (isLast && bytes.length >= SEGMENT_BYTES && mayBeTorn()) return;
       throw damaged("the file is truncated");
     }
     const record = parseRecord(bytes.subarray(start, start + frame.length));
     const isSeed = offset === 0 && record?.type === WalRecord_Type.CRC;
     const expected = record && crc32c(record.data, crc ?? (isSeed ? record.crc : 0));
     if (!record || expected !== record.crc || isSeed !== (offset === 0)) {
-      if (isLast && hasZeroSector(bytes, start, frame.next) && !hasSyncedWrite(bytes, offset)) return;
+      if (isLast && hasZeroSector(bytes, start, frame.next) && mayBeTorn()) return;
       throw damaged(record ? "checksum mismatch" : "invalid record");
     }
     crc = expected;
@@ -88,6 +91,20 @@ function hasZeroSector(bytes: Buffer, start: number, end: number): boolean {
     at = stop;
   }
   return false;
+}
+
+/** Whether a record's own header is intact and gives another length than its frame, which a torn write cannot cause. */
+function contradictsLength(bytes: Buffer, start: number, length: number): boolean {
+  const end = start + RECORD_HEADER_BYTES;
+  if (end > bytes.length || hasZeroSector(bytes, start, end)) return false;
+  const reader = new BinaryReader(bytes.subarray(start, end));
+  try {
+    // Three tags, each followed by a number: the type, the checksum, and the length of the data.
+    const [size = 0] = Array.from({ length: 6 }, () => reader.uint32()).slice(-1);
+    return reader.pos + size !== length;
+  } catch {
+    return true;
+  }
 }
 
 /**

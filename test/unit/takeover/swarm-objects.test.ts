@@ -1,0 +1,264 @@
+/** Conversion of the swarm's objects in both directions, the dry run, and the findings about objects. */
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { create, type MessageInitShape } from "@bufbuild/protobuf";
+import {
+  ClusterSchema,
+  NetworkSchema,
+  NodeSchema,
+  SecretSchema,
+  ServiceSchema,
+} from "#proto/docker/swarmkit/objects_pb.js";
+import {
+  type ContainerSpecSchema,
+  NodeSpec_Membership,
+  type ServiceSpecSchema,
+} from "#proto/docker/swarmkit/specs_pb.js";
+import {
+  Mount_Type,
+  NodeRole,
+  NodeStatus_State,
+  TaskState,
+  TaskStatusSchema,
+  UpdateStatus_UpdateState,
+  VersionSchema,
+} from "#proto/docker/swarmkit/types_pb.js";
+import { unlockKeyOf } from "../../../src/swarm/manager/keys/autolock.ts";
+import { newTask } from "../../../src/swarm/manager/orchestrator/task.ts";
+import { ObjectTables, type Reader } from "../../../src/swarm/store/memory.ts";
+import { MemoryBackend } from "../../../src/swarm/store/memory-backend.ts";
+import { returnFindings } from "../../../src/takeover/swarm/check-return.ts";
+import { fromDocker, toDocker } from "../../../src/takeover/swarm/convert.ts";
+import { dryRun } from "../../../src/takeover/swarm/dry-run.ts";
+import { checkSameObjects, fillStore, loadObjects } from "../../../src/takeover/swarm/skein-store.ts";
+import { swarmHealth } from "../../../src/takeover/swarm/swarm-health.ts";
+import type { Finding } from "../../../src/takeover/swarm/types.ts";
+import { unsupportedObjects } from "../../../src/takeover/swarm/unsupported.ts";
+
+const NOW = 1_800_000_000_000;
+const self = { nodeId: "m", addr: "192.0.2.1:2377" };
+const version = (index: bigint) => create(VersionSchema, { index });
+const container = (more: MessageInitShape<typeof ContainerSpecSchema> = {}) =>
+  ({ case: "container", value: { image: "app", ...more } }) as const;
+const lines = (findings: Finding[]) =>
+  findings.map(({ object, problem, verdict }) => `${verdict} ${object}: ${problem}`);
+
+/** A store as Docker leaves it: the manager `m` and the worker `w`, whose membership a `node update` has reset. */
+function dockerStore(): ObjectTables {
+  const objects = new ObjectTables();
+  const spec = { encryptionConfig: { autoLockManagers: true } };
+  objects.put(
+    "cluster",
+    create(ClusterSchema, { id: "c", spec, unlockKeys: [{ subsystem: "swarm-manager", key: Buffer.of(1) }] }),
+  );
+  addNode(objects, "m", NodeRole.MANAGER);
+  addNode(objects, "w", NodeRole.WORKER);
+  return objects;
+}
+
+function addNode(objects: ObjectTables, id: string, role: NodeRole): void {
+  const membership = id === "w" ? NodeSpec_Membership.PENDING : NodeSpec_Membership.ACCEPTED;
+  const [spec, status] = [{ membership, desiredRole: role }, { state: NodeStatus_State.READY }];
+  objects.put("node", create(NodeSchema, { id, role, spec, status, description: { hostname: id } }));
+}
+
+/** With a running task `NAME-NODE` on each of these nodes. */
+function addService(
+  objects: ObjectTables,
+  name: string,
+  nodes: string[],
+  more: MessageInitShape<typeof ServiceSpecSchema> = {},
+) {
+  const mode = { case: "replicated", value: { replicas: BigInt(nodes.length) } } as const;
+  const spec = { annotations: { name }, task: { runtime: container() }, mode, ...more } as typeof more;
+  const service = create(ServiceSchema, { id: name, spec, specVersion: { index: 900n } });
+  objects.put("service", service);
+  for (const [at, nodeId] of nodes.entries()) {
+    const slot = more.mode?.case === "global" ? 0n : BigInt(at + 1);
+    const task = newTask({ service, slot, nodeId, desiredState: TaskState.RUNNING }, [], {
+      cluster: undefined,
+      wall: 1e12,
+    });
+    objects.put("task", {
+      ...task,
+      id: `${name}-${nodeId}`,
+      status: create(TaskStatusSchema, { state: TaskState.RUNNING }),
+    });
+  }
+  return service;
+}
+
+const asItIs = (objects: Reader) => ({ objects, highestSpecVersion: 0n });
+
+test("the dry run finds the global task that a plain copy would stop, and nothing after the import", async () => {
+  const objects = dockerStore();
+  addService(objects, "agent", ["m", "w"], { mode: { case: "global", value: {} } });
+  addService(objects, "web", ["m", "w"]);
+  assert.deepEqual(lines(await dryRun(asItIs(objects), "c", NOW)), [
+    "confirm service agent: Skein's managers would stop these tasks: agent.w.agent-w on w",
+  ]);
+  assert.deepEqual(await dryRun(fromDocker(objects, self), "c", NOW), []);
+  assert.equal(objects.get("task", "agent-w")?.desiredState, TaskState.RUNNING);
+});
+
+test("the dry run lists every task of an update, not only the first, and the tasks that it would create", async () => {
+  const objects = dockerStore();
+  const service = addService(objects, "web", ["m", "w"], { update: { parallelism: 1n } });
+  const spec = addService(new ObjectTables(), "web", ["m", "w"], {
+    task: { runtime: container({ image: "new" }) },
+    update: { parallelism: 1n },
+  }).spec;
+  objects.put("service", { ...service, spec, specVersion: version(950n) });
+  const [created, stopped, ...rest] = lines(await dryRun(fromDocker(objects, self), "c", NOW))
+    .sort()
+    .reverse();
+  assert.match(created ?? "", /^warn service web: .* create these tasks: web\.\d on [mw]$/);
+  assert.match(stopped ?? "", /^confirm service web: .* stop these tasks: web\.1\.web-m on m, web\.2\.web-w on w$/);
+  assert.deepEqual(rest, []);
+});
+
+test("the import renames the unlock key and makes this node the only manager, and the export undoes both", () => {
+  const { objects } = fromDocker(dockerStore(), self);
+  assert.deepEqual(unlockKeyOf(objects.get("cluster", "c")), Buffer.of(1));
+  assert.deepEqual(
+    objects.all("node").map(({ managerStatus, status }) => [managerStatus?.addr, status?.state]),
+    [
+      [self.addr, NodeStatus_State.READY],
+      [undefined, NodeStatus_State.READY],
+    ],
+  );
+  const back = toDocker(objects, 9n);
+  assert.deepEqual(
+    back.get("cluster", "c")?.unlockKeys.map(({ subsystem }) => subsystem),
+    ["swarm-manager"],
+  );
+  assert.equal(back.get("node", "m")?.managerStatus, undefined);
+});
+
+test("spec versions keep their order below the store's revision, and creation times stay", async () => {
+  const objects = dockerStore();
+  const service = addService(objects, "web", ["m", "w"]);
+  objects.put("service", { ...service, specVersion: version(5000n), previousSpecVersion: version(70n) });
+  const imported = fromDocker(objects, self);
+  const backend = new MemoryBackend();
+  await fillStore(backend, imported);
+  const { objects: stored } = await loadObjects(backend);
+  const [web, task] = [stored.get("service", "web"), stored.get("task", "web-w")];
+  assert.deepEqual([web?.previousSpecVersion?.index, task?.specVersion?.index, web?.specVersion?.index], [1n, 2n, 3n]);
+  assert.ok((web?.meta?.version?.index ?? 0n) > 3n);
+  assert.equal(task?.meta?.createdAt?.seconds, 1_000_000_000n);
+  checkSameObjects(imported.objects, stored);
+  assert.throws(() => checkSameObjects(objects, stored), /cluster c was not stored as it was written/);
+  await assert.rejects(fillStore(backend, imported), /not empty/);
+});
+
+test("the export gives equivalent tasks their service's spec, and leaves outdated ones outdated", () => {
+  const objects = dockerStore();
+  const respecify = (name: string, more: MessageInitShape<typeof ContainerSpecSchema>) => {
+    const service = addService(objects, name, ["w"]);
+    const { spec } = addService(new ObjectTables(), name, ["w"], { task: { runtime: container(more) } });
+    objects.put("service", { ...service, spec, specVersion: version(901n) });
+  };
+  respecify("same", { privileges: {} });
+  respecify("paused", { image: "new" });
+  const back = toDocker(objects, 902n);
+  assert.deepEqual(back.get("task", "same-w")?.spec, back.get("service", "same")?.spec?.task);
+  assert.deepEqual(
+    [back.get("task", "same-w")?.specVersion?.index, back.get("service", "same")?.meta?.version?.index],
+    [901n, 902n],
+  );
+  assert.equal(back.get("task", "paused-w"), objects.get("task", "paused-w"));
+});
+
+test("what Skein's validators refuse is named", () => {
+  const objects = dockerStore();
+  const mount = (more: object) => ({
+    runtime: container({ mounts: [{ type: Mount_Type.VOLUME, target: "/v", ...more }] }),
+  });
+  addService(objects, "fine", ["w"], { task: { ...mount({}), logDriver: { options: { "max-size": "1m" } } } });
+  addService(objects, "plugin", [], { task: { runtime: { case: "generic", value: { kind: "plugin" } } } });
+  addService(objects, "csi", [], { task: mount({ type: Mount_Type.CLUSTER }) });
+  addService(objects, "ebs", [], { task: mount({ volumeOptions: { driverConfig: { name: "rexray" } } }) });
+  addService(objects, "cloud", [], { task: { runtime: container(), logDriver: { name: "awslogs" } } });
+  const network = (id: string, spec: object) =>
+    objects.put("network", create(NetworkSchema, { id, spec: { annotations: { name: id }, ...spec } }));
+  network("plain", { driverConfig: { name: "overlay", options: { encrypted: "" } } });
+  network("weave", { driverConfig: { name: "weaveworks" } });
+  network("ipam", { ipam: { driver: { name: "infoblox" } } });
+  network("direct", { driverConfig: { name: "overlay", options: { dsr: "" } } });
+  objects.put("secret", create(SecretSchema, { id: "s", spec: { driver: { name: "vault" } } }));
+  const found = lines(unsupportedObjects(objects, undefined));
+  const expected = [
+    /service plugin: .*plugin runtime/,
+    /service csi: .*cluster volumes/,
+    /service ebs: .*volume plugin rexray/,
+    /service cloud: .*awslogs/,
+    /network weave: .*weaveworks/,
+    /network ipam: .*infoblox/,
+    /network direct: .*dsr/,
+    /secret s: .*secret plugin vault/,
+  ];
+  assert.equal(found.length, expected.length, found.join("\n"));
+  for (const [at, pattern] of expected.entries())
+    assert.match(found[at] ?? "", new RegExp(`^refuse ${pattern.source}`));
+});
+
+test("other managers and changes in progress are refused, and outages are announced", () => {
+  const objects = dockerStore();
+  addService(objects, "spread", ["m", "w"]);
+  assert.deepEqual(swarmHealth(objects, "m", ["m"]), []);
+  addNode(objects, "m2", NodeRole.MANAGER);
+  objects.put("node", create(NodeSchema, { id: "down", status: { state: NodeStatus_State.DOWN } }));
+  objects.put("node", create(NodeSchema, { id: "new", certificate: { status: { state: 2 } } }));
+  objects.put("cluster", create(ClusterSchema, { id: "c", rootCa: { rootRotation: {} } }));
+  addService(objects, "db", ["m"]);
+  addService(objects, "once", ["m", "w"], { task: { runtime: container(), restart: {} } });
+  addService(objects, "panel", ["m2"], {
+    task: { runtime: container(), placement: { constraints: ["node.role==manager"] } },
+  });
+  const { id, spec } = addService(objects, "busy", []);
+  objects.put(
+    "service",
+    create(ServiceSchema, { id, spec, updateStatus: { state: UpdateStatus_UpdateState.UPDATING } }),
+  );
+  assert.deepEqual(lines(swarmHealth(objects, "m", ["m", "m2"])), [
+    "refuse swarm: its root CA is being rotated",
+    "refuse node m2: it is a manager too",
+    "warn node down: it is not connected",
+    "refuse node new: it is joining the swarm",
+    "warn service db: all of its tasks run on this node, so it is unavailable until they have restarted",
+    "warn service once: its restart condition is none, so once.1 on this node will not start again",
+    "warn service panel: it must run on managers, so demoting the others stops panel.1",
+    "refuse service busy: an update is in progress",
+  ]);
+});
+
+test("going back refuses by name what Docker would run wrongly or unprotected", () => {
+  const objects = dockerStore();
+  const refused = [
+    "skein.publish.address",
+    "skein.policy.from",
+    "skein.devices",
+    "skein.placement.stay",
+    "skein.future",
+  ];
+  for (const [at, label] of [...refused, "skein.drain.timeout", "team"].entries()) {
+    addService(objects, `s${at}`, [], { annotations: { name: `s${at}`, labels: { [label]: "x" } } });
+  }
+  const network = (id: string, spec: object, ipam = {}) =>
+    objects.put("network", create(NetworkSchema, { id, ipam, spec: { annotations: { name: id }, ...spec } }));
+  network("esp", { driverConfig: { name: "overlay", options: { encrypted: "" } } });
+  network("wg", { driverConfig: { name: "overlay", options: { encrypted: "wireguard" } } });
+  network("six", { ipv6Enabled: true }, { configs: [{ subnet: "10.0.1.0/24" }, { subnet: "fd00::/64" }] });
+  network("closed", { annotations: { name: "closed", labels: { "skein.policy.default": "deny" } } });
+  assert.deepEqual(
+    lines(returnFindings(objects, "m")).map((line) => line.replace(/, and .*/, "")),
+    [
+      "refuse network wg: Docker cannot encrypt it with WireGuard",
+      "refuse network six: Docker's managers do not allocate its IPv6 addresses",
+      "refuse network closed: Docker ignores its label skein.policy.default",
+      ...refused.map((label, at) => `refuse service s${at}: Docker ignores its label ${label}`),
+      "warn service s5: Docker ignores its label skein.drain.timeout",
+    ],
+  );
+});
