@@ -77,6 +77,7 @@ function Known({ network }: { readonly network: NetworkRow }) {
                 ))}
               </td>
               <td>
+                {service.networks.some(({ id }) => id !== network.id) && <span class="narrow soft">also on </span>}
                 {service.networks
                   .filter(({ id }) => id !== network.id)
                   .map(({ id, name }) => (

@@ -79,6 +79,7 @@ function Line({ type, object, isAdmin, refresh }: LineProps) {
         )}
       </td>
       <td>
+        {services.length > 0 && <span class="narrow soft">used by </span>}
         <ServiceLinks names={services} />
         {services.length + rollbacks.length === 0 && <span class="soft">unused</span>}
         {rollbacks.length > 0 && <span class="why soft">a rollback of {list(rollbacks)}</span>}

@@ -68,9 +68,10 @@ export function StackPage({ name }: { readonly name: string }) {
               Map
             </a>
             {change && <Deploy stack={name} />}
-            {change && <RemoveStack name={name} />}
           </span>
         )}
+        {/* Outside the condition, so that its dialog can report a failure after the services are gone. */}
+        {change && ready && <RemoveStack name={name} />}
       </div>
       {ready && services.length === 0 && <p class="none">This stack has no services.</p>}
       <ul class="lines">

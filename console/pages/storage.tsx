@@ -44,7 +44,7 @@ export function VolumesPage() {
   const volumes = stored.items
     .filter((one) =>
       matches(
-        { name: one.name, node: one.node.name, stack: one.stack, driver: one.driver, user: usersText(one) },
+        { name: one.name, node: one.node.name, stack: one.stack, driver: one.driver, user: usersText({ ...one, services: [...one.services, ...one.mountedBy] }) },
         terms,
       ),
     )
@@ -79,7 +79,9 @@ export function VolumesPage() {
                 <NodeLinks nodes={[node]} />
               </td>
               <td>
-                <Users users={volume} />
+                {!isUsed(volume) && volume.mountedBy.length > 0 ? (
+<span class="soft">no container; in the spec of <ServiceLinks names={volume.mountedBy} /></span>
+) : <Users users={volume} />}
               </td>
               <td class="tight">
                 {size !== undefined ? bytes(size) : measured > 0 && (sizes.value ? "unknown" : "…")}
@@ -90,7 +92,7 @@ export function VolumesPage() {
               </td>
               <td class="actions">
                 {!isUsed(volume) && (
-                  <Removal type="volume" name={name} references={[name]} nodes={[node]} done={stored.refresh} />
+                  <Removal warning={volume.mountedBy.length > 0 ? `It may hold the data of ${list(volume.mountedBy)}.` : ""} type="volume" name={name} references={[name]} nodes={[node]} done={stored.refresh} />
                 )}
               </td>
             </tr>
@@ -253,6 +255,7 @@ function Users({ users }: { readonly users: ResourceUsers }) {
   const { services, containers } = users;
   return (
     <>
+      <span class="narrow soft">used by </span>
       <ServiceLinks names={services} />
       {containers.length > 0 && (
         <span class="why">
@@ -269,11 +272,12 @@ interface RemovalProps {
   /** The names by which the engine removes it. */
   readonly references: readonly string[];
   readonly nodes: readonly Holder[];
+  readonly warning?: string;
   readonly done: () => void;
 }
 
 /** Nodes accept no removals from managers, so for other nodes the dialog gives the command. */
-function Removal({ type, name, references, nodes, done }: RemovalProps) {
+function Removal({ type, name, references, nodes, warning, done }: RemovalProps) {
   if (!usePermission("own")) return null;
   const local = nodes.find((node) => node.local);
   const others = list(nodes.filter((node) => !node.local).map((node) => node.name));
@@ -284,6 +288,7 @@ function Removal({ type, name, references, nodes, done }: RemovalProps) {
       The console removes {type}s only on its own node. On {others}, run the command below.
     </p>
   );
+  const caution = warning && <p class="warn">{warning}</p>;
   const run = async () => {
     for (const reference of references) await apiRequest(`/api/${type}s/${encodeURIComponent(reference)}/remove`, {});
     done();
@@ -299,11 +304,13 @@ function Removal({ type, name, references, nodes, done }: RemovalProps) {
             ? "Its data is deleted and cannot be recovered."
             : "It must be pulled or built again to be used."}
         </p>
+        {caution}
         {elsewhere}
       </Action>
     ) : (
       <Dialog label={title} className="change" close={close}>
         <h2>{title}</h2>
+        {caution}
         {elsewhere}
         <Command text={command} />
         <div class="buttons end">

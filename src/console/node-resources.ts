@@ -1,9 +1,10 @@
 /** Routes for what each node has of its own: usage history, volumes and images. */
+import { SkeinError } from "../base/errors.ts";
 import { dict, int, list, optional, str, struct } from "../base/go-json.ts";
 import { recordAudit } from "./audit.ts";
 import { call, type EngineAddress } from "./client.ts";
 import { queryNodes } from "./node-queries.ts";
-import { type ConsoleRoute, json, route } from "./routes.ts";
+import { type ConsoleRoute, json, type PageRequest, route } from "./routes.ts";
 import { STACK_NAMESPACE } from "./stack-removal.ts";
 import type { ListedImage, ListedVolume, ResourceUsers } from "./types.ts";
 
@@ -19,6 +20,8 @@ const volumesShape = struct({
     struct({ Name: str, Driver: str, CreatedAt: str, Labels: dict(str), UsageData: optional(struct({ Size: int })) }),
   ),
 });
+const containerSpec = struct({ Mounts: list(struct({ Source: str })) });
+const servicesShape = list(struct({ Spec: struct({ Name: str, TaskTemplate: struct({ ContainerSpec: containerSpec }) }) }));
 const imagesShape = list(struct({ Id: str, RepoTags: list(str), RepoDigests: list(str), Size: int, Created: int }));
 
 type Get = (path: string) => Promise<unknown>;
@@ -33,7 +36,21 @@ function usersOf(containers: Containers = []): ResourceUsers {
   };
 }
 
-async function volumesOf(get: Get, measure: boolean): Promise<ListedVolume[]> {
+/** Lists the named volumes in the specs of services. A service that is scaled to zero has no container that shows them. */
+async function volumesInSpecs(target: EngineAddress, signal: AbortSignal): Promise<Map<string, Set<string>>> {
+  const services = await call(target, { path: "/services", signal }).catch((error) => {
+    // The engine is not a manager.
+    if (error instanceof SkeinError && error.code === "unavailable") return [];
+    throw error;
+  });
+  const users = new Map<string, Set<string>>();
+  for (const { Spec } of servicesShape(services, "")) {
+    for (const { Source } of Spec.TaskTemplate.ContainerSpec.Mounts) users.set(Source, (users.get(Source) ?? new Set<string>()).add(Spec.Name));
+  }
+  return users;
+}
+
+async function volumesOf(get: Get, measure: boolean, inSpecs: ReadonlyMap<string, ReadonlySet<string>>): Promise<ListedVolume[]> {
   // Newer API versions of system/df have another layout.
   const { Volumes } = volumesShape(await get(measure ? "/v1.47/system/df?type=volume" : "/volumes"), "");
   const mounts = (await containersOf(get)).flatMap((container) =>
@@ -43,6 +60,7 @@ async function volumesOf(get: Get, measure: boolean): Promise<ListedVolume[]> {
   return Volumes.map(({ Name, Driver, CreatedAt, Labels, UsageData }) => ({
     ...{ name: Name, driver: Driver, stack: Labels[STACK_NAMESPACE] ?? "", created: Date.parse(CreatedAt) || 0 },
     ...usersOf(byVolume.get(Name)),
+    mountedBy: [...(inSpecs.get(Name) ?? [])],
     ...(UsageData && UsageData.Size >= 0 && { size: UsageData.Size }),
   }));
 }
@@ -57,12 +75,8 @@ async function imagesOf(get: Get): Promise<ListedImage[]> {
 }
 
 export function nodeResourceRoutes(target: EngineAddress): ConsoleRoute[] {
-  const across = (path: string, run: (get: Get, measure: boolean) => Promise<unknown>) =>
-    route("look", "GET", path, async ({ query, signal }) => {
-      const measure = query.has("sizes");
-      const options = { nodes: query.getAll("node"), signal, timeoutMs: measure ? MEASURE_TIMEOUT_MS : undefined };
-      return json(await queryNodes(target, { ...options, run: (get) => run(get, measure) }));
-    });
+  const across = async ({ query, signal }: PageRequest, run: (get: Get) => Promise<unknown>, timeoutMs?: number) =>
+    json(await queryNodes(target, { nodes: query.getAll("node"), signal, timeoutMs, run }));
   // On the connected engine only, because nodes accept no removals from managers. Never forced.
   const removal = (type: "volume" | "image") =>
     route("own", "POST", `/api/${type}s/:name/remove`, async ({ params: { name = "" }, user }) => {
@@ -71,9 +85,13 @@ export function nodeResourceRoutes(target: EngineAddress): ConsoleRoute[] {
       return json({});
     });
   return [
-    across("/api/usage", (get) => get("/skein/v1/usage")),
-    across("/api/volumes", volumesOf),
-    across("/api/images", imagesOf),
+    route("look", "GET", "/api/usage", (request) => across(request, (get) => get("/skein/v1/usage"))),
+    route("look", "GET", "/api/volumes", async (request) => {
+      const measure = request.query.has("sizes");
+      const inSpecs = await volumesInSpecs(target, request.signal);
+      return across(request, (get) => volumesOf(get, measure, inSpecs), measure ? MEASURE_TIMEOUT_MS : undefined);
+    }),
+    route("look", "GET", "/api/images", (request) => across(request, imagesOf)),
     removal("volume"),
     removal("image"),
   ];

@@ -29,6 +29,8 @@ export interface ListedVolume extends ResourceUsers {
   readonly driver: string;
   readonly stack: string;
   readonly created: number;
+  /** The services whose spec mounts a volume of this name, on whichever node. */
+  readonly mountedBy: readonly string[];
   /** In bytes; present only if it was requested and could be measured. */
   readonly size?: number;
 }
