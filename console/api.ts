@@ -1,7 +1,9 @@
 /** Sends API requests to the console's server, with this tab's session. */
 import { useEffect, useReducer, useState } from "preact/hooks";
-import { onOpen, onDisconnect } from "./subscriptions.ts";
+import { connection, onOpen, onDisconnect } from "./subscriptions.ts";
 import { currentSession } from "./session.ts";
+
+const RETRY_MS = 1_000;
 
 /** The connection was lost before the response arrived. */
 class ConnectionLost extends Error {}
@@ -49,7 +51,7 @@ export interface Loadable<T> {
 }
 
 /**
- * Fetches `path`, and refetches when `when` changes or after a reconnect if the request was lost. The previous value is
+ * Fetches `path`, and refetches when `when` changes or if the request was lost. The previous value is
  * retained meanwhile. An empty path fetches nothing.
  */
 export function useApi<T>(path: string, when: unknown = 0): Loadable<T> {
@@ -64,7 +66,14 @@ export function useApi<T>(path: string, when: unknown = 0): Loadable<T> {
       (error: Error) => {
         if (!current) return;
         set((known) => ({ ...known, error: error.message }));
-        if (error instanceof ConnectionLost) forget = onOpen(() => refetch());
+        if (!(error instanceof ConnectionLost)) return;
+        // Browsers abort requests when a network interface changes, even though the WebSocket stays open.
+        const timer = setTimeout(() => connection.state === "open" && refetch(), RETRY_MS);
+        const stopListening = onOpen(() => refetch());
+        forget = () => {
+          clearTimeout(timer);
+          stopListening();
+        };
       },
     );
     return () => {

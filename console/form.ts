@@ -71,6 +71,7 @@ interface Mount {
   readonly Source?: string;
   readonly Target?: string;
   readonly ReadOnly?: boolean;
+  readonly VolumeOptions?: { readonly DriverConfig?: unknown };
 }
 
 const mountText = ({ Source, Target, ReadOnly, Type }: Mount): string =>
@@ -83,6 +84,8 @@ function parseMount(text: string): Mount {
   const Type = tmpfs ? "tmpfs" : Source?.startsWith("/") ? "bind" : "volume";
   return { Type, ...(Source && { Source }), Target, ...(readOnly && { ReadOnly: true }) };
 }
+
+const mounts = itemLines([...container, "Mounts"], mountText, parseMount);
 
 /** A line has the ID and the name. A new reference gets the CLI's default file. */
 const references = (kind: "Secret" | "Config") =>
@@ -170,7 +173,19 @@ export const fields: readonly Field[] = [
   },
   {
     ...{ name: "mounts", label: "Mounts", hint: "data:/data or /host/path:/path:ro, one per line", tall: true },
-    ...itemLines([...container, "Mounts"], mountText, parseMount),
+    read: mounts.read,
+    write: (spec, text) => {
+      // Without its options, an NFS volume would become an empty local one.
+      const mountsOf = (document: unknown) => list(at(document, ...container, "Mounts")) as readonly Mount[];
+      const after = mounts.write(spec, text);
+      const edited = mountsOf(spec).find(
+        (old) =>
+          old.VolumeOptions?.DriverConfig && mountsOf(after).some((now) => now !== old && now.Target === old.Target),
+      );
+      if (edited)
+        throw new Error(`the mount at ${edited.Target} has options that the form cannot show; use Edit as JSON`);
+      return after;
+    },
   },
   {
     ...{ name: "labels", label: "Labels", hint: "name=value, one per line", tall: true },

@@ -131,7 +131,11 @@ const network = each("Networks", (item, networkName) => [
 
 function healthTest(value: unknown): string {
   const [kind, ...rest] = items(value);
-  return kind === "NONE" ? "disabled" : kind === "CMD-SHELL" ? `sh -c ${words(rest)}` : words(rest);
+  return kind === "NONE"
+    ? "disabled"
+    : kind === "CMD-SHELL"
+      ? `sh -c ${words(rest)}`
+      : words(kind === "CMD" ? rest : value);
 }
 
 const policy = (path: string, section: Section): Record<string, Rule> => ({

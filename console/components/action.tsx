@@ -128,7 +128,8 @@ export function CheckField({
 }) {
   return (
     <label class="check">
-      <input type="checkbox" checked={value} onChange={(event) => set(event.currentTarget.checked)} /> {label}
+      <input type="checkbox" checked={value} onChange={(event) => set(event.currentTarget.checked)} />
+      {label}
     </label>
   );
 }

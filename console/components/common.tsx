@@ -182,18 +182,23 @@ export function Dialog({
   readonly children: ComponentChildren;
 }) {
   const ref = useRef<HTMLDialogElement>(null);
+  // The close event of a dialog that another one has replaced must not close its successor.
+  const isMounted = useRef(true);
   // Open it synchronously with the render, so that it receives the next key press.
   useLayoutEffect(() => {
     const dialog = ref.current;
     dialog?.showModal();
-    return () => dialog?.close();
+    return () => {
+      isMounted.current = false;
+      dialog?.close();
+    };
   }, []);
   return (
     <dialog
       ref={ref}
       class={className}
       aria-label={label}
-      onClose={close}
+      onClose={() => isMounted.current && close()}
       onClick={(event) => event.target === ref.current && close()}
       onKeyDown={(event) => event.stopPropagation()}
     >

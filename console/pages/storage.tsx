@@ -44,7 +44,13 @@ export function VolumesPage() {
   const volumes = stored.items
     .filter((one) =>
       matches(
-        { name: one.name, node: one.node.name, stack: one.stack, driver: one.driver, user: usersText({ ...one, services: [...one.services, ...one.mountedBy] }) },
+        {
+          name: one.name,
+          node: one.node.name,
+          stack: one.stack,
+          driver: one.driver,
+          user: usersText({ ...one, services: [...one.services, ...one.mountedBy] }),
+        },
         terms,
       ),
     )
@@ -80,8 +86,12 @@ export function VolumesPage() {
               </td>
               <td>
                 {!isUsed(volume) && volume.mountedBy.length > 0 ? (
-<span class="soft">no container; in the spec of <ServiceLinks names={volume.mountedBy} /></span>
-) : <Users users={volume} />}
+                  <span class="soft">
+                    no container; in the spec of <ServiceLinks names={volume.mountedBy} />
+                  </span>
+                ) : (
+                  <Users users={volume} />
+                )}
               </td>
               <td class="tight">
                 {size !== undefined ? bytes(size) : measured > 0 && (sizes.value ? "unknown" : "…")}
@@ -92,7 +102,14 @@ export function VolumesPage() {
               </td>
               <td class="actions">
                 {!isUsed(volume) && (
-                  <Removal warning={volume.mountedBy.length > 0 ? `It may hold the data of ${list(volume.mountedBy)}.` : ""} type="volume" name={name} references={[name]} nodes={[node]} done={stored.refresh} />
+                  <Removal
+                    warning={volume.mountedBy.length > 0 ? `It may hold the data of ${list(volume.mountedBy)}.` : ""}
+                    type="volume"
+                    name={name}
+                    references={[name]}
+                    nodes={[node]}
+                    done={stored.refresh}
+                  />
                 )}
               </td>
             </tr>

@@ -21,7 +21,9 @@ const volumesShape = struct({
   ),
 });
 const containerSpec = struct({ Mounts: list(struct({ Source: str })) });
-const servicesShape = list(struct({ Spec: struct({ Name: str, TaskTemplate: struct({ ContainerSpec: containerSpec }) }) }));
+const servicesShape = list(
+  struct({ Spec: struct({ Name: str, TaskTemplate: struct({ ContainerSpec: containerSpec }) }) }),
+);
 const imagesShape = list(struct({ Id: str, RepoTags: list(str), RepoDigests: list(str), Size: int, Created: int }));
 
 type Get = (path: string) => Promise<unknown>;
@@ -45,12 +47,17 @@ async function volumesInSpecs(target: EngineAddress, signal: AbortSignal): Promi
   });
   const users = new Map<string, Set<string>>();
   for (const { Spec } of servicesShape(services, "")) {
-    for (const { Source } of Spec.TaskTemplate.ContainerSpec.Mounts) users.set(Source, (users.get(Source) ?? new Set<string>()).add(Spec.Name));
+    for (const { Source } of Spec.TaskTemplate.ContainerSpec.Mounts)
+      users.set(Source, (users.get(Source) ?? new Set<string>()).add(Spec.Name));
   }
   return users;
 }
 
-async function volumesOf(get: Get, measure: boolean, inSpecs: ReadonlyMap<string, ReadonlySet<string>>): Promise<ListedVolume[]> {
+async function volumesOf(
+  get: Get,
+  measure: boolean,
+  inSpecs: ReadonlyMap<string, ReadonlySet<string>>,
+): Promise<ListedVolume[]> {
   // Newer API versions of system/df have another layout.
   const { Volumes } = volumesShape(await get(measure ? "/v1.47/system/df?type=volume" : "/volumes"), "");
   const mounts = (await containersOf(get)).flatMap((container) =>

@@ -62,11 +62,11 @@ const dots = (colour: string) =>
     return found;
   })()`);
 
-test("the grid has a dot per task: healthy is grey, failing is red, the selected service is highlighted", async () => {
+test("the grid has a dot per task: healthy is green, failing is red, the selected service is highlighted", async () => {
   await open("/networks");
   await page.getByRole("link", { name: "On nodes" }).click();
   await page.getByText("All nodes are healthy and all tasks are running.").waitFor();
-  await eventually("nine tasks are grey", async () => (await dots("--well")) === 9);
+  await eventually("nine tasks are green", async () => (await dots("--well")) === 9);
   assert.deepEqual([await dots("--link"), await dots("--bad"), await dots("--warn-fill")], [0, 0, 0]);
 
   await page.getByLabel("Highlight a service").selectOption("pets");

@@ -465,6 +465,8 @@ const pages = [
   "/services",
   "/services/pets",
   "/networks?service=pets",
+  "/networks/pets-net",
+  "/images",
   "/nodes",
   "/nodes/worker-1",
   "/stacks",

@@ -32,7 +32,10 @@ test("reads are allowed, writes are refused, and exec depends on the host's sett
     }
   };
   const remote = { isRemote: true };
-  assert.equal((await call(remote, "GET", "/containers/json")).status, 200);
+  for (const path of ["/containers/json", "/volumes", "/skein/v1/usage"]) {
+    assert.equal((await call(remote, "GET", path)).status, 200, path);
+  }
+  for (const path of ["/volumes/x", "/images/x"]) assert.equal((await call(remote, "DELETE", path)).status, 403, path);
   for (const path of ["/containers/create", "/containers/x/kill", "/skein/v1/events", "/containers/x/archive"]) {
     assert.equal((await call(remote, "POST", path)).status, path.endsWith("archive") ? 404 : 403, path);
   }
@@ -49,4 +52,5 @@ test("reads are allowed, writes are refused, and exec depends on the host's sett
   assert.equal((await call({}, "POST", "/skein/v1/events", long)).status, 400);
   const [kept] = JSON.parse((await call({}, "GET", "/skein/v1/events?about=anna")).text);
   assert.deepEqual({ ...kept, at: 0 }, { ...event, at: 0 });
+  assert.equal((await call({}, "GET", "/skein/v1/events?about=anna&exclude=service")).text.trim(), "[]");
 });

@@ -242,7 +242,7 @@ test("responses set no cookies and forbid framing, markup injection and external
 
 test("an unknown path returns the page to a navigation and a JSON error to a script", async () => {
   const visit = { accept: "text/html,application/xhtml+xml,*/*;q=0.8" };
-  for (const path of ["/networks/frontend", "/api/nothing"]) {
+  for (const path of ["/networks/frontend/old", "/api/nothing"]) {
     const { status, headers, body } = await fetchFrom(readOnly, path, { headers: visit });
     assert.deepEqual([status, headers["content-type"], body], [404, "text/html; charset=utf-8", "index.html"], path);
     const received = await fetchFrom(readOnly, path, { headers: { accept: "*/*" } });
