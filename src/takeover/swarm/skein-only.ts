@@ -1,13 +1,17 @@
 /** Finds what only Skein has: Docker would accept these objects, and run them wrongly or unprotected. Pure. */
 import type { Network, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { requiredFeatures } from "../../swarm/features.ts";
+import { containerOf, IMAGE_TRANSFER } from "../../swarm/image-pin.ts";
 import { dualStack } from "../../swarm/manager/allocator/ipv6.ts";
 import { encryptionOf } from "../../swarm/manager/overlay/encryption.ts";
-import { nameIn, refuse, warn } from "./findings.ts";
+import { confirm, nameIn, refuse, warn } from "./findings.ts";
 import type { Finding } from "./types.ts";
 
 /** Without these a service runs as it would have on Docker. Any other label of Skein's is refused, including future ones. */
-const harmlessLabel = /^skein\.(drain|mesh|failover|balance|after|flows|placement\.rebalance)(\.|$)/;
+const harmlessLabel = /^skein\.(drain|mesh|failover|balance|after|flows|image\.source|placement\.rebalance)(\.|$)/;
+
+/** These have findings of their own. */
+const handledFeatures = new Set(["balance", IMAGE_TRANSFER]);
 
 const consequences: readonly (readonly [RegExp, string])[] = [
   [/^skein\.publish\./, "would publish its ports on every address, without these options"],
@@ -35,14 +39,18 @@ export function skeinOnlyInTask(task: Task, remedy?: string): Finding[] {
     (label) => remedy ?? `run \`docker service update --label-rm ${label} ${name}\``,
   );
   if (findings.some(({ verdict }) => verdict === "refuse")) return findings;
-  for (const { feature } of requiredFeatures(task)) {
-    findings.push(
-      refuse(
-        object,
-        `it needs the feature "${feature}", which Docker lacks`,
-        remedy ?? "update the service to do without it",
-      ),
-    );
+  const container = containerOf(task.spec);
+  if (container?.imagePin) {
+    // Without `needsTransfer` the nodes may all have the tag, which only the user can know.
+    const [make, alternative] = container.imagePin.needsTransfer
+      ? [refuse, ""]
+      : [confirm, "; or load it on every node, and accept this"];
+    const problem = `its image ${container.image} is in no registry, and Docker's nodes cannot fetch it from each other`;
+    findings.push(make(object, problem, remedy ?? `push the image to a registry and update the service${alternative}`));
+  }
+  for (const { feature } of requiredFeatures(task).filter(({ feature }) => !handledFeatures.has(feature))) {
+    const problem = `it needs the feature "${feature}", which Docker lacks`;
+    findings.push(refuse(object, problem, remedy ?? "update the service to do without it"));
   }
   return findings;
 }

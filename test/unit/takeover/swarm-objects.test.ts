@@ -262,3 +262,14 @@ test("going back refuses by name what Docker would run wrongly or unprotected", 
     ],
   );
 });
+
+test("going back names the images that exist in no registry", () => {
+  const objects = dockerStore();
+  addService(objects, "built", [], { task: { runtime: container({ imagePin: { needsTransfer: true } }) } });
+  addService(objects, "loaded", [], { task: { runtime: container({ imagePin: {} }) } });
+  const problem = "its image app is in no registry, and Docker's nodes cannot fetch it from each other";
+  assert.deepEqual(lines(returnFindings(objects, "m")), [
+    `refuse service built: ${problem}`,
+    `confirm service loaded: ${problem}`,
+  ]);
+});

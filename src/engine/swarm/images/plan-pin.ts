@@ -7,12 +7,12 @@ import {
   TaskSpecSchema,
 } from "#proto/docker/swarmkit/specs_pb.js";
 import { parsePlatform } from "../../../base/platform.ts";
-import { taskWithDefaults } from "../../../swarm/defaults.ts";
 import { containerOf, imageSourceOf } from "../../../swarm/image-pin.ts";
+import { canonicalTaskSpec } from "../../../swarm/manager/orchestrator/canonical-spec.ts";
 
 /** The part of a spec whose change replaces all tasks. */
 function workOf({ task, mode }: ServiceSpec) {
-  const work = taskWithDefaults(task ?? create(TaskSpecSchema), mode);
+  const work = canonicalTaskSpec(task ?? create(TaskSpecSchema), mode);
   const container = containerOf(work);
   if (container) Object.assign(container, { imagePin: undefined, pullOptions: undefined });
   work.placement = undefined;
