@@ -12,6 +12,7 @@ import { splitHostPort } from "../base/net/host-port.ts";
 import { startConsole } from "../console/single-user.ts";
 import { call, type EngineAddress, targetOf } from "../console/client.ts";
 import { hashPassword } from "../console/team/passwords.ts";
+import { readSecret } from "./secret-input.ts";
 
 interface ConsoleFlags {
   readonly host?: string;
@@ -76,7 +77,7 @@ export function consoleCommand(): Command {
     .addCommand(
       new Command("password")
         .description("read a password from standard input and print its hash for the users file")
-        .action(async () => print(await hashPassword(await readPassword()))),
+        .action(async () => print(await hashPassword(await readSecret("Password: ")))),
     )
     .action(async (options: ConsoleFlags) => {
       const target = targetOf(options.host, process.env);
@@ -132,25 +133,4 @@ async function serveTeam(target: EngineAddress, listen: ListenAddress, options: 
   });
   print(`The console is at ${console.origin}/`);
   await untilSignal();
-}
-
-/** Reads a password from standard input, with echo disabled on a terminal. */
-async function readPassword(): Promise<string> {
-  const { stdin } = process;
-  if (stdin.isTTY) process.stderr.write("Password: ");
-  stdin.setRawMode?.(true);
-  let typed = "";
-  try {
-    for await (const part of stdin.setEncoding("utf8")) {
-      for (const letter of String(part)) {
-        if (letter === "\r" || letter === "\n") return typed;
-        if (letter === "\u0003") throw invalid("cancelled");
-        typed = letter === "\u007f" ? typed.slice(0, -1) : typed + letter;
-      }
-    }
-    return typed;
-  } finally {
-    stdin.setRawMode?.(false);
-    if (stdin.isTTY) process.stderr.write("\n");
-  }
 }

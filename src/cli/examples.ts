@@ -49,6 +49,14 @@ export const examples: Readonly<Record<string, readonly string[]>> = {
   "skein swarm": ["sudo skein swarm backup swarm.tar", "sudo skein swarm restore swarm.tar"],
   "skein swarm backup": ["sudo skein swarm backup swarm.tar"],
   "skein swarm restore": ["sudo skein swarm restore swarm.tar"],
+  "skein takeover": ["sudo skein takeover check", "sudo skein takeover run"],
+  "skein takeover check": ["sudo skein takeover check --json"],
+  "skein takeover prepare": ["sudo skein takeover prepare"],
+  "skein takeover run": [
+    "sudo skein takeover run",
+    "sudo skein takeover run -- --data-root /var/lib/skein --config-file /etc/skein/skeind.json",
+  ],
+  "skein takeover back": ["sudo skein takeover back"],
   "skein completion": ['eval "$(skein completion bash)"'],
   "skein man": ["skein man | man -l -"],
 };

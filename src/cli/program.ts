@@ -12,6 +12,7 @@ import { serviceCommand } from "./service.ts";
 import { showCommand, traceCommand } from "./show/command.ts";
 import { startCommand } from "./start.ts";
 import { swarmCommand } from "./swarm.ts";
+import { takeoverCommand } from "./takeover.ts";
 import { watchCommand } from "./watch.ts";
 
 export function createProgram(): Command {
@@ -27,6 +28,7 @@ export function createProgram(): Command {
     .addCommand(policyCommand())
     .addCommand(serviceCommand())
     .addCommand(swarmCommand())
+    .addCommand(takeoverCommand())
     .addCommand(completionCommand())
     .addCommand(manCommand())
     .version(VERSION_TEXT);

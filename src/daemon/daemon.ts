@@ -31,7 +31,7 @@ import { useProxies } from "../runtime/registry/agents.ts";
 import { startRuntime } from "../runtime/runtime.ts";
 import { createSwarmNode } from "../swarm/node/node.ts";
 import { claim } from "./directory-locks.ts";
-import { refuseDockersData, logDockerConfigHint } from "./docker-install.ts";
+import { refuseDockersData, refuseIncompleteTakeover, logDockerConfigHint } from "./docker-install.ts";
 import { errorOutput } from "./journal.ts";
 import { isHostShuttingDown } from "./shutdown-detect.ts";
 import { serveMetrics } from "./metrics.ts";
@@ -164,6 +164,7 @@ async function start(
   refuseDockersData(config.dataRoot);
   logDockerConfigHint(config, log);
   parts.use(claim(config));
+  refuseIncompleteTakeover(config.dataRoot);
   for (const endpoint of config.endpoints) if (endpoint.kind === "unix") await assertFree(endpoint.path);
   parts.use(takePidfile(config.pidfile));
 

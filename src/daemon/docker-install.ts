@@ -19,6 +19,14 @@ export function refuseDockersData(dataRoot: string): void {
   );
 }
 
+/** Exists while `skein takeover` has moved only a part of the host's state. */
+export const takeoverMarker = (dataRoot: string): string => `${dataRoot}/takeover/incomplete`;
+
+export function refuseIncompleteTakeover(dataRoot: string): void {
+  if (!existsSync(takeoverMarker(dataRoot))) return;
+  throw conflict("a takeover has not finished on this host: run skein takeover run, or skein takeover back");
+}
+
 /** Logs which of Docker's settings were imported and which were ignored. */
 export function logDockerConfigHint({ fromDocker }: DaemonConfig, log: Logger): void {
   if (fromDocker) {

@@ -38,6 +38,8 @@ import type {
 import type { FullConntrackTable } from "./maintenance/conntrack-usage.ts";
 import { verboseOf } from "./inspect/verbose.ts";
 
+export { destroyNamespaces, tearDownHost } from "./teardown.ts";
+
 export async function createNetworkController(options: NetworkControllerOptions): Promise<NetworkController> {
   const core = new Core(options);
   const controller = new Controller(core);

@@ -228,6 +228,8 @@ export interface ImageStore {
     options?: { readonly names?: readonly string[]; readonly platforms?: readonly Platform[] },
   ): Promise<void>;
   tag(nameOrId: string, reference: string): Promise<void>;
+  /** Names an image NAME@DIGEST. The digest is not verified: it must come from an engine that pulled the image. */
+  addDigest(id: string, reference: string): Promise<void>;
   /**
    * Returns Docker's list of what was untagged and deleted. Throws `conflict` if the image is in use and `force` is not
    * set.

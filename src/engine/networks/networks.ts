@@ -71,7 +71,7 @@ export function createNetworks(ctx: EngineContext): Networks {
       }
       const misplaced = misplacedPolicyProblem(Object.keys(request.Labels), "local network");
       if (misplaced) throw invalid(misplaced);
-      const spec = await ctx.network.create(specOf(ctx, request, driver));
+      const spec = await ctx.network.create(networkSpecOf(request, driver, ctx.clock.now()));
       return { Id: spec.id, Warning: "" };
     },
 
@@ -148,7 +148,7 @@ function checkRequest(request: NetworkCreate): void {
   }
 }
 
-function specOf(ctx: EngineContext, request: NetworkCreate, driver: string): NetworkSpec {
+export function networkSpecOf(request: NetworkCreate, driver: string, now: number): NetworkSpec {
   if (!isDriver(driver)) {
     throw notFound(
       `could not resolve driver ${driver} in registry: could not find plugin ${driver} in v1 plugin registry: plugin not found`,
@@ -163,7 +163,7 @@ function specOf(ctx: EngineContext, request: NetworkCreate, driver: string): Net
     name: request.Name,
     driver,
     scope: "local",
-    created: rfc3339Nano(ctx.clock.now()),
+    created: rfc3339Nano(now),
     enableIPv4: request.EnableIPv4 ?? true,
     enableIPv6: request.EnableIPv6 ?? false,
     internal: request.Internal,

@@ -37,7 +37,7 @@ export const RENEWED_AFTER = 2 ** 31;
 const noHosts: PlannedHosts = { states: new Map(), policies: new Map(), standIns: new Map(), colliding: [] };
 const nothing: ActualIpsec = { states: new Map(), policies: new Map() };
 
-const isOurPolicy = ({ action, sources }: XfrmPolicy): boolean =>
+export const isOurPolicy = ({ action, sources }: XfrmPolicy): boolean =>
   action === "block"
     ? sources.value === encryptedPorts.value && sources.mask === encryptedPorts.mask
     : action.reqid === REQID;

@@ -223,6 +223,14 @@ export class ContainerdImages implements ImageStore {
   async tag(nameOrId: string, reference: string): Promise<void> {
     const parsed = parseReference(reference);
     if (parsed.digest) throw invalid("refusing to create a tag with a digest reference");
+    await this.#name(nameOrId, reference);
+  }
+
+  addDigest(id: string, reference: string): Promise<void> {
+    return this.#name(id, reference);
+  }
+
+  async #name(nameOrId: string, reference: string): Promise<void> {
     await this.#names.run(async () => {
       const { image, name = image.id } = await this.#must(nameOrId);
       const record = await this.#records.get(image.id);

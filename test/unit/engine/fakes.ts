@@ -95,6 +95,7 @@ export class FakeRuntime implements Runtime {
     remains: async () => true,
     save: async () => {},
     tag: async () => {},
+    addDigest: async () => {},
     remove: async (_name, { inUse }) => {
       const user = inUse(busybox.id);
       if (user) throw new Error(`in use by ${user}`);

@@ -227,7 +227,7 @@ async function build(
   return { container, warnings: [...platformWarning(request, image), ...warnings] };
 }
 
-function withDefaults(host: HostConfig, defaults: ContainerDefaults): HostConfig {
+export function withDefaults(host: HostConfig, defaults: ContainerDefaults): HostConfig {
   return {
     ...host,
     NetworkMode: host.NetworkMode === "" || host.NetworkMode === "default" ? "bridge" : host.NetworkMode,

@@ -1,0 +1,89 @@
+/** The terminal's side of `skein takeover`: questions, progress and the report. */
+import { createInterface } from "node:readline/promises";
+import { invalid, SkeinError } from "../base/errors.ts";
+import { back, check, prepare, run, type TakeoverUser } from "../takeover/commands.ts";
+import { bytes } from "../takeover/output.ts";
+import type { TakeoverReport } from "../takeover/preflight.ts";
+import { reportError } from "./errors.ts";
+import { readSecret } from "./secret-input.ts";
+import { count, fields } from "./show/table.ts";
+
+export type TakeoverVerb = "check" | "prepare" | "run" | "back";
+export interface TakeoverOptions {
+  readonly host: string;
+  readonly json?: boolean;
+  readonly yes?: boolean;
+  readonly accept?: boolean;
+}
+
+const say = (line: string) => void process.stdout.write(`${line}\n`);
+
+function reportText(report: TakeoverReport): string {
+  const { counts, space, restarts, findings } = report;
+  const objects = (["images", "containers", "networks", "volumes"] as const).map((kind) =>
+    count(counts[kind], kind.slice(0, -1)),
+  );
+  const summary = fields([
+    [
+      "Engine",
+      `${report.from}${report.from === "Docker" ? ` ${report.version}` : ""} (${report.role}), to be replaced with ${report.to}`,
+    ],
+    ["Carried over", objects.join(", ")],
+    ["Settings", report.settings.join(", ")],
+    ["Space", `up to ${bytes(space.needed)} in ${space.path}; ${bytes(space.available)} available`],
+    ["Volumes", counts.volumes > 0 ? report.volumes : ""],
+    ["Restarted once", restarts.containers.join(", ") || "no container"],
+    ["Replaced tasks", restarts.tasks.join(", ")],
+  ]);
+  const listed = findings.map(
+    ({ verdict, object, problem, remedy }) =>
+      `${verdict.padEnd(7)}  ${object}: ${problem}\n         Remedy: ${remedy}\n`,
+  );
+  return `${summary}\n${listed.join("")}${findings.some(({ verdict }) => verdict !== "warn") ? "" : "No obstacles.\n"}`;
+}
+
+function terminal({ yes }: TakeoverOptions): TakeoverUser {
+  return {
+    say,
+    problem(line) {
+      process.stderr.write(`skein: ${line}\n`);
+      process.exitCode = 1;
+    },
+    show: (report) => say(reportText(report)),
+    async confirm(question) {
+      if (yes) return say(`${question} yes`);
+      if (!process.stdin.isTTY) {
+        throw new SkeinError("invalid", `${question} Nothing was changed`, { hint: "confirm with --yes" });
+      }
+      using lines = createInterface({ input: process.stdin, output: process.stdout });
+      if (!/^y(es)?$/i.test((await lines.question(`${question} [y/N] `)).trim())) throw invalid("nothing was changed");
+    },
+    async unlockKey() {
+      const key = (await readSecret("Unlock key: ")).trim();
+      if (key !== "") return key;
+      throw new SkeinError("invalid", "this manager has autolock, so its unlock key is required", {
+        hint: "type it, or pipe it in: docker swarm unlock-key -q | skein takeover …",
+      });
+    },
+  };
+}
+
+/** Reports errors itself: `SkeinError` is another class in the main bundle. */
+export async function act(verb: TakeoverVerb, skeindFlags: readonly string[], options: TakeoverOptions): Promise<void> {
+  try {
+    const socket = /^(?:unix:\/\/)?(\/.+)$/.exec(options.host)?.[1];
+    if (socket === undefined) throw invalid(`--host ${options.host}: expected this host's own socket, as unix:///PATH`);
+    const request = { socket, skeindFlags, accept: options.accept ?? false, user: terminal(options) };
+    if (verb !== "check") {
+      // A dropped SSH session must not end a conversion.
+      process.on("SIGHUP", () => {});
+      for (const stream of [process.stdout, process.stderr]) stream.on("error", () => {});
+      return await { prepare, run, back }[verb](request);
+    }
+    const report = await check(request);
+    process.stdout.write(options.json ? `${JSON.stringify(report, null, 2)}\n` : reportText(report));
+    if (report.findings.some(({ verdict }) => verdict !== "warn")) process.exitCode = 1;
+  } catch (error) {
+    reportError(error);
+  }
+}

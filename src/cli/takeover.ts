@@ -1,0 +1,33 @@
+/** `skein takeover`: the command line. Its actions load most of the engine, so they have their own bundle. */
+import { Command } from "commander";
+import type { TakeoverOptions, TakeoverVerb } from "./takeover-actions.ts";
+
+export function takeoverCommand(): Command {
+  const command = new Command("takeover").description("convert this host from Docker to Skein in place, and back");
+  const add = (verb: TakeoverVerb, description: string) =>
+    command
+      .command(verb)
+      .description(description)
+      .argument("[skeind-flags...]", "after --, the arguments of skeind; only for hosts without systemd")
+      .option("-H, --host <socket>", "Docker's socket", "unix:///run/docker.sock")
+      .action(async (flags: string[], options: TakeoverOptions) => {
+        // The specifier is a variable, so that the bundler does not inline the module.
+        const file = `./takeover-actions.${import.meta.url.endsWith(".ts") ? "ts" : "js"}`;
+        const actions: typeof import("./takeover-actions.ts") = await import(file);
+        await actions.act(verb, flags, options);
+      });
+  add("check", "list obstacles, the space needed and what will restart; changes nothing").option(
+    "--json",
+    "print JSON",
+  );
+  add("prepare", "copy Docker's images while it runs; can be repeated");
+  for (const converting of [
+    add("run", "replace Docker with Skein; containers on this host restart once"),
+    add("back", "return to Docker with all changes; containers on this host restart once"),
+  ]) {
+    converting
+      .option("-y, --yes", "do not ask for confirmation")
+      .option("--accept", "proceed despite the findings that are marked confirm");
+  }
+  return command;
+}

@@ -1,0 +1,225 @@
+/** The four commands: decides from the journal what each has to do, and asks the user before anything changes. */
+import { createHash } from "node:crypto";
+import { join } from "node:path";
+import { conflict, forbidden, invalid, SkeinError } from "../base/errors.ts";
+import { packageRoot } from "../base/installation.ts";
+import { swarmDir } from "./common-steps.ts";
+import { dockerControl, type EngineControl, skeinControl } from "./engines/control.ts";
+import {
+  type DockerInstallation,
+  dockerSettings,
+  findDocker,
+  findSkein,
+  type SkeinInstallation,
+} from "./engines/discovery.ts";
+import { copyImagesToSkein } from "./host/images.ts";
+import { withRuntime } from "./host/skein-state.ts";
+import { takeInventory } from "./inventory.ts";
+import {
+  type Conversion,
+  lockTakeover,
+  newJournal,
+  readJournal,
+  type TakeoverJournal,
+  takeoverDir,
+  writeJournal,
+} from "./journal.ts";
+import type { TakeoverOutput } from "./output.ts";
+import { checkReturn, checkTakeover, type Preflight, type TakeoverReport } from "./preflight.ts";
+import { convert, type TakeoverContext, undoConversion } from "./steps.ts";
+import { swarmTakeover } from "./swarm/index.ts";
+import { archiveJournal, toDocker } from "./to-docker.ts";
+import { toSkein } from "./to-skein.ts";
+
+export interface TakeoverUser extends TakeoverOutput {
+  show(report: TakeoverReport): void;
+  /** Throws unless the user agrees. */
+  confirm(question: string): Promise<void>;
+  unlockKey(): Promise<string>;
+}
+
+export interface TakeoverRequest {
+  /** The path of Docker's socket. */
+  readonly socket: string;
+  readonly skeindFlags: readonly string[];
+  /** The user accepts the findings that need it. */
+  readonly accept: boolean;
+  readonly user: TakeoverUser;
+}
+
+function skeinOf({ skeindFlags }: TakeoverRequest): SkeinInstallation {
+  if (process.getuid?.() !== 0)
+    throw new SkeinError("forbidden", "skein takeover must run as root", { hint: "use sudo" });
+  // As in skeind: directories that containers enter must not depend on the caller, and the package includes etcd.
+  process.umask(0o022);
+  process.env.PATH = `${join(packageRoot, "programs")}:${process.env.PATH}:/usr/sbin:/sbin`;
+  return findSkein(skeindFlags);
+}
+
+const enginesOf = (skein: SkeinInstallation, docker: DockerInstallation) => ({
+  skein: skeinControl(skein),
+  docker: dockerControl(docker, join(takeoverDir(skein.dataRoot), "dockerd.log")),
+});
+
+/** Returns undefined if this host is Docker's, which it also is after a finished return. */
+function journalOf(skein: SkeinInstallation): TakeoverJournal | undefined {
+  const journal = readJournal(skein.dataRoot);
+  return journal?.back?.finished ? undefined : journal;
+}
+
+const unfinishedOf = (journal: TakeoverJournal | undefined): Conversion | undefined =>
+  journal?.back ?? (journal?.run.finished ? undefined : journal?.run);
+
+async function keyFor(engine: EngineControl, user: TakeoverUser): Promise<string | undefined> {
+  const read = engine.name === "Docker" ? swarmTakeover.dockerMembership : swarmTakeover.skeinMembership;
+  return read(swarmDir(engine))?.locked ? await user.unlockKey() : undefined;
+}
+
+/** The key is 32 random bytes, so its hash reveals nothing. */
+const hashOf = (key: string | undefined): string =>
+  key === undefined ? "" : createHash("sha256").update(`skein takeover ${key}`).digest("hex");
+
+async function surveyDocker(skein: SkeinInstallation, { socket, user }: TakeoverRequest) {
+  const docker = await findDocker(socket);
+  const engines = enginesOf(skein, docker);
+  const unlockKey = await keyFor(engines.docker, user);
+  return { docker, unlockKey, ...(await checkTakeover(skein, docker, engines, unlockKey)) };
+}
+
+async function surveySkein(skein: SkeinInstallation, journal: TakeoverJournal, { user }: TakeoverRequest) {
+  const engines = enginesOf(skein, journal.docker);
+  if (!engines.skein.isRunning()) throw new SkeinError("unavailable", "skeind is not running", { hint: "start it" });
+  const unlockKey = await keyFor(engines.skein, user);
+  return { unlockKey, ...(await checkReturn(skein, journal, engines, unlockKey)) };
+}
+
+function refuseUnfinished(journal: TakeoverJournal | undefined): void {
+  const conversion = unfinishedOf(journal);
+  if (!conversion) return;
+  const [same, other] = journal?.back ? ["back", "run"] : ["run", "back"];
+  const undo = conversion.committed ? "" : `, or undo it with skein takeover ${other}`;
+  throw new SkeinError("conflict", `skein takeover ${same} has not finished on this host`, {
+    hint: conversion.undoing ? `finish undoing it with skein takeover ${other}` : `repeat it to continue${undo}`,
+  });
+}
+
+/** Checks the takeover, or on a host that has been taken over, the return. */
+export async function check(request: TakeoverRequest): Promise<TakeoverReport> {
+  const skein = skeinOf(request);
+  const journal = journalOf(skein);
+  refuseUnfinished(journal);
+  return (await (journal ? surveySkein(skein, journal, request) : surveyDocker(skein, request))).report;
+}
+
+export async function prepare(request: TakeoverRequest): Promise<void> {
+  const skein = skeinOf(request);
+  refuseUnfinished(journalOf(skein));
+  const docker = await findDocker(request.socket);
+  if (docker.root === skein.dataRoot) throw conflict(`${docker.root} is Docker's; give skeind another data-root`);
+  using _lock = lockTakeover(skein.dataRoot);
+  const { client } = enginesOf(skein, docker).docker;
+  const used = (await takeInventory(client)).containers.map(({ Image }) => Image);
+  const copied = await withRuntime(skein.config(), ({ images }) =>
+    copyImagesToSkein(client, used, images, skein.dataRoot, request.user),
+  );
+  request.user.say(`Skein has all of Docker's images; ${copied} were new.`);
+}
+
+/** Shows the report and returns the new conversion. Throws if there are obstacles, or the user declines. */
+async function agree(
+  { report, inventory }: Preflight,
+  unlockKey: string | undefined,
+  request: TakeoverRequest,
+): Promise<Conversion> {
+  request.user.show(report);
+  const has = (verdict: string) => report.findings.some((one) => one.verdict === verdict);
+  if (has("refuse")) throw forbidden(`this host cannot be converted; ${report.from} is unchanged`);
+  if (has("confirm") && !request.accept) {
+    throw new SkeinError("forbidden", `some findings need your consent; ${report.from} is unchanged`, {
+      hint: "resolve them, or repeat the command with --accept",
+    });
+  }
+  await request.user.confirm(`Containers on this host restart once. Replace ${report.from} with ${report.to}?`);
+  return {
+    stamp: new Date().toISOString().replace(/[-:]/g, ""),
+    ...{ done: [], committed: false, undoing: false, finished: false },
+    info: inventory.info,
+    inSwarm: report.role !== "standalone",
+    keyHash: hashOf(unlockKey),
+    containers: [],
+    networks: [...inventory.networks],
+    volumes: [...inventory.volumes],
+    images: {},
+    summary: { readyNodes: [], tasks: [] },
+  };
+}
+
+/** Continues the journal's conversion if it goes in the requested direction, and undoes it otherwise. */
+async function proceed(
+  command: "run" | "back",
+  skein: SkeinInstallation,
+  journal: TakeoverJournal,
+  unlockKey: string | undefined,
+  user: TakeoverUser,
+): Promise<void> {
+  const save = () => writeJournal(skein.dataRoot, journal);
+  const conversion = journal.back ?? journal.run;
+  const engines = enginesOf(skein, journal.docker);
+  const ctx: TakeoverContext = { installation: skein, ...engines, journal, conversion, unlockKey, out: user, save };
+  const plan = journal.back ? toDocker(ctx) : toSkein(ctx);
+  if (conversion.undoing || (command === "back") !== (journal.back !== undefined)) {
+    await undoConversion(ctx, plan);
+    user.say(`The conversion was undone. This host runs ${conversion === journal.run ? "Docker" : "Skein"}.`);
+    return;
+  }
+  save();
+  await convert(ctx, plan, `skein takeover ${command}`);
+  if (journal.back) archiveJournal(skein.dataRoot, journal.back.stamp);
+}
+
+async function resume(command: "run" | "back", skein: SkeinInstallation, user: TakeoverUser): Promise<void> {
+  using _lock = lockTakeover(skein.dataRoot);
+  const journal = journalOf(skein);
+  const conversion = unfinishedOf(journal);
+  if (!journal || !conversion) throw conflict("another skein takeover command has just finished; repeat this one");
+  const interrupted = journal.back ? "back" : "run";
+  if (command !== interrupted && conversion.committed) refuseUnfinished(journal);
+  const unlockKey = conversion.keyHash ? await user.unlockKey() : undefined;
+  if (hashOf(unlockKey) !== conversion.keyHash) throw invalid("this is not the swarm's unlock key");
+  const isUndo = conversion.undoing || command !== interrupted;
+  await user.confirm(`skein takeover ${interrupted} has not finished. ${isUndo ? "Undo" : "Continue"} it?`);
+  await proceed(command, skein, journal, unlockKey, user);
+  if (command === interrupted && isUndo) user.problem(`repeat skein takeover ${command} to start again`);
+}
+
+export async function run(request: TakeoverRequest): Promise<void> {
+  const skein = skeinOf(request);
+  const known = journalOf(skein);
+  if (unfinishedOf(known)) return await resume("run", skein, request.user);
+  if (known) return request.user.say("This host already runs Skein.");
+  const survey = await surveyDocker(skein, request);
+  const conversion = await agree(survey, survey.unlockKey, request);
+  using _lock = lockTakeover(skein.dataRoot);
+  if (journalOf(skein)) throw conflict("another skein takeover command has run meanwhile; repeat this one");
+  const { docker, settings } = survey;
+  const dockerRunDir = dockerSettings(docker).runDir;
+  const journal = newJournal({ docker, dockerRunDir, settings: settings?.change, run: conversion });
+  await proceed("run", skein, journal, survey.unlockKey, request.user);
+}
+
+export async function back(request: TakeoverRequest): Promise<void> {
+  const skein = skeinOf(request);
+  const journal = journalOf(skein);
+  if (unfinishedOf(journal)) return await resume("back", skein, request.user);
+  if (!journal) {
+    const docker = await findDocker(request.socket).catch(() => undefined);
+    if (docker) return request.user.say("This host already runs Docker.");
+    throw new SkeinError("notFound", `${skein.dataRoot} has no record of a takeover`, {
+      hint: "only a host that skein takeover run has converted can go back",
+    });
+  }
+  using _lock = lockTakeover(skein.dataRoot);
+  const survey = await surveySkein(skein, journal, request);
+  journal.back = await agree(survey, survey.unlockKey, request);
+  await proceed("back", skein, journal, survey.unlockKey, request.user);
+}

@@ -1,0 +1,120 @@
+/** Finds out where both engines keep their files and how they are started. Changes nothing. */
+import { existsSync, readFileSync, readlinkSync, realpathSync, statSync } from "node:fs";
+import { basename, dirname, join } from "node:path";
+import { invalid, SkeinError } from "../../base/errors.ts";
+import { bool, type Decoded, list, str, struct } from "../../base/go-json.ts";
+import { readFileIfAny } from "../../base/storage/file.ts";
+import { decode, fromFile } from "../../daemon/config-file.ts";
+import { fromFlags } from "../../daemon/flags.ts";
+import { type DaemonConfig, readSettings } from "../../daemon/settings.ts";
+import { engineInfo } from "../inventory.ts";
+import { EngineClient } from "./client.ts";
+import { dockerdOf, execute, wordsOf } from "./processes.ts";
+
+export const DOCKER_SOCKET = "/run/docker.sock";
+export const SKEIN_UNIT = "skeind.service";
+export const dockerUnits = ["docker.socket", "docker.service"] as const;
+
+export const hasSystemd = (): boolean => existsSync("/run/systemd/system");
+export const unitProperty = (unit: string, name: string): string =>
+  execute(["systemctl", "show", `--property=${name}`, "--value", unit]).trim();
+
+/** Resolves the symbolic links of a path whose last parts may not exist yet. */
+export const realPath = (path: string): string =>
+  existsSync(path) ? realpathSync(path) : join(realPath(dirname(path)), basename(path));
+
+export interface SkeinInstallation {
+  /** The arguments of skeind. */
+  readonly flags: readonly string[];
+  readonly configFile: string;
+  readonly dataRoot: string;
+  readonly isUnit: boolean;
+  /** Reads the current settings, which a takeover extends. */
+  config(): DaemonConfig;
+}
+
+export function configOf(flags: readonly string[]): DaemonConfig {
+  const read = readSettings(flags);
+  if ("print" in read) throw invalid(`skeind's --${read.print} does not start the daemon`);
+  return read.config;
+}
+
+/** With systemd, skeind's arguments are those of its unit. Otherwise the user gives them, and no path is assumed. */
+export function findSkein(given: readonly string[]): SkeinInstallation {
+  const isUnit = hasSystemd();
+  const flags = isUnit ? unitFlags(given) : given;
+  const values = fromFlags(flags);
+  if (!isUnit && !(values.has("data-root") && values.has("config-file"))) {
+    throw new SkeinError("invalid", "this host does not run systemd, so skeind's arguments are required", {
+      hint: "append them: -- --data-root /var/lib/skein --config-file /etc/skein/skeind.json",
+    });
+  }
+  const configFile = values.get("config-file")?.at(-1) ?? "/etc/skein/skeind.json";
+  const dataRoot = realPath(configOf(flags).dataRoot);
+  return { flags, configFile, dataRoot, isUnit, config: () => ({ ...configOf(flags), dataRoot }) };
+}
+
+function unitFlags(given: readonly string[]): string[] {
+  if (given.length > 0) throw invalid(`skeind's arguments come from ${SKEIN_UNIT} on this host; omit them`);
+  const command = /argv\[\]=(.*?) ;/.exec(unitProperty(SKEIN_UNIT, "ExecStart"))?.[1];
+  if (command !== undefined) return command.split(" ").slice(1);
+  throw new SkeinError("notFound", `${SKEIN_UNIT} is not installed, or is masked`, {
+    hint: "install Skein's package, or copy etc/skeind.service to /etc/systemd/system",
+  });
+}
+
+/** Everything needed to start this Docker again. It is stored in the journal. */
+export const dockerInstallation = struct({
+  socket: str,
+  root: str,
+  isUnit: bool,
+  enabledUnits: list(str),
+  /** The program and its arguments. */
+  command: list(str),
+  /** These three are set only if Docker is not a unit. */
+  env: list(str),
+  cwd: str,
+  logFile: str,
+});
+export type DockerInstallation = Decoded<typeof dockerInstallation>;
+
+export async function findDocker(socket: string): Promise<DockerInstallation> {
+  const client = new EngineClient(socket);
+  const engine = await client.ping();
+  if (engine === "skein") throw new SkeinError("conflict", `the engine at ${socket} is already Skein`);
+  if (!engine) {
+    throw new SkeinError("unavailable", `Docker does not respond at ${socket}`, {
+      hint: "start Docker, or name its socket with --host",
+    });
+  }
+  const root = realPath((await client.get("/info", engineInfo)).DockerRootDir);
+  const dockerd = dockerdOf(root);
+  if (!dockerd) {
+    throw new SkeinError("notFound", `the Docker at ${socket} is not this host's own dockerd`, {
+      hint: "rootless Docker, Docker Desktop and Docker in a container cannot be taken over from outside",
+    });
+  }
+  const proc = `/proc/${dockerd.pid}`;
+  const command = [readlinkSync(`${proc}/exe`).replace(/ \(deleted\)$/, ""), ...wordsOf(`${proc}/cmdline`).slice(1)];
+  if (hasSystemd()) {
+    if (!readFileSync(`${proc}/cgroup`, "utf8").includes("/docker.service")) {
+      throw new SkeinError("notImplemented", "this dockerd does not run as docker.service", {
+        hint: "Docker's snap and other units cannot be taken over",
+      });
+    }
+    const enabledUnits = dockerUnits.filter((unit) => unitProperty(unit, "UnitFileState") === "enabled");
+    return { socket, root, isUnit: true, enabledUnits, command, env: [], cwd: "", logFile: "" };
+  }
+  const logFile = statSync(`${proc}/fd/2`).isFile() ? readlinkSync(`${proc}/fd/2`) : "";
+  const [env, cwd] = [wordsOf(`${proc}/environ`), readlinkSync(`${proc}/cwd`)];
+  return { socket, root, isUnit: false, enabledUnits: [], command, env, cwd, logFile };
+}
+
+/** dockerd's flags and the text of its configuration file. Throws for a flag that Skein does not know. */
+export function dockerSettings({ command }: DockerInstallation) {
+  const flags = fromFlags(command.slice(1));
+  const path = flags.get("config-file")?.at(-1) ?? "/etc/docker/daemon.json";
+  const text = readFileIfAny(path) === undefined ? "" : decode(readFileSync(path), path);
+  const runDir = (flags.get("run-dir") ?? fromFile(text, path).get("run-dir"))?.at(-1) || "/run/docker";
+  return { flags, path, text, runDir };
+}

@@ -1,0 +1,58 @@
+/** Finds this host's processes in /proc, and runs the system's programs. */
+import { spawnSync } from "node:child_process";
+import { readdirSync, readFileSync, readlinkSync } from "node:fs";
+import { basename } from "node:path";
+import { SkeinError } from "../../base/errors.ts";
+import { type ProcessRef, processRef } from "../../base/process/process.ts";
+
+/** Runs a program and returns its output. Throws with its error output. */
+export function execute(command: readonly [string, ...string[]], input?: string): string {
+  const [file, ...args] = command;
+  const { status, stdout, stderr, error } = spawnSync(file, args, { encoding: "utf8", maxBuffer: 2 ** 28, input });
+  if (status === 0) return stdout;
+  throw new SkeinError("internal", `${command.join(" ")}: ${stderr?.trim() || error?.message || "failed"}`);
+}
+
+/** A process that exits while it is examined does not match. */
+function processesWhere(matches: (dir: string) => boolean): ProcessRef[] {
+  return readdirSync("/proc").flatMap((name) => {
+    try {
+      return (/^\d+$/.test(name) && matches(`/proc/${name}`) && processRef(Number(name))) || [];
+    } catch {
+      return [];
+    }
+  });
+}
+
+/** Reads a NUL-separated list such as `cmdline`. */
+export const wordsOf = (path: string): string[] => readFileSync(path, "utf8").split("\0").slice(0, -1);
+
+/**
+ * The dockerd that has files open below `root`, or that runs `command` and may not have opened any yet. It must share
+ * this process's network namespace, which excludes Docker in a container, rootless Docker and lab hosts: their kernel
+ * state is not the one that this process would change.
+ */
+export function dockerdOf(root: string, command?: readonly string[]): ProcessRef | undefined {
+  const own = readlinkSync("/proc/self/ns/net");
+  const opens = (link: string) => {
+    try {
+      return readlinkSync(link).startsWith(`${root}/`);
+    } catch {
+      return false;
+    }
+  };
+  return processesWhere(
+    (dir) =>
+      basename(wordsOf(`${dir}/cmdline`)[0] ?? "") === "dockerd" &&
+      readlinkSync(`${dir}/ns/net`) === own &&
+      (wordsOf(`${dir}/cmdline`).join("\0") === command?.join("\0") ||
+        readdirSync(`${dir}/fd`).some((fd) => opens(`${dir}/fd/${fd}`))),
+  )[0];
+}
+
+/** The processes of these containers. Every cgroup driver of both engines puts the id into the cgroup's name. */
+export function processesOf(containers: ReadonlySet<string>): ProcessRef[] {
+  return processesWhere((dir) =>
+    (readFileSync(`${dir}/cgroup`, "utf8").match(/[0-9a-f]{64}/g) ?? []).some((id) => containers.has(id)),
+  );
+}

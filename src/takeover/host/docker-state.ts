@@ -1,0 +1,192 @@
+/** Brings Docker's networks, volumes and containers up to date with Skein's, through the API of a running dockerd. */
+import { dirname, join } from "node:path";
+import { isDeepStrictEqual } from "node:util";
+import { messageOf, SkeinError } from "../../base/errors.ts";
+import { shortId } from "../../base/id.ts";
+import { type EndpointSettings, type HostConfig, resources } from "../../engine/request-schemas.ts";
+import type { EngineControl } from "../engines/control.ts";
+import {
+  type HostEngineInfo,
+  type InspectedContainer,
+  type InspectedNetwork,
+  inspect,
+  listedImage,
+  nameOf,
+  TEMPORARY_PREFIX,
+  takeInventory,
+} from "../inventory.ts";
+import type { MovedContainer } from "../journal.ts";
+import type { TakeoverOutput } from "../output.ts";
+import { flush, replaceTree } from "./files.ts";
+import { copyLogs, dockerLayers, hasJsonLog } from "./layers.ts";
+import { requestOf } from "./skein-state.ts";
+import { endpointsOf, inStartOrder, noRestart, referredTo } from "./workloads.ts";
+
+/** Appended to the name of a container of Docker's that was removed under Skein. */
+const RETIRED_SUFFIX = ".before-skein";
+
+/** Docker's networks that Skein no longer has are removed, because new ones may need their names and subnets. */
+export async function syncNetworks({ client }: EngineControl, desired: readonly InspectedNetwork[]): Promise<void> {
+  const essence = ({ Driver, Internal, Labels, IPAM }: InspectedNetwork) => [Driver, Internal, Labels, IPAM?.Config];
+  // A repeated call finds the networks that it has created, under other ids.
+  const isSame = (a: InspectedNetwork, b: InspectedNetwork) =>
+    a.Id === b.Id || (a.Name === b.Name && (a.Name === "bridge" || isDeepStrictEqual(essence(a), essence(b))));
+  const actual = (await takeInventory(client)).networks;
+  for (const network of actual.toReversed()) {
+    if (!desired.some((one) => isSame(one, network))) await client.call("DELETE", `/networks/${network.Id}`);
+  }
+  for (const network of desired) {
+    if (!actual.some((one) => isSame(one, network))) await client.call("POST", "/networks/create", requestOf(network));
+  }
+}
+
+/** Renames Docker's containers that Skein no longer has. They stay stopped, and their names are free. */
+export async function retireContainers(
+  { client }: EngineControl,
+  containers: readonly MovedContainer[],
+  out: TakeoverOutput,
+): Promise<void> {
+  const current = new Set(containers.flatMap(({ before, newId }) => [before.Id, newId]));
+  const all = (await takeInventory(client)).containers;
+  const names = new Set(all.map(nameOf));
+  for (const container of all) {
+    const name = nameOf(container);
+    if (current.has(container.Id) || name.endsWith(RETIRED_SUFFIX)) continue;
+    const retired = `${name}${names.has(name + RETIRED_SUFFIX) ? `.${shortId(container.Id)}` : ""}${RETIRED_SUFFIX}`;
+    await client.call("POST", `/containers/${container.Id}/rename?name=${retired}`);
+    out.say(`  ${name} was removed under Skein; Docker's old container is kept as ${retired}`);
+  }
+}
+
+interface ContainerSync {
+  readonly docker: EngineControl;
+  readonly info: HostEngineInfo;
+  /** All containers of the conversion, which `some` may refer to. */
+  readonly all: readonly MovedContainer[];
+  readonly networks: readonly InspectedNetwork[];
+  readonly imageIdOf: (sourceId: string) => string;
+  /** Makes the containers' `newId` durable. */
+  readonly save: () => void;
+}
+
+export const dockerIdOf = ({ before, newId }: MovedContainer): string => newId || before.Id;
+
+/** Leaves the containers stopped and without a restart policy. One that Docker still has keeps its id. */
+export async function syncContainers(sync: ContainerSync, some: readonly MovedContainer[]): Promise<void> {
+  const { client, root } = sync.docker;
+  const rename = (id: string, name: string) => client.call("POST", `/containers/${id}/rename?name=${name}`);
+  // Containers may have swapped names.
+  for (const one of some) {
+    const name = nameOf((await inspect(client, dockerIdOf(one))) ?? one.stopped);
+    const temporary = temporaryName(one);
+    if (name !== nameOf(one.stopped) && name !== temporary) await rename(dockerIdOf(one), temporary);
+  }
+  for (const one of inStartOrder(some)) {
+    const { stopped } = one;
+    try {
+      const actual = (await inspect(client, dockerIdOf(one))) ?? (await create(sync, one));
+      if (nameOf(actual) !== nameOf(stopped)) await rename(actual.Id, nameOf(stopped));
+      await update(sync, one, actual);
+      const layer = await dockerLayers(sync.info)(actual);
+      if (one.layer && layer) replaceTree(one.layer, layer, join(dirname(layer), "before-skein"));
+      if (hasJsonLog(stopped)) copyLogs(one.logs, stopped.Id, join(root, "containers", actual.Id), actual.Id);
+      if (layer) flush(layer);
+    } catch (error) {
+      throw new SkeinError("internal", `failed to move the container ${nameOf(stopped)}: ${messageOf(error)}`);
+    }
+  }
+  flush(root);
+}
+
+const temporaryName = ({ before }: MovedContainer): string => `${TEMPORARY_PREFIX}new-${before.Id}`;
+
+/** The temporary name identifies the container if the command is interrupted before its id is in the journal. */
+async function create(sync: ContainerSync, one: MovedContainer): Promise<InspectedContainer> {
+  const { client } = sync.docker;
+  const { Config, Image } = one.stopped;
+  const name = temporaryName(one);
+  if (!(await inspect(client, name))) {
+    const imageId = sync.imageIdOf(Image);
+    const named = await client.find(`/images/${Config.Image}/json`, listedImage);
+    const HostConfig = hostConfigFor(sync, one.stopped);
+    // Docker before release 25 accepts one endpoint here.
+    const primary = endpointsOf(one).filter(([network]) => network === HostConfig.NetworkMode);
+    const sharesNetwork = HostConfig.NetworkMode.startsWith("container:");
+    const request = {
+      ...Config,
+      ...(sharesNetwork && { Hostname: "", ExposedPorts: {} }),
+      ...(HostConfig.UTSMode === "host" && { Hostname: "" }),
+      Image: named?.Id === imageId ? Config.Image : imageId,
+      // Without this, Docker would use the image's.
+      Entrypoint: Config.Entrypoint?.length ? Config.Entrypoint : [""],
+      HostConfig,
+      NetworkingConfig: { EndpointsConfig: Object.fromEntries(primary) },
+    };
+    await client.call("POST", `/containers/create?name=${name}`, request);
+  }
+  const container = await inspect(client, name);
+  if (!container) throw new Error("Docker has lost it");
+  one.newId = container.Id;
+  sync.save();
+  return container;
+}
+
+/** Replaces what only the source engine understands: its ids, its runtime, and volumes that it named. */
+function hostConfigFor({ all, networks, info }: ContainerSync, { HostConfig: host, Mounts }: InspectedContainer) {
+  const containerRef = (ref: string) => {
+    const other = referredTo(all, ref);
+    return other ? dockerIdOf(other) : ref;
+  };
+  const shared = (mode: string) => mode.replace(/(?<=^container:).*/, containerRef);
+  const network = networks.find(({ Id }) => Id === host.NetworkMode)?.Name;
+  const volumeAt = (target: string) => Mounts.find(({ Destination }) => Destination === target)?.Name ?? "";
+  const Binds = host.Binds.filter((bind) => bind.includes(":"));
+  const targets = new Set([...Binds.map((bind) => bind.split(":")[1]), ...host.Mounts.map(({ Target }) => Target)]);
+  const implied = Mounts.filter(
+    ({ Type, Destination }) =>
+      (Type === "volume" || (Type === "bind" && host.VolumesFrom.length > 0)) &&
+      !targets.has(Destination) &&
+      !targets.has(`${Destination}/`),
+  );
+  return {
+    ...host,
+    RestartPolicy: noRestart,
+    Runtime: host.Runtime in info.Runtimes ? host.Runtime : "",
+    NetworkMode: network ?? shared(host.NetworkMode),
+    PidMode: shared(host.PidMode),
+    IpcMode: shared(host.IpcMode),
+    VolumesFrom: [],
+    Binds: [...Binds, ...implied.map((one) => `${one.Name || one.Source}:${one.Destination}${one.RW ? "" : ":ro"}`)],
+    Mounts: host.Mounts.map((one) =>
+      one.Type === "volume" ? { ...one, Source: one.Source || volumeAt(one.Target) } : one,
+    ),
+  };
+}
+
+/** Applies what can change in a container's life: its limits and its networks. */
+async function update({ docker: { client } }: ContainerSync, one: MovedContainer, actual: InspectedContainer) {
+  const { HostConfig } = one.stopped;
+  // The engines show an unset limit as null, 0 or -1.
+  const limits = (Object.keys(resources) as (keyof HostConfig)[]).filter(
+    (name) => typeof HostConfig[name] !== "object" && HostConfig[name] && HostConfig[name] !== actual.HostConfig[name],
+  );
+  if (limits.length > 0) {
+    const changed = Object.fromEntries([...limits, "MemorySwap" as const].map((name) => [name, HostConfig[name]]));
+    await client.call("POST", `/containers/${actual.Id}/update`, changed);
+  }
+  const desired = new Map(endpointsOf(one));
+  const connected = new Map(endpointsOf({ ...one, stopped: actual }));
+  const path = (network: string, verb: string) => `/networks/${encodeURIComponent(network)}/${verb}`;
+  const essence = (settings: EndpointSettings | undefined) =>
+    settings && [settings.IPAMConfig?.IPv4Address ?? "", settings.IPAMConfig?.IPv6Address ?? "", ...settings.Aliases];
+  const isCurrent = (network: string) =>
+    isDeepStrictEqual(essence(desired.get(network)), essence(connected.get(network)));
+  for (const network of connected.keys()) {
+    if (!isCurrent(network))
+      await client.call("POST", path(network, "disconnect"), { Container: actual.Id, Force: true });
+  }
+  for (const [network, EndpointConfig] of desired) {
+    if (!isCurrent(network))
+      await client.call("POST", path(network, "connect"), { Container: actual.Id, EndpointConfig });
+  }
+}

@@ -1,0 +1,126 @@
+/** Durable moves and copies of directory trees. */
+import { existsSync, lstatSync, mkdirSync, readdirSync, readFileSync, renameSync } from "node:fs";
+import { dirname, join, relative } from "node:path";
+import { syncDirectory } from "../../base/storage/file.ts";
+import { removeTree } from "../../base/storage/remove-tree.ts";
+import { mountHolding } from "../../kernel/mounts/mount-table.ts";
+import { realPath } from "../engines/discovery.ts";
+import { execute } from "../engines/processes.ts";
+import { KEPT_NAME } from "../inventory.ts";
+
+/** File systems store times with a granularity of up to two seconds. */
+const TIME_MARGIN_MS = 2_000;
+
+/** Unlike `existsSync`, true for a dangling symbolic link. */
+export const isThere = (path: string): boolean => lstatSync(path, { throwIfNoEntry: false }) !== undefined;
+export const namesIn = (dir: string): string[] => (existsSync(dir) ? readdirSync(dir) : []);
+
+/** The mount points above a path, which need not exist: any directories that are bound onto themselves, then one other. */
+function mountsAbove(path: string, table = readFileSync("/proc/self/mountinfo", "utf8")): string[] {
+  const mount = mountHolding(realPath(path), table);
+  if (!mount || mount.at === "/") return ["/"];
+  const parent = mountHolding(dirname(mount.at), table);
+  const isSelfBind = parent?.device === mount.device && mount.root === join(parent.root, relative(parent.at, mount.at));
+  return [mount.at, ...(isSelfBind ? mountsAbove(dirname(mount.at), table) : [])];
+}
+
+/** `move` works between paths for which this is equal. It ignores that dockerd binds its data root onto itself. */
+export const mountOf = (path: string): string => mountsAbove(path).at(-1) ?? "/";
+export const canLink = (from: string, to: string): boolean => mountsAbove(from)[0] === mountsAbove(to)[0];
+
+/** rename(2) does not cross even a directory's bind onto itself, so it then runs in a namespace without that mount. */
+function rename(from: string, to: string): void {
+  const [here, there] = [mountsAbove(dirname(from)), mountsAbove(dirname(to))];
+  if (here[0] === there[0] || here.at(-1) !== there.at(-1)) {
+    renameSync(from, to);
+    return;
+  }
+  const binds = [...new Set([...here.slice(0, -1), ...there.slice(0, -1)])].sort().reverse();
+  const script = 'from=$1 to=$2; shift 2; umount --no-mtab --lazy "$@" && mv --no-target-directory "$from" "$to"';
+  execute(["unshare", "--mount", "--propagation=private", "sh", "-c", script, "sh", from, to, ...binds]);
+}
+
+/** Creates a directory and its parents so that they survive a power loss. */
+export function ensureDirectory(dir: string, mode = 0o700): void {
+  if (existsSync(dir)) return;
+  ensureDirectory(dirname(dir), mode);
+  mkdirSync(dir, { mode });
+  syncDirectory(dirname(dir));
+}
+
+/** Renames durably. Does nothing if `from` is missing, as it is when the move is repeated. */
+export function move(from: string, to: string): void {
+  if (!isThere(from)) return;
+  ensureDirectory(dirname(to));
+  rename(from, to);
+  for (const dir of new Set([dirname(to), dirname(from)])) syncDirectory(dir);
+}
+
+/** Writes the file system's dirty pages to disk. */
+export const flush = (path: string): string => execute(["sync", "--file-system", path]);
+
+/** Keeps owners, times, hard links, devices and holes, and fails rather than drop an extended attribute. */
+export function copyTree(from: string, to: string, ...options: string[]): void {
+  ensureDirectory(dirname(to));
+  const exactly = ["--archive", "--preserve=xattr", "--reflink=auto", "--no-target-directory"];
+  execute(["cp", ...exactly, ...options, "--", from, to]);
+}
+
+/** Replaces the directory `to` with a copy of `from`. The first directory replaced stays as `kept`, if that is given. */
+export function replaceTree(from: string, to: string, kept?: string): void {
+  const fresh = `${to}.incoming`;
+  removeTree(fresh);
+  copyTree(from, fresh);
+  if (kept !== undefined && !isThere(kept)) move(to, kept);
+  removeTree(to);
+  move(fresh, to);
+}
+
+/**
+ * Copies a tree that is in use, so that `finishCopy` has only the changes left. Returns the time from which changes may
+ * be missing.
+ */
+export function beginCopy(from: string, to: string): number {
+  const since = Date.now() - TIME_MARGIN_MS;
+  removeTree(to);
+  // A write to a mapped page updates the file's times only if the page is clean.
+  flush(from);
+  try {
+    copyTree(from, to);
+  } catch {
+    // Files vanish while they are copied. `finishCopy` reports errors that persist.
+    return existsSync(to) ? since : 0;
+  }
+  return since;
+}
+
+/** Makes `to` a durable copy of `from`, which is no longer in use. `since` comes from `beginCopy`, or is 0. */
+export function finishCopy(from: string, to: string, since: number): void {
+  if (since === 0) removeTree(to);
+  else removeOutdated(Buffer.from(from), Buffer.from(to), BigInt(since));
+  copyTree(from, to, "--update");
+  flush(dirname(to));
+}
+
+/** Paths are buffers, because file names need not be UTF-8. */
+function removeOutdated(from: Buffer, to: Buffer, since: bigint): void {
+  const [original, copy] = [from, to].map((path) => lstatSync(path, { bigint: true, throwIfNoEntry: false }));
+  if (!copy) return;
+  if (original?.isDirectory() && copy.isDirectory()) {
+    const below = (dir: Buffer, name: Buffer) => Buffer.concat([dir, Buffer.from("/"), name]);
+    for (const name of readdirSync(to, "buffer")) removeOutdated(below(from, name), below(to, name), since);
+    return;
+  }
+  // Renaming a directory leaves the ctime of its files unchanged, so compare them too. Hard links are copied again
+  // together, because `cp` links only the files of one run.
+  const isCurrent =
+    original !== undefined &&
+    original.ctimeMs < since &&
+    original.nlink === 1n &&
+    (["mode", "size", "mtimeNs"] as const).every((field) => original[field] === copy[field]);
+  if (!isCurrent) removeTree(to);
+}
+
+/** The directory in an engine's root for the files that a conversion keeps. */
+export const keptDir = (engine: { readonly name: string; readonly root: string }, stamp: string): string =>
+  join(engine.root, engine.name === "Docker" ? KEPT_NAME : "takeover", stamp);

@@ -1,0 +1,156 @@
+/** Copies images between the engines with `save` and `load`. Images that the target has are only given their names. */
+import { join } from "node:path";
+import { PassThrough } from "node:stream";
+import { text } from "node:stream/consumers";
+import { messageOf, notFound, SkeinError } from "../../base/errors.ts";
+import { dict, str, struct } from "../../base/go-json.ts";
+import { familiar, splitReference } from "../../base/image-reference.ts";
+import { shortId } from "../../base/id.ts";
+import { readFileIfAny, writeFileAtomic } from "../../base/storage/file.ts";
+import type { Image, ImageStore } from "../../runtime/types.ts";
+import type { EngineClient } from "../engines/client.ts";
+import { type ListedImage, listedImage, listImages } from "../inventory.ts";
+import { readImageIds, writeImageIds } from "../journal.ts";
+import { bytes, type TakeoverOutput } from "../output.ts";
+
+const labelOf = ({ Id, RepoTags, RepoDigests }: ListedImage): string =>
+  RepoTags[0] ?? RepoDigests[0] ?? shortId(Id.replace("sha256:", ""));
+
+/** The listed images, and the intermediate ones that `used` names. */
+export async function imagesOf(client: EngineClient, used: readonly string[]): Promise<ListedImage[]> {
+  const images = await listImages(client);
+  const listed = new Set(images.map(({ Id }) => Id));
+  for (const id of new Set(used.filter((one) => !listed.has(one)))) {
+    const image = await client.find(`/images/${id}/json`, listedImage);
+    if (image) images.push(image);
+  }
+  return images;
+}
+
+/** Calls `copy` for each image, with a line of progress. */
+async function copyEach(
+  images: readonly ListedImage[],
+  out: TakeoverOutput,
+  copy: (image: ListedImage) => Promise<void>,
+): Promise<void> {
+  for (const [index, image] of images.entries()) {
+    out.say(`  [${index + 1}/${images.length}] ${labelOf(image)} (${bytes(image.Size)})`);
+    try {
+      await copy(image);
+    } catch (error) {
+      throw new SkeinError("internal", `failed to copy the image ${labelOf(image)}: ${messageOf(error)}`, {
+        hint: "fix the cause, or remove the image, and repeat the command",
+      });
+    }
+  }
+}
+
+/** Returns the number of images that were copied. */
+export async function copyImagesToSkein(
+  docker: EngineClient,
+  used: readonly string[],
+  store: ImageStore,
+  dataRoot: string,
+  out: TakeoverOutput,
+): Promise<number> {
+  const images = await imagesOf(docker, used);
+  const ids = readImageIds(dataRoot);
+  const had = await store.finder();
+  const missing = images.filter(({ Id }) => !had(ids[Id] ?? Id));
+  await copyEach(missing, out, async ({ Id }) => {
+    // Docker is in use, so the image may have been removed since it was listed.
+    if (!(await docker.find(`/images/${Id}/json`, listedImage))) return;
+    const archive = await docker.send("GET", `/images/get?names=${Id}`);
+    const [loaded = ""] = await store.load(archive);
+    const image = await store.find(loaded);
+    if (!image) throw notFound("Docker's archive contains no image");
+    ids[Id] = image.id;
+    writeImageIds(dataRoot, ids);
+  });
+  const find = await store.finder();
+  for (const { Id, RepoTags, RepoDigests } of images) {
+    const id = find(ids[Id] ?? Id)?.id;
+    if (id === undefined) continue;
+    ids[Id] = id;
+    for (const tag of RepoTags) if (find(tag)?.id !== id) await store.tag(id, tag);
+    for (const digest of RepoDigests) if (find(digest)?.id !== id) await store.addDigest(id, digest);
+  }
+  writeImageIds(dataRoot, ids);
+  return missing.length;
+}
+
+const loadMessage = struct({ stream: str, error: str });
+
+async function loadIntoDocker(docker: EngineClient, archive: PassThrough): Promise<string> {
+  const lines = (await text(await docker.send("POST", "/images/load?quiet=1", archive))).trim().split("\n");
+  const messages = lines.map((line) => loadMessage(JSON.parse(line), ""));
+  const id = /^Loaded image ID: (\S+)/m.exec(messages.map(({ stream }) => stream).join(""))?.[1];
+  if (id === undefined) throw new Error(messages.find(({ error }) => error)?.error ?? "Docker loaded no image");
+  return id;
+}
+
+const listedOf = ({ id, references, repoDigests, size }: Image): ListedImage => ({
+  Id: id,
+  RepoTags: references.map(familiar),
+  RepoDigests: repoDigests.map(familiar),
+  Size: size,
+});
+
+/** Returns Skein's images under the ids that Docker has for them, by Skein's id. */
+export async function copyImagesToDocker(
+  store: ImageStore,
+  docker: EngineClient,
+  dataRoot: string,
+  out: TakeoverOutput,
+): Promise<Map<string, ListedImage>> {
+  const images = (await store.list()).filter(({ hidden }) => !hidden).map(listedOf);
+  const ids = readImageIds(dataRoot);
+  const copies = Map.groupBy(Object.keys(ids), (id) => ids[id]);
+  const idOf = async (ref: string) => (await docker.find(`/images/${ref}/json`, listedImage))?.Id;
+  const found = new Map<string, ListedImage>();
+  for (const image of images) {
+    for (const Id of [...(copies.get(image.Id) ?? []), image.Id]) {
+      if (!found.has(image.Id) && (await idOf(Id))) found.set(image.Id, { ...image, Id });
+    }
+  }
+  const missing = images.filter(({ Id }) => !found.has(Id));
+  await copyEach(missing, out, async (image) => {
+    const archive = new PassThrough();
+    const saved = store.save([image.Id], archive).catch((error) => archive.destroy(error));
+    const Id = await loadIntoDocker(docker, archive).finally(() => archive.destroy());
+    await saved;
+    found.set(image.Id, { ...image, Id });
+    ids[Id] = image.Id;
+    writeImageIds(dataRoot, ids);
+  });
+  for (const { Id, RepoTags } of found.values()) {
+    for (const name of RepoTags) {
+      const { repository: repo, tag } = splitReference(name);
+      // Several of Docker's images can be one of Skein's, if they differ only in their manifests.
+      const current = await idOf(name);
+      if (current === Id || (current !== undefined && ids[current] !== undefined && ids[current] === ids[Id])) continue;
+      await docker.call("POST", `/images/${Id}/tag?${new URLSearchParams({ repo, tag })}`);
+    }
+  }
+  return found;
+}
+
+const repositoriesFile = struct({ Repositories: dict(dict(str)) });
+
+/**
+ * Adds the images' digests to the name table of Docker's own image store, which the API cannot do. Services are pinned
+ * by digest, and would need their registry otherwise. dockerd must be stopped.
+ */
+export function addDockerDigests(root: string, driver: string, images: Iterable<ListedImage>): void {
+  const path = join(root, "image", driver, "repositories.json");
+  const stored = readFileIfAny(path);
+  if (stored === undefined) return;
+  const { Repositories } = repositoriesFile(JSON.parse(stored), "");
+  for (const { Id, RepoDigests } of images) {
+    for (const name of RepoDigests) {
+      const { repository } = splitReference(name);
+      Repositories[repository] = { [name]: Id, ...Repositories[repository] };
+    }
+  }
+  writeFileAtomic(path, JSON.stringify({ ...JSON.parse(stored), Repositories }));
+}

@@ -1,0 +1,150 @@
+/**
+ * Stops the standalone containers on one engine and starts them on another. In between, they have no restart policy on
+ * either, so that an engine that starts, such as after a power cut, does not run them on incomplete files.
+ */
+import { join } from "node:path";
+import { messageOf } from "../../base/errors.ts";
+import { removeTree } from "../../base/storage/remove-tree.ts";
+import { type EngineClient, ignoreMissing, waitUntil } from "../engines/client.ts";
+import type { EngineControl } from "../engines/control.ts";
+import { type InspectedContainer, inspect, nameOf, TEMPORARY_PREFIX, takeInventory } from "../inventory.ts";
+import type { Conversion, MovedContainer } from "../journal.ts";
+import type { TakeoverOutput } from "../output.ts";
+import { canLink, copyTree, keptDir } from "./files.ts";
+import { copyLogs, type LayerLocator } from "./layers.ts";
+
+export const noRestart = { Name: "no", MaximumRetryCount: 0 };
+/** An engine removes a container with --rm shortly after its exit. */
+const REMOVAL_TIMEOUT_MS = 60_000;
+const hasPolicy = ({ HostConfig }: InspectedContainer): boolean => !["", "no"].includes(HostConfig.RestartPolicy.Name);
+
+/** Records the engine's objects in `conversion` and stops its containers. `save` makes the record durable. */
+export async function stopWorkloads(
+  engine: EngineControl,
+  layers: LayerLocator,
+  conversion: Conversion,
+  save: () => void,
+): Promise<void> {
+  const { client } = engine;
+  const earlier = new Map(conversion.containers.map((one) => [one.before.Id, one]));
+  const current: MovedContainer[] = [];
+  for (const container of (await takeInventory(client)).containers) {
+    const logs = join(engine.root, "containers", container.Id);
+    const fresh = { stopped: container, before: container, logs, vanished: false, newId: "" };
+    // An earlier attempt may have stopped the container and removed its policy.
+    const known = earlier.get(container.Id);
+    current.push({ ...fresh, before: known?.before ?? container, layer: await layers(container) });
+    earlier.delete(container.Id);
+  }
+  conversion.containers = [...current, ...[...earlier.values()].filter(({ vanished }) => vanished)];
+  for (const one of current) {
+    const { HostConfig, State } = one.stopped;
+    if (HostConfig.AutoRemove && State.Running) await preserve(client, one, keptDir(engine, conversion.stamp));
+  }
+  save();
+  const results = await Promise.allSettled(current.map((one) => stop(client, one)));
+  for (const result of results) if (result.status === "rejected") throw result.reason;
+  await releaseVolumes(client, conversion);
+  // Tasks may have created volumes meanwhile.
+  const { networks, volumes } = await takeInventory(client);
+  conversion.networks = [...networks];
+  conversion.volumes = volumes.filter(({ Driver }) => Driver === "local");
+}
+
+/**
+ * The engine deletes a container with --rm when it stops. Hard links keep its files, including what it still writes to
+ * them, and another container keeps its anonymous volumes.
+ */
+async function preserve(client: EngineClient, one: MovedContainer, kept: string): Promise<void> {
+  const { Id, Image } = one.stopped;
+  if (!(await inspect(client, TEMPORARY_PREFIX + Id))) {
+    const holder = { Image, Cmd: ["true"], HostConfig: { VolumesFrom: [Id], NetworkMode: "none" } };
+    await client.call("POST", `/containers/create?name=${TEMPORARY_PREFIX}${Id}`, holder);
+  }
+  const dir = join(kept, "containers", Id);
+  const link = (from: string) => (canLink(from, dir) ? ["--link"] : []);
+  removeTree(dir);
+  copyLogs(one.logs, Id, dir, Id, ...link(one.logs));
+  if (one.layer) copyTree(one.layer, join(dir, "layer"), ...link(one.layer));
+  Object.assign(one, { vanished: true, logs: dir, layer: one.layer && join(dir, "layer") });
+}
+
+/** Removes the containers that `preserve` created, without their volumes. */
+export async function releaseVolumes(client: EngineClient, { containers }: Conversion): Promise<void> {
+  for (const { vanished, before } of containers) {
+    if (vanished) await client.call("DELETE", `/containers/${TEMPORARY_PREFIX}${before.Id}`).catch(ignoreMissing);
+  }
+}
+
+async function stop(client: EngineClient, one: MovedContainer): Promise<void> {
+  const { Id, State } = one.stopped;
+  if (hasPolicy(one.stopped)) await client.call("POST", `/containers/${Id}/update`, { RestartPolicy: noRestart });
+  if (State.Paused) await client.call("POST", `/containers/${Id}/unpause`);
+  await client.call("POST", `/containers/${Id}/stop`).catch(ignoreMissing);
+  if (one.vanished) await waitUntil(REMOVAL_TIMEOUT_MS, async () => !(await inspect(client, Id)));
+  else one.stopped = (await inspect(client, Id)) ?? one.stopped;
+}
+
+/** The containers that must be running before this one, by name or id. */
+export function dependenciesOf({ HostConfig }: InspectedContainer): string[] {
+  const modes = [HostConfig.NetworkMode, HostConfig.PidMode, HostConfig.IpcMode];
+  const links = HostConfig.Links.map((link) => link.replace(/^\/|:.*$/g, ""));
+  return [...modes.flatMap((mode) => /^container:(.*)/.exec(mode)?.[1] ?? []), ...links];
+}
+
+/**
+ * Orders containers after their dependencies. Fixed addresses come first and dynamic ones in ascending order, which gives
+ * most containers their previous address.
+ */
+export function inStartOrder(containers: readonly MovedContainer[]): MovedContainer[] {
+  const rank = ({ before }: MovedContainer) => {
+    const endpoints = Object.values(before.NetworkSettings.Networks);
+    return endpoints.some(({ IPAMConfig }) => IPAMConfig?.IPv4Address) ? "" : (endpoints[0]?.IPAddress ?? "");
+  };
+  const ordered = new Set<MovedContainer>();
+  const seen = new Set<MovedContainer>();
+  const visit = (one: MovedContainer | undefined) => {
+    if (!one || seen.has(one)) return;
+    seen.add(one);
+    for (const ref of dependenciesOf(one.before)) visit(referredTo(containers, ref));
+    ordered.add(one);
+  };
+  for (const one of containers.toSorted((a, b) => rank(a).localeCompare(rank(b), "en", { numeric: true }))) visit(one);
+  return [...ordered];
+}
+
+export const referredTo = (containers: readonly MovedContainer[], ref: string): MovedContainer | undefined =>
+  containers.find(({ before }) => nameOf(before) === ref) ?? containers.find(({ before }) => before.Id.startsWith(ref));
+
+/** Restores the restart policies, and starts the containers that were running. A failure does not stop the others. */
+export async function startWorkloads(
+  client: EngineClient,
+  containers: readonly MovedContainer[],
+  idOf: (one: MovedContainer) => string,
+  out: TakeoverOutput,
+): Promise<void> {
+  for (const one of inStartOrder(containers)) {
+    const { before } = one;
+    const path = `/containers/${idOf(one)}`;
+    try {
+      const { RestartPolicy } = before.HostConfig;
+      if (hasPolicy(before)) await client.call("POST", `${path}/update`, { RestartPolicy });
+      if (!before.State.Running || (await inspect(client, idOf(one)))?.State.Paused) continue;
+      await client.call("POST", `${path}/start`);
+      if (before.State.Paused) await client.call("POST", `${path}/pause`);
+    } catch (error) {
+      out.problem(`failed to start the container ${nameOf(before)}: ${messageOf(error)}`);
+    }
+  }
+}
+
+/** A container's endpoints without what the engine assigned to them while it ran. */
+export function endpointsOf({ stopped, vanished }: MovedContainer) {
+  const { NetworkSettings, Config, Id } = stopped;
+  return Object.entries(NetworkSettings.Networks).map(([name, { IPAddress: _, ...settings }]) => {
+    // Docker before release 25 lists the short id as an alias.
+    const Aliases = settings.Aliases.filter((alias) => alias !== Id.slice(0, 12));
+    const isAssigned = vanished && settings.MacAddress !== Config.MacAddress;
+    return [name, { ...settings, Aliases, MacAddress: isAssigned ? "" : settings.MacAddress }] as const;
+  });
+}

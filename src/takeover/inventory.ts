@@ -1,0 +1,125 @@
+/** What an engine holds, read through the Engine API. Both engines are read by the same code. */
+import { bool, type Decoded, dict, int, list, optional, str, struct } from "../base/go-json.ts";
+import { containerConfig, endpointSettings, hostConfig, networkCreate } from "../engine/request-schemas.ts";
+import type { EngineClient } from "./engines/client.ts";
+
+export const engineInfo = struct({
+  ServerVersion: str,
+  DockerRootDir: str,
+  Driver: str,
+  DriverStatus: list(list(str)),
+  DefaultRuntime: str,
+  Runtimes: dict(() => true),
+  SecurityOptions: list(str),
+  Containerd: optional(struct({ Address: str, Namespaces: struct({ Containers: str }) })),
+  Swarm: struct({ NodeAddr: str, LocalNodeState: str, ControlAvailable: bool }),
+});
+export type HostEngineInfo = Decoded<typeof engineInfo>;
+
+export const usesContainerdStore = ({ DriverStatus }: HostEngineInfo): boolean =>
+  DriverStatus.some(([, value]) => value === "io.containerd.snapshotter.v1");
+
+const address = struct({ IPAddress: str });
+export const inspectedContainer = struct({
+  Id: str,
+  Name: str,
+  Created: str,
+  Path: str,
+  Args: list(str),
+  Image: str,
+  RestartCount: int,
+  State: struct({
+    Status: str,
+    Running: bool,
+    Paused: bool,
+    OOMKilled: bool,
+    ExitCode: int,
+    Error: str,
+    StartedAt: str,
+    FinishedAt: str,
+  }),
+  GraphDriver: struct({ Data: dict(str) }),
+  Config: containerConfig,
+  HostConfig: hostConfig,
+  Mounts: list(struct({ Type: str, Name: str, Source: str, Destination: str, Mode: str, RW: bool, Propagation: str })),
+  NetworkSettings: struct({
+    Networks: dict((value, path) => ({ ...endpointSettings(value, path), ...address(value, path) })),
+  }),
+});
+export type InspectedContainer = Decoded<typeof inspectedContainer>;
+
+const identity = struct({ Id: str, Created: str });
+export const inspectedNetwork = (value: unknown, path: string) => ({
+  ...networkCreate(value, path),
+  ...identity(value, path),
+});
+export type InspectedNetwork = ReturnType<typeof inspectedNetwork>;
+
+export const inspectedVolume = struct({
+  Name: str,
+  Driver: str,
+  CreatedAt: str,
+  Labels: dict(str),
+  Options: dict(str),
+});
+export type InspectedVolume = Decoded<typeof inspectedVolume>;
+
+export const listedImage = struct({ Id: str, RepoTags: list(str), RepoDigests: list(str), Size: int });
+export type ListedImage = Decoded<typeof listedImage>;
+
+export interface Inventory {
+  readonly info: HostEngineInfo;
+  /** Standalone containers. */
+  readonly containers: readonly InspectedContainer[];
+  /** The running containers of swarm tasks. They are not moved: the swarm replaces them. */
+  readonly tasks: readonly InspectedContainer[];
+  /** Local networks, including the default bridge. */
+  readonly networks: readonly InspectedNetwork[];
+  readonly volumes: readonly InspectedVolume[];
+}
+
+/** The name prefix of containers that the commands create for their own use. */
+export const TEMPORARY_PREFIX = "skein-takeover-";
+/** The directory for the files that a conversion keeps. Docker lists it as a volume if it is in `volumes`. */
+export const KEPT_NAME = "skein-takeover";
+const TASK_LABEL = "com.docker.swarm.task.id";
+
+export const nameOf = ({ Name }: { readonly Name: string }): string => Name.replace(/^\//, "");
+export const isGenerated = (volume: string): boolean => /^[0-9a-f]{64}$/.test(volume);
+
+export const inspect = (client: EngineClient, ref: string): Promise<InspectedContainer | undefined> =>
+  client.find(`/containers/${ref}/json`, inspectedContainer);
+
+export async function takeInventory(client: EngineClient): Promise<Inventory> {
+  const listed = await client.get("/containers/json?all=1", list(struct({ Id: str, State: str, Labels: dict(str) })));
+  const containers: InspectedContainer[] = [];
+  const tasks: InspectedContainer[] = [];
+  for (const { Id, State, Labels } of listed) {
+    const isTask = Boolean(Labels[TASK_LABEL]);
+    if (State === "removing" || State === "dead" || (isTask && State !== "running")) continue;
+    const container = await inspect(client, Id);
+    if (container && !nameOf(container).startsWith(TEMPORARY_PREFIX)) (isTask ? tasks : containers).push(container);
+  }
+  const networks = await client.get("/networks", list(inspectedNetwork));
+  return {
+    info: await client.get("/info", engineInfo),
+    containers: containers.sort((a, b) => Date.parse(a.Created) - Date.parse(b.Created)),
+    tasks,
+    networks: networks
+      .filter(({ Scope, Name }) => Scope === "local" && Name !== "host" && Name !== "none")
+      // A network can take its configuration from another one.
+      .sort((a, b) => Number(b.ConfigOnly) - Number(a.ConfigOnly)),
+    volumes: (await client.get("/volumes", struct({ Volumes: list(inspectedVolume) }))).Volumes.filter(
+      ({ Name }) => Name !== KEPT_NAME,
+    ),
+  };
+}
+
+export async function listImages(client: EngineClient): Promise<ListedImage[]> {
+  const named = (names: string[]) => names.filter((name) => !name.startsWith("<none>"));
+  return (await client.get("/images/json?digests=1", list(listedImage))).map((image) => ({
+    ...image,
+    RepoTags: named(image.RepoTags).filter((name) => !name.includes("@")),
+    RepoDigests: named(image.RepoDigests),
+  }));
+}

@@ -1,0 +1,124 @@
+/**
+ * The journal of a conversion: what the source engine held, and which steps have finished. Each step can be repeated, so
+ * a command that was interrupted anywhere continues with the first unfinished one.
+ */
+import { mkdirSync } from "node:fs";
+import { join } from "node:path";
+import { conflict, messageOf, SkeinError } from "../base/errors.ts";
+import { bool, type Decoded, dict, int, list, optional, str, struct } from "../base/go-json.ts";
+import { makeDirectory, readFileIfAny, syncDirectory, writeFileAtomic } from "../base/storage/file.ts";
+import { lockFile } from "../kernel/lock.ts";
+import { dockerInstallation } from "./engines/discovery.ts";
+import { engineInfo, inspectedContainer, inspectedNetwork, inspectedVolume, listedImage } from "./inventory.ts";
+
+const FORMAT = 1;
+
+const movedContainer = struct({
+  /** As the source engine shows it once it has stopped. */
+  stopped: inspectedContainer,
+  /** As it was before the command changed it: running or not, with its restart policy and addresses. */
+  before: inspectedContainer,
+  /** The directory of its writable layer; "" if the storage driver has none. */
+  layer: str,
+  /** The directory of its log files. */
+  logs: str,
+  /** It had --rm, so the source engine has deleted it. `layer` and `logs` are copies. */
+  vanished: bool,
+  /** Its id in Docker, if Docker had to create it. */
+  newId: str,
+});
+export type MovedContainer = Decoded<typeof movedContainer>;
+
+const conversion = struct({
+  /** Names the directories in which the source engine's files are kept. */
+  stamp: str,
+  done: list(str),
+  /** Set once the target engine may have acted as this node. From then on, the conversion can only continue. */
+  committed: bool,
+  undoing: bool,
+  finished: bool,
+  info: engineInfo,
+  inSwarm: bool,
+  /** Recognizes the unlock key when the command continues; "" if the node is not locked. */
+  keyHash: str,
+  containers: list(movedContainer),
+  networks: list(inspectedNetwork),
+  volumes: list(inspectedVolume),
+  /** On the way back: Skein's images under the ids that Docker has for them, by Skein's id. */
+  images: dict(listedImage),
+  /** On a manager: what must be unchanged afterwards. */
+  summary: struct({
+    readyNodes: list(struct({ id: str, hostname: str })),
+    tasks: list(struct({ id: str, name: str, nodeId: str })),
+  }),
+});
+export type Conversion = Decoded<typeof conversion>;
+
+const journalFile = struct({
+  format: int,
+  docker: dockerInstallation,
+  /** The text of Skein's configuration file before and after Docker's settings were added. */
+  settings: optional(struct({ before: optional(str), after: str })),
+  /** The text of Skein's configuration file when the takeover finished. */
+  skeinSettings: optional(str),
+  /** Docker's run directory, which holds its network namespaces. */
+  dockerRunDir: str,
+  run: conversion,
+  back: optional(conversion),
+});
+export type TakeoverJournal = Decoded<typeof journalFile>;
+
+export const takeoverDir = (dataRoot: string): string => join(dataRoot, "takeover");
+const journalPath = (dataRoot: string): string => join(takeoverDir(dataRoot), "journal.json");
+
+/** Returns undefined if this host runs Docker and no conversion is under way. */
+export function readJournal(dataRoot: string): TakeoverJournal | undefined {
+  const path = journalPath(dataRoot);
+  const text = readFileIfAny(path);
+  if (text === undefined) return undefined;
+  try {
+    const journal = journalFile(JSON.parse(text), "");
+    if (journal.format !== FORMAT) throw new Error(`it has format ${journal.format}, and this version reads ${FORMAT}`);
+    return journal;
+  } catch (error) {
+    throw new SkeinError("internal", `failed to read ${path}: ${messageOf(error)}; nothing was changed`);
+  }
+}
+
+export const newJournal = (parts: Omit<TakeoverJournal, "format" | "skeinSettings" | "back">): TakeoverJournal => ({
+  format: FORMAT,
+  ...parts,
+  skeinSettings: undefined,
+  back: undefined,
+});
+
+export function writeJournal(dataRoot: string, journal: TakeoverJournal): void {
+  writeFileAtomic(journalPath(dataRoot), JSON.stringify(journal));
+}
+
+/** Moves the journal of a host that runs Docker again next to the files that the conversion kept. */
+export const archivedJournal = (dataRoot: string, stamp: string): [from: string, to: string] => [
+  journalPath(dataRoot),
+  join(takeoverDir(dataRoot), stamp, "journal.json"),
+];
+
+/** Creates the journal's directory, and excludes other takeover commands until it is disposed. */
+export function lockTakeover(dataRoot: string): Disposable {
+  mkdirSync(dataRoot, { recursive: true, mode: 0o710 });
+  makeDirectory(takeoverDir(dataRoot), 0o700);
+  syncDirectory(dataRoot);
+  const lock = lockFile(join(takeoverDir(dataRoot), "lock"));
+  if (!lock) throw conflict("another skein takeover command is running on this host");
+  return lock;
+}
+
+const imageIds = dict(str);
+const imagesPath = (dataRoot: string): string => join(takeoverDir(dataRoot), "images.json");
+
+/** Skein's id of each image that was copied, by Docker's id. They differ if Docker uses containerd's image store. */
+export const readImageIds = (dataRoot: string): Record<string, string> =>
+  imageIds(JSON.parse(readFileIfAny(imagesPath(dataRoot)) ?? "{}"), "");
+
+export function writeImageIds(dataRoot: string, ids: Readonly<Record<string, string>>): void {
+  writeFileAtomic(imagesPath(dataRoot), JSON.stringify(ids));
+}

@@ -1,0 +1,12 @@
+/** How the commands talk to the user. */
+
+export interface TakeoverOutput {
+  say(line: string): void;
+  /** Reports something that went wrong without stopping the conversion. The command then exits with status 1. */
+  problem(line: string): void;
+}
+
+export function bytes(count: number): string {
+  const power = Math.min(4, Math.floor(Math.log10(Math.max(1, count)) / 3));
+  return `${Number((count / 1000 ** power).toPrecision(3))} ${["B", "kB", "MB", "GB", "TB"][power]}`;
+}

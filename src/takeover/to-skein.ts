@@ -1,0 +1,148 @@
+/** The steps from Docker to Skein, and those that undo them. */
+import { rmdirSync, rmSync } from "node:fs";
+import { join } from "node:path";
+import { readFileIfAny, writeFileAtomic } from "../base/storage/file.ts";
+import { takeoverMarker } from "../daemon/docker-install.ts";
+import { tearDownHost } from "../network/controller.ts";
+import { bringUp, compareSwarm, keptSwarmDir, STOP_ENGINE, stopSource, summaryOf, swarmDir } from "./common-steps.ts";
+import { allowSkein, stopSurvivors } from "./engines/control.ts";
+import { removeDockerRemains } from "./host/docker-remains.ts";
+import { dockerIdOf, syncContainers } from "./host/docker-state.ts";
+import { flush, isThere, move } from "./host/files.ts";
+import { copyImagesToSkein } from "./host/images.ts";
+import { dockerLayers } from "./host/layers.ts";
+import { addContainers, addNetworks, removeContainers, removeNetworks, withRuntime } from "./host/skein-state.ts";
+import { VolumeMove, writeSkeinVolume } from "./host/volumes.ts";
+import { inspect } from "./inventory.ts";
+import { archivedJournal, type MovedContainer } from "./journal.ts";
+import { applySettings, revertSettings } from "./settings.ts";
+import type { ConversionPlan, TakeoverContext } from "./steps.ts";
+import { swarmTakeover } from "./swarm/index.ts";
+
+export function toSkein(ctx: TakeoverContext): ConversionPlan {
+  const { docker, skein, installation, journal, conversion, out, unlockKey } = ctx;
+  const { dataRoot, configFile } = installation;
+  const { info, stamp } = conversion;
+  const volumes = new VolumeMove(docker, skein, stamp);
+  const config = () => installation.config();
+  const copyImages = async () => {
+    await docker.start();
+    const used = conversion.containers.map(({ before }) => before.Image);
+    await withRuntime(config(), ({ images }) => copyImagesToSkein(docker.client, used, images, dataRoot, out));
+  };
+  return {
+    steps: [
+      {
+        name: "settings",
+        title: `Writing ${configFile}`,
+        isNeeded: journal.settings !== undefined,
+        run: () => applySettings(configFile, journal.settings),
+      },
+      { name: "images", title: "Copying images", run: copyImages },
+      ...stopSource(ctx, docker, {
+        volumes,
+        layers: dockerLayers(info),
+        async lastCall() {
+          // Tasks may have pulled images meanwhile.
+          await copyImages();
+          writeFileAtomic(takeoverMarker(dataRoot), "");
+        },
+      }),
+      {
+        name: "volumes",
+        title: volumes.isCopy ? "Copying what has changed in the volumes" : "Moving volumes",
+        run() {
+          for (const volume of conversion.volumes) {
+            volumes.move(volume);
+            writeSkeinVolume(skein, volume);
+          }
+          volumes.removeIncoming();
+        },
+      },
+      {
+        name: "containers",
+        title: "Copying containers",
+        run: () =>
+          withRuntime(config(), (runtime) => addContainers(config(), runtime, conversion, conversion.containers)),
+      },
+      {
+        name: "networks",
+        title: "Replacing Docker's networks",
+        // Without systemd, Docker may have started at boot.
+        repeats: () => !conversion.committed,
+        async run() {
+          await removeDockerRemains(journal.dockerRunDir, conversion.networks);
+          await addNetworks(config(), conversion.networks);
+        },
+      },
+      {
+        name: "swarm",
+        title: "Importing the swarm's state",
+        isNeeded: conversion.inSwarm,
+        async run() {
+          const dirs = { dockerDir: keptSwarmDir(docker, conversion), skeinDir: swarmDir(skein) };
+          conversion.summary = summaryOf(
+            await swarmTakeover.importSwarm({ ...dirs, unlockKey, nodeAddr: info.Swarm.NodeAddr }),
+          );
+        },
+      },
+      ...bringUp(ctx, skein, { idOf: ({ before }) => before.Id }),
+      compareSwarm(ctx, skein),
+      {
+        name: "finish",
+        title: `This host now runs Skein. Docker's files stay in ${docker.root}.`,
+        run() {
+          journal.skeinSettings = readFileIfAny(configFile);
+          conversion.finished = true;
+        },
+      },
+    ],
+    undo: () => [
+      {
+        name: "undo: state",
+        title: "Returning everything to Docker",
+        isNeeded: conversion.done.includes(STOP_ENGINE),
+        async run() {
+          await skein.stop();
+          await docker.stop();
+          await stopSurvivors(skein.root);
+          if (conversion.inSwarm) await swarmTakeover.discardImport(swarmDir(skein));
+          const ids = conversion.containers.map(({ before }) => before.Id);
+          await withRuntime(config(), (runtime) => removeContainers(dataRoot, runtime, ids));
+          await tearDownHost(join(config().runDir, "netns"), config().meshRouting);
+          removeNetworks(dataRoot, conversion.networks);
+          for (const volume of conversion.volumes) {
+            removeEmptyVolume(volumes.undo(volume));
+            volumes.restore(volume.Name);
+          }
+          flush(dataRoot);
+          move(keptSwarmDir(docker, conversion), swarmDir(docker));
+        },
+      },
+      ...bringUp(ctx, docker, {
+        idOf: dockerIdOf,
+        async beforeContainers() {
+          const deleted: MovedContainer[] = [];
+          for (const one of conversion.containers) {
+            if (one.vanished && !(await inspect(docker.client, dockerIdOf(one)))?.State.Running) deleted.push(one);
+          }
+          const { containers: all, networks } = conversion;
+          await syncContainers({ docker, info, all, networks, imageIdOf: (id) => id, save: ctx.save }, deleted);
+        },
+      }),
+    ],
+    undone() {
+      volumes.removeIncoming();
+      revertSettings(configFile, journal.settings);
+      allowSkein(dataRoot);
+      move(...archivedJournal(dataRoot, stamp));
+    },
+  };
+}
+
+/** Fails rather than delete a user's file. */
+function removeEmptyVolume(dir: string | undefined): void {
+  if (dir === undefined || !isThere(dir)) return;
+  if (isThere(join(dir, "_data"))) rmdirSync(join(dir, "_data"));
+  rmSync(dir, { recursive: true });
+}
