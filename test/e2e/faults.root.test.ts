@@ -245,7 +245,8 @@ test("a manager's disk is lost: it is replaced by a new member on the same host"
       const { stdout } = await lab.try("m1", "node", "inspect", "--format", "{{.Status.State}}", nodeId);
       return stdout.trim() === "down";
     },
-    30_000,
+    // If m3 was the leader, an election comes first. The new leader then waits 30 s for a node whose host responds.
+    60_000,
   );
   await lab.ok("m1", "node", "demote", nodeId);
   await eventually(
