@@ -26,6 +26,7 @@ import { showRoutes } from "./show.ts";
 import { streamRoutes } from "./streams.ts";
 import { ImagePins, imageTransferRoutes } from "./swarm/image-transfer.ts";
 import { allSwarmRoutes, currentIfPossible, swarmHeader } from "./swarm/index.ts";
+import { withRemoteTasks } from "./swarm/remote-tasks.ts";
 import { systemRoutes } from "./system.ts";
 import { unsupportedRoutes } from "./unsupported.ts";
 import { volumeRoutes } from "./volumes.ts";
@@ -107,7 +108,8 @@ export function createApi(
   { engine, builder, buildkit, log, interfaces, tls }: ApiOptions,
   { isRemote = false, exec = true } = {},
 ): Server {
-  const router = new Router().add(apiRoutes({ engine, builder, buildkit, interfaces, log }));
+  const routes = apiRoutes({ engine, builder, buildkit, interfaces, log });
+  const router = new Router().add(isRemote ? routes : withRemoteTasks(engine, routes));
   return createHttpServer({
     router,
     log,

@@ -1,5 +1,5 @@
 import type { IncomingHttpHeaders } from "node:http";
-import type { Readable } from "node:stream";
+import { Readable } from "node:stream";
 import { invalid, SkeinError } from "../../base/errors.ts";
 import type { Decoder } from "../../base/go-json.ts";
 import type { Filters } from "../../engine/types.ts";
@@ -14,7 +14,8 @@ export class ApiRequest<P extends string = string> {
   readonly path: string;
   /** Negotiated API version, "1.47". */
   readonly version: string;
-  readonly #versioned: boolean;
+  /** Whether the path named the version. */
+  readonly versioned: boolean;
   readonly params: Readonly<Record<P, string>>;
   readonly query: Query;
   readonly headers: IncomingHttpHeaders;
@@ -27,7 +28,6 @@ export class ApiRequest<P extends string = string> {
     method: string;
     path: string;
     version: string;
-    /** Whether the path named the version. */
     versioned: boolean;
     params: Record<P, string>;
     query: URLSearchParams;
@@ -38,12 +38,18 @@ export class ApiRequest<P extends string = string> {
     this.method = init.method;
     this.path = init.path;
     this.version = init.version;
-    this.#versioned = init.versioned;
+    this.versioned = init.versioned;
     this.params = init.params;
     this.query = new Query(init.query);
     this.headers = init.headers;
     this.body = init.body;
     this.signal = init.signal;
+  }
+
+  /** The same request with other parameters. `document` is its JSON body, if that has been read. */
+  with(params: Record<P, string>, document?: unknown): ApiRequest<P> {
+    const body = document === undefined ? this.body : Readable.from([Buffer.from(JSON.stringify(document))]);
+    return new ApiRequest({ ...this, params, query: this.query.raw, body });
   }
 
   atLeast(version: string): boolean {
@@ -55,7 +61,7 @@ export class ApiRequest<P extends string = string> {
    * agent and scripts name none: they get the newest version's additions and keep the fields that they have always read.
    */
   optsInto(version: string): boolean {
-    return this.#versioned && this.atLeast(version);
+    return this.versioned && this.atLeast(version);
   }
 
   /** Decodes the body as one JSON document. An empty body yields the zero value, unless a body is `required`. */

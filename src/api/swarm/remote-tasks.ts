@@ -1,0 +1,151 @@
+/**
+ * On a manager, `docker exec`, `logs`, `top`, `stats` and `inspect` accept `SERVICE.SLOT`, `SERVICE.NODE` and
+ * `SERVICE.any`, and reach the task on whichever node it runs. Local containers win, and no other route is forwarded.
+ */
+import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
+import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
+import { isObject } from "../../base/collections/object.ts";
+import { SkeinError, unavailable } from "../../base/errors.ts";
+import { controlIfAny } from "../../engine/swarm/control.ts";
+import type { Engine } from "../../engine/types.ts";
+import { isSkeinNode } from "../../swarm/manager/control/roles.ts";
+import { isLost, stateOf } from "../../swarm/manager/tasks.ts";
+import { resolveTaskName } from "../../swarm/task-names.ts";
+import { taskContainerName } from "../../swarm/templates.ts";
+import type { ControlApi } from "../../swarm/types.ts";
+import type { Reply } from "../http/reply.ts";
+import type { ApiRequest } from "../http/request.ts";
+import type { ApiRoute } from "../http/router.ts";
+import { nodeName } from "./lookup.ts";
+import { caughtUp } from "./read-barrier.ts";
+import { relayHijack, relayJson, relayStream, type RelayTarget } from "./relay.ts";
+
+/** Clients go on with the id that a response gave them. This many of the most recently used ones are remembered. */
+const MAX_REMEMBERED = 2_000;
+const CATCH_UP_MS = 1_000;
+
+const containerRoute = /^(?:GET \/containers\/:name\*\/(json|logs|top|stats)|POST \/containers\/:name\*\/(exec))$/;
+const execRoute = /^\/exec\/:id\/(start|resize|json)$/;
+
+class Remembered<T> {
+  readonly #entries = new Map<string, T>();
+
+  get(id: string): T | undefined {
+    const value = this.#entries.get(id);
+    if (value !== undefined) this.set(id, value);
+    return value;
+  }
+
+  set(id: string, value: T): void {
+    this.#entries.delete(id);
+    this.#entries.set(id, value);
+    const [oldest] = this.#entries.keys();
+    if (oldest !== undefined && this.#entries.size > MAX_REMEMBERED) this.#entries.delete(oldest);
+  }
+}
+
+const idIn = (reply: Reply): string | undefined =>
+  reply.kind === "json" && isObject(reply.value) && typeof reply.value.Id === "string" ? reply.value.Id : undefined;
+
+const bodyOf = (request: ApiRequest): Promise<unknown> => request.json((value) => value);
+
+function targetOf(control: ControlApi, task: Task, path: string): RelayTarget {
+  const node = control.node(task.nodeId);
+  const name = node ? nodeName(node) : task.nodeId;
+  const where = `task ${taskContainerName(task)} is on node ${name}`;
+  if (!node || isLost(node)) throw unavailable(`${where}, which is down`);
+  if (!isSkeinNode(node)) throw unavailable(`${where}, which runs Docker: run the command on that node`);
+  return { control, nodeId: node.id, nodeName: name, path };
+}
+
+/** Undefined if `name` is not of a task's form. A task that has stopped still has logs. */
+function findTask(control: ControlApi, name: string): Task | undefined {
+  const resolved = resolveTaskName(name, {
+    serviceNamed: (service) => control.named("service", service),
+    tasksOf: (serviceId) => control.tasks().filter((task) => task.serviceId === serviceId),
+    node: (id) => control.node(id),
+  });
+  if (!resolved) return undefined;
+  const task = resolved.tasks.find(
+    (one) => stateOf(one) >= TaskState.STARTING && one.status?.runtimeStatus.case === "container",
+  );
+  if (task) return task;
+  const service = resolved.service.spec?.annotations?.name;
+  throw new SkeinError("notFound", `No such container: ${name}`, {
+    hint: `service ${service} has no such task; see docker service ps ${service}`,
+  });
+}
+
+export function withRemoteTasks(engine: Engine, routes: readonly ApiRoute[]): ApiRoute[] {
+  const containers = new Remembered<Task>();
+  const execs = new Remembered<{ readonly task: Task; isLost: boolean }>();
+
+  const isLocal = (name: string): boolean => {
+    try {
+      engine.containers.resolve(name);
+      return true;
+    } catch {
+      return false;
+    }
+  };
+
+  const record = (control: ControlApi, task: Task, verb: string, body: unknown) => {
+    const node = control.node(task.nodeId);
+    const attributes = {
+      name: task.serviceAnnotations?.name ?? "",
+      task: taskContainerName(task),
+      node: node ? nodeName(node) : task.nodeId,
+      ...(isObject(body) && Array.isArray(body.Cmd) && { command: body.Cmd.join(" ") }),
+    };
+    engine.events.emit({ type: "service", action: `task_${verb}`, id: task.serviceId, attributes });
+  };
+
+  async function forContainer(route: ApiRoute, verb: string, request: ApiRequest): Promise<Reply> {
+    const name = request.params.name ?? "";
+    const known = containers.get(name);
+    const control = (known || name.includes(".")) && !isLocal(name) ? controlIfAny(engine.swarm) : undefined;
+    if (control && !known) await caughtUp(engine.swarm, CATCH_UP_MS).catch(() => {});
+    const task = control && (known ?? findTask(control, name));
+    if (!control || !task) return route.handle(request);
+    const container = taskContainerName(task);
+    const body = verb === "exec" ? await bodyOf(request) : undefined;
+    let reply: Reply;
+    if (isLocal(container)) reply = await route.handle(request.with({ name: container }, body));
+    else {
+      const target = targetOf(control, task, `/containers/${encodeURIComponent(container)}/${verb}`);
+      const isStream = verb === "logs" || verb === "stats";
+      reply = await (isStream ? relayStream(target, request) : relayJson(target, request, body));
+      const id = idIn(reply);
+      if (id && verb === "json") containers.set(id, task);
+      if (id && verb === "exec") execs.set(id, { task, isLost: false });
+    }
+    // The CLI inspects a container before each of the other requests.
+    if (verb !== "json") record(control, task, verb, body);
+    return reply;
+  }
+
+  async function forExec(route: ApiRoute, verb: string, request: ApiRequest): Promise<Reply> {
+    const id = request.params.id ?? "";
+    const exec = execs.get(id);
+    if (!exec) return route.handle(request);
+    // The process may still be running, and the CLI would take that for the exit code 0.
+    if (exec.isLost) {
+      throw unavailable(`lost the connection to task ${taskContainerName(exec.task)}; the output is incomplete`);
+    }
+    const control = controlIfAny(engine.swarm);
+    if (!control) throw unavailable("this node is no longer a manager, or the swarm has no leader");
+    const target = targetOf(control, exec.task, `/exec/${id}/${verb}`);
+    if (verb !== "start") return relayJson(target, request);
+    return relayHijack(target, request, (await bodyOf(request)) ?? {}, () => {
+      exec.isLost = true;
+    });
+  }
+
+  return routes.map((route) => {
+    const [, read, write] = containerRoute.exec(`${route.method} ${route.pattern}`) ?? [];
+    const verb = read ?? write;
+    if (verb) return { ...route, handle: (request) => forContainer(route, verb, request) };
+    const [, step] = execRoute.exec(route.pattern) ?? [];
+    return step ? { ...route, handle: (request) => forExec(route, step, request) } : route;
+  });
+}
