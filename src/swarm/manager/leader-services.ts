@@ -22,6 +22,7 @@ import { type Authorizer, guarded, managersOnly, anyNode } from "./server/auth.t
 import { ExternalCas } from "./ca/external-cas.ts";
 import { CaServer } from "./ca/ca-server.ts";
 import { createControl } from "./control/control.ts";
+import { VersionCollector } from "./control/versions.ts";
 import { Dispatcher } from "./dispatcher/dispatcher.ts";
 import { probeTcp } from "../../base/net/tcp-probe.ts";
 import { KeyManager } from "./keys/network-keys.ts";
@@ -113,6 +114,7 @@ export function startLeaderServices(options: LeaderServicesOptions): LeaderServi
     new Scheduler(store, clock, log),
     new Reaper(store, clusterId, clock, log),
     new Enforcer(store, clock, log),
+    new VersionCollector(store, clock, log),
     new KeyManager(store, clusterId, clock, log),
     new Signing(store, clusterId, authorities, clock, log),
     new RootRotator(store, clusterId, clock, log),

@@ -1,4 +1,4 @@
-/** The control API for secrets and configs. They are immutable except for their labels. */
+/** The control API for secrets and configs. They are immutable except for their labels; a stack adds versions. */
 import { create, equals } from "@bufbuild/protobuf";
 import { type Config, ConfigSchema, type Secret, SecretSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import {
@@ -7,8 +7,10 @@ import {
   type SecretSpec,
   SecretSpecSchema,
 } from "#proto/docker/swarmkit/specs_pb.js";
+import { type Annotations, DriverSchema } from "#proto/docker/swarmkit/types_pb.js";
 import { notFound } from "../../../base/errors.ts";
 import { swarmId } from "../../../base/id.ts";
+import type { ObjectOf } from "../../store/objects.ts";
 import type { ObjectStore } from "../../store/store.ts";
 import type { Transaction } from "../../store/transaction.ts";
 import type { ControlApi } from "../../types.ts";
@@ -16,9 +18,21 @@ import { dependenciesOf } from "../dispatcher/assignments.ts";
 import { rpcError } from "./errors.ts";
 import { checkFileName } from "./validate.ts";
 import { atVersion, canonical, creating } from "./preconditions.ts";
+import { isFromOwnStack, type VersionedKind, versionName } from "./versions.ts";
 
 const MAX_SECRET_BYTES = 500 * 1024;
 const MAX_CONFIG_BYTES = 1000 * 1024;
+
+function newSecret(spec: SecretSpec): Secret {
+  if (spec.driver) throw rpcError("Unimplemented", "secret drivers are not supported by skein yet");
+  checkSize("secret", spec.data, MAX_SECRET_BYTES);
+  return create(SecretSchema, { id: swarmId(), spec });
+}
+
+function newConfig(spec: ConfigSpec): Config {
+  checkSize("config", spec.data, MAX_CONFIG_BYTES);
+  return create(ConfigSchema, { id: swarmId(), spec });
+}
 
 type Half = Pick<
   ControlApi,
@@ -58,9 +72,7 @@ export function dependencyApi(store: ObjectStore): Half {
     createSecret: async (given) => {
       const spec = canonical(SecretSpecSchema, given);
       const name = checkFileName(spec.annotations);
-      if (spec.driver) throw rpcError("Unimplemented", "secret drivers are not supported by skein yet");
-      checkSize("secret", spec.data, MAX_SECRET_BYTES);
-      const secret = create(SecretSchema, { id: swarmId(), spec });
+      const secret = newSecret(spec);
       await creating(
         "secret",
         name,
@@ -68,13 +80,9 @@ export function dependencyApi(store: ObjectStore): Half {
       );
       return get("secret", secret.id);
     },
-    updateSecret: async (id, version, spec) => {
-      await store.update((tx) => {
-        const secret: Secret = atVersion(tx, "secret", id, version);
-        const stored = secret.spec ?? create(SecretSpecSchema);
-        checkOnlyLabels(equals(SecretSpecSchema, frozen(stored, spec), stored), spec, stored);
-        tx.update("secret", { ...secret, spec: relabelled(stored, spec) });
-      });
+    updateSecret: async (id, version, given) => {
+      const spec = canonical(SecretSpecSchema, given);
+      await store.update((tx) => update(tx, "secret", atVersion(tx, "secret", id, version), spec, () => newSecret(spec)));
       return get("secret", id);
     },
     removeSecret: remove("secret"),
@@ -83,8 +91,7 @@ export function dependencyApi(store: ObjectStore): Half {
     createConfig: async (given) => {
       const spec = canonical(ConfigSpecSchema, given);
       const name = checkFileName(spec.annotations);
-      checkSize("config", spec.data, MAX_CONFIG_BYTES);
-      const config = create(ConfigSchema, { id: swarmId(), spec });
+      const config = newConfig(spec);
       await creating(
         "config",
         name,
@@ -92,13 +99,9 @@ export function dependencyApi(store: ObjectStore): Half {
       );
       return get("config", config.id);
     },
-    updateConfig: async (id, version, spec) => {
-      await store.update((tx) => {
-        const config: Config = atVersion(tx, "config", id, version);
-        const stored = config.spec ?? create(ConfigSpecSchema);
-        checkOnlyLabels(equals(ConfigSpecSchema, frozen(stored, spec), stored), spec, stored);
-        tx.update("config", { ...config, spec: relabelled(stored, spec) });
-      });
+    updateConfig: async (id, version, given) => {
+      const spec = canonical(ConfigSpecSchema, given);
+      await store.update((tx) => update(tx, "config", atVersion(tx, "config", id, version), spec, () => newConfig(spec)));
       return get("config", id);
     },
     removeConfig: remove("config"),
@@ -111,23 +114,43 @@ function checkSize(kind: string, data: Uint8Array, max: number): void {
   }
 }
 
-/** The new spec with the old annotations, for comparison. Omitted data means unchanged. */
-function frozen<S extends SecretSpec | ConfigSpec>(stored: S, spec: S): S {
-  return { ...spec, annotations: stored.annotations, data: spec.data.length > 0 ? spec.data : stored.data };
+/** Omitted data means unchanged. */
+function hasContent({ spec }: Secret | Config, given: SecretSpec | ConfigSpec): boolean {
+  const none = create(DriverSchema);
+  return (
+    spec !== undefined &&
+    (given.data.length === 0 || Buffer.compare(spec.data, given.data) === 0) &&
+    equals(DriverSchema, spec.templating ?? none, given.templating ?? none) &&
+    !("driver" in given && given.driver)
+  );
 }
 
-function checkOnlyLabels(same: boolean, spec: SecretSpec | ConfigSpec, stored: SecretSpec | ConfigSpec): void {
-  const name = spec.annotations?.name ?? "";
-  if (!same || (name !== "" && name !== stored.annotations?.name)) {
+function annotated<T extends Secret | Config>(object: T, change: Partial<Annotations>, versionOf: string): T {
+  return { ...object, versionOf, spec: { ...object.spec, annotations: { ...object.spec?.annotations, ...change } } };
+}
+
+/** `fresh` validates the given content and returns a new object with it. */
+function update<K extends VersionedKind>(
+  tx: Transaction,
+  kind: K,
+  object: ObjectOf<K>,
+  given: SecretSpec | ConfigSpec,
+  fresh: () => ObjectOf<K>,
+): void {
+  const name = object.spec?.annotations?.name ?? "";
+  const { labels = {}, name: givenName = "" } = given.annotations ?? {};
+  if (hasContent(object, given) && ["", name].includes(givenName)) {
+    tx.update(kind, annotated(object, { labels }, object.versionOf));
+    return;
+  }
+  if (givenName !== name || given.data.length === 0 || !isFromOwnStack(object, labels)) {
     throw rpcError("InvalidArgument", "only updates to Labels are allowed");
   }
-}
-
-function relabelled<S extends SecretSpec | ConfigSpec>(stored: S, spec: S): S {
-  return {
-    ...stored,
-    annotations: stored.annotations && { ...stored.annotations, labels: spec.annotations?.labels ?? {} },
-  };
+  // After a rollback, the services may be using this content already. They must not be updated for it.
+  const earlier = tx.all(kind).find((other) => other.versionOf === name && hasContent(other, given));
+  tx.update(kind, annotated(object, { name: versionName(kind, name, tx) }, name));
+  if (earlier) tx.update(kind, annotated(earlier, { name, labels }, ""));
+  else tx.create(kind, fresh());
 }
 
 /** Names of the services that use a secret or config. */

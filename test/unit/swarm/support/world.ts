@@ -15,6 +15,7 @@ import { nullLogger } from "../../../../src/base/log.ts";
 import { Allocator } from "../../../../src/swarm/manager/allocator/allocator.ts";
 import { withDefaults } from "../../../../src/swarm/manager/bootstrap.ts";
 import { createControl } from "../../../../src/swarm/manager/control/control.ts";
+import { VersionCollector } from "../../../../src/swarm/manager/control/versions.ts";
 import { LogBroker } from "../../../../src/swarm/manager/logs/log-broker.ts";
 import { Enforcer } from "../../../../src/swarm/manager/orchestrator/enforcer.ts";
 import { Orchestrator } from "../../../../src/swarm/manager/orchestrator/orchestrator.ts";
@@ -76,6 +77,7 @@ export async function createWorld(commitMs: () => number = () => 0): Promise<Wor
     new Scheduler(store, clock, nullLogger),
     new Reaper(store, CLUSTER, clock, nullLogger),
     new Enforcer(store, clock, nullLogger),
+    new VersionCollector(store, clock, nullLogger),
   ];
   const logs = new LogBroker(
     store,

@@ -1,0 +1,51 @@
+/** The label `skein.after`: the services that must be healthy or complete before a service starts or is updated. Pure. */
+import type { ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
+
+export const AFTER_LABEL = "skein.after";
+export const STACK_LABEL = "com.docker.stack.namespace";
+
+/** `db` in the same stack, `other/db` in another one, `/db` outside stacks. */
+const reference = /^(?:([\w-]*)\/)?([a-zA-Z0-9][\w-]*)$/;
+
+const entries = (value: string): string[] => (value.trim() === "" ? [] : value.split(",").map((entry) => entry.trim()));
+
+export const isServiceList = (value: string): boolean => entries(value).every((entry) => reference.test(entry));
+
+export const stackOf = (spec: ServiceSpec | undefined): string => spec?.annotations?.labels[STACK_LABEL] ?? "";
+
+/** The full names of the services that `spec` starts after. */
+export function prerequisitesOf(spec: ServiceSpec | undefined): string[] {
+  const own = stackOf(spec);
+  return entries(spec?.annotations?.labels[AFTER_LABEL] ?? "").flatMap((entry) => {
+    const [, named, name] = reference.exec(entry) ?? [];
+    if (name === undefined) return [];
+    const stack = named ?? (name.startsWith(`${own}_`) ? "" : own);
+    return stack === "" ? name : `${stack}_${name}`;
+  });
+}
+
+/** The names along a cycle that `spec` would close, beginning and ending with its own. */
+export function cycleThrough(
+  spec: ServiceSpec,
+  specNamed: (name: string) => ServiceSpec | undefined,
+): string[] | undefined {
+  const start = spec.annotations?.name ?? "";
+  // Breadth first; a map is iterated over the entries that are added meanwhile, too.
+  const paths = new Map([[start.toLowerCase(), [start]]]);
+  for (const [name, path] of paths) {
+    for (const next of prerequisitesOf(path.length === 1 ? spec : specNamed(name))) {
+      const key = next.toLowerCase();
+      if (key === start.toLowerCase()) return [...path, start];
+      if (!paths.has(key)) paths.set(key, [...path, next]);
+    }
+  }
+  return undefined;
+}
+
+export const waitingText = (what: string): string => `waiting for ${what} (${AFTER_LABEL})`;
+
+/** The first value of `Service.startHold`, until the orchestrator has checked the prerequisites. */
+export function initialHold(spec: ServiceSpec): string {
+  const names = prerequisitesOf(spec);
+  return names.length === 0 ? "" : waitingText(names.join(", "));
+}
