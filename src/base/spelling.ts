@@ -1,9 +1,9 @@
 /** Finds the word that a misspelt one stands for. */
 
-/** Returns the closest known word with an edit distance below three, as BuildKit does. */
-export function nearest(word: string, known: readonly string[]): string | undefined {
+/** Returns the closest known word with an edit distance of at most `limit`. BuildKit allows two. */
+export function nearest(word: string, known: readonly string[], limit: 1 | 2 = 2): string | undefined {
   if (known.includes(word)) return undefined;
-  let [best, least]: [string | undefined, number] = [undefined, 3];
+  let [best, least]: [string | undefined, number] = [undefined, limit + 1];
   for (const one of known) {
     const away = distance(word, one);
     if (away < least) [best, least] = [one, away];

@@ -8,6 +8,7 @@ import { addExamples } from "./examples.ts";
 import { labCommand } from "./lab.ts";
 import { manCommand } from "./man.ts";
 import { policyCommand } from "./policy.ts";
+import { nodeCommand, rebalanceCommand } from "./moves.ts";
 import { serviceCommand } from "./service.ts";
 import { showCommand, traceCommand } from "./show/command.ts";
 import { startCommand } from "./start.ts";
@@ -27,6 +28,8 @@ export function createProgram(): Command {
     .addCommand(watchCommand())
     .addCommand(policyCommand())
     .addCommand(serviceCommand())
+    .addCommand(nodeCommand())
+    .addCommand(rebalanceCommand())
     .addCommand(swarmCommand())
     .addCommand(takeoverCommand())
     .addCommand(completionCommand())

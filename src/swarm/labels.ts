@@ -2,8 +2,10 @@
  * Service labels that change how Skein runs a service. Docker's tools and managers pass them through like any label.
  * Skein's managers refuse an invalid value; a node that gets one from a Docker manager uses the default.
  */
+import { nearest } from "../base/spelling.ts";
 import { parseDuration } from "../base/time/duration.ts";
 import { IMAGE_SOURCE_LABEL, imageSources } from "./image-pin.ts";
+import { AFTER_LABEL, isServiceList } from "./start-order.ts";
 
 type Labels = Readonly<Record<string, string>>;
 
@@ -42,6 +44,11 @@ export const serviceOptions = (labels: Labels = {}): ServiceOptions => ({
   balance: (["local", "client"] as const).find((mode) => mode === labels[BALANCE_LABEL]),
 });
 
+/** A node label: how long the tasks of a drained node may take to move. */
+export const DRAIN_DEADLINE_LABEL = "skein.drain.deadline";
+
+export const drainDeadlineMs = (labels: Labels = {}): number => duration(labels[DRAIN_DEADLINE_LABEL]) ?? 600_000;
+
 interface Rule {
   readonly expected: string;
   readonly accepts: (value: string) => boolean;
@@ -57,6 +64,7 @@ const durationRule: Rule = {
 };
 
 const rules = new Map<string, Rule>([
+  [AFTER_LABEL, { expected: "service names separated by commas, such as db,migrate", accepts: isServiceList }],
   [STAY_LABEL, oneOf("true", "false")],
   [FAILOVER_DELAY_LABEL, durationRule],
   [IMAGE_SOURCE_LABEL, oneOf(...imageSources)],
@@ -68,21 +76,54 @@ const rules = new Map<string, Rule>([
 /** `skein.drain` of `skein.drain.timeout`. */
 const groupOf = (label: string) => label.toLowerCase().split(".", 2).join(".");
 
+const nodeRules = new Map([[DRAIN_DEADLINE_LABEL, durationRule]]);
+
+const lettersOf = (text: string) => [...text].sort().join("");
+
+/** Two edits of a short name give unrelated words, such as `skein.test` for `skein.mesh`. */
+function resembles(label: string, name: string): boolean {
+  if (label === name || nearest(label, [name], 1)) return true;
+  if (name.length > 12) return nearest(label, [name]) !== undefined || label.startsWith(name.slice(0, -1));
+  return nearest(label, [name]) !== undefined && lettersOf(label) === lettersOf(name);
+}
+
+/** The known label that an unknown one is probably meant to be: a typing error, or one of the same group. */
+function meantBy(label: string, known: ReadonlyMap<string, Rule>): string | undefined {
+  const names = [...known.keys()];
+  return (
+    names.find((name) => resembles(label.toLowerCase(), name)) ?? names.find((name) => groupOf(name) === groupOf(label))
+  );
+}
+
+function labelProblem(labels: Labels, previous: Labels, known: ReadonlyMap<string, Rule>): string | undefined {
+  for (const [label, value] of Object.entries(labels)) {
+    if (previous[label] === value) continue;
+    const rule = known.get(label);
+    if (rule && !rule.accepts(value)) return `invalid value of label ${label}: '${value}': must be ${rule.expected}`;
+    const meant = rule ? undefined : meantBy(label, known);
+    if (meant) return `unknown label ${label}: did you mean ${meant}?`;
+  }
+  return undefined;
+}
+
+/** Why a node's labels are invalid, if they are. */
+export const nodeLabelProblem = (labels: Labels, previous: Labels): string | undefined =>
+  labelProblem(labels, previous, nodeRules);
+
 /**
  * Why a service's labels are invalid, if they are. A label that is misspelt, or that is set on the container instead of the
  * service, would silently leave a database unprotected. Labels that the `previous` spec already had are not checked.
  */
 export function serviceLabelProblem(labels: SpecLabels, previous?: SpecLabels): string | undefined {
-  for (const [label, value] of Object.entries(labels.service)) {
-    if (previous?.service[label] === value) continue;
-    const rule = rules.get(label);
-    if (rule && !rule.accepts(value)) return `invalid value of label ${label}: '${value}': must be ${rule.expected}`;
-    const meant = rule ? undefined : [...rules.keys()].find((known) => groupOf(known) === groupOf(label));
-    if (meant) return `unknown label ${label}: did you mean ${meant}?`;
+  if (DRAIN_DEADLINE_LABEL in labels.service && !(DRAIN_DEADLINE_LABEL in (previous?.service ?? {}))) {
+    return `${DRAIN_DEADLINE_LABEL} is a node label: set it with docker node update --label-add`;
   }
-  const misplaced = [...rules.keys()].find(
-    (label) => label in labels.container && !(label in labels.service) && !(label in (previous?.container ?? {})),
-  );
+  const problem = labelProblem(labels.service, previous?.service ?? {}, rules);
+  if (problem) return problem;
+  const misplaced = Object.keys(labels.container)
+    .filter((label) => !(label in (previous?.container ?? {})))
+    .map((label) => (rules.has(label) ? label : meantBy(label, rules)))
+    .find((label) => label !== undefined && !(label in labels.service));
   return misplaced && `${misplaced} is a service label: set it with --label, or under deploy.labels in a stack file`;
 }
 

@@ -17,7 +17,7 @@ export interface TaskStorage {
 
 const networkFileSystems = /^(nfs\d*|cifs|smb\d*|ceph|glusterfs|lustre|9p|davfs|fuse(\..+)?)$/;
 
-const mountsOf = ({ spec }: Task): Mount[] =>
+export const mountsOf = ({ spec }: Task): Mount[] =>
   spec?.runtime.case === "container"
     ? spec.runtime.value.mounts.filter(({ type }) => type !== Mount_Type.TMPFS && type !== Mount_Type.NPIPE)
     : [];
@@ -25,7 +25,7 @@ const mountsOf = ({ spec }: Task): Mount[] =>
 /** Whether the task has a writable volume (also an anonymous one) or bind mount. */
 export const isStateful = (task: Task): boolean => mountsOf(task).some(({ readonly }) => !readonly);
 
-function isLocalVolume({ type, volumeOptions }: Mount): boolean {
+export function isLocalVolume({ type, volumeOptions }: Mount): boolean {
   const { name = "", options = {} } = volumeOptions?.driverConfig ?? {};
   return (
     type === Mount_Type.VOLUME && (name === "" || name === "local") && !networkFileSystems.test(options.type ?? "")

@@ -202,6 +202,13 @@ export interface NamedObjects {
 }
 
 /** A manager's control API. Reads come from the replicated store, and followers forward writes to the leader. */
+export interface RebalancePlan {
+  /** `interrupts`: the service has no running task during the move. */
+  readonly moves: { readonly task: Task; readonly to: string; readonly interrupts: boolean }[];
+  /** The services whose tasks are never moved. */
+  readonly kept: { readonly serviceId: string; readonly reason: string }[];
+}
+
 export interface ControlApi {
   /**
    * A read barrier: resolves when local reads include every change that any manager had confirmed before the call.
@@ -241,6 +248,9 @@ export interface ControlApi {
   tasks(): Task[];
   task(id: string): Task | undefined;
   removeTask(id: string): RemoveResult;
+  /** Starts the moves that `previewRebalance` returns. */
+  rebalance(): Promise<void>;
+  previewRebalance(): RebalancePlan;
 
   networks(): Network[];
   network(id: string): Network | undefined;

@@ -1,6 +1,7 @@
 /** Types for the part of dockerode that the tests use. */
 declare module "dockerode" {
   interface Stats {
+    Id: string;
     State: { ExitCode: number };
     Name: string;
     Config: { Labels: Record<string, string> };

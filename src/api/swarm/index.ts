@@ -6,6 +6,7 @@ import { planRoutes } from "./dry-run.ts";
 import { serviceImageRoutes } from "./image-transfer.ts";
 import { searchRoutes } from "./log-search.ts";
 import type { SwarmApi } from "./lookup.ts";
+import { moveRoutes } from "./moves.ts";
 import { nodeRoutes } from "./nodes.ts";
 import { policyRoutes } from "./policy.ts";
 import { caughtUp } from "./read-barrier.ts";
@@ -36,6 +37,7 @@ export function allSwarmRoutes(api: SwarmApi): ApiRoute[] {
     ...planRoutes(api),
     ...releaseRoutes(api),
     ...serviceImageRoutes(api),
+    ...moveRoutes(api),
     ...policyRoutes(api),
     ...searchRoutes(api),
     ...secretRoutes(api),

@@ -36,3 +36,12 @@ export const slotOf = (task: Task): string => (task.slot > 0n ? String(task.slot
 
 export const isGlobal = (service: Service): boolean =>
   service.spec?.mode.case === "global" || service.spec?.mode.case === "globalJob";
+
+export const isJob = ({ spec }: Pick<Service, "spec">): boolean =>
+  spec?.mode.case === "replicatedJob" || spec?.mode.case === "globalJob";
+
+/** Whether a rebalance or a drain is moving the task, or will. */
+export const isToMove = ({ move }: Task): boolean => move !== undefined && move.cancelled === "";
+
+/** Whether a move has created the task's replacement. */
+export const hasBegunMove = (task: Task): boolean => isToMove(task) && task.move?.begunAt !== undefined;

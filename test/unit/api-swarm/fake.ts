@@ -237,6 +237,8 @@ export class FakeSwarm {
     tasks: () => [...this.tasks.values()],
     task: (id) => this.tasks.get(id),
     releaseSlot: async () => {},
+    rebalance: async () => {},
+    previewRebalance: () => ({ moves: [], kept: [] }),
     removeTask: async (id) => void this.tasks.delete(id),
     networks: () => [...this.networks.values()],
     network: (id) => this.networks.get(id),

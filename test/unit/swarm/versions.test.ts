@@ -27,10 +27,16 @@ async function swarm(t: TestContext) {
     put,
     async use(secretId: string) {
       const reference = { secretId, secretName: "shop_key", target: { case: "file" as const, value: { name: "key" } } };
-      await world.update(web, (one) => Object.assign(containerOf(one), { secrets: [create(SecretReferenceSchema, reference)] }));
+      await world.update(web, (one) =>
+        Object.assign(containerOf(one), { secrets: [create(SecretReferenceSchema, reference)] }),
+      );
       await world.run(10_000);
     },
-    stored: () => control.secrets().map(({ spec }) => `${spec?.annotations?.name}=${Buffer.from(spec?.data ?? [])}`).sort(),
+    stored: () =>
+      control
+        .secrets()
+        .map(({ spec }) => `${spec?.annotations?.name}=${Buffer.from(spec?.data ?? [])}`)
+        .sort(),
   });
 }
 
@@ -73,7 +79,10 @@ test("after a rollback, deploying the old content again replaces no task", async
   const tasks = world.running(world.web.id).map(({ id }) => id);
   assert.equal(await world.put("one"), first);
   await world.use(first);
-  assert.deepEqual(world.running(world.web.id).map(({ id }) => id), tasks);
+  assert.deepEqual(
+    world.running(world.web.id).map(({ id }) => id),
+    tasks,
+  );
   assert.deepEqual(world.stored(), ["shop_key.v2=two", "shop_key=one"]);
 });
 

@@ -2,7 +2,13 @@
 import type { Duplex } from "node:stream";
 import { create } from "@bufbuild/protobuf";
 import { timestampFromMs } from "@bufbuild/protobuf/wkt";
-import { NetworkSchema, type Node, type Service, ServiceSchema } from "#proto/docker/swarmkit/objects_pb.js";
+import {
+  NetworkSchema,
+  type Node,
+  type Service,
+  ServiceSchema,
+  TaskMoveSchema,
+} from "#proto/docker/swarmkit/objects_pb.js";
 import {
   ClusterSpecSchema,
   type NetworkSpec,
@@ -26,6 +32,8 @@ import { notFound } from "../../../base/errors.ts";
 import { swarmId } from "../../../base/id.ts";
 import { validityOf } from "../../ca/certificates.ts";
 import { formatUnlockKey } from "../../ca/encryption-at-rest.ts";
+import { nodeLabelProblem } from "../../labels.ts";
+import { initialHold } from "../../start-order.ts";
 import type { Reader } from "../../store/memory.ts";
 import { type ObjectKind, type ObjectOf, versionOf } from "../../store/objects.ts";
 import type { ObjectStore } from "../../store/store.ts";
@@ -41,7 +49,8 @@ import type { LogBroker } from "../logs/log-broker.ts";
 import { rolledBack } from "../orchestrator/updater.ts";
 import { previewNode, previewService } from "../preview.ts";
 import { rootAfter } from "../ca/desired-root-ca.ts";
-import { isOver } from "../tasks.ts";
+import { planRebalance } from "../scheduler/rebalance.ts";
+import { isDrained, isJob, isOver } from "../tasks.ts";
 import { checkCluster, updatedCluster } from "./cluster.ts";
 import { dependencyApi } from "./dependencies.ts";
 import { rpcError } from "./errors.ts";
@@ -114,7 +123,12 @@ export function createControl(options: ControlOptions): ControlApi {
       const spec = canonical(NodeSpecSchema, given);
       const demotes = spec.desiredRole !== NodeRole.MANAGER && store.view.get("node", id)?.managerStatus !== undefined;
       const working = demotes ? await options.checkManagers?.(id) : undefined;
-      await store.update((tx) => tx.update("node", changedNode(atVersion(tx, "node", id, version), spec, tx, working)));
+      await store.update((tx) => {
+        const before = atVersion(tx, "node", id, version);
+        const node = changedNode(before, spec, tx, working);
+        const drainedAt = isDrained(before) ? before.drainedAt : timestampFromMs(options.clock.now());
+        tx.update("node", { ...node, drainedAt: isDrained(node) ? drainedAt : undefined });
+      });
       return current("node", id);
     },
     previewNode: (id, version, given) => {
@@ -137,8 +151,13 @@ export function createControl(options: ControlOptions): ControlApi {
         const resolved = resolveNetworks(spec, tx);
         checkService(resolved, tx);
         const version = create(VersionSchema, { index: store.revision });
-        const service = create(ServiceSchema, { id, spec: resolved, specVersion: version });
-        if (isJob(spec)) {
+        const service = create(ServiceSchema, {
+          id,
+          spec: resolved,
+          specVersion: version,
+          startHold: initialHold(spec),
+        });
+        if (isJob({ spec })) {
           service.jobStatus = create(JobStatusSchema, {
             jobIteration: { index: 0n },
             lastExecution: timestampFromMs(options.clock.now()),
@@ -184,6 +203,14 @@ export function createControl(options: ControlOptions): ControlApi {
         if (!tx.get("task", id)) throw rpcError("NotFound", `task ${id} not found`);
         tx.remove("task", id);
       }),
+    rebalance: async () => {
+      const requestedAt = timestampFromMs(options.clock.now());
+      await store.batch(planRebalance(store.view).moves, (tx, { task: { id }, to }) => {
+        const task = tx.get("task", id);
+        if (task) tx.update("task", { ...task, move: create(TaskMoveSchema, { to, requestedAt }) });
+      });
+    },
+    previewRebalance: () => planRebalance(store.view),
 
     networks: () => store.view.all("network"),
     network: (id) => store.view.get("network", id),
@@ -211,6 +238,8 @@ function changedNode(node: Node, spec: NodeSpec, view: Reader, working?: Readonl
   if (node.spec?.membership === NodeSpec_Membership.ACCEPTED && spec.membership !== NodeSpec_Membership.ACCEPTED) {
     throw rpcError("InvalidArgument", "the membership of an accepted node cannot be revoked");
   }
+  const problem = nodeLabelProblem(spec.annotations?.labels ?? {}, node.spec?.annotations?.labels ?? {});
+  if (problem) throw rpcError("InvalidArgument", problem);
   return { ...node, spec };
 }
 
@@ -257,8 +286,6 @@ function removeNode(tx: Transaction, clusterId: string, id: string, force: boole
   tx.remove("node", id);
 }
 
-const isJob = (spec: ServiceSpec) => spec.mode.case === "replicatedJob" || spec.mode.case === "globalJob";
-
 function updatedService(service: Service, spec: ServiceSpec, tx: Reader, options: ControlOptions): Service {
   const resolved = resolveNetworks(spec, tx);
   checkService(resolved, tx, service.id);
@@ -275,7 +302,8 @@ function updatedService(service: Service, spec: ServiceSpec, tx: Reader, options
     previousSpecVersion: service.specVersion,
     updateStatus: undefined,
   };
-  if (isJob(spec)) {
+  if (isJob({ spec })) {
+    next.startHold = initialHold(spec);
     next.jobStatus = create(JobStatusSchema, {
       jobIteration: { index: (service.jobStatus?.jobIteration?.index ?? 0n) + 1n },
       lastExecution: timestampFromMs(options.clock.now()),
@@ -285,7 +313,7 @@ function updatedService(service: Service, spec: ServiceSpec, tx: Reader, options
 }
 
 function rolled(service: Service, tx: Reader, options: ControlOptions): Service {
-  if (service.spec && isJob(service.spec)) {
+  if (isJob(service)) {
     throw rpcError("FailedPrecondition", "service jobs cannot be rolled back");
   }
   if (!service.previousSpec)

@@ -82,7 +82,9 @@ export function dependencyApi(store: ObjectStore): Half {
     },
     updateSecret: async (id, version, given) => {
       const spec = canonical(SecretSpecSchema, given);
-      await store.update((tx) => update(tx, "secret", atVersion(tx, "secret", id, version), spec, () => newSecret(spec)));
+      await store.update((tx) =>
+        update(tx, "secret", atVersion(tx, "secret", id, version), spec, () => newSecret(spec)),
+      );
       return get("secret", id);
     },
     removeSecret: remove("secret"),
@@ -101,7 +103,9 @@ export function dependencyApi(store: ObjectStore): Half {
     },
     updateConfig: async (id, version, given) => {
       const spec = canonical(ConfigSpecSchema, given);
-      await store.update((tx) => update(tx, "config", atVersion(tx, "config", id, version), spec, () => newConfig(spec)));
+      await store.update((tx) =>
+        update(tx, "config", atVersion(tx, "config", id, version), spec, () => newConfig(spec)),
+      );
       return get("config", id);
     },
     removeConfig: remove("config"),

@@ -32,6 +32,7 @@ import { isImageReference } from "../../../base/image-reference.ts";
 import { checkTemplates } from "../../templates.ts";
 import { networkPolicyProblem, servicePolicyProblem } from "../../policy/validate.ts";
 import { BALANCE_LABEL, serviceLabelProblem, serviceOptions } from "../../labels.ts";
+import { AFTER_LABEL, cycleThrough } from "../../start-order.ts";
 import type { Reader } from "../../store/memory.ts";
 import { driverName, isAllocated, isIngress, isKnownDriver, isNodeLocal, VNI_OPTION } from "../allocator/drivers.ts";
 import { isIpv6Config } from "../allocator/ipv6.ts";
@@ -296,12 +297,18 @@ function checkLabels(spec: ServiceSpec, previous: ServiceSpec | undefined): void
   }
 }
 
+function checkStartOrder(spec: ServiceSpec, store: Reader): void {
+  const cycle = cycleThrough(spec, (name) => store.byName("service", name)?.spec);
+  if (cycle) throw invalidArgument(`label ${AFTER_LABEL} forms a cycle: ${cycle.join(" after ")}`);
+}
+
 /** Checks a new spec of a service (`serviceId` undefined = new). */
 export function checkService(spec: ServiceSpec, store: Reader, serviceId?: string): void {
   checkName(spec.annotations);
   checkLabels(spec, serviceId === undefined ? undefined : store.get("service", serviceId)?.spec);
   const unenforceable = servicePolicyProblem(spec, store.get("service", serviceId ?? "")?.spec, store);
   if (unenforceable) throw invalidArgument(unenforceable);
+  checkStartOrder(spec, store);
   checkMode(spec);
   checkTask(spec.task, spec.annotations);
   checkUpdate("update", spec.update);

@@ -32,7 +32,9 @@ export function isFromOwnStack({ spec, versionOf }: Secret | Config, labels: Rec
 export function versionName(kind: VersionedKind, name: string, view: Reader): string {
   const numbers = view
     .all(kind)
-    .flatMap(({ spec, versionOf }) => (versionOf === name ? Number(/\d+$/.exec(spec?.annotations?.name ?? "")?.[0] ?? 0) : []));
+    .flatMap(({ spec, versionOf }) =>
+      versionOf === name ? Number(/\d+$/.exec(spec?.annotations?.name ?? "")?.[0] ?? 0) : [],
+    );
   for (let number = Math.max(0, ...numbers) + 1; ; number++) {
     const suffix = `.v${number}`;
     const candidate = name.slice(0, MAX_NAME_LENGTH - suffix.length) + suffix;

@@ -24,6 +24,7 @@ type Writes = Pick<
   | "removeService"
   | "releaseSlot"
   | "removeTask"
+  | "rebalance"
   | "createNetwork"
   | "removeNetwork"
   | "createSecret"
@@ -59,6 +60,7 @@ const perform: Record<WriteMethod, (control: Writes, request: WriteRequest) => P
   removeService: (control, { id }) => control.removeService(id),
   releaseSlot: (control, { id, slot }) => control.releaseSlot(id, slot),
   removeTask: (control, { id }) => control.removeTask(id),
+  rebalance: (control) => control.rebalance(),
   createNetwork: (control, request) => control.createNetwork(specOf(request, "network")),
   removeNetwork: (control, { id }) => control.removeNetwork(id),
   createSecret: (control, request) => control.createSecret(specOf(request, "secret")),
@@ -134,6 +136,9 @@ export function forwardedWrites(send: (request: WriteRequest) => Promise<string>
       await request("releaseSlot", { id, slot });
     },
     removeTask: (id) => remove("removeTask", id),
+    rebalance: async () => {
+      await request("rebalance");
+    },
     createNetwork: (value) =>
       object("network", request("createNetwork", { spec: { case: "network", value } }), read.network),
     removeNetwork: (id) => remove("removeNetwork", id),

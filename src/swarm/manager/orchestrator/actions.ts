@@ -1,5 +1,5 @@
 /** The changes that a planner requests for one service's tasks, and their application to the store. */
-import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
+import type { Service, Task, TaskMove } from "#proto/docker/swarmkit/objects_pb.js";
 import type { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { relabelled } from "../../policy/specs.ts";
 import type { Transaction } from "../../store/transaction.ts";
@@ -14,6 +14,10 @@ export class Actions {
   readonly waitReasons = new Map<string, string>();
   /** The ids of tasks that get the service's current policy labels. */
   readonly relabel = new Set<string>();
+  /** New values of `Task.move`, by task id. */
+  readonly moves = new Map<string, TaskMove>();
+  /** Whether the service must be planned again whenever one of its tasks changes its state. */
+  followsProgress = false;
   /** A change to the service itself. */
   service: ((service: Service) => Service) | undefined;
   /** When to plan again even without an event, in monotonic milliseconds. */
@@ -41,11 +45,8 @@ export class Actions {
   }
 
   get isEmpty(): boolean {
-    return (
-      this.created.length === 0 &&
-      this.desired.size + this.relabel.size + this.waitReasons.size === 0 &&
-      this.service === undefined
-    );
+    const changed = this.desired.size + this.relabel.size + this.waitReasons.size + this.moves.size;
+    return this.created.length + changed === 0 && this.service === undefined;
   }
 
   /**
@@ -68,6 +69,11 @@ export class Actions {
       const task = tx.get("task", id);
       if (budget-- <= 0) left.waitReasons.set(id, waitReason);
       else if (task) tx.update("task", { ...task, waitReason });
+    }
+    for (const [id, move] of this.moves) {
+      const task = tx.get("task", id);
+      if (budget-- <= 0) left.moves.set(id, move);
+      else if (task) tx.update("task", { ...task, move });
     }
     if (!service) return left;
     for (const id of this.relabel) {

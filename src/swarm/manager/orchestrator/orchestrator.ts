@@ -13,13 +13,14 @@ import type { Logger } from "../../../base/log.ts";
 import type { StoreChange, ObjectStore } from "../../store/store.ts";
 import { rollbackProblem } from "../control/validate.ts";
 import { ReconcileLoop } from "../loop.ts";
-import { isGlobal, isInvalid, isLost, isOver, stateOf } from "../tasks.ts";
+import { isDrained, isGlobal, isInvalid, isLost, isOver, stateOf } from "../tasks.ts";
 import { Actions } from "./actions.ts";
-import { planJob } from "./jobs.ts";
-import { planStarts, planTasks, type OrchestratorInputs } from "./plan.ts";
+import type { OrchestratorInputs } from "./plan.ts";
+import { Prerequisites } from "./prerequisites.ts";
 import { RestartHistory } from "./restarts.ts";
+import { planService } from "./service.ts";
 import { hasOutdatedPolicy } from "./task.ts";
-import { stepUpdate, type UpdateRun } from "./updater.ts";
+import type { UpdateRun } from "./updater.ts";
 
 const DEBOUNCE_MS = 1;
 
@@ -32,6 +33,9 @@ export class Orchestrator {
   readonly #stopWatching: () => void;
   readonly #history = new RestartHistory();
   readonly #runs = new Map<string, UpdateRun>();
+  /** The services whose tasks are being moved. */
+  readonly #moving = new Set<string>();
+  readonly #prerequisites: Prerequisites;
   readonly #dirty = new Set<string>();
   /** When each service must be planned again. */
   readonly #wakeAt = new Map<string, number>();
@@ -45,6 +49,7 @@ export class Orchestrator {
     this.#clusterId = clusterId;
     this.#clock = clock;
     this.#log = log;
+    this.#prerequisites = new Prerequisites(clock.steady());
     this.#loop = new ReconcileLoop({
       name: "orchestrator",
       clock,
@@ -68,10 +73,16 @@ export class Orchestrator {
   }
 
   #onCommit(changes: StoreChange[]): void {
+    let affectsGlobal = false;
     for (const change of changes) {
+      for (const id of this.#prerequisites.onChange(change, this.#clock.steady())) this.#dirty.add(id);
       if (change.kind === "service") this.#dirty.add(change.object.id);
       else if (change.kind === "task") {
         if (change.object.serviceId && this.#taskMatters(change)) this.#dirty.add(change.object.serviceId);
+        // Global services wait for the last replica to leave a drained node.
+        affectsGlobal ||=
+          (change.action === "remove" || isOver(change.object)) &&
+          isDrained(this.#store.view.get("node", change.object.nodeId));
       } else if (
         change.kind === "node" &&
         nodeMatters(change.old, change.action === "remove" ? undefined : change.object)
@@ -79,24 +90,29 @@ export class Orchestrator {
         for (const task of this.#store.view.tasksOfNode(change.object.id)) {
           if (task.serviceId) this.#dirty.add(task.serviceId);
         }
-        for (const service of this.#store.view.all("service")) if (isGlobal(service)) this.#dirty.add(service.id);
+        // The last node that could take a moving task may be gone.
+        for (const id of this.#moving) this.#dirty.add(id);
+        affectsGlobal = true;
       }
     }
+    if (affectsGlobal)
+      for (const service of this.#store.view.all("service")) if (isGlobal(service)) this.#dirty.add(service.id);
     if (this.#dirty.size > 0) this.#loop.mark();
   }
 
   /**
-   * Whether a task change requires a new plan. Progress towards RUNNING does only during an update; otherwise a large
-   * service would be replanned for every status report.
+   * Whether a task change requires a new plan. Progress towards RUNNING does only during an update or a move; otherwise
+   * a large service would be replanned for every status report.
    */
   #taskMatters({ action, object, old }: Extract<StoreChange, { kind: "task" }>): boolean {
     const service = this.#store.view.get("service", object.serviceId);
     if (!service) return object.desiredState < TaskState.REMOVE;
     if (action === "remove") return true;
     if (!old) return object.desiredState === TaskState.READY || hasOutdatedPolicy(object, service);
-    if (old.desiredState !== object.desiredState) return true;
+    if (old.desiredState !== object.desiredState || old.move !== object.move) return true;
     if (old.nodeId !== object.nodeId && isInvalid(this.#store.view.get("node", object.nodeId))) return true;
-    return stateOf(old) !== stateOf(object) && (isOver(object) || this.#runs.has(object.serviceId));
+    const isFollowed = this.#runs.has(object.serviceId) || this.#moving.has(object.serviceId);
+    return stateOf(old) !== stateOf(object) && (isOver(object) || isFollowed);
   }
 
   async #tick(): Promise<void> {
@@ -151,11 +167,17 @@ export class Orchestrator {
       for (const task of tasks) actions.setDesired(task, TaskState.REMOVE);
     } else {
       const wall = this.#clock.now();
+      let waitingFor: string | undefined;
       const world: OrchestratorInputs = {
         cluster: store.get("cluster", this.#clusterId),
         node: (nodeId) => store.get("node", nodeId),
         nodes: () => store.all("node"),
+        tasksOfNode: (nodeId) => store.tasksOfNode(nodeId),
         history: this.#history,
+        waitingFor: () => {
+          waitingFor ??= this.#prerequisites.waitingFor(service, store, now, actions);
+          return waitingFor;
+        },
         rollbackObstacle: () => service.previousSpec && rollbackProblem(service.previousSpec, store, id),
         now,
         wall,
@@ -165,17 +187,12 @@ export class Orchestrator {
           return at;
         },
       };
-      const mode = service.spec?.mode.case;
-      if (mode === "replicatedJob" || mode === "globalJob") planJob(service, tasks, world, actions);
-      else {
-        const stable = planTasks(service, tasks, world, actions);
-        const run = stepUpdate(service, stable, world, this.#runs.get(id), actions);
-        if (run) this.#runs.set(id, run);
-        else this.#runs.delete(id);
-      }
-      planStarts(service, tasks, world, actions);
-      for (const task of tasks) if (hasOutdatedPolicy(task, service)) actions.relabel.add(task.id);
+      const run = planService(service, tasks, world, this.#runs.get(id), actions);
+      if (run) this.#runs.set(id, run);
+      else this.#runs.delete(id);
     }
+    if (actions.followsProgress) this.#moving.add(id);
+    else this.#moving.delete(id);
     if (since.size > 0) this.#since.set(id, since);
     else this.#since.delete(id);
     if (actions.wakeAt !== Number.POSITIVE_INFINITY) this.#wakeAt.set(id, actions.wakeAt);

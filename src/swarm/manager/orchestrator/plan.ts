@@ -1,8 +1,8 @@
 /**
  * Plans one service's tasks. Pure: (service, its tasks, nodes, time) -> actions.
  *
- * - A task that exited, or whose node is drained or stays down (`failover.ts`), is shut down and replaced according to
- *   the restart policy.
+ * - A task that exited, whose node stays down (`failover.ts`) or whose drain is overdue (`drain.ts`) is shut down and
+ *   replaced according to the restart policy.
  * - A replicated service has one filled slot per replica; a global service has one task per eligible node.
  * - A replacement waits in READY until its predecessor has stopped and the restart delay has passed.
  */
@@ -14,8 +14,19 @@ import { serviceOptions } from "../../labels.ts";
 import { isStateful } from "../../storage.ts";
 import { timestampMs } from "../defaults.ts";
 import { type Constraint, constraintsOf, meets } from "../scheduler/constraints.ts";
-import { isGlobal, isInvalid, isLost, isOnNode, isOver, isDesiredRunning, slotOf, stateOf } from "../tasks.ts";
+import {
+  hasBegunMove,
+  isGlobal,
+  isInvalid,
+  isLost,
+  isOnNode,
+  isOver,
+  isDesiredRunning,
+  slotOf,
+  stateOf,
+} from "../tasks.ts";
 import type { Actions } from "./actions.ts";
+import { outlastsDrain } from "./drain.ts";
 import { assumedRunningUntil, awaitsNode, neverRestarts } from "./failover.ts";
 import { type RestartHistory, restartDelayMs, shouldRestart } from "./restarts.ts";
 import { byAge, createdAt, isDirty, newTask } from "./task.ts";
@@ -27,7 +38,10 @@ export interface OrchestratorInputs {
   readonly cluster: Cluster | undefined;
   readonly node: (id: string) => Node | undefined;
   readonly nodes: () => Node[];
+  readonly tasksOfNode: (id: string) => readonly Task[];
   readonly history: RestartHistory;
+  /** What the service's start or update is waiting for (`skein.after`); "" if nothing. */
+  readonly waitingFor: () => string;
   /** Why this service cannot be rolled back; undefined if it can. */
   readonly rollbackObstacle: () => string | undefined;
   /** Monotonic milliseconds, for delays. */
@@ -52,6 +66,10 @@ export function slotsOf(tasks: readonly Task[]): Map<string, Task[]> {
   return slots;
 }
 
+/** Whether a task is left alone for now although its node is down or drained. */
+const isKept = (service: Service, task: Task, world: OrchestratorInputs, actions: Actions): boolean =>
+  awaitsNode(service, task, world, actions) || outlastsDrain(service, task, world, actions);
+
 /** Replaces tasks that exited or whose node is gone. Returns the resulting tasks, including the new ones. */
 export function planRestarts(
   service: Service,
@@ -65,7 +83,7 @@ export function planRestarts(
     const misplaced = task.nodeId !== "" && isInvalid(node);
     // A task that failed while waiting in READY keeps waiting, so that its replacement starts no sooner (`planStarts`).
     const waits = task.desiredState === TaskState.READY && !misplaced;
-    if (!isDesiredRunning(task) || waits || !(isOver(task) || misplaced) || awaitsNode(service, task, world, actions)) {
+    if (!isDesiredRunning(task) || waits || !(isOver(task) || misplaced) || isKept(service, task, world, actions)) {
       after.push(task);
       continue;
     }
@@ -73,6 +91,12 @@ export function planRestarts(
     after.push({ ...task, desiredState: TaskState.SHUTDOWN });
     // In global mode a node that is gone or drained gets no replacement.
     if (isGlobal(service) && misplaced) continue;
+    // A start-first move has created the replacement already.
+    if (
+      hasBegunMove(task) &&
+      tasks.some((other) => other.slot === task.slot && other !== task && isDesiredRunning(other))
+    )
+      continue;
     if (misplaced && neverRestarts(task) && task.desiredState >= TaskState.RUNNING) continue;
     if (isOver(task) && !misplaced) {
       if (!shouldRestart(service, task, world.history, world.now)) continue;
@@ -197,7 +221,7 @@ export function planGlobal(
   for (const [nodeId, list] of byNode) {
     if (eligible.has(nodeId)) continue;
     for (const task of list) {
-      if (isDesiredRunning(task) && !awaitsNode(service, task, world, actions))
+      if (isDesiredRunning(task) && !isKept(service, task, world, actions))
         actions.setDesired(task, TaskState.SHUTDOWN);
     }
   }

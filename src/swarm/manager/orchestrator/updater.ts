@@ -17,13 +17,15 @@ import {
 } from "#proto/docker/swarmkit/types_pb.js";
 import { maxOf } from "../../../base/collections/list.ts";
 import { durationMs, timestampMs, UPDATE_MONITOR_MS } from "../defaults.ts";
-import { isGlobal, isInvalid, isLost, isOver, isDesiredRunning, slotOf, stateOf } from "../tasks.ts";
+import { isDrained, isGlobal, isInvalid, isOver, isDesiredRunning, slotOf, stateOf } from "../tasks.ts";
 import type { Actions } from "./actions.ts";
 import { isFilled, isPermanentlyStopped, slotsOf, stateSince, type OrchestratorInputs } from "./plan.ts";
 import { hasExitedByItself } from "./restarts.ts";
 import { createdAt, isDirty, newTask } from "./task.ts";
 
 const { UPDATING, PAUSED, COMPLETED, ROLLBACK_STARTED, ROLLBACK_PAUSED, ROLLBACK_COMPLETED } = UpdateStatus_UpdateState;
+
+const IN_PROGRESS = "update in progress";
 
 interface Worker {
   /** The slot being updated and its new task. */
@@ -96,7 +98,7 @@ export function stepUpdate(
   const isUnderWay = state === UPDATING || rollback;
   if (!isUnderWay) {
     if (dirty.length === 0) return undefined;
-    statusChange(actions, UPDATING, "update in progress", world.wall);
+    statusChange(actions, UPDATING, IN_PROGRESS, world.wall);
   }
   const begun = isUnderWay ? begunTasks(service, tasks, actions) : [];
   const total = new Set([...dirty.map(([slot]) => slot), ...begun.map(slotOf)]).size;
@@ -148,14 +150,14 @@ const isOfVersion = (service: Service, task: Task): boolean => task.specVersion?
 
 /**
  * The slots that should run the service's spec, with their tasks. This includes a slot whose task stopped permanently
- * (it completed or used up its attempts), because the next version starts there again. Paused and lost nodes are
- * skipped, since no replacement could start there.
+ * (it completed or used up its attempts), because the next version starts there again. Paused, drained and lost nodes
+ * are skipped, since no replacement could start there.
  */
 function slotsToKeep(service: Service, tasks: readonly Task[], world: OrchestratorInputs): [string, Task[]][] {
   const global = isGlobal(service);
   return [...slotsOf(tasks)].flatMap(([key, slot]): [string, Task[]][] => {
     const node = global ? world.node(key) : undefined;
-    if (node && (isLost(node) || node.spec?.availability === NodeSpec_Availability.PAUSE)) return [];
+    if (node && (isInvalid(node) || node.spec?.availability === NodeSpec_Availability.PAUSE)) return [];
     const desired = slot.filter(isDesiredRunning);
     const last = slot.at(-1);
     // With start-first, if the new task stopped permanently, the old one keeps serving until the next version.
@@ -211,7 +213,12 @@ function work(
     return undefined;
 
   const startFirst = config?.order === UpdateConfig_UpdateOrder.START_FIRST;
-  const todo = dirty.filter(([slot]) => !run.workers.some((worker) => worker.job?.slot === slot));
+  const remaining = dirty.filter(([slot]) => !run.workers.some((worker) => worker.job?.slot === slot));
+  const waitingFor = remaining.length > 0 && !run.rollback ? world.waitingFor() : "";
+  const message = waitingFor ? `update ${waitingFor}` : IN_PROGRESS;
+  if (!run.rollback && message !== (service.updateStatus?.message ?? IN_PROGRESS))
+    statusChange(actions, UPDATING, message, world.wall);
+  const todo = waitingFor ? [] : movingFirst(remaining, tasks, world);
   for (const worker of run.workers) {
     if (worker.job) {
       const task = byId.get(worker.job.taskId);
@@ -245,6 +252,17 @@ function work(
   }
   complete(run.rollback, actions, world.wall);
   return undefined;
+}
+
+/** Slots that a move has taken out of service come first, so that no more are down, and then those on drained nodes. */
+function movingFirst(slots: [string, Task[]][], tasks: readonly Task[], world: OrchestratorInputs): [string, Task[]][] {
+  const moved = new Set(tasks.filter(({ move }) => move?.begunAt).map(slotOf));
+  const rank = ([key, slot]: [string, Task[]]): number => {
+    if (moved.has(key) && slot.some((task) => stateOf(task) < TaskState.RUNNING)) return 0;
+    return slot.some(({ nodeId }) => isDrained(world.node(nodeId))) ? 1 : 2;
+  };
+  const ranked = Map.groupBy(slots, rank);
+  return [0, 1, 2].flatMap((level) => ranked.get(level) ?? []);
 }
 
 const sameSlot = (a: Task, b: Task) => a.id !== b.id && a.slot === b.slot && (a.slot > 0n || a.nodeId === b.nodeId);

@@ -35,8 +35,13 @@ export interface Placed {
   readonly explanation: string;
 }
 
+export const spreadDescriptors = (spec: Task["spec"]): string[] =>
+  (spec?.placement?.preferences ?? []).flatMap(({ preference }) =>
+    preference.case === "spread" ? [preference.value.spreadDescriptor] : [],
+  );
+
 /** Value of a spread descriptor on a node: `node.labels.x` or `engine.labels.x`; "" when it has none. */
-function spreadValue({ node }: NodeInfo, descriptor: string): string {
+export function spreadValue({ node }: NodeInfo, descriptor: string): string {
   const lower = descriptor.toLowerCase();
   if (lower.startsWith("node.labels.")) return node.spec?.annotations?.labels[descriptor.slice(12)] ?? "";
   if (lower.startsWith("engine.labels.")) return node.description?.engine?.labels[descriptor.slice(14)] ?? "";
@@ -156,11 +161,8 @@ export function place(tasks: readonly Task[], all: NodeInfo[], now: number, allo
   if (!sample) return { placements: [], unplaced: [], explanation: "" };
   const pipeline = new FilterPipeline(sample, all);
   const candidates = allowed.filter((node) => pipeline.check(node));
-  const descriptors = (sample.spec?.placement?.preferences ?? []).flatMap(({ preference }) =>
-    preference.case === "spread" ? [preference.value.spreadDescriptor] : [],
-  );
   const placer = new Placer(sample, now);
-  const tree = placer.build(candidates, descriptors, all);
+  const tree = placer.build(candidates, spreadDescriptors(sample.spec), all);
   const placements: Placement[] = [];
   const unplaced: Task[] = [];
   for (const task of tasks) {

@@ -65,6 +65,8 @@ export class Scheduler {
     for (const change of changes) {
       if (this.#nodes.apply(change, this.#store.view, this.#clock.steady())) this.#retryAll = true;
       if (freesPinned(change)) this.#retryAll = true;
+      if (change.kind === "service" && change.old && change.old.startHold !== change.object.startHold)
+        this.#retryAll = true;
       if (change.kind !== "task") continue;
       const { id } = change.object;
       if (change.action === "remove" || !isWaiting(change.object)) this.#waiting.delete(id);
@@ -92,19 +94,22 @@ export class Scheduler {
 
   async #tick(): Promise<void> {
     const now = this.#clock.steady();
-    const tasks = this.#due();
     const placements: (Placement & { message: string })[] = [];
     const reasons = new Map<string, string>();
     const refuse = (task: Task, reason: string) => task.status?.err === reason || reasons.set(task.id, reason);
-    const [preassigned, free] = split(tasks, (task) => task.nodeId !== "");
+    const holdOf = (task: Task) => this.#store.view.get("service", task.serviceId)?.startHold ?? "";
+    const [held, tasks] = split(this.#due(), (task) => holdOf(task) !== "");
+    for (const task of held) refuse(task, holdOf(task));
+    const [preassigned, free] = split(tasks, (task) => task.nodeId !== "" || task.preferredNodeId !== "");
     const all = this.#nodes.all();
     for (const task of preassigned) {
-      const info = this.#nodes.get(task.nodeId);
+      const info = this.#nodes.get(task.nodeId || task.preferredNodeId);
       const pipeline = new FilterPipeline(task, all);
       if (info && pipeline.check(info)) {
         const message = "scheduler confirmed task can run on preassigned node";
         placements.push({ ...book(task, info), message });
-      } else refuse(task, pipeline.explain());
+      } else if (task.nodeId === "") free.push(task);
+      else refuse(task, pipeline.explain());
     }
     const groups = Map.groupBy(free, (task) =>
       task.serviceId ? `${task.serviceId}@${task.specVersion?.index ?? 0n}` : task.id,

@@ -1,0 +1,22 @@
+/** /skein/v1: the progress of a drain, and rebalancing. */
+import { drainView, rebalanceProgress, rebalanceView } from "../../swarm/move-status.ts";
+import { json } from "../http/reply.ts";
+import type { ApiRoute } from "../http/router.ts";
+import { controlOf, findNode, type SwarmApi, swarmRoute } from "./lookup.ts";
+
+export function moveRoutes(api: SwarmApi): ApiRoute[] {
+  return [
+    swarmRoute("GET", "/skein/v1/nodes/:id/drain", ({ params }) => {
+      const control = controlOf(api);
+      return json(drainView(control, findNode(control, params.id), Date.now()));
+    }),
+    swarmRoute("GET", "/skein/v1/rebalance/plan", () => json(rebalanceView(controlOf(api)))),
+    swarmRoute("GET", "/skein/v1/rebalance", () => json(rebalanceProgress(controlOf(api), Date.now()))),
+    swarmRoute("POST", "/skein/v1/rebalance", async () => {
+      const control = controlOf(api);
+      const plan = rebalanceView(control);
+      if (plan.moves.length > 0) await control.rebalance();
+      return json(plan);
+    }),
+  ];
+}

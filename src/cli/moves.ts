@@ -1,0 +1,135 @@
+/** `skein node drain` and `skein rebalance`: start moving tasks, and show the progress until they have moved. */
+import { Command } from "commander";
+import { conflict, invalid, SkeinError } from "../base/errors.ts";
+import { sleep, systemClock } from "../base/time/clock.ts";
+import { parseDuration } from "../base/time/duration.ts";
+import { call, type EngineAddress, engineRequest, targetOf } from "../console/client.ts";
+import { DRAIN_DEADLINE_LABEL } from "../swarm/labels.ts";
+import type { DrainView, MoveProgress, MoveView, RebalanceView } from "../swarm/move-status.ts";
+import { count, section, table } from "./show/table.ts";
+
+const POLL_MS = 500;
+/** The moves continue through an election or a restart of the manager, so the command outlasts them too. */
+const OUTAGE_MS = 120_000;
+
+const hostOption = [
+  "-H, --host <socket>",
+  "manager to connect to (default: DOCKER_HOST, or the local engine)",
+] as const;
+const print = (line: string) => process.stdout.write(`${line}\n`);
+
+function describe({ task, from, to, state, detail }: MoveView): string {
+  const texts: Record<MoveView["state"], string> = {
+    waiting: `waiting on ${from}`,
+    starting: to ? `starting on ${to}` : "waiting for a node",
+    stopping: `stopping on ${from}`,
+    moved: `moved to ${to}`,
+    stopped: "stopped",
+    pending: "stopped, and its replacement has no node",
+    failed: "failed",
+    cancelled: `stays on ${from}`,
+  };
+  return `${task}: ${texts[state]}${detail && `: ${detail}`}`;
+}
+
+/** Prints each change of a move until all have ended. */
+async function follow<T extends MoveProgress>(target: EngineAddress, path: string): Promise<T> {
+  const shown = new Map<string, string>();
+  for (let lastResponse = systemClock.steady(); ; await sleep(systemClock, POLL_MS)) {
+    let progress: T;
+    try {
+      progress = (await call(target, { path })) as T;
+    } catch (error) {
+      const isGone = error instanceof SkeinError && error.code === "notFound";
+      if (isGone || systemClock.steady() - lastResponse > OUTAGE_MS) throw error;
+      continue;
+    }
+    lastResponse = systemClock.steady();
+    for (const move of progress.moves) {
+      const line = describe(move);
+      if (shown.get(move.task) !== line) print(line);
+      shown.set(move.task, line);
+    }
+    if (progress.finished) return progress;
+  }
+}
+
+function summarize({ moves }: MoveProgress): string {
+  const byState = Map.groupBy(moves, ({ state }) => state);
+  if (byState.has("failed") || byState.has("cancelled")) process.exitCode = 1;
+  return [...byState].map(([state, { length }]) => `${count(length, "task")} ${state}`).join(", ") || "no tasks";
+}
+
+async function setDrained(target: EngineAddress, path: string, deadline: string | undefined): Promise<void> {
+  type NodeJson = { Version: { Index: number }; Spec: { Labels?: Record<string, string> } };
+  for (let attempt = 1; ; attempt++) {
+    const { Version, Spec } = (await call(target, { path })) as NodeJson;
+    const Labels = { ...Spec.Labels, ...(deadline !== undefined && { [DRAIN_DEADLINE_LABEL]: deadline }) };
+    try {
+      const body = { ...Spec, Labels, Availability: "drain" };
+      await call(target, { method: "POST", path: `${path}/update?version=${Version.Index}`, body });
+      return;
+    } catch (error) {
+      // The managers write to a node too, for example when its tasks change.
+      if (attempt === 5 || !String(error).includes("out of sequence")) throw error;
+    }
+  }
+}
+
+export function nodeCommand(): Command {
+  const command = new Command("node").description("manage the nodes of a swarm");
+  command
+    .command("drain <node>")
+    .description("drain a node, and wait until its tasks run elsewhere; exits with 1 if a replacement fails")
+    .option(
+      "--deadline <duration>",
+      "stop the tasks that have not moved by then; kept as a label of the node (default: 10m)",
+    )
+    .option(...hostOption)
+    .action(async (node: string, { deadline, host }: { deadline?: string; host?: string }) => {
+      if (deadline !== undefined && parseDuration(deadline) === undefined) {
+        throw invalid(`invalid deadline '${deadline}': must be a duration such as 30s or 5m`);
+      }
+      const target = targetOf(host, process.env);
+      const nodePath = `/nodes/${encodeURIComponent(node)}`;
+      const path = `/skein/v1${nodePath}/drain`;
+      // Fails before anything changes if the manager runs Docker.
+      await engineRequest(target, path);
+      await setDrained(target, nodePath, deadline);
+      const result = await follow<DrainView>(target, path);
+      if (!result.drained) throw conflict(`the drain was cancelled: the availability of ${result.node} has changed`);
+      print(`${result.node} is drained: ${summarize(result)}`);
+    });
+  return command;
+}
+
+function planText({ moves, kept }: RebalanceView): string {
+  const note = "the service is down meanwhile: one replica, stop-first";
+  const rows = moves.map(({ task, from, to, interrupts }) => [task, from, to, interrupts ? note : ""]);
+  const planned = table(["TASK", "FROM", "TO", "NOTE"], rows) || "no move would improve the spread\n";
+  return (
+    planned +
+    section(
+      "Never moved",
+      ["SERVICE", "REASON"],
+      kept.map(({ service, reason }) => [service, reason]),
+    )
+  );
+}
+
+export function rebalanceCommand(): Command {
+  return new Command("rebalance")
+    .description("move the fewest tasks that even out the spread over the nodes, and wait until they have moved")
+    .option("--dry-run", "only list the moves")
+    .option(...hostOption)
+    .action(async ({ dryRun, host }: { dryRun?: boolean; host?: string }) => {
+      const target = targetOf(host, process.env);
+      const path = "/skein/v1/rebalance";
+      let plan = (await engineRequest(target, `${path}/plan`)) as RebalanceView;
+      if (!dryRun) plan = (await call(target, { method: "POST", path })) as RebalanceView;
+      process.stdout.write(planText(plan));
+      if (dryRun || plan.moves.length === 0) return;
+      print("");
+      print(`rebalanced: ${summarize(await follow(target, path))}`);
+    });
+}

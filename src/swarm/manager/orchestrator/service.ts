@@ -1,0 +1,94 @@
+/** Plans one service: combines restarts, scaling, its start order, updates and moves. Pure. */
+import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
+import { TaskState, UpdateStatus_UpdateState } from "#proto/docker/swarmkit/types_pb.js";
+import { prerequisitesOf } from "../../start-order.ts";
+import { hasBegunMove, isDesiredRunning, isJob, slotOf, stateOf } from "../tasks.ts";
+import type { Actions } from "./actions.ts";
+import { planJob } from "./jobs.ts";
+import { planMoves } from "./moves.ts";
+import { type OrchestratorInputs, planStarts, planTasks } from "./plan.ts";
+import { hasOutdatedPolicy, isDirty } from "./task.ts";
+import { stepUpdate, type UpdateRun } from "./updater.ts";
+
+const { UPDATING, PAUSED, ROLLBACK_STARTED, ROLLBACK_PAUSED } = UpdateStatus_UpdateState;
+
+/** `run` is the previous plan's result: the update in progress, if any. */
+export function planService(
+  service: Service,
+  tasks: readonly Task[],
+  world: OrchestratorInputs,
+  run: UpdateRun | undefined,
+  actions: Actions,
+): UpdateRun | undefined {
+  let next: UpdateRun | undefined;
+  if (isJob(service)) planJob(service, tasks, world, actions);
+  else {
+    const stable = planTasks(service, tasks, world, actions);
+    if (service.startHold === "") next = planReplacements(service, tasks, stable, world, run, actions);
+  }
+  if (service.startHold !== "") planFirstStart(service, tasks, world, actions);
+  planStarts(service, tasks, world, actions);
+  for (const task of tasks) if (hasOutdatedPolicy(task, service)) actions.relabel.add(task.id);
+  return next;
+}
+
+/** The scheduler leaves the tasks pending until `startHold` is cleared. Those of an earlier spec must never start. */
+function planFirstStart(service: Service, tasks: readonly Task[], world: OrchestratorInputs, actions: Actions): void {
+  const outdated = tasks.filter(
+    (task) =>
+      !isJob(service) &&
+      isDesiredRunning(task) &&
+      stateOf(task) < TaskState.ASSIGNED &&
+      isDirty(service, task, undefined),
+  );
+  for (const task of outdated) actions.setDesired(task, TaskState.REMOVE);
+  const startHold = world.waitingFor();
+  if (startHold === service.startHold || (startHold === "" && outdated.length > 0)) return;
+  actions.service = (current) => ({ ...current, startHold });
+}
+
+/**
+ * Either the updater or `planMoves` replaces running tasks, never both, so that together they stay within the
+ * parallelism. An update empties a drained node too, so it has priority unless it is paused or waiting.
+ */
+function planReplacements(
+  service: Service,
+  tasks: readonly Task[],
+  stable: readonly Task[],
+  world: OrchestratorInputs,
+  run: UpdateRun | undefined,
+  actions: Actions,
+): UpdateRun | undefined {
+  const state = service.updateStatus?.state;
+  const isOutdated = (task: Task) => isDesiredRunning(task) && isDirty(service, task, world.node(task.nodeId));
+  const mayWait = state !== ROLLBACK_STARTED && prerequisitesOf(service.spec).length > 0;
+  const outdated = mayWait ? tasks.filter(isOutdated) : [];
+  const isWaiting = outdated.length > 0 && world.waitingFor() !== "";
+  const isSuspended = isWaiting || state === PAUSED || state === ROLLBACK_PAUSED;
+  const isUnderWay = state === UPDATING || state === ROLLBACK_STARTED;
+  // The updater would take the two tasks of a start-first move for an unfinished update.
+  const moving = new Set(
+    stable
+      .filter((task) => isDesiredRunning(task) && hasBegunMove(task))
+      .filter((task) => isSuspended || !(isUnderWay || isOutdated(task)))
+      .map(slotOf),
+  );
+  const others = moving.size > 0 ? stable.filter((task) => !moving.has(slotOf(task))) : stable;
+  const next = stepUpdate(service, others, world, run, actions);
+  if (!next || isSuspended) planMoves(service, stable, world, actions);
+  if (isWaiting) keepVersions(tasks, outdated, actions);
+  return next;
+}
+
+/** While an update waits, a failover or an added replica must not run the new version early. */
+function keepVersions(tasks: readonly Task[], outdated: readonly Task[], actions: Actions): void {
+  const bySlot = new Map(outdated.map((task) => [slotOf(task), task]));
+  const filled = new Set(tasks.filter(isDesiredRunning).map(slotOf));
+  for (const task of actions.created) {
+    const model = filled.has(slotOf(task)) ? bySlot.get(slotOf(task)) : outdated[0];
+    if (!model?.spec) continue;
+    // The allocator attaches every task to the service's current networks.
+    task.spec = { ...model.spec, networks: task.spec?.networks ?? [] };
+    task.specVersion = model.specVersion;
+  }
+}
