@@ -40,6 +40,7 @@ const fieldOffsets = {
   remotePort: 6,
   local: 8,
   remote: 24,
+  cookie: 44,
   receiveQueue: 56,
   sendQueue: 60,
   attributes: 72,
@@ -175,7 +176,9 @@ export function abortTcp(ns: NetNs, connections: readonly TcpConnection[]): numb
     bytes.fill(0xff, idOffsets.cookie);
     try {
       const [found] = socket.request("find a connection", SOCK_DIAG_BY_FAMILY, 0, new MessageBuilder(bytes));
-      if (found && (1 << found.body.readUInt8(fieldOffsets.state)) & PEER_CLOSED) continue;
+      // For a connection that is gone, the kernel finds the listener on its port instead.
+      if (!found || (1 << found.body.readUInt8(fieldOffsets.state)) & (PEER_CLOSED | LISTENING)) continue;
+      found.body.copy(bytes, idOffsets.cookie, fieldOffsets.cookie, fieldOffsets.cookie + 8);
       socket.request("abort a connection", SOCK_DESTROY, 0, new MessageBuilder(bytes));
       aborted++;
     } catch (error) {
