@@ -45,6 +45,8 @@ export interface Link {
    * Whether bridged frames also traverse the IP netfilter hooks (nf_call_iptables), regardless of the host-wide sysctl.
    */
   readonly filtersFrames?: boolean;
+  /** The bridge learns no MACs from link-local frames such as LLDP (no_linklocal_learn). */
+  readonly ignoresLinkLocal?: boolean;
   readonly vxlan?: {
     vni: number;
     port: number;
@@ -122,6 +124,7 @@ export interface LinkChange {
   readonly isolated?: boolean;
   readonly bridgeLearning?: boolean;
   readonly filtersFrames?: boolean;
+  readonly ignoresLinkLocal?: boolean;
 }
 
 export interface AddrOptions {

@@ -41,6 +41,11 @@ export class Restore {
       return;
     }
     sandbox.endpoints = sandbox.endpoints.filter((endpoint) => core.networks.has(endpoint.networkId));
+    const [first] = sandbox.endpoints;
+    // Earlier versions stored no identity. The agent supplies that of a task.
+    if (first?.role === "user" && !first.service) {
+      sandbox.policy ??= { workload: { kind: "container", name: first.name }, labels: {} };
+    }
     core.sandboxes.set(sandbox.id, sandbox);
     core.hasInherited = true;
     if (file) core.namespaces.ensure(sandboxKey(sandbox.id), file);

@@ -10,6 +10,8 @@ const IFLA_BR_AGEING_TIME = 4;
 const IFLA_BR_STP_STATE = 5;
 const IFLA_BR_NF_CALL_IPTABLES = 36;
 const IFLA_BR_NF_CALL_IP6TABLES = 37;
+const IFLA_BR_MULTI_BOOLOPT = 46;
+const NO_LINK_LOCAL_LEARNING = 1;
 const IFLA_BR_VLAN_DEFAULT_PVID = 39;
 
 const IFLA_VLAN_ID = 1;
@@ -84,6 +86,17 @@ export const doesFilterFrames = (data: NetlinkAttributes): boolean => u8Of(data,
 export function frameFilter(data: MessageBuilder, on: boolean): void {
   data.u8(IFLA_BR_NF_CALL_IPTABLES, on ? 1 : 0);
   data.u8(IFLA_BR_NF_CALL_IP6TABLES, on ? 1 : 0);
+}
+
+export const ignoresLinkLocal = (data: NetlinkAttributes): boolean =>
+  ((data.get(IFLA_BR_MULTI_BOOLOPT)?.readUInt32LE() ?? 0) & NO_LINK_LOCAL_LEARNING) !== 0;
+
+export function linkLocalLearning(data: MessageBuilder, on: boolean): void {
+  // struct br_boolopt_multi: the values, then the mask of the options to set.
+  const options = Buffer.alloc(8);
+  options.writeUInt32LE(on ? 0 : NO_LINK_LOCAL_LEARNING, 0);
+  options.writeUInt32LE(NO_LINK_LOCAL_LEARNING, 4);
+  data.attr(IFLA_BR_MULTI_BOOLOPT, options);
 }
 
 export function bridgePort(

@@ -17,7 +17,16 @@ import {
 } from "../netlink/codec.ts";
 import type { NetlinkSocket } from "../netlink/socket.ts";
 import type { DeviceSetting, Link, LinkChange, NewLink } from "../types.ts";
-import { bridgePort, doesFilterFrames, frameFilter, linkData, macvlanModes, portOf } from "./kinds.ts";
+import {
+  bridgePort,
+  doesFilterFrames,
+  frameFilter,
+  ignoresLinkLocal,
+  linkData,
+  linkLocalLearning,
+  macvlanModes,
+  portOf,
+} from "./kinds.ts";
 
 const RTM_NEWLINK = 16;
 export const RTM_DELLINK = 17;
@@ -105,6 +114,7 @@ function parse({ type, body }: NetlinkMessage, stats: boolean): Link | undefined
     promiscuous: (u32Of(attrs, IFLA_PROMISCUITY) ?? 0) > 0,
     ...(textOf(info, IFLA_INFO_SLAVE_KIND) === "bridge" && { port: portOf(nested(info, IFLA_INFO_SLAVE_DATA)) }),
     ...(kind === "bridge" && { filtersFrames: doesFilterFrames(data), settings: settingsOf(attrs) }),
+    ...(kind === "bridge" && ignoresLinkLocal(data) && { ignoresLinkLocal: true }),
     ...(kind === "vxlan" && { vxlan: vxlanOf(data) }),
     ...(kind === "macvlan" && { macvlan: { mode: macvlanMode(data) } }),
     ...(stats && statsOf(attrs)),
@@ -228,15 +238,28 @@ export function add(socket: NetlinkSocket, link: NewLink): void {
 }
 
 export function set(socket: NetlinkSocket, index: number, change: LinkChange): void {
-  const { hairpin, isolated, bridgeLearning, filtersFrames, gsoMax, up, master, ...rest } = change;
+  const {
+    hairpin,
+    isolated,
+    bridgeLearning,
+    filtersFrames,
+    ignoresLinkLocal: ignores,
+    gsoMax,
+    up,
+    master,
+    ...rest
+  } = change;
   const builder = new MessageBuilder(header(index, flagsOf(up)));
   common(builder, rest);
   if (master !== undefined) builder.u32(IFLA_MASTER, master);
   if (gsoMax !== undefined) builder.u32(IFLA_GSO_MAX_SIZE, gsoMax).u32(IFLA_GSO_IPV4_MAX_SIZE, gsoMax);
-  if (filtersFrames !== undefined) {
+  if (filtersFrames !== undefined || ignores !== undefined) {
     builder.nest(IFLA_LINKINFO, (info) => {
       info.text(IFLA_INFO_KIND, "bridge");
-      info.nest(IFLA_INFO_DATA, (data) => frameFilter(data, filtersFrames));
+      info.nest(IFLA_INFO_DATA, (data) => {
+        if (filtersFrames !== undefined) frameFilter(data, filtersFrames);
+        if (ignores !== undefined) linkLocalLearning(data, !ignores);
+      });
     });
   }
   socket.request(`set link ${change.name ?? index}`, RTM_NEWLINK, 0, builder);

@@ -38,6 +38,8 @@ export type PlannedLink =
       readonly settings?: DeviceSettings;
       /** Bridged frames pass the firewall. Undefined: unmanaged. */
       readonly filtersFrames?: boolean;
+      /** See `Link.ignoresLinkLocal`. Undefined: unmanaged. */
+      readonly ignoresLinkLocal?: boolean;
     })
   | (LinkBase & {
       readonly kind: "vxlan";

@@ -7,6 +7,7 @@ import type { Workload } from "../../base/policy/identity.ts";
 import { isDenyNetwork, noPolicy } from "../../base/policy/labels.ts";
 import type { PolicySubject } from "../../base/policy/verdict.ts";
 import { sleep } from "../../base/time/clock.ts";
+import { hasFeature } from "../../kernel/feature.ts";
 import type { Core } from "../core.ts";
 import type { GossipCluster } from "../discovery/cluster.ts";
 import type { SandboxDns } from "../dns/sandbox-dns.ts";
@@ -82,16 +83,17 @@ export class PolicyEnforcer {
     const isEveryPort = !ingress && (closed.length > 0 || isDenyNetwork(labels) || this.#cluster.hasClosedPeers(id));
     if (judged.length === 0) this.#callers.delete(network);
     const isGuarded = isEveryPort || closed.length + restricted.length > 0;
-    const family = (isGuarded || judged.length > 0) && bridgeTracking();
-    if (!family) return [];
+    if ((!isGuarded && judged.length === 0) || !hasFeature("nftBridge")) return [];
 
     const senders = isEveryPort ? local : restricted;
     const tables = isGuarded ? [guardTable(network, { senders, isEveryPort, closed, restricted })] : [];
-    if (ingress && restricted.length > 0) {
+    // A host that cannot track connections has no judged tasks, but still guards its ports.
+    const family = bridgeTracking();
+    if (family && ingress && restricted.length > 0) {
       const clients = restricted.flatMap(({ sandbox }) => this.#earlierClients.get(sandbox) ?? []);
       tables.push(replyOnlyTable(family, restricted, clients));
     }
-    if (judged.length > 0) {
+    if (family && judged.length > 0) {
       const sets = this.#callers.get(network) ?? new CallerSets(dualStack(network.spec));
       this.#callers.set(network, sets);
       const lists = [this.#cluster.remotePeers(id), recordsOf(local)];

@@ -69,8 +69,6 @@ export function guardTable(network: NetworkState, ports: GuardedPorts): PlannedT
 /** Sources outside the subnet pass, without an identity, so that a VPN container can route its clients. */
 function sending(network: NetworkState, { senders, isEveryPort, restricted }: GuardedPorts): TablePart[] {
   const [v4, v6] = [subnetIn(network, 4), subnetIn(network, 6)];
-  const unchecked = isEveryPort ? 'iifname "vxlan*" accept' : "iifname != @restricted accept";
-  const foreignMac = "iifname . ether saddr != @macs drop";
   const targets = senders.flatMap(({ endpoint }) =>
     addressOf(endpoint, 6).map((address) => `${portOf(endpoint)} . ${hex(parseIp(address)?.value ?? 0n)}`),
   );
@@ -96,11 +94,11 @@ function sending(network: NetworkState, { senders, isEveryPort, restricted }: Gu
           ],
     ),
     baseChain("sending", "filter", "prerouting", RAW, [
-      unchecked,
+      isEveryPort ? 'iifname "vxlan*" accept' : "iifname != @restricted accept",
       DROP_VLAN,
       ...(restricted.length > 0 ? ["iifname @restricted jump confined"] : []),
       `${OWN_SOURCE_4} accept`,
-      foreignMac,
+      "iifname . ether saddr != @macs drop",
       ...v4.flatMap((subnet) => [`ip saddr ${subnet} drop`, `${OWN_ARP} accept`, `arp saddr ip ${subnet} drop`]),
       "icmpv6 type { nd-router-advert, nd-redirect } drop",
       ...v6.flatMap((subnet) => [
@@ -109,8 +107,6 @@ function sending(network: NetworkState, { senders, isEveryPort, restricted }: Gu
         `ip6 saddr ${subnet} drop`,
       ]),
     ]),
-    // Frames for link-local addresses such as LLDP's skip prerouting, and the bridge learns from them too.
-    baseChain("learning", "filter", "input", RAW, [unchecked, foreignMac]),
   ];
 }
 

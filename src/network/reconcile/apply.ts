@@ -231,6 +231,7 @@ function addLink(open: OpenNamespace, link: PlannedLink, all: Namespaces): void 
         up: true,
       });
       if (link.filtersFrames) rtnl.setLink(made.index, { filtersFrames: true });
+      if (link.ignoresLinkLocal) rtnl.setLink(made.index, { ignoresLinkLocal: true });
       return;
     }
     case "dummy":

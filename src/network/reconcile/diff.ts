@@ -62,6 +62,7 @@ interface LinkChange {
   readonly isolated?: boolean;
   readonly hairpin?: boolean;
   readonly filtersFrames?: boolean;
+  readonly ignoresLinkLocal?: boolean;
 }
 
 export type RepairStep =
@@ -276,6 +277,7 @@ function changeOf(want: PlannedLink, have: Link, byIndex: ReadonlyMap<number, Li
     want.filtersFrames !== (have.filtersFrames ?? false)
       ? { filtersFrames: want.filtersFrames }
       : {}),
+    ...(want.kind === "bridge" && want.ignoresLinkLocal && !have.ignoresLinkLocal && { ignoresLinkLocal: true }),
     ...(have.up ? {} : { up: true }),
   };
 }

@@ -26,12 +26,13 @@ export function enforcementWarnings(swarm: Pick<ControlApi, "tasks" | "node">, s
   const warnings = new Set<string>();
   for (const task of swarm.tasks()) {
     const service = covered.get(task.serviceId);
-    const enforced = task.status?.policyRevision ?? "";
-    if (!service || stateOf(task) !== TaskState.RUNNING || enforced === policyRevision(service)) continue;
-    const node = swarm.node(task.nodeId);
-    const name = node?.description?.hostname ?? task.nodeId;
-    if (node && hasFeature(node, POLICY_FEATURE)) {
-      warnings.add(`node ${name} has not applied the current policy labels of ${service.name}`);
+    if (!service || stateOf(task) !== TaskState.RUNNING) continue;
+    const [enforced, current] = [task.status?.policyRevision ?? "", policyRevision(service)];
+    const node = enforced === "" && current === "" ? undefined : swarm.node(task.nodeId);
+    if (!node) continue;
+    const name = node.description?.hostname ?? node.id;
+    if (hasFeature(node, POLICY_FEATURE)) {
+      if (enforced !== current) warnings.add(`node ${name} has not applied the current policy labels of ${service.name}`);
     } else if (hasPolicyLabels(service.labels)) {
       warnings.add(`node ${name} cannot enforce the policy of ${service.name}, and still runs one of its tasks`);
     }

@@ -147,10 +147,10 @@ export const hasOutdatedPolicy = (task: Task, { spec }: Service): boolean =>
 /** Whether the task differs from its service's current spec. `node` is the task's node. */
 export function isDirty(service: Service, task: Task, node: Node | undefined): boolean {
   if (!hasSameEndpoint(service, task)) return true;
+  if (node && hasPolicyLabels(service.spec?.annotations?.labels) && !hasFeature(node, POLICY_FEATURE)) return true;
   if (service.specVersion && task.specVersion && service.specVersion.index === task.specVersion.index) return false;
   if (!isKnownSameWork(service, task, node)) return true;
   if (!hasSameLabels(service, task)) return true;
-  if (node && hasPolicyLabels(service.spec?.annotations?.labels) && !hasFeature(node, POLICY_FEATURE)) return true;
   return task.endpoint !== undefined && !isSameEndpointSpec(service.spec?.endpoint, task.endpoint.spec);
 }
 
