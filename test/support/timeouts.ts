@@ -26,7 +26,7 @@ const longer: readonly (readonly [prefix: string, Bounds])[] = [
 
 /** The variables that enable long forms of tests, for which the timeouts are effectively lifted. */
 const longForms =
-  /^SKEIN_(FUZZ|PARTITIONS|GOSSIP_FUZZ|GOSSIP_SEEDS|FAULT_ROUNDS|ROTATIONS|CLOCKS|CLONES|EVERY_STEP|STATEFUL|TAKEOVER|CLIS|HISTORY_SEEDS|HISTORY_SECONDS|CONTROL)$/;
+  /^SKEIN_(FUZZ|PARTITIONS|GOSSIP_FUZZ|GOSSIP_SEEDS|FAULT_ROUNDS|ROTATIONS|CLOCKS|CLONES|EVERY_STEP|STATEFUL|POLICY|TAKEOVER|CLIS|HISTORY_SEEDS|HISTORY_SECONDS|CONTROL)$/;
 const factor = (env: NodeJS.ProcessEnv) => (Object.keys(env).some((name) => longForms.test(name)) ? 100 : 1);
 
 export function boundsOf(file: string, env: NodeJS.ProcessEnv = process.env): Bounds {

@@ -32,7 +32,8 @@ export function enforcementWarnings(swarm: Pick<ControlApi, "tasks" | "node">, s
     if (!node) continue;
     const name = node.description?.hostname ?? node.id;
     if (hasFeature(node, POLICY_FEATURE)) {
-      if (enforced !== current) warnings.add(`node ${name} has not applied the current policy labels of ${service.name}`);
+      if (enforced !== current)
+        warnings.add(`node ${name} has not applied the current policy labels of ${service.name}`);
     } else if (hasPolicyLabels(service.labels)) {
       warnings.add(`node ${name} cannot enforce the policy of ${service.name}, and still runs one of its tasks`);
     }

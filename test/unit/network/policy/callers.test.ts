@@ -1,0 +1,40 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { type CallerRecord, CallerSets, callerSet } from "../../../../src/network/policy/callers.ts";
+import { random } from "../../../support/random.ts";
+
+test("sets that follow their records equal sets built at once", () => {
+  const below = random(7);
+  const record = (): CallerRecord => {
+    const n = 10 + below(60);
+    const workload = { kind: "service", stack: "shop", name: `shop_${n % 3}` } as const;
+    return {
+      mac: `02:42:00:00:00:${n}`,
+      address: `10.0.1.${below(4) === 0 ? n * 2 : n}`,
+      ...(n % 7 > 0 && { workload }),
+    };
+  };
+  const following = new CallerSets(undefined);
+  let lists: CallerRecord[][] = [[], []];
+  for (let step = 0; step < 200; step++) {
+    lists = lists.map((list) => [
+      ...list.filter(() => below(step % 50 === 0 ? 2 : 40) > 0),
+      ...Array.from({ length: below(3) }, record),
+    ]);
+    const callers = new Set(["shop/*", "shop/1", "shop/2"].filter(() => below(10) > 0));
+    const parts = following.parts(callers, lists);
+    const all = lists.flat();
+    const macs = (name: string) =>
+      all.flatMap(({ mac, workload }) => (workload && (name === "*" || workload.name === `shop_${name}`) ? mac : []));
+    const expected = [
+      ["known4", all.map(({ mac, address }) => `${mac} . ${address}`)],
+      ["known6", []],
+      ...[...callers].map((caller) => [callerSet(caller), macs(caller.slice("shop/".length))] as const),
+    ] as const;
+    assert.deepEqual(
+      Object.fromEntries(parts.map(({ name, members }) => [name, members.toSorted()])),
+      Object.fromEntries(expected.map(([name, members]) => [name, [...new Set(members)].sort()])),
+    );
+    for (const { members, text } of parts) assert.equal(text, members.join(", "));
+  }
+});
