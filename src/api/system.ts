@@ -23,9 +23,12 @@ function isOn(name: string): boolean {
 /** Adds the fields that later API versions removed, for clients of older versions. */
 function infoAsOf(version: string, info: Json): Json {
   const before = (limit: string) => compareVersions(version, limit) < 0;
-  const { FirewallBackend, ...older } = info;
+  const { CDISpecDirs, DiscoveredDevices, FirewallBackend, ...older } = info;
   return {
-    ...(before("1.49") ? older : info),
+    ...older,
+    ...(!before("1.44") && { CDISpecDirs }),
+    ...(!before("1.49") && { FirewallBackend }),
+    ...(!before("1.50") && { DiscoveredDevices }),
     ...(before("1.50") && {
       BridgeNfIptables: isOn("bridge-nf-call-iptables"),
       BridgeNfIp6tables: isOn("bridge-nf-call-ip6tables"),

@@ -9,7 +9,7 @@ import { type Setting, settings } from "./settings-table.ts";
 export type Values = Map<string, string[]>;
 type Known = Setting | FixedSetting;
 
-export const isFixed = (setting: Known): setting is FixedSetting => "taken" in setting;
+export const isFixed = (setting: Known): setting is FixedSetting => "accepted" in setting;
 
 export const settingNamed = (name: string): Known | undefined =>
   [...settings, ...fixedSettings].find((one) => one.name === name || one.alias === name);

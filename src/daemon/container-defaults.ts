@@ -1,9 +1,10 @@
 /** Parses the daemon-wide defaults for containers and networks. */
 import { readFileSync } from "node:fs";
+import { isCdiDevice, isDevicePath } from "../base/device-name.ts";
 import { invalid, messageOf } from "../base/errors.ts";
 import { type ContainerDefaults, containerDefaults } from "../engine/defaults.ts";
 import { verifyLog } from "../engine/logs/validate.ts";
-import { address, type Many, type One, pairsOf, sizeOf, switchOf } from "./setting-parsers.ts";
+import { absolute, address, type Many, type One, pairsOf, sizeOf, switchOf } from "./setting-parsers.ts";
 
 /** The kernel's resource limits, by their `--ulimit` names. */
 const limits = [
@@ -49,7 +50,18 @@ function networkOptions(texts: readonly string[]): ContainerDefaults["networkOpt
   return drivers;
 }
 
-export function defaultsFrom(one: One, many: Many): ContainerDefaults {
+function allowedDevice(text: string): string {
+  if (isDevicePath(text) || isCdiDevice(text)) return text;
+  throw invalid(`--allow-device must be a path below /dev or VENDOR/CLASS=NAME, not ${JSON.stringify(text)}`);
+}
+
+/** As in Docker, an empty list disables CDI. */
+function cdiSpecDirs(given: readonly string[] | undefined, features: readonly string[]): readonly string[] {
+  if (features.includes("cdi=false")) return [];
+  return given?.filter((dir) => dir !== "").map((dir) => absolute("cdi-spec-dir", dir)) ?? containerDefaults.cdiSpecDirs;
+}
+
+export function defaultsFrom(one: One, many: Many, isSet: (name: string) => boolean): ContainerDefaults {
   const cgroupns = one("default-cgroupns-mode");
   const shm = one("default-shm-size");
   const log = {
@@ -75,6 +87,8 @@ export function defaultsFrom(one: One, many: Many): ContainerDefaults {
     init: switchOf("init", one("init"), false),
     noNewPrivileges: switchOf("no-new-privileges", one("no-new-privileges"), false),
     seccomp: seccomp(one("seccomp-profile") ?? ""),
+    cdiSpecDirs: cdiSpecDirs(isSet("cdi-spec-dir") ? many("cdi-spec-dir") : undefined, many("features")),
+    allowedDevices: [...new Set(many("allow-device").map(allowedDevice))],
     networkOptions: networkOptions(many("default-network-opt")),
   };
 }

@@ -110,13 +110,6 @@ export const fixedSettings: readonly FixedSetting[] = [
   { name: "cpu-rt-period", kind: "number", accepted: ["0"], why: "set it for a container: --cpu-rt-period" },
   { name: "cpu-rt-runtime", kind: "number", accepted: ["0"], why: "set it for a container: --cpu-rt-runtime" },
   {
-    name: "cdi-spec-dirs",
-    alias: "cdi-spec-dir",
-    kind: "list",
-    accepted: [],
-    why: "devices are named by their paths, not by CDI",
-  },
-  {
     name: "containerd-namespace",
     kind: "text",
     accepted: ["skein"],
@@ -154,8 +147,8 @@ export const fixedSettings: readonly FixedSetting[] = [
     name: "features",
     alias: "feature",
     kind: "map",
-    accepted: ["buildkit=true", "containerd-snapshotter=true", "containerd-snapshotter=false", "cdi=false"],
-    why: "images are stored in containerd, and the client chooses the builder; devices are named by their paths, not by CDI",
+    accepted: ["buildkit=true", "containerd-snapshotter=true", "containerd-snapshotter=false", "cdi=true", "cdi=false"],
+    why: "images are stored in containerd, and the client chooses the builder; cdi=false disables CDI devices",
   },
   {
     name: "allow-nondistributable-artifacts",

@@ -8,6 +8,11 @@ import { parseBool, parseSize } from "../engine/values.ts";
 export type One = (name: string) => string | undefined;
 export type Many = (name: string) => readonly string[];
 
+export function absolute(name: string, path: string): string {
+  if (!path.startsWith("/")) throw invalid(`--${name} must be an absolute path: ${path}`);
+  return path.length > 1 ? path.replace(/\/+$/, "") : path;
+}
+
 export function address(name: string, text: string): string {
   if (isIP(text) === 0) throw invalid(`--${name}: ${JSON.stringify(text)} is not an IP address`);
   return text;

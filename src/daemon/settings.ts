@@ -18,7 +18,7 @@ import { defaultsFrom } from "./container-defaults.ts";
 import { bridgeFrom } from "./default-bridge.ts";
 import { fromFlags } from "./flags.ts";
 import { settings } from "./settings-table.ts";
-import { address, cacheLimits, hostAndPort, type ListenAddress, numberOf, pairsOf } from "./setting-parsers.ts";
+import { absolute, address, cacheLimits, hostAndPort, type ListenAddress, numberOf, pairsOf } from "./setting-parsers.ts";
 
 export interface DaemonConfig {
   readonly endpoints: ApiEndpoint[];
@@ -161,7 +161,7 @@ export function readSettings(
       ),
       initPath: initProgram(one("init-path")),
       cgroups: cgroupsFrom(one, many),
-      containers: defaultsFrom(one, many),
+      containers: defaultsFrom(one, many, (name) => values.has(name)),
       bridge: bridgeFrom(one),
       hostGateway: many("host-gateway-ip").map((text) => address("host-gateway-ip", text)),
       addressPools: many("default-address-pool").map(addressPool),
@@ -190,11 +190,6 @@ export function readSettings(
       fromDocker,
     },
   };
-}
-
-function absolute(name: string, path: string): string {
-  if (!path.startsWith("/")) throw invalid(`--${name} must be an absolute path: ${path}`);
-  return path.length > 1 ? path.replace(/\/+$/, "") : path;
 }
 
 function initProgram(name: string | undefined): string | undefined {

@@ -19,6 +19,10 @@ export interface ContainerDefaults {
   readonly noNewPrivileges: boolean;
   /** A profile as --security-opt takes it: "builtin", "unconfined" or its JSON. */
   readonly seccomp: string;
+  /** Lowest priority first. Empty if CDI is disabled. */
+  readonly cdiSpecDirs: readonly string[];
+  /** The paths and CDI names that services may ask for with the label `skein.devices`. */
+  readonly allowedDevices: readonly string[];
   /** Options of new networks by driver. */
   readonly networkOptions: Readonly<Record<string, Readonly<Record<string, string>>>>;
 }
@@ -33,6 +37,8 @@ export const containerDefaults: ContainerDefaults = {
   init: false,
   noNewPrivileges: false,
   seccomp: "builtin",
+  cdiSpecDirs: ["/etc/cdi", "/var/run/cdi"],
+  allowedDevices: [],
   networkOptions: {},
 };
 

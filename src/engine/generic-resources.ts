@@ -2,6 +2,7 @@
  * This host's generic resources, which users declare (`--node-generic-resource gpu=GPU-1`) and the scheduler assigns to
  * tasks.
  */
+import { isCdiDevice } from "../base/device-name.ts";
 import { invalid } from "../base/errors.ts";
 
 /** A discrete resource (a count) or a named resource. */
@@ -12,13 +13,17 @@ export interface HostResource {
 
 const isNumber = (text: string): boolean => /^[+-]?\d+$/.test(text);
 
-/** Parses `KIND=NUMBER` and `KIND=NAME` as Docker does: each kind has either one number or non-numeric names. */
+/**
+ * Parses `KIND=NUMBER` and `KIND=NAME` as Docker does: each kind has either one number or non-numeric names. A name may
+ * also be a CDI device's.
+ */
 export function parseGenericResources(terms: readonly string[]): HostResource[] {
   const refuse = (why: string) => invalid(`could not parse GenericResource: ${why}`);
   const kinds = new Map<string, Set<string>>();
   for (const term of terms.flatMap((text) => text.split(","))) {
-    const [kind = "", value = "", ...rest] = term.split("=").map((part) => part.trim());
-    if (kind === "" || value === "" || rest.length > 0) {
+    const [kind = "", ...rest] = term.split("=").map((part) => part.trim());
+    const value = rest.join("=");
+    if (kind === "" || value === "" || (rest.length > 1 && !isCdiDevice(value))) {
       throw refuse(`incorrect term ${term}, missing '=' or malformed expression`);
     }
     kinds.set(kind, (kinds.get(kind) ?? new Set()).add(value));

@@ -4,6 +4,7 @@
  */
 import type { Readable, Writable } from "node:stream";
 import type { Platform } from "../base/platform.ts";
+import type { CdiEdits } from "./cdi/spec-file.ts";
 import type { CgroupDriver } from "./cgroups.ts";
 import type { OciRuntime } from "./oci.ts";
 
@@ -443,6 +444,8 @@ export interface ContainerSpec extends RootfsSpec {
   readonly ulimits?: { name: string; soft: number; hard: number }[];
   readonly devices?: { pathOnHost: string; pathInContainer: string; permissions: string }[];
   readonly deviceCgroupRules?: string[];
+  /** What the container's CDI devices add to it, in order. */
+  readonly cdiEdits?: readonly CdiEdits[];
   readonly resources?: Resources;
   readonly pidMode?: "private" | "host" | { containerPid: number };
   /**

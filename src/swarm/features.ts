@@ -3,6 +3,7 @@
  * and older versions of Skein, which would run such a task wrongly, never get it. Pure.
  */
 import type { Node, Task } from "#proto/docker/swarmkit/objects_pb.js";
+import { deviceRequirements } from "./devices.ts";
 import { imageTransferRequirement } from "./image-pin.ts";
 import { BALANCE_LABEL, serviceOptions } from "./labels.ts";
 import { needsPolicy, POLICY_FEATURE } from "./policy/specs.ts";
@@ -16,7 +17,8 @@ export interface FeatureRequirement {
 }
 
 /** Each returns what a task needs for one feature, if it uses that feature. */
-const requirements: readonly ((task: Task) => FeatureRequirement | undefined)[] = [
+const requirements: readonly ((task: Task) => FeatureRequirement | FeatureRequirement[] | undefined)[] = [
+  deviceRequirements,
   (task) => (needsPolicy(task) ? { feature: POLICY_FEATURE, reason: "network policy not supported" } : undefined),
   imageTransferRequirement,
   ({ serviceAnnotations }) =>

@@ -4,6 +4,7 @@
  */
 import { nearest } from "../base/spelling.ts";
 import { parseDuration } from "../base/time/duration.ts";
+import { DEVICES_LABEL, devicesRule } from "./devices.ts";
 import { IMAGE_SOURCE_LABEL, imageSources } from "./image-pin.ts";
 import { AFTER_LABEL, isServiceList } from "./start-order.ts";
 
@@ -67,6 +68,7 @@ const rules = new Map<string, Rule>([
   [AFTER_LABEL, { expected: "service names separated by commas, such as db,migrate", accepts: isServiceList }],
   [STAY_LABEL, oneOf("true", "false")],
   [FAILOVER_DELAY_LABEL, durationRule],
+  [DEVICES_LABEL, devicesRule],
   [IMAGE_SOURCE_LABEL, oneOf(...imageSources)],
   [DRAIN_TIMEOUT_LABEL, durationRule],
   [BALANCE_LABEL, oneOf("random", "local", "client")],

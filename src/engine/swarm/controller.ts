@@ -24,6 +24,7 @@ import { containerCreate, TASK_LABEL } from "./container.ts";
 import { secretFiles } from "./secret-files.ts";
 import { type Verdict, verdict } from "./task-health.ts";
 import type { SwarmNetworks } from "./networks.ts";
+import { type DevicePolicy, withDevices } from "./task-devices.ts";
 import { ensureImage, type PeerImages } from "./task-image.ts";
 import { logAttrs, logLine } from "./task-io.ts";
 import { admit, hostPorts, isNamed, type TrafficHost, withdraw } from "./readiness-drain.ts";
@@ -33,6 +34,7 @@ export interface TaskHost extends TrafficHost {
   readonly containers: Containers;
   readonly images: Images;
   readonly peerImages: PeerImages;
+  readonly devices: DevicePolicy;
   readonly events: Events;
   readonly networks: Pick<SwarmNetworks, "attachments" | "renew">;
 }
@@ -87,7 +89,8 @@ export class ContainerController implements TaskController {
     const imageId = await ensureImage(this.#host, this.#spec, this.#task.serviceAnnotations?.labels, signal);
     signal.throwIfAborted();
     try {
-      const request = containerCreate(this.#task, this.#spec, { attachments, files, policy: taskPolicy(this.#task) });
+      const plain = containerCreate(this.#task, this.#spec, { attachments, files, policy: taskPolicy(this.#task) });
+      const request = withDevices(plain, this.#task, this.#host.devices);
       const { Id } = await containers.create({ ...request, ...(imageId && { imageId }) });
       this.#containerId = Id;
     } catch (error) {

@@ -22,6 +22,7 @@ import { ContainerController } from "./controller.ts";
 import { describeHost } from "./describe.ts";
 import { SwarmImages } from "./images/swarm-images.ts";
 import type { SwarmNetworks } from "./networks.ts";
+import { deviceFeatures } from "./task-devices.ts";
 
 const GOSSIP = "networking:gossip";
 const IPSEC = "networking:ipsec";
@@ -86,7 +87,8 @@ export class HostExecutor implements Executor {
       encryption: engine.network.encryption(address),
       dataPathAddress: address,
       hasDiskPressure: engine.diskPressure.problem !== undefined,
-      features: [...(engine.network.enforcesPolicy() ? [POLICY_FEATURE] : []), IMAGE_TRANSFER, "balance"],
+      features: [
+...(await deviceFeatures(engine.defaults)), ...(engine.network.enforcesPolicy() ? [POLICY_FEATURE] : []), IMAGE_TRANSFER, "balance"],
       wireguard: wireguard && { ...wireguard, address },
     });
     this.#description = description;
@@ -200,6 +202,7 @@ export class HostExecutor implements Executor {
         containers: engine.containers,
         images: engine.images,
         peerImages: this.images,
+        devices: { allowed: engine.defaults.allowedDevices, resources: this.#options.genericResources },
         events: engine.events,
         network: engine.network,
         networks,

@@ -11,6 +11,7 @@ import type { RegistryRules } from "../../runtime/registry/registry-config.ts";
 import type { Image } from "../../runtime/types.ts";
 import { writeContainers } from "../containers/list.ts";
 import { usersOfVolumes } from "../containers/store.ts";
+import { scanCdi } from "../../runtime/cdi/registry.ts";
 import type { EngineContext } from "../context.ts";
 import { genericResourcesDocument, type HostResource } from "../generic-resources.ts";
 import { sharedSizes } from "../images/history.ts";
@@ -110,7 +111,9 @@ export function createSystem(ctx: EngineContext, options: SystemOptions): System
       const paused = count("paused");
       const total = ctx.registry.all().length;
       const swarm = options.swarmInfo();
-      const allWarnings = [...warnings(ctx), ...(swarm.Warnings ?? [])];
+      const cdi = await scanCdi(ctx.defaults.cdiSpecDirs);
+      const cdiWarnings = cdi.problems.map((problem) => `WARNING: CDI: ${problem}`);
+      const allWarnings = [...warnings(ctx), ...cdiWarnings, ...(swarm.Warnings ?? [])];
       return {
         ID: options.id,
         Containers: total,
@@ -191,6 +194,8 @@ export function createSystem(ctx: EngineContext, options: SystemOptions): System
           ...(ctx.runtime.appArmor.profile ? ["name=apparmor"] : []),
           `name=seccomp,profile=${profileName(ctx.defaults.seccomp)}`,
         ],
+        CDISpecDirs: ctx.defaults.cdiSpecDirs,
+        ...(cdi.devices.size > 0 && { DiscoveredDevices: [...cdi.devices.keys()].sort().map((ID) => ({ Source: "cdi", ID })) }),
         Warnings: allWarnings.length > 0 ? allWarnings : null,
       };
     },

@@ -83,7 +83,7 @@ export function deviceNumber(path: string): { major: number; minor: number } {
   }
 }
 
-const numberOf = (rdev: bigint) => ({
+export const numberOf = (rdev: bigint) => ({
   major: Number(((rdev >> 8n) & 0xfffn) | ((rdev >> 32n) & ~0xfffn)),
   minor: Number((rdev & 0xffn) | ((rdev >> 12n) & 0xffffff00n)),
 });

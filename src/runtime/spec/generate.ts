@@ -6,6 +6,7 @@ import { invalid } from "../../base/errors.ts";
 import { scopeOf } from "../cgroups.ts";
 import type { ContainerSpec, ExecSpec } from "../types.ts";
 import { capabilitiesFor, kernelCapabilities } from "./capabilities.ts";
+import { applyCdiEdits } from "./cdi-edits.ts";
 import { ociDevices } from "./devices.ts";
 import { maskedPaths, readonlyPaths } from "./masked.ts";
 import { INIT_PATH, ociMounts, rootPropagation } from "./mounts.ts";
@@ -79,7 +80,8 @@ export function ociSpec(spec: ContainerSpec, facts: RunFacts): OciSpec {
   };
   const annotations = { ...scope, ...spec.annotations };
   if (Object.keys(annotations).length > 0) result.annotations = annotations;
-  const propagation = rootPropagation(mounts);
+  if (spec.cdiEdits) applyCdiEdits(result, spec.cdiEdits);
+  const propagation = rootPropagation(result.mounts);
   if (propagation) result.linux.rootfsPropagation = propagation;
   if (spec.seccompUnconfined) return result;
   if (spec.seccompProfile) result.linux.seccomp = customSeccomp(spec.seccompProfile, capabilities);

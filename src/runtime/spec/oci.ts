@@ -6,6 +6,8 @@ export interface OciSpec {
   hostname?: string;
   annotations?: Record<string, string>;
   mounts: OciMount[];
+  /** By the stage at which they run, such as "createContainer". */
+  hooks?: Record<string, { path: string; args: string[]; env?: string[]; timeout?: number }[]>;
   linux: {
     cgroupsPath: string;
     namespaces: { type: string; path?: string }[];

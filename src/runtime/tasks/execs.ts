@@ -9,6 +9,7 @@ import { removeTree } from "../../base/storage/remove-tree.ts";
 import { withCgroupWarmup } from "../../kernel/process/cgroup-migration-warmup.ts";
 import type { Containerd } from "../containerd/client.ts";
 import { isTimeout, translateStart } from "../containerd/errors.ts";
+import { withDeviceGroups } from "../spec/cdi-edits.ts";
 import { execProcess } from "../spec/generate.ts";
 import type { ExecSpec, StartedProcess } from "../types.ts";
 import { processAny } from "./encode.ts";
@@ -76,7 +77,7 @@ export class Execs implements Disposable {
     const command = { containerId: id, execId };
     const record = await stored.specOf(id);
     const user = spec.user ? await stored.userOf(id, spec.user, spec.groups) : record.process.user;
-    const process = execProcess(record.process, spec, user);
+    const process = execProcess(record.process, spec, withDeviceGroups(record, user));
     const dir = `${dirOf(id)}/${execId}`;
     const fifos = makeFifos(dir, { stdin: spec.stdin, tty: spec.tty });
     const raw = exits.expect(id, execId);

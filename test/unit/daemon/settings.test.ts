@@ -248,6 +248,17 @@ test("a reload changes only the reloadable settings", () => {
   assert.equal(running.bridge.pools.length, 1);
 });
 
+test("CDI directories have Docker's keys and defaults, and device names are checked", () => {
+  const dirs = (content: object) => withFile(content).containers.cdiSpecDirs;
+  assert.deepEqual(dirs({ features: { cdi: true, buildkit: true } }), ["/etc/cdi", "/var/run/cdi"]);
+  assert.deepEqual(dirs({ "cdi-spec-dirs": ["/opt/cdi"] }), ["/opt/cdi"]);
+  assert.deepEqual([dirs({ "cdi-spec-dirs": [] }), dirs({ features: { cdi: false } })], [[], []]);
+  assert.throws(() => dirs({ "cdi-spec-dirs": ["cdi"] }), /must be an absolute path/);
+  assert.throws(() => configOf("--allow-device", "/dev/../etc"), /--allow-device must be a path below \/dev/);
+  const { genericResources } = configOf("--node-generic-resource", "gpu=nvidia.com/gpu=0");
+  assert.deepEqual(genericResources, [{ kind: "gpu", value: "nvidia.com/gpu=0" }]);
+});
+
 /** The tables of docs/settings.md. */
 function tables(): [string, string] {
   const json: Record<Setting["kind"], string> = {

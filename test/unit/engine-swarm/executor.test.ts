@@ -4,6 +4,7 @@ import { create } from "@bufbuild/protobuf";
 import { NodeSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { EncryptionKeySchema } from "#proto/docker/swarmkit/types_pb.js";
 import { nullLogger } from "../../../src/base/log.ts";
+import { containerDefaults } from "../../../src/engine/defaults.ts";
 import { parseGenericResources } from "../../../src/engine/generic-resources.ts";
 import { HostExecutor } from "../../../src/engine/swarm/executor.ts";
 import type { SwarmNetworks } from "../../../src/engine/swarm/networks.ts";
@@ -41,6 +42,7 @@ function setup() {
         void calls.push(`remove ${id}${volumes ? " and its volumes" : ""}`),
       leaveSwarm: async () => void calls.push("free the others"),
     },
+    defaults: containerDefaults,
     diskPressure: { problem: undefined },
   } as unknown as Engine;
   const networks = {
@@ -116,7 +118,7 @@ test("the description is the same each time: a change would restart the session"
   assert.equal(first.platform?.os, "linux");
   assert.match(first.platform?.architecture ?? "", /^(x86_64|aarch64)$/);
   assert.deepEqual(
-    first.engine?.plugins.map(({ type, name }) => `${type}/${name}`),
+    first.engine?.plugins.filter(({ type }) => type !== "Feature").map(({ type, name }) => `${type}/${name}`),
     [
       "Encryption/esp",
       "Log/fluentd",

@@ -89,6 +89,7 @@ export class FakeHost {
       has: async () => this.hasImage,
       pull: async function* (this: void) {},
     } as unknown as TaskHost["images"],
+    devices: { allowed: [], resources: [] },
     peerImages: {
       pinned: async ({ pin }) => pin.variants[0]?.id ?? "",
       fetch: () => Promise.reject(notFound("no other node has it")),

@@ -446,7 +446,6 @@ test("unsupported options are rejected by name", async () => {
   await using host = await testHost();
   const refused = (fields: Parameters<typeof request>[0], message: RegExp) =>
     assert.rejects(host.engine.containers.create(request(fields)), message);
-  await refused({ host: { DeviceRequests: [{}] } }, /does not support DeviceRequests/);
   await refused({ host: { UsernsMode: "remap" } }, /does not support UsernsMode/);
   await refused({ host: { RestartPolicy: { Name: "sometimes" } } }, /unknown policy 'sometimes'/);
   await refused({ host: { Memory: 1024 } }, /Minimum memory limit allowed is 6MB/);

@@ -25,6 +25,7 @@ export interface RunPaths {
   /** Variables that links add. */
   readonly linkEnv?: readonly string[];
   readonly defaults: ContainerDefaults;
+  readonly cdiEdits?: ContainerSpec["cdiEdits"];
   /** The size of the last terminal resize. */
   readonly size?: TerminalSize | undefined;
 }
@@ -151,6 +152,7 @@ export function runtimeSpec(record: ContainerRecord, place: RunPaths): Container
       pathInContainer: device.PathInContainer || device.PathOnHost,
       permissions: device.CgroupPermissions || "rwm",
     })),
+    ...(place.cdiEdits && { cdiEdits: place.cdiEdits }),
     deviceCgroupRules: host.DeviceCgroupRules,
     resources: resourcesOf(host),
     pidMode: pidMode(host.PidMode, place),

@@ -80,13 +80,6 @@ function refuseUnsupported(host: HostConfig): void {
   const refuse = (on: boolean, what: string) => {
     if (on) throw notImplemented(what);
   };
-  const [device] = host.DeviceRequests;
-  if (device) {
-    const kinds = device.Capabilities.map((all) => `[${all.join(" ")}]`).join(" ");
-    throw notImplemented(
-      `DeviceRequests (--gpus): could not select device driver "${device.Driver}" with capabilities: [${kinds}]`,
-    );
-  }
   for (const name of ["IOMaximumIOps", "IOMaximumBandwidth"] as const) refuse(host[name] !== 0, name);
   refuse(Object.keys(host.StorageOpt).length > 0, "StorageOpt");
   refuse(!["", "host"].includes(host.UsernsMode), `UsernsMode ${host.UsernsMode}`);

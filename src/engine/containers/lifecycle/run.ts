@@ -10,6 +10,8 @@
 import { deferred } from "../../../base/async.ts";
 import { conflict, messageOf, SkeinError } from "../../../base/errors.ts";
 import type { ExitStatus, StartedProcess } from "../../../runtime/types.ts";
+import { scanCdi } from "../../../runtime/cdi/registry.ts";
+import { resolveDeviceRequests } from "../config/device-requests.ts";
 import type { EngineContext } from "../../context.ts";
 import { LogWriteBuffer } from "../../logs/write-buffer.ts";
 import { parseRfc3339, rfc3339Nano } from "../../time.ts";
@@ -63,6 +65,8 @@ export async function startNow(
   let process: StartedProcess;
   let mounted = false;
   try {
+    const requests = record.hostConfig.DeviceRequests;
+    const cdiEdits = requests.length > 0 ? resolveDeviceRequests(requests, await scanCdi(ctx.defaults.cdiSpecDirs)) : undefined;
     await mountVolumes(ctx, container);
     provideSources(record);
     checkPropagation(record.mounts);
@@ -87,6 +91,7 @@ export async function startNow(
         ipcOf: (ref) => ipcOf(ctx, ref),
         linkEnv: linkEnv(ctx, container),
         defaults: ctx.defaults,
+        cdiEdits,
         size: container.size,
         names: hostNames(ctx, container),
       });

@@ -17,6 +17,7 @@ import { sameList } from "../../../base/collections/list.ts";
 import { memoize } from "../../../base/collections/memo.ts";
 import { publishLabels } from "../../../base/net/publish-labels.ts";
 import { hasFeature } from "../../features.ts";
+import { sharedDevicesOf } from "../../devices.ts";
 import { serviceOptions } from "../../labels.ts";
 import { hasPolicyLabels, POLICY_FEATURE, policyRevision } from "../../policy/specs.ts";
 import { attachmentConfigs, hasIngressPort } from "../allocator/plan.ts";
@@ -104,7 +105,7 @@ function hasItsImage({ status }: Task): boolean {
 /** Compares only the service labels that affect tasks: those that control how ports are published and load-balanced. */
 function hasSameLabels({ spec }: Service, { serviceAnnotations }: Task): boolean {
   const relevant = (labels: Record<string, string> = {}) =>
-    JSON.stringify([publishLabels(labels), serviceOptions(labels).masquerade, serviceOptions(labels).balance]);
+    JSON.stringify([sharedDevicesOf(labels), publishLabels(labels), serviceOptions(labels).masquerade, serviceOptions(labels).balance]);
   return relevant(spec?.annotations?.labels) === relevant(serviceAnnotations?.labels);
 }
 

@@ -1,0 +1,53 @@
+/** The devices of tasks: those that are generic resources of this node, and those that it allows services to share. */
+import { existsSync } from "node:fs";
+import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
+import { isCdiDevice, isDevicePath } from "../../base/device-name.ts";
+import { scanCdi } from "../../runtime/cdi/registry.ts";
+import { DEVICES_LABEL, deviceFeature, parseDevices, type SharedDevice } from "../../swarm/devices.ts";
+import { TaskRejected } from "../../swarm/types.ts";
+import type { ContainerDefaults } from "../defaults.ts";
+import type { HostResource } from "../generic-resources.ts";
+import type { ContainerCreate } from "../types.ts";
+
+export interface DevicePolicy {
+  readonly allowed: readonly string[];
+  readonly resources: readonly HostResource[];
+}
+
+/** The features that attract tasks with shared devices: the allowed devices that are present. */
+export async function deviceFeatures({ allowedDevices, cdiSpecDirs }: ContainerDefaults): Promise<string[]> {
+  const cdi = allowedDevices.some(isCdiDevice) ? (await scanCdi(cdiSpecDirs)).devices : undefined;
+  return allowedDevices.filter((name) => (isCdiDevice(name) ? cdi?.has(name) : existsSync(name))).map(deviceFeature);
+}
+
+/** The node decides, not the managers: Docker's know nothing of the label, and the settings may have changed. */
+function devicesOf(task: Task, { allowed, resources }: DevicePolicy): SharedDevice[] {
+  const label = task.serviceAnnotations?.labels[DEVICES_LABEL] ?? "";
+  const shared = parseDevices(label);
+  if (!shared) throw new TaskRejected(`invalid value of label ${DEVICES_LABEL}: '${label}'`);
+  const refused = shared.find(({ name }) => !allowed.includes(name));
+  if (refused) throw new TaskRejected(`device ${refused.name} is not allowed on this node (--allow-device)`);
+  const exclusive = task.assignedGenericResources.flatMap(({ resource }) => {
+    if (resource.case !== "namedResourceSpec") return [];
+    const { kind, value: name } = resource.value;
+    if (!isCdiDevice(name) && !isDevicePath(name)) return [];
+    if (resources.some((own) => own.kind === kind && own.value === name)) return [{ name, target: "", permissions: "" }];
+    throw new TaskRejected(`generic resource ${kind}=${name} is not declared on this node`);
+  });
+  return [...exclusive, ...shared];
+}
+
+export function withDevices(request: ContainerCreate, task: Task, policy: DevicePolicy): ContainerCreate {
+  const devices = devicesOf(task, policy);
+  if (devices.length === 0) return request;
+  const DeviceIDs = devices.map(({ name }) => name).filter(isCdiDevice);
+  const Devices = devices
+    .filter(({ name }) => !isCdiDevice(name))
+    .map(({ name, permissions, target }) => ({
+      PathOnHost: name,
+      PathInContainer: target || name,
+      CgroupPermissions: permissions || "rwm",
+    }));
+  const DeviceRequests = DeviceIDs.length > 0 ? [{ Driver: "cdi", Count: 0, DeviceIDs, Capabilities: [], Options: {} }] : [];
+  return { ...request, hostConfig: { ...request.hostConfig, Devices, DeviceRequests } };
+}
