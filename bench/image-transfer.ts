@@ -39,7 +39,19 @@ async function measure(name: string, isPushed: boolean): Promise<number> {
   const ms = await timed(async () => {
     if (isPushed) await manager("push", "-q", name);
     const placement = ["--mode", "global", "--constraint", "node.role==worker"];
-    await manager("service", "create", "-d", "--name", "app", ...placement, "--stop-signal", "KILL", name, "sleep", "1000");
+    await manager(
+      "service",
+      "create",
+      "-d",
+      "--name",
+      "app",
+      ...placement,
+      "--stop-signal",
+      "KILL",
+      name,
+      "sleep",
+      "1000",
+    );
     for (;;) {
       const states = await manager("service", "ps", "--no-trunc", "--format", "{{.CurrentState}} {{.Error}}", "app");
       if (/Rejected|Failed/.test(states)) throw new Error(states);

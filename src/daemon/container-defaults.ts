@@ -58,7 +58,9 @@ function allowedDevice(text: string): string {
 /** As in Docker, an empty list disables CDI. */
 function cdiSpecDirs(given: readonly string[] | undefined, features: readonly string[]): readonly string[] {
   if (features.includes("cdi=false")) return [];
-  return given?.filter((dir) => dir !== "").map((dir) => absolute("cdi-spec-dir", dir)) ?? containerDefaults.cdiSpecDirs;
+  return (
+    given?.filter((dir) => dir !== "").map((dir) => absolute("cdi-spec-dir", dir)) ?? containerDefaults.cdiSpecDirs
+  );
 }
 
 export function defaultsFrom(one: One, many: Many, isSet: (name: string) => boolean): ContainerDefaults {

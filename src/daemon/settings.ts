@@ -18,7 +18,15 @@ import { defaultsFrom } from "./container-defaults.ts";
 import { bridgeFrom } from "./default-bridge.ts";
 import { fromFlags } from "./flags.ts";
 import { settings } from "./settings-table.ts";
-import { absolute, address, cacheLimits, hostAndPort, type ListenAddress, numberOf, pairsOf } from "./setting-parsers.ts";
+import {
+  absolute,
+  address,
+  cacheLimits,
+  hostAndPort,
+  type ListenAddress,
+  numberOf,
+  pairsOf,
+} from "./setting-parsers.ts";
 
 export interface DaemonConfig {
   readonly endpoints: ApiEndpoint[];

@@ -54,7 +54,8 @@ async function restartWorker(): Promise<void> {
 
 const worker = (...args: string[]) => lab.ok("worker-1", ...args);
 const manager = (...args: string[]) => lab.ok("manager", ...args);
-const sh = (options: string[], script: string) => worker("run", "--rm", "--network=none", ...options, "skein/box", "sh", "-c", script);
+const sh = (options: string[], script: string) =>
+  worker("run", "--rm", "--network=none", ...options, "skein/box", "sh", "-c", script);
 const create = (name: string, ...args: string[]) =>
   manager(
     ...["service", "create", "-d", "--no-resolve-image", ...soonStable, "--stop-signal", "KILL", "--name", name],
@@ -71,7 +72,8 @@ const pending = (service: string, reason: string) =>
   eventually(reason, async () => (await manager("service", "ps", "--no-trunc", service)).includes(reason));
 
 test("--device delivers a CDI device's nodes, mounts, variables, groups and hooks", async () => {
-  const script = "stat -c '%t:%T %a %u' /dev/gpu*; head -c 3 /dev/gpu0 | wc -c; cat /usr/lib/driver.so; echo $VENDOR$SECOND; id -G";
+  const script =
+    "stat -c '%t:%T %a %u' /dev/gpu*; head -c 3 /dev/gpu0 | wc -c; cat /usr/lib/driver.so; echo $VENDOR$SECOND; id -G";
   const output = await sh(["--device", "example.com/gpu=0", "--user", "7:7"], script);
   assert.deepEqual(output.split("\n"), ["1:5 660 7", "3", "driver", "example", "7 4242"]);
   assert.match((await lab.in("worker-1", "cat", "/run/hook-gpu")).stdout, /"pid": ?\d+/);
@@ -81,10 +83,17 @@ test("--device delivers a CDI device's nodes, mounts, variables, groups and hook
 
 test("--gpus selects all, a number or named devices, and says what is missing", async () => {
   const list = (gpus: string) => sh(["--gpus", gpus], "echo /dev/gpu*");
-  assert.deepEqual(await Promise.all(["all", "1", "device=1"].map(list)), ["/dev/gpu0 /dev/gpu1", "/dev/gpu0", "/dev/gpu1"]);
+  assert.deepEqual(await Promise.all(["all", "1", "device=1"].map(list)), [
+    "/dev/gpu0 /dev/gpu1",
+    "/dev/gpu0",
+    "/dev/gpu1",
+  ]);
   await assert.rejects(list("3"), /3 GPUs were requested, but example.com\/gpu has 2/);
   await assert.rejects(list("device=7"), /unresolvable CDI devices example.com\/gpu=7/);
-  await assert.rejects(lab.ok("manager", "run", "--rm", "--gpus", "all", "skein/box", "true"), /could not select device driver ""/);
+  await assert.rejects(
+    lab.ok("manager", "run", "--rm", "--gpus", "all", "skein/box", "true"),
+    /could not select device driver ""/,
+  );
 });
 
 test("docker info lists the directories, the devices and the files that were skipped", async () => {
@@ -92,7 +101,10 @@ test("docker info lists the directories, the devices and the files that were ski
   const info = JSON.parse(await worker("info", "-f", "{{json .}}"));
   assert.deepEqual(info.CDISpecDirs, ["/etc/cdi", SPEC_DIR]);
   const ours = info.DiscoveredDevices.filter(({ ID }: { ID: string }) => ID.startsWith("example.com"));
-  assert.deepEqual(ours, [0, 1].map((index) => ({ Source: "cdi", ID: `example.com/gpu=${index}` })));
+  assert.deepEqual(
+    ours,
+    [0, 1].map((index) => ({ Source: "cdi", ID: `example.com/gpu=${index}` })),
+  );
   assert.match(info.Warnings.join("\n"), /CDI: \/var\/run\/cdi\/future.json: cdiVersion "9.0.0" is not supported/);
 });
 
@@ -103,7 +115,9 @@ test("each task gets the device of its generic resource, and keeps it through a 
   const [modem = ""] = await running("modem", 1);
   await pending("train", "insufficient resources on 2 nodes");
   await restartWorker();
-  const seen = await Promise.all(ids.map((id) => worker("exec", "-u", "9:9", id, "sh", "-c", "echo /dev/gpu* $DOCKER_RESOURCE_GPU $(id -G)")));
+  const seen = await Promise.all(
+    ids.map((id) => worker("exec", "-u", "9:9", id, "sh", "-c", "echo /dev/gpu* $DOCKER_RESOURCE_GPU $(id -G)")),
+  );
   assert.deepEqual(seen.sort(), ["/dev/gpu0 example.com/gpu=0 9 4242", "/dev/gpu1 example.com/gpu=1 9 4242"]);
   assert.equal(await worker("exec", modem, "stat", "-c", "%t:%T", "/dev/kmsg"), "1:b");
   await manager("service", "rm", "train", "modem");
@@ -113,7 +127,16 @@ test("skein.devices shares allowed devices, and a changed label replaces the tas
   await create("media", "--replicas", "2", "--label", "skein.devices=/dev/kmsg:/dev/render:w");
   const first = await running("media", 2);
   for (const id of first) assert.equal(await worker("exec", id, "stat", "-c", "%t:%T", "/dev/render"), "1:b");
-  await manager("service", "update", "-q", "--update-parallelism", "0", "--label-add", "skein.devices=example.com/gpu=0", "media");
+  await manager(
+    "service",
+    "update",
+    "-q",
+    "--update-parallelism",
+    "0",
+    "--label-add",
+    "skein.devices=example.com/gpu=0",
+    "media",
+  );
   for (const id of await running("media", 2)) {
     assert.equal(await worker("exec", id, "sh", "-c", "ls /dev | grep -e gpu -e render"), "gpu0");
   }

@@ -5,10 +5,12 @@ import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
+import { hostPlatform } from "../../src/base/platform.ts";
 import { dockerCli } from "../../src/lab/docker.ts";
 import { hostOf } from "../../src/lab/lab.ts";
 import { shapeLink } from "../../src/lab/link-shaping.ts";
 import { run } from "../../src/lab/process.ts";
+import { sha256 } from "../../src/runtime/images/content.ts";
 import { cable, ensureDaemon, fillDisk, freeDisk, killDaemon, onSmallDisk } from "../support/faults.ts";
 import { eventually, soonStable, TestLab } from "../support/lab.ts";
 import { ManagerLab } from "../support/manager-lab.ts";
@@ -97,6 +99,18 @@ async function fetched(host: string, name: string): Promise<{ from: string; byte
   return events.findLast((event) => event.from && event.name.startsWith(name)) ?? assert.fail(`no fetch in: ${lines}`);
 }
 
+/** Points a tag at an index that lists its manifest, as most public tags do. */
+async function wrapInIndex(url: string): Promise<void> {
+  const mediaType = "application/vnd.docker.distribution.manifest.v2+json";
+  const listType = "application/vnd.docker.distribution.manifest.list.v2+json";
+  const manifest = Buffer.from((await lab.in("m1", "curl", "-sf", "-H", `Accept: ${mediaType}`, url)).stdout);
+  const { os, architecture } = hostPlatform();
+  const entry = { mediaType, digest: sha256(manifest), size: manifest.length, platform: { os, architecture } };
+  const index = JSON.stringify({ schemaVersion: 2, mediaType: listType, manifests: [entry] });
+  const put = await lab.in("m1", "curl", "-sSf", "-X", "PUT", "-H", `Content-Type: ${listType}`, "-d", index, url);
+  assert.equal(put.code, 0, put.stderr);
+}
+
 async function removeServices(): Promise<void> {
   await lab.ok("m1", "service", "rm", ...(await lab.ok("m1", "service", "ls", "-q")).split("\n"));
 }
@@ -150,11 +164,11 @@ test("a rollback returns to the old image after the tag moved and every node pru
 
 test("scaling keeps the image; --image and --force take the rebuilt tag, and a worker's newer build", async () => {
   await build("m1", "api", "v1");
-  await create("m1", "api", ...on("w1"), "--replicas", "0", "api");
+  await create("m1", "api", "--constraint", "node.hostname!=m1", "--replicas-max-per-node", "1", "api");
   await build("m1", "api", "v2");
-  await lab.ok("m1", "service", "scale", "-d", "api=1");
-  await runs("api", "v1", ["w1"]);
-  await lab.ok("m1", "service", "update", "-d", "--image", "api", "--label-add", "a=b", "api");
+  await lab.ok("m1", "service", "scale", "-d", "api=3");
+  await runs("api", "v1", ["m2", "m3", "w1"]);
+  await lab.ok("m1", "service", "update", "-d", "--image", "api", "--update-parallelism", "0", "api");
   await runs("api", "v2", ["w1"]);
   await build("w1", "api", "the worker's own");
   await lab.ok("m1", "service", "update", "-d", "--force", "api");
@@ -193,6 +207,7 @@ test("a task moves while the registry is down; disk pressure then removes only w
   await build("m1", name, "pushed");
   await lab.ok("m1", "push", "-q", name);
   await lab.ok("m1", "rmi", name);
+  await wrapInIndex(`http://${registry.address}/v2/lib/manifests/latest`);
   await create("m1", "lib", ...on("m3"), name);
   await runs("lib", "pushed", ["m3"]);
   const pulled = `${registry.address}/pulled`;
@@ -217,19 +232,25 @@ test("a task moves while the registry is down; disk pressure then removes only w
   await runs("lib", "pushed", ["w1"]);
   assert.equal((await fetched("w1", name)).from, "m3");
 
-  const previous = await build("m1", "kept", "v1");
+  const versions = [await build("m1", "kept", "v1")];
   await create("m1", "kept", ...on("w1"), "kept");
   await runs("kept", "v1", ["w1"]);
-  await build("m1", "kept", "v2");
-  await lab.ok("m1", "service", "update", "-d", "--force", "kept");
-  await runs("kept", "v2", ["w1"]);
-  const unneeded = await lab.ok("w1", "inspect", "-f", "{{.Image}}", await containerOf("w1", "lib"));
+  for (const version of ["v2", "v3"]) {
+    versions.push(await build("m1", "kept", version));
+    await lab.ok("m1", "service", "update", "-d", "--force", "kept");
+    await runs("kept", version, ["w1"]);
+  }
+  const [oldest = "", previous = ""] = versions;
+  const fromRegistry = await lab.ok("w1", "inspect", "-f", "{{.Image}}", await containerOf("w1", "lib"));
   await lab.ok("m1", "service", "rm", "lib", "pulled");
-  await eventually("only one task remains", async () => !(await lab.ok("w1", "ps", "-q")).includes("\n"));
-  await lab.try("w1", "container", "prune", "-f");
-  await eventually("only its container remains", async () => !(await lab.ok("w1", "ps", "-aq")).includes("\n"));
+  await eventually(
+    "only the history of one service remains",
+    async () => (await lab.ok("w1", "ps", "-aq")).split("\n").length === 3,
+  );
+  await lab.ok("w1", "rm", await lab.ok("w1", "ps", "-aq", "--filter", `ancestor=${previous}`));
   await fillDisk(lab, "w1");
-  await eventually("the unneeded image is removed", async () => !(await hasImage("w1", unneeded)));
+  for (const id of [oldest, fromRegistry])
+    await eventually(`${id} is removed`, async () => !(await hasImage("w1", id)));
   await freeDisk(lab, "w1");
   for (const ref of [previous, pulled, "api", "app", "skein/hello"]) assert.ok(await hasImage("w1", ref), ref);
   await removeServices();
@@ -290,6 +311,8 @@ test("a Docker node gets tasks of images that were copied to every node, and no 
     "solo",
     /image solo:latest is in no registry, and fetching it from other nodes is not supported on 1 node/,
   );
+  await create("m1", "device", ...on("d1"), "--label", "skein.devices=/dev/net/tun", "skein/box");
+  await fails("device", /device \/dev\/net\/tun missing or not allowed \(--allow-device\) on 1 node/);
   await create(
     "m1",
     "everywhere",

@@ -3,13 +3,12 @@ import { invalid } from "../../base/errors.ts";
 import { digestPattern, normalise } from "../../base/image-reference.ts";
 import { parsePlatform } from "../../base/platform.ts";
 import type { Deployment } from "../../engine/swarm/images/deploy.ts";
-import type { ImageHost, ServiceImageView } from "../../engine/swarm/images/types.ts";
+import type { ImageHost } from "../../engine/swarm/images/types.ts";
 import { referenceOf } from "../../engine/swarm/images/uses.ts";
 import { containerOf } from "../../swarm/image-pin.ts";
 import { json } from "../http/reply.ts";
 import type { ApiRequest } from "../http/request.ts";
 import { type ApiRoute, route } from "../http/router.ts";
-import { controlOf, findService, nodeName, type SwarmApi, swarmRoute } from "./lookup.ts";
 
 /** A client sends the service right after the lookup of its image. */
 const LOOKUP_TTL_MS = 10_000;
@@ -73,29 +72,6 @@ export function imageTransferRoutes(host: ImageHost): ApiRoute[] {
       if (managerId === "" || token === "") throw invalid("manager and token are required");
       await (await sender()).sendImage(host, { ...wanted(request), managerId, token });
       return json({});
-    }),
-  ];
-}
-
-export function serviceImageRoutes(api: SwarmApi): ApiRoute[] {
-  return [
-    swarmRoute("GET", "/skein/v1/services/:id/image", ({ params }) => {
-      const control = controlOf(api);
-      const container = containerOf(findService(control, params.id).spec?.task);
-      const view: ServiceImageView = {
-        image: container?.image ?? "",
-        variants: (container?.imagePin?.variants ?? []).map(({ id, nodeId, platform, taggedMs }) => {
-          const node = control.node(nodeId);
-          return {
-            id,
-            platform,
-            node: node ? nodeName(node) : nodeId,
-            taggedAt: new Date(Number(taggedMs)).toISOString(),
-          };
-        }),
-        needsTransfer: container?.imagePin?.needsTransfer ?? false,
-      };
-      return json(view);
     }),
   ];
 }

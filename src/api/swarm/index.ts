@@ -3,7 +3,6 @@ import { sleepWhile, systemClock } from "../../base/time/clock.ts";
 import type { SwarmNode } from "../../swarm/types.ts";
 import type { ApiRoute } from "../http/router.ts";
 import { planRoutes } from "./dry-run.ts";
-import { serviceImageRoutes } from "./image-transfer.ts";
 import { searchRoutes } from "./log-search.ts";
 import type { SwarmApi } from "./lookup.ts";
 import { moveRoutes } from "./moves.ts";
@@ -36,7 +35,6 @@ export function allSwarmRoutes(api: SwarmApi): ApiRoute[] {
     ...taskRoutes(api),
     ...planRoutes(api),
     ...releaseRoutes(api),
-    ...serviceImageRoutes(api),
     ...moveRoutes(api),
     ...policyRoutes(api),
     ...searchRoutes(api),

@@ -88,7 +88,11 @@ export class HostExecutor implements Executor {
       dataPathAddress: address,
       hasDiskPressure: engine.diskPressure.problem !== undefined,
       features: [
-...(await deviceFeatures(engine.defaults)), ...(engine.network.enforcesPolicy() ? [POLICY_FEATURE] : []), IMAGE_TRANSFER, "balance"],
+        ...(await deviceFeatures(engine.defaults)),
+        ...(engine.network.enforcesPolicy() ? [POLICY_FEATURE] : []),
+        IMAGE_TRANSFER,
+        "balance",
+      ],
       wireguard: wireguard && { ...wireguard, address },
     });
     this.#description = description;

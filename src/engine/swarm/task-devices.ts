@@ -31,7 +31,8 @@ function devicesOf(task: Task, { allowed, resources }: DevicePolicy): SharedDevi
     if (resource.case !== "namedResourceSpec") return [];
     const { kind, value: name } = resource.value;
     if (!isCdiDevice(name) && !isDevicePath(name)) return [];
-    if (resources.some((own) => own.kind === kind && own.value === name)) return [{ name, target: "", permissions: "" }];
+    if (resources.some((own) => own.kind === kind && own.value === name))
+      return [{ name, target: "", permissions: "" }];
     throw new TaskRejected(`generic resource ${kind}=${name} is not declared on this node`);
   });
   return [...exclusive, ...shared];
@@ -48,6 +49,7 @@ export function withDevices(request: ContainerCreate, task: Task, policy: Device
       PathInContainer: target || name,
       CgroupPermissions: permissions || "rwm",
     }));
-  const DeviceRequests = DeviceIDs.length > 0 ? [{ Driver: "cdi", Count: 0, DeviceIDs, Capabilities: [], Options: {} }] : [];
+  const DeviceRequests =
+    DeviceIDs.length > 0 ? [{ Driver: "cdi", Count: 0, DeviceIDs, Capabilities: [], Options: {} }] : [];
   return { ...request, hostConfig: { ...request.hostConfig, Devices, DeviceRequests } };
 }

@@ -195,7 +195,9 @@ export function createSystem(ctx: EngineContext, options: SystemOptions): System
           `name=seccomp,profile=${profileName(ctx.defaults.seccomp)}`,
         ],
         CDISpecDirs: ctx.defaults.cdiSpecDirs,
-        ...(cdi.devices.size > 0 && { DiscoveredDevices: [...cdi.devices.keys()].sort().map((ID) => ({ Source: "cdi", ID })) }),
+        ...(cdi.devices.size > 0 && {
+          DiscoveredDevices: [...cdi.devices.keys()].sort().map((ID) => ({ Source: "cdi", ID })),
+        }),
         Warnings: allWarnings.length > 0 ? allWarnings : null,
       };
     },

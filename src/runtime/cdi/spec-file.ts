@@ -72,7 +72,9 @@ const specFile = struct({
   kind: z.string().regex(cdiKindPattern, "must be VENDOR/CLASS"),
   annotations,
   devices: z
-    .array(struct({ name: z.string().regex(cdiNamePattern, "not a valid device name"), annotations, containerEdits: edits }))
+    .array(
+      struct({ name: z.string().regex(cdiNamePattern, "not a valid device name"), annotations, containerEdits: edits }),
+    )
     .min(1, "must list at least one device"),
   containerEdits: edits.optional(),
 });
@@ -100,12 +102,19 @@ export async function parseCdiSpec(content: string, format: "json" | "yaml"): Pr
   const document: unknown =
     format === "json"
       ? JSON.parse(content)
-      : (await import("yaml")).parse(content, { schema: "failsafe", customTags: ["null"], merge: true, logLevel: "error" });
+      : (await import("yaml")).parse(content, {
+          schema: "failsafe",
+          customTags: ["null"],
+          merge: true,
+          logLevel: "error",
+        });
   const version = isObject(document) ? document.cdiVersion : undefined;
   const index = typeof version === "string" ? versions.indexOf(version.replace(/^v/, "")) : -1;
   // Checked first: a newer version is the likely reason for an unknown field.
   if (index < 0) {
-    throw invalid(`cdiVersion ${JSON.stringify(version ?? "")} is not supported: must be ${versions[0]} to ${versions.at(-1)}`);
+    throw invalid(
+      `cdiVersion ${JSON.stringify(version ?? "")} is not supported: must be ${versions[0]} to ${versions.at(-1)}`,
+    );
   }
   const { data: spec, error } = specFile.safeParse(document);
   if (!spec) throw invalid(`${error.issues[0]?.path.join(".") || "spec"}: ${error.issues[0]?.message}`);

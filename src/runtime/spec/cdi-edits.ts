@@ -40,7 +40,9 @@ function mountFor({ containerPath, hostPath, options, type }: CdiEdits["mounts"]
   const isBind = options.includes("bind") || options.includes("rbind");
   const mount = { destination: containerPath, source: hostPath };
   if (isBind) return { ...mount, type: "bind", options };
-  return type === "" || type === "bind" ? { ...mount, type: "bind", options: ["rbind", ...options] } : { ...mount, type, options };
+  return type === "" || type === "bind"
+    ? { ...mount, type: "bind", options: ["rbind", ...options] }
+    : { ...mount, type, options };
 }
 
 /** A later edit replaces an earlier variable, device node or mount of the same name, including the container's own. */
@@ -62,7 +64,12 @@ export function applyCdiEdits(spec: OciSpec, all: readonly CdiEdits[]): void {
       spec.mounts = [...spec.mounts.filter(({ destination }) => destination !== mount.destination), mount];
     }
     for (const { hookName, path, args, env, timeout } of edits.hooks) {
-      const hook = { path, args: args.length > 0 ? args : [path], ...(env.length > 0 && { env }), ...(timeout && { timeout }) };
+      const hook = {
+        path,
+        args: args.length > 0 ? args : [path],
+        ...(env.length > 0 && { env }),
+        ...(timeout && { timeout }),
+      };
       spec.hooks = { ...spec.hooks, [hookName]: [...(spec.hooks?.[hookName] ?? []), hook] };
     }
   }

@@ -11,7 +11,11 @@ import { containerOf } from "../../../src/swarm/image-pin.ts";
 import { ImageSwarm, makeImage, PLATFORM } from "./image-swarm.ts";
 
 const [v1, v2] = [makeImage().id, makeImage().id];
-const tag = (id: string, fromRegistry = false) => ({ variants: [{ id, platform: PLATFORM }], taggedMs: 1, fromRegistry });
+const tag = (id: string, fromRegistry = false) => ({
+  variants: [{ id, platform: PLATFORM }],
+  taggedMs: 1,
+  fromRegistry,
+});
 const pinOf = (spec: ServiceSpec) => containerOf(spec.task)?.imagePin;
 
 async function deploy(swarm: ImageSwarm, before?: ServiceSpec, { source = "auto", forceUpdate = 0n } = {}) {
@@ -50,7 +54,9 @@ test("a service from an earlier version keeps its tasks until its tag is rebuilt
   using swarm = new ImageSwarm();
   const store = swarm.store("m");
   const old = await deploy(swarm);
-  swarm.addTask("w1", { image: "app" }, TaskState.RUNNING).meta = create(MetaSchema, { createdAt: timestampFromMs(2_000) });
+  swarm.addTask("w1", { image: "app" }, TaskState.RUNNING).meta = create(MetaSchema, {
+    createdAt: timestampFromMs(2_000),
+  });
   Object.assign(store, { tag: tag(v1), createdMs: 1_000 });
   assert.deepEqual(await deploy(swarm, old), old);
   Object.assign(store, { tag: tag(v2), createdMs: 3_000 });

@@ -26,7 +26,9 @@ const CHUNK = 1 << 18;
 export function makeImage(bytes = 1_000) {
   const [config, layer] = [randomBytes(16), randomBytes(bytes)];
   const descriptor = (blob: Buffer) => ({ digest: sha256(blob), size: blob.length });
-  const manifest = Buffer.from(JSON.stringify({ schemaVersion: 2, config: descriptor(config), layers: [descriptor(layer)] }));
+  const manifest = Buffer.from(
+    JSON.stringify({ schemaVersion: 2, config: descriptor(config), layers: [descriptor(layer)] }),
+  );
   const blobs = new Map([manifest, config, layer].map((blob) => [sha256(blob), blob]));
   return { id: sha256(config), top: sha256(manifest), layer: sha256(layer), blobs };
 }
@@ -45,7 +47,12 @@ export class FakeImageStore {
   onChunk = async () => {};
 
   tagged = async () => this.tag;
-  find = async (ref: string) => ({ id: ref, references: [], repoDigests: [], created: new Date(this.createdMs).toISOString() });
+  find = async (ref: string) => ({
+    id: ref,
+    references: [],
+    repoDigests: [],
+    created: new Date(this.createdMs).toISOString(),
+  });
   distribution = () => (this.isInRegistry ? Promise.resolve({}) : Promise.reject(new Error("denied")));
 
   async offer(reference: string) {
@@ -124,7 +131,12 @@ export class ImageSwarm implements Disposable {
   }
 
   host(nodeId: string): ImageHost {
-    const local = { state: "active", nodeId, isManager: nodeId === "m", remoteManagers: [{ nodeId: "m", addr: "m:2377" }] };
+    const local = {
+      state: "active",
+      nodeId,
+      isManager: nodeId === "m",
+      remoteManagers: [{ nodeId: "m", addr: "m:2377" }],
+    };
     const node = { local: () => local, control: () => this.control, dialImages: () => this.#dial(nodeId) };
     return {
       store: this.store(nodeId) as unknown as ImageStore,
@@ -145,8 +157,18 @@ export class ImageSwarm implements Disposable {
     return socket;
   }
 
-  addTask(nodeId: string, container: MessageInitShape<typeof ContainerSpecSchema>, state = TaskState.PREPARING, serviceId = "s"): Task {
-    const task = create(TaskSchema, { nodeId, serviceId, status: { state }, spec: { runtime: { case: "container", value: container } } });
+  addTask(
+    nodeId: string,
+    container: MessageInitShape<typeof ContainerSpecSchema>,
+    state = TaskState.PREPARING,
+    serviceId = "s",
+  ): Task {
+    const task = create(TaskSchema, {
+      nodeId,
+      serviceId,
+      status: { state },
+      spec: { runtime: { case: "container", value: container } },
+    });
     this.tasks.push(task);
     return task;
   }

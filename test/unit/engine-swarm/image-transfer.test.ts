@@ -43,13 +43,18 @@ test("another image and a damaged manifest are rejected, and the next node's cop
   const image = makeImage();
   swarm.addTask("w1", pinned(image.id));
   swarm.store("m").images.set(image.id, makeImage());
-  swarm.store("w2").images.set(image.id, { ...image, blobs: new Map([...image.blobs, [image.top, Buffer.from("{}")]]) });
-  const reasons = /on m was rejected: the manifest belongs to another image.*on w2 was rejected: manifest verification failed.*no other node has it/;
+  swarm
+    .store("w2")
+    .images.set(image.id, { ...image, blobs: new Map([...image.blobs, [image.top, Buffer.from("{}")]]) });
+  const reasons =
+    /on m was rejected: the manifest belongs to another image.*on w2 was rejected: manifest verification failed.*no other node has it/;
   await assert.rejects(fetch(swarm, image.id), reasons);
   swarm.store("w3").images.set(image.id, image);
   await fetch(swarm, image.id);
   assert.deepEqual(swarm.store("w1").taken, { names: [`docker.io/library/app@${image.top}`], layers: [image.layer] });
-  await eventually("the offers are released", async () => ["m", "w2", "w3"].every((id) => swarm.store(id).openOffers === 0));
+  await eventually("the offers are released", async () =>
+    ["m", "w2", "w3"].every((id) => swarm.store(id).openOffers === 0),
+  );
 });
 
 test("a tag is taken only from a manager or a node of the same service", async () => {

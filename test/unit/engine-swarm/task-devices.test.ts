@@ -18,7 +18,10 @@ function devicesOf(init: MessageInitShape<typeof TaskSchema>) {
 test("a node delivers only the devices that it allows or declares, whatever the managers assign", () => {
   const labelled = (value: string) => ({ serviceAnnotations: { labels: { "skein.devices": value } } });
   const given = (kind: string, name: string) => ({ assignedGenericResources: [named(kind, name)] });
-  assert.deepEqual(devicesOf({ ...labelled("/dev/dri"), ...given("serial", "/dev/ttyUSB0") }), ["/dev/ttyUSB0", "/dev/dri"]);
+  assert.deepEqual(devicesOf({ ...labelled("/dev/dri"), ...given("serial", "/dev/ttyUSB0") }), [
+    "/dev/ttyUSB0",
+    "/dev/dri",
+  ]);
   assert.deepEqual(devicesOf(given("gpu", "GPU-1")), [], "a plain name is only counted");
   assert.throws(() => devicesOf(labelled("/dev/sda")), /device \/dev\/sda is not allowed on this node/);
   assert.throws(() => devicesOf(labelled("/dev/ttyUSB0")), /not allowed/, "an exclusive device is not shared");
@@ -27,8 +30,12 @@ test("a node delivers only the devices that it allows or declares, whatever the 
 });
 
 test("misspelt and misplaced image and device labels are refused", () => {
-  const problem = (service: Record<string, string>, container = {}) => serviceLabelProblem({ service, container }) ?? "";
-  assert.equal(problem({ "skein.devices": "/dev/dri, /dev/a:/dev/b:r,a.com/gpu=0:1", "skein.image.source": "node" }), "");
+  const problem = (service: Record<string, string>, container = {}) =>
+    serviceLabelProblem({ service, container }) ?? "";
+  assert.equal(
+    problem({ "skein.devices": "/dev/dri, /dev/a:/dev/b:r,a.com/gpu=0:1", "skein.image.source": "node" }),
+    "",
+  );
   assert.match(problem({ "skein.Devices": "/dev/dri" }), /did you mean skein.devices\?/);
   assert.match(problem({ "skein.image.sorce": "node" }), /did you mean skein.image.source\?/);
   assert.match(problem({ "skein.image.source": "peer" }), /must be auto or swarm or node/);

@@ -35,7 +35,9 @@ test("a spec must declare the version that its fields need", async () => {
     ["1.0.0", "1.1.0", edited({ netDevices: [{ hostInterfaceName: "a", name: "b" }] })],
   ];
   for (const [older, needed, more] of cases) {
-    await assert.rejects(parse({ ...more, cdiVersion: older }), { message: `the spec version must be at least v${needed}` });
+    await assert.rejects(parse({ ...more, cdiVersion: older }), {
+      message: `the spec version must be at least v${needed}`,
+    });
     await parse({ ...more, cdiVersion: needed });
   }
 });
@@ -71,7 +73,10 @@ test("a later directory wins, a conflict within one hides the device, and a brok
   assert.deepEqual([...devices.keys()], ["a.com/gpu=x", "a.com/gpu=z"]);
   assert.deepEqual(devices.get("a.com/gpu=x")?.own.env, ["FROM=run"]);
   assert.equal(problems.length, 2);
-  assert.match(problems.join("\n"), /b.yaml: conflicting device a.com\/gpu=y, also defined in \S+a.json\n\S+broken.yaml: /);
+  assert.match(
+    problems.join("\n"),
+    /b.yaml: conflicting device a.com\/gpu=y, also defined in \S+a.json\n\S+broken.yaml: /,
+  );
   const changed = await scan({ "etc/b.yaml": { devices: [device("other")] } }, root);
   assert.ok(changed.devices.has("a.com/gpu=y") && changed.devices.has("a.com/gpu=other"));
 });
@@ -83,7 +88,10 @@ test("--gpus prefers NVIDIA, counts each GPU once, and applies a file's common e
     "etc/n.json": { kind: "nvidia.com/gpu", devices: nvidia, containerEdits: { env: ["COMMON=1"] } },
   });
   const env = (request: object) =>
-    resolveDeviceRequests([{ Driver: "", Count: 0, DeviceIDs: [], Capabilities: [["gpu"]], Options: {}, ...request }], registry)
+    resolveDeviceRequests(
+      [{ Driver: "", Count: 0, DeviceIDs: [], Capabilities: [["gpu"]], Options: {}, ...request }],
+      registry,
+    )
       .flatMap((edits) => edits.env)
       .join(" ");
   assert.equal(env({ Count: -1 }), "COMMON=1 DEVICE_all=1");
@@ -100,7 +108,16 @@ test("edits replace the container's own, and what cannot be applied is refused b
   const apply = async (edits: object) => {
     const cdiEdits = (await parse(edited(edits))).devices.map(({ containerEdits }) => containerEdits);
     const mounts = [{ type: "bind" as const, source: "/mine", target: "/opt/lib/a", readonly: false, options: [] }];
-    const base = { id: "c", imageId: "i", hostname: "h", args: ["sh"], cwd: "", user: "", tty: false, openStdin: false };
+    const base = {
+      id: "c",
+      imageId: "i",
+      hostname: "h",
+      args: ["sh"],
+      cwd: "",
+      user: "",
+      tty: false,
+      openStdin: false,
+    };
     const facts = { user: { uid: 0, gid: 0 }, cgroupsPath: "/c", cgroup2: true, initBinary: undefined };
     return ociSpec({ ...base, labels: {}, env: ["A=mine"], mounts, cdiEdits }, facts);
   };
@@ -109,9 +126,17 @@ test("edits replace the container's own, and what cannot be applied is refused b
     mounts: [{ hostPath: "/lib", containerPath: "/opt/lib" }],
     deviceNodes: [{ path: "/dev/a", hostPath: "/dev/null", permissions: "none" }],
   });
-  assert.deepEqual(spec.process.env.filter((entry) => entry.startsWith("A=")), ["A=cdi"]);
-  assert.deepEqual(spec.mounts.map(({ destination }) => destination).filter((path) => path.startsWith("/opt")), ["/opt/lib", "/opt/lib/a"]);
-  assert.deepEqual(spec.linux.devices, [{ path: "/dev/a", fileMode: 0o666, uid: 0, gid: 0, type: "c", major: 1, minor: 3 }]);
+  assert.deepEqual(
+    spec.process.env.filter((entry) => entry.startsWith("A=")),
+    ["A=cdi"],
+  );
+  assert.deepEqual(
+    spec.mounts.map(({ destination }) => destination).filter((path) => path.startsWith("/opt")),
+    ["/opt/lib", "/opt/lib/a"],
+  );
+  assert.deepEqual(spec.linux.devices, [
+    { path: "/dev/a", fileMode: 0o666, uid: 0, gid: 0, type: "c", major: 1, minor: 3 },
+  ]);
   assert.deepEqual(spec.linux.resources.devices, (await apply({ env: ["B=1"] })).linux.resources.devices);
   await assert.rejects(apply({ deviceNodes: [{ path: "/dev/absent-gpu" }] }), /\/dev\/absent-gpu: no such file/);
   await assert.rejects(apply({ deviceNodes: [{ path: "/dev/null", type: "b" }] }), /its type is c, not b/);

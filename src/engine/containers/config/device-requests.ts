@@ -28,7 +28,10 @@ function gpuKind({ Capabilities, Driver }: Request, registry: CdiRegistry): stri
   if (kind !== undefined) return kind;
   const capabilities = Capabilities.map((all) => `[${all.join(" ")}]`).join(" ");
   const message = `could not select device driver "${Driver}" with capabilities: [${capabilities}]`;
-  throw withProblems(isGpu || gpuKinds.has(Driver) ? `${message}: no CDI spec on this host lists such a GPU` : message, registry);
+  throw withProblems(
+    isGpu || gpuKinds.has(Driver) ? `${message}: no CDI spec on this host lists such a GPU` : message,
+    registry,
+  );
 }
 
 function devicesOf(request: Request, registry: CdiRegistry): string[] {
@@ -45,7 +48,9 @@ function devicesOf(request: Request, registry: CdiRegistry): string[] {
   const listed = [...registry.devices.keys()].filter((device) => kindOf(device) === kind && device !== all);
   if (Count < 0) return registry.devices.has(all) ? [all] : listed;
   // Vendors list a GPU both by index and by UUID.
-  const indexed = listed.filter((device) => /=\d+$/.test(device)).sort((a, b) => a.localeCompare(b, "en", { numeric: true }));
+  const indexed = listed
+    .filter((device) => /=\d+$/.test(device))
+    .sort((a, b) => a.localeCompare(b, "en", { numeric: true }));
   const distinct = indexed.length > 0 ? indexed : listed;
   if (Count > distinct.length) throw invalid(`${Count} GPUs were requested, but ${kind} has ${distinct.length}`);
   return distinct.slice(0, Count);

@@ -66,7 +66,8 @@ export async function startNow(
   let mounted = false;
   try {
     const requests = record.hostConfig.DeviceRequests;
-    const cdiEdits = requests.length > 0 ? resolveDeviceRequests(requests, await scanCdi(ctx.defaults.cdiSpecDirs)) : undefined;
+    const cdiEdits =
+      requests.length > 0 ? resolveDeviceRequests(requests, await scanCdi(ctx.defaults.cdiSpecDirs)) : undefined;
     await mountVolumes(ctx, container);
     provideSources(record);
     checkPropagation(record.mounts);

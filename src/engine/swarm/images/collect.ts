@@ -1,6 +1,8 @@
 /** Removes images that were fetched for tasks and that the swarm no longer refers to. */
+import { messageOf } from "../../../base/errors.ts";
 import type { Image } from "../../../runtime/types.ts";
-import type { Images } from "../../types.ts";
+import type { Engine } from "../../types.ts";
+import { TASK_LABEL } from "../container.ts";
 import { askUses } from "./managers.ts";
 import type { ImageHost } from "./types.ts";
 
@@ -9,13 +11,27 @@ const isOnlyFetched = ({ id, references, repoDigests, fetched = [] }: Image): bo
   [id, ...references, ...repoDigests].every((name) => fetched.includes(name));
 
 /** Throws, and removes nothing, if no manager can tell which images are needed. */
-export async function collectImages(host: ImageHost, images: Pick<Images, "removeUnused">): Promise<void> {
+export async function collectImages(
+  host: ImageHost,
+  { containers, images }: Pick<Engine, "containers" | "images">,
+): Promise<void> {
   const fetched = (await host.store.list()).filter(isOnlyFetched);
   if (fetched.length === 0) return;
   const { named, pinned } = await askUses(host, fetched);
   const needed = new Set([...named, ...pinned]);
   const unneeded = new Set(fetched.map(({ id }) => id).filter((id) => !needed.has(id)));
   if (unneeded.size === 0) return;
+  // The task history would otherwise retain the last few versions of every service.
+  const filters = new Map([
+    ["label", [TASK_LABEL]],
+    ["status", ["exited"]],
+  ]);
+  for (const { Id, ImageID } of await containers.list({ all: true, size: false, filters })) {
+    if (typeof Id !== "string" || typeof ImageID !== "string" || !unneeded.has(ImageID)) continue;
+    await containers.remove(Id, { force: false, volumes: false }).catch((error) => {
+      host.log.warn("failed to remove the container of an ended task", { container: Id, error: messageOf(error) });
+    });
+  }
   const { count, bytes } = await images.removeUnused((image) => unneeded.has(image.id) && isOnlyFetched(image));
   if (count > 0) host.log.info("removed unused task images because of disk pressure", { images: count, bytes });
 }

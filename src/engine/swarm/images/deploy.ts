@@ -94,7 +94,8 @@ async function choosePin(
   const current = before && referenceOf(before.image) === name ? before.imagePin : undefined;
   // Tasks that would otherwise keep running are replaced only for another image.
   const keepsTasks = service?.spec !== undefined && !replacesTasks(service.spec, spec);
-  if (keepsTasks && !isWhole && !wasLookedUp && !isResubmitted(service, spec)) return current;
+  const isOtherEdit = keepsTasks && !isWhole && !wasLookedUp && !isResubmitted(service, spec);
+  if (isOtherEdit && !isScaledToZero(service)) return current;
 
   const isForced = imageSourceOf(spec.annotations?.labels) === "swarm";
   const own = await describeTag(host, name);
@@ -129,6 +130,9 @@ async function choosePin(
   const needsTransfer = isForced || (await reliesOnTransfer(host, deployment, name, warnings));
   return create(ImagePinSchema, { variants, needsTransfer });
 }
+
+const isScaledToZero = ({ spec }: Service): boolean =>
+  spec?.mode.case === "replicated" && spec.mode.value.replicas === 0n;
 
 /** An edit that changes nothing, such as `service update --image` with the same tag, can only mean the image. */
 function isResubmitted({ spec: before }: Service, after: ServiceSpec): boolean {

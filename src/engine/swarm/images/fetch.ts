@@ -31,6 +31,18 @@ export interface FetchRequest {
   readonly signal: AbortSignal;
 }
 
+/** Returns a function that waits before the next attempt, or returns false if there should be none. */
+function retrier({ clock }: ImageHost, patienceMs: number, signal: AbortSignal): (error: unknown) => Promise<boolean> {
+  const backoff = new Backoff(clock, retries);
+  let deadline: number | undefined;
+  return async (error) => {
+    deadline ??= clock.steady() + patienceMs;
+    if (!hasCode(error, "unavailable") || clock.steady() >= deadline) return false;
+    await backoff.wait(signal);
+    return true;
+  };
+}
+
 /** The blobs of one image, one at a time. An interrupted blob is resumed on a new connection, from any sender. */
 class Download implements BlobSource, Disposable {
   /** The current sender. */
@@ -52,24 +64,26 @@ class Download implements BlobSource, Disposable {
     this.#signal.addEventListener("abort", () => this.#wire?.abort(), { once: true });
   }
 
-  /** Returns the digest of the image's top document. */
+  /** `top` is the digest of the image's top document. */
   async connect(): Promise<{ wire: Wire; top: string }> {
-    const { origin, patienceMs, reference } = this.#request;
-    const { clock } = this.#host;
-    const backoff = new Backoff(clock, retries);
-    const deadline = clock.steady() + patienceMs;
+    const { origin, reference } = this.#request;
+    this.from = undefined;
+    const { wire, response } = await askManagers(this.#host, origin, this.#signal, async (wire) => {
+      await wire.send({ op: "fetch", reference, platform: formatPlatform(cpuPlatform()), skip: this.#skip });
+      return await wire.receive(fetchResponse);
+    });
+    [this.#wire, this.from] = [wire, response];
+    return { wire, top: response.top };
+  }
+
+  /** Waits for the managers or a sender to come back, which saves what has been received. */
+  async #reconnect(): Promise<Wire> {
+    const retry = retrier(this.#host, this.#request.patienceMs, this.#signal);
     for (;;) {
       try {
-        const { wire, response } = await askManagers(this.#host, origin, this.#signal, async (wire) => {
-          await wire.send({ op: "fetch", reference, platform: formatPlatform(cpuPlatform()), skip: this.#skip });
-          return await wire.receive(fetchResponse);
-        });
-        [this.#wire, this.from] = [wire, response];
-        return { wire, top: response.top };
+        return (await this.connect()).wire;
       } catch (error) {
-        this.from = undefined;
-        if (!hasCode(error, "unavailable") || clock.steady() >= deadline) throw error;
-        await backoff.wait(this.#signal);
+        if (!(await retry(error))) throw error;
       }
     }
   }
@@ -101,7 +115,7 @@ class Download implements BlobSource, Disposable {
   async *#resuming(digest: string, maxSize: number): AsyncIterable<Uint8Array> {
     for (let offset = 0, stalls = 0; ; stalls++) {
       this.#signal.throwIfAborted();
-      const wire = this.#wire && !this.#wire.isClosed ? this.#wire : (await this.connect()).wire;
+      const wire = this.#wire && !this.#wire.isClosed ? this.#wire : await this.#reconnect();
       try {
         const { size, chunks } = await remoteBlobs(wire, digest).open(digest, offset);
         if (offset + size > maxSize) throw invalid(`blob ${digest} is larger than expected`);
@@ -141,6 +155,7 @@ export async function fetchImage(host: ImageHost, request: FetchRequest): Promis
   const { image, signal } = request;
   const skip: string[] = [];
   const failures: string[] = [];
+  const retry = retrier(host, request.patienceMs, signal);
   for (;;) {
     using download = new Download(host, request, skip);
     try {
@@ -159,6 +174,8 @@ export async function fetchImage(host: ImageHost, request: FetchRequest): Promis
     } catch (error) {
       signal.throwIfAborted();
       const { from } = download;
+      // Outside the semaphore, so that an unreachable image does not hold up the others.
+      if (download.received === 0 && !from && (await retry(error))) continue;
       const isSendersFault =
         error instanceof SyntaxError || hasCode(error, "invalid", "notFound", "forbidden", "unavailable");
       if (!from || !isSendersFault || skip.includes(from.nodeId)) {

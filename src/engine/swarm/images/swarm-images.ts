@@ -44,12 +44,12 @@ export class SwarmImages implements PeerImages {
 
   /** Collects unused task images while there is disk pressure. The returned function stops that. */
   collectUnderPressure(): () => void {
-    const { diskPressure, images } = this.#engine;
+    const { diskPressure } = this.#engine;
     const { clock, log, node } = this.#host;
     const collect = async () => {
       if (node()?.local().state !== "active") return;
       try {
-        await (await import("./collect.ts")).collectImages(this.#host, images);
+        await (await import("./collect.ts")).collectImages(this.#host, this.#engine);
       } catch (error) {
         log.warn("failed to remove unused task images; will retry", { error: messageOf(error) });
       }

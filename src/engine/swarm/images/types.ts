@@ -32,12 +32,3 @@ export interface ImageUses {
   /** Pinned by a task that has ended. */
   readonly former: readonly string[];
 }
-
-/** `GET /skein/v1/services/ID/image`. */
-export interface ServiceImageView {
-  readonly image: string;
-  /** Empty unless the image is pinned. `node` is the name of the manager that had it. */
-  readonly variants: readonly { id: string; platform: string; node: string; taggedAt: string }[];
-  /** Only nodes that can fetch images get the service's tasks. */
-  readonly needsTransfer: boolean;
-}

@@ -102,10 +102,15 @@ function hasItsImage({ status }: Task): boolean {
   return status !== undefined && status.state >= TaskState.READY && status.state <= TaskState.RUNNING;
 }
 
-/** Compares only the service labels that affect tasks: those that control how ports are published and load-balanced. */
+/** Compares only the service labels that affect tasks: their devices, and how ports are published and load-balanced. */
 function hasSameLabels({ spec }: Service, { serviceAnnotations }: Task): boolean {
   const relevant = (labels: Record<string, string> = {}) =>
-    JSON.stringify([sharedDevicesOf(labels), publishLabels(labels), serviceOptions(labels).masquerade, serviceOptions(labels).balance]);
+    JSON.stringify([
+      sharedDevicesOf(labels),
+      publishLabels(labels),
+      serviceOptions(labels).masquerade,
+      serviceOptions(labels).balance,
+    ]);
   return relevant(spec?.annotations?.labels) === relevant(serviceAnnotations?.labels);
 }
 
