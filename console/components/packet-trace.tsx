@@ -1,13 +1,11 @@
-/** Traces a packet between two tasks in both directions. Each direction is traced on its source node. */
+/** Runs `skein trace` between two tasks in both directions, and shows the engine's verdicts. */
 import { useState } from "preact/hooks";
-import type { Views } from "../../src/engine/inspect/types.ts";
+import type { Trace } from "../../src/engine/trace/types.ts";
 import type { ServiceRow, TaskRow } from "../../src/engine/watch/types.ts";
 import { apiRequest } from "../api.ts";
 import { useTopic } from "../subscriptions.ts";
 import { reasonIn } from "../format.ts";
 import { Failure } from "./common.tsx";
-
-type Trace = Awaited<ReturnType<Views["trace"]>>;
 
 interface Direction {
   readonly trace?: Trace;
@@ -19,15 +17,15 @@ interface Both {
   readonly back: Direction;
 }
 
-/** Strips the task ID from container names. */
-const short = (text: string) => text.replace(/\.[a-z0-9]{25}\b/g, "");
+const outcomes = { ok: "No faults found.", broken: "The path is broken.", unknown: "The path could not be verified." };
 
 const nameOf = (task: TaskRow) => `${task.serviceName}${task.slot > 0 ? `.${task.slot}` : ""} on ${task.nodeName}`;
 
 export function PacketTrace({ services, first }: { readonly services: readonly ServiceRow[]; readonly first: string }) {
   const [from, setFrom] = useState<TaskRow>();
   const [to, setTo] = useState<TaskRow>();
-  const [found, setFound] = useState<Both>();
+  const [port, setPort] = useState("");
+  const [found, setFound] = useState<Both & { readonly from: TaskRow; readonly to: TaskRow }>();
   const [error, setError] = useState("");
   const [busy, setBusy] = useState(false);
   if (services.length === 0) return null;
@@ -36,7 +34,8 @@ export function PacketTrace({ services, first }: { readonly services: readonly S
     setBusy(true);
     setError("");
     try {
-      setFound(await apiRequest<Both>(`/api/way?${new URLSearchParams({ from: from.id, to: to.id })}`));
+      const query = new URLSearchParams({ from: from.id, to: to.id, port: port.trim() });
+      setFound({ ...(await apiRequest<Both>(`/api/way?${query}`)), from, to });
     } catch (reason) {
       setFound(undefined);
       setError(reasonIn(reason));
@@ -55,15 +54,25 @@ export function PacketTrace({ services, first }: { readonly services: readonly S
       >
         <Choice label="From" services={services} first={first} choose={setFrom} />
         <Choice label="To" services={services} first="" choose={setTo} />
+        <span class="field">
+          <label for="way-port">Port</label>
+          <input
+            id="way-port"
+            size={14}
+            placeholder="5432 or 53/udp"
+            value={port}
+            onInput={(event) => setPort(event.currentTarget.value)}
+          />
+        </span>
         <button type="submit" class="main" disabled={!from || !to || busy}>
           Trace both directions
         </button>
       </form>
       <Failure text={error} />
-      {found && from && to && (
+      {found && (
         <div class="columns" role="status">
-          <Steps title={`Forward: from ${nameOf(from)}`} direction={found.there} />
-          <Steps title={`Return: from ${nameOf(to)}`} direction={found.back} />
+          <Steps title={`Forward: from ${nameOf(found.from)}`} direction={found.there} />
+          <Steps title={`Return: from ${nameOf(found.to)}`} direction={found.back} />
         </div>
       )}
     </section>
@@ -130,24 +139,31 @@ function Choice({
 
 function Steps({ title, direction: { error, trace } }: { readonly title: string; readonly direction: Direction }) {
   const steps = trace ? [...trace.steps, ...(trace.ways[0]?.steps ?? [])] : [];
-  const isReachable = trace !== undefined && trace.ways.length > 0 && trace.ways.every(({ reaches }) => reaches);
   return (
     <section>
       <h3>{title}</h3>
       {error && <p class="bad">{error}</p>}
       {trace && (
-        <p class={isReachable ? "soft" : "bad"}>
-          {isReachable ? "No faults found." : "The destination is unreachable:"}
+        <p class={trace.verdict.status === "broken" ? "bad" : "soft"}>
+          <b>{outcomes[trace.verdict.status]}</b>{" "}
+          {trace.verdict.sentence
+            .split("`")
+            .map((part, index) => (index % 2 === 1 ? <code key={index}>{part}</code> : part))}
         </p>
       )}
       <ol class="hops">
         {steps.map((step, index) => (
           <li key={index} class={step.ok ? "" : "is-bad"}>
-            <b>{short(step.where)}</b> {short(step.what)}
+            <b>{step.where}</b> {step.what}
             {!step.ok && <span class="unseen"> (broken)</span>}
           </li>
         ))}
       </ol>
+      {trace?.notes.map((note) => (
+        <p key={note} class="soft">
+          Note: {note}
+        </p>
+      ))}
     </section>
   );
 }

@@ -86,6 +86,7 @@ const remote = [
   /^GET \/skein\/v1\/(?:status|networks|gossip|services|ports|trace|watch)(?:\/|$)/,
   /^GET \/skein\/v1\/policy\/check$/,
   /^GET \/skein\/v1\/usage$/,
+  /^POST \/skein\/v1\/trace\/\w+$/,
   /^GET \/containers\/(?:json|[^/]+\/(?:json|logs|stats|top))$/,
   /^(?:GET \/skein\/v1\/images\/(?:tag|holds)|POST \/skein\/v1\/images\/send)$/,
   /^POST \/containers\/[^/]+\/exec$/,

@@ -21,7 +21,9 @@ function argumentsOf(command: CommandDescription): string {
   if (command.args.includes("<host>")) return " $(_skein_first lab ls)";
   const list = listedBy[key(command)];
   if (list) return ` $(_skein_first ${list})`;
-  return key(command) === "skein trace" ? " $(docker ps --format '{{.Names}}' 2>/dev/null)" : "";
+  return key(command) === "skein trace"
+    ? " outside $(docker ps --format '{{.Names}}' 2>/dev/null) $(docker service ls --format '{{.Name}}' 2>/dev/null)"
+    : "";
 }
 
 /**

@@ -36,7 +36,12 @@ export const examples: Readonly<Record<string, readonly string[]>> = {
   "skein show service": ["skein show service web"],
   "skein show ports": ["skein show ports"],
   "skein show port": ["skein show port 8080", "skein show port 53/udp"],
-  "skein trace": ["skein trace box web", "skein trace box 10.0.1.5"],
+  "skein trace": [
+    "skein trace web db:5432",
+    "skein trace web.2 dns:53/udp",
+    "skein trace box 10.0.1.5",
+    "skein trace outside worker-1:8080",
+  ],
   "skein watch": ["skein watch services tasks:web"],
   "skein policy": ["skein policy check shop_api shop_db:5432"],
   "skein policy check": [

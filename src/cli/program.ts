@@ -10,10 +10,11 @@ import { manCommand } from "./man.ts";
 import { policyCommand } from "./policy.ts";
 import { nodeCommand, rebalanceCommand } from "./moves.ts";
 import { serviceCommand } from "./service.ts";
-import { showCommand, traceCommand } from "./show/command.ts";
+import { showCommand } from "./show/command.ts";
 import { startCommand } from "./start.ts";
 import { swarmCommand } from "./swarm.ts";
 import { takeoverCommand } from "./takeover.ts";
+import { traceCommand } from "./trace.ts";
 import { watchCommand } from "./watch.ts";
 
 export function createProgram(): Command {

@@ -13,12 +13,6 @@ const MAX_HOSTS = 50;
 
 interface Task {
   readonly ID: string;
-  readonly NodeID: string;
-  readonly Status: { readonly ContainerStatus?: { readonly ContainerID?: string } };
-  readonly NetworksAttachments?: readonly {
-    readonly Network: { readonly ID: string };
-    readonly Addresses: readonly string[];
-  }[];
 }
 
 interface Node {
@@ -37,17 +31,11 @@ export function hostRoutes(target: EngineAddress): ConsoleRoute[] {
     return (await call(target, { path: `/tasks/${encodeURIComponent(id)}`, signal })) as Task;
   };
 
-  /** Traces one direction on the source task's node. */
-  async function traceFrom(from: Task, to: Task, signal: AbortSignal): Promise<unknown> {
-    const container = from.Status.ContainerStatus?.ContainerID;
-    const own = new Set(from.NetworksAttachments?.map(({ Network }) => Network.ID));
-    const shared = to.NetworksAttachments?.find(({ Network }) => own.has(Network.ID));
-    const address = shared?.Addresses[0]?.split("/")[0];
-    if (!container) return { error: "the task has no container yet" };
-    if (!address) return { error: "the two tasks share no network" };
-    const query = new URLSearchParams({ from: container, to: address });
+  /** The manager directs the trace, so the verdict is the one that `skein trace` prints. Without a port it pings. */
+  async function traceFrom(from: Task, to: Task, port: string | null, signal: AbortSignal): Promise<unknown> {
+    const query = new URLSearchParams({ from: from.ID, to: port ? `${to.ID}:${port}` : to.ID });
     try {
-      return { trace: await queryNode(from.NodeID, `/skein/v1/trace?${query}`, signal) };
+      return { trace: await call(target, { path: `/skein/v1/trace?${query}`, signal }) };
     } catch (error) {
       return { error: messageOf(error) };
     }
@@ -57,7 +45,10 @@ export function hostRoutes(target: EngineAddress): ConsoleRoute[] {
     route("look", "GET", "/api/way", async ({ query, signal }) => {
       const [a, b] = await Promise.all([taskOf(query.get("from"), signal), taskOf(query.get("to"), signal)]);
       if (a.ID === b.ID) throw invalid("cannot trace from a task to itself; choose two different tasks");
-      const [there, back] = await Promise.all([traceFrom(a, b, signal), traceFrom(b, a, signal)]);
+      const [there, back] = await Promise.all([
+        traceFrom(a, b, query.get("port"), signal),
+        traceFrom(b, a, null, signal),
+      ]);
       return json({ there, back });
     }),
     route("look", "GET", "/api/networks/state", async ({ signal }) => {

@@ -9,6 +9,7 @@ import type { UnreadableRecord } from "../base/storage/unreadable-records.ts";
 import type { GossipKey } from "../gossip/types.ts";
 import type { DriverName } from "./driver-names.ts";
 import type { NetworkView } from "./inspect/types.ts";
+import type { Prober } from "./trace/protocol.ts";
 
 export { type DriverName, isDriver } from "./driver-names.ts";
 
@@ -348,6 +349,8 @@ export interface NetworkController extends AsyncDisposable {
 
   /** Read-only inspection. */
   readonly view: NetworkView;
+  /** Loads this host's part of `skein trace`. */
+  readonly prober: (hostname: () => string) => Promise<Prober>;
 
   /** Runs one resync pass, as every 30 s. Returns the applied steps. */
   reconcile(): Promise<string[]>;

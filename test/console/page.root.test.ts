@@ -169,6 +169,9 @@ test("a trace between two tasks shows both directions", async () => {
   await choose("To", "worker-2");
   await page.getByRole("button", { name: "Trace both directions" }).click();
   await eventually("both directions are shown", async () => (await page.getByText("No faults found.").count()) === 2);
+  await page.getByLabel("Port", { exact: true }).fill("1");
+  await page.getByRole("button", { name: "Trace both directions" }).click();
+  await page.getByText(/The path is broken\. pets\.\d+ on worker-2 listens on port \d+, not on 1\/tcp/).waitFor();
 });
 
 test("traffic between services is on the map, and is measured only while it is displayed", async () => {

@@ -1,9 +1,9 @@
-/** `skein show` and `skein trace`: read-only inspection of an engine. */
+/** `skein show`: read-only inspection of an engine. */
 import { Command } from "commander";
 import { notFound } from "../../base/errors.ts";
 import { engineRequest, targetOf } from "../../console/client.ts";
 import type { NamedGossip, ShownNetwork, PortView, ServiceView, StatusView } from "../../engine/inspect/types.ts";
-import type { NetworkInfo, Trace } from "../../network/inspect/types.ts";
+import type { NetworkInfo } from "../../network/inspect/types.ts";
 import {
   gossipText,
   networksText,
@@ -13,7 +13,6 @@ import {
   servicesText,
   serviceText,
   statusText,
-  traceText,
 } from "./text.ts";
 
 interface ShowOptions {
@@ -72,19 +71,6 @@ export function showCommand(): Command {
       }),
   );
   return show;
-}
-
-/** `skein trace`: shows the path of a packet from a container to a destination. */
-export function traceCommand(): Command {
-  return new Command("trace")
-    .description("show the path of a packet from a container to a name or address, as seen by this node")
-    .argument("<container>", "source container, which must be on this node")
-    .argument("<to>", "destination: a DNS name or an IP address")
-    .option("-H, --host <socket>", "engine to connect to (default: DOCKER_HOST, or the local engine)")
-    .option("--json", "print JSON")
-    .action((from: string, to: string, options: ShowOptions) =>
-      print<Trace>(options, `trace?${new URLSearchParams({ from, to })}`, traceText),
-    );
 }
 
 /** Fetches and prints a view. The response is not validated, because the engine and the CLI share its type. */

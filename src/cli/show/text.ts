@@ -1,6 +1,6 @@
 /** Renders the engine's views as text. All functions are pure; `now` is in milliseconds since the epoch. */
 import type { NamedGossip, ShownNetwork, PortView, ServiceView, StatusView } from "../../engine/inspect/types.ts";
-import type { NetworkInfo, RefusedTunnels, Trace } from "../../network/inspect/types.ts";
+import type { NetworkInfo, RefusedTunnels } from "../../network/inspect/types.ts";
 import { ago, count, fields, indent, section, table } from "./table.ts";
 
 const short = (id: string) => id.slice(0, 12);
@@ -349,19 +349,5 @@ export function onePortText(port: PortView): string {
         one.share === 0 ? "" : one.keepsClientAddress ? "preserved" : "masqueraded",
       ]),
     ),
-  ].join("");
-}
-
-export function traceText(found: Trace): string {
-  const all = [...found.steps, ...found.ways.flatMap(({ steps }) => steps)];
-  const width = Math.max(0, ...all.map(({ where }) => where.length));
-  const lines = (steps: Trace["steps"]) =>
-    steps.map(({ where, what, ok }) => `${ok ? "  " : "! "}${where.padEnd(width)}  ${what}\n`).join("");
-  return [
-    lines(found.steps),
-    ...found.ways.map(({ address, share, steps, reaches }) => {
-      const part = found.ways.length > 1 ? `, ${percent(share)}` : "";
-      return `\n${address}${part}: ${reaches ? "no faults found" : "unreachable"}\n${lines(steps)}`;
-    }),
   ].join("");
 }

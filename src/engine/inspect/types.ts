@@ -10,8 +10,8 @@ import type {
   PortInfo,
   RefusedTunnels,
   ServiceInfo,
-  Trace,
 } from "../../network/inspect/types.ts";
+import type { Tracer } from "../trace/types.ts";
 
 export interface Views {
   status(): Promise<StatusView>;
@@ -23,8 +23,8 @@ export interface Views {
   service(ref: string): ServiceView;
   /** `port`: "8080" or "8080/udp". */
   ports(port?: string): PortView[];
-  /** Traces the path from a local container to a name or an address. */
-  trace(from: string, to: string): Promise<Trace>;
+  /** Loads `skein trace` on first use. */
+  tracer(): Promise<Tracer>;
 }
 
 export interface StatusView {

@@ -9,6 +9,7 @@ import { conditionWarnings } from "../../swarm/conditions.ts";
 import type { EngineContext } from "../context.ts";
 import { controlIfAny } from "../swarm/control.ts";
 import { unreadableStateWarnings } from "../system/system.ts";
+import type { Tracer } from "../trace/types.ts";
 import { VERSION } from "../version.ts";
 import { hostnames, nodeRows, taskRows } from "./swarm.ts";
 import type { NamedGossip, ShownNetwork, PortView, ServiceView, StatusView, Views } from "./types.ts";
@@ -19,6 +20,7 @@ export function createViews(ctx: EngineContext): Views {
   const { view } = ctx.network;
   const startedAt = new Date(ctx.clock.now()).toISOString();
   const control = () => controlIfAny(ctx.swarm()?.node);
+  let tracer: Promise<Tracer> | undefined;
 
   function swarmPart(): StatusView["swarm"] {
     const local = ctx.swarm()?.node.local();
@@ -172,12 +174,9 @@ export function createViews(ctx: EngineContext): Views {
         .map(named);
     },
 
-    async trace(from, to) {
-      if (to === "") throw invalid("no destination: specify a name or an address");
-      const { id, record } = ctx.registry.get(from);
-      const found = await view.trace(id, record.name.replace(/^\//, ""), to);
-      if (!found) throw notFound(`container ${from} is not running, so it has no network`);
-      return found;
+    tracer() {
+      tracer ??= import("../trace/trace.ts").then(({ createTracer }) => createTracer(ctx));
+      return tracer;
     },
   };
 }

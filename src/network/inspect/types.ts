@@ -21,8 +21,6 @@ export interface NetworkView {
   ) => (EncryptionInfo & { readonly keys: Record<string, HostKeys> }) | undefined;
   readonly services: () => ServiceInfo[];
   readonly ports: () => PortInfo[];
-  /** Undefined for unknown sandboxes. `from` is the sandbox's display name. */
-  readonly trace: (sandboxId: string, from: string, to: string) => Promise<Trace | undefined>;
 }
 
 export interface RefusedTunnels {
@@ -277,30 +275,6 @@ export type PortInfo =
       readonly address: string;
       readonly target: number;
     };
-
-/** The path of a packet, as far as this host knows it. */
-export interface Trace {
-  readonly from: string;
-  readonly to: string;
-  /** The steps before the path branches. */
-  readonly steps: readonly TraceStep[];
-  /** One branch per task of a service or per address of a name; empty if the trace ends earlier. */
-  readonly ways: readonly {
-    readonly address: string;
-    /** The branch's share of new connections, from 0 to 1. */
-    readonly share: number;
-    readonly steps: readonly TraceStep[];
-    /** This host knows of no fault on the branch. */
-    readonly reaches: boolean;
-  }[];
-}
-
-export interface TraceStep {
-  /** A container's name, a namespace, "host". */
-  readonly where: string;
-  readonly what: string;
-  readonly ok: boolean;
-}
 
 /** The backend counts of one service on one network in this host's load balancers. */
 export interface BackendCount {

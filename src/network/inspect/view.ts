@@ -11,7 +11,6 @@ import { parseOverlay } from "../drivers/overlay.ts";
 import type { SandboxDns } from "../dns/sandbox-dns.ts";
 import { overlayPin } from "../networks/overlays.ts";
 import { TUNNEL_TABLE_NAME } from "../plan/vxlan-filter.ts";
-import { gatewayOf, egressRoute } from "../plan/inputs.ts";
 import { describe } from "../reconcile/diff.ts";
 import type { Comparison } from "../reconcile/reconciler.ts";
 import { type NetworkState, overlayKey } from "../state.ts";
@@ -23,7 +22,6 @@ import { gossipView } from "./gossip.ts";
 import { backendCounts } from "./metrics.ts";
 import { compareAddresses, linkInfos, localEndpoints, remoteEndpoints } from "./overlay.ts";
 import { containerPortInfos, meshInfos, type Participants, serviceInfos } from "./services.ts";
-import { trace } from "./trace.ts";
 import type {
   GossipView,
   NamespaceDifferences,
@@ -36,7 +34,6 @@ import type {
   RefusedTunnels,
   RepairsView,
   ServiceInfo,
-  Trace,
 } from "./types.ts";
 
 export interface ViewParts {
@@ -127,23 +124,6 @@ export class View implements NetworkView {
       : [];
     const containers = containerPortInfos(core.world, (sandbox) => reachOf(core.world, sandbox));
     return [...mesh, ...containers].sort((a, b) => a.port - b.port || (a.protocol < b.protocol ? -1 : 1));
-  };
-
-  readonly trace = async (sandboxId: string, from: string, to: string): Promise<Trace | undefined> => {
-    const { core, names, datapath } = this.#parts;
-    const sandbox = core.sandboxes.get(sandboxId);
-    if (!sandbox) return undefined;
-    const out = egressRoute(core.world, sandbox)?.endpoint;
-    const through = out && core.networks.get(out.networkId);
-    return trace(to, {
-      sandbox,
-      from,
-      networks: await this.networks(),
-      services: this.services(),
-      resolve: (name) => names.lookup(sandboxId, name),
-      atConnect: (vip) => datapath.atConnect?.translates(sandboxId, vip) ?? false,
-      wayOut: out && through && { gateway: gatewayOf(through, 4), ifName: out.ifName, network: through.spec.name },
-    });
   };
 
   /** Returns the participants of the swarm networks on this node. */

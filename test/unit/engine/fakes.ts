@@ -312,6 +312,7 @@ export function fakeNetwork(): NetworkController & { readonly sandboxes: Map<str
     fullConnectionTables: () => [],
     obstacles: () => [],
     explain: () => [],
+    prober: () => Promise.reject(new Error("no prober")),
     view: {
       differences: async () => [],
       repairs: () => ({ total: 0, byKind: {}, recent: [] }),
@@ -325,7 +326,6 @@ export function fakeNetwork(): NetworkController & { readonly sandboxes: Map<str
       networks: async () => [],
       services: () => [],
       ports: () => [],
-      trace: async () => undefined,
     },
     [Symbol.asyncDispose]: async () => {},
   };

@@ -46,7 +46,12 @@ const special: Record<string, (args: unknown[]) => unknown> = {
   repairs: () => controller.view.repairs(),
   gossip: () => controller.view.gossip(),
   refusedTunnels: () => controller.view.refusedTunnels(),
-  trace: ([id, to]) => controller.view.trace(String(id), "c1", String(to)),
+  trace: ([id, to]) =>
+    controller
+      .prober(() => "h1")
+      .then(({ plan }) =>
+        plan({ place: String(id), from: "c1", to: String(to), hosts: {} }, AbortSignal.timeout(5_000)),
+      ),
   stop: async () => {
     await controller[Symbol.asyncDispose]();
     setImmediate(() => process.exit(0));

@@ -4,7 +4,8 @@ import { test } from "node:test";
 import { hasFeature } from "../../../src/kernel/feature.ts";
 import { openNetNs } from "../../../src/kernel/netns.ts";
 import { openRtnl } from "../../../src/kernel/rtnl.ts";
-import type { GossipView, NetworkInfo, Trace } from "../../../src/network/inspect/types.ts";
+import type { GossipView, NetworkInfo } from "../../../src/network/inspect/types.ts";
+import type { SourcePlan } from "../../../src/network/trace/protocol.ts";
 import { ipam, spec } from "./fixtures.ts";
 import { eventually, type TestHost, testLab } from "./lab.ts";
 
@@ -121,16 +122,18 @@ test("an overlay network across two hosts", { timeout: 60_000 }, async (t) => {
     const broken = await look("1-net1aaaaaa", `bridge fdb del ${far.mac} dev vxlan0 dst ${h2.address} self`);
     assert.equal(broken.elsewhere.find(({ name }) => name === "c2")?.fdb, "missing");
     assert.deepEqual(broken.differences, [`set fdb ${far.mac} to ${h2.address} on vxlan0`]);
-    const way = (await h1.call<Trace>("trace", ids.a, "c2")).ways[0];
+    const faults = async () =>
+      (await h1.call<SourcePlan>("trace", ids.a, "c2")).ways.map(({ steps }) => steps.filter(({ ok }) => !ok));
+    const [way] = await faults();
     // Unless it was repaired in the meantime.
-    assert.ok(way && (way.reaches || way.steps.some(({ what, ok }) => !ok && what.includes("fdb: missing"))));
+    assert.ok(way?.every(({ what }) => what.includes("fdb: missing")));
     const repaired = await eventually(async () => {
       const now = await look();
       return now.differences.length === 0 && now.repairs.length > well.repairs.length ? now : undefined;
     });
     assert.equal(repaired.repairs.at(-1)?.difference, `set fdb ${far.mac} to ${h2.address} on vxlan0`);
     assert.equal((await h1.call<typeof shown>("repairs")).byKind.fdb, before + 1);
-    assert.equal((await h1.call<Trace>("trace", ids.a, "c2")).ways[0]?.reaches, true);
+    assert.deepEqual(await faults(), [[]]);
 
     assert.equal(gossip.keys.length, 3);
     const text = JSON.stringify([gossip, well]);

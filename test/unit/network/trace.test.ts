@@ -1,7 +1,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { type TraceInputs, trace } from "../../../src/network/inspect/trace.ts";
+import { taskForClient } from "../../../src/network/balancer/affinity.ts";
 import type { BackendView, NetworkInfo, RemoteEndpoint, ServiceInfo } from "../../../src/network/inspect/types.ts";
+import { planWays, type TraceInputs } from "../../../src/network/trace/plan.ts";
 import { endpoint, sandbox } from "./fixtures.ts";
 
 const far: RemoteEndpoint = {
@@ -95,106 +96,91 @@ const inputs: TraceInputs = {
       backend("10.0.1.7", "draining", 0),
     ]),
   ],
-  resolve: (name) => (name === "web" ? ["10.0.1.2"] : name === "tasks.web" ? ["10.0.1.4", "10.0.1.5"] : undefined),
+  hostname: "alpha",
+  hosts: { "192.0.2.2": "beta" },
   wayOut: { gateway: "172.18.0.1", ifName: "eth1", network: "docker_gwbridge" },
 };
-const text = (to: string, more: Partial<TraceInputs> = {}) => {
-  const found = trace(to, { ...inputs, ...more });
-  const lines = (steps: typeof found.steps) => steps.map(({ where, what, ok }) => `${ok ? "" : "! "}${where}: ${what}`);
-  return [
-    ...lines(found.steps),
-    ...found.ways.flatMap((way) => [`= ${way.address} ${way.reaches}`, ...lines(way.steps)]),
-  ];
+const plan = (address: string, more: Partial<TraceInputs> = {}) => planWays([address], { ...inputs, ...more });
+const text = (address: string, more: Partial<TraceInputs> = {}) => {
+  const { steps, ways } = plan(address, more);
+  const lines = (some: typeof steps) => some.map(({ where, what, ok }) => `${ok ? "" : "! "}${where}: ${what}`);
+  return [...lines(steps), ...ways.flatMap((way) => [`= ${way.address}`, ...lines(way.steps)])];
 };
 
-test("by a service's name: the VIP, then each task, here and behind the tunnel", () => {
-  assert.deepEqual(text("web"), [
-    "box: 127.0.0.11: web is 10.0.1.2",
+test("a VIP leads to each task, here and behind the tunnel, and the plan claims no arrival", () => {
+  assert.deepEqual(text("10.0.1.2"), [
     "box: nft ip skein-vips: 10.0.1.2 is the VIP of web, DNAT to one of 2, chosen at random",
-    "= 10.0.1.4 true",
+    "= 10.0.1.4",
     "box: eth0 on network net, to veth1",
-    "1-net: bridge, to veth2 of web.1.aaa on this host",
-    "web.1.aaa: arrives",
-    "= 10.0.1.5 true",
+    "alpha: bridge, to veth2 of web.1.aaa",
+    "= 10.0.1.5",
     "box: eth0 on network net, to veth1",
-    "1-net: vxlan0 resolves 10.0.1.5 to 02:42:00:00:00:05",
-    "1-net: vxlan0 sends 02:42:00:00:00:05 to host 192.0.2.2; announced by aabbccddeeff",
-    "host: UDP to 192.0.2.2, VNI 4097, path MTU 1500",
-    "web.2.bbb: arrives",
+    "alpha: vxlan0 resolves 10.0.1.5 to 02:42:00:00:00:05",
+    "alpha: vxlan0 sends 02:42:00:00:00:05 to beta (192.0.2.2)",
+    "alpha: UDP to beta, VNI 4097",
   ]);
   assert.deepEqual(
-    trace("tasks.web", inputs).ways.map(({ address, share }) => [address, share]),
+    plan("fd00::2").ways.map(({ address, place, host }) => [address, place, host]),
     [
-      ["10.0.1.4", 0.5],
-      ["10.0.1.5", 0.5],
+      ["fd00::4", "c2", ""],
+      ["fd00::5", "net/fd00::5", "192.0.2.2"],
     ],
   );
 });
 
-test("in IPv6, with the derived addresses", () => {
+test("skein.balance decides which tasks are followed", () => {
+  const balanced = (balance: "local" | "client", backends: BackendView[]) => {
+    const { networks, ...rest } = service(backends);
+    return plan("10.0.1.2", { services: [{ ...rest, networks: networks.map((one) => ({ ...one, balance })) }] });
+  };
+  const local = balanced("local", [backend("10.0.1.4", "serving", 1), backend("10.0.1.5", "serving", 0)]);
   assert.deepEqual(
-    trace("fd00::2", inputs).ways.map(({ address, reaches, steps }) => [address, reaches, steps.length]),
-    [
-      ["fd00::4", true, 3],
-      ["fd00::5", true, 5],
-    ],
+    local.ways.map(({ address }) => address),
+    ["10.0.1.4"],
   );
+  assert.match(local.steps[0]?.what ?? "", /skein\.balance=local/);
+  const both = [backend("10.0.1.4", "serving", 0.5), backend("10.0.1.5", "serving", 0.5)];
+  const sticky = balanced("client", both);
+  assert.deepEqual(
+    sticky.ways.map(({ address, share }) => [address, share]),
+    [[taskForClient(both, "10.0.1.9")?.address, 1]],
+  );
+  assert.match(sticky.steps[0]?.what ?? "", /skein\.balance=client/);
 });
 
 test("a fault is marked at the step where it occurs", () => {
-  const broken = (change: Partial<RemoteEndpoint>) => ({
-    networks: [{ ...net, elsewhere: [{ ...far, ...change }] }],
+  const broken = (change: Partial<RemoteEndpoint>) => ({ networks: [{ ...net, elsewhere: [{ ...far, ...change }] }] });
+  const hosts = (change: Partial<NetworkInfo["hosts"][number]>) => ({
+    networks: [{ ...net, hosts: net.hosts.map((host) => ({ ...host, ...change })) }],
   });
-  const bad = (to: string, more: Partial<TraceInputs>) => text(to, more).filter((line) => /^! |^= /.test(line));
-  assert.deepEqual(bad("10.0.1.5", broken({ fdb: "203.0.113.1" })), [
-    "= 10.0.1.5 false",
-    "! 1-net: vxlan0 sends 02:42:00:00:00:05 to host 192.0.2.2 (the kernel's fdb: 203.0.113.1); announced by aabbccddeeff",
-  ]);
-  assert.deepEqual(bad("10.0.1.5", broken({ neighbour: "missing" })), [
-    "= 10.0.1.5 false",
-    "! 1-net: vxlan0 resolves 10.0.1.5 to 02:42:00:00:00:05 (the kernel's neighbour: missing)",
-  ]);
-  const suspect = { networks: [{ ...net, hosts: net.hosts.map((host) => ({ ...host, state: "suspect" as const })) }] };
-  assert.match(bad("10.0.1.5", suspect)[1] ?? "", /gossip reports it as suspect/);
   const down = {
     networks: [{ ...net, links: [{ name: "veth1", kind: "veth", purpose: "", state: "down" as const }] }],
   };
-  assert.match(bad("10.0.1.4", down)[1] ?? "", /veth1, which is down/);
-  assert.match(bad("10.0.1.6", {})[1] ?? "", /10\.0\.1\.6 is unknown here: its record is not used: a later record/);
-  assert.match(bad("10.0.1.77", {})[1] ?? "", /unknown here: no node has announced it/);
+  const cases: [string, Partial<TraceInputs>, RegExp][] = [
+    ["10.0.1.5", broken({ fdb: "203.0.113.1" }), /vxlan0 sends .* \(the kernel's fdb: 203\.0\.113\.1\)/],
+    ["10.0.1.5", broken({ neighbour: "missing" }), /vxlan0 resolves .* \(the kernel's neighbour: missing\)/],
+    ["10.0.1.5", hosts({ state: "suspect" }), /gossip reports it as suspect/],
+    ["10.0.1.5", hosts({ keys: { sends: "", receives: "" } }), /no key to encrypt it/],
+    ["10.0.1.4", down, /veth1, which is down/],
+    ["10.0.1.6", {}, /10\.0\.1\.6 is unknown on network net: its record is not used: a later record/],
+    ["10.0.1.77", {}, /unknown on network net: no container has it/],
+    ["10.0.1.2", { services: [service([backend("10.0.1.7", "draining", 0)])] }, /no task is available: refused/],
+    ["198.51.100.1", { wayOut: undefined }, /no route to 198\.51\.100\.1/],
+  ];
+  for (const [address, more, expected] of cases) {
+    const [fault = "", ...others] = text(address, more).filter((line) => line.startsWith("! "));
+    assert.match(fault, expected);
+    assert.deepEqual(others, []);
+  }
 });
 
-test("on an encrypted network the trace shows the key, or that none exists", () => {
-  const sealed = (sends: string) => {
-    const hosts = net.hosts.map((host) => ({ ...host, keys: { sends, receives: "" } }));
-    return text("10.0.1.5", { networks: [{ ...net, hosts }] }).find((line) => line.includes("UDP to")) ?? "";
-  };
-  assert.match(sealed("12345"), /^host: UDP to 192\.0\.2\.2, VNI 4097, encrypted with key 12345, /);
-  assert.match(sealed(""), /^! host: UDP to 192\.0\.2\.2, VNI 4097, dropped: no key to encrypt it, /);
-});
-
-test("traces that end at the first step", () => {
-  assert.deepEqual(text("nix"), [
-    "! box: nix is not found on the container's networks: the query goes to the upstream DNS servers, if any",
-  ]);
-  assert.deepEqual(text("10.0.1.2", { services: [service([backend("10.0.1.7", "draining", 0)])] }), [
-    "! box: nft ip skein-vips: 10.0.1.2 is the VIP of web, no task is available: refused",
-  ]);
-  assert.deepEqual(text("198.51.100.1", { wayOut: undefined }), [
-    "= 198.51.100.1 false",
-    "! box: no route to 198.51.100.1",
-  ]);
-  assert.deepEqual(text("web", { sandbox: { ...box, path: undefined } }), [
-    "box: uses the host network: the host's routes apply",
-  ]);
-});
-
-test("to itself, to the gateway, to the outside", () => {
-  assert.deepEqual(text("10.0.1.9"), ["= 10.0.1.9 true", "box: 10.0.1.9 is its own address: lo"]);
+test("to itself, to the gateway, to another network, to the outside", () => {
+  assert.deepEqual(text("10.0.1.9"), ["= 10.0.1.9", "box: 10.0.1.9 is its own address: lo"]);
   assert.match(text("10.0.1.1").at(-1) ?? "", /the network's gateway/);
+  assert.equal(plan("10.0.1.5", { sandbox: sandbox("c1", []) }).ways[0]?.otherNetwork, "net");
   assert.deepEqual(text("198.51.100.1"), [
-    "= 198.51.100.1 true",
+    "= 198.51.100.1",
     "box: eth1 on network docker_gwbridge, default route via 172.18.0.1",
-    "host: masqueraded, then the host's routes",
+    "alpha: masqueraded, then the host's routes",
   ]);
 });

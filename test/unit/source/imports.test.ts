@@ -116,7 +116,12 @@ test("every module follows its import rule", () => {
 
 test("other modules import network and gossip only through their entry points", () => {
   const doors: Record<string, readonly string[]> = {
-    network: ["src/network/types.ts", "src/network/controller.ts", "src/network/inspect/types.ts"],
+    network: [
+      "src/network/types.ts",
+      "src/network/controller.ts",
+      "src/network/inspect/types.ts",
+      "src/network/trace/protocol.ts",
+    ],
     gossip: ["src/gossip/types.ts", "src/gossip/gossip.ts", "src/gossip/keys.ts"],
   };
   const roomOf = (file: string) => file.split("/")[1] ?? "";

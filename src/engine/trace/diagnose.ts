@@ -1,0 +1,96 @@
+/** Turns the observations of one probe into a verdict. Pure. */
+import { HOST_PLACE } from "../../network/trace/protocol.ts";
+import { portLabel } from "./destination.ts";
+import { listenerFault } from "./listeners.ts";
+import { explainLoss, keysVerdict } from "./losses.ts";
+import { hopsOf, labelOf, type ProbedPath, trailOf } from "./path.ts";
+import { broken, notProbed, type TraceVerdict } from "./types.ts";
+
+export function diagnose(path: ProbedPath): TraceVerdict {
+  const { lost } = trailOf(path);
+  if (!lost) {
+    // A TCP server that accepts the probe itself is listening, whatever the socket table says.
+    const isAccepted = path.protocol === "tcp" && !path.published?.proxied;
+    return (isAccepted ? undefined : listenerFault(path)) ?? blackHole(path) ?? success(path);
+  }
+  return listenerFault(path) ?? policyRefusal(path) ?? collision(path) ?? unroutable(path) ?? explainLoss(path, lost);
+}
+
+function success(path: ProbedPath): TraceVerdict {
+  const { source, target, protocol, published } = path;
+  const ends = `${labelOf(source)} reaches ${labelOf(target)}`;
+  if (path.isSubstitute) {
+    const why = target.host?.whyUnobserved || `${target.name} is outside the swarm`;
+    const problem = `${ends} with a ping, but UDP port ${target.port} was not probed, because the datagram could not be kept from the application (${why})`;
+    return notProbed(problem, "test the port with the application's own client");
+  }
+  const through = published && path.entry ? ` through port ${published.port} of ${path.entry.name}` : "";
+  const how = protocol === "icmp" ? " with a ping" : ` on port ${portLabel({ protocol, port: target.port })}`;
+  return { status: "ok", cause: "", sentence: `${ends}${how}${through}.` };
+}
+
+function blackHole({ size, network, source, entry, target }: ProbedPath): TraceVerdict | undefined {
+  if (!size || !network || size.largest === 0 || size.largest >= size.mtu) return undefined;
+  const [carried, needed] = [size.largest + network.overhead, size.mtu + network.overhead];
+  return broken(
+    "mtu",
+    `Small packets arrive, but an MTU black hole between ${(entry ?? source.host).name} and ${target.host?.name} drops those over ${carried} bytes, and network ${network.name} sends up to ${needed}`,
+    `raise the MTU of that path, or recreate the network with \`--opt com.docker.network.driver.mtu=${carried}\``,
+  );
+}
+
+export function policyRefusal({ policy }: Pick<ProbedPath, "policy">): TraceVerdict | undefined {
+  if (policy?.verdict !== "refused") return undefined;
+  return broken("policy", `Network policy refuses the connection: ${policy.reason}`, "change the labels to allow it");
+}
+
+function collision(path: ProbedPath): TraceVerdict | undefined {
+  const { source, entry, target, network, result } = path;
+  const isOverlay = network?.driver === "overlay" && !entry;
+  const peers = hopsOf(path).flatMap(({ to }) => to.peer?.dataPath ?? []);
+  for (const host of new Set([source.host, entry, target.host])) {
+    for (const found of host?.report?.collisions ?? []) {
+      const isTarget = found.address === target.address && host === (entry ?? source.host);
+      // A known container's address belongs to its network, whatever the host routes.
+      const isStray = isTarget && (target.place === "" || target.place === HOST_PLACE) && path.otherNetwork === "";
+      // Any unused address of the source's own network is also covered by the default route.
+      const hidesTarget =
+        isStray && (network ? found.network === network.name && found.route !== "default" : !found.isOverlay);
+      const isRouted =
+        peers.includes(found.address) ||
+        (!isOverlay && found.address === result.source && (host === source.host) === (found.winner === "route"));
+      const isRelevant =
+        hidesTarget || (!found.isOverlay && (isRouted || (isTarget && !isOverlay && found.winner === "route")));
+      if (!isRelevant) continue;
+      const effect = found.winner === "network" ? `go into the network` : `leave through ${found.device}`;
+      const route = found.route === "default" ? "default route" : `route to ${found.route}`;
+      return broken(
+        "subnet-collision",
+        `Subnet ${found.subnet} of network ${found.network} collides with the ${route} (${found.device}) on ${host?.name}, so packets for ${found.address} ${effect}`,
+        "recreate the network with a --subnet that is not in use",
+      );
+    }
+  }
+  return undefined;
+}
+
+function unroutable(path: ProbedPath): TraceVerdict | undefined {
+  const { source, target, network, otherNetwork, fault, result } = path;
+  if (otherNetwork !== "") {
+    const problem = `${target.address} is ${target.name} on network ${otherNetwork}, to which ${source.name} is not connected`;
+    return broken("other-network", problem, "connect them to a common network");
+  }
+  if (result.source === "") {
+    const problem = `${labelOf(source)} has no route to ${target.address}`;
+    return broken("no-route", problem, "connect it to a network that leads there and is not internal");
+  }
+  if (!network || target.place !== "" || fault === "") return undefined;
+  if (fault.includes("WireGuard key")) {
+    return keysVerdict(`${source.host.name} lacks the WireGuard key of the host that has ${target.address}`, path);
+  }
+  return broken(
+    "unknown-address",
+    `On ${source.host.name}, ${fault}`,
+    "use the target's name, or check that it is running and that its host is reachable on port 7946",
+  );
+}

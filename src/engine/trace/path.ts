@@ -1,0 +1,193 @@
+/** Everything that was observed about one probe, and the checkpoints that it should have passed. Pure. */
+import type { PolicyVerdict } from "../../base/policy/verdict.ts";
+import {
+  type CipherReport,
+  HOST_PLACE,
+  type HostReport,
+  type ProbeProtocol,
+  type ProbeResult,
+  type Sighting,
+  type SizeResult,
+  type TracedNetwork,
+} from "../../network/trace/protocol.ts";
+
+/** There is one object for each host of a trace. */
+export interface ObservedHost {
+  readonly name: string;
+  readonly dataPath: string;
+  /** Undefined if the host was not observed. */
+  readonly report: HostReport | undefined;
+  /** Why not, as a clause: "worker-2 runs Docker Engine". */
+  readonly whyUnobserved: string;
+}
+
+export interface PathEnd {
+  readonly name: string;
+  /** "" if no container is known to be there. */
+  readonly place: string;
+  /** Undefined outside the swarm. */
+  readonly host: ObservedHost | undefined;
+}
+
+export interface ProbedPath {
+  readonly index: number;
+  readonly protocol: ProbeProtocol;
+  readonly source: PathEnd & { readonly host: ObservedHost };
+  /** The host at whose published port the probe enters. */
+  readonly entry?: ObservedHost | undefined;
+  readonly published?:
+    | { readonly port: number; readonly owner: string; readonly isMesh: boolean; readonly proxied: boolean }
+    | undefined;
+  readonly target: PathEnd & { readonly address: string; readonly port: number };
+  /** The network of the last hop; undefined if the target is reached by routing. */
+  readonly network: TracedNetwork | undefined;
+  /** The target's network, if the source is not connected to it. */
+  readonly otherNetwork: string;
+  readonly tunnelPort: number;
+  /** The first fault in the source host's plan or kernel state; "" for none. */
+  readonly fault: string;
+  readonly result: ProbeResult;
+  /** A ping was sent in place of a UDP probe, which could not have been kept from the application. */
+  readonly isSubstitute: boolean;
+  /** For a lost probe: whether a ping from the target reached the source's host, or a ping to the target got a reply. */
+  readonly reversePasses?: boolean | undefined;
+  readonly pingPasses?: boolean | undefined;
+  readonly size?: SizeResult | undefined;
+  readonly policy?: PolicyVerdict | undefined;
+}
+
+export interface Checkpoint {
+  readonly host: ObservedHost | undefined;
+  readonly at: Sighting["at"];
+  /** For "socket" and "interface". */
+  readonly end?: PathEnd;
+  /** The direction of the probe; its reply has the other one. */
+  readonly outgoing: boolean;
+  /** For "wire": the host at the other end of the tunnel. */
+  readonly peer?: ObservedHost;
+}
+
+/**
+ * What lies between two checkpoints: a container's filters, an overlay's bridge, the host's filters for tunnel packets,
+ * for its own packets or for forwarded ones, or the network between hosts.
+ */
+export type Crossing = "container" | "bridge" | "tunnel" | "local" | "forward" | "link";
+
+export interface Hop {
+  readonly from: Checkpoint;
+  readonly through: Crossing;
+  readonly to: Checkpoint;
+  readonly isReply: boolean;
+}
+
+/** The probe's hops, in order. */
+export function hopsOf({ source, entry, target, network }: ProbedPath): Hop[] {
+  const hops: Hop[] = [];
+  let from: Checkpoint = { host: source.host, at: "socket", end: source, outgoing: true };
+  const add = (through: Crossing, to: Checkpoint) => {
+    hops.push({ from, through, to, isReply: false });
+    from = to;
+  };
+  const arrive = (through: Crossing) => {
+    const { host } = target;
+    if (target.place === HOST_PLACE) add("local", { host, at: "socket", end: target, outgoing: false });
+    else {
+      add(through, { host, at: "interface", end: target, outgoing: false });
+      add("container", { host, at: "socket", end: target, outgoing: false });
+    }
+    return hops;
+  };
+  if (!entry && source.host === target.host && source.place === target.place) {
+    add(source.place === HOST_PLACE ? "local" : "container", {
+      host: source.host,
+      at: "socket",
+      end: target,
+      outgoing: false,
+    });
+    return hops;
+  }
+  const isContainer = source.place !== HOST_PLACE;
+  if (isContainer) add("container", { host: source.host, at: "interface", end: source, outgoing: true });
+  const isOverlay = network?.driver === "overlay";
+  if (!entry && network && !isOverlay && network.driver !== "bridge") return arrive("link");
+  const next = entry ?? (isOverlay ? source.host : target.host);
+  if (next !== source.host) {
+    add(isContainer ? "forward" : "local", { host: source.host, at: "wire", outgoing: true });
+    add("link", { host: next, at: "wire", outgoing: false });
+  }
+  const across = isOverlay && !entry ? "bridge" : "forward";
+  if (!isOverlay || !next || !target.host || target.host === next) return arrive(across);
+  add(across, { host: next, at: "tunnel", outgoing: true });
+  add("tunnel", { host: next, at: "wire", outgoing: true, peer: target.host });
+  add("link", { host: target.host, at: "wire", outgoing: false, peer: next });
+  add("tunnel", { host: target.host, at: "tunnel", outgoing: false });
+  return arrive("bridge");
+}
+
+/** The probe's hops, then those of its reply. */
+export function roundTripOf(path: ProbedPath): Hop[] {
+  const there = hopsOf(path);
+  const back = there.toReversed().map(({ from, through, to }) => ({ from: to, through, to: from, isReply: true }));
+  return [...there, ...back];
+}
+
+export const isOutgoing = ({ to, isReply }: Hop): boolean => to.outgoing !== isReply;
+
+export const isEncrypted = ({ network }: ProbedPath): boolean => network !== undefined && network.encryption !== "none";
+
+export const cipherAt = ({ host, peer }: Checkpoint): CipherReport | undefined =>
+  host?.report?.ciphers.find((one) => one.peer === peer?.dataPath);
+
+/** The sighting of the probe, or of its reply, at the end of a hop. */
+export function sightingAfter(path: ProbedPath, hop: Hop): Sighting | undefined {
+  const { host, at, end, peer } = hop.to;
+  return host?.report?.sightings.find(
+    (one) =>
+      one.index === path.index &&
+      one.at === at &&
+      (one.kind !== "request") === hop.isReply &&
+      one.outgoing === isOutgoing(hop) &&
+      (end === undefined || one.place === end.place) &&
+      (at !== "wire" || (one.tunnelSource !== "") === (peer !== undefined)),
+  );
+}
+
+/** The probe as it passed the target's filters. */
+export function deliveryOf(path: ProbedPath): Sighting | undefined {
+  const last = hopsOf(path).at(-1);
+  return last && sightingAfter(path, last);
+}
+
+export interface Trail {
+  /** The hops that the probe and its reply are known to have completed. */
+  readonly passed: readonly Hop[];
+  /** The first hop that they are not known to have completed; undefined after a round trip. */
+  readonly lost: Hop | undefined;
+}
+
+export function trailOf(path: ProbedPath): Trail {
+  const hops = roundTripOf(path);
+  const { reply } = path.result;
+  if (reply === "accept") return { passed: hops, lost: undefined };
+  // A filter's rejection looks like a reply, but does not show that the probe went any further.
+  const countsReplies = deliveryOf(path) !== undefined || (reply === "none" && !path.target.host?.report);
+  let next = hops.findLastIndex((hop) => (countsReplies || !hop.isReply) && sightingAfter(path, hop)) + 1;
+  for (let hop = hops[next]; hop && isEncrypted(path); hop = hops[++next]) {
+    const cipher = cipherAt(hop.to);
+    if (!(isOutgoing(hop) ? cipher?.sent : cipher?.received)) break;
+  }
+  return { passed: hops.slice(0, next), lost: hops[next] };
+}
+
+export const labelOf = ({ name, place, host }: PathEnd): string =>
+  host && place !== HOST_PLACE && place !== "" ? `${name} on ${host.name}` : name;
+
+/** What the probe looks like between hosts. */
+export function carrierOf(path: ProbedPath, { from, to }: Hop): string {
+  if (!from.peer && !to.peer) {
+    const port = path.entry ? path.published?.port : path.target.port;
+    return path.protocol === "icmp" ? "ICMP" : `${path.protocol.toUpperCase()} port ${port}`;
+  }
+  const carriers = { none: `UDP port ${path.tunnelPort}`, esp: "ESP (IP protocol 50)", wireguard: "UDP port 51872" };
+  return carriers[path.network?.encryption ?? "none"];
+}

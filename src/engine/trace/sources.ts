@@ -1,0 +1,93 @@
+/** Finds the namespaces that a trace starts from, and containers by name on any node. */
+import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
+import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
+import { inParallel } from "../../base/async.ts";
+import { notFound } from "../../base/errors.ts";
+import { HOST_PLACE, type TracedContainer } from "../../network/trace/protocol.ts";
+import { nameOf } from "../watch/rows.ts";
+import type { TraceNode } from "./agents.ts";
+import { containerIdOf, isRunning, noTask, serviceNamed, shortName, taskLabel, tasksNamed } from "./directory.ts";
+import type { TraceScope } from "./route.ts";
+
+/** The source that stands for a client outside the swarm, unless something has that name. */
+export const OUTSIDE = "outside";
+const SEARCH_CONCURRENCY = 32;
+const SHORT_ID_LENGTH = 12;
+
+export interface TraceSource {
+  readonly node: TraceNode;
+  readonly name: string;
+  readonly place: string;
+  /** The service, if it is a task. */
+  readonly service?: string | undefined;
+}
+
+export async function findContainer(
+  { nodes, signal }: TraceScope,
+  name: string,
+): Promise<{ node: TraceNode; container: TracedContainer } | undefined> {
+  let found: { node: TraceNode; container: TracedContainer } | undefined;
+  await inParallel([nodes.self, ...nodes.others()], SEARCH_CONCURRENCY, async (node) => {
+    if (found?.container.isRunning) return;
+    const { container } = (await node.agent?.locate({ name }, signal).catch(() => undefined)) ?? {};
+    // A short name such as "db" may be the start of any container's ID.
+    const isMatch = container && (container.name === name || name.length >= SHORT_ID_LENGTH);
+    if (isMatch && !found?.container.isRunning) found = { node, container };
+  });
+  return found;
+}
+
+/** Returns one source for each node on which a service runs, and none for `OUTSIDE`. */
+export async function findSources(scope: TraceScope, ref: string): Promise<TraceSource[]> {
+  const { swarm, nodes, signal } = scope;
+  const ofContainer = (node: TraceNode, { name, place, isRunning }: TracedContainer): TraceSource[] => {
+    if (!isRunning) throw notFound(`container ${ref} is not running, so it has no network`);
+    const service = swarm && tasksNamed(swarm, name)?.tasks.find((task) => containerIdOf(task) === place)?.serviceId;
+    return [{ node, name: shortName(swarm, name), place, service }];
+  };
+  const locate = async (name: string) => (await nodes.self.agent?.locate({ name }, signal))?.container;
+  const local = await locate(ref).catch((error) =>
+    swarm && serviceNamed(swarm, ref) ? undefined : Promise.reject(error),
+  );
+  if (local?.name === ref) return ofContainer(nodes.self, local);
+
+  if (swarm) {
+    const ofTask = (task: Task): TraceSource => ({
+      ...{ node: nodes.byId(task.nodeId), name: taskLabel(swarm, task) },
+      ...{ place: containerIdOf(task), service: task.serviceId },
+    });
+    const service = serviceNamed(swarm, ref);
+    const named = tasksNamed(swarm, service ? `${nameOf(service)}.any` : ref);
+    if (named) {
+      // A task that is waiting for its health check often does so because of the very connection that is traced.
+      const starting = swarm.tasks().filter((task) => service && task.serviceId === service.id);
+      const usable = [...named.tasks, ...starting].filter((task) => isRunning(task) || isStarted(task)).map(ofTask);
+      const perNode = usable.filter((one, at) => usable.findIndex(({ node }) => node === one.node) === at);
+      if (perNode.length > 0) return service ? perNode : perNode.slice(0, 1);
+      throw notFound(noTask(swarm, named.service, ref, service ? undefined : named.tasks).sentence);
+    }
+  } else {
+    const task = await locate(scope.localTask(ref) ?? "");
+    if (task) return ofContainer(nodes.self, task);
+  }
+  if (local) return ofContainer(nodes.self, local);
+  if (ref === OUTSIDE) return [];
+  const node = nodeNamed(scope, ref);
+  if (node) return [{ node, name: node.name, place: HOST_PLACE }];
+  const remote = await findContainer(scope, ref);
+  if (remote) return ofContainer(remote.node, remote.container);
+  const hint = swarm
+    ? "and no service, task or node has that name"
+    : "on this host; only a manager can start a trace on another node";
+  throw notFound(`No such container: ${ref}${swarm ? "," : ""} ${hint}`);
+}
+
+const isStarted = (task: Task) => task.status?.state === TaskState.STARTING && containerIdOf(task) !== "";
+
+export function nodeNamed({ swarm, nodes }: TraceScope, name: string): TraceNode | undefined {
+  if (name === nodes.self.name) return nodes.self;
+  const node = swarm
+    ?.nodes()
+    .find((one) => [one.id, nameOf(one), one.description?.hostname, one.status?.addr].includes(name));
+  return node && nodes.byId(node.id);
+}

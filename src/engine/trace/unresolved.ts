@@ -1,0 +1,73 @@
+/** Explains why a name leads to no address. */
+import type { SourcePlan } from "../../network/trace/protocol.ts";
+import { listOf } from "./listeners.ts";
+import { apartVerdict, explainService, type TraceScope } from "./route.ts";
+import { findContainer, type TraceSource } from "./sources.ts";
+import { broken, type TraceVerdict } from "./types.ts";
+
+export async function explainName(
+  scope: TraceScope,
+  source: TraceSource,
+  plan: SourcePlan,
+  name: string,
+): Promise<TraceVerdict> {
+  const service = explainService(scope, source, plan, name);
+  if (service) return service;
+  if (plan.service !== "") {
+    return broken(
+      "no-task",
+      `${plan.service} has no healthy task`,
+      `see \`docker service ps ${plan.service}\` on a manager`,
+    );
+  }
+  const own = plan.networks.map((network) => network.name);
+  const task = scope.swarm ? undefined : scope.localTask(name);
+  const found = await findContainer(scope, task ?? name);
+  if (found) return explainContainer(source, own, name, found);
+  const servers = listOf(plan.servers) || "none";
+  const isEmbedded = plan.servers.includes("127.0.0.11");
+  if (plan.lookup === "silent" && (name.includes(".") || !isEmbedded)) {
+    const who = isEmbedded ? "the upstream DNS servers" : `its DNS servers (${servers})`;
+    return broken(
+      "dns",
+      `${source.name} gets no answer for ${name} from ${who}`,
+      "check the host's /etc/resolv.conf, the --dns option and UDP port 53",
+    );
+  }
+  const where = own.length > 0 ? `on ${own.length > 1 ? "networks" : "network"} ${listOf(own)} or ` : "";
+  const dns = plan.lookup === "silent" ? "upstream, where no DNS server responds" : "in DNS";
+  const remedy =
+    scope.swarm || scope.nodes.self.id === ""
+      ? "check the spelling"
+      : "check the spelling, or trace from a manager, which also knows services without tasks and other networks";
+  return broken("unknown-name", `The name ${name} is unknown ${where}${dns}`, remedy);
+}
+
+function explainContainer(
+  source: TraceSource,
+  own: readonly string[],
+  name: string,
+  { node, container }: NonNullable<Awaited<ReturnType<typeof findContainer>>>,
+): TraceVerdict {
+  const label = `${name} on ${node.name}`;
+  if (!container.isRunning)
+    return broken("no-task", `Container ${label} is not running`, `run \`docker start ${name}\` there`);
+  const theirs = container.networks.filter((network) => network !== "ingress");
+  const shared = theirs.find((network) => own.includes(network));
+  if (shared === "bridge" && node === source.node) {
+    return broken(
+      "unknown-name",
+      `The default bridge network has no DNS, so ${source.name} cannot resolve ${name}`,
+      "connect both to a network from `docker network create`",
+    );
+  }
+  if (shared && node !== source.node) {
+    const problem = `${label} is on a network named ${shared}, but ${source.node.name} has no record of it there`;
+    return broken(
+      "other-network",
+      problem,
+      "use an overlay network between hosts, and check that port 7946 (TCP and UDP) is open",
+    );
+  }
+  return apartVerdict(source, own, label, theirs, "connect them to a common network with `docker network connect`");
+}

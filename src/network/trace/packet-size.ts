@@ -1,0 +1,53 @@
+/** Checks with pings that full-size packets make the round trip, and otherwise finds the largest that does. */
+import type { Clock } from "../../base/time/clock.ts";
+import * as libc from "../../kernel/libc.ts";
+import { echo } from "../../kernel/sockets/icmp-probe.ts";
+import { familyOf, sockaddr } from "../../kernel/sockets/inet.ts";
+import type { NetNs } from "../../kernel/types.ts";
+import type { SizeResult } from "./protocol.ts";
+import { localEnd, openSocket } from "./sender.ts";
+
+const SMALL_BYTES = 100;
+const TRIES = 3;
+const FIRST_TIMEOUT_MS = 500;
+const MIN_TIMEOUT_MS = 200;
+/** The number of sizes that are tried at once. */
+const FANOUT = 11;
+/** The level and name of IP_MTU and IPV6_MTU. */
+const mtuOptions = { 4: [0, 14], 6: [41, 24] } as const;
+
+function routeTo(ns: NetNs, address: string): { from: string; mtu: number } {
+  using scope = new DisposableStack();
+  const family = familyOf(address);
+  const fd = openSocket(scope, ns, family, libc.SOCK_DGRAM);
+  libc.connect(fd, sockaddr(address, 1));
+  const [level, name] = mtuOptions[family];
+  return { from: localEnd(fd, family).address, mtu: libc.getsockopt(fd, level, name) };
+}
+
+export async function measureSize(ns: NetNs, to: string, clock: Clock, signal: AbortSignal): Promise<SizeResult> {
+  const { from } = routeTo(ns, to);
+  const passes = (size: number, timeoutMs: number) => echo({ from, to, size, timeoutMs, clock, ns, signal });
+  let mtu = 0;
+  let timeoutMs = FIRST_TIMEOUT_MS;
+  for (let attempt = 0; attempt < TRIES; attempt++) {
+    // An ICMP error about the last attempt lowers the route's MTU. Applications adapt to that, so it is no fault.
+    mtu = routeTo(ns, to).mtu;
+    const began = clock.steady();
+    const small = passes(SMALL_BYTES, FIRST_TIMEOUT_MS).then((passed) => ({ passed, ms: clock.steady() - began }));
+    const [large, { passed, ms }] = await Promise.all([passes(mtu, timeoutMs), small]);
+    if (large) return { mtu, largest: mtu };
+    if (!passed) return { mtu, largest: 0 };
+    timeoutMs = Math.min(FIRST_TIMEOUT_MS, Math.max(MIN_TIMEOUT_MS, 4 * ms));
+  }
+  let [low, high] = [SMALL_BYTES, mtu + 1];
+  while (high - low > 1) {
+    const stride = Math.ceil((high - low) / (FANOUT + 1));
+    const sizes = Array.from({ length: FANOUT }, (_, at) => low + (at + 1) * stride).filter((size) => size < high);
+    const passed = await Promise.all(sizes.map((size) => passes(size, timeoutMs)));
+    const last = passed.lastIndexOf(true);
+    [low, high] = [sizes[last] ?? low, sizes[last + 1] ?? high];
+  }
+  // A rate limit on pings, unlike an MTU, now drops the size that passed before.
+  return { mtu, largest: (await passes(low, timeoutMs)) ? low : 0 };
+}
