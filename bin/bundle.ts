@@ -28,6 +28,7 @@ const out = join(root, "dist");
 /** The last file's modification time is compared with the sources. */
 const entries = {
   "skein/main": "src/cli/main.ts",
+  "skein/doctor-actions": "src/cli/doctor/doctor-actions.ts",
   "skein/takeover-actions": "src/cli/takeover-actions.ts",
   "skeind/proxy-thread": "src/network/userland-proxy/thread.ts",
   "skeind/mount-child": "src/kernel/mounts/mount-child.ts",

@@ -56,6 +56,12 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "only packets of up to {{ $value }} bytes get from {{ $labels.instance }} to {{ $labels.host }}"
+      - alert: SkeinDataPathBlocked
+        expr: skein_data_path_blocked == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "overlay traffic between {{ $labels.instance }} and {{ $labels.host }} is blocked"
       - alert: SkeinGossipIncomplete
         expr: skein_gossip_members{state="alive"} < on () group_left () max(swarm_manager_nodes{state="ready"})
         for: 2m

@@ -14,6 +14,7 @@ import { buildRoutes } from "./build.ts";
 import { buildkitRoutes } from "./buildkit.ts";
 import { containerRoutes } from "./containers.ts";
 import { distributionRoutes } from "./distribution.ts";
+import { doctorRoutes } from "./doctor.ts";
 import { execRoutes } from "./exec.ts";
 import type { ApiTlsFiles } from "./http/endpoint.ts";
 import type { ApiRequest } from "./http/request.ts";
@@ -78,11 +79,13 @@ export function apiRoutes({
     }),
     ...showRoutes(engine),
     ...watchRoutes(engine),
+    ...doctorRoutes(engine),
   ];
 }
 
 /** Routes that managers may call remotely: reads and exec. Managers can already start any workload on the node. */
 const remote = [
+  /^GET \/skein\/v1\/doctor\/facts$/,
   /^GET \/skein\/v1\/(?:status|networks|gossip|services|ports|trace|watch)(?:\/|$)/,
   /^GET \/skein\/v1\/policy\/check$/,
   /^GET \/skein\/v1\/usage$/,

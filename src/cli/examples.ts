@@ -42,6 +42,7 @@ export const examples: Readonly<Record<string, readonly string[]>> = {
     "skein trace box 10.0.1.5",
     "skein trace outside worker-1:8080",
   ],
+  "skein doctor": ["skein doctor", "skein doctor --json", "skein doctor --bundle support.tar.gz"],
   "skein watch": ["skein watch services tasks:web"],
   "skein policy": ["skein policy check shop_api shop_db:5432"],
   "skein policy check": [

@@ -4,6 +4,7 @@ import { VERSION_TEXT } from "../engine/version.ts";
 import { addUsageHints } from "./args.ts";
 import { completionCommand } from "./completion.ts";
 import { consoleCommand } from "./console.ts";
+import { doctorCommand } from "./doctor/command.ts";
 import { addExamples } from "./examples.ts";
 import { labCommand } from "./lab.ts";
 import { manCommand } from "./man.ts";
@@ -26,6 +27,7 @@ export function createProgram(): Command {
     .addCommand(consoleCommand())
     .addCommand(showCommand())
     .addCommand(traceCommand())
+    .addCommand(doctorCommand())
     .addCommand(watchCommand())
     .addCommand(policyCommand())
     .addCommand(serviceCommand())

@@ -26,6 +26,7 @@ import { adoptTaskFiles } from "./containers/files/task-files.ts";
 import type { ConnectedSwarm, EngineContext, EnginePaths } from "./context.ts";
 import { type ContainerDefaults, containerDefaults } from "./defaults.ts";
 import { DiskPressure } from "./disk-pressure.ts";
+import { createDoctor } from "./doctor/doctor.ts";
 import { createEvents } from "./events.ts";
 import type { HostResource } from "./generic-resources.ts";
 import { EventStore } from "./event-store.ts";
@@ -38,6 +39,7 @@ import { ActionCounters } from "./metrics/counters.ts";
 import { exposition } from "./metrics/text.ts";
 import { NetworkDirectory } from "./networks/directory.ts";
 import { createNetworks } from "./networks/networks.ts";
+import { localPathEvent } from "./swarm/blocked-paths.ts";
 import { type ApiRange, createSystem, type SwarmSection } from "./system/system.ts";
 import type { Engine } from "./types.ts";
 import { createViews } from "./inspect/view.ts";
@@ -155,7 +157,8 @@ export async function createEngine(options: EngineOptions): Promise<Engine> {
     history,
     usageHistory,
     views,
-    watch: new WatchHub(ctx, async () => (await views.status()).warnings),
+    doctor: createDoctor(ctx, views),
+    watch: new WatchHub(ctx, async () => (await views.status()).problems),
     get swarm() {
       return swarm?.node;
     },
@@ -191,6 +194,10 @@ function forwardNetworkEvents(ctx: EngineContext): () => void {
       // The attribute names are a public interface.
       const attributes = { name: event.namespace, mended: event.differences.join("; "), total: String(event.total) };
       ctx.events.emit({ type: "network", action: "drift", id: event.namespace, scope: "local", attributes });
+      return;
+    }
+    if (event.kind === "dataPath") {
+      ctx.events.emit(localPathEvent(event.path));
       return;
     }
     if (event.kind === "path") {

@@ -11,6 +11,7 @@ import type { EndpointRequest, NetworkController, NetworkSpec } from "../network
 import type { Image, ImageConfig, OutputChunk, Progress, RegistryAuth, Runtime } from "../runtime/types.ts";
 import type { SwarmNode } from "../swarm/types.ts";
 import type { ContainerDefaults } from "./defaults.ts";
+import type { Doctor } from "./doctor/types.ts";
 import type { DiskPressure } from "./disk-pressure.ts";
 import type {
   ContainerConfig,
@@ -69,6 +70,7 @@ export interface Engine extends AsyncDisposable {
   };
   /** The views of `skein show`. */
   readonly views: Views;
+  readonly doctor: Doctor;
   /** Metrics in the Prometheus text format. */
   metrics(): string;
   /** Streams state changes. */
@@ -294,6 +296,7 @@ export interface ContainerStatus {
   readonly error: string;
   /** Undefined where there is no health check. */
   readonly health: "starting" | "healthy" | "unhealthy" | undefined;
+  readonly lastProbe?: { readonly exitCode: number; readonly output: string } | undefined;
   readonly startedAt: string;
   readonly finishedAt: string;
   readonly labels: Readonly<Record<string, string>>;

@@ -172,6 +172,10 @@ class Node implements Gossip {
     return this.#nodes.on(listener);
   }
 
+  ping(peer: string, timeoutMs: number): Promise<boolean> {
+    return this.#list.ping(peer, timeoutMs);
+  }
+
   send(peer: string, payload: Uint8Array): void {
     this.#db.send(peer, payload);
   }

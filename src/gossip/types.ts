@@ -107,6 +107,8 @@ export interface Gossip extends AsyncDisposable {
   synced(peer: string, networkId: string): boolean;
   onTable(listener: (event: TableEvent) => void): () => void;
   onNode(listener: (event: NodeEvent) => void): () => void;
+  /** Sends one UDP ping, which Docker nodes answer too. Resolves with whether the ack came in time. */
+  ping(peer: string, timeoutMs: number): Promise<boolean>;
   /** Sends one unreliable packet to one node. Only for Skein nodes; Docker nodes count it as malformed. */
   send(peer: string, payload: Uint8Array): void;
   onMessage(listener: (payload: Uint8Array, peer: string) => void): () => void;

@@ -52,6 +52,7 @@ class Controller implements NetworkController {
   readonly view: NetworkController["view"];
   readonly prober: NetworkController["prober"] = async (hostname) =>
     (await import("./trace/prober.ts")).createProber({ ...this.#parts, core: this.#core }, this.view, hostname);
+  readonly dataPaths: NetworkController["dataPaths"];
   readonly #core: Core;
   readonly #parts: Parts;
 
@@ -60,6 +61,7 @@ class Controller implements NetworkController {
     this.#parts = assemble(core);
     this.events = core.events;
     this.view = this.#parts.view;
+    this.dataPaths = this.#parts.dataPaths;
   }
 
   async load(): Promise<void> {
@@ -305,6 +307,7 @@ class Controller implements NetworkController {
   #gossipMayRun(): void {
     this.#parts.acknowledgements.attach();
     this.#parts.liveness.attach();
+    this.#parts.dataPaths.attach();
   }
 
   setManagers(hosts: string[]): void {
@@ -363,6 +366,7 @@ class Controller implements NetworkController {
     this.#parts.tables[Symbol.dispose]();
     this.#parts.ports.close();
     this.#parts.pathMtu.close();
+    this.#parts.dataPaths.close();
     this.#parts.advertiser.close();
     this.#parts.datapath.close();
     this.#parts.proxies.close();

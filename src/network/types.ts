@@ -8,8 +8,8 @@ import type { Workload } from "../base/policy/identity.ts";
 import type { UnreadableRecord } from "../base/storage/unreadable-records.ts";
 import type { GossipKey } from "../gossip/types.ts";
 import type { DriverName } from "./driver-names.ts";
-import type { NetworkView } from "./inspect/types.ts";
 import type { Prober } from "./trace/protocol.ts";
+import type { DataPath, DataPathView, NetworkView } from "./inspect/types.ts";
 
 export { type DriverName, isDriver } from "./driver-names.ts";
 
@@ -195,6 +195,8 @@ export type NetworkEvent =
   | { kind: "drift"; namespace: string; differences: string[]; total: number }
   /** The path MTU to a host is `mtu`, although the local device allows `expected`. */
   | { kind: "path"; host: string; mtu: number; expected: number }
+  /** A data path became blocked, or is no longer known to be. */
+  | { kind: "dataPath"; path: DataPath }
   /** The host's DNS servers changed. A container's resolv.conf should become `to` if it still equals `from`. */
   | { kind: "dns"; containerId: string; from: string; to: string };
 
@@ -223,6 +225,9 @@ export interface ClusterNetworking {
   /** 4789 unless the cluster says otherwise. */
   readonly dataPathPort: number;
 }
+
+/** The UDP port on which every host's WireGuard device listens. */
+export const WIREGUARD_PORT = 51872;
 
 /** A WireGuard peer, as the managers distribute it. */
 export interface WireguardHost {
@@ -351,6 +356,8 @@ export interface NetworkController extends AsyncDisposable {
   readonly view: NetworkView;
   /** Loads this host's part of `skein trace`. */
   readonly prober: (hostname: () => string) => Promise<Prober>;
+  /** Whether overlay traffic reaches the other hosts. */
+  readonly dataPaths: DataPathView;
 
   /** Runs one resync pass, as every 30 s. Returns the applied steps. */
   reconcile(): Promise<string[]>;

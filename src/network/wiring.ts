@@ -18,6 +18,7 @@ import { HostLiveness } from "./discovery/liveness.ts";
 import { SandboxDns } from "./dns/sandbox-dns.ts";
 import { NetworkLifecycle } from "./networks/networks.ts";
 import { Overlays } from "./networks/overlays.ts";
+import { DataPaths } from "./paths/data-paths.ts";
 import { neighbourSysctls } from "./plan/host.ts";
 import { EndpointLifecycle } from "./endpoint-lifecycle.ts";
 import { PolicyEnforcer } from "./policy/enforcer.ts";
@@ -56,6 +57,7 @@ export function assemble(core: Core) {
   const cluster = new GossipCluster(
     core,
     (networkId, changed) => {
+      dataPaths.changed();
       propagation.changed(networkId, ...changed).catch((error) =>
         core.log.error("failed to update DNS and load balancers after a network change", {
           error: messageOf(error),
@@ -78,6 +80,7 @@ export function assemble(core: Core) {
     gatewayBridge: () => networks.ensureGatewayBridge(),
     joining: (sandbox) => presence.serve(sandbox),
     joined: async (sandbox, endpoint) => {
+      if (endpoint.role === "lb") dataPaths.changed();
       await presence.joined(sandbox, endpoint);
       await policy.joined(sandbox, endpoint);
     },
@@ -89,6 +92,7 @@ export function assemble(core: Core) {
     sandboxGone: (sandbox) => presence.sandboxGone(sandbox),
   });
   const pathMtu = new PathMtu(core, () => cluster.hosts());
+  const dataPaths = new DataPaths(core, cluster);
   const overlays = new Overlays(core, networks, sandboxes, cluster, wireguard);
   const acknowledgements = new Acknowledgements({
     clock: core.clock,
@@ -190,6 +194,7 @@ export function assemble(core: Core) {
     for (const networkId of cluster.resync()) {
       const network = core.networks.get(networkId);
       names.changed(networkId);
+      dataPaths.changed();
       if (network) datapath.changed(network);
     }
     const ingress = ingressOf(core.world);
@@ -204,6 +209,7 @@ export function assemble(core: Core) {
   return {
     ...{ acknowledgements, advertiser, cluster, datapath, encryption, liveness, names, networks, overlays, pathMtu },
     ...{
+      dataPaths,
       firewalld,
       policy,
       ports,

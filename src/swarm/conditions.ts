@@ -9,11 +9,12 @@ export const hasDiskPressure = ({ description }: Node): boolean =>
     ({ type, name }) => type === diskPressurePlugin.type && name === diskPressurePlugin.name,
   ) ?? false;
 
-/** For a manager's `docker info`. What a node reported before it went down is left out. */
+export const DISK_PRESSURE = "disk pressure: the scheduler prefers other nodes";
+
+/** What a node reported before it went down is left out. */
+export const nodesWithDiskPressure = (nodes: readonly Node[]): Node[] =>
+  nodes.filter((node) => node.status?.state === NodeStatus_State.READY && hasDiskPressure(node));
+
+/** For a manager's `docker info`. */
 export const conditionWarnings = (nodes: readonly Node[]): string[] =>
-  nodes
-    .filter((node) => node.status?.state === NodeStatus_State.READY && hasDiskPressure(node))
-    .map(
-      ({ id, description }) =>
-        `node ${description?.hostname || id} has disk pressure: the scheduler prefers other nodes`,
-    );
+  nodesWithDiskPressure(nodes).map(({ id, description }) => `node ${description?.hostname || id} has ${DISK_PRESSURE}`);

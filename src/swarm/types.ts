@@ -6,7 +6,16 @@ import type { Socket } from "node:net";
 import type { Duplex } from "node:stream";
 import type { WireguardHosts } from "#proto/docker/swarmkit/dispatcher_pb.js";
 import type { LogMessage, LogSubscriptionOptions } from "#proto/docker/swarmkit/logbroker_pb.js";
-import type { Cluster, Config, Network, Node, Secret, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
+import type {
+  BlockedPath,
+  Cluster,
+  Config,
+  Network,
+  Node,
+  Secret,
+  Service,
+  Task,
+} from "#proto/docker/swarmkit/objects_pb.js";
 import type {
   ClusterSpec,
   ConfigSpec,
@@ -39,6 +48,8 @@ export interface Executor {
   setManagers(hosts: string[]): void;
   /** Whether gossip suspects a host; undefined if gossip does not know it. */
   isSilent?(host: string): boolean | undefined;
+  /** The data paths that this host finds blocked. Sent with each heartbeat. */
+  blockedPaths?(): BlockedPath[];
   /** Throws `TaskRejected` when this host cannot run such a task. */
   controller(task: Task, dependencies: Dependencies): Promise<TaskController>;
   /** Removes the resources of all tasks except these. A task may have been lost along with the node's state. */

@@ -120,7 +120,10 @@ test("unschedulable tasks report why; a task that fails before it starts is retr
   await eventually("three tasks", async () => (await error("bind")).length === 3);
   const reasons = await Promise.all(["nowhere", "large", "bind"].map(error));
   assert.deepEqual(reasons[0], ['"no suitable node (scheduling constraints not satisfied on 3 nodes)"']);
-  assert.deepEqual(reasons[1], ['"no suitable node (insufficient resources on 3 nodes)"']);
+  assert.match(
+    reasons[1]?.join() ?? "",
+    /^"no suitable node \(insufficient resources on 3 nodes\); closest is \S+ CPU short/,
+  );
   for (const reason of reasons[2] ?? []) assert.match(reason, /bind source path does not exist: \/not\/there/);
   const missing = await eventually(
     "one attempt and its replacement, which failed to prepare and is waiting",

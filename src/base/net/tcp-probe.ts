@@ -10,6 +10,8 @@ import { afterResponsive } from "../time/responsive-time.ts";
 /** Every firewall between swarm nodes must allow this port. */
 export const GOSSIP_PORT = 7946;
 const TIMEOUT_MS = 300;
+/** Long enough for the kernel to repeat a lost SYN twice. */
+const DIAGNOSIS_TIMEOUT_MS = 4_000;
 
 /**
  * - `refused`: the daemon was killed or is restarting, and its containers keep running.
@@ -21,6 +23,10 @@ export type TcpProbeResult = "refused" | "accepted" | "nothing";
 export function probeTcp(host: string, port = GOSSIP_PORT): Promise<TcpProbeResult> {
   return probeSocket(() => connect({ host, port }), TIMEOUT_MS);
 }
+
+/** For diagnosis, where a wrong result is worse than a late one. */
+export const probePort = (host: string, port: number): Promise<TcpProbeResult> =>
+  probeSocket(() => connect({ host, port }), DIAGNOSIS_TIMEOUT_MS);
 
 /** Probes with the socket that `dial` opens, and closes it. Stalls of this process do not count towards the timeout. */
 export function probeSocket(dial: () => Socket, timeoutMs: number): Promise<TcpProbeResult> {

@@ -117,6 +117,7 @@ export class Container {
 
   status(): ContainerStatus {
     const { state, config, id, name } = this.record;
+    const probe = this.health?.document().Log.at(-1);
     return {
       id,
       name,
@@ -126,6 +127,7 @@ export class Container {
       oomKilled: state.oomKilled,
       error: state.error,
       health: this.health?.status,
+      lastProbe: probe && { exitCode: probe.ExitCode, output: probe.Output },
       startedAt: state.startedAt,
       finishedAt: state.finishedAt,
       labels: config.Labels,

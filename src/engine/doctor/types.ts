@@ -1,6 +1,12 @@
 /** The JSON of `GET /skein/v1/doctor` and `skein doctor --json`. Field names are a stable interface. */
 import type { CheckName, Finding } from "../watch/types.ts";
 
+export interface Doctor {
+  report(signal: AbortSignal): Promise<DoctorReport>;
+  /** This host's facts (`facts.ts`), for a manager's report. */
+  facts(): Promise<object>;
+}
+
 export interface DoctorReport {
   /** `swarm` on a manager with quorum. `node` on any other swarm node, and `host` outside a swarm: this host only. */
   readonly scope: "swarm" | "node" | "host";
@@ -22,4 +28,13 @@ export interface CheckResult {
   readonly status: "ok" | "warn" | "bad" | "skipped";
   /** What was observed, such as "6 paths". */
   readonly detail: string;
+}
+
+/** What one check returns. */
+export interface CheckOutcome {
+  readonly findings: readonly Finding[];
+  /** What it observed; "" if nothing, and then `skipped` says why. */
+  readonly observed: string;
+  readonly skipped?: string;
+  readonly notes?: readonly string[];
 }

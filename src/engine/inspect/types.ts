@@ -12,6 +12,7 @@ import type {
   ServiceInfo,
 } from "../../network/inspect/types.ts";
 import type { Tracer } from "../trace/types.ts";
+import type { CheckName } from "../watch/types.ts";
 
 export interface Views {
   status(): Promise<StatusView>;
@@ -65,6 +66,16 @@ export interface StatusView {
   readonly refusedTunnels?: RefusedTunnels;
   /** Problems that need attention, as messages. */
   readonly warnings: readonly string[];
+  /** The warnings that concern only this host, with their severity and remedy. */
+  readonly problems: readonly HostProblem[];
+}
+
+export interface HostProblem {
+  readonly check: CheckName;
+  /** `info`: a passing state or a past event, which a healthy host may have too. It is not a finding. */
+  readonly level: "bad" | "warn" | "info";
+  readonly text: string;
+  readonly remedy: string;
 }
 
 export interface ShownNode {

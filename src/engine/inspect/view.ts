@@ -7,14 +7,15 @@ import { formatHostPort } from "../../base/net/host-port.ts";
 import type { NetworkInfo, PortInfo, ServiceInfo } from "../../network/inspect/types.ts";
 import { conditionWarnings } from "../../swarm/conditions.ts";
 import type { EngineContext } from "../context.ts";
+import { blockedPathWarnings } from "../swarm/blocked-paths.ts";
 import { controlIfAny } from "../swarm/control.ts";
-import { unreadableStateWarnings } from "../system/system.ts";
 import type { Tracer } from "../trace/types.ts";
 import { VERSION } from "../version.ts";
+import { engineProblems } from "./engine-problems.ts";
 import { hostnames, nodeRows, taskRows } from "./swarm.ts";
 import type { NamedGossip, ShownNetwork, PortView, ServiceView, StatusView, Views } from "./types.ts";
-import { warningsOf } from "./warnings.ts";
 import { policyWarnings } from "../../swarm/policy/warnings.ts";
+import { nodeWarnings, problemsOf } from "./warnings.ts";
 
 export function createViews(ctx: EngineContext): Views {
   const { view } = ctx.network;
@@ -110,17 +111,15 @@ export function createViews(ctx: EngineContext): Views {
         paths: ctx.network.paths().map(({ host, mtu, expected }) => ({ host, mtu: mtu ?? null, expected })),
         refusedTunnels: view.refusedTunnels(),
       };
-      const conditions = [ctx.diskPressure.problem ?? [], conditionWarnings(control()?.nodes() ?? [])].flat();
-      return {
-        ...status,
-        warnings: [
-          ...warningsOf(status, gossip),
-          ...conditions,
-          ...policyWarnings(control()),
-          ...ctx.network.obstacles(),
-          ...unreadableStateWarnings(ctx),
-        ],
-      };
+      const problems = [...problemsOf(status, gossip), ...engineProblems(ctx)];
+      const warnings = [
+        ...nodeWarnings(status.swarm.nodes),
+        ...conditionWarnings(control()?.nodes() ?? []),
+        ...blockedPathWarnings(ctx),
+        ...policyWarnings(control()),
+        ...problems.map(({ text }) => text),
+      ];
+      return { ...status, warnings, problems };
     },
 
     async networks() {

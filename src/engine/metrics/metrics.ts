@@ -3,6 +3,7 @@
  * container, or blocks the engine.
  */
 import type { EngineContext } from "../context.ts";
+import { dataPathMetrics } from "./data-paths.ts";
 import { engineMetrics, processMetrics } from "./host.ts";
 import { networkMetrics } from "./network.ts";
 import { swarmMetrics } from "./swarm.ts";
@@ -12,5 +13,6 @@ export const metricsOf = (ctx: EngineContext, id: string): MetricFamily[] => [
   ...engineMetrics(ctx, id),
   ...swarmMetrics(ctx.swarm()?.node),
   ...networkMetrics(ctx.network),
+  ...dataPathMetrics(ctx),
   ...processMetrics(ctx),
 ];

@@ -21,7 +21,9 @@ import { type Dependencies, type TaskLogLine, type TaskController, TaskFailed, T
 import type { ContainerStatus, Containers, Events, Images } from "../types.ts";
 import { taskPolicy } from "./attachments.ts";
 import { containerCreate, TASK_LABEL } from "./container.ts";
-import { secretFiles } from "./secret-files.ts";
+import { UNHEALTHY } from "./failure-reason.ts";
+import { secretFiles, secretOf } from "./secret-files.ts";
+import { taskFailure } from "./task-failure.ts";
 import { type Verdict, verdict } from "./task-health.ts";
 import type { SwarmNetworks } from "./networks.ts";
 import { type DevicePolicy, withDevices } from "./task-devices.ts";
@@ -40,13 +42,9 @@ export interface TaskHost extends TrafficHost {
 }
 
 const DEFAULT_GRACE_SECONDS = 10;
-const UNHEALTHY = "unhealthy container";
 
 const isCode = (error: unknown, ...codes: string[]): boolean =>
   error instanceof SkeinError && codes.includes(error.code);
-
-const exitMessage = (code: number, cause: string): string =>
-  `task: non-zero exit (${code})${cause ? `: ${cause}` : ""}`;
 
 export class ContainerController implements TaskController {
   readonly #host: TaskHost;
@@ -60,6 +58,7 @@ export class ContainerController implements TaskController {
   #containerId = "";
   /** The reason, if the controller itself is stopping the container. */
   #cause = "";
+  #failedProbe: ContainerStatus["lastProbe"];
   #last: ReturnType<TaskController["status"]>;
 
   constructor(host: TaskHost, task: Task, spec: ContainerSpec, context: TemplateValue, dependencies: Dependencies) {
@@ -133,10 +132,29 @@ export class ContainerController implements TaskController {
 
   /** Stops an unhealthy container and fails the task with that reason. */
   async #stopUnhealthy(signal: AbortSignal): Promise<void> {
-    this.#cause = UNHEALTHY;
+    this.#markUnhealthy();
     await this.shutdown(signal);
-    const code = this.#state()?.exitCode ?? 0;
-    throw new TaskFailed(exitMessage(code, UNHEALTHY), code);
+    throw await this.#failure(this.#state()?.exitCode ?? 0, UNHEALTHY);
+  }
+
+  #markUnhealthy(): void {
+    this.#cause = UNHEALTHY;
+    this.#failedProbe = this.#state()?.lastProbe;
+  }
+
+  #failure(code: number, cause: string): Promise<TaskFailed> {
+    const [task, spec] = [this.#task, this.#spec];
+    const secrets = () =>
+      spec.secrets.map(({ secretId }) => secretOf(task, this.#dependencies, secretId).spec?.data ?? new Uint8Array());
+    return taskFailure(this.#host, {
+      task,
+      spec,
+      container: this.#state(),
+      code,
+      cause,
+      probe: this.#failedProbe,
+      secrets,
+    });
   }
 
   async wait(signal: AbortSignal): Promise<void> {
@@ -153,8 +171,8 @@ export class ContainerController implements TaskController {
       const { StatusCode: code, Error: failure } = await orAbort(exit, signal);
       // Let the shutdown of an unhealthy container finish, so that its reason is reported.
       if (this.#cause) await healthWatch;
-      if (code !== 0 || failure) throw new TaskFailed(exitMessage(code, this.#cause || (failure?.Message ?? "")), code);
-      if (this.#cause) throw new TaskFailed(exitMessage(0, this.#cause), 0);
+      if (code !== 0 || failure || this.#cause)
+        throw await this.#failure(code, this.#cause || (failure?.Message ?? ""));
     } finally {
       done.abort();
     }
@@ -164,7 +182,7 @@ export class ContainerController implements TaskController {
   async #watchHealth(signal: AbortSignal): Promise<void> {
     if (this.#state()?.health === undefined) return;
     if ((await this.#verdict((verdict) => verdict !== "healthy", signal)) !== "unhealthy") return;
-    this.#cause = UNHEALTHY;
+    this.#markUnhealthy();
     await this.shutdown(this.#closed.signal);
   }
 

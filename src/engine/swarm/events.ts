@@ -5,6 +5,7 @@ import { NodeRole, NodeStatus_State, TaskState, UpdateStatus_UpdateState } from 
 import { taskContainerName } from "../../swarm/templates.ts";
 import type { ControlApi, StoreObject } from "../../swarm/types.ts";
 import type { EngineEvent, Events } from "../types.ts";
+import { nodePathEvents } from "./blocked-paths.ts";
 
 type Change = Parameters<Parameters<ControlApi["onChange"]>[0]>[0];
 type Attributes = Record<string, string>;
@@ -135,5 +136,8 @@ export function forwardEvents(control: ControlApi, events: Events): () => void {
     if (event) events.emit(event);
     const moved = moveEventOf(change);
     if (moved) events.emit(moved);
+    const { object, old } = change;
+    if (!is(object, "docker.swarmkit.v1.Node") || !is(old, "docker.swarmkit.v1.Node")) return;
+    for (const path of nodePathEvents(object, old, () => control.nodes())) events.emit(path);
   });
 }

@@ -2,7 +2,7 @@
 import type { Socket } from "node:net";
 import type { Duplex } from "node:stream";
 import type { WireguardHosts } from "#proto/docker/swarmkit/dispatcher_pb.js";
-import type { Node, Task } from "#proto/docker/swarmkit/objects_pb.js";
+import type { BlockedPath, Node, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import type { EncryptionKey, NodeDescription } from "#proto/docker/swarmkit/types_pb.js";
 import { Mutex } from "../../base/async.ts";
 import type { Clock } from "../../base/time/clock.ts";
@@ -19,6 +19,7 @@ import type { Engine } from "../types.ts";
 import { VERSION } from "../version.ts";
 import { checkMounts, TASK_LABEL } from "./container.ts";
 import { ContainerController } from "./controller.ts";
+import { localBlockedPaths } from "./blocked-paths.ts";
 import { describeHost } from "./describe.ts";
 import { SwarmImages } from "./images/swarm-images.ts";
 import type { SwarmNetworks } from "./networks.ts";
@@ -129,6 +130,10 @@ export class HostExecutor implements Executor {
 
   isSilent(host: string): boolean | undefined {
     return this.#options.engine.network.isSilent(host);
+  }
+
+  blockedPaths(): BlockedPath[] {
+    return localBlockedPaths(this.#options.engine.network);
   }
 
   async #applyKeys(): Promise<void> {

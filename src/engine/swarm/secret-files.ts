@@ -43,6 +43,13 @@ function rendered(
   return expandPayload(kind, { id, data }, context, functions);
 }
 
+export function secretOf(task: Task, dependencies: Dependencies, id: string): Secret {
+  // A non-reusable secret from a driver has a separate id for each task.
+  const secret = dependencies.secret(id) ?? dependencies.secret(`${id}.${task.id}`);
+  if (!secret) throw notFound(`unable to get secret from secret store: secret ${id} not found`);
+  return secret;
+}
+
 /** Throws if this node has not received a secret or config that the spec names. */
 export function secretFiles(
   task: Task,
@@ -51,12 +58,6 @@ export function secretFiles(
   context: TemplateValue,
 ): PayloadFile[] {
   const env = new Map(spec.env.map((entry) => [entry.split("=", 1)[0] ?? "", entry.slice(entry.indexOf("=") + 1)]));
-  const secretOf = (id: string): Secret => {
-    // A non-reusable secret from a driver has a separate id for each task.
-    const secret = dependencies.secret(id) ?? dependencies.secret(`${id}.${task.id}`);
-    if (!secret) throw notFound(`unable to get secret from secret store: secret ${id} not found`);
-    return secret;
-  };
   const configOf = (id: string): Config => {
     const config = dependencies.config(id);
     if (!config) throw notFound(`unable to get config from config store: config ${id} not found`);
@@ -70,7 +71,7 @@ export function secretFiles(
     secret: ofStrings(1, (name) => {
       const reference = spec.secrets.find((entry) => target(entry, name));
       if (!reference) throw invalid(`secret target ${name} not found`);
-      return text(secretOf(reference.secretId).spec?.data);
+      return text(secretOf(task, dependencies, reference.secretId).spec?.data);
     }),
     config: ofStrings(1, (name) => {
       const reference = spec.configs.find((entry) => target(entry, name));
@@ -81,7 +82,7 @@ export function secretFiles(
   const files: PayloadFile[] = [];
   for (const reference of spec.secrets) {
     if (reference.target.case !== "file") continue;
-    const data = rendered("secret", secretOf(reference.secretId), context, functions);
+    const data = rendered("secret", secretOf(task, dependencies, reference.secretId), context, functions);
     files.push(fileOf(reference.target.value, "/run/secrets", data));
   }
   for (const reference of spec.configs) {

@@ -3,7 +3,6 @@ import { existsSync, readdirSync, readFileSync, statfsSync } from "node:fs";
 import { arch, availableParallelism, release, totalmem } from "node:os";
 import { inParallel } from "../../base/async.ts";
 import { invalid } from "../../base/errors.ts";
-import { describeUnreadable } from "../../base/storage/unreadable-records.ts";
 import { cgroupVersion } from "../../kernel/process/cgroup.ts";
 import { layerSize } from "../../runtime/layer-size.ts";
 import { masked, type ProxySettings } from "../../runtime/registry/proxy.ts";
@@ -16,7 +15,9 @@ import type { EngineContext } from "../context.ts";
 import { genericResourcesDocument, type HostResource } from "../generic-resources.ts";
 import { sharedSizes } from "../images/history.ts";
 import { listed } from "../images/images.ts";
+import { engineProblems } from "../inspect/engine-problems.ts";
 import { logDrivers } from "../logs/drivers.ts";
+import { blockedPathWarnings } from "../swarm/blocked-paths.ts";
 import { rfc3339Nano } from "../time.ts";
 import type { Filters, Json, System } from "../types.ts";
 import { COMMIT, VERSION } from "../version.ts";
@@ -263,11 +264,6 @@ function imageUsage(ctx: EngineContext, images: readonly Image[]): Json {
   };
 }
 
-/** Warnings about state on disk that could not be loaded or removed. */
-export function unreadableStateWarnings(ctx: EngineContext): string[] {
-  return [...[...ctx.registry.unread(), ...ctx.network.unread()].map(describeUnreadable), ...ctx.leftovers.list()];
-}
-
 /** The warnings of `docker info`. */
 function warnings(ctx: EngineContext): string[] {
   const narrow = ctx.network.paths().filter(({ mtu, expected }) => mtu !== undefined && mtu < expected);
@@ -275,16 +271,9 @@ function warnings(ctx: EngineContext): string[] {
     ({ host, mtu, expected }) =>
       `WARNING: packets of more than ${mtu} bytes do not reach ${host} (${expected} expected): overlay networks use smaller ones`,
   );
-  for (const { owner, count, max, refused } of ctx.network.fullConnectionTables()) {
-    const lost = refused > 0 ? `${refused} packets of new connections were lost` : "new connections may be lost";
-    texts.push(
-      `WARNING: the conntrack table of ${owner} is full (${count} of ${max}): ${lost}; see net.netfilter.nf_conntrack_max`,
-    );
-  }
-  texts.push(...ctx.network.obstacles().map((message) => `WARNING: ${message}`));
-  if (ctx.diskPressure.problem) texts.push(`WARNING: ${ctx.diskPressure.problem}`);
+  const problems = [...blockedPathWarnings(ctx), ...engineProblems(ctx).map(({ text }) => text)];
+  texts.push(...problems.map((text) => `WARNING: ${text}`));
   const { profile, missing } = ctx.runtime.appArmor;
   if (profile === "") texts.push(`WARNING: containers run without an AppArmor profile: ${missing}`);
-  texts.push(...unreadableStateWarnings(ctx).map((message) => `WARNING: ${message}`));
   return texts;
 }

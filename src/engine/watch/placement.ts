@@ -5,10 +5,11 @@
 import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { isDesiredRunning, stateOf } from "../../swarm/manager/tasks.ts";
+import { failuresOf } from "../../swarm/failures.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 import { type TaskIndex, isTask } from "./task-index.ts";
 import type { RowSource } from "./row-source.ts";
-import { failuresOf, nameOf, reasonOf } from "./rows.ts";
+import { nameOf, reasonOf } from "./rows.ts";
 import type { PlacementRow } from "./types.ts";
 
 /** The id of the row for unscheduled tasks. */

@@ -12,6 +12,7 @@ import {
   UpdateStatus_UpdateState,
 } from "#proto/docker/swarmkit/types_pb.js";
 import { familiar, splitReference } from "../../base/image-reference.ts";
+import { failuresOf } from "../../swarm/failures.ts";
 import { isSkeinNode } from "../../swarm/manager/control/roles.ts";
 import { isDirty } from "../../swarm/manager/orchestrator/task.ts";
 import { isOver, isDesiredRunning, stateOf } from "../../swarm/manager/tasks.ts";
@@ -20,7 +21,6 @@ import type { NetworkRow, NodeRow, PortRow, ServiceRow, TaskRow } from "./types.
 
 const STACK = "com.docker.stack.namespace";
 const VNIS = "com.docker.network.driver.overlay.vxlanid_list";
-const HOUR = 3_600_000;
 
 /** Lookups of the related objects that a row refers to. */
 export interface SwarmRows {
@@ -66,12 +66,6 @@ const modes = {
   replicatedJob: "replicated job",
   globalJob: "global job",
 } as const;
-
-const failed = (task: Task): boolean => stateOf(task) === TaskState.FAILED || stateOf(task) === TaskState.REJECTED;
-
-/** Number of tasks that failed within the last hour. */
-export const failuresOf = (tasks: readonly Task[], now: number): number =>
-  tasks.filter((task) => failed(task) && msOf(task.status?.timestamp) > now - HOUR).length;
 
 /** The newest error of a pending task, or else of a failed one. */
 export function reasonOf(tasks: readonly Task[]): string {

@@ -2,6 +2,7 @@
 import { invalid, notFound } from "../../base/errors.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 import type { EngineContext } from "../context.ts";
+import { blockedPathsByNode } from "../swarm/blocked-paths.ts";
 import { TASK_LABEL } from "../swarm/container.ts";
 import { parseRfc3339 } from "../time.ts";
 import { type TaskIndex, type ControlChange, isTask } from "./task-index.ts";
@@ -56,14 +57,22 @@ function services(swarm: Swarm, now: () => number): RowSource {
 }
 
 function nodes({ control, taskIndex }: Swarm): RowSource {
+  let paths: ReturnType<typeof blockedPathsByNode> | undefined;
   return {
     ids: () => idsOf(control.nodes()),
     row: (id) => {
       const node = control.node(id);
-      return node && nodeRow(node, taskIndex.ofNode(id));
+      paths ??= blockedPathsByNode(control.nodes());
+      const blockedPaths = paths.get(id);
+      return node && { ...nodeRow(node, taskIndex.ofNode(id)), ...(blockedPaths && { blockedPaths }) };
     },
     touched: ({ object, old }) => {
-      if (object.$typeName === `${TYPE}Node`) return [object.id];
+      if (object.$typeName === `${TYPE}Node`) {
+        // A path appears in the rows of both of its ends.
+        const affectsPaths = paths?.size !== 0 || object.blockedPaths.length > 0;
+        if (affectsPaths) paths = undefined;
+        return affectsPaths ? undefined : [object.id];
+      }
       return isTask(object) ? [object.nodeId, ...(isTask(old) ? [old.nodeId] : [])] : [];
     },
   };

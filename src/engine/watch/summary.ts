@@ -1,7 +1,9 @@
 /** The summary topic (`now`): one row with the overall status, and one row for each finding. */
 import type { EngineContext } from "../context.ts";
+import type { HostProblem } from "../inspect/types.ts";
+import { blockedPathFindings, ownSubject } from "../swarm/blocked-paths.ts";
 import { VERSION } from "../version.ts";
-import { hostFindings, nodeFindings, serviceFinding } from "./findings.ts";
+import { conditionFindings, hostFindings, nodeFindings, serviceFinding } from "./findings.ts";
 import type { RowSource } from "./row-source.ts";
 import { nodesAlone, type Swarm, sourceOf } from "./sources.ts";
 import type { Finding, NodeRow, ServiceRow, Summary } from "./types.ts";
@@ -44,7 +46,7 @@ class CachedRows<Row> {
 export function summarySource(
   swarm: Swarm | undefined,
   ctx: EngineContext,
-  warnings: () => readonly string[],
+  problems: () => readonly HostProblem[],
 ): RowSource {
   const services = new CachedRows<ServiceRow>(sourceOf("services", swarm, ctx));
   const nodes = new CachedRows<NodeRow>(nodesAlone(swarm));
@@ -55,7 +57,9 @@ export function summarySource(
       const marks = [
         ...nodeFindings(all.nodes),
         ...all.services.flatMap((service) => serviceFinding(service) ?? []),
-        ...hostFindings(ctx.hostname, warnings()),
+        ...blockedPathFindings(ctx),
+        ...conditionFindings(swarm?.control.nodes() ?? []),
+        ...hostFindings(ownSubject(ctx), problems()),
       ];
       rows = new Map([summaryOf(ctx, swarm && all), ...marks].map((row) => [row.id, row]));
       return [...rows.keys()];
@@ -65,7 +69,7 @@ export function summarySource(
       const both = [services.touch(change), nodes.touch(change)];
       return both.includes(true) ? undefined : [];
     },
-    touchedByEvent: ({ type }) => (type === "container" ? undefined : []),
+    touchedByEvent: ({ type, action }) => (type === "container" || action.startsWith("path_") ? undefined : []),
     aged: () => services.age(),
   };
 }

@@ -158,7 +158,7 @@ export interface ServiceRow {
   readonly image: string;
   readonly networks: readonly { readonly id: string; readonly name: string; readonly vip: string }[];
   readonly ports: readonly PortRow[];
-  /** Tasks that failed within the last hour, limited by the managers' task history. */
+  /** Tasks that failed within the last hour, including those that have left the task history. */
   readonly failures: number;
   /** Why fewer tasks than desired are running; "" if all are, or if no reason was reported. */
   readonly why: string;
@@ -219,8 +219,14 @@ export interface NodeRow {
   readonly memory: { readonly reserved: number; readonly total: number };
   readonly labels: Readonly<Record<string, string>>;
   readonly version: number;
-  /** The overlay paths from or to this node that are blocked, by node name. */
-  readonly blockedPaths?: readonly { readonly from: string; readonly to: string }[];
+  /** The blocked data paths from or to this node, by node name; absent if there are none. */
+  readonly blockedPaths?: readonly {
+    readonly from: string;
+    readonly to: string;
+    /** False if only the round trip is known to fail. */
+    readonly isDirected?: boolean;
+    readonly encryption?: string;
+  }[];
 }
 
 /**

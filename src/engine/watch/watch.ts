@@ -8,6 +8,8 @@ import { sleep } from "../../base/time/clock.ts";
 import { invalid, messageOf } from "../../base/errors.ts";
 import type { SwarmNode } from "../../swarm/types.ts";
 import type { EngineContext } from "../context.ts";
+import type { HostProblem } from "../inspect/types.ts";
+import { DAEMON_LOG, problem } from "../inspect/warnings.ts";
 import { controlIfAny } from "../swarm/control.ts";
 import { TaskIndex } from "./task-index.ts";
 import { summarySource } from "./summary.ts";
@@ -54,16 +56,16 @@ const gone: RowSource = { ids: () => [], row: () => undefined, touched: () => []
 
 export class WatchHub implements EngineWatch {
   readonly #ctx: EngineContext;
-  readonly #warningsNow: () => Promise<readonly string[]>;
+  readonly #warningsNow: () => Promise<readonly HostProblem[]>;
   readonly #live = new Map<string, Live>();
   #swarm: Swarm | undefined;
   #stopControl = () => {};
   #stops: (() => void)[] = [];
-  #warnings: readonly string[] = [];
+  #warnings: readonly HostProblem[] = [];
   #isPolling = false;
   readonly #published = new Emitter<void>();
 
-  constructor(ctx: EngineContext, warnings: () => Promise<readonly string[]>) {
+  constructor(ctx: EngineContext, warnings: () => Promise<readonly HostProblem[]>) {
     this.#ctx = ctx;
     this.#warningsNow = warnings;
   }
@@ -246,7 +248,7 @@ export class WatchHub implements EngineWatch {
     try {
       this.#warnings = await this.#warningsNow();
     } catch (error) {
-      this.#warnings = [`failed to check the host: ${messageOf(error)}`];
+      this.#warnings = [problem("host", "warn", `failed to check the host: ${messageOf(error)}`, `See ${DAEMON_LOG}.`)];
     } finally {
       this.#isPolling = false;
     }

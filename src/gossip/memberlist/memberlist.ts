@@ -92,6 +92,18 @@ export class Memberlist {
     return member && isLive(member) ? member : undefined;
   }
 
+  /** A ping outside the failure detection, for diagnostics. */
+  ping(name: string, timeoutMs: number): Promise<boolean> {
+    const target = this.live(name);
+    if (!target) return Promise.resolve(false);
+    const { promise, resolve } = Promise.withResolvers<boolean>();
+    const cancel = this.#options.clock.after(timeoutMs, () => resolve(false));
+    const seqNo = this.#prober.expect(timeoutMs, () => resolve(true));
+    const { addr: sourceAddr, port: sourcePort, name: sourceNode } = this.self;
+    this.#ping(target, { kind: "ping", seqNo, node: name, sourceAddr, sourcePort, sourceNode });
+    return promise.finally(cancel);
+  }
+
   /** Returns the alive and suspect nodes, including the local node. */
   members(): KnownMember[] {
     return this.#state.all().filter(isLive);

@@ -19,6 +19,9 @@ const IPV6_MTU_DISCOVER = 23;
 const PMTUDISC_PROBE = 3;
 const headers = { 4: 20, 6: 40 } as const;
 const ICMP_HEADER = 8;
+const MAX_IP_HEADER = 60;
+/** Makes `recv` return the packet's full length. */
+const MSG_TRUNC = 0x20;
 const types = { 4: { request: 8, reply: 0 }, 6: { request: 128, reply: 129 } } as const;
 const pollBackoff = { firstMs: 1, maxMs: 20 };
 
@@ -54,7 +57,7 @@ export async function echo(options: EchoOptions): Promise<boolean> {
   }
 }
 
-function open({ from, to }: EchoOptions): number {
+function open({ from, to }: Pick<EchoOptions, "from" | "to">): number {
   const v4 = familyOf(to) === 4;
   const type = libc.SOCK_RAW | libc.SOCK_NONBLOCK;
   const fd = libc.socket(v4 ? libc.AF_INET : libc.AF_INET6, type, v4 ? IPPROTO_ICMP : IPPROTO_ICMPV6);
@@ -104,10 +107,46 @@ async function awaitReply(fd: number, family: 4 | 6, sent: Buffer, options: Echo
 }
 
 /** Returns -1 if nothing is queued. An ICMP error (EMSGSIZE, unreachable) is treated as a missing reply. */
-function received(fd: number, buffer: Buffer): number {
+function received(fd: number, buffer: Buffer, flags = 0): number {
   try {
-    return libc.recv(fd, buffer);
+    return libc.recv(fd, buffer, flags);
   } catch {
     return -1;
   }
+}
+
+/** A socket that stays open for many echoes to one address. The kernel queues what arrives until it is read. */
+export interface EchoSocket extends Disposable {
+  /** A packet that cannot be sent counts as lost. */
+  send(size: number): void;
+  /** What arrived from the address since the last call: its own requests, and the sizes of its replies. */
+  read(): { readonly requests: number; readonly replies: readonly number[] };
+}
+
+export function echoSocket(ends: Pick<EchoOptions, "from" | "to" | "ns">): EchoSocket {
+  const family = familyOf(ends.to);
+  const fd = ends.ns ? ends.ns.run(() => open(ends)) : open(ends);
+  return {
+    send(size) {
+      try {
+        libc.send(fd, request(family, size));
+      } catch {
+        // Unreachable, too big, or dropped by a local firewall.
+      }
+    },
+    read() {
+      const head = Buffer.alloc(MAX_IP_HEADER + ICMP_HEADER);
+      const seen = { requests: 0, replies: [] as number[] };
+      // A pending ICMP error fails one read, and the queue follows it.
+      for (let failures = 0; failures < 2; ) {
+        const length = received(fd, head, MSG_TRUNC);
+        const type = head[family === 4 ? ((head[0] ?? 0) & 15) * 4 : 0];
+        if (length < 0) failures++;
+        else if (type === types[family].request) seen.requests++;
+        else if (type === types[family].reply) seen.replies.push(family === 4 ? length : length + headers[6]);
+      }
+      return seen;
+    },
+    [Symbol.dispose]: () => libc.close(fd),
+  };
 }

@@ -169,6 +169,7 @@ export function encodePeer(endpoint: EndpointState, vtep: string, workload?: Wor
       endpointIp: endpoint.ipv4,
       endpointMac: endpoint.mac,
       tunnelEndpointIp: vtep,
+      loadBalancer: endpoint.role === "lb",
       ...(workload?.kind === "service"
         ? { service: workload.name, stack: workload.stack }
         : { container: workload?.name ?? "" }),
@@ -189,6 +190,7 @@ export function decodePeer(endpointId: string, bytes: Uint8Array): RemotePeer | 
       vtep: record.tunnelEndpointIp,
       ...(record.container !== "" && { workload: { kind: "container", name: record.container } }),
       ...(record.service !== "" && { workload: { kind: "service", name: record.service, stack: record.stack } }),
+      ...(record.loadBalancer && { isBalancer: true }),
     };
   } catch {
     return undefined;

@@ -21,6 +21,57 @@ export interface NetworkView {
   ) => (EncryptionInfo & { readonly keys: Record<string, HostKeys> }) | undefined;
   readonly services: () => ServiceInfo[];
   readonly ports: () => PortInfo[];
+  /** Probes the gossip ports of a bounded number of hosts. `managers`: their "host:port". */
+  readonly gossipPorts: (managers: readonly string[]) => Promise<GossipPorts>;
+  readonly listeners: () => PortListeners[];
+}
+
+export interface GossipPorts {
+  /** The number of hosts that gossip considers members, including this one. */
+  readonly members: number;
+  /** `udp` is absent for a host that is not a member. */
+  readonly peers: {
+    readonly address: string;
+    readonly tcp: "accepted" | "refused" | "nothing";
+    readonly udp?: boolean;
+  }[];
+}
+
+/** A container's published ports of one protocol, compared with its sockets. */
+export interface PortListeners {
+  readonly sandbox: string;
+  readonly protocol: "tcp" | "udp";
+  readonly published: number;
+  readonly unserved: readonly { readonly published: number; readonly target: number }[];
+  readonly sockets: readonly { readonly address: string; readonly port: number }[];
+}
+
+/** The way that overlay traffic takes to one other host. */
+export interface DataPath {
+  /** The other host's data path address, and the address that it advertises to the swarm. */
+  readonly host: string;
+  readonly nodeAddress: string;
+  /** The network on which it is probed. */
+  readonly network: string;
+  readonly encryption: "none" | "esp" | "wireguard";
+  /** The direction in which no packet arrives, as seen from this host. `unknown`: the peer does not tell what it receives. */
+  readonly blocked?: "outbound" | "inbound" | "both" | "unknown";
+}
+
+export interface SurveyedPath extends DataPath {
+  /** `unknown`: the peer has just joined, is restarting or is going down. */
+  readonly state: "ok" | "blocked" | "unknown";
+  /** The network's MTU, and the largest packet that was seen to pass if packets of that size do not. */
+  readonly mtu: number;
+  readonly largest?: number;
+}
+
+export interface DataPathView {
+  /** The number of paths that are checked periodically. */
+  readonly count: () => number;
+  readonly blocked: () => DataPath[];
+  /** Probes a bounded number of the `total` paths now. Takes about ten seconds if one is blocked. */
+  readonly survey: () => Promise<{ paths: SurveyedPath[]; total: number }>;
 }
 
 export interface RefusedTunnels {

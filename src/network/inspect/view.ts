@@ -21,6 +21,7 @@ import { countedBy, sendersIn } from "../datapath/encryption-stats.ts";
 import { gossipView } from "./gossip.ts";
 import { backendCounts } from "./metrics.ts";
 import { compareAddresses, linkInfos, localEndpoints, remoteEndpoints } from "./overlay.ts";
+import { gossipPorts, listeners } from "./probes.ts";
 import { containerPortInfos, meshInfos, type Participants, serviceInfos } from "./services.ts";
 import type {
   GossipView,
@@ -111,6 +112,10 @@ export class View implements NetworkView {
     const hosts = cluster.hostsOn(networkId);
     return { ...look, keys: Object.fromEntries(hosts.filter((h) => h !== own).map((h) => [h, keys(h)])) };
   };
+
+  readonly gossipPorts = (managers: readonly string[]) => gossipPorts(this.#parts.cluster.gossip, managers);
+
+  readonly listeners = () => listeners(this.#parts.core);
 
   readonly services = (): ServiceInfo[] => serviceInfos(this.#participants());
 

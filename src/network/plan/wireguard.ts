@@ -12,11 +12,11 @@ import { fromBytes } from "../../base/net/ip-bytes.ts";
 import type { WireguardPeer } from "../../kernel/types.ts";
 import type { WireguardHost } from "../types.ts";
 
+export { WIREGUARD_PORT } from "../types.ts";
+
 /** The namespace's key, and the name of its pin. */
 export const WIREGUARD_KEY = "wireguard";
 export const DEVICE_NAME = "wg0";
-/** The UDP listen port. */
-export const WIREGUARD_PORT = 51872;
 /** A unique local prefix (RFC 4193) that is routed only into the device. */
 const net = Buffer.from("fd736b6e7767", "hex");
 export const INSIDE_PREFIX = 48;

@@ -77,7 +77,7 @@ const MAX_QUERY_ATTEMPTS = 3;
 /** How long the FIFOs stay open after a start with an unknown outcome. */
 const UNCERTAIN_MS = 60_000;
 const run = promisify(execFile);
-const initBinaries = [
+export const initBinaries = [
   "/usr/bin/docker-init",
   "/usr/bin/tini-static",
   "/usr/libexec/docker/docker-init",

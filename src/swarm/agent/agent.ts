@@ -251,6 +251,7 @@ export class Agent implements AsyncDisposable {
         instance: this.#instance(),
         nodeId,
         worker: this.worker,
+        blockedPaths: () => executor.blockedPaths?.() ?? [],
         ...(executor.answer && { answer: (connection) => executor.answer?.(connection) }),
         clock,
         log,

@@ -8,6 +8,7 @@ import {
   type AgentInstance,
   type AssignmentsMessage,
   Dispatcher,
+  type HeartbeatRequest,
   type SessionMessage,
 } from "#proto/docker/swarmkit/dispatcher_pb.js";
 import { LogBroker } from "#proto/docker/swarmkit/logbroker_pb.js";
@@ -49,6 +50,7 @@ interface SessionOptions {
   readonly worker: Worker;
   /** Serves a reverse tunnel from a manager. */
   readonly answer?: Executor["answer"];
+  readonly blockedPaths?: Executor["blockedPaths"];
   readonly clock: Clock;
   readonly log: Logger;
   /** Aborts the session. */
@@ -122,23 +124,23 @@ export async function runSession(options: SessionOptions): Promise<never> {
 /** A stall of this daemon does not count towards the timeout: a new session costs an overloaded host far more than a late response. */
 async function heartbeat(
   dispatcher: GrpcClient<typeof Dispatcher>,
-  sessionId: string,
+  request: Pick<HeartbeatRequest, "sessionId" | "blockedPaths">,
   clock: Clock,
   signal: AbortSignal,
 ) {
   using limit = responsiveLimit(clock, RESPONSE_TIMEOUT_MS);
-  return await orAbort(dispatcher.heartbeat({ sessionId }, { signal }), limit.signal);
+  return await orAbort(dispatcher.heartbeat(request, { signal }), limit.signal);
 }
 
 async function heartbeats(
   dispatcher: GrpcClient<typeof Dispatcher>,
   sessionId: string,
-  { clock, log }: Pick<SessionOptions, "clock" | "log">,
+  { clock, log, blockedPaths }: Pick<SessionOptions, "clock" | "log" | "blockedPaths">,
   signal: AbortSignal,
 ): Promise<never> {
   for (;;) {
     const sentAt = clock.steady();
-    const { period } = await heartbeat(dispatcher, sessionId, clock, signal);
+    const { period } = await heartbeat(dispatcher, { sessionId, blockedPaths: blockedPaths?.() ?? [] }, clock, signal);
     const pause = period ? durationMs(period) : RESPONSE_TIMEOUT_MS;
     const receivedAt = clock.steady();
     const warnIfLate = (text: string, ms: number) => ms > pause / 2 && log.warn(text, { lateMs: Math.round(ms) });

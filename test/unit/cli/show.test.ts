@@ -141,6 +141,7 @@ const status: StatusView = {
   networks: { overlay: 2, local: 4, endpoints: 5 },
   kernel: { namespaces: 6, differences: [], repairs: { total: 2, byKind: { fdb: 2 } } },
   paths: [],
+  problems: [],
   warnings: ["192.0.2.3 does not answer gossip: its tasks get no new connections from here"],
 };
 

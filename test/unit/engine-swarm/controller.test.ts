@@ -29,7 +29,8 @@ test("a task's lifecycle runs in order", async () => {
   await shutdown;
   await assert.rejects(
     wait,
-    (error: TaskFailed) => error.exitCode === 143 && error.message === "task: non-zero exit (143)",
+    (error: TaskFailed) =>
+      error.exitCode === 143 && error.message === 'task: non-zero exit (143); last log lines: "hi"',
   );
   await controller.remove(never, { volumes: true });
   assert.deepEqual(fake.calls, [

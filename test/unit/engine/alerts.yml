@@ -37,6 +37,7 @@ tests:
       - { eval_time: 50m, alertname: SkeinContainersFail }
       - { eval_time: 50m, alertname: SkeinConnectionTableFills }
       - { eval_time: 50m, alertname: SkeinPathTooSmall }
+      - { eval_time: 3m, alertname: SkeinDataPathBlocked }
       - { eval_time: 3m, alertname: SkeinGossipIncomplete }
       - { eval_time: 26m, alertname: SkeinRepairsGoOn }
       - { eval_time: 50m, alertname: SkeinDnsFails }
@@ -55,6 +56,7 @@ tests:
       - { series: 'skein_connections{instance="one",table="host"}', values: "900x60" }
       - { series: 'skein_connections_limit{instance="one"}', values: "1000x60" }
       - { series: 'skein_path_mtu_bytes{instance="one",host="192.0.2.12"}', values: "1400x60" }
+      - { series: 'skein_data_path_blocked{instance="one",host="192.0.2.12"}', values: "1x60" }
       - { series: 'skein_path_mtu_expected_bytes{instance="one",host="192.0.2.12"}', values: "1500x60" }
       - { series: 'swarm_manager_nodes{instance="one",state="ready"}', values: "3x60" }
       - { series: 'skein_gossip_members{instance="one",state="alive"}', values: "3x60" }
@@ -111,6 +113,11 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, instance: one, host: 192.0.2.12 }
             exp_annotations: { summary: "only packets of up to 1400 bytes get from one to 192.0.2.12" }
+      - eval_time: 3m
+        alertname: SkeinDataPathBlocked
+        exp_alerts:
+          - exp_labels: { severity: critical, instance: one, host: 192.0.2.12 }
+            exp_annotations: { summary: "overlay traffic between one and 192.0.2.12 is blocked" }
       - eval_time: 3m
         alertname: SkeinGossipIncomplete
         exp_alerts:

@@ -311,6 +311,7 @@ export function fakeNetwork(): NetworkController & { readonly sandboxes: Map<str
     paths: () => [],
     fullConnectionTables: () => [],
     obstacles: () => [],
+    dataPaths: { count: () => 0, blocked: () => [], survey: async () => ({ paths: [], total: 0 }) },
     explain: () => [],
     prober: () => Promise.reject(new Error("no prober")),
     view: {
@@ -326,6 +327,8 @@ export function fakeNetwork(): NetworkController & { readonly sandboxes: Map<str
       networks: async () => [],
       services: () => [],
       ports: () => [],
+      gossipPorts: async () => ({ members: 0, peers: [] }),
+      listeners: () => [],
     },
     [Symbol.asyncDispose]: async () => {},
   };

@@ -2,10 +2,10 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { VERSION } from "../../../src/engine/version.ts";
 import type { StatusView } from "../../../src/engine/inspect/types.ts";
-import { warningsOf } from "../../../src/engine/inspect/warnings.ts";
+import { type GossipStatus, nodeWarnings, problemsOf } from "../../../src/engine/inspect/warnings.ts";
 import { testHost } from "./fakes.ts";
 
-const well: Omit<StatusView, "warnings"> = {
+const well: Omit<StatusView, "warnings" | "problems"> = {
   host: {
     name: "h",
     version: "1",
@@ -35,7 +35,11 @@ const node = {
   availability: "active",
   engine: "1",
 } as const;
-const quiet: NonNullable<Parameters<typeof warningsOf>[1]> = {
+const warningsOf = (status: typeof well, gossip: GossipStatus | undefined) => [
+  ...nodeWarnings(status.swarm.nodes),
+  ...problemsOf(status, gossip).map(({ text }) => text),
+];
+const quiet: GossipStatus = {
   members: [],
   dropped: {},
   counters: {},
@@ -60,7 +64,7 @@ test("each problem produces a warning", () => {
     { ...node, state: "down" },
     { ...node, availability: "drain" },
   ] as const;
-  const cases: [RegExp, Omit<StatusView, "warnings">, typeof quiet | undefined][] = [
+  const cases: [RegExp, Omit<StatusView, "warnings" | "problems">, typeof quiet | undefined][] = [
     [/^swarm: no quorum$/, { ...well, swarm: { ...well.swarm, error: "no quorum" } }, quiet],
     [/swarm state is locked/, { ...well, swarm: { ...well.swarm, state: "locked" } }, quiet],
     [/manager worker-1 \(192.0.2.2\) is not reachable/, { ...well, swarm: { ...well.swarm, nodes } }, quiet],

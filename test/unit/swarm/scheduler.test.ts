@@ -169,7 +169,7 @@ test("resources, host ports and max replicas fill nodes up, and the explanation 
   const reservations = { memoryBytes: 512n << 20n };
   const placed = run(tasks(6, { spec: { resources: { reservations } } }), nodes);
   assert.equal(placed.placements.length, 4);
-  assert.equal(placed.explanation, "no suitable node (insufficient resources on 2 nodes)");
+  assert.match(placed.explanation, /^no suitable node \(insufficient resources on 2 nodes\); closest is host-/);
   const gpus = run(
     tasks(5, {
       serviceId: "g",

@@ -412,11 +412,11 @@ test("a task that finds no node says why, and is placed when one comes", async (
   const { id } = await world.control.createService(service(1, { task: { ...image("big"), resources } }));
   await world.run(1000);
   const [task] = world.wanted(id);
-  assert.equal(task?.status?.err, "no suitable node (insufficient resources on 2 nodes)");
+  assert.match(task?.status?.err ?? "", /^no suitable node \(insufficient resources on 2 nodes\); closest is /);
   await world.setNode("n1", { availability: NodeSpec_Availability.PAUSE });
   await world.run(100);
   assert.equal(
-    world.wanted(id)[0]?.status?.err,
+    world.wanted(id)[0]?.status?.err.split("; closest is n2: ")[0],
     "no suitable node (1 node not available for new tasks; insufficient resources on 1 node)",
   );
   await world.addNode("n3", { memory: 32n << 30n });

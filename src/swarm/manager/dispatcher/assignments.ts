@@ -49,7 +49,7 @@ function sameForAgent(a: Task, b: Task): boolean {
   if (a.spec === b.spec && a.networks === b.networks && a.endpoint === b.endpoint && a.annotations === b.annotations) {
     return true;
   }
-  const stable = (task: Task): Task => ({ ...task, meta: undefined, status: undefined });
+  const stable = (task: Task): Task => ({ ...task, meta: undefined, status: undefined, earlierFailures: [] });
   return equals(TaskSchema, stable(a), stable(b));
 }
 

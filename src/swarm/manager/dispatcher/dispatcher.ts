@@ -125,11 +125,12 @@ export class Dispatcher {
     const nodeOf = (context: CallContext) => this.#authorizer.require(context, anyNode).cn;
     return {
       session: (request, context) => this.#session(nodeOf(context), request, context),
-      heartbeat: ({ sessionId }, context) => {
+      heartbeat: ({ sessionId, blockedPaths }, context) => {
         const nodeId = nodeOf(context);
         const ms = this.#liveness.beat(nodeId, sessionId);
         const addr = this.#claims.beat(nodeId)?.addr;
         if (addr) this.#records.managerAddress(nodeId, addr);
+        this.#records.blockedPaths(nodeId, blockedPaths);
         return { period: { seconds: BigInt(Math.floor(ms / 1000)), nanos: Math.floor((ms % 1000) * 1e6) } };
       },
       updateTaskStatus: async ({ sessionId, updates }, context) => {
@@ -411,7 +412,9 @@ export class Dispatcher {
 /** Compares session messages, ignoring the node's own status, description and metadata. */
 function sameMessage(a: SessionMessage, b: SessionMessage): boolean {
   const stable = (node: Node | undefined) =>
-    node ? { ...node, meta: undefined, status: undefined, description: undefined } : create(NodeSchema);
+    node
+      ? { ...node, meta: undefined, status: undefined, description: undefined, blockedPaths: [] }
+      : create(NodeSchema);
   if (!equals(NodeSchema, stable(a.node), stable(b.node))) return false;
   // Compare WireGuard hosts by reference: there may be a thousand sessions with a thousand keys each.
   const rest = (message: SessionMessage): SessionMessage => ({ ...message, node: undefined, wireguard: undefined });

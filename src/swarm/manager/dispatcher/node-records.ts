@@ -1,9 +1,10 @@
 /**
- * Updates to a node object that sessions cause, other than its state: the duplicate-identity notice and a manager's
- * address.
+ * Updates to a node object that sessions cause, other than its state: the duplicate-identity notice, a manager's
+ * address and blocked data paths.
  */
 import { isIP } from "node:net";
-import type { Node } from "#proto/docker/swarmkit/objects_pb.js";
+import { equals, toBinary } from "@bufbuild/protobuf";
+import { type BlockedPath, BlockedPathSchema, type Node } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeStatus_State } from "#proto/docker/swarmkit/types_pb.js";
 import type { Clock } from "../../../base/time/clock.ts";
 import type { Logger } from "../../../base/log.ts";
@@ -13,6 +14,12 @@ import type { ObjectStore } from "../../store/store.ts";
 
 /** A refused host reports itself every 30 s, and Docker's agents retry more often. */
 const NOTICE_MS = 75_000;
+/** Limits on what a node may store. Both are well above what a node sends. */
+const MAX_PATHS = 64;
+const MAX_PATH_BYTES = 512;
+
+const samePaths = (a: readonly BlockedPath[], b: readonly BlockedPath[]): boolean =>
+  a.length === b.length && a.every((path, index) => b[index] && equals(BlockedPathSchema, path, b[index]));
 
 export class NodeRecords {
   readonly #store: ObjectStore;
@@ -51,6 +58,15 @@ export class NodeRecords {
       const { host = "", port } = splitHostPort(addr) ?? {};
       return isIP(host) === 0 || !isPort(port) ? undefined : { ...node, managerStatus: { ...managerStatus, addr } };
     });
+  }
+
+  blockedPaths(nodeId: string, reported: readonly BlockedPath[]): void {
+    const blockedPaths = reported
+      .slice(0, MAX_PATHS)
+      .filter((path) => toBinary(BlockedPathSchema, path).length <= MAX_PATH_BYTES);
+    this.#change(nodeId, (node) =>
+      samePaths(node.blockedPaths, blockedPaths) ? undefined : { ...node, blockedPaths },
+    );
   }
 
   close(): void {

@@ -7,6 +7,7 @@ import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import type { Clock } from "../../../base/time/clock.ts";
 import type { Logger } from "../../../base/log.ts";
+import { withFailuresOf } from "../../failures.ts";
 import type { StoreChange, ObjectStore } from "../../store/store.ts";
 import { TASK_HISTORY } from "../defaults.ts";
 import { ReconcileLoop } from "../loop.ts";
@@ -38,9 +39,16 @@ function surplusHistory(slot: readonly Task[], limit: number): Task[] {
   return past.slice(0, slot.length - limit);
 }
 
+/** The task that keeps the failure count of a slot's deleted tasks: if possible, one that is history itself. */
+function heirAmong(kept: readonly Task[]): Task | undefined {
+  const sorted = kept.toSorted(byAge);
+  return sorted.findLast(isOver) ?? sorted.at(-1);
+}
+
 export class Reaper {
   readonly #store: ObjectStore;
   readonly #clusterId: string;
+  readonly #clock: Clock;
   readonly #loop: ReconcileLoop;
   readonly #stopWatching: () => void;
   readonly #reapable = new Set<string>();
@@ -49,6 +57,7 @@ export class Reaper {
   constructor(store: ObjectStore, clusterId: string, clock: Clock, log: Logger) {
     this.#store = store;
     this.#clusterId = clusterId;
+    this.#clock = clock;
     this.#loop = new ReconcileLoop({
       name: "task reaper",
       clock,
@@ -86,15 +95,26 @@ export class Reaper {
     );
     const doomed = new Set(this.#reapable);
     this.#reapable.clear();
+    const heirs = new Map<string, string>();
     const byService = Map.groupBy([...this.#slots], (key) => key.split(" ")[0] ?? "");
     this.#slots.clear();
     for (const [serviceId, keys] of byService) {
       const slots = Map.groupBy(view.tasksOfService(serviceId), (task) => `${serviceId} ${slotOf(task)}`);
       const kept = historyLimit(view.get("service", serviceId), limit);
-      for (const key of keys) for (const task of surplusHistory(slots.get(key) ?? [], kept)) doomed.add(task.id);
+      for (const key of keys) {
+        const slot = slots.get(key) ?? [];
+        const surplus = surplusHistory(slot, kept);
+        for (const { id } of surplus) doomed.add(id);
+        const heir = surplus.length > 0 && heirAmong(slot.filter(({ id }) => !doomed.has(id)));
+        if (heir) for (const { id } of surplus) heirs.set(id, heir.id);
+      }
     }
     await this.#store.batch([...doomed], (tx, id) => {
-      if (tx.get("task", id)) tx.remove("task", id);
+      const [task, heir] = [tx.get("task", id), tx.get("task", heirs.get(id) ?? "")];
+      if (!task) return;
+      const updated = heir && withFailuresOf(task, heir, this.#clock.now());
+      if (updated) tx.update("task", updated);
+      tx.remove("task", id);
     });
   }
 }

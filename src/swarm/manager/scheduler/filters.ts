@@ -10,11 +10,14 @@ import { canEncrypt, encryptionOf, encryptionNames } from "../overlay/encryption
 import { isOverIpv6, isTunnelled, lacksIpv6, TUNNEL } from "../overlay/overlay-support.ts";
 import { type Constraint, meets, parseConstraints } from "./constraints.ts";
 import { hostPorts, type NodeInfo } from "./nodes.ts";
+import { explainShortage } from "./shortage.ts";
 
 export interface Filter {
   check(info: NodeInfo): boolean;
   /** Explains why this number of nodes was rejected. */
   explain(nodes: number): string;
+  /** Text to append to the whole explanation, given the nodes that only this filter rejected. */
+  detail?(nodes: readonly NodeInfo[]): string;
 }
 
 const on = (nodes: number) => (nodes === 1 ? "on 1 node" : `on ${nodes} nodes`);
@@ -43,6 +46,7 @@ function resources(task: Task): Filter | undefined {
       );
     },
     explain: (nodes) => `insufficient resources ${on(nodes)}`,
+    detail: (nodes) => explainShortage(task, nodes),
   };
 }
 
@@ -187,28 +191,33 @@ function filtersFor(task: Task, all: readonly NodeInfo[]): Filter[] {
 /** Counts the first filter that rejects each node, and lists the most frequent reason first. */
 export class FilterPipeline {
   readonly #filters: Filter[];
-  readonly #refused: number[];
+  readonly #refused: NodeInfo[][];
 
   /** `all` are all nodes of the swarm. */
   constructor(task: Task, all: readonly NodeInfo[]) {
     this.#filters = filtersFor(task, all);
-    this.#refused = this.#filters.map(() => 0);
+    this.#refused = this.#filters.map(() => []);
   }
 
   check(info: NodeInfo): boolean {
     const at = this.#filters.findIndex((filter) => !filter.check(info));
     if (at < 0) return true;
-    this.#refused[at] = (this.#refused[at] ?? 0) + 1;
+    this.#refused[at]?.push(info);
     return false;
   }
 
   /** "no suitable node (insufficient resources on 2 nodes; …)". */
   explain(): string {
     const reasons = this.#filters
-      .map((filter, at) => ({ count: this.#refused[at] ?? 0, text: filter.explain(this.#refused[at] ?? 0) }))
+      .map((filter, at) => ({ filter, count: this.#refused[at]?.length ?? 0 }))
       .filter(({ count }) => count > 0)
       .sort((a, b) => b.count - a.count)
-      .map(({ text }) => text);
-    return reasons.length === 0 ? "no suitable node" : `no suitable node (${reasons.join("; ")})`;
+      .map(({ filter, count }) => filter.explain(count));
+    const details = this.#filters.map((filter, at) =>
+      filter.detail?.(
+        this.#refused[at]?.filter((info) => this.#filters.slice(at + 1).every((later) => later.check(info))) ?? [],
+      ),
+    );
+    return reasons.length === 0 ? "no suitable node" : `no suitable node (${reasons.join("; ")})${details.join("")}`;
   }
 }

@@ -51,6 +51,19 @@ export class HeldResources {
     }
   }
 
+  /** For each kind and each name in `wanted`: how many are requested, and how many of the node's are free. */
+  supply(has: readonly GenericResource[], wanted: readonly GenericResource[]) {
+    const owned = byKind(has);
+    return [...byKind(wanted)].flatMap(([kind, { amount, names }]) => {
+      const [here, held] = [owned.get(kind), this.#kinds.get(kind)];
+      const total = (here?.amount ?? 0n) + BigInt(here?.names.length ?? 0);
+      const free = total - (held?.amount ?? 0n) - BigInt(held?.names.size ?? 0);
+      const taken = names.filter((name) => !here?.names.includes(name) || held?.names.has(name));
+      if (taken.length > 0) return taken.map((name) => ({ name: `${kind} ${name}`, requested: 1n, free: 0n }));
+      return { name: kind, requested: amount + BigInt(names.length), free };
+    });
+  }
+
   /**
    * Assigns `wanted` from the node's resources `has`. Returns undefined if too few are free. Existing assignments
    * still count if the node has since switched between counted and named resources.

@@ -67,6 +67,12 @@ export class NodeInfo {
     this.#count(task, -1);
   }
 
+  /** The generic resources that a task requests, with what is free of each. */
+  genericSupply(task: Task) {
+    const wanted = task.spec?.resources?.reservations?.generic ?? [];
+    return this.#generic.supply(this.node.description?.resources?.generic ?? [], wanted);
+  }
+
   #count(task: Task, sign: 1 | -1): void {
     if (isDesired(task)) {
       this.desired += sign;

@@ -17,7 +17,13 @@ import { lastStarted, moveWarning } from "./moves.ts";
 import { NodeSet } from "./nodes.ts";
 import { allows, boundBy, PinnedPlacer, serviceName, stays, storedPins, withinLimit, withPins } from "./pins.ts";
 import { book, type Placement } from "./place.ts";
+import { withoutShortage } from "./shortage.ts";
 
+/**
+ * Free resources change with every task that starts or stops. Each pass updates the amounts in the errors of this many
+ * pending tasks; the others keep those of their status timestamp.
+ */
+const MAX_NEW_AMOUNTS = 20;
 /** Long enough to batch tasks that arrive together, and short enough not to delay a service. */
 const DEBOUNCE_MS = 1;
 
@@ -96,7 +102,12 @@ export class Scheduler {
     const now = this.#clock.steady();
     const placements: (Placement & { message: string })[] = [];
     const reasons = new Map<string, string>();
-    const refuse = (task: Task, reason: string) => task.status?.err === reason || reasons.set(task.id, reason);
+    let newAmounts = 0;
+    const refuse = ({ id, status }: Task, reason: string) => {
+      if (status?.err === reason) return;
+      const isSameCause = withoutShortage(status?.err ?? "") === withoutShortage(reason);
+      if (!isSameCause || newAmounts++ < MAX_NEW_AMOUNTS) reasons.set(id, reason);
+    };
     const holdOf = (task: Task) => this.#store.view.get("service", task.serviceId)?.startHold ?? "";
     const [held, tasks] = split(this.#due(), (task) => holdOf(task) !== "");
     for (const task of held) refuse(task, holdOf(task));

@@ -1,0 +1,43 @@
+/** Renders the doctor's report for a terminal. Pure. */
+import type { DoctorReport } from "../../engine/doctor/types.ts";
+import { count, table } from "../show/table.ts";
+
+const results = { ok: "ok", warn: "WARNING", bad: "ERROR", skipped: "skipped" } as const;
+
+/** 1 is left for a command that could not run. */
+export function exitStatusOf({ findings }: DoctorReport): number {
+  if (findings.some(({ level }) => level === "bad")) return 3;
+  return findings.length > 0 ? 2 : 0;
+}
+
+/** Names and messages come from other hosts, and must not control the terminal. */
+const printable = (text: string): string => text.replace(/[^\P{Cc}\n]/gu, " ");
+
+export function doctorText({ scope, host, checks, findings, notes }: DoctorReport): string {
+  const heading = {
+    swarm: `Checked the swarm from ${host}.`,
+    node: `Checked node ${host}.`,
+    host: `Checked host ${host}.`,
+  };
+  const rows = checks.map(({ title, status, detail }) => [title, results[status], detail]);
+  const entries = findings.map(({ level, kind, name, what, why, remedy }) =>
+    [
+      `${results[level]}  ${kind === "swarm" ? "" : `${kind} ${name}: `}${what}\n`,
+      why && `  Reason: ${why}\n`,
+      `  Remedy: ${remedy}\n`,
+    ].join(""),
+  );
+  const errors = findings.filter(({ level }) => level === "bad").length;
+  const total =
+    findings.length === 0
+      ? "No findings."
+      : `${count(errors, "error")}, ${count(findings.length - errors, "warning")}.`;
+  const parts = [
+    `${heading[scope]}\n`,
+    table(["CHECK", "RESULT", "OBSERVED"], rows),
+    notes.map((note) => `Note: ${note}\n`).join(""),
+    ...entries,
+    `${total}\n`,
+  ];
+  return printable(parts.filter(Boolean).join("\n"));
+}

@@ -1,0 +1,128 @@
+/** The checks of workloads: services, listeners behind published ports, and volumes. Pure. */
+import type { Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
+import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
+import { formatHostPort } from "../../base/net/host-port.ts";
+import { shown } from "../../swarm/manager/overlay/overlay-support.ts";
+import { meets, parseConstraints } from "../../swarm/manager/scheduler/constraints.ts";
+import { stays } from "../../swarm/manager/scheduler/pins.ts";
+import { enforcementWarnings } from "../../swarm/policy/warnings.ts";
+import { storageOf } from "../../swarm/storage.ts";
+import { count, finding, serviceFinding, type FindingSubject, theSwarm } from "../watch/findings.ts";
+import { nameOf, serviceRow } from "../watch/rows.ts";
+import type { Finding } from "../watch/types.ts";
+import type { DoctorFacts, NodeFacts } from "./facts.ts";
+import { needsManager } from "./swarm-checks.ts";
+import type { CheckOutcome } from "./types.ts";
+
+const aboutService = (id: string, name: string): FindingSubject => ({ kind: "service", about: id, name });
+
+export function checkServices({ swarm, at }: DoctorFacts): CheckOutcome {
+  if (!swarm) return needsManager;
+  const tasks = Map.groupBy(swarm.tasks, ({ serviceId }) => serviceId);
+  const nodes = new Map(swarm.nodes.map((node) => [node.id, node]));
+  const lookups = { node: (id: string) => nodes.get(id), network: () => undefined, now: at };
+  const findings = swarm.services.flatMap(
+    (service) => serviceFinding(serviceRow(service, tasks.get(service.id) ?? [], lookups)) ?? [],
+  );
+  const unenforced = enforcementWarnings({ tasks: () => [...swarm.tasks], node: lookups.node }, swarm.services).map(
+    (what) => {
+      const remedy = "Run this check again in a minute. If the finding stays, upgrade the node or drain it.";
+      return finding("services", theSwarm, { level: "warn", what, remedy }, what);
+    },
+  );
+  const total = swarm.services.length;
+  return {
+    findings: [...findings, ...unenforced],
+    observed: total > 0 ? `${total - findings.length} of ${total} healthy` : "",
+    skipped: "no services",
+  };
+}
+
+type Failing = NodeFacts["listeners"]["failing"][number] & { readonly host: FindingSubject };
+
+function listenerFinding([first, ...rest]: readonly Failing[], key: string): Finding[] {
+  if (!first) return [];
+  const { service, container, host, protocol, unserved, sockets, isPartial } = first;
+  const isTarget = ({ port }: { port: number }) => unserved.some(({ target }) => target === port);
+  const addresses = shown(sockets.map(({ address, port }) => formatHostPort({ host: address, port })));
+  const ports = shown(unserved.map(({ published, target }) => `${target}/${protocol} (published as ${published})`));
+  const hosts = shown([...new Set([first, ...rest].map((one) => one.host.name))]);
+  const where = service ? `${count(rest.length + 1, "task")} on ${hosts}` : `container ${container}`;
+  const remedy = sockets.some(isTarget)
+    ? "Make the program listen on 0.0.0.0."
+    : "Publish the port on which the program listens, or make it listen on the target port.";
+  const text = {
+    // Images often publish ports that are used only on demand.
+    level: isPartial ? "warn" : "bad",
+    what: `nothing receives connections to port ${ports} in ${where}`,
+    why: sockets.length > 0 ? `it listens on ${addresses}` : `it has no listening ${protocol.toUpperCase()} socket`,
+    remedy,
+  } as const;
+  return [finding("listeners", service ? aboutService(service.id, service.name) : host, text, key)];
+}
+
+export function checkListeners({ checked }: DoctorFacts): CheckOutcome {
+  const failing = checked.flatMap(({ subject, facts }) =>
+    facts.listeners.failing.map((one) => ({ ...one, host: subject })),
+  );
+  const groups = Map.groupBy(failing, ({ service, container, host, protocol, unserved }) =>
+    [service?.name ?? `${host.name}/${container}`, protocol, unserved[0]?.published].join("/"),
+  );
+  const published = checked.reduce((sum, { facts }) => sum + facts.listeners.published, 0);
+  return {
+    findings: [...groups].flatMap(([key, group]) => listenerFinding(group, key)),
+    observed: published > 0 ? `${count(published, "container port")} compared with the listening sockets` : "",
+    skipped: "no running container publishes a port",
+  };
+}
+
+/** A volume that is named after its task is new with each task anyway. */
+const localVolumes = (task: Task): string[] =>
+  storageOf(task).flatMap(({ source, writable, isLocalVolume }) =>
+    writable && isLocalVolume && !source.includes(task.id) ? source : [],
+  );
+
+/** The number of nodes that the constraints allow, in any state: a node that is down or drained may return. */
+function allowedNodes(service: Service, nodes: readonly Node[]): number {
+  try {
+    const constraints = parseConstraints(service.spec?.task?.placement?.constraints ?? []);
+    return nodes.filter((node) => meets(node, constraints)).length;
+  } catch {
+    return 0;
+  }
+}
+
+export function checkVolumes({ swarm }: DoctorFacts): CheckOutcome {
+  if (!swarm) return needsManager;
+  const stateful = swarm.tasks.filter(
+    (task) => task.desiredState <= TaskState.RUNNING && localVolumes(task).length > 0,
+  );
+  const byService = Map.groupBy(stateful, ({ serviceId }) => serviceId);
+  const findings = swarm.services.flatMap((service) => {
+    const tasks = byService.get(service.id) ?? [];
+    const subject = aboutService(service.id, nameOf(service));
+    const moved = tasks
+      .filter(({ volumeWarning }) => volumeWarning)
+      .map(({ volumeWarning: why, slot }) => {
+        const remedy = "Constrain the service to the node that has the data, or copy the data over.";
+        return finding(
+          "volumes",
+          subject,
+          { level: "warn", what: `task ${slot} has left its volume`, why, remedy },
+          `${slot}`,
+        );
+      });
+    const mayMove = tasks.length > 0 && service.spec?.mode.case === "replicated" && !stays(service);
+    const allowed = mayMove ? allowedNodes(service, swarm.nodes) : 0;
+    if (allowed < 2) return moved;
+    const text = {
+      level: "warn",
+      what: `its tasks may move away from local volume ${shown([...new Set(tasks.flatMap(localVolumes))])}`,
+      why: `${allowed} nodes may run them, and on another node the volume is empty or different`,
+      remedy: `Run \`docker service update --label-add skein.placement.stay=true ${subject.name}\`, or constrain it to one node.`,
+    } as const;
+    return [...moved, finding("volumes", subject, text)];
+  });
+  const observed = byService.size > 0 ? `${count(byService.size, "service")} with local volumes` : "";
+  return { findings, observed, skipped: "no service writes to a local volume" };
+}

@@ -1,0 +1,87 @@
+/**
+ * The full reason of a task's failure. It follows Docker's message, so that programs that match that still work. The
+ * result is one bounded line, because it is stored in the swarm and printed in tables. Pure.
+ */
+import { stripVTControlCharacters } from "node:util";
+import { formatSize } from "../../base/size.ts";
+
+export const UNHEALTHY = "unhealthy container";
+export const LOG_LINES = 10;
+const MAX_LINE = 200;
+const MAX_LOG = 700;
+const MAX_PROBE = 400;
+const SIGKILL_EXIT = 137;
+/** Replacing shorter values would garble the text, and reveal them too. */
+const MIN_SECRET = 4;
+const REDACTED = "[redacted]";
+const PROBE_MARK = "; health check ";
+const LOG_MARK = "; last log lines: ";
+
+export interface TaskExit {
+  readonly code: number;
+  /** What the engine reported, or `UNHEALTHY`. */
+  readonly cause: string;
+  /** Set if the kernel killed one of its processes for lack of memory. 0: the task has no limit. */
+  readonly memoryLimit?: bigint | undefined;
+  readonly probe?: { readonly exitCode: number; readonly output: string } | undefined;
+  readonly logLines?: readonly string[] | undefined;
+  /** Texts that must not appear. */
+  readonly secrets: readonly string[];
+}
+
+export function failureReason({ code, cause, memoryLimit, probe, logLines = [], secrets }: TaskExit): string {
+  const causes = [cause, memoryLimit === undefined ? "" : outOfMemory(code, memoryLimit)].filter(Boolean).join(", ");
+  let reason = `task: non-zero exit (${code})${causes && `: ${causes}`}`;
+  if (probe) {
+    const output = shortened(sanitized(probe.output, secrets), MAX_PROBE);
+    // -1: it timed out or could not be started, which the output says.
+    reason += `${PROBE_MARK}${probe.exitCode < 0 ? "failed" : `exited with ${probe.exitCode}`}`;
+    reason += output ? `: ${JSON.stringify(output)}` : " and printed nothing";
+  }
+  const lines = logLines.map((line) => shortened(sanitized(line, secrets), MAX_LINE)).filter(Boolean);
+  const quoted = lines.slice(-LOG_LINES).map((line) => JSON.stringify(line));
+  while (quoted.join(" ").length > MAX_LOG) quoted.shift();
+  return quoted.length > 0 ? `${reason}${LOG_MARK}${quoted.join(" ")}` : reason;
+}
+
+function outOfMemory(code: number, limit: bigint): string {
+  const what = code === SIGKILL_EXIT ? "killed" : "one of its processes was killed";
+  return `${what}: out of memory (${limit > 0n ? `limit ${formatSize(limit)}` : "the task has no limit"})`;
+}
+
+/** Removes what the container printed from a text that contains a reason. */
+export function withoutOutput(text: string): string {
+  const cuts = [PROBE_MARK, LOG_MARK].map((mark) => text.indexOf(mark)).filter((at) => at >= 0);
+  return text.slice(0, Math.min(text.length, ...cuts));
+}
+
+const sensitiveName = /pass|pwd|secret|token|key|credential|auth/i;
+
+/** The lines of a task's secrets, and the values of environment variables whose names suggest a credential. */
+export function secretTexts(files: readonly Uint8Array[], env: readonly string[]): string[] {
+  const values = env.flatMap((entry) => {
+    const at = entry.indexOf("=");
+    return at > 0 && sensitiveName.test(entry.slice(0, at)) ? entry.slice(at + 1) : [];
+  });
+  return [...files.map((data) => Buffer.from(data).toString("utf8")), ...values].flatMap((text) =>
+    text.split("\n").map((line) => line.trim()),
+  );
+}
+
+/** Replaces `secrets`, and passwords in URLs. */
+export function redacted(text: string, secrets: readonly string[]): string {
+  const found = secrets.filter((secret) => secret.length >= MIN_SECRET && text.includes(secret));
+  return found
+    .sort((a, b) => b.length - a.length)
+    .reduce((rest, secret) => rest.replaceAll(secret, REDACTED), text)
+    .replace(/(:\/\/[^\s:/@]{0,256}:)[^\s/]{1,256}@/g, `$1${REDACTED}@`);
+}
+
+/** One line without escape sequences, control characters or secrets. */
+const sanitized = (text: string, secrets: readonly string[]): string =>
+  redacted(stripVTControlCharacters(text), secrets)
+    .replace(/[\p{Cc}\p{Cf}\s]+/gu, " ")
+    .trim();
+
+const shortened = (text: string, length: number): string =>
+  text.length <= length ? text : `${text.slice(0, length - 1).toWellFormed()}…`;

@@ -1,0 +1,56 @@
+/** Collects the facts about a failed task's container for `failure-reason.ts`. */
+import type { ContainerSpec } from "#proto/docker/swarmkit/specs_pb.js";
+import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
+import { orAbort } from "../../base/async.ts";
+import type { Logger } from "../../base/log.ts";
+import { type Clock, timeLimit } from "../../base/time/clock.ts";
+import { TaskFailed } from "../../swarm/types.ts";
+import type { ContainerStatus, Containers } from "../types.ts";
+import { failureReason, LOG_LINES, secretTexts, UNHEALTHY } from "./failure-reason.ts";
+
+/** The task's replacement waits for the report, so a slow disk must not hold it up. */
+const READ_TIMEOUT_MS = 500;
+
+export interface FailedTask {
+  readonly task: Task;
+  readonly spec: ContainerSpec;
+  readonly container: ContainerStatus | undefined;
+  readonly code: number;
+  readonly cause: string;
+  /** The health check's result that made the container unhealthy. */
+  readonly probe: ContainerStatus["lastProbe"];
+  /** The contents of its secrets. May throw. */
+  readonly secrets: () => Uint8Array[];
+}
+
+interface FailureHost {
+  readonly containers: Pick<Containers, "logs">;
+  readonly clock: Clock;
+  readonly log: Logger;
+}
+
+/** Never rejects. If the secrets are unknown, the container's output is left out, because it cannot be redacted. */
+export async function taskFailure(host: FailureHost, failed: FailedTask): Promise<TaskFailed> {
+  const { task, spec, container, code, cause, probe } = failed;
+  const memoryLimit = container?.oomKilled ? (task.spec?.resources?.limits?.memoryBytes ?? 0n) : undefined;
+  const exit = { code, cause, memoryLimit };
+  try {
+    const secrets = secretTexts(failed.secrets(), spec.env);
+    const logLines = container && cause !== UNHEALTHY ? await lastLines(host, container.id) : [];
+    return new TaskFailed(failureReason({ ...exit, probe, logLines, secrets }), code);
+  } catch (error) {
+    host.log.debug("failed to read the output of a failed task", { error });
+    return new TaskFailed(failureReason({ ...exit, secrets: [] }), code);
+  }
+}
+
+async function lastLines({ containers, clock }: FailureHost, id: string): Promise<string[]> {
+  using limit = timeLimit(clock, READ_TIMEOUT_MS);
+  const { signal } = limit;
+  const read = async () => {
+    const { entries } = containers.logs(id, { stdout: true, stderr: true, follow: false, tail: LOG_LINES, signal });
+    const parts = (await Array.fromAsync(entries)).flat().map(({ line }) => line);
+    return Buffer.concat(parts).toString("utf8").split("\n");
+  };
+  return await orAbort(read(), signal);
+}

@@ -1,0 +1,84 @@
+/** The probes of `skein doctor` that need this module's state: gossip ports, and listeners behind published ports. */
+import { plainIp } from "../../base/net/address.ts";
+import { hostOfAddress } from "../../base/net/host-port.ts";
+import { GOSSIP_PORT, probePort } from "../../base/net/tcp-probe.ts";
+import type { Gossip } from "../../gossip/types.ts";
+import { boundSockets } from "../../kernel/sockets/sockdiag.ts";
+import type { Core } from "../core.ts";
+import { type SandboxState, sandboxKey } from "../state.ts";
+import type { GossipPorts, PortListeners } from "./types.ts";
+
+const MAX_PEERS = 32;
+const pingTimeoutsMs = [500, 1_500, 4_000];
+const RESOLVER = "127.0.0.11";
+
+/** Probes the managers' hosts, through which gossip is joined, and the members that follow this host. */
+export async function gossipPorts(gossip: Gossip | undefined, managers: readonly string[]): Promise<GossipPorts> {
+  if (!gossip) return { members: 0, peers: [] };
+  const own = gossip.address;
+  const live = gossip.members().filter(({ state }) => state === "alive" || state === "suspect");
+  const nameAt = new Map(live.toSorted((a, b) => b.sinceMs - a.sinceMs).map(({ address, name }) => [address, name]));
+  const following = [...nameAt.keys()].sort((a, b) => Number(a < own) - Number(b < own) || (a < b ? -1 : 1));
+  const addresses = [...new Set([...managers.map(hostOfAddress), ...following])].filter((address) => address !== own);
+  const responds = async (name: string) => {
+    for (const ms of pingTimeoutsMs) if (await gossip.ping(name, ms)) return true;
+    return false;
+  };
+  const peers = await Promise.all(
+    addresses.slice(0, MAX_PEERS).map(async (address) => {
+      const name = nameAt.get(address);
+      const [tcp, udp] = await Promise.all([probePort(address, GOSSIP_PORT), name ? responds(name) : undefined]);
+      return { address, tcp, ...(udp !== undefined && { udp }) };
+    }),
+  );
+  return { members: nameAt.size, peers };
+}
+
+type Bound = { readonly address: string; readonly port: number };
+
+const isLoopback = (address: string): boolean => address.startsWith("127.") || address === "::1";
+
+/** `at`: the only address at which the port's traffic arrives, if that is known. */
+function portsOf({ ports, endpoints }: SandboxState) {
+  const onHost = ports.map(({ protocol, hostPort, containerPort }) => ({
+    protocol,
+    published: hostPort,
+    target: containerPort,
+    at: "",
+  }));
+  const onMesh = endpoints.flatMap(({ service, ipv4 }) =>
+    (service?.ingressPorts ?? []).map(({ protocol, publishedPort, targetPort }) => ({
+      protocol,
+      published: publishedPort,
+      target: targetPort,
+      at: plainIp(ipv4),
+    })),
+  );
+  return [...new Map([...onHost, ...onMesh].map((port) => [`${port.published}/${port.protocol}`, port])).values()];
+}
+
+/** Compares a sandbox's published ports with its sockets. SCTP is not checked. Pure. */
+export function compareListeners(sandbox: SandboxState, bound: (protocol: "tcp" | "udp") => Bound[]): PortListeners[] {
+  return [...Map.groupBy(portsOf(sandbox), ({ protocol }) => protocol)].flatMap(([protocol, ports]) => {
+    if (protocol === "sctp") return [];
+    const sockets = bound(protocol)
+      .map(({ address, port }) => ({ address: address.replace(/^::ffff:/, ""), port }))
+      .filter(({ address }) => address !== RESOLVER);
+    const byPort = Map.groupBy(sockets, ({ port }) => port);
+    const receives = (address: string, at: string) =>
+      address === "0.0.0.0" || address === "::" || (at ? address === at : !isLoopback(address));
+    const unserved = ports
+      .filter(({ target, at }) => !byPort.get(target)?.some(({ address }) => receives(address, at)))
+      .map(({ published, target }) => ({ published, target }));
+    return { sandbox: sandbox.id, protocol, published: ports.length, unserved, sockets };
+  });
+}
+
+/** Leaves out tasks that are starting or draining. */
+export function listeners(core: Core): PortListeners[] {
+  return [...core.sandboxes.values()].flatMap((sandbox) => {
+    const ns = sandbox.kind === "container" && core.namespaces.find(sandboxKey(sandbox.id))?.ns;
+    const isInService = sandbox.activity === "active" || sandbox.endpoints.every(({ service }) => !service);
+    return ns && isInService ? compareListeners(sandbox, (protocol) => boundSockets(ns, protocol)) : [];
+  });
+}

@@ -1,0 +1,37 @@
+/**
+ * Counts a service's failures within the last hour. The task history is short, so a deleted task leaves its failure,
+ * and those that it has inherited, to another task of its slot. Pure.
+ */
+import { create } from "@bufbuild/protobuf";
+import { type FailureCount, FailureCountSchema, type Task } from "#proto/docker/swarmkit/objects_pb.js";
+import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
+
+const MINUTE_MS = 60_000;
+const WINDOW_MINUTES = 60;
+
+/** A task's own and inherited failures within the window. */
+function recent({ status, earlierFailures }: Task, now: number): Pick<FailureCount, "minute" | "count">[] {
+  const hasFailed = status?.state === TaskState.FAILED || status?.state === TaskState.REJECTED;
+  const own = hasFailed ? [{ minute: Math.floor(Number(status.timestamp?.seconds ?? 0n) / 60), count: 1 }] : [];
+  const from = Math.floor(now / MINUTE_MS) - WINDOW_MINUTES;
+  return [...own, ...earlierFailures].filter(({ minute }) => minute > from);
+}
+
+export const failuresOf = (tasks: readonly Task[], now: number): number =>
+  tasks.flatMap((task) => recent(task, now)).reduce((sum, { count }) => sum + count, 0);
+
+/** Returns `heir` with the failures of `deleted`, or undefined if there are none. */
+export function withFailuresOf(deleted: Task, heir: Task, now: number): Task | undefined {
+  const left = recent(deleted, now);
+  if (left.length === 0) return undefined;
+  const counts = new Map<number, number>();
+  for (const { minute, count } of [...recent({ ...heir, status: undefined }, now), ...left]) {
+    // A node's clock may be ahead.
+    const at = Math.min(minute, Math.floor(now / MINUTE_MS));
+    counts.set(at, (counts.get(at) ?? 0) + count);
+  }
+  return {
+    ...heir,
+    earlierFailures: [...counts].map(([minute, count]) => create(FailureCountSchema, { minute, count })),
+  };
+}

@@ -1,0 +1,353 @@
+/**
+ * The data path check, `skein doctor` and the reasons of failed tasks, in a swarm of two Skein nodes and a Docker node.
+ * `SKEIN_DOCTOR_MINUTES` lengthens the run under load and adds the slower faults.
+ */
+import assert from "node:assert/strict";
+import { mkdtempSync, rmSync, statSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { after, before, test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+import { engineRequest } from "../../src/console/client.ts";
+import type { StoredEvent } from "../../src/engine/inspect/types.ts";
+import type { Finding, NodeRow, ServiceRow } from "../../src/engine/watch/types.ts";
+import { setClock } from "../../src/lab/clock.ts";
+import { run } from "../../src/lab/process.ts";
+import { doctorReport, dropOnInput, pathWarnings, skeinDoctor, watchRows } from "../support/doctor.ts";
+import { cable, ensureDaemon, killDaemon } from "../support/faults.ts";
+import { eventually, soonStable, TestLab } from "../support/lab.ts";
+
+const minutes = Number(process.env.SKEIN_DOCTOR_MINUTES ?? 0);
+const long = { skip: minutes === 0, timeout: 300_000 };
+const dir = mkdtempSync(join(tmpdir(), "doctor-"));
+let lab: TestLab;
+
+before(async () => {
+  const settings = { "metrics-addr": "127.0.0.1:9323" };
+  lab = await TestLab.up("drpath", "10.159.0.0/24", { dockerd: ["worker-2"], settings });
+});
+after(async () => {
+  await lab?.[Symbol.asyncDispose]();
+  rmSync(dir, { recursive: true, force: true });
+});
+
+const manager = (...args: string[]) => lab.ok("manager", ...args);
+const create = (name: string, ...args: string[]) =>
+  manager("service", "create", "--detach", "--no-resolve-image", "--stop-grace-period", "0s", "--name", name, ...args);
+const on = (host: string) => ["--constraint", `node.hostname==${host}`];
+const address = (host: string) => lab.host(host).address;
+const errorOf = (service: string, pattern: RegExp) =>
+  eventually(`${service} shows ${pattern}`, async () => {
+    const errors = await manager("service", "ps", "--no-trunc", "--format", "{{.Error}}", service);
+    return errors.split("\n").find((error) => pattern.test(error));
+  });
+const metrics = async (host: string) => (await lab.in(host, "curl", "-sf", "http://127.0.0.1:9323/metrics")).stdout;
+
+async function pathEvents(host: string): Promise<string[]> {
+  const events = await engineRequest({ kind: "unix", path: lab.host(host).socket }, "/skein/v1/events?about=path_");
+  return (events as StoredEvent[]).map(({ type, action, attributes: { name, peer = "", direction = "" } }) =>
+    [type, action, name, peer, direction].filter(Boolean).join(" "),
+  );
+}
+
+const allPathsChecked = () =>
+  eventually("both Skein nodes check two paths", async () => {
+    const pages = [await metrics("manager"), await metrics("worker-1")];
+    return pages.every((page) => page.includes("\nskein_data_paths 2\n"));
+  });
+
+test("outside a swarm, it checks the host", async () => {
+  const { code, stdout } = await skeinDoctor(lab, "manager");
+  assert.match(stdout, /^Checked host manager\.\n/);
+  assert.match(stdout, /\nKernel +ok +Linux \d/);
+  assert.match(stdout, /\nPackages +ok /);
+  assert.doesNotMatch(stdout, /Quorum/);
+  assert.match(stdout, /\nNo findings\.\n$/);
+  assert.equal(code, 0);
+});
+
+test("a healthy swarm under load gives no finding, also across a daemon restart", {
+  timeout: (minutes + 4) * 60_000,
+}, async () => {
+  await lab.swarm();
+  await manager("network", "create", "-d", "overlay", "--attachable", "app");
+  const web = ["--name", "web", "--network", "app", "--publish", "8080:80", ...on("worker-1"), "skein/hello"];
+  await manager("service", "create", "--quiet", "--no-resolve-image", ...soonStable, ...web);
+  const requests = "while :; do wget -qO /dev/null http://web/ && echo ok; sleep 0.1; done";
+  await manager("run", "-d", "--name", "load", "--network", "app", "skein/box", "sh", "-c", requests);
+  await allPathsChecked();
+  await killDaemon(lab, "worker-1");
+  await ensureDaemon(lab, "worker-1");
+  await allPathsChecked();
+  const until = Date.now() + minutes * 60_000;
+  do {
+    const { texts, code, checks, notes } = await doctorReport(lab, "manager");
+    assert.deepEqual([texts, code], [[], 0]);
+    assert.deepEqual(
+      checks.filter(({ status }) => status !== "ok").map(({ check }) => check),
+      ["volumes"],
+    );
+    assert.match(checks.find(({ check }) => check === "data-path")?.detail ?? "", /^4 paths probed/);
+    assert.ok(notes.includes("Checked only from other nodes, because they run Docker: worker-2."));
+    assert.deepEqual(
+      (await watchRows<Finding>(lab, "manager", "summary")).map(({ id }) => id),
+      ["summary"],
+    );
+    if (minutes > 0) await sleep(10_000);
+  } while (Date.now() < until);
+  assert.deepEqual([...(await pathEvents("manager")), ...(await pathEvents("worker-1"))], []);
+  assert.match(await manager("logs", "--tail", "1", "load"), /ok/);
+  await manager("rm", "--force", "load");
+});
+
+test("one-way blocks appear within 30 s in info, events, metrics, the console's data and the doctor, and clear", async () => {
+  // A Docker node is judged only after it has replied once.
+  await eventually("the Docker node has replied", async () => {
+    const { checks } = await doctorReport(lab, "worker-1");
+    return checks.some(({ detail }) => detail.startsWith("2 paths probed through"));
+  });
+  const oneWay = "overlay traffic from manager to worker-1 is blocked";
+  const withDocker = "overlay traffic between worker-1 and worker-2 is blocked";
+  {
+    await using _ = await dropOnInput(lab, "worker-1", "udp dport 4789");
+    const bothReported = async () => {
+      const events = await pathEvents("manager");
+      return events.filter((event) => event.startsWith("node ")).length === 3 && events;
+    };
+    assert.deepEqual((await eventually("the blocks are reported", bothReported, 30_000)).sort(), [
+      `network path_blocked ${address("worker-1")} outbound`,
+      "node path_blocked manager worker-1 outbound",
+      "node path_blocked worker-1 manager inbound",
+      "node path_blocked worker-1 worker-2 unknown",
+    ]);
+    const report = doctorReport(lab, "manager");
+    const warnings = (await pathWarnings(lab, "manager")).sort();
+    assert.deepEqual(
+      warnings.map((text) => text.split(". ")[0]),
+      [`WARNING: ${withDocker}`, `WARNING: ${oneWay}`],
+    );
+    assert.match(warnings[1] ?? "", /Allow UDP port 4789 from manager to worker-1/);
+    assert.ok(
+      (await pathWarnings(lab, "worker-1")).some((text) => text.includes(`from ${address("manager")} to worker-1`)),
+    );
+    const page = await metrics("manager");
+    assert.ok(
+      page.includes(`skein_data_path_blocked{host="${address("worker-1")}",encryption="none",direction="outbound"} 1`),
+    );
+    assert.match(page, /\nskein_swarm_data_paths_blocked 2\n/);
+    const rows = (await watchRows<Finding>(lab, "manager", "summary")).filter(({ check }) => check === "data-path");
+    assert.deepEqual(rows.map(({ what }) => what).sort(), [withDocker, oneWay]);
+    const nodes = await watchRows<NodeRow>(lab, "manager", "nodes");
+    assert.deepEqual(nodes.find(({ name }) => name === "manager")?.blockedPaths, [
+      { from: "manager", to: "worker-1", isDirected: true, encryption: "none" },
+    ]);
+    const { code, findings } = await report;
+    assert.deepEqual(findings.map(({ id }) => id).sort(), rows.map(({ id }) => id).sort());
+    assert.equal(code, 3);
+  }
+  await eventually("the warnings clear", async () => (await pathWarnings(lab, "manager")).length === 0, 30_000);
+  assert.ok((await pathEvents("manager")).includes("node path_cleared worker-1 worker-2"));
+  assert.match(await metrics("manager"), /\nskein_swarm_data_paths_blocked 0\n/);
+});
+
+test("closed ports and an MTU black hole are named", async () => {
+  const from = `ip saddr ${address("worker-1")}`;
+  // Only new connections are dropped, so that the session through which the node is asked survives.
+  const ports = [`${from} tcp dport { 2377, 7946 } tcp flags syn`, `${from} udp dport 4789 udp length > 1200`];
+  await using _ = await dropOnInput(lab, "manager", ...ports);
+  await using _udp = await dropOnInput(lab, "worker-2", `${from} udp dport 7946`);
+  const { texts, findings } = await doctorReport(lab, "manager");
+  assert.deepEqual(texts, [
+    "gossip manager: TCP port 7946 is not reachable from worker-1 to manager",
+    "gossip worker-1: UDP port 7946 is not reachable between worker-1 and worker-2",
+    "manager-port manager: TCP port 2377 is not reachable from worker-1 to manager",
+    "mtu manager: large packets on network ingress are lost between manager and worker-1",
+  ]);
+  // The inner packet has 30 bytes less than the UDP datagram.
+  assert.match(findings.find(({ check }) => check === "mtu")?.why ?? "", /MTU is 1450, but only 11(6[2-9]|70) bytes/);
+});
+
+const planted = {
+  secret: "planted-secret-1",
+  config: "planted-config-2",
+  env: "planted-env-3",
+  logOption: "planted-log-option-4",
+  label: "planted-label-5",
+  argument: "planted-argument-6",
+  mount: "planted-mount-7",
+  registry: "planted-registry-8",
+  output: "planted-output-9",
+  container: "planted-container-10",
+};
+
+test("failures carry their reason, and are counted beyond the task history", async () => {
+  await manager("swarm", "update", "--task-history-limit", "2");
+  for (const kind of ["secret", "config"] as const) {
+    writeFileSync(join(dir, kind), planted[kind]);
+    await manager(kind, "create", `a-${kind}`, join(dir, kind));
+  }
+  const once = ["--restart-condition", "none", ...on("worker-1")];
+  const crash = `echo ${planted.output}; printf '\\033[31mbad login\\033[0m '; cat /run/secrets/a-secret; exit 3`;
+  const quick = ["--restart-delay", "100ms", "--restart-max-attempts", "4", ...on("manager")];
+  await create("crash", ...quick, "--secret", "a-secret", "--config", "a-config", "skein/box", "sh", "-c", crash);
+  await create(
+    "greedy",
+    ...once,
+    "--limit-memory",
+    "16M",
+    "skein/box",
+    "dd",
+    "if=/dev/zero",
+    "of=/dev/null",
+    "bs=4000M",
+    "count=1",
+  );
+  const health = ["--health-cmd", `echo no database ${planted.argument}; exit 1`, "--health-interval", "100ms"];
+  await create("sick", ...once, ...health, "skein/box", "sleep", "1000");
+  await create("huge", ...on("worker-1"), "--reserve-memory", "1024G", "skein/box");
+  assert.equal(
+    await errorOf("crash", /exit/),
+    `"task: non-zero exit (3); last log lines: "${planted.output}" "bad login [redacted]""`,
+  );
+  await errorOf("greedy", /^"task: non-zero exit \(137\): killed: out of memory \(limit 16 MiB\)/);
+  await errorOf("sick", /^"task: non-zero exit \(\d+\): unhealthy container; health check exited with 1: "no database/);
+  await errorOf(
+    "huge",
+    /^"no suitable node \(insufficient resources on 3 nodes\); closest is worker-1: memory short by [\d.]+ GiB \(1 TiB requested/,
+  );
+  const row = await eventually("five failures are counted", async () =>
+    (await watchRows<ServiceRow>(lab, "manager", "services")).find(
+      ({ name, failures }) => name === "crash" && failures === 5,
+    ),
+  );
+  assert.match(row.why, /last log lines: .*bad login/);
+});
+
+test("a port without a listener and a volume at risk are found, and the bundle has no secrets", async () => {
+  const login = Buffer.from(JSON.stringify({ username: "me", password: planted.registry })).toString("base64");
+  const spec = {
+    Name: "private",
+    TaskTemplate: { ContainerSpec: { Image: "skein/box" } },
+    Mode: { Replicated: { Replicas: 0 } },
+  };
+  const post = ["-H", `X-Registry-Auth: ${login}`, "-H", "Content-Type: application/json", "-d", JSON.stringify(spec)];
+  const created = await run([
+    "curl",
+    "-sf",
+    "--unix-socket",
+    lab.host("manager").socket,
+    ...post,
+    "http://localhost/services/create",
+  ]);
+  assert.equal(created.code, 0);
+  await create(
+    ...[
+      "db",
+      "--mount",
+      "source=data,target=/data",
+      "--env",
+      `SETTING=${planted.env}`,
+      "--label",
+      `note=${planted.label}`,
+    ],
+    ...[
+      "--container-label",
+      `note=${planted.label}`,
+      "--log-driver",
+      "json-file",
+      "--log-opt",
+      `tag=${planted.logOption}`,
+    ],
+    ...["--constraint", "node.hostname!=worker-2", "skein/box", "sh", "-c", `sleep 1000 # ${planted.argument}`],
+  );
+  const mount = `source=bad,target=/bad,volume-opt=type=tmpfs,volume-opt=device=tmpfs,volume-opt=o=password=${planted.mount}`;
+  await create("unmountable", "--restart-condition", "none", ...on("manager"), "--mount", mount, "skein/box", "true");
+  await lab.ok(
+    "worker-1",
+    "run",
+    "-d",
+    "--name",
+    "plain",
+    "-p",
+    "8081:81",
+    "-e",
+    `X=${planted.container}`,
+    "skein/hello",
+  );
+  await errorOf("unmountable", /mount/);
+  await manager("swarm", "update", "--autolock");
+  const keys = [
+    await manager("swarm", "unlock-key", "-q"),
+    await manager("swarm", "join-token", "-q", "worker"),
+    await manager("swarm", "join-token", "-q", "manager"),
+  ];
+  const file = join(dir, "bundle.tar.gz");
+  const { texts, findings } = await doctorReport(lab, "manager", "--bundle", file);
+  assert.deepEqual(
+    texts.filter((text) => !text.startsWith("services ")),
+    [
+      "listeners worker-1: nothing receives connections to port 81/tcp (published as 8081) in container plain",
+      "volumes db: its tasks may move away from local volume data",
+    ],
+  );
+  assert.match(findings.find(({ check }) => check === "listeners")?.why ?? "", /^it listens on \S+:80\b/);
+  assert.ok(findings.every(({ remedy }) => remedy !== ""));
+
+  assert.equal(statSync(file).mode & 0o777, 0o600);
+  assert.match((await run(["tar", "-tzf", file])).stdout, /hosts\/worker-1-\w+\/status\.json/);
+  const { stdout: contents } = await run(["tar", "-xzOf", file]);
+  for (const kept of ["SETTING=[redacted]", '"tag": "[redacted]"', "a-secret", "limit 16 MiB", "/plain"]) {
+    assert.ok(contents.includes(kept), kept);
+  }
+  const encoded = Object.values(planted).map((text) => Buffer.from(text).toString("base64"));
+  const tokenParts = keys.map((key) => key.slice(-20));
+  for (const text of ["planted", ...encoded, ...tokenParts, login, "PRIVATE KEY"])
+    assert.ok(!contents.includes(text), text);
+  await manager("swarm", "update", "--autolock=false");
+  await manager("service", "rm", "crash", "greedy", "sick", "huge", "private", "db", "unmountable", "web");
+  await lab.ok("worker-1", "rm", "--force", "plain");
+});
+
+test("a node that is down has no blocked path", long, async () => {
+  const before = await pathEvents("manager");
+  cable(lab, "worker-1", false);
+  await sleep(35_000);
+  assert.deepEqual((await doctorReport(lab, "manager")).texts, ["nodes worker-1: node is down"]);
+  cable(lab, "worker-1", true);
+  await allPathsChecked();
+  await sleep(25_000);
+  assert.deepEqual(await pathEvents("manager"), before);
+});
+
+test("without an ingress network, paths are checked on the other networks", long, async () => {
+  await run(["docker", "-H", `unix://${lab.host("manager").socket}`, "network", "rm", "ingress"], {
+    input: Buffer.from("y\n"),
+  });
+  await eventually("no path is left", async () => (await metrics("manager")).includes("\nskein_data_paths 0\n"));
+  await create(
+    "spread",
+    "--mode",
+    "global",
+    "--network",
+    "app",
+    "--endpoint-mode",
+    "dnsrr",
+    "skein/box",
+    "sleep",
+    "1000",
+  );
+  await allPathsChecked();
+  await sleep(20_000);
+  assert.deepEqual(await pathWarnings(lab, "manager"), []);
+  await using _ = await dropOnInput(lab, "worker-2", "udp dport 4789");
+  const expected = "overlay traffic between worker-2 and manager, worker-1 is blocked";
+  await eventually(expected, async () => (await pathWarnings(lab, "manager")).join().includes(expected), 30_000);
+});
+
+test("a wrong clock is found", long, async () => {
+  setClock(lab.host("worker-1"), "+10m");
+  await killDaemon(lab, "worker-1");
+  await ensureDaemon(lab, "worker-1");
+  const expected = "clocks worker-1: its clock is 10 min ahead of that of manager";
+  await eventually(expected, async () => (await doctorReport(lab, "manager")).texts.includes(expected));
+});
