@@ -38,6 +38,8 @@ interface Changed {
   readonly part: TablePart;
 }
 
+const editOf = ({ was, part }: Changed) => (was.edit && part.edit?.base === was.edit.id ? part.edit : undefined);
+
 function work(from: PlannedTable, to: PlannedTable): TableStep | undefined {
   const gone = new Map(from.parts.map((part) => [placeOf(part), part]));
   const added: TablePart[] = [];
@@ -48,7 +50,7 @@ function work(from: PlannedTable, to: PlannedTable): TableStep | undefined {
     gone.delete(place);
     if (!was) added.push(part);
     else if (was.kind !== part.kind || !sameList(was.head, part.head)) return undefined;
-    else if (was !== part && !sameList(was.members, part.members)) changed.push({ was, part });
+    else if (editOf({ was, part }) || (was !== part && !sameList(was.members, part.members))) changed.push({ was, part });
   }
   const direct = added.length === 0 && gone.size === 0 ? changesOf(to, changed) : undefined;
   return direct ?? scriptOf(tableId(to), added, changed, [...gone.values()]);
@@ -77,7 +79,7 @@ function scriptOf(
 ): string {
   const isChain = ({ kind }: TablePart) => kind === "chain";
   const lists = changed.flatMap(({ was, part }) =>
-    isChain(part) ? [] : { at: `${id} ${part.name}`, ...difference(was.members, part.members) },
+    isChain(part) ? [] : { at: `${id} ${part.name}`, ...(editOf({ was, part }) ?? difference(was.members, part.members)) },
   );
   const chains = changed.filter(({ part }) => isChain(part)).map(rulesBetween);
   const elements = (verb: string, at: string, some: readonly string[]) =>

@@ -33,6 +33,13 @@ export interface TablePart {
   readonly deals?: readonly string[];
   /** Its keys, and its values if it is a map, are single addresses of the table's family. */
   readonly isOfAddresses?: true;
+  /** Set by `edited`: how its elements differ from those of the part whose `edit.id` is `base`. */
+  readonly edit?: ElementChanges & { readonly id: symbol; readonly base: symbol | undefined };
+}
+
+export interface ElementChanges {
+  readonly added: readonly string[];
+  readonly gone: readonly string[];
 }
 
 /** An append-only list with its joined text. */
@@ -76,6 +83,23 @@ export const namedMap = (name: string, type: string, elements: readonly string[]
 export const mapTypedAs = (name: string, expressions: string, elements: readonly string[]): TablePart =>
   holder("map", name, [`typeof ${expressions}`], elements);
 
+/** The next version of a large set. Diffing it against the previous one reads no elements, so `chunks` are listed only on demand. */
+export function edited(
+  { kind, name, head, edit }: TablePart,
+  changes: ElementChanges,
+  text: string,
+  chunks: readonly (readonly string[])[],
+): TablePart {
+  let members: readonly string[] | undefined;
+  return {
+    ...{ kind, name, head, text, edit: { ...changes, id: Symbol(), base: edit?.id } },
+    get members() {
+      members ??= chunks.flat();
+      return members;
+    },
+  };
+}
+
 export const ofAddresses = (part: TablePart): TablePart => ({ ...part, isOfAddresses: true });
 
 export const counter = (name: string): TablePart => ({ kind: "counter", name, head: [], members: [], text: "" });
@@ -98,19 +122,23 @@ export function baseChain(
   return { ...chain(name, rules), head: [`type ${type} hook ${hook} priority ${priority}; policy accept;`] };
 }
 
+/** Unlike `join`, concatenation copies nothing until the text is read, which an update in place never does. */
+const lines = (texts: readonly string[]): string =>
+  texts.length === 0 ? "" : texts.reduce((all, text) => `${all}\n${text}`);
+
 export function tableOf(
   family: PlannedTable["family"],
   name: string,
   parts: readonly TablePart[],
   more: Pick<PlannedTable, "supersedes"> = {},
 ): PlannedTable {
-  return { family, name, parts, body: parts.map(textOf).join("\n"), ...more };
+  return { family, name, parts, body: lines(parts.map(textOf)), ...more };
 }
 
 /** Memoized: a table of a thousand services is rebuilt for each new task, with only one part changed. */
 export const textOf = memoize(({ kind, name, head, text }: TablePart): string => {
   const members = text === "" ? [] : [kind === "chain" ? text : `elements = { ${text} }`];
-  return [`  ${kind} ${name} {`, ...[...head, ...members].map((line) => `    ${line}`), "  }"].join("\n");
+  return lines([`  ${kind} ${name} {`, ...[...head, ...members].map((line) => `    ${line}`), "  }"]);
 });
 
 /** The name prefix of all Skein tables. Other tables are never touched. */

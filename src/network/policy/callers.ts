@@ -7,19 +7,25 @@ import { changesBetween } from "../../base/collections/list.ts";
 import { type DualStack, toIpv6 } from "../../base/net/dual-stack.ts";
 import { callersMatching } from "../../base/policy/identity.ts";
 import type { RemotePeer } from "../plan/fdb.ts";
-import { between, namedSet, type TablePart } from "../plan/nft-table.ts";
+import { between, edited, namedSet, type TablePart } from "../plan/nft-table.ts";
 import { objectName } from "./rules.ts";
 
 /** Immutable, and compared by identity. */
 export type CallerRecord = Pick<RemotePeer, "address" | "mac" | "workload">;
 
-/** Above this many changes it is faster to rebuild a set's text than to edit it. */
-const MAX_EDITS = 8;
+/** A change copies only the chunks that it affects. */
+const CHUNK_SIZE = 128;
+
+interface Chunk {
+  members: readonly string[];
+  text: string | undefined;
+}
 
 class ElementSet {
   /** Two records may yield the same element. */
-  readonly #counts = new Map<string, number>();
+  readonly #elements = new Map<string, { count: number; readonly chunk: Chunk }>();
   readonly #elementOf: (record: CallerRecord) => string | undefined;
+  #chunks: Chunk[] = [];
   part: TablePart;
 
   constructor(name: string, type: string, elementOf: (record: CallerRecord) => string | undefined) {
@@ -27,39 +33,50 @@ class ElementSet {
     this.part = namedSet(name, type, []);
   }
 
-  update(gone: readonly CallerRecord[], came: readonly CallerRecord[]): void {
-    const added = came.flatMap((record) => this.#count(record, 1));
-    const removed = gone.flatMap((record) => this.#count(record, -1));
-    if (added.length + removed.length === 0) return;
-    if (added.length + removed.length > MAX_EDITS || this.part.members.length <= MAX_EDITS) {
-      const members = [...this.#counts.keys()];
-      this.part = { ...this.part, members, text: members.join(between.elements) };
-      return;
+  update(left: readonly CallerRecord[], came: readonly CallerRecord[]): void {
+    const elementsOf = (records: readonly CallerRecord[]) => records.flatMap((one) => this.#elementOf(one) ?? []);
+    const added = elementsOf(came).filter((element) => this.#add(element));
+    const gone = elementsOf(left).filter((element) => this.#remove(element));
+    if (added.length + gone.length === 0) return;
+    this.#chunks = this.#chunks.filter(({ members }) => members.length > 0);
+    let text = "";
+    for (const chunk of this.#chunks) {
+      chunk.text ??= chunk.members.join(between.elements);
+      text += text === "" ? chunk.text : between.elements + chunk.text;
     }
-    const members = this.part.members.concat(added);
-    let text = added.reduce((all, element) => all + between.elements + element, this.part.text);
-    for (const element of removed) {
-      const index = members.indexOf(element);
-      let at = index * between.elements.length;
-      for (let before = 0; before < index; before++) at += members[before]?.length ?? 0;
-      const end = at + element.length;
-      text =
-        index === 0
-          ? text.slice(end + between.elements.length)
-          : text.slice(0, at - between.elements.length) + text.slice(end);
-      members.splice(index, 1);
-    }
-    this.part = { ...this.part, members, text };
+    this.part = edited(
+      this.part,
+      { added, gone },
+      text,
+      this.#chunks.map(({ members }) => members),
+    );
   }
 
-  /** Returns the record's element if it entered or left the set. */
-  #count(record: CallerRecord, more: 1 | -1): string[] {
-    const element = this.#elementOf(record);
-    if (element === undefined) return [];
-    const before = this.#counts.get(element) ?? 0;
-    if (before + more > 0) this.#counts.set(element, before + more);
-    else this.#counts.delete(element);
-    return before === 0 || before + more === 0 ? [element] : [];
+  /** Returns whether the element is new. */
+  #add(element: string): boolean {
+    const known = this.#elements.get(element);
+    if (known) {
+      known.count++;
+      return false;
+    }
+    let chunk = this.#chunks.at(-1);
+    if (!chunk || chunk.members.length >= CHUNK_SIZE) {
+      chunk = { members: [], text: undefined };
+      this.#chunks.push(chunk);
+    }
+    chunk.members = [...chunk.members, element];
+    chunk.text = undefined;
+    this.#elements.set(element, { count: 1, chunk });
+    return true;
+  }
+
+  /** Returns whether the element is gone. */
+  #remove(element: string): boolean {
+    const known = this.#elements.get(element);
+    if (!known || --known.count > 0) return false;
+    known.chunk.members = known.chunk.members.filter((one) => one !== element);
+    known.chunk.text = undefined;
+    return this.#elements.delete(element);
   }
 }
 

@@ -2,6 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { type CallerRecord, CallerSets, callerSet } from "../../../../src/network/policy/callers.ts";
 import { random } from "../../../support/random.ts";
+import type { TablePart } from "../../../../src/network/plan/nft-table.ts";
 
 test("sets that follow their records equal sets built at once", () => {
   const below = random(7);
@@ -15,10 +16,13 @@ test("sets that follow their records equal sets built at once", () => {
     };
   };
   const following = new CallerSets(undefined);
-  let lists: CallerRecord[][] = [[], []];
+  const many = Array.from({ length: 300 }, (_, n) => ({ mac: "02:42:00:00:01:00", address: `10.1.${n >> 8}.${n & 255}` }));
+  let lists: CallerRecord[][] = [many, []];
+  let before: readonly TablePart[] = [];
+  let edits = 0;
   for (let step = 0; step < 200; step++) {
     lists = lists.map((list) => [
-      ...list.filter(() => below(step % 50 === 0 ? 2 : 40) > 0),
+      ...list.filter(() => below(step % 50 === 49 ? 2 : 40) > 0),
       ...Array.from({ length: below(3) }, record),
     ]);
     const callers = new Set(["shop/*", "shop/1", "shop/2"].filter(() => below(10) > 0));
@@ -36,5 +40,13 @@ test("sets that follow their records equal sets built at once", () => {
       Object.fromEntries(expected.map(([name, members]) => [name, [...new Set(members)].sort()])),
     );
     for (const { members, text } of parts) assert.equal(text, members.join(", "));
+    for (const { name, members, edit } of parts) {
+      const was = before.find((one) => one.name === name);
+      if (!was?.edit || edit?.base !== was.edit.id) continue;
+      assert.deepEqual([...was.members.filter((one) => !edit.gone.includes(one)), ...edit.added], members);
+      edits++;
+    }
+    before = parts;
   }
+  assert.ok(edits > 20, "edits are checked");
 });
