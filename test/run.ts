@@ -64,6 +64,7 @@ const LONGEST = [
   "test/compat/",
   "test/e2e/node-recovery.",
   "test/e2e/services.",
+  "test/e2e/policy.",
   "test/tutorials/",
   "test/e2e/churn.",
   "test/e2e/faults.",

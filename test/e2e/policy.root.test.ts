@@ -12,6 +12,7 @@ import { irregularFrames } from "./policy/guards.ts";
 import { Outside, outside } from "./policy/outside.ts";
 import { randomPolicies, truthTable } from "./policy/verdicts.ts";
 import { isLong, sleeper, World } from "./policy/world.ts";
+import { hasFeature } from "../../src/kernel/feature.ts";
 
 const withDocker = isLong;
 const labOptions = { names: withDocker ? ["a", "b", "c"] : ["a", "b"], dockerd: withDocker ? ["c"] : [] };
@@ -28,6 +29,7 @@ test("network policy", async (t) => {
     "--subnet=10.176.1.0/24",
     "--subnet=fd76:1::/64",
     "--label=skein.policy.default=deny",
+    ...(hasFeature("wireguard") ? ["--opt=encrypted=wireguard"] : []),
     "app",
   );
   await world.docker(...network, "--subnet=10.176.2.0/24", "--subnet=fd76:2::/64", "plain");

@@ -11,7 +11,7 @@ import { KernelError } from "../../kernel/error.ts";
 import { readSysctl } from "../../kernel/sysctl.ts";
 import type { NetNs, ConntrackDrops } from "../../kernel/types.ts";
 import type { Core } from "../core.ts";
-import { sandboxKey } from "../state.ts";
+import { overlayKey, sandboxKey } from "../state.ts";
 
 const POLL_INTERVAL_MS = 5_000;
 /** Hysteresis: the fractions of the limit at which a table becomes full and stops being full. */
@@ -34,7 +34,11 @@ export interface ConntrackTable extends ConntrackFill {
 export type FullConntrackTable = ConntrackFill & ConntrackDrops;
 
 /** Returns the conntrack tables of the host and its sandboxes; empty if the kernel has no conntrack. */
-export function tablesOf({ namespaces, sandboxes }: Pick<Core, "namespaces" | "sandboxes">): ConntrackTable[] {
+export function tablesOf({
+  namespaces,
+  networks,
+  sandboxes,
+}: Pick<Core, "namespaces" | "networks" | "sandboxes">): ConntrackTable[] {
   const read = (name: "count" | "max", ns = namespaces.host.ns) =>
     Number(readSysctl(`net.netfilter.nf_conntrack_${name}`, ns));
   try {
@@ -46,6 +50,12 @@ export function tablesOf({ namespaces, sandboxes }: Pick<Core, "namespaces" | "s
       if (!ns || kind === "lb") continue;
       const owner = kind === "ingress" ? "the routing mesh" : `container ${id.slice(0, 12)}`;
       found.push({ owner, count: read("count", ns), max, losses: () => lossesIn(ns) });
+    }
+    for (const { spec } of networks.others()) {
+      // An overlay's bridge tracks connections only while it has tables, as for network policy.
+      const { ns, loaded } = namespaces.find(overlayKey(spec.id)) ?? {};
+      if (!ns || !loaded?.size) continue;
+      found.push({ owner: `network ${spec.name}`, count: read("count", ns), max, losses: () => lossesIn(ns) });
     }
     return found;
   } catch (error) {

@@ -54,6 +54,7 @@ export async function irregularFrames(world: World): Promise<void> {
   await world.label("site_server", {});
   for (const bridge of [farBridge, nearBridge]) {
     await eventually("the network has no tables", async () => (await bridge.sh("nft list tables")) === "");
+    assert.match(await bridge.sh("ip -d link show br0"), /nf_call_iptables 0 nf_call_ip6tables 0/);
   }
   await server.sh("for all in /proc/sys/net/ipv4/conf/*/rp_filter; do echo 0 >$all; done");
   await eventually("every frame arrives without policy", async () => (await send()).length === frames.length);
