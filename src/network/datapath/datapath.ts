@@ -33,6 +33,7 @@ import type { Proxies } from "./proxies.ts";
 import type { DatagramRoute } from "./relay.ts";
 import { servicesOf } from "./services.ts";
 import { VipTables } from "./vips.ts";
+import { needsGuards } from "../policy/members.ts";
 
 export class Datapath {
   readonly #core: Core;
@@ -130,7 +131,10 @@ export class Datapath {
     if (!cluster || overlays.length === 0) return undefined;
     const hosts = [...overlays.flatMap(({ spec }) => this.#cluster.hostsOn(spec.id)), ...this.#cluster.members()];
     const end = core.tunnelEnd ?? { address: cluster.dataPathAddress, wired: true };
-    return tunnelTable(cluster, hosts, end, [...bridgesOf(core).names, INGRESS_VETH_NAME]);
+    const guards = overlays.some((network) =>
+      needsGuards(core, network, this.#cluster.hasClosedPeers(network.spec.id)),
+    );
+    return tunnelTable(cluster, hosts, end, [...bridgesOf(core).names, INGRESS_VETH_NAME], guards);
   }
 
   /** Whether the set of hosts changed since the filter was loaded. */

@@ -50,7 +50,8 @@ function work(from: PlannedTable, to: PlannedTable): TableStep | undefined {
     gone.delete(place);
     if (!was) added.push(part);
     else if (was.kind !== part.kind || !sameList(was.head, part.head)) return undefined;
-    else if (editOf({ was, part }) || (was !== part && !sameList(was.members, part.members))) changed.push({ was, part });
+    else if (editOf({ was, part }) || (was !== part && !sameList(was.members, part.members)))
+      changed.push({ was, part });
   }
   const direct = added.length === 0 && gone.size === 0 ? changesOf(to, changed) : undefined;
   return direct ?? scriptOf(tableId(to), added, changed, [...gone.values()]);
@@ -79,7 +80,9 @@ function scriptOf(
 ): string {
   const isChain = ({ kind }: TablePart) => kind === "chain";
   const lists = changed.flatMap(({ was, part }) =>
-    isChain(part) ? [] : { at: `${id} ${part.name}`, ...(editOf({ was, part }) ?? difference(was.members, part.members)) },
+    isChain(part)
+      ? []
+      : { at: `${id} ${part.name}`, ...(editOf({ was, part }) ?? difference(was.members, part.members)) },
   );
   const chains = changed.filter(({ part }) => isChain(part)).map(rulesBetween);
   const elements = (verb: string, at: string, some: readonly string[]) =>

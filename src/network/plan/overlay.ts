@@ -55,7 +55,7 @@ export function planOverlay(world: PlanInputs, network: NetworkState, remote: re
       alias: `${ALIAS_PREFIX}network ${spec.name}`,
       filtersFrames,
       // Such frames bypass netfilter, so a container could use them to attract the frames for another's MAC.
-      ...(tables.some(({ family }) => family === "bridge") && { ignoresLinkLocal: true }),
+      ignoresLinkLocal: tables.some(({ family }) => family === "bridge"),
     });
     if (gateway) addrs.push({ link: `br${index}`, address: gateway, prefix: subnet.prefix });
     if (index === 0 && options.dual && options.gateway6) {

@@ -31,13 +31,15 @@ const SENDER_TTL = "1h";
 
 /**
  * `hosts`: data path addresses from peer records and addresses of gossip members, in any order. `inner`: the devices
- * that lead to containers.
+ * that lead to containers. `guardsIdentities`: keep containers from sending tunnel packets to other hosts, where
+ * masquerading would make them pass for this host's.
  */
 export function tunnelTable(
   cluster: Pick<ClusterNetworking, "dataPathAddress" | "dataPathPort">,
   hosts: readonly string[],
   end: TunnelEnd,
   inner: readonly string[],
+  guardsIdentities = false,
 ): PlannedTable {
   const known = [...new Set([...hosts, cluster.dataPathAddress])].sort();
   const senders = (family: 4 | 6) =>
@@ -50,9 +52,9 @@ export function tunnelTable(
   const tunnel = `${six ? "" : "ip protocol udp "}udp dport ${cluster.dataPathPort}`;
   const untracked = (hook: string, side: string) =>
     baseChain(hook, "filter", hook, RAW, [`${ip} ${side} ${end.address} ${tunnel} notrack`]);
-  const elsewhere = end.wired
-    ? "fib daddr . iif type != local"
-    : `iifname { ${inner.map((n) => `"${n}"`).join(", ")} }`;
+  const fromContainer = `iifname { ${inner.map((n) => `"${n}"`).join(", ")} }`;
+  const elsewhere = end.wired ? "fib daddr . iif type != local" : fromContainer;
+  const forged = `${tunnel} ${ip} daddr @hosts${six ? 6 : 4} ${fromContainer} drop`;
   return tableOf("inet", TUNNEL_TABLE_NAME, [
     namedSet(
       "hosts4",
@@ -70,6 +72,7 @@ export function tunnelTable(
     senders(6),
     untracked("prerouting", "daddr"),
     untracked("output", "saddr"),
+    ...(guardsIdentities ? [baseChain("forward", "filter", "forward", FILTER, [forged])] : []),
     baseChain("input", "filter", "input", FILTER, [
       // Fast path for nearly all tunnel packets. The rules below reach the same verdict with a route lookup.
       ...(end.wired && end.device !== undefined ? [`iifname "${end.device}" ${here}`] : []),

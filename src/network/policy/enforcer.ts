@@ -4,7 +4,7 @@ import { memoizeLast } from "../../base/collections/memo.ts";
 import { forbidden, messageOf } from "../../base/errors.ts";
 import { plainIp } from "../../base/net/address.ts";
 import type { Workload } from "../../base/policy/identity.ts";
-import { isDenyNetwork, noPolicy } from "../../base/policy/labels.ts";
+import { noPolicy } from "../../base/policy/labels.ts";
 import type { PolicySubject } from "../../base/policy/verdict.ts";
 import { sleep } from "../../base/time/clock.ts";
 import { hasFeature } from "../../kernel/feature.ts";
@@ -21,7 +21,15 @@ import { acceptedConnections, closeInbound, closeOutbound } from "./connections.
 import { egressTables } from "./egress.ts";
 import { filterTable, replyOnlyTable } from "./filter.ts";
 import { guardTable } from "./guards.ts";
-import { hasEgressRules, isClosed, isJudged, isRestricted, sandboxSubject, workloadOf } from "./members.ts";
+import {
+  hasEgressRules,
+  isClosed,
+  isJudged,
+  isRestricted,
+  needsGuards,
+  sandboxSubject,
+  workloadOf,
+} from "./members.ts";
 import type { OutsideNames } from "./outside-names.ts";
 import { bridgeTracking } from "./tracking.ts";
 
@@ -71,7 +79,7 @@ export class PolicyEnforcer {
   }
 
   overlayTables(network: NetworkState): PlannedTable[] {
-    const { id, ingress, labels } = network.spec;
+    const { id, ingress } = network.spec;
     const local = attachedTo(this.#core.world, id).filter(({ endpoint }) => endpoint.outerName !== "");
     const judged = local.filter(({ sandbox }) => isJudged(sandbox, network));
     const restricted = local.filter(({ sandbox }) => isRestricted(sandbox));
@@ -79,8 +87,7 @@ export class PolicyEnforcer {
     const closed = local.filter(({ sandbox }) =>
       ingress ? this.#closedOn(sandbox).length > 0 : isClosed(sandbox, network),
     );
-    // Identities hold only if every host of the network keeps its containers from using another's MAC.
-    const isEveryPort = !ingress && (closed.length > 0 || isDenyNetwork(labels) || this.#cluster.hasClosedPeers(id));
+    const isEveryPort = needsGuards(this.#core, network, this.#cluster.hasClosedPeers(id));
     if (judged.length === 0) this.#callers.delete(network);
     const isGuarded = isEveryPort || closed.length + restricted.length > 0;
     if ((!isGuarded && judged.length === 0) || !hasFeature("nftBridge")) return [];
@@ -141,6 +148,8 @@ export class PolicyEnforcer {
 
   /** Call before the container starts. Flows of the address's previous owner must not pass as established. */
   async joined(sandbox: SandboxState, { role }: EndpointState): Promise<void> {
+    // The host's tunnel filter follows the first closed task, which need not have a port on the host.
+    if (this.#closedOn(sandbox).length > 0) await this.#core.settle(["host"], "tables");
     if (role === "gateway") await this.#closeOutbound(sandbox, { ...sandboxSubject(sandbox), policy: noPolicy });
   }
 

@@ -31,6 +31,20 @@ export const isJudged = (sandbox: SandboxState, { spec }: NetworkState): boolean
 export const isClosed = (sandbox: SandboxState, network: NetworkState): boolean =>
   isJudged(sandbox, network) && !sandboxSubject(sandbox).policy.audit;
 
+/** Whether this host must keep its containers from using another's identity on the network. */
+export function needsGuards(
+  { sandboxes }: { readonly sandboxes: ReadonlyMap<string, SandboxState> },
+  network: NetworkState,
+  hasClosedPeers: boolean,
+): boolean {
+  const { id, ingress, labels } = network.spec;
+  if (ingress) return false;
+  if (hasClosedPeers || isDenyNetwork(labels)) return true;
+  return sandboxes
+    .values()
+    .some((one) => isClosed(one, network) && one.endpoints.some(({ networkId }) => networkId === id));
+}
+
 /** Whether the sandbox's outside connections are judged, which they are in audit mode too. */
 export const hasEgressRules = (sandbox: SandboxState): boolean => sandboxSubject(sandbox).policy.to.length > 0;
 

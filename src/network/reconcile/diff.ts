@@ -277,7 +277,8 @@ function changeOf(want: PlannedLink, have: Link, byIndex: ReadonlyMap<number, Li
     want.filtersFrames !== (have.filtersFrames ?? false)
       ? { filtersFrames: want.filtersFrames }
       : {}),
-    ...(want.kind === "bridge" && want.ignoresLinkLocal && !have.ignoresLinkLocal && { ignoresLinkLocal: true }),
+    ...(want.kind === "bridge" &&
+      want.ignoresLinkLocal === !have.ignoresLinkLocal && { ignoresLinkLocal: want.ignoresLinkLocal }),
     ...(have.up ? {} : { up: true }),
   };
 }

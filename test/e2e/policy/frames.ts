@@ -42,6 +42,9 @@ export const arpFrame = ({ mac, ipv4 }: Address): Buffer =>
     toBytes(ipv4),
   );
 
+export const vxlanPacket = (vni: number, frame: Buffer): Buffer =>
+  Buffer.concat([words(0x0800, 0, vni >> 8, (vni & 0xff) << 8), frame]);
+
 export const lldpFrame = (from: string): Buffer => ethernet(from, "01:80:c2:00:00:0e", words(0x88cc), Buffer.alloc(46));
 
 export function linkOf(box: Box, mac: string) {

@@ -2,8 +2,10 @@
 import assert from "node:assert/strict";
 import { advertiseIpv6 } from "../../../src/kernel/sockets/neighbor-advert.ts";
 import { eventually } from "../../support/lab.ts";
-import { arpFrame, BROADCAST, linkOf, lldpFrame, sendFrame, udpFrame } from "./frames.ts";
+import { arpFrame, BROADCAST, linkOf, lldpFrame, sendFrame, udpFrame, vxlanPacket } from "./frames.ts";
 import type { World } from "./world.ts";
+
+const TUNNELLED = "inside a VXLAN packet to the other host";
 
 export async function irregularFrames(world: World): Promise<void> {
   const [server, client] = [await world.task("b", "site_server"), await world.task("a", "site_client")];
@@ -21,6 +23,10 @@ export async function irregularFrames(world: World): Promise<void> {
     ["broadcast", near, own, { mac: BROADCAST, ipv4: "255.255.255.255" }],
     ["by the gateway", near, own, { ...to, mac: gateway }],
   ] as const;
+  const { Options } = await world.get<{ Options: Record<string, string> }>("a", "/networks/plain");
+  const vni = Number(Options["com.docker.network.driver.overlay.vxlanid_list"]);
+  const tunnelled = vxlanPacket(vni, udpFrame(allowed, to, 53, TUNNELLED));
+  const names = [...frames.map(([name]) => name), TUNNELLED];
   /** The allowed datagram follows the frames on their path, and repairs what the bridges have learned. */
   const passes = () =>
     eventually("the allowed caller passes", () => client.udp(to.ipv4, 53, "allowed", { timeoutMs: 1000 }));
@@ -29,8 +35,9 @@ export async function irregularFrames(world: World): Promise<void> {
     for (const [name, box, from, dst] of frames) {
       sendFrame(box, box.on("plain").mac, udpFrame(from, dst, 53, name, { vlan: name === "VLAN 0" }));
     }
+    await far.udp(world.lab.host("b").address, 4789, tunnelled, { timeoutMs: 50 });
     await passes();
-    return frames.map(([name]) => name).filter((name) => server.datagrams.includes(name));
+    return names.filter((name) => server.datagrams.includes(name));
   };
   let forged = 0;
   /** Returns which of the client's and the bridge's entries a neighbour of the client can take over. */
@@ -57,7 +64,7 @@ export async function irregularFrames(world: World): Promise<void> {
     assert.match(await bridge.sh("ip -d link show br0"), /nf_call_iptables 0 nf_call_ip6tables 0/);
   }
   await server.sh("for all in /proc/sys/net/ipv4/conf/*/rp_filter; do echo 0 >$all; done");
-  await eventually("every frame arrives without policy", async () => (await send()).length === frames.length);
+  await eventually("every frame arrives without policy", async () => (await send()).length === names.length);
   assert.deepEqual(await forge(), ["ARP", "neighbour advertisement", "LLDP"]);
   await client.sh("ip neigh flush all; ip -6 neigh flush all");
 

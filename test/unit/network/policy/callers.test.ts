@@ -16,7 +16,10 @@ test("sets that follow their records equal sets built at once", () => {
     };
   };
   const following = new CallerSets(undefined);
-  const many = Array.from({ length: 300 }, (_, n) => ({ mac: "02:42:00:00:01:00", address: `10.1.${n >> 8}.${n & 255}` }));
+  const many = Array.from({ length: 300 }, (_, n) => ({
+    mac: "02:42:00:00:01:00",
+    address: `10.1.${n >> 8}.${n & 255}`,
+  }));
   let lists: CallerRecord[][] = [many, []];
   let before: readonly TablePart[] = [];
   let edits = 0;
