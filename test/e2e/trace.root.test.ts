@@ -287,6 +287,14 @@ test("names that lead nowhere", async () => {
   assertTrace(await trace("box", "db:99999"), 1, /the port must be a number from 1 to 65535/);
 });
 
+test("an absent host is not blamed on a firewall", async () => {
+  assertTrace(
+    await trace("box", "10.156.0.77:80"),
+    1,
+    /^10\.156\.0\.77 does not respond to ARP or neighbour discovery from alpha; /,
+  );
+});
+
 test("from outside to a published port", async () => {
   const found = await trace("outside", "alpha:8080");
   assertTrace(found, 0, /^beta reaches db\.1 on beta on port 80\/tcp through port 8080 of alpha\.$/);

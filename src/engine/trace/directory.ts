@@ -113,12 +113,14 @@ export function noTask(
     );
   }
   const states = wanted.map((task) => {
-    const state = TaskState[stateOf(task)].toLowerCase();
+    const state = stateOf(task) === TaskState.READY ? "about to start" : TaskState[stateOf(task)].toLowerCase();
     const isChecking = stateOf(task) === TaskState.STARTING && containerIdOf(task) !== "";
     return `${taskLabel(swarm, task)} is ${state}${isChecking ? " and has not passed its health check" : ""}`;
   });
   const pending = wanted.find((task) => stateOf(task) <= TaskState.PENDING)?.status?.message ?? "";
-  const reason = reasonOf(tasks) || pending;
+  const error = reasonOf(tasks);
+  const isPast = error !== "" && !wanted.some(({ status }) => status?.err === error);
+  const reason = isPast ? `last failure: ${error}` : error || pending;
   const details = states.length > 0 ? `: ${listOf(states)}` : ": none is meant to run";
   return broken(
     "no-task",

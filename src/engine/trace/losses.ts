@@ -18,7 +18,12 @@ import { broken, type TraceVerdict } from "./types.ts";
 export function explainLoss(path: ProbedPath, hop: Hop): TraceVerdict {
   const { host } = hop.to;
   if (!host?.report) return unobserved(path, hop);
-  return fullTable(path, hop, host) ?? missingKeys(path, hop, host) ?? explanations[hop.through](path, hop, host);
+  return (
+    fullTable(path, hop, host) ??
+    missingKeys(path, hop, host) ??
+    noNextHop(path, hop, host) ??
+    explanations[hop.through](path, hop, host)
+  );
 }
 
 const subjectOf = ({ protocol, target }: ProbedPath) =>
@@ -163,6 +168,18 @@ function fullTable(path: ProbedPath, hop: Hop, host: ObservedHost): TraceVerdict
     );
   }
   return undefined;
+}
+
+function noNextHop(path: ProbedPath, hop: Hop, host: ObservedHost): TraceVerdict | undefined {
+  if (hop.to.at !== "wire" || !isOutgoing(hop)) return undefined;
+  const address = hop.to.peer?.dataPath ?? (hop.isReply ? path.result.source : path.address);
+  const nextHop = host.report?.unreachable[address];
+  if (nextHop === undefined) return undefined;
+  const name = hop.to.peer ? `${hop.to.peer.name} (${address})` : address;
+  if (nextHop === "") return broken("no-route", `${host.name} has no route to ${name}`, "add one on that host");
+  const silent = nextHop === address ? name : `Gateway ${nextHop}, which leads to ${name},`;
+  const problem = `${silent} does not respond to ARP or neighbour discovery from ${host.name}`;
+  return broken("host-down", problem, "check that it is up and connected");
 }
 
 function missingKeys(path: ProbedPath, hop: Hop, host: ObservedHost): TraceVerdict | undefined {

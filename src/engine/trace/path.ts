@@ -33,6 +33,8 @@ export interface ProbedPath {
   readonly index: number;
   readonly protocol: ProbeProtocol;
   readonly source: PathEnd & { readonly host: ObservedHost };
+  /** The address to which the source sends it. */
+  readonly address: string;
   /** The host at whose published port the probe enters. */
   readonly entry?: ObservedHost | undefined;
   readonly published?:

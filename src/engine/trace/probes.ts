@@ -109,29 +109,31 @@ export async function probeRoute(route: TraceRoute, to: TraceDestination, signal
     probes.push({ spec: specOf(MAX_WAYS, source, route.front, true), source, way: undefined, isFront: true });
   }
   const followUps = new Map<Probe, Probe>();
-  try {
-    await send(
-      probes,
-      encryption === "wireguard" ? WIREGUARD_TIMEOUT_MS : to.protocol === "udp" ? UDP_TIMEOUT_MS : TIMEOUT_MS,
-    );
-    for (const probe of probes) {
-      const next = followUp(probe, results.get(probe.spec.index), blind);
-      if (next) followUps.set(probe, next);
-    }
-    // These only add detail.
-    await send([...followUps.values()], FOLLOW_UP_TIMEOUT_MS).catch(() => {});
-  } finally {
+  // Collecting also ends the watch, so it is done even if the client has gone.
+  const collect = () => {
     const sources = [...results.values()].map((result) => result.source);
-    const addresses = [
-      ...new Set([...ways.map(({ address }) => address), ...sources, ...[...nodes].map(dataPathOf)]),
-    ].filter(Boolean);
-    // Collecting also ends the watch, so it is done even if the client has gone.
-    await onEach(async (node, agent) => {
+    const all = [route.front, ...ways.map(({ address }) => address), ...sources, ...[...nodes].map(dataPathOf)];
+    const addresses = [...new Set(all)].filter(Boolean);
+    return onEach(async (node, agent) => {
       const session = sessions.get(node);
       const report = session && (await agent.collect({ session, addresses }, new AbortController().signal));
       if (report && !blind.has(node)) reports.set(node, report);
     });
+  };
+  try {
+    await send(probes, timeoutOf(to, encryption));
+  } catch (error) {
+    // The source may still be sending, so UDP targets stay protected until their watches expire.
+    if (to.protocol !== "udp") await collect();
+    throw error;
   }
+  for (const probe of probes) {
+    const next = followUp(probe, results.get(probe.spec.index), blind);
+    if (next) followUps.set(probe, next);
+  }
+  // These only add detail.
+  await send([...followUps.values()], FOLLOW_UP_TIMEOUT_MS).catch(() => {});
+  await collect();
 
   const observed = new Map([...nodes].map((node) => [node, observedHost(node)]));
   function observedHost(node: TraceNode): ObservedHost {
@@ -162,7 +164,13 @@ export async function probeRoute(route: TraceRoute, to: TraceDestination, signal
       .get(from.node)
       ?.sightings.some(({ index, at, outgoing }) => index === next?.spec.index && at === "tunnel" && !outgoing);
     return {
-      ...{ index: spec.index, protocol: spec.protocol, result, isSubstitute: spec.protocol !== to.protocol },
+      ...{
+        index: spec.index,
+        protocol: spec.protocol,
+        address: spec.address,
+        result,
+        isSubstitute: spec.protocol !== to.protocol,
+      },
       source: { name: from.name, place: from.place, host: hostOf(from.node) },
       entry: entry && isFront ? hostOf(entry.node) : undefined,
       published: entry?.port,
@@ -188,6 +196,11 @@ export async function probeRoute(route: TraceRoute, to: TraceDestination, signal
     else if (path) paths.set(probe.way, path);
   }
   return { front, paths, unobserved: [...blind.values()] };
+}
+
+function timeoutOf({ protocol }: TraceDestination, encryption: string): number {
+  if (encryption === "wireguard") return WIREGUARD_TIMEOUT_MS;
+  return protocol === "udp" ? UDP_TIMEOUT_MS : TIMEOUT_MS;
 }
 
 /** After a lost probe, a ping tests the opposite direction, or the path alone if the target is not observed. */

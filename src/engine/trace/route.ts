@@ -68,7 +68,9 @@ export function routeWay(
       : undefined;
   const remote = () => (nodeId ? nodes.byId(nodeId) : nodes.byAddress(way.host));
   const node = way.place === "" ? undefined : way.host === "" ? here : remote();
-  return { ...way, name: shortName(swarm, way.name) || way.address, node, via };
+  const name = shortName(swarm, way.name);
+  const steps = way.steps.map((step) => ({ ...step, what: step.what.replace(way.name, () => name) }));
+  return { ...way, name: name || way.address, steps, node, via };
 }
 
 export function planFrom(

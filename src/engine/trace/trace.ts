@@ -118,7 +118,7 @@ async function traceFrom(scope: Scope, source: TraceSource, to: TraceDestination
   if (!first) {
     const steps =
       plan.vip === "" ? [{ where: source.name, what: `${to.host} does not resolve`, ok: false }] : plan.steps;
-    const verdict = await explainName(scope, source, plan, to.host);
+    const verdict = await explainName(scope, { ...source, place: plan.place }, plan, to.host);
     const isOutsideName = verdict.cause === "dns" || verdict.cause === "unknown-name";
     return ended({ steps, verdict: (isOutsideName && policyRefusal({ policy })) || verdict });
   }

@@ -23,6 +23,7 @@ export type TraceCause =
   | "dns"
   | "no-task"
   | "no-route"
+  | "host-down"
   | "container-filter"
   | "backlog"
   | "encryption-keys"

@@ -58,6 +58,19 @@ export function routeCollisions(core: Core, addresses: readonly string[]): Route
   );
 }
 
+/** Packets for these addresses never leave the host, whatever its firewall does. */
+export function unreachableAmong({ namespaces: { host } }: Core, addresses: readonly string[]): Record<string, string> {
+  const unresolved = host.rtnl.neighs().filter(({ state }) => state === "incomplete" || state === "failed");
+  return Object.fromEntries(
+    addresses.flatMap((address) => {
+      const route = unlessKernelRefuses(() => host.rtnl.routeTo(address));
+      if (!route) return [[address, ""]];
+      const nextHop = route.gateway ?? address;
+      return unresolved.some((one) => one.link === route.link && one.address === nextHop) ? [[address, nextHop]] : [];
+    }),
+  );
+}
+
 function unlessKernelRefuses<T>(read: () => T): T | undefined {
   try {
     return read();

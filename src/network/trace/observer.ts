@@ -14,7 +14,7 @@ import { sendersIn } from "../datapath/encryption-stats.ts";
 import { RESOLVER_ADDRESS } from "../dns/resolver/nft-redirect.ts";
 import { TUNNEL_TABLE_NAME } from "../plan/vxlan-filter.ts";
 import { overlayKey } from "../state.ts";
-import { foreignTables, routeCollisions, watchCipher, watchConntrack } from "./host-facts.ts";
+import { foreignTables, routeCollisions, unreachableAmong, watchCipher, watchConntrack } from "./host-facts.ts";
 import { protocolNumber, recognize, recognizeRaw, TOKEN_MASK, tagOf, tagOffsets } from "./packets.ts";
 import { namespaceKeyOf, openNamespace, sandboxAt } from "./places.ts";
 import { HOST_PLACE, type HostReport, type Sighting, type StepRequest } from "./protocol.ts";
@@ -117,6 +117,7 @@ export async function observe(
         fullTables: {},
         ciphers: ciphers.map((read) => read()),
         collisions: routeCollisions(core, addresses),
+        unreachable: unreachableAmong(core, addresses),
         strangers: strangers().flatMap(({ host, packets }) =>
           packets > (strangersBefore.get(host) ?? 0) ? [host] : [],
         ),

@@ -130,7 +130,7 @@ const watchRequest = struct({
   /** The data path addresses of the hosts with which encrypted packets are counted. */
   peers: few(ip),
 });
-/** The routes to `addresses` are checked for collisions. */
+/** The routes to `addresses` are checked. */
 const collectRequest = struct({ session: str, addresses: few(ip) });
 /** `missing`: the places that are not watched, with the reason. */
 const watchResponse = struct({ session: str, missing: dict(str) });
@@ -200,6 +200,8 @@ const hostReport = struct({
   fullTables: dict(int),
   ciphers: list(cipher),
   collisions: list(collision),
+  /** The addresses that the host cannot send to, with the next hop that does not respond, or "" for lack of a route. */
+  unreachable: dict(str),
   /** The unknown senders whose VXLAN packets Skein dropped meanwhile. */
   strangers: list(str),
 });

@@ -47,13 +47,14 @@ function observed(
         return { index: 0, kind, at, place, outgoing, tunnelSource, device: "eth0", address: "10.0.1.5", port: 5432 };
       });
     const listeners = { db: [{ address: "0.0.0.0", port: 5432 }] };
-    const empty = { tables: {}, fullTables: {}, ciphers: [], collisions: [], strangers: [] };
+    const empty = { tables: {}, fullTables: {}, ciphers: [], collisions: [], unreachable: {}, strangers: [] };
     const report = more === null ? undefined : { ...empty, sightings, listeners, ...more };
     return { name, dataPath, report, whyUnobserved: report ? "" : `${name} runs Docker Engine` };
   };
   return {
     index: 0,
     protocol: "tcp",
+    address: "10.0.1.5",
     source: { name: "web.1", place: "web", host: hostOf("alpha", "192.0.2.1", alpha) },
     target: {
       name: "db.1",
@@ -110,6 +111,20 @@ const refusal = {
 const done = "reply reaches web";
 
 const cases: [what: string, last: Stage, scene: Scene, cause: string, sentence: RegExp][] = [
+  [
+    "a host that is down",
+    "enters the tunnel",
+    { alpha: { unreachable: { "192.0.2.2": "192.0.2.2" } } },
+    "host-down",
+    /^beta \(192\.0\.2\.2\) does not respond to ARP/,
+  ],
+  [
+    "no route for the reply",
+    "reply enters the tunnel",
+    { beta: { unreachable: { "192.0.2.1": "" } } },
+    "no-route",
+    /^beta has no route to alpha/,
+  ],
   ["a round trip", done, { reply: "accept" }, "", /^web\.1 on alpha reaches db\.1 on beta on port 5432\/tcp\.$/],
   [
     "an output filter in the source",
