@@ -66,6 +66,7 @@ const LONGEST = [
   "test/e2e/services.",
   "test/e2e/policy.",
   "test/tutorials/",
+  "test/e2e/image-transfer.",
   "test/e2e/churn.",
   "test/e2e/faults.",
   "test/console/",

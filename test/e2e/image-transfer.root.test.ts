@@ -198,7 +198,7 @@ test("a corrupt copy is rejected, and an image for another platform says so", as
   await removeServices();
 });
 
-test("a task moves while the registry is down; disk pressure then removes only what tasks fetched", async () => {
+test("a task moves while the registry refuses it or is down; disk pressure then removes only what tasks fetched", async () => {
   const m1 = lab.host("m1");
   await using registry = await startRegistry({ scratch, state: hostOf(lab.lab, "m1").state }, 5000, {
     address: m1.address,
@@ -213,9 +213,31 @@ test("a task moves while the registry is down; disk pressure then removes only w
   const pulled = `${registry.address}/pulled`;
   await build("m1", pulled, "pulled by a task and by a user");
   await lab.ok("m1", "push", "-q", pulled);
-  await create("m1", "pulled", ...on("w1"), pulled);
+  await lab.ok("m1", "rmi", pulled);
+  await create("m1", "pulled", ...on("w1"), "--no-resolve-image", pulled);
   await runs("pulled", "pulled by a task and by a user", ["w1"]);
   await lab.ok("w1", "pull", "-q", pulled);
+  await using _ = await startRegistry({ scratch, state: hostOf(lab.lab, "m1").state }, 5001, {
+    address: m1.address,
+    password: true,
+  });
+  const unauthorized =
+    "add table ip login { chain in { type nat hook prerouting priority -110; tcp dport 5000 redirect to 5001; }; }";
+  assert.equal((await lab.in("m1", "nft", unauthorized)).stderr, "");
+  await lab.ok(
+    "m1",
+    "service",
+    "update",
+    "-d",
+    "--constraint-rm",
+    "node.hostname==w1",
+    "--constraint-add",
+    "node.hostname==m2",
+    "pulled",
+  );
+  await runs("pulled", "pulled by a task and by a user", ["m2"]);
+  assert.equal((await fetched("m2", pulled)).from, "w1");
+  assert.equal((await lab.in("m1", "nft", "delete table ip login")).stderr, "");
   const outage = "add table ip outage { chain in { type filter hook input priority -10; tcp dport 5000 drop; }; }";
   assert.equal((await lab.in("m1", "nft", outage)).stderr, "");
   await lab.ok(
