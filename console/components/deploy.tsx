@@ -1,38 +1,35 @@
 /** The dialog that deploys a Compose file. It shows the differences from the running stack before applying them. */
 import { useState } from "preact/hooks";
-import type { PlanView } from "../../src/engine/inspect/types.ts";
+import type { StackComparison, StackExport } from "../../src/console/stacks/types.ts";
 import { apiRequest } from "../api.ts";
-import { editsBetween } from "../edits.ts";
 import { navigate, stackAt } from "../router.ts";
 import { planSentence } from "../plan.ts";
 import { list, reasonIn } from "../format.ts";
-import { Edits } from "./change.tsx";
 import { Dialog, Failure } from "./common.tsx";
-
-interface Compared {
-  readonly services: readonly {
-    readonly name: string;
-    readonly before?: unknown;
-    readonly after: unknown;
-    readonly plan?: PlanView;
-  }[];
-  readonly networks: readonly string[];
-  /** Services of the stack that are not in the file. */
-  readonly others: readonly string[];
-}
+import { Differences } from "./differences.tsx";
+import { AttachmentFields, noAttachments, uploadBody } from "./upload.tsx";
 
 /** `stack` is "" for a new stack. */
 export function Deploy({ stack }: { readonly stack: string }) {
   const [file, setFile] = useState<string>();
+  const [error, setError] = useState("");
+  const [busy, setBusy] = useState(false);
   const open = async () => {
-    if (stack === "") setFile("services:\n  web:\n    image: nginx\n");
-    else setFile((await apiRequest<{ file: string }>(`/api/stacks/${encodeURIComponent(stack)}/compose`)).file);
+    if (stack === "") return setFile("services:\n  web:\n    image: nginx\n");
+    setBusy(true);
+    setError("");
+    await apiRequest<StackExport>(`/api/stacks/${encodeURIComponent(stack)}/compose`).then(
+      (exported) => setFile(exported.file),
+      (reason) => setError(reasonIn(reason)),
+    );
+    setBusy(false);
   };
   return (
     <>
-      <button type="button" onClick={() => void open()}>
+      <button type="button" disabled={busy} onClick={() => void open()}>
         {stack === "" ? "Deploy a Compose file …" : "Compose file …"}
       </button>
+      <Failure text={error} />
       {file !== undefined && <Sheet stack={stack} first={file} close={() => setFile(undefined)} />}
     </>
   );
@@ -49,14 +46,16 @@ function Sheet({
 }) {
   const [name, setName] = useState(stack);
   const [file, setFile] = useState(first);
-  const [found, setFound] = useState<Compared>();
+  const [attachments, setAttachments] = useState(noAttachments);
+  const [found, setFound] = useState<StackComparison>();
   const [error, setError] = useState("");
   const [busy, setBusy] = useState(false);
   const send = async (what: "compare" | "deploy") => {
     setBusy(true);
     setError("");
     try {
-      const response = await apiRequest<Compared>(`/api/stacks/${encodeURIComponent(name)}/${what}`, { file });
+      const body = { file, ...uploadBody(attachments) };
+      const response = await apiRequest<StackComparison>(`/api/stacks/${encodeURIComponent(name)}/${what}`, body);
       if (what === "compare") setFound(response);
       else {
         close();
@@ -91,7 +90,7 @@ function Sheet({
               class="all"
               aria-label="Compose file"
               spellcheck={false}
-              rows={20}
+              rows={16}
               value={file}
               onInput={(event) => setFile(event.currentTarget.value)}
               onDragOver={(event) => event.preventDefault()}
@@ -104,6 +103,7 @@ function Sheet({
               Or upload a file:{" "}
               <input type="file" aria-label="File" onChange={(event) => read(event.currentTarget.files)} />
             </p>
+            <AttachmentFields value={attachments} change={setAttachments} fail={setError} />
           </>
         )}
         <Failure text={error} />
@@ -125,24 +125,26 @@ function Sheet({
   );
 }
 
-function Difference({ found: { networks, others, services } }: { readonly found: Compared }) {
-  const changed = services.filter(({ after, before }) => editsBetween(before, after).length > 0);
+function Difference({ found: { contents, networks, others, services, warnings } }: { readonly found: StackComparison }) {
+  const affected = services.filter(({ changed, plan }) => changed || plan);
+  const named = (isNew: boolean) => contents.filter((one) => one.isNew === isNew).map(({ kind, name }) => `${kind} ${name}`);
+  const [created, replaced] = [[...networks.map((name) => `network ${name}`), ...named(true)], named(false)];
   return (
     <div class="difference">
-      {changed.length === 0 && networks.length === 0 && <p class="verdict">The running stack matches the file.</p>}
-      {networks.length > 0 && (
-        <p>
-          New: {networks.length === 1 ? "network" : "networks"} {list(networks)}.
-        </p>
-      )}
-      {changed.map(({ after, before, name, plan }) => (
+      {affected.length + created.length + replaced.length === 0 && <p class="verdict">The running stack matches the file.</p>}
+      {created.length > 0 && <p>New: {list(created)}.</p>}
+      {replaced.length > 0 && <p>New content: {list(replaced)}.</p>}
+      {affected.map(({ after, before, name, plan }) => (
         <section key={name}>
-          <h3>{name}</h3>
-          {before === undefined ? <p>New.</p> : <Edits edits={editsBetween(before, after)} />}
+          <h3>
+            {name} {before === undefined && <span class="soft">new</span>}
+          </h3>
+          <Differences before={before} after={after} />
           {plan && <p>{planSentence(plan)}</p>}
         </section>
       ))}
       {others.length > 0 && <p class="soft">Not in the file and left unchanged: {list(others)}.</p>}
+      {warnings.length > 0 && <pre class="warnings">{warnings.join("\n")}</pre>}
     </div>
   );
 }

@@ -14,7 +14,7 @@ import { aboutFor, hasRole } from "./roles.ts";
 import { type ConsoleRoute, json, route } from "./routes.ts";
 import { secretRoutes } from "./secrets.ts";
 import { stackRemovalRoutes } from "./stack-removal.ts";
-import { stackRoutes } from "./stacks.ts";
+import { stackRoutes } from "./stacks/routes.ts";
 
 interface EngineOptions {
   readonly target: EngineAddress;

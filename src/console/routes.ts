@@ -36,7 +36,7 @@ type Method = "GET" | "POST";
 type Handler<R> = (asked: R) => Promise<PageResponse> | PageResponse;
 
 /** A route with the role `anyone` needs no session and must not return engine data. */
-export type ConsoleRoute = { readonly method: Method; readonly pattern: string } & (
+export type ConsoleRoute = { readonly method: Method; readonly pattern: string; readonly maxBodyBytes?: number } & (
   | { readonly role: "anyone"; readonly handle: Handler<AnonymousRequest> }
   | { readonly role: Role; readonly handle: Handler<PageRequest> }
 );

@@ -68,7 +68,7 @@ export function serveConsole(server: Server, options: ServedConsole): RunningCon
         if (!user) throw noSession();
         checkRole(gate, user, route.role);
       }
-      const body = route.method === "POST" ? await readBody(request) : undefined;
+      const body = route.method === "POST" ? await readBody(request, route.maxBodyBytes) : undefined;
       const common = { params, query, body, signal: disconnected.signal };
       if (route.role === "anyone") send(response, await route.handle({ ...common, request }));
       else if (user) {
@@ -129,14 +129,14 @@ export function listen(server: Server, host: string, port: number, hint: string)
 const isNavigation = ({ headers, method }: IncomingMessage) =>
   method === "GET" && /\btext\/html\b/.test(headers.accept ?? "");
 
-async function readBody(request: IncomingMessage): Promise<unknown> {
+async function readBody(request: IncomingMessage, limit = MAX_BODY): Promise<unknown> {
   // Requiring JSON blocks cross-origin forms, which a browser submits without a CORS preflight.
   if (!/^application\/json\b/i.test(request.headers["content-type"] ?? "")) throw invalid("expected application/json");
   const parts: Buffer[] = [];
   let size = 0;
   for await (const part of request) {
     size += part.length;
-    if (size > MAX_BODY) throw invalid(`request body too large: more than ${MAX_BODY} bytes`);
+    if (size > limit) throw invalid(`request body too large: more than ${limit} bytes`);
     parts.push(part);
   }
   try {

@@ -12,6 +12,7 @@ import { caughtUp } from "./read-barrier.ts";
 import { releaseRoutes } from "./release.ts";
 import { configRoutes, secretRoutes } from "./secrets.ts";
 import { serviceRoutes } from "./services.ts";
+import { stackPreviewRoutes } from "./stack-preview.ts";
 import { swarmRoutes } from "./swarm.ts";
 import { taskRoutes } from "./tasks.ts";
 
@@ -34,6 +35,7 @@ export function allSwarmRoutes(api: SwarmApi): ApiRoute[] {
     ...serviceRoutes(api),
     ...taskRoutes(api),
     ...planRoutes(api),
+    ...stackPreviewRoutes(api),
     ...releaseRoutes(api),
     ...moveRoutes(api),
     ...policyRoutes(api),

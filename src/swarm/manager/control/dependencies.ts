@@ -119,7 +119,7 @@ function checkSize(kind: string, data: Uint8Array, max: number): void {
 }
 
 /** Omitted data means unchanged. */
-function hasContent({ spec }: Secret | Config, given: SecretSpec | ConfigSpec): boolean {
+export function hasContent({ spec }: Secret | Config, given: SecretSpec | ConfigSpec): boolean {
   const none = create(DriverSchema);
   return (
     spec !== undefined &&

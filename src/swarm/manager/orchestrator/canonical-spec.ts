@@ -5,13 +5,21 @@
 import { type ReflectMessage, reflect } from "@bufbuild/protobuf/reflect";
 import { isWrapperDesc } from "@bufbuild/protobuf/wkt";
 import { type ServiceSpec, type TaskSpec, TaskSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
+import type { ConfigReference, SecretReference } from "#proto/docker/swarmkit/types_pb.js";
 import { taskWithDefaults } from "../../defaults.ts";
 import { decodeTmpfsOptions, encodeTmpfsOptions } from "../../tmpfs-options.ts";
+
+type Reference = SecretReference | ConfigReference;
+
+const fileOf = ({ target }: Reference): string => (target.case === "file" ? target.value.name : "");
+const byFile = (a: Reference, b: Reference): number => fileOf(a).localeCompare(fileOf(b));
 
 /** A copy with the defaults filled in, and then without empty messages. */
 export function canonicalTaskSpec(given: TaskSpec, mode: ServiceSpec["mode"]): TaskSpec {
   const task = taskWithDefaults(given, mode);
   if (task.runtime.case === "container") {
+    // The CLI sends two references to one secret or config in random order.
+    for (const references of [task.runtime.value.secrets, task.runtime.value.configs]) references.sort(byFile);
     for (const { tmpfsOptions } of task.runtime.value.mounts) {
       if (tmpfsOptions) tmpfsOptions.options = encodeTmpfsOptions(decodeTmpfsOptions(tmpfsOptions.options));
     }

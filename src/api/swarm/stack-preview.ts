@@ -1,0 +1,50 @@
+/** /skein/v1: what a client needs beyond the dry runs to compare a stack file with a running stack. None of it writes. */
+import { create } from "@bufbuild/protobuf";
+import { ServiceSchema } from "#proto/docker/swarmkit/objects_pb.js";
+import { withDefaults } from "../../swarm/defaults.ts";
+import { hasContent } from "../../swarm/manager/control/dependencies.ts";
+import { json } from "../http/reply.ts";
+import type { ApiRoute } from "../http/router.ts";
+import { configSpec, configSpecToProto, secretSpec, secretSpecToProto } from "./convert/secret.ts";
+import { serviceSpec, serviceSpecToProto, serviceToJson } from "./convert/service.ts";
+import { controlOf, findConfig, findSecret, type SwarmApi, swarmRoute } from "./lookup.ts";
+import { forVersion } from "./versions.ts";
+
+export function stackPreviewRoutes(api: SwarmApi): ApiRoute[] {
+  return [
+    // A spec as `service inspect` would show it. It may refer to networks, secrets and configs that do not exist yet.
+    swarmRoute("POST", "/skein/v1/services/normalize", async (request) => {
+      const body = forVersion(await request.json(serviceSpec), request);
+      const control = controlOf(api);
+      for (const attachment of body.TaskTemplate.Networks) {
+        attachment.Target = control.named("network", attachment.Target)?.id ?? attachment.Target;
+      }
+      return json(serviceToJson(withDefaults(create(ServiceSchema, { spec: serviceSpecToProto(body) }))).Spec);
+    }),
+    swarmRoute("POST", "/skein/v1/secrets/:id/plan", async (request) => {
+      const spec = secretSpecToProto(await request.json(secretSpec));
+      return json({ changed: !hasContent(findSecret(controlOf(api), request.params.id), spec) });
+    }),
+    swarmRoute("POST", "/skein/v1/configs/:id/plan", async (request) => {
+      const spec = configSpecToProto(await request.json(configSpec));
+      return json({ changed: !hasContent(findConfig(controlOf(api), request.params.id), spec) });
+    }),
+    // Unlike /networks, this has the ids by which services refer to `host` and `bridge`, and only the subnets that were asked for.
+    swarmRoute("GET", "/skein/v1/swarm/networks", () =>
+      json(
+        controlOf(api)
+          .networks()
+          .map(({ id, spec }) => ({
+            Id: id,
+            Name: spec?.annotations?.name ?? "",
+            Driver: spec?.driverConfig?.name || "overlay",
+            Options: spec?.driverConfig?.options ?? {},
+            Internal: spec?.internal ?? false,
+            Attachable: spec?.attachable ?? false,
+            Labels: spec?.annotations?.labels ?? {},
+            Subnets: spec?.ipam?.configs.map(({ subnet }) => subnet).filter(Boolean) ?? [],
+          })),
+      ),
+    ),
+  ];
+}

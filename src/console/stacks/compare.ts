@@ -1,0 +1,123 @@
+/** Compares an upload with the running stack, by running `docker stack deploy` against a recording engine. */
+import { isObject } from "../../base/collections/object.ts";
+import { invalid, messageOf } from "../../base/errors.ts";
+import { call, type EngineAddress } from "../client.ts";
+import { valueAt, withValue } from "../edit.ts";
+import { STACK_NAMESPACE } from "../stack-removal.ts";
+import { type DockerCli, runStackDeploy } from "./cli.ts";
+import { listenerOf } from "./endpoint.ts";
+import { type RecordedService, type Recording, recorder } from "./recorder.ts";
+import type { StackComparison } from "./types.ts";
+import { isUnanchored, type StackUpload, withUserPaths } from "./upload.ts";
+
+export interface RunningStack {
+  readonly name: string;
+  readonly services: readonly { ID: string; Version: { Index: number }; Spec: { Name: string } }[];
+  /** All networks that services can use. */
+  readonly networks: readonly { readonly Id: string; readonly Name: string; readonly [field: string]: unknown }[];
+}
+
+/** The image as the file spelled it. Only the CLI reads this label, and it changes no task. */
+export const IMAGE_LABEL = "com.docker.stack.image";
+const containerPath = ["TaskTemplate", "ContainerSpec"];
+
+export const listAt = (value: unknown, ...path: string[]): readonly unknown[] => {
+  const found = valueAt(value, path);
+  return Array.isArray(found) ? found : [];
+};
+
+export async function loadStack(target: EngineAddress, name: string): Promise<RunningStack> {
+  if (!/^[A-Za-z0-9][\w.-]*$/.test(name)) throw invalid(`invalid stack name: ${name}`);
+  const filters = (filter: object) => `?filters=${encodeURIComponent(JSON.stringify(filter))}`;
+  const [services, networks] = (await Promise.all([
+    call(target, { path: `/services${filters({ label: [`${STACK_NAMESPACE}=${name}`] })}` }),
+    call(target, { path: "/skein/v1/swarm/networks" }),
+  ])) as [RunningStack["services"], RunningStack["networks"]];
+  return { name, services: services.toSorted((a, b) => (a.Spec.Name < b.Spec.Name ? -1 : 1)), networks };
+}
+
+/** The paths of the settings that differ. An absent setting equals an empty one. */
+export function differences(a: unknown, b: unknown, path: readonly string[] = []): string[] {
+  const isNested = (value: unknown): value is Record<string, unknown> => isObject(value) || Array.isArray(value);
+  if (!isNested(a) && !isNested(b)) return (a ?? undefined) === (b ?? undefined) || (!a && !b && path.at(-2) !== "Labels") ? [] : [path.join(".")];
+  const [left, right] = [isNested(a) ? a : {}, isNested(b) ? b : {}];
+  const keys = new Set([...Object.keys(left), ...Object.keys(right)]);
+  return [...keys].flatMap((key) => differences(left[key], right[key], [...path, key]));
+}
+
+/** Removes what may differ without any effect. The CLI sends two references to one secret or config in random order. */
+function comparable(spec: unknown): unknown {
+  const fileOf = (reference: unknown) => String(valueAt(reference, ["File", "Name"]));
+  let result = withValue(spec, ["Labels", IMAGE_LABEL], undefined);
+  for (const key of ["Secrets", "Configs"]) {
+    const references = listAt(spec, ...containerPath, key).toSorted((a, b) => fileOf(a).localeCompare(fileOf(b)));
+    if (references.length > 0) result = withValue(result, [...containerPath, key], references);
+  }
+  return result;
+}
+
+function refuseUnanchoredBinds({ name, spec }: RecordedService): void {
+  for (const mount of listAt(spec, ...containerPath, "Mounts")) {
+    const source = String(valueAt(mount, ["Source"]) ?? "");
+    if (isUnanchored(source)) {
+      throw invalid(`service ${name} mounts the relative path ${withUserPaths(source)}: enter the directory on the nodes that it starts from`);
+    }
+  }
+}
+
+/**
+ * The spec for the managers' dry run, which cannot refer to objects that do not exist yet. A new version of a secret or
+ * config replaces the tasks as a forced update does. Undefined if there is no such substitute.
+ */
+function plannable(spec: unknown, { networks, contents }: Recording): unknown {
+  if (listAt(spec, "TaskTemplate", "Networks").some((one) => networks.includes(String(valueAt(one, ["Target"]))))) return undefined;
+  let text = JSON.stringify(spec);
+  const used = contents.filter(({ id }) => text.includes(JSON.stringify(id)));
+  if (used.length === 0) return spec;
+  for (const { id, replaces } of used) {
+    if (replaces === undefined) return undefined;
+    text = text.replaceAll(JSON.stringify(id), JSON.stringify(replaces));
+  }
+  const force = ["TaskTemplate", "ForceUpdate"];
+  return withValue(JSON.parse(text), force, Number(valueAt(spec, force) ?? 0) + 1);
+}
+
+export async function compareStack(
+  target: EngineAddress,
+  cli: DockerCli,
+  stack: RunningStack,
+  upload: StackUpload,
+  signal: AbortSignal,
+): Promise<StackComparison> {
+  const { recording, handle } = recorder(target);
+  const warnings = await runStackDeploy({ cli, stack: stack.name, upload, engine: listenerOf(handle), signal });
+  const normalized = async (body: unknown, prefix = "") =>
+    comparable(await call(target, { method: "POST", path: `${prefix}/skein/v1/services/normalize`, body }));
+  const services = [];
+  for (const recorded of recording.services.toSorted((a, b) => (a.name < b.name ? -1 : 1))) {
+    const { name, spec, prefix } = recorded;
+    refuseUnanchoredBinds(recorded);
+    const found = stack.services.find(({ Spec }) => Spec.Name === name);
+    const body = found && plannable(spec, recording);
+    const path = `${prefix}/skein/v1/services/${found?.ID}/plan?version=${found?.Version.Index}`;
+    try {
+      const [before, after, plan] = await Promise.all([
+        found && normalized(found.Spec),
+        normalized(spec, prefix),
+        body ? call(target, { method: "POST", path, body }) : undefined,
+      ]);
+      const changed = !found || differences(before, after).length > 0;
+      services.push({ name, before, after, changed, ...((changed || listAt(plan, "steps").length > 0) && { plan }) });
+    } catch (error) {
+      throw invalid(`service ${name}: ${messageOf(error)}`);
+    }
+  }
+  const names = new Set(services.map(({ name }) => name));
+  return {
+    services: services as StackComparison["services"],
+    networks: recording.networks.toSorted(),
+    contents: recording.contents.map(({ kind, name, replaces }) => ({ kind, name, isNew: replaces === undefined })),
+    others: stack.services.map(({ Spec }) => Spec.Name).filter((name) => !names.has(name)),
+    warnings,
+  };
+}

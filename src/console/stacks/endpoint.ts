@@ -1,0 +1,57 @@
+/** The Engine API that the confined CLI talks to: only the requests of `docker stack deploy`. */
+import type { RequestListener } from "node:http";
+import { text } from "node:stream/consumers";
+import { forbidden, messageOf, SkeinError } from "../../base/errors.ts";
+import { type EngineAddress, send } from "../client.ts";
+
+export interface CliRequest {
+  readonly method: "GET" | "POST";
+  /** With the API version and the query. */
+  readonly url: string;
+  /** Without them. */
+  readonly path: string;
+  readonly body: unknown;
+}
+
+export interface CliResponse {
+  readonly status: number;
+  readonly body: string;
+  /** The CLI negotiates the API version by them. */
+  readonly headers?: Readonly<Record<string, string>>;
+}
+
+export type CliHandler = (request: CliRequest) => Promise<CliResponse>;
+
+const allowed =
+  /^(?:GET \/(?:_ping|version|info|distribution\/.+\/json|(?:networks|secrets|configs|services)(?:\/[^/]+)?)|POST \/(?:networks\/create|(?:secrets|configs|services)\/(?:create|[^/]+\/update)))$/;
+
+export const jsonResponse = (value: unknown, status = 200): CliResponse => ({ status, body: JSON.stringify(value) });
+
+/** Passes each request on to the engine. */
+export const forwardTo =
+  (target: EngineAddress): CliHandler =>
+  async ({ method, url, body }) => {
+    const response = await send(target, { method, path: url, body });
+    const passed = Object.entries(response.headers).filter(([name]) => ["api-version", "ostype", "swarm"].includes(name));
+    const headers = Object.fromEntries(passed.map(([name, value]) => [name, String(value)]));
+    return { status: response.statusCode ?? 500, body: await text(response), headers };
+  };
+
+export const listenerOf =
+  (handle: CliHandler): RequestListener =>
+  async (request, response) => {
+    let reply: CliResponse;
+    try {
+      const url = request.url ?? "";
+      const method = request.method === "HEAD" ? "GET" : request.method;
+      const path = url.replace(/^\/v[\d.]+(?=\/)|\?.*$/g, "");
+      if ((method !== "GET" && method !== "POST") || !allowed.test(`${method} ${path}`)) {
+        throw forbidden(`the console does not pass on ${method} ${path}`);
+      }
+      const body = await text(request);
+      reply = await handle({ method, url, path, body: body === "" ? undefined : JSON.parse(body) });
+    } catch (error) {
+      reply = jsonResponse({ message: messageOf(error) }, error instanceof SkeinError ? error.status : 500);
+    }
+    response.writeHead(reply.status, { "content-type": "application/json", ...reply.headers }).end(reply.body);
+  };

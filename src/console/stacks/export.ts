@@ -1,0 +1,254 @@
+/**
+ * Writes running services as a stack file: the inverse of the CLI's conversion. Pure. It need not be complete, because
+ * `routes.ts` runs the CLI on the result and lists whatever did not come back.
+ */
+import { stringify } from "yaml";
+import { isObject } from "../../base/collections/object.ts";
+import { valueAt } from "../edit.ts";
+import { STACK_NAMESPACE } from "../stack-removal.ts";
+import { IMAGE_LABEL, listAt, type RunningStack } from "./compare.ts";
+
+type Section = Record<string, unknown>;
+
+/** Reads the fields below a value by their dotted paths. */
+const reader = (value: unknown) => (path: string) => valueAt(value, path.split(".")) ?? undefined;
+const isEmpty = (value: unknown) =>
+  value === undefined || ((isObject(value) || Array.isArray(value)) && Object.keys(value).length === 0);
+/** A section without its unset keys. */
+const section = (fields: Section): Section => Object.fromEntries(Object.entries(fields).filter(([, value]) => !isEmpty(value)));
+
+function duration(nanos: unknown): string | undefined {
+  if (typeof nanos !== "number") return undefined;
+  return nanos % 1e9 === 0 ? `${nanos / 1e9}s` : nanos % 1e6 === 0 ? `${nanos / 1e6}ms` : `${nanos}ns`;
+}
+
+function size(bytes: unknown): string | undefined {
+  if (typeof bytes !== "number" || bytes === 0) return undefined;
+  return bytes % 2 ** 20 === 0 ? `${bytes / 2 ** 20}M` : String(bytes);
+}
+
+function ownLabels(labels: unknown): Section {
+  const { [STACK_NAMESPACE]: _stack, [IMAGE_LABEL]: _image, ...own } = isObject(labels) ? labels : {};
+  return own;
+}
+
+/** A top-level section. Each distinct declaration gets a key, which is the name without the stack's prefix if possible. */
+class Declarations {
+  readonly entries = new Map<string, Section>();
+  readonly #prefix: string;
+
+  constructor(stack: string) {
+    this.#prefix = `${stack}_`;
+  }
+
+  keyOf(name: string, declaration: Section): string {
+    const short = name.startsWith(this.#prefix) ? name.slice(this.#prefix.length) : name;
+    const base = short.replace(/[^\w.-]/g, "_") || "_";
+    for (let number = 1; ; number++) {
+      const key = number === 1 ? base : `${base}_${number}`;
+      const implied = declaration.external ? key : this.#prefix + key;
+      const entry = { ...declaration, ...(implied !== name && { name }) };
+      const taken = this.entries.get(key);
+      if (taken && JSON.stringify(taken) !== JSON.stringify(entry)) continue;
+      this.entries.set(key, entry);
+      return key;
+    }
+  }
+}
+
+interface Context {
+  readonly stack: RunningStack;
+  /** Whether the CLI knows keys that format 3.9 lacks. */
+  readonly isModern: boolean;
+  readonly declared: Record<"networks" | "volumes" | "secrets" | "configs", Declarations>;
+}
+
+function mount(value: unknown, { stack, declared, isModern }: Context): Section {
+  const get = reader(value);
+  const name = String(get("Source") ?? "");
+  const isOwn = valueAt(get("VolumeOptions.Labels"), [STACK_NAMESPACE]) === stack.name;
+  const volume = isOwn
+    ? section({
+        driver: get("VolumeOptions.DriverConfig.Name"),
+        driver_opts: get("VolumeOptions.DriverConfig.Options"),
+        labels: ownLabels(get("VolumeOptions.Labels")),
+      })
+    : { external: true };
+  return section({
+    type: get("Type"),
+    source: get("Type") === "volume" && name ? declared.volumes.keyOf(name, volume) : name || undefined,
+    target: get("Target"),
+    read_only: get("ReadOnly"),
+    consistency: get("Consistency"),
+    bind: section({ propagation: get("BindOptions.Propagation") }),
+    volume: section({ nocopy: get("VolumeOptions.NoCopy"), subpath: isModern ? get("VolumeOptions.Subpath") : undefined }),
+    tmpfs: section({ size: get("TmpfsOptions.SizeBytes") }),
+  });
+}
+
+function attachment(value: unknown, service: string, { stack, declared, isModern }: Context): [string, Section] {
+  const get = reader(value);
+  const found = stack.networks.find(({ Id }) => Id === get("Target"));
+  const network = reader(found);
+  // The engine adds this option, and chooses the subnets unless the file does.
+  const { "com.docker.network.driver.overlay.vxlanid_list": _ids, ...options } = (network("Options") ?? {}) as Section;
+  const declaration =
+    valueAt(network("Labels"), [STACK_NAMESPACE]) === stack.name
+      ? section({
+          driver: network("Driver") === "overlay" ? undefined : network("Driver"),
+          driver_opts: options,
+          internal: network("Internal") || undefined,
+          attachable: network("Attachable") || undefined,
+          ipam: section({ config: listAt(found, "Subnets").map((subnet) => ({ subnet })) }),
+          labels: ownLabels(network("Labels")),
+        })
+      : { external: true };
+  // The CLI appends the service's name.
+  const aliases = listAt(value, "Aliases").filter((alias, at, all) => alias !== service || at < all.length - 1);
+  const key = declared.networks.keyOf(found?.Name ?? String(get("Target")), declaration);
+  return [key, section({ aliases, driver_opts: isModern ? get("DriverOpts") : undefined })];
+}
+
+/** Their content stays in the swarm, so the file refers to them as external. */
+function fileReference(value: unknown, kind: "Secret" | "Config", declarations: Declarations): Section {
+  const get = reader(value);
+  const unless = (standard: unknown, given: unknown) => (given === standard ? undefined : given);
+  return section({
+    source: declarations.keyOf(String(get(`${kind}Name`)), { external: true }),
+    target: get("File.Name"),
+    uid: unless("0", get("File.UID")),
+    gid: unless("0", get("File.GID")),
+    mode: unless(0o444, get("File.Mode")),
+  });
+}
+
+function updateConfig(value: unknown): Section {
+  const get = reader(value);
+  return section({
+    parallelism: get("Parallelism"),
+    delay: duration(get("Delay")),
+    failure_action: get("FailureAction") === "pause" ? undefined : get("FailureAction"),
+    monitor: duration(get("Monitor")),
+    max_failure_ratio: get("MaxFailureRatio") || undefined,
+    order: get("Order") === "stop-first" ? undefined : get("Order"),
+  });
+}
+
+function resources(value: unknown): Section {
+  const get = reader(value);
+  return section({
+    cpus: get("NanoCPUs") ? (Number(get("NanoCPUs")) / 1e9).toFixed(9).replace(/\.?0+$/, "") : undefined,
+    memory: size(get("MemoryBytes")),
+    pids: get("Pids") || undefined,
+    generic_resources: listAt(value, "GenericResources").flatMap((one) => {
+      const discrete = reader(valueAt(one, ["DiscreteResourceSpec"]));
+      return discrete("Kind") ? { discrete_resource_spec: { kind: discrete("Kind"), value: discrete("Value") } } : [];
+    }),
+  });
+}
+
+const modes = { Global: "global", ReplicatedJob: "replicated-job", GlobalJob: "global-job" };
+
+function deploy(spec: unknown): Section {
+  const get = reader(spec);
+  const restart = reader(get("TaskTemplate.RestartPolicy"));
+  return section({
+    mode: Object.entries(modes).find(([mode]) => get(`Mode.${mode}`))?.[1],
+    replicas: get("Mode.Replicated.Replicas") ?? get("Mode.ReplicatedJob.TotalCompletions"),
+    endpoint_mode: get("EndpointSpec.Mode") === "vip" ? undefined : get("EndpointSpec.Mode"),
+    labels: ownLabels(get("Labels")),
+    placement: section({
+      constraints: get("TaskTemplate.Placement.Constraints"),
+      preferences: listAt(spec, "TaskTemplate", "Placement", "Preferences").map((one) => ({
+        spread: reader(one)("Spread.SpreadDescriptor"),
+      })),
+      max_replicas_per_node: get("TaskTemplate.Placement.MaxReplicas") || undefined,
+    }),
+    resources: section({
+      limits: resources(get("TaskTemplate.Resources.Limits")),
+      reservations: resources(get("TaskTemplate.Resources.Reservations")),
+    }),
+    restart_policy: section({
+      condition: restart("Condition"),
+      delay: duration(restart("Delay")),
+      max_attempts: restart("MaxAttempts") || undefined,
+      window: duration(restart("Window")),
+    }),
+    update_config: updateConfig(get("UpdateConfig")),
+    rollback_config: updateConfig(get("RollbackConfig")),
+  });
+}
+
+function service(spec: unknown, name: string, context: Context): Section {
+  const container = valueAt(spec, ["TaskTemplate", "ContainerSpec"]);
+  const [get, all, health] = [reader(container), reader(spec), reader(valueAt(container, ["Healthcheck"]))];
+  const modern = (value: unknown) => (context.isModern ? value : undefined);
+  const spelled = valueAt(spec, ["Labels", IMAGE_LABEL]);
+  return section({
+    // With its digest, if it has one: the tag may have moved.
+    image: get("Image") === `${spelled}:latest` ? spelled : get("Image"),
+    entrypoint: get("Command"),
+    command: get("Args"),
+    environment: get("Env"),
+    hostname: get("Hostname"),
+    user: get("User"),
+    working_dir: get("Dir"),
+    labels: ownLabels(get("Labels")),
+    ports: listAt(spec, "EndpointSpec", "Ports").map((port) => {
+      const field = reader(port);
+      const mode = field("PublishMode");
+      return section({ target: field("TargetPort"), published: field("PublishedPort"), protocol: field("Protocol"), mode });
+    }),
+    networks: Object.fromEntries(listAt(spec, "TaskTemplate", "Networks").map((one) => attachment(one, name, context))),
+    volumes: listAt(container, "Mounts").map((one) => mount(one, context)),
+    secrets: listAt(container, "Secrets").map((one) => fileReference(one, "Secret", context.declared.secrets)),
+    configs: listAt(container, "Configs").map((one) => fileReference(one, "Config", context.declared.configs)),
+    healthcheck: section({
+      test: health("Test"),
+      interval: duration(health("Interval")),
+      timeout: duration(health("Timeout")),
+      start_period: duration(health("StartPeriod")),
+      start_interval: modern(duration(health("StartInterval") || undefined)),
+      retries: health("Retries"),
+    }),
+    stop_signal: get("StopSignal"),
+    stop_grace_period: duration(get("StopGracePeriod")),
+    init: get("Init"),
+    read_only: get("ReadOnly"),
+    tty: get("TTY"),
+    stdin_open: get("OpenStdin"),
+    isolation: get("Isolation") === "default" ? undefined : get("Isolation"),
+    cap_add: get("CapabilityAdd"),
+    cap_drop: get("CapabilityDrop"),
+    sysctls: get("Sysctls"),
+    ulimits: Object.fromEntries(
+      listAt(container, "Ulimits").map(reader).map((limit) => [limit("Name"), { soft: limit("Soft") ?? 0, hard: limit("Hard") ?? 0 }]),
+    ),
+    oom_score_adj: modern(get("OomScoreAdj") || undefined),
+    dns: get("DNSConfig.Nameservers"),
+    dns_search: get("DNSConfig.Search"),
+    extra_hosts: listAt(container, "Hosts").flatMap((line) => {
+      const [address, ...names] = String(line).split(" ");
+      return names.map((host) => `${host}:${address}`);
+    }),
+    logging: section({ driver: all("TaskTemplate.LogDriver.Name"), options: all("TaskTemplate.LogDriver.Options") }),
+    deploy: deploy(spec),
+  });
+}
+
+export function stackFileOf(stack: RunningStack, isModern: boolean): string {
+  const declarations = () => new Declarations(stack.name);
+  const declared = { networks: declarations(), volumes: declarations(), secrets: declarations(), configs: declarations() };
+  const services = stack.services.map(({ Spec }) => {
+    const name = Spec.Name.startsWith(`${stack.name}_`) ? Spec.Name.slice(stack.name.length + 1) : Spec.Name;
+    return [name, service(Spec, name, { stack, isModern, declared })];
+  });
+  const file = {
+    ...(!isModern && { version: "3.9" }),
+    services: Object.fromEntries(services),
+    ...section(Object.fromEntries(Object.entries(declared).map(([kind, { entries }]) => [kind, Object.fromEntries(entries)]))),
+  };
+  // The CLI reads YAML 1.1, in which "no" is a boolean, and substitutes variables in values.
+  const escaped = (_key: unknown, value: unknown) => (typeof value === "string" ? value.split("$").join("$$") : value);
+  return stringify(file, escaped, { version: "1.1", directives: false, lineWidth: 0, aliasDuplicateObjects: false });
+}

@@ -1,0 +1,69 @@
+/** Routes for stack files: export a stack, compare a file with it, and deploy the file. */
+import { messageOf, notFound } from "../../base/errors.ts";
+import { recordAudit } from "../audit.ts";
+import type { EngineAddress } from "../client.ts";
+import { type ConsoleRoute, json, route } from "../routes.ts";
+import { findDockerCli, runStackDeploy } from "./cli.ts";
+import { compareStack, differences, loadStack } from "./compare.ts";
+import { forwardTo, listenerOf } from "./endpoint.ts";
+import { stackFileOf } from "./export.ts";
+import type { StackComparison, StackExport } from "./types.ts";
+import { parseUpload } from "./upload.ts";
+
+/** Room for dozens of configs of the largest size, in base64. */
+const MAX_UPLOAD_BYTES = 64 << 20;
+
+function omissions({ services, networks, others }: StackComparison): string[] {
+  const settings = services.flatMap(({ name, before, after }) => {
+    // Of a list, only the position would be known.
+    const paths = before ? differences(before, after).map((path) => path.replace(/\.\d+(?=\.|$)/g, "")) : [];
+    return [...new Set(paths)].map((path) => `${name}: ${path.replace(/^TaskTemplate\.(?:ContainerSpec\.)?/, "")}`);
+  });
+  return [
+    ...others.map((name) => `${name}: a name without the stack's prefix`),
+    ...networks.map((name) => `services without a network; they would join ${name}`),
+    ...settings,
+  ];
+}
+
+export function stackRoutes(target: EngineAddress): ConsoleRoute[] {
+  const prepare = (name: string) => Promise.all([findDockerCli(), loadStack(target, name)]);
+  const uploadRoute = (action: string, handle: Parameters<typeof route>[3]): ConsoleRoute => ({
+    ...route("own", "POST", `/api/stacks/:name/${action}`, handle),
+    maxBodyBytes: MAX_UPLOAD_BYTES,
+  });
+  return [
+    route("own", "GET", "/api/stacks/:name/compose", async ({ params: { name = "" }, signal }) => {
+      const [cli, stack] = await prepare(name);
+      if (stack.services.length === 0) throw notFound(`stack ${name} not found`);
+      const file = stackFileOf(stack, !cli.isLegacy);
+      const omitted = await compareStack(target, cli, stack, parseUpload({ file }), signal).then(omissions, (error) => [
+        `unknown, because the file cannot be deployed as it is: ${messageOf(error)}`,
+      ]);
+      const head = ["Not expressed in this file; deploying it changes these settings:", ...omitted.map((line) => `  ${line}`)];
+      const comment = omitted.length > 0 ? head.map((line) => `# ${line.replace(/[\p{Cc}\p{Zl}\p{Zp}]+/gu, " ")}\n`).join("") : "";
+      return json({ file: comment + file, omitted } satisfies StackExport);
+    }),
+    uploadRoute("compare", async ({ body, params: { name = "" }, signal }) => {
+      const upload = parseUpload(body);
+      return json(await compareStack(target, ...(await prepare(name)), upload, signal));
+    }),
+    uploadRoute("deploy", async ({ body, params: { name = "" }, signal, user }) => {
+      const upload = parseUpload(body);
+      const [cli, stack] = await prepare(name);
+      // The CLI stops at the first error, so find the errors that a preview can before anything changes.
+      const { services } = await compareStack(target, cli, stack, upload, signal);
+      const change = services.flatMap((service) => (service.changed || service.plan ? service.name : [])).join(", ");
+      const audit = { type: "stack", action: "deploy", id: name, name } as const;
+      try {
+        // Without the request's signal: closing the page must not leave the stack half deployed.
+        const warnings = await runStackDeploy({ cli, stack: name, upload, engine: listenerOf(forwardTo(target)) });
+        await recordAudit(target, user, { ...audit, change });
+        return json({ warnings });
+      } catch (error) {
+        await recordAudit(target, user, { ...audit, change: `failed, and may be partly applied: ${change}` });
+        throw error;
+      }
+    }),
+  ];
+}
