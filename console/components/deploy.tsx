@@ -125,13 +125,20 @@ function Sheet({
   );
 }
 
-function Difference({ found: { contents, networks, others, services, warnings } }: { readonly found: StackComparison }) {
+function Difference({
+  found: { contents, networks, others, services, warnings },
+}: {
+  readonly found: StackComparison;
+}) {
   const affected = services.filter(({ changed, plan }) => changed || plan);
-  const named = (isNew: boolean) => contents.filter((one) => one.isNew === isNew).map(({ kind, name }) => `${kind} ${name}`);
+  const named = (isNew: boolean) =>
+    contents.filter((one) => one.isNew === isNew).map(({ kind, name }) => `${kind} ${name}`);
   const [created, replaced] = [[...networks.map((name) => `network ${name}`), ...named(true)], named(false)];
   return (
     <div class="difference">
-      {affected.length + created.length + replaced.length === 0 && <p class="verdict">The running stack matches the file.</p>}
+      {affected.length + created.length + replaced.length === 0 && (
+        <p class="verdict">The running stack matches the file.</p>
+      )}
       {created.length > 0 && <p>New: {list(created)}.</p>}
       {replaced.length > 0 && <p>New content: {list(replaced)}.</p>}
       {affected.map(({ after, before, name, plan }) => (

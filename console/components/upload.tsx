@@ -65,7 +65,12 @@ export function AttachmentFields({ value, change, fail }: AttachmentProps) {
       </div>
       <div class="field">
         <label for="stack-files">Files that it refers to</label>
-        <input id="stack-files" type="file" multiple onChange={(event) => void add(event.currentTarget).catch((reason) => fail(reasonIn(reason)))} />
+        <input
+          id="stack-files"
+          type="file"
+          multiple
+          onChange={(event) => void add(event.currentTarget).catch((reason) => fail(reasonIn(reason)))}
+        />
       </div>
       {files.map((file, at) => (
         <div class="attachment" key={at}>
@@ -73,14 +78,21 @@ export function AttachmentFields({ value, change, fail }: AttachmentProps) {
             aria-label={`Path of file ${at + 1} in the Compose file`}
             value={file.path}
             required
-            onInput={({ currentTarget }) => change({ ...value, files: files.map((one) => (one === file ? { ...file, path: currentTarget.value } : one)) })}
+            onInput={({ currentTarget }) =>
+              change({
+                ...value,
+                files: files.map((one) => (one === file ? { ...file, path: currentTarget.value } : one)),
+              })
+            }
           />
           <button type="button" onClick={() => change({ ...value, files: files.filter((one) => one !== file) })}>
             Remove
           </button>
         </div>
       ))}
-      {files.length > 0 && <p class="soft">Give each file the path that the Compose file uses, such as conf/nginx.conf.</p>}
+      {files.length > 0 && (
+        <p class="soft">Give each file the path that the Compose file uses, such as conf/nginx.conf.</p>
+      )}
       <div class="field">
         <label for="stack-directory">Directory on the nodes</label>
         <input

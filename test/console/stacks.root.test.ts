@@ -120,7 +120,14 @@ async function request<T>(stack: string, action: "compose" | "compare" | "deploy
   const { route, params } = findRoute(stackRoutes(target), body ? "POST" : "GET", `/api/stacks/${stack}/${action}`);
   assert.equal(route.role, "own");
   const user = { name: "owner", from: "127.0.0.1", role: "own" } as never;
-  const reply = await route.handle({ params, body, user, query: new URLSearchParams(), signal: new AbortController().signal, require() {} });
+  const reply = await route.handle({
+    params,
+    body,
+    user,
+    query: new URLSearchParams(),
+    signal: new AbortController().signal,
+    require() {},
+  });
   assert.equal(reply.kind, "json");
   return reply.value as T;
 }
@@ -132,7 +139,18 @@ const affected = ({ services, networks, contents }: StackComparison) => [
 ];
 
 async function cliDeploy(stack: string, file: string, env: Record<string, string>) {
-  const command = [dockerCli(), "--config", top, "-H", `unix://${lab.host("manager").socket}`, "stack", "deploy", "-c", file, stack];
+  const command = [
+    dockerCli(),
+    "--config",
+    top,
+    "-H",
+    `unix://${lab.host("manager").socket}`,
+    "stack",
+    "deploy",
+    "-c",
+    file,
+    stack,
+  ];
   const { code, stderr } = await run(["env", "-i", ...Object.entries(env).map((pair) => pair.join("=")), ...command]);
   assert.equal(code, 0, stderr);
 }
@@ -143,7 +161,9 @@ async function snapshot(stack: string): Promise<unknown> {
   const objects: Record<string, unknown> = {};
   for (const kind of ["network", "secret", "config", "service"]) {
     const ids = await docker(kind, "ls", "--quiet", "--filter", `label=com.docker.stack.namespace=${stack}`);
-    for (const { Id, ID, Name, Spec, Driver, Internal, Attachable, Labels } of ids ? JSON.parse(await docker(kind, "inspect", ...ids.split("\n"))) : []) {
+    for (const { Id, ID, Name, Spec, Driver, Internal, Attachable, Labels } of ids
+      ? JSON.parse(await docker(kind, "inspect", ...ids.split("\n")))
+      : []) {
       names.set(Id ?? ID, Name ?? Spec.Name);
       objects[`${kind} ${Name ?? Spec.Name}`] = Spec ?? { Driver, Internal, Attachable, Labels };
     }
@@ -172,7 +192,16 @@ async function assertRoundTrip(stack: string) {
 
 test("a preview lists what would be created, with the CLI's warnings, and changes nothing", async () => {
   const found = await compare("shop", shop);
-  assert.deepEqual(affected(found), ["shop_agent", "shop_db", "shop_web", "backend", "shop_default", "shop_front", "shop_password", "shop_conf"]);
+  assert.deepEqual(affected(found), [
+    "shop_agent",
+    "shop_db",
+    "shop_web",
+    "backend",
+    "shop_default",
+    "shop_front",
+    "shop_password",
+    "shop_conf",
+  ]);
   assert.match(found.warnings.join("\n"), /Ignoring unsupported options: build/);
   assert.doesNotMatch(JSON.stringify(found), new RegExp(`hunter2|${encoded({ a: "hunter2" }).a}`));
   assert.deepEqual(await snapshot("shop"), {});
@@ -216,7 +245,9 @@ test("a file cannot read the host's files or the console's environment", async (
   ];
   for (const attempt of attempts) await assert.rejects(compare("other", attempt), /not among the uploaded files/);
   process.env.CONSOLE_ONLY = "leaked";
-  const found = await compare("other", { file: service(`    environment: [CONSOLE_ONLY, "A=\${CONSOLE_ONLY}\${HOME}\${PATH}"]\n`) });
+  const found = await compare("other", {
+    file: service(`    environment: [CONSOLE_ONLY, "A=\${CONSOLE_ONLY}\${HOME}\${PATH}"]\n`),
+  });
   assert.match(JSON.stringify(found.services[0]?.after), /"Env":\["A=","CONSOLE_ONLY"\]/);
 });
 
@@ -238,7 +269,10 @@ test("bad uploads get a clear error and change nothing", async () => {
   await assert.rejects(compare("--help", { file }), /invalid stack name/);
   await assert.rejects(request("other", "compose"), /stack other not found/);
   assert.deepEqual(await snapshot("other"), {});
-  assert.deepEqual(readdirSync(tmpdir()).filter((name) => name.startsWith("skein-stack-")), []);
+  assert.deepEqual(
+    readdirSync(tmpdir()).filter((name) => name.startsWith("skein-stack-")),
+    [],
+  );
 });
 
 test("Debian's CLI, which the package ships, handles files without a version and the export", async (t) => {
@@ -257,7 +291,9 @@ for (const path of process.env.SKEIN_STACK_FILES?.split(":") ?? []) {
     t.after(() => lab.try("manager", "stack", "rm", "given"));
     const file = readFileSync(path, "utf8");
     const from = dirname(path);
-    const used = readdirSync(from, { recursive: true, encoding: "utf8" }).filter((one) => file.includes(one) && statSync(join(from, one)).isFile());
+    const used = readdirSync(from, { recursive: true, encoding: "utf8" }).filter(
+      (one) => file.includes(one) && statSync(join(from, one)).isFile(),
+    );
     const files = encoded(Object.fromEntries(used.map((one) => [one, readFileSync(join(from, one))])));
     const required = Object.fromEntries([...file.matchAll(/\$\{(\w+):?\?/g)].map(([, name]) => [name, "value"]));
     for (const [, name = ""] of file.matchAll(/^ {2}([\w-]+):\n {4}external: true/gm)) {

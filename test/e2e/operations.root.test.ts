@@ -94,14 +94,26 @@ after(async () => {
 });
 
 const hostArgs = (host: string) => ["-H", `unix://${lab.host(host).socket}`];
-const skein = (host: string, ...args: string[]) => run(["bin/skein", ...args, ...hostArgs(host)], { timeoutMs: 180_000 });
+const skein = (host: string, ...args: string[]) =>
+  run(["bin/skein", ...args, ...hostArgs(host)], { timeoutMs: 180_000 });
 const deploy = () => lab.ok("m2", "stack", "deploy", "--compose-file", join(dir, "stack.yml"), "shop");
-const release = async () => (await fetch(`http://${lab.host("m1").address}:8080/release`, { headers: { connection: "close" } })).text();
+const release = async () =>
+  (await fetch(`http://${lab.host("m1").address}:8080/release`, { headers: { connection: "close" } })).text();
 
 /** The running tasks of a service. */
 async function tasksOf(service: string): Promise<{ name: string; id: string; node: string }[]> {
   const format = "{{.Name}} {{.ID}} {{.Node}} {{.CurrentState}}";
-  const lines = await lab.ok("m2", "service", "ps", "--no-trunc", "-f", "desired-state=running", "--format", format, service);
+  const lines = await lab.ok(
+    "m2",
+    "service",
+    "ps",
+    "--no-trunc",
+    "-f",
+    "desired-state=running",
+    "--format",
+    format,
+    service,
+  );
   return lines.split("\n").flatMap((line) => {
     const [name = "", id = "", node = "", state] = line.split(" ");
     return state === "Running" ? { name, id, node } : [];
@@ -115,9 +127,15 @@ async function apiTaskOn(node: string) {
 }
 
 const updated = (service: string, state: string) =>
-  eventually(`${service} is ${state}`, async () => {
-    return (await lab.try("m2", "service", "inspect", "-f", "{{.UpdateStatus.State}}", service)).stdout.trim() === state;
-  }, 90_000);
+  eventually(
+    `${service} is ${state}`,
+    async () => {
+      return (
+        (await lab.try("m2", "service", "inspect", "-f", "{{.UpdateStatus.State}}", service)).stdout.trim() === state
+      );
+    },
+    90_000,
+  );
 
 test("from source code to a stack that is reconfigured, entered, drained and rebalanced without a failed request", async (t) => {
   write("index.cgi", PAGE);
@@ -173,7 +191,10 @@ test("a config rolls back with its service, and deploying the old content again 
   await lab.ok("m2", "service", "rollback", "--detach", "shop_proxy");
   await updated("shop_proxy", "rollback_completed");
   await eventually("the old config serves", async () => (await release()) === "one");
-  const [tasks, id] = [await tasksOf("shop_proxy"), await lab.ok("m2", "config", "inspect", "-f", "{{.ID}}", "shop_proxy.v1")];
+  const [tasks, id] = [
+    await tasksOf("shop_proxy"),
+    await lab.ok("m2", "config", "inspect", "-f", "{{.ID}}", "shop_proxy.v1"),
+  ];
   write("nginx.conf", proxyConf("one"));
   await deploy();
   assert.equal(await lab.ok("m3", "config", "inspect", "-f", "{{.ID}}", "shop_proxy"), id);
@@ -209,8 +230,22 @@ test("logs, top and stats reach a remote task, also through an SDK, and each use
   assert.match(await text(await exec.start({})), /hello/);
   const format = "{{.Action}} {{.Actor.Attributes.node}}";
   const until = String(Date.now() / 1000);
-  const events = await lab.ok("m2", "events", "--since", since, "--until", until, "-f", "type=service", "--format", format);
-  assert.deepEqual(events.split("\n").filter((line) => line.startsWith("task_")), ["task_logs m3", "task_top m3", "task_stats m3", "task_exec m3"]);
+  const events = await lab.ok(
+    "m2",
+    "events",
+    "--since",
+    since,
+    "--until",
+    until,
+    "-f",
+    "type=service",
+    "--format",
+    format,
+  );
+  assert.deepEqual(
+    events.split("\n").filter((line) => line.startsWith("task_")),
+    ["task_logs m3", "task_top m3", "task_stats m3", "task_exec m3"],
+  );
 });
 
 test("only those names and commands are forwarded, and a local container wins", async () => {
@@ -218,7 +253,13 @@ test("only those names and commands are forwarded, and a local container wins", 
   assert.equal(await lab.ok("m2", "inspect", "-f", "{{.Spec.Name}}", "shop_api"), "shop_api");
   assert.equal(await lab.ok("m2", "inspect", "-f", "{{.ID}}", `${name}.${id}`), id);
   const container = await lab.ok("m2", "inspect", "-f", "{{.Id}}", name);
-  for (const args of [["exec", "shop_api", "true"], ["exec", "shop_api.9", "true"], ["kill", name], ["stop", container], ["rm", container]]) {
+  for (const args of [
+    ["exec", "shop_api", "true"],
+    ["exec", "shop_api.9", "true"],
+    ["kill", name],
+    ["stop", container],
+    ["rm", container],
+  ]) {
     assert.match((await lab.try("m2", ...args)).stderr, /No such container/, args.join(" "));
   }
   const own = await apiTaskOn("m2");
@@ -237,7 +278,9 @@ test("an exec that loses its leader fails instead of reporting success, and a dr
   const [closed, errors] = [once(session, "close"), session.stderr.toArray()];
   await once(session.stdout, "data");
   const drain = Promise.withResolvers<{ error: unknown; stdout: string }>();
-  const child = execFile("bin/skein", ["node", "drain", "m3", ...hostArgs("m2")], (error, stdout) => drain.resolve({ error, stdout }));
+  const child = execFile("bin/skein", ["node", "drain", "m3", ...hostArgs("m2")], (error, stdout) =>
+    drain.resolve({ error, stdout }),
+  );
   assert.ok(child.stdout);
   await once(child.stdout, "data");
   await killDaemon(lab, "m1");

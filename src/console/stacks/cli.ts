@@ -39,9 +39,15 @@ function execute(
 /** The last directories are those of the CLI that Skein's package and `bin/setup` provide. */
 function program(name: string): string {
   const dirs = [...(process.env.PATH ?? "").split(delimiter), "/usr/sbin", "/usr/lib/skein", "/usr/local/lib/skein"];
-  const found = dirs.filter((dir) => dir.startsWith("/")).map((dir) => join(dir, name)).find(existsSync);
+  const found = dirs
+    .filter((dir) => dir.startsWith("/"))
+    .map((dir) => join(dir, name))
+    .find(existsSync);
   if (found) return found;
-  throw new SkeinError("unavailable", `stack files need the command ${name} on the console's host, and it was not found`);
+  throw new SkeinError(
+    "unavailable",
+    `stack files need the command ${name} on the console's host, and it was not found`,
+  );
 }
 
 export async function findDockerCli(): Promise<DockerCli> {
@@ -49,7 +55,8 @@ export async function findDockerCli(): Promise<DockerCli> {
   // ldd fails for a static program, which has no libraries.
   const [linked, version] = await Promise.all([execute([program("ldd"), path]), execute([path, "--version"])]);
   const major = /^Docker version (\d+)\./.exec(version.stdout)?.[1];
-  if (major === undefined) throw new SkeinError("unavailable", `stack files need Docker's CLI, and ${path} is another program`);
+  if (major === undefined)
+    throw new SkeinError("unavailable", `stack files need Docker's CLI, and ${path} is another program`);
   return { path, libraries: linked.stdout.match(/(?<=^\s*|=> )\/\S+/gm) ?? [], isLegacy: Number(major) < 23 };
 }
 
@@ -64,7 +71,10 @@ async function populate(root: string, cli: DockerCli, upload: StackUpload): Prom
     await mkdir(dirname(join(root, path)), { recursive: true });
     return join(root, path);
   };
-  for (const [from, to] of [[cli.path, `${TOOL_DIR}/docker`], ...cli.libraries.map((path) => [path, path])] as [string, string][]) {
+  for (const [from, to] of [[cli.path, `${TOOL_DIR}/docker`], ...cli.libraries.map((path) => [path, path])] as [
+    string,
+    string,
+  ][]) {
     const [source, target] = [await realpath(from), await place(to)];
     await link(source, target).catch(() => copyFile(source, target));
   }
@@ -75,7 +85,9 @@ async function populate(root: string, cli: DockerCli, upload: StackUpload): Prom
       await writeFile(await place(path), content, { flag: "wx", mode: 0o600 });
     } catch (error) {
       if (!["EEXIST", "EISDIR", "ENOTDIR", "ENAMETOOLONG"].includes(errnoOf(error) ?? "")) throw error;
-      throw invalid(`invalid path ${withUserPaths(path)}: it is too long, or conflicts with another file or a directory`);
+      throw invalid(
+        `invalid path ${withUserPaths(path)}: it is too long, or conflicts with another file or a directory`,
+      );
     }
   }
 }
@@ -100,11 +112,20 @@ export async function runStackDeploy({ cli, stack, upload, engine, signal }: Dep
     await populate(root, cli, upload);
     await once(server.listen(join(root, TOOL_DIR, "api")), "listening");
     // Without root, a user namespace grants the right to change the root directory.
-    const confine = [...(process.getuid?.() === 0 ? [] : [program("unshare"), "--map-root-user"]), program("chroot"), root];
+    const confine = [
+      ...(process.getuid?.() === 0 ? [] : [program("unshare"), "--map-root-user"]),
+      program("chroot"),
+      root,
+    ];
     const docker = [`${TOOL_DIR}/docker`, "--config", `${TOOL_DIR}/config`, "--host", `unix://${TOOL_DIR}/api`];
     const deploy = ["stack", "deploy", "--compose-file", join(upload.directory, STACK_FILE), "--", stack];
-    const { error, stderr } = await execute([...confine, ...docker, ...deploy], { env: { ...upload.variables }, signal });
-    const lines = withUserPaths(stderr).split("\n").filter((line) => !isNotice(line));
+    const { error, stderr } = await execute([...confine, ...docker, ...deploy], {
+      env: { ...upload.variables },
+      signal,
+    });
+    const lines = withUserPaths(stderr)
+      .split("\n")
+      .filter((line) => !isNotice(line));
     if (!error) return lines;
     if (error.killed) throw new SkeinError("unavailable", "docker stack deploy did not finish within ten minutes");
     if (/^\S*(?:unshare|chroot): /.test(stderr)) {
@@ -113,7 +134,11 @@ export async function runStackDeploy({ cli, stack, upload, engine, signal }: Dep
       });
     }
     const missing = /open (.+): no such file or directory/.exec(lines.at(-1) ?? "")?.[1];
-    throw invalid(missing ? `the stack file refers to ${missing}, which is not among the uploaded files` : lines.join("\n") || error.message);
+    throw invalid(
+      missing
+        ? `the stack file refers to ${missing}, which is not among the uploaded files`
+        : lines.join("\n") || error.message,
+    );
   } finally {
     server.close();
     server.closeAllConnections();

@@ -39,7 +39,8 @@ export async function loadStack(target: EngineAddress, name: string): Promise<Ru
 /** The paths of the settings that differ. An absent setting equals an empty one. */
 export function differences(a: unknown, b: unknown, path: readonly string[] = []): string[] {
   const isNested = (value: unknown): value is Record<string, unknown> => isObject(value) || Array.isArray(value);
-  if (!isNested(a) && !isNested(b)) return (a ?? undefined) === (b ?? undefined) || (!a && !b && path.at(-2) !== "Labels") ? [] : [path.join(".")];
+  if (!isNested(a) && !isNested(b))
+    return (a ?? undefined) === (b ?? undefined) || (!a && !b && path.at(-2) !== "Labels") ? [] : [path.join(".")];
   const [left, right] = [isNested(a) ? a : {}, isNested(b) ? b : {}];
   const keys = new Set([...Object.keys(left), ...Object.keys(right)]);
   return [...keys].flatMap((key) => differences(left[key], right[key], [...path, key]));
@@ -60,7 +61,9 @@ function refuseUnanchoredBinds({ name, spec }: RecordedService): void {
   for (const mount of listAt(spec, ...containerPath, "Mounts")) {
     const source = String(valueAt(mount, ["Source"]) ?? "");
     if (isUnanchored(source)) {
-      throw invalid(`service ${name} mounts the relative path ${withUserPaths(source)}: enter the directory on the nodes that it starts from`);
+      throw invalid(
+        `service ${name} mounts the relative path ${withUserPaths(source)}: enter the directory on the nodes that it starts from`,
+      );
     }
   }
 }
@@ -70,7 +73,8 @@ function refuseUnanchoredBinds({ name, spec }: RecordedService): void {
  * config replaces the tasks as a forced update does. Undefined if there is no such substitute.
  */
 function plannable(spec: unknown, { networks, contents }: Recording): unknown {
-  if (listAt(spec, "TaskTemplate", "Networks").some((one) => networks.includes(String(valueAt(one, ["Target"]))))) return undefined;
+  if (listAt(spec, "TaskTemplate", "Networks").some((one) => networks.includes(String(valueAt(one, ["Target"])))))
+    return undefined;
   let text = JSON.stringify(spec);
   const used = contents.filter(({ id }) => text.includes(JSON.stringify(id)));
   if (used.length === 0) return spec;

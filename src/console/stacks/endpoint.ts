@@ -32,7 +32,9 @@ export const forwardTo =
   (target: EngineAddress): CliHandler =>
   async ({ method, url, body }) => {
     const response = await send(target, { method, path: url, body });
-    const passed = Object.entries(response.headers).filter(([name]) => ["api-version", "ostype", "swarm"].includes(name));
+    const passed = Object.entries(response.headers).filter(([name]) =>
+      ["api-version", "ostype", "swarm"].includes(name),
+    );
     const headers = Object.fromEntries(passed.map(([name, value]) => [name, String(value)]));
     return { status: response.statusCode ?? 500, body: await text(response), headers };
   };

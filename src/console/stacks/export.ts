@@ -15,7 +15,8 @@ const reader = (value: unknown) => (path: string) => valueAt(value, path.split("
 const isEmpty = (value: unknown) =>
   value === undefined || ((isObject(value) || Array.isArray(value)) && Object.keys(value).length === 0);
 /** A section without its unset keys. */
-const section = (fields: Section): Section => Object.fromEntries(Object.entries(fields).filter(([, value]) => !isEmpty(value)));
+const section = (fields: Section): Section =>
+  Object.fromEntries(Object.entries(fields).filter(([, value]) => !isEmpty(value)));
 
 function duration(nanos: unknown): string | undefined {
   if (typeof nanos !== "number") return undefined;
@@ -81,7 +82,10 @@ function mount(value: unknown, { stack, declared, isModern }: Context): Section 
     read_only: get("ReadOnly"),
     consistency: get("Consistency"),
     bind: section({ propagation: get("BindOptions.Propagation") }),
-    volume: section({ nocopy: get("VolumeOptions.NoCopy"), subpath: isModern ? get("VolumeOptions.Subpath") : undefined }),
+    volume: section({
+      nocopy: get("VolumeOptions.NoCopy"),
+      subpath: isModern ? get("VolumeOptions.Subpath") : undefined,
+    }),
     tmpfs: section({ size: get("TmpfsOptions.SizeBytes") }),
   });
 }
@@ -197,7 +201,12 @@ function service(spec: unknown, name: string, context: Context): Section {
     ports: listAt(spec, "EndpointSpec", "Ports").map((port) => {
       const field = reader(port);
       const mode = field("PublishMode");
-      return section({ target: field("TargetPort"), published: field("PublishedPort"), protocol: field("Protocol"), mode });
+      return section({
+        target: field("TargetPort"),
+        published: field("PublishedPort"),
+        protocol: field("Protocol"),
+        mode,
+      });
     }),
     networks: Object.fromEntries(listAt(spec, "TaskTemplate", "Networks").map((one) => attachment(one, name, context))),
     volumes: listAt(container, "Mounts").map((one) => mount(one, context)),
@@ -222,7 +231,9 @@ function service(spec: unknown, name: string, context: Context): Section {
     cap_drop: get("CapabilityDrop"),
     sysctls: get("Sysctls"),
     ulimits: Object.fromEntries(
-      listAt(container, "Ulimits").map(reader).map((limit) => [limit("Name"), { soft: limit("Soft") ?? 0, hard: limit("Hard") ?? 0 }]),
+      listAt(container, "Ulimits")
+        .map(reader)
+        .map((limit) => [limit("Name"), { soft: limit("Soft") ?? 0, hard: limit("Hard") ?? 0 }]),
     ),
     oom_score_adj: modern(get("OomScoreAdj") || undefined),
     dns: get("DNSConfig.Nameservers"),
@@ -238,7 +249,12 @@ function service(spec: unknown, name: string, context: Context): Section {
 
 export function stackFileOf(stack: RunningStack, isModern: boolean): string {
   const declarations = () => new Declarations(stack.name);
-  const declared = { networks: declarations(), volumes: declarations(), secrets: declarations(), configs: declarations() };
+  const declared = {
+    networks: declarations(),
+    volumes: declarations(),
+    secrets: declarations(),
+    configs: declarations(),
+  };
   const services = stack.services.map(({ Spec }) => {
     const name = Spec.Name.startsWith(`${stack.name}_`) ? Spec.Name.slice(stack.name.length + 1) : Spec.Name;
     return [name, service(Spec, name, { stack, isModern, declared })];
@@ -246,7 +262,9 @@ export function stackFileOf(stack: RunningStack, isModern: boolean): string {
   const file = {
     ...(!isModern && { version: "3.9" }),
     services: Object.fromEntries(services),
-    ...section(Object.fromEntries(Object.entries(declared).map(([kind, { entries }]) => [kind, Object.fromEntries(entries)]))),
+    ...section(
+      Object.fromEntries(Object.entries(declared).map(([kind, { entries }]) => [kind, Object.fromEntries(entries)])),
+    ),
   };
   // The CLI reads YAML 1.1, in which "no" is a boolean, and substitutes variables in values.
   const escaped = (_key: unknown, value: unknown) => (typeof value === "string" ? value.split("$").join("$$") : value);

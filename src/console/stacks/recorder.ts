@@ -40,7 +40,9 @@ export function recorder(target: EngineAddress): { recording: Recording; handle:
     const response = await forward(request);
     if (response.status !== 200) return response;
     const own = recording.contents.filter((content) => content.kind === kind);
-    const stored = listed(JSON.parse(response.body), "").filter((one) => !own.some(({ replaces }) => replaces === valueAt(one, ["ID"])));
+    const stored = listed(JSON.parse(response.body), "").filter(
+      (one) => !own.some(({ replaces }) => replaces === valueAt(one, ["ID"])),
+    );
     return jsonResponse([...stored, ...own.map(({ id, name }) => ({ ID: id, Spec: { Name: name } }))]);
   }
 
@@ -55,7 +57,8 @@ export function recorder(target: EngineAddress): { recording: Recording; handle:
     else if (isContent) {
       const path = `/skein/v1/${collection}/${id}/plan`;
       const isChanged = isNew || valueAt(await call(target, { method: "POST", path, body: request.body }), ["changed"]);
-      if (isChanged) recording.contents.push({ kind, name, replaces: isNew ? undefined : id, id: `(new ${kind} ${name})` });
+      if (isChanged)
+        recording.contents.push({ kind, name, replaces: isNew ? undefined : id, id: `(new ${kind} ${name})` });
     } else recording.services.push({ name, spec: request.body, prefix: /^\/v[\d.]+/.exec(request.url)?.[0] ?? "" });
     return jsonResponse(isNew ? { ID: name } : {}, isNew ? 201 : 200);
   };

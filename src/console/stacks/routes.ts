@@ -40,8 +40,12 @@ export function stackRoutes(target: EngineAddress): ConsoleRoute[] {
       const omitted = await compareStack(target, cli, stack, parseUpload({ file }), signal).then(omissions, (error) => [
         `unknown, because the file cannot be deployed as it is: ${messageOf(error)}`,
       ]);
-      const head = ["Not expressed in this file; deploying it changes these settings:", ...omitted.map((line) => `  ${line}`)];
-      const comment = omitted.length > 0 ? head.map((line) => `# ${line.replace(/[\p{Cc}\p{Zl}\p{Zp}]+/gu, " ")}\n`).join("") : "";
+      const head = [
+        "Not expressed in this file; deploying it changes these settings:",
+        ...omitted.map((line) => `  ${line}`),
+      ];
+      const comment =
+        omitted.length > 0 ? head.map((line) => `# ${line.replace(/[\p{Cc}\p{Zl}\p{Zp}]+/gu, " ")}\n`).join("") : "";
       return json({ file: comment + file, omitted } satisfies StackExport);
     }),
     uploadRoute("compare", async ({ body, params: { name = "" }, signal }) => {

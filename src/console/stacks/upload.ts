@@ -60,8 +60,10 @@ export function parseUpload(body: unknown): StackUpload {
     files.set(absolute, Buffer.from(content, "base64"));
   }
   for (const [name, value] of Object.entries(given.variables)) {
-    if (!/^[A-Za-z_][\w.-]*$/.test(name) || value.includes("\0")) throw invalid(`invalid variable ${JSON.stringify(name)}`);
-    if (reservedVariables.test(name)) throw invalid(`the variable ${name} would configure the docker CLI itself; rename it`);
+    if (!/^[A-Za-z_][\w.-]*$/.test(name) || value.includes("\0"))
+      throw invalid(`invalid variable ${JSON.stringify(name)}`);
+    if (reservedVariables.test(name))
+      throw invalid(`the variable ${name} would configure the docker CLI itself; rename it`);
   }
   return { file: given.file, directory, files, variables: given.variables };
 }

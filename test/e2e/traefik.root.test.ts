@@ -1,0 +1,67 @@
+/** The manual's example stack, unchanged, with conda-forge's Traefik. It needs micromamba, and a network the first time. */
+import assert from "node:assert/strict";
+import { spawnSync } from "node:child_process";
+import { existsSync, renameSync, rmSync } from "node:fs";
+import { request } from "node:http";
+import { join } from "node:path";
+import { text } from "node:stream/consumers";
+import { test } from "node:test";
+import { run } from "../../src/lab/process.ts";
+import { madeOnce } from "../support/fixture-cache.ts";
+import { eventually, TestLab } from "../support/lab.ts";
+
+const cache = new URL("../../.cache/traefik", import.meta.url).pathname;
+const skip = !existsSync(cache) && spawnSync("micromamba", ["--version"]).status !== 0 && "micromamba is not installed";
+
+function installTraefik(): void {
+  if (existsSync(cache)) return;
+  const work = `${cache}.new`;
+  rmSync(work, { recursive: true, force: true });
+  const args = [
+    "create",
+    "--quiet",
+    "--yes",
+    "--prefix",
+    work,
+    "--override-channels",
+    "-c",
+    "conda-forge",
+    "traefik=3",
+  ];
+  const { status, stderr } = spawnSync("micromamba", args, { encoding: "utf8" });
+  assert.equal(status, 0, stderr);
+  renameSync(work, cache);
+}
+
+const get = (address: string, host: string) =>
+  new Promise<string>((resolve, reject) => {
+    request({ host: address, headers: { host }, agent: false, signal: AbortSignal.timeout(5_000) }, (response) =>
+      resolve(text(response).then((body) => `${response.statusCode} ${body}`)),
+    )
+      .on("error", reject)
+      .end();
+  });
+
+test("Traefik routes each host name to its service, through every node", { skip }, async () => {
+  madeOnce(installTraefik);
+  await using lab = await TestLab.up("ldtraef", "10.154.0.0/24", { hosts: 2, images: ["web"] });
+  await lab.swarm();
+  const id = await lab.ok("manager", "create", "--entrypoint", "/traefik", "nginx");
+  await lab.ok("manager", "cp", join(cache, "bin/traefik"), `${id}:/traefik`);
+  await lab.ok("manager", "commit", id, "traefik:v3");
+  await lab.ok("manager", "stack", "deploy", "--compose-file", "docs/examples/traefik.yml", "site");
+
+  for (const { address } of lab.lab.spec.hosts) {
+    assert.match((await run(["ip", "route", "get", address])).stdout, new RegExp(`dev ${lab.lab.spec.bridge} `));
+    for (const name of ["shop", "blog"]) {
+      const task = await eventually(
+        `${name} responds through ${address}`,
+        async () => /^200 .*Hello from (\w+)/.exec(await get(address, `${name}.example.com`).catch(String))?.[1],
+        90_000,
+      );
+      const owners = lab.lab.spec.hosts.map((host) => lab.try(host.name, "inspect", "--format", "{{.Name}}", task));
+      assert.match((await Promise.all(owners)).map(({ stdout }) => stdout).join(""), new RegExp(`/site_${name}\\.`));
+    }
+    assert.match(await get(address, "other.example.com"), /^404 /);
+  }
+});
