@@ -1,6 +1,7 @@
 /** The dialog that deploys a Compose file. It shows the differences from the running stack before applying them. */
 import { useState } from "preact/hooks";
-import type { StackComparison, StackExport } from "../../src/console/stacks/types.ts";
+import type { StackComparison, StackExport } from "../../src/console/types.ts";
+import type { PlanView } from "../../src/engine/inspect/types.ts";
 import { apiRequest } from "../api.ts";
 import { navigate, stackAt } from "../router.ts";
 import { planSentence } from "../plan.ts";
@@ -8,6 +9,8 @@ import { list, reasonIn } from "../format.ts";
 import { Dialog, Failure } from "./common.tsx";
 import { Differences } from "./differences.tsx";
 import { AttachmentFields, noAttachments, uploadBody } from "./upload.tsx";
+
+type Compared = StackComparison<PlanView>;
 
 /** `stack` is "" for a new stack. */
 export function Deploy({ stack }: { readonly stack: string }) {
@@ -47,7 +50,7 @@ function Sheet({
   const [name, setName] = useState(stack);
   const [file, setFile] = useState(first);
   const [attachments, setAttachments] = useState(noAttachments);
-  const [found, setFound] = useState<StackComparison>();
+  const [found, setFound] = useState<Compared>();
   const [error, setError] = useState("");
   const [busy, setBusy] = useState(false);
   const send = async (what: "compare" | "deploy") => {
@@ -55,7 +58,7 @@ function Sheet({
     setError("");
     try {
       const body = { file, ...uploadBody(attachments) };
-      const response = await apiRequest<StackComparison>(`/api/stacks/${encodeURIComponent(name)}/${what}`, body);
+      const response = await apiRequest<Compared>(`/api/stacks/${encodeURIComponent(name)}/${what}`, body);
       if (what === "compare") setFound(response);
       else {
         close();
@@ -125,11 +128,7 @@ function Sheet({
   );
 }
 
-function Difference({
-  found: { contents, networks, others, services, warnings },
-}: {
-  readonly found: StackComparison;
-}) {
+function Difference({ found: { contents, networks, others, services, warnings } }: { readonly found: Compared }) {
   const affected = services.filter(({ changed, plan }) => changed || plan);
   const named = (isNew: boolean) =>
     contents.filter((one) => one.isNew === isNew).map(({ kind, name }) => `${kind} ${name}`);

@@ -12,7 +12,7 @@ import { after, before, test } from "node:test";
 import type { EngineAddress } from "../../src/console/client.ts";
 import { findRoute } from "../../src/console/routes.ts";
 import { stackRoutes } from "../../src/console/stacks/routes.ts";
-import type { StackComparison, StackExport } from "../../src/console/stacks/types.ts";
+import type { StackComparison, StackExport } from "../../src/console/types.ts";
 import { dockerCli } from "../../src/lab/docker.ts";
 import { run } from "../../src/lab/process.ts";
 import { TestLab } from "../support/lab.ts";
@@ -131,7 +131,7 @@ async function request<T>(stack: string, action: "compose" | "compare" | "deploy
   assert.equal(reply.kind, "json");
   return reply.value as T;
 }
-const compare = (stack: string, body: unknown) => request<StackComparison>(stack, "compare", body);
+const compare = (stack: string, body: unknown) => request<StackComparison<{ counts: object }>>(stack, "compare", body);
 const affected = ({ services, networks, contents }: StackComparison) => [
   ...services.filter(({ changed, plan }) => changed || plan).map(({ name }) => name),
   ...networks,

@@ -7,7 +7,7 @@ import { STACK_NAMESPACE } from "../stack-removal.ts";
 import { type DockerCli, runStackDeploy } from "./cli.ts";
 import { listenerOf } from "./endpoint.ts";
 import { type RecordedService, type Recording, recorder } from "./recorder.ts";
-import type { StackComparison } from "./types.ts";
+import type { StackComparison } from "../types.ts";
 import { isUnanchored, type StackUpload, withUserPaths } from "./upload.ts";
 
 export interface RunningStack {
@@ -118,7 +118,7 @@ export async function compareStack(
   }
   const names = new Set(services.map(({ name }) => name));
   return {
-    services: services as StackComparison["services"],
+    services,
     networks: recording.networks.toSorted(),
     contents: recording.contents.map(({ kind, name, replaces }) => ({ kind, name, isNew: replaces === undefined })),
     others: stack.services.map(({ Spec }) => Spec.Name).filter((name) => !names.has(name)),

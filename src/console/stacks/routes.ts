@@ -7,7 +7,7 @@ import { findDockerCli, runStackDeploy } from "./cli.ts";
 import { compareStack, differences, loadStack } from "./compare.ts";
 import { forwardTo, listenerOf } from "./endpoint.ts";
 import { stackFileOf } from "./export.ts";
-import type { StackComparison, StackExport } from "./types.ts";
+import type { StackComparison, StackExport } from "../types.ts";
 import { parseUpload } from "./upload.ts";
 
 /** Room for dozens of configs of the largest size, in base64. */
