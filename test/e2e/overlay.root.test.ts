@@ -130,7 +130,9 @@ test("on the wire: UDP 4789 between the hosts' addresses, with the network's VNI
     '{{index .Options "com.docker.network.driver.overlay.vxlanid_list"}}',
     "back",
   );
-  const dump = lab.in("worker-2", "timeout", "5", "tcpdump", "-i", "eth0", "-nn", "-l", "-c", "4", "udp port 4789");
+  // The probes of the data path check are smaller than a ping.
+  const filter = "udp port 4789 and greater 130";
+  const dump = lab.in("worker-2", "timeout", "5", "tcpdump", "-i", "eth0", "-nn", "-l", "-c", "4", filter);
   let done = false;
   dump.finally(() => {
     done = true;

@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import { readFileSync, rmSync } from "node:fs";
 import { join } from "node:path";
+import { ECHO_BYTES } from "../../src/network/paths/direction.ts";
 
 /** A bridge, and a way to run shell commands in its namespace. */
 export interface Switch {
@@ -64,6 +65,13 @@ export class Wire {
   }
 }
 
+/** From the outer UDP header: UDP 8, VXLAN 8, Ethernet 14. */
+const INNER_IP = 30;
+
+/** The data path check also probes networks that are not encrypted, such as ingress. Its ICMP echoes carry only zeros. */
+const isPathProbe = (packet: Buffer): boolean =>
+  packet.length === ECHO_BYTES && packet[9] === 1 && packet.subarray(28).every((byte) => byte === 0);
+
 /** Walks a pcap file of Ethernet frames. */
 export function search(pcap: Buffer, marker: Buffer): Found {
   let [packets, esp, wireguard, clear, marked] = [0, 0, 0, 0, 0];
@@ -81,7 +89,7 @@ export function search(pcap: Buffer, marker: Buffer): Found {
     // The first word of the payload holds WireGuard's message type or the VXLAN flags.
     const first = frame.readUInt32BE(udp + 8);
     if (first === 0x04000000) wireguard++;
-    if (first === 0x08000000) clear++;
+    if (first === 0x08000000 && !isPathProbe(frame.subarray(udp + INNER_IP))) clear++;
   }
   return { packets, esp, wireguard, clear, marked };
 }
