@@ -79,6 +79,7 @@ test("a healthy swarm under load gives no finding, also across a daemon restart"
   await killDaemon(lab, "worker-1");
   await ensureDaemon(lab, "worker-1");
   await allPathsChecked();
+  await eventually("the restarted node has joined", async () => (await doctorReport(lab, "manager")).code === 0);
   const until = Date.now() + minutes * 60_000;
   do {
     const { texts, code, checks, notes } = await doctorReport(lab, "manager");

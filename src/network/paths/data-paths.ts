@@ -38,7 +38,8 @@ export class DataPaths implements DataPathView {
         core.namespaces
           .find(overlayKey(networkId))
           ?.applied?.neighs.some((entry) => entry.address === address && entry.mac === mac) ?? false,
-      accepts: async (host) => (await probePort(host, GOSSIP_PORT)) === "accepted",
+      accepts: async ({ node, nodeAddress }) =>
+        (await probePort(nodeAddress, GOSSIP_PORT)) === "accepted" && !cluster.isSuspended(node),
       send: (node, payload) => cluster.gossip?.send(node, payload),
     });
     this.#monitor = new PathMonitor({
@@ -85,8 +86,7 @@ export class DataPaths implements DataPathView {
   };
 
   #isAlive(node: string): boolean {
-    const cluster = this.#cluster;
-    return !cluster.isSuspended(node) && (cluster.gossip?.peers().some(({ name }) => name === node) ?? false);
+    return this.#cluster.gossip?.peers().some(({ name }) => name === node) ?? false;
   }
 
   #endOf(networkId: string): LocalEnd | undefined {

@@ -33,10 +33,10 @@ export interface DirectionOptions {
   readonly open: (networkId: string, to: string) => EchoSocket | undefined;
   /** Whether this host's kernel has been told where an endpoint is. */
   readonly isProgrammed: (networkId: string, endpoint: { address: string; mac: string }) => boolean;
-  /** Whether gossip considers the node alive. */
+  /** Whether the node is a gossip member. Suspects count, because busy hosts are often suspected for a moment. */
   readonly isAlive: (node: string) => boolean;
-  /** Whether a daemon accepts connections on the host's gossip port. */
-  readonly accepts: (address: string) => Promise<boolean>;
+  /** Whether the peer's daemon accepts connections on its gossip port, and is not suspected. */
+  readonly accepts: (target: PathTarget) => Promise<boolean>;
   readonly send: (node: string, payload: Uint8Array) => void;
 }
 
@@ -81,7 +81,7 @@ export class DirectionCheck {
         if (told >= ATTEMPTS) return inbound ? "outbound" : outbound ? "inbound" : "both";
       }
       if (replies.length > 0 || !mayGuess) return undefined;
-      return (await accepts(target.nodeAddress)) && isReady() ? "unknown" : undefined;
+      return (await accepts(target)) && isReady() ? "unknown" : undefined;
     } finally {
       this.#waiting.delete(id);
       for (const socket of sockets) socket[Symbol.dispose]();

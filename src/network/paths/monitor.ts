@@ -91,14 +91,21 @@ export class PathMonitor {
     return await this.#check(watched);
   }
 
-  /** Sends an echo of this size, and resolves with whether the reply came in time. */
-  async echo({ local, endpoints }: PathTarget, size: number, timeoutMs: number): Promise<boolean> {
+  /** Sends an echo of this size, and resolves with whether the reply came in time. A reply clears a blocked path. */
+  async echo(target: PathTarget, size: number, timeoutMs: number): Promise<boolean> {
+    const { local, endpoints } = target;
     const { clock, open } = this.#options;
     const sockets = endpoints.flatMap(({ address }) => open(local.networkId, address) ?? []);
     try {
       for (const socket of sockets) socket.send(size);
       await sleep(clock, timeoutMs, this.#closing.signal);
-      return sockets.some((socket) => socket.read().replies.includes(size));
+      if (!sockets.some((socket) => socket.read().replies.includes(size))) return false;
+      const watched = this.#watched.get(pathKey(target));
+      if (watched?.target.id === target.id) {
+        watched.hasReplied = true;
+        this.#record(watched, undefined);
+      }
+      return true;
     } finally {
       for (const socket of sockets) socket[Symbol.dispose]();
     }
@@ -122,11 +129,7 @@ export class PathMonitor {
   }
 
   async #probe(watched: Watched): Promise<void> {
-    if (await this.echo(watched.target, ECHO_BYTES, REPLY_MS)) {
-      watched.hasReplied = true;
-      this.#record(watched, undefined);
-      return;
-    }
+    if (await this.echo(watched.target, ECHO_BYTES, REPLY_MS)) return;
     const isDue = watched.blocked
       ? this.#options.clock.steady() - watched.checkedAt >= RECHECK_MS
       : this.#failing.size < MAX_BLOCKED;
