@@ -5,6 +5,7 @@ import type { Summary } from "../src/engine/watch/types.ts";
 import { pause } from "./retry.ts";
 import { connect, disconnect, useConnection, useTopic, whenComplete } from "./subscriptions.ts";
 import { EventsPage } from "./pages/events.tsx";
+import { FlowsPage } from "./pages/flows.tsx";
 import { LogsPage } from "./pages/logs.tsx";
 import { NetworkPage } from "./pages/network.tsx";
 import { NetworksPage } from "./pages/networks.tsx";
@@ -28,6 +29,7 @@ const sections = [
   { at: "", title: "Overview" },
   { at: "services", title: "Services" },
   { at: "networks", title: "Networks" },
+  { at: "flows", title: "Flows" },
   { at: "nodes", title: "Nodes" },
   { at: "stacks", title: "Stacks" },
   { at: "secrets", title: "Secrets" },
@@ -51,6 +53,7 @@ function Page({ place: { path } }: { readonly place: PageLocation }) {
   if (section === "nodes") return name === undefined ? <NodesPage /> : <NodePage key={name} name={name} />;
   if (section === "stacks") return name === undefined ? <StacksPage /> : <StackPage key={name} name={name} />;
   if (section === "networks") return name === undefined ? <NetworksPage /> : <NetworkPage key={name} name={name} />;
+  if (section === "flows") return <FlowsPage />;
   if (section === "secrets") return <SecretsPage key={section} type="secret" />;
   if (section === "configs") return <SecretsPage key={section} type="config" />;
   if (section === "volumes") return <VolumesPage />;

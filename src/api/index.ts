@@ -16,6 +16,7 @@ import { containerRoutes } from "./containers.ts";
 import { distributionRoutes } from "./distribution.ts";
 import { doctorRoutes } from "./doctor.ts";
 import { execRoutes } from "./exec.ts";
+import { flowRoutes } from "./flows.ts";
 import type { ApiTlsFiles } from "./http/endpoint.ts";
 import type { ApiRequest } from "./http/request.ts";
 import { type ApiRoute, Router } from "./http/router.ts";
@@ -80,6 +81,7 @@ export function apiRoutes({
     ...showRoutes(engine),
     ...watchRoutes(engine),
     ...doctorRoutes(engine),
+    ...flowRoutes(engine),
   ];
 }
 
@@ -87,7 +89,7 @@ export function apiRoutes({
 const remote = [
   /^GET \/skein\/v1\/doctor\/facts$/,
   /^GET \/skein\/v1\/(?:status|networks|gossip|services|ports|trace|watch)(?:\/|$)/,
-  /^GET \/skein\/v1\/policy\/check$/,
+  /^GET \/skein\/v1\/(?:policy\/check|flows)$/,
   /^GET \/skein\/v1\/usage$/,
   /^POST \/skein\/v1\/trace\/\w+$/,
   /^GET \/containers\/(?:json|[^/]+\/(?:json|logs|stats|top))$/,

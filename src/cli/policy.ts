@@ -3,6 +3,7 @@ import { Command, Option } from "commander";
 import { invalid } from "../base/errors.ts";
 import type { PolicyCheck } from "../base/policy/verdict.ts";
 import { call, targetOf } from "../console/client.ts";
+import { suggestCommand } from "./policy-suggest.ts";
 
 /** Distinct from 1, so that a script can tell an unexpected verdict from a failed check. */
 const UNEXPECTED_EXIT_CODE = 2;
@@ -14,7 +15,9 @@ interface CheckOptions {
 }
 
 export function policyCommand(): Command {
-  const command = new Command("policy").description("check the network policy that service labels define");
+  const command = new Command("policy").description(
+    "check the network policy that service labels define, or suggest one",
+  );
   command
     .command("check")
     .description("show whether policy allows a connection, and the label that decides; exits with 2 if not as expected")
@@ -28,7 +31,7 @@ export function policyCommand(): Command {
     .option("-H, --host <socket>", "manager to connect to (default: DOCKER_HOST, or the local engine)")
     .option("--json", "print JSON")
     .action(check);
-  return command;
+  return command.addCommand(suggestCommand());
 }
 
 async function check(from: string, destination: string, options: CheckOptions): Promise<void> {

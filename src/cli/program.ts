@@ -6,6 +6,7 @@ import { completionCommand } from "./completion.ts";
 import { consoleCommand } from "./console.ts";
 import { doctorCommand } from "./doctor/command.ts";
 import { addExamples } from "./examples.ts";
+import { flowsCommand } from "./flows.ts";
 import { labCommand } from "./lab.ts";
 import { manCommand } from "./man.ts";
 import { policyCommand } from "./policy.ts";
@@ -29,6 +30,7 @@ export function createProgram(): Command {
     .addCommand(traceCommand())
     .addCommand(doctorCommand())
     .addCommand(watchCommand())
+    .addCommand(flowsCommand())
     .addCommand(policyCommand())
     .addCommand(serviceCommand())
     .addCommand(nodeCommand())

@@ -11,7 +11,7 @@ export function watchCommand(): Command {
     .description("stream state changes, one JSON document per line")
     .argument(
       "[topics...]",
-      "summary (default), services, nodes, networks, placement, containers, load, usage, traffic:SERVICE, tasks:SERVICE, node:NODE",
+      "summary (default), services, nodes, networks, placement, containers, load, usage, flows, flows:SERVICE, traffic:SERVICE, tasks:SERVICE, node:NODE",
     )
     .option("-H, --host <socket>", "engine to connect to (default: DOCKER_HOST, or the local engine)")
     .action(async (topics: string[], options: { readonly host?: string }) => {

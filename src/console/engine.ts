@@ -52,6 +52,10 @@ export function engineRoutes({ target, clock, nodeAddress = "" }: EngineOptions)
       );
       return json(await call(target, { path: `/skein/v1/policy/check?${wanted}`, signal }));
     }),
+    route("look", "GET", "/api/flows", async ({ query, signal }) => {
+      const wanted = new URLSearchParams({ service: query.get("service") ?? "" });
+      return json(await call(target, { path: `/skein/v1/flows?${wanted}`, signal }));
+    }),
     ...hostRoutes(target),
     ...nodeResourceRoutes(target),
     ...changeRoutes(target),

@@ -13,6 +13,7 @@ const pages = [
   "/services/:name",
   "/networks",
   "/networks/:name",
+  "/flows",
   "/nodes",
   "/nodes/:name",
   "/logs",

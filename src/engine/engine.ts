@@ -30,6 +30,7 @@ import { createDoctor } from "./doctor/doctor.ts";
 import { createEvents } from "./events.ts";
 import type { HostResource } from "./generic-resources.ts";
 import { EventStore } from "./event-store.ts";
+import { SwarmFlowLog } from "./flows/flow-log.ts";
 import { engineId } from "./id.ts";
 import { createImages } from "./images/images.ts";
 import { DeferredCleanup } from "./deferred-cleanup.ts";
@@ -130,6 +131,7 @@ export async function createEngine(options: EngineOptions): Promise<Engine> {
   await restoreContainers(ctx);
   runtime.sweep();
   await ctx.diskPressure.check();
+  const flows = new SwarmFlowLog(ctx);
   const views = createViews(ctx);
   const id = engineId(options.root);
   const usageHistory = new UsageHistory(clock, readHost);
@@ -158,7 +160,8 @@ export async function createEngine(options: EngineOptions): Promise<Engine> {
     usageHistory,
     views,
     doctor: createDoctor(ctx, views),
-    watch: new WatchHub(ctx, async () => (await views.status()).problems),
+    watch: new WatchHub(ctx, async () => (await views.status()).problems, flows),
+    flows,
     get swarm() {
       return swarm?.node;
     },
@@ -177,6 +180,7 @@ export async function createEngine(options: EngineOptions): Promise<Engine> {
         container.run?.logBuffer.handOver();
       }
       await registry.allWritten();
+      await flows[Symbol.asyncDispose]();
       await history[Symbol.asyncDispose]();
       forwarding[Symbol.dispose]();
     },

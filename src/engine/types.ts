@@ -22,6 +22,7 @@ import type {
   VolumeCreate,
 } from "./request-schemas.ts";
 import type { StoredEvent, EventQuery, Views } from "./inspect/types.ts";
+import type { FlowLog } from "./flows/types.ts";
 import type { EngineWatch, HostUsageHistory } from "./watch/types.ts";
 
 /** Filter name to its values, in order. */
@@ -75,6 +76,7 @@ export interface Engine extends AsyncDisposable {
   metrics(): string;
   /** Streams state changes. */
   readonly watch: EngineWatch;
+  readonly flows: FlowLog;
   /** The host's CPU and memory usage over the last hour. */
   readonly usageHistory: { read(): HostUsageHistory };
   /** This host's swarm node; undefined until `connectSwarm`. */

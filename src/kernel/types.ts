@@ -330,6 +330,18 @@ export interface InTable {
   readonly table: string;
 }
 
+/** A table as `Nft.tables` lists it. */
+export interface TableName {
+  readonly family: string;
+  readonly name: string;
+}
+
+/** An element of a set that has counters. */
+export interface CountedElement {
+  readonly key: Buffer;
+  readonly packets: number;
+}
+
 export interface AddressElement {
   readonly key: string;
   /** Only map elements have a value. */
@@ -382,6 +394,10 @@ export interface Nft extends Disposable {
   textAsync(what: string): Promise<string | undefined>;
   /** Lists all tables without reading their contents. A recreated table has a different `handle`. */
   tables(): { family: string; name: string; handle: number }[];
+  countedElements(table: TableName, set: string): CountedElement[];
+  deleteElements(table: TableName, set: string, keys: readonly Buffer[]): void;
+  /** Returns a named counter's packets and resets it, without a transaction. Undefined if there is none. */
+  takeCounter(table: TableName, name: string): number | undefined;
 }
 
 export interface ConntrackFilter {

@@ -24,6 +24,7 @@ import type {
   Endpoint,
   EndpointRequest,
   ListedEndpoint,
+  FlowSource,
   NetworkController,
   NetworkControllerOptions,
   NetworkSpec,
@@ -189,11 +190,17 @@ class Controller implements NetworkController {
     return this.#parts.presence.rename(sandboxId, name);
   }
 
+  get flows(): FlowSource {
+    return this.#parts.flows;
+  }
+
   enforcesPolicy(): boolean {
     return bridgeTracking() !== undefined;
   }
 
   setPolicy(sandboxId: string, policy: SandboxPolicy): Promise<void> {
+    const sandbox = this.#core.sandboxes.get(sandboxId);
+    if (!isDeepStrictEqual(sandbox?.policy, policy)) this.#parts.flows.readOf(sandbox);
     return this.#parts.policy.set(sandboxId, policy);
   }
 
@@ -260,6 +267,7 @@ class Controller implements NetworkController {
 
   async restore(alive: ReadonlySet<string>): Promise<void> {
     const restore = new Restore(this.#core);
+    this.#parts.flows.restore();
     // Conntrack entries point to the stored tasks, so a task removed while the daemon was down must be detected as
     // removed.
     for (const { spec } of this.#core.networks.others())
@@ -363,6 +371,7 @@ class Controller implements NetworkController {
     this.#parts.periodicResync.close();
     this.#parts.propagation.close();
     this.#parts.policy.close();
+    this.#parts.flows.follow(undefined);
     this.#parts.tables[Symbol.dispose]();
     this.#parts.ports.close();
     this.#parts.pathMtu.close();

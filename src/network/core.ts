@@ -232,7 +232,7 @@ export class Core {
 
   close(): void {
     this.#leaving[Symbol.dispose]();
-    if (this.#cancelNote) this.#noteTables();
+    if (this.#cancelNote) this.writeCheckpoint();
     this.namespaces[Symbol.dispose]();
   }
 
@@ -265,10 +265,10 @@ export class Core {
   }
 
   #scheduleCheckpoint(): void {
-    this.#cancelNote ??= this.clock.after(CHECKPOINT_DELAY_MS, () => this.#noteTables());
+    this.#cancelNote ??= this.clock.after(CHECKPOINT_DELAY_MS, () => this.writeCheckpoint());
   }
 
-  #noteTables(): void {
+  writeCheckpoint(): void {
     this.#cancelNote?.();
     this.#cancelNote = undefined;
     try {

@@ -4,6 +4,7 @@
  */
 import type { Emitter } from "../base/async.ts";
 import type { PublishOptions } from "../base/net/publish-labels.ts";
+import type { FlowBatch, FlowSample } from "../base/policy/flows.ts";
 import type { Workload } from "../base/policy/identity.ts";
 import type { UnreadableRecord } from "../base/storage/unreadable-records.ts";
 import type { GossipKey } from "../gossip/types.ts";
@@ -70,6 +71,18 @@ export interface SandboxPolicy {
   readonly workload: Workload;
   /** Its service's `liveLabels`. */
   readonly labels: Readonly<Record<string, string>>;
+}
+
+/** What this host records for the flow log. */
+export interface FlowSource {
+  /** Sets the only listener. It gets a batch every few seconds while any container is recorded. */
+  follow(listener: ((batch: FlowBatch) => void) | undefined): void;
+  /** Passes what has been recorded so far to the listener. */
+  read(): void;
+  /** The open TCP connections of the recorded containers, with a count of 0. */
+  openConnections(): Promise<FlowSample[]>;
+  /** Why flows are being missed. */
+  problem(): string | undefined;
 }
 
 export interface SandboxRequest {
@@ -279,6 +292,7 @@ export interface NetworkController extends AsyncDisposable {
   files(sandboxId: string): { hosts: string; resolvConf: string };
   renameEndpoints(sandboxId: string, name: string): Promise<void>;
 
+  readonly flows: FlowSource;
   /** Whether this kernel can enforce network policy. */
   enforcesPolicy(): boolean;
   /** Changes a sandbox's rules, and closes the connections that they refuse. Unknown ids are no error. */

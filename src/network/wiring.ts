@@ -16,6 +16,7 @@ import { Acknowledgements } from "./discovery/acknowledgements.ts";
 import { GossipCluster } from "./discovery/cluster.ts";
 import { HostLiveness } from "./discovery/liveness.ts";
 import { SandboxDns } from "./dns/sandbox-dns.ts";
+import { FlowRecorder } from "./flows/recorder.ts";
 import { NetworkLifecycle } from "./networks/networks.ts";
 import { Overlays } from "./networks/overlays.ts";
 import { DataPaths } from "./paths/data-paths.ts";
@@ -70,6 +71,7 @@ export function assemble(core: Core) {
   const outsideNames = new OutsideNames(core);
   names.intercept = (...query) => outsideNames.forward(...query);
   const policy = new PolicyEnforcer(core, cluster, names, outsideNames);
+  const flows = new FlowRecorder(core, outsideNames);
   const proxies = new Proxies(core);
   const wireguard = new WireguardTunnels(core);
   const encryption = new NetworkEncryption(core, cluster, wireguard);
@@ -84,7 +86,10 @@ export function assemble(core: Core) {
       await presence.joined(sandbox, endpoint);
       await policy.joined(sandbox, endpoint);
     },
-    leaving: (_sandbox, endpoint) => presence.leaving(endpoint),
+    leaving: (sandbox, endpoint) => {
+      flows.readOf(sandbox);
+      presence.leaving(endpoint);
+    },
     left: (sandbox, endpoint) => {
       if (!core.sandboxes.has(sandbox.id)) datapath.atConnect?.forget(sandbox.id);
       presence.left(sandbox, endpoint);
@@ -180,8 +185,12 @@ export function assemble(core: Core) {
       const counting = traffic.tablesOf(sandbox);
       return counting.length === 0 ? extras : { ...extras, tables: [...extras.tables, ...counting] };
     },
-    overlayTables: (network) => policy.overlayTables(network),
-    hostTables: () => [...datapath.hostTables(), ...policy.hostTables(), ...[encryption.table() ?? []].flat()],
+    overlayTables: (network) => flows.overlayTables(network, policy.overlayTables(network)),
+    hostTables: () => [
+      ...datapath.hostTables(),
+      ...flows.hostTables(policy.hostTables()),
+      ...[encryption.table() ?? []].flat(),
+    ],
     hostSysctls: () => ({ ...sysctls, ...datapath.hostSysctls() }),
     hostIpsec: () => encryption.plan(),
     wireguard: () => wireguard.world(),
@@ -211,6 +220,7 @@ export function assemble(core: Core) {
     ...{
       dataPaths,
       firewalld,
+      flows,
       policy,
       ports,
       presence,

@@ -2,6 +2,7 @@
  * Service labels that change how Skein runs a service. Docker's tools and managers pass them through like any label.
  * Skein's managers refuse an invalid value; a node that gets one from a Docker manager uses the default.
  */
+import { FLOWS_LABEL } from "../base/policy/flows.ts";
 import { nearest } from "../base/spelling.ts";
 import { parseDuration } from "../base/time/duration.ts";
 import { DEVICES_LABEL, devicesRule } from "./devices.ts";
@@ -72,6 +73,7 @@ const rules = new Map<string, Rule>([
   [IMAGE_SOURCE_LABEL, oneOf(...imageSources)],
   [DRAIN_TIMEOUT_LABEL, durationRule],
   [BALANCE_LABEL, oneOf("random", "local", "client")],
+  [FLOWS_LABEL, oneOf("true", "false")],
   [MESH_LABEL, oneOf("direct", "masquerade")],
 ]);
 
@@ -127,6 +129,14 @@ export function serviceLabelProblem(labels: SpecLabels, previous?: SpecLabels): 
     .map((label) => (rules.has(label) ? label : meantBy(label, rules)))
     .find((label) => label !== undefined && !(label in labels.service));
   return misplaced && `${misplaced} is a service label: set it with --label, or under deploy.labels in a stack file`;
+}
+
+/** Why a network's labels are invalid, if they are. Policy labels are checked in `policy/validate.ts`. */
+export function networkLabelProblem(labels: Labels = {}): string | undefined {
+  if (BALANCE_LABEL in labels) return `${BALANCE_LABEL} is a service label: set it on each service`;
+  const misspelt = Object.keys(labels).find((label) => label !== FLOWS_LABEL && nearest(label, [FLOWS_LABEL]));
+  if (misspelt) return `unknown label ${misspelt}: did you mean ${FLOWS_LABEL}?`;
+  return serviceLabelProblem({ service: { [FLOWS_LABEL]: labels[FLOWS_LABEL] ?? "false" }, container: {} });
 }
 
 export interface SpecLabels {

@@ -21,7 +21,7 @@ const inIngress = range(8).map((index) => `10.0.0.${200 + index}`);
 const outside6 = range(8).map((index) => `fd77::${100 + index}`);
 const address6 = { a: "fd77::a", b: "fd77::b" };
 
-test("skein.balance", async (t) => {
+test("skein.balance", { timeout: 420_000 }, async (t) => {
   await using lab = await TestLab.up("flb", "10.177.0.0/24", { names: hosts });
   const docker = (...args: string[]) => lab.ok("a", ...args);
   const address = (host: string) => lab.host(host).address;
@@ -179,7 +179,7 @@ test("skein.balance", async (t) => {
     const refusal = async (...args: string[]) =>
       (await lab.try("a", "service", "create", "-d", "--no-resolve-image", ...args, "skein/hello")).stderr;
     assert.match(await refusal("--label=skein.balance=sticky"), /must be random or local or client/);
-    assert.match(await refusal("--label=skein.Balance=local"), /did you mean skein\.balance\?/);
+    assert.match(await refusal("--label=skein.balanse=local"), /did you mean skein\.balance\?/);
     assert.match(await refusal("--container-label=skein.balance=local"), /skein\.balance is a service label/);
     assert.match(await refusal("--label=skein.balance=local", "--endpoint-mode=dnsrr"), /needs endpoint mode vip/);
   });

@@ -14,13 +14,24 @@ for (const port of process.argv.slice(1).map(Number)) {
   udp.bind(port);
 }`;
 
-/** The arguments of `service create` from the mounts to the command. The task runs this machine's Node.js. */
-export async function namedServer(...ports: number[]): Promise<string[]> {
+/** What a container must mount to run this machine's Node.js. */
+export async function nodePaths(): Promise<string[]> {
   const libraries = (await librariesIn("/", process.execPath)).map((library) => dirname(`/${library}`));
-  const shared = new Set([process.execPath, ...libraries.filter((directory) => directory !== "/lib64")]);
+  return [...new Set([process.execPath, ...libraries.filter((directory) => directory !== "/lib64")])];
+}
+
+export const namedServerCommand = (...ports: number[]): string[] => [
+  process.execPath,
+  "-e",
+  SERVER,
+  ...ports.map(String),
+];
+
+/** The arguments of `service create` from the mounts to the command. */
+export async function namedServer(...ports: number[]): Promise<string[]> {
   return [
-    ...[...shared].map((path) => `--mount=type=bind,readonly,src=${path},dst=${path}`),
-    ...["--env=TASK={{.Task.Name}}", "--init", "skein/box", process.execPath, "-e", SERVER, ...ports.map(String)],
+    ...(await nodePaths()).map((path) => `--mount=type=bind,readonly,src=${path},dst=${path}`),
+    ...["--env=TASK={{.Task.Name}}", "--init", "skein/box", ...namedServerCommand(...ports)],
   ];
 }
 

@@ -193,5 +193,5 @@ export function sourceOf(topic: string, swarm: Swarm | undefined, ctx: EngineCon
 
 const unknown = (topic: string) =>
   invalid(
-    `unknown topic ${JSON.stringify(topic)}: expected summary, services, nodes, networks, placement, containers, load, usage, traffic:SERVICE, tasks:SERVICE or node:NODE`,
+    `unknown topic ${JSON.stringify(topic)}: expected summary, services, nodes, networks, placement, containers, load, usage, flows, flows:SERVICE, traffic:SERVICE, tasks:SERVICE or node:NODE`,
   );

@@ -3,6 +3,7 @@
  * ids. Field names are a stable interface. Rows contain no secrets, environment variables or service labels other than
  * the stack's.
  */
+import type { Flow, FlowReport } from "../../base/policy/flows.ts";
 
 export interface EngineWatch {
   /**
@@ -38,9 +39,16 @@ export interface WatchRows {
   usage: UsageRow;
   /** The service's containers on this host. */
   traffic: TrafficRow;
+  /** Also `flows:SERVICE`. The whole swarm on a manager. */
+  flows: FlowRow;
   tasks: TaskRow;
   node: TaskRow;
 }
+
+/** A flow of the flow log, or the row `status`. */
+export type FlowRow =
+  | (Flow & { readonly id: string })
+  | ({ readonly id: "status" } & Pick<FlowReport, "lost" | "warnings">);
 
 /** The current traffic between a service's containers and one group of peers. */
 export interface TrafficRow {

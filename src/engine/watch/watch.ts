@@ -10,7 +10,9 @@ import type { SwarmNode } from "../../swarm/types.ts";
 import type { EngineContext } from "../context.ts";
 import type { HostProblem } from "../inspect/types.ts";
 import { DAEMON_LOG, problem } from "../inspect/warnings.ts";
+import type { FlowLog } from "../flows/types.ts";
 import { controlIfAny } from "../swarm/control.ts";
+import { flowsSource } from "./flows.ts";
 import { TaskIndex } from "./task-index.ts";
 import { summarySource } from "./summary.ts";
 import type { RowSource } from "./row-source.ts";
@@ -57,6 +59,7 @@ const gone: RowSource = { ids: () => [], row: () => undefined, touched: () => []
 export class WatchHub implements EngineWatch {
   readonly #ctx: EngineContext;
   readonly #warningsNow: () => Promise<readonly HostProblem[]>;
+  readonly #flows: FlowLog | undefined;
   readonly #live = new Map<string, Live>();
   #swarm: Swarm | undefined;
   #stopControl = () => {};
@@ -65,8 +68,9 @@ export class WatchHub implements EngineWatch {
   #isPolling = false;
   readonly #published = new Emitter<void>();
 
-  constructor(ctx: EngineContext, warnings: () => Promise<readonly HostProblem[]>) {
+  constructor(ctx: EngineContext, warnings: () => Promise<readonly HostProblem[]>, flows?: FlowLog) {
     this.#ctx = ctx;
+    this.#flows = flows;
     this.#warningsNow = warnings;
   }
 
@@ -174,6 +178,7 @@ export class WatchHub implements EngineWatch {
   }
 
   #source(topic: string): RowSource {
+    if (this.#flows && /^flows(?::.|$)/.test(topic)) return flowsSource(this.#flows, topic.slice("flows:".length));
     return topic === "now"
       ? summarySource(this.#swarm, this.#ctx, () => this.#warnings)
       : sourceOf(topic, this.#swarm, this.#ctx);

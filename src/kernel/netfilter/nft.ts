@@ -9,9 +9,10 @@ import { KernelError } from "../error.ts";
 import * as libc from "../libc.ts";
 import { closeNetfilter, NETLINK_NETFILTER, NetlinkSocket } from "../netlink/socket.ts";
 import { changeTables } from "../netlink/nft-batch.ts";
+import { countedElements, deleteElements, takeCounter } from "../netlink/nft-counters.ts";
 import { listTables } from "../netlink/nft-list.ts";
 import { loadNftLibrary, NftContext, nftSocket } from "./nft-context.ts";
-import type { NetNs, Nft, TableChange } from "../types.ts";
+import type { CountedElement, NetNs, Nft, TableChange, TableName } from "../types.ts";
 
 const FLAG_STATELESS = 1 << 1;
 const FLAG_JSON = 1 << 4;
@@ -115,6 +116,18 @@ class Tables implements Nft {
 
   change(changes: readonly TableChange[]): void {
     changeTables(this.#direct(), changes);
+  }
+
+  countedElements(table: TableName, set: string): CountedElement[] {
+    return countedElements(this.#direct(), table, set);
+  }
+
+  deleteElements(table: TableName, set: string, keys: readonly Buffer[]): void {
+    deleteElements(this.#direct(), table, set, keys);
+  }
+
+  takeCounter(table: TableName, name: string): number | undefined {
+    return takeCounter(this.#direct(), table, name);
   }
 
   /** A raw netlink socket, for operations that are too slow through libnftables. */

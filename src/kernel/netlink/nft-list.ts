@@ -9,7 +9,7 @@ const HANDLE = 4;
 const header = Buffer.alloc(4);
 
 /** nft's names for the `NFPROTO_…` numbers. */
-const families = new Map([
+export const familyNames = new Map([
   [1, "inet"],
   [2, "ip"],
   [3, "arp"],
@@ -23,7 +23,7 @@ export function listTables(socket: NetlinkSocket): { family: string; name: strin
     const attrs = attributes(body, 4);
     const family = body.readUInt8();
     return {
-      family: families.get(family) ?? String(family),
+      family: familyNames.get(family) ?? String(family),
       name: textOf(attrs, NAME) ?? "",
       handle: Number(attrs.get(HANDLE)?.readBigUInt64BE() ?? 0n),
     };

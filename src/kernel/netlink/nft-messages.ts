@@ -1,7 +1,8 @@
 /** The common parts of nftables netlink messages, and the messages for set and map elements. */
 import { AF_INET, AF_INET6 } from "../libc.ts";
-import type { InTable } from "../types.ts";
+import type { InTable, TableName } from "../types.ts";
 import { MessageBuilder, NLM_F_CREATE } from "./codec.ts";
+import { familyNames } from "./nft-list.ts";
 import type { NetlinkRequest } from "./socket.ts";
 
 export const NFTABLES = 10;
@@ -23,8 +24,12 @@ const header = (family: number, resource = 0) => Buffer.from([family, 0, resourc
 const bound = (type: number): NetlinkRequest => ({ type, flags: 0, builder: new MessageBuilder(header(0, NFTABLES)) });
 export const batchBounds = { begin: bound(16), end: bound(17) } as const;
 
-export const messageAbout = ({ family, table }: InTable): MessageBuilder =>
-  new MessageBuilder(header(families[family])).text(TABLE, table);
+const familyNumbers = new Map([...familyNames].map(([number, name]) => [name, number]));
+
+export const messageAbout = (place: InTable | TableName): MessageBuilder =>
+  "table" in place
+    ? new MessageBuilder(header(families[place.family])).text(TABLE, place.table)
+    : new MessageBuilder(header(familyNumbers.get(place.family) ?? 0)).text(TABLE, place.name);
 
 export interface RawElement {
   readonly key: Buffer;
@@ -34,7 +39,7 @@ export interface RawElement {
 
 /** To change a key's value, list it in both `gone` and `came`. */
 export function elementRequests(
-  place: InTable,
+  place: InTable | TableName,
   set: string,
   gone: readonly RawElement[],
   came: readonly RawElement[],

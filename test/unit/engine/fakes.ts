@@ -287,6 +287,7 @@ export function fakeNetwork(): NetworkController & { readonly sandboxes: Map<str
         (sandboxes.get(id) ?? []).map((endpoint) => ({ ...endpoint, name })),
       );
     },
+    flows: { follow: () => {}, read: () => {}, openConnections: async () => [], problem: () => undefined },
     enforcesPolicy: () => true,
     setPolicy: async () => {},
     handOver: () => {},

@@ -31,8 +31,8 @@ import { rpcText } from "../../../base/grpc/rpc-error.ts";
 import { isImageReference } from "../../../base/image-reference.ts";
 import { checkTemplates } from "../../templates.ts";
 import { networkPolicyProblem, servicePolicyProblem } from "../../policy/validate.ts";
-import { BALANCE_LABEL, serviceLabelProblem, serviceOptions } from "../../labels.ts";
 import { AFTER_LABEL, cycleThrough } from "../../start-order.ts";
+import { BALANCE_LABEL, networkLabelProblem, serviceLabelProblem, serviceOptions } from "../../labels.ts";
 import type { Reader } from "../../store/memory.ts";
 import { driverName, isAllocated, isIngress, isKnownDriver, isNodeLocal, VNI_OPTION } from "../allocator/drivers.ts";
 import { isIpv6Config } from "../allocator/ipv6.ts";
@@ -336,7 +336,7 @@ export function checkNetwork(spec: NetworkSpec, store: Reader, state: AllocatorS
     );
   }
   if (driver === "overlay") checkOverlayOptions(spec.driverConfig?.options ?? {}, state);
-  const unenforceable = networkPolicyProblem(spec);
+  const unenforceable = networkPolicyProblem(spec) ?? networkLabelProblem(spec.annotations?.labels);
   if (unenforceable) throw invalidArgument(unenforceable);
   const encryption = encryptionOf(spec);
   if (encryption && noCapableNode(encryption, store)) {

@@ -1,0 +1,81 @@
+/**
+ * One day's sums on one node. Pure. The limits bound its size whatever containers send: beyond them, ports and parties
+ * are summed as "others", so a scan costs a few rows and does not displace other callers' flows.
+ */
+import { type Flow, type FlowBatch, flowId, type FlowReport, isWorkload, sumOf } from "../../base/policy/flows.ts";
+
+export const MAX_FLOWS = 5_000;
+/** Per caller, callee, protocol and verdict. */
+export const MAX_PORTS = 64;
+/** Per caller and verdict. Callers without a name share the limit, because addresses can be forged. */
+export const MAX_FLOWS_PER_CALLER = 1_000;
+
+type Period = FlowReport["periods"][number];
+
+export interface DayContent {
+  readonly flows: readonly Flow[];
+  readonly periods: readonly Period[];
+  readonly lost: number;
+  readonly lostAt: number;
+}
+
+const others = { kind: "others", name: "" } as const;
+const pairOf = (flow: Flow): string => flowId({ ...flow, port: 0 });
+const quotaOf = ({ caller, verdict }: Flow): string => `${verdict} ${isWorkload(caller) ? caller.name : ""}`;
+
+/** Adds a period to those by service and direction. */
+export function extend(periods: Map<string, Period>, period: Period): void {
+  const key = `${period.direction} ${period.service}`;
+  const { first, last } = periods.get(key) ?? period;
+  periods.set(key, { ...period, first: Math.min(first, period.first), last: Math.max(last, period.last) });
+}
+
+export class FlowDay {
+  readonly #flows = new Map<string, Flow>();
+  readonly #periods = new Map<string, Period>();
+  /** The number of flows by `pairOf` and by `quotaOf`. */
+  readonly #used = new Map<string, number>();
+  #lost: number;
+  #lostAt: number;
+
+  constructor({ flows, periods, lost, lostAt }: DayContent) {
+    for (const flow of flows) this.#put(flow);
+    for (const period of periods) extend(this.#periods, period);
+    this.#lost = lost;
+    this.#lostAt = lostAt;
+  }
+
+  /** Returns whether the batch had a flow that is new on this day. */
+  add({ samples, lost, recorded }: FlowBatch, now: number): boolean {
+    const [size, lostBefore] = [this.#flows.size, this.#lost];
+    const seen = { first: now, last: now };
+    this.#lost += lost;
+    for (const sample of samples) {
+      const flow = this.#withinLimits({ ...sample, ...seen });
+      if (this.#flows.size < MAX_FLOWS || this.#flows.has(flowId(flow))) this.#put(flow);
+      else this.#lost += flow.count;
+    }
+    if (this.#lost > lostBefore) this.#lostAt = now;
+    for (const one of recorded) if (this.#periods.size < MAX_FLOWS) extend(this.#periods, { ...one, ...seen });
+    return this.#flows.size > size;
+  }
+
+  #withinLimits(flow: Flow): Flow {
+    if (this.#flows.has(flowId(flow))) return flow;
+    const used = (key: string) => this.#used.get(key) ?? 0;
+    const narrowed = used(pairOf(flow)) < MAX_PORTS ? flow : { ...flow, port: 0, label: "" };
+    if (this.#flows.has(flowId(narrowed)) || used(quotaOf(flow)) < MAX_FLOWS_PER_CALLER) return narrowed;
+    return { ...flow, ...(isWorkload(flow.caller) ? { callee: others } : { caller: others }), port: 0, label: "" };
+  }
+
+  #put(flow: Flow): void {
+    const known = this.#flows.get(flowId(flow));
+    this.#flows.set(flowId(flow), sumOf(known, flow));
+    if (!known) for (const key of [pairOf(flow), quotaOf(flow)]) this.#used.set(key, (this.#used.get(key) ?? 0) + 1);
+  }
+
+  content(): DayContent {
+    const [flows, periods] = [[...this.#flows.values()], [...this.#periods.values()]];
+    return { flows, periods, lost: this.#lost, lostAt: this.#lostAt };
+  }
+}

@@ -1,0 +1,71 @@
+/** Remembers the outside names that recorded containers resolve, so that their connections can be shown by name. */
+import { type FlowSample, flowId } from "../../base/policy/flows.ts";
+import { workloadName } from "../../base/policy/identity.ts";
+import type { PolicySubject } from "../../base/policy/verdict.ts";
+import { FLOW_SET_SIZE } from "../plan/flow-sets.ts";
+import type { OutsideLookup } from "../policy/outside-names.ts";
+
+/** The least recently resolved addresses are forgotten. */
+const MAX_ADDRESSES = 10_000;
+const MAX_NAMES_PER_ADDRESS = 8;
+
+interface Resolved {
+  /** The latest first. */
+  readonly names: readonly string[];
+  /** The value of `#reads` at the latest lookup. */
+  readonly read: number;
+}
+
+export class Lookups {
+  readonly #resolved = new Map<string, Resolved>();
+  #refused = new Map<string, FlowSample>();
+  #lost = 0;
+  #reads = 0;
+
+  add({ workload, policy }: PolicySubject, { name: asked, verdict, addresses }: OutsideLookup): void {
+    // A query can hold any bytes, and the name ends up in terminals.
+    const name = asked.replace(/[^\w.*-]/g, "?").slice(0, 253) || "?";
+    for (const address of addresses) {
+      const key = `${workloadName(workload)} ${address}`;
+      const known = this.#resolved.get(key);
+      const others = known?.read === this.#reads ? known.names.filter((one) => one !== name) : [];
+      this.#resolved.delete(key);
+      this.#resolved.set(key, { names: [name, ...others].slice(0, MAX_NAMES_PER_ADDRESS), read: this.#reads });
+      if (this.#resolved.size > MAX_ADDRESSES) this.#resolved.delete(this.#resolved.keys().next().value ?? "");
+    }
+    if (verdict === "allowed") return;
+    const label = policy.to[0]?.label ?? "";
+    const callee = { kind: "name", name } as const;
+    const sample = {
+      caller: workload,
+      callee,
+      network: "",
+      protocol: "dns",
+      port: 0,
+      verdict,
+      label,
+      count: 1,
+    } as const;
+    const known = this.#refused.get(flowId(sample));
+    if (!known && this.#refused.size >= FLOW_SET_SIZE) this.#lost++;
+    else this.#refused.set(flowId(sample), { ...sample, count: (known?.count ?? 0) + 1 });
+  }
+
+  /** The names of the latest lookups that returned the address. */
+  namesOf(workload: string, address: string): readonly string[] | undefined {
+    return this.#resolved.get(`${workload} ${address}`)?.names;
+  }
+
+  /** Returns the refused lookups since the previous call. Call it after the host's flows were named. */
+  take(): { samples: FlowSample[]; lost: number } {
+    const taken = { samples: [...this.#refused.values()], lost: this.#lost };
+    this.#refused = new Map();
+    this.#lost = 0;
+    this.#reads++;
+    return taken;
+  }
+
+  clear(): void {
+    this.#resolved.clear();
+  }
+}
