@@ -295,10 +295,7 @@ test("the flow log", { timeout: 420_000 }, async (t) => {
     await edge("passed", "").first().waitFor({ state: "detached" });
     await page.getByRole("link", { name: "Flows of shop_proxy" }).click();
     await edge("audited", "").waitFor({ state: "detached" });
-    await eventually(
-      "the four flows of the proxy",
-      async () => (await page.locator("tbody tr").count()) === 4,
-    );
+    await eventually("the four flows of the proxy", async () => (await page.locator("tbody tr").count()) === 4);
   });
 
   const scan = async (first: number, count: number) => {

@@ -33,7 +33,10 @@ function decode(key: Buffer): Omit<AddressFlow, "verdict" | "count"> {
 }
 
 /** A connection that arrives between reading an element and deleting it is not counted, but its flow was just seen. */
-export function drain(open: OpenNamespace): { flows: AddressFlow[]; lost: number } {
+export function drain(open: Pick<OpenNamespace, "nft" | "aboutToChange" | "forget">): {
+  flows: AddressFlow[];
+  lost: number;
+} {
   const { nft } = open;
   const flows: AddressFlow[] = [];
   let lost = 0;

@@ -17,7 +17,7 @@ export function loadTable(open: Holder, { table, had }: Extract<RepairStep, { do
   if (!changed && !fillsNew(open, table)) replaceTable(open, table);
   // Fingerprint the host's tables immediately. Large tables and other namespaces wait for the next resync.
   const worth = open.key === "host" && table.body.length <= (changed ? SMALL_TABLE : BIG_TABLE);
-  const listed = worth ? fingerprint(open.nft.list(`table ${id}`)) : undefined;
+  const listed = worth ? fingerprint(open.nft.list(`table ${id}`), table) : undefined;
   open.loaded.set(id, { table, fingerprint: listed, looks: 0, suspect: false });
 }
 

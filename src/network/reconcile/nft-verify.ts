@@ -6,6 +6,7 @@
  */
 import { createHash } from "node:crypto";
 import type { Nft } from "../../kernel/types.ts";
+import type { PlannedTable } from "../plan/nft-table.ts";
 import type { LoadedTable } from "./nft-checkpoint.ts";
 
 /** The body length from which a table counts as large. */
@@ -29,7 +30,8 @@ export function intact({ loaded, nft }: Held<"list">, id: string, stamp: number)
   const table = loaded.get(id);
   if (!table || table.table.body.length > BIG_TABLE) return table?.table.body;
   table.suspect = false;
-  if (table.wholeAt !== stamp && !isAsLoaded(table, fingerprint(nft.list(`table ${id}`)))) return undefined;
+  if (table.wholeAt !== stamp && !isAsLoaded(table, fingerprint(nft.list(`table ${id}`), table.table)))
+    return undefined;
   table.wholeAt = stamp;
   return table.table.body;
 }
@@ -59,17 +61,13 @@ const withoutVolatile = (text: string): string =>
   );
 
 /** Returns a digest of a listing without its volatile parts: handles, counters and elements of dynamic sets. */
-export function fingerprint(listing: unknown): string {
+export function fingerprint(listing: unknown, { parts }: PlannedTable): string {
+  // The plan says which sets are dynamic, because nft 1.0.6 omits that flag from its JSON.
+  const dynamic = parts.filter(({ head }) => head.some((line) => /^flags .*(?:dynamic|timeout)/.test(line)));
   const text = JSON.stringify(listing, function (key, value) {
     if (key === "handle" || key === "packets" || key === "bytes" || key === "expires") return undefined;
-    if (key === "elem" && isDynamic(this)) return undefined;
+    if (key === "elem" && dynamic.some(({ name }) => name === this.name)) return undefined;
     return value;
   });
   return digest(text ?? "");
-}
-
-function isDynamic(holder: unknown): boolean {
-  if (typeof holder !== "object" || holder === null || !("flags" in holder)) return false;
-  const { flags } = holder;
-  return Array.isArray(flags) && (flags.includes("dynamic") || flags.includes("timeout"));
 }
