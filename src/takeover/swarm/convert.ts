@@ -80,7 +80,8 @@ export function toDocker(source: Reader, index: bigint): Reader {
   for (const node of source.all("node")) objects.put("node", { ...node, managerStatus: undefined });
   for (const service of source.all("service")) {
     // Docker gives the next spec the service's version, which therefore must differ from every task's spec version.
-    const exported = withVersion({ ...service, spec: service.spec && asDockerStores(service.spec) }, index);
+    const [spec, previousSpec] = [service.spec, service.previousSpec].map((one) => one && asDockerStores(one, source));
+    const exported = withVersion({ ...service, spec, previousSpec }, index);
     objects.put("service", exported);
     for (const task of source.tasksOfService(service.id)) {
       const isCurrent = task.desiredState <= TaskState.RUNNING && !isOver(task);
@@ -100,11 +101,14 @@ const withCurrentSpec = (task: Task, { spec, specVersion }: Service): Task => ({
   endpoint: task.endpoint && { ...task.endpoint, spec: spec?.endpoint },
 });
 
-/** Spells zero values as a recent Docker does, so that an unchanged `stack deploy` compares equal. Older ones drop these fields. */
-function asDockerStores(given: ServiceSpec): ServiceSpec {
+function asDockerStores(given: ServiceSpec, source: Reader): ServiceSpec {
   const spec = clone(ServiceSpecSchema, given);
   if (spec.task?.runtime.case !== "container") return spec;
-  const { healthcheck, mounts } = spec.task.runtime.value;
+  const { configs, healthcheck, mounts, secrets } = spec.task.runtime.value;
+  // Skein renames the earlier versions of a stack's secrets and configs. Docker rejects a reference by a former name.
+  for (const one of secrets) one.secretName = source.get("secret", one.secretId)?.spec?.annotations?.name ?? one.secretName;
+  for (const one of configs) one.configName = source.get("config", one.configId)?.spec?.annotations?.name ?? one.configName;
+  // Zero values as a recent Docker spells them, so that an unchanged `stack deploy` compares equal. Older ones drop them.
   if (healthcheck) healthcheck.startInterval ??= create(DurationSchema);
   for (const { tmpfsOptions } of mounts) if (tmpfsOptions) tmpfsOptions.options ||= "null";
   return spec;

@@ -23,6 +23,7 @@ import {
   UpdateStatus_UpdateState,
   VersionSchema,
 } from "#proto/docker/swarmkit/types_pb.js";
+import { containerOf } from "../../../src/swarm/image-pin.ts";
 import { unlockKeyOf } from "../../../src/swarm/manager/keys/autolock.ts";
 import { newTask } from "../../../src/swarm/manager/orchestrator/task.ts";
 import { ObjectTables, type Reader } from "../../../src/swarm/store/memory.ts";
@@ -272,4 +273,15 @@ test("going back names the images that exist in no registry", () => {
     `refuse service built: ${problem}`,
     `confirm service loaded: ${problem}`,
   ]);
+});
+
+test("the export refers to a renamed secret by its present name", () => {
+  const objects = dockerStore();
+  objects.put("secret", create(SecretSchema, { id: "s", versionOf: "token", spec: { annotations: { name: "token.v1" } } }));
+  addService(objects, "web", ["w"], { task: { runtime: container({ secrets: [{ secretId: "s", secretName: "token" }] }) } });
+  const back = toDocker(objects, 901n);
+  const names = [back.get("service", "web")?.spec?.task, back.get("task", "web-w")?.spec].map(
+    (spec) => containerOf(spec)?.secrets[0]?.secretName,
+  );
+  assert.deepEqual(names, ["token.v1", "token.v1"]);
 });
