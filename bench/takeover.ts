@@ -22,10 +22,13 @@ let probes = 0;
 function acceptsChange(socketPath: string): Promise<boolean> {
   return new Promise((resolve) => {
     const headers = { "content-type": "application/json" };
-    const probe = request({ socketPath, method: "POST", path: "/configs/create", headers, agent: false }, (response) => {
-      response.resume();
-      resolve(response.statusCode === 201);
-    });
+    const probe = request(
+      { socketPath, method: "POST", path: "/configs/create", headers, agent: false },
+      (response) => {
+        response.resume();
+        resolve(response.statusCode === 201);
+      },
+    );
     probe.on("error", () => resolve(false)).end(JSON.stringify({ Name: `probe-${probes++}`, Data: "eA==" }));
   });
 }
@@ -54,7 +57,9 @@ async function measure(): Promise<void> {
   await docker("swarm", "init", "--advertise-addr", address, "--availability", "drain");
   const [addr, token] = [`${address}:2377`, await docker("swarm", "join-token", "-q", "worker")];
   const rootPem = await rootOf(addr, token);
-  await Promise.all(Array.from({ length: WORKERS }, (_, n) => joinAs(new IdleHost(`node-${n}`), { addr, token, rootPem })));
+  await Promise.all(
+    Array.from({ length: WORKERS }, (_, n) => joinAs(new IdleHost(`node-${n}`), { addr, token, rootPem })),
+  );
   await docker("network", "create", "-d", "overlay", "--subnet", "10.64.0.0/16", "net");
   const names = Array.from({ length: SERVICES }, (_, n) => `service-${n}`);
   for (const name of names) {

@@ -3,8 +3,9 @@ import { test } from "node:test";
 import { TestLab } from "../support/lab.ts";
 import { migrationHosts, runMigration } from "../support/migration.ts";
 import { labSite } from "../support/migration-lab.ts";
+import { longRun } from "./support/takeover-host.ts";
 
-const options = { skip: !process.env.SKEIN_TAKEOVER && "SKEIN_TAKEOVER=1 runs it", timeout: 1_800_000 };
+const options = { ...longRun, timeout: 1_800_000 };
 
 test("a swarm goes to Skein and back under load, and loses no request and no row", options, async () => {
   const hosts = { names: migrationHosts, dockerd: migrationHosts, images: [] };

@@ -10,12 +10,13 @@ import { ensureDaemon, killDaemon } from "../support/faults.ts";
 import { eventually } from "../support/lab.ts";
 import { convert, takeover } from "../support/takeover.ts";
 import { DockerSwarm, SECRET, useDocker } from "./support/takeover-swarm.ts";
+import { longRun } from "./support/takeover-host.ts";
 
 const slow = { timeout: 600_000 };
 const given = process.env.SKEIN_LAB_DOCKERD;
 
 for (const release of ["Debian's", "the newer"]) {
-  describe(`from ${release} Docker`, { skip: !process.env.SKEIN_TAKEOVER && "SKEIN_TAKEOVER=1 runs it" }, () => {
+  describe(`from ${release} Docker`, longRun, () => {
     let swarm: DockerSwarm;
     let oldToken: string;
     before(async () => {
@@ -29,11 +30,15 @@ for (const release of ["Debian's", "the newer"]) {
 
     /** A new task on the manager proves that its control loops have run, and that it has its volume. */
     async function pinnedHasStarted(times: number): Promise<void> {
-      await eventually(`the pinned task has started ${times} times`, async () => {
-        const id = await swarm.docker("ps", "-q", "-f", "name=pinned");
-        const { stdout } = await swarm.lab.try("manager", "exec", id, "cat", "/data/starts");
-        return stdout.trim().split("\n").filter(Boolean).length >= times;
-      }, 120_000);
+      await eventually(
+        `the pinned task has started ${times} times`,
+        async () => {
+          const id = await swarm.docker("ps", "-q", "-f", "name=pinned");
+          const { stdout } = await swarm.lab.try("manager", "exec", id, "cat", "/data/starts");
+          return stdout.trim().split("\n").filter(Boolean).length >= times;
+        },
+        120_000,
+      );
     }
 
     async function changesNothing(verb: "run" | "back", starts: number): Promise<void> {
@@ -58,7 +63,10 @@ for (const release of ["Debian's", "the newer"]) {
       await swarm.docker("service", "scale", "-d", `app_web=${replicas}`);
       await swarm.hasReplicas("app_web", replicas);
       const now = await swarm.containers();
-      assert.deepEqual(containers.filter((line) => !now.includes(line)), []);
+      assert.deepEqual(
+        containers.filter((line) => !now.includes(line)),
+        [],
+      );
     }
 
     const webTasks = async () => (await swarm.containers()).filter((line) => line.startsWith("/app_web."));
@@ -89,7 +97,10 @@ for (const release of ["Debian's", "the newer"]) {
       const { logFile, stateDir } = swarm.lab.host("manager");
       const key = [...parseUnlockKey(swarm.unlockKey)].map((byte) => `\\x${byte.toString(16).padStart(2, "0")}`);
       // grep matches within lines.
-      const longestPart = key.join("").split("\\x0a").sort((a, b) => b.length - a.length)[0];
+      const longestPart = key
+        .join("")
+        .split("\\x0a")
+        .sort((a, b) => b.length - a.length)[0];
       const pattern = `${SECRET}|BEGIN (EC )?PRIVATE KEY|SKEIN DATA KEY|\\Q${swarm.unlockKey.slice(9)}\\E|${longestPart}`;
       const grep = ["env", "LC_ALL=C", "grep", "-rlaP", "-D", "skip", pattern];
       const skipped = ["overlay2", "containerd"].map((dir) => `--exclude-dir=${dir}`);
@@ -141,16 +152,32 @@ for (const release of ["Debian's", "the newer"]) {
       assert.deepEqual(await swarm.containers(), containers);
     });
 
-    it("going back is refused by name while there is another manager or a label that only Skein obeys", slow, async () => {
-      await swarm.create("private", "--replicas", "0", "-p", "8090:80", "-l", "skein.publish.address=127.0.0.1", "skein/hello");
-      const { code, stderr, stdout } = await takeover(swarm.lab, "manager", "back", { unlockKey: swarm.unlockKey });
-      assert.notEqual(code, 0);
-      assert.match(stdout + stderr, /node late.*manager too/s);
-      assert.match(stdout + stderr, /service private.*skein\.publish\.address/s);
-      await swarm.docker("service", "rm", "private");
-      await eventually("the demotion is accepted", async () => (await swarm.lab.try("manager", "node", "demote", "late")).code === 0);
-      await swarm.waitFor(/^null$/, "node", "inspect", "--format", "{{json .ManagerStatus}}", "late");
-    });
+    it(
+      "going back is refused by name while there is another manager or a label that only Skein obeys",
+      slow,
+      async () => {
+        await swarm.create(
+          "private",
+          "--replicas",
+          "0",
+          "-p",
+          "8090:80",
+          "-l",
+          "skein.publish.address=127.0.0.1",
+          "skein/hello",
+        );
+        const { code, stderr, stdout } = await takeover(swarm.lab, "manager", "back", { unlockKey: swarm.unlockKey });
+        assert.notEqual(code, 0);
+        assert.match(stdout + stderr, /node late.*manager too/s);
+        assert.match(stdout + stderr, /service private.*skein\.publish\.address/s);
+        await swarm.docker("service", "rm", "private");
+        await eventually(
+          "the demotion is accepted",
+          async () => (await swarm.lab.try("manager", "node", "demote", "late")).code === 0,
+        );
+        await swarm.waitFor(/^null$/, "node", "inspect", "--format", "{{json .ManagerStatus}}", "late");
+      },
+    );
 
     it("going back after changes restarts nothing elsewhere", slow, async () => {
       await swarm.docker("network", "create", "-d", "overlay", "newer");

@@ -46,10 +46,20 @@ function stackFile({ hosts, isFullKernel }: MigrationSite): string {
     command: ["sh", "-c", "cat /run/secrets/token /banner >/tmp/index.html && exec httpd -f -h /tmp"],
     secrets: ["token"],
     configs: ["banner"],
-    healthcheck: { test: ["CMD", "nc", "127.0.0.1", "80", "-e", "true"], interval: isSlow ? "30s" : "3s", timeout: "60s" },
+    healthcheck: {
+      test: ["CMD", "nc", "127.0.0.1", "80", "-e", "true"],
+      interval: isSlow ? "30s" : "3s",
+      timeout: "60s",
+    },
     deploy: { replicas, placement: { max_replicas_per_node: 1 } },
   });
-  const idle = (deploy: object) => ({ image: "skein/box", command: ["sleep", "1d"], stop_signal: "SIGKILL", networks: ["back"], deploy });
+  const idle = (deploy: object) => ({
+    image: "skein/box",
+    command: ["sleep", "1d"],
+    stop_signal: "SIGKILL",
+    networks: ["back"],
+    deploy,
+  });
   const on = (label: string) => ({ placement: { constraints: [`node.labels.${label}==true`] } });
   const targets = isFullKernel ? "web/80 api/80 {{.Node.Hostname}}/8080" : "tasks.web/80 tasks.api/80";
   const services = {
@@ -92,7 +102,10 @@ export interface MigrationResult {
   readonly rows: number;
 }
 
-export async function runMigration(site: MigrationSite, log: (step: string) => void = () => {}): Promise<MigrationResult> {
+export async function runMigration(
+  site: MigrationSite,
+  log: (step: string) => void = () => {},
+): Promise<MigrationResult> {
   const names = site.hosts.map(({ name }) => name);
   const [first = "", second = "", third = "", dbHost = "", lastHost = ""] = names;
   const docker = (command: string) => site.sh(first, `docker ${command}`);
@@ -113,7 +126,8 @@ export async function runMigration(site: MigrationSite, log: (step: string) => v
 
   const isConverged = async () => {
     const lines = (await attempt(first, "service ls --format '{{.Name}} {{.Replicas}}'"))?.split("\n") ?? [];
-    const isFull = (line: string) => /^\S+ ([1-9])\/\1/.test(line) && (!line.startsWith("shop_client") || line.endsWith("5/5"));
+    const isFull = (line: string) =>
+      /^\S+ ([1-9])\/\1/.test(line) && (!line.startsWith("shop_client") || line.endsWith("5/5"));
     return lines.length === 10 && lines.every(isFull);
   };
   const settled = () => eventually("all services have their replicas", isConverged, SETTLE_MS);
@@ -121,7 +135,9 @@ export async function runMigration(site: MigrationSite, log: (step: string) => v
     const states = (await attempt(first, "node ls --format '{{.Status}} {{.ManagerStatus}}'"))?.split("\n") ?? [];
     if (states.filter((state) => /^Ready (Leader|Reachable)/.test(state)).length !== count) return false;
     if (states.filter((state) => state.trim() === "Ready").length !== names.length - count) return false;
-    const roles = [second, third].map((host) => attempt(host, "info --format '{{.Swarm.LocalNodeState}} {{.Swarm.ControlAvailable}}'"));
+    const roles = [second, third].map((host) =>
+      attempt(host, "info --format '{{.Swarm.LocalNodeState}} {{.Swarm.ControlAvailable}}'"),
+    );
     return (await Promise.all(roles)).every((role) => role === `active ${count > 1}`);
   };
   const setManagers = async (verb: "promote" | "demote") => {
@@ -144,7 +160,11 @@ export async function runMigration(site: MigrationSite, log: (step: string) => v
     await node("update --availability active", host);
     await settled();
     const after = (await containersElsewhere(host)).join("\n");
-    assert.deepEqual(before.filter((id) => !after.includes(id)), [], `${verb} on ${host} stopped containers elsewhere`);
+    assert.deepEqual(
+      before.filter((id) => !after.includes(id)),
+      [],
+      `${verb} on ${host} stopped containers elsewhere`,
+    );
   };
   const tally = async (file: string) => {
     const read = `docker exec $(docker ps -q -f name=shop_client) sh -c 'cat /tally/${file} 2>/dev/null; true'`;
@@ -161,11 +181,22 @@ export async function runMigration(site: MigrationSite, log: (step: string) => v
     const requests = (await tally("requests")).flatMap((lines, at) => lines.map((line) => `${names[at]} ${line}`));
     const acknowledged = (await tally("rows")).flat().filter((line) => /^[\da-f-]{36}$/.test(line));
     const db = "docker exec $(docker ps -q -f name=shop_db)";
-    const stored = new Set((await site.sh(dbHost, `${db} psql -h /tmp -U postgres -Atc 'select id from acks'`)).split("\n"));
-    assert.deepEqual(acknowledged.filter((id) => !stored.has(id)), [], "rows were lost");
+    const stored = new Set(
+      (await site.sh(dbHost, `${db} psql -h /tmp -U postgres -Atc 'select id from acks'`)).split("\n"),
+    );
+    assert.deepEqual(
+      acknowledged.filter((id) => !stored.has(id)),
+      [],
+      "rows were lost",
+    );
     assert.doesNotMatch(await site.sh(dbHost, `${db} cat /data/starts`), /OVERLAP/);
-    assert.deepEqual(requests.filter((line) => !line.endsWith(" ok")), [], `of ${requests.length} requests`);
-    for (const host of names) assert.match(await site.sh(host, "docker version --format '{{json .Server}}'"), engine, host);
+    assert.deepEqual(
+      requests.filter((line) => !line.endsWith(" ok")),
+      [],
+      `of ${requests.length} requests`,
+    );
+    for (const host of names)
+      assert.match(await site.sh(host, "docker version --format '{{json .Server}}'"), engine, host);
     log(`${requests.length} requests and ${acknowledged.length} rows, none lost`);
     return { requests: requests.length, rows: acknowledged.length };
   };

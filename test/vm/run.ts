@@ -16,6 +16,7 @@ import { imageCache } from "../../src/lab/demo.ts";
 import { prepareMachines } from "../support/machine.ts";
 import { newerDocker } from "../support/newer-docker.ts";
 import { packageOf, version } from "../support/package.ts";
+import { postgresArchive } from "../support/postgres.ts";
 import { debianKernel } from "./kernel.ts";
 import { runInMachine } from "./machine.ts";
 import { userModeKernel } from "./user-mode.ts";
@@ -64,6 +65,7 @@ if (dashes < 0 && files.some((file) => basename(file) === "systemd.ts")) {
   made = `export SKEIN_PACKAGE='${packageOf(version)}' SKEIN_DEBIAN='${process.env.SKEIN_DEBIAN ?? "bookworm"}'\n`;
 }
 if (dashes < 0 && files.some((file) => file.includes("newer"))) newerDocker();
+if (dashes < 0 && files.some((file) => basename(file) === "migration.ts")) await postgresArchive();
 for (const name of ["SKEIN_LAB_DOCKERD", "SKEIN_SEED", "SKEIN_ROUNDS"]) {
   if (process.env[name]) made += `export ${name}='${process.env[name]}'\n`;
 }

@@ -28,7 +28,8 @@ export async function checkReturn({ skeinDir, unlockKey }: ReturnCheckOptions, n
     }
     return returnFindings((await readSkeinStore(skeinDir, node, true)).objects, identity.cn);
   } catch (error) {
-    const remedy = "for a locked swarm, give the key that `docker swarm unlock-key` shows; else see skeind's log";
+    const remedy =
+      "for a locked swarm, give the key that `docker swarm unlock-key` shows; else wait until `docker info` shows this node as active";
     return [refuse("swarm", messageOf(error), remedy)];
   }
 }

@@ -106,8 +106,10 @@ function asDockerStores(given: ServiceSpec, source: Reader): ServiceSpec {
   if (spec.task?.runtime.case !== "container") return spec;
   const { configs, healthcheck, mounts, secrets } = spec.task.runtime.value;
   // Skein renames the earlier versions of a stack's secrets and configs. Docker rejects a reference by a former name.
-  for (const one of secrets) one.secretName = source.get("secret", one.secretId)?.spec?.annotations?.name ?? one.secretName;
-  for (const one of configs) one.configName = source.get("config", one.configId)?.spec?.annotations?.name ?? one.configName;
+  for (const one of secrets)
+    one.secretName = source.get("secret", one.secretId)?.spec?.annotations?.name ?? one.secretName;
+  for (const one of configs)
+    one.configName = source.get("config", one.configId)?.spec?.annotations?.name ?? one.configName;
   // Zero values as a recent Docker spells them, so that an unchanged `stack deploy` compares equal. Older ones drop them.
   if (healthcheck) healthcheck.startInterval ??= create(DurationSchema);
   for (const { tmpfsOptions } of mounts) if (tmpfsOptions) tmpfsOptions.options ||= "null";

@@ -1,7 +1,7 @@
 /** Reads a Skein node's swarm directory from outside the daemon. */
 import { invalid } from "../../base/errors.ts";
 import { readFileIfAny } from "../../base/storage/file.ts";
-import { identityOf } from "../../swarm/ca/certificates.ts";
+import { identityOf, MANAGER_OU } from "../../swarm/ca/certificates.ts";
 import { invalidUnlockKey, parseUnlockKey } from "../../swarm/ca/encryption-at-rest.ts";
 import {
   certificatePaths,
@@ -42,6 +42,9 @@ export function readSkeinNode(skeinDir: string, given: string | undefined): Skei
     if (unlockKey && !unlockKeys(skeinDir, unlockKey)) throw invalidUnlockKey();
     const [state, credentials] = [readState(skeinDir), readCredentials(skeinDir)];
     if (!state || !credentials) throw invalid(`${skeinDir} holds no node that has joined a swarm`);
+    // With a manager's certificate and no Raft log, Docker would found a second swarm.
+    if (state.manager !== (credentials.identity.ou === MANAGER_OU))
+      throw invalid("this node is being promoted or demoted");
     return { state, credentials, unlockKey };
   } finally {
     forgetUnlockKey(skeinDir);

@@ -51,7 +51,9 @@ export class DockerSwarm implements AsyncDisposable {
     const newer = newerDocker();
     useDocker(undefined);
     const names = ["manager", ...workers, "late"];
-    const swarm = new DockerSwarm(await TestLab.up("rfacc", "10.168.0.0/24", { names, dockerd: ["manager", "old", "new"] }));
+    const swarm = new DockerSwarm(
+      await TestLab.up("rfacc", "10.168.0.0/24", { names, dockerd: ["manager", "old", "new"] }),
+    );
     try {
       useDocker(newer);
       await swarm.#restart("new");
@@ -90,7 +92,15 @@ export class DockerSwarm implements AsyncDisposable {
   }
 
   hasReplicas(service: string, count: number): Promise<void> {
-    return this.waitFor(new RegExp(`^${count}/${count}`), "service", "ls", "-f", `name=${service}`, "--format", "{{.Replicas}}");
+    return this.waitFor(
+      new RegExp(`^${count}/${count}`),
+      "service",
+      "ls",
+      "-f",
+      `name=${service}`,
+      "--format",
+      "{{.Replicas}}",
+    );
   }
 
   allReady(): Promise<void> {
@@ -99,7 +109,8 @@ export class DockerSwarm implements AsyncDisposable {
 
   /** One line for each container on a worker, with what changes when it restarts. */
   async containers(): Promise<string[]> {
-    const format = "{{.Name}} {{.State.Pid}} {{.State.StartedAt}} {{range .NetworkSettings.Networks}}{{.IPAddress}} {{end}}";
+    const format =
+      "{{.Name}} {{.State.Pid}} {{.State.StartedAt}} {{range .NetworkSettings.Networks}}{{.IPAddress}} {{end}}";
     const lists = workers.map(async (host) => {
       const ids = (await this.lab.ok(host, "ps", "-q")).split("\n");
       return (await this.lab.ok(host, "inspect", "--format", format, ...ids)).split("\n");
@@ -109,23 +120,42 @@ export class DockerSwarm implements AsyncDisposable {
 
   /** What the manager knows and must keep, whichever engine it runs. */
   async identity(): Promise<Record<string, unknown>> {
-    const ids = async (kind: string, ...filter: string[]) => (await this.docker(kind, "ls", "-q", ...filter)).split("\n").sort();
+    const ids = async (kind: string, ...filter: string[]) =>
+      (await this.docker(kind, "ls", "-q", ...filter)).split("\n").sort();
     const inspect = async (kind: string, format: string, ...filter: string[]) =>
       (await this.docker(kind, "inspect", "--format", format, ...(await ids(kind, ...filter)))).split("\n");
-    const endpoint = "{{.Spec.Name}} {{range .Endpoint.VirtualIPs}}{{.Addr}} {{end}}{{range .Endpoint.Ports}}{{.PublishedPort}} {{end}}";
+    const endpoint =
+      "{{.Spec.Name}} {{range .Endpoint.VirtualIPs}}{{.Addr}} {{end}}{{range .Endpoint.Ports}}{{.PublishedPort}} {{end}}";
     const services = await ids("service");
-    const tasks = await this.docker("service", "ps", "--format", "{{.ID}} {{.Name}} {{.Node}} {{.DesiredState}}", ...services);
+    const tasks = await this.docker(
+      "service",
+      "ps",
+      "--format",
+      "{{.ID}} {{.Name}} {{.Node}} {{.DesiredState}}",
+      ...services,
+    );
     return {
       node: await this.docker("info", "--format", "{{.Swarm.NodeID}} {{.Swarm.Cluster.ID}} {{.Swarm.NodeAddr}}"),
-      tokens: [await this.docker("swarm", "join-token", "-q", "worker"), await this.docker("swarm", "join-token", "-q", "manager")],
+      tokens: [
+        await this.docker("swarm", "join-token", "-q", "worker"),
+        await this.docker("swarm", "join-token", "-q", "manager"),
+      ],
       unlockKey: await this.docker("swarm", "unlock-key", "-q"),
       root: await this.docker("swarm", "ca"),
       nodes: await inspect("node", "{{.ID}} {{.Spec.Role}} {{.Spec.Labels}}"),
       secrets: await ids("secret"),
       configs: await inspect("config", "{{.ID}} {{json .Spec.Data}}"),
-      networks: await inspect("network", "{{.Id}} {{range .IPAM.Config}}{{.Subnet}}{{end}} {{.Options}}", "-f", "driver=overlay"),
+      networks: await inspect(
+        "network",
+        "{{.Id}} {{range .IPAM.Config}}{{.Subnet}}{{end}} {{.Options}}",
+        "-f",
+        "driver=overlay",
+      ),
       endpoints: (await inspect("service", endpoint)).map((line) => line.trim().split(" ").sort().join(" ")),
-      tasks: tasks.split("\n").filter((line) => !line.includes(" manager ")).sort(),
+      tasks: tasks
+        .split("\n")
+        .filter((line) => !line.includes(" manager "))
+        .sort(),
       paused: await this.docker("service", "inspect", "--format", "{{.UpdateStatus.State}}", "paused"),
     };
   }
@@ -138,7 +168,10 @@ export class DockerSwarm implements AsyncDisposable {
       const now = await results();
       return now.length > length + 10 && now;
     });
-    assert.deepEqual(all.filter((line) => line !== "ok"), []);
+    assert.deepEqual(
+      all.filter((line) => line !== "ok"),
+      [],
+    );
     return all.length;
   }
 
@@ -166,7 +199,17 @@ export class DockerSwarm implements AsyncDisposable {
     await this.deploy();
     const placed = ["--constraint", "node.labels.tier==app"];
     await this.create("job", "--mode", "replicated-job", "--replicas", "2", ...placed, "skein/box", "true");
-    await this.create("paused", "--replicas", "2", "--restart-max-attempts", "1", "--restart-delay", "1s", ...placed, "skein/hello");
+    await this.create(
+      "paused",
+      "--replicas",
+      "2",
+      "--restart-max-attempts",
+      "1",
+      "--restart-delay",
+      "1s",
+      ...placed,
+      "skein/hello",
+    );
     await this.hasReplicas("paused", 2);
     await this.docker("service", "update", "-d", "--no-resolve-image", "--entrypoint", "/missing", "paused");
     await this.waitFor(/^paused$/, "service", "inspect", "--format", "{{.UpdateStatus.State}}", "paused");

@@ -27,7 +27,7 @@ import { openTaskDb } from "../../../src/swarm/agent/task-db.ts";
 import { createCsr, createRootCa, MANAGER_OU, signCsr, WORKER_OU } from "../../../src/swarm/ca/certificates.ts";
 import { formatUnlockKey } from "../../../src/swarm/ca/encryption-at-rest.ts";
 import { certificatePaths } from "../../../src/swarm/ca/files.ts";
-import { readState } from "../../../src/swarm/node/state-file.ts";
+import { readState, writeState } from "../../../src/swarm/node/state-file.ts";
 import { runningEtcd } from "../../../src/swarm/store/etcd/supervisor.ts";
 import { ObjectTables } from "../../../src/swarm/store/memory.ts";
 import { checkTakeover } from "../../../src/takeover/swarm/check-takeover.ts";
@@ -196,4 +196,6 @@ test("a worker keeps its identity and its managers, also after an interrupted re
   const back = { ...location, dockerDir: join(dir, "back") };
   await swarmTakeover.exportSwarm(back);
   assert.deepEqual(readDockerNode(back), readDockerNode(location));
+  writeState(location.skeinDir, { ...(readState(location.skeinDir) ?? assert.fail()), manager: true });
+  assert.equal(problems(await swarmTakeover.checkReturn(location)), "refuse: this node is being promoted or demoted");
 });

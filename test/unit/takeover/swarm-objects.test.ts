@@ -277,8 +277,13 @@ test("going back names the images that exist in no registry", () => {
 
 test("the export refers to a renamed secret by its present name", () => {
   const objects = dockerStore();
-  objects.put("secret", create(SecretSchema, { id: "s", versionOf: "token", spec: { annotations: { name: "token.v1" } } }));
-  addService(objects, "web", ["w"], { task: { runtime: container({ secrets: [{ secretId: "s", secretName: "token" }] }) } });
+  objects.put(
+    "secret",
+    create(SecretSchema, { id: "s", versionOf: "token", spec: { annotations: { name: "token.v1" } } }),
+  );
+  addService(objects, "web", ["w"], {
+    task: { runtime: container({ secrets: [{ secretId: "s", secretName: "token" }] }) },
+  });
   const back = toDocker(objects, 901n);
   const names = [back.get("service", "web")?.spec?.task, back.get("task", "web-w")?.spec].map(
     (spec) => containerOf(spec)?.secrets[0]?.secretName,
