@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { bridgeTracking } from "../../src/network/policy/tracking.ts";
-import { stopHost } from "../../src/lab/host.ts";
+import { stopHost, TIMEOUT_SCALE } from "../../src/lab/host.ts";
 import { hostOf, up } from "../../src/lab/lab.ts";
 import { run } from "../../src/lab/process.ts";
 import { eventually, TestLab } from "../support/lab.ts";
@@ -18,7 +18,7 @@ const withDocker = isLong;
 const labOptions = { names: withDocker ? ["a", "b", "c"] : ["a", "b"], dockerd: withDocker ? ["c"] : [] };
 const on = (name: string) => ({ net: { external: true, name } });
 
-test("network policy", async (t) => {
+test("network policy", { timeout: (isLong ? 3_600_000 : 420_000) * TIMEOUT_SCALE }, async (t) => {
   await using lab = await TestLab.up("plcy", "10.174.0.0/24", labOptions);
   using internet = await Outside.create(lab);
   using world = new World(lab);

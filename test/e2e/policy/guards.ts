@@ -64,7 +64,13 @@ export async function irregularFrames(world: World): Promise<void> {
     assert.match(await bridge.sh("ip -d link show br0"), /nf_call_iptables 0 nf_call_ip6tables 0/);
   }
   await server.sh("for all in /proc/sys/net/ipv4/conf/*/rp_filter; do echo 0 >$all; done");
-  await eventually("every frame arrives without policy", async () => (await send()).length === names.length);
+  // The host drops containers' VXLAN packets for the sake of its other network, until the rule is repaired.
+  const tunnelRule = (verb: string) => world.lab.in("a", "nft", `${verb} chain inet skein-tunnels forward`);
+  await eventually("every frame arrives without policy", async () => {
+    await tunnelRule("flush");
+    return (await send()).length === names.length;
+  });
+  await eventually("the rule is repaired", async () => (await tunnelRule("list")).stdout.includes("drop"));
   assert.deepEqual(await forge(), ["ARP", "neighbour advertisement", "LLDP"]);
   await client.sh("ip neigh flush all; ip -6 neigh flush all");
 
