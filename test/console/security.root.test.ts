@@ -12,7 +12,7 @@ import { inside } from "../../src/lab/host.ts";
 import { hostOf } from "../../src/lab/lab.ts";
 import { run } from "../../src/lab/process.ts";
 import { Browser, consoleFor } from "../support/browser.ts";
-import { TestLab } from "../support/lab.ts";
+import { eventually, TestLab } from "../support/lab.ts";
 
 const skein = join(import.meta.dirname, "../../bin/skein");
 const LAB = "guests";
@@ -162,6 +162,12 @@ test("a host can disable remote terminals, and the page shows the reason", async
   await row.getByRole("link", { name: /Logs/ }).click();
   await page.getByText("in here").waitFor();
   await page.close();
+
+  const service = ["--detach", "--name", "far", "--constraint", "node.hostname==worker-1", "--stop-signal", "SIGKILL"];
+  await lab.ok("manager", "service", "create", ...service, "skein/box", "sleep", "1000");
+  await eventually("top works", async () => (await lab.try("manager", "top", "far.1")).stdout.includes("sleep 1000"));
+  assert.match((await lab.try("manager", "exec", "far.1", "true")).stderr, /--no-remote-exec/);
+  await lab.ok("manager", "service", "rm", "far");
 });
 
 test("tabs share a session, and reconnect with the next link after a restart without losing input", async () => {

@@ -144,7 +144,9 @@ test("from source code to a stack that is reconfigured, entered, drained and reb
   write("stack.yml", STACK);
   await lab.ok("m2", "build", "--quiet", "--tag", "shop/api", dir);
   await deploy();
-  assert.match(await lab.ok("m2", "service", "ps", "--no-trunc", "shop_api"), /waiting for .*\(skein\.after\)/);
+  await eventually("the api waits", async () =>
+    /waiting for .*\(skein\.after\)/.test(await lab.ok("m2", "service", "ps", "--no-trunc", "shop_api")),
+  );
   await eventually(
     "the stack runs",
     async () => (await tasksOf("shop_api")).length === 3 && (await tasksOf("shop_proxy")).length === 2,
@@ -271,26 +273,28 @@ test("only those names and commands are forwarded, and a local container wins", 
 });
 
 test("an exec that loses its leader fails instead of reporting success, and a drain outlasts the election", async () => {
-  const { leader } = await lab.healthy();
-  assert.equal(leader, "m1");
-  const { name } = await apiTaskOn("m3");
-  const session = spawn(dockerCli(), [...hostArgs("m2"), "exec", name, "sh", "-c", "echo started; sleep 300"]);
+  const { leader, followers } = await lab.healthy();
+  // The database runs on m1, and is not moved.
+  const client = followers.find((host) => host !== "m1") ?? "";
+  const drained = client === "m2" ? "m3" : "m2";
+  const command = ["exec", "shop_db.1", "sh", "-c", "echo started; sleep 300"];
+  const session = spawn(dockerCli(), [...hostArgs(client), ...command]);
   const [closed, errors] = [once(session, "close"), session.stderr.toArray()];
   await once(session.stdout, "data");
   const drain = Promise.withResolvers<{ error: unknown; stdout: string }>();
-  const child = execFile("bin/skein", ["node", "drain", "m3", ...hostArgs("m2")], (error, stdout) =>
+  const child = execFile("bin/skein", ["node", "drain", drained, ...hostArgs(client)], (error, stdout) =>
     drain.resolve({ error, stdout }),
   );
   assert.ok(child.stdout);
-  await once(child.stdout, "data");
-  await killDaemon(lab, "m1");
-  await ensureDaemon(lab, "m1");
+  await Promise.race([once(child.stdout, "data"), drain.promise]);
+  await killDaemon(lab, leader);
+  await ensureDaemon(lab, leader);
   assert.notEqual((await closed)[0], 0);
-  assert.match((await errors).join(""), /lost the connection to task shop_api/);
+  assert.match((await errors).join(""), /lost the connection to task shop_db/);
   const { error, stdout } = await drain.promise;
   assert.equal(error, null, stdout);
-  assert.equal(await lab.ok("m3", "ps", "--quiet"), "");
-  await eventually("exec works again", async () => (await lab.try("m2", "exec", name, "true")).code === 0);
+  assert.equal(await lab.ok(drained, "ps", "--quiet"), "");
+  await eventually("exec works again", async () => (await lab.try(client, "exec", "shop_db.1", "true")).code === 0);
 });
 
 test("removing the stack removes every version of its config", async () => {

@@ -89,6 +89,10 @@ export function serviceTests(lab: () => MixedLab): void {
       const own = await lab().manage("service", "logs", "--tail", "1", id);
       assert.match(own, new RegExp(`^told\\.\\S+@${host} +\\| read-only$`));
     }
+    if (lab().managedBy === "skeind") {
+      assert.equal(await lab().manage("exec", "told.skein", "hostname"), "skein-x");
+      await assert.rejects(lab().manage("exec", "told.docker", "hostname"), /is on node docker, which runs Docker/);
+    }
     await remove("told");
   });
 

@@ -60,6 +60,16 @@ test("a zero value differs from an absent one where the default is not zero", ()
   for (const [at, zero] of zeros.entries()) assert.equal(differs(zero, running({})), true, `case ${at}`);
 });
 
+test("references to secrets are compared without their order", () => {
+  const [a, b, c] = ["a", "b", "c"].map((name) => ({
+    secretId: "one",
+    target: { case: "file" as const, value: { name } },
+  }));
+  assert.ok(a && b && c);
+  assert.equal(differs(running({ secrets: [a, b] }), running({ secrets: [b, a] })), false);
+  assert.equal(differs(running({ secrets: [a, b] }), running({ secrets: [c, a] })), true);
+});
+
 test("ports are compared without their order", () => {
   const [dynamic, named] = [{ targetPort: 80 }, { targetPort: 81, publishedPort: 8081 }];
   const spec = { ports: [dynamic, named] };
