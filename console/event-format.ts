@@ -40,6 +40,7 @@ const pastTense = new Map(
   Object.entries({
     ...{ create: "created", update: "updated", remove: "removed", destroy: "removed", deploy: "deployed" },
     ...{
+      rebalance: "rebalanced",
       restart: "restarted",
       rollback: "rolled back",
       start: "started",

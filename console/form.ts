@@ -43,7 +43,11 @@ function itemLines<T>(path: readonly string[], format: (item: T) => string, pars
   return {
     read: (spec: unknown) => itemsOf(spec).map(format).join("\n"),
     write: (spec: unknown, text: string) => {
-      const items = linesOf(text).map((line) => itemsOf(spec).find((item) => format(item) === line) ?? parse(line));
+      const unmatched = [...itemsOf(spec)];
+      const items = linesOf(text).map((line) => {
+        const index = unmatched.findIndex((item) => format(item) === line);
+        return index < 0 ? parse(line) : unmatched.splice(index, 1)[0];
+      });
       return put(spec, path, items.length > 0 ? items : undefined);
     },
   };

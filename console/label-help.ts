@@ -44,6 +44,11 @@ const explanations: Readonly<Record<string, Explanation>> = {
     local: "Connections go to a task on the caller's node, if it has one.",
     client: "Connections from one client address go to the same task.",
   },
+  "skein.image.source": {
+    auto: "Nodes fetch the image from each other if no registry has it.",
+    swarm: "Tasks always run the managers' image, which nodes fetch from each other.",
+    node: "Each node pulls the tag or uses its own image of that name.",
+  },
   "skein.devices": (value) => `Tasks get ${namesIn(value)}, and run only on nodes that allow this.`,
   "skein.policy.PORT.from": callersText,
   "skein.policy.PORT.to": destinationsText,

@@ -29,8 +29,9 @@ export interface Fact {
   readonly note?: string;
 }
 
-type NetworkNames = (id: string) => string;
-type Rule = (value: unknown, networkName: NetworkNames) => Fact[];
+/** Returns the present name of a network, secret or config, if it is known. */
+export type ObjectNames = (id: string) => string | undefined;
+type Rule = (value: unknown, nameOf: ObjectNames) => Fact[];
 
 const items = (value: unknown): readonly unknown[] => (Array.isArray(value) ? value : []);
 const text = (value: unknown): string => (typeof value === "object" ? JSON.stringify(value) : String(value ?? ""));
@@ -61,10 +62,10 @@ const counted =
   (section: Section, label: string, zero = "0"): Rule =>
   (value) => [{ section, label, value: value === 0 ? zero : text(value) }];
 const each =
-  (section: Section, describe: (item: unknown, networkName: NetworkNames) => readonly [string, string]): Rule =>
-  (value, networkName) =>
+  (section: Section, describe: (item: unknown, nameOf: ObjectNames) => readonly [string, string]): Rule =>
+  (value, nameOf) =>
     items(value).map((item) => {
-      const [label, shown] = describe(item, networkName);
+      const [label, shown] = describe(item, nameOf);
       return { section, label, value: shown };
     });
 const unless =
@@ -106,23 +107,25 @@ const mount = each("Mounts", (item) => [
 ]);
 const STACK_LABEL = "com.docker.stack.namespace=";
 
-/** The ID distinguishes the versions of an object that keeps its name. */
+/** The ID distinguishes the versions of a stack's object. The managers rename a version when it is superseded. */
 const reference = (kind: "Secret" | "Config", directory: string) =>
-  each(`${kind}s`, (item) => {
+  each(`${kind}s`, (item, nameOf) => {
+    const [id, name] = [text(at(item, `${kind}ID`)), text(at(item, `${kind}Name`))];
     const [file, uid, gid, mode] = ["Name", "UID", "GID", "Mode"].map((key) => at(item, "File", key));
     const path = file === undefined ? "runtime" : text(file).startsWith("/") ? text(file) : directory + text(file);
     return [
       path,
       joined(
-        `${at(item, `${kind}Name`)} (${text(at(item, `${kind}ID`)).slice(0, 8)})`,
+        `${nameOf(id) ?? name} (${id.slice(0, 8)})`,
+        (nameOf(id) ?? name) !== name && "an earlier version",
         (Number(uid ?? 0) !== 0 || Number(gid ?? 0) !== 0) && `owner ${uid}:${gid}`,
         mode !== undefined && mode !== 0o444 && `mode ${Number(mode).toString(8).padStart(4, "0")}`,
       ),
     ];
   });
 
-const network = each("Networks", (item, networkName) => [
-  networkName(text(at(item, "Target"))),
+const network = each("Networks", (item, nameOf) => [
+  nameOf(text(at(item, "Target"))) ?? text(at(item, "Target")),
   joined(
     isZero(at(item, "Aliases")) ? "attached" : `also as ${words(at(item, "Aliases"))}`,
     ...otherFields(item, ["Target", "Aliases"]),
@@ -154,6 +157,8 @@ const rules = new Map<string, Rule>(
   Object.entries({
     ...within("TaskTemplate.ContainerSpec", {
       Image: field("General", "Image"),
+      // Not in the Engine API: `useSpecs` adds it.
+      PinnedImage: field("General", "Image source"),
       Command: field("General", "Entrypoint", words),
       Args: field("General", "Arguments", words),
       User: field("General", "User"),
@@ -221,11 +226,11 @@ const rules = new Map<string, Rule>(
 const bySection = (a: Pick<Fact, "section">, b: Pick<Fact, "section">) =>
   factSections.indexOf(a.section) - factSections.indexOf(b.section);
 
-export function factsOf(spec: unknown, networkName: NetworkNames = (id) => id): Fact[] {
+export function factsOf(spec: unknown, nameOf: ObjectNames = () => undefined): Fact[] {
   const walk = (value: unknown, path: string): Fact[] => {
     if (value === undefined || value === null) return [];
     const rule = rules.get(path);
-    if (rule) return rule(value, networkName);
+    if (rule) return rule(value, nameOf);
     if (isObject(value))
       return Object.entries(value).flatMap(([key, item]) => walk(item, path ? `${path}.${key}` : key));
     const isWords = Array.isArray(value) && value.every((item) => typeof item === "string");
@@ -242,9 +247,8 @@ export interface FactChange extends Pick<Fact, "section" | "label"> {
   readonly to: string | undefined;
 }
 
-export function changesBetween(before: unknown, after: unknown, networkName?: NetworkNames): FactChange[] {
-  const grouped = (spec: unknown) =>
-    Map.groupBy(factsOf(spec, networkName), ({ section, label }) => `${section}/${label}`);
+export function changesBetween(before: unknown, after: unknown, nameOf?: ObjectNames): FactChange[] {
+  const grouped = (spec: unknown) => Map.groupBy(factsOf(spec, nameOf), ({ section, label }) => `${section}/${label}`);
   const [old, now] = [grouped(before), grouped(after)];
   const missingFrom = (facts: readonly Fact[] = [], others: readonly Fact[] = []) => {
     const values = new Set(others.map(({ value }) => value));

@@ -1,13 +1,12 @@
 /** The confirmation dialog for a change. It shows the engine's dry-run plan before the user applies it. */
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import type { PlanView } from "../../src/engine/inspect/types.ts";
-import { apiRequest, useApi } from "../api.ts";
+import { apiRequest } from "../api.ts";
 import type { FieldChange } from "../edits.ts";
 import { planSentence } from "../plan.ts";
 import { count, reasonIn } from "../format.ts";
 import { Command, Dialog, Failure } from "./common.tsx";
-import type { InspectedService } from "./configuration.tsx";
-import { Differences, Edits } from "./differences.tsx";
+import { Differences, Edits, useSpecs } from "./differences.tsx";
 
 export interface RequestedChange {
   readonly kind: "services" | "nodes";
@@ -28,10 +27,11 @@ export interface RequestedChange {
 export { Edits };
 
 /** Shows the spec that a rollback restores. */
-function RollbackTarget({ path }: { readonly path: string }) {
-  const { value } = useApi<InspectedService>(path);
-  if (value?.PreviousSpec === undefined) return null;
-  return <Differences before={value.Spec} after={value.PreviousSpec} heads={["Now", "Returns to"]} />;
+function RollbackTarget({ id }: { readonly id: string }) {
+  const { current, previous } = useSpecs(id);
+  return previous === undefined ? null : (
+    <Differences before={current} after={previous} heads={["Now", "Returns to"]} />
+  );
 }
 
 export function Change({ wish, close }: { readonly wish: RequestedChange; readonly close: () => void }) {
@@ -81,7 +81,7 @@ export function Change({ wish, close }: { readonly wish: RequestedChange; readon
       >
         <h2>{title}</h2>
         <Edits edits={edits} />
-        {act === "rollback" && <RollbackTarget path={path} />}
+        {act === "rollback" && <RollbackTarget id={id} />}
         {plan ? <Plan plan={plan} /> : !isRemoval && !error && <p class="soft">Planning the change …</p>}
         {loses.map((text) => (
           <p key={text}>{text}</p>

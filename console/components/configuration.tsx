@@ -1,13 +1,7 @@
 /** Shows a service's configuration as readable sections, and what its last update changed. */
-import { useApi } from "../api.ts";
 import { type Fact, factSections, factsOf } from "../spec-facts.ts";
 import { Failure } from "./common.tsx";
-import { Differences, useNetworkName } from "./differences.tsx";
-
-export interface InspectedService {
-  readonly Spec?: unknown;
-  readonly PreviousSpec?: unknown;
-}
+import { Differences, useObjectNames, useSpecs } from "./differences.tsx";
 
 /** The sections that are mentioned even when they are empty, since their absence matters. */
 const absences: Partial<Record<Fact["section"], string>> = {
@@ -21,12 +15,12 @@ const absences: Partial<Record<Fact["section"], string>> = {
   Placement: "placement constraints",
 };
 
-export function Configuration({ id, version }: { readonly id: string; readonly version: number }) {
-  const { value, error } = useApi<InspectedService>(`/api/services/${id}`, version);
-  const networkName = useNetworkName();
-  if (!value) return <Failure text={error} />;
+export function Configuration({ id }: { readonly id: string }) {
+  const { stored, current, previous, error } = useSpecs(id);
+  const nameOf = useObjectNames(current);
+  if (current === undefined) return <Failure text={error} />;
   // The stack's own labels repeat what the page shows above.
-  const facts = factsOf(value.Spec, networkName).filter(({ label }) => !label.startsWith("com.docker.stack."));
+  const facts = factsOf(current, nameOf).filter(({ label }) => !label.startsWith("com.docker.stack."));
   const sections = Map.groupBy(facts, ({ section }) => section);
   const absent = factSections.flatMap((section) => (sections.has(section) ? [] : (absences[section] ?? [])));
   return (
@@ -41,12 +35,12 @@ export function Configuration({ id, version }: { readonly id: string; readonly v
         ))}
       </div>
       {absent.length > 0 && <p class="soft">Not set: {absent.join(", ")}.</p>}
-      {value.PreviousSpec !== undefined && (
+      {previous !== undefined && (
         <details>
           <summary>
             <h2 class="inline">Last change</h2> field by field
           </summary>
-          <Differences before={value.PreviousSpec} after={value.Spec} heads={["Before", "Now"]} />
+          <Differences before={previous} after={current} heads={["Before", "Now"]} />
         </details>
       )}
       <details>
@@ -54,7 +48,7 @@ export function Configuration({ id, version }: { readonly id: string; readonly v
           <h2 class="inline">Specification</h2> as JSON
         </summary>
         {/* biome-ignore lint/a11y/noNoninteractiveTabindex: a scrollable region must be focusable */}
-        <pre tabIndex={0}>{JSON.stringify(value.Spec, null, 2)}</pre>
+        <pre tabIndex={0}>{JSON.stringify(stored, null, 2)}</pre>
       </details>
     </>
   );

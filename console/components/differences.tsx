@@ -1,12 +1,41 @@
 /** Shows what differs between two specs of a service or node, field by field. */
-import { type FieldChange, put } from "../edits.ts";
-import { changesBetween } from "../spec-facts.ts";
+import type { ListedSecret } from "../../src/console/types.ts";
+import { useApi } from "../api.ts";
+import { at, type FieldChange, put } from "../edits.ts";
+import { changesBetween, type ObjectNames } from "../spec-facts.ts";
 import { useTopic } from "../subscriptions.ts";
 
-/** Returns a function that gives the name of a network, or its ID if the network is unknown. */
-export function useNetworkName(): (id: string) => string {
+/** Looks up the names of the objects to which these specs refer. */
+export function useObjectNames(...specs: readonly unknown[]): ObjectNames {
   const { rows } = useTopic("networks");
-  return (id) => rows.get(id)?.name ?? id;
+  const useList = (kind: "Secrets" | "Configs") => {
+    const references = specs.flatMap((spec) => at(spec, "TaskTemplate", "ContainerSpec", kind) ?? []);
+    const path = references.length > 0 ? `/api/${kind.toLowerCase()}` : "";
+    return useApi<readonly ListedSecret[]>(path, JSON.stringify(references)).value ?? [];
+  };
+  const objects = [...useList("Secrets"), ...useList("Configs")];
+  return (id) => (rows.get(id) ?? objects.find((object) => object.id === id))?.name;
+}
+
+/** Fetches a service's current and previous spec, each with the image that it is pinned to. */
+export function useSpecs(id: string) {
+  const service = useTopic("services").rows.get(id);
+  const { value, error } = useApi<{ readonly Spec?: unknown; readonly PreviousSpec?: unknown }>(
+    `/api/services/${id}`,
+    service?.version,
+  );
+  const withPin = (spec: unknown, which: "current" | "previous") => {
+    const images = service?.pinnedImages?.[which] ?? [];
+    const copies = images.map((image) => `${image.id.slice(7, 19)} (${image.platform}) from ${image.node}`);
+    if (spec === undefined || copies.length === 0) return spec;
+    return put(spec, ["TaskTemplate", "ContainerSpec", "PinnedImage"], `no registry: nodes fetch ${copies.join(", ")}`);
+  };
+  return {
+    stored: value?.Spec,
+    current: withPin(value?.Spec, "current"),
+    previous: withPin(value?.PreviousSpec, "previous"),
+    error,
+  };
 }
 
 interface DifferencesProps {
@@ -18,7 +47,7 @@ interface DifferencesProps {
 }
 
 export function Differences({ before, after, heads = ["Now", "After"] }: DifferencesProps) {
-  const changes = changesBetween(before, after, useNetworkName());
+  const changes = changesBetween(before, after, useObjectNames(before, after));
   if (changes.length === 0) return <p class="soft">No setting changes its value.</p>;
   const none = <span class="soft">not set</span>;
   return (

@@ -133,6 +133,8 @@ function Choices({
       : objects.map(({ id, name }) => ({ name, line: `${id} ${name}` }));
   if (options.length === 0) return null;
   const chosen = value.split("\n").filter(Boolean);
+  // Compare IDs, because a superseded version has been renamed since the spec was written.
+  const isSame = (a: string, b: string) => a.split(" ")[0] === b.split(" ")[0];
   return (
     <fieldset class="choices">
       <legend>{label}</legend>
@@ -141,8 +143,8 @@ function Choices({
           <CheckField
             key={line}
             label={name}
-            value={chosen.includes(line)}
-            set={(isOn) => set((isOn ? [...chosen, line] : chosen.filter((one) => one !== line)).join("\n"))}
+            value={chosen.some((one) => isSame(one, line))}
+            set={(isOn) => set((isOn ? [...chosen, line] : chosen.filter((one) => !isSame(one, line))).join("\n"))}
           />
         ))}
       </div>

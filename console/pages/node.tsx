@@ -9,6 +9,7 @@ import { ContainerTable } from "../components/containers.tsx";
 import { Load, traffic, useUsage } from "../components/load.tsx";
 import { State, Table } from "../components/common.tsx";
 import { Findings } from "../components/findings.tsx";
+import { DrainProgress } from "../components/moves.tsx";
 import { NodeLabels } from "../components/node-actions.tsx";
 import { Opener } from "../components/action.tsx";
 import { UsageGraphs, useUsageHistory } from "../components/usage-graphs.tsx";
@@ -99,6 +100,7 @@ function Known({ node }: { readonly node: NodeRow }) {
         </dd>
       </dl>
       <NodeStatus node={node} />
+      {node.availability === "drain" && <DrainProgress node={node.id} />}
       {node.skein && (
         <div class="card wide-graphs">
           <UsageGraphs history={history} node={node.id} />

@@ -1,12 +1,14 @@
 /** The Nodes page: the state and resource usage of all nodes. */
+import { useState } from "preact/hooks";
 import type { NodeRow, UsageRow } from "../../src/engine/watch/types.ts";
 import { matches, parseFilter } from "../filter.ts";
 import { useTopic } from "../subscriptions.ts";
 import { memo } from "../memo.ts";
 import { EmptyState } from "../components/containers.tsx";
 import { Opener } from "../components/action.tsx";
+import { Rebalance, RebalanceProgress } from "../components/moves.tsx";
 import { JoinCommand } from "../components/node-actions.tsx";
-import { useSwarmAdmin } from "../capabilities.ts";
+import { usePermission, useSwarmAdmin } from "../capabilities.ts";
 import { useUsage } from "../components/load.tsx";
 import { Filter, Table } from "../components/common.tsx";
 import { isHealthy, Tiles } from "../components/tiles.tsx";
@@ -35,6 +37,8 @@ export function NodesPage() {
   const nodes = [...rows.values()]
     .filter((node) => terms.length === 0 || matches(columnsOf(node), terms))
     .sort((a, b) => Number(isHealthy(a)) - Number(isHealthy(b)) || byName(a, b));
+  const operates = usePermission("operate");
+  const [rebalances, setRebalances] = useState(0);
   const adds = useSwarmAdmin();
   const usage = useUsage(
     "load",
@@ -51,6 +55,12 @@ export function NodesPage() {
         <span class="push">
           <Filter value={query} example="role:manager -state:ready" />
         </span>
+        {operates && rows.size > 1 && (
+          <Opener
+            label="Rebalance …"
+            dialog={(close) => <Rebalance close={close} done={() => setRebalances(rebalances + 1)} />}
+          />
+        )}
         {adds && <Opener label="Add a node …" dialog={(close) => <JoinCommand close={close} />} />}
       </div>
       {ready && rows.size === 0 && <EmptyState otherwise="No nodes." />}
@@ -63,6 +73,7 @@ export function NodesPage() {
           row={(node) => <Line key={node.id} node={node} usage={usage.get(node.id)} />}
         />
       )}
+      {rows.size > 1 && <RebalanceProgress runs={rebalances} />}
     </>
   );
 }

@@ -25,6 +25,7 @@ export function SecretsPage({ type }: { readonly type: Type }) {
   const shown = (value ?? [])
     .filter(({ name, stack, services }) => matches({ name, stack, service: services.join(" ") }, terms))
     .sort((a, b) => byName(a, b) || b.created - a.created);
+  const versionOf = versionsIn(value ?? []);
   return (
     <>
       <div class="head">
@@ -42,24 +43,36 @@ export function SecretsPage({ type }: { readonly type: Type }) {
       {shown.length === 0 && Boolean(value?.length) && <p class="none">No {type} matches the filter.</p>}
       {shown.length > 0 && (
         <Table
-          heads={["Name", "Used by", "Age"]}
+          heads={["Name", "Version", "Used by", "Age"]}
           {...(isAdmin && { last: "Actions" })}
           rows={shown}
-          row={(object) => <Line key={object.id} {...{ type, object, isAdmin, refresh }} />}
+          row={(object) => <Line key={object.id} version={versionOf(object)} {...{ type, object, isAdmin, refresh }} />}
         />
       )}
     </>
   );
 }
 
+/** A stack's object keeps its name when its content changes, and the superseded one is renamed to `NAME.vN`. */
+function versionsIn(objects: readonly ListedSecret[]): (object: ListedSecret) => string {
+  const baseOf = ({ name }: ListedSecret) => name.replace(/\.v\d+$/, "");
+  const families = Map.groupBy(objects, (object) => `${object.stack}/${baseOf(object)}`);
+  return (object) => {
+    const family = families.get(`${object.stack}/${baseOf(object)}`) ?? [];
+    if (object.stack === "" || !family.some(({ name }) => name === baseOf(object))) return "";
+    return object.name === baseOf(object) ? "current" : `earlier version of ${baseOf(object)}`;
+  };
+}
+
 interface LineProps {
   readonly type: Type;
   readonly object: ListedSecret;
+  readonly version: string;
   readonly isAdmin: boolean;
   readonly refresh: () => void;
 }
 
-function Line({ type, object, isAdmin, refresh }: LineProps) {
+function Line({ type, object, version, isAdmin, refresh }: LineProps) {
   const { id, name, stack, created, services, rollbacks } = object;
   const named = (verb: string) => (
     <>
@@ -78,6 +91,7 @@ function Line({ type, object, isAdmin, refresh }: LineProps) {
           </a>
         )}
       </td>
+      <td class="soft">{version}</td>
       <td>
         {services.length > 0 && <span class="narrow soft">used by </span>}
         <ServiceLinks names={services} />

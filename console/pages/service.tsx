@@ -163,7 +163,7 @@ function Known({ service }: { readonly service: ServiceRow }) {
         rows={shown}
         row={(slot) => <SlotLine key={slot.key} slot={slot} change={owns} usage={usage.get(slot.task.container)} />}
       />
-      <Configuration id={service.id} version={service.version} />
+      <Configuration id={service.id} />
       <Balance service={service} />
       <PolicyCheck to={service.name} />
     </>

@@ -8,6 +8,7 @@ import { call, type EngineAddress } from "./client.ts";
 import { creationRoutes } from "./create.ts";
 import { hostRoutes } from "./hosts.ts";
 import { joinRoutes } from "./join.ts";
+import { moveRoutes } from "./moves.ts";
 import { nodeResourceRoutes } from "./node-resources.ts";
 import { redactService } from "./redact.ts";
 import { aboutFor, hasRole } from "./roles.ts";
@@ -62,6 +63,7 @@ export function engineRoutes({ target, clock, nodeAddress = "" }: EngineOptions)
     ...creationRoutes(target),
     ...secretRoutes(target),
     ...joinRoutes(target),
+    ...moveRoutes(target),
     ...stackRemovalRoutes(target, clock),
     ...stackRoutes(target),
   ];

@@ -30,7 +30,7 @@ export function redactService(service: unknown): unknown {
 }
 
 /** The engine appends a container's output to the reason of a failure, which appears in tasks, findings and events. */
-const quotedOutput = /\b(last log lines|health check output): .*/s;
+const quotedOutput = /\b(last log lines|health check (?:failed|exited with \d+)): ".*/s;
 
 /** Returns the `JSON.stringify` replacer for everything that is sent to this user. */
 export function replacerFor(user: ConsoleUser | undefined) {

@@ -4,7 +4,7 @@
  * Each role includes the previous ones:
  * - `look` (viewer) sees everything except logs and values of environment variables.
  * - `logs` also reads logs.
- * - `operate` also scales, restarts and changes node availability.
+ * - `operate` also scales, restarts, rebalances and changes node availability.
  * - `own` (admin) also changes specs and opens terminals, which amounts to root on every node.
  */
 export const roles = ["look", "logs", "operate", "own"] as const;

@@ -158,6 +158,7 @@ test("the plan of a drain predicts which tasks move to which nodes", async () =>
   await apply(dialog);
 
   await page.getByRole("button", { name: "Activate …" }).waitFor();
+  await page.getByText("Finished: 3 tasks moved.").waitFor();
   await page.getByText("No tasks are assigned to this node.").waitFor();
   assert.equal((await spec("worker-1")).Availability, "drain");
   for (const { task, to } of planned) {
@@ -168,6 +169,17 @@ test("the plan of a drain predicts which tasks move to which nodes", async () =>
   await dialog.getByText(/^No task changes/).waitFor();
   await apply(dialog);
   assert.equal((await spec("worker-1")).Availability, "active");
+});
+
+test("a rebalance is previewed, and moves tasks back to the emptied node", async () => {
+  await open("/nodes");
+  await page.getByRole("button", { name: "Rebalance …" }).click();
+  const dialog = page.getByRole("dialog");
+  await dialog.getByText("3 tasks move.").waitFor();
+  assert.deepEqual(await running("worker-1"), [], "nothing is done yet");
+  await dialog.getByRole("button", { name: "Rebalance" }).click();
+  await page.getByText("Finished: 3 tasks moved.").waitFor();
+  assert.equal((await running("worker-1")).length, 3);
 });
 
 test("the plan of a promotion shows the fault tolerance, and applying it creates a manager", async () => {

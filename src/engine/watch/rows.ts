@@ -13,6 +13,7 @@ import {
 } from "#proto/docker/swarmkit/types_pb.js";
 import { familiar, splitReference } from "../../base/image-reference.ts";
 import { failuresOf } from "../../swarm/failures.ts";
+import { containerOf } from "../../swarm/image-pin.ts";
 import { isSkeinNode } from "../../swarm/manager/control/roles.ts";
 import { isDirty } from "../../swarm/manager/orchestrator/task.ts";
 import { isOver, isDesiredRunning, stateOf } from "../../swarm/manager/tasks.ts";
@@ -75,6 +76,17 @@ export function reasonOf(tasks: readonly Task[]): string {
   return (withErrors.find((task) => isDesiredRunning(task) && !isOver(task)) ?? withErrors[0])?.status?.err ?? "";
 }
 
+function pinnedImagesOf({ spec, previousSpec }: Service, lookups: SwarmRows): Pick<ServiceRow, "pinnedImages"> {
+  const [current = [], previous = []] = [spec, previousSpec].map((one) =>
+    containerOf(one?.task)?.imagePin?.variants.map(({ id, platform, nodeId }) => ({
+      id,
+      platform,
+      node: nodeNameOf(lookups.node(nodeId)) || nodeId,
+    })),
+  );
+  return current.length + previous.length > 0 ? { pinnedImages: { current, previous } } : {};
+}
+
 export function serviceRow(service: Service, tasks: readonly Task[], lookups: SwarmRows): ServiceRow {
   const nodes = [...new Set(tasks.map(({ nodeId }) => nodeId))].flatMap((id) => lookups.node(id) ?? []);
   const counts = serviceStatuses([service], tasks, nodes).get(service.id);
@@ -105,6 +117,7 @@ export function serviceRow(service: Service, tasks: readonly Task[], lookups: Sw
     version: Number(service.meta?.version?.index ?? 0n),
     canRollBack: service.previousSpec !== undefined && !isJob,
     updatedAt: msOf(service.meta?.updatedAt),
+    ...pinnedImagesOf(service, lookups),
   };
 }
 

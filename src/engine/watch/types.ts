@@ -175,6 +175,15 @@ export interface ServiceRow {
   readonly version: number;
   readonly canRollBack: boolean;
   readonly updatedAt: number;
+  /** The managers' images that the current and the previous spec use, if no registry had their tag; one per platform. */
+  readonly pinnedImages?: Readonly<Record<"current" | "previous", readonly PinnedImageRow[]>>;
+}
+
+export interface PinnedImageRow {
+  readonly id: string;
+  readonly platform: string;
+  /** The name of the manager that had it. */
+  readonly node: string;
 }
 
 export interface PortRow {

@@ -10,7 +10,7 @@ import { systemClock } from "../../../src/base/time/clock.ts";
 import { Channels } from "../../../src/console/channels.ts";
 import { engineRoutes } from "../../../src/console/engine.ts";
 import { queryNodes } from "../../../src/console/node-queries.ts";
-import { redactService } from "../../../src/console/redact.ts";
+import { redactService, replacerFor } from "../../../src/console/redact.ts";
 import { findRoute } from "../../../src/console/routes.ts";
 import { Terminals } from "../../../src/console/terminals.ts";
 
@@ -36,6 +36,7 @@ const documents: Readonly<Record<string, unknown>> = {
   "/secrets": [secret("new"), secret("old")],
   "/secrets/old": secret("old"),
   "/configs": [],
+  "/skein/v1/rebalance": { moves: [{ task: "web.1", to: "here" }] },
   "/configs/old": secret("old"),
   "/networks": [
     { Id: "n1", Name: "shop_net", Labels },
@@ -195,6 +196,24 @@ test("an operator sees which variables a rollback changes, but no value or mount
   );
   assert.doesNotMatch(text, /VAL|UE/);
   assert.ok(text.includes('["A=…","B=… (another value)","C=…"]') && text.includes("addr=nas,password=…"), text);
+});
+
+test("a viewer gets the reason of a failure without the container's output", () => {
+  const reasons = [
+    'exit (1); last log lines: "VALUE" "x"',
+    'exit (1); health check exited with 2: "VALUE"',
+    'exit (1); health check failed: "VALUE"',
+  ];
+  const seenBy = (role: "look" | "logs") => JSON.stringify({ reasons }, replacerFor({ ...user, role }));
+  assert.doesNotMatch(seenBy("look"), /VALUE/);
+  assert.match(seenBy("look"), /health check exited with 2: hidden/);
+  assert.equal(seenBy("logs"), JSON.stringify({ reasons }));
+});
+
+test("an operator may rebalance, which is audited", async () => {
+  assert.equal(findRoute(routes, "POST", "/api/rebalance").route.role, "operate");
+  await request("/api/rebalance", {});
+  assert.deepEqual([writes, audited[0]?.attributes.change], [["POST /skein/v1/rebalance"], "web.1 to here"]);
 });
 
 test("input that arrives while a terminal's shell is starting reaches it in order", async (t) => {

@@ -31,7 +31,9 @@ const spec = {
 };
 
 test("a spec reads as sections of plain facts", () => {
-  const lines = factsOf(spec, () => "back").map(({ section, label, value }) => `${section} | ${label} | ${value}`);
+  const lines = factsOf(spec, (id) => (id === "n1" ? "back" : undefined)).map(
+    ({ section, label, value }) => `${section} | ${label} | ${value}`,
+  );
   for (const line of [
     "General | Replicas | 0",
     'General | Arguments | sh -c "a b"',
@@ -67,6 +69,11 @@ test("a change of any single value is a difference, also in fields without a rul
   const all = mutations(spec);
   assert.ok(all.length > 40);
   for (const other of all) assert.notDeepEqual(changesBetween(spec, other), [], JSON.stringify(other));
+});
+
+test("a superseded version of a secret is named", () => {
+  const fact = factsOf(spec, () => "db-pw.v1").find(({ section }) => section === "Secrets");
+  assert.match(fact?.value ?? "", /^db-pw\.v1 \(s1\), an earlier version/);
 });
 
 test("lists differ by item, not as a whole", () => {

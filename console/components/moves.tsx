@@ -1,0 +1,136 @@
+/** The progress of a drain or a rebalance, and the dialog that previews a rebalance. */
+import { useEffect, useState } from "preact/hooks";
+import { apiRequest, useApi, useRefresh } from "../api.ts";
+import { count } from "../format.ts";
+import { Action } from "./action.tsx";
+import { Failure, Reason, Table } from "./common.tsx";
+
+const MOVING_MS = 1_000;
+const IDLE_MS = 15_000;
+
+interface Move {
+  readonly task: string;
+  readonly from: string;
+  readonly to: string;
+}
+
+/** The tone of each state of a move. States without one are in progress. */
+const tones = {
+  ...{ waiting: "", starting: "", stopping: "", moved: "good", stopped: "soft" },
+  ...{ pending: "warn", cancelled: "warn", failed: "bad" },
+} as const;
+
+interface Progress {
+  readonly moves: readonly (Move & { readonly state: keyof typeof tones; readonly detail: string })[];
+  readonly finished: boolean;
+  readonly deadline?: string;
+}
+
+/** Polls quickly while tasks move. `when` restarts it. */
+function useProgress(path: string, when: unknown): Progress | undefined {
+  const [isMoving, setMoving] = useState(false);
+  const [tick] = useRefresh(isMoving ? MOVING_MS : IDLE_MS);
+  const { value } = useApi<Progress>(path, `${tick}/${when}`);
+  useEffect(() => setMoving(value?.finished === false), [value]);
+  return value;
+}
+
+export function DrainProgress({ node }: { readonly node: string }) {
+  const progress = useProgress(`/api/drains/${node}`, 0);
+  return progress ? <Moves title="Drain" progress={progress} /> : null;
+}
+
+/** `runs` counts the rebalances that this page started. An earlier one is shown only if it is seen in progress. */
+export function RebalanceProgress({ runs }: { readonly runs: number }) {
+  const progress = useProgress("/api/rebalance", runs);
+  const [wasMoving, setWasMoving] = useState(false);
+  useEffect(() => setWasMoving((was) => was || progress?.finished === false), [progress]);
+  return progress && (runs > 0 || wasMoving) ? <Moves title="Rebalance" progress={progress} /> : null;
+}
+
+function Moves({
+  title,
+  progress: { moves, finished, deadline },
+}: {
+  readonly title: string;
+  readonly progress: Progress;
+}) {
+  const states = [...Map.groupBy(moves, ({ state }) => state)].map(
+    ([state, { length }]) => `${count(length, "task")} ${state}`,
+  );
+  return (
+    <section class="moves">
+      <h2>{title}</h2>
+      <p role="status">
+        {finished ? "Finished" : "In progress"}: {states.join(", ") || "no task had to move"}.
+        {!finished &&
+          deadline &&
+          ` Tasks that have not moved by ${new Date(deadline).toLocaleTimeString()} are stopped.`}
+      </p>
+      {moves.length > 0 && (
+        <Table
+          heads={["Task", "State", "Nodes"]}
+          rows={moves}
+          row={({ task, from, to, state, detail }) => (
+            <tr key={task}>
+              <td class="name">{task}</td>
+              <td>
+                <span class={tones[state]}>{state}</span>
+                {detail && (
+                  <span class={`why ${state === "failed" ? "bad" : "warn"}`}>
+                    <Reason text={detail} />
+                  </span>
+                )}
+              </td>
+              <td class="soft">{to ? `from ${from} to ${to}` : `on ${from}`}</td>
+            </tr>
+          )}
+        />
+      )}
+    </section>
+  );
+}
+
+interface RebalancePlan {
+  readonly moves: readonly (Move & { readonly interrupts: boolean })[];
+  readonly kept: readonly { readonly service: string; readonly reason: string }[];
+}
+
+export function Rebalance({ close, done }: { readonly close: () => void; readonly done: () => void }) {
+  const { value, error } = useApi<RebalancePlan>("/api/rebalance/plan");
+  const { moves = [], kept = [] } = value ?? {};
+  return (
+    <Action
+      {...{ title: "Rebalance the tasks", verb: "Rebalance", close, command: "skein rebalance" }}
+      disabled={moves.length === 0}
+      run={() => apiRequest("/api/rebalance", {}).then(done)}
+    >
+      <Failure text={error} />
+      {value && (
+        <p class="verdict" role="status">
+          {moves.length === 0
+            ? "No move would improve the spread."
+            : `${count(moves.length, "task moves", "tasks move")}.`}
+        </p>
+      )}
+      <ul class="steps">
+        {moves.map(({ task, from, to, interrupts }) => (
+          <li key={task}>
+            <b>{task}</b> moves{" "}
+            <span class="soft">
+              from {from} to {to}
+            </span>
+            {interrupts && (
+              <span class="why warn">The service is down meanwhile: it has one replica, which stops first.</span>
+            )}
+          </li>
+        ))}
+        {kept.map(({ service, reason }) => (
+          <li key={service}>
+            <b>{service}</b> stays <span class="soft">{reason}</span>
+          </li>
+        ))}
+      </ul>
+    </Action>
+  );
+}
