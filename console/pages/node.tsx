@@ -1,5 +1,6 @@
 /** The page of one node: its role, tasks, containers and engine status. */
 import { useState } from "preact/hooks";
+import type { NodeDevices } from "../../src/console/types.ts";
 import type { StatusView } from "../../src/engine/inspect/types.ts";
 import type { Finding, NodeRow, TaskRow, UsageRow } from "../../src/engine/watch/types.ts";
 import { useApi } from "../api.ts";
@@ -87,6 +88,7 @@ function Known({ node }: { readonly node: NodeRow }) {
             </dd>
           </>
         )}
+        <Devices node={node} />
         <dt>Storage</dt>
         <dd>
           <a class="text" href={`/volumes?node=${node.id}`}>
@@ -117,6 +119,21 @@ function Known({ node }: { readonly node: NodeRow }) {
         />
       )}
       <Containers node={node} usage={usage} />
+    </>
+  );
+}
+
+function Devices({ node }: { readonly node: NodeRow }) {
+  const { shared = [], reservable = [] } = useApi<NodeDevices>(`/api/devices/${node.id}`, node.state).value ?? {};
+  const facts = Object.entries({ "Shared devices": shared, "Generic resources": reservable });
+  return (
+    <>
+      {facts.filter(([, names]) => names.length > 0).map(([title, names]) => (
+        <>
+          <dt>{title}</dt>
+          <dd class="mono">{names.join(", ")}</dd>
+        </>
+      ))}
     </>
   );
 }

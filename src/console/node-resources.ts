@@ -1,12 +1,12 @@
-/** Routes for what each node has of its own: usage history, volumes and images. */
+/** Routes for what each node has of its own: usage history, devices, volumes and images. */
 import { SkeinError } from "../base/errors.ts";
-import { dict, int, list, optional, str, struct } from "../base/go-json.ts";
+import { anything, dict, int, list, optional, str, struct } from "../base/go-json.ts";
 import { recordAudit } from "./audit.ts";
 import { call, type EngineAddress } from "./client.ts";
 import { queryNodes } from "./node-queries.ts";
 import { type ConsoleRoute, json, type PageRequest, route } from "./routes.ts";
 import { STACK_NAMESPACE } from "./stack-removal.ts";
-import type { ListedImage, ListedVolume, ResourceUsers } from "./types.ts";
+import type { ListedImage, ListedVolume, NodeDevices, ResourceUsers } from "./types.ts";
 
 const SERVICE_LABEL = "com.docker.swarm.service.name";
 /** Measuring reads every directory of every volume. */
@@ -25,6 +25,26 @@ const servicesShape = list(
   struct({ Spec: struct({ Name: str, TaskTemplate: struct({ ContainerSpec: containerSpec }) }) }),
 );
 const imagesShape = list(struct({ Id: str, RepoTags: list(str), RepoDigests: list(str), Size: int, Created: int }));
+
+const resource = optional(struct({ Kind: str, Value: anything }));
+const nodeShape = struct({
+  Description: struct({
+    Engine: struct({ Plugins: list(struct({ Type: str, Name: str })) }),
+    Resources: struct({ GenericResources: list(struct({ NamedResourceSpec: resource, DiscreteResourceSpec: resource })) }),
+  }),
+});
+
+/** The devices that a node lets tasks share, and the generic resources that tasks reserve. */
+function devicesOf(node: unknown): NodeDevices {
+  const { Engine, Resources } = nodeShape(node, "").Description;
+  const features = Engine.Plugins.filter(({ Type }) => Type === "Feature");
+  return {
+    shared: features.flatMap(({ Name }) => /^device:(.+)/.exec(Name)?.[1] ?? []),
+    reservable: Resources.GenericResources.flatMap((one) => one.NamedResourceSpec ?? one.DiscreteResourceSpec ?? []).map(
+      ({ Kind, Value }) => `${Kind}=${Value}`,
+    ),
+  };
+}
 
 type Get = (path: string) => Promise<unknown>;
 type Containers = ReturnType<typeof containersShape>;
@@ -99,6 +119,9 @@ export function nodeResourceRoutes(target: EngineAddress): ConsoleRoute[] {
       return across(request, (get) => volumesOf(get, measure, inSpecs), measure ? MEASURE_TIMEOUT_MS : undefined);
     }),
     route("look", "GET", "/api/images", (request) => across(request, imagesOf)),
+    route("look", "GET", "/api/devices/:node", async ({ params: { node = "" }, signal }) =>
+      json(devicesOf(await call(target, { path: `/nodes/${encodeURIComponent(node)}`, signal }))),
+    ),
     removal("volume"),
     removal("image"),
   ];

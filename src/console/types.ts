@@ -84,3 +84,10 @@ export interface StackExport {
   /** The settings that the file cannot express, and that deploying it would therefore change. */
   readonly omitted: readonly string[];
 }
+
+export interface NodeDevices {
+  /** The devices that services may name in `skein.devices`. */
+  readonly shared: readonly string[];
+  /** Generic resources, as `KIND=VALUE`. */
+  readonly reservable: readonly string[];
+}

@@ -30,7 +30,9 @@ const secret = (ID: string) => ({ ID, Spec: { Name: `name-${ID}`, Labels, Data: 
 const documents: Readonly<Record<string, unknown>> = {
   "/info": { Name: "here", Swarm: { NodeID: "here", ControlAvailable: true } },
   "/nodes": [node("here", "ready"), node("down", "down"), node("docker", "ready")],
-  "/nodes/here": { ManagerStatus: { Addr: "192.0.2.9:2377" } },
+  "/nodes/here": { ManagerStatus: { Addr: "192.0.2.9:2377" }, Description: {
+Engine: { Plugins: [{ Type: "Feature", Name: "device:/dev/dri" }, { Type: "Feature", Name: "policy" }] },
+Resources: { GenericResources: [{ NamedResourceSpec: { Kind: "gpu", Value: "a" } }, { DiscreteResourceSpec: { Kind: "ssd", Value: 2 } }] } } },
   "/swarm": { ID: "c", Version: { Index: 4 }, Spec: {}, JoinTokens: { Worker: "TOKEN-W", Manager: "TOKEN-M" } },
   "/services": [{ ID: "db", Spec: uses("new"), PreviousSpec: uses("old") }],
   "/secrets": [secret("new"), secret("old")],
@@ -164,6 +166,10 @@ test("volumes are listed without their options, and nodes that cannot respond ar
   const { signal } = new AbortController();
   const slow = await queryNodes(target, { nodes: ["here"], signal, timeoutMs: 50, run: (get) => get("/hang") });
   assert.deepEqual(slow.nodes, [{ id: "here", name: "here", local: true, error: "no response within 0.05 s" }]);
+});
+
+test("a node's devices are listed", async () => {
+  assert.deepEqual(await request("/api/devices/here"), { shared: ["/dev/dri"], reservable: ["gpu=a", "ssd=2"] });
 });
 
 test("removing a stack waits for its network, continues after a failure and reports it", async () => {
