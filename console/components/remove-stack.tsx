@@ -6,7 +6,7 @@ import { Action, Opener } from "./action.tsx";
 import { Failure } from "./common.tsx";
 
 export function RemoveStack({ name }: { readonly name: string }) {
-  return <Opener label="Remove …" className="danger" dialog={(close) => <Confirmation name={name} close={close} />} />;
+  return <Opener label="Remove …" dialog={(close) => <Confirmation name={name} close={close} />} />;
 }
 
 function Confirmation({ name, close }: { readonly name: string; readonly close: () => void }) {

@@ -62,7 +62,6 @@ export function ServiceButtons({ service }: { readonly service: ServiceRow }) {
       {owns && (
         <button
           type="button"
-          class="danger"
           onClick={() =>
             setRequest({
               ...{ ...base, act: "remove", title: `Remove ${name}`, command: `docker service rm ${name}` },

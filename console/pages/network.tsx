@@ -46,7 +46,6 @@ function Known({ network }: { readonly network: NetworkRow }) {
           <span class="buttons push">
             <Opener
               label="Remove …"
-              className="danger"
               dialog={(close) => <Removal network={network} users={services.map(({ name }) => name)} close={close} />}
             />
           </span>

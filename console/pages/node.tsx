@@ -101,7 +101,7 @@ function Known({ node }: { readonly node: NodeRow }) {
           of this node
         </dd>
       </dl>
-      <NodeStatus node={node} />
+      {node.state === "ready" && <NodeStatus node={node} />}
       {node.availability === "drain" && <DrainProgress node={node.id} />}
       {node.skein && (
         <div class="card wide-graphs">
@@ -247,7 +247,6 @@ function Buttons({ node, owns }: { readonly node: NodeRow; readonly owns: boolea
       {owns && node.state !== "ready" && role === "worker" && (
         <button
           type="button"
-          class="danger"
           onClick={() =>
             setRequest({
               ...{ kind: "nodes", id, act: "remove", title: `Remove ${name} from the swarm` },

@@ -121,7 +121,8 @@ function Nodes({ nodes }: { readonly nodes: readonly NodeRow[] }) {
             <div class="card-head">
               <a href={nodeAt(node.name)}>{node.name}</a>
               <span class="soft">
-                {node.role}, {count(node.tasks.running, "task")}
+                {node.role}
+{node.state === "ready" && `, ${count(node.tasks.running, "task")}`}
               </span>
               <span class="push">
                 <NodeState node={node} />

@@ -48,7 +48,10 @@ export function taskTone(task: TaskRow): string {
 
 /** Shows why a task failed, or what it is waiting for. */
 export function TaskReason({ task }: { readonly task: TaskRow }) {
-  const text = task.error || (isNormal(task) || task.message === task.state ? "" : task.message);
+  // A message of one word, such as "prepared", only repeats the state.
+  const message = !isNormal(task) && task.message.includes(" ") ? task.message : "";
+  const isHeld = task.state === "ready" && task.desired === "ready";
+  const text = task.error || message || (isHeld ? "waits for the restart delay, or for its predecessor to stop" : "");
   if (text === "") return null;
   return (
     <span class={`why ${taskTone(task) === "bad" ? "bad" : "warn"}`}>
@@ -135,6 +138,12 @@ function Known({ service }: { readonly service: ServiceRow }) {
                 </span>
               ))}
         </dd>
+        {service.failures > 0 && (
+          <>
+            <dt>Failures</dt>
+            <dd>{service.failures} in the last hour</dd>
+          </>
+        )}
         {service.update.state && (
           <>
             <dt>Last update</dt>
@@ -221,7 +230,7 @@ function SlotLine({
       <td>
         {past.length > 0 && (
           <details>
-            <summary>{last ? `failed ${count(failures.length, "time")}` : `${past.length} earlier`}</summary>
+            <summary>{last ? count(failures.length, "recent failure") : `${past.length} earlier`}</summary>
             {past.map((one) => (
               <span key={one.id} class="why">
                 <Ago at={one.since} /> {one.state} on {one.nodeName || "no node"}

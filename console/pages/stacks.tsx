@@ -30,14 +30,17 @@ export function StacksPage() {
       <ul class="lines">
         {[...stacks].sort().map(([name, services]) => {
           const degraded = services.filter(isDegraded).length;
+          const isFailing = services.some((service) => isDegraded(service) && service.failures > 0);
+          const isIdle = services.every(({ running }) => running === 0);
+          const tone = isFailing ? "bad" : degraded > 0 ? "warn" : isIdle ? "skipped" : "ok";
           return (
             <li key={name}>
-              <a href={stackAt(name)} data-row>
+              <a href={stackAt(name)} class={`status is-${tone}`} data-row>
                 {name}
               </a>
               <span class="soft">
                 {count(services.length, "service")}
-                {degraded > 0 && <span class="bad">, {degraded} degraded</span>}
+                {degraded > 0 && <span class={tone}>, {degraded} degraded</span>}
               </span>
             </li>
           );

@@ -2,6 +2,7 @@
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
 import type { AcrossNodes, ListedImage, ListedVolume, NodeResult, ResourceUsers } from "../../src/console/types.ts";
+import type { PinnedImageRow } from "../../src/engine/watch/types.ts";
 import { apiRequest, useApi, useRefresh } from "../api.ts";
 import { usePermission } from "../capabilities.ts";
 import { Action, Opener } from "../components/action.tsx";
@@ -9,6 +10,7 @@ import { Ago, Command, Dialog, Failure, Filter, ServiceLinks, Table } from "../c
 import { matches, parseFilter } from "../filter.ts";
 import { byName, bytes, count, list, number } from "../format.ts";
 import { nodeAt, useLocation } from "../router.ts";
+import { useTopic } from "../subscriptions.ts";
 
 const REFRESH_MS = 30_000;
 const MAX_NAMED_NODES = 6;
@@ -125,6 +127,12 @@ const isAnonymous = ({ name }: ListedVolume) => /^[0-9a-f]{64}$/.test(name);
 export function ImagesPage() {
   const stored = useStored<ListedImage>("images");
   const terms = parseFilter(stored.filter, ["name", "id", "node", "user"]);
+  const services = [...useTopic("services").rows.values()];
+  /** No registry has such an image, so a service or its rollback depends on the nodes' copies. */
+  const warningFor = (id: string) => {
+    const users = services.filter(({ pinnedImages = {} }) => Object.values<readonly PinnedImageRow[]>(pinnedImages).flat().some((image) => image.id === id));
+    return users.length > 0 ? `No registry has it, and ${list(users.map(({ name }) => name))} needs it to run or roll back.` : "";
+  };
   const union = (lists: readonly (readonly string[])[]) => [...new Set(lists.flat())].sort();
   const all = [...Map.groupBy(stored.items, ({ id }) => id)].map(([id, copies]) => {
     const names = union(copies.map((copy) => copy.names));
@@ -188,7 +196,7 @@ export function ImagesPage() {
               </td>
               <td class="actions">
                 {!isUsed(image) && (
-                  <Removal type="image" name={name} references={references} nodes={nodes} done={stored.refresh} />
+                  <Removal type="image" warning={warningFor(id)} name={name} references={references} nodes={nodes} done={stored.refresh} />
                 )}
               </td>
             </tr>
