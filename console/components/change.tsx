@@ -120,6 +120,9 @@ function Plan({ plan }: { readonly plan: PlanView }) {
       <p class="verdict" role="status">
         {planSentence(plan)}
       </p>
+      {(plan.counts.moves ?? 0) > 1 && (
+        <p class="soft">The nodes are a forecast: each task is scheduled when its turn comes.</p>
+      )}
       {managers && (
         <p class={managers.after.mayFail === 0 && managers.after.total > 1 ? "warn" : ""}>
           {count(managers.after.total, "manager")} instead of {managers.before.total}:{" "}
