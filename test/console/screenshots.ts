@@ -5,6 +5,7 @@
 import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import type { Page } from "playwright-core";
+import { call } from "../../src/console/client.ts";
 import { run } from "../../src/lab/process.ts";
 import { Browser, consoleFor } from "../support/browser.ts";
 import { TestLab } from "../support/lab.ts";
@@ -33,35 +34,65 @@ async function ensureService(name: string, replicas: number, networks: readonly 
 }
 
 for (const network of ["frontend", "backend"]) await docker("network", "create", "--driver", "overlay", network);
+const target = { kind: "unix", path: socket } as const;
+// An object may exist from an earlier run.
+const create = (kind: string, body: object) =>
+  call(target, { method: "POST", path: `/${kind}/create`, body }).catch(() => {});
+
+await create("secrets", { Name: "db-password", Data: btoa("example") });
 await ensureService("web", 3, ["frontend"], "--publish", "8081:80", "skein/hello");
-await ensureService("api", 4, ["frontend", "backend"], "skein/hello");
-await ensureService("db", 1, ["backend"], "skein/hello");
-await ensureService("cache", 2, ["backend"], "skein/hello");
-const failing = ["--restart-delay", "3s", "skein/box", "sh", "-c", "echo no such table: orders; exit 1"];
-await ensureService("billing", 1, ["backend"], ...failing);
-const visits = "while :; do curl -s http://api http://web >/dev/null; sleep 0.1; done";
+await ensureService(
+  ...(["api", 4, ["frontend", "backend"], "--publish", "8082:80", "--secret", "db-password"] as const),
+  ...[
+    "--env",
+    "DB_HOST=db",
+    "--env",
+    "LOG=info",
+    "--limit-memory",
+    "256m",
+    "--label",
+    "skein.balance=local",
+    "skein/hello",
+  ],
+);
+await ensureService(
+  "db",
+  1,
+  ["backend"],
+  "--mount",
+  "source=orders,target=/data",
+  "--label",
+  "skein.placement.stay=true",
+  "skein/hello",
+);
+await ensureService("cache", 2, ["backend"], "--mount", "source=cache,target=/cache", "--label", "skein.placement.stay=true", "skein/hello");
+await create("volumes", { Name: "old-backup" });
+const visits = "while :; do curl -s http://api http://web >/dev/null; sleep 0.5; done";
 await ensureService("crawler", 1, ["frontend"], "skein/box", "sh", "-c", visits);
 
 await using server = await consoleFor(socket, true);
 await using team = await teamFor(socket);
 await using browser = await Browser.launch({ width: 1120, height: 640 });
-const picture = async (page: Page, name: string) =>
+async function picture(page: Page, name: string, height = 640): Promise<void> {
+  await page.setViewportSize({ width: 1120, height });
   writeFileSync(join(out, `${name}.png`), smallerPng(await page.screenshot()));
+}
 
 const page = await browser.context.newPage();
+page.setDefaultTimeout(120_000);
 const at = (path: string) => page.goto(`http://127.0.0.1:${server.port}${path}`);
 await page.goto(server.link());
-await page.getByText("non-zero exit (1)").first().waitFor({ timeout: 60_000 });
-await picture(page, "now");
+await page.getByText("Changes enabled").waitFor();
 
 await at("/services/api");
 await page
   .getByText(/↓ .*\/s ↑ .*\/s/)
   .nth(3)
-  .waitFor({ timeout: 60_000 });
-await picture(page, "service");
+  .waitFor();
+await picture(page, "service", 860);
 await page.getByRole("button", { name: "Edit …" }).click();
-await page.getByLabel("Environment").fill("LOG=debug");
+await page.getByLabel("Environment").fill("DB_HOST=db\nLOG=debug");
+await page.getByLabel("Memory limit").fill("512m");
 await page.getByRole("button", { name: "Preview changes" }).click();
 await page.getByText(/are replaced/).waitFor();
 await picture(page, "plan");
@@ -84,7 +115,25 @@ await page
   .getByText(/[1-9].*\/s$/)
   .first()
   .waitFor();
-await picture(page, "networks");
+await picture(page, "networks", 860);
+
+await at("/volumes");
+await page.getByRole("button", { name: "Measure sizes" }).click();
+await page.getByText("0 B").first().waitFor();
+await picture(page, "volumes", 480);
+
+// Late, so that the graphs have some history.
+await at("/");
+await page.getByText("All 5 services are healthy.").waitFor();
+await page.getByText(/checks passed/).waitFor();
+await page
+  .getByRole("img", { name: /^Memory/ })
+  .nth(2)
+  .waitFor();
+await picture(page, "now", 1_080);
+
+const failing = ["--restart-delay", "10s", "skein/box", "sh", "-c", "echo no such table: orders; exit 1"];
+await ensureService("billing", 1, ["backend"], ...failing);
 await at("/networks?on=nodes&service=api");
 await page.getByText(/runs 4 tasks on/).waitFor();
 await page.getByText(/billing: .*non-zero exit/).waitFor();
@@ -103,3 +152,18 @@ await page.getByRole("dialog").getByRole("button", { name: "Apply" }).click();
 await page.goto(`${team.origin}/events`);
 await page.getByText("by anna").first().waitFor();
 await picture(page, "events");
+
+// With 54 more services, which are scaled to zero to spare the machine.
+for (const stack of ["analytics", "blog", "chat", "crm", "mail", "metrics", "search", "shop", "wiki"]) {
+  const Labels = { "com.docker.stack.namespace": stack };
+  await create("networks", { Name: `${stack}_default`, Driver: "overlay", Labels });
+  for (const name of ["app", "worker", "cron", "postgres", "redis", "exporter"]) {
+    const Networks = [`${stack}_default`, ...(name === "app" ? ["frontend"] : [])].map((Target) => ({ Target }));
+    const TaskTemplate = { ContainerSpec: { Image: "skein/hello" }, Networks };
+    await create("services", { Name: `${stack}_${name}`, Labels, Mode: { Replicated: { Replicas: 0 } }, TaskTemplate });
+  }
+}
+await page.emulateMedia({ colorScheme: "light" });
+await at("/networks?service=api");
+await page.getByText("called by crawler").waitFor();
+await picture(page, "map", 960);
