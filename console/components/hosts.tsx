@@ -243,7 +243,9 @@ function Problems({ places, ofService }: ProblemsProps) {
                 {degraded.slice(0, MAX_NAMED_SERVICES).map(({ name: service, why }, at) => (
                   <span key={service}>
                     {at > 0 && "; "}
-                    <a class="text" href={serviceAt(service)}>{service}</a>
+                    <a class="text" href={serviceAt(service)}>
+                      {service}
+                    </a>
                     {why && `: ${why}`}
                   </span>
                 ))}

@@ -128,12 +128,14 @@ function Devices({ node }: { readonly node: NodeRow }) {
   const facts = Object.entries({ "Shared devices": shared, "Generic resources": reservable });
   return (
     <>
-      {facts.filter(([, names]) => names.length > 0).map(([title, names]) => (
-        <>
-          <dt>{title}</dt>
-          <dd class="mono">{names.join(", ")}</dd>
-        </>
-      ))}
+      {facts
+        .filter(([, names]) => names.length > 0)
+        .map(([title, names]) => (
+          <>
+            <dt>{title}</dt>
+            <dd class="mono">{names.join(", ")}</dd>
+          </>
+        ))}
     </>
   );
 }

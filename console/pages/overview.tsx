@@ -122,7 +122,7 @@ function Nodes({ nodes }: { readonly nodes: readonly NodeRow[] }) {
               <a href={nodeAt(node.name)}>{node.name}</a>
               <span class="soft">
                 {node.role}
-{node.state === "ready" && `, ${count(node.tasks.running, "task")}`}
+                {node.state === "ready" && `, ${count(node.tasks.running, "task")}`}
               </span>
               <span class="push">
                 <NodeState node={node} />

@@ -130,8 +130,14 @@ export function ImagesPage() {
   const services = [...useTopic("services").rows.values()];
   /** No registry has such an image, so a service or its rollback depends on the nodes' copies. */
   const warningFor = (id: string) => {
-    const users = services.filter(({ pinnedImages = {} }) => Object.values<readonly PinnedImageRow[]>(pinnedImages).flat().some((image) => image.id === id));
-    return users.length > 0 ? `No registry has it, and ${list(users.map(({ name }) => name))} needs it to run or roll back.` : "";
+    const users = services.filter(({ pinnedImages = {} }) =>
+      Object.values<readonly PinnedImageRow[]>(pinnedImages)
+        .flat()
+        .some((image) => image.id === id),
+    );
+    return users.length > 0
+      ? `No registry has it, and ${list(users.map(({ name }) => name))} needs it to run or roll back.`
+      : "";
   };
   const union = (lists: readonly (readonly string[])[]) => [...new Set(lists.flat())].sort();
   const all = [...Map.groupBy(stored.items, ({ id }) => id)].map(([id, copies]) => {
@@ -196,7 +202,14 @@ export function ImagesPage() {
               </td>
               <td class="actions">
                 {!isUsed(image) && (
-                  <Removal type="image" warning={warningFor(id)} name={name} references={references} nodes={nodes} done={stored.refresh} />
+                  <Removal
+                    type="image"
+                    warning={warningFor(id)}
+                    name={name}
+                    references={references}
+                    nodes={nodes}
+                    done={stored.refresh}
+                  />
                 )}
               </td>
             </tr>

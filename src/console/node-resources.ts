@@ -30,7 +30,9 @@ const resource = optional(struct({ Kind: str, Value: anything }));
 const nodeShape = struct({
   Description: struct({
     Engine: struct({ Plugins: list(struct({ Type: str, Name: str })) }),
-    Resources: struct({ GenericResources: list(struct({ NamedResourceSpec: resource, DiscreteResourceSpec: resource })) }),
+    Resources: struct({
+      GenericResources: list(struct({ NamedResourceSpec: resource, DiscreteResourceSpec: resource })),
+    }),
   }),
 });
 
@@ -40,9 +42,9 @@ function devicesOf(node: unknown): NodeDevices {
   const features = Engine.Plugins.filter(({ Type }) => Type === "Feature");
   return {
     shared: features.flatMap(({ Name }) => /^device:(.+)/.exec(Name)?.[1] ?? []),
-    reservable: Resources.GenericResources.flatMap((one) => one.NamedResourceSpec ?? one.DiscreteResourceSpec ?? []).map(
-      ({ Kind, Value }) => `${Kind}=${Value}`,
-    ),
+    reservable: Resources.GenericResources.flatMap(
+      (one) => one.NamedResourceSpec ?? one.DiscreteResourceSpec ?? [],
+    ).map(({ Kind, Value }) => `${Kind}=${Value}`),
   };
 }
 

@@ -190,9 +190,9 @@ test("the policy check gives the verdict and the label that decides it", async (
   }
 });
 
-test("the Overview of a healthy swarm has graphs, endpoints and changes, and nothing red", async () => {
+test("the Overview has graphs, endpoints, changes and the doctor's findings, and nothing red once all is well", async () => {
   await open("/");
-  await page.getByRole("heading", { name: "All 3 services are healthy." }).waitFor();
+  await page.getByRole("heading", { name: /^All 3 services are healthy/ }).waitFor();
   for (const node of ["manager", "worker-1"]) {
     const graphs = page.getByRole("listitem").filter({ hasText: node }).getByRole("img");
     await graphs.nth(1).waitFor();
@@ -201,7 +201,13 @@ test("the Overview of a healthy swarm has graphs, endpoints and changes, and not
   }
   await page.getByRole("link", { name: /:5432/ }).waitFor();
   await page.getByText(/^secret pw created by /).waitFor();
-  await page.getByText(/checks passed/).waitFor();
+  // Only the doctor can see that `sleep` does not listen on the published port.
+  const finding = page.locator(".marks .is-bad", { hasText: "5432" });
+  await finding.locator(".remedy").waitFor();
+  await docker("service", "update", "--quiet", "--publish-rm", "80", "db");
+  await click("Check again");
+  await finding.waitFor({ state: "detached" });
+  await page.getByRole("heading", { name: "All 3 services are healthy." }).waitFor();
   assert.deepEqual(await page.locator(".bad, .is-bad, .failed").allInnerTexts(), []);
   await checkOnPhone();
 });
@@ -259,9 +265,17 @@ test("node labels are edited with a plan, and the join command is the CLI's", as
 
 test("a service's page says where its image comes from, what it waits for, and which config a rollback restores", async () => {
   const path = (name: string) => join(lab.host("manager").stateDir, name);
-  const app = { image: "only-here:1", command: ["sleep", "1000"], configs: ["site"], deploy: { labels: { "skein.after": "gate" } } };
+  const app = {
+    image: "only-here:1",
+    command: ["sleep", "1000"],
+    configs: ["site"],
+    deploy: { labels: { "skein.after": "gate" } },
+  };
   const gate = { image: "skein/box", deploy: { placement: { constraints: ["node.hostname==none"] } } };
-  writeFileSync(path("stack.yml"), JSON.stringify({ version: "3.8", services: { app, gate }, configs: { site: { file: "site" } } }));
+  writeFileSync(
+    path("stack.yml"),
+    JSON.stringify({ version: "3.8", services: { app, gate }, configs: { site: { file: "site" } } }),
+  );
   await docker("tag", "skein/box", "only-here:1");
   for (const content of ["one", "two"]) {
     writeFileSync(path("site"), content);
@@ -270,7 +284,10 @@ test("a service's page says where its image comes from, what it waits for, and w
   await open("/services/s_app");
   await page.getByText(/^no registry: nodes fetch \w{12} \(linux.* from manager$/).waitFor();
   await page.getByText("Its first start and its updates wait for gate").waitFor();
-  await page.locator(".warn", { hasText: /waiting for .*gate/ }).first().waitFor();
+  await page
+    .locator(".warn", { hasText: /waiting for .*gate/ })
+    .first()
+    .waitFor();
   await click("Roll back …");
   await dialog.getByRole("row", { name: /s_site \(\w+\) s_site\.v1 \(\w+\), an earlier version/ }).waitFor();
   await open("/configs");

@@ -65,7 +65,16 @@ await ensureService(
   "skein.placement.stay=true",
   "skein/hello",
 );
-await ensureService("cache", 2, ["backend"], "--mount", "source=cache,target=/cache", "--label", "skein.placement.stay=true", "skein/hello");
+await ensureService(
+  "cache",
+  2,
+  ["backend"],
+  "--mount",
+  "source=cache,target=/cache",
+  "--label",
+  "skein.placement.stay=true",
+  "skein/hello",
+);
 await create("volumes", { Name: "old-backup" });
 const visits = "while :; do curl -s http://api http://web >/dev/null; sleep 0.5; done";
 await ensureService("crawler", 1, ["frontend"], "skein/box", "sh", "-c", visits);

@@ -30,9 +30,23 @@ const secret = (ID: string) => ({ ID, Spec: { Name: `name-${ID}`, Labels, Data: 
 const documents: Readonly<Record<string, unknown>> = {
   "/info": { Name: "here", Swarm: { NodeID: "here", ControlAvailable: true } },
   "/nodes": [node("here", "ready"), node("down", "down"), node("docker", "ready")],
-  "/nodes/here": { ManagerStatus: { Addr: "192.0.2.9:2377" }, Description: {
-Engine: { Plugins: [{ Type: "Feature", Name: "device:/dev/dri" }, { Type: "Feature", Name: "policy" }] },
-Resources: { GenericResources: [{ NamedResourceSpec: { Kind: "gpu", Value: "a" } }, { DiscreteResourceSpec: { Kind: "ssd", Value: 2 } }] } } },
+  "/nodes/here": {
+    ManagerStatus: { Addr: "192.0.2.9:2377" },
+    Description: {
+      Engine: {
+        Plugins: [
+          { Type: "Feature", Name: "device:/dev/dri" },
+          { Type: "Feature", Name: "policy" },
+        ],
+      },
+      Resources: {
+        GenericResources: [
+          { NamedResourceSpec: { Kind: "gpu", Value: "a" } },
+          { DiscreteResourceSpec: { Kind: "ssd", Value: 2 } },
+        ],
+      },
+    },
+  },
   "/swarm": { ID: "c", Version: { Index: 4 }, Spec: {}, JoinTokens: { Worker: "TOKEN-W", Manager: "TOKEN-M" } },
   "/services": [{ ID: "db", Spec: uses("new"), PreviousSpec: uses("old") }],
   "/secrets": [secret("new"), secret("old")],
