@@ -1,4 +1,5 @@
 /** What an engine holds, read through the Engine API. Both engines are read by the same code. */
+import { isDeepStrictEqual } from "node:util";
 import { bool, type Decoded, dict, int, list, optional, str, struct } from "../base/go-json.ts";
 import { containerConfig, endpointSettings, hostConfig, networkCreate } from "../engine/request-schemas.ts";
 import type { EngineClient } from "./engines/client.ts";
@@ -85,6 +86,9 @@ export const KEPT_NAME = "skein-takeover";
 const TASK_LABEL = "com.docker.swarm.task.id";
 
 export const nameOf = ({ Name }: { readonly Name: string }): string => Name.replace(/^\//, "");
+/** Compares documents by content. A map that an engine left out decodes with another prototype than an empty one. */
+export const isSameJson = (a: unknown, b: unknown): boolean =>
+  isDeepStrictEqual(structuredClone(a), structuredClone(b));
 export const isGenerated = (volume: string): boolean => /^[0-9a-f]{64}$/.test(volume);
 
 export const inspect = (client: EngineClient, ref: string): Promise<InspectedContainer | undefined> =>

@@ -4,19 +4,32 @@
  */
 import { mkdirSync, rmdirSync } from "node:fs";
 import { join } from "node:path";
-import { isDeepStrictEqual } from "node:util";
 import { removeTree } from "../base/storage/remove-tree.ts";
 import { tearDownHost } from "../network/controller.ts";
 import { bringUp, compareSwarm, keptSwarmDir, STOP_ENGINE, stopSource, summaryOf, swarmDir } from "./common-steps.ts";
 import { allowSkein, stopSurvivors } from "./engines/control.ts";
 import { removeDockerRemains } from "./host/docker-remains.ts";
-import { dockerIdOf, retireContainers, syncContainers, syncNetworks } from "./host/docker-state.ts";
+import {
+  dockerIdOf,
+  removedAtStart,
+  retireContainers,
+  syncContainers,
+  syncLate,
+  syncNetworks,
+} from "./host/docker-state.ts";
 import { isThere, keptDir, move, namesIn } from "./host/files.ts";
 import { addDockerDigests, copyImagesToDocker } from "./host/images.ts";
 import { skeinLayers } from "./host/layers.ts";
 import { addContainers, removeContainers, withRuntime } from "./host/skein-state.ts";
 import { keptVolumes, VolumeMove, volumesOf } from "./host/volumes.ts";
-import { engineInfo, type InspectedVolume, listedImage, takeInventory, usesContainerdStore } from "./inventory.ts";
+import {
+  engineInfo,
+  type InspectedVolume,
+  isSameJson,
+  listedImage,
+  takeInventory,
+  usesContainerdStore,
+} from "./inventory.ts";
 import { archivedJournal } from "./journal.ts";
 import { revertSettings } from "./settings.ts";
 import type { ConversionPlan, TakeoverContext } from "./steps.ts";
@@ -32,6 +45,11 @@ export function toDocker(ctx: TakeoverContext): ConversionPlan {
   const dockerInfo = async () => {
     await docker.start();
     return await docker.client.get("/info", engineInfo);
+  };
+  const containerSync = async () => {
+    const { containers: all, networks } = conversion;
+    const imageIdOf = (id: string) => conversion.images[id]?.Id ?? id;
+    return { docker, info: await dockerInfo(), all, networks, imageIdOf, save: ctx.save };
   };
   return {
     steps: [
@@ -71,12 +89,14 @@ export function toDocker(ctx: TakeoverContext): ConversionPlan {
         name: "containers",
         title: "Copying networks and containers",
         async run() {
-          const info = await dockerInfo();
-          const { containers: all, networks } = conversion;
-          const imageIdOf = (id: string) => conversion.images[id]?.Id ?? id;
-          await retireContainers(docker, all, out);
-          await syncNetworks(docker, networks);
-          await syncContainers({ docker, info, all, networks, imageIdOf, save: ctx.save }, all);
+          const sync = await containerSync();
+          const late = removedAtStart(sync.all);
+          await retireContainers(docker, sync.all, out);
+          await syncNetworks(docker, sync.networks);
+          await syncContainers(
+            sync,
+            sync.all.filter((one) => !late.includes(one)),
+          );
         },
       },
       {
@@ -115,7 +135,10 @@ export function toDocker(ctx: TakeoverContext): ConversionPlan {
           conversion.summary = summaryOf(await swarmTakeover.exportSwarm({ ...location, unlockKey }));
         },
       },
-      ...bringUp(ctx, docker, { idOf: dockerIdOf }),
+      ...bringUp(ctx, docker, {
+        idOf: dockerIdOf,
+        beforeContainers: async () => syncLate(await containerSync(), removedAtStart(conversion.containers), out),
+      }),
       compareSwarm(ctx, docker),
       {
         name: "clear",
@@ -202,7 +225,7 @@ class VolumeDirectories {
   /** A volume that was created again with other settings is a new one for Docker too. */
   #isUnchanged({ Name, Labels, Options }: InspectedVolume): boolean {
     const before = this.#before.get(Name);
-    return before !== undefined && isDeepStrictEqual([before.Labels, before.Options], [Labels, Options]);
+    return before !== undefined && isSameJson([before.Labels, before.Options], [Labels, Options]);
   }
 
   /** Gives Docker its directory back, without files. dockerd must be stopped. */

@@ -7,14 +7,14 @@ import { tearDownHost } from "../network/controller.ts";
 import { bringUp, compareSwarm, keptSwarmDir, STOP_ENGINE, stopSource, summaryOf, swarmDir } from "./common-steps.ts";
 import { allowSkein, stopSurvivors } from "./engines/control.ts";
 import { removeDockerRemains } from "./host/docker-remains.ts";
-import { dockerIdOf, syncContainers } from "./host/docker-state.ts";
+import { dockerIdOf, syncLate } from "./host/docker-state.ts";
 import { flush, isThere, move } from "./host/files.ts";
 import { copyImagesToSkein } from "./host/images.ts";
 import { dockerLayers } from "./host/layers.ts";
 import { addContainers, addNetworks, removeContainers, removeNetworks, withRuntime } from "./host/skein-state.ts";
 import { VolumeMove, writeSkeinVolume } from "./host/volumes.ts";
-import { inspect } from "./inventory.ts";
-import { archivedJournal, type MovedContainer } from "./journal.ts";
+import { inStartOrder } from "./host/workloads.ts";
+import { archivedJournal } from "./journal.ts";
 import { applySettings, revertSettings } from "./settings.ts";
 import type { ConversionPlan, TakeoverContext } from "./steps.ts";
 import { swarmTakeover } from "./swarm/index.ts";
@@ -62,8 +62,10 @@ export function toSkein(ctx: TakeoverContext): ConversionPlan {
       {
         name: "containers",
         title: "Copying containers",
-        run: () =>
-          withRuntime(config(), (runtime) => addContainers(config(), runtime, conversion, conversion.containers)),
+        async run() {
+          if (conversion.containers.length === 0) return;
+          await withRuntime(config(), (runtime) => addContainers(config(), runtime, conversion, conversion.containers));
+        },
       },
       {
         name: "networks",
@@ -121,13 +123,10 @@ export function toSkein(ctx: TakeoverContext): ConversionPlan {
       },
       ...bringUp(ctx, docker, {
         idOf: dockerIdOf,
-        async beforeContainers() {
-          const deleted: MovedContainer[] = [];
-          for (const one of conversion.containers) {
-            if (one.vanished && !(await inspect(docker.client, dockerIdOf(one)))?.State.Running) deleted.push(one);
-          }
+        beforeContainers() {
           const { containers: all, networks } = conversion;
-          await syncContainers({ docker, info, all, networks, imageIdOf: (id) => id, save: ctx.save }, deleted);
+          const deleted = inStartOrder(all).filter(({ vanished }) => vanished);
+          return syncLate({ docker, info, all, networks, imageIdOf: (id) => id, save: ctx.save }, deleted, out);
         },
       }),
     ],

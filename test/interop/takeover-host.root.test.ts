@@ -9,7 +9,7 @@ import { startRegistry } from "../support/registry.ts";
 import { convert, takeover } from "../support/takeover.ts";
 import { BOX, dockerHost, dockerVariants, IDLE, longRun, Workloads } from "./support/takeover-host.ts";
 
-for (const variant of dockerVariants) {
+for (const variant of dockerVariants.toReversed()) {
   describe(`a host with ${variant.title}`, longRun, () => {
     let lab: TestLab;
     let host: Workloads;
@@ -46,8 +46,9 @@ for (const variant of dockerVariants) {
     async function assertOthers(): Promise<void> {
       assert.equal(await host.docker("exec sidecar", "wget -qO- 127.0.0.1/table"), "rows");
       assert.equal(await host.docker("exec client", "wget -qO- www/table; cat /data/table"), "rows\nrows");
-      assert.match(await host.docker("exec client", "ip link; ip addr"), /02:11:22:33:44:55.*inet 10\.0\.\d+\./s);
+      assert.match(await host.docker("exec client", "ip addr"), /inet 10\.0\.\d+\./);
       assert.equal(await host.docker("exec linked", "wget -qO- hello/ >/dev/null && echo linked"), "linked");
+      assert.match(await host.docker("exec linked", "ip link"), /02:11:22:33:44:55/);
       assert.equal(await host.docker("exec temporary", "cat /made /anonymous/file"), "layer\nvolume");
       assert.equal(await host.docker(`run --rm -v bound:/bound ${BOX}`, "cat /bound/file"), "bound");
       assert.equal(await host.docker("logs done"), "finished");
@@ -62,11 +63,13 @@ for (const variant of dockerVariants) {
       await host.createWeb();
       await host.docker("network create -d overlay --attachable shared");
       await host.docker(`run -d --name sidecar --network container:web ${BOX}`, IDLE);
-      const client = "--network private --mac-address 02:11:22:33:44:55 --volumes-from web";
+      const client = "--network private --volumes-from web";
       await host.docker(`run -d --name client ${client} ${BOX}`, IDLE);
       await host.docker("network connect shared client");
       await host.docker("run -d --name hello --stop-timeout 1 skein/hello");
-      await host.docker(`run -d --name linked --link hello ${BOX}`, IDLE);
+      // The latest CLI cannot set a MAC address on Docker 20.10.
+      const linked = `run -d --name linked --link hello --mac-address 02:11:22:33:44:55 ${BOX} sh -c "${IDLE}"`;
+      await sh(`/usr/bin/docker -H unix://${lab.host("host").socket} ${linked}`);
       await host.docker(`run -d --name paused --restart unless-stopped ${BOX}`, IDLE);
       await host.docker("pause paused");
       await host.docker(`run -d --rm --name temporary -v /anonymous ${BOX}`, IDLE);

@@ -71,8 +71,9 @@ export const dockerInstallation = struct({
   enabledUnits: list(str),
   /** The program and its arguments. */
   command: list(str),
-  /** These three are set only if Docker is not a unit. */
+  /** Of a unit's environment, only the proxies. */
   env: list(str),
+  /** These two are set only if Docker is not a unit. */
   cwd: str,
   logFile: str,
 });
@@ -103,7 +104,8 @@ export async function findDocker(socket: string): Promise<DockerInstallation> {
       });
     }
     const enabledUnits = dockerUnits.filter((unit) => unitProperty(unit, "UnitFileState") === "enabled");
-    return { socket, root, isUnit: true, enabledUnits, command, env: [], cwd: "", logFile: "" };
+    const env = wordsOf(`${proc}/environ`).filter((pair) => /^(https?|no)_proxy=./i.test(pair));
+    return { socket, root, isUnit: true, enabledUnits, command, env, cwd: "", logFile: "" };
   }
   const logFile = statSync(`${proc}/fd/2`).isFile() ? readlinkSync(`${proc}/fd/2`) : "";
   const [env, cwd] = [wordsOf(`${proc}/environ`), readlinkSync(`${proc}/cwd`)];
@@ -111,10 +113,16 @@ export async function findDocker(socket: string): Promise<DockerInstallation> {
 }
 
 /** dockerd's flags and the text of its configuration file. Throws for a flag that Skein does not know. */
-export function dockerSettings({ command }: DockerInstallation) {
+export function dockerSettings({ command, env, isUnit }: DockerInstallation) {
   const flags = fromFlags(command.slice(1));
   const path = flags.get("config-file")?.at(-1) ?? "/etc/docker/daemon.json";
   const text = readFileIfAny(path) === undefined ? "" : decode(readFileSync(path), path);
-  const runDir = (flags.get("run-dir") ?? fromFile(text, path).get("run-dir"))?.at(-1) || "/run/docker";
+  const file = fromFile(text, path);
+  // Proxies are usually set in a drop-in of Docker's unit, which Skein's unit does not read.
+  for (const [variable = "", value = ""] of isUnit ? env.map((pair) => pair.split(/=(.*)/s)) : []) {
+    const name = variable.toLowerCase().replace("_", "-");
+    if (!flags.has(name) && !file.has(name)) flags.set(name, [value]);
+  }
+  const runDir = (flags.get("run-dir") ?? file.get("run-dir"))?.at(-1) || "/run/docker";
   return { flags, path, text, runDir };
 }

@@ -5,10 +5,13 @@ import { basename } from "node:path";
 import { SkeinError } from "../../base/errors.ts";
 import { type ProcessRef, processRef } from "../../base/process/process.ts";
 
-/** Runs a program and returns its output. Throws with its error output. */
+/**
+ * Runs a program and returns its output. Throws with its error output. The program survives a closed terminal, but not
+ * this process: a copy must not continue while the next command repeats it.
+ */
 export function execute(command: readonly [string, ...string[]], input?: string): string {
-  const [file, ...args] = command;
-  const { status, stdout, stderr, error } = spawnSync(file, args, { encoding: "utf8", maxBuffer: 2 ** 28, input });
+  const args = ["setpriv", "--pdeathsig=KILL", "--", ...command];
+  const { status, stdout, stderr, error } = spawnSync("setsid", args, { encoding: "utf8", maxBuffer: 2 ** 28, input });
   if (status === 0) return stdout;
   throw new SkeinError("internal", `${command.join(" ")}: ${stderr?.trim() || error?.message || "failed"}`);
 }

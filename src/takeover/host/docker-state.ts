@@ -1,6 +1,5 @@
 /** Brings Docker's networks, volumes and containers up to date with Skein's, through the API of a running dockerd. */
 import { dirname, join } from "node:path";
-import { isDeepStrictEqual } from "node:util";
 import { messageOf, SkeinError } from "../../base/errors.ts";
 import { shortId } from "../../base/id.ts";
 import { type EndpointSettings, type HostConfig, resources } from "../../engine/request-schemas.ts";
@@ -10,6 +9,7 @@ import {
   type InspectedContainer,
   type InspectedNetwork,
   inspect,
+  isSameJson,
   listedImage,
   nameOf,
   TEMPORARY_PREFIX,
@@ -17,10 +17,10 @@ import {
 } from "../inventory.ts";
 import type { MovedContainer } from "../journal.ts";
 import type { TakeoverOutput } from "../output.ts";
-import { flush, replaceTree } from "./files.ts";
+import { flush, mountOf, replaceTree } from "./files.ts";
 import { copyLogs, dockerLayers, hasJsonLog } from "./layers.ts";
 import { requestOf } from "./skein-state.ts";
-import { endpointsOf, inStartOrder, noRestart, referredTo } from "./workloads.ts";
+import { dependenciesOf, endpointsOf, inStartOrder, noRestart, referredTo } from "./workloads.ts";
 
 /** Appended to the name of a container of Docker's that was removed under Skein. */
 const RETIRED_SUFFIX = ".before-skein";
@@ -30,7 +30,7 @@ export async function syncNetworks({ client }: EngineControl, desired: readonly 
   const essence = ({ Driver, Internal, Labels, IPAM }: InspectedNetwork) => [Driver, Internal, Labels, IPAM?.Config];
   // A repeated call finds the networks that it has created, under other ids.
   const isSame = (a: InspectedNetwork, b: InspectedNetwork) =>
-    a.Id === b.Id || (a.Name === b.Name && (a.Name === "bridge" || isDeepStrictEqual(essence(a), essence(b))));
+    a.Id === b.Id || (a.Name === b.Name && (a.Name === "bridge" || isSameJson(essence(a), essence(b))));
   const actual = (await takeInventory(client)).networks;
   for (const network of actual.toReversed()) {
     if (!desired.some((one) => isSame(one, network))) await client.call("DELETE", `/networks/${network.Id}`);
@@ -90,12 +90,34 @@ export async function syncContainers(sync: ContainerSync, some: readonly MovedCo
       const layer = await dockerLayers(sync.info)(actual);
       if (one.layer && layer) replaceTree(one.layer, layer, join(dirname(layer), "before-skein"));
       if (hasJsonLog(stopped)) copyLogs(one.logs, stopped.Id, join(root, "containers", actual.Id), actual.Id);
-      if (layer) flush(layer);
+      if (layer && mountOf(layer) !== mountOf(root)) flush(layer);
     } catch (error) {
       throw new SkeinError("internal", `failed to move the container ${nameOf(stopped)}: ${messageOf(error)}`);
     }
   }
-  flush(root);
+  if (some.length > 0) flush(root);
+}
+
+/** The containers that a starting dockerd would remove because they have --rm, and those that refer to them. */
+export function removedAtStart(all: readonly MovedContainer[]): MovedContainer[] {
+  const removed: MovedContainer[] = [];
+  for (const one of inStartOrder(all)) {
+    const needed = dependenciesOf(one.stopped).map((ref) => referredTo(all, ref));
+    if (one.stopped.HostConfig.AutoRemove || removed.some((other) => needed.includes(other))) removed.push(one);
+  }
+  return removed;
+}
+
+/** For a Docker that is already in service: skips running containers, and a failure does not stop the others. */
+export async function syncLate(
+  sync: ContainerSync,
+  some: readonly MovedContainer[],
+  out: TakeoverOutput,
+): Promise<void> {
+  for (const one of some) {
+    if ((await inspect(sync.docker.client, dockerIdOf(one)))?.State.Running) continue;
+    await syncContainers(sync, [one]).catch((error) => out.problem(messageOf(error)));
+  }
 }
 
 const temporaryName = ({ before }: MovedContainer): string => `${TEMPORARY_PREFIX}new-${before.Id}`;
@@ -179,8 +201,7 @@ async function update({ docker: { client } }: ContainerSync, one: MovedContainer
   const path = (network: string, verb: string) => `/networks/${encodeURIComponent(network)}/${verb}`;
   const essence = (settings: EndpointSettings | undefined) =>
     settings && [settings.IPAMConfig?.IPv4Address ?? "", settings.IPAMConfig?.IPv6Address ?? "", ...settings.Aliases];
-  const isCurrent = (network: string) =>
-    isDeepStrictEqual(essence(desired.get(network)), essence(connected.get(network)));
+  const isCurrent = (network: string) => isSameJson(essence(desired.get(network)), essence(connected.get(network)));
   for (const network of connected.keys()) {
     if (!isCurrent(network))
       await client.call("POST", path(network, "disconnect"), { Container: actual.Id, Force: true });

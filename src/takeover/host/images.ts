@@ -12,6 +12,7 @@ import type { EngineClient } from "../engines/client.ts";
 import { type ListedImage, listedImage, listImages } from "../inventory.ts";
 import { readImageIds, writeImageIds } from "../journal.ts";
 import { bytes, type TakeoverOutput } from "../output.ts";
+import { flush } from "./files.ts";
 
 const labelOf = ({ Id, RepoTags, RepoDigests }: ListedImage): string =>
   RepoTags[0] ?? RepoDigests[0] ?? shortId(Id.replace("sha256:", ""));
@@ -75,6 +76,8 @@ export async function copyImagesToSkein(
     for (const tag of RepoTags) if (find(tag)?.id !== id) await store.tag(id, tag);
     for (const digest of RepoDigests) if (find(digest)?.id !== id) await store.addDigest(id, digest);
   }
+  // containerd does not sync the layers that it unpacks.
+  if (missing.length > 0) flush(dataRoot);
   writeImageIds(dataRoot, ids);
   return missing.length;
 }

@@ -99,7 +99,8 @@ export function dependenciesOf({ HostConfig }: InspectedContainer): string[] {
 export function inStartOrder(containers: readonly MovedContainer[]): MovedContainer[] {
   const rank = ({ before }: MovedContainer) => {
     const endpoints = Object.values(before.NetworkSettings.Networks);
-    return endpoints.some(({ IPAMConfig }) => IPAMConfig?.IPv4Address) ? "" : (endpoints[0]?.IPAddress ?? "");
+    // Those without an address come last, so that they do not pull their dependencies forward.
+    return endpoints.some(({ IPAMConfig }) => IPAMConfig?.IPv4Address) ? "" : endpoints[0]?.IPAddress || "none";
   };
   const ordered = new Set<MovedContainer>();
   const seen = new Set<MovedContainer>();

@@ -1,0 +1,95 @@
+/** docs/migrate.md on machines with systemd, Debian's Docker and Skein's package. */
+import assert from "node:assert/strict";
+import { basename } from "node:path";
+import { before, test } from "node:test";
+import { boxImage, type Machine, openSite, type Site } from "../support/machine.ts";
+import { migrationHosts, runMigration } from "../support/migration.ts";
+import { install, packageOf, version } from "../support/package.ts";
+
+before(() => packageOf(version));
+
+async function dockerMachine(site: Site, name: string): Promise<Machine> {
+  const machine = await site.machine(name);
+  await machine.run("apt-get install -y docker.io", { env: { DEBIAN_FRONTEND: "noninteractive" } });
+  const { code, stdout, stderr } = await install(machine);
+  assert.equal(code, 0, `${stdout}${stderr}`);
+  assert.match(stderr, /skein takeover check/);
+  return machine;
+}
+
+test("one host: units, sockets and daemon.json, across a power failure and reboots", async () => {
+  await using site = await openSite("10.172.0.0/24");
+  const machine = await dockerMachine(site, "one");
+  const sh = (command: string) => machine.run(command);
+  const units = async () =>
+    (await machine.attempt("systemctl is-enabled docker docker.socket skeind")).stdout.trim().split("\n");
+  const reboot = async () => {
+    await machine.powerOff();
+    await machine.boot();
+  };
+  const assertServes = async (engine: RegExp) => {
+    assert.match(await sh("docker version --format '{{json .Server}}'"), engine);
+    assert.equal(
+      await sh("for try in $(seq 100); do busybox wget -qO- 127.0.0.1:8080/page && break; sleep 0.2; done"),
+      "kept",
+    );
+    assert.equal(
+      await sh("docker info -f '{{.Labels}}'; docker exec web sh -c 'test -S /run/docker.sock && echo socket'"),
+      "[zone=a]\nsocket",
+    );
+  };
+  const settings = { labels: ["zone=a"], "log-opts": { "max-size": "1m" }, bip: "172.29.0.1/24" };
+  const dropIn = "/etc/systemd/system/docker.service.d";
+  await sh(
+    `mkdir ${dropIn}; printf '[Service]\\nEnvironment=NO_PROXY=one\\n' >${dropIn}/proxy.conf; systemctl daemon-reload`,
+  );
+  await sh(`echo '${JSON.stringify(settings)}' >/etc/docker/daemon.json; systemctl restart docker; ${boxImage}`);
+  const mounts = "-v data:/data -v /run/docker.sock:/run/docker.sock";
+  await sh(`docker run -d --name web --restart always --stop-timeout 1 -p 8080:80 ${mounts} box:1 httpd -f -h /data`);
+  await sh("docker exec web sh -c 'echo kept >/data/page'");
+  await sh(
+    `printf '[Unit]\\nRequires=docker.service\\n[Service]\\nExecStart=sleep 1d\\n' >/etc/systemd/system/panel.service; systemctl start panel`,
+  );
+  assert.match(await sh("skein takeover check"), /warn +panel\.service: it requires docker\.service/);
+  await sh("skein takeover prepare");
+
+  await machine.attempt(
+    `mkfifo said; skein takeover run --yes >said & while read -r line; do [ "$line" != "Copying containers" ] || kill -9 $!; done <said`,
+  );
+  await machine.cut();
+  await machine.boot();
+  assert.deepEqual(await units(), ["masked", "masked", "disabled"]);
+  assert.match(await sh("skein takeover run --yes"), /Continue it\?.*now runs Skein/s);
+  assert.deepEqual(await units(), ["masked", "masked", "enabled"]);
+  assert.deepEqual(JSON.parse(machine.read("etc/skein/skeind.json")), { ...settings, "no-proxy": "one" });
+  await assertServes(/skein/i);
+  await reboot();
+  await assertServes(/skein/i);
+
+  await sh("skein takeover back --yes");
+  assert.deepEqual(await units(), ["enabled", "enabled", "disabled"]);
+  await assertServes(/^(?!.*skein)/i);
+  await reboot();
+  await assertServes(/^(?!.*skein)/i);
+});
+
+test("three managers and two workers are converted under load, and back", async (t) => {
+  await using site = await openSite("10.172.1.0/24");
+  const machines = new Map<string, Machine>();
+  for (const name of migrationHosts) machines.set(name, await dockerMachine(site, name));
+  const on = (name: string) => machines.get(name) ?? assert.fail(name);
+  const { requests, rows } = await runMigration(
+    {
+      hosts: [...machines.values()],
+      isFullKernel: (await on("worker-1").attempt("test -e /proc/net/ip_vs")).code === 0,
+      sh: (name, command) => on(name).run(command),
+      load(name, archive) {
+        on(name).copy(archive, "root/");
+        return on(name).run(`docker load -i ${basename(archive)}`);
+      },
+      takeover: (name, verb) => on(name).run(`skein takeover ${verb}${verb === "prepare" ? "" : " --yes"}`),
+    },
+    (step) => console.log(`${new Date().toISOString()} ${step}`),
+  );
+  t.diagnostic(`${requests} requests and ${rows} rows, none lost`);
+});
