@@ -9,7 +9,7 @@ import type { Workload } from "../base/policy/identity.ts";
 import type { UnreadableRecord } from "../base/storage/unreadable-records.ts";
 import type { GossipKey } from "../gossip/types.ts";
 import type { DriverName } from "./driver-names.ts";
-import type { Prober } from "./trace/protocol.ts";
+import type { TraceProber } from "./trace/protocol.ts";
 import type { DataPath, DataPathView, NetworkView } from "./inspect/types.ts";
 
 export { type DriverName, isDriver } from "./driver-names.ts";
@@ -369,7 +369,7 @@ export interface NetworkController extends AsyncDisposable {
   /** Read-only inspection. */
   readonly view: NetworkView;
   /** Loads this host's part of `skein trace`. */
-  readonly prober: (hostname: () => string) => Promise<Prober>;
+  readonly prober: (hostname: () => string) => Promise<TraceProber>;
   /** Whether overlay traffic reaches the other hosts. */
   readonly dataPaths: DataPathView;
 

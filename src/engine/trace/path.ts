@@ -3,9 +3,9 @@ import type { PolicyVerdict } from "../../base/policy/verdict.ts";
 import {
   type CipherReport,
   HOST_PLACE,
-  type HostReport,
+  type WatchReport,
   type ProbeProtocol,
-  type ProbeResult,
+  type ProbeOutcome,
   type Sighting,
   type SizeResult,
   type TracedNetwork,
@@ -16,7 +16,7 @@ export interface ObservedHost {
   readonly name: string;
   readonly dataPath: string;
   /** Undefined if the host was not observed. */
-  readonly report: HostReport | undefined;
+  readonly report: WatchReport | undefined;
   /** Why not, as a clause: "worker-2 runs Docker Engine". */
   readonly whyUnobserved: string;
 }
@@ -48,7 +48,7 @@ export interface ProbedPath {
   readonly tunnelPort: number;
   /** The first fault in the source host's plan or kernel state; "" for none. */
   readonly fault: string;
-  readonly result: ProbeResult;
+  readonly result: ProbeOutcome;
   /** A ping was sent in place of a UDP probe, which could not have been kept from the application. */
   readonly isSubstitute: boolean;
   /** For a lost probe: whether a ping from the target reached the source's host, or a ping to the target got a reply. */

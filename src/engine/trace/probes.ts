@@ -1,9 +1,9 @@
 /** Probes a route: starts watching on each host, sends the probes, and gathers what the hosts saw. */
 import { randomInt } from "node:crypto";
 import {
-  type HostReport,
+  type WatchReport,
   MAX_TOKEN,
-  type ProbeResult,
+  type ProbeOutcome,
   type ProbeSpec,
   type SizeResult,
 } from "../../network/trace/protocol.ts";
@@ -11,7 +11,7 @@ import { type TraceNode, whyFailed } from "./agents.ts";
 import type { TraceDestination } from "./destination.ts";
 import type { ObservedHost, ProbedPath } from "./path.ts";
 import type { RoutedWay, TraceRoute } from "./route.ts";
-import type { TraceSource } from "./sources.ts";
+import type { TraceSource } from "./scope.ts";
 
 /** The ways that are probed. The front's index follows theirs, and a follow-up adds `FOLLOW_UP` to an index. */
 export const MAX_WAYS = 32;
@@ -71,8 +71,8 @@ export async function probeRoute(route: TraceRoute, to: TraceDestination, signal
         await job(node, node.agent).catch((error) => blind.set(node, whyFailed(node, error)));
       }),
     );
-  const reports = new Map<TraceNode, HostReport>();
-  const results = new Map<number, ProbeResult>();
+  const reports = new Map<TraceNode, WatchReport>();
+  const results = new Map<number, ProbeOutcome>();
   const send = (probes: readonly Probe[], timeoutMs: number) =>
     Promise.all(
       [...Map.groupBy(probes, (probe) => probe.source.node)].map(async ([{ agent }, some]) => {
@@ -206,7 +206,7 @@ function timeoutOf({ protocol }: TraceDestination, encryption: string): number {
 /** After a lost probe, a ping tests the opposite direction, or the path alone if the target is not observed. */
 function followUp(
   { spec, source, way, isFront }: Probe,
-  result: ProbeResult | undefined,
+  result: ProbeOutcome | undefined,
   blind: ReadonlyMap<TraceNode, string>,
 ): Probe | undefined {
   if (result?.reply !== "none" || !way || isFront) return undefined;
@@ -219,7 +219,7 @@ function followUp(
 }
 
 /** Checks full-size packets once for each tunnel that small ones passed. */
-async function measureSizes(probes: readonly Probe[], results: ReadonlyMap<number, ProbeResult>, signal: AbortSignal) {
+async function measureSizes(probes: readonly Probe[], results: ReadonlyMap<number, ProbeOutcome>, signal: AbortSignal) {
   const sizes = new Map<Probe, SizeResult>();
   const passed = probes.filter(({ way, spec }) => way?.host && results.get(spec.index)?.reply === "accept");
   await Promise.all(

@@ -8,7 +8,8 @@ import { type TraceNode, whyFailed } from "./agents.ts";
 import { portLabel, type TraceDestination } from "./destination.ts";
 import { isRunning, noTask, serviceNamed } from "./directory.ts";
 import { listOf } from "./listeners.ts";
-import { type DeadEnd, routeWay, type TraceRoute, type TraceScope } from "./route.ts";
+import { type DeadEnd, routeWay, type TraceRoute } from "./route.ts";
+import type { TraceScope } from "./scope.ts";
 import { nodeNamed } from "./sources.ts";
 import { broken } from "./types.ts";
 

@@ -4,7 +4,7 @@ import type { PlannedWay, SourcePlan, TracedNetwork, TracedPort } from "../../ne
 import { HOST_PLACE } from "../../network/trace/protocol.ts";
 import { networkIdsOf } from "../../swarm/policy/specs.ts";
 import { nameOf, nodeNameOf } from "../watch/rows.ts";
-import type { TraceNode, TraceNodes } from "./agents.ts";
+import type { TraceNode } from "./agents.ts";
 import type { TraceDestination } from "./destination.ts";
 import {
   addressOn,
@@ -18,18 +18,8 @@ import {
   tasksNamed,
 } from "./directory.ts";
 import { listOf } from "./listeners.ts";
-import type { TraceSource } from "./sources.ts";
+import type { TraceScope, TraceSource } from "./scope.ts";
 import { broken, type TraceStep, type TraceVerdict } from "./types.ts";
-
-/** What the parts of one trace share. */
-export interface TraceScope {
-  /** On managers only. */
-  readonly swarm: SwarmDirectory | undefined;
-  readonly nodes: TraceNodes;
-  /** The ID of a running container on this host that is a task of this service, or this task. */
-  readonly localTask: (name: string) => string | undefined;
-  readonly signal: AbortSignal;
-}
 
 export interface RoutedWay extends PlannedWay {
   /** Undefined outside the swarm. */

@@ -7,20 +7,12 @@ import { HOST_PLACE, type TracedContainer } from "../../network/trace/protocol.t
 import { nameOf } from "../watch/rows.ts";
 import type { TraceNode } from "./agents.ts";
 import { containerIdOf, isRunning, noTask, serviceNamed, shortName, taskLabel, tasksNamed } from "./directory.ts";
-import type { TraceScope } from "./route.ts";
+import type { TraceScope, TraceSource } from "./scope.ts";
 
 /** The source that stands for a client outside the swarm, unless something has that name. */
 export const OUTSIDE = "outside";
 const SEARCH_CONCURRENCY = 32;
 const SHORT_ID_LENGTH = 12;
-
-export interface TraceSource {
-  readonly node: TraceNode;
-  readonly name: string;
-  readonly place: string;
-  /** The service, if it is a task. */
-  readonly service?: string | undefined;
-}
 
 export async function findContainer(
   { nodes, signal }: TraceScope,

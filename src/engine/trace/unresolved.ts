@@ -1,8 +1,9 @@
 /** Explains why a name leads to no address. */
 import type { SourcePlan } from "../../network/trace/protocol.ts";
 import { listOf } from "./listeners.ts";
-import { apartVerdict, explainService, type TraceScope } from "./route.ts";
-import { findContainer, type TraceSource } from "./sources.ts";
+import { apartVerdict, explainService } from "./route.ts";
+import type { TraceScope, TraceSource } from "./scope.ts";
+import { findContainer } from "./sources.ts";
 import { broken, type TraceVerdict } from "./types.ts";
 
 export async function explainName(

@@ -17,13 +17,13 @@ import { overlayKey } from "../state.ts";
 import { foreignTables, routeCollisions, unreachableAmong, watchCipher, watchConntrack } from "./host-facts.ts";
 import { protocolNumber, recognize, recognizeRaw, TOKEN_MASK, tagOf, tagOffsets } from "./packets.ts";
 import { namespaceKeyOf, openNamespace, sandboxAt } from "./places.ts";
-import { HOST_PLACE, type HostReport, type Sighting, type StepRequest } from "./protocol.ts";
+import { HOST_PLACE, type WatchReport, type Sighting, type StepRequest } from "./protocol.ts";
 import { isResponderPort, openUdpResponder } from "./udp-responder.ts";
 
 export interface ProbeObserver extends Disposable {
   /** The places that could not be watched, with the reason. */
   readonly missing: Record<string, string>;
-  report(addresses: readonly string[]): HostReport;
+  report(addresses: readonly string[]): WatchReport;
 }
 
 export async function observe(
@@ -36,7 +36,7 @@ export async function observe(
   const filter = matchWord(tagOffsets, tagOf(token, 0), TOKEN_MASK);
   using scope = new DisposableStack();
   /** Each fills in its part of the report. */
-  const readers: ((report: HostReport) => void)[] = [];
+  const readers: ((report: WatchReport) => void)[] = [];
   const sightings = new Map<string, Sighting>();
   const saw = (sighting: Sighting) => sightings.set(JSON.stringify(sighting), sighting);
 
@@ -110,7 +110,7 @@ export async function observe(
   return {
     missing,
     report(addresses) {
-      const report: HostReport = {
+      const report: WatchReport = {
         sightings: [],
         listeners: {},
         tables: {},

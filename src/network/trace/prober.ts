@@ -17,7 +17,7 @@ import { observe, type ProbeObserver } from "./observer.ts";
 import { measureSize } from "./packet-size.ts";
 import { namespaceKeyOf, openNamespace, sandboxAt } from "./places.ts";
 import { choiceOf, planWays, unknownPath } from "./plan.ts";
-import { HOST_PLACE, type Prober, type TracedHost, type TracedNetwork, type TracedPort } from "./protocol.ts";
+import { HOST_PLACE, type TraceProber, type TracedHost, type TracedNetwork, type TracedPort } from "./protocol.ts";
 import { sendProbe } from "./sender.ts";
 
 /** A watch ends after this time if its trace is abandoned. It must outlast the trace's last probe. */
@@ -35,7 +35,7 @@ export function createProber(
   parts: ProberParts,
   view: Pick<NetworkView, "networks" | "services" | "ports">,
   hostname: () => string,
-): Prober {
+): TraceProber {
   const { core, names, datapath } = parts;
   const { clock } = core;
   const sessions = new Map<string, { readonly observer: ProbeObserver; readonly end: () => void }>();

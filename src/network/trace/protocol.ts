@@ -138,7 +138,7 @@ const watchResponse = struct({ session: str, missing: dict(str) });
 const probe = struct({ index: upTo(MAX_PROBES - 1), place: str, protocol, address: ip, port: upTo(MAX_PORT) });
 export type ProbeSpec = Decoded<typeof probe>;
 const sendRequest = struct({ token: upTo(MAX_TOKEN), probes: few(probe), timeoutMs: upTo(MAX_TIMEOUT_MS) });
-const probeResult = struct({
+const probeOutcome = struct({
   index: int,
   /** The source address; "" without a route. */
   source: str,
@@ -146,7 +146,7 @@ const probeResult = struct({
   reply: oneOf("none", "accept", "reset", "error", "unsent"),
   errno: str,
 });
-export type ProbeResult = Decoded<typeof probeResult>;
+export type ProbeOutcome = Decoded<typeof probeOutcome>;
 
 const sighting = struct({
   index: int,
@@ -191,7 +191,7 @@ const collision = struct({
 });
 export type RouteCollision = Decoded<typeof collision>;
 
-const hostReport = struct({
+const watchReport = struct({
   sightings: list(sighting),
   listeners: dict(list(struct({ address: str, port: int }))),
   /** By place, the nftables and iptables tables that are not Skein's. */
@@ -205,7 +205,7 @@ const hostReport = struct({
   /** The unknown senders whose VXLAN packets Skein dropped meanwhile. */
   strangers: list(str),
 });
-export type HostReport = Decoded<typeof hostReport>;
+export type WatchReport = Decoded<typeof watchReport>;
 
 /** `largest` is the size of the largest packet that made the round trip; 0 if the target does not respond to pings. */
 const sizeResult = struct({ mtu: int, largest: int });
@@ -219,8 +219,8 @@ export const traceSteps = {
   plan: { request: planRequest, response: planResponse },
   ports: { request: portsRequest, response: portsResponse },
   watch: { request: watchRequest, response: watchResponse },
-  send: { request: sendRequest, response: list(probeResult) },
-  collect: { request: collectRequest, response: hostReport },
+  send: { request: sendRequest, response: list(probeOutcome) },
+  collect: { request: collectRequest, response: watchReport },
   measure: { request: struct({ place: str, address: ip }), response: sizeResult },
 };
 
@@ -234,4 +234,4 @@ export type TraceAgent = {
 };
 
 /** The steps that the network module implements. It does not know the names of containers and hosts. */
-export type Prober = Omit<TraceAgent, "locate">;
+export type TraceProber = Omit<TraceAgent, "locate">;

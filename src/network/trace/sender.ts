@@ -12,7 +12,7 @@ import { familyOf, fromBytes, sockaddr } from "../../kernel/sockets/inet.ts";
 import type { NetNs } from "../../kernel/types.ts";
 import { attachFilter, matchWord } from "../../kernel/sockets/packet-tap.ts";
 import { echoOf, payloadOf, protocolNumber, recognizeRaw, synOf, TOKEN_MASK, tagOf, tagOffsets } from "./packets.ts";
-import type { ProbeResult, ProbeSpec } from "./protocol.ts";
+import type { ProbeOutcome, ProbeSpec } from "./protocol.ts";
 
 const pollBackoff = { firstMs: 1, maxMs: 25 };
 const RESEND_MS = 400;
@@ -39,13 +39,13 @@ export function localEnd(fd: number, family: 4 | 6): { address: string; port: nu
 }
 
 /** Resends the probe until a reply comes or the time is up. */
-export async function sendProbe(ns: NetNs, probe: ProbeSpec, options: SendOptions): Promise<ProbeResult> {
+export async function sendProbe(ns: NetNs, probe: ProbeSpec, options: SendOptions): Promise<ProbeOutcome> {
   const { clock, token, timeoutMs, signal } = options;
   const { index, protocol, address, port } = probe;
   const family = familyOf(address);
   const tag = tagOf(token, index);
   let source = "";
-  const result = (reply: ProbeResult["reply"], error?: unknown): ProbeResult => {
+  const result = (reply: ProbeOutcome["reply"], error?: unknown): ProbeOutcome => {
     if (error !== undefined && errnoOf(error) === undefined) throw error;
     return { index, source, reply, errno: errnoOf(error) ?? "" };
   };

@@ -4,7 +4,7 @@ import { parseDestination } from "../../../src/engine/trace/destination.ts";
 import { diagnose } from "../../../src/engine/trace/diagnose.ts";
 import type { ObservedHost, ProbedPath } from "../../../src/engine/trace/path.ts";
 import { observedSteps } from "../../../src/engine/trace/steps.ts";
-import type { CipherReport, HostReport, RouteCollision, Sighting } from "../../../src/network/trace/protocol.ts";
+import type { CipherReport, WatchReport, RouteCollision, Sighting } from "../../../src/network/trace/protocol.ts";
 
 /** A probe from web.1 on alpha to db.1 on beta, and its reply, in the order in which they are seen. */
 const journey = [
@@ -26,9 +26,9 @@ type Stage = (typeof journey)[number][0] | "nothing";
 
 interface Scene extends Partial<Omit<ProbedPath, "result" | "network">> {
   readonly reply?: ProbedPath["result"]["reply"];
-  readonly alpha?: Partial<HostReport>;
+  readonly alpha?: Partial<WatchReport>;
   /** null: not observed. */
-  readonly beta?: Partial<HostReport> | null;
+  readonly beta?: Partial<WatchReport> | null;
   readonly encryption?: "esp" | "wireguard";
   readonly place?: string;
 }
@@ -38,7 +38,7 @@ function observed(
   { reply = "none", alpha, beta, encryption, place = "db", ...rest }: Scene = {},
 ): ProbedPath {
   const seen = journey.slice(0, journey.findIndex(([stage]) => stage === last) + 1);
-  const hostOf = (name: string, dataPath: string, more: Partial<HostReport> | null | undefined): ObservedHost => {
+  const hostOf = (name: string, dataPath: string, more: Partial<WatchReport> | null | undefined): ObservedHost => {
     const sightings = seen
       .filter(([, host, at]) => host === name && !(encryption && at === "wire"))
       .map(([stage, , at, place, outgoing]): Sighting => {
