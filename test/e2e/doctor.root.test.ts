@@ -345,6 +345,25 @@ test("without an ingress network, paths are checked on the other networks", long
   await eventually(expected, async () => (await pathWarnings(lab, "manager")).join().includes(expected), 30_000);
 });
 
+test("a manager without quorum says so, and names the manager that it cannot reach", long, async () => {
+  await manager("node", "promote", "worker-1");
+  const isReachable = async () => (await lab.try("manager", "node", "ls")).stdout.includes("Reachable");
+  await eventually("worker-1 is a manager", isReachable);
+  cable(lab, "worker-1", false);
+  const { scope, texts, code } = await doctorReport(lab, "manager");
+  assert.deepEqual([scope, code], ["node", 3]);
+  assert.ok(texts.includes("quorum swarm: no quorum: nothing can be changed or rescheduled"), texts.join());
+  assert.ok(
+    texts.some((text) => text.startsWith("manager-port") && text.includes(address("worker-1"))),
+    texts.join(),
+  );
+  cable(lab, "worker-1", true);
+  await eventually(
+    "worker-1 is demoted",
+    async () => (await lab.try("manager", "node", "demote", "worker-1")).code === 0,
+  );
+});
+
 test("a wrong clock is found", long, async () => {
   setClock(lab.host("worker-1"), "+10m");
   await killDaemon(lab, "worker-1");
