@@ -1,7 +1,7 @@
 /** The destinations of `to` labels: subnets, DNS names and `internet`. */
 import { contains, type Ip, parseCidr, parseIp, type Subnet, subnetOf } from "../net/address.ts";
 
-export type Destination =
+export type PolicyDestination =
   | { readonly kind: "subnet"; readonly subnet: Subnet }
   /** In lower case, without a final dot. `*.example.com` matches subdomains at any depth. */
   | { readonly kind: "name"; readonly pattern: string }
@@ -38,7 +38,7 @@ export const isDnsName = (name: string): boolean =>
 export const matchesName = (pattern: string, name: string): boolean =>
   pattern.startsWith("*.") ? name.endsWith(pattern.slice(1)) : name === pattern;
 
-export function parseDestination(text: string): Destination | undefined {
+export function parseDestination(text: string): PolicyDestination | undefined {
   if (text === "internet") return { kind: "internet" };
   const ip = parseIp(text);
   const subnet = ip ? subnetOf(ip, ip.family === 4 ? 32 : 128) : parseCidr(text)?.subnet;

@@ -1,5 +1,5 @@
 /** Parses the `skein.policy.*` labels of services and networks. docs/policy.md describes them. */
-import { type Destination, parseDestination } from "./destinations.ts";
+import { type PolicyDestination, parseDestination } from "./destinations.ts";
 import { absoluteCaller } from "./identity.ts";
 
 type Labels = Readonly<Record<string, string>>;
@@ -33,7 +33,7 @@ export interface PolicyRule<Peer> {
 export interface Policy {
   /** The peers are absolute callers (`identity.ts`). */
   readonly from: readonly PolicyRule<string>[];
-  readonly to: readonly PolicyRule<Destination>[];
+  readonly to: readonly PolicyRule<PolicyDestination>[];
   /** Nothing is refused. */
   readonly audit: boolean;
 }
@@ -114,7 +114,7 @@ const narrowestFirst = (a: PolicyRule<unknown>, b: PolicyRule<unknown>): number 
 /** `stack` is the service's stack, or "". A label that is not understood closes the service in both directions. */
 export function parsePolicy(labels: Labels, stack: string): Policy {
   const from: PolicyRule<string>[] = [];
-  const to: PolicyRule<Destination>[] = [];
+  const to: PolicyRule<PolicyDestination>[] = [];
   for (const [label, value] of Object.entries(labels)) {
     if (!isPolicyLabel(label) || (label === POLICY_MODE_LABEL && (value === "enforce" || value === "audit"))) continue;
     const direction = /^skein\.policy\.(?:.*\.)?(from|to)$/.exec(label)?.[1];

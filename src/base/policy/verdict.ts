@@ -3,7 +3,7 @@
  * `judge`, and the nftables rules are tested against it. Pure.
  */
 import { contains, type Ip } from "../net/address.ts";
-import { canonicalName, type Destination, isPublic, matchesName } from "./destinations.ts";
+import { canonicalName, type PolicyDestination, isPublic, matchesName } from "./destinations.ts";
 import { ANY_CALLER, callersMatching, serviceWorkload, STACK_LABEL, type Workload, workloadName } from "./identity.ts";
 import {
   formatPorts,
@@ -89,7 +89,7 @@ function judgeOutside({ caller, address, names = [], isHost, port }: OutsideCall
   });
 }
 
-const isAnyName = (peer: Destination): boolean =>
+const isAnyName = (peer: PolicyDestination): boolean =>
   peer.kind === "internet" || (peer.kind === "subnet" && peer.subnet.prefix === 0);
 
 /** Whether a workload's `to` labels let it resolve an outside DNS name. Does not consider audit mode. */

@@ -4,7 +4,7 @@
  * The bridge table pins the source address by which a task is recognized. Pure.
  */
 import { formatSubnet } from "../../base/net/address.ts";
-import { type Destination, matchesName, nonPublicSubnets } from "../../base/policy/destinations.ts";
+import { type PolicyDestination, matchesName, nonPublicSubnets } from "../../base/policy/destinations.ts";
 import { workloadName } from "../../base/policy/identity.ts";
 import type { PolicyRule } from "../../base/policy/labels.ts";
 import type { PolicySubject } from "../../base/policy/verdict.ts";
@@ -37,11 +37,11 @@ const nonPublic = (family: 4 | 6): string =>
     .map(formatSubnet)
     .join(", ");
 
-const patternsOf = ({ peers }: PolicyRule<Destination>): string[] =>
+const patternsOf = ({ peers }: PolicyRule<PolicyDestination>): string[] =>
   peers.flatMap((peer) => (peer.kind === "name" ? peer.pattern : []));
 
 /** `names` is the prefix of the sets that hold the addresses of the rule's DNS names. */
-function allowing(rule: PolicyRule<Destination>, names: string): string[] {
+function allowing(rule: PolicyRule<PolicyDestination>, names: string): string[] {
   return ipFamilies.flatMap(({ family, ip, ping }) => {
     const destinations = rule.peers.flatMap((peer) => {
       if (peer.kind === "internet") return `${ip} daddr != { ${nonPublic(family)} } fib daddr type != local`;
