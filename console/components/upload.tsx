@@ -1,17 +1,17 @@
 /** The fields for what a stack file refers to: other files, variables, and the directory of relative bind mounts. */
 import { reasonIn } from "../format.ts";
 
-export interface Attachments {
+export interface StackAttachments {
   readonly files: readonly { readonly path: string; readonly base64: string }[];
   /** One `NAME=value` per line. */
   readonly variables: string;
   readonly directory: string;
 }
 
-export const noAttachments: Attachments = { files: [], variables: "", directory: "" };
+export const noAttachments: StackAttachments = { files: [], variables: "", directory: "" };
 
 /** The fields of a request to the stack routes. Throws if a variable or a path is malformed. */
-export function uploadBody({ files, variables, directory }: Attachments) {
+export function uploadBody({ files, variables, directory }: StackAttachments) {
   const lines = variables.split(/\r?\n/).filter((line) => !/^\s*(?:#|$)/.test(line));
   const pairs = lines.map((line) => {
     const [, name, value] = /^\s*([^=\s]+)=(.*)$/.exec(line) ?? [];
@@ -36,8 +36,8 @@ const base64Of = (file: File) =>
   });
 
 interface AttachmentProps {
-  readonly value: Attachments;
-  readonly change: (value: Attachments) => void;
+  readonly value: StackAttachments;
+  readonly change: (value: StackAttachments) => void;
   readonly fail: (reason: string) => void;
 }
 

@@ -10,7 +10,7 @@ import { boundBy, serviceName, stays } from "../scheduler/pins.ts";
 import { isDrained, isGlobal, isLost, isOnNode, stateOf } from "../tasks.ts";
 import type { Actions } from "./actions.ts";
 import { neverRestarts } from "./failover.ts";
-import type { OrchestratorInputs } from "./plan.ts";
+import type { OrchestratorInputs } from "./inputs.ts";
 
 const hasActiveNode = memoizeLast((world: OrchestratorInputs, service: Service): boolean => {
   const constraints = constraintsOf(service.spec?.task) ?? [];

@@ -10,7 +10,8 @@ import { type Constraint, parseConstraints } from "../scheduler/constraints.ts";
 import { isInvalid, isOver, stateOf } from "../tasks.ts";
 import type { Actions } from "./actions.ts";
 import { awaitsNode } from "./failover.ts";
-import { isEligible, type OrchestratorInputs, stateSince } from "./plan.ts";
+import type { OrchestratorInputs } from "./inputs.ts";
+import { isEligible, stateSince } from "./plan.ts";
 import { restartDelayMs, shouldRestart } from "./restarts.ts";
 import { byAge, newTask } from "./task.ts";
 

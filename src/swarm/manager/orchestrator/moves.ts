@@ -12,7 +12,8 @@ import { maxOf } from "../../../base/collections/list.ts";
 import { durationMs, timestampMs } from "../defaults.ts";
 import { hasBegunMove, isDesiredRunning, isDrained, isLost, isToMove, stateOf } from "../tasks.ts";
 import type { Actions } from "./actions.ts";
-import { isPermanentlyStopped, type OrchestratorInputs, slotsOf, stateSince } from "./plan.ts";
+import type { OrchestratorInputs } from "./inputs.ts";
+import { isPermanentlyStopped, slotsOf, stateSince } from "./plan.ts";
 import { newTask } from "./task.ts";
 
 /** A service's rebalance is cancelled if no move begins for this long, on top of the update delay. */

@@ -15,7 +15,7 @@ import { rollbackProblem } from "../control/validate.ts";
 import { ReconcileLoop } from "../loop.ts";
 import { isDrained, isGlobal, isInvalid, isLost, isOver, stateOf } from "../tasks.ts";
 import { Actions } from "./actions.ts";
-import type { OrchestratorInputs } from "./plan.ts";
+import type { OrchestratorInputs } from "./inputs.ts";
 import { Prerequisites } from "./prerequisites.ts";
 import { RestartHistory } from "./restarts.ts";
 import { planService } from "./service.ts";

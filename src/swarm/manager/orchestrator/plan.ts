@@ -6,7 +6,7 @@
  * - A replicated service has one filled slot per replica; a global service has one task per eligible node.
  * - A replacement waits in READY until its predecessor has stopped and the restart delay has passed.
  */
-import type { Cluster, Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
+import type { Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability, NodeSpec_Membership } from "#proto/docker/swarmkit/specs_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { taskContainerName } from "../../templates.ts";
@@ -28,32 +28,12 @@ import {
 import type { Actions } from "./actions.ts";
 import { outlastsDrain } from "./drain.ts";
 import { assumedRunningUntil, awaitsNode, neverRestarts } from "./failover.ts";
-import { type RestartHistory, restartDelayMs, shouldRestart } from "./restarts.ts";
+import type { OrchestratorInputs } from "./inputs.ts";
+import { restartDelayMs, shouldRestart } from "./restarts.ts";
 import { byAge, createdAt, isDirty, newTask } from "./task.ts";
 
 /** A task that has waited this long for its predecessor reports the reason. The default grace period is shorter. */
 const EXPLAIN_WAIT_MS = 15_000;
-
-export interface OrchestratorInputs {
-  readonly cluster: Cluster | undefined;
-  readonly node: (id: string) => Node | undefined;
-  readonly nodes: () => Node[];
-  readonly tasksOfNode: (id: string) => readonly Task[];
-  readonly history: RestartHistory;
-  /** What the service's start or update is waiting for (`skein.after`); "" if nothing. */
-  readonly waitingFor: () => string;
-  /** Why this service cannot be rolled back; undefined if it can. */
-  readonly rollbackObstacle: () => string | undefined;
-  /** Monotonic milliseconds, for delays. */
-  readonly now: number;
-  /** Wall-clock milliseconds, for timestamps. */
-  readonly wall: number;
-  /**
-   * Converts a stored timestamp to monotonic time. The result is cached under `what`, so later clock steps do not
-   * affect it.
-   */
-  readonly since: (what: string, stamp: number) => number;
-}
 
 /** When the managers recorded a task's current state, in monotonic milliseconds. */
 export const stateSince = (task: Task, world: OrchestratorInputs): number =>

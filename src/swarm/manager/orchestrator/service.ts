@@ -6,7 +6,8 @@ import { hasBegunMove, isDesiredRunning, isJob, slotOf, stateOf } from "../tasks
 import type { Actions } from "./actions.ts";
 import { planJob } from "./jobs.ts";
 import { planMoves } from "./moves.ts";
-import { type OrchestratorInputs, planStarts, planTasks } from "./plan.ts";
+import type { OrchestratorInputs } from "./inputs.ts";
+import { planStarts, planTasks } from "./plan.ts";
 import { hasOutdatedPolicy, isDirty } from "./task.ts";
 import { stepUpdate, type UpdateRun } from "./updater.ts";
 

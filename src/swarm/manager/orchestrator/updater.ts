@@ -19,7 +19,8 @@ import { maxOf } from "../../../base/collections/list.ts";
 import { durationMs, timestampMs, UPDATE_MONITOR_MS } from "../defaults.ts";
 import { isDrained, isGlobal, isInvalid, isOver, isDesiredRunning, slotOf, stateOf } from "../tasks.ts";
 import type { Actions } from "./actions.ts";
-import { isFilled, isPermanentlyStopped, slotsOf, stateSince, type OrchestratorInputs } from "./plan.ts";
+import type { OrchestratorInputs } from "./inputs.ts";
+import { isFilled, isPermanentlyStopped, slotsOf, stateSince } from "./plan.ts";
 import { hasExitedByItself } from "./restarts.ts";
 import { createdAt, isDirty, newTask } from "./task.ts";
 
