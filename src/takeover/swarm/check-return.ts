@@ -4,14 +4,13 @@ import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { messageOf } from "../../base/errors.ts";
 import { readAssignedTasks } from "../../swarm/agent/task-db.ts";
 import { newTask } from "../../swarm/manager/orchestrator/task.ts";
-import { isDesiredRunning, isOver } from "../../swarm/manager/tasks.ts";
 import { runningEtcd } from "../../swarm/store/etcd/supervisor.ts";
 import type { Reader } from "../../swarm/store/memory.ts";
-import { taskName } from "./convert.ts";
+import { isLive, taskName } from "./convert.ts";
 import { hasOtherManagers, readSkeinStore } from "./export.ts";
 import { confirm, refuse } from "./findings.ts";
 import { readSkeinNode, skeinMembership } from "./skein-node.ts";
-import { skeinOnlyInNetwork, skeinOnlyInTask } from "./skein-only.ts";
+import { exclusiveDevices, skeinOnlyInNetwork, skeinOnlyInTask } from "./skein-only.ts";
 import { expiredCertificate, swarmHealth } from "./swarm-health.ts";
 import type { Finding, ReturnCheckOptions } from "./types.ts";
 
@@ -37,9 +36,10 @@ export async function checkReturn({ skeinDir, unlockKey }: ReturnCheckOptions, n
 /** The scheduler keeps new tasks that need Skein off a Docker node, but those that are assigned to it would start again. */
 function workerFindings(skeinDir: string): Finding[] {
   const remedy = "drain this node first, so that its tasks move to nodes that run Skein";
-  const tasks = readAssignedTasks(join(skeinDir, "worker")).filter((task) => isDesiredRunning(task) && !isOver(task));
+  const tasks = readAssignedTasks(join(skeinDir, "worker")).filter(isLive);
   const findings = tasks.flatMap((task) => [
     ...(task.serviceId ? skeinOnlyInTask(task, remedy) : []),
+    ...exclusiveDevices(task, remedy),
     ...task.networks.flatMap(({ network }) => (network ? skeinOnlyInNetwork(network, remedy) : [])),
   ]);
   return [...new Map(findings.map((finding) => [JSON.stringify(finding), finding])).values()];
@@ -57,6 +57,7 @@ export function returnFindings(objects: Reader, ownId: string): Finding[] {
       const slot = { service, slot: 1n, nodeId: "", desiredState: TaskState.RUNNING };
       return skeinOnlyInTask(newTask(slot, [], { cluster, wall: 0 }));
     }),
+    ...objects.all("task").flatMap((task) => (isLive(task) ? exclusiveDevices(task) : [])),
     ...held.map((task) =>
       confirm(
         `task ${taskName(task)}`,

@@ -13,7 +13,7 @@ import {
 } from "#proto/docker/swarmkit/types_pb.js";
 import { UNLOCK_SUBSYSTEM } from "../../swarm/manager/keys/autolock.ts";
 import { isDirty } from "../../swarm/manager/orchestrator/task.ts";
-import { isOver, stateOf } from "../../swarm/manager/tasks.ts";
+import { isDesiredRunning, isOver, stateOf } from "../../swarm/manager/tasks.ts";
 import { ObjectTables, type Reader } from "../../swarm/store/memory.ts";
 import { objectKinds, withVersion } from "../../swarm/store/objects.ts";
 import type { SwarmSummary } from "./types.ts";
@@ -115,6 +115,8 @@ function asDockerStores(given: ServiceSpec, source: Reader): ServiceSpec {
   for (const { tmpfsOptions } of mounts) if (tmpfsOptions) tmpfsOptions.options ||= "null";
   return spec;
 }
+
+export const isLive = (task: Task | undefined): boolean => task !== undefined && isDesiredRunning(task) && !isOver(task);
 
 /** A task of a replicated or global service that runs and is meant to. */
 export const isServing = (task: Task): boolean =>

@@ -7,15 +7,15 @@ import { Allocator } from "../../swarm/manager/allocator/allocator.ts";
 import { Enforcer } from "../../swarm/manager/orchestrator/enforcer.ts";
 import { Orchestrator } from "../../swarm/manager/orchestrator/orchestrator.ts";
 import { Reaper } from "../../swarm/manager/orchestrator/reaper.ts";
+import { isDirty } from "../../swarm/manager/orchestrator/task.ts";
 import { Scheduler } from "../../swarm/manager/scheduler/scheduler.ts";
-import { isDesiredRunning, isOnNode, isOver } from "../../swarm/manager/tasks.ts";
+import { isOnNode } from "../../swarm/manager/tasks.ts";
 import type { Reader } from "../../swarm/store/memory.ts";
 import { MemoryBackend } from "../../swarm/store/memory-backend.ts";
 import { ObjectStore } from "../../swarm/store/store.ts";
-import { type ImportedObjects, isUpdating, taskName } from "./convert.ts";
+import { type ImportedObjects, isLive, isUpdating, taskName } from "./convert.ts";
 import { confirm, hostnameOf, nameIn, warn } from "./findings.ts";
 import { fillStore } from "./skein-store.ts";
-import { isDirty } from "../../swarm/manager/orchestrator/task.ts";
 import type { Finding } from "./types.ts";
 
 /** Longer than the usual restart delays. */
@@ -33,7 +33,6 @@ const effects = {
 
 function effectOn(before: Task | undefined, after: Task | undefined): keyof typeof effects | undefined {
   if (!before) return "create";
-  const isLive = (task: Task | undefined) => task !== undefined && isDesiredRunning(task) && !isOver(task);
   if (isLive(before) && isOnNode(before) && !isLive(after)) return "stop";
   if (!after || (isLive(before) && !isLive(after))) return "delete the records of";
   const advances = after.desiredState !== before.desiredState || after.nodeId !== before.nodeId;

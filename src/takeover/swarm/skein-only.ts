@@ -1,9 +1,11 @@
 /** Finds what only Skein has: Docker would accept these objects, and run them wrongly or unprotected. Pure. */
 import type { Network, Task } from "#proto/docker/swarmkit/objects_pb.js";
+import { isCdiDevice, isDevicePath } from "../../base/device-name.ts";
 import { requiredFeatures } from "../../swarm/features.ts";
 import { containerOf, IMAGE_TRANSFER } from "../../swarm/image-pin.ts";
 import { dualStack } from "../../swarm/manager/allocator/ipv6.ts";
 import { encryptionOf } from "../../swarm/manager/overlay/encryption.ts";
+import { taskName } from "./convert.ts";
 import { confirm, nameIn, refuse, warn } from "./findings.ts";
 import type { Finding } from "./types.ts";
 
@@ -53,6 +55,15 @@ export function skeinOnlyInTask(task: Task, remedy?: string): Finding[] {
     findings.push(refuse(object, problem, remedy ?? "update the service to do without it"));
   }
   return findings;
+}
+
+/** Not a refusal, because a swarm may have had such names under Docker, where they only set a variable. */
+export function exclusiveDevices(task: Task, remedy = "remove the service, or accept that"): Finding[] {
+  const devices = task.assignedGenericResources
+    .flatMap(({ resource }) => (resource.case === "namedResourceSpec" ? resource.value.value : []))
+    .filter((name) => isDevicePath(name) || isCdiDevice(name));
+  if (devices.length === 0) return [];
+  return [confirm(`task ${taskName(task)}`, `Docker would start it without its devices ${devices.join(", ")}`, remedy)];
 }
 
 export function skeinOnlyInNetwork(

@@ -15,6 +15,7 @@ import {
   type ServiceSpecSchema,
 } from "#proto/docker/swarmkit/specs_pb.js";
 import {
+  GenericResourceSchema,
   Mount_Type,
   NodeRole,
   NodeStatus_State,
@@ -289,4 +290,16 @@ test("the export refers to a renamed secret by its present name", () => {
     (spec) => containerOf(spec)?.secrets[0]?.secretName,
   );
   assert.deepEqual(names, ["token.v1", "token.v1"]);
+});
+
+test("going back names the devices that a task has through generic resources", () => {
+  const objects = dockerStore();
+  addService(objects, "train", ["w"]);
+  const assignedGenericResources = ["/dev/dri/card0", "seat-1"].map((value) =>
+    create(GenericResourceSchema, { resource: { case: "namedResourceSpec", value: { kind: "gpu", value } } }),
+  );
+  objects.put("task", { ...(objects.get("task", "train-w") ?? assert.fail()), assignedGenericResources });
+  assert.deepEqual(lines(returnFindings(objects, "m")), [
+    "confirm task train.1: Docker would start it without its devices /dev/dri/card0",
+  ]);
 });
