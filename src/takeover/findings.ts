@@ -12,10 +12,10 @@ import { namesInSkein, specOf } from "./host/skein-state.ts";
 import { hasFiles } from "./host/volumes.ts";
 import { type InspectedContainer, type Inventory, nameOf } from "./inventory.ts";
 import { confirm, refuse, rejection, warn } from "./swarm/findings.ts";
-import type { Finding } from "./swarm/types.ts";
+import type { TakeoverFinding } from "./swarm/types.ts";
 
 /** Turns a validator's error into a refusal. */
-function validated(object: string, remedy: string, validate: () => void): Finding[] {
+function validated(object: string, remedy: string, validate: () => void): TakeoverFinding[] {
   const problem = rejection(validate);
   return problem === undefined ? [] : [refuse(object, problem, remedy)];
 }
@@ -25,7 +25,7 @@ const objectOf = (container: InspectedContainer): string =>
   serviceOf(container) ? `service ${serviceOf(container)}` : `container ${nameOf(container)}`;
 
 /** What stands in the way of moving Docker's objects to Skein. */
-export function takeoverFindings(inventory: Inventory, config: DaemonConfig, dockerRoot: string): Finding[] {
+export function takeoverFindings(inventory: Inventory, config: DaemonConfig, dockerRoot: string): TakeoverFinding[] {
   const { info, containers, tasks, networks, volumes } = inventory;
   const taken = namesInSkein(config.dataRoot);
   const clashes = (kind: keyof typeof taken, names: readonly string[]) =>
@@ -104,7 +104,7 @@ const mountFeatures = [
 type MountOf = InspectedContainer["HostConfig"]["Mounts"][number];
 
 /** What stands in the way of moving Skein's objects to this release of Docker. */
-export function returnFindings({ containers }: Inventory, dockerVersion: string): Finding[] {
+export function returnFindings({ containers }: Inventory, dockerVersion: string): TakeoverFinding[] {
   return containers.flatMap((container) =>
     mountFeatures
       .filter(
@@ -115,7 +115,7 @@ export function returnFindings({ containers }: Inventory, dockerVersion: string)
 }
 
 /** What applies in both directions. `root` is the source engine's. */
-export function commonFindings({ containers, tasks, volumes }: Inventory, root: string): Finding[] {
+export function commonFindings({ containers, tasks, volumes }: Inventory, root: string): TakeoverFinding[] {
   return [
     ...volumes
       .filter(hasFiles)

@@ -18,7 +18,7 @@ import { bytes } from "./output.ts";
 import { changedSettings, planSettings, type SettingsPlan } from "./settings.ts";
 import { refuse, warn } from "./swarm/findings.ts";
 import { swarmTakeover } from "./swarm/index.ts";
-import type { Finding, SwarmMembership } from "./swarm/types.ts";
+import type { TakeoverFinding, SwarmMembership } from "./swarm/types.ts";
 
 /** Skein stops unpacking images when less than this is free. */
 const RESERVE = 512 * 2 ** 20;
@@ -36,7 +36,7 @@ export interface TakeoverReport {
   /** The keys that are added to Skein's configuration file. */
   readonly settings: readonly string[];
   readonly restarts: { readonly containers: readonly string[]; readonly tasks: readonly string[] };
-  readonly findings: readonly Finding[];
+  readonly findings: readonly TakeoverFinding[];
 }
 
 export interface Preflight {
@@ -52,7 +52,7 @@ interface Survey {
   /** Ids of the source's images that the target has. */
   readonly copied: readonly string[];
   readonly membership: SwarmMembership | undefined;
-  readonly findings: readonly Finding[];
+  readonly findings: readonly TakeoverFinding[];
 }
 
 async function reportOf(survey: Survey): Promise<Omit<TakeoverReport, "settings">> {
@@ -121,15 +121,15 @@ async function reportOf(survey: Survey): Promise<Omit<TakeoverReport, "settings"
 }
 
 /** A node that is locked or cannot start does not report its address. */
-const stateFindings = ({ info }: Inventory): Finding[] =>
+const stateFindings = ({ info }: Inventory): TakeoverFinding[] =>
   info.Swarm.LocalNodeState === "locked"
     ? [refuse("this node", "it is locked", "run docker swarm unlock")]
     : info.Swarm.LocalNodeState === "error"
       ? [refuse("this node", "its swarm state has an error", "see docker info")]
       : [];
 
-function hostFindings(docker: DockerInstallation): Finding[] {
-  const findings: Finding[] = [];
+function hostFindings(docker: DockerInstallation): TakeoverFinding[] {
+  const findings: TakeoverFinding[] = [];
   if (/^-A DOCKER-USER (?!-j RETURN$)/m.test(savedRules("iptables") + savedRules("ip6tables"))) {
     findings.push(
       warn(

@@ -12,9 +12,12 @@ import { confirm, refuse } from "./findings.ts";
 import { readSkeinNode, skeinMembership } from "./skein-node.ts";
 import { exclusiveDevices, skeinOnlyInNetwork, skeinOnlyInTask } from "./skein-only.ts";
 import { expiredCertificate, swarmHealth } from "./swarm-health.ts";
-import type { Finding, ReturnCheckOptions } from "./types.ts";
+import type { TakeoverFinding, ReturnCheckOptions } from "./types.ts";
 
-export async function checkReturn({ skeinDir, unlockKey }: ReturnCheckOptions, now = Date.now()): Promise<Finding[]> {
+export async function checkReturn(
+  { skeinDir, unlockKey }: ReturnCheckOptions,
+  now = Date.now(),
+): Promise<TakeoverFinding[]> {
   try {
     if (!skeinMembership(skeinDir)) return [];
     const node = readSkeinNode(skeinDir, unlockKey);
@@ -34,7 +37,7 @@ export async function checkReturn({ skeinDir, unlockKey }: ReturnCheckOptions, n
 }
 
 /** The scheduler keeps new tasks that need Skein off a Docker node, but those that are assigned to it would start again. */
-function workerFindings(skeinDir: string): Finding[] {
+function workerFindings(skeinDir: string): TakeoverFinding[] {
   const remedy = "drain this node first, so that its tasks move to nodes that run Skein";
   const tasks = readAssignedTasks(join(skeinDir, "worker")).filter(isLive);
   const findings = tasks.flatMap((task) => [
@@ -46,7 +49,7 @@ function workerFindings(skeinDir: string): Finding[] {
 }
 
 /** The findings on a manager. */
-export function returnFindings(objects: Reader, ownId: string): Finding[] {
+export function returnFindings(objects: Reader, ownId: string): TakeoverFinding[] {
   const members = objects.all("node").flatMap(({ id, managerStatus }) => (managerStatus ? id : []));
   const [cluster] = objects.all("cluster");
   const held = objects.all("task").filter((task) => task.desiredState === TaskState.READY && task.waitReason);

@@ -13,7 +13,7 @@ import { hostnameOf, nameIn, refuse, warn } from "./findings.ts";
 import { type DockerNode, readDockerNode } from "./import.ts";
 import { skeinMembership } from "./skein-node.ts";
 import { expiredCertificate, swarmHealth } from "./swarm-health.ts";
-import type { Finding, SwarmCheckOptions } from "./types.ts";
+import type { TakeoverFinding, SwarmCheckOptions } from "./types.ts";
 import { unsupportedObjects } from "./unsupported.ts";
 
 const foreignNames: Readonly<Record<string, string>> = { volume: "cluster volume" };
@@ -27,7 +27,7 @@ function readTwice(options: SwarmCheckOptions): DockerNode {
   }
 }
 
-export async function checkTakeover(options: SwarmCheckOptions, now = Date.now()): Promise<Finding[]> {
+export async function checkTakeover(options: SwarmCheckOptions, now = Date.now()): Promise<TakeoverFinding[]> {
   const { dockerDir, skeinDir } = options;
   let node: DockerNode;
   try {
@@ -64,7 +64,7 @@ async function managerFindings(
   store: NonNullable<DockerNode["store"]>,
   { whyNoEncryption }: SwarmCheckOptions,
   now: number,
-): Promise<Finding[]> {
+): Promise<TakeoverFinding[]> {
   const { foreign, members, objects } = store;
   const cluster = objects.get("cluster", clusterId);
   const findings = swarmHealth(

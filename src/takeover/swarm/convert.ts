@@ -116,7 +116,8 @@ function asDockerStores(given: ServiceSpec, source: Reader): ServiceSpec {
   return spec;
 }
 
-export const isLive = (task: Task | undefined): boolean => task !== undefined && isDesiredRunning(task) && !isOver(task);
+export const isLive = (task: Task | undefined): boolean =>
+  task !== undefined && isDesiredRunning(task) && !isOver(task);
 
 /** A task of a replicated or global service that runs and is meant to. */
 export const isServing = (task: Task): boolean =>

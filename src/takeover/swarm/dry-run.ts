@@ -16,7 +16,7 @@ import { ObjectStore } from "../../swarm/store/store.ts";
 import { type ImportedObjects, isLive, isUpdating, taskName } from "./convert.ts";
 import { confirm, hostnameOf, nameIn, warn } from "./findings.ts";
 import { fillStore } from "./skein-store.ts";
-import type { Finding } from "./types.ts";
+import type { TakeoverFinding } from "./types.ts";
 
 /** Longer than the usual restart delays. */
 const SIMULATED_MS = 60_000;
@@ -44,7 +44,7 @@ const addressesOf = (service: Service | undefined): string[] => [
   ...(service?.endpoint?.ports ?? []).map(({ publishedPort }) => `port ${publishedPort}`),
 ];
 
-export async function dryRun(imported: ImportedObjects, clusterId: string, now: number): Promise<Finding[]> {
+export async function dryRun(imported: ImportedObjects, clusterId: string, now: number): Promise<TakeoverFinding[]> {
   const clock = new VirtualClock(now);
   const complaints = new Set<string>();
   const log = createLogger((line) => complaints.add(line.replace(/^.*? msg=/, "")), "warn");
@@ -77,7 +77,7 @@ function awaitsUpdate(task: Task | undefined, view: Reader): boolean {
   return isUpdating(service) && isDirty(service, task, view.get("node", task.nodeId));
 }
 
-function touchedTasks(before: Reader, after: Reader): Finding[] {
+function touchedTasks(before: Reader, after: Reader): TakeoverFinding[] {
   const tasks = new Map([...after.all("task"), ...before.all("task")].map((task) => [task.id, task]));
   const touched = [...tasks.values()].flatMap((task) => {
     const [old, current] = [before.get("task", task.id), after.get("task", task.id)];
@@ -99,7 +99,7 @@ function touchedTasks(before: Reader, after: Reader): Finding[] {
   });
 }
 
-function lostAddresses(before: Reader, after: Reader): Finding[] {
+function lostAddresses(before: Reader, after: Reader): TakeoverFinding[] {
   return before.all("service").flatMap((service) => {
     const kept = new Set(addressesOf(after.get("service", service.id)));
     const lost = addressesOf(service).filter((address) => !kept.has(address));

@@ -1,11 +1,11 @@
 /** Builders of findings. */
 import type { Network, Node, Service } from "#proto/docker/swarmkit/objects_pb.js";
 import { messageOf } from "../../base/errors.ts";
-import type { Finding } from "./types.ts";
+import type { TakeoverFinding } from "./types.ts";
 
 const finding =
-  (verdict: Finding["verdict"]) =>
-  (object: string, problem: string, remedy: string): Finding => ({ verdict, object, problem, remedy });
+  (verdict: TakeoverFinding["verdict"]) =>
+  (object: string, problem: string, remedy: string): TakeoverFinding => ({ verdict, object, problem, remedy });
 
 export const refuse = finding("refuse");
 export const confirm = finding("confirm");

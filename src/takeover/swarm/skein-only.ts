@@ -7,7 +7,7 @@ import { dualStack } from "../../swarm/manager/allocator/ipv6.ts";
 import { encryptionOf } from "../../swarm/manager/overlay/encryption.ts";
 import { taskName } from "./convert.ts";
 import { confirm, nameIn, refuse, warn } from "./findings.ts";
-import type { Finding } from "./types.ts";
+import type { TakeoverFinding } from "./types.ts";
 
 /** Without these a service runs as it would have on Docker. Any other label of Skein's is refused, including future ones. */
 const harmlessLabel = /^skein\.(drain|mesh|failover|balance|after|flows|image\.source|placement\.rebalance)(\.|$)/;
@@ -22,7 +22,11 @@ const consequences: readonly (readonly [RegExp, string])[] = [
   [/^skein\.placement\.stay$/, "would move its tasks away from their volumes"],
 ];
 
-function labelFindings(object: string, labels: Record<string, string>, remedy: (label: string) => string): Finding[] {
+function labelFindings(
+  object: string,
+  labels: Record<string, string>,
+  remedy: (label: string) => string,
+): TakeoverFinding[] {
   const own = Object.keys(labels).filter((label) => label.startsWith("skein."));
   return own.sort().map((label) => {
     if (harmlessLabel.test(label)) return warn(object, `Docker ignores its label ${label}`, "none is needed");
@@ -32,7 +36,7 @@ function labelFindings(object: string, labels: Record<string, string>, remedy: (
 }
 
 /** `remedy` replaces the advice to change the service. */
-export function skeinOnlyInTask(task: Task, remedy?: string): Finding[] {
+export function skeinOnlyInTask(task: Task, remedy?: string): TakeoverFinding[] {
   const { labels = {}, name } = task.serviceAnnotations ?? {};
   const object = `service ${name}`;
   const findings = labelFindings(
@@ -58,7 +62,7 @@ export function skeinOnlyInTask(task: Task, remedy?: string): Finding[] {
 }
 
 /** Not a refusal, because a swarm may have had such names under Docker, where they only set a variable. */
-export function exclusiveDevices(task: Task, remedy = "remove the service, or accept that"): Finding[] {
+export function exclusiveDevices(task: Task, remedy = "remove the service, or accept that"): TakeoverFinding[] {
   const devices = task.assignedGenericResources
     .flatMap(({ resource }) => (resource.case === "namedResourceSpec" ? resource.value.value : []))
     .filter((name) => isDevicePath(name) || isCdiDevice(name));
@@ -69,7 +73,7 @@ export function exclusiveDevices(task: Task, remedy = "remove the service, or ac
 export function skeinOnlyInNetwork(
   network: Network,
   remedy = "move its services to a network without it, and remove it",
-): Finding[] {
+): TakeoverFinding[] {
   const object = `network ${nameIn(network)}`;
   const findings = labelFindings(object, network.spec?.annotations?.labels ?? {}, () => remedy);
   if (encryptionOf(network.spec) === "wireguard")

@@ -11,16 +11,16 @@ import { constraintsOf, meets } from "../../swarm/manager/scheduler/constraints.
 import type { Reader } from "../../swarm/store/memory.ts";
 import { isServing, isUpdating, taskName } from "./convert.ts";
 import { hostnameOf, nameIn, refuse, warn } from "./findings.ts";
-import type { Finding } from "./types.ts";
+import type { TakeoverFinding } from "./types.ts";
 
-export function expiredCertificate(certPem: string, now: number): Finding[] {
+export function expiredCertificate(certPem: string, now: number): TakeoverFinding[] {
   const { notAfter } = validityOf(certPem);
   if (notAfter > now) return [];
   const problem = `its certificate expired on ${new Date(notAfter).toISOString()}`;
   return [refuse("this node", problem, "correct the clock, or leave the swarm and join it again")];
 }
 
-function nodeFindings(node: Node, isOtherManager: boolean): Finding[] {
+function nodeFindings(node: Node, isOtherManager: boolean): TakeoverFinding[] {
   const [object, name] = [`node ${hostnameOf(node)}`, hostnameOf(node)];
   if (isOtherManager) {
     const remedy =
@@ -44,10 +44,15 @@ function nodeFindings(node: Node, isOtherManager: boolean): Finding[] {
   ];
 }
 
-function serviceFindings(service: Service, objects: Reader, ownId: string, others: ReadonlySet<string>): Finding[] {
+function serviceFindings(
+  service: Service,
+  objects: Reader,
+  ownId: string,
+  others: ReadonlySet<string>,
+): TakeoverFinding[] {
   const object = `service ${nameIn(service)}`;
   if (isUpdating(service)) return [refuse(object, "an update is in progress", "wait until it has completed or paused")];
-  const findings: Finding[] = [];
+  const findings: TakeoverFinding[] = [];
   const running = objects.tasksOfService(service.id).filter(isServing);
   const own = running.filter(({ nodeId }) => nodeId === ownId);
   if (own.length > 0 && service.spec?.task?.restart?.condition === RestartPolicy_RestartCondition.NONE) {
@@ -70,7 +75,7 @@ function serviceFindings(service: Service, objects: Reader, ownId: string, other
 }
 
 /** `members` are the node ids in the Raft group. */
-export function swarmHealth(objects: Reader, ownId: string, members: readonly string[]): Finding[] {
+export function swarmHealth(objects: Reader, ownId: string, members: readonly string[]): TakeoverFinding[] {
   const nodes = objects.all("node").filter(({ id }) => id !== ownId);
   const others = new Set(members.filter((id) => id !== ownId));
   for (const { id, spec } of nodes) if (spec?.desiredRole === NodeRole.MANAGER) others.add(id);

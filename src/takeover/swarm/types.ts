@@ -1,7 +1,7 @@
 /** What the takeover commands need from the swarm's state. Every operation can be repeated after an interruption. */
 
 /** An obstacle or a warning of a check. */
-export interface Finding {
+export interface TakeoverFinding {
   /** `refuse` stops the command. `confirm` stops it unless the user accepts the consequence. */
   readonly verdict: "refuse" | "confirm" | "warn";
   /** Such as "service web". */
@@ -60,7 +60,7 @@ export interface SwarmTakeover {
    * Writes nothing, and works while dockerd runs. A wrong key and a damaged log are findings. On a manager, the findings
    * include every task that Skein's control loops would touch.
    */
-  checkTakeover(options: SwarmCheckOptions): Promise<Finding[]>;
+  checkTakeover(options: SwarmCheckOptions): Promise<TakeoverFinding[]>;
   /**
    * Writes Skein's node state from the stopped Docker's; skeind must not run. `state.json` comes last, and an unfinished
    * import is discarded and done again. A manager of a locked swarm starts locked: the caller unlocks it.
@@ -69,7 +69,7 @@ export interface SwarmTakeover {
   /** Undoes `importSwarm`, finished or not. Only valid as long as skeind has not started on it. */
   discardImport(skeinDir: string): Promise<void>;
   /** Leaves the swarm unchanged, and works whether or not skeind runs. */
-  checkReturn(options: ReturnCheckOptions): Promise<Finding[]>;
+  checkReturn(options: ReturnCheckOptions): Promise<TakeoverFinding[]>;
   /**
    * Writes Docker's swarm directory from the stopped Skein's; neither engine may run. `dockerDir` appears atomically, and
    * if it exists, an earlier call has finished. The caller first renames Skein's directory, so that skeind cannot start as

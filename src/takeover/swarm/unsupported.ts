@@ -16,7 +16,7 @@ import { isDirty, newTask } from "../../swarm/manager/orchestrator/task.ts";
 import { ObjectTables, type Reader } from "../../swarm/store/memory.ts";
 import { isServing, taskName } from "./convert.ts";
 import { nameIn, refuse, rejection, warn } from "./findings.ts";
-import type { Finding } from "./types.ts";
+import type { TakeoverFinding } from "./types.ts";
 
 /** The spec as it is stored after a client has read it and sent it back. */
 const throughApi = (spec: ServiceSpec): ServiceSpec =>
@@ -38,7 +38,7 @@ function validateService(service: Service, spec: ServiceSpec, objects: Reader, c
   validateConfig(config, { ...hostConfig, LogConfig });
 }
 
-function serviceFindings(service: Service, objects: Reader, cluster: Cluster | undefined): Finding[] {
+function serviceFindings(service: Service, objects: Reader, cluster: Cluster | undefined): TakeoverFinding[] {
   const { spec } = service;
   if (!spec) return [];
   const object = `service ${nameIn(service)}`;
@@ -55,7 +55,7 @@ function serviceFindings(service: Service, objects: Reader, cluster: Cluster | u
   return [warn(object, consequence, "plan that update like a real one")];
 }
 
-function networkFindings(network: Network): Finding[] {
+function networkFindings(network: Network): TakeoverFinding[] {
   const { spec } = network;
   if (!spec || isPredefined(network)) return [];
   const empty = new ObjectTables();
@@ -69,7 +69,7 @@ function networkFindings(network: Network): Finding[] {
     : [];
 }
 
-export function unsupportedObjects(objects: Reader, cluster: Cluster | undefined): Finding[] {
+export function unsupportedObjects(objects: Reader, cluster: Cluster | undefined): TakeoverFinding[] {
   return [
     ...objects.all("service").flatMap((service) => serviceFindings(service, objects, cluster)),
     ...objects.all("network").flatMap(networkFindings),

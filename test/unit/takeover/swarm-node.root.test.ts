@@ -36,12 +36,13 @@ import { WAL_DIR } from "../../../src/takeover/swarm/docker/raft-reader.ts";
 import { writeRaftState } from "../../../src/takeover/swarm/docker/raft-writer.ts";
 import { readDockerNode } from "../../../src/takeover/swarm/import.ts";
 import { swarmTakeover } from "../../../src/takeover/swarm/index.ts";
-import type { Finding } from "../../../src/takeover/swarm/types.ts";
+import type { TakeoverFinding } from "../../../src/takeover/swarm/types.ts";
 import { dataKey, scratchDir } from "./raft-files.ts";
 
 const SECRET = "the content of a secret";
 const lock = randomBytes(32);
-const problems = (findings: Finding[]) => findings.map(({ problem, verdict }) => `${verdict}: ${problem}`).join("\n");
+const problems = (findings: TakeoverFinding[]) =>
+  findings.map(({ problem, verdict }) => `${verdict}: ${problem}`).join("\n");
 
 /** A Docker node that joined without `--advertise-addr`. A manager is locked. */
 async function dockerNode(t: TestContext, isManager: boolean) {

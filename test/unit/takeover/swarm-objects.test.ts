@@ -34,7 +34,7 @@ import { fromDocker, toDocker } from "../../../src/takeover/swarm/convert.ts";
 import { dryRun } from "../../../src/takeover/swarm/dry-run.ts";
 import { checkSameObjects, fillStore, loadObjects } from "../../../src/takeover/swarm/skein-store.ts";
 import { swarmHealth } from "../../../src/takeover/swarm/swarm-health.ts";
-import type { Finding } from "../../../src/takeover/swarm/types.ts";
+import type { TakeoverFinding } from "../../../src/takeover/swarm/types.ts";
 import { unsupportedObjects } from "../../../src/takeover/swarm/unsupported.ts";
 
 const NOW = 1_800_000_000_000;
@@ -42,7 +42,7 @@ const self = { nodeId: "m", addr: "192.0.2.1:2377" };
 const version = (index: bigint) => create(VersionSchema, { index });
 const container = (more: MessageInitShape<typeof ContainerSpecSchema> = {}) =>
   ({ case: "container", value: { image: "app", ...more } }) as const;
-const lines = (findings: Finding[]) =>
+const lines = (findings: TakeoverFinding[]) =>
   findings.map(({ object, problem, verdict }) => `${verdict} ${object}: ${problem}`);
 
 /** A store as Docker leaves it: the manager `m` and the worker `w`, whose membership a `node update` has reset. */
