@@ -6,6 +6,8 @@ import { BOX_WIDTH, type FlowTone, type GraphBox, type GraphEdge, layOutFlows } 
 import { count } from "../format.ts";
 
 const REFRESH_MS = 5_000;
+/** While nothing is recorded. */
+const IDLE_REFRESH_MS = 30_000;
 const MAX_NAME = 22;
 
 /** Refusals are marked by a symbol and a dashed line as well as by colour. */
@@ -23,7 +25,7 @@ export function useFlows(service: string) {
       if (document.hidden || (!result.value && !result.error)) return;
       clearInterval(timer);
       setRound((before) => before + 1);
-    }, REFRESH_MS);
+    }, result.value?.periods.length === 0 ? IDLE_REFRESH_MS : REFRESH_MS);
     return () => clearInterval(timer);
   }, [result]);
   return result;

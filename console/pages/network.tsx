@@ -4,6 +4,7 @@ import { apiRequest, useApi } from "../api.ts";
 import { usePermission, usePortHost } from "../capabilities.ts";
 import { Action, Opener } from "../components/action.tsx";
 import { Port, ReplicaBar, Table } from "../components/common.tsx";
+import { FlowGraph } from "../components/flow-graph.tsx";
 import { PolicyCheck } from "../components/policy-check.tsx";
 import { byName, count, list } from "../format.ts";
 import { explainLabel } from "../label-help.ts";
@@ -90,6 +91,7 @@ function Known({ network }: { readonly network: NetworkRow }) {
         />
       )}
       <OnNodes id={network.id} running={services.reduce((sum, { running }) => sum + running, 0)} />
+      {!network.ingress && <FlowGraph network={network.name} />}
       {!network.ingress && <PolicyCheck to="" />}
     </>
   );

@@ -6,6 +6,7 @@ import { useApi } from "../api.ts";
 import { matches, parseFilter } from "../filter.ts";
 import { useTopic } from "../subscriptions.ts";
 import { Configuration } from "../components/configuration.tsx";
+import { FlowGraph } from "../components/flow-graph.tsx";
 import { PolicyCheck } from "../components/policy-check.tsx";
 import { Load, useUsage } from "../components/load.tsx";
 import { ServiceButtons } from "../components/service-buttons.tsx";
@@ -174,6 +175,7 @@ function Known({ service }: { readonly service: ServiceRow }) {
       />
       <Configuration id={service.id} />
       <Balance service={service} />
+      <FlowGraph service={service.name} />
       <PolicyCheck to={service.name} />
     </>
   );

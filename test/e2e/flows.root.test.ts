@@ -296,6 +296,8 @@ test("the flow log", { timeout: 420_000 }, async (t) => {
     await page.getByRole("link", { name: "Flows of shop_proxy" }).click();
     await edge("audited", "").waitFor({ state: "detached" });
     await eventually("the four flows of the proxy", async () => (await page.locator("tbody tr").count()) === 4);
+    await page.getByRole("link", { name: "shop_db", exact: true }).click();
+    await edge("passed", "shop_api to shop_db").waitFor({ state: "attached" });
   });
 
   const scan = async (first: number, count: number) => {

@@ -51,7 +51,7 @@ const files = readdirSync(join(import.meta.dirname, "suite"))
   .filter((name) => patterns.length === 0 || patterns.some((pattern) => name.includes(pattern)))
   .map((name) => `test/vm/suite/${name}`);
 /** These start no engine. */
-const light = new Set(["balancer.ts", "encrypted.ts", "ipsec.ts", "wireguard.ts"]);
+const light = new Set(["balancer.ts", "encrypted.ts", "flow-sets.ts", "ipsec.ts", "wireguard.ts"]);
 const engines = dashes >= 0 || files.some((file) => !light.has(basename(file)));
 const suite = `bin/node --test --test-reporter=spec --test-concurrency=1 ${files.join(" ")} </dev/null`;
 const command = dashes < 0 ? suite : args.slice(dashes + 1).join(" ");

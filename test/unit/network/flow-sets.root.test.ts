@@ -7,9 +7,12 @@ import { scratchNetNs } from "../../../src/kernel/netns.ts";
 import { run } from "../../../src/lab/process.ts";
 import { tcpConnectIn, udpSocketIn } from "../../../src/kernel/sockets/socket.ts";
 import { drain } from "../../../src/network/flows/drain.ts";
+import { overlayFlowTables } from "../../../src/network/flows/tables.ts";
 import { FLOW_SET_SIZE, flowParts, recordFlow } from "../../../src/network/plan/flow-sets.ts";
 import { baseChain, FILTER, replaceScript, tableId, tableOf } from "../../../src/network/plan/nft-table.ts";
+import { bridgeTracking } from "../../../src/network/policy/tracking.ts";
 import { fingerprint } from "../../../src/network/reconcile/nft-verify.ts";
+import { endpoint, ipam, network, sandbox, world } from "./fixtures.ts";
 
 for (const direction of ["ingress", "egress"] as const) {
   test(`${direction}: each connection counts once, overflow counts as lost, and neither is drift`, async () => {
@@ -46,3 +49,27 @@ for (const direction of ["ingress", "egress"] as const) {
     assert.deepEqual(drained(), { flows: [], lost: 0 });
   });
 }
+
+test("on a bridge, a watched container's connections count in both directions", { skip: !bridgeTracking() }, async () => {
+  using bridge = scratchNetNs();
+  using watched = scratchNetNs();
+  using other = scratchNetNs();
+  const pathOf = ({ fd }: { fd: number }) => `/proc/${process.pid}/fd/${fd}`;
+  const ports = [watched, other].map(
+    (ns, at) => `ip link add v${at} up master br0 type veth peer name eth0 netns ${pathOf(ns)}
+      nsenter --net=${pathOf(ns)} sh -c 'ip addr add 10.9.0.${at + 2}/24 dev eth0; ip link set eth0 up'`,
+  );
+  const script = [`ip link add br0 up type bridge nf_call_iptables ${Number(bridgeTracking() === "inet")}`, ...ports];
+  const { code, stderr } = await run(["nsenter", `--net=${pathOf(bridge)}`, "sh", "-ec", script.join("\n")]);
+  assert.equal(code, 0, stderr);
+  const net = network({ id: "n", name: "n", driver: "overlay", ipam: ipam({ subnet: "10.9.0.0/24" }) });
+  const policy = { workload: { kind: "container", name: "c" }, labels: { "skein.flows": "true" } } as const;
+  const container = sandbox("c", [endpoint({ networkId: "n", ipv4: "10.9.0.2/24" })], { policy });
+  using nft = openNft(bridge);
+  for (const table of overlayFlowTables(world([net], [container]), net, bridgeTracking)) nft.run(replaceScript(table));
+
+  await once(tcpConnectIn(other, "10.9.0.2", 80), "error");
+  await once(tcpConnectIn(watched, "10.9.0.3", 81), "error");
+  const { flows } = drain({ nft, aboutToChange: () => {}, forget: () => {} });
+  assert.deepEqual(flows.map(({ source, port, count }) => `${source} ${port} ${count}`).sort(), ["10.9.0.2 81 1", "10.9.0.3 80 1"]);
+});

@@ -1,0 +1,6 @@
+/** The flow sets with nf_conntrack_bridge. The machine that runs `npm test` may have only br_netfilter. */
+import assert from "node:assert/strict";
+import { bridgeTracking } from "../../../src/network/policy/tracking.ts";
+
+assert.equal(bridgeTracking(), "bridge");
+await import("../../unit/network/flow-sets.root.test.ts");
