@@ -21,11 +21,14 @@ export function useFlows(service: string) {
   const [round, setRound] = useState(0);
   const result = useApi<FlowReport>(`/api/flows?${new URLSearchParams({ service })}`, round);
   useEffect(() => {
-    const timer = setInterval(() => {
-      if (document.hidden || (!result.value && !result.error)) return;
-      clearInterval(timer);
-      setRound((before) => before + 1);
-    }, result.value?.periods.length === 0 ? IDLE_REFRESH_MS : REFRESH_MS);
+    const timer = setInterval(
+      () => {
+        if (document.hidden || (!result.value && !result.error)) return;
+        clearInterval(timer);
+        setRound((before) => before + 1);
+      },
+      result.value?.periods.length === 0 ? IDLE_REFRESH_MS : REFRESH_MS,
+    );
     return () => clearInterval(timer);
   }, [result]);
   return result;

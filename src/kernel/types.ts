@@ -394,7 +394,8 @@ export interface Nft extends Disposable {
   textAsync(what: string): Promise<string | undefined>;
   /** Lists all tables without reading their contents. A recreated table has a different `handle`. */
   tables(): { family: string; name: string; handle: number }[];
-  countedElements(table: TableName, set: string): CountedElement[];
+  /** Reads the set at once and parses it in parts. A set that grows meanwhile can repeat elements. */
+  countedElements(table: TableName, set: string): Iterable<CountedElement[]>;
   deleteElements(table: TableName, set: string, keys: readonly Buffer[]): void;
   /** Returns a named counter's packets and resets it, without a transaction. Undefined if there is none. */
   takeCounter(table: TableName, name: string): number | undefined;

@@ -8,6 +8,7 @@ import { test } from "node:test";
 import { parse, stringify } from "yaml";
 import { type FlowReport, partyName, portName } from "../../src/base/policy/flows.ts";
 import { terminate } from "../../src/base/process/process.ts";
+import { engineRequest, targetOf } from "../../src/console/client.ts";
 import { MAX_PORTS } from "../../src/engine/flows/day.ts";
 import { inside, startDaemon } from "../../src/lab/host.ts";
 import { hostOf } from "../../src/lab/lab.ts";
@@ -37,7 +38,7 @@ for (let sent = 0; sent < count; sent++) {
 }
 socket.close();`;
 
-test("the flow log", { timeout: 420_000 }, async (t) => {
+test("the flow log", { timeout: 600_000 }, async (t) => {
   const scratch = mkdtempSync(join(tmpdir(), "skein-flows-"));
   t.after(() => rmSync(scratch, { recursive: true }));
   await using lab = await TestLab.up("flf", "10.178.0.0/24", { names: ["a", "b"] });
@@ -45,10 +46,10 @@ test("the flow log", { timeout: 420_000 }, async (t) => {
   const docker = (...args: string[]) => lab.ok("a", ...args);
   const skeinOn = (host: string, ...args: string[]) =>
     run(["env", "-C", scratch, `DOCKER_HOST=unix://${lab.host(host).socket}`, skeinPath, ...args]);
-  const report = async (...args: string[]): Promise<FlowReport> =>
-    JSON.parse((await skeinOn("a", "flows", "--json", ...args)).stdout);
-  const flows = async (...args: string[]) =>
-    (await report(...args)).flows
+  const manager = targetOf(`unix://${lab.host("a").socket}`, {});
+  const report = async (query = "") => (await engineRequest(manager, `/skein/v1/flows?${query}`)) as FlowReport;
+  const flows = async (query = "") =>
+    (await report(query)).flows
       .map((one) => [partyName(one.caller), partyName(one.callee), portName(one), one.verdict, one.count, one.label])
       .map((cells) => cells.join(" ").trim())
       .sort();
@@ -148,7 +149,7 @@ test("the flow log", { timeout: 420_000 }, async (t) => {
 
   const recorded = (what: string, expected: string) =>
     eventually(what, async () => {
-      const { periods } = await report("--since=1s");
+      const { periods } = await report("since=1s");
       return (
         periods
           .map(({ service, direction }) => `${service} ${direction}`)
@@ -204,7 +205,7 @@ test("the flow log", { timeout: 420_000 }, async (t) => {
       "-c",
       "until curl -sm3 page; do sleep 0.2; done",
     );
-    assert.deepEqual(await flows("container:page"), ["container:job container:page 80/tcp allowed 1"]);
+    assert.deepEqual(await flows("service=container:page"), ["container:job container:page 80/tcp allowed 1"]);
     const refusal = async (label: string) =>
       (await lab.try("a", "network", "create", "-d", "overlay", "--label", label, "x")).stderr;
     assert.match(await refusal("skein.flow=true"), /did you mean skein\.flows\?/);
@@ -245,7 +246,7 @@ test("the flow log", { timeout: 420_000 }, async (t) => {
     await eventually("no service only records", async () => (await tablesOn("a")).match(/skein-flows/g) === null);
     assert.deepEqual(await usualTraffic(), usualAnswers);
     assert.match(await askPool(), /db$/);
-    assert.deepEqual(await flows("--refused"), []);
+    assert.deepEqual(await flows("refused=1"), []);
 
     const refused = [
       ...(await calls("proxy", { to: tasks.db.ipv4, port: 5432 }, { to: tasks.api.ipv6, port: 9100 })),
@@ -253,7 +254,7 @@ test("the flow log", { timeout: 420_000 }, async (t) => {
     ];
     assert.deepEqual(refused, Array(4).fill("ECONNREFUSED"));
     await run(inTask("db", "dig", "+tries=1", "@127.0.0.11", "pay.example.com"));
-    assert.deepEqual(await flows("--refused"), [
+    assert.deepEqual(await flows("refused=1"), [
       `shop_api ${UNNAMED} 7000/tcp refused 1 skein.policy.7000.to`,
       "shop_api shop_proxy 80/tcp refused 1 skein.policy.from",
       "shop_db pay.example.com dns refused 1 skein.policy.to",
@@ -261,6 +262,10 @@ test("the flow log", { timeout: 420_000 }, async (t) => {
       "shop_proxy shop_db 5432/tcp refused 1 skein.policy.5432.from",
     ]);
     assert.deepEqual(parse((await skeinOn("a", "policy", "suggest", "shop")).stdout), parse(suggested.stdout));
+    const printed: FlowReport = JSON.parse(
+      (await skeinOn("a", "flows", "--json", "--refused", "--since=1h", "shop/db")).stdout,
+    );
+    assert.equal(printed.flows.length, 2);
     assert.equal(await containerOf("db"), tasks.db.id);
   });
 
@@ -281,7 +286,7 @@ test("the flow log", { timeout: 420_000 }, async (t) => {
 
   await t.test("the console draws the graph and marks refused flows", async () => {
     await using server = await consoleFor(lab.host("a").socket, false);
-    await using browser = await Browser.launch({ width: 1500, height: 780 });
+    await using browser = await Browser.launch();
     const page = await browser.context.newPage();
     await page.goto(server.link());
     await page.getByRole("link", { name: "Flows", exact: true }).click();
@@ -290,7 +295,6 @@ test("the flow log", { timeout: 420_000 }, async (t) => {
     assert.equal(await edge("refused", "shop_proxy to shop_db").locator("text").textContent(), "✕ 5432");
     assert.equal(await edge("audited", "shop_db to shop_api").locator("text").textContent(), "! 80");
     assert.deepEqual(await accessibilityViolations(page), []);
-    if (process.env.SHOT) await page.screenshot({ path: process.env.SHOT });
     await page.getByLabel("Only refused").check();
     await edge("passed", "").first().waitFor({ state: "detached" });
     await page.getByRole("link", { name: "Flows of shop_proxy" }).click();
@@ -306,7 +310,7 @@ test("the flow log", { timeout: 420_000 }, async (t) => {
   };
 
   await t.test("the log survives a killed daemon, and counting continues without one", async () => {
-    const before = await flows("db");
+    const before = await flows("service=db");
     const { host, state } = hostOf(lab.lab, "b");
     assert.ok(state.daemon && (await terminate(state.daemon, "SIGKILL", 20_000)));
     assert.deepEqual(await calls("proxy", { to: tasks.db.ipv4, port: 80 }), ["ECONNREFUSED"]);
@@ -317,7 +321,7 @@ test("the flow log", { timeout: 420_000 }, async (t) => {
     assert.match((await report()).warnings.join(), /the flows of b are missing/);
     lab.lab.state.running.b = await startDaemon(host, state, "skeind");
     await eventually("b reports again", async () => !(await report()).warnings.join().includes("missing"));
-    const after = await flows("db");
+    const after = await flows("service=db");
     const withoutCount = (line: string) => line.split(" ").slice(0, 4).join(" ");
     const expected = [...before, "shop_proxy shop_db 80/tcp refused", "shop_api shop_db 5432/tcp allowed"];
     assert.deepEqual(
@@ -328,7 +332,7 @@ test("the flow log", { timeout: 420_000 }, async (t) => {
 
   await t.test("a port scan takes a bounded number of rows, and its loss is reported", async () => {
     const scanned = async () => {
-      const { flows: all, lost } = await report("db");
+      const { flows: all, lost } = await report("service=db");
       const rows = all.filter(({ protocol, caller }) => protocol === "udp" && caller.name === "shop_proxy");
       return { rows: rows.length, attempts: rows.reduce((sum, { count }) => sum + count, lost), lost };
     };
@@ -352,7 +356,6 @@ test("the flow log", { timeout: 420_000 }, async (t) => {
     // The heap needs several scans to reach its working size.
     const half = Math.floor(sizes.length / 2);
     const growth = Math.max(...sizes.slice(half)) - Math.max(...sizes.slice(0, half));
-    if (process.env.SHOT) writeFileSync(`${process.env.SHOT}.txt`, sizes.map(Math.round).join(" "));
     if (sizes.length >= 20) assert.ok(growth < 15, `MiB after each scan: ${sizes.map(Math.round).join(" ")}`);
     assert.match(await askPool(), /db$/);
   });

@@ -118,7 +118,7 @@ class Tables implements Nft {
     changeTables(this.#direct(), changes);
   }
 
-  countedElements(table: TableName, set: string): CountedElement[] {
+  countedElements(table: TableName, set: string): Iterable<CountedElement[]> {
     return countedElements(this.#direct(), table, set);
   }
 

@@ -19,15 +19,15 @@ const COUNTER_PACKETS = 2;
 
 const packetsOf = (counter: NetlinkAttributes): number => Number(counter.get(COUNTER_PACKETS)?.readBigUInt64BE() ?? 0n);
 
-export function countedElements(socket: NetlinkSocket, table: TableName, set: string): CountedElement[] {
+export function* countedElements(socket: NetlinkSocket, table: TableName, set: string): Generator<CountedElement[]> {
   const request = messageAbout(table).text(elements.set, set);
-  return socket.dump("list set elements", GET_SET_ELEMENTS, request).flatMap(({ body }) =>
-    attributeList(attributes(body, 4).get(elements.list) ?? Buffer.alloc(0)).flatMap(([, bytes]) => {
+  for (const { body } of socket.dump("list set elements", GET_SET_ELEMENTS, request)) {
+    yield attributeList(attributes(body, 4).get(elements.list) ?? Buffer.alloc(0)).flatMap(([, bytes]) => {
       const element = attributes(bytes);
       const key = nested(element, elements.key).get(DATA_VALUE);
       return key ? { key, packets: packetsOf(nested(nested(element, elements.expression), EXPRESSION_DATA)) } : [];
-    }),
-  );
+    });
+  }
 }
 
 export function deleteElements(socket: NetlinkSocket, table: TableName, set: string, keys: readonly Buffer[]): void {

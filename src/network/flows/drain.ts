@@ -1,6 +1,7 @@
 /** Reads and empties the flow sets of one namespace (`../plan/flow-sets.ts`). */
 import type { FlowSample } from "../../base/policy/flows.ts";
 import { fromBytes } from "../../kernel/sockets/inet.ts";
+import type { TableName } from "../../kernel/types.ts";
 import { flowFamilies, flowSet, type FlowVerdict, flowVerdicts, lostCounter } from "../plan/flow-sets.ts";
 import { TABLE_PREFIX } from "../plan/nft-table.ts";
 import type { OpenNamespace } from "../reconcile/namespaces.ts";
@@ -32,33 +33,53 @@ function decode(key: Buffer): Omit<AddressFlow, "verdict" | "count"> {
   };
 }
 
+type Holder = Pick<OpenNamespace, "nft" | "aboutToChange" | "forget">;
+
+/**
+ * Sums a scan as early as possible. Objects for each of its ports would outlive the young generation, and the heap
+ * would grow by megabytes between collections.
+ */
+const MAX_PORTS_PER_READ = 256;
+
 /** A connection that arrives between reading an element and deleting it is not counted, but its flow was just seen. */
-export function drain(open: Pick<OpenNamespace, "nft" | "aboutToChange" | "forget">): {
-  flows: AddressFlow[];
-  lost: number;
-} {
-  const { nft } = open;
+function drainSet(open: Holder, table: TableName, set: string, verdict: FlowVerdict): AddressFlow[] {
   const flows: AddressFlow[] = [];
+  const seen = new Set<string>();
+  /** By a key without its port. */
+  const pairs = new Map<string, { ports: number; others?: Omit<AddressFlow, "count"> & { count: number } }>();
+  for (const part of open.nft.countedElements(table, set)) {
+    const elements = part.filter(({ key }) => seen.size < seen.add(key.toString("latin1")).size);
+    if (elements.length === 0) continue;
+    open.aboutToChange();
+    open.nft.deleteElements(
+      table,
+      set,
+      elements.map(({ key }) => key),
+    );
+    open.forget();
+    for (const { key, packets } of elements) {
+      const name = key.toString("latin1", 0, key.length - 4);
+      const pair = pairs.get(name) ?? { ports: 0 };
+      pairs.set(name, pair);
+      if (++pair.ports <= MAX_PORTS_PER_READ) flows.push({ ...decode(key), verdict, count: Math.max(1, packets) });
+      else {
+        pair.others ??= { ...decode(key), port: 0, verdict, count: 0 };
+        pair.others.count += packets;
+      }
+    }
+  }
+  return flows.concat([...pairs.values()].flatMap(({ others }) => others ?? []));
+}
+
+export function drain(open: Holder): { flows: AddressFlow[]; lost: number } {
+  let flows: AddressFlow[] = [];
   let lost = 0;
-  for (const table of nft.tables().filter(({ name }) => name.startsWith(TABLE_PREFIX))) {
+  for (const table of open.nft.tables().filter(({ name }) => name.startsWith(TABLE_PREFIX))) {
     for (const verdict of flowVerdicts) {
-      const overflow = nft.takeCounter(table, lostCounter(verdict));
+      const overflow = open.nft.takeCounter(table, lostCounter(verdict));
       if (overflow === undefined) break;
       lost += overflow;
-      for (const set of flowFamilies.map((family) => flowSet(verdict, family))) {
-        const elements = nft.countedElements(table, set);
-        if (elements.length === 0) continue;
-        // A dump repeats elements if the set grows meanwhile.
-        const distinct = [...new Map(elements.map((one) => [one.key.toString("latin1"), one])).values()];
-        open.aboutToChange();
-        nft.deleteElements(
-          table,
-          set,
-          distinct.map(({ key }) => key),
-        );
-        open.forget();
-        for (const { key, packets } of distinct) flows.push({ ...decode(key), verdict, count: Math.max(1, packets) });
-      }
+      for (const family of flowFamilies) flows = flows.concat(drainSet(open, table, flowSet(verdict, family), verdict));
     }
   }
   return { flows, lost };

@@ -58,8 +58,12 @@ const portOf = ({ protocol, port }: AddressFlow): PolicyPort =>
   hasPorts(protocol) ? { protocol, port } : { protocol };
 
 /** The kernel's verdict stands. If the current labels give another, none of them decided. */
-const labelOf = ({ verdict }: AddressFlow, judged: PolicyVerdict): string =>
-  verdict !== "dropped" && (verdict === "allowed") === (judged.verdict === "allowed") ? judged.label : "";
+const labelOf = ({ verdict, protocol, port }: AddressFlow, judged: PolicyVerdict): string =>
+  verdict !== "dropped" &&
+  (port !== 0 || !hasPorts(protocol)) &&
+  (verdict === "allowed") === (judged.verdict === "allowed")
+    ? judged.label
+    : "";
 
 const byAddress = (name: string): FlowParty => ({ kind: "address", name });
 

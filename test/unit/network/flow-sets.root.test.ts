@@ -45,12 +45,14 @@ for (const direction of ["ingress", "egress"] as const) {
 
     for (let port = 1_000; port < 1_010 + FLOW_SET_SIZE; port++) await send(port);
     const { flows, lost } = drained();
-    assert.deepEqual([flows.length, lost], [FLOW_SET_SIZE, 10]);
+    assert.deepEqual([flows.length, flows.reduce((sum, { count }) => sum + count, 0), lost], [257, FLOW_SET_SIZE, 10]);
     assert.deepEqual(drained(), { flows: [], lost: 0 });
   });
 }
 
-test("on a bridge, a watched container's connections count in both directions", { skip: !bridgeTracking() }, async () => {
+test("on a bridge, a watched container's connections count in both directions", {
+  skip: !bridgeTracking(),
+}, async () => {
   using bridge = scratchNetNs();
   using watched = scratchNetNs();
   using other = scratchNetNs();
@@ -71,5 +73,8 @@ test("on a bridge, a watched container's connections count in both directions", 
   await once(tcpConnectIn(other, "10.9.0.2", 80), "error");
   await once(tcpConnectIn(watched, "10.9.0.3", 81), "error");
   const { flows } = drain({ nft, aboutToChange: () => {}, forget: () => {} });
-  assert.deepEqual(flows.map(({ source, port, count }) => `${source} ${port} ${count}`).sort(), ["10.9.0.2 81 1", "10.9.0.3 80 1"]);
+  assert.deepEqual(flows.map(({ source, port, count }) => `${source} ${port} ${count}`).sort(), [
+    "10.9.0.2 81 1",
+    "10.9.0.3 80 1",
+  ]);
 });
