@@ -33,6 +33,7 @@ test("network policy", { timeout: (isLong ? 3_600_000 : 420_000) * TIMEOUT_SCALE
     "app",
   );
   await world.docker(...network, "--subnet=10.176.2.0/24", "--subnet=fd76:2::/64", "plain");
+  await world.docker("run", "-d", "--name=backup", "--network=plain", "--ip=10.176.2.200", "skein/box", "sleep", "1d");
   await world.deploy("shop", {
     services: {
       proxy: sleeper("a", {}, { ports: ["8080:8080"] }),
@@ -50,7 +51,6 @@ test("network policy", { timeout: (isLong ? 3_600_000 : 420_000) * TIMEOUT_SCALE
     services: { server: sleeper("b", {}, { ports: ["8081:8080"] }), client: sleeper("a"), other: sleeper("global") },
     networks: on("plain"),
   });
-  await world.docker("run", "-d", "--name=backup", "--network=plain", "--ip=10.176.2.200", "skein/box", "sleep", "1d");
 
   const example = async () => {
     await truthTable(world);

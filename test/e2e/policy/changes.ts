@@ -3,12 +3,10 @@ import assert from "node:assert/strict";
 import { setTimeout as sleep } from "node:timers/promises";
 import { udpSocketIn } from "../../../src/kernel/sockets/socket.ts";
 import type { StatusView } from "../../../src/engine/inspect/types.ts";
-import { assertWithin } from "../../support/deadline.ts";
 import { ensureDaemon, killDaemon } from "../../support/faults.ts";
 import { eventually, soonStable } from "../../support/lab.ts";
 import { outside } from "./outside.ts";
-import { echo, isLong, SILENCE_MS, type World } from "./world.ts";
-import { TIMEOUT_SCALE } from "../../../src/lab/host.ts";
+import { echo, isLong, reset, SILENCE_MS, type World } from "./world.ts";
 
 export const apiCallers = { "5432.from": "api", "53/udp.from": "api", to: "none" };
 const create = ["service", "create", "-d", "--no-resolve-image", "--network=app", "--stop-signal=SIGKILL"];
@@ -41,7 +39,7 @@ export async function openConnections(world: World): Promise<void> {
 
   await world.label("site_client", { from: "none" });
   await world.label("site_server", { "5432.from": "client", "53/udp.from": "client" });
-  await eventually("the forbidden connection is reset", async () => forbidden.destroyed, 2_000);
+  await reset("the forbidden connection is reset", forbidden);
   serverSide?.write("!");
   await eventually("the client hears the server", async () => serverFirst.bytesRead === 2);
   await echo(clientFirst);
@@ -56,9 +54,8 @@ export async function openConnections(world: World): Promise<void> {
   });
   await eventually("datagrams arrive", async () => server.datagrams.includes("stream"));
   await world.startLabelling("site_server", { "5432.from": "other" });
-  const began = performance.now();
-  await eventually("all are reset", async () => [idle, busy, clientFirst, serverFirst].every((one) => one.destroyed));
-  assertWithin(2_000 * TIMEOUT_SCALE, performance.now() - began, "resetting the connections");
+  await reset("idle and busy connections are reset", idle, busy, clientFirst, serverFirst);
+  await world.enforced();
   server.datagrams.length = 0;
   await sleep(SILENCE_MS);
   assert.deepEqual(server.datagrams, [], "the UDP flow has ended");
@@ -68,7 +65,7 @@ export async function openConnections(world: World): Promise<void> {
   await world.label("site_server", { from: "none", mode: "audit" });
   const audited = await other.connect(ipv4, 8080);
   await world.label("site_server", { from: "none" });
-  await eventually("enforcing resets what audit mode passed", async () => audited.destroyed, 2_000);
+  await reset("enforcing resets what audit mode passed", audited);
   await world.label("site_client", {});
 }
 

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { eventually } from "../../support/lab.ts";
 import { sendFrame, udpFrame } from "./frames.ts";
 import { type Outside, outside } from "./outside.ts";
-import { echo, Place, SILENCE_MS, type World } from "./world.ts";
+import { echo, Place, reset, SILENCE_MS, type World } from "./world.ts";
 import { openNetNs } from "../../../src/kernel/netns.ts";
 
 export async function egressRules(world: World, internet: Outside): Promise<void> {
@@ -21,7 +21,7 @@ export async function egressRules(world: World, internet: Outside): Promise<void
     "443.to": "api.example.com, alias.example.com, *.example.org",
     "5432.to": "10.175.0.16/28",
   });
-  await eventually("the forbidden connection is closed", async () => forbidden.destroyed, 2_000);
+  await reset("the forbidden connection is closed", forbidden);
   await echo(allowed);
   visited?.write("!");
   await eventually("a client of the published port hears the server first", async () => visitor.bytesRead === 2);
@@ -61,7 +61,7 @@ export async function egressRules(world: World, internet: Outside): Promise<void
     ["open", "refused", "refused"],
   );
   await world.label("site_server", { "443.to": "alias.example.com" });
-  await eventually("the connection to a removed name is closed", async () => allowed.destroyed, 2_000);
+  await reset("the connection to a removed name is closed", allowed);
 }
 
 /** The ways out that bypass the task's own address on docker_gwbridge. Each is first shown to work without policy. */

@@ -4,7 +4,7 @@
  */
 import assert from "node:assert/strict";
 import { once } from "node:events";
-import { writeFileSync } from "node:fs";
+import { readFileSync, writeFileSync } from "node:fs";
 import type net from "node:net";
 import { join } from "node:path";
 import { decode, encode } from "dns-packet";
@@ -126,6 +126,18 @@ export async function echo(socket: net.Socket, timeoutMs = TIMEOUT_MS): Promise<
   socket.write("?");
   await once(socket, "data", { signal: AbortSignal.timeout(timeoutMs) });
 }
+
+/** Waits until the connections are reset. A kernel that cannot abort sockets resets one only at its next packet. */
+export async function reset(what: string, ...sockets: net.Socket[]): Promise<void> {
+  const areClosed = async () => {
+    for (const socket of canAbort ? [] : sockets) socket.write("?");
+    return sockets.every(({ destroyed }) => destroyed);
+  };
+  await eventually(what, areClosed, 2_000);
+}
+
+/** Debian's User-mode Linux is built without CONFIG_INET_DIAG_DESTROY. */
+const canAbort = !readFileSync("/proc/cpuinfo", "utf8").includes("User Mode Linux");
 
 interface Inspected {
   Id: string;
