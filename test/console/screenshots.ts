@@ -95,7 +95,7 @@ await page.getByText("Changes enabled").waitFor();
 
 await at("/services/api");
 await page
-  .getByText(/↓ .*\/s ↑ .*\/s/)
+  .getByText(/% CPU, /)
   .nth(3)
   .waitFor();
 await picture(page, "service", 860);
