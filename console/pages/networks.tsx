@@ -16,7 +16,7 @@ import { TrafficOf, useTraffic } from "../components/traffic.tsx";
 import { PacketTrace } from "../components/packet-trace.tsx";
 import { choose, networkAt, nodeAt, serviceAt, useLocation } from "../router.ts";
 import { usePortHost, useSwarmAdmin } from "../capabilities.ts";
-import { byName, count, list, rate } from "../format.ts";
+import { byName, count, list, number, rate } from "../format.ts";
 
 /** The most services in one row. The network's page has all of them. */
 const MAX_MEMBERS = 80;
@@ -63,7 +63,7 @@ function NetworkMap() {
       <div class="head">
         <h1>Networks</h1>
         <Layers on="networks" />
-        <span class="soft">{ready && count(networks.length, "overlay network")}</span>
+        <span class="soft">{ready && number(networks.length)}</span>
         <span class="push">
           <Filter value={query} example="network:backend stack:shop" />
         </span>

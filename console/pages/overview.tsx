@@ -71,9 +71,11 @@ export function OverviewPage() {
       {nodes.length > 0 && <Nodes nodes={nodes} />}
       {!summary.services && <StandaloneContainers host={summary.host} />}
       <div class="columns two">
-        {summary.services && <Endpoints services={services} />}
-        <RecentChanges changedAt={Math.max(0, ...services.map(({ updatedAt }) => updatedAt))} />
-        {services.length > 0 && <Services services={services} />}
+        <div>
+          {summary.services && <Endpoints services={services} />}
+          <RecentChanges changedAt={Math.max(0, ...services.map(({ updatedAt }) => updatedAt))} />
+          {services.length > 0 && <Services services={services} />}
+        </div>
         <DoctorChecks doctor={doctor} />
       </div>
     </>

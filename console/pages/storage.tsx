@@ -1,7 +1,7 @@
 /** The Volumes and Images pages, which list what each node stores. */
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
-import type { AcrossNodes, ListedImage, ListedVolume, NodeResult, ResourceUsers } from "../../src/console/types.ts";
+import type { AcrossNodes, NodeImage, ListedVolume, NodeResult, ResourceUsers } from "../../src/console/types.ts";
 import type { PinnedImageRow } from "../../src/engine/watch/types.ts";
 import { apiRequest, useApi, useRefresh } from "../api.ts";
 import { usePermission } from "../capabilities.ts";
@@ -125,7 +125,7 @@ export function VolumesPage() {
 const isAnonymous = ({ name }: ListedVolume) => /^[0-9a-f]{64}$/.test(name);
 
 export function ImagesPage() {
-  const stored = useStored<ListedImage>("images");
+  const stored = useStored<NodeImage>("images");
   const terms = parseFilter(stored.filter, ["name", "id", "node", "user"]);
   const services = [...useTopic("services").rows.values()];
   /** No registry has such an image, so a service or its rollback depends on the nodes' copies. */

@@ -6,7 +6,7 @@ import { call, type EngineAddress } from "./client.ts";
 import { queryNodes } from "./node-queries.ts";
 import { type ConsoleRoute, json, type PageRequest, route } from "./routes.ts";
 import { STACK_NAMESPACE } from "./stack-removal.ts";
-import type { ListedImage, ListedVolume, NodeDevices, ResourceUsers } from "./types.ts";
+import type { NodeImage, ListedVolume, NodeDevices, ResourceUsers } from "./types.ts";
 
 const SERVICE_LABEL = "com.docker.swarm.service.name";
 /** Measuring reads every directory of every volume. */
@@ -94,7 +94,7 @@ async function volumesOf(
   }));
 }
 
-async function imagesOf(get: Get): Promise<ListedImage[]> {
+async function imagesOf(get: Get): Promise<NodeImage[]> {
   const images = imagesShape(await get("/images/json"), "");
   const byImage = Map.groupBy(await containersOf(get), ({ ImageID }) => ImageID);
   return images.map(({ Id, RepoTags, RepoDigests, Size, Created }) => ({

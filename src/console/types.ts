@@ -35,7 +35,7 @@ export interface ListedVolume extends ResourceUsers {
   readonly size?: number;
 }
 
-export interface ListedImage extends ResourceUsers {
+export interface NodeImage extends ResourceUsers {
   readonly id: string;
   /** Its tags, or else its digest references. */
   readonly names: readonly string[];

@@ -98,7 +98,7 @@ await page
   .getByText(/% CPU, /)
   .nth(3)
   .waitFor();
-await picture(page, "service", 860);
+await picture(page, "service", 840);
 await page.getByRole("button", { name: "Edit …" }).click();
 await page.getByLabel("Environment").fill("DB_HOST=db\nLOG=debug");
 await page.getByLabel("Memory limit").fill("512m");
@@ -175,4 +175,4 @@ for (const stack of ["analytics", "blog", "chat", "crm", "mail", "metrics", "sea
 await page.emulateMedia({ colorScheme: "light" });
 await at("/networks?service=api");
 await page.getByText("called by crawler").waitFor();
-await picture(page, "map", 960);
+await picture(page, "map", 1_000);

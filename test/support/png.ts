@@ -7,6 +7,10 @@ import { crc32, deflateSync, inflateSync } from "node:zlib";
 
 const SIGNATURE = Buffer.from("89504e470d0a1a0a", "hex");
 const COLOURS = 256;
+/** Reserved for colours that are unlike the frequent ones, such as that of a single red mark. */
+const RARE_COLOURS = 32;
+const isSimilar = (a: number, b: number) =>
+  [0, 8, 16].every((shift) => Math.abs(((a >> shift) & 255) - ((b >> shift) & 255)) < 32);
 /** Bytes per pixel of the colour types that Chromium writes. */
 const bytesOf: Readonly<Record<number, number>> = { 2: 3, 6: 4 };
 
@@ -18,10 +22,11 @@ export function smallerPng(png: Buffer): Buffer {
   const counts = new Map<number, number>();
   const colourAt = (at: number) => pixels.readUIntBE(at * size, 3);
   for (let at = 0; at < width * height; at++) counts.set(colourAt(at), (counts.get(colourAt(at)) ?? 0) + 1);
-  const palette = [...counts]
-    .sort((a, b) => b[1] - a[1])
-    .slice(0, COLOURS)
-    .map(([colour]) => colour);
+  const byCount = [...counts].sort((a, b) => b[1] - a[1]).map(([colour]) => colour);
+  const palette = byCount.slice(0, COLOURS - RARE_COLOURS);
+  for (const colour of byCount.slice(palette.length)) {
+    if (palette.length < COLOURS && !palette.some((known) => isSimilar(known, colour))) palette.push(colour);
+  }
   const places = new Map([...counts.keys()].map((colour) => [colour, nearest(palette, colour)]));
   const lines = Buffer.alloc((width + 1) * height);
   for (let at = 0; at < width * height; at++) {
