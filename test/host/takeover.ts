@@ -13,7 +13,7 @@ async function dockerMachine(site: Site, name: string): Promise<Machine> {
   await machine.run("apt-get install -y docker.io", { env: { DEBIAN_FRONTEND: "noninteractive" } });
   const { code, stdout, stderr } = await install(machine);
   assert.equal(code, 0, `${stdout}${stderr}`);
-  assert.match(stderr, /skein takeover check/);
+  assert.match(stdout + stderr, /skein takeover check/);
   return machine;
 }
 
@@ -75,8 +75,8 @@ test("one host: units, sockets and daemon.json, across a power failure and reboo
 
 test("three managers and two workers are converted under load, and back", async (t) => {
   await using site = await openSite("10.172.1.0/24");
-  const machines = new Map<string, Machine>();
-  for (const name of migrationHosts) machines.set(name, await dockerMachine(site, name));
+  const booted = await Promise.all(migrationHosts.map((name) => dockerMachine(site, name)));
+  const machines = new Map(booted.map((machine) => [machine.name, machine]));
   const on = (name: string) => machines.get(name) ?? assert.fail(name);
   const { requests, rows } = await runMigration(
     {
