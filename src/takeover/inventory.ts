@@ -66,7 +66,7 @@ export const inspectedVolume = struct({
 export type InspectedVolume = Decoded<typeof inspectedVolume>;
 
 export const listedImage = struct({ Id: str, RepoTags: list(str), RepoDigests: list(str), Size: int });
-export type ListedImage = Decoded<typeof listedImage>;
+export type InventoryImage = Decoded<typeof listedImage>;
 
 export interface Inventory {
   readonly info: HostEngineInfo;
@@ -119,7 +119,7 @@ export async function takeInventory(client: EngineClient): Promise<Inventory> {
   };
 }
 
-export async function listImages(client: EngineClient): Promise<ListedImage[]> {
+export async function listImages(client: EngineClient): Promise<InventoryImage[]> {
   const named = (names: string[]) => names.filter((name) => !name.startsWith("<none>"));
   return (await client.get("/images/json?digests=1", list(listedImage))).map((image) => ({
     ...image,

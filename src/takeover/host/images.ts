@@ -9,16 +9,16 @@ import { shortId } from "../../base/id.ts";
 import { readFileIfAny, writeFileAtomic } from "../../base/storage/file.ts";
 import type { Image, ImageStore } from "../../runtime/types.ts";
 import type { EngineClient } from "../engines/client.ts";
-import { type ListedImage, listedImage, listImages } from "../inventory.ts";
+import { type InventoryImage, listedImage, listImages } from "../inventory.ts";
 import { readImageIds, writeImageIds } from "../journal.ts";
 import { bytes, type TakeoverOutput } from "../output.ts";
 import { flush } from "./files.ts";
 
-const labelOf = ({ Id, RepoTags, RepoDigests }: ListedImage): string =>
+const labelOf = ({ Id, RepoTags, RepoDigests }: InventoryImage): string =>
   RepoTags[0] ?? RepoDigests[0] ?? shortId(Id.replace("sha256:", ""));
 
 /** The listed images, and the intermediate ones that `used` names. */
-export async function imagesOf(client: EngineClient, used: readonly string[]): Promise<ListedImage[]> {
+export async function imagesOf(client: EngineClient, used: readonly string[]): Promise<InventoryImage[]> {
   const images = await listImages(client);
   const listed = new Set(images.map(({ Id }) => Id));
   for (const id of new Set(used.filter((one) => !listed.has(one)))) {
@@ -30,9 +30,9 @@ export async function imagesOf(client: EngineClient, used: readonly string[]): P
 
 /** Calls `copy` for each image, with a line of progress. */
 async function copyEach(
-  images: readonly ListedImage[],
+  images: readonly InventoryImage[],
   out: TakeoverOutput,
-  copy: (image: ListedImage) => Promise<void>,
+  copy: (image: InventoryImage) => Promise<void>,
 ): Promise<void> {
   for (const [index, image] of images.entries()) {
     out.say(`  [${index + 1}/${images.length}] ${labelOf(image)} (${bytes(image.Size)})`);
@@ -92,7 +92,7 @@ async function loadIntoDocker(docker: EngineClient, archive: PassThrough): Promi
   return id;
 }
 
-const listedOf = ({ id, references, repoDigests, size }: Image): ListedImage => ({
+const listedOf = ({ id, references, repoDigests, size }: Image): InventoryImage => ({
   Id: id,
   RepoTags: references.map(familiar),
   RepoDigests: repoDigests.map(familiar),
@@ -105,12 +105,12 @@ export async function copyImagesToDocker(
   docker: EngineClient,
   dataRoot: string,
   out: TakeoverOutput,
-): Promise<Map<string, ListedImage>> {
+): Promise<Map<string, InventoryImage>> {
   const images = (await store.list()).filter(({ hidden }) => !hidden).map(listedOf);
   const ids = readImageIds(dataRoot);
   const copies = Map.groupBy(Object.keys(ids), (id) => ids[id]);
   const idOf = async (ref: string) => (await docker.find(`/images/${ref}/json`, listedImage))?.Id;
-  const found = new Map<string, ListedImage>();
+  const found = new Map<string, InventoryImage>();
   for (const image of images) {
     for (const Id of [...(copies.get(image.Id) ?? []), image.Id]) {
       if (!found.has(image.Id) && (await idOf(Id))) found.set(image.Id, { ...image, Id });
@@ -144,7 +144,7 @@ const repositoriesFile = struct({ Repositories: dict(dict(str)) });
  * Adds the images' digests to the name table of Docker's own image store, which the API cannot do. Services are pinned
  * by digest, and would need their registry otherwise. dockerd must be stopped.
  */
-export function addDockerDigests(root: string, driver: string, images: Iterable<ListedImage>): void {
+export function addDockerDigests(root: string, driver: string, images: Iterable<InventoryImage>): void {
   const path = join(root, "image", driver, "repositories.json");
   const stored = readFileIfAny(path);
   if (stored === undefined) return;
