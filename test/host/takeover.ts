@@ -43,7 +43,9 @@ test("one host: units, sockets and daemon.json, across a power failure and reboo
   await sh(
     `mkdir ${dropIn}; printf '[Service]\\nEnvironment=NO_PROXY=one\\n' >${dropIn}/proxy.conf; systemctl daemon-reload`,
   );
-  await sh(`echo '${JSON.stringify(settings)}' >/etc/docker/daemon.json; systemctl restart docker; ${boxImage}`);
+  await sh(`echo '${JSON.stringify(settings)}' >/etc/docker/daemon.json; systemctl restart docker`);
+  // Docker 20.10 cannot import an image with a stop signal.
+  await sh(boxImage.replace("--change 'STOPSIGNAL SIGINT'", ""));
   const mounts = "-v data:/data -v /run/docker.sock:/run/docker.sock";
   await sh(`docker run -d --name web --restart always --stop-timeout 1 -p 8080:80 ${mounts} box:1 httpd -f -h /data`);
   await sh("docker exec web sh -c 'echo kept >/data/page'");
