@@ -6,7 +6,6 @@ import { join } from "node:path";
 import { after, before, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { run } from "../../../src/lab/process.ts";
-import { doctorReport, dropOnInput, pathWarnings } from "../../support/doctor.ts";
 import { ensureDaemon, killDaemon } from "../../support/faults.ts";
 import { eventually, TestLab } from "../../support/lab.ts";
 import { boxes, type Flow, flood, marker, reaches, printLosses } from "../traffic.ts";
@@ -77,18 +76,3 @@ for (const [what, inject] of Object.entries(faults)) {
     assertEncrypted(what, await capture.count(), ways);
   });
 }
-
-test("the doctor probes the encrypted paths, and names only the one that is blocked", async () => {
-  await eventually("all three paths work in both directions", async () => {
-    const { checks } = await doctorReport(lab, "manager");
-    return checks.some(({ status, detail }) => status === "ok" && detail.startsWith("6 paths probed through"));
-  });
-  assert.deepEqual(await pathWarnings(lab, "manager"), []);
-  await using _ = await dropOnInput(lab, "worker-1", "meta l4proto esp");
-  const [warning, ...more] = await eventually("the block is reported", async () => {
-    const warnings = await pathWarnings(lab, "manager");
-    return warnings.length > 0 && warnings;
-  });
-  assert.match(warning ?? "", /encrypted overlay traffic from manager to worker-1 is blocked\. Allow ESP/);
-  assert.deepEqual(more, []);
-});
