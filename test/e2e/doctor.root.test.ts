@@ -347,8 +347,10 @@ test("without an ingress network, paths are checked on the other networks", long
 
 test("a manager without quorum says so, and names the manager that it cannot reach", long, async () => {
   await manager("node", "promote", "worker-1");
-  const isReachable = async () => (await lab.try("manager", "node", "ls")).stdout.includes("Reachable");
+  const isReachable = async () => (await lab.try("worker-1", "node", "ls")).stdout.includes("Reachable");
   await eventually("worker-1 is a manager", isReachable);
+  // A new manager is a learner at first, which the quorum does not need.
+  await sleep(10_000);
   cable(lab, "worker-1", false);
   const { scope, texts, code } = await doctorReport(lab, "manager");
   assert.deepEqual([scope, code], ["node", 3]);
