@@ -2,24 +2,23 @@
 import assert from "node:assert/strict";
 import { basename } from "node:path";
 import { before, test } from "node:test";
-import { boxImage, type Machine, openSite, type Site } from "../support/machine.ts";
+import { boxImage, type Machine, openSite } from "../support/machine.ts";
 import { migrationHosts, runMigration } from "../support/migration.ts";
 import { install, packageOf, version } from "../support/package.ts";
 
 before(() => packageOf(version));
 
-async function dockerMachine(site: Site, name: string): Promise<Machine> {
-  const machine = await site.machine(name);
+async function installBoth(machine: Machine): Promise<void> {
   await machine.run("apt-get install -y docker.io", { env: { DEBIAN_FRONTEND: "noninteractive" } });
   const { code, stdout, stderr } = await install(machine);
   assert.equal(code, 0, `${stdout}${stderr}`);
   assert.match(stdout + stderr, /skein takeover check/);
-  return machine;
 }
 
 test("one host: units, sockets and daemon.json, across a power failure and reboots", async () => {
   await using site = await openSite("10.172.0.0/24");
-  const machine = await dockerMachine(site, "one");
+  const machine = await site.machine("one");
+  await installBoth(machine);
   const sh = (command: string) => machine.run(command);
   const units = async () =>
     (await machine.attempt("systemctl is-enabled docker docker.socket skeind")).stdout.trim().split("\n");
@@ -77,8 +76,9 @@ test("one host: units, sockets and daemon.json, across a power failure and reboo
 
 test("three managers and two workers are converted under load, and back", async (t) => {
   await using site = await openSite("10.172.1.0/24");
-  const booted = await Promise.all(migrationHosts.map((name) => dockerMachine(site, name)));
-  const machines = new Map(booted.map((machine) => [machine.name, machine]));
+  const machines = new Map<string, Machine>();
+  for (const name of migrationHosts) machines.set(name, await site.machine(name));
+  await Promise.all([...machines.values()].map(installBoth));
   const on = (name: string) => machines.get(name) ?? assert.fail(name);
   const { requests, rows } = await runMigration(
     {
