@@ -83,7 +83,8 @@ export function oomKills(path: string): number {
 
 export function liftPidsLimit(path: string): void {
   const dir = cgroupDir(path, "pids");
-  if (dir) writeFileSync(`${dir}/pids.max`, "max");
+  // With cgroup v2, the directory exists even if the pids controller is not delegated to this host.
+  if (dir && existsSync(`${dir}/pids.max`)) writeFileSync(`${dir}/pids.max`, "max");
 }
 
 export function liftCpuQuota(path: string): void {
