@@ -38,7 +38,9 @@ export async function namespaceOf(lab: TestLab, host: string, name: string): Pro
 /** Loads table `FAMILY broken` with one rule into a namespace, until the result is disposed of. */
 export function filterIn(ns: NetNs, hook: string, rule: string, family = "inet"): Disposable {
   const nft = openNft(ns);
-  nft.run(`table ${family} broken { chain ${hook} { type filter hook ${hook} priority 0; ${rule}; }; }`);
+  // A netdev chain takes what the middlebox gets from the lab's side.
+  const device = family === "netdev" ? "device lab" : "";
+  nft.run(`table ${family} broken { chain ${hook} { type filter hook ${hook} ${device} priority 0; ${rule}; }; }`);
   return {
     [Symbol.dispose]() {
       nft.run(`delete table ${family} broken`);

@@ -36,7 +36,7 @@ export function summarize(
     notes.push(`probed ${probed.length} of ${ways.length} tasks, spread over their hosts`);
   const unmeasured = [...paths.values()].filter(({ size }) => size?.largest === 0);
   for (const { target } of unmeasured)
-    notes.push(`the MTU was not checked: ${labelOf(target)} does not respond to pings`);
+    notes.push(`the MTU was not checked: no ping to ${labelOf(target)} returned in time`);
 
   const balanced = front && judge(front);
   // The front's verdict names a single task, so it comes last unless all went well.

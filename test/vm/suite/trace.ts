@@ -46,9 +46,9 @@ const firewalls = [
   [
     "esp",
     "between",
-    "forward",
-    "meta l4proto esp drop",
-    /^A firewall between the hosts drops ESP \(IP protocol 50\): packets leave alpha and never reach beta; /,
+    "ingress",
+    "ip protocol esp drop",
+    /^A firewall between the hosts drops ESP \(IP protocol 50\): packets leave alpha and never reach beta[,;] /,
   ],
   [
     "esp",
@@ -62,14 +62,14 @@ const firewalls = [
 ] as const;
 for (const [net, place, hook, rule, expected] of firewalls) {
   test(`${net}: ${rule} at ${place}`, async () => {
-    using _ = filterIn(ns[place], hook, rule, place === "between" ? "bridge" : "inet");
+    using _ = filterIn(ns[place], hook, rule, place === "between" ? "netdev" : "inet");
     assertTrace(await trace(net), 1, expected);
   });
 }
 
 test("a host lacks the key that the other one uses", async () => {
   // The daemon would restore a deleted key at once. An SPI that it does not know is what a missed rotation looks like.
-  using _ = filterIn(ns.between, "forward", "iifname lab meta l4proto esp @th,0,32 set 4242", "bridge");
+  using _ = filterIn(ns.between, "ingress", "ip protocol esp @nh,160,32 set 4242", "netdev");
   assertTrace(await trace("esp"), 1, /^beta lacks the key to decrypt the packets of alpha on network esp; /);
 });
 
