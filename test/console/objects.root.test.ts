@@ -203,7 +203,11 @@ test("the Overview has graphs, endpoints, changes and the doctor's findings, and
   await page.getByText(/^secret pw created by /).waitFor();
   // Only the doctor can see that `sleep` does not listen on the published port.
   const finding = page.locator(".marks .is-bad", { hasText: "5432" });
-  await finding.locator(".remedy").waitFor();
+  // The earlier update may still be replacing the task, and the doctor checks only running ones.
+  await eventually("the doctor reports the port", async () => {
+    await click("Check again");
+    return (await finding.locator(".remedy").count()) > 0;
+  });
   await docker("service", "update", "--quiet", "--publish-rm", "80", "db");
   await click("Check again");
   await finding.waitFor({ state: "detached" });
