@@ -20,7 +20,7 @@ import { nodeName } from "./lookup.ts";
 import { caughtUp } from "./read-barrier.ts";
 import { relayHijack, relayJson, relayStream, type RelayTarget } from "./relay.ts";
 
-/** Clients go on with the id that a response gave them. This many of the most recently used ones are remembered. */
+/** Clients continue with the id that a response gave them. This many of the most recently used ones are remembered. */
 const MAX_REMEMBERED = 2_000;
 const CATCH_UP_MS = 1_000;
 

@@ -65,7 +65,7 @@ export function checkQuorum(facts: DoctorFacts): CheckOutcome {
   });
   if (!swarm) {
     const remedy =
-      "Start or reconnect more than half of the managers. If they are lost for good, run `docker swarm init --force-new-cluster` here.";
+      "Start or reconnect more than half of the managers. If they are permanently lost, run `docker swarm init --force-new-cluster` here.";
     const text = {
       level: "bad",
       what: "no quorum: nothing can be changed or rescheduled",

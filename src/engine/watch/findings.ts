@@ -84,11 +84,11 @@ export function nodeFindings(nodes: readonly NodeRow[]): Finding[] {
     const start = `Start it and see ${DAEMON_LOG} there; it must reach the managers on TCP port 2377.`;
     if (node.role !== "worker" && node.reachable === false) {
       const rest = spare > 0 ? `${count(spare, "more manager")} may fail` : "if one more fails, nothing can be changed";
-      const remedy = `${start} If it is gone for good, run \`docker node demote ${node.name}\`.`;
+      const remedy = `${start} If it is permanently lost, run \`docker node demote ${node.name}\`.`;
       return mark("quorum", "bad", "manager is not reachable", rest, remedy);
     }
     if (node.state !== "ready") {
-      const remedy = `${start} If it is gone for good, run \`docker node rm ${node.name}\`.`;
+      const remedy = `${start} If it is permanently lost, run \`docker node rm ${node.name}\`.`;
       return mark("nodes", "bad", `node is ${node.state}`, node.message, remedy);
     }
     if (node.availability === "active") return [];

@@ -1,6 +1,6 @@
 /**
  * Decides whether a path that lost an echo is blocked, and in which direction. Both ends send echo requests through the
- * overlay, and the peer tells over gossip whether it received any. Attempts are counted, not timed, and the kernel
+ * overlay, and the peer reports over gossip whether it received any. Attempts are counted, not timed, and the kernel
  * queues what arrives, so a daemon that stalls on either side delays the result but does not change it.
  */
 import * as z from "zod";
@@ -13,7 +13,7 @@ export const ECHO_BYTES = 64;
 const ATTEMPT_MS = 1_000;
 /** A direction is blocked if it delivers nothing in this many attempts. */
 const ATTEMPTS = 8;
-/** The limit, and what a peer gets that tells nothing. */
+/** The limit, and what a peer gets that reports nothing. */
 const MAX_ATTEMPTS = 12;
 /** Two echoes per attempt keep a lossy path from looking blocked. */
 const ECHOES = 2;
@@ -53,7 +53,7 @@ export class DirectionCheck {
     this.#options = options;
   }
 
-  /** `mayGuess`: judge by the round trip alone if the peer tells nothing. */
+  /** `mayGuess`: judge by the round trip alone if the peer reports nothing. */
   async check(target: PathTarget, mayGuess: boolean, signal: AbortSignal): Promise<PathVerdict> {
     const { clock, open, isAlive, isProgrammed, accepts } = this.#options;
     const { node, local, endpoints } = target;

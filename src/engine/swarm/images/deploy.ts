@@ -57,7 +57,7 @@ export interface Deployment {
   readonly spec: ServiceSpec;
   /** Absent for a new service. */
   readonly service?: Service | undefined;
-  /** The client wrote the spec anew, as `stack deploy` does, instead of editing the stored one. */
+  /** The client wrote a whole new spec, as `stack deploy` does, instead of editing the stored one. */
   readonly isWhole: boolean;
   /** The client has just failed to find the tag in its registry, and shows a warning about that. */
   readonly wasLookedUp: boolean;
