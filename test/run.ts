@@ -67,6 +67,7 @@ const LONGEST = [
   "test/e2e/policy.",
   "test/tutorials/",
   "test/e2e/image-transfer.",
+  "test/e2e/trace.",
   "test/e2e/churn.",
   "test/e2e/faults.",
   "test/console/",

@@ -1,7 +1,8 @@
 /** The steps from Docker to Skein, and those that undo them. */
-import { rmdirSync, rmSync } from "node:fs";
+import { rmdirSync } from "node:fs";
 import { join } from "node:path";
 import { readFileIfAny, writeFileAtomic } from "../base/storage/file.ts";
+import { removeTree } from "../base/storage/remove-tree.ts";
 import { takeoverMarker } from "../daemon/docker-install.ts";
 import { tearDownHost } from "../network/controller.ts";
 import { bringUp, compareSwarm, keptSwarmDir, STOP_ENGINE, stopSource, summaryOf, swarmDir } from "./common-steps.ts";
@@ -143,5 +144,5 @@ export function toSkein(ctx: TakeoverContext): ConversionPlan {
 function removeEmptyVolume(dir: string | undefined): void {
   if (dir === undefined || !isThere(dir)) return;
   if (isThere(join(dir, "_data"))) rmdirSync(join(dir, "_data"));
-  rmSync(dir, { recursive: true });
+  removeTree(dir);
 }

@@ -5,11 +5,12 @@
 import { type ExecFileException, execFile } from "node:child_process";
 import { once } from "node:events";
 import { existsSync } from "node:fs";
-import { copyFile, link, mkdir, mkdtemp, realpath, rm, writeFile } from "node:fs/promises";
+import { copyFile, link, mkdir, mkdtemp, realpath, writeFile } from "node:fs/promises";
 import { createServer, type RequestListener } from "node:http";
 import { tmpdir } from "node:os";
 import { delimiter, dirname, join } from "node:path";
 import { errnoOf, invalid, SkeinError } from "../../base/errors.ts";
+import { removeTreeLater } from "../../base/storage/remove-tree.ts";
 import { type StackUpload, TOOL_DIR, withUserPaths } from "./upload.ts";
 
 /** The CLI asks a registry about each image, and one that is unreachable takes a while. */
@@ -142,6 +143,6 @@ export async function runStackDeploy({ cli, stack, upload, engine, signal }: Dep
   } finally {
     server.close();
     server.closeAllConnections();
-    await rm(root, { recursive: true, force: true });
+    await removeTreeLater(root);
   }
 }

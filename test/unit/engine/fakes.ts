@@ -4,7 +4,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { PassThrough } from "node:stream";
 import { deferred, Emitter } from "../../../src/base/async.ts";
-import { notFound, notImplemented } from "../../../src/base/errors.ts";
+import { notFound, notImplemented, SkeinError } from "../../../src/base/errors.ts";
 import { Histogram } from "../../../src/base/collections/histogram.ts";
 import { hexId } from "../../../src/base/id.ts";
 import { nullLogger } from "../../../src/base/log.ts";
@@ -314,7 +314,7 @@ export function fakeNetwork(): NetworkController & { readonly sandboxes: Map<str
     obstacles: () => [],
     dataPaths: { count: () => 0, blocked: () => [], survey: async () => ({ paths: [], total: 0 }) },
     explain: () => [],
-    prober: () => Promise.reject(new Error("no prober")),
+    prober: () => Promise.reject(new SkeinError("unavailable", "the fake network sends no probes")),
     view: {
       differences: async () => [],
       repairs: () => ({ total: 0, byKind: {}, recent: [] }),
