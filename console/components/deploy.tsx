@@ -82,7 +82,13 @@ function Sheet({
         {stack === "" && (
           <div class="field">
             <label for="stack-name">Stack name</label>
-            <input id="stack-name" value={name} required onInput={(event) => setName(event.currentTarget.value)} />
+            <input
+              id="stack-name"
+              value={name}
+              disabled={found !== undefined}
+              required
+              onInput={(event) => setName(event.currentTarget.value)}
+            />
           </div>
         )}
         {found ? (

@@ -88,7 +88,7 @@ function FlowLine({ flow }: { readonly flow: Flow }) {
       <td class={`tight ${classes[toneOf(flow)]}`}>{flow.verdict}</td>
       <td class="tight">{number(flow.count)}</td>
       <td class="tight">
-        <Ago at={flow.last} /> ago
+        <Ago at={flow.last} />
       </td>
       <td class="tight">{flow.network || <span class="soft">outside</span>}</td>
       <td class="mono">{flow.label}</td>

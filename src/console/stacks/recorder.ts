@@ -1,5 +1,6 @@
 /** An engine for previews: reads go to the real one, and writes are recorded as if they had succeeded. */
 import { list, str, struct } from "../../base/go-json.ts";
+import { swarmId } from "../../base/id.ts";
 import { call, type EngineAddress } from "../client.ts";
 import { valueAt } from "../edit.ts";
 import { type CliHandler, forwardTo, jsonResponse } from "./endpoint.ts";
@@ -18,7 +19,7 @@ export interface RecordedContent {
   readonly name: string;
   /** The id of the present version. */
   readonly replaces: string | undefined;
-  /** Stands for the id that it would get. */
+  /** Stands for the id that it would get. The page shows its first eight characters. */
   readonly id: string;
 }
 
@@ -58,7 +59,7 @@ export function recorder(target: EngineAddress): { recording: Recording; handle:
       const path = `/skein/v1/${collection}/${id}/plan`;
       const isChanged = isNew || valueAt(await call(target, { method: "POST", path, body: request.body }), ["changed"]);
       if (isChanged)
-        recording.contents.push({ kind, name, replaces: isNew ? undefined : id, id: `(new ${kind} ${name})` });
+        recording.contents.push({ kind, name, replaces: isNew ? undefined : id, id: `upcoming${swarmId()}` });
     } else recording.services.push({ name, spec: request.body, prefix: /^\/v[\d.]+/.exec(request.url)?.[0] ?? "" });
     return jsonResponse(isNew ? { ID: name } : {}, isNew ? 201 : 200);
   };
