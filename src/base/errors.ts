@@ -19,6 +19,9 @@ const catalogue = {
 export type ErrorCode = keyof typeof catalogue;
 export const errorCodes = Object.keys(catalogue) as readonly ErrorCode[];
 
+export const codeOfStatus = (status: number | undefined): ErrorCode =>
+  errorCodes.find((code) => catalogue[code] === status) ?? "internal";
+
 /** An error with an `ErrorCode`. Throw it wherever a user may read the message. */
 export class SkeinError extends Error {
   readonly code: ErrorCode;

@@ -4,7 +4,7 @@ import { type ClientRequest, type IncomingMessage, request as plainRequest } fro
 import { request as tlsRequest } from "node:https";
 import { join } from "node:path";
 import type { Duplex } from "node:stream";
-import { type ErrorCode, errnoOf, errorCodes, invalid, messageOf, SkeinError } from "../base/errors.ts";
+import { codeOfStatus, errnoOf, invalid, messageOf, SkeinError } from "../base/errors.ts";
 import { splitHostPort } from "../base/net/host-port.ts";
 
 const DEFAULT_SOCKET = "unix:///run/skein/docker.sock";
@@ -82,7 +82,7 @@ export async function call(target: EngineAddress, request: EngineRequest): Promi
   const body = await textOf(target, response);
   const status = response.statusCode ?? 0;
   if (status >= 200 && status < 300) return body.trim() === "" ? undefined : JSON.parse(body);
-  throw new SkeinError(codeOf(status), errorMessageOf(body) ?? `the engine responded with status ${status}`);
+  throw new SkeinError(codeOfStatus(status), errorMessageOf(body) ?? `the engine responded with status ${status}`);
 }
 
 /** Streams newline-delimited JSON until the response ends or the signal aborts. */
@@ -91,7 +91,7 @@ export async function* lines(target: EngineAddress, path: string, signal: AbortS
   if (response.statusCode !== 200) {
     const message = errorMessageOf(await textOf(target, response));
     throw new SkeinError(
-      codeOf(response.statusCode ?? 0),
+      codeOfStatus(response.statusCode ?? 0),
       message ?? `the engine responded with status ${response.statusCode}`,
     );
   }
@@ -107,9 +107,6 @@ export async function* lines(target: EngineAddress, path: string, signal: AbortS
     if (!signal.aborted) throw unreachable(target, error);
   }
 }
-
-const codeOf = (status: number): ErrorCode =>
-  errorCodes.find((code) => new SkeinError(code, "").status === status) ?? "internal";
 
 function errorMessageOf(body: string): string | undefined {
   try {
@@ -185,7 +182,9 @@ export function hijack(target: EngineAddress, request: EngineRequest): Promise<D
     sent.on("response", (response) => {
       void textOf(target, response).then((body) => {
         const status = response.statusCode ?? 0;
-        reject(new SkeinError(codeOf(status), errorMessageOf(body) ?? `the engine responded with status ${status}`));
+        reject(
+          new SkeinError(codeOfStatus(status), errorMessageOf(body) ?? `the engine responded with status ${status}`),
+        );
       }, reject);
     });
     sent.on("upgrade", (_response, socket, head) => {

@@ -5,8 +5,8 @@ import { recordAudit } from "./audit.ts";
 import { call, type EngineAddress } from "./client.ts";
 import { queryNodes } from "./node-queries.ts";
 import { type ConsoleRoute, json, type PageRequest, route } from "./routes.ts";
-import { STACK_NAMESPACE } from "./stack-removal.ts";
 import type { NodeImage, ListedVolume, NodeDevices, ResourceUsers } from "./types.ts";
+import { STACK_LABEL } from "../base/policy/identity.ts";
 
 const SERVICE_LABEL = "com.docker.swarm.service.name";
 /** Measuring reads every directory of every volume. */
@@ -87,7 +87,7 @@ async function volumesOf(
   );
   const byVolume = Map.groupBy(mounts, ({ volume }) => volume);
   return Volumes.map(({ Name, Driver, CreatedAt, Labels, UsageData }) => ({
-    ...{ name: Name, driver: Driver, stack: Labels[STACK_NAMESPACE] ?? "", created: Date.parse(CreatedAt) || 0 },
+    ...{ name: Name, driver: Driver, stack: Labels[STACK_LABEL] ?? "", created: Date.parse(CreatedAt) || 0 },
     ...usersOf(byVolume.get(Name)),
     mountedBy: [...(inSpecs.get(Name) ?? [])],
     ...(UsageData && UsageData.Size >= 0 && { size: UsageData.Size }),

@@ -4,8 +4,8 @@ import { dict, list, str, struct } from "../base/go-json.ts";
 import { recordAudit } from "./audit.ts";
 import { call, type EngineAddress } from "./client.ts";
 import { type ConsoleRoute, json, route } from "./routes.ts";
-import { STACK_NAMESPACE } from "./stack-removal.ts";
 import type { ListedSecret } from "./types.ts";
+import { STACK_LABEL } from "../base/policy/identity.ts";
 
 const objectShape = struct({ ID: str, CreatedAt: str, Spec: struct({ Name: str, Labels: dict(str), Data: str }) });
 const references = struct({ Secrets: list(struct({ SecretID: str })), Configs: list(struct({ ConfigID: str })) });
@@ -39,7 +39,7 @@ export function secretRoutes(target: EngineAddress): ConsoleRoute[] {
     const usersOf = (id: string, current: boolean) =>
       (byId.get(id) ?? []).filter(({ isCurrent }) => isCurrent === current).map(({ name }) => name);
     return list(objectShape)(objects, "").map(({ ID, CreatedAt, Spec }) => ({
-      ...{ id: ID, name: Spec.Name, stack: Spec.Labels[STACK_NAMESPACE] ?? "", created: Date.parse(CreatedAt) || 0 },
+      ...{ id: ID, name: Spec.Name, stack: Spec.Labels[STACK_LABEL] ?? "", created: Date.parse(CreatedAt) || 0 },
       ...{ services: usersOf(ID, true), rollbacks: usersOf(ID, false) },
     }));
   }

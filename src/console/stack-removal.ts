@@ -5,8 +5,7 @@ import { type Clock, sleep } from "../base/time/clock.ts";
 import { recordAudit } from "./audit.ts";
 import { call, type EngineAddress } from "./client.ts";
 import { type ConsoleRoute, json, route } from "./routes.ts";
-
-export const STACK_NAMESPACE = "com.docker.stack.namespace";
+import { STACK_LABEL } from "../base/policy/identity.ts";
 
 /** In the order of removal. */
 const kinds = ["services", "secrets", "configs", "networks"] as const;
@@ -20,11 +19,11 @@ const objectsShape = list(struct({ ID: str, ...annotations, Spec: struct(annotat
 
 export function stackRemovalRoutes(target: EngineAddress, clock: Clock): ConsoleRoute[] {
   async function objectsOf(stack: string) {
-    const query = new URLSearchParams({ filters: JSON.stringify({ label: [`${STACK_NAMESPACE}=${stack}`] }) });
+    const query = new URLSearchParams({ filters: JSON.stringify({ label: [`${STACK_LABEL}=${stack}`] }) });
     const lists = await Promise.all(
       kinds.map(async (kind) =>
         objectsShape(await call(target, { path: `/${kind}?${query}` }), "")
-          .filter(({ Labels, Spec }) => (Spec.Labels[STACK_NAMESPACE] ?? Labels[STACK_NAMESPACE]) === stack)
+          .filter(({ Labels, Spec }) => (Spec.Labels[STACK_LABEL] ?? Labels[STACK_LABEL]) === stack)
           .map(({ ID, Name, Spec }) => ({ kind, id: ID, name: Spec.Name || Name })),
       ),
     );

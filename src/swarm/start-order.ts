@@ -1,8 +1,8 @@
 /** The label `skein.after`: the services that must be healthy or complete before a service starts or is updated. Pure. */
 import type { ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
+import { STACK_LABEL } from "../base/policy/identity.ts";
 
 export const AFTER_LABEL = "skein.after";
-export const STACK_LABEL = "com.docker.stack.namespace";
 
 /** `db` in the same stack, `other/db` in another one, `/db` outside stacks. */
 const reference = /^(?:([\w-]*)\/)?([a-zA-Z0-9][\w-]*)$/;

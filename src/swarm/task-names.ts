@@ -1,6 +1,7 @@
 /** Resolves `SERVICE.SLOT`, `SERVICE.NODE` and `SERVICE.any` to a task. Pure. */
 import type { Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
+import { createdAt } from "./manager/orchestrator/task.ts";
 
 export interface TaskDirectory {
   serviceNamed(name: string): Service | undefined;
@@ -17,8 +18,6 @@ export interface ResolvedTaskName {
 }
 
 const ANY = "any";
-
-const createdMs = ({ meta }: Task) => Number(meta?.createdAt?.seconds ?? 0) * 1e3 + (meta?.createdAt?.nanos ?? 0) / 1e6;
 
 /**
  * Undefined if the name does not begin with a service's name and a dot. Service names have no dots, and host names may.
@@ -43,7 +42,7 @@ export function resolveTaskName(name: string, directory: TaskDirectory): Resolve
     .tasksOf(service.id)
     .filter(matches)
     .sort(
-      (a, b) => rank(a) - rank(b) || Number(a.slot - b.slot) || createdMs(b) - createdMs(a) || a.id.localeCompare(b.id),
+      (a, b) => rank(a) - rank(b) || Number(a.slot - b.slot) || createdAt(b) - createdAt(a) || a.id.localeCompare(b.id),
     );
   return { service, selector, tasks };
 }

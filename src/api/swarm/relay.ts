@@ -3,7 +3,7 @@ import { type IncomingMessage, request as httpRequest } from "node:http";
 import type { Duplex } from "node:stream";
 import { text } from "node:stream/consumers";
 import { isObject } from "../../base/collections/object.ts";
-import { errorCodes, messageOf, SkeinError, unavailable } from "../../base/errors.ts";
+import { codeOfStatus, messageOf, SkeinError, unavailable } from "../../base/errors.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 import { bytes, empty, hijack, json, RAW_STREAM, type Reply } from "../http/reply.ts";
 import type { ApiRequest } from "../http/request.ts";
@@ -62,7 +62,7 @@ async function accepted(response: IncomingMessage): Promise<IncomingMessage> {
   const status = response.statusCode ?? 500;
   if (status < 300) return response;
   const body: unknown = JSON.parse(await text(response));
-  const code = errorCodes.find((one) => new SkeinError(one, "").status === status) ?? "internal";
+  const code = codeOfStatus(status);
   throw new SkeinError(code, isObject(body) ? String(body.message) : `the node responded with status ${status}`);
 }
 

@@ -3,12 +3,12 @@ import { isObject } from "../../base/collections/object.ts";
 import { invalid, messageOf } from "../../base/errors.ts";
 import { call, type EngineAddress } from "../client.ts";
 import { valueAt, withValue } from "../edit.ts";
-import { STACK_NAMESPACE } from "../stack-removal.ts";
 import { type DockerCli, runStackDeploy } from "./cli.ts";
 import { listenerOf } from "./endpoint.ts";
 import { type RecordedService, type Recording, recorder } from "./recorder.ts";
 import type { StackComparison } from "../types.ts";
 import { isUnanchored, type StackUpload, withUserPaths } from "./upload.ts";
+import { STACK_LABEL } from "../../base/policy/identity.ts";
 
 export interface RunningStack {
   readonly name: string;
@@ -30,7 +30,7 @@ export async function loadStack(target: EngineAddress, name: string): Promise<Ru
   if (!/^[A-Za-z0-9][\w.-]*$/.test(name)) throw invalid(`invalid stack name: ${name}`);
   const filters = (filter: object) => `?filters=${encodeURIComponent(JSON.stringify(filter))}`;
   const [services, networks] = (await Promise.all([
-    call(target, { path: `/services${filters({ label: [`${STACK_NAMESPACE}=${name}`] })}` }),
+    call(target, { path: `/services${filters({ label: [`${STACK_LABEL}=${name}`] })}` }),
     call(target, { path: "/skein/v1/swarm/networks" }),
   ])) as [RunningStack["services"], RunningStack["networks"]];
   return { name, services: services.toSorted((a, b) => (a.Spec.Name < b.Spec.Name ? -1 : 1)), networks };

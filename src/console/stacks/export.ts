@@ -5,8 +5,8 @@
 import { stringify } from "yaml";
 import { isObject } from "../../base/collections/object.ts";
 import { valueAt } from "../edit.ts";
-import { STACK_NAMESPACE } from "../stack-removal.ts";
 import { IMAGE_LABEL, listAt, type RunningStack } from "./compare.ts";
+import { STACK_LABEL } from "../../base/policy/identity.ts";
 
 type Section = Record<string, unknown>;
 
@@ -29,7 +29,7 @@ function size(bytes: unknown): string | undefined {
 }
 
 function ownLabels(labels: unknown): Section {
-  const { [STACK_NAMESPACE]: _stack, [IMAGE_LABEL]: _image, ...own } = isObject(labels) ? labels : {};
+  const { [STACK_LABEL]: _stack, [IMAGE_LABEL]: _image, ...own } = isObject(labels) ? labels : {};
   return own;
 }
 
@@ -67,7 +67,7 @@ interface Context {
 function mount(value: unknown, { stack, declared, isModern }: Context): Section {
   const get = reader(value);
   const name = String(get("Source") ?? "");
-  const isOwn = valueAt(get("VolumeOptions.Labels"), [STACK_NAMESPACE]) === stack.name;
+  const isOwn = valueAt(get("VolumeOptions.Labels"), [STACK_LABEL]) === stack.name;
   const volume = isOwn
     ? section({
         driver: get("VolumeOptions.DriverConfig.Name"),
@@ -97,7 +97,7 @@ function attachment(value: unknown, service: string, { stack, declared, isModern
   // The engine adds this option, and chooses the subnets unless the file does.
   const { "com.docker.network.driver.overlay.vxlanid_list": _ids, ...options } = (network("Options") ?? {}) as Section;
   const declaration =
-    valueAt(network("Labels"), [STACK_NAMESPACE]) === stack.name
+    valueAt(network("Labels"), [STACK_LABEL]) === stack.name
       ? section({
           driver: network("Driver") === "overlay" ? undefined : network("Driver"),
           driver_opts: options,

@@ -19,8 +19,8 @@ import { isDirty } from "../../swarm/manager/orchestrator/task.ts";
 import { isOver, isDesiredRunning, stateOf } from "../../swarm/manager/tasks.ts";
 import { serviceStatuses, taskError } from "../../swarm/service-status.ts";
 import type { NetworkRow, NodeRow, PortRow, ServiceRow, TaskRow } from "./types.ts";
+import { STACK_LABEL } from "../../base/policy/identity.ts";
 
-const STACK = "com.docker.stack.namespace";
 const VNIS = "com.docker.network.driver.overlay.vxlanid_list";
 
 /** Lookups of the related objects that a row refers to. */
@@ -96,7 +96,7 @@ export function serviceRow(service: Service, tasks: readonly Task[], lookups: Sw
   return {
     id: service.id,
     name: nameOf(service),
-    stack: service.spec?.annotations?.labels[STACK] ?? "",
+    stack: service.spec?.annotations?.labels[STACK_LABEL] ?? "",
     mode: modes[mode],
     running,
     wanted,
@@ -185,7 +185,7 @@ export function networkRow(network: Network, services: readonly Service[]): Netw
   return {
     id: network.id,
     name: nameOf(network),
-    stack: spec?.annotations?.labels[STACK] ?? "",
+    stack: spec?.annotations?.labels[STACK_LABEL] ?? "",
     driver: network.driverState?.name ?? "",
     ingress: spec?.ingress ?? false,
     internal: spec?.internal ?? false,

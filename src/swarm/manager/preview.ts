@@ -27,7 +27,7 @@ import { moveWarning } from "./scheduler/moves.ts";
 import { NodeSet } from "./scheduler/nodes.ts";
 import { PinnedPlacer } from "./scheduler/pins.ts";
 import { book, type Placed } from "./scheduler/place.ts";
-import { isGlobal, isOver, isDesiredRunning, slotOf } from "./tasks.ts";
+import { isJob, isGlobal, isOver, isDesiredRunning, slotOf } from "./tasks.ts";
 
 /** A planned task and the task that it replaces. */
 interface PlannedTask {
@@ -119,10 +119,8 @@ interface Plan {
 function planOf(service: Service, view: Reader, world: OrchestratorInputs): Plan {
   const actions = new Actions();
   const tasks = view.tasksOfService(service.id);
-  const mode = service.spec?.mode.case;
-  const isJob = mode === "replicatedJob" || mode === "globalJob";
-  const stable = isJob ? [] : planTasks(service, tasks, world, actions);
-  if (isJob) planJob(service, tasks, world, actions);
+  const stable = isJob(service) ? [] : planTasks(service, tasks, world, actions);
+  if (isJob(service)) planJob(service, tasks, world, actions);
   const leaving = tasks.filter(
     (task) => isDesiredRunning(task) && (actions.desired.get(task.id) ?? 0) > TaskState.COMPLETE,
   );
@@ -130,7 +128,7 @@ function planOf(service: Service, view: Reader, world: OrchestratorInputs): Plan
     const old = leaving.find((task) => slotOf(task) === slotOf(fresh));
     return { fresh, old, what: old ? "moves" : "starts" };
   });
-  for (const [, slot] of isJob ? [] : slotsToUpdate(service, stable, world)) {
+  for (const [, slot] of isJob(service) ? [] : slotsToUpdate(service, stable, world)) {
     const [old] = slot;
     if (!old) continue;
     const nodeId = old.slot > 0n ? "" : old.nodeId;

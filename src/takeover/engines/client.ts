@@ -3,7 +3,7 @@ import { type IncomingMessage, request } from "node:http";
 import { Readable } from "node:stream";
 import { text } from "node:stream/consumers";
 import { pipeline } from "node:stream/promises";
-import { errorCodes, messageOf, SkeinError, unavailable } from "../../base/errors.ts";
+import { codeOfStatus, messageOf, SkeinError, unavailable } from "../../base/errors.ts";
 import { type Decoder, str, struct } from "../../base/go-json.ts";
 import { sleep, systemClock } from "../../base/time/clock.ts";
 
@@ -33,7 +33,7 @@ export class EngineClient {
     const status = response.statusCode ?? 0;
     // 304 means that a container is already in the requested state.
     if (status < 400) return response;
-    const code = errorCodes.find((one) => new SkeinError(one, "").status === status) ?? "internal";
+    const code = codeOfStatus(status);
     const said = await text(response);
     throw new SkeinError(code, said.startsWith("{") ? failure(JSON.parse(said), "").message : said.trim());
   }

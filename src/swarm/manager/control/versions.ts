@@ -6,12 +6,12 @@
 import type { Config, Secret } from "#proto/docker/swarmkit/objects_pb.js";
 import type { Clock } from "../../../base/time/clock.ts";
 import type { Logger } from "../../../base/log.ts";
-import { STACK_LABEL } from "../../start-order.ts";
 import type { Reader } from "../../store/memory.ts";
 import type { ObjectStore, StoreChange } from "../../store/store.ts";
 import { dependenciesOf } from "../dispatcher/assignments.ts";
 import { ReconcileLoop } from "../loop.ts";
 import { isOver } from "../tasks.ts";
+import { STACK_LABEL } from "../../../base/policy/identity.ts";
 
 export type VersionedKind = "secret" | "config";
 
