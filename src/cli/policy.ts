@@ -5,7 +5,7 @@ import type { PolicyCheck } from "../base/policy/verdict.ts";
 import { call, targetOf } from "../console/client.ts";
 import { suggestCommand } from "./policy-suggest.ts";
 
-/** Distinct from 1, so that a script can tell an unexpected verdict from a failed check. */
+/** Distinct from 1, so that a script can distinguish an unexpected verdict from a failed check. */
 const UNEXPECTED_EXIT_CODE = 2;
 
 interface CheckOptions {

@@ -10,7 +10,7 @@ import type { ImageHost } from "./types.ts";
 const isOnlyFetched = ({ id, references, repoDigests, fetched = [] }: Image): boolean =>
   [id, ...references, ...repoDigests].every((name) => fetched.includes(name));
 
-/** Throws, and removes nothing, if no manager can tell which images are needed. */
+/** Throws, and removes nothing, if no manager reports which images are needed. */
 export async function collectImages(
   host: ImageHost,
   { containers, images }: Pick<Engine, "containers" | "images">,

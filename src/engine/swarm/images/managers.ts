@@ -64,7 +64,7 @@ export async function askManagers<T>(
   throw failure ?? unavailable("no manager is known");
 }
 
-/** Which of these images the swarm refers to. Throws if no manager can tell. */
+/** Which of these images the swarm refers to. Throws if no manager responds. */
 export async function askUses(host: Asker, held: readonly Image[]): Promise<ImageUses> {
   const images = held.map(({ id, references, repoDigests }) => ({ id, names: [...references, ...repoDigests] }));
   using limit = timeLimit(host.clock, USES_TIMEOUT_MS);
