@@ -1,6 +1,6 @@
 /** Finds the OCI runtimes installed on this host. */
 import { spawnSync } from "node:child_process";
-import { accessSync, constants, statSync } from "node:fs";
+import { accessSync, constants, existsSync, statSync } from "node:fs";
 import { delimiter, join } from "node:path";
 import { invalid } from "../base/errors.ts";
 import { writeFileAtomicNoSync } from "../base/storage/file.ts";
@@ -96,6 +96,8 @@ export function findProgram(name: string, path = process.env.PATH ?? ""): string
 }
 
 function isProgram(path: string): boolean {
+  // Most candidates do not exist, and an exception costs more than the system call.
+  if (!existsSync(path)) return false;
   try {
     accessSync(path, constants.X_OK);
     return statSync(path).isFile();

@@ -1,3 +1,5 @@
+import { sharedTimer } from "./shared-timer.ts";
+
 /** An injectable clock, so that tests can simulate an hour in a second. */
 export interface Clock {
   /**
@@ -15,19 +17,29 @@ export interface Clock {
   readonly random?: () => number;
 }
 
-/** The system clock. A pending timer keeps the process alive. */
+const steady = () => performance.timeOrigin + performance.now();
+
+function ownTimer(ms: number, fn: () => void): () => void {
+  const timer = setInterval(fn, ms);
+  return () => clearInterval(timer);
+}
+
+const TICK_MS = 500;
+const everyTick = sharedTimer({ tickMs: TICK_MS, steady, every: ownTimer });
+
+/**
+ * The system clock. A pending timer keeps the process alive. Periods that are multiples of half a second share one timer,
+ * so their first call may be a quarter of a second early or late.
+ */
 export const systemClock: Clock = {
   now: () => Date.now(),
   random: Math.random,
-  steady: () => performance.timeOrigin + performance.now(),
+  steady,
   after(ms, fn) {
     const timer = setTimeout(fn, ms);
     return () => clearTimeout(timer);
   },
-  every(ms, fn) {
-    const timer = setInterval(fn, ms);
-    return () => clearInterval(timer);
-  },
+  every: (ms, fn) => (ms > 0 && ms % TICK_MS === 0 ? everyTick : ownTimer)(ms, fn),
 };
 
 /** Waits `ms`; rejects with the signal's reason when aborted first. */

@@ -14,6 +14,7 @@ import { Prober } from "./probe.ts";
 import type { PushPull } from "./pushpull.ts";
 import { retransmitLimit, TransmitQueue } from "./queue.ts";
 import { Responder } from "./responder.ts";
+import { GossipRounds } from "./rounds.ts";
 import { sample } from "./shuffle.ts";
 import { type Action, isLive, type KnownMember, MemberState } from "./state.ts";
 import { Streams } from "./streams.ts";
@@ -32,6 +33,7 @@ export class Memberlist {
   readonly #delegate: Delegate;
   readonly #outbox: Outbox;
   readonly #streams: Streams;
+  readonly #rounds: GossipRounds;
   readonly #timers = new Set<() => void>();
   #cancelSuspicion = () => {};
   #cancelPushPull = () => {};
@@ -56,6 +58,7 @@ export class Memberlist {
       isForUs: (ping) => this.#responder.isForUs(ping),
     });
     this.#prober = this.#newProber();
+    this.#rounds = new GossipRounds(options.clock, config.gossipIntervalMs, () => this.#gossip());
     this.#responder = new Responder(options, this.#outbox, this.#prober, () => this.self);
   }
 
@@ -69,7 +72,6 @@ export class Memberlist {
     transport.onStream((stream, address) => {
       this.#streams.accept(stream, address);
     });
-    this.#timers.add(clock.every(config.gossipIntervalMs, () => this.#gossip()));
     // Jitter keeps nodes that started together from probing in lockstep.
     this.#timers.add(
       clock.after(random() * config.probeIntervalMs, () => {
@@ -122,6 +124,11 @@ export class Memberlist {
     return this.#awareness.score;
   }
 
+  /** Call when the delegate has queued a broadcast. */
+  resumeGossip(): void {
+    this.#rounds.resume();
+  }
+
   /** Sends a user message by packet; it may be lost. */
   sendPacket(to: KnownMember, payload: Uint8Array): void {
     this.#outbox.send(to, [userMessage(payload)]);
@@ -154,6 +161,7 @@ export class Memberlist {
         const message = encodeMessage(action.message);
         for (const member of sample(others, random, FLOOD_NODES)) this.#outbox.send(member, [message]);
         this.#queue.push({ key: action.message.node, message, done });
+        this.#rounds.resume();
       }
     });
   }
@@ -171,6 +179,7 @@ export class Memberlist {
     this.#closed = true;
     this.#outbox.close();
     this.#streams.close();
+    this.#rounds.close();
     for (const cancel of this.#timers) cancel();
     this.#timers.clear();
     this.#cancelSuspicion();
@@ -239,7 +248,9 @@ export class Memberlist {
           break;
       }
     }
-    if (actions.length > 0) this.#armSuspicion();
+    if (actions.length === 0) return;
+    this.#armSuspicion();
+    this.#rounds.resume();
   }
 
   #armSuspicion(): void {
@@ -254,7 +265,8 @@ export class Memberlist {
     });
   }
 
-  #gossip(): void {
+  /** Returns whether it sent anything. */
+  #gossip(): boolean {
     const { config, clock, random, name } = this.#options;
     const now = clock.now();
     const targets = this.#state
@@ -262,9 +274,12 @@ export class Memberlist {
       .filter(
         (member) => member.name !== name && (isLive(member) || isFreshlyDead(member, now, config.gossipToDeadMs)),
       );
+    let hasSent = false;
     for (const target of sample(targets, random, config.gossipNodes)) {
-      if (!this.#outbox.gossip(target)) return;
+      if (!this.#outbox.gossip(target)) break;
+      hasSent = true;
     }
+    return hasSent;
   }
 
   #ping(target: KnownMember, ping: Ping): void {

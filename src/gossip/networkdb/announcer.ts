@@ -42,11 +42,11 @@ export class Announcer {
    * races.
    */
   #announce(event: NodeMessage | NetworkMessage): void {
-    const { options, queue, list } = this.#core;
+    const { options, list } = this.#core;
     const { name, random, eagerNodes } = options;
     const key = event.kind === "node" ? `node/${event.node}` : `net/${event.node}/${event.networkId}`;
     const message = encodeDb(event);
-    queue.push({ key, message });
+    this.#core.broadcast(key, message);
     const others = list?.members().filter((member) => member.name !== name) ?? [];
     for (const member of sample(others, random, eagerNodes)) list?.sendPacket(member, message);
   }

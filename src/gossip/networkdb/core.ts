@@ -103,6 +103,12 @@ export class NetworkDbCore {
     return { local, ownerAddress: local ? this.options.address : (this.peers.get(owner)?.address ?? "") };
   }
 
+  /** Gossips a node or network event. It replaces a queued one with the same key. */
+  broadcast(key: string, message: Uint8Array): void {
+    this.queue.push({ key, message });
+    this.list?.resumeGossip();
+  }
+
   /** Notifies watchers. */
   notify(changes: readonly EntryChange[]): void {
     for (const change of changes) this.options.onTable({ ...change, ...this.place(change.owner) });

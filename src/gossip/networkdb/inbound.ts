@@ -139,15 +139,15 @@ export class InboundHandler {
   }
 
   #onNode(event: NodeMessage): void {
-    const { options, peers, queue, networkClock } = this.#core;
+    const { options, peers, networkClock } = this.#core;
     if (!this.#core.witness(networkClock, event.ltime) || event.node === options.name) return;
     if (!peers.freshNodeEvent(event) || event.type === "join") return;
     this.#left(event.node);
-    queue.push({ key: `node/${event.node}`, message: encodeDb(event) });
+    this.#core.broadcast(`node/${event.node}`, encodeDb(event));
   }
 
   #onNetwork(event: NetworkMessage, passOn: boolean): void {
-    const { options, peers, queue, tables, networkClock } = this.#core;
+    const { options, peers, tables, networkClock } = this.#core;
     const { name, clock, counters } = options;
     if (!this.#core.witness(networkClock, event.ltime)) return;
     if (event.node === name) {
@@ -160,7 +160,7 @@ export class InboundHandler {
       if (this.#pendingNetworks.add(event.node, event, clock.now()) === "full") counters.add("dropped.pendingFull");
     }
     if (verdict !== "fresh") return;
-    if (passOn) queue.push({ key: `net/${event.node}/${event.networkId}`, message: encodeDb(event) });
+    if (passOn) this.#core.broadcast(`net/${event.node}/${event.networkId}`, encodeDb(event));
     if (event.type === "leave") this.#core.notify(tables.bury(event.node, event.networkId, 0n, clock.now()));
     else this.#attached(event.node, event.networkId);
   }
@@ -168,7 +168,9 @@ export class InboundHandler {
   /** Replays buffered events after a node joins a network, and schedules a sync if the local node is a member too. */
   #attached(node: string, networkId: string): void {
     for (const { event, bulk } of this.#pendingTables.take(`${node}/${networkId}`)) this.#onTable(event, bulk);
-    if (this.#core.own.has(networkId)) this.#core.plan.soon(node, networkId);
+    if (!this.#core.own.has(networkId)) return;
+    this.#core.plan.soon(node, networkId);
+    this.#core.gossip.resume();
   }
 
   #onTable(event: TableMessage, bulk: boolean): void {

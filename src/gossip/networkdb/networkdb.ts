@@ -40,11 +40,10 @@ export class NetworkDb implements Delegate {
   }
 
   start(list: Memberlist): void {
-    const { gossip, plan } = this.#core;
+    const { plan } = this.#core;
     this.#core.list = list;
-    const { clock, random, gossipIntervalMs, bulkSyncIntervalMs } = this.#options;
+    const { clock, random, bulkSyncIntervalMs } = this.#options;
     this.#timers.push(
-      clock.every(gossipIntervalMs, () => gossip.tick()),
       clock.every(1_000, () => this.#everySecond()),
       clock.every(REAP_INTERVAL_MS, () => this.#reap()),
       clock.after(random() * bulkSyncIntervalMs, () => {

@@ -5,6 +5,7 @@
  */
 import type { Clock } from "../../base/time/clock.ts";
 import { retransmitLimit, TransmitQueue } from "../memberlist/queue.ts";
+import { GossipRounds } from "../memberlist/rounds.ts";
 import { sample } from "../memberlist/shuffle.ts";
 import { encodeDb } from "./messages.ts";
 
@@ -16,6 +17,7 @@ export interface TableGossipDeps {
   readonly send: (peer: string, payload: Uint8Array) => void;
   /** Sends events on a stream. */
   readonly stream: (peer: string, networkId: string, events: readonly Uint8Array[]) => void;
+  readonly gossipIntervalMs: number;
   readonly packetBytes: number;
   readonly retransmitMult: number;
   /** Number of members that receive local events directly. */
@@ -44,10 +46,12 @@ export class TableGossip {
   readonly #deps: TableGossipDeps;
   readonly #queues = new Map<string, TransmitQueue>();
   readonly #eager = new Map<string, Eager>();
+  readonly #rounds: GossipRounds;
   #cancelEager: (() => void) | undefined;
 
   constructor(deps: TableGossipDeps) {
     this.#deps = deps;
+    this.#rounds = new GossipRounds(deps.clock, deps.gossipIntervalMs, () => this.#round());
   }
 
   get queued(): number {
@@ -69,20 +73,30 @@ export class TableGossip {
     }
     // Events that are sent on streams need not be gossiped as well.
     if (fits && (eager?.bytes ?? 0) <= EAGER_PACKETS * space) this.#queue(networkId).push({ key, message });
+    this.#rounds.resume();
     return fits || eager !== undefined;
   }
 
-  /** Called every gossip interval. */
-  tick(): void {
+  /** Call when a network may have got a member, for the events that had no recipient. */
+  resume(): void {
+    this.#rounds.resume();
+  }
+
+  /** Returns whether it sent anything. */
+  #round(): boolean {
+    let hasSent = false;
     for (const [networkId, queue] of this.#queues) {
+      if (queue.size === 0) continue;
       const targets = sample(this.#deps.others(networkId), this.#deps.random, FANOUT);
       for (const target of targets) {
         const packets = Math.min(MAX_PACKETS, 1 + Math.floor(queue.size / (2 * EVENTS_PER_PACKET)));
         for (let i = 0; i < packets && queue.size > 0; i++) {
           this.#send(target, queue.take(PER_EVENT, this.#deps.packetBytes - HEAD_BYTES));
+          hasSent = true;
         }
       }
     }
+    return hasSent;
   }
 
   drop(networkId: string): void {
@@ -92,6 +106,7 @@ export class TableGossip {
 
   close(): void {
     this.#cancelEager?.();
+    this.#rounds.close();
     this.#queues.clear();
   }
 
