@@ -65,9 +65,18 @@ class IdleCollector {
   collected(entries: readonly PerformanceEntry[]): void {
     this.#recent.push(...entries.map(({ startTime }) => startTime));
     this.#recent.splice(0, this.#recent.length - BUSY);
-    if (entries.some(isMajor)) this.#live = getHeapStatistics().used_heap_size;
+    if (entries.some(isMajor)) this.#measure();
     this.#isBusy = isBusy(this.#recent, performance.now());
     this.#grew ||= this.#isBusy || !this.isSmall;
+  }
+
+  /**
+   * A large heap may double between full collections, as in Go. V8's own policy spends 3 % of all time on them, however little
+   * garbage there is: with 10,000 tasks on a network and one change a second, that was a third of the daemon's CPU time.
+   */
+  #measure(): void {
+    this.#live = getHeapStatistics().used_heap_size;
+    setFlagsFromString(`--heap-growing-percent=${this.isSmall ? 0 : 100}`);
   }
 
   collectIfIdle(): void {

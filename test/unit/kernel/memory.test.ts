@@ -57,6 +57,22 @@ test("short-lived buffers are freed without a major GC", () => {
   assert.ok(small > 100, `${small} minor GCs for a gigabyte`);
 });
 
+test("a large heap may double between full collections", () => {
+  const script = `
+    import { releaseStartup } from ${JSON.stringify(import.meta.resolve("../../../src/daemon/heap-tuning.ts"))};
+    releaseStartup();
+    const kept = Array.from({ length: 1e6 }, (_, n) => ({ n, list: [n] }));
+    for (let count = 0; count < 2; count++) {
+      gc();
+      await new Promise((resolve) => setTimeout(resolve, 50));
+    }
+    process.exit(kept.length > 0 ? 0 : 1);`;
+  const flags = ["--expose-gc", "--trace-gc-verbose", "--input-type=module"];
+  const trace = execFileSync(process.execPath, [...flags, "-e", script], { encoding: "utf8" });
+  const factors = [...trace.matchAll(/\[HeapController\] factor (\S+)/g)].map(([, factor]) => factor);
+  assert.equal(factors.at(-1), "2.0");
+});
+
 test("frequent garbage collections mean that the process is busy", () => {
   const every = (ms: number, count: number) => Array.from({ length: count }, (_, n) => 5_000 + n * ms);
   assert.ok(isBusy(every(100, 8), 5_750));
