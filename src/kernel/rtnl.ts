@@ -95,6 +95,7 @@ class Socket implements Rtnl {
   routeTo = (address: string) => routes.to(this.#socket, address);
 
   neighs = () => neighs.list(this.#socket);
+  neigh = (link: number, address: string) => neighs.get(this.#socket, link, address);
   setNeigh = (link: number, address: string, mac: string) => neighs.set(this.#socket, link, address, mac);
   solicitNeigh = (link: number, address: string) => neighs.solicit(this.#socket, link, address);
   delNeigh = (link: number, address: string) => neighs.del(this.#socket, link, address);

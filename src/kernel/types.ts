@@ -229,6 +229,7 @@ export interface Rtnl extends Disposable {
   /** The route that the kernel selects for a destination. */
   routeTo(address: string): Route | undefined;
   neighs(): Neigh[];
+  neigh(link: number, address: string): Neigh | undefined;
   setNeigh(link: number, address: string, mac: string): void;
   /**
    * Makes the kernel send an ARP request or neighbour solicitation for this address immediately, and create an entry.

@@ -16,6 +16,10 @@ export class IncrementalIndex<T> {
     return this.#groups.get(key);
   }
 
+  keys(): Iterable<string> {
+    return this.#groups.keys();
+  }
+
   /**
    * Updates the index to a new version of the list and returns the changes. It costs one `changesBetween` plus the
    * affected groups.

@@ -1,4 +1,5 @@
 /** Neighbour entries (ARP and NDP). */
+import { errnoOf } from "../../base/errors.ts";
 import { KernelError } from "../error.ts";
 import { fromBytes, macFromBytes, macToBytes, toBytes } from "../sockets/inet.ts";
 import { AF_INET, AF_INET6 } from "../libc.ts";
@@ -41,6 +42,20 @@ export function list(socket: NetlinkSocket): Neigh[] {
     const neigh = parse(message);
     return neigh ? [neigh] : [];
   });
+}
+
+/** Looks up one entry. A dump walks the entries of all namespaces, which include every peer of every overlay. */
+export function get(socket: NetlinkSocket, link: number, address: string): Neigh | undefined {
+  try {
+    const [found] = socket.request(`get neighbour ${address}`, RTM_GETNEIGH, 0, message(link, address, 0));
+    return found && parse(found);
+  } catch (error) {
+    const code = errnoOf(error);
+    if (code === "ENOENT") return undefined;
+    // Kernels before 5.0 can only dump.
+    if (code === "EOPNOTSUPP") return list(socket).find((one) => one.link === link && one.address === address);
+    throw error;
+  }
 }
 
 function parse({ type, body }: NetlinkMessage): Neigh | undefined {

@@ -15,7 +15,7 @@
  * The cost per connection is independent of the number of services. When a task is removed, its conntrack entries are
  * flushed: the next packet goes to another task, which resets the unknown connection.
  */
-import { maxOf } from "../../base/collections/list.ts";
+import { maxOf, sameList } from "../../base/collections/list.ts";
 import { memoize } from "../../base/collections/memo.ts";
 import {
   baseChain,
@@ -31,6 +31,8 @@ import {
 import { inSlots } from "./slots.ts";
 import { dnatRules, refusalRules, refusalRules6 } from "./nft-fragments.ts";
 import type { VipService } from "./types.ts";
+
+export const VIP_TABLE = "skein-vips";
 
 const keywords = {
   4: { family: "ip", type: "ipv4_addr", refusal: refusalRules },
@@ -57,8 +59,11 @@ const partsOf = memoize(({ id, vip, backends }: VipService) => {
   };
 });
 
-/** All services must belong to the address family `of`. */
-export function vipTable(services: readonly VipService[], of: 4 | 6 = 4): PlannedTable {
+/**
+ * All services must belong to the address family `of`. The unchanged sets and maps of `previous` are reused, and with them
+ * everything that is memoized on their identity.
+ */
+export function vipTable(services: readonly VipService[], of: 4 | 6 = 4, previous?: PlannedTable): PlannedTable {
   const { family, type, refusal } = keywords[of];
   const all = services.map(partsOf);
   const large = all.flatMap(({ own }) => own ?? []);
@@ -68,15 +73,15 @@ export function vipTable(services: readonly VipService[], of: 4 | 6 = 4): Planne
   const toTask = (slot: number) =>
     `${slot > 0 ? `numgen random mod ${slot + 1} 0 ` : ""}dnat to ${family} daddr map @${mapOf(slot)}`;
   const entry = [`${family} daddr @services goto deal`];
-  return tableOf(family, "skein-vips", [
-    ofAddresses(
-      namedSet(
-        "services",
-        type,
-        services.map(({ vip }) => vip),
-      ),
+  const unchanged = (name: string, elements: readonly string[]) =>
+    previous?.parts.find((part) => part.name === name && sameList(part.members, elements));
+  const vips = services.map(({ vip }) => vip);
+  return tableOf(family, VIP_TABLE, [
+    unchanged("services", vips) ?? ofAddresses(namedSet("services", type, vips)),
+    ...slots.map(
+      (elements, slot) =>
+        unchanged(mapOf(slot), elements) ?? ofAddresses(namedMap(mapOf(slot), `${type} : ${type}`, elements)),
     ),
-    ...slots.map((elements, slot) => ofAddresses(namedMap(mapOf(slot), `${type} : ${type}`, elements))),
     namedMap(
       "large",
       `${type} : verdict`,

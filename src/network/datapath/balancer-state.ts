@@ -24,15 +24,20 @@ import { GATEWAY_BRIDGE, INGRESS_SANDBOX_ID, type NetworkState, type SandboxStat
 import type { Balance } from "../types.ts";
 import { balanceOf, eligible, hostAsClient } from "./balance.ts";
 import type { Reach } from "./host-ports.ts";
-import { type ServiceBackends, servicesOf } from "./services.ts";
+import { type ServiceBackends, servicesOf, type TasksByService } from "./services.ts";
 
 /**
  * Returns the virtual IPs of one overlay in one family. An entry keeps its object identity while its tasks are
  * unchanged.
  */
-export function vipsOf(networkId: string, participants: readonly Participant[], family: 4 | 6 = 4): VipService[] {
+export function vipsOf(
+  networkId: string,
+  participants: readonly Participant[],
+  family: 4 | 6 = 4,
+  byId?: TasksByService,
+): VipService[] {
   const byVip = new Map<string, ServiceBackends>();
-  for (const service of servicesOf(participants)) {
+  for (const service of servicesOf(participants, byId)) {
     const vip = family === 4 ? service.vip : service.vip6;
     if (!vip) continue;
     const known = byVip.get(vip);

@@ -1,4 +1,5 @@
 /** Groups a network's participants into services and backends for the load balancers. Pure. */
+import { IncrementalIndex } from "../../base/collections/incremental-index.ts";
 import { pushAll } from "../../base/collections/list.ts";
 import { memoizeList } from "../../base/collections/memo.ts";
 import { ownFirst } from "../discovery/participants.ts";
@@ -29,14 +30,18 @@ export interface ServiceBackends {
   }[];
 }
 
+export type TasksByService = IncrementalIndex<Participant>;
+
+export const tasksByService = (): TasksByService =>
+  new IncrementalIndex<Participant>(({ service }) => (service ? [service.id] : []));
+
 /**
  * Returns a network's services sorted by ID, with backends sorted by address, so that equal states yield equal tables.
  * A service whose tasks have different ports (during an update) has one entry per set of ports. An entry keeps its
- * object identity while the service's tasks are unchanged.
+ * object identity while the service's tasks are unchanged. A caller that keeps `byId` regroups only the changed tasks.
  */
-export function servicesOf(participants: readonly Participant[]): ServiceBackends[] {
-  const byId = Map.groupBy(participants, ({ service }) => service?.id);
-  byId.delete(undefined);
+export function servicesOf(participants: readonly Participant[], byId = tasksByService()): ServiceBackends[] {
+  byId.update(participants);
   const services: ServiceBackends[] = [];
   for (const id of [...byId.keys()].sort()) pushAll(services, entriesOf(byId.get(id) ?? []));
   return services;

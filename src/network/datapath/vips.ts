@@ -17,6 +17,7 @@ import type { PlannedTable } from "../plan/nft-table.ts";
 import type { SandboxState } from "../state.ts";
 import type { Callable } from "./vip-bpf-maps.ts";
 import { callableNetworks, vipsOf } from "./balancer-state.ts";
+import { type TasksByService, tasksByService } from "./services.ts";
 
 type Family = 4 | 6;
 
@@ -41,8 +42,10 @@ export class VipTables {
     string,
     { readonly there: readonly VipService[]; readonly late: Map<string, RemovedService> }
   >();
+  /** By network. */
+  readonly #tasks = new Map<string, TasksByService>();
   /** The shared table, by family and the joined IDs of a container's networks. */
-  readonly #tables = new Map<string, PlannedTable | undefined>();
+  readonly #tables = new Map<string, { readonly table: PlannedTable | undefined; isCurrent: boolean }>();
 
   constructor(core: Core, cluster: GossipCluster) {
     this.#core = core;
@@ -62,7 +65,12 @@ export class VipTables {
       return before !== undefined && !isDeepStrictEqual(before, this.#servicesOf(networkId, family));
     });
     if (differ.length === 0) return false;
-    for (const key of this.#tables.keys()) if (key.split(" ").includes(networkId)) this.#tables.delete(key);
+    for (const [key, cached] of this.#tables) {
+      if (!key.split(" ").includes(networkId)) continue;
+      // No container has asked for it since the last change.
+      if (!cached.isCurrent) this.#tables.delete(key);
+      cached.isCurrent = false;
+    }
     return true;
   }
 
@@ -107,18 +115,21 @@ export class VipTables {
   #tableOf(family: Family, networks: readonly string[]): PlannedTable | undefined {
     if (networks.length === 0) return undefined;
     const key = keyOf(family, ...networks);
-    if (!this.#tables.has(key)) {
-      const services = networks.flatMap((networkId) => this.#servicesOf(networkId, family));
-      this.#tables.set(key, services.length > 0 ? vipTable(services, family) : undefined);
-    }
-    return this.#tables.get(key);
+    const cached = this.#tables.get(key);
+    if (cached?.isCurrent) return cached.table;
+    const services = networks.flatMap((networkId) => this.#servicesOf(networkId, family));
+    const table = services.length > 0 ? vipTable(services, family, cached?.table) : undefined;
+    this.#tables.set(key, { table, isCurrent: true });
+    return table;
   }
 
   #servicesOf(networkId: string, family: Family): readonly VipService[] {
     const key = keyOf(family, networkId);
     const known = this.#services.get(key);
     if (known) return known;
-    const services = vipsOf(networkId, this.#cluster.participants(networkId), family);
+    const tasks = this.#tasks.get(networkId) ?? tasksByService();
+    this.#tasks.set(networkId, tasks);
+    const services = vipsOf(networkId, this.#cluster.participants(networkId), family, tasks);
     const all = withUniqueIds([...services, ...this.#recentlyRemoved(networkId, family, services)]);
     this.#services.set(key, all);
     return all;
@@ -149,7 +160,7 @@ export class VipTables {
   }
 
   forget(networkId: string): void {
-    for (const map of [this.#services, this.#past, this.#tables]) {
+    for (const map of [this.#services, this.#past, this.#tasks, this.#tables]) {
       for (const key of map.keys()) if (key.split(" ").includes(networkId)) map.delete(key);
     }
   }

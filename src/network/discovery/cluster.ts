@@ -28,8 +28,9 @@ import { CLOSED_TABLE, ENDPOINT_TABLE, type Participant, PEER_TABLE } from "./re
 import { StaleRecords } from "./stale-records.ts";
 import { type Changed, type RemoteEndpointRecord, NetworkTables } from "./tables.ts";
 
-/** Changes within this window are batched. */
+/** Changes within this window are batched, except the first after a quiet period. */
 const BATCH_WINDOW_MS = 5;
+const QUIET_MS = 100;
 
 const withIngressVeth = memoizeLast((peer: RemotePeer, leg: string): RemotePeer => ({ ...peer, leg }));
 
@@ -58,6 +59,7 @@ export class GossipCluster {
   readonly own: OwnRecords;
   readonly #dirty = new Map<string, Set<Changed>>();
   #cancelFlush: (() => void) | undefined;
+  #flushedAt = Number.NEGATIVE_INFINITY;
   #gossip: Gossip | undefined;
   #keys: GossipKey[] = [];
   #managers: string[] = [];
@@ -306,8 +308,10 @@ export class GossipCluster {
     const set = this.#dirty.get(networkId) ?? new Set();
     this.#dirty.set(networkId, set);
     for (const one of changed) set.add(one);
-    this.#cancelFlush ??= this.#core.clock.after(BATCH_WINDOW_MS, () => {
+    const { clock } = this.#core;
+    this.#cancelFlush ??= clock.after(clock.steady() - this.#flushedAt < QUIET_MS ? BATCH_WINDOW_MS : 0, () => {
       this.#cancelFlush = undefined;
+      this.#flushedAt = clock.steady();
       const dirty = [...this.#dirty];
       this.#dirty.clear();
       for (const [id, kinds] of dirty) this.#onChange(id, kinds);
@@ -420,6 +424,10 @@ export class GossipCluster {
   /** Returns all remote records of a network, including unused ones. */
   remoteRecords(networkId: string): RemoteEndpointRecord[] {
     return this.#tables.get(networkId)?.remoteRecords() ?? [];
+  }
+
+  recordsWithoutService(networkId: string): RemoteEndpointRecord[] {
+    return this.#tables.get(networkId)?.recordsWithoutService() ?? [];
   }
 
   /** Whether gossip currently suspects the node or has declared it dead. */

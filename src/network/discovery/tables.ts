@@ -72,6 +72,7 @@ export class NetworkTables {
   readonly #placed = new Listed<RemotePeer>();
   readonly #reachable = new Listed<Participant>();
   readonly #withheld = new Set<string>();
+  readonly #withoutService = new Set<string>();
   /** How many peers each host has. */
   readonly #hosts = new Map<string, number>();
 
@@ -130,7 +131,10 @@ export class NetworkTables {
   #follow(key: string): void {
     const peer = this.#peers.get(key)?.value;
     const former = this.#placed.put(key, peer);
-    this.#reachable.put(key, peer && this.#endpoints.get(key)?.value);
+    const participant = this.#endpoints.get(key)?.value;
+    this.#reachable.put(key, peer && participant);
+    if (peer && !participant?.service) this.#withoutService.add(key);
+    else this.#withoutService.delete(key);
     if (former === peer) return;
     if (former) this.#count(former.vtep, -1);
     if (peer) this.#count(peer.vtep, 1);
@@ -240,15 +244,22 @@ export class NetworkTables {
 
   /** Returns all records, used or not, joined by endpoint. */
   remoteRecords(): RemoteEndpointRecord[] {
-    return [...new Set([...this.#peers.keys(), ...this.#endpoints.keys()])].flatMap((endpointId) => {
-      const peer = this.#peers.get(endpointId);
-      const named = this.#endpoints.get(endpointId);
-      const from = peer ?? named;
-      if (!from) return [];
-      const stale = (peer?.staleSince ?? named?.staleSince) !== undefined;
-      const { owner, ownerAddress } = from;
-      return { endpointId, owner, ownerAddress, peer: peer?.value, participant: named?.value, stale };
-    });
+    return [...new Set([...this.#peers.keys(), ...this.#endpoints.keys()])].flatMap((id) => this.#recordOf(id) ?? []);
+  }
+
+  /** Returns the records of the peers that belong to no service, which are few even on a large network. */
+  recordsWithoutService(): RemoteEndpointRecord[] {
+    return [...this.#withoutService].flatMap((id) => this.#recordOf(id) ?? []);
+  }
+
+  #recordOf(endpointId: string): RemoteEndpointRecord | undefined {
+    const peer = this.#peers.get(endpointId);
+    const named = this.#endpoints.get(endpointId);
+    const from = peer ?? named;
+    if (!from) return undefined;
+    const stale = (peer?.staleSince ?? named?.staleSince) !== undefined;
+    const { owner, ownerAddress } = from;
+    return { endpointId, owner, ownerAddress, peer: peer?.value, participant: named?.value, stale };
   }
 
   /** Whether an endpoint takes part in discovery, reachable or not. */

@@ -107,7 +107,7 @@ export class DataPaths implements DataPathView {
   }
 
   #allTargets(ends: readonly LocalEnd[]): PathTarget[] {
-    return ends.flatMap((end) => targetsOn(end, this.#cluster.remoteRecords(end.networkId)));
+    return ends.flatMap((end) => targetsOn(end, this.#cluster.recordsWithoutService(end.networkId)));
   }
 
   #targets(): readonly PathTarget[] {

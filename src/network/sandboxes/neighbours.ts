@@ -35,6 +35,8 @@ export function outdated(entries: readonly Neigh[], link: number, known: Known):
 
 /** For this long after the daemon starts, older sandboxes may cache entries that it has never seen. */
 const STARTUP_PERIOD_MS = 120_000;
+/** For more addresses than this, one dump is cheaper than a lookup of each. */
+const MAX_LOOKUPS = 4;
 
 export class Neighbours {
   readonly #core: Core;
@@ -60,33 +62,35 @@ export class Neighbours {
     };
     const { gone, came } = claims.update(this.#claims(networkId));
     const known: Known = { get: (address) => claims.get(address)?.at(-1)?.mac };
-    let outdates = anyway || !compared;
+    const moved: string[] = [];
     for (const { address } of [...gone, ...came]) {
       const mac = known.get(address);
       const former = last.get(address);
       if (mac === undefined || former === mac) continue;
       last.set(address, mac);
       // An address that is new to the network cannot be cached.
-      if (former !== undefined || young) outdates = true;
+      if (former !== undefined || young) moved.push(address);
     }
     this.#compared.set(networkId, { claims, last });
-    if (!outdates) return;
+    const only = anyway || !compared || moved.length > MAX_LOOKUPS ? undefined : moved;
+    if (only?.length === 0) return;
     for (const { sandbox, endpoint } of attachedTo(core.world, networkId)) {
-      if (endpoint.ifName !== "") this.#forgetOutdated(sandboxKey(sandbox.id), endpoint.ifName, known);
+      if (endpoint.ifName !== "") this.#forgetOutdated(sandboxKey(sandbox.id), endpoint.ifName, known, only);
     }
     if (ingressVethOf(core.world)?.network.spec.id === networkId)
-      this.#forgetOutdated("host", INGRESS_VETH_NAME, known);
+      this.#forgetOutdated("host", INGRESS_VETH_NAME, known, only);
   }
 
-  #forgetOutdated(key: NamespaceKey, device: string, known: Known): void {
+  /** `only` limits the comparison to these addresses. */
+  #forgetOutdated(key: NamespaceKey, device: string, known: Known, only: readonly string[] | undefined): void {
     const { log, namespaces } = this.#core;
     const open = namespaces.find(key);
     if (!open) return;
     try {
       const { rtnl } = open;
-      const entries = rtnl.neighs();
-      const link = entries.length > 0 ? rtnl.link(device)?.index : undefined;
+      const link = rtnl.link(device)?.index;
       if (link === undefined) return;
+      const entries = only ? only.flatMap((address) => rtnl.neigh(link, address) ?? []) : rtnl.neighs();
       const found = outdated(entries, link, known);
       if (found.length === 0) return;
       open.aboutToChange();

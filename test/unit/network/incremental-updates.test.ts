@@ -164,6 +164,39 @@ test("replacing one task of a thousand leaves the others' derived objects untouc
   assert.deepEqual([fresh("records"), fresh("services")], [1, 1]);
 });
 
+test("a VIP table that follows changes equals a new one, and keeps its unchanged maps", () => {
+  const { here, box, both, participants } = host();
+  const core = { clock: new VirtualClock(), world: here, networks: here.networks };
+  const create = () => new VipTables(core as never, { participants, taken: () => [] } as never);
+  for (let n = 0; n < 1_000; n++) both("create", nth(n));
+  const vips = create();
+  for (let n = 0; n < 20; n++) {
+    const before = vips.tablesOf(box)[0]?.parts ?? [];
+    both(n % 2 === 0 ? "delete" : "create", nth(n % 2 === 0 ? n : 1_000 + n));
+    assert.equal(vips.changed("n1"), true);
+    const bodies = (of: VipTables) => of.tablesOf(box).map(({ body }) => body);
+    assert.deepEqual(bodies(vips), bodies(create()));
+    const maps = vips.tablesOf(box)[0]?.parts.filter(({ isOfAddresses }) => isOfAddresses) ?? [];
+    const rebuilt = maps.filter((part) => !before.includes(part));
+    assert.ok(rebuilt.length > 0 && rebuilt.every(({ text }) => !before.some((part) => part.text === text)));
+  }
+});
+
+test("a peer counts as one without a service until its endpoint record arrives, and again after that is withdrawn", () => {
+  const { tables, announce } = host();
+  const steps = [
+    ["create", PEER_TABLE],
+    ["create", ENDPOINT_TABLE],
+    ["delete", ENDPOINT_TABLE],
+    ["delete", PEER_TABLE],
+  ] as const;
+  const seen = steps.map(([kind, table]) => {
+    announce(kind, table, nth(1));
+    return tables.recordsWithoutService().map(({ endpointId }) => endpointId);
+  });
+  assert.deepEqual(seen, [["e1"], [], ["e1"], []]);
+});
+
 test("the mesh's entries are computed once for all containers", () => {
   const { here } = host();
   const nodes = new Map([["node2", { address: "10.0.0.3", mac: "02:42:00:00:00:03", returns: true }]]);
