@@ -1,6 +1,9 @@
 /**
  * Detects changes to a network namespace cheaply. It polls queued rtnetlink notifications without blocking, and reads
  * the nftables generation ID, which every transaction increments.
+ *
+ * It does not subscribe to nftables notifications. One subscriber in any namespace makes the kernel build a message for
+ * every element that any program on the machine adds, and hold them all until the commit, such as for a large blocklist.
  */
 import { KernelError } from "./error.ts";
 import * as libc from "./libc.ts";
@@ -54,6 +57,10 @@ export interface Seen extends Touched {
 }
 
 export interface KernelWatch extends Disposable {
+  /** Readable while routing notifications are queued. */
+  readonly fd: number;
+  /** Whether `poll` would report tables. */
+  hasTableChanges(): boolean;
   /** Returns the changes since the last `poll` or `forget`. Never blocks. */
   poll(): Seen;
   /** Discards the changes so far, which the caller made itself. */
@@ -72,16 +79,20 @@ export function openWatch(ns?: NetNs): KernelWatch {
 }
 
 class Watcher implements KernelWatch {
-  readonly #fd: number;
+  readonly fd: number;
   readonly #tables: number;
   #generation: number;
   #routingChanges = 0;
 
   constructor() {
-    this.#fd = libc.socket(libc.AF_NETLINK, libc.SOCK_RAW, NETLINK_ROUTE);
-    libc.bind(this.#fd, libc.sockaddrNl(GROUPS), "bind netlink");
+    this.fd = libc.socket(libc.AF_NETLINK, libc.SOCK_RAW, NETLINK_ROUTE);
+    libc.bind(this.fd, libc.sockaddrNl(GROUPS), "bind netlink");
     this.#tables = libc.socket(libc.AF_NETLINK, libc.SOCK_RAW, NETLINK_NETFILTER);
     this.#generation = this.#readGeneration();
+  }
+
+  hasTableChanges(): boolean {
+    return this.#readGeneration() !== this.#generation;
   }
 
   poll(): Seen {
@@ -110,7 +121,7 @@ class Watcher implements KernelWatch {
   #drain(): Seen["links"] | undefined {
     let touched: Set<number> | "any" | undefined;
     for (let i = 0; i < MAX_DATAGRAMS; i++) {
-      const length = libc.rawStream.recv(this.#fd, scratch, scratch.length, MSG_DONTWAIT);
+      const length = libc.rawStream.recv(this.fd, scratch, scratch.length, MSG_DONTWAIT);
       if (length < 0) {
         const errno = libc.errno();
         // The common case: every poll ends here, and throwing an error would cost more than the poll itself.
@@ -139,7 +150,7 @@ class Watcher implements KernelWatch {
   }
 
   [Symbol.dispose](): void {
-    libc.close(this.#fd);
+    libc.close(this.fd);
     closeNetfilter(this.#tables);
   }
 }

@@ -12,14 +12,17 @@ import { toIpv6 } from "../../base/net/dual-stack.ts";
 import { messageOf } from "../../base/errors.ts";
 import { IncrementalIndex } from "../../base/collections/incremental-index.ts";
 import { changesBetween } from "../../base/collections/list.ts";
+import { createYielder } from "../../base/yield.ts";
 import { openConntrack } from "../../kernel/netfilter/conntrack.ts";
 import { abortTcp, tcpConnectionsTo } from "../../kernel/sockets/sockdiag.ts";
+import { VIP_TABLE } from "../balancer/vip.ts";
 import type { Core } from "../core.ts";
 import type { GossipCluster } from "../discovery/cluster.ts";
 import type { Participant } from "../discovery/records.ts";
 import { dualStack } from "../drivers/overlay.ts";
 import { defaultRouting, ingressVethOf } from "../plan/ingress-veth.ts";
 import { attachedTo, type PlanInputs } from "../plan/inputs.ts";
+import type { OpenNamespace } from "../reconcile/namespaces.ts";
 import { sandboxKey } from "../state.ts";
 
 const IPPROTO_TCP = 6;
@@ -48,6 +51,10 @@ function takenAmong({ byAddress }: PerNetwork, everybody: readonly Participant[]
   byAddress.update(everybody);
   return (address) => byAddress.get(address) !== undefined;
 }
+
+/** With the VIP table loaded, every attempt to connect is tracked. An established connection may be older than the table. */
+const hasNoConnections = ({ connections, loaded }: OpenNamespace): boolean =>
+  loaded.has(`ip ${VIP_TABLE}`) && connections.tracked() === 0 && connections.established() === 0;
 
 export class StaleConnectionReaper {
   readonly #core: Core;
@@ -148,19 +155,24 @@ export class StaleConnectionReaper {
     const dual = spec && dualStack(spec);
     const twins = dual ? addresses.flatMap((address) => toIpv6(dual, address) ?? []) : [];
     await this.#flushIngressVeth(networkId, addresses);
+    // The caller's table update goes first.
+    await new Promise(setImmediate);
+    const maybeYield = createYielder();
     for (const { sandbox } of attachedTo(core.world, networkId)) {
-      await new Promise(setImmediate);
+      await maybeYield();
       if (this.#closing.signal.aborted) return;
-      const space = () => core.namespaces.find(sandboxKey(sandbox.id))?.ns;
-      const ns = space();
-      if (!ns || sandbox.kind === "lb") continue;
+      const find = () => core.namespaces.find(sandboxKey(sandbox.id));
+      const open = find();
+      const ns = open?.ns;
+      if (!open || !ns || sandbox.kind === "lb") continue;
       try {
+        if (hasNoConnections(open)) continue;
         using conntrack = openConntrack(ns);
         const flows = [
           ...(await conntrack.take({ family: 4, replySrc: addresses })),
           ...(twins.length > 0 ? await conntrack.take({ family: 6, replySrc: twins }) : []),
         ];
-        if (space() !== ns) continue;
+        if (find() !== open) continue;
         // An unreplied connection goes to another task when the SYN is retransmitted.
         const streams = flows.filter(({ protocol, replied }) => protocol === IPPROTO_TCP && replied);
         // A namespace without NAT has no conntrack entries, so check its sockets too.

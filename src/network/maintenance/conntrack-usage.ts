@@ -7,10 +7,10 @@
 import type { Clock } from "../../base/time/clock.ts";
 import type { Logger } from "../../base/log.ts";
 import { openConntrack } from "../../kernel/netfilter/conntrack.ts";
-import { KernelError } from "../../kernel/error.ts";
 import { readSysctl } from "../../kernel/sysctl.ts";
 import type { NetNs, ConntrackDrops } from "../../kernel/types.ts";
 import type { Core } from "../core.ts";
+import type { OpenNamespace } from "../reconcile/namespaces.ts";
 import { overlayKey, sandboxKey } from "../state.ts";
 
 const POLL_INTERVAL_MS = 5_000;
@@ -39,29 +39,24 @@ export function tablesOf({
   networks,
   sandboxes,
 }: Pick<Core, "namespaces" | "networks" | "sandboxes">): ConntrackTable[] {
-  const read = (name: "count" | "max", ns = namespaces.host.ns) =>
-    Number(readSysctl(`net.netfilter.nf_conntrack_${name}`, ns));
-  try {
-    const max = read("max");
-    const host = namespaces.host.ns;
-    const found = [{ owner: "this host", count: read("count"), max, losses: () => lossesIn(host) }];
-    for (const { id, kind } of sandboxes.values()) {
-      const ns = namespaces.find(sandboxKey(id))?.ns;
-      if (!ns || kind === "lb") continue;
-      const owner = kind === "ingress" ? "the routing mesh" : `container ${id.slice(0, 12)}`;
-      found.push({ owner, count: read("count", ns), max, losses: () => lossesIn(ns) });
-    }
-    for (const { spec } of networks.others()) {
-      // An overlay's bridge tracks connections only while it has tables, as for network policy.
-      const { ns, loaded } = namespaces.find(overlayKey(spec.id)) ?? {};
-      if (!ns || !loaded?.size) continue;
-      found.push({ owner: `network ${spec.name}`, count: read("count", ns), max, losses: () => lossesIn(ns) });
-    }
-    return found;
-  } catch (error) {
-    if (error instanceof KernelError && error.code === "ENOENT") return [];
-    throw error;
+  if (namespaces.host.connections.tracked() === undefined) return [];
+  const max = Number(readSysctl("net.netfilter.nf_conntrack_max"));
+  const tableOf = (owner: string, { connections, ns }: OpenNamespace): ConntrackTable => ({
+    ...{ owner, count: connections.tracked() ?? 0, max },
+    losses: () => lossesIn(ns),
+  });
+  const found = [tableOf("this host", namespaces.host)];
+  for (const { id, kind } of sandboxes.values()) {
+    const open = namespaces.find(sandboxKey(id));
+    if (open && kind !== "lb")
+      found.push(tableOf(kind === "ingress" ? "the routing mesh" : `container ${id.slice(0, 12)}`, open));
   }
+  for (const { spec } of networks.others()) {
+    // An overlay's bridge tracks connections only while it has tables, as for network policy.
+    const open = namespaces.find(overlayKey(spec.id));
+    if (open?.loaded.size) found.push(tableOf(`network ${spec.name}`, open));
+  }
+  return found;
 }
 
 function lossesIn(ns: NetNs | undefined): ConntrackDrops {

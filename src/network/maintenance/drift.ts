@@ -1,6 +1,7 @@
 /**
  * Polls twice a second for external changes to Skein's namespaces, so that drift is repaired before the next periodic
- * resync. A poll costs three system calls per namespace, and only changed namespaces are compared with their plan.
+ * resync. One system call finds the namespaces with routing notifications; each namespace with nftables tables costs
+ * two more. Only changed namespaces are compared with their plan.
  */
 import type { Core } from "../core.ts";
 import type { Depth } from "../reconcile/snapshot.ts";
@@ -27,8 +28,9 @@ export class Drift {
     this.#busy = true;
     try {
       const { clock, namespaces } = this.#core;
-      for (const key of namespaces.keys()) {
-        const { routing, tables } = namespaces.get(key).pollChanges();
+      for (const open of namespaces.toPoll()) {
+        const { key } = open;
+        const { routing, tables } = open.pollChanges();
         if (tables) this.#touched.set(key, "deep");
         else if (routing && !this.#touched.has(key)) this.#touched.set(key, "quick");
       }

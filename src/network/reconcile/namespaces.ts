@@ -4,8 +4,10 @@ import { join } from "node:path";
 import { errnoOf } from "../../base/errors.ts";
 import { bindMount, touch } from "../../kernel/mounts/mount.ts";
 import { createNetNs, destroyNetNs, isNetNs, openNetNs } from "../../kernel/netns.ts";
+import { ConnectionCounters } from "../../kernel/netns-counters.ts";
 import { openNft } from "../../kernel/netfilter/nft.ts";
 import { openRtnl } from "../../kernel/rtnl.ts";
+import { Epoll, EPOLLIN } from "../../kernel/sockets/epoll.ts";
 import type { NetNs, Nft, Rtnl } from "../../kernel/types.ts";
 import { openWatch, type Touched, type KernelWatch } from "../../kernel/netns-watch.ts";
 import type { NamespacePlan } from "../plan/types.ts";
@@ -23,6 +25,7 @@ export class OpenNamespace implements Disposable {
   readonly ns: NetNs | undefined;
   readonly rtnl: Rtnl;
   readonly nft: Nft;
+  readonly connections: ConnectionCounters;
   readonly loaded = new Map<string, LoadedTable>();
   /** The previous daemon's checkpoint, if nftables has not changed since. */
   checkpointed: CheckpointedTables | undefined;
@@ -32,8 +35,10 @@ export class OpenNamespace implements Disposable {
   settled: NamespacePlan | undefined;
   /** The last applied plan, regardless of later external changes. */
   applied: NamespacePlan | undefined;
-  /** The plan that a full comparison confirmed. Cleared by the daemon's next change. */
+  /** The plan that a full comparison confirmed. Cleared by the daemon's next change, unless that is only to tables. */
   proven: NamespacePlan | undefined;
+  /** Whether the tables of `proven` have changed since that comparison, and whether they did since the last resync. */
+  tableChanges: "none" | "recent" | "earlier" = "none";
   /** An overlay's FDB cache. Cleared by external changes to its tunnels. */
   entries: KnownEntries | undefined;
   /** The devices for which iptables' FORWARD rules were last reconciled. */
@@ -51,7 +56,18 @@ export class OpenNamespace implements Disposable {
     this.closed = closed;
     this.nft = openNft(ns);
     this.rtnl = openRtnl(ns);
+    this.connections = new ConnectionCounters(ns);
     this.#watch = openWatch(ns);
+  }
+
+  get notifications(): number {
+    return this.#watch.fd;
+  }
+
+  /** Whether there may be changes for which no notification is queued. The host's IPsec has a socket of its own. */
+  needsPoll(): boolean {
+    if (this.key === "host" || this.#noticed.routing || this.#noticed.tables) return true;
+    return this.loaded.size > 0 && this.#watch.hasTableChanges();
   }
 
   /** Returns the external changes since the last call. */
@@ -101,6 +117,7 @@ export class OpenNamespace implements Disposable {
 
   [Symbol.dispose](): void {
     this.nft[Symbol.dispose]();
+    this.connections[Symbol.dispose]();
     this.ipsec[Symbol.dispose]();
     this.#watch[Symbol.dispose]();
     this.rtnl[Symbol.dispose]();
@@ -112,6 +129,7 @@ export class Namespaces implements Disposable {
   readonly #checkpoint: NftCheckpoint;
   readonly #dir: string;
   readonly #open = new Map<NamespaceKey, OpenNamespace>();
+  readonly #epoll = new Epoll();
 
   constructor(dir: string) {
     this.#dir = dir;
@@ -122,6 +140,14 @@ export class Namespaces implements Disposable {
   #take(open: OpenNamespace): void {
     open.checkpointed = this.#checkpoint.of(open);
     this.#open.set(open.key, open);
+    this.#epoll.add(open.notifications, EPOLLIN);
+  }
+
+  /** Returns the namespaces in which `pollChanges` may find something. */
+  toPoll(): OpenNamespace[] {
+    const notified = new Set<number>();
+    this.#epoll.wait(0, (fd) => notified.add(fd));
+    return [...this.#open.values()].filter((open) => notified.has(open.notifications) || open.needsPoll());
   }
 
   get host(): OpenNamespace {
@@ -194,7 +220,9 @@ export class Namespaces implements Disposable {
   }
 
   [Symbol.dispose](): void {
+    if (this.#open.size === 0) return;
     for (const open of this.#open.values()) open[Symbol.dispose]();
     this.#open.clear();
+    this.#epoll[Symbol.dispose]();
   }
 }

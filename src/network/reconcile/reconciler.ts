@@ -26,6 +26,13 @@ export type Drifted = (key: NamespaceKey, steps: readonly RepairStep[]) => void;
 const isProven = ({ proven, loaded }: OpenNamespace, plan: NamespacePlan): boolean =>
   loaded.size === plan.tables.length && isDeepStrictEqual(proven, plan);
 
+/** Changed tables are listed once they have been stable for one resync. During an update, each listing would be outdated at once. */
+function maySkipResync(open: OpenNamespace, plan: NamespacePlan): boolean {
+  if (open.tableChanges === "earlier" || !isProven(open, plan)) return false;
+  if (open.tableChanges === "recent") open.tableChanges = "earlier";
+  return true;
+}
+
 export class Reconciler {
   readonly #namespaces: Namespaces;
   readonly #log: Logger;
@@ -53,12 +60,13 @@ export class Reconciler {
     return this.#busy.run(key, async () => {
       const open = this.#namespaces.find(key);
       const desired = open && plan();
-      if (!desired || (depth === "plan" && isProven(open, desired))) return [];
+      if (!desired || (depth === "plan" && maySkipResync(open, desired))) return [];
       const look = depth === "change" ? "quick" : depth === "plan" ? "deep" : depth;
       const steps =
         (depth === "change" && this.#change(open, desired)) || this.#difference(open, desired, look, drifted);
+      const { proven } = open;
       if (steps.length > 0) open.proven = undefined;
-      else if (look === "deep") open.proven = desired;
+      else if (look === "deep") [open.proven, open.tableChanges] = [desired, "none"];
       const waits = steps.some((step) => step.do === "await inner");
       const before = open.settled;
       open.settled = undefined;
@@ -76,6 +84,8 @@ export class Reconciler {
           });
         }
         open.forget();
+        if (depth === "tables" && proven)
+          [open.proven, open.tableChanges] = [{ ...proven, tables: desired.tables }, "recent"];
         this.#log.debug("reconciled", { namespace: key, steps: steps.map(describe).join("; ") });
       }
       if (!waits)

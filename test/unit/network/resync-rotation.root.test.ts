@@ -28,11 +28,11 @@ async function manySandboxes(t: TestContext) {
   const reconciler = new Reconciler(namespaces, nullLogger);
   const keys = Array.from({ length: 50 }, (_, n): NamespaceKey => `sandbox/${n}`);
   for (const [n, key] of keys.entries()) namespaces.ensure(key, String(n));
-  const wanted = { ttl: "70" };
+  const wanted = { ttl: "70", rule: "accept" };
   const planOf = (key: NamespaceKey) => ({
     ...emptyPlan(key, "a test", "shared"),
     sysctls: { [TTL]: wanted.ttl },
-    tables: [tableOf("ip", "skein-t", [chain("c", ["accept"])])],
+    tables: [tableOf("ip", "skein-t", [chain("c", [wanted.rule])])],
   });
   const nothing = async () => {};
   const core = {
@@ -73,7 +73,11 @@ async function manySandboxes(t: TestContext) {
     await periodicResync.pass();
     return all.filter(({ ns }) => readSysctl(TTL, ns) === wanted.ttl).length;
   };
-  return { all, wanted, spoil, rightAfterPass };
+  const changeTables = async (rule: string) => {
+    wanted.rule = rule;
+    for (const key of keys) await core.settle([key], "tables");
+  };
+  return { all, namespaces, wanted, spoil, rightAfterPass, changeTables };
 }
 
 test("unreported changes are found round-robin, in twenty sandboxes per pass", async (t) => {
@@ -98,4 +102,36 @@ test("so is a sandbox whose changes were attributed to the daemon, or whose tabl
     else open.loaded.clear();
   }
   assert.equal(await rightAfterPass(), 50);
+});
+
+test("tables that keep changing are listed in turn, and all of them after a pass without a change", async (t) => {
+  const { all, rightAfterPass, changeTables } = await manySandboxes(t);
+  const listedAfterPass = async () => {
+    await rightAfterPass();
+    return all.filter(({ loaded }) => loaded.get("ip skein-t")?.fingerprint).length;
+  };
+  for (const rule of ["drop", "return"]) {
+    await changeTables(rule);
+    assert.equal(await listedAfterPass(), 20);
+  }
+  assert.equal(await listedAfterPass(), 50);
+});
+
+test("the drift poll visits only the host and the namespaces that have changed", async (t) => {
+  const { all, namespaces } = await manySandboxes(t);
+  const poll = () =>
+    namespaces.toPoll().flatMap((open) => (open.key === "host" ? [] : [[open.key, open.pollChanges()]]));
+  assert.deepEqual(poll(), []);
+  assert.equal(namespaces.toPoll()[0]?.key, "host");
+  all[3]?.rtnl.addAddr(1, "10.0.0.1", 32);
+  all[7]?.nft.run("flush ruleset");
+  all[9]?.rtnl.addAddr(1, "10.0.0.1", 32);
+  // The daemon's next change takes the notification from the socket.
+  all[9]?.aboutToChange();
+  assert.deepEqual(poll(), [
+    ["sandbox/3", { routing: true, tables: false }],
+    ["sandbox/7", { routing: false, tables: true }],
+    ["sandbox/9", { routing: true, tables: false }],
+  ]);
+  assert.deepEqual(poll(), []);
 });
