@@ -84,16 +84,15 @@ async function change(turn: number): Promise<[service: number, tasks: number]> {
   return [service, TASKS_PER_SERVICE - 1 + (turn % 2)];
 }
 
-// The workers take turns, so that a client's polling does not delay the other worker's.
+/** The mean delay of a task's end and its return. The workers take turns, so that polling one does not delay the other. */
 const delayOf = (worker: Worker) => async (turn: number) => {
   await delay(CHANGE_INTERVAL_MS);
-  const both = [2 * turn, 2 * turn + 1];
   let total = 0;
-  for (const one of both) {
+  for (const one of [2 * turn, 2 * turn + 1]) {
     await delay(CHANGE_INTERVAL_MS / 2);
     total += await timed(async () => resolves(worker, ...(await change(one))));
   }
-  return total / both.length;
+  return total / 2;
 };
 const tasks = `${size.toLocaleString("en")} tasks`;
 row(`${tasks}: time until a change is in DNS`, "ms", ...(await inTurns(9, delayOf("skein"), delayOf("docker"))), "≤ 1");

@@ -20,7 +20,7 @@ import { run } from "../src/lab/process.ts";
 import { provisionImages } from "../src/lab/demo.ts";
 import { TestLab } from "../test/support/lab.ts";
 import { type FlowEnds, overlayByHand } from "./support/bare-vxlan.ts";
-import { engineMb, engineShare, loneEngineMb } from "./support/usage.ts";
+import { engineMb, loneEngineMb } from "./support/usage.ts";
 import { inTurns, median, row, timed } from "./support/rows.ts";
 
 const selection = process.argv.slice(2);
@@ -262,10 +262,6 @@ async function memory(): Promise<void> {
   const alone = (host: string) => [loneEngineMb(hostOf(made, host).state.init.pid)];
   row("resident memory of an idle manager", "MB", alone(ours.a), alone(theirs.a));
   row("resident memory of an idle worker", "MB", alone(ours.b), alone(theirs.b));
-  const shares = await Promise.all(names.map((host) => engineShare(hostOf(made, host).state.init.pid, 30_000)));
-  const share = (host: string) => [shares[names.indexOf(host)] ?? Number.NaN];
-  row("CPU of an idle manager", "%", share(ours.a), share(theirs.a));
-  row("CPU of an idle worker", "%", share(ours.b), share(theirs.b));
 }
 
 /**
