@@ -82,4 +82,7 @@ export async function irregularFrames(world: World): Promise<void> {
 
   for (const box of [near, server]) await box.sh("nft flush ruleset");
   assert.equal(await near.tcp(to.ipv4, 5432), "refused", "the containers' own tables do not matter");
+  for (const box of [near, server]) {
+    await eventually("the tables are repaired", async () => (await box.sh("nft list tables")).includes("skein-vips"));
+  }
 }
