@@ -37,8 +37,8 @@ export class Reconciler {
   readonly #namespaces: Namespaces;
   readonly #log: Logger;
   readonly #busy = new KeyedMutex();
-  /** By namespace: outer veth ends whose inner end is missing. */
-  readonly #broken = new Map<NamespaceKey, Set<string>>();
+  /** By namespace and name: outer veth ends, with the inner end that was found missing. */
+  readonly #broken = new Map<NamespaceKey, Map<string, { readonly key: NamespaceKey; readonly name: string }>>();
   /** By namespace: links that the kernel is about to remove. Deleting them would only block until it does. */
   readonly #leaving = new Map<NamespaceKey, Set<string>>();
 
@@ -106,7 +106,7 @@ export class Reconciler {
       const open = this.#namespaces.find(key);
       const desired = open?.surveyed ? plan() : undefined;
       if (!open || !desired) return undefined;
-      const actual = snapshot(open, desired, { depth: "quick", brokenPairs: this.#broken.get(key) ?? new Set() });
+      const actual = snapshot(open, desired, { depth: "quick", brokenPairs: this.#brokenPairs(key) });
       const leaving = this.#leaving.get(key);
       const planned = new Set(desired.links.map(({ name }) => name));
       const links = actual.links.filter(({ name }) => planned.has(name) || !leaving?.has(name));
@@ -132,7 +132,7 @@ export class Reconciler {
       return diffTables(desired, { tables: new Map([...open.loaded].map(([id, { table }]) => [id, table.body])) });
     }
     if (!open.surveyed) recall(open, desired.tables);
-    const brokenPairs = this.#broken.get(open.key) ?? new Set();
+    const brokenPairs = this.#brokenPairs(open.key);
     // Earlier changes to an overlay either appear in the dump or invalidate the FDB cache.
     if (open.key.startsWith("overlay/")) open.aboutToChange();
     const entries = depth === "quick" ? open.entries && entriesChange(open.entries, desired) : undefined;
@@ -150,6 +150,13 @@ export class Reconciler {
     open.entries = entriesAfter(desired, actual.links, steps);
     this.#broken.delete(open.key);
     return steps;
+  }
+
+  /** An inner end may have been missing only because its pair was about to be created. Such a pair must stay. */
+  #brokenPairs(key: NamespaceKey): Set<string> {
+    const marked = [...(this.#broken.get(key) ?? [])];
+    const missing = marked.filter(([, inner]) => !this.#namespaces.find(inner.key)?.rtnl.link(inner.name));
+    return new Set(missing.map(([outer]) => outer));
   }
 
   /** Ignores a link until `expect` is called, because its peer's namespace is about to be destroyed. */
@@ -180,9 +187,9 @@ export class Reconciler {
     const missing = new Set(steps.flatMap((step) => (step.do === "await inner" ? [step.name] : [])));
     for (const link of plan.links) {
       if (link.kind !== "inner" || !missing.has(link.name)) continue;
-      const set = this.#broken.get(link.outer.namespace) ?? new Set();
-      set.add(link.outer.name);
-      this.#broken.set(link.outer.namespace, set);
+      const pairs = this.#broken.get(link.outer.namespace) ?? new Map();
+      pairs.set(link.outer.name, { key: plan.key, name: link.name });
+      this.#broken.set(link.outer.namespace, pairs);
       touched.add(link.outer.namespace);
     }
     return [...touched];
