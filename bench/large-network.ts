@@ -17,8 +17,9 @@ const size = Number(process.argv[2] ?? 10_000);
 /** Their addresses fit into one DNS datagram. */
 const TASKS_PER_SERVICE = 10;
 const CONTAINERS_PER_WORKER = 10;
-const ROUNDS = 5;
-const CHANGES_PER_ROUND = 20;
+const ROUNDS = 3;
+/** A round includes two of each engine's periodic gossip syncs. */
+const CHANGES_PER_ROUND = 60;
 const CHANGE_INTERVAL_MS = 1_000;
 const TIMEOUT_MS = 90_000;
 const workers = ["skein", "docker"] as const;
