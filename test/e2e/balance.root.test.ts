@@ -98,6 +98,11 @@ test("skein.balance", { timeout: 420_000 }, async (t) => {
     await using load = new Load({ targets: hosts.map((host) => `${address(host)}:8080`), keepAlive: 0, fresh: 2 });
     load.pace(20);
     await docker("service", "update", "-q", ...args, "web");
+    // The CLI returns early if enough tasks already match the new spec, even when the update removes one of them.
+    await eventually("the update is complete", async () => {
+      const state = await docker("service", "inspect", "--format={{with .UpdateStatus}}{{.State}}{{end}}", "web");
+      return state !== "updating";
+    });
     const { requests, failures } = await load.stop();
     assert.deepEqual(failures, []);
     assert.ok(requests > 0);
