@@ -25,6 +25,16 @@ test("rounds pause after one that sent nothing, and resume on their old schedule
   assert.deepEqual(times, [200, 400, 600, 5_200]);
 });
 
+test("rounds that were closed during a pause do not resume", (t) => {
+  const clock = new VirtualClock();
+  const round = t.mock.fn(() => false);
+  const rounds = new GossipRounds(clock, 200, round);
+  rounds.close();
+  rounds.resume();
+  clock.advance(1_000);
+  assert.equal(round.mock.callCount(), 0);
+});
+
 test("after a pause, gossip alone delivers a network join and an entry within a round", async () => {
   await using cluster = new Cluster(1, { ...skeinConfig, eagerNodes: 0, probeIntervalMs: 3_600_000 });
   const [a, b] = [(await cluster.start(1)).gossip, (await cluster.start(2, [1])).gossip];
