@@ -3,6 +3,8 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { connect } from "node:net";
 import { test } from "node:test";
+import { terminate } from "../../src/base/process/process.ts";
+import { hostOf } from "../../src/lab/lab.ts";
 import { standIn, taskForClient } from "../../src/network/balancer/affinity.ts";
 import { restartAtConnect, showUnified, unifiedOptions } from "../support/at-connect.ts";
 import { eventually, soonStable, TestLab } from "../support/lab.ts";
@@ -101,7 +103,7 @@ test("skein.balance", { timeout: 420_000 }, async (t) => {
     // The CLI returns early if enough tasks already match the new spec, even when the update removes one of them.
     await eventually("the update is complete", async () => {
       const state = await docker("service", "inspect", "--format={{with .UpdateStatus}}{{.State}}{{end}}", "web");
-      return state !== "updating";
+      return state === "completed";
     });
     const { requests, failures } = await load.stop();
     assert.deepEqual(failures, []);
@@ -140,12 +142,27 @@ test("skein.balance", { timeout: 420_000 }, async (t) => {
     assert.equal(await ask(), first);
   });
 
-  await t.test("client: an update loses no request and keeps clients on their slots, as does a restart", async () => {
+  await t.test("client: an update loses no request and keeps clients on their slots", async () => {
     const before = await checkSticky(outside);
     await updateUnderLoad("--force", "--update-parallelism=2");
     await runs(4);
     assert.deepEqual((await checkSticky(outside)).map(slotOf), before.map(slotOf));
+  });
+
+  await t.test("client: clients leave a host whose daemon is down, and return to their tasks with it", async () => {
+    const calls = outside.map((from) => ({ from, to: address("a"), ...TCP }));
+    const spreadOver = (names: readonly string[]) =>
+      eventually(`host a to use ${names.join(", ")}`, async () =>
+        (await answersTo(lab, "b", calls)).every((task, index) => task === stickyTask(names, outside[index] ?? "")),
+      );
+    const [all, onA] = [await tasks(), await tasksOn("a")];
+    assert.ok(outside.some((client) => stickyTask(all, client) !== stickyTask(onA, client)));
+    const { daemon } = hostOf(lab.lab, "b").state;
+    assert.ok(daemon && (await terminate(daemon, "SIGTERM", 20_000)));
+    await spreadOver(onA);
+    // The daemon serves its API before it has rejoined gossip.
     await restartB();
+    await spreadOver(all);
     await checkSticky([...outside.slice(0, 4), ...outside6.slice(0, 4)]);
     await checkStickyVips();
   });
