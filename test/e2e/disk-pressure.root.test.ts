@@ -34,7 +34,9 @@ test("a full disk is reported, an update avoids its node, and the node gets task
     await eventually("the manager warns", () => warning("manager")),
     /^WARNING: node worker-1 has disk pressure/,
   );
-  assert.match((await warning("worker-1")) ?? "", /^WARNING: disk pressure on \S+: 0 MiB free, 30 MiB needed$/);
+  assert.match((await warning("worker-1")) ?? "", /^WARNING: disk pressure on \S+: \d+ MiB free, 30 MiB needed$/);
+  // The figure is from the last poll, which may have run while the disk was still filling.
+  await eventually("the worker reports a full disk", async () => (await warning("worker-1"))?.includes(": 0 MiB free"));
   assert.equal(await lab.ok("worker-1", "ps", "--quiet"), container);
   assert.deepEqual(await update(), ["manager", "manager"]);
   assert.doesNotMatch(await manager("service", "ps", "--format", "{{.CurrentState}}", "web"), /Rejected|Failed/);
