@@ -262,6 +262,30 @@ test("liveness: a node that is often late, or whose manager stalled, has fifteen
   assert.deepEqual(await lostAfter([1_000], 20_000), [15_000], "the manager's own stall does not count");
 });
 
+test("liveness: the host is probed even if the timeout ends in the middle of a check", async () => {
+  // Timers fire up to a millisecond early, and time passes between two readings of the clock.
+  for (let earlyMs = 0; earlyMs < 1; earlyMs += 1 / 32) {
+    const clock = new VirtualClock();
+    let readings = 0;
+    const lost: string[] = [];
+    const liveness = new Heartbeats(
+      Object.create(null, {
+        steady: { value: () => clock.steady() + ++readings / 16 },
+        after: { value: (ms: number, fn: () => void) => clock.after(Math.max(1, ms - earlyMs), fn) },
+      }),
+      () => 1000,
+      (node) => lost.push(node),
+      () => true,
+      async () => "refused",
+    );
+    liveness.register("a");
+    await clock.advanceAsync(14_000);
+    assert.deepEqual(lost, [], `${earlyMs} ms early`);
+    await clock.advanceAsync(1_001);
+    assert.deepEqual(lost, ["a"]);
+  }
+});
+
 test("a probe response that arrived while this process stalled is not a timeout", async () => {
   await using server = createServer((socket) => socket.destroy()).listen(0, "127.0.0.1");
   await once(server, "listening");

@@ -197,13 +197,15 @@ export class Heartbeats {
       const isAmongMost = this.#areMostSilent(since + periodMs * DUE_PERIODS);
       evidence.isOwnViewUnreliable ||= isAmongMost && silentMs() >= periodMs * OTHERS_HEARD_PERIODS;
       evidence.isSuspected = this.#isSilent(nodeId);
-      if (this.#probe && silentMs() >= nodeTimeoutMs(evidence)) {
+      // One reading decides both the probe and the expiry, or a timeout that ends in between would skip the probe.
+      let leftMs = nodeTimeoutMs(evidence) - silentMs();
+      if (this.#probe && leftMs <= 0) {
         const timer = this.#timers.get(nodeId);
         evidence.probe = await this.#probe(nodeId);
         // A heartbeat arrived meanwhile, or the node was removed.
         if (this.#timers.get(nodeId) !== timer) return;
+        leftMs = nodeTimeoutMs(evidence) - silentMs();
       }
-      const leftMs = nodeTimeoutMs(evidence) - silentMs();
       if (leftMs > 0) schedule(Math.min(leftMs, periodMs / 4));
       else if (this.#probe && isAmongMost && !evidence.isOwnViewUnreliable) schedule(periodMs / 10);
       else this.#expire(nodeId, evidence);
