@@ -105,7 +105,7 @@ async function ready(): Promise<void> {
 /** Fails a host with `how` and measures the failover. */
 async function lose(t: TestContext, victim: string, how: () => Promise<void> | void, cutsOff: boolean): Promise<void> {
   await ready();
-  assert.ok((await running()).includes(victim), "a task to lose");
+  await eventually("a task to lose", async () => (await running()).includes(victim), 5_000);
   const before = await backends("manager");
   const records = await eventually("three DNS records", async () => {
     const addresses = await resolved();
@@ -313,6 +313,8 @@ test("etcd and containerd stall, as on a busy disk: the only manager stays leade
     assert.doesNotMatch(log.slice(before[index]?.length), /is no longer the leader|manager session closed/);
   }
   await ok("service", "rm", "checked");
+  for (const host of hosts)
+    await eventually(`its task on ${host} has stopped`, async () => (await taskOn(host)) === "");
 });
 
 test("an engine is killed and down for seconds: its tasks stay in place and remain reachable", async () => {
@@ -321,13 +323,16 @@ test("an engine is killed and down for seconds: its tasks stay in place and rema
   const before = await lab.ok("worker-2", "ps", "--quiet", "--no-trunc");
   const task = (await lab.ok("worker-2", "ps", "--quiet", "--filter", "ancestor=nginx")).split("\n")[0] ?? "";
   const address = await lab.ok("worker-2", "inspect", "--format", "{{.NetworkSettings.Networks.net.IPAddress}}", task);
+  const killedAt = Date.now();
   assert.ok(state.daemon && (await terminate(state.daemon, "SIGKILL", 15_000)));
   await eventually("withdrawn", async () => (await backends("manager")).length === 2);
   await sleep(systemClock, 6_000);
-  const ping = await lab.try("manager", "exec", "box", "ping", "-c", "3", "-W", "2", address);
+  const ping = await lab.try("manager", "exec", "box", "ping", "-c", "3", "-i", "0.2", "-W", "2", address);
   assert.match(ping.stdout, / 0% packet loss/);
   lab.lab.state.running["worker-2"] = await startDaemon(host, state);
   saveState(lab.lab.state);
+  // The managers replace the tasks 15 s after the last heartbeat.
+  assertWithin(13_000, Date.now() - killedAt, "the outage");
   await ready();
   assert.equal(await lab.ok("worker-2", "ps", "--quiet", "--no-trunc"), before);
 });

@@ -1,11 +1,12 @@
 /** Overlay networks on three hosts, checked with third-party tools: the stock CLI, ping, dig and tcpdump. */
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
-import { setTimeout as delay } from "node:timers/promises";
 import { ask } from "../../bench/support/api.ts";
+import { udpSocketIn } from "../../src/kernel/sockets/socket.ts";
 import { run } from "../../src/lab/process.ts";
 import { eventually, TestLab } from "../support/lab.ts";
 import { assertWithin } from "../support/deadline.ts";
+import { namespaceOf } from "../support/trace.ts";
 
 const hosts = ["manager", "worker-1", "worker-2"] as const;
 const address = { manager: "10.74.0.11", "worker-1": "10.74.0.12", "worker-2": "10.74.0.13" };
@@ -132,7 +133,7 @@ test("on the wire: UDP 4789 between the hosts' addresses, with the network's VNI
   );
   // The probes of the data path check are smaller than a ping.
   const filter = "udp port 4789 and greater 130";
-  const dump = lab.in("worker-2", "timeout", "5", "tcpdump", "-i", "eth0", "-nn", "-l", "-c", "4", filter);
+  const dump = lab.in("worker-2", "timeout", "40", "tcpdump", "-i", "eth0", "-nn", "-l", "-c", "4", filter);
   let done = false;
   dump.finally(() => {
     done = true;
@@ -149,8 +150,8 @@ test("on the wire: UDP 4789 between the hosts' addresses, with the network's VNI
   assert.match(stdout, /ICMP echo request/);
 });
 
-/** A VXLAN packet with an IPv4 UDP datagram to port 9999 inside. */
-function forged(vni: number, to: { mac: string; address: string }): Buffer {
+/** A VXLAN packet with an IPv4 UDP datagram to port 9999 inside. `mark` is its payload of four characters. */
+function forged(vni: number, to: { mac: string; address: string }, mark: string): Buffer {
   const header = Buffer.alloc(8);
   header[0] = 0x08;
   header.writeUIntBE(vni, 4, 3);
@@ -162,9 +163,9 @@ function forged(vni: number, to: { mac: string; address: string }): Buffer {
   let sum = 0;
   for (let at = 0; at < ip.length; at += 2) sum += ip.readUInt16BE(at);
   ip.writeUInt16BE(~((sum & 0xffff) + (sum >> 16)) & 0xffff, 10);
-  // Ports 9999, length 12, no checksum, and a truncated "skein" as payload.
-  const udp = Buffer.from("270f270f000c0000736b6569", "hex");
-  return Buffer.concat([header, ethernet, ip, udp]);
+  // Ports 9999, length 12, no checksum.
+  const udp = Buffer.from("270f270f000c0000", "hex");
+  return Buffer.concat([header, ethernet, ip, udp, Buffer.from(mark)]);
 }
 
 test("VXLAN packets from foreign hosts, for unknown networks, or from containers are dropped", async () => {
@@ -175,30 +176,32 @@ test("VXLAN packets from foreign hosts, for unknown networks, or from containers
     mac: await lab.ok("manager", "inspect", "--format", format, "one"),
     address: await addressOf("manager", "one", "back"),
   };
-  const arrives = async (send: () => Promise<unknown>) => {
-    const filter = ["tcpdump", "-i", "eth0", "-nn", "-c", "1", "udp port 9999"];
-    const heard = inNetns("manager", "one", "timeout", "2", ...filter);
-    await delay(700);
-    await send();
-    return (await heard).stdout.includes("9999");
-  };
-  const text = (packet: Buffer) => `echo ${packet.toString("base64")} | base64 -d |`;
-  const target = `UDP-SENDTO:${address.manager}:4789`;
-  const from = (host: string, packet: Buffer) => lab.in(host, "sh", "-c", `${text(packet)} socat -u - ${target}`);
-  assert.equal(await arrives(() => from("worker-1", forged(vni, to))), true, "packets from a swarm host are accepted");
-  assert.equal(
-    await arrives(() => from("worker-1", forged(vni + 77, to))),
-    false,
-    "a network that is not on this host",
-  );
-  const foreignHost = () => run(["sh", "-c", `${text(forged(vni, to))} socat -u - ${target}`]);
-  assert.equal(await arrives(foreignHost), false, "a machine on the same L2 segment that is not in the swarm");
-  const container = `ip addr add ${address["worker-1"]}/32 dev lo && ${text(forged(vni, to))} socat -u - ${target},bind=${address["worker-1"]}; ip addr del ${address["worker-1"]}/32 dev lo`;
-  assert.equal(
-    await arrives(() => inNetns("manager", "one", "sh", "-c", container)),
-    false,
-    "a container that spoofs a host",
-  );
+  using ns = await namespaceOf(lab, "manager", "one");
+  await using socket = await udpSocketIn(ns, "0.0.0.0", 9999);
+  const arrived: string[] = [];
+  socket.on("message", (mark) => arrived.push(String(mark)));
+  const send = (packet: Buffer, options = "") =>
+    `echo ${packet.toString("base64")} | base64 -d | socat -u - UDP-SENDTO:${address.manager}:4789${options}`;
+  const spoofed = `${address["worker-1"]}/32 dev lo`;
+  const sent = [
+    // A network that is not on this host.
+    await lab.in("worker-1", "sh", "-c", send(forged(vni + 77, to, "netw"))),
+    // A machine on the same L2 segment that is not in the swarm.
+    await run(["sh", "-c", send(forged(vni, to, "host"))]),
+    // A container that spoofs a host.
+    await inNetns(
+      "manager",
+      "one",
+      "sh",
+      "-ec",
+      `ip addr add ${spoofed}; ${send(forged(vni, to, "cont"), `,bind=${address["worker-1"]}`)}; ip addr del ${spoofed}`,
+    ),
+    // A swarm host. It comes last, so the others would have arrived before it.
+    await lab.in("worker-1", "sh", "-c", send(forged(vni, to, "peer"))),
+  ];
+  for (const { code, stderr } of sent) assert.equal(code, 0, stderr);
+  await eventually("the packet of a swarm host arrives", async () => arrived.includes("peer"));
+  assert.deepEqual(arrived, ["peer"]);
 });
 
 test("MTU: 1450 on a path of 1500, and by option; the largest packet passes unfragmented", async () => {

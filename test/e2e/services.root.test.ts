@@ -1,5 +1,6 @@
 /** Services on three hosts, tested with the stock CLI: commands, their output and errors, and the resulting tasks. */
 import assert from "node:assert/strict";
+import { spawn } from "node:child_process";
 import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { get, type IncomingMessage } from "node:http";
 import { tmpdir } from "node:os";
@@ -667,7 +668,7 @@ test("service logs: a stalled reader loses nothing, and does not block its node'
   await docker("service", "rm", "flood", "beside");
 });
 
-test("service logs: all tasks, one task, tail, since, times, raw, follow", async () => {
+test("service logs: all tasks, one task, tail, since, times, raw, follow", async (t) => {
   const say = 'echo "hello $S"; sleep 2; echo "late $S" >&2; exec sleep 1000';
   await create("talk", "--replicas", "2", "--env", "S={{.Task.Slot}}", "--detach", "skein/box", "sh", "-c", say);
   const both = await eventually("the output of both tasks", async () => {
@@ -694,24 +695,14 @@ test("service logs: all tasks, one task, tail, since, times, raw, follow", async
   const late = await logs("--raw", "--since", `${since}Z`, id);
   assert.deepEqual([late.out.length, late.err.length], [0, 1]);
   const socket = lab.host("manager").socket;
-  const follow = run([
-    "timeout",
-    "6",
-    "docker",
-    "-H",
-    `unix://${socket}`,
-    "service",
-    "logs",
-    "-f",
-    "--raw",
-    "--tail",
-    "1",
-    "talk",
-  ]);
+  const follower = spawn("docker", ["-H", `unix://${socket}`, "service", "logs", "-f", "--raw", "--tail", "1", "talk"]);
+  t.after(() => follower.kill());
+  const followed = { stdout: "", stderr: "" };
+  for (const name of ["stdout", "stderr"] as const) follower[name].on("data", (data) => (followed[name] += data));
+  await eventually("the last lines of both tasks", async () => lines(followed.stderr).length === 2);
   await docker("service", "scale", "-d", "talk=3");
-  const followed = await follow;
-  assert.match(followed.stdout, /hello 3/, "a task that came later is followed, too");
-  assert.match(followed.stderr, /late 3/);
+  await eventually("a task that came later is followed, too", async () => followed.stderr.includes("late 3"));
+  assert.equal(followed.stdout, "hello 3\n");
   assert.match(await refusal("service", "logs", "nothing"), /no such task or service: nothing/);
   await docker("service", "rm", "talk");
 });
