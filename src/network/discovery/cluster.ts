@@ -17,6 +17,7 @@ import { attachedTo } from "../plan/inputs.ts";
 import { isClosed, workloadOf } from "../policy/members.ts";
 import type { EndpointState, SandboxState } from "../state.ts";
 import type { ClusterNetworking } from "../types.ts";
+import { ChangeBatches, type OnChange } from "./change-batches.ts";
 import { EntryNodes } from "./ingress-nodes.ts";
 import { HostProbes, probeHost } from "./host-probes.ts";
 import { type ReceivedRecord, RecordCache } from "./record-cache.ts";
@@ -27,10 +28,6 @@ import { localParticipants, participantsOf } from "./participants.ts";
 import { CLOSED_TABLE, ENDPOINT_TABLE, type Participant, PEER_TABLE } from "./records.ts";
 import { StaleRecords } from "./stale-records.ts";
 import { type Changed, type RemoteEndpointRecord, NetworkTables } from "./tables.ts";
-
-/** Changes within this window are batched, except the first after a quiet period. */
-const BATCH_WINDOW_MS = 5;
-const QUIET_MS = 100;
 
 const withIngressVeth = memoizeLast((peer: RemotePeer, leg: string): RemotePeer => ({ ...peer, leg }));
 
@@ -44,7 +41,7 @@ const withIngressVeths = memoizeLast((peers: readonly RemotePeer[], entryNodes: 
 
 export class GossipCluster {
   readonly #core: Core;
-  readonly #onChange: (networkId: string, changed: ReadonlySet<Changed>) => void;
+  readonly #changes: ChangeBatches;
   readonly #tables = new Map<string, NetworkTables>();
   /** Entry nodes of the mesh, by their gossip names. */
   readonly #entryNodes = new EntryNodes();
@@ -57,9 +54,6 @@ export class GossipCluster {
   readonly #cache: RecordCache;
   /** The records that this node announces. */
   readonly own: OwnRecords;
-  readonly #dirty = new Map<string, Set<Changed>>();
-  #cancelFlush: (() => void) | undefined;
-  #flushedAt = Number.NEGATIVE_INFINITY;
   #gossip: Gossip | undefined;
   #keys: GossipKey[] = [];
   #managers: string[] = [];
@@ -72,9 +66,9 @@ export class GossipCluster {
   readonly #onJoin: () => void;
 
   /** `onChange`: a network's DNS records, backends or peers changed. `onJoin`: a host joined. */
-  constructor(core: Core, onChange: (networkId: string, changed: ReadonlySet<Changed>) => void, onJoin: () => void) {
+  constructor(core: Core, onChange: OnChange, onJoin: () => void) {
     this.#core = core;
-    this.#onChange = onChange;
+    this.#changes = new ChangeBatches(core.clock, onChange);
     this.#onJoin = onJoin;
     const { clock, log, store } = core;
     const gossip = () => this.#gossip;
@@ -201,8 +195,7 @@ export class GossipCluster {
   }
 
   async stop(): Promise<void> {
-    this.#cancelFlush?.();
-    this.#cancelFlush = undefined;
+    this.#changes.clear();
     this.#cache.forgetAll(this.#tables.keys());
     this.#core.store.saveCluster(undefined);
     const gossip = this.#gossip;
@@ -214,14 +207,13 @@ export class GossipCluster {
     this.#entryNodes.clear();
     this.#suspended.clear();
     this.#stale.clear();
-    this.#dirty.clear();
     this.own.clear();
     this.#core.cluster = undefined;
     await gossip?.leave();
   }
 
   async close(): Promise<void> {
-    this.#cancelFlush?.();
+    this.#changes.clear();
     this.#stale.close();
     this.#lastResort.clear();
     this.#cache.close();
@@ -246,7 +238,7 @@ export class GossipCluster {
 
   leave(networkId: string): void {
     this.#tables.delete(networkId);
-    this.#dirty.delete(networkId);
+    this.#changes.forget(networkId);
     this.#cache.forget(networkId);
     this.#lastResort.forget(networkId);
     try {
@@ -305,17 +297,7 @@ export class GossipCluster {
   }
 
   #mark(networkId: string, ...changed: Changed[]): void {
-    const set = this.#dirty.get(networkId) ?? new Set();
-    this.#dirty.set(networkId, set);
-    for (const one of changed) set.add(one);
-    const { clock } = this.#core;
-    this.#cancelFlush ??= clock.after(clock.steady() - this.#flushedAt < QUIET_MS ? BATCH_WINDOW_MS : 0, () => {
-      this.#cancelFlush = undefined;
-      this.#flushedAt = clock.steady();
-      const dirty = [...this.#dirty];
-      this.#dirty.clear();
-      for (const [id, kinds] of dirty) this.#onChange(id, kinds);
-    });
+    this.#changes.add(networkId, changed);
     // Do not cache the events that result from leaving a network.
     if (this.#tables.has(networkId)) this.#cache.changed(networkId);
   }
