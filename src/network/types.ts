@@ -347,8 +347,8 @@ export interface NetworkController extends AsyncDisposable {
   /** The load balancer address (CIDR) of this node per swarm network id; networks that vanish are torn down. */
   setLoadBalancers(addresses: ReadonlyMap<string, string>): Promise<void>;
   /**
-   * Resolves when an overlay is either complete or fully removed (it is still listed during teardown). Blocks its
-   * teardown until the result is disposed of, so that the caller can look it up, create it and connect to it.
+   * Resolves when a swarm network is either complete or fully removed (an overlay is still listed during teardown).
+   * Blocks its teardown until the result is disposed of, so that the caller can look it up, create it and connect to it.
    */
   hold(networkId: string): Promise<Disposable>;
   /** Leaves gossip and removes every swarm network. */

@@ -202,6 +202,7 @@ async function checkLocalDriver(
   await lab.ok("manager", "network", "create", "--driver", driver, ...scope, name);
   const everywhere = ["--quiet", "--mode", "global", "--network", name, ...soonStable];
   await lab.ok("manager", "service", "create", "--name", service, ...everywhere, "skein/hello");
+  assert.equal(await lab.ok("manager", "service", "ps", "--format", "{{.Error}}", service), "");
   for (const [host, subnet] of Object.entries(subnets)) {
     await eventually(
       `the task on ${host}`,
@@ -231,6 +232,31 @@ test("networks of other drivers take their name from the managers and their sett
       "parent=eth0",
     ]),
   ]);
+});
+
+test("a task on two networks of other drivers starts at its first attempt on every node", async () => {
+  for (const [name, driver, config] of [
+    ["first", "bridge", "plain-config"],
+    ["second", "macvlan", "wire-config"],
+  ] as const) {
+    await lab.ok("manager", "network", "create", "--driver", driver, "--scope=swarm", "--config-from", config, name);
+  }
+  const options = ["--detach", "--mode=global", "--network=first", "--network=second", "--restart-condition=none"];
+  await lab.ok("manager", "service", "create", "--name", "both", ...options, "skein/hello");
+  const tasks = await eventually("both tasks have started or failed", async () => {
+    const format = "{{.CurrentState}} {{.Error}}";
+    const lines = (await lab.ok("manager", "service", "ps", "--no-trunc", "--format", format, "both")).split("\n");
+    return lines.filter((line) => /^(Running|Failed|Rejected)/.test(line)).length === 2 && lines;
+  });
+  for (const task of tasks) assert.match(task, /^Running/);
+  for (const host of ["manager", "worker-1"]) {
+    const id = await lab.ok(host, "ps", "--quiet", "--filter", "name=both.");
+    assert.equal((await inNetns(host, id, "ip", "-o", "-4", "addr")).match(/inet 10\.31\./g)?.length, 2, host);
+  }
+  await lab.ok("manager", "service", "rm", "both");
+  for (const name of ["first", "second"]) {
+    await eventually("removable", async () => (await lab.try("manager", "network", "rm", name)).code === 0);
+  }
 });
 
 test("invalid networks are rejected with Docker's messages, and leave nothing behind", async () => {

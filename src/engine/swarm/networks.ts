@@ -40,10 +40,11 @@ export function loadBalancersOf(node: Node): Map<string, string> {
   return out;
 }
 
+const networksOf = (task: Task): Network[] =>
+  task.networks.flatMap(({ network }) => (network && !isPredefined(network) ? [network] : []));
+
 const overlaysOf = (task: Task): string[] =>
-  task.networks.flatMap(({ network }) =>
-    network && !isPredefined(network) && toNetworkSpec(network).driver === "overlay" ? [network.id] : [],
-  );
+  networksOf(task).flatMap((network) => (toNetworkSpec(network).driver === "overlay" ? [network.id] : []));
 
 export class SwarmNetworks implements SwarmNetworkSource {
   readonly #options: SwarmNetworksOptions;
@@ -148,14 +149,14 @@ export class SwarmNetworks implements SwarmNetworkSource {
   /**
    * Recreates a task's networks if necessary before it starts, and pins them until the result is disposed. Between two
    * tasks on a node, the managers release and reassign the network, so the task may have been prepared on one that was
-   * about to be removed.
+   * about to be removed. A network of another driver may be removed whenever it has no endpoint.
    */
   async renew(task: Task, signal: AbortSignal): Promise<Disposable> {
     const { network } = this.#options;
-    const overlays = overlaysOf(task);
+    const ids = networksOf(task).map(({ id }) => id);
     using held = new DisposableStack();
-    for (const id of overlays) held.use(await network.hold(id));
-    if (overlays.some((id) => !network.get(id))) await this.attachments(task, signal);
+    for (const id of ids) held.use(await network.hold(id));
+    if (ids.some((id) => !network.get(id))) await this.attachments(task, signal);
     return held.move();
   }
 

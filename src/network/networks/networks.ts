@@ -39,6 +39,8 @@ export const hasPools = (spec: NetworkSpec): boolean => spec.driver !== "overlay
 export class NetworkLifecycle {
   readonly #core: Core;
   #idle = new Set<string>();
+  /** Reference counts that block a network's removal. */
+  readonly #holds = new Map<string, number>();
 
   constructor(core: Core) {
     this.#core = core;
@@ -164,7 +166,8 @@ export class NetworkLifecycle {
     }
     if (spec.driver !== "overlay") {
       return core.locks.run(`network ${spec.name}`, async () => {
-        for (const state of this.#unused()) await this.remove(state);
+        // The managers never report a removal, so a former network may still have this one's name, subnet or device.
+        await this.#removeUnused(this.#unused());
         return this.#establish(completeLocal(core, spec));
       });
     }
@@ -177,12 +180,38 @@ export class NetworkLifecycle {
     return state;
   }
 
-  /** Returns the swarm-scoped networks with node-local drivers that have no endpoints. */
+  /** Blocks a network's removal until the result is disposed of. The network need not exist yet. */
+  hold(networkId: string): Disposable {
+    const holds = this.#holds;
+    holds.set(networkId, (holds.get(networkId) ?? 0) + 1);
+    return {
+      [Symbol.dispose]: () => {
+        const left = (holds.get(networkId) ?? 0) - 1;
+        if (left > 0) holds.set(networkId, left);
+        else holds.delete(networkId);
+      },
+    };
+  }
+
+  isHeld(networkId: string): boolean {
+    return this.#holds.has(networkId);
+  }
+
+  /** Returns the swarm-scoped networks with node-local drivers that have no endpoints and are not held. */
   #unused(): NetworkState[] {
     const { networks, world } = this.#core;
     return [...networks.values()].filter(
-      ({ spec }) => spec.scope === "swarm" && spec.driver !== "overlay" && attachedTo(world, spec.id).length === 0,
+      ({ spec: { scope, driver, id } }) =>
+        scope === "swarm" && driver !== "overlay" && !this.isHeld(id) && attachedTo(world, id).length === 0,
     );
+  }
+
+  async #removeUnused(states: readonly NetworkState[]): Promise<void> {
+    for (const state of states) {
+      this.#idle.delete(state.spec.id);
+      // A container may have taken it during the previous removal.
+      if (this.#unused().includes(state)) await this.remove(state);
+    }
   }
 
   /**
@@ -193,10 +222,7 @@ export class NetworkLifecycle {
     const unused = this.#unused();
     const due = unused.filter(({ spec }) => all || this.#idle.has(spec.id));
     this.#idle = new Set(unused.map(({ spec }) => spec.id));
-    for (const state of due) {
-      this.#idle.delete(state.spec.id);
-      await this.remove(state);
-    }
+    await this.#removeUnused(due);
   }
 
   async #establish(state: NetworkState): Promise<NetworkState> {

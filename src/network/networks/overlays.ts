@@ -45,8 +45,6 @@ export class Overlays {
   readonly #vanished = new Set<string>();
   /** The networks that are being torn down. */
   readonly #leaving = new KeyedMutex();
-  /** Reference counts that block a network's teardown. */
-  readonly #holds = new Map<string, number>();
 
   constructor(
     core: Core,
@@ -211,7 +209,7 @@ export class Overlays {
     await this.#leaving.run(networkId, async () => {
       const network = core.networks.get(networkId);
       const isUsed = attachedTo(core.world, networkId).some(({ endpoint }) => endpoint.role === "user");
-      if (!network || isUsed || this.#holds.has(networkId)) return;
+      if (!network || isUsed || this.#networks.isHeld(networkId)) return;
       if (this.#vanished.delete(networkId)) await this.#remove(network);
     });
   }
@@ -221,20 +219,17 @@ export class Overlays {
     const { id } = network.spec;
     return this.#leaving.run(id, async () => {
       if (this.#core.networks.get(id) !== network) return;
-      this.#networks.checkRemovable(network, this.#holds.has(id));
+      this.#networks.checkRemovable(network, this.#networks.isHeld(id));
       await this.#remove(network);
     });
   }
 
   /** See `NetworkController.hold`. */
   async hold(networkId: string): Promise<Disposable> {
-    const holds = this.#holds;
-    await this.#leaving.run(networkId, () => void holds.set(networkId, (holds.get(networkId) ?? 0) + 1));
+    const held = await this.#leaving.run(networkId, () => this.#networks.hold(networkId));
     return {
       [Symbol.dispose]: () => {
-        const left = (holds.get(networkId) ?? 0) - 1;
-        if (left > 0) holds.set(networkId, left);
-        else holds.delete(networkId);
+        held[Symbol.dispose]();
         this.removeIfVanished(networkId).catch((error) =>
           this.#core.log.error("failed to remove an unused network", {
             network: networkId,

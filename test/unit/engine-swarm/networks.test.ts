@@ -100,6 +100,16 @@ test("a network that was removed after a task was prepared is recreated before t
   await networks.renew(makeTask(), AbortSignal.abort());
 });
 
+test("a network of another driver that was removed while its task was waiting is recreated, too", async () => {
+  const { made, networks } = setup();
+  const network = { id: "wire", spec: { annotations: { name: "wire" } }, driverState: { name: "macvlan" } };
+  const task = makeTask({ networks: [{ network }] });
+  await networks.attachments(task);
+  made.clear();
+  await networks.renew(task, new AbortController().signal);
+  assert.equal(made.get("wire")?.driver, "macvlan");
+});
+
 test("no address within 30 s gives Docker's error; a signal aborts the wait earlier", async () => {
   const { clock, networks } = setup();
   const waiting = networks.attachments(makeTask());
