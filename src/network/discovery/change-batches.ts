@@ -24,8 +24,9 @@ export class ChangeBatches {
     const set = this.#dirty.get(networkId) ?? new Set();
     this.#dirty.set(networkId, set);
     for (const one of changed) set.add(one);
+    if (this.#cancelFlush) return;
     const isQuiet = this.#clock.steady() - this.#flushedAt >= QUIET_MS;
-    this.#cancelFlush ??= this.#clock.after(isQuiet ? 0 : BATCH_WINDOW_MS, () => this.#flush());
+    this.#cancelFlush = this.#clock.after(isQuiet ? 0 : BATCH_WINDOW_MS, () => this.#flush());
   }
 
   forget(networkId: string): void {

@@ -197,20 +197,22 @@ export class NetworkLifecycle {
     return this.#holds.has(networkId);
   }
 
-  /** Returns the swarm-scoped networks with node-local drivers that have no endpoints and are not held. */
-  #unused(): NetworkState[] {
-    const { networks, world } = this.#core;
-    return [...networks.values()].filter(
-      ({ spec: { scope, driver, id } }) =>
-        scope === "swarm" && driver !== "overlay" && !this.isHeld(id) && attachedTo(world, id).length === 0,
+  /** Whether this is a swarm-scoped network with a node-local driver that has no endpoints and is not held. */
+  #isUnused({ spec: { scope, driver, id } }: NetworkState): boolean {
+    return (
+      scope === "swarm" && driver !== "overlay" && !this.isHeld(id) && attachedTo(this.#core.world, id).length === 0
     );
+  }
+
+  #unused(): NetworkState[] {
+    return [...this.#core.networks.values()].filter((state) => this.#isUnused(state));
   }
 
   async #removeUnused(states: readonly NetworkState[]): Promise<void> {
     for (const state of states) {
       this.#idle.delete(state.spec.id);
-      // A container may have taken it during the previous removal.
-      if (this.#unused().includes(state)) await this.remove(state);
+      // It may have been taken or removed during the previous removal.
+      if (this.#core.networks.get(state.spec.id) === state && this.#isUnused(state)) await this.remove(state);
     }
   }
 
