@@ -334,6 +334,7 @@ test("an engine is killed and down for seconds: its tasks stay in place and rema
   // The managers replace the tasks 15 s after the last heartbeat.
   assertWithin(13_000, Date.now() - killedAt, "the outage");
   await ready();
+  assert.ok((await running()).includes("worker-2"), "its task was not replaced");
   assert.equal(await lab.ok("worker-2", "ps", "--quiet", "--no-trunc"), before);
 });
 
