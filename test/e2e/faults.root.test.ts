@@ -249,10 +249,7 @@ test("a manager's disk is lost: it is replaced by a new member on the same host"
     60_000,
   );
   await lab.ok("m1", "node", "demote", nodeId);
-  await eventually(
-    "m3's old node is removed",
-    async () => (await lab.try("m1", "node", "rm", "--force", nodeId)).code === 0,
-  );
+  await lab.ok("m1", "node", "rm", "--force", nodeId);
   const token = await lab.ok("m1", "swarm", "join-token", "--quiet", "manager");
   await lab.ok("m3", "swarm", "join", "--token", token, `${lab.host("m1").address}:2377`);
   await heal(t);

@@ -239,9 +239,10 @@ test("restoring one manager's backup into a live swarm is refused, and the conse
   const ends = log();
   await new Promise((resolve) => setTimeout(resolve, 3_000));
   assert.equal(log(), ends, "its etcd is not restarted in a loop");
+  // The steps that the error recommends, in its order and without a pause.
   await lab.ok("m1", "node", "demote", "m2");
-  await lab.ok("m2", "swarm", "leave", "--force");
   await lab.ok("m1", "node", "rm", "--force", "m2");
+  await lab.ok("m2", "swarm", "leave", "--force");
   await join("m2");
   await eventually("m2 is a manager once more", () => manages("m2"), 60_000);
 });

@@ -409,6 +409,7 @@ class HostManager implements Manager {
       alone: () => this.#alone,
       ...{
         store,
+        nodeId: this.nodeId,
         clusterId: this.clusterId,
         lead: this.#leadership,
         link: this.#link,

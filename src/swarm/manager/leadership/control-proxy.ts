@@ -18,6 +18,7 @@ import { LogDeduplicator } from "../logs/log-dedup.ts";
 import { LogBroker, selectedTasks } from "../logs/log-broker.ts";
 import type { StoreMaintenance } from "../store-maintenance.ts";
 import { type ReadBarrierOptions, readBarrier } from "./read-barrier.ts";
+import { awaitDemotion } from "./demotion.ts";
 import { isNoLeader, noLeader, resultUnavailable } from "./errors.ts";
 import type { Leadership } from "./leadership.ts";
 import type { LeaderLink } from "./leader-link.ts";
@@ -28,6 +29,7 @@ const WRITE_MS = 20_000;
 
 export interface ControlProxyOptions extends ReadBarrierOptions {
   readonly store: ObjectStore;
+  readonly nodeId: string;
   readonly clusterId: string;
   readonly lead: Leadership;
   readonly link: LeaderLink;
@@ -57,6 +59,11 @@ export function createControlProxy(options: ControlProxyOptions): ControlApi {
   return {
     ...read,
     ...writes,
+    removeNode: async (id, force) => {
+      // Wait here and not on the leader, which may be the demoted node. No manager sees the end of its own demotion.
+      if (id !== options.nodeId) await awaitDemotion(options.store, id, options.clock);
+      await writes.removeNode(id, force);
+    },
     catchUp: (signal) => readBarrier(options, signal),
     isLeader: () => options.lead.leaderServices !== undefined,
     warnings: () => [options.maintenance.warning ?? [], options.faults().map((fault) => `WARNING: ${fault}`)].flat(),

@@ -10,6 +10,7 @@ import { GrpcError, grpcMessageOf, status } from "../../../base/grpc/grpc.ts";
 import type { Logger } from "../../../base/log.ts";
 import type { ObjectStore } from "../../store/store.ts";
 import { ReconcileLoop } from "../loop.ts";
+import { untilNotManager } from "./demotion.ts";
 import type { Members } from "./members.ts";
 import { type EtcdMember, type MembershipStep, planMembership, removable } from "./plan.ts";
 import { type ProbeLink, Probes } from "./probes.ts";
@@ -127,17 +128,7 @@ export class MembershipReconciler {
       const node = tx.get("node", nodeId);
       if (node?.spec) tx.update("node", { ...node, spec: { ...node.spec, desiredRole: NodeRole.WORKER } });
     });
-    await new Promise<void>((resolve) => {
-      const check = () => {
-        if (store.view.get("node", nodeId)?.managerStatus && !signal.aborted) return;
-        off();
-        signal.removeEventListener("abort", check);
-        resolve();
-      };
-      const off = store.onCommit(check);
-      signal.addEventListener("abort", check);
-      check();
-    });
+    await untilNotManager(store, nodeId, signal);
   }
 
   async #tick(): Promise<void> {
