@@ -94,10 +94,10 @@ test("a host an hour behind joins and runs tasks; a clock jump closes no session
   await jump({ manager: "+1h", worker: "-1h" });
   await update(2);
   await jump({ manager: "+0m" });
-  assert.equal(
-    await lab.ok("manager", "service", "inspect", "--format", "{{.UpdateStatus.State}}", "web"),
-    "completed",
-  );
+  // The CLI times the monitoring period itself, so it can return just before the orchestrator completes the update.
+  const state = () =>
+    lab.ok("manager", "service", "inspect", "--format", "{{with .UpdateStatus}}{{.State}}{{end}}", "web");
+  await eventually("the update is completed", async () => (await state()) === "completed", 10_000);
   assert.equal(await ready(), "Ready Ready");
   for (const host of hosts) {
     const lines = logged(host).slice(seen[host]);

@@ -642,7 +642,7 @@ test("updates: an image that cannot run pauses or rolls back; manual rollback", 
   assert.match(await state(), /update paused due to failure or early termination of task \w+/);
   assert.ok((await running("app", "{{.Image}}")).length >= 2);
   await docker("service", "rollback", "-q", "app");
-  assert.match(await state(), /^rollback_completed/);
+  await eventually("the manual rollback", async () => (await state()).startsWith("rollback_completed"), 20_000);
   assert.deepEqual(new Set(await running("app", "{{.Image}}")), new Set(["skein/box:latest"]));
   await docker("service", "rm", "app");
 });
@@ -860,7 +860,8 @@ test("a stack: networks, ports, secrets, configs, deploy; deployed again; remove
   }
   await deploy("blue");
   // The CLI returns once all new tasks of a global service that it sees are running, even between two batches.
-  const updateState = () => docker("service", "inspect", "--format", "{{.UpdateStatus.State}}", "st_web");
+  const updateState = () =>
+    docker("service", "inspect", "--format", "{{with .UpdateStatus}}{{.State}}{{end}}", "st_web");
   await eventually("the update to be completed", async () => (await updateState()) === "completed", 30_000);
   await isWhole();
   assert.match(await inTask("st_web", "env"), /COLOR=blue/);

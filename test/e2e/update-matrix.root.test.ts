@@ -175,7 +175,9 @@ async function update(): Promise<void> {
   updatedAt = Date.now();
   const names = services.map(({ name }) => name);
   for (const name of names) await lab.ok("manager", "service", "update", "--detach", "--force", name);
-  const states = () => lab.ok("manager", "service", "inspect", "--format", "{{.UpdateStatus.State}}", ...names);
+  // A service has no update status until the orchestrator has started its update.
+  const format = "{{if .UpdateStatus}}{{.UpdateStatus.State}}{{else}}pending{{end}}";
+  const states = () => lab.ok("manager", "service", "inspect", "--format", format, ...names);
   const isUpdated = async () =>
     (await states()).split("\n").every((state) => state === "completed") &&
     !(await containers()).some(({ task, running }) => running && oldTasks.has(task));
