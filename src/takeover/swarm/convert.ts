@@ -71,6 +71,20 @@ export function fromDocker(source: Reader, self: { nodeId: string; addr: string 
   return { objects, highestSpecVersion };
 }
 
+/**
+ * Marks the ready nodes as unknown. A new leader does that too, but only after it has started to serve reads, and
+ * until then a node would appear to have connected to it.
+ */
+export function withNodesUnknown(source: Reader): Reader {
+  const objects = copyOf(source);
+  const unknown = { state: NodeStatus_State.UNKNOWN, message: "not connected since the takeover" };
+  for (const node of source.all("node")) {
+    if (node.status?.state !== NodeStatus_State.READY) continue;
+    objects.put("node", { ...node, status: { ...node.status, ...unknown } });
+  }
+  return objects;
+}
+
 /** `index` is the Raft index of the export, above every version in the store. */
 export function toDocker(source: Reader, index: bigint): Reader {
   const objects = copyOf(source);

@@ -13,7 +13,7 @@ import { unlockKeyOf } from "../../swarm/manager/keys/autolock.ts";
 import { clearState, type StoredNode, writeState } from "../../swarm/node/state-file.ts";
 import { etcdDir, runningEtcd } from "../../swarm/store/etcd/supervisor.ts";
 import { sweepTlsFiles } from "../../swarm/store/etcd/tls-files.ts";
-import { fromDocker, type ImportedObjects, summarize } from "./convert.ts";
+import { fromDocker, type ImportedObjects, summarize, withNodesUnknown } from "./convert.ts";
 import {
   type DockerCredentials,
   dockerMembership,
@@ -74,9 +74,10 @@ export async function importSwarm(location: SwarmLocation): Promise<SwarmSummary
   }
   if (store) {
     const identity = identityOf(own.certPem);
+    const objects = withNodesUnknown(store.objects);
     await withStore({ stateDir: skeinDir, credentials: { ...own, identity }, share: false }, async (backend) => {
-      await fillStore(backend, store);
-      checkSameObjects(store.objects, (await loadObjects(backend)).objects);
+      await fillStore(backend, { ...store, objects });
+      checkSameObjects(objects, (await loadObjects(backend)).objects);
     });
   }
   // Last, because the daemon ignores everything else without it. Nodes would remove the tasks that a partial store lacks.

@@ -21,7 +21,7 @@ import {
   SecretSchema,
   TaskSchema,
 } from "#proto/docker/swarmkit/objects_pb.js";
-import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
+import { NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { nullLogger } from "../../../src/base/log.ts";
 import { openTaskDb } from "../../../src/swarm/agent/task-db.ts";
 import { createCsr, createRootCa, MANAGER_OU, signCsr, WORKER_OU } from "../../../src/swarm/ca/certificates.ts";
@@ -76,7 +76,10 @@ async function dockerNode(t: TestContext, isManager: boolean) {
       "cluster",
       create(ClusterSchema, { id: "c", spec, unlockKeys, rootCa: { caKey: Buffer.from(root.keyPem) } }),
     );
-    objects.put("node", create(NodeSchema, { id: nodeId }));
+    objects.put(
+      "node",
+      create(NodeSchema, { id: nodeId, status: { state: NodeStatus_State.READY, addr: "192.0.2.2" } }),
+    );
     objects.put("secret", create(SecretSchema, { id: "s", spec: { data: Buffer.from(SECRET) } }));
     const encrypted = { annotations: { name: "n" }, driverConfig: { options: { encrypted: "" } } };
     objects.put("network", create(NetworkSchema, { id: "n", spec: encrypted }));
@@ -141,6 +144,16 @@ test("a locked manager goes to Skein and back, repeatably, and nothing is ever o
       join(parentPath, name),
     );
   }
+});
+
+test("an imported node is not ready until it has connected, so that the takeover waits for it", async (t) => {
+  const { dir, location, nodeId } = await dockerNode(t, true);
+  const { readyNodes } = await swarmTakeover.importSwarm(location);
+  assert.deepEqual(readyNodes, [{ id: nodeId, hostname: nodeId }]);
+  const back = { ...location, dockerDir: join(dir, "back") };
+  await swarmTakeover.exportSwarm(back);
+  const status = readDockerNode(back).store?.objects.get("node", nodeId)?.status;
+  assert.deepEqual([status?.state, status?.addr], [NodeStatus_State.UNKNOWN, "192.0.2.2"]);
 });
 
 test("an import whose store cannot be filled leaves nothing that the daemon would serve", async (t) => {
