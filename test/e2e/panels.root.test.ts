@@ -356,6 +356,8 @@ test("Portainer's agent, a log collector and a backup job bind Docker's director
   assert.deepEqual(listed.split("\n"), ["containers", "volumes", "stored", "2"]);
   await host.docker("rm", "writer");
   await host.docker("volume", "rm", "files");
-  assert.equal(await inAgent(`ls ${DOCKER}/volumes ${DOCKER}/containers | grep -c -e files -e ${id} || true`), "0");
+  assert.doesNotMatch(await inAgent(`ls ${DOCKER}/volumes`), /files/);
+  // The directory is deleted in the background, after the container's layer.
+  await eventually("its directory is gone", async () => !(await inAgent(`ls ${DOCKER}/containers`)).includes(id));
   assert.equal((await host.in("host", "ls", "-A", DOCKER)).stdout, "");
 });
