@@ -146,9 +146,13 @@ test("lifecycle edge cases", { timeout: 90_000 }, async (t) => {
   await t.test("a connection in SYN-SENT is also closed when its peer is removed", async () => {
     await container(h2, "f", [{ id: net1.id, ipv4: "10.0.1.22" }]);
     await eventually(async () => (await h1.run("dig +short @127.0.0.11 c-f", pin("a"))).out.includes("10.0.1.22"));
-    await h2.run("nft 'table ip deaf { chain in { type filter hook input priority 0; drop; }; }'", pin("f"));
+    await h2.run(
+      "nft 'table ip deaf { chain in { type filter hook input priority 0; tcp dport 80 counter drop; }; }'",
+      pin("f"),
+    );
     const calling = h1.run("socat -u /dev/null TCP:10.0.1.22:80,connect-timeout=10", pin("a"));
-    await eventually(async () => (await h1.run("ss -Htn state syn-sent", pin("a"))).out.includes("10.0.1.22"));
+    // The name resolves before h1 has applied the new peer, so wait until a SYN has arrived.
+    await eventually(async () => /packets [1-9]/.test((await h2.run("nft list table ip deaf", pin("f"))).out));
     await h2.call("removeSandbox", id("f"));
     assert.match((await calling).out, /connection abort/i);
   });
