@@ -132,7 +132,8 @@ export function toDocker(ctx: TakeoverContext): ConversionPlan {
             skeinDir: keptSwarmDir(skein, conversion),
             nodeAddr: conversion.info.Swarm.NodeAddr,
           };
-          conversion.summary = summaryOf(await swarmTakeover.exportSwarm({ ...location, unlockKey }));
+          const dockerVersion = journal.run.info.ServerVersion;
+          conversion.summary = summaryOf(await swarmTakeover.exportSwarm({ ...location, unlockKey }, dockerVersion));
         },
       },
       ...bringUp(ctx, docker, {

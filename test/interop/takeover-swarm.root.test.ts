@@ -55,6 +55,7 @@ for (const release of ["Debian's", "the newer"]) {
 
     /** Scaling up comes last: when its new task runs, the earlier commands have had their effect. */
     async function redeploysWithoutRestart(replicas: number): Promise<void> {
+      const original = await webTasks();
       await swarm.docker("service", "scale", "-d", "app_web=3");
       await swarm.hasReplicas("app_web", 3);
       await eventually("three tasks are left", async () => (await webTasks()).length === 3);
@@ -67,6 +68,7 @@ for (const release of ["Debian's", "the newer"]) {
         containers.filter((line) => !now.includes(line)),
         [],
       );
+      assert.equal(original.filter((line) => now.includes(line)).length, 3, "scaling down replaced tasks");
     }
 
     const webTasks = async () => (await swarm.containers()).filter((line) => line.startsWith("/app_web."));

@@ -27,7 +27,8 @@ before(async () => {
   unlockKey = await manager.docker("swarm unlock-key -q");
   await manager.docker("secret create password /etc/passwd");
   const options = `--no-resolve-image --constraint node.role==worker --secret password ${soonStable.join(" ")}`;
-  await manager.docker(`service create --name app ${options} ${BOX}`, IDLE);
+  const tmpfs = "--mount type=tmpfs,dst=/cache,tmpfs-size=1m";
+  await manager.docker(`service create --name app ${options} ${tmpfs} ${BOX}`, IDLE);
   original = await swarmState();
 });
 after(() => lab?.[Symbol.asyncDispose]());
@@ -61,10 +62,17 @@ test("the manager returns to Docker with what has changed since", async () => {
   assert.deepEqual(manager.holdersOf("data"), ["Docker"]);
 });
 
+test("Docker's first scaling after the return replaces no task", async () => {
+  const task = await manager.docker("service ps -q --no-trunc app");
+  await manager.docker("service scale app=2");
+  const desired = await manager.docker("service ps -q --no-trunc --filter desired-state=running app");
+  assert.ok(desired.includes(task), await manager.docker("service ps app"));
+});
+
 test("a worker keeps its identity, and gets its task again with the secret", async () => {
   const id = await worker.docker("info -f {{.Swarm.NodeID}}");
   await convert(lab, "w", "run");
   assert.equal(await worker.docker("info -f {{.Swarm.NodeID}}"), id);
-  const task = await eventually("a task runs", async () => (await worker.docker("ps -q --filter name=app")) || false);
+  const task = await eventually("a task runs", async () => (await worker.docker("ps -q --filter name=app.1")) || false);
   assert.match(await worker.docker(`exec ${task}`, "cat /run/secrets/password"), /^root:/);
 });

@@ -16,9 +16,12 @@ import { isDirty } from "../../swarm/manager/orchestrator/task.ts";
 import { isDesiredRunning, isOver, stateOf } from "../../swarm/manager/tasks.ts";
 import { ObjectTables, type Reader } from "../../swarm/store/memory.ts";
 import { objectKinds, withVersion } from "../../swarm/store/objects.ts";
+import { decodeTmpfsOptions } from "../../swarm/tmpfs-options.ts";
 import type { SwarmSummary } from "./types.ts";
 
 const DOCKER_UNLOCK_SUBSYSTEM = "swarm-manager";
+/** The first Docker release whose API has tmpfs options. */
+const TMPFS_OPTIONS_SINCE = 27;
 
 function copyOf(source: Reader): ObjectTables {
   const copy = new ObjectTables();
@@ -85,8 +88,9 @@ export function withNodesUnknown(source: Reader): Reader {
   return objects;
 }
 
-/** `index` is the Raft index of the export, above every version in the store. */
-export function toDocker(source: Reader, index: bigint): Reader {
+/** `index` is the Raft index of the export, above every version in the store. `dockerVersion` is such as "28.5.2". */
+export function toDocker(source: Reader, index: bigint, dockerVersion: string): Reader {
+  const major = Number.parseInt(dockerVersion, 10);
   const objects = copyOf(source);
   for (const cluster of source.all("cluster")) {
     objects.put("cluster", withUnlockSubsystem(cluster, UNLOCK_SUBSYSTEM, DOCKER_UNLOCK_SUBSYSTEM));
@@ -94,7 +98,9 @@ export function toDocker(source: Reader, index: bigint): Reader {
   for (const node of source.all("node")) objects.put("node", { ...node, managerStatus: undefined });
   for (const service of source.all("service")) {
     // Docker gives the next spec the service's version, which therefore must differ from every task's spec version.
-    const [spec, previousSpec] = [service.spec, service.previousSpec].map((one) => one && asDockerStores(one, source));
+    const [spec, previousSpec] = [service.spec, service.previousSpec].map(
+      (one) => one && asDockerStores(one, source, major),
+    );
     const exported = withVersion({ ...service, spec, previousSpec }, index);
     objects.put("service", exported);
     for (const task of source.tasksOfService(service.id)) {
@@ -115,7 +121,7 @@ const withCurrentSpec = (task: Task, { spec, specVersion }: Service): Task => ({
   endpoint: task.endpoint && { ...task.endpoint, spec: spec?.endpoint },
 });
 
-function asDockerStores(given: ServiceSpec, source: Reader): ServiceSpec {
+function asDockerStores(given: ServiceSpec, source: Reader, major: number): ServiceSpec {
   const spec = clone(ServiceSpecSchema, given);
   if (spec.task?.runtime.case !== "container") return spec;
   const { configs, healthcheck, mounts, secrets } = spec.task.runtime.value;
@@ -124,9 +130,13 @@ function asDockerStores(given: ServiceSpec, source: Reader): ServiceSpec {
     one.secretName = source.get("secret", one.secretId)?.spec?.annotations?.name ?? one.secretName;
   for (const one of configs)
     one.configName = source.get("config", one.configId)?.spec?.annotations?.name ?? one.configName;
-  // Zero values as a recent Docker spells them, so that an unchanged `stack deploy` compares equal. Older ones drop them.
+  // Zero values as this release writes them, so that `service scale` and an unchanged `stack deploy` compare equal.
+  // Releases without start intervals drop that field when they load the store, but all of them keep tmpfs options.
   if (healthcheck) healthcheck.startInterval ??= create(DurationSchema);
-  for (const { tmpfsOptions } of mounts) if (tmpfsOptions) tmpfsOptions.options ||= "null";
+  for (const { tmpfsOptions } of mounts) {
+    if (!tmpfsOptions || decodeTmpfsOptions(tmpfsOptions.options).length > 0) continue;
+    tmpfsOptions.options = major < TMPFS_OPTIONS_SINCE ? "" : "null";
+  }
   return spec;
 }
 

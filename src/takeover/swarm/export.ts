@@ -33,7 +33,8 @@ export async function readSkeinStore(
   return store;
 }
 
-export async function exportSwarm({ dockerDir, skeinDir, unlockKey }: SwarmLocation): Promise<SwarmSummary> {
+export async function exportSwarm(location: SwarmLocation, dockerVersion: string): Promise<SwarmSummary> {
+  const { dockerDir, skeinDir, unlockKey } = location;
   const node = readSkeinNode(skeinDir, unlockKey);
   const { credentials, state } = node;
   const nodeId = credentials.identity.cn;
@@ -53,7 +54,7 @@ export async function exportSwarm({ dockerDir, skeinDir, unlockKey }: SwarmLocat
   writeDockerNode(staging, state, { ...credentials, dataKeys: store ? [dataKey] : [] }, node.unlockKey);
   if (store) {
     const index = store.revision + 1n;
-    const objects = toDocker(store.objects, index);
+    const objects = toDocker(store.objects, index, dockerVersion);
     const member = { raftId: randomBytes(8).readBigUInt64LE() | 1n, nodeId, addr: state.advertiseAddr };
     writeRaftState(staging, { member, objects, index, dataKey });
     checkSameObjects(objects, readRaftState(staging, [dataKey]).objects);

@@ -75,5 +75,5 @@ export interface SwarmTakeover {
    * if it exists, an earlier call has finished. The caller first renames Skein's directory, so that skeind cannot start as
    * this node. A manager of a locked swarm starts locked.
    */
-  exportSwarm(location: SwarmLocation): Promise<SwarmSummary>;
+  exportSwarm(location: SwarmLocation, dockerVersion: string): Promise<SwarmSummary>;
 }

@@ -115,7 +115,7 @@ test("a locked manager goes to Skein and back, repeatably, and nothing is ever o
   );
 
   const back = { ...location, dockerDir: join(dir, "back") };
-  await swarmTakeover.exportSwarm(back);
+  await swarmTakeover.exportSwarm(back, "28.5.2");
   assert.deepEqual(swarmTakeover.dockerMembership(back.dockerDir), membership);
   const returned = readDockerNode(back);
   assert.equal(Buffer.from(returned.store?.objects.get("secret", "s")?.spec?.data ?? []).toString(), SECRET);
@@ -151,7 +151,7 @@ test("an imported node is not ready until it has connected, so that the takeover
   const { readyNodes } = await swarmTakeover.importSwarm(location);
   assert.deepEqual(readyNodes, [{ id: nodeId, hostname: nodeId }]);
   const back = { ...location, dockerDir: join(dir, "back") };
-  await swarmTakeover.exportSwarm(back);
+  await swarmTakeover.exportSwarm(back, "28.5.2");
   const status = readDockerNode(back).store?.objects.get("node", nodeId)?.status;
   assert.deepEqual([status?.state, status?.addr], [NodeStatus_State.UNKNOWN, "192.0.2.2"]);
 });
@@ -195,7 +195,7 @@ test("a worker keeps its identity and its managers, also after an interrupted re
     [advertiseAddr, listenAddr, remotes],
     ["192.0.2.2:2400", "0.0.0.0:2400", [{ nodeId: "m", addr: "192.0.2.1:2377" }]],
   );
-  await assert.rejects(swarmTakeover.exportSwarm(location), /does not belong to this node/);
+  await assert.rejects(swarmTakeover.exportSwarm(location, "28.5.2"), /does not belong to this node/);
 
   const serviceAnnotations = { name: "db", labels: { "skein.policy.from": "api" } };
   openTaskDb(join(location.skeinDir, "worker"), nullLogger).put(
@@ -208,7 +208,7 @@ test("a worker keeps its identity and its managers, also after an interrupted re
   rmSync(join(location.skeinDir, "worker"), { recursive: true });
   assert.deepEqual(await swarmTakeover.checkReturn(location), []);
   const back = { ...location, dockerDir: join(dir, "back") };
-  await swarmTakeover.exportSwarm(back);
+  await swarmTakeover.exportSwarm(back, "28.5.2");
   assert.deepEqual(readDockerNode(back), readDockerNode(location));
   writeState(location.skeinDir, { ...(readState(location.skeinDir) ?? assert.fail()), manager: true });
   assert.equal(problems(await swarmTakeover.checkReturn(location)), "refuse: this node is being promoted or demoted");

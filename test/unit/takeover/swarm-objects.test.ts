@@ -129,7 +129,7 @@ test("the import renames the unlock key and makes this node the only manager, an
       [undefined, NodeStatus_State.READY],
     ],
   );
-  const back = toDocker(objects, 9n);
+  const back = toDocker(objects, 9n, "28.5.2");
   assert.deepEqual(
     back.get("cluster", "c")?.unlockKeys.map(({ subsystem }) => subsystem),
     ["swarm-manager"],
@@ -163,13 +163,26 @@ test("the export gives equivalent tasks their service's spec, and leaves outdate
   };
   respecify("same", { privileges: {} });
   respecify("paused", { image: "new" });
-  const back = toDocker(objects, 902n);
+  const back = toDocker(objects, 902n, "28.5.2");
   assert.deepEqual(back.get("task", "same-w")?.spec, back.get("service", "same")?.spec?.task);
   assert.deepEqual(
     [back.get("task", "same-w")?.specVersion?.index, back.get("service", "same")?.meta?.version?.index],
     [901n, 902n],
   );
   assert.equal(back.get("task", "paused-w"), objects.get("task", "paused-w"));
+});
+
+test("the export writes empty tmpfs options as the returning Docker release does", () => {
+  const objects = dockerStore();
+  const exec = '[["exec"]]';
+  const mounts = ["", "null", exec].map((options) => ({ type: Mount_Type.TMPFS, tmpfsOptions: { options } }));
+  addService(objects, "web", ["w"], { task: { runtime: container({ mounts }) } });
+  const exported = (release: string) =>
+    containerOf(toDocker(objects, 901n, release).get("task", "web-w")?.spec)?.mounts.map(
+      ({ tmpfsOptions }) => tmpfsOptions?.options,
+    );
+  for (const release of ["20.10.24+dfsg1", "26.1.5"]) assert.deepEqual(exported(release), ["", "", exec]);
+  for (const release of ["27.0.1", "28.5.2"]) assert.deepEqual(exported(release), ["null", "null", exec]);
 });
 
 test("what Skein's validators refuse is named", () => {
@@ -285,7 +298,7 @@ test("the export refers to a renamed secret by its present name", () => {
   addService(objects, "web", ["w"], {
     task: { runtime: container({ secrets: [{ secretId: "s", secretName: "token" }] }) },
   });
-  const back = toDocker(objects, 901n);
+  const back = toDocker(objects, 901n, "28.5.2");
   const names = [back.get("service", "web")?.spec?.task, back.get("task", "web-w")?.spec].map(
     (spec) => containerOf(spec)?.secrets[0]?.secretName,
   );
