@@ -39,7 +39,8 @@ test("a process keeps working with a smaller RSS after releasing its pages", () 
     console.log(JSON.stringify({ before, after, work, sorted: [3, 1, 2].toSorted().join() }));`;
   const out = execFileSync(process.execPath, ["--input-type=module", "-e", script], { encoding: "utf8" });
   const result = JSON.parse(out);
-  assert.ok(result.after < result.before / 2, out);
+  // A quarter to a half is mapped again at once, depending on the load. Without the release, all of it stays.
+  assert.ok(result.after < result.before * 0.8, out);
   assert.equal(result.work, createHash("sha256").update('["A","B","C"]').digest("hex"));
   assert.equal(result.sorted, "1,2,3");
 });
