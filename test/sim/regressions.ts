@@ -340,4 +340,11 @@ export const regressions: Record<string, Scenario> = {
       { do: "drain", host: "w1", wait: 1 },
     ],
   },
+  "a failing release's new volume is reported when the slot leaves it": {
+    seed: 601411,
+    stack: { a: { replicas: 2, mount: "volume" } },
+    steps: [
+      { do: "edit and deploy", service: "a", change: { program: "crashes while starting", mount: "shared volume" } },
+    ],
+  },
 };

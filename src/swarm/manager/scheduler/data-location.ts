@@ -64,8 +64,11 @@ function locationAfter(task: Task, known: DataLocation | undefined, wall: number
   const here = create(DataLocationSchema, { nodeId: task.nodeId, sources });
   if (!known) return hasStarted(task) ? locationAfter(task, { ...here, neverWorked: true }, wall) : undefined;
   if (known.nodeId !== task.nodeId) return supersedes(task, known, wall) ? here : known;
-  if (failedWithin(task, EARLY_FAILURE_MS, wall)) return { ...known, failures: known.failures + 1 };
-  return wasRunning(task) ? here : known;
+  const hasFailed = failedWithin(task, EARLY_FAILURE_MS, wall);
+  if (!hasFailed && wasRunning(task)) return here;
+  // A failing release may have written to new volumes, and its rollback needs the old ones.
+  const written = hasStarted(task) ? [...new Set([...known.sources, ...sources])] : known.sources;
+  return { ...known, sources: written, failures: known.failures + (hasFailed ? 1 : 0) };
 }
 
 /** The location for the next task of a slot with the tasks `before`, oldest first. Failures count only within a version. */
