@@ -347,4 +347,14 @@ export const regressions: Record<string, Scenario> = {
       { do: "edit and deploy", service: "a", change: { program: "crashes while starting", mount: "shared volume" } },
     ],
   },
+  "a task that violates its constraints on a disconnected node does not count as stopped": {
+    seed: 801055,
+    stack: { a: { replicas: 3, healthCheck: true } },
+    steps: [
+      { fault: "partition", host: "m1", seconds: 45, wait: 0 },
+      { fault: "leader change", wait: 1 },
+      { do: "edit and deploy", service: "a", change: { constraint: "node.hostname!=m1" }, wait: 1 },
+      { do: "drain", host: "m1" },
+    ],
+  },
 };

@@ -64,6 +64,7 @@ export const deploys: readonly Scenario[] = [
       await o.settle();
     },
     wanted: { running: { web: "v1 v1" }, stopped: {} },
+    difference: { aspects: ["stopped"], row: "`service update` whose new task fails", sometimes: true },
   },
   {
     // moby/moby#37972

@@ -77,8 +77,12 @@ const scenarios: readonly Scenario[] = [
         "docker node update --label-add db=true worker-1; deploy",
       ),
     when: (o) => o.run("docker node update --label-add db=true worker-2; docker node update --label-rm db worker-1"),
-    wanted: { running: { db: "v1" }, data: { shared: ["v1 v1"] }, overlaps: [] },
-    difference: { aspects: ["overlaps"], row: "no longer meets the constraints of a task with state", sometimes: true },
+    wanted: { running: { db: "v1" }, data: { shared: ["v1 v1"] }, overlaps: [], outages: ["db"] },
+    difference: {
+      aspects: ["overlaps", "outages"],
+      row: "no longer meets the constraints of a task with state",
+      sometimes: true,
+    },
   },
   {
     name: "a task moves to a node without its image while the registry is down",

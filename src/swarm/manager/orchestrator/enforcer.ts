@@ -5,7 +5,7 @@
 import { timestampFromMs } from "@bufbuild/protobuf/wkt";
 import type { Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
-import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
+import { TaskState, NodeStatus_State } from "#proto/docker/swarmkit/types_pb.js";
 import type { Clock } from "../../../base/time/clock.ts";
 import type { Logger } from "../../../base/log.ts";
 import type { StoreChange, ObjectStore } from "../../store/store.ts";
@@ -118,7 +118,9 @@ export class Enforcer {
     await this.#store.batch(tasks, (tx, { id }) => {
       const task = tx.get("task", id);
       if (!task?.status || !isOnNode(task) || !isDesiredRunning(task)) return;
-      if (isStateful(task) && task.desiredState >= TaskState.RUNNING) return evict(tx, task, this.#clock.now());
+      // A rejected task counts as stopped, which a node that is not connected cannot make true.
+      const mustConfirm = isStateful(task) || tx.get("node", task.nodeId)?.status?.state !== NodeStatus_State.READY;
+      if (mustConfirm && task.desiredState >= TaskState.RUNNING) return evict(tx, task, this.#clock.now());
       const status = {
         ...task.status,
         state: TaskState.REJECTED,
