@@ -12,8 +12,14 @@ import { VirtualClock } from "../test/support/virtual-clock.ts";
 
 const ROUNDS = 200;
 const local: LocalEnd = {
-  ...{ networkId: "n", network: "ingress", ingress: true, encryption: "none", mtu: 1450 },
-  ...{ sandboxId: "s", address: "127.0.0.1", mac: "" },
+  networkId: "n",
+  network: "ingress",
+  ingress: true,
+  encryption: "none",
+  mtu: 1450,
+  sandboxId: "s",
+  address: "127.0.0.1",
+  mac: "",
 };
 
 using ns = scratchNetNs();
@@ -36,7 +42,11 @@ for (const peers of [2, 32, 100, 1_000]) {
   const clock = new VirtualClock();
   let lost = 0;
   const monitor = new PathMonitor({
-    ...{ clock, log: nullLogger, targets: () => targets, isAlive: () => true, changed: () => {} },
+    clock,
+    log: nullLogger,
+    targets: () => targets,
+    isAlive: () => true,
+    changed: () => {},
     open: (_network, to) => echoSocket({ ns, from: local.address, to }),
     check: async () => void lost++,
   });

@@ -1,14 +1,12 @@
-/**
- * How soon a swarm recovers when a host is disconnected: a worker with a stateless task, and the leader of three managers.
- * Also how soon a container's name resolves on another host. Root. `bin/node bench/failover.ts`.
- */
-import { meshBackends } from "../test/support/consistency.ts";
 import { cable } from "../test/support/faults.ts";
 import { TestLab } from "../test/support/lab.ts";
 import { ManagerLab } from "../test/support/manager-lab.ts";
 import { eventually } from "../test/support/wait.ts";
+import { newerDocker } from "../test/support/newer-docker.ts";
 
 process.env.SKEIN_LAB_OFFLINE = "1";
+const isDocker = process.argv[2] === "docker";
+if (isDocker) process.env.SKEIN_LAB_DOCKERD = newerDocker();
 const LAB = ["benchfo", "10.69.1.0/24"] as const;
 
 async function measure(what: string, isReached: () => Promise<boolean>): Promise<void> {
@@ -18,13 +16,13 @@ async function measure(what: string, isReached: () => Promise<boolean>): Promise
 }
 
 {
-  await using lab = await TestLab.up(...LAB);
+  await using lab = await TestLab.up(...LAB, isDocker ? { dockerd: ["manager", "worker-1", "worker-2"] } : {});
   await lab.swarm();
   const docker = (...args: string[]) => lab.ok("manager", ...args);
   const startBox = (host: string, name: string) =>
     lab.ok(host, "run", "-dt", "--name", name, "--network=net", "skein/box");
   await docker("network", "create", "--driver=overlay", "--attachable", "net");
-  await docker("service", "create", "--name=web", "--replicas=3", "--network=net", "--publish=8080:80", "skein/hello");
+  await docker("service", "create", "--name=web", "--replicas=3", "--network=net", "skein/hello");
   await startBox("manager", "box");
   const pin = await docker("inspect", "--format={{.NetworkSettings.SandboxKey}}", "box");
   const resolve = async (name: string) =>
@@ -39,23 +37,18 @@ async function measure(what: string, isReached: () => Promise<boolean>): Promise
 
   const task = await lab.ok("worker-2", "ps", "--quiet");
   const networks = JSON.parse(await lab.ok("worker-2", "inspect", "--format={{json .NetworkSettings.Networks}}", task));
-  const backends = await meshBackends(lab, "manager");
+  const tasks = await resolve("tasks.web");
   cable(lab, "worker-2", false);
   await Promise.all([
     measure(
       "a lost task is removed from DNS",
       async () => !(await resolve("tasks.web")).includes(networks.net.IPAddress),
     ),
-    measure(
-      "a lost task is removed from the load balancer",
-      async () => !(await meshBackends(lab, "manager")).includes(networks.ingress.IPAddress),
-    ),
-    measure("its replacement serves", async () =>
-      (await meshBackends(lab, "manager")).some((one) => !backends.includes(one)),
-    ),
+    measure("its replacement is in DNS", async () => (await resolve("tasks.web")).some((one) => !tasks.includes(one))),
   ]);
 }
 
+if (isDocker) process.exit();
 await using lab = await ManagerLab.start(...LAB);
 await lab.initManagers();
 const { leader, followers } = await lab.healthy();

@@ -1,11 +1,11 @@
 /**
- * Runs the benchmarks against this machine's Docker Engine and writes the results to docs/benchmarks.md. Needs root, an
+ * Runs the benchmarks against Docker Engine 28.5 and writes the results to docs/benchmarks.md. Needs root, an
  * idle machine, and a checkout prepared with `npm run test:integration`.
  *
- * Run `npm run bench`, or select a group and optionally its cases: `npm run bench -- engine run`. If SKEIN_LAB_DOCKERD
- * names another `dockerd`, only the ratios to that one are written.
+ * Run `npm run bench`, or select a group and optionally its cases: `npm run bench -- engine run`.
+ * SKEIN_LAB_DOCKERD names another `dockerd`.
  */
-import { execFileSync, spawn } from "node:child_process";
+import { spawn } from "node:child_process";
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -13,6 +13,7 @@ import { createInterface } from "node:readline";
 import { hasFeature } from "../src/kernel/feature.ts";
 import { MAX_STOLEN, watchStolen } from "./support/cpu-steal.ts";
 import { type Figure, withFigures } from "./support/table.ts";
+import { newerDocker } from "../test/support/newer-docker.ts";
 
 const groups = ["engine", "resolver", "images", "build", "tasks", "overlay", "encrypted"];
 const root = join(import.meta.dirname, "..");
@@ -22,12 +23,6 @@ if (only !== undefined && !groups.includes(only)) {
   console.error(`no group ${only}: there are ${groups.join(", ")}`);
   process.exit(2);
 }
-
-/** The `dockerd` to compare with, if it is not this machine's own. */
-const given = process.env.SKEIN_LAB_DOCKERD;
-const versionText = given ? execFileSync(given, ["--version"], { encoding: "utf8" }) : "";
-const release = /version (\d+\.\d+)/.exec(versionText)?.[1];
-if (given && !release) throw new Error(`${given} reports no version`);
 
 const parsed = (lines: readonly string[]) => lines.map((line) => JSON.parse(line) as Figure);
 
@@ -45,7 +40,7 @@ function run(command: readonly string[], env: NodeJS.ProcessEnv, take: (line: st
   });
 }
 
-const env = { ...process.env, SKEIN_LAB_OFFLINE: "1" };
+const env = { ...process.env, SKEIN_LAB_DOCKERD: newerDocker(), SKEIN_LAB_OFFLINE: "1" };
 
 async function here(script: string, args: readonly string[]) {
   const scratch = mkdtempSync(join(tmpdir(), "skein-bench-"));
@@ -62,7 +57,7 @@ async function here(script: string, args: readonly string[]) {
 
 /** Runs a benchmark on Debian's kernel in user mode. Only its output comes back, and its /dev has no stdout. */
 async function inMachine(script: string, args: readonly string[]) {
-  const line = `SKEIN_BENCH_FIGURES=/proc/self/fd/1 bin/node bench/${script}.ts ${args.join(" ")}`;
+  const line = `SKEIN_LAB_DOCKERD=${env.SKEIN_LAB_DOCKERD} SKEIN_BENCH_FIGURES=/proc/self/fd/1 bin/node bench/${script}.ts ${args.join(" ")}`;
   const machine = ["bin/setup", "vm", "--user-mode", "--", line];
   const { status, taken } = await run(machine, env, (text) => text.startsWith('{"name":'));
   return { status, figures: parsed(taken) };
@@ -86,6 +81,6 @@ for (const group of only === undefined ? groups : [only]) {
   // Results measured before a failure are still valid. The page lists a selection, and only those rows are updated.
   const text = readFileSync(page, "utf8");
   const listed = figures.filter(({ name }) => text.includes(`\n| ${name} |`));
-  if (listed.length > 0) writeFileSync(page, withFigures(text, group, listed, release && `Docker ${release}`));
+  if (listed.length > 0) writeFileSync(page, withFigures(text, group, listed));
   if (status !== 0) process.exitCode = 1;
 }

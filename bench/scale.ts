@@ -185,8 +185,10 @@ async function one(nodes: number): Promise<void> {
     const [ofAgents] = took.splice(-1).flat();
     const leads = others.findIndex(({ addr }) => addr === leader?.addr);
     result.changeCpuSeconds = {
-      ...{ leader: took[leads]?.[0], itsEtcd: took[leads]?.[1] },
-      ...{ otherManagers: took.filter((_, i) => i !== leads).map(([own]) => own), agents: ofAgents },
+      leader: took[leads]?.[0],
+      itsEtcd: took[leads]?.[1],
+      otherManagers: took.filter((_, i) => i !== leads).map(([own]) => own),
+      agents: ofAgents,
     };
     // The dead manager is a node too, and is no longer ready.
     await until("all nodes ready", async () => ((await now())?.ready ?? 0) >= all - 1);

@@ -34,7 +34,7 @@ const entries = {
   "skeind/proxy-thread": "src/network/userland-proxy/thread.ts",
   "skeind/resolver-child": "src/network/dns/process/resolver-child.ts",
   "skeind/mount-child": "src/kernel/mounts/mount-child.ts",
-  "skeind/file-copy-child": "src/engine/file-copy-child.ts",
+  "skeind/file-copy-child": "src/engine/files/file-copy-child.ts",
   "skeind/daemon": "src/daemon/daemon.ts",
   "skeind/main": "src/daemon/main.ts",
 };

@@ -1,5 +1,5 @@
 /** Formats events for display. Pure. */
-import type { StoredEvent } from "../src/engine/inspect/types.ts";
+import type { StoredEvent } from "../src/engine/event-types.ts";
 
 /** This many consecutive events of one task are collapsed into the newest. */
 const FOLDED = 4;
@@ -38,16 +38,18 @@ export function recentChanges(events: readonly StoredEvent[]): StoredEvent[] {
 
 const pastTense = new Map(
   Object.entries({
-    ...{ create: "created", update: "updated", remove: "removed", destroy: "removed", deploy: "deployed" },
-    ...{
-      rebalance: "rebalanced",
-      restart: "restarted",
-      rollback: "rolled back",
-      start: "started",
-      die: "exited",
-      show: "shown",
-      rotate: "rotated",
-    },
+    create: "created",
+    update: "updated",
+    remove: "removed",
+    destroy: "removed",
+    deploy: "deployed",
+    rebalance: "rebalanced",
+    restart: "restarted",
+    rollback: "rolled back",
+    start: "started",
+    die: "exited",
+    show: "shown",
+    rotate: "rotated",
   }),
 );
 

@@ -29,7 +29,10 @@ function refuseLineBreaks(label: string, values: readonly unknown[]): void {
 }
 
 const lines = (name: string, label: string, hint: string, path: readonly string[]): Field => ({
-  ...{ name, label, hint, tall: true },
+  name,
+  label,
+  hint,
+  tall: true,
   read: (spec) => list(at(spec, ...path)).join("\n"),
   write: (spec, text) => {
     refuseLineBreaks(label, list(at(spec, ...path)));
@@ -154,7 +157,9 @@ function parsePort(text: string): Port {
 
 export const fields: readonly Field[] = [
   {
-    ...{ name: "image", label: "Image", hint: "repository:tag" },
+    name: "image",
+    label: "Image",
+    hint: "repository:tag",
     read: (spec) => String(at(spec, ...container, "Image") ?? ""),
     write: (spec, text) => {
       if (text.trim() === "") throw new Error("a service needs an image");
@@ -162,7 +167,9 @@ export const fields: readonly Field[] = [
     },
   },
   {
-    ...{ name: "replicas", label: "Replicas", hint: "number of tasks" },
+    name: "replicas",
+    label: "Replicas",
+    hint: "number of tasks",
     read: (spec) => String(at(spec, "Mode", "Replicated", "Replicas") ?? ""),
     write: (spec, text) =>
       at(spec, "Mode", "Replicated") === undefined
@@ -172,11 +179,17 @@ export const fields: readonly Field[] = [
   lines("env", "Environment", "NAME=value, one per line", [...container, "Env"]),
   lines("args", "Arguments", "one per line", [...container, "Args"]),
   {
-    ...{ name: "ports", label: "Ports", hint: "8080:80, one per line", tall: true },
+    name: "ports",
+    label: "Ports",
+    hint: "8080:80, one per line",
+    tall: true,
     ...itemLines(["EndpointSpec", "Ports"], portText, parsePort),
   },
   {
-    ...{ name: "mounts", label: "Mounts", hint: "data:/data or /host/path:/path:ro, one per line", tall: true },
+    name: "mounts",
+    label: "Mounts",
+    hint: "data:/data or /host/path:/path:ro, one per line",
+    tall: true,
     read: mounts.read,
     write: (spec, text) => {
       // Without its options, an NFS volume would become an empty local one.
@@ -192,18 +205,25 @@ export const fields: readonly Field[] = [
     },
   },
   {
-    ...{ name: "labels", label: "Labels", hint: "name=value, one per line", tall: true },
+    name: "labels",
+    label: "Labels",
+    hint: "name=value, one per line",
+    tall: true,
     read: (spec) => labelsText(at(spec, "Labels")),
     write: (spec, text) => put(spec, ["Labels"], parseLabels(text, at(spec, "Labels"))),
   },
   lines("constraints", "Constraints", "node.role==worker, one per line", ["TaskTemplate", "Placement", "Constraints"]),
   {
-    ...{ name: "memory", label: "Memory limit", hint: "512m" },
+    name: "memory",
+    label: "Memory limit",
+    hint: "512m",
     read: (spec) => bytesText(at(spec, "TaskTemplate", "Resources", "Limits", "MemoryBytes")),
     write: (spec, text) => put(spec, ["TaskTemplate", "Resources", "Limits", "MemoryBytes"], parseBytes(text)),
   },
   {
-    ...{ name: "cpus", label: "CPU limit", hint: "0.5" },
+    name: "cpus",
+    label: "CPU limit",
+    hint: "0.5",
     read: (spec) => String(Number(at(spec, "TaskTemplate", "Resources", "Limits", "NanoCPUs") ?? 0) / 1e9 || ""),
     write: (spec, text) =>
       put(
@@ -213,12 +233,16 @@ export const fields: readonly Field[] = [
       ),
   },
   {
-    ...{ name: "parallelism", label: "Update parallelism", hint: "0: all" },
+    name: "parallelism",
+    label: "Update parallelism",
+    hint: "0: all",
     read: (spec) => String(at(spec, "UpdateConfig", "Parallelism") ?? 1),
     write: (spec, text) => put(spec, ["UpdateConfig", "Parallelism"], Math.floor(number(text, "number of tasks"))),
   },
   {
-    ...{ name: "order", label: "Update order", hint: "stop-first or start-first" },
+    name: "order",
+    label: "Update order",
+    hint: "stop-first or start-first",
     read: (spec) => String(at(spec, "UpdateConfig", "Order") ?? "stop-first"),
     write: (spec, text) => {
       if (text !== "stop-first" && text !== "start-first")
@@ -228,15 +252,18 @@ export const fields: readonly Field[] = [
     },
   },
   {
-    ...{ name: "networks", label: "Networks", hint: "", choices: "networks" },
+    name: "networks",
+    label: "Networks",
+    hint: "",
+    choices: "networks",
     ...itemLines<{ readonly Target: string }>(
       ["TaskTemplate", "Networks"],
       ({ Target }) => Target,
       (Target) => ({ Target }),
     ),
   },
-  { ...{ name: "secrets", label: "Secrets", hint: "", choices: "secrets" }, ...references("Secret") },
-  { ...{ name: "configs", label: "Configs", hint: "", choices: "configs" }, ...references("Config") },
+  { name: "secrets", label: "Secrets", hint: "", choices: "secrets", ...references("Secret") },
+  { name: "configs", label: "Configs", hint: "", choices: "configs", ...references("Config") },
 ];
 
 /** Applies the form's values to a spec. Unchanged fields are skipped. */

@@ -1,5 +1,5 @@
 /** A bounded buffer of log lines from several sources, sorted by timestamp. Pure. */
-import type { LogRow } from "../src/engine/inspect/types.ts";
+import type { LogRow } from "../src/diagnostics/inspect/types.ts";
 
 export const MAX_LINES = 50_000;
 

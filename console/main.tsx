@@ -1,7 +1,7 @@
 /** Entry point of the page: layout, navigation and connection status. */
 import { render } from "preact";
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
-import type { Summary } from "../src/engine/watch/types.ts";
+import type { Summary } from "../src/diagnostics/watch/types.ts";
 import { pause } from "./retry.ts";
 import { connect, disconnect, useConnection, useTopic, whenComplete } from "./subscriptions.ts";
 import { EventsPage } from "./pages/events.tsx";

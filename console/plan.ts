@@ -1,5 +1,5 @@
 /** Summarizes the plan of a change as text. Pure. */
-import type { PlanView } from "../src/engine/inspect/types.ts";
+import type { PlanView } from "../src/diagnostics/inspect/types.ts";
 import { count, list } from "./format.ts";
 
 const verbs = [

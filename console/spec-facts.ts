@@ -258,8 +258,10 @@ export function changesBetween(before: unknown, after: unknown, nameOf?: ObjectN
     .flatMap((key) => {
       const [removed, added] = [missingFrom(old.get(key), now.get(key)), missingFrom(now.get(key), old.get(key))];
       return (removed.length > added.length ? removed : added).map(({ section, label }, index) => ({
-        ...{ section, label },
-        ...{ from: removed[index]?.value, to: added[index]?.value },
+        section,
+        label,
+        from: removed[index]?.value,
+        to: added[index]?.value,
       }));
     })
     .sort(bySection);

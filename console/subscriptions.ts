@@ -3,7 +3,7 @@
  * tab.
  */
 import { useLayoutEffect, useReducer } from "preact/hooks";
-import type { WatchRows, WatchLine } from "../src/engine/watch/types.ts";
+import type { WatchRows, WatchLine } from "../src/diagnostics/watch/types.ts";
 import { fetchWithRetry, pause } from "./retry.ts";
 import { currentSession, dropSession, onSession } from "./session.ts";
 

@@ -24,7 +24,9 @@ interface Joining {
 /** Resolves when the node has a session. */
 export async function joinAs(executor: Executor, { addr, token, rootPem, log, heard }: Joining): Promise<Agent> {
   const { certPem, keyPem, nodeId } = await requestCertificate({
-    ...{ rootPem, token, ...common },
+    rootPem,
+    token,
+    ...common,
     connect: () => anonymousConnection(addr, rootPem),
   });
   const { subject, publicKey } = issuerOf(rootPem);
@@ -39,7 +41,9 @@ export async function joinAs(executor: Executor, { addr, token, rootPem, log, he
     connect: (to) => nodeConnection(to, { rootPem, certPem, keyPem }),
     tlsInfo: () => ({
       $typeName: "docker.swarmkit.v1.NodeTLSInfo",
-      ...{ trustRoot: Buffer.from(rootPem), certIssuerSubject: subject, certIssuerPublicKey: publicKey },
+      trustRoot: Buffer.from(rootPem),
+      certIssuerSubject: subject,
+      certIssuerPublicKey: publicKey,
     }),
   });
   await agent.start();

@@ -43,7 +43,12 @@ export class IdleHost implements Executor {
   controller(task: Task): Promise<TaskController> {
     const status = { containerId: `container-of-${task.id}`, pid: 4711, exitCode: 0, ports: [] };
     return Promise.resolve({
-      ...{ update: nothing, prepare: nothing, start: nothing, shutdown: nothing, remove: nothing, close: nothing },
+      update: nothing,
+      prepare: nothing,
+      start: nothing,
+      shutdown: nothing,
+      remove: nothing,
+      close: nothing,
       wait: (signal) =>
         new Promise((_, reject) => signal.addEventListener("abort", () => reject(signal.reason), { once: true })),
       status: () => status,

@@ -15,11 +15,12 @@ import { systemClock } from "../../src/base/time/clock.ts";
 import { createLogger, nullLogger } from "../../src/base/log.ts";
 import type { EngineContext } from "../../src/engine/context.ts";
 import type { Engine } from "../../src/engine/types.ts";
-import { WatchHub } from "../../src/engine/watch/watch.ts";
+import { WatchHub } from "../../src/diagnostics/watch/watch.ts";
 import { createSwarmNode } from "../../src/swarm/node/node.ts";
 import type { StoreObject } from "../../src/swarm/types.ts";
 import { answer, pidsOf, usage, usageOf } from "./process.ts";
 import { IdleHost } from "./scale-host.ts";
+import type { Diagnostics } from "../../src/diagnostics/diagnostics.ts";
 
 const [stateDir = "", addr = ""] = process.argv.slice(2);
 const node = createSwarmNode({
@@ -57,8 +58,15 @@ answer(
     /** With `patient`, no node is marked as down just because this machine is busy. */
     init: async (how?: "patient") => {
       await node.init({
-        ...{ listenAddr: addr, advertiseAddr: addr, dataPathAddr: "", dataPathPort: 0, availability },
-        ...{ forceNewCluster: false, autoLock: false, defaultAddressPool: ["10.0.0.0/8"], subnetSize: 16 },
+        listenAddr: addr,
+        advertiseAddr: addr,
+        dataPathAddr: "",
+        dataPathPort: 0,
+        availability,
+        forceNewCluster: false,
+        autoLock: false,
+        defaultAddressPool: ["10.0.0.0/8"],
+        subnetSize: 16,
         spec: create(ClusterSpecSchema, how && { dispatcher: { heartbeatPeriod: { seconds: 60n } } }),
       });
       follow();
@@ -112,8 +120,8 @@ answer(
       const host = { hostname: addr, events: { stream: new Emitter() }, registry: { all: () => [] } };
       // There is no engine here. The swarm's watch topics need only this part of its context.
       const context = { clock: systemClock, log: nullLogger, swarm: () => ({ node }), ...host };
-      const watch = new WatchHub(context as unknown as EngineContext, async () => []);
-      const router = new Router().add(watchRoutes({ watch } as unknown as Engine));
+      const watch = new WatchHub(context as unknown as EngineContext);
+      const router = new Router().add(watchRoutes({} as Engine, { watch } as Diagnostics));
       const server = createHttpServer({ router, log: nullLogger });
       return new Promise<void>((resolve) => server.listen(path, resolve));
     },

@@ -34,7 +34,13 @@ function announce({ number, service }: SimulatedTask): void {
   const id = randomBytes(32).toString("hex");
   const name = `service${service}`;
   const endpoint: EndpointState = {
-    ...{ id, networkId, role: "user", ifName: "", outerName: "", ipv6: "", aliases: [id.slice(0, 12)] },
+    id,
+    networkId,
+    role: "user",
+    ifName: "",
+    outerName: "",
+    ipv6: "",
+    aliases: [id.slice(0, 12)],
     name: `${name}.${number}.${id.slice(0, 25)}`,
     mac: randomMac(randomBytes),
     ipv4: `${addressOf(128, number)}/16`,

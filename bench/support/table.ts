@@ -1,6 +1,6 @@
 /**
  * Updates the tables in docs/benchmarks.md for `bench/run.ts`. Each table lies between two HTML comments and has one
- * row per result. A result measured against another Docker release changes only the last column.
+ * row per result. Goals are only printed.
  */
 
 export interface Figure {
@@ -12,8 +12,7 @@ export interface Figure {
   readonly goal?: string;
 }
 
-const COLUMNS = ["", "Skein", "Docker", "ratio", "goal"];
-const ratioHeading = (release: string) => `ratio to ${release}`;
+const HEAD = "| | Skein | Docker | ratio |\n|---|---|---|---|";
 
 export function median(values: readonly number[]): number {
   const sorted = [...values].sort((a, b) => a - b);
@@ -48,39 +47,18 @@ function cellsOf(figure: Figure): string[] {
 
 const written = (cells: readonly string[]): string => `| ${cells.join(" | ")} |`;
 export const line = (figure: Figure): string => written(cellsOf(figure));
-const read = (row: string): string[] =>
-  row
-    .slice(1, row.lastIndexOf("|"))
-    .split("|")
-    .map((text) => text.trim());
 
-/**
- * Returns the page with these results in their group's table, replacing rows of the same name and appending the others.
- * `release` names the Docker that they were compared with, if it is not the one in the third column.
- */
-export function withFigures(page: string, group: string, figures: readonly Figure[], release?: string): string {
+/** Returns the page with these results in their group's table, replacing rows of the same name and appending the others. */
+export function withFigures(page: string, group: string, figures: readonly Figure[]): string {
   const [begin, end] = [`<!-- bench ${group} -->\n`, `<!-- end of bench ${group} -->`];
   const [from, to] = [page.indexOf(begin), page.indexOf(end)];
   if (from < 0 || to < from) throw new Error(`the page has no place for the figures of ${group}: ${begin.trim()}`);
-  const [head = [], , ...rows] = page
+  const rows = page
     .slice(from + begin.length, to)
     .split("\n")
-    .filter((row) => row.startsWith("|"))
-    .map(read);
-  const other = release === undefined ? head[COLUMNS.length] : ratioHeading(release);
-  const isSame = other === head[COLUMNS.length];
-  const table = new Map(rows.map((row) => [row[0] ?? "", isSame ? row : row.slice(0, COLUMNS.length)]));
-  for (const figure of figures) {
-    const before = table.get(figure.name) ?? [figure.name];
-    const cells = release === undefined ? cellsOf(figure) : before.slice(0, COLUMNS.length);
-    while (cells.length < COLUMNS.length) cells.push("");
-    table.set(figure.name, [...cells, release === undefined ? (before[COLUMNS.length] ?? "") : ratioOf(figure)]);
-  }
-  const columns = other === undefined ? COLUMNS : [...COLUMNS, other];
-  const lines = [
-    `| ${written(columns.slice(1))}`,
-    `|${"---|".repeat(columns.length)}`,
-    ...[...table.values()].map((cells) => written(columns.map((_, index) => cells[index] ?? ""))),
-  ];
-  return `${page.slice(0, from)}${begin}${lines.join("\n")}\n${page.slice(to)}`;
+    .filter(Boolean)
+    .slice(2);
+  const table = new Map(rows.map((row) => [row.split("|")[1]?.trim(), row]));
+  for (const figure of figures) table.set(figure.name, written(cellsOf(figure).slice(0, -1)));
+  return `${page.slice(0, from)}${begin}${[HEAD, ...table.values()].join("\n")}\n${page.slice(to)}`;
 }

@@ -22,8 +22,14 @@ export interface CanvasGridContent<G extends Grid> {
 }
 
 const names = {
-  ...{ well: "--well", warn: "--warn-fill", bad: "--bad", link: "--link" },
-  ...{ ink: "--ink", soft: "--soft", line: "--line", raised: "--raised" },
+  well: "--well",
+  warn: "--warn-fill",
+  bad: "--bad",
+  link: "--link",
+  ink: "--ink",
+  soft: "--soft",
+  line: "--line",
+  raised: "--raised",
 };
 
 const isSame = (a: readonly unknown[] | undefined, b: readonly unknown[]) =>

@@ -1,6 +1,6 @@
 /** The confirmation dialog for a change. It shows the engine's dry-run plan before the user applies it. */
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
-import type { PlanView } from "../../src/engine/inspect/types.ts";
+import type { PlanView } from "../../src/diagnostics/inspect/types.ts";
 import { apiRequest } from "../api.ts";
 import type { FieldChange } from "../edits.ts";
 import { planSentence } from "../plan.ts";
@@ -183,7 +183,9 @@ export function Scale({
         event.preventDefault();
         if (value === wanted) return;
         change({
-          ...{ kind: "services", id, act: "edit" },
+          kind: "services",
+          id,
+          act: "edit",
           title: `Scale ${name} to ${value}`,
           edits: [{ path: ["Mode", "Replicated", "Replicas"], from: wanted, to: value }],
           command: `docker service scale ${name}=${value}`,

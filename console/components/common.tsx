@@ -1,7 +1,7 @@
 /** Small components shared by several pages. */
 import type { ComponentChildren } from "preact";
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
-import type { PortRow, ServiceRow } from "../../src/engine/watch/types.ts";
+import type { PortRow, ServiceRow } from "../../src/diagnostics/rows/types.ts";
 import { choose, serviceAt } from "../router.ts";
 import { ago, number, splitReason } from "../format.ts";
 

@@ -1,5 +1,5 @@
 /** Lists the connected engine's containers. This is the main view on a worker and on a host outside a swarm. */
-import type { ContainerRow, UsageRow } from "../../src/engine/watch/types.ts";
+import type { ContainerRow, UsageRow } from "../../src/diagnostics/watch/types.ts";
 import { useTopic } from "../subscriptions.ts";
 import { usePermission } from "../capabilities.ts";
 import { Load } from "./load.tsx";

@@ -1,7 +1,7 @@
 /** The problems that the engine reports live, and the results of `skein doctor`. */
 import { useEffect, useState } from "preact/hooks";
-import type { DoctorReport } from "../../src/engine/doctor/types.ts";
-import type { Finding } from "../../src/engine/watch/types.ts";
+import type { DoctorReport } from "../../src/diagnostics/doctor/types.ts";
+import type { Finding } from "../../src/diagnostics/health/types.ts";
 import { apiRequest } from "../api.ts";
 import { byName, count, reasonIn } from "../format.ts";
 import { nodeAt, serviceAt } from "../router.ts";

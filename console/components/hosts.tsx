@@ -2,7 +2,8 @@
  * Shows task placement, with a tile per node and a dot per task. Green means healthy, amber and red mark problems, and the
  * selected service is highlighted. Problems are also listed as text below the grid.
  */
-import type { NodeRow, PlacementRow } from "../../src/engine/watch/types.ts";
+import type { PlacementRow } from "../../src/diagnostics/watch/types.ts";
+import type { NodeRow } from "../../src/diagnostics/rows/types.ts";
 import { describeTasks, type Layout, layoutFor, MAX_DOTS } from "../task-layout.ts";
 import { matches, parseFilter } from "../filter.ts";
 import { useTopic } from "../subscriptions.ts";

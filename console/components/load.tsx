@@ -1,5 +1,5 @@
 /** Shows the current resource usage of tasks, containers and nodes. Nodes sample it only while it is displayed. */
-import type { UsageRow } from "../../src/engine/watch/types.ts";
+import type { UsageRow } from "../../src/diagnostics/watch/types.ts";
 import { useTopics } from "../subscriptions.ts";
 import { bytes } from "../format.ts";
 

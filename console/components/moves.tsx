@@ -16,8 +16,14 @@ interface Move {
 
 /** The tone of each state of a move. States without one are in progress. */
 const tones = {
-  ...{ waiting: "", starting: "", stopping: "", moved: "good", stopped: "soft" },
-  ...{ pending: "warn", cancelled: "warn", failed: "bad" },
+  waiting: "",
+  starting: "",
+  stopping: "",
+  moved: "good",
+  stopped: "soft",
+  pending: "warn",
+  cancelled: "warn",
+  failed: "bad",
 } as const;
 
 interface Progress {
@@ -103,7 +109,10 @@ export function Rebalance({ close, done }: { readonly close: () => void; readonl
   const { moves = [], kept = [] } = value ?? {};
   return (
     <Action
-      {...{ title: "Rebalance the tasks", verb: "Rebalance", close, command: "skein rebalance" }}
+      title="Rebalance the tasks"
+      verb="Rebalance"
+      close={close}
+      command="skein rebalance"
       disabled={moves.length === 0}
       run={() => apiRequest("/api/rebalance", {}).then(done)}
     >

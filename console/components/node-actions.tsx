@@ -1,6 +1,6 @@
 /** The dialogs that edit a node's labels and show the command to join the swarm. */
 import { useState } from "preact/hooks";
-import type { NodeRow } from "../../src/engine/watch/types.ts";
+import type { NodeRow } from "../../src/diagnostics/rows/types.ts";
 import { apiRequest } from "../api.ts";
 import { editsBetween } from "../edits.ts";
 import { labelsText, parseLabels } from "../form.ts";
@@ -52,7 +52,10 @@ export function JoinCommand({ close }: { readonly close: () => void }) {
     const { role } = shown;
     return (
       <Action
-        {...{ title: `Replace the ${role} token`, verb: "Replace", danger: true, run: () => load(role, true) }}
+        title={`Replace the ${role} token`}
+        verb="Replace"
+        danger={true}
+        run={() => load(role, true)}
         close={() => setRotating(false)}
         command={`docker swarm join-token --rotate ${role}`}
       >

@@ -1,7 +1,7 @@
 /** Runs `skein trace` between two tasks in both directions, and shows the engine's verdicts. */
 import { useState } from "preact/hooks";
-import type { Trace } from "../../src/engine/trace/types.ts";
-import type { ServiceRow, TaskRow } from "../../src/engine/watch/types.ts";
+import type { Trace } from "../../src/diagnostics/trace/types.ts";
+import type { ServiceRow, TaskRow } from "../../src/diagnostics/rows/types.ts";
 import { apiRequest } from "../api.ts";
 import { useTopic } from "../subscriptions.ts";
 import { reasonIn } from "../format.ts";

@@ -18,8 +18,14 @@ function Confirmation({ name, close }: { readonly name: string; readonly close: 
   };
   return (
     <Action
-      {...{ title: `Remove the stack ${name}`, verb: "Remove", run, close, confirm: name }}
-      {...{ danger: true, disabled: !value, command: `docker stack rm ${name}` }}
+      title={`Remove the stack ${name}`}
+      verb="Remove"
+      run={run}
+      close={close}
+      confirm={name}
+      danger={true}
+      disabled={!value}
+      command={`docker stack rm ${name}`}
     >
       <Failure text={error} />
       <dl class="facts">

@@ -1,6 +1,6 @@
 /** The actions on a service. Each asks for confirmation before it is applied. */
 import { useState } from "preact/hooks";
-import type { ServiceRow } from "../../src/engine/watch/types.ts";
+import type { ServiceRow } from "../../src/diagnostics/rows/types.ts";
 import { apiRequest } from "../api.ts";
 import { editsBetween } from "../edits.ts";
 import { navigate } from "../router.ts";
@@ -38,7 +38,9 @@ export function ServiceButtons({ service }: { readonly service: ServiceRow }) {
               type="button"
               onClick={() =>
                 setRequest({
-                  ...{ ...base, act: "rollback", title: `Roll ${name} back to its previous version` },
+                  ...base,
+                  act: "rollback",
+                  title: `Roll ${name} back to its previous version`,
                   command: `docker service rollback ${name}`,
                 })
               }
@@ -50,7 +52,9 @@ export function ServiceButtons({ service }: { readonly service: ServiceRow }) {
             type="button"
             onClick={() =>
               setRequest({
-                ...{ ...base, act: "force", title: `Replace every task of ${name}` },
+                ...base,
+                act: "force",
+                title: `Replace every task of ${name}`,
                 command: `docker service update --force ${name}`,
               })
             }
@@ -64,7 +68,10 @@ export function ServiceButtons({ service }: { readonly service: ServiceRow }) {
           type="button"
           onClick={() =>
             setRequest({
-              ...{ ...base, act: "remove", title: `Remove ${name}`, command: `docker service rm ${name}` },
+              ...base,
+              act: "remove",
+              title: `Remove ${name}`,
+              command: `docker service rm ${name}`,
               loses: [
                 wanted === 0 ? "It has no tasks." : `Its ${wanted === 1 ? "task" : `${wanted} tasks`} will be stopped.`,
                 ...(published.length > 0 ? [`Port ${published.join(", ")} will no longer be published.`] : []),
@@ -85,7 +92,10 @@ export function ServiceButtons({ service }: { readonly service: ServiceRow }) {
           next={(after) => {
             setSpec(undefined);
             setRequest({
-              ...{ ...base, act: "edit", title: `Change ${name}`, command: "" },
+              ...base,
+              act: "edit",
+              title: `Change ${name}`,
+              command: "",
               edits: editsBetween(spec, after),
             });
           }}

@@ -79,7 +79,7 @@ function SpecForm({ title, verb, spec, submit, close, children }: SpecFormProps)
     </button>
   );
   return (
-    <Action {...{ title, verb, run, close, extra }} className="edit">
+    <Action title={title} verb={verb} run={run} close={close} extra={extra} className="edit">
       {json === undefined ? (
         <div class="fields">
           {children}
@@ -93,7 +93,10 @@ function SpecForm({ title, verb, spec, submit, close, children }: SpecFormProps)
               return (
                 <TextField
                   key={name}
-                  {...{ label, hint, value, set }}
+                  label={label}
+                  hint={hint}
+                  value={value}
+                  set={set}
                   rows={tall ? 2 : 0}
                   required={name === "image"}
                 />

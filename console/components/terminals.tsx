@@ -76,8 +76,17 @@ export function Drawer() {
 
 const controlKeys = new Map(
   Object.entries({
-    ...{ Enter: "\r", Tab: "\t", Backspace: "\x7f", Escape: "\x1b", Delete: "\x1b[3~", Home: "\x1b[H", End: "\x1b[F" },
-    ...{ ArrowUp: "\x1b[A", ArrowDown: "\x1b[B", ArrowRight: "\x1b[C", ArrowLeft: "\x1b[D" },
+    Enter: "\r",
+    Tab: "\t",
+    Backspace: "\x7f",
+    Escape: "\x1b",
+    Delete: "\x1b[3~",
+    Home: "\x1b[H",
+    End: "\x1b[F",
+    ArrowUp: "\x1b[A",
+    ArrowDown: "\x1b[B",
+    ArrowRight: "\x1b[C",
+    ArrowLeft: "\x1b[D",
   }),
 );
 

@@ -2,7 +2,7 @@
  * Shows a tile per node. Healthy nodes are green, and darker with more tasks. The table has the
  * same data.
  */
-import type { NodeRow } from "../../src/engine/watch/types.ts";
+import type { NodeRow } from "../../src/diagnostics/rows/types.ts";
 import type { Grid } from "../task-layout.ts";
 import { navigate, nodeAt } from "../router.ts";
 import { count } from "../format.ts";

@@ -3,7 +3,7 @@
  * displayed.
  */
 import { useEffect, useState } from "preact/hooks";
-import type { TrafficRow } from "../../src/engine/watch/types.ts";
+import type { TrafficRow } from "../../src/diagnostics/watch/types.ts";
 import { useTopic, useTopics } from "../subscriptions.ts";
 import { serviceAt } from "../router.ts";
 import { count, number, rate } from "../format.ts";

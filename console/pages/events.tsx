@@ -1,6 +1,6 @@
 /** The Events page: the stored events, newest first. */
 import { useEffect, useState } from "preact/hooks";
-import type { StoredEvent } from "../../src/engine/inspect/types.ts";
+import type { StoredEvent } from "../../src/engine/event-types.ts";
 import { apiRequest } from "../api.ts";
 import { Reason } from "../components/common.tsx";
 import { changeOf, folded, nameOf } from "../event-format.ts";

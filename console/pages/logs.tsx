@@ -2,7 +2,7 @@
  * The Logs page: merges the logs of selected services and nodes by time. Searches run on the nodes that store the logs.
  */
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
-import type { LogRow } from "../../src/engine/inspect/types.ts";
+import type { LogRow } from "../../src/diagnostics/inspect/types.ts";
 import { openChannel, useTopic } from "../subscriptions.ts";
 import { choose, useLocation } from "../router.ts";
 import { add } from "../log-buffer.ts";

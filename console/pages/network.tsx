@@ -1,5 +1,5 @@
 /** The page of one overlay network: its settings, its services and its state on each node. */
-import type { NetworkRow } from "../../src/engine/watch/types.ts";
+import type { NetworkRow } from "../../src/diagnostics/rows/types.ts";
 import { apiRequest, useApi } from "../api.ts";
 import { usePermission, usePortHost } from "../capabilities.ts";
 import { Action, Opener } from "../components/action.tsx";
@@ -194,8 +194,13 @@ function Removal({
   };
   return (
     <Action
-      {...{ title: `Remove the network ${name}`, verb: "Remove", run, close }}
-      {...{ danger: true, disabled: users.length > 0, command: `docker network rm ${name}` }}
+      title={`Remove the network ${name}`}
+      verb="Remove"
+      run={run}
+      close={close}
+      danger={true}
+      disabled={users.length > 0}
+      command={`docker network rm ${name}`}
     >
       <p>{users.length > 0 ? `It cannot be removed while it is used by ${list(users)}.` : "No service uses it."}</p>
     </Action>

@@ -2,8 +2,9 @@
  * The Networks page: a map with a row per network that lists its services by name. Rows wrap, so the map grows
  * downwards and stays readable with many services. The alternative view by node is in components/hosts.tsx.
  */
-import type { ShownNetwork as HostNetwork } from "../../src/engine/inspect/types.ts";
-import type { NetworkRow, ServiceRow, TrafficRow } from "../../src/engine/watch/types.ts";
+import type { ShownNetwork as HostNetwork } from "../../src/diagnostics/inspect/types.ts";
+import type { TrafficRow } from "../../src/diagnostics/watch/types.ts";
+import type { NetworkRow, ServiceRow } from "../../src/diagnostics/rows/types.ts";
 import { useApi } from "../api.ts";
 import { matches, parseFilter } from "../filter.ts";
 import { useTopic } from "../subscriptions.ts";
@@ -79,7 +80,9 @@ function NetworkMap() {
             row={({ network, members }) => (
               <NetworkLine
                 key={network.id}
-                {...{ network, members, chosen }}
+                network={network}
+                members={members}
+                chosen={chosen}
                 rates={ratesOn(network, chosen?.name ?? "", talk.rows)}
               />
             )}

@@ -1,8 +1,10 @@
 /** The page of one node: its role, tasks, containers and engine status. */
 import { useState } from "preact/hooks";
 import type { NodeDevices } from "../../src/console/types.ts";
-import type { StatusView } from "../../src/engine/inspect/types.ts";
-import type { Finding, NodeRow, TaskRow, UsageRow } from "../../src/engine/watch/types.ts";
+import type { StatusView } from "../../src/diagnostics/inspect/types.ts";
+import type { UsageRow } from "../../src/diagnostics/watch/types.ts";
+import type { Finding } from "../../src/diagnostics/health/types.ts";
+import type { NodeRow, TaskRow } from "../../src/diagnostics/rows/types.ts";
 import { useApi } from "../api.ts";
 import { useTopic } from "../subscriptions.ts";
 import { Change, type RequestedChange } from "../components/change.tsx";
@@ -251,7 +253,10 @@ function Buttons({ node, owns }: { readonly node: NodeRow; readonly owns: boolea
           type="button"
           onClick={() =>
             setRequest({
-              ...{ kind: "nodes", id, act: "remove", title: `Remove ${name} from the swarm` },
+              kind: "nodes",
+              id,
+              act: "remove",
+              title: `Remove ${name} from the swarm`,
               command: `docker node rm ${name}`,
               loses: ["The node must join again to return to the swarm."],
               done: () => history.back(),

@@ -1,6 +1,7 @@
 /** The Nodes page: the state and resource usage of all nodes. */
 import { useState } from "preact/hooks";
-import type { NodeRow, UsageRow } from "../../src/engine/watch/types.ts";
+import type { UsageRow } from "../../src/diagnostics/watch/types.ts";
+import type { NodeRow } from "../../src/diagnostics/rows/types.ts";
 import { matches, parseFilter } from "../filter.ts";
 import { useTopic } from "../subscriptions.ts";
 import { memo } from "../memo.ts";

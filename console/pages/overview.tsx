@@ -1,6 +1,8 @@
 /** The Overview page: the status, the problems and their remedies, the nodes' load, endpoints and recent changes. */
-import type { StoredEvent } from "../../src/engine/inspect/types.ts";
-import type { Finding, NodeRow, ServiceRow, Summary } from "../../src/engine/watch/types.ts";
+import type { StoredEvent } from "../../src/engine/event-types.ts";
+import type { Summary } from "../../src/diagnostics/watch/types.ts";
+import type { Finding } from "../../src/diagnostics/health/types.ts";
+import type { NodeRow, ServiceRow } from "../../src/diagnostics/rows/types.ts";
 import { useApi, useRefresh } from "../api.ts";
 import { usePortHost } from "../capabilities.ts";
 import { Ago, isDegraded, Port, ReplicaBar } from "../components/common.tsx";

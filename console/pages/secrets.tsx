@@ -35,7 +35,10 @@ export function SecretsPage({ type }: { readonly type: Type }) {
           <Filter value={query} example="stack:shop service:db" />
         </span>
         {isAdmin && (
-          <Opener label={`Create a ${type} …`} dialog={(close) => <Creation {...{ type, close, refresh }} />} />
+          <Opener
+            label={`Create a ${type} …`}
+            dialog={(close) => <Creation type={type} close={close} refresh={refresh} />}
+          />
         )}
       </div>
       <Failure text={error} />
@@ -46,7 +49,16 @@ export function SecretsPage({ type }: { readonly type: Type }) {
           heads={["Name", "Version", "Used by", "Age"]}
           {...(isAdmin && { last: "Actions" })}
           rows={shown}
-          row={(object) => <Line key={object.id} version={versionOf(object)} {...{ type, object, isAdmin, refresh }} />}
+          row={(object) => (
+            <Line
+              key={object.id}
+              version={versionOf(object)}
+              type={type}
+              object={object}
+              isAdmin={isAdmin}
+              refresh={refresh}
+            />
+          )}
         />
       )}
     </>
@@ -104,7 +116,11 @@ function Line({ type, object, version, isAdmin, refresh }: LineProps) {
       {isAdmin && (
         <td class="actions">
           {type === "config" && (
-            <Opener label={named("View")} className="plain" dialog={(close) => <Content {...{ id, name, close }} />} />
+            <Opener
+              label={named("View")}
+              className="plain"
+              dialog={(close) => <Content id={id} name={name} close={close} />}
+            />
           )}
           {services.length === 0 && (
             <Opener
@@ -112,7 +128,10 @@ function Line({ type, object, version, isAdmin, refresh }: LineProps) {
               className="plain"
               dialog={(close) => (
                 <Action
-                  {...{ title: `Remove the ${type} ${name}`, verb: "Remove", danger: true, close }}
+                  title={`Remove the ${type} ${name}`}
+                  verb="Remove"
+                  danger={true}
+                  close={close}
                   run={() => apiRequest(`/api/${type}s/${id}/remove`, {}).then(refresh)}
                   command={`docker ${type} rm ${name}`}
                 >

@@ -1,7 +1,8 @@
 /** The page of one service: a row per slot, with the slot's task history collapsed. */
 
-import type { ServiceView } from "../../src/engine/inspect/types.ts";
-import type { ServiceRow, TaskRow, UsageRow } from "../../src/engine/watch/types.ts";
+import type { ServiceView } from "../../src/diagnostics/inspect/types.ts";
+import type { UsageRow } from "../../src/diagnostics/watch/types.ts";
+import type { ServiceRow, TaskRow } from "../../src/diagnostics/rows/types.ts";
 import { useApi } from "../api.ts";
 import { matches, parseFilter } from "../filter.ts";
 import { useTopic } from "../subscriptions.ts";

@@ -1,6 +1,6 @@
 /** The Services page: the replicas, ports, images and networks of all services. */
 import { useState } from "preact/hooks";
-import type { ServiceRow } from "../../src/engine/watch/types.ts";
+import type { ServiceRow } from "../../src/diagnostics/rows/types.ts";
 import { matches, parseFilter } from "../filter.ts";
 import { useTopic } from "../subscriptions.ts";
 import { memo } from "../memo.ts";

@@ -1,6 +1,6 @@
 /** The Stacks pages. A stack is identified by its label, regardless of the tool that deployed it. */
 
-import type { ServiceRow } from "../../src/engine/watch/types.ts";
+import type { ServiceRow } from "../../src/diagnostics/rows/types.ts";
 import { useTopic } from "../subscriptions.ts";
 import { EmptyState } from "../components/containers.tsx";
 import { Deploy } from "../components/deploy.tsx";

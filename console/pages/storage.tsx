@@ -2,7 +2,7 @@
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
 import type { AcrossNodes, NodeImage, ListedVolume, NodeResult, ResourceUsers } from "../../src/console/types.ts";
-import type { PinnedImageRow } from "../../src/engine/watch/types.ts";
+import type { PinnedImageRow } from "../../src/diagnostics/rows/types.ts";
 import { apiRequest, useApi, useRefresh } from "../api.ts";
 import { usePermission } from "../capabilities.ts";
 import { Action, Opener } from "../components/action.tsx";
@@ -143,11 +143,13 @@ export function ImagesPage() {
   const all = [...Map.groupBy(stored.items, ({ id }) => id)].map(([id, copies]) => {
     const names = union(copies.map((copy) => copy.names));
     return {
-      ...{ id, names, copies, name: names[0] ?? "untagged", short: id.replace("sha256:", "").slice(0, 12) },
-      ...{
-        services: union(copies.map((copy) => copy.services)),
-        containers: union(copies.map((copy) => copy.containers)),
-      },
+      id,
+      names,
+      copies,
+      name: names[0] ?? "untagged",
+      short: id.replace("sha256:", "").slice(0, 12),
+      services: union(copies.map((copy) => copy.services)),
+      containers: union(copies.map((copy) => copy.containers)),
       nodes: copies.map(({ node }) => node).sort(byName),
     };
   });
@@ -334,7 +336,12 @@ function Removal({ type, name, references, nodes, warning, done }: RemovalProps)
   const dialog = (close: () => void) =>
     local ? (
       <Action
-        {...{ title: `${title} from ${local.name}`, verb: "Remove", danger: true, run, close, command }}
+        title={`${title} from ${local.name}`}
+        verb="Remove"
+        danger={true}
+        run={run}
+        close={close}
+        command={command}
         {...(type === "volume" && { confirm: name.length === 64 ? name.slice(0, 12) : name })}
       >
         <p>

@@ -9,7 +9,7 @@ import { type Deferred, deferred } from "../base/async.ts";
 import { notFound } from "../base/errors.ts";
 import { dict, int, list, optional, str, struct } from "../base/go-json.ts";
 import { hexId } from "../base/id.ts";
-import type { Buildkit, BuildkitBuild } from "../build/buildkit/buildkit.ts";
+import type { Buildkit, BuildkitBuild } from "../builder/buildkit/buildkit.ts";
 import type { Json } from "../engine/types.ts";
 import { empty, jsonStream, type Reply } from "./http/reply.ts";
 import { type ApiRequest, asJson, type Query } from "./http/request.ts";

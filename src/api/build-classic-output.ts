@@ -5,9 +5,9 @@
 import { AsyncQueue, type Deferred, deferred } from "../base/async.ts";
 import { shortId } from "../base/id.ts";
 import { familiar } from "../base/image-reference.ts";
-import { DockerfileError } from "../build/dockerfile/lines.ts";
-import { BuildFailure } from "../build/failure.ts";
-import type { BuildEvent, Builder, BuildRequest, BuildStep } from "../build/types.ts";
+import { DockerfileError } from "../builder/dockerfile/lines.ts";
+import { BuildFailure } from "../builder/failure.ts";
+import type { BuildEvent, Builder, BuildRequest, BuildStep } from "../builder/types.ts";
 import type { Json } from "../engine/types.ts";
 
 /** Maximum bytes buffered for a step that is waiting to be printed. Further output is dropped. */

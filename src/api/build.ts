@@ -4,8 +4,8 @@
  */
 import { invalid } from "../base/errors.ts";
 import { dict, int, list, optional, str, struct } from "../base/go-json.ts";
-import type { Buildkit } from "../build/buildkit/buildkit.ts";
-import type { Builder, BuildLimits, BuildRequest, CacheRecord, Context } from "../build/types.ts";
+import type { Buildkit } from "../builder/buildkit/buildkit.ts";
+import type { Builder, BuildLimits, BuildRequest, CacheRecord, Context } from "../builder/types.ts";
 import type { Json } from "../engine/types.ts";
 import type { RegistryAuth } from "../runtime/types.ts";
 import { buildkitBuilds } from "./build-buildkit.ts";
@@ -116,7 +116,12 @@ function limitsOf(query: Query): BuildLimits {
   const [shmSize, memory, memorySwap] = [number("shmsize"), number("memory"), number("memswap")];
   const [cpuShares, cpuPeriod, cpuQuota] = [number("cpushares"), number("cpuperiod"), number("cpuquota")];
   const given = {
-    ...{ shmSize, memory, memorySwap, cpuShares, cpuPeriod, cpuQuota },
+    shmSize,
+    memory,
+    memorySwap,
+    cpuShares,
+    cpuPeriod,
+    cpuQuota,
     cpusetCpus: query.string("cpusetcpus") || undefined,
     cpusetMems: query.string("cpusetmems") || undefined,
     cgroupParent: query.string("cgroupparent") || undefined,

@@ -1,6 +1,6 @@
 /** /grpc and /session: upgrades connections to BuildKit's gRPC protocol. */
-import type { Buildkit } from "../build/buildkit/buildkit.ts";
-import { sessionOptionsOf } from "../build/buildkit/sessions.ts";
+import type { Buildkit } from "../builder/buildkit/buildkit.ts";
+import { sessionOptionsOf } from "../builder/buildkit/sessions.ts";
 import { upgrade } from "./http/reply.ts";
 import { type ApiRoute, route } from "./http/router.ts";
 

@@ -12,7 +12,7 @@ import {
 import type { Engine, WaitCondition } from "../engine/types.ts";
 import { bytes, empty, json, jsonStream, type Reply } from "./http/reply.ts";
 import type { ApiRequest } from "./http/request.ts";
-import { type ApiRoute, route } from "./http/router.ts";
+import { type ApiRoute, route, remoteRoute } from "./http/router.ts";
 import { containerSince152 } from "./removed-fields.ts";
 
 /** The container configuration is at the top level of the body, next to HostConfig and NetworkingConfig. */
@@ -81,7 +81,7 @@ function waitReply(engine: Engine, request: ApiRequest<"name">): Reply {
 export function containerRoutes(engine: Engine): ApiRoute[] {
   const { containers } = engine;
   return [
-    route("GET", "/containers/json", async ({ query }) => {
+    remoteRoute("GET", "/containers/json", async ({ query }) => {
       const limit = query.int("limit");
       return json(
         await containers.written({
@@ -104,19 +104,19 @@ export function containerRoutes(engine: Engine): ApiRoute[] {
       return json(made, 201);
     }),
     route("POST", "/containers/prune", async ({ query }) => json(await containers.prune(query.filters()))),
-    route("GET", "/containers/:name*/json", async (request) => {
+    remoteRoute("GET", "/containers/:name*/json", async (request) => {
       const { params, query, version } = request;
       const document = await containers.inspect(params.name, { size: query.bool("size"), version });
       return json(request.optsInto("1.52") ? containerSince152(document) : document);
     }),
-    route("GET", "/containers/:name*/top", async ({ params, query }) =>
+    remoteRoute("GET", "/containers/:name*/top", async ({ params, query }) =>
       json(await containers.top(params.name, query.string("ps_args"))),
     ),
     route("GET", "/containers/:name*/changes", async ({ params }) => json(await containers.changes(params.name))),
     route("GET", "/containers/:name*/export", async ({ params }) =>
       bytes("application/octet-stream", await containers.export(params.name)),
     ),
-    route("GET", "/containers/:name*/stats", ({ params, query, signal }) => {
+    remoteRoute("GET", "/containers/:name*/stats", ({ params, query, signal }) => {
       containers.resolve(params.name);
       const options = { stream: query.boolOr("stream", true), oneShot: query.bool("one-shot"), signal };
       return jsonStream(containers.stats(params.name, options));

@@ -2,7 +2,7 @@
 
 import { bool, int, str, struct } from "../base/go-json.ts";
 import { createYielder } from "../base/yield.ts";
-import type { Builder } from "../build/types.ts";
+import type { Builder } from "../builder/types.ts";
 import type { Engine, Json } from "../engine/types.ts";
 import { cacheDocument } from "./build.ts";
 import type { ApiRequest } from "./http/request.ts";

@@ -1,11 +1,12 @@
-/** The routes of `skein doctor`. */
-import type { Engine } from "../engine/types.ts";
 import { json } from "./http/reply.ts";
-import { type ApiRoute, route } from "./http/router.ts";
+import { type ApiRoute, route, remoteRoute } from "./http/router.ts";
+import type { Diagnostics } from "../diagnostics/diagnostics.ts";
 
-export function doctorRoutes({ doctor }: Engine): ApiRoute[] {
+export function doctorRoutes({ doctor }: Diagnostics): ApiRoute[] {
   return [
+    // The report of `skein doctor`.
     route("GET", "/skein/v1/doctor", async ({ signal }) => json(await doctor.report(signal))),
-    route("GET", "/skein/v1/doctor/facts", async () => json(await doctor.facts())),
+    // What this node contributes to a manager's report.
+    remoteRoute("GET", "/skein/v1/doctor/facts", async () => json(await doctor.facts())),
   ];
 }

@@ -3,7 +3,7 @@ import { bool, int, list, optional, struct } from "../base/go-json.ts";
 import { execConfig } from "../engine/request-schemas.ts";
 import type { Engine } from "../engine/types.ts";
 import { empty, json } from "./http/reply.ts";
-import { type ApiRoute, route } from "./http/router.ts";
+import { type ApiRoute, remoteRoute, remoteExecRoute } from "./http/router.ts";
 import { sessionReply } from "./streams.ts";
 
 const startBody = struct({ Detach: bool, Tty: bool, ConsoleSize: optional(list(int)) });
@@ -11,10 +11,10 @@ const startBody = struct({ Detach: bool, Tty: bool, ConsoleSize: optional(list(i
 export function execRoutes(engine: Engine): ApiRoute[] {
   const { containers } = engine;
   return [
-    route("POST", "/containers/:name*/exec", async (request) =>
+    remoteExecRoute("POST", "/containers/:name*/exec", async (request) =>
       json(await containers.execCreate(request.params.name, await request.json(execConfig)), 201),
     ),
-    route("POST", "/exec/:id/start", async (request) => {
+    remoteExecRoute("POST", "/exec/:id/start", async (request) => {
       const { Detach, Tty, ConsoleSize } = await request.json(startBody);
       const session = await containers.execStart(request.params.id, {
         detach: Detach,
@@ -23,10 +23,10 @@ export function execRoutes(engine: Engine): ApiRoute[] {
       });
       return Detach ? empty(200) : sessionReply(request, session);
     }),
-    route("POST", "/exec/:id/resize", async ({ params, query }) => {
+    remoteExecRoute("POST", "/exec/:id/resize", async ({ params, query }) => {
       await containers.execResize(params.id, query.int("w") ?? 0, query.int("h") ?? 0);
       return empty(200);
     }),
-    route("GET", "/exec/:id/json", ({ params }) => json(containers.execInspect(params.id))),
+    remoteRoute("GET", "/exec/:id/json", ({ params }) => json(containers.execInspect(params.id))),
   ];
 }

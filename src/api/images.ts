@@ -4,14 +4,14 @@ import { invalid, notImplemented } from "../base/errors.ts";
 import { optional, str, struct } from "../base/go-json.ts";
 import { splitReference, withTag } from "../base/image-reference.ts";
 import { normalPlatform, type Platform, parsePlatform } from "../base/platform.ts";
-import { applyChanges } from "../build/plan/changes.ts";
-import { openUrl } from "../build/run/fetch.ts";
+import { applyChanges } from "../builder/plan/changes.ts";
+import { openUrl } from "../builder/run/fetch.ts";
 import { containerConfig } from "../engine/request-schemas.ts";
 import type { Engine, Json } from "../engine/types.ts";
 import type { RegistryAuth } from "../runtime/types.ts";
 import { bytes, empty, json, jsonStream, type Reply } from "./http/reply.ts";
 import { type ApiRequest, parseJson } from "./http/request.ts";
-import { type ApiRoute, route } from "./http/router.ts";
+import { type ApiRoute, route, remoteRoute } from "./http/router.ts";
 import { compareVersions } from "./http/version.ts";
 import { imageSince152 } from "./removed-fields.ts";
 
@@ -145,7 +145,7 @@ export const sizesAsOf = (version: string, image: Json): Json => ({
 export function imageRoutes(engine: Engine): ApiRoute[] {
   const { images } = engine;
   return [
-    route("GET", "/images/json", async ({ query, version }) => {
+    remoteRoute("GET", "/images/json", async ({ query, version }) => {
       const options = {
         filters: query.filters(),
         sharedSize: query.bool("shared-size"),

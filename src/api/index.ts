@@ -3,8 +3,8 @@ import type { Server } from "node:http";
 import { forbidden } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
 import { systemClock } from "../base/time/clock.ts";
-import type { Buildkit } from "../build/buildkit/buildkit.ts";
-import type { Builder } from "../build/types.ts";
+import type { Buildkit } from "../builder/buildkit/buildkit.ts";
+import type { Builder } from "../builder/types.ts";
 import type { HostInterface } from "../engine/swarm/address.ts";
 import { imageHostOf } from "../engine/swarm/images/swarm-images.ts";
 import type { Engine } from "../engine/types.ts";
@@ -33,9 +33,11 @@ import { systemRoutes } from "./system.ts";
 import { unsupportedRoutes } from "./unsupported.ts";
 import { volumeRoutes } from "./volumes.ts";
 import { watchRoutes } from "./watch.ts";
+import type { Diagnostics } from "../diagnostics/diagnostics.ts";
 
 export interface ApiOptions {
   readonly engine: Engine;
+  readonly diagnostics: Diagnostics;
   readonly builder: Builder;
   readonly buildkit: Buildkit;
   readonly log: Logger;
@@ -46,19 +48,13 @@ export interface ApiOptions {
 }
 
 /** Returns all routes, the more specific patterns first. */
-export function apiRoutes({
-  engine,
-  builder,
-  buildkit,
-  interfaces,
-  advertise,
-  log,
-}: Omit<ApiOptions, "tls">): ApiRoute[] {
+export function apiRoutes(options: ApiOptions): ApiRoute[] {
+  const { engine, diagnostics, builder, buildkit, interfaces, advertise, log } = options;
   const imageHost = imageHostOf(engine, systemClock, log);
   const imagePins = new ImagePins(imageHost);
   return [
     ...unsupportedRoutes,
-    ...systemRoutes(engine, builder),
+    ...systemRoutes(engine, diagnostics, builder),
     // Streams and execs precede containers: `:name*` matches slashes, and the more specific pattern must win.
     ...streamRoutes(engine),
     ...execRoutes(engine),
@@ -78,49 +74,30 @@ export function apiRoutes({
       pinImage: (deployment) => imagePins.pin(deployment),
       localNetwork: (ref) => engine.networks.find(ref),
     }),
-    ...showRoutes(engine),
-    ...watchRoutes(engine),
-    ...doctorRoutes(engine),
-    ...flowRoutes(engine),
+    ...showRoutes(diagnostics),
+    ...watchRoutes(engine, diagnostics),
+    ...doctorRoutes(diagnostics),
+    ...flowRoutes(diagnostics),
   ];
 }
 
-/** Routes that managers may call remotely: reads and exec. Managers can already start any workload on the node. */
-const remote = [
-  /^GET \/skein\/v1\/doctor\/facts$/,
-  /^GET \/skein\/v1\/(?:status|networks|gossip|services|ports|trace|watch)(?:\/|$)/,
-  /^GET \/skein\/v1\/(?:policy\/check|flows)$/,
-  /^GET \/skein\/v1\/usage$/,
-  /^POST \/skein\/v1\/trace\/\w+$/,
-  /^GET \/containers\/(?:json|[^/]+\/(?:json|logs|stats|top))$/,
-  /^(?:GET \/skein\/v1\/images\/(?:tag|holds|clock)|POST \/skein\/v1\/images\/send)$/,
-  /^POST \/containers\/[^/]+\/exec$/,
-  /^POST \/exec\/[^/]+\/(?:start|resize)$/,
-  /^GET \/(?:exec\/[^/]+\/json|images\/json|volumes|system\/df|info|version)$/,
-];
-
-const refuseOthers = (exec: boolean) => (request: ApiRequest) => {
-  const { method, path } = request;
-  if (!exec && /^POST \/(?:containers\/[^/]+\/)?exec(?:\/|$)/.test(`${method} ${path}`)) {
-    throw forbidden("remote exec is disabled on this node by --no-remote-exec");
-  }
-  if (!remote.some((allowed) => allowed.test(`${method} ${path}`))) {
-    throw forbidden(`${method} ${path} is only available on this node's local socket`);
-  }
-};
+const admitRemote =
+  (exec: boolean) =>
+  ({ method, path }: ApiRequest, { remote }: ApiRoute) => {
+    if (!remote) throw forbidden(`${method} ${path} is only available on this node's local socket`);
+    if (remote === "exec" && !exec) throw forbidden("remote exec is disabled on this node by --no-remote-exec");
+  };
 
 /** `isRemote` restricts the API to the routes for requests relayed by managers; `exec` also allows exec there. */
-export function createApi(
-  { engine, builder, buildkit, log, interfaces, tls }: ApiOptions,
-  { isRemote = false, exec = true } = {},
-): Server {
-  const routes = apiRoutes({ engine, builder, buildkit, interfaces, log });
+export function createApi(options: ApiOptions, { isRemote = false, exec = true } = {}): Server {
+  const { engine, log, tls } = options;
+  const routes = apiRoutes(options);
   const router = new Router().add(isRemote ? routes : withRemoteTasks(engine, routes));
   return createHttpServer({
     router,
     log,
     tls,
-    ...(isRemote && { admit: refuseOthers(exec) }),
+    ...(isRemote && { admit: admitRemote(exec) }),
     headers: () => ({
       Ostype: "linux",
       "Docker-Experimental": "false",

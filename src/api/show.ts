@@ -1,24 +1,34 @@
 /** /skein/v1: views of engine internals that Docker's API lacks, for `skein show` and `skein trace`. */
 import { anything } from "../base/go-json.ts";
-import type { Engine } from "../engine/types.ts";
 import { json } from "./http/reply.ts";
-import { type ApiRoute, route } from "./http/router.ts";
+import { type ApiRoute, remoteRoute } from "./http/router.ts";
+import type { Diagnostics } from "../diagnostics/diagnostics.ts";
 
-export function showRoutes({ views }: Engine): ApiRoute[] {
+export function showRoutes({ views, tracer }: Diagnostics): ApiRoute[] {
   return [
-    route("GET", "/skein/v1/status", async () => json(await views.status())),
-    route("GET", "/skein/v1/networks", async () => json(await views.networks())),
-    route("GET", "/skein/v1/networks/:name", async ({ params }) => json(await views.network(params.name))),
-    route("GET", "/skein/v1/gossip", () => json(views.gossip())),
-    route("GET", "/skein/v1/services", () => json(views.services())),
-    route("GET", "/skein/v1/services/:name", ({ params }) => json(views.service(params.name))),
-    route("GET", "/skein/v1/ports", () => json(views.ports())),
-    route("GET", "/skein/v1/ports/:port*", ({ params }) => json(views.ports(params.port))),
-    route("GET", "/skein/v1/trace", async ({ query, signal }) =>
-      json(await (await views.tracer()).trace(query.string("from"), query.string("to"), signal)),
+    // This host's state and problems, as in `skein show`.
+    remoteRoute("GET", "/skein/v1/status", async () => json(await views.status())),
+    // The networks on this host.
+    remoteRoute("GET", "/skein/v1/networks", async () => json(await views.networks())),
+    // One network, with its endpoints and kernel state.
+    remoteRoute("GET", "/skein/v1/networks/:name", async ({ params }) => json(await views.network(params.name))),
+    // The gossip members and tables.
+    remoteRoute("GET", "/skein/v1/gossip", () => json(views.gossip())),
+    // The services in this node's load balancers.
+    remoteRoute("GET", "/skein/v1/services", () => json(views.services())),
+    // One service, with its backends.
+    remoteRoute("GET", "/skein/v1/services/:name", ({ params }) => json(views.service(params.name))),
+    // This host's published ports.
+    remoteRoute("GET", "/skein/v1/ports", () => json(views.ports())),
+    // One published port, such as 8080 or 53/udp.
+    remoteRoute("GET", "/skein/v1/ports/:port*", ({ params }) => json(views.ports(params.port))),
+    // Traces a connection, as `skein trace` does.
+    remoteRoute("GET", "/skein/v1/trace", async ({ query, signal }) =>
+      json(await (await tracer()).trace(query.string("from"), query.string("to"), signal)),
     ),
-    route("POST", "/skein/v1/trace/:step", async (request) =>
-      json(await (await views.tracer()).serve(request.params.step, await request.json(anything), request.signal)),
+    // Performs one step of a manager's trace.
+    remoteRoute("POST", "/skein/v1/trace/:step", async (request) =>
+      json(await (await tracer()).serve(request.params.step, await request.json(anything), request.signal)),
     ),
   ];
 }

@@ -6,7 +6,7 @@ import type { AttachIo, AttachOptions, AttachSession, Engine, LogEntry } from ".
 import type { Hijacked } from "./http/hijack.ts";
 import { bytes, hijack, MULTIPLEXED_STREAM, RAW_STREAM, type Reply, webSocket } from "./http/reply.ts";
 import type { ApiRequest, Query } from "./http/request.ts";
-import { type ApiRoute, route } from "./http/router.ts";
+import { type ApiRoute, route, remoteRoute } from "./http/router.ts";
 import { frameHeader, frames, withStreamedErrors } from "./http/stdcopy.ts";
 
 /** Since API 1.42, the content type indicates whether the stream is multiplexed. */
@@ -76,7 +76,7 @@ const attachOptions = ({ query }: ApiRequest): AttachOptions => ({
 export function streamRoutes(engine: Engine): ApiRoute[] {
   const { containers } = engine;
   return [
-    route("GET", "/containers/:name*/logs", (request) => {
+    remoteRoute("GET", "/containers/:name*/logs", (request) => {
       const { params, query, signal } = request;
       const stdout = query.bool("stdout");
       const stderr = query.bool("stderr");

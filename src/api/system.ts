@@ -1,23 +1,46 @@
-/** /_ping, /version, /info, /events, /system/df, /auth. */
-import { readFileSync } from "node:fs";
 import { str, struct } from "../base/go-json.ts";
-import type { Builder } from "../build/types.ts";
+import type { Builder } from "../builder/types.ts";
 import type { Engine, Json } from "../engine/types.ts";
 import { diskUsage } from "./disk-usage.ts";
 import { eventsReply } from "./events.ts";
 import { json, text } from "./http/reply.ts";
-import { type ApiRoute, route } from "./http/router.ts";
+import { type ApiRoute, route, remoteRoute } from "./http/router.ts";
 import { compareVersions } from "./http/version.ts";
+import type { Diagnostics } from "../diagnostics/diagnostics.ts";
+import { warningOf } from "../diagnostics/health/findings.ts";
+import type { Finding } from "../diagnostics/health/types.ts";
+import { nz } from "./swarm/convert/render.ts";
+import { swarmInfo } from "./swarm/info.ts";
+import { readText } from "../base/storage/file.ts";
 
 const credentials = struct({ username: str, password: str, serveraddress: str, identitytoken: str });
 
 /** Reads a boolean sysctl that only older API versions report. */
-function isOn(name: string): boolean {
-  try {
-    return readFileSync(`/proc/sys/net/bridge/${name}`, "utf8").trim() === "1";
-  } catch {
-    return false;
-  }
+const isOn = (name: string): boolean => readText(`/proc/sys/net/bridge/${name}`).trim() === "1";
+
+/** More would bury the output of `docker info`. */
+const MAX_WARNINGS = 20;
+const TWO_MANAGERS =
+  "WARNING: Running Swarm in a two-manager configuration. This configuration provides\n" +
+  "         no fault tolerance, and poses a high risk to lose control over the cluster.\n" +
+  "         Refer to https://docs.docker.com/engine/swarm/admin_guide/ to configure the\n" +
+  "         Swarm for fault-tolerance.";
+
+async function info(engine: Engine, diagnostics: Diagnostics): Promise<Json> {
+  const [document, findings] = await Promise.all([engine.system.info(), diagnostics.findings()]);
+  const swarm = swarmInfo(engine.swarm);
+  const hasTwoManagers = "Managers" in swarm && swarm.Managers === 2;
+  const warnings = (all: readonly Finding[]) => {
+    const texts = all.map((one) =>
+      one.code === "managers-even" && hasTwoManagers ? TWO_MANAGERS : `WARNING: ${warningOf(one)}`,
+    );
+    const more = `WARNING: ${texts.length - MAX_WARNINGS} more; see skein doctor`;
+    return nz(texts.length > MAX_WARNINGS + 1 ? [...texts.slice(0, MAX_WARNINGS), more] : texts);
+  };
+  const ofMembers = findings.filter(({ check, kind }) =>
+    kind !== "host" ? ["nodes", "quorum", "disks"].includes(check) : check === "nodes",
+  );
+  return { ...document, Swarm: { ...swarm, Warnings: warnings(ofMembers) }, Warnings: warnings(findings) ?? null };
 }
 
 /** Adds the fields that later API versions removed, for clients of older versions. */
@@ -42,7 +65,7 @@ function infoAsOf(version: string, info: Json): Json {
   };
 }
 
-export function systemRoutes(engine: Engine, builder: Builder): ApiRoute[] {
+export function systemRoutes(engine: Engine, diagnostics: Diagnostics, builder: Builder): ApiRoute[] {
   return [
     route("GET", "/_ping", () => text("OK")),
     route("HEAD", "/_ping", () => {
@@ -51,9 +74,9 @@ export function systemRoutes(engine: Engine, builder: Builder): ApiRoute[] {
       setImmediate(() => engine.runtime.expectExec());
       return text("");
     }),
-    route("GET", "/version", async () => json(await engine.system.version())),
-    route("GET", "/info", async ({ version }) => json(infoAsOf(version, await engine.system.info()))),
-    route("GET", "/system/df", async (request) => json(await diskUsage(engine, builder, request))),
+    remoteRoute("GET", "/version", async () => json(await engine.system.version())),
+    remoteRoute("GET", "/info", async ({ version }) => json(infoAsOf(version, await info(engine, diagnostics)))),
+    remoteRoute("GET", "/system/df", async (request) => json(await diskUsage(engine, builder, request))),
     route("GET", "/events", (request) => eventsReply(engine, request)),
     route("POST", "/auth", async (request) => {
       await engine.images.login(await request.json(credentials), request.signal);

@@ -2,12 +2,12 @@
 import { volumeCreate } from "../engine/request-schemas.ts";
 import type { Engine } from "../engine/types.ts";
 import { empty, json } from "./http/reply.ts";
-import { type ApiRoute, route } from "./http/router.ts";
+import { type ApiRoute, route, remoteRoute } from "./http/router.ts";
 
 export function volumeRoutes(engine: Engine): ApiRoute[] {
   const { volumes } = engine;
   return [
-    route("GET", "/volumes", async ({ query }) => json(await volumes.list(query.filters()))),
+    remoteRoute("GET", "/volumes", async ({ query }) => json(await volumes.list(query.filters()))),
     route("POST", "/volumes/create", async (request) =>
       json(await volumes.create(await request.json(volumeCreate, { required: true })), 201),
     ),

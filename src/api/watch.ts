@@ -1,23 +1,26 @@
 /** `GET /skein/v1/watch?topic=summary,services`: tables, then their changes, one JSON document per line. */
 import { invalid } from "../base/errors.ts";
 import { dict, str, struct } from "../base/go-json.ts";
-import { MAX_EVENTS_RETURNED } from "../engine/event-store.ts";
+import { MAX_EVENTS_RETURNED } from "../engine/store/events.ts";
 import type { Engine } from "../engine/types.ts";
-import type { WatchLine } from "../engine/watch/types.ts";
+import type { WatchLine, WatchRows } from "../diagnostics/watch/types.ts";
 import { empty, json, jsonStream } from "./http/reply.ts";
-import { type ApiRoute, route } from "./http/router.ts";
+import { type ApiRoute, route, remoteRoute } from "./http/router.ts";
+import type { Diagnostics } from "../diagnostics/diagnostics.ts";
 
 const eventBody = struct({ type: str, action: str, id: str, attributes: dict(str) });
 /** Stored events are meant to be read by people, so their size is limited. */
 const MAX_EVENT = 4_096;
 
-export function watchRoutes({ history, usageHistory, watch }: Engine): ApiRoute[] {
+export function watchRoutes({ history }: Engine, { usageHistory, watch }: Diagnostics): ApiRoute[] {
   return [
+    // The stored events of the last seven days, newest first.
     route("GET", "/skein/v1/events", async ({ query }) => {
       const [before, limit] = [query.int("before") ?? 0, query.int("limit") ?? 200];
       if (limit < 1 || limit > MAX_EVENTS_RETURNED) throw invalid(`limit must be between 1 and ${MAX_EVENTS_RETURNED}`);
       return json(await history.read({ about: query.string("about"), before, limit, exclude: query.all("exclude") }));
     }),
+    // Stores an event, such as who requested a change.
     route("POST", "/skein/v1/events", async (request) => {
       const event = await request.json(eventBody, { required: true });
       if (event.type === "" || event.action === "") throw invalid("event type and action are required");
@@ -25,8 +28,10 @@ export function watchRoutes({ history, usageHistory, watch }: Engine): ApiRoute[
       history.add(event);
       return empty(201);
     }),
-    route("GET", "/skein/v1/usage", () => json(usageHistory.read())),
-    route("GET", "/skein/v1/watch", ({ query, signal }) => {
+    // The host's CPU and memory usage over the last hour.
+    remoteRoute("GET", "/skein/v1/usage", () => json(usageHistory.read())),
+    // Streams the table of each `topic`, and then its changes.
+    remoteRoute("GET", "/skein/v1/watch", ({ query, signal }) => {
       const topics = [...query.all("topic"), ...query.all("look")]
         .flatMap((given) => given.split(","))
         .filter((topic) => topic !== "")
@@ -36,7 +41,9 @@ export function watchRoutes({ history, usageHistory, watch }: Engine): ApiRoute[
   ];
 }
 
+type TopicLine = WatchLine<WatchRows[keyof WatchRows]> & { readonly topic: string };
+
 /** Adds the field `topic`. Older clients read the field `look`, in which the topic `summary` is called `now`. */
-async function* withTopic(lines: AsyncIterable<WatchLine>): AsyncGenerator<WatchLine & { readonly topic: string }> {
-  for await (const line of lines) yield { topic: line.look === "now" ? "summary" : line.look, ...line };
+async function* withTopic(lines: AsyncIterable<WatchLine>): AsyncGenerator<TopicLine> {
+  for await (const line of lines) yield { topic: line.look === "now" ? "summary" : line.look, ...line } as TopicLine;
 }

@@ -10,7 +10,7 @@ import { Command, InvalidArgumentError } from "commander";
 import { invalid } from "../base/errors.ts";
 import { splitHostPort } from "../base/net/host-port.ts";
 import { startConsole } from "../console/single-user.ts";
-import { call, type EngineAddress, targetOf } from "../console/client.ts";
+import { call, type EngineAddress, targetOf } from "../base/engine-client.ts";
 import { hashPassword } from "../console/team/passwords.ts";
 import { readSecret } from "./secret-input.ts";
 
@@ -126,7 +126,12 @@ async function serveTeam(target: EngineAddress, listen: ListenAddress, options: 
   // Imported lazily, so that the single-user console starts faster.
   const { startTeamConsole } = await import("../console/team/team.ts");
   await using console = await startTeamConsole({
-    ...{ target, files, address, nodeAddress, users, ...listen },
+    target,
+    files,
+    address,
+    nodeAddress,
+    users,
+    ...listen,
     ...(tlsCert && tlsKey && { tls: { cert: tlsCert, key: tlsKey } }),
     ...(sessionHours !== undefined && { idleHours: sessionHours }),
     log: print,

@@ -1,8 +1,8 @@
 /** `skein flows`: prints the flow log. */
 import { Command, Option } from "commander";
 import { type Flow, flowId, type FlowReport, isRefusal, partyName, portName } from "../base/policy/flows.ts";
-import { type EngineAddress, engineRequest, lines, targetOf } from "../console/client.ts";
-import type { FlowRow, WatchLine } from "../engine/watch/types.ts";
+import { type EngineAddress, engineRequest, lines, targetOf } from "../base/engine-client.ts";
+import type { FlowRow, WatchLine } from "../diagnostics/watch/types.ts";
 import { ago, table } from "./show/table.ts";
 
 interface FlowsOptions {

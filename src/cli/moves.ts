@@ -3,8 +3,7 @@ import { Command } from "commander";
 import { conflict, invalid, SkeinError } from "../base/errors.ts";
 import { sleep, systemClock } from "../base/time/clock.ts";
 import { parseDuration } from "../base/time/duration.ts";
-import { call, type EngineAddress, engineRequest, targetOf } from "../console/client.ts";
-import { DRAIN_DEADLINE_LABEL } from "../swarm/labels.ts";
+import { call, type EngineAddress, engineRequest, targetOf } from "../base/engine-client.ts";
 import {
   type DrainView,
   type MoveProgress,
@@ -12,7 +11,8 @@ import {
   outcomeOf,
   type RebalanceView,
 } from "../swarm/move-status.ts";
-import { count, section, table } from "./show/table.ts";
+import { section, table } from "./show/table.ts";
+import { count } from "../base/text.ts";
 
 const POLL_MS = 500;
 /** The moves continue through an election or a restart of the manager, so the command outlasts them too. */
@@ -74,7 +74,7 @@ async function setDrained(target: EngineAddress, path: string, deadline: string 
   type NodeJson = { Version: { Index: number }; Spec: { Labels?: Record<string, string> } };
   for (let attempt = 1; ; attempt++) {
     const { Version, Spec } = (await call(target, { path })) as NodeJson;
-    const Labels = { ...Spec.Labels, ...(deadline !== undefined && { [DRAIN_DEADLINE_LABEL]: deadline }) };
+    const Labels = { ...Spec.Labels, ...(deadline !== undefined && { ["skein.drain.deadline"]: deadline }) };
     try {
       const body = { ...Spec, Labels, Availability: "drain" };
       await call(target, { method: "POST", path: `${path}/update?version=${Version.Index}`, body });

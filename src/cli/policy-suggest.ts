@@ -4,8 +4,8 @@ import { Command } from "commander";
 import { isObject } from "../base/collections/object.ts";
 import { invalid, messageOf } from "../base/errors.ts";
 import { POLICY_MODE_LABEL } from "../base/policy/labels.ts";
-import { engineRequest, targetOf } from "../console/client.ts";
-import type { PolicySuggestion, SuggestedService } from "../engine/flows/types.ts";
+import { engineRequest, targetOf } from "../base/engine-client.ts";
+import type { PolicySuggestion, SuggestedService } from "../diagnostics/flows/types.ts";
 import { ago } from "./show/table.ts";
 
 const MAX_STACK_FILE_BYTES = 1 << 20;

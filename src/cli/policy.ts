@@ -2,7 +2,7 @@
 import { Command, Option } from "commander";
 import { invalid } from "../base/errors.ts";
 import type { PolicyCheck } from "../base/policy/verdict.ts";
-import { call, targetOf } from "../console/client.ts";
+import { call, targetOf } from "../base/engine-client.ts";
 import { suggestCommand } from "./policy-suggest.ts";
 
 /** Distinct from 1, so that a script can distinguish an unexpected verdict from a failed check. */

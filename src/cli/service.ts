@@ -1,8 +1,8 @@
 /** `skein service`: service operations that the Docker CLI has no command for. */
 import { Command } from "commander";
 import { invalid } from "../base/errors.ts";
-import { call, targetOf } from "../console/client.ts";
-import type { ReleaseView } from "../engine/inspect/types.ts";
+import { call, targetOf } from "../base/engine-client.ts";
+import type { ReleaseView } from "../diagnostics/inspect/types.ts";
 import { storageName } from "../swarm/storage.ts";
 
 export function serviceCommand(): Command {

@@ -6,7 +6,8 @@ import { bytes } from "../takeover/output.ts";
 import type { TakeoverReport } from "../takeover/preflight.ts";
 import { reportError } from "./errors.ts";
 import { readSecret } from "./secret-input.ts";
-import { count, fields } from "./show/table.ts";
+import { fields } from "./show/table.ts";
+import { count } from "../base/text.ts";
 
 export type TakeoverVerb = "check" | "prepare" | "run" | "back" | "finish";
 export interface TakeoverOptions {

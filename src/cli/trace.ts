@@ -1,8 +1,8 @@
 /** `skein trace`: sends probes along a path and says why it is broken. */
 import { Command } from "commander";
 import { SkeinError } from "../base/errors.ts";
-import { engineRequest, targetOf } from "../console/client.ts";
-import type { Trace, TraceStep } from "../engine/trace/types.ts";
+import { engineRequest, targetOf } from "../base/engine-client.ts";
+import type { Trace, TraceStep } from "../diagnostics/trace/types.ts";
 
 const exitCodes = { ok: 0, broken: 1, unknown: 2 };
 const outcomes = { ok: "no faults found", broken: "unreachable", unknown: "not verified" };

@@ -1,6 +1,6 @@
 /** `skein watch`: streams state changes as newline-delimited JSON. */
 import { Command } from "commander";
-import { lines, targetOf } from "../console/client.ts";
+import { lines, targetOf } from "../base/engine-client.ts";
 
 /** Older engines know only `look=` and call the topic `summary` "now". Newer ones accept both. */
 const legacyNames = (topics: readonly string[]): string[] =>

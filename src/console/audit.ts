@@ -1,6 +1,6 @@
 /** Records console actions as engine events. The console must do this, because the engine does not know the user. */
 import { messageOf } from "../base/errors.ts";
-import { call, type EngineAddress } from "./client.ts";
+import { call, type EngineAddress } from "../base/engine-client.ts";
 import type { ConsoleUser } from "./roles.ts";
 
 export interface AuditEntry {

@@ -1,6 +1,6 @@
 /** Routes that change services and nodes. The same request is sent twice: to `plan` for a dry run, then to `apply`. */
 import { invalid, SkeinError } from "../base/errors.ts";
-import { call, type EngineAddress } from "./client.ts";
+import { call, type EngineAddress } from "../base/engine-client.ts";
 import { edited, parseEdits, valueAt } from "./edit.ts";
 import { recordAudit } from "./audit.ts";
 import { type Kind, roleForSpec, describeChange } from "./permissions.ts";

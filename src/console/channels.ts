@@ -1,7 +1,7 @@
 /** Multiplexes log streams and terminals over a tab's WebSocket. The page chooses each channel's name. */
 import type { Clock } from "../base/time/clock.ts";
 import { invalid, messageOf } from "../base/errors.ts";
-import { lines, type EngineAddress } from "./client.ts";
+import { lines, type EngineAddress } from "../base/engine-client.ts";
 import { containerLines } from "./container-logs.ts";
 import type { ConsoleUser, Role } from "./roles.ts";
 import { recordAudit } from "./audit.ts";

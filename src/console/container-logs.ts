@@ -1,6 +1,4 @@
-/** Reads one container's logs from the Engine API and converts them to the row format of service logs. */
-import { SkeinError } from "../base/errors.ts";
-import { type EngineAddress, send } from "./client.ts";
+import { type EngineAddress, send } from "../base/engine-client.ts";
 
 const HEADER = 8;
 const STDERR = 2;
@@ -55,14 +53,6 @@ export async function* containerLines(target: EngineAddress, request: LogRequest
   const query = new URLSearchParams({ stdout: "1", stderr: "1", timestamps: "1", follow: follow ? "1" : "0", tail });
   const path = `/containers/${encodeURIComponent(container)}/logs?${query}`;
   const response = await send(target, { path, signal });
-  if (response.statusCode !== 200) {
-    let body = "";
-    for await (const part of response) body += part;
-    throw new SkeinError(
-      "notFound",
-      messageIn(body) ?? `failed to read the container's logs: status ${response.statusCode}`,
-    );
-  }
   const cutter = new OutputCutter(String(response.headers["content-type"]).includes("multiplexed"));
   const needle = search.toLowerCase();
   try {
@@ -76,14 +66,5 @@ export async function* containerLines(target: EngineAddress, request: LogRequest
     }
   } catch (error) {
     if (!signal.aborted) throw error;
-  }
-}
-
-function messageIn(text: string): string | undefined {
-  try {
-    const { message } = JSON.parse(text) as { message?: unknown };
-    return typeof message === "string" ? message : undefined;
-  } catch {
-    return undefined;
   }
 }

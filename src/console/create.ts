@@ -3,7 +3,7 @@ import { isObject } from "../base/collections/object.ts";
 import { invalid } from "../base/errors.ts";
 import { bool, dict, list, str, struct } from "../base/go-json.ts";
 import { recordAudit } from "./audit.ts";
-import { call, type EngineAddress } from "./client.ts";
+import { call, type EngineAddress } from "../base/engine-client.ts";
 import { type ConsoleRoute, json, route } from "./routes.ts";
 
 const newService = struct({ Name: str, TaskTemplate: struct({ ContainerSpec: struct({ Image: str }) }) });
@@ -37,7 +37,11 @@ export function creationRoutes(target: EngineAddress): ConsoleRoute[] {
       const { attachable, encrypted, internal, labels, name, subnet } = newNetwork(body, "");
       if (name === "") throw invalid("a network needs a name");
       const { ID: id } = await create("networks", {
-        ...{ Name: name, Driver: "overlay", Attachable: attachable, Internal: internal, Labels: labels },
+        Name: name,
+        Driver: "overlay",
+        Attachable: attachable,
+        Internal: internal,
+        Labels: labels,
         ...(encrypted && { Options: { encrypted: "" } }),
         ...(subnet !== "" && { IPAM: { Config: [{ Subnet: subnet }] } }),
       });

@@ -4,7 +4,7 @@
  */
 import type { Clock } from "../base/time/clock.ts";
 import { changeRoutes } from "./change.ts";
-import { call, type EngineAddress } from "./client.ts";
+import { call, type EngineAddress } from "../base/engine-client.ts";
 import { creationRoutes } from "./create.ts";
 import { hostRoutes } from "./hosts.ts";
 import { joinRoutes } from "./join.ts";

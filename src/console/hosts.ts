@@ -4,7 +4,7 @@
  */
 import { inParallel } from "../base/async.ts";
 import { invalid, messageOf, notFound } from "../base/errors.ts";
-import { call, type EngineAddress } from "./client.ts";
+import { call, type EngineAddress } from "../base/engine-client.ts";
 import { type ConsoleRoute, json, route } from "./routes.ts";
 
 /** Limits on concurrent node queries and on their total, since the network map does not need a thousand nodes. */

@@ -2,12 +2,14 @@
 import { invalid } from "../base/errors.ts";
 import { anything, bool, int, str, struct } from "../base/go-json.ts";
 import { recordAudit } from "./audit.ts";
-import { call, type EngineAddress } from "./client.ts";
+import { call, type EngineAddress } from "../base/engine-client.ts";
 import { type ConsoleRoute, json, route } from "./routes.ts";
 
 const requestShape = struct({ role: str, rotate: bool });
 const swarmShape = struct({
-  ...{ ID: str, Version: struct({ Index: int }), Spec: anything },
+  ID: str,
+  Version: struct({ Index: int }),
+  Spec: anything,
   JoinTokens: struct({ Worker: str, Manager: str }),
 });
 const infoShape = struct({ Swarm: struct({ NodeID: str }) });

@@ -1,7 +1,7 @@
 /** Routes for the progress of a drain, and for rebalancing. */
 import { list, str, struct } from "../base/go-json.ts";
 import { recordAudit } from "./audit.ts";
-import { call, type EngineAddress } from "./client.ts";
+import { call, type EngineAddress } from "../base/engine-client.ts";
 import { type ConsoleRoute, json, route } from "./routes.ts";
 
 const planShape = struct({ moves: list(struct({ task: str, to: str })) });

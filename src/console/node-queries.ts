@@ -2,7 +2,7 @@
 import { inParallel, orAbort } from "../base/async.ts";
 import { messageOf, SkeinError } from "../base/errors.ts";
 import { bool, list, str, struct } from "../base/go-json.ts";
-import { call, type EngineAddress } from "./client.ts";
+import { call, type EngineAddress } from "../base/engine-client.ts";
 import type { AcrossNodes, NodeResult } from "./types.ts";
 
 const CONCURRENCY = 8;

@@ -2,7 +2,7 @@
 import { SkeinError } from "../base/errors.ts";
 import { anything, dict, int, list, optional, str, struct } from "../base/go-json.ts";
 import { recordAudit } from "./audit.ts";
-import { call, type EngineAddress } from "./client.ts";
+import { call, type EngineAddress } from "../base/engine-client.ts";
 import { queryNodes } from "./node-queries.ts";
 import { type ConsoleRoute, json, type PageRequest, route } from "./routes.ts";
 import type { NodeImage, ListedVolume, NodeDevices, ResourceUsers } from "./types.ts";
@@ -87,7 +87,10 @@ async function volumesOf(
   );
   const byVolume = Map.groupBy(mounts, ({ volume }) => volume);
   return Volumes.map(({ Name, Driver, CreatedAt, Labels, UsageData }) => ({
-    ...{ name: Name, driver: Driver, stack: Labels[STACK_LABEL] ?? "", created: Date.parse(CreatedAt) || 0 },
+    name: Name,
+    driver: Driver,
+    stack: Labels[STACK_LABEL] ?? "",
+    created: Date.parse(CreatedAt) || 0,
     ...usersOf(byVolume.get(Name)),
     mountedBy: [...(inSpecs.get(Name) ?? [])],
     ...(UsageData && UsageData.Size >= 0 && { size: UsageData.Size }),
@@ -98,7 +101,10 @@ async function imagesOf(get: Get): Promise<NodeImage[]> {
   const images = imagesShape(await get("/images/json"), "");
   const byImage = Map.groupBy(await containersOf(get), ({ ImageID }) => ImageID);
   return images.map(({ Id, RepoTags, RepoDigests, Size, Created }) => ({
-    ...{ id: Id, names: RepoTags.length > 0 ? RepoTags : RepoDigests, size: Size, created: Created * 1000 },
+    id: Id,
+    names: RepoTags.length > 0 ? RepoTags : RepoDigests,
+    size: Size,
+    created: Created * 1000,
     ...usersOf(byImage.get(Id)),
   }));
 }

@@ -42,11 +42,17 @@ export type ConsoleRoute = { readonly method: Method; readonly pattern: string; 
 );
 
 export const route = (role: Role, method: Method, pattern: string, handle: Handler<PageRequest>): ConsoleRoute => ({
-  ...{ role, method, pattern, handle },
+  role,
+  method,
+  pattern,
+  handle,
 });
 
 export const openRoute = (method: Method, pattern: string, handle: Handler<AnonymousRequest>): ConsoleRoute => ({
-  ...{ role: "anyone", method, pattern, handle },
+  role: "anyone",
+  method,
+  pattern,
+  handle,
 });
 
 export const json = (value: unknown, headers?: Headers): PageResponse => ({

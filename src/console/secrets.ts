@@ -2,7 +2,7 @@
 import { invalid } from "../base/errors.ts";
 import { dict, list, str, struct } from "../base/go-json.ts";
 import { recordAudit } from "./audit.ts";
-import { call, type EngineAddress } from "./client.ts";
+import { call, type EngineAddress } from "../base/engine-client.ts";
 import { type ConsoleRoute, json, route } from "./routes.ts";
 import type { ListedSecret } from "./types.ts";
 import { STACK_LABEL } from "../base/policy/identity.ts";
@@ -39,8 +39,12 @@ export function secretRoutes(target: EngineAddress): ConsoleRoute[] {
     const usersOf = (id: string, current: boolean) =>
       (byId.get(id) ?? []).filter(({ isCurrent }) => isCurrent === current).map(({ name }) => name);
     return list(objectShape)(objects, "").map(({ ID, CreatedAt, Spec }) => ({
-      ...{ id: ID, name: Spec.Name, stack: Spec.Labels[STACK_LABEL] ?? "", created: Date.parse(CreatedAt) || 0 },
-      ...{ services: usersOf(ID, true), rollbacks: usersOf(ID, false) },
+      id: ID,
+      name: Spec.Name,
+      stack: Spec.Labels[STACK_LABEL] ?? "",
+      created: Date.parse(CreatedAt) || 0,
+      services: usersOf(ID, true),
+      rollbacks: usersOf(ID, false),
     }));
   }
 

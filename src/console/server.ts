@@ -9,7 +9,7 @@ import { WebSocketServer } from "ws";
 import type { Clock } from "../base/time/clock.ts";
 import { errnoOf, invalid, messageOf, SkeinError } from "../base/errors.ts";
 import { keepAlive } from "../base/net/keep-alive.ts";
-import type { EngineAddress } from "./client.ts";
+import type { EngineAddress } from "../base/engine-client.ts";
 import { engineRoutes } from "./engine.ts";
 import { fileRoutes, indexOf } from "./static-files.ts";
 import { type ConsoleOrigin, pageHeaders, originError } from "./origin-check.ts";
@@ -97,7 +97,11 @@ export function serveConsole(server: Server, options: ServedConsole): RunningCon
     }
     sockets.handleUpgrade(request, socket, head, (client) =>
       serveTab(client, {
-        ...{ target, clock, gate, nodeAddress, terminals },
+        target,
+        clock,
+        gate,
+        nodeAddress,
+        terminals,
         personOf: (token) => gate.userOf(request, token),
       }),
     );

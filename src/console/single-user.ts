@@ -7,7 +7,7 @@ import type { AddressInfo } from "node:net";
 import { userInfo } from "node:os";
 import { type Clock, systemClock } from "../base/time/clock.ts";
 import { SkeinError } from "../base/errors.ts";
-import type { EngineAddress } from "./client.ts";
+import type { EngineAddress } from "../base/engine-client.ts";
 import { SessionTokens } from "./session-tokens.ts";
 import { type Authenticator, json, openRoute } from "./routes.ts";
 import { listen, MAX_HEADERS, type RunningConsole, serveConsole } from "./server.ts";

@@ -3,7 +3,7 @@ import { conflict, messageOf, notFound, SkeinError } from "../base/errors.ts";
 import { dict, list, str, struct } from "../base/go-json.ts";
 import { type Clock, sleep } from "../base/time/clock.ts";
 import { recordAudit } from "./audit.ts";
-import { call, type EngineAddress } from "./client.ts";
+import { call, type EngineAddress } from "../base/engine-client.ts";
 import { type ConsoleRoute, json, route } from "./routes.ts";
 import { STACK_LABEL } from "../base/policy/identity.ts";
 

@@ -5,7 +5,7 @@
 import type { Duplex } from "node:stream";
 import type { Clock } from "../base/time/clock.ts";
 import { messageOf, notFound } from "../base/errors.ts";
-import { call, hijack, type EngineAddress } from "./client.ts";
+import { call, hijack, type EngineAddress } from "../base/engine-client.ts";
 
 const SCROLLBACK_BYTES = 256 << 10;
 /** How long a session without viewers stays open. */

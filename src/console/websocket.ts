@@ -7,11 +7,12 @@ import type { WebSocket } from "ws";
 import { type Clock, sleep } from "../base/time/clock.ts";
 import { messageOf, SkeinError } from "../base/errors.ts";
 import { Channels } from "./channels.ts";
-import { lines, type EngineAddress } from "./client.ts";
+import { lines, type EngineAddress } from "../base/engine-client.ts";
 import { replacerFor } from "./redact.ts";
 import { checkRole, type Authenticator } from "./routes.ts";
 import { aboutFor, type ConsoleUser, type Role } from "./roles.ts";
 import type { Terminals } from "./terminals.ts";
+import { parseJsonIfValid } from "../base/collections/object.ts";
 
 const AUTH_TIMEOUT_MS = 5_000;
 const RETRY_MS = 1_000;
@@ -178,10 +179,6 @@ export function serveTab(socket: WebSocket, options: LiveOptions): void {
 }
 
 function parse(text: string): Record<string, unknown> {
-  try {
-    const value: unknown = JSON.parse(text);
-    return typeof value === "object" && value !== null ? { ...value } : {};
-  } catch {
-    return {};
-  }
+  const value = parseJsonIfValid(text);
+  return typeof value === "object" && value !== null ? { ...value } : {};
 }

@@ -10,14 +10,13 @@ import { shownEndpoint } from "../api/http/endpoint.ts";
 import { assertFree } from "../api/http/listen.ts";
 import { DOCKER_RELEASE, MAX_API, MIN_API } from "../api/http/version.ts";
 import { createApi } from "../api/index.ts";
-import { swarmInfo } from "../api/swarm/index.ts";
 import { sleep, systemClock } from "../base/time/clock.ts";
 import { messageOf, SkeinError, unavailable } from "../base/errors.ts";
 import { makeDirectory } from "../base/storage/file.ts";
 import { createLogger, type Logger } from "../base/log.ts";
 import { waitFor } from "../base/time/slow-wait-log.ts";
-import { createBuilder } from "../build/builder.ts";
-import { createBuildkit } from "../build/buildkit/buildkit.ts";
+import { createBuilder } from "../builder/builder.ts";
+import { createBuildkit } from "../builder/buildkit/buildkit.ts";
 import { createEngine } from "../engine/engine.ts";
 import { systemAddress } from "../engine/swarm/address.ts";
 import { createSwarmHost } from "../engine/swarm/host.ts";
@@ -43,6 +42,7 @@ import { type DaemonConfig, helpText, readSettings } from "./settings.ts";
 import { DOCKER_SOCKET, guardSockets } from "./socket-guard.ts";
 import { listen } from "./sockets.ts";
 import { runtimeDirectories } from "./previous-runtime.ts";
+import { createDiagnostics } from "../diagnostics/diagnostics.ts";
 
 /** From sysexits.h. It tells the service manager that a restart cannot help. */
 const EX_CONFIG = 78;
@@ -225,10 +225,10 @@ async function start(
       isDebug: () => config.live.logLevel === "debug",
       registries: config.registries,
       api: { max: MAX_API, min: MIN_API, release: DOCKER_RELEASE },
-      swarmInfo,
       swarmRestored: swarmRestored.promise,
     }),
   );
+  const diagnostics = parts.use(createDiagnostics(engine.context));
   const { dataRoot: root, runDir: run } = config;
   const buildLog = log.with({ room: "build" });
   const builder = parts.use(await createBuilder({ engine, root, run, log: buildLog, cacheLimits: config.buildCache }));
@@ -239,12 +239,10 @@ async function start(
     return hostInterfaces(rtnl);
   };
   const apiLog = log.with({ room: "api" });
+  const api = { engine, diagnostics, builder, buildkit, log: apiLog, interfaces, advertise: config.advertise };
   let remoteApi: ReturnType<typeof createApi> | undefined;
   const serve = (connection: Duplex) => {
-    remoteApi ??= createApi(
-      { engine, builder, buildkit, log: apiLog, interfaces },
-      { isRemote: true, exec: config.remoteExec },
-    );
+    remoteApi ??= createApi(api, { isRemote: true, exec: config.remoteExec });
     remoteApi.emit("connection", connection);
   };
   await joinSwarm(config, engine, interfaces, serve, log.with({ room: "swarm" }), parts);
@@ -252,19 +250,12 @@ async function start(
   mark("swarmMs");
   for (const endpoint of config.endpoints) {
     const tls = endpoint.kind === "tcp" ? endpoint.tls : undefined;
-    parts.use(
-      await listen(
-        createApi({ engine, builder, buildkit, log: apiLog, interfaces, advertise: config.advertise, tls }),
-        endpoint,
-        config.group,
-        apiLog,
-      ),
-    );
+    parts.use(await listen(createApi({ ...api, tls }), endpoint, config.group, apiLog));
     if (endpoint.kind === "unix") void engine.renewSocket(endpoint.path);
   }
   const unixSockets = config.endpoints.flatMap((endpoint) => (endpoint.kind === "unix" ? endpoint.path : []));
   parts.use(guardSockets({ sockets: unixSockets, link: DOCKER_SOCKET, runDir: run, clock: systemClock, log }));
-  if (config.metrics) parts.use(await serveMetrics(config.metrics, () => engine.metrics(), log));
+  if (config.metrics) parts.use(await serveMetrics(config.metrics, diagnostics.metrics, log));
   const sockets = config.endpoints.map(shownEndpoint).join(",");
   // Delayed, so that the first requests still find the pages that startup loaded.
   const later = setTimeout(() => {

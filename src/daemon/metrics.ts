@@ -6,15 +6,15 @@ import { createServer } from "node:http";
 import { messageOf, unavailable } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
 import { formatHostPort } from "../base/net/host-port.ts";
-import { METRICS_TYPE } from "../engine/metrics/text.ts";
+import { METRICS_TYPE } from "../diagnostics/metrics/text.ts";
 import type { ListenAddress } from "./setting-parsers.ts";
 
 export async function serveMetrics(
   { host, port }: ListenAddress,
-  read: () => string,
+  read: () => Promise<string>,
   log: Logger,
 ): Promise<AsyncDisposable> {
-  const server = createServer((request, response) => {
+  const server = createServer(async (request, response) => {
     const path = request.url?.split("?", 1)[0];
     if (path !== "/metrics") {
       response.writeHead(404, { "content-type": "text/plain" }).end("404 page not found\n");
@@ -25,7 +25,7 @@ export async function serveMetrics(
       return;
     }
     try {
-      const text = read();
+      const text = await read();
       response.writeHead(200, { "content-type": METRICS_TYPE, "content-length": Buffer.byteLength(text) });
       response.end(request.method === "HEAD" ? undefined : text);
     } catch (error) {

@@ -2,7 +2,7 @@
 import { isIP } from "node:net";
 import { invalid, messageOf } from "../base/errors.ts";
 import { isPort, splitHostPort } from "../base/net/host-port.ts";
-import type { CacheLimits } from "../build/types.ts";
+import type { CacheLimits } from "../builder/types.ts";
 import { parseBool, parseSize } from "../engine/values.ts";
 
 export type One = (name: string) => string | undefined;

@@ -3,7 +3,7 @@ import { readFileSync } from "node:fs";
 import { type ApiEndpoint, type ApiTlsFiles, parseEndpoint } from "../api/http/endpoint.ts";
 import { errnoOf, invalid, SkeinError } from "../base/errors.ts";
 import type { Level } from "../base/log.ts";
-import type { CacheLimits } from "../build/types.ts";
+import type { CacheLimits } from "../builder/types.ts";
 import type { ContainerDefaults } from "../engine/defaults.ts";
 import { type HostResource, parseGenericResources } from "../engine/generic-resources.ts";
 import type { DefaultBridge, MeshRouting } from "../network/types.ts";

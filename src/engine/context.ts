@@ -5,15 +5,14 @@ import type { Logger } from "../base/log.ts";
 import type { NetworkController } from "../network/types.ts";
 import type { Runtime } from "../runtime/types.ts";
 import type { SwarmNode } from "../swarm/types.ts";
-import type { ContainerStore } from "./containers/store.ts";
+import type { ContainerStore } from "./store/containers.ts";
 import type { ContainerDefaults } from "./defaults.ts";
 import type { DiskPressure } from "./disk-pressure.ts";
 import type { DeferredCleanup } from "./deferred-cleanup.ts";
-import type { ActionCounters } from "./metrics/counters.ts";
-import type { NetworkDirectory } from "./networks/directory.ts";
+import type { ActionCounters } from "./action-counters.ts";
+import type { NetworkDirectory } from "./store/networks.ts";
 import type { Events, SwarmNetworkSource } from "./types.ts";
-import type { HostProblem } from "./inspect/types.ts";
-import type { VolumeStore } from "./volumes/store.ts";
+import type { VolumeStore } from "./store/volumes.ts";
 
 export interface EnginePaths {
   /** Survives reboots. */
@@ -34,6 +33,8 @@ export interface ConnectedSwarm {
 }
 
 export interface EngineContext {
+  /** The `ID` of `docker info`. */
+  readonly id: string;
   readonly runtime: Runtime;
   readonly network: NetworkController;
   readonly clock: Clock;
@@ -47,8 +48,8 @@ export interface EngineContext {
   readonly registry: ContainerStore;
   /** Files whose removal failed and will be retried. */
   readonly leftovers: DeferredCleanup;
-  /** Found at startup. */
-  readonly dockerRootProblems: HostProblem[];
+  /** Why the volumes or containers are not visible at Docker's paths after a takeover. */
+  readonly unshownDockerPaths: readonly string[];
   readonly diskPressure: DiskPressure;
   readonly volumes: VolumeStore;
   readonly networks: NetworkDirectory;

@@ -3,7 +3,6 @@
  * when they are needed and do not cache them.
  */
 import type { DnsConfig } from "../network/types.ts";
-import { forwardingDriver } from "./logs/drivers.ts";
 import type { HostConfig, NetworkCreate } from "./request-schemas.ts";
 import { parseBool } from "./values.ts";
 
@@ -44,17 +43,6 @@ export const containerDefaults: ContainerDefaults = {
   allowedDevices: [],
   networkOptions: {},
 };
-
-/**
- * The container's own driver and options take precedence. Default options apply only to containers with the default
- * driver, except for the `cache-…` options, which apply to every forwarding driver.
- */
-export function logWithDefaults(own: HostConfig["LogConfig"], { log }: ContainerDefaults): HostConfig["LogConfig"] {
-  const Type = own.Type || log.Type;
-  if (Type === log.Type) return { Type, Config: { ...log.Config, ...own.Config } };
-  const shared = Object.entries(log.Config).filter(([name]) => name.startsWith("cache-") && forwardingDriver(Type));
-  return { Type, Config: { ...Object.fromEntries(shared), ...own.Config } };
-}
 
 /** Adds each default limit that the container does not set itself. */
 export function ulimitsWithDefaults(own: HostConfig["Ulimits"], { ulimits }: ContainerDefaults): HostConfig["Ulimits"] {

@@ -13,45 +13,35 @@ import type { NetworkController } from "../network/types.ts";
 import { noProxies, type ProxySettings } from "../runtime/registry/proxy.ts";
 import { noRules, type RegistryRules } from "../runtime/registry/registry-config.ts";
 import type { Runtime } from "../runtime/types.ts";
-import type { SwarmNode } from "../swarm/types.ts";
 import { renewSocket } from "./containers/files/binds.ts";
 import { createContainers } from "./containers/containers.ts";
 import { DOCKER_ROOT } from "./containers/files/docker-root.ts";
 import { followDns } from "./containers/network/etc-files.ts";
-import { ContainerLocks } from "./containers/locks.ts";
+import { ContainerLocks } from "./store/container-locks.ts";
 import { powerOff } from "./containers/lifecycle/power-off.ts";
-import { ContainerStore, volumeUsers } from "./containers/store.ts";
+import { ContainerStore, volumeUsers } from "./store/containers.ts";
 import { restoreContainers } from "./containers/lifecycle/restore.ts";
 import { adoptTaskFiles } from "./containers/files/task-files.ts";
 import type { ConnectedSwarm, EngineContext, EnginePaths } from "./context.ts";
 import { type ContainerDefaults, containerDefaults } from "./defaults.ts";
 import { DiskPressure } from "./disk-pressure.ts";
-import { createDoctor } from "./doctor/doctor.ts";
 import { createEvents } from "./events.ts";
 import type { HostResource } from "./generic-resources.ts";
-import { EventStore } from "./event-store.ts";
-import { SwarmFlowLog } from "./flows/flow-log.ts";
+import { EventStore } from "./store/events.ts";
 import { engineId } from "./id.ts";
 import { createImages } from "./images/images.ts";
 import { DeferredCleanup } from "./deferred-cleanup.ts";
 import { Forwarding } from "./logs/forward/forwarding.ts";
-import { metricsOf } from "./metrics/metrics.ts";
-import { ActionCounters } from "./metrics/counters.ts";
-import { exposition } from "./metrics/text.ts";
-import { NetworkDirectory } from "./networks/directory.ts";
+import { ActionCounters } from "./action-counters.ts";
+import { NetworkDirectory } from "./store/networks.ts";
 import { createNetworks } from "./networks/networks.ts";
 import { localPathEvent } from "./swarm/blocked-paths.ts";
-import { type ApiRange, createSystem, type SwarmSection } from "./system/system.ts";
+import { type ApiRange, createSystem } from "./system/system.ts";
 import type { Engine } from "./types.ts";
-import { createViews } from "./inspect/view.ts";
-import { VolumeStore } from "./volumes/store.ts";
-import { sweepParts } from "./volumes/subpath.ts";
+import { VolumeStore } from "./store/volumes.ts";
+import { sweepParts } from "./containers/files/volume-subpath.ts";
 import { createVolumes } from "./volumes/volumes.ts";
 import { formerDockerRoot, showAtDockerPaths } from "./former-docker-root.ts";
-import { dockerRootProblems } from "./inspect/engine-problems.ts";
-import { readHost } from "./watch/usage.ts";
-import { UsageHistory } from "./watch/usage-history.ts";
-import { WatchHub } from "./watch/watch.ts";
 
 interface EngineOptions {
   readonly runtime: Runtime;
@@ -76,14 +66,10 @@ interface EngineOptions {
   readonly api: ApiRange;
   /** Resolves when the node knows whether it is in a swarm. */
   readonly swarmRestored?: Promise<void>;
-  /** The `Swarm` section of `docker info`. */
-  readonly swarmInfo?: (node: SwarmNode | undefined) => SwarmSection;
 }
 
-const inactive: SwarmSection = { LocalNodeState: "inactive" };
-
 /** Creates the engine and restores the previous daemon's containers. */
-export async function createEngine(options: EngineOptions): Promise<Engine> {
+export async function createEngine(options: EngineOptions): Promise<Engine & { readonly context: EngineContext }> {
   const { runtime, network, log, clock = systemClock } = options;
   const paths: EnginePaths = {
     root: options.root,
@@ -100,6 +86,7 @@ export async function createEngine(options: EngineOptions): Promise<Engine> {
   const forwarding = new Forwarding(join(options.root, "unsent-logs"), clock, log, leftovers);
   const registry = new ContainerStore(paths.containers, log, leftovers, forwarding);
   const ctx: EngineContext = {
+    id: engineId(options.root),
     runtime,
     network,
     clock,
@@ -113,7 +100,7 @@ export async function createEngine(options: EngineOptions): Promise<Engine> {
     counters: new ActionCounters(),
     registry,
     leftovers,
-    dockerRootProblems: dockerRootProblems(paths, showAtDockerPaths(paths.root)),
+    unshownDockerPaths: showAtDockerPaths(paths.root),
     diskPressure: new DiskPressure([paths.root, join(paths.root, "containerd"), paths.volumes], clock, log),
     volumes: new VolumeStore(paths.volumes, clock, log, (name) => volumeUsers(ctx, name)),
     networks: new NetworkDirectory(network, () => swarm?.networks),
@@ -135,37 +122,26 @@ export async function createEngine(options: EngineOptions): Promise<Engine> {
   await restoreContainers(ctx);
   runtime.sweep();
   await ctx.diskPressure.check();
-  const flows = new SwarmFlowLog(ctx);
-  const views = createViews(ctx);
-  const id = engineId(options.root);
-  const usageHistory = new UsageHistory(clock, readHost);
   return {
+    context: ctx,
     runtime,
     network,
     containers: ctx.counters.timedContainers(createContainers(ctx)),
-    images: ctx.counters.timedImages(createImages(ctx)),
+    images: ctx.counters.timedImages(createImages(ctx, () => pinnedByServices(ctx))),
     volumes: createVolumes(ctx),
     networks: createNetworks(ctx),
     system: createSystem(ctx, {
       api: options.api,
       labels: options.labels ?? [],
       genericResources: options.genericResources ?? [],
-      id,
       registries: options.registries ?? noRules,
       proxies: options.proxies ?? (() => noProxies),
       isDebug: options.isDebug ?? (() => false),
-      swarmInfo: () => options.swarmInfo?.(swarm?.node) ?? inactive,
     }),
-    metrics: () => exposition(metricsOf(ctx, id)),
     events: ctx.events,
     defaults: ctx.defaults,
     diskPressure: ctx.diskPressure,
     history,
-    usageHistory,
-    views,
-    doctor: createDoctor(ctx, views),
-    watch: new WatchHub(ctx, async () => (await views.status()).problems, flows),
-    flows,
     get swarm() {
       return swarm?.node;
     },
@@ -176,7 +152,6 @@ export async function createEngine(options: EngineOptions): Promise<Engine> {
     powerOff: () => powerOff(ctx),
     async [Symbol.asyncDispose]() {
       stopNetworkEvents();
-      usageHistory[Symbol.dispose]();
       ctx.diskPressure[Symbol.dispose]();
       for (const container of ctx.registry.all()) {
         container.cancelRestart?.();
@@ -184,11 +159,18 @@ export async function createEngine(options: EngineOptions): Promise<Engine> {
         container.run?.logBuffer.handOver();
       }
       await registry.allWritten();
-      await flows[Symbol.asyncDispose]();
       await history[Symbol.asyncDispose]();
       forwarding[Symbol.dispose]();
     },
   };
+}
+
+async function pinnedByServices({ clock, network, runtime, swarm }: EngineContext): Promise<ReadonlySet<string>> {
+  const node = swarm()?.node;
+  if (node?.local().state !== "active") return new Set();
+  const { pinnedImages } = await import("./swarm/images/collect.ts");
+  const isSilent = (host: string) => network.isSilent(host);
+  return await pinnedImages({ store: runtime.images, node: () => node, isSilent, clock });
 }
 
 /** Forwards the network controller's events to `docker events`. */

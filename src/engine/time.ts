@@ -1,6 +1,7 @@
 /** Parses and formats times as Docker does. */
 import { parseDuration } from "../base/time/duration.ts";
 import { invalid } from "../base/errors.ts";
+import type { Timestamp } from "@bufbuild/protobuf/wkt";
 
 /** Go's zero time, what Docker shows for "never". */
 export const NEVER = "0001-01-01T00:00:00Z";
@@ -64,4 +65,12 @@ export function humanDuration(ms: number): string {
   if (hours < 24 * 30 * 2) return `${Math.floor(hours / 24 / 7)} weeks`;
   if (hours < 24 * 365 * 2) return `${Math.floor(hours / 24 / 30)} months`;
   return `${Math.floor(hours / 24 / 365)} years`;
+}
+
+/** RFC 3339 with up to nine digits, trailing zeros cut, as Go writes time.Time. */
+export function timeToJson(time: Timestamp | undefined): string {
+  if (!time) return NEVER;
+  const seconds = new Date(Number(time.seconds) * 1000).toISOString().slice(0, 19);
+  const fraction = String(time.nanos).padStart(9, "0").replace(/0+$/, "");
+  return `${seconds}${fraction ? `.${fraction}` : ""}Z`;
 }

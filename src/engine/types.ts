@@ -11,7 +11,6 @@ import type { EndpointRequest, NetworkController, NetworkSpec } from "../network
 import type { Image, ImageConfig, OutputChunk, Progress, RegistryAuth, Runtime } from "../runtime/types.ts";
 import type { SwarmNode } from "../swarm/types.ts";
 import type { ContainerDefaults } from "./defaults.ts";
-import type { Doctor } from "./doctor/types.ts";
 import type { DiskPressure } from "./disk-pressure.ts";
 import type {
   ContainerConfig,
@@ -21,9 +20,7 @@ import type {
   NetworkingConfig,
   VolumeCreate,
 } from "./request-schemas.ts";
-import type { StoredEvent, EventQuery, Views } from "./inspect/types.ts";
-import type { FlowLog } from "./flows/types.ts";
-import type { EngineWatch, HostUsageHistory } from "./watch/types.ts";
+import type { EventQuery, StoredEvent } from "./event-types.ts";
 
 /** Filter name to its values, in order. */
 export type Filters = ReadonlyMap<string, readonly string[]>;
@@ -69,16 +66,6 @@ export interface Engine extends AsyncDisposable {
     /** Stores an event that only the caller knows about, such as who requested a change. */
     add(event: Omit<StoredEvent, "at">): void;
   };
-  /** The views of `skein show`. */
-  readonly views: Views;
-  readonly doctor: Doctor;
-  /** Metrics in the Prometheus text format. */
-  metrics(): string;
-  /** Streams state changes. */
-  readonly watch: EngineWatch;
-  readonly flows: FlowLog;
-  /** The host's CPU and memory usage over the last hour. */
-  readonly usageHistory: { read(): HostUsageHistory };
   /** This host's swarm node; undefined until `connectSwarm`. */
   readonly swarm: SwarmNode | undefined;
   /** Gives the engine its swarm node and the networks that come with it. Called once, before the API is served. */
@@ -393,6 +380,7 @@ export interface Networks {
 }
 
 export interface System {
+  /** Without `Swarm` and `Warnings`, which the API adds. */
   info(): Promise<Json>;
   version(): Promise<Json>;
   diskUsage(types: readonly string[]): Promise<Json>;

@@ -12,8 +12,8 @@ function readVersion(): string {
   return "0.0.0";
 }
 
-/** Abbreviated; "" if unknown. Read at startup: a later `git pull` does not change what is running. */
-export const COMMIT = commitOf(packageRoot).slice(0, 7);
+/** Abbreviated, or "unknown". Read at startup: a later `git pull` does not change what is running. */
+export const COMMIT = commitOf(packageRoot).slice(0, 7) || "unknown";
 
 /** For `--version`: "0.1.0 (commit 1a2b3c4)". */
-export const VERSION_TEXT = `${VERSION} (commit ${COMMIT || "unknown"})`;
+export const VERSION_TEXT = `${VERSION} (commit ${COMMIT})`;

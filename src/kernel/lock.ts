@@ -2,8 +2,9 @@
  * File locks with flock(2). A lock is released when the process exits for any reason, and children do not inherit it.
  * It belongs to the inode, so links and bind mounts lead to the same lock.
  */
-import { closeSync, constants, ftruncateSync, openSync, readFileSync, writeSync } from "node:fs";
+import { closeSync, constants, ftruncateSync, openSync, writeSync } from "node:fs";
 import { flock } from "./libc.ts";
+import { readText } from "../base/storage/file.ts";
 
 export interface FileLock extends Disposable {
   /** Records the holder in the file. The text remains after the lock is released. */
@@ -31,11 +32,5 @@ export function lockFile(path: string): FileLock | undefined {
   };
 }
 
-/** Returns the text that the lock's holder wrote, or "" if it cannot be read. */
-export function holderOf(path: string): string {
-  try {
-    return readFileSync(path, "utf8").trim();
-  } catch {
-    return "";
-  }
-}
+/** What the holder of a lock has written into its file. */
+export const holderOf = (path: string): string => readText(path).trim();

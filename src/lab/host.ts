@@ -3,7 +3,6 @@
  * makes the kernel kill every process of the host and drop the mount namespace with all mounts, so nothing leaks.
  */
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
-import { request } from "node:http";
 import { dirname, isAbsolute, join, resolve } from "node:path";
 import { fileURLToPath } from "node:url";
 import { SkeinError } from "../base/errors.ts";
@@ -22,6 +21,7 @@ import { inEngineCgroup } from "./cgroup.ts";
 import { fakeClockArgs } from "./clock.ts";
 import type { HostSpec } from "./spec.ts";
 import type { EngineKind } from "./state.ts";
+import { send } from "../base/engine-client.ts";
 
 /** The factor for all timeouts on a slow machine, such as an emulated one. Set by `SKEIN_LAB_PATIENCE`. */
 export const TIMEOUT_SCALE = Number(process.env.SKEIN_LAB_PATIENCE ?? 1);
@@ -217,17 +217,11 @@ export async function startDaemon(
 }
 
 /** Reports whether an engine responds to `/_ping` on a socket. */
-export function respondsToPing(socketPath: string): Promise<boolean> {
-  return new Promise((resolve) => {
-    const ping = request({ socketPath, path: "/_ping", timeout: 2000 }, (response) => {
-      response.resume();
-      resolve(response.statusCode === 200);
-    });
-    ping.on("error", () => resolve(false));
-    ping.on("timeout", () => ping.destroy());
-    ping.end();
-  });
-}
+export const respondsToPing = (path: string): Promise<boolean> =>
+  send({ kind: "unix", path }, { path: "/_ping", timeoutMs: 2_000 }).then(
+    (response) => Boolean(response.resume()),
+    () => false,
+  );
 
 /** Kills all processes of a host. */
 export async function stopHost(state: LabHostState): Promise<void> {

@@ -105,17 +105,15 @@ export class Core {
     const { meshRouting, forwardsAll = false } = this.options;
     const withoutIngressVeth = !this.#ingressVethNeeded || this.#ingressVethFailed || !this.#hasIngress();
     return {
-      ...{
-        networks,
-        sandboxes,
-        cluster,
-        discovered,
-        pathMtu,
-        withoutIngressVeth,
-        filtersFrames,
-        tunnelEnd,
-        forwardsAll,
-      },
+      networks,
+      sandboxes,
+      cluster,
+      discovered,
+      pathMtu,
+      withoutIngressVeth,
+      filtersFrames,
+      tunnelEnd,
+      forwardsAll,
       ...(meshRouting !== undefined && { meshRouting }),
     };
   }
@@ -238,7 +236,7 @@ export class Core {
 
   async #run(key: NamespaceKey, depth: Depth, drifted?: Drifted): Promise<RepairStep[]> {
     const plan = () =>
-      depth === "tables" ? planForTables(this.world, key, this.namespaces.find(key)?.applied) : this.planOf(key);
+      depth === "tables" ? planForTables(this.world, key, this.namespaces.find(key)?.plans.applied) : this.planOf(key);
     const run = async () => {
       const steps = await this.#reconciler.run(key, plan, depth, drifted);
       if (steps.some((step) => step.do === "load table" || step.do === "delete table")) this.#scheduleCheckpoint();

@@ -40,7 +40,7 @@ import { View } from "./inspect/view.ts";
 export type Parts = ReturnType<typeof assemble>;
 
 export function assemble(core: Core) {
-  const ports = new HostPorts({
+  const ports: HostPorts = new HostPorts({
     reach: (owner) => ({
       ...reachOf(core.world, owner),
       ...(!core.sandboxes.has(owner) && {
@@ -75,8 +75,8 @@ export function assemble(core: Core) {
   const proxies = new Proxies(core);
   const wireguard = new WireguardTunnels(core);
   const encryption = new NetworkEncryption(core, cluster, wireguard);
-  const datapath = new Datapath(core, cluster, names, ports, proxies);
-  const sandboxes = new Sandboxes(core, ports, {
+  const datapath: Datapath = new Datapath(core, cluster, names, ports, proxies);
+  const sandboxes: Sandboxes = new Sandboxes(core, ports, {
     admit: (sandbox, network) => policy.admit(sandbox, network),
     prepareOverlay: (network) => overlays.ensure(network),
     gatewayBridge: () => networks.ensureGatewayBridge(),
@@ -147,7 +147,7 @@ export function assemble(core: Core) {
   });
   core.sandboxSettled = (id) => datapath.sandboxSettled(id);
   core.hostSettled = async (touched) => {
-    const devices = core.namespaces.host.settled?.forwardAccepts;
+    const devices = core.namespaces.host.plans.settled?.forwardAccepts;
     const joined = devices && firewalld.follow(devices, touched);
     // Wait only for a new network, whose first container needs the zone. Nothing else waits, least of all daemon
     // startup.
@@ -216,24 +216,31 @@ export function assemble(core: Core) {
   }
 
   return {
-    ...{ acknowledgements, advertiser, cluster, datapath, encryption, liveness, names, networks, overlays, pathMtu },
-    ...{
-      dataPaths,
-      firewalld,
-      flows,
-      outsideNames,
-      policy,
-      ports,
-      presence,
-      propagation,
-      proxies,
-      sandboxes,
-      tables,
-      traffic,
-      periodicResync,
-      view,
-      wireguard,
-    },
+    acknowledgements,
+    advertiser,
+    cluster,
+    datapath,
+    encryption,
+    liveness,
+    names,
+    networks,
+    overlays,
+    pathMtu,
+    dataPaths,
+    firewalld,
+    flows,
+    outsideNames,
+    policy,
+    ports,
+    presence,
+    propagation,
+    proxies,
+    sandboxes,
+    tables,
+    traffic,
+    periodicResync,
+    view,
+    wireguard,
   };
 }
 

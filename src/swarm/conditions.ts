@@ -14,7 +14,3 @@ export const DISK_PRESSURE = "disk pressure: the scheduler prefers other nodes";
 /** What a node reported before it went down is left out. */
 export const nodesWithDiskPressure = (nodes: readonly Node[]): Node[] =>
   nodes.filter((node) => node.status?.state === NodeStatus_State.READY && hasDiskPressure(node));
-
-/** For a manager's `docker info`. */
-export const conditionWarnings = (nodes: readonly Node[]): string[] =>
-  nodesWithDiskPressure(nodes).map(({ id, description }) => `node ${description?.hostname || id} has ${DISK_PRESSURE}`);

@@ -5,8 +5,8 @@
 import type { Node, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { deviceRequirements } from "./devices.ts";
 import { imageTransferRequirement } from "./image-pin.ts";
-import { BALANCE_LABEL, serviceOptions } from "./labels.ts";
 import { needsPolicy, POLICY_FEATURE } from "./policy/specs.ts";
+import { labelRequirements } from "../base/labels/values.ts";
 
 export const FEATURE_PLUGIN_TYPE = "Feature";
 
@@ -21,11 +21,7 @@ const requirements: readonly ((task: Task) => FeatureRequirement | FeatureRequir
   deviceRequirements,
   (task) => (needsPolicy(task) ? { feature: POLICY_FEATURE, reason: "network policy not supported" } : undefined),
   imageTransferRequirement,
-  ({ serviceAnnotations }) =>
-    serviceOptions(serviceAnnotations?.labels).balance && {
-      feature: "balance",
-      reason: `label ${BALANCE_LABEL} not supported`,
-    },
+  ({ serviceAnnotations }) => labelRequirements(serviceAnnotations?.labels),
 ];
 
 export const requiredFeatures = (task: Task): FeatureRequirement[] => requirements.flatMap((of) => of(task) ?? []);

@@ -1,15 +1,8 @@
-/** The label and the node feature of images that nodes fetch from each other. Pure. */
+/** The node feature of images that nodes fetch from each other. Pure. */
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import type { ContainerSpec, TaskSpec } from "#proto/docker/swarmkit/specs_pb.js";
 
-export const IMAGE_SOURCE_LABEL = "skein.image.source";
 export const IMAGE_TRANSFER = "image-transfer";
-
-/** `swarm`: always the managers' image. `node`: each node pulls the tag or uses its own, as in Docker. */
-export const imageSources = ["auto", "swarm", "node"] as const;
-
-export const imageSourceOf = (labels: Readonly<Record<string, string>> = {}): (typeof imageSources)[number] =>
-  imageSources.find((source) => source === labels[IMAGE_SOURCE_LABEL]) ?? "auto";
 
 export const containerOf = (spec: TaskSpec | undefined): ContainerSpec | undefined =>
   spec?.runtime.case === "container" ? spec.runtime.value : undefined;

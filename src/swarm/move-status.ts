@@ -2,7 +2,6 @@
 import type { Node, Task, TaskOrigin } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { maxOf } from "../base/collections/list.ts";
-import { drainDeadlineMs } from "./labels.ts";
 import { MOVE_RECOVERY_MS, timestampMs } from "./manager/defaults.ts";
 import { byAge, createdAt, moveMonitorMs } from "./manager/orchestrator/task.ts";
 import {
@@ -19,6 +18,7 @@ import {
 } from "./manager/tasks.ts";
 import { stateLostByMove } from "./storage.ts";
 import type { ControlApi } from "./types.ts";
+import { labelValue } from "../base/labels/values.ts";
 
 export interface MoveView {
   /** `SERVICE.SLOT`, or `SERVICE.NODE` for a global service. */
@@ -200,7 +200,9 @@ export function drainView(swarm: Swarm, node: Node, now: number): DrainView {
       task.nodeId === node.id && (isOnNode(task) || task.desiredState <= TaskState.RUNNING || wasStopped(task)),
     caused: ({ nodeId, begunAt }) => nodeId === node.id && timestampMs(begunAt) >= since,
   };
-  const deadline = node.drainedAt && new Date(since + drainDeadlineMs(node.spec?.annotations?.labels)).toISOString();
+  const deadline =
+    node.drainedAt &&
+    new Date(since + labelValue(node.spec?.annotations?.labels, "skein.drain.deadline")).toISOString();
   return {
     node: name,
     drained: true,

@@ -1,24 +1,16 @@
 /** The label `skein.after`: the services that must be healthy or complete before a service starts or is updated. Pure. */
 import type { ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import { STACK_LABEL } from "../base/policy/identity.ts";
+import { labelValue } from "../base/labels/values.ts";
 
 export const AFTER_LABEL = "skein.after";
-
-/** `db` in the same stack, `other/db` in another one, `/db` outside stacks. */
-const reference = /^(?:([\w-]*)\/)?([a-zA-Z0-9][\w-]*)$/;
-
-const entries = (value: string): string[] => (value.trim() === "" ? [] : value.split(",").map((entry) => entry.trim()));
-
-export const isServiceList = (value: string): boolean => entries(value).every((entry) => reference.test(entry));
 
 export const stackOf = (spec: ServiceSpec | undefined): string => spec?.annotations?.labels[STACK_LABEL] ?? "";
 
 /** The full names of the services that `spec` starts after. */
 export function prerequisitesOf(spec: ServiceSpec | undefined): string[] {
   const own = stackOf(spec);
-  return entries(spec?.annotations?.labels[AFTER_LABEL] ?? "").flatMap((entry) => {
-    const [, named, name] = reference.exec(entry) ?? [];
-    if (name === undefined) return [];
+  return (labelValue(spec?.annotations?.labels, AFTER_LABEL) ?? []).map(({ stack: named, name }) => {
     const stack = named ?? (name.startsWith(`${own}_`) ? "" : own);
     return stack === "" ? name : `${stack}_${name}`;
   });

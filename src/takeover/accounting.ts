@@ -1,13 +1,13 @@
 /** Reports what a conversion would leave behind, and the paths that lead into the directories that it moves. */
 import { readlinkSync } from "node:fs";
 import { isAbsolute, join, resolve } from "node:path";
-import { readFileIfAny, realPath } from "../base/storage/file.ts";
+import { namesIn, readFileIfAny, realPath } from "../base/storage/file.ts";
 import { hostPaths } from "../engine/containers/files/mounts.ts";
 import { isInSharedDirectory } from "../engine/former-docker-root.ts";
 import { mountPointsIn } from "../kernel/mounts/mount.ts";
 import { isWithin } from "../kernel/mounts/mount-table.ts";
 import { unknownEntries } from "./host/docker-root.ts";
-import { isEmpty, isLink, isThere, namesIn } from "./host/files.ts";
+import { isEmpty, isLink, isThere } from "./host/files.ts";
 import { type EngineRoot, extrasIn, hasFiles, isVolume, straysOf, volumesOf } from "./host/volumes.ts";
 import { type InspectedContainer, type InspectedVolume, type Inventory, isGenerated, objectOf } from "./inventory.ts";
 import { confirm, refuse, warn } from "./swarm/findings.ts";

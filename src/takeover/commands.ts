@@ -151,14 +151,20 @@ async function agree(
   await request.user.confirm(`Containers on this host restart once. Replace ${report.from} with ${report.to}?`);
   return {
     stamp: new Date().toISOString().replace(/[-:]/g, ""),
-    ...{ done: [], committed: false, undoing: false, finished: false },
+    done: [],
+    committed: false,
+    undoing: false,
+    finished: false,
     info: inventory.info,
     inSwarm: report.role !== "standalone",
     keyHash: hashOf(unlockKey),
     containers: [],
     networks: [...inventory.networks],
     volumes: [...inventory.volumes],
-    ...{ held: [], strays: [], fromDisk: false, fingerprints: {} },
+    held: [],
+    strays: [],
+    fromDisk: false,
+    fingerprints: {},
     images: {},
     summary: { readyNodes: [], tasks: [] },
   };

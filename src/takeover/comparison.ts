@@ -97,16 +97,17 @@ function essenceOf(container: InspectedContainer, { containers, networks }: Host
     HostConfig: {
       ...host,
       // `Mounts` has the result of these.
-      ...{ Binds: [], VolumesFrom: [], Mounts: host.Mounts.map((one) => ({ ...one, Source: "" })) },
-      ...{
-        NetworkMode: mode.replace(/^default$/, "bridge"),
-        PidMode: shared(host.PidMode),
-        IpcMode: shared(host.IpcMode),
-      },
+      Binds: [],
+      VolumesFrom: [],
+      Mounts: host.Mounts.map((one) => ({ ...one, Source: "" })),
+      NetworkMode: mode.replace(/^default$/, "bridge"),
+      PidMode: shared(host.PidMode),
+      IpcMode: shared(host.IpcMode),
       Links: host.Links.map((link) => link.replace(/^\/|(?<=:).*\//g, "")).sort(),
       RestartPolicy: { ...host.RestartPolicy, Name: host.RestartPolicy.Name || "no" },
       // -1 and 0 both mean that there is no limit.
-      ...{ PidsLimit: Math.max(0, host.PidsLimit ?? 0), MemorySwappiness: Math.max(0, host.MemorySwappiness ?? 0) },
+      PidsLimit: Math.max(0, host.PidsLimit ?? 0),
+      MemorySwappiness: Math.max(0, host.MemorySwappiness ?? 0),
     },
     Mounts: Object.fromEntries(mounts),
     NetworkSettings: { Networks: Object.fromEntries(endpoints) },

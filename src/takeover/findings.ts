@@ -2,7 +2,7 @@
 import type { DaemonConfig } from "../daemon/settings.ts";
 import { validateConfig } from "../engine/containers/config/validate.ts";
 import { checkSettings } from "../engine/containers/lifecycle/create.ts";
-import { verifyOptions } from "../engine/volumes/options.ts";
+import { verifyOptions } from "../engine/store/volume-options.ts";
 import { checkParent } from "../runtime/cgroups.ts";
 import { hostConfigOf, plannedMounts } from "./host/container-record.ts";
 import { hasJsonLog, hasOverlayLayers } from "./host/layers.ts";

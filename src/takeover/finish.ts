@@ -2,10 +2,10 @@
 import { statSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { dict, str, struct } from "../base/go-json.ts";
-import { readFileIfAny, realPath } from "../base/storage/file.ts";
+import { namesIn, readFileIfAny, realPath } from "../base/storage/file.ts";
 import { isWithin } from "../kernel/mounts/mount-table.ts";
 import { disposable, holdsNoFile, layerStore, unknownEntries } from "./host/docker-root.ts";
-import { isLink, isThere, namesIn } from "./host/files.ts";
+import { isLink, isThere } from "./host/files.ts";
 import { hasJsonLog, hasOverlayLayers } from "./host/layers.ts";
 import { extrasIn, isVolume, outdatedIn, straysOf, volumesOf } from "./host/volumes.ts";
 import { type Inventory, KEPT_NAME, TASK_LABEL } from "./inventory.ts";

@@ -131,7 +131,9 @@ export async function takeInventory(client: EngineClient): Promise<Inventory> {
   }
   return inOrder({
     info: await client.get("/info", engineInfo),
-    ...{ containers, tasks, others },
+    containers,
+    tasks,
+    others,
     networks: await client.get("/networks", list(inspectedNetwork)),
     volumes: (await client.get("/volumes", struct({ Volumes: list(inspectedVolume) }))).Volumes,
   });

@@ -184,7 +184,11 @@ export async function checkTakeover(
     );
   }
   const report = await reportOf({
-    ...{ source: engines.docker, target: engines.skein, inventory, membership, findings },
+    source: engines.docker,
+    target: engines.skein,
+    inventory,
+    membership,
+    findings,
     ...(await imagesAt(client)),
     layers: dockerLayers(inventory.info),
     copied: Object.keys(readImageIds(skein.dataRoot)),
@@ -240,7 +244,12 @@ export async function checkReturn(
     );
   const reportWith = (images: Pick<Survey, "images" | "storedSize">) =>
     reportOf({
-      ...{ source: engines.skein, target: engines.docker, inventory, membership, findings, ...images },
+      source: engines.skein,
+      target: engines.docker,
+      inventory,
+      membership,
+      findings,
+      ...images,
       layers: skeinLayers(skein.config()),
       copied: Object.values(readImageIds(skein.dataRoot)),
     });

@@ -34,7 +34,8 @@ import {
   syncLate,
   syncNetworks,
 } from "./host/docker-state.ts";
-import { isEmpty, isThere, keptDir, move, namesIn } from "./host/files.ts";
+import { isEmpty, isThere, keptDir, move } from "./host/files.ts";
+import { namesIn } from "../base/storage/file.ts";
 import { addDockerDigests, copyImagesToDocker } from "./host/images.ts";
 import { skeinLayers } from "./host/layers.ts";
 import { addContainers, removeContainers, withRuntime } from "./host/skein-state.ts";

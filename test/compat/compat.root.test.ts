@@ -8,7 +8,7 @@ import { formats } from "../../src/base/storage/storage-versions.ts";
 import { terminate } from "../../src/base/process/process.ts";
 import { removeTree } from "../../src/base/storage/remove-tree.ts";
 import { openNetNs } from "../../src/kernel/netns.ts";
-import { tcpListenerIn } from "../../src/kernel/sockets/socket.ts";
+import { tcpListenerIn } from "../support/listener.ts";
 import { down, hostOf, up } from "../../src/lab/lab.ts";
 import { run } from "../../src/lab/process.ts";
 import { labSpec } from "../../src/lab/spec.ts";

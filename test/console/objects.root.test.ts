@@ -4,7 +4,7 @@ import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
 import type { Locator, Page } from "playwright-core";
-import { call } from "../../src/console/client.ts";
+import { call } from "../../src/base/engine-client.ts";
 import type { Console } from "../../src/console/single-user.ts";
 import { accessibilityViolations, Browser, consoleFor } from "../support/browser.ts";
 import { TestLab } from "../support/lab.ts";
@@ -105,8 +105,14 @@ test("a network, a secret, a config and a service that uses them are created in 
   await open("/services");
   await click("Create a service …");
   await fill({
-    ...{ Name: "db", Image: "skein/box", Arguments: "sleep\n1000", Environment: `NOTE=${MARKUP}\nMODE=old` },
-    ...{ Ports: "5432:80", Mounts: "data:/data", Constraints: "node.role==worker", "Memory limit": "64m" },
+    Name: "db",
+    Image: "skein/box",
+    Arguments: "sleep\n1000",
+    Environment: `NOTE=${MARKUP}\nMODE=old`,
+    Ports: "5432:80",
+    Mounts: "data:/data",
+    Constraints: "node.role==worker",
+    "Memory limit": "64m",
     Labels: "skein.placement.stay=true\nskein.drain.timeout=0s",
   });
   for (const name of ["back", "pw", "site"]) await dialog.getByLabel(name, { exact: true }).check();
@@ -135,8 +141,13 @@ test("keys typed before a terminal has loaded reach its shell, and trigger no sh
 test("a service's page shows its configuration, and a rollback shows what it returns to", async () => {
   const card = (title: string) => page.locator(".card", { has: page.getByRole("heading", { name: title }) });
   for (const [title, text] of Object.entries({
-    ...{ Ports: "to port 80, on every node", Mounts: "volume data", Environment: MARKUP, Resources: "64 MiB" },
-    ...{ Placement: "node.role==worker", Secrets: "/run/secrets/pw", "Skein options": "stays on the node" },
+    Ports: "to port 80, on every node",
+    Mounts: "volume data",
+    Environment: MARKUP,
+    Resources: "64 MiB",
+    Placement: "node.role==worker",
+    Secrets: "/run/secrets/pw",
+    "Skein options": "stays on the node",
   })) {
     await card(title).getByText(text).waitFor();
   }
@@ -319,8 +330,14 @@ test("a viewer sees the pages without actions, values or a container's output", 
   await page.keyboard.press("Enter");
   await page.getByText("viewer", { exact: false }).first().waitFor();
   for (const [path, text] of Object.entries({
-    ...{ "/secrets": "pw", "/configs": "site", "/volumes": "far", "/images": "skein/hello", "/nodes": "worker-1" },
-    ...{ "/networks/back": "VXLAN ID", "/services/crash": "WORD=…", "/events": "non-zero exit" },
+    "/secrets": "pw",
+    "/configs": "site",
+    "/volumes": "far",
+    "/images": "skein/hello",
+    "/nodes": "worker-1",
+    "/networks/back": "VXLAN ID",
+    "/services/crash": "WORD=…",
+    "/events": "non-zero exit",
   })) {
     await page.goto(team.origin + path);
     await page.getByText(text).first().waitFor();

@@ -5,7 +5,7 @@
 import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import type { Page } from "playwright-core";
-import { call } from "../../src/console/client.ts";
+import { call } from "../../src/base/engine-client.ts";
 import { run } from "../../src/lab/process.ts";
 import { Browser, consoleFor } from "../support/browser.ts";
 import { TestLab } from "../support/lab.ts";

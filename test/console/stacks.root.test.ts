@@ -9,7 +9,7 @@ import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, statSync, wr
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import { after, before, test } from "node:test";
-import type { EngineAddress } from "../../src/console/client.ts";
+import type { EngineAddress } from "../../src/base/engine-client.ts";
 import { findRoute } from "../../src/console/routes.ts";
 import { stackRoutes } from "../../src/console/stacks/routes.ts";
 import type { StackComparison, StackExport } from "../../src/console/types.ts";

@@ -772,7 +772,10 @@ test("attach over WebSocket: input, output, and closing by either side", async (
 test("dockerode: attach, wait, logs, exec, errors", async () => {
   const docker = new Docker({ socketPath: host.host("host").socket });
   const container = await docker.createContainer({
-    ...{ Image: "alpine", name: "dk", OpenStdin: true, StdinOnce: true },
+    Image: "alpine",
+    name: "dk",
+    OpenStdin: true,
+    StdinOnce: true,
     Cmd: ["sh", "-c", "read line; echo got $line; echo bad >&2; exit 4"],
   });
   const stream = await container.attach({ stream: true, stdin: true, stdout: true, stderr: true, hijack: true });

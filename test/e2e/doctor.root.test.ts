@@ -7,9 +7,10 @@ import { mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from "node
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
-import { engineRequest } from "../../src/console/client.ts";
-import type { StoredEvent } from "../../src/engine/inspect/types.ts";
-import type { Finding, NodeRow, ServiceRow } from "../../src/engine/watch/types.ts";
+import { engineRequest } from "../../src/base/engine-client.ts";
+import type { StoredEvent } from "../../src/engine/event-types.ts";
+import type { Finding } from "../../src/diagnostics/health/types.ts";
+import type { NodeRow, ServiceRow } from "../../src/diagnostics/rows/types.ts";
 import { setClock } from "../../src/lab/clock.ts";
 import { run } from "../../src/lab/process.ts";
 import { doctorReport, dropOnInput, pathWarnings, skeinDoctor, watchRows } from "../support/doctor.ts";

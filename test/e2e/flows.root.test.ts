@@ -8,8 +8,8 @@ import { test } from "node:test";
 import { parse, stringify } from "yaml";
 import { type FlowReport, partyName, portName } from "../../src/base/policy/flows.ts";
 import { terminate } from "../../src/base/process/process.ts";
-import { engineRequest, targetOf } from "../../src/console/client.ts";
-import { MAX_PORTS } from "../../src/engine/flows/day.ts";
+import { engineRequest, targetOf } from "../../src/base/engine-client.ts";
+import { MAX_PORTS } from "../../src/diagnostics/flows/day.ts";
 import { inside, startDaemon } from "../../src/lab/host.ts";
 import { hostOf } from "../../src/lab/lab.ts";
 import { run } from "../../src/lab/process.ts";
@@ -80,8 +80,13 @@ test("the flow log", async (t) => {
     const services = Object.entries(placement).map(([name, host]) => [
       name,
       {
-        ...{ image: "skein/box", init: true, command: namedServerCommand(80, 5432, 9100), volumes, dns: [NAMED] },
-        ...{ environment: { TASK: name }, networks: ["app"] },
+        image: "skein/box",
+        init: true,
+        command: namedServerCommand(80, 5432, 9100),
+        volumes,
+        dns: [NAMED],
+        environment: { TASK: name },
+        networks: ["app"],
         deploy: { labels, placement: { constraints: [`node.hostname==${host}`] } },
       },
     ]);

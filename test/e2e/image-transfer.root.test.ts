@@ -338,7 +338,10 @@ test("a private registry's releases reach every replica, with stored credentials
 test("a secret that a placeholder replaced is recovered as the manual describes", async () => {
   const [key, file] = [join(scratch, "key.txt"), join(scratch, "vault.yml")];
   const db = {
-    ...{ image: "skein/box", command: "sleep 1000", stop_signal: "KILL", secrets: ["key"] },
+    image: "skein/box",
+    command: "sleep 1000",
+    stop_signal: "KILL",
+    secrets: ["key"],
     deploy: { update_config: { monitor: "100ms" } },
   };
   writeFileSync(file, JSON.stringify({ services: { db }, secrets: { key: { file: key } } }));

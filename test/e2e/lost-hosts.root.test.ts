@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { createInterface } from "node:readline";
 import { after, before, test } from "node:test";
-import { hijack } from "../../src/console/client.ts";
+import { hijack } from "../../src/base/engine-client.ts";
 import { setLink } from "../../src/lab/switch.ts";
 import { TestLab } from "../support/lab.ts";
 import { eventually } from "../support/wait.ts";

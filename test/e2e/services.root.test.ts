@@ -7,7 +7,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { buffer } from "node:stream/consumers";
 import { after, before, test } from "node:test";
-import { createUnframer } from "../../src/api/http/stdcopy.ts";
+import { createUnframer } from "../support/unframer.ts";
 import { run } from "../../src/lab/process.ts";
 import { byCli, cliRelease } from "../support/engine.ts";
 import { TestLab } from "../support/lab.ts";
@@ -432,12 +432,20 @@ const updates: [string[], Record<string, unknown>][] = [
     ],
     {
       UpdateConfig: {
-        ...{ Parallelism: 0, Delay: 1e6, FailureAction: "continue", Monitor: 10e6 },
-        ...{ MaxFailureRatio: 0.5, Order: "start-first" },
+        Parallelism: 0,
+        Delay: 1e6,
+        FailureAction: "continue",
+        Monitor: 10e6,
+        MaxFailureRatio: 0.5,
+        Order: "start-first",
       },
       RollbackConfig: {
-        ...{ Parallelism: 2, Delay: 2e6, FailureAction: "continue", Monitor: 20e6 },
-        ...{ MaxFailureRatio: 0.25, Order: "start-first" },
+        Parallelism: 2,
+        Delay: 2e6,
+        FailureAction: "continue",
+        Monitor: 20e6,
+        MaxFailureRatio: 0.25,
+        Order: "start-first",
       },
       "TaskTemplate.ContainerSpec.StopGracePeriod": 5e8,
     },

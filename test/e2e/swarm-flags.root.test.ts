@@ -176,7 +176,8 @@ test("swarm init, join-token, update: each flag", async () => {
   const external = `protocol=cfssl,url=${otherCa.URL},cacert=${otherCa.cacert}`;
   // An older command line sends no `cacert` with `init`, and the swarm's own root with `update`.
   const shown = (sentByOlder: string) => ({
-    ...{ Protocol: "cfssl", URL: otherCa.URL },
+    Protocol: "cfssl",
+    URL: otherCa.URL,
     CACert: cliRelease < 28 ? sentByOlder : readFileSync(otherCa.cacert, "utf8"),
   });
   await ok(

@@ -5,10 +5,11 @@
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { after, before, test } from "node:test";
-import type { Trace } from "../../src/engine/trace/types.ts";
+import type { Trace } from "../../src/diagnostics/trace/types.ts";
 import { openNft } from "../../src/kernel/netfilter/nft.ts";
 import { openNetNs } from "../../src/kernel/netns.ts";
-import { tcpListenerIn, udpSocketIn } from "../../src/kernel/sockets/socket.ts";
+import { udpSocketIn } from "../../src/kernel/sockets/socket.ts";
+import { tcpListenerIn } from "../support/listener.ts";
 import type { NetNs } from "../../src/kernel/types.ts";
 import { serveNoNames } from "../interop/support/nxdomain-server.ts";
 import { ensureDaemon, killDaemon } from "../support/faults.ts";

@@ -5,7 +5,8 @@ import { test } from "node:test";
 import { openNft } from "../../src/kernel/netfilter/nft.ts";
 import { scratchNetNs } from "../../src/kernel/netns.ts";
 import { ConnectionCounters } from "../../src/kernel/netns-counters.ts";
-import { tcpConnectIn, tcpListenerIn } from "../../src/kernel/sockets/socket.ts";
+import { tcpConnectIn } from "../../src/kernel/sockets/socket.ts";
+import { tcpListenerIn } from "../support/listener.ts";
 
 test("the counters follow their own namespace, and only connections since the first rule are tracked", async (t) => {
   using ns = scratchNetNs();

@@ -27,11 +27,14 @@ const check = (name: string, program: string, ...args: string[]): Job => ({
   timeoutMs: TIMEOUT_MS,
 });
 
+/** The link in .bin may be that of the older compiler, which generates docs/openapi.json. */
+const TSC = "../typescript/bin/tsc";
+
 export const checks = [
   check("format", "biome", "format", "."),
   check("lint", "biome", "lint", "--error-on-warnings", "."),
-  check("types", "tsc", "--noEmit"),
-  check("types of the console's page", "tsc", "--noEmit", "-p", "console"),
+  check("types", TSC, "--noEmit"),
+  check("types of the console's page", TSC, "--noEmit", "-p", "console"),
 ];
 
 /** The command that runs these files in one process. */

@@ -1,7 +1,7 @@
 /** Runs `skein doctor` in a lab, and breaks the lab's network. */
 import assert from "node:assert/strict";
-import { lines } from "../../src/console/client.ts";
-import type { DoctorReport } from "../../src/engine/doctor/types.ts";
+import { lines } from "../../src/base/engine-client.ts";
+import type { DoctorReport } from "../../src/diagnostics/doctor/types.ts";
 import { run } from "../../src/lab/process.ts";
 import type { TestLab } from "./lab.ts";
 
@@ -30,7 +30,10 @@ export async function dropOnInput(lab: TestLab, host: string, ...rules: string[]
 /** The blocked paths in a host's `docker info`. */
 export async function pathWarnings(lab: TestLab, host: string): Promise<string[]> {
   const text = await lab.ok(host, "info", "--format", "{{range .Warnings}}{{println .}}{{end}}");
-  return text.split("\n").filter((line) => line.includes("overlay traffic"));
+  return text
+    .split("\n")
+    .filter((line) => line.includes("overlay traffic"))
+    .map((line) => line.replace(/ \(the hosts respond.*?\)/, ""));
 }
 
 /** The current rows of a watch topic, as the console gets them. */

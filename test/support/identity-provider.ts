@@ -77,7 +77,10 @@ export async function identityProvider(
     );
   });
   return {
-    ...{ issuer, client, secret, methods },
+    issuer,
+    client,
+    secret,
+    methods,
     async [Symbol.asyncDispose]() {
       server.closeAllConnections();
       await new Promise((resolve) => server.close(resolve));

@@ -231,7 +231,9 @@ export class Machine {
     const [leader] = childrenOf(this.#nspawn?.pid ?? 0);
     if (!leader) return Promise.resolve({ code: -1, stdout: "", stderr: `${this.name} is down` });
     const env = {
-      ...{ PATH: "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", HOME: "/root", LANG: "C.UTF-8" },
+      PATH: "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
+      HOME: "/root",
+      LANG: "C.UTF-8",
       ...options.env,
     };
     const args = ["--target", String(leader), "--all", "--wdns=/root", "sh", "-c", `${ENTER}\n${command}`];

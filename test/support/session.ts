@@ -1,7 +1,7 @@
 /** A raw hijacked connection for attach or exec, for tests that half-close it, misbehave or inspect its bytes. */
 import assert from "node:assert/strict";
 import { connect, type Socket } from "node:net";
-import { createUnframer } from "../../src/api/http/stdcopy.ts";
+import { createUnframer } from "./unframer.ts";
 import { eventually } from "./wait.ts";
 
 export class Session implements Disposable {

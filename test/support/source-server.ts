@@ -68,9 +68,15 @@ export class SourceServer {
     if (path === "/gzip") return response.writeHead(200, { "content-encoding": "gzip" }).end(gzipSync("plain"));
     if (!path.includes(".git/")) return response.end("a web page");
     const env = {
-      ...{ PATH: process.env.PATH, GIT_PROJECT_ROOT: this.#root, GIT_HTTP_EXPORT_ALL: "1", PATH_INFO: path },
-      ...{ QUERY_STRING: search.slice(1), REQUEST_METHOD: request.method, CONTENT_TYPE: type },
-      ...{ HTTP_CONTENT_ENCODING: encoding, GIT_PROTOCOL: String(request.headers["git-protocol"] ?? "") },
+      PATH: process.env.PATH,
+      GIT_PROJECT_ROOT: this.#root,
+      GIT_HTTP_EXPORT_ALL: "1",
+      PATH_INFO: path,
+      QUERY_STRING: search.slice(1),
+      REQUEST_METHOD: request.method,
+      CONTENT_TYPE: type,
+      HTTP_CONTENT_ENCODING: encoding,
+      GIT_PROTOCOL: String(request.headers["git-protocol"] ?? ""),
     };
     const output = execFileSync("git", ["http-backend"], { env, input: await buffer(request), stdio: "pipe" });
     const end = output.indexOf("\r\n\r\n");

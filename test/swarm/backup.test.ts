@@ -37,8 +37,14 @@ describe("backup of a running manager", { skip }, () => {
   before(async () => {
     const addr = `127.0.0.1:${await freePort()}`;
     await node.init({
-      ...{ listenAddr: addr, advertiseAddr: addr, dataPathAddr: "", dataPathPort: 0 },
-      ...{ forceNewCluster: false, autoLock: true, defaultAddressPool: [], subnetSize: 0 },
+      listenAddr: addr,
+      advertiseAddr: addr,
+      dataPathAddr: "",
+      dataPathPort: 0,
+      forceNewCluster: false,
+      autoLock: true,
+      defaultAddressPool: [],
+      subnetSize: 0,
       availability: NodeSpec_Availability.DRAIN,
       spec: create(ClusterSpecSchema, { encryptionConfig: { autoLockManagers: true } }),
     });

@@ -19,8 +19,12 @@ const task = (id: string, serviceId: string, nodeId = "") => create(TaskSchema, 
 test("etcd: survives its own death and ours", async (t) => {
   const { stateDir, credentials } = await managerState(t);
   const options = {
-    ...{ stateDir, name: "node1", binary: "etcd", forceNewCluster: false },
-    ...{ clock: systemClock, log: nullLogger },
+    stateDir,
+    name: "node1",
+    binary: "etcd",
+    forceNewCluster: false,
+    clock: systemClock,
+    log: nullLogger,
   };
   const etcd = await EtcdSupervisor.start(options);
   try {
@@ -60,8 +64,12 @@ test("etcd: survives its own death and ours", async (t) => {
 test("etcd: a worker's certificate does not open the store", async (t) => {
   const { stateDir, root, csrPem, credentials } = await managerState(t);
   const etcd = await EtcdSupervisor.start({
-    ...{ stateDir, name: "node1", binary: "etcd", forceNewCluster: false },
-    ...{ clock: systemClock, log: nullLogger },
+    stateDir,
+    name: "node1",
+    binary: "etcd",
+    forceNewCluster: false,
+    clock: systemClock,
+    log: nullLogger,
   });
   try {
     const worker = await signCsr({ root, csrPem, cn: "node2", ou: "swarm-worker", o: "c" });

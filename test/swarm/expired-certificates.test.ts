@@ -96,8 +96,13 @@ afterEach(async () => {
 async function newSwarm(autoLock: boolean) {
   const manager = new Host(await freePort());
   manager.id = await manager.node.init({
-    ...{ ...manager.addresses, availability, autoLock, dataPathPort: 0, forceNewCluster: false },
-    ...{ defaultAddressPool: [], subnetSize: 0 },
+    ...manager.addresses,
+    availability,
+    autoLock,
+    dataPathPort: 0,
+    forceNewCluster: false,
+    defaultAddressPool: [],
+    subnetSize: 0,
     spec: create(ClusterSpecSchema, { encryptionConfig: { autoLockManagers: autoLock } }),
   });
   const { rootCa } = manager.node.control().cluster();

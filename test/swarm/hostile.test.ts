@@ -157,7 +157,8 @@ describe("hostile peers of a manager", { skip }, () => {
     for (const token of forged) {
       for (const at of [ca, elsewhere]) {
         assert.deepEqual(await refusal(at.issueNodeCertificate({ csr, token })), {
-          ...{ code: status.INVALID_ARGUMENT, message: NO_TOKEN },
+          code: status.INVALID_ARGUMENT,
+          message: NO_TOKEN,
         });
       }
     }
@@ -290,8 +291,11 @@ describe("hostile peers of a manager", { skip }, () => {
   it("forged forwarding: from a worker, without a certificate, twice", async () => {
     const [self] = await leader.nodes();
     const metadata = {
-      ...{ forwarded_cert: "true", forwarded_cert_cn: self?.id ?? "", forwarded_cert_ou: MANAGER_OU },
-      ...{ forwarded_cert_org: cluster.id, remote_addr: "127.0.0.1:1" },
+      forwarded_cert: "true",
+      forwarded_cert_cn: self?.id ?? "",
+      forwarded_cert_ou: MANAGER_OU,
+      forwarded_cert_org: cluster.id,
+      remote_addr: "127.0.0.1:1",
     };
     const redirected = { ...metadata, redirect: "127.0.0.1:1" };
     const write = { method: "removeNode", id: honest.nodeId, flags: [true] };
@@ -363,7 +367,8 @@ describe("hostile peers of a manager", { skip }, () => {
     await refusedWith(status.NOT_FOUND, /no matching subscription found: guessed/, publishing.response);
     // A node that reports huge statuses neither fills the store nor blocks other nodes.
     await honest.dispatcher.updateTaskStatus({
-      ...{ sessionId: honest.sessionId, updates: [report(task.id, "e".repeat(900_000))] },
+      sessionId: honest.sessionId,
+      updates: [report(task.id, "e".repeat(900_000))],
     });
     const kept = (await leader.tasks()).find(({ id }) => id === task.id);
     assert.equal(kept?.state, TaskState.FAILED);
@@ -422,7 +427,8 @@ describe("hostile peers of a manager", { skip }, () => {
     const many = await broken(Buffer.concat(Array.from({ length: 300_000 }, () => Buffer.from([0x1a, 0x00]))));
     assert.equal(many.status, status.NOT_FOUND, "600 kB of nothing but updates, without a session");
     assert.deepEqual(await broken(new Uint8Array(2 << 20)), {
-      ...{ status: status.RESOURCE_EXHAUSTED, message: "Received message larger than max (2097152 vs 1048576)" },
+      status: status.RESOURCE_EXHAUSTED,
+      message: "Received message larger than max (2097152 vs 1048576)",
     });
     const bomb = gzipSync(Buffer.alloc(64 << 20));
     const inflated = await raw.call(session, bomb, { "grpc-encoding": "gzip" }, true);

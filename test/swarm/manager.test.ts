@@ -437,7 +437,10 @@ test("a renewed certificate is served to new connections, and the store keeps wo
   const { csrPem, keyPem } = await createCsr();
   const certPem = await signCsr({
     root: { certPem: root(), keyPem: decode(ca?.caKey) },
-    ...{ csrPem, cn: manager.nodeId, ou: "swarm-manager", o: manager.clusterId },
+    csrPem,
+    cn: manager.nodeId,
+    ou: "swarm-manager",
+    o: manager.clusterId,
   });
   const [host = "", port = ""] = manager.localAddr.split(":");
   const shown = () =>

@@ -68,8 +68,13 @@ test("a full store warns, refuses new objects and recovers after removals, even 
   const { stateDir, credentials } = await managerState(t);
   const quotaBytes = 40 * MiB;
   const etcd = await EtcdSupervisor.start({
-    ...{ stateDir, name: "node1", binary: "etcd", forceNewCluster: false, quotaBytes },
-    ...{ clock: systemClock, log: nullLogger },
+    stateDir,
+    name: "node1",
+    binary: "etcd",
+    forceNewCluster: false,
+    quotaBytes,
+    clock: systemClock,
+    log: nullLogger,
   });
   await using parts = new AsyncDisposableStack();
   parts.defer(() => etcd.stop());
@@ -80,7 +85,11 @@ test("a full store warns, refuses new objects and recovers after removals, even 
   const store = await ObjectStore.open(backend, systemClock, nullLogger);
   parts.defer(() => store.close());
   const maintenance = new StoreMaintenance({
-    ...{ client: () => client, turn: () => 0, quotaBytes, clock: systemClock, log: nullLogger },
+    client: () => client,
+    turn: () => 0,
+    quotaBytes,
+    clock: systemClock,
+    log: nullLogger,
   });
   parts.defer(() => maintenance.close());
   const data = new Uint8Array(MiB);

@@ -83,7 +83,9 @@ const interrupted = new AbortController();
 for (const name of ["SIGINT", "SIGTERM"] as const) process.once(name, () => interrupted.abort());
 process.exit(
   await runInMachine({
-    ...{ kernel, command: prepare + made + (engines ? warmUp : "") + command, signal: interrupted.signal },
+    kernel,
+    command: prepare + made + (engines ? warmUp : "") + command,
+    signal: interrupted.signal,
     interactive: dashes >= 0,
   }),
 );

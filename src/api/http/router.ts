@@ -18,6 +18,11 @@ export interface ApiRoute {
   readonly method: Method;
   readonly pattern: string;
   readonly handle: (request: ApiRequest) => Promise<Reply> | Reply;
+  /**
+   * Set if managers may call it through the node's tunnel. They can already start any workload there. `exec`: unless the
+   * daemon has `--no-remote-exec`.
+   */
+  readonly remote?: "always" | "exec";
 }
 
 /** A route whose handler sees exactly the parameters of its pattern. */
@@ -29,6 +34,9 @@ export function route<const P extends string>(
   // The router fills `params` from the same pattern, so the narrower type is sound.
   return { method, pattern, handle: handle as ApiRoute["handle"] };
 }
+
+export const remoteRoute: typeof route = (...given) => ({ ...route(...given), remote: "always" });
+export const remoteExecRoute: typeof route = (...given) => ({ ...route(...given), remote: "exec" });
 
 interface Compiled {
   readonly route: ApiRoute;

@@ -23,6 +23,7 @@ import { httpServer } from "./tls.ts";
 import { upgradeBody } from "./upgrade-body.ts";
 import { checkVersion, MAX_API, splitVersion } from "./version.ts";
 import { acceptWebSocket, hijackedWebSocket, wantsWebSocket } from "./websocket.ts";
+import type { ApiRoute } from "./router.ts";
 
 export interface HttpOptions {
   readonly router: Router;
@@ -30,7 +31,7 @@ export interface HttpOptions {
   /** Headers added to every response, computed per request (swarm state). */
   readonly headers?: () => Record<string, string>;
   /** Runs before each request's handler and throws to refuse the request. */
-  readonly admit?: (request: ApiRequest) => void;
+  readonly admit?: (request: ApiRequest, route: ApiRoute) => void;
   /** Enables TLS and requires client certificates signed by this CA. */
   readonly tls?: ApiTlsFiles | undefined;
 }
@@ -94,7 +95,7 @@ async function serve(
     response.setHeader("Api-Version", MAX_API);
     refuseForeignPages(message);
     const { request, match } = parseRequest(options.router, message, body, leaving.left);
-    options.admit?.(request);
+    options.admit?.(request, match.route);
     await send(await match.route.handle(request), response, message, socket, leaving);
   } catch (thrown) {
     const error = classifyUnreachable(firstFailure(thrown));

@@ -1,5 +1,5 @@
 /** /skein/v1: dry runs of service and node updates, and tunnels to a single node's API. */
-import type { PlanView } from "../../engine/inspect/types.ts";
+import type { PlanView } from "../../diagnostics/inspect/types.ts";
 import type { Preview } from "../../swarm/types.ts";
 import { json, type Reply, upgrade } from "../http/reply.ts";
 import type { ApiRoute } from "../http/router.ts";
@@ -40,6 +40,7 @@ function previewReply(api: SwarmApi, preview: Preview): Reply {
 
 export function planRoutes(api: SwarmApi): ApiRoute[] {
   return [
+    // What an update with this service spec would do.
     swarmRoute("POST", "/skein/v1/services/:id/plan", async (request) => {
       const control = controlOf(api);
       const version = versionOf(request, "service");
@@ -49,6 +50,7 @@ export function planRoutes(api: SwarmApi): ApiRoute[] {
       return previewReply(api, control.previewService(service.id, version, spec, rollback));
     }),
 
+    // What an update with this node spec would do.
     swarmRoute("POST", "/skein/v1/nodes/:id/plan", async (request) => {
       const spec = nodeSpecToProto(await request.json(nodeSpec));
       const version = versionOf(request, "node");
@@ -58,6 +60,7 @@ export function planRoutes(api: SwarmApi): ApiRoute[] {
       return previewReply(api, control.previewNode(node.id, version, spec));
     }),
 
+    // Upgrades to a connection with the node's Engine API, which serves the routes marked `x-remote`.
     swarmRoute("POST", "/skein/v1/nodes/:id/connect", async (request) => {
       const control = controlOf(api);
       const node = findNode(control, request.params.id);

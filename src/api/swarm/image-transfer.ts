@@ -8,7 +8,7 @@ import { referenceOf } from "../../engine/swarm/images/uses.ts";
 import { containerOf } from "../../swarm/image-pin.ts";
 import { json } from "../http/reply.ts";
 import type { ApiRequest } from "../http/request.ts";
-import { type ApiRoute, route } from "../http/router.ts";
+import { type ApiRoute, remoteRoute } from "../http/router.ts";
 
 /** A client sends the service right after the lookup of its image. */
 const LOOKUP_TTL_MS = 10_000;
@@ -59,16 +59,20 @@ function wanted({ query }: ApiRequest) {
 export function imageTransferRoutes(host: ImageHost): ApiRoute[] {
   const sender = () => import("../../engine/swarm/images/send.ts");
   return [
-    route("GET", "/skein/v1/images/tag", async ({ query }) => {
+    // This node's image of a name, or null.
+    remoteRoute("GET", "/skein/v1/images/tag", async ({ query }) => {
       const { describeTag } = await import("../../engine/swarm/images/survey.ts");
       return json(await describeTag(host, normalise(query.string("name"))));
     }),
-    route("GET", "/skein/v1/images/clock", () => json(host.clock.now())),
-    route("GET", "/skein/v1/images/holds", async (request) => {
+    // This node's time in milliseconds since the epoch.
+    remoteRoute("GET", "/skein/v1/images/clock", () => json(host.clock.now())),
+    // Whether this node can send an image.
+    remoteRoute("GET", "/skein/v1/images/holds", async (request) => {
       const { reference, platform } = wanted(request);
       return json(await (await sender()).holds(host, reference, platform));
     }),
-    route("POST", "/skein/v1/images/send", async (request) => {
+    // Sends an image to a manager.
+    remoteRoute("POST", "/skein/v1/images/send", async (request) => {
       const [managerId, token] = [request.query.string("manager"), request.query.string("token")];
       if (managerId === "" || token === "") throw invalid("manager and token are required");
       await (await sender()).sendImage(host, { ...wanted(request), managerId, token });

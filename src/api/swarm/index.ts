@@ -16,7 +16,7 @@ import { stackPreviewRoutes } from "./stack-preview.ts";
 import { swarmRoutes } from "./swarm.ts";
 import { taskRoutes } from "./tasks.ts";
 
-export { swarmHeader, swarmInfo } from "./info.ts";
+export { swarmHeader } from "./info.ts";
 export type { SwarmApi } from "./lookup.ts";
 export { currentIfPossible } from "./read-barrier.ts";
 

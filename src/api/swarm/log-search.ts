@@ -11,11 +11,13 @@ import { jsonStream } from "../http/reply.ts";
 import type { ApiRoute } from "../http/router.ts";
 import { logOptions } from "./logs.ts";
 import { controlOf, findNode, findService, findTask, nodeName, type SwarmApi, swarmRoute } from "./lookup.ts";
+import type { LogRow } from "../../diagnostics/inspect/types.ts";
 
 const MAX_SEARCH = 256;
 
 export function searchRoutes(api: SwarmApi): ApiRoute[] {
   return [
+    // Streams the log lines of services, nodes and tasks that contain `search`.
     swarmRoute("GET", "/skein/v1/logs", (request) => {
       const control = controlOf(api);
       const { query } = request;
@@ -34,7 +36,10 @@ export function searchRoutes(api: SwarmApi): ApiRoute[] {
   ];
 }
 
-async function* documents(control: ControlApi, batches: AsyncIterable<LogMessage[]>): AsyncIterable<unknown> {
+async function* documents(
+  control: ControlApi,
+  batches: AsyncIterable<LogMessage[]>,
+): AsyncIterable<LogRow | { readonly warning: string }> {
   try {
     for await (const messages of batches) for (const message of messages) yield documentOf(control, message);
   } catch (error) {
@@ -45,7 +50,7 @@ async function* documents(control: ControlApi, batches: AsyncIterable<LogMessage
 
 const text = new TextDecoder();
 
-function documentOf(control: ControlApi, { context, data, stream, timestamp }: LogMessage): unknown {
+function documentOf(control: ControlApi, { context, data, stream, timestamp }: LogMessage): LogRow {
   const task = control.task(context?.taskId ?? "");
   const node = control.node(context?.nodeId ?? "");
   return {

@@ -7,6 +7,8 @@ import type { ControlApi, SwarmNode } from "../../swarm/types.ts";
 import type { Reply } from "../http/reply.ts";
 import type { ApiRequest } from "../http/request.ts";
 import { type ApiRoute, type Method, type ParamsOf, route } from "../http/router.ts";
+import { nameOf } from "../../swarm/names.ts";
+import { taskContainerName } from "../../swarm/templates.ts";
 
 /** Host dependencies of the swarm routes. */
 export interface SwarmApi {
@@ -94,19 +96,10 @@ function find<T extends Named>(
   return first;
 }
 
-const specName = (object: { spec?: { annotations?: { name: string } | undefined } | undefined }): string =>
-  object.spec?.annotations?.name ?? "";
-
 export const nodeHostname = (node: Node): string => node.description?.hostname ?? "";
 
 /** Returns the node's name, which defaults to its hostname. */
-export const nodeName = (node: Node): string => specName(node) || nodeHostname(node);
-
-/** `<service>.<slot or node>.<id>`. */
-export function taskName(task: Task): string {
-  if (task.annotations?.name) return task.annotations.name;
-  return `${task.serviceAnnotations?.name ?? ""}.${task.slot ? task.slot : task.nodeId}.${task.id}`;
-}
+export const nodeName = (node: Node): string => nameOf(node) || nodeHostname(node);
 
 export const findService = (control: ControlApi, ref: string): Service =>
   find(
@@ -114,7 +107,7 @@ export const findService = (control: ControlApi, ref: string): Service =>
     ref,
     (ref) => control.service(ref) ?? control.named("service", ref),
     () => control.services(),
-    specName,
+    nameOf,
   );
 export const findNode = (control: ControlApi, ref: string): Node =>
   find(
@@ -131,7 +124,7 @@ export const findTask = (control: ControlApi, ref: string): Task =>
     ref,
     (id) => control.task(id),
     () => control.tasks(),
-    taskName,
+    taskContainerName,
   );
 export const findNetwork = (control: ControlApi, ref: string): Network =>
   find(
@@ -139,7 +132,7 @@ export const findNetwork = (control: ControlApi, ref: string): Network =>
     ref,
     (ref) => control.network(ref) ?? control.named("network", ref),
     () => control.networks(),
-    specName,
+    nameOf,
   );
 export const findSecret = (control: ControlApi, ref: string): Secret =>
   find(
@@ -147,7 +140,7 @@ export const findSecret = (control: ControlApi, ref: string): Secret =>
     ref,
     (ref) => control.secret(ref) ?? control.named("secret", ref),
     () => control.secrets(),
-    specName,
+    nameOf,
   );
 export const findConfig = (control: ControlApi, ref: string): Config =>
   find(
@@ -155,7 +148,7 @@ export const findConfig = (control: ControlApi, ref: string): Config =>
     ref,
     (ref) => control.config(ref) ?? control.named("config", ref),
     () => control.configs(),
-    specName,
+    nameOf,
   );
 
 /** The `version` of an update: the index that the client saw. */

@@ -6,11 +6,11 @@ import type { ApiRoute } from "../http/router.ts";
 import { controlOf, type SwarmApi, swarmRoute } from "./lookup.ts";
 
 export function policyRoutes(api: SwarmApi): ApiRoute[] {
-  return [
-    swarmRoute("GET", "/skein/v1/policy/check", ({ query }) => {
-      const asked = { from: query.string("from"), to: query.string("to"), port: query.string("port") };
-      for (const [name, value] of Object.entries(asked)) if (value === "") throw invalid(`missing parameter ${name}`);
-      return json(checkPolicy(controlOf(api), asked));
-    }),
-  ];
+  // The verdict of network policy for a connection.
+  const check = swarmRoute("GET", "/skein/v1/policy/check", ({ query }) => {
+    const asked = { from: query.string("from"), to: query.string("to"), port: query.string("port") };
+    for (const [name, value] of Object.entries(asked)) if (value === "") throw invalid(`missing parameter ${name}`);
+    return json(checkPolicy(controlOf(api), asked));
+  });
+  return [{ ...check, remote: "always" }];
 }

@@ -2,7 +2,7 @@
 
 import { unavailable } from "../../base/errors.ts";
 import { systemClock } from "../../base/time/clock.ts";
-import { controlIfAny } from "../../engine/swarm/control.ts";
+import { controlIfAny } from "../../swarm/optional-control.ts";
 import type { SwarmNode } from "../../swarm/types.ts";
 import type { ApiRoute } from "../http/router.ts";
 

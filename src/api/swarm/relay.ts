@@ -1,80 +1,34 @@
-/** Relays one Engine API request to another node over its reverse tunnel, and turns the response into a `Reply`. */
-import { type IncomingMessage, request as httpRequest } from "node:http";
-import type { Duplex } from "node:stream";
-import { text } from "node:stream/consumers";
-import { isObject } from "../../base/collections/object.ts";
-import { codeOfStatus, messageOf, SkeinError, unavailable } from "../../base/errors.ts";
-import type { ControlApi } from "../../swarm/types.ts";
 import { bytes, empty, hijack, json, RAW_STREAM, type Reply } from "../http/reply.ts";
 import type { ApiRequest } from "../http/request.ts";
+import { accepted, type EngineAddress, type EngineRequest, exchange, send, textOf } from "../../base/engine-client.ts";
 
 export interface RelayTarget {
-  readonly control: ControlApi;
-  readonly nodeId: string;
-  readonly nodeName: string;
+  readonly node: EngineAddress;
   /** Without the API version and the query, which are those of the client's request. */
   readonly path: string;
 }
 
-interface Exchange {
-  readonly response: IncomingMessage;
-  /** Set if the node has hijacked the connection. */
-  readonly socket?: Duplex;
-}
-
-async function exchange(
-  { control, nodeId, nodeName, path }: RelayTarget,
-  request: ApiRequest,
-  signal: AbortSignal,
-  { body, upgrade = false }: { body?: unknown; upgrade?: boolean } = {},
-): Promise<Exchange> {
-  const payload = body === undefined ? undefined : JSON.stringify(body);
+function relayed({ path }: RelayTarget, request: ApiRequest, body?: unknown): EngineRequest {
+  const { method, signal, version, versioned } = request;
   const query = request.query.raw.toString();
-  try {
-    const connection = await control.connect(nodeId, signal);
-    return await new Promise<Exchange>((resolve, reject) => {
-      httpRequest({
-        createConnection: () => connection,
-        method: request.method,
-        path: `${request.versioned ? `/v${request.version}` : ""}${path}${query && `?${query}`}`,
-        headers: {
-          host: "skein",
-          ...(payload && { "content-type": "application/json", "content-length": Buffer.byteLength(payload) }),
-          ...(upgrade && { connection: "Upgrade", upgrade: "tcp" }),
-        },
-        signal,
-      })
-        .on("error", reject)
-        .on("response", (response) => resolve({ response }))
-        .on("upgrade", (response, socket, head) => {
-          if (head.length > 0) socket.unshift(head);
-          resolve({ response, socket });
-        })
-        .end(payload);
-    });
-  } catch (error) {
-    throw unavailable(`failed to reach node ${nodeName}: ${messageOf(error)}`);
-  }
-}
-
-/** Throws the node's error with its status. */
-async function accepted(response: IncomingMessage): Promise<IncomingMessage> {
-  const status = response.statusCode ?? 500;
-  if (status < 300) return response;
-  const body: unknown = JSON.parse(await text(response));
-  const code = codeOfStatus(status);
-  throw new SkeinError(code, isObject(body) ? String(body.message) : `the node responded with status ${status}`);
+  return {
+    method,
+    path: `${versioned ? `/v${version}` : ""}${path}${query && `?${query}`}`,
+    body,
+    signal,
+    timeoutMs: 0,
+  };
 }
 
 /** For routes that respond with one JSON document or with nothing. */
 export async function relayJson(target: RelayTarget, request: ApiRequest, body?: unknown): Promise<Reply> {
-  const response = await accepted((await exchange(target, request, request.signal, { body })).response);
-  const document = await text(response);
+  const response = await send(target.node, relayed(target, request, body));
+  const document = await textOf(target.node, response);
   return document === "" ? empty(response.statusCode) : json(JSON.parse(document), response.statusCode);
 }
 
 export async function relayStream(target: RelayTarget, request: ApiRequest): Promise<Reply> {
-  const response = await accepted((await exchange(target, request, request.signal)).response);
+  const response = await send(target.node, relayed(target, request));
   return bytes(response.headers["content-type"] ?? RAW_STREAM, response);
 }
 
@@ -87,9 +41,13 @@ export async function relayHijack(
 ): Promise<Reply> {
   // Not the request's signal: some clients half-close as soon as their input ends.
   const over = new AbortController();
-  const { response, socket } = await exchange(target, request, over.signal, { body, upgrade: true });
+  const { response, socket } = await exchange(target.node, {
+    ...relayed(target, request, body),
+    signal: over.signal,
+    upgrade: true,
+  });
   if (!socket) {
-    (await accepted(response)).resume();
+    (await accepted(target.node, response)).resume();
     return empty(response.statusCode);
   }
   socket.on("error", () => {});

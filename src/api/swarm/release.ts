@@ -4,7 +4,7 @@
  */
 import type { VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
 import { invalid } from "../../base/errors.ts";
-import type { ReleaseView } from "../../engine/inspect/types.ts";
+import type { ReleaseView } from "../../diagnostics/inspect/types.ts";
 import { json } from "../http/reply.ts";
 import type { ApiRoute } from "../http/router.ts";
 import { controlOf, findService, type SwarmApi, swarmRoute } from "./lookup.ts";
@@ -13,6 +13,7 @@ const keyOf = ({ source, serviceName, slot, nodeId }: VolumePin) => `${nodeId} $
 
 export function releaseRoutes(api: SwarmApi): ApiRoute[] {
   return [
+    // Unpins a slot from the node that has its volumes.
     swarmRoute("POST", "/skein/v1/services/:id/release", async ({ params, query }) => {
       const control = controlOf(api);
       const slot = query.string("slot") ?? "";

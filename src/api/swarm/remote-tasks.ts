@@ -6,7 +6,7 @@ import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { isObject } from "../../base/collections/object.ts";
 import { SkeinError, unavailable } from "../../base/errors.ts";
-import { controlIfAny } from "../../engine/swarm/control.ts";
+import { controlIfAny } from "../../swarm/optional-control.ts";
 import type { Engine } from "../../engine/types.ts";
 import { isSkeinNode } from "../../swarm/manager/control/roles.ts";
 import { isLost, stateOf } from "../../swarm/manager/tasks.ts";
@@ -19,6 +19,7 @@ import type { ApiRoute } from "../http/router.ts";
 import { nodeName } from "./lookup.ts";
 import { caughtUp } from "./read-barrier.ts";
 import { type RelayTarget, relayHijack, relayJson, relayStream } from "./relay.ts";
+import { tunnelTo } from "../../engine/swarm/node-query.ts";
 
 /** Clients continue with the id that a response gave them. This many of the most recently used ones are remembered. */
 const MAX_REMEMBERED = 2_000;
@@ -55,7 +56,7 @@ function targetOf(control: ControlApi, task: Task, path: string): RelayTarget {
   const where = `task ${taskContainerName(task)} is on node ${name}`;
   if (!node || isLost(node)) throw unavailable(`${where}, which is down`);
   if (!isSkeinNode(node)) throw unavailable(`${where}, which runs Docker: run the command on that node`);
-  return { control, nodeId: node.id, nodeName: name, path };
+  return { node: tunnelTo(control, node), path };
 }
 
 /** Undefined if `name` is not of a task's form. A task that has stopped still has logs. */

@@ -21,15 +21,17 @@ export function stackPreviewRoutes(api: SwarmApi): ApiRoute[] {
       }
       return json(serviceToJson(withDefaults(create(ServiceSchema, { spec: serviceSpecToProto(body) }))).Spec);
     }),
+    // Whether a secret's spec has other content than the stored one.
     swarmRoute("POST", "/skein/v1/secrets/:id/plan", async (request) => {
       const spec = secretSpecToProto(await request.json(secretSpec));
       return json({ changed: !hasContent(findSecret(controlOf(api), request.params.id), spec) });
     }),
+    // Whether a config's spec has other content than the stored one.
     swarmRoute("POST", "/skein/v1/configs/:id/plan", async (request) => {
       const spec = configSpecToProto(await request.json(configSpec));
       return json({ changed: !hasContent(findConfig(controlOf(api), request.params.id), spec) });
     }),
-    // Unlike /networks, this has the ids by which services refer to `host` and `bridge`, and only the subnets that were asked for.
+    // The swarm's networks. Unlike /networks, this has the ids by which services refer to `host` and `bridge`, and only the subnets that were asked for.
     swarmRoute("GET", "/skein/v1/swarm/networks", () =>
       json(
         controlOf(api)

@@ -9,7 +9,8 @@ import type { ApiRoute } from "../http/router.ts";
 import { taskToJson } from "./convert/task.ts";
 import { accept, byEnum, byLabels, byPrefix, values } from "./filters.ts";
 import { logsReply } from "./logs.ts";
-import { controlOf, findNode, findService, findTask, type SwarmApi, swarmRoute, taskName } from "./lookup.ts";
+import { controlOf, findNode, findService, findTask, type SwarmApi, swarmRoute } from "./lookup.ts";
+import { taskContainerName } from "../../swarm/templates.ts";
 
 const knownFilters = ["name", "id", "label", "service", "node", "desired-state", "_up-to-date", "runtime"];
 
@@ -32,7 +33,7 @@ function listTasks(control: ControlApi, filters: Filters): Task[] {
       runtimes.includes(task.spec?.runtime.case === "attachment" ? "attachment" : "container") &&
       (services.size === 0 || services.has(task.serviceId)) &&
       (nodes.size === 0 || nodes.has(task.nodeId)) &&
-      byPrefix(filters, "name", taskName(task)) &&
+      byPrefix(filters, "name", taskContainerName(task)) &&
       byPrefix(filters, "id", task.id) &&
       // Tasks also match their service's labels, which `docker stack ps` filters by.
       byLabels(filters, "label", { ...task.serviceAnnotations?.labels, ...task.annotations?.labels }) &&

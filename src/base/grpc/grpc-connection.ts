@@ -8,6 +8,7 @@ import type { Socket } from "node:net";
 import * as grpc from "@grpc/grpc-js";
 import { keepAlive } from "../net/keep-alive.ts";
 import { afterResponsive } from "../time/responsive-time.ts";
+import { withConnectHooks } from "./connect-hook.ts";
 
 const PROBE_PATH = "/grpc.health.v1.Health/Check";
 const UNRESPONSIVE = "the server did not respond; the connection was closed";
@@ -62,11 +63,12 @@ export class WatchedConnection {
   ) {
     this.#timeouts = timeouts;
     this.#onDead = onDead;
-    const observed = observeSockets(credentials, (socket) => {
+    const dialled = (socket: Socket) => {
       if (this.#state === "closed") socket.destroy();
       this.#sockets.add(keepAlive(socket));
       socket.once("close", () => this.#sockets.delete(socket));
-    });
+    };
+    const observed = withConnectHooks(credentials, { dialled });
     // With the shared pool, a replacement would be handed the same dead connection.
     this.raw = new grpc.Client(address, observed, { ...options, "grpc.use_local_subchannel_pool": 1 });
   }
@@ -149,22 +151,4 @@ export class WatchedConnection {
       for (const socket of this.#sockets) socket.destroy();
     });
   }
-}
-
-/** The same credentials, which also report each socket before its handshake. */
-function observeSockets(inner: grpc.ChannelCredentials, onSocket: (socket: Socket) => void): grpc.ChannelCredentials {
-  const observed: grpc.ChannelCredentials = Object.create(inner);
-  observed._createSecureConnector = (...args) => {
-    const connector = inner._createSecureConnector(...args);
-    return {
-      waitForReady: () => connector.waitForReady(),
-      getCallCredentials: () => connector.getCallCredentials(),
-      destroy: () => connector.destroy(),
-      connect(socket) {
-        onSocket(socket);
-        return connector.connect(socket);
-      },
-    };
-  };
-  return observed;
 }

@@ -196,7 +196,8 @@ function add(
       responseStream: kind === "server_streaming" || kind === "bidi_streaming",
     } as unknown as grpc.MethodDefinition<never, never>;
     implementation[method.name] = serve({
-      ...{ kind, ...served },
+      kind,
+      ...served,
       fail: (error, context) => {
         const what = statusOf(error);
         if (!context.signal.aborted) onFailure({ ...what, path: pathOf(method), context });

@@ -135,3 +135,9 @@ export function canonicalMac(text: string): string | undefined {
 function formatMac(bytes: number[]): string {
   return bytes.map((byte) => byte.toString(16).padStart(2, "0")).join(":");
 }
+
+/** Accepts any text: an address, also in brackets, with a zone or IPv4-mapped, or the name localhost. */
+export function isLoopback(host: string): boolean {
+  const address = canonicalIp(host.replace(/^\[(.*)\]$/, "$1").replace(/%.*/, "")) ?? "";
+  return host === "localhost" || address === "::1" || address.startsWith("127.");
+}

@@ -1,16 +1,6 @@
-/**
- * Parses the service labels that configure published ports. Docker's tools and managers pass them along like any label,
- * and Skein nodes act on them.
- *
- * - `skein.publish.OPTION` applies to every port.
- * - `skein.publish.PORT[/PROTOCOL].OPTION` applies to one published port and takes precedence.
- *
- * OPTION is `address` (comma-separated host addresses and subnets), `policy` (`mesh` or `local`) or `proxy` (`none` or
- * `v2`). An invalid label closes the port, so that a mistyped 127.0.0.1 does not expose it publicly. Skein's managers
- * reject invalid labels, but Docker's do not.
- */
-import { nearest } from "../spelling.ts";
 import { containsSubnet, formatSubnet, parseCidr, parseIp, type Subnet, subnetOf } from "./address.ts";
+import { labelTable } from "../labels/table.ts";
+import type { Labels } from "../labels/values.ts";
 
 export interface PublishOptions {
   /** The host subnets (CIDR) on which the port is published. Empty means none; undefined means all addresses. */
@@ -30,10 +20,6 @@ export interface PublishedPortSpec {
 
 const PREFIX = "skein.publish.";
 const key = /^(?:(\d{1,5})(?:\/(tcp|udp|sctp))?\.)?(address|policy|proxy)$/;
-const choices: Record<"policy" | "proxy", readonly [string, string]> = {
-  policy: ["mesh", "local"],
-  proxy: ["none", "v2"],
-};
 
 interface Entry {
   readonly label: string;
@@ -42,36 +28,10 @@ interface Entry {
   readonly options: PublishOptions;
 }
 
-type Labels = Readonly<Record<string, string>>;
-
 /** Whether a service has any publish labels. */
 export const hasPublishLabels = (labels: Labels): boolean => Object.keys(labels).some((one) => one.startsWith(PREFIX));
 
-const isNear = (word: string, ...known: string[]) => known.includes(word) || nearest(word, known) !== undefined;
-
-/** Also true for near misses such as `skein.pubish.80.address` and `skein-publish-address`, but not for `skein.publisher`. */
-export function isLikePublishLabel(label: string): boolean {
-  const words =
-    label
-      .toLowerCase()
-      .replace(/\/(?:tcp|udp|sctp)/, "")
-      .match(/[a-z]+/g) ?? [];
-  const group = words.slice(0, 2).join(".");
-  if (group === "skein.publish") return true;
-  const isNearGroup = group.startsWith("skein.pub") || isNear(group, "skein.publish");
-  return ["address", "policy", "proxy"].some(
-    (option) => isNear(words.join("."), PREFIX + option) || (isNearGroup && isNear(words.at(-1) ?? "", option)),
-  );
-}
-
-/** Why a label that resembles a publish label would be ignored on a service, if it would. */
-export const misspeltPublishProblem = (label: string): string | undefined =>
-  isLikePublishLabel(label) && !label.startsWith(PREFIX)
-    ? `unknown label ${label}: labels of published ports start with ${PREFIX}`
-    : undefined;
-
-/** The publish labels, sorted. Tasks must be recreated when these change. */
-export function publishLabels(labels: Labels): [string, string][] {
+function publishLabels(labels: Labels): [string, string][] {
   return Object.entries(labels)
     .filter(([label]) => label.startsWith(PREFIX))
     .sort(([a], [b]) => (a < b ? -1 : 1));
@@ -121,6 +81,11 @@ export function publishProblem(labels: Labels, ports: readonly PublishedPortSpec
   return undefined;
 }
 
+export function publishLabelProblem(label: string, value: string): string | undefined {
+  const entry = parseLabel(label, value);
+  return typeof entry === "string" ? entry : undefined;
+}
+
 /** Converts to bind addresses, as `docker run -p` takes them. The list must contain only single addresses. */
 export const hostAddresses = (bound: readonly string[]): string[] => bound.map((one) => one.split("/")[0] ?? "");
 
@@ -149,7 +114,7 @@ function parseLabel(label: string, value: string): Entry | string {
     options,
   });
   if (option === "policy" || option === "proxy") {
-    const [off, on] = choices[option];
+    const [off, on] = labelTable[`skein.publish.[PORT.]${option}`].value;
     if (value !== off && value !== on) return `invalid value of label ${label}: '${value}': must be ${off} or ${on}`;
     return entry(option === "policy" ? { local: value === on } : { proxy: value === on });
   }

@@ -6,9 +6,6 @@ import { callerOf, callersMatching, type Workload, workloadName } from "./identi
 
 type PortProtocol = "tcp" | "udp" | "sctp";
 
-/** A label of services and of networks. `true` records their connections, with or without policy. */
-export const FLOWS_LABEL = "skein.flows";
-
 export type FlowParty =
   | Workload
   /** An address without a known owner, or the DNS name that the caller had resolved to it. */

@@ -1,8 +1,7 @@
 /** Parses the `skein.policy.*` labels of services and networks. docs/policy.md describes them. */
 import { type PolicyDestination, parseDestination } from "./destinations.ts";
 import { absoluteCaller } from "./identity.ts";
-
-type Labels = Readonly<Record<string, string>>;
+import { type Labels, syntaxOf } from "../labels/values.ts";
 
 export const POLICY_PREFIX = "skein.policy.";
 export const POLICY_MODE_LABEL = "skein.policy.mode";
@@ -55,29 +54,20 @@ export const isPolicyLabel = (label: string): boolean => label.toLowerCase().sta
 
 export const isDenyNetwork = (labels: Labels = {}): boolean => (labels[POLICY_DEFAULT_LABEL] ?? "allow") !== "allow";
 
-/** The service labels that reach running tasks without a restart: those of policy and of the flow log. */
-export const liveLabels = (labels: Labels = {}): Record<string, string> =>
-  Object.fromEntries(
-    Object.entries(labels)
-      .filter(([label]) => isPolicyLabel(label) || /^skein\.flows(?:\.|$)/.test(label))
-      .sort(([a], [b]) => (a < b ? -1 : 1)),
-  );
-
 const MAX_PEERS = 1_000;
-const expected = {
-  from: "callers such as api, monitoring/prometheus, monitoring/*, /name, container:name or *",
-  to: "addresses, subnets, DNS names such as api.example.com or *.example.com, or internet",
-};
 
 const invalidRule = (label: string, problem: string): PolicyRule<never> => ({
-  ...{ label, problem },
-  ...{ ports: undefined, peers: [], text: "none" },
+  label,
+  problem,
+  ports: undefined,
+  peers: [],
+  text: "none",
 });
 
 function parseRule<Peer>(
   label: string,
   value: string,
-  direction: keyof typeof expected,
+  direction: "from" | "to",
   parsePeer: (text: string) => Peer | undefined,
 ): PolicyRule<Peer> {
   const hasPorts = label !== POLICY_PREFIX + direction;
@@ -93,18 +83,12 @@ function parseRule<Peer>(
   for (const word of words.length > 0 ? words : [""]) {
     const peer = word === "none" ? undefined : parsePeer(word);
     if (peer === undefined) {
-      const problem = `invalid value of label ${label}: '${word}': must be none, or a list of ${expected[direction]}`;
+      const problem = `invalid value of label ${label}: '${word}': must be ${syntaxOf(direction === "from" ? "callers" : "destinations")}`;
       return invalidRule(label, problem);
     }
     peers.push(peer);
   }
   return { label, ports, peers, text };
-}
-
-function unknownLabel(label: string, value: string): string {
-  if (label === POLICY_MODE_LABEL) return `invalid value of label ${label}: '${value}': must be enforce or audit`;
-  if (label === POLICY_DEFAULT_LABEL) return `${label} is a network label: set it when you create the network`;
-  return `unknown label ${label}: must be skein.policy.[PORT.]from, skein.policy.[PORT.]to or ${POLICY_MODE_LABEL}`;
 }
 
 const width = ({ ports }: PolicyRule<unknown>): number => (ports ? ports.last - ports.first : 65_536);
@@ -120,7 +104,7 @@ export function parsePolicy(labels: Labels, stack: string): Policy {
     const direction = /^skein\.policy\.(?:.*\.)?(from|to)$/.exec(label)?.[1];
     if (direction === "from") from.push(parseRule(label, value, "from", (text) => absoluteCaller(text, stack)));
     else if (direction === "to") to.push(parseRule(label, value, "to", parseDestination));
-    else for (const rules of [from, to]) rules.push(invalidRule(label, unknownLabel(label, value)));
+    else for (const rules of [from, to]) rules.push(invalidRule(label, `invalid label ${label}`));
   }
   return { from: from.sort(narrowestFirst), to: to.sort(narrowestFirst), audit: labels[POLICY_MODE_LABEL] === "audit" };
 }

@@ -6,6 +6,7 @@ import { type ChildProcess, type SpawnOptions, spawn } from "node:child_process"
 import { closeSync, openSync, readdirSync, readFileSync } from "node:fs";
 import { type Clock, sleep, systemClock } from "../time/clock.ts";
 import { errnoOf, SkeinError } from "../errors.ts";
+import { readText } from "../storage/file.ts";
 
 export interface ProcessRef {
   readonly pid: number;
@@ -78,11 +79,7 @@ export function parentOf(pid: number): number | undefined {
 
 /** Direct children of a process. */
 export function childrenOf(pid: number): number[] {
-  try {
-    return readFileSync(`/proc/${pid}/task/${pid}/children`, "utf8").trim().split(" ").filter(Boolean).map(Number);
-  } catch {
-    return [];
-  }
+  return readText(`/proc/${pid}/task/${pid}/children`).trim().split(" ").filter(Boolean).map(Number);
 }
 
 /** Starts a process that outlives this one, in a session of its own; its output is appended to a file. */

@@ -205,3 +205,22 @@ export function* blocksOf(fd: number): Generator<Buffer> {
     yield block.subarray(0, got);
   }
 }
+
+/** The entries of a directory; none if it does not exist. */
+export function namesIn(dir: string): string[] {
+  try {
+    return readdirSync(dir);
+  } catch (error) {
+    if (["ENOENT", "ENOTDIR"].includes(errnoOf(error) ?? "")) return [];
+    throw error;
+  }
+}
+
+/** The file's text, or "" if it cannot be read: a process or a cgroup may be gone at any time. */
+export function readText(path: string): string {
+  try {
+    return readFileSync(path, "utf8");
+  } catch {
+    return "";
+  }
+}

@@ -4,6 +4,7 @@
  * can read them.
  */
 import { errnoOf, messageOf } from "../errors.ts";
+import { parseJsonIfValid } from "../collections/object.ts";
 
 export interface UnreadableRecord {
   /** "container", "network", … */
@@ -47,16 +48,7 @@ function nameIn(text: string): string {
 
 /** Whether the document may refer to this name or ID: it contains the string anywhere, or is not valid JSON. */
 export const mentions = ({ text }: UnreadableRecord, word: string): boolean =>
-  text.includes(JSON.stringify(word)) || !isValidJson(text);
-
-function isValidJson(text: string): boolean {
-  try {
-    JSON.parse(text);
-    return true;
-  } catch {
-    return false;
-  }
-}
+  text.includes(JSON.stringify(word)) || parseJsonIfValid(text) === undefined;
 
 /** A one-line description for users. */
 export const describeUnreadable = ({ kind, id, name, path, reason }: UnreadableRecord): string =>

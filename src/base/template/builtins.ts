@@ -19,12 +19,19 @@ export interface TemplateFunction {
 export class CallError extends Error {}
 
 const any = (least: number, most: number, call: TemplateFunction["call"], strings = 0): TemplateFunction => ({
-  ...{ takes: "any", least, most, call, strings },
+  takes: "any",
+  least,
+  most,
+  call,
+  strings,
 });
 
 /** Wraps a function that takes `count` strings. */
 export const ofStrings = (count: number, call: (...args: string[]) => TemplateValue): TemplateFunction => ({
-  ...{ takes: "string", least: count, most: count, call: (args) => call(...args.map(String)) },
+  takes: "string",
+  least: count,
+  most: count,
+  call: (args) => call(...args.map(String)),
 });
 
 const bytes = (text: string) => Buffer.from(text, "utf8");

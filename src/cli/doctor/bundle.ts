@@ -5,8 +5,8 @@ import { gzipSync } from "node:zlib";
 import { pack } from "tar-stream";
 import { inParallel } from "../../base/async.ts";
 import { conflict, errnoOf, messageOf } from "../../base/errors.ts";
-import { call, type EngineAddress } from "../../console/client.ts";
-import type { DoctorReport } from "../../engine/doctor/types.ts";
+import { call, type EngineAddress } from "../../base/engine-client.ts";
+import type { DoctorReport } from "../../diagnostics/doctor/types.ts";
 import { Redactor, rules } from "./redact.ts";
 import { doctorText } from "./text.ts";
 

@@ -2,8 +2,8 @@
 import { hostname } from "node:os";
 import { Command } from "commander";
 import { errnoOf, messageOf, SkeinError } from "../../base/errors.ts";
-import { type EngineAddress, engineRequest, targetOf } from "../../console/client.ts";
-import type { DoctorReport } from "../../engine/doctor/types.ts";
+import { type EngineAddress, engineRequest, targetOf } from "../../base/engine-client.ts";
+import type { DoctorReport } from "../../diagnostics/doctor/types.ts";
 import { doctorText, exitStatusOf } from "./text.ts";
 
 interface DoctorOptions {

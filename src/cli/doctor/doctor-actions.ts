@@ -1,3 +1,3 @@
 /** The rarely used parts of `skein doctor`. They are a separate bundle, because they load much of the engine. */
-export { reportWithoutDaemon } from "../../engine/doctor/without-daemon.ts";
+export { reportWithoutDaemon } from "../../diagnostics/doctor/without-daemon.ts";
 export { writeBundle } from "./bundle.ts";

@@ -1,6 +1,7 @@
 /** Renders the doctor's report for a terminal. Pure. */
-import type { DoctorReport } from "../../engine/doctor/types.ts";
-import { count, table } from "../show/table.ts";
+import type { DoctorReport } from "../../diagnostics/doctor/types.ts";
+import { table } from "../show/table.ts";
+import { count } from "../../base/text.ts";
 
 const results = { ok: "ok", warn: "WARNING", bad: "ERROR", skipped: "skipped" } as const;
 

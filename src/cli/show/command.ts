@@ -1,8 +1,8 @@
 /** `skein show`: read-only inspection of an engine. */
 import { Command } from "commander";
 import { notFound } from "../../base/errors.ts";
-import { engineRequest, targetOf } from "../../console/client.ts";
-import type { NamedGossip, ShownNetwork, PortView, ServiceView, StatusView } from "../../engine/inspect/types.ts";
+import { engineRequest, targetOf } from "../../base/engine-client.ts";
+import type { NamedGossip, ShownNetwork, PortView, ServiceView, StatusView } from "../../diagnostics/inspect/types.ts";
 import type { NetworkInfo } from "../../network/inspect/types.ts";
 import {
   gossipText,

@@ -1,7 +1,8 @@
 /** Renders the engine's views as text. All functions are pure; `now` is in milliseconds since the epoch. */
-import type { NamedGossip, ShownNetwork, PortView, ServiceView, StatusView } from "../../engine/inspect/types.ts";
+import type { NamedGossip, ShownNetwork, PortView, ServiceView, StatusView } from "../../diagnostics/inspect/types.ts";
 import type { NetworkInfo, RefusedTunnels } from "../../network/inspect/types.ts";
-import { ago, count, fields, indent, section, table } from "./table.ts";
+import { ago, fields, indent, section, table } from "./table.ts";
+import { count } from "../../base/text.ts";
 
 const short = (id: string) => id.slice(0, 12);
 const percent = (share: number) => `${Math.round(share * 100)} %`;

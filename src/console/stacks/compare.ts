@@ -1,7 +1,7 @@
 /** Compares an upload with the running stack, by running `docker stack deploy` against a recording engine. */
 import { isObject } from "../../base/collections/object.ts";
 import { invalid, messageOf } from "../../base/errors.ts";
-import { call, type EngineAddress } from "../client.ts";
+import { call, type EngineAddress } from "../../base/engine-client.ts";
 import { valueAt, withValue } from "../edit.ts";
 import { type DockerCli, runStackDeploy } from "./cli.ts";
 import { listenerOf } from "./endpoint.ts";

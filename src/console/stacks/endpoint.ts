@@ -2,7 +2,7 @@
 import type { RequestListener } from "node:http";
 import { text } from "node:stream/consumers";
 import { forbidden, messageOf, SkeinError } from "../../base/errors.ts";
-import { type EngineAddress, send } from "../client.ts";
+import { type EngineAddress, exchange } from "../../base/engine-client.ts";
 
 export interface CliRequest {
   readonly method: "GET" | "POST";
@@ -31,7 +31,7 @@ export const jsonResponse = (value: unknown, status = 200): CliResponse => ({ st
 export const forwardTo =
   (target: EngineAddress): CliHandler =>
   async ({ method, url, body }) => {
-    const response = await send(target, { method, path: url, body });
+    const { response } = await exchange(target, { method, path: url, body });
     const passed = Object.entries(response.headers).filter(([name]) =>
       ["api-version", "ostype", "swarm"].includes(name),
     );

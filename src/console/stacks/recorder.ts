@@ -1,7 +1,7 @@
 /** An engine for previews: reads go to the real one, and writes are recorded as if they had succeeded. */
 import { list, str, struct } from "../../base/go-json.ts";
 import { swarmId } from "../../base/id.ts";
-import { call, type EngineAddress } from "../client.ts";
+import { call, type EngineAddress } from "../../base/engine-client.ts";
 import { valueAt } from "../edit.ts";
 import { type CliHandler, forwardTo, jsonResponse } from "./endpoint.ts";
 

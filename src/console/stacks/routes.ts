@@ -1,7 +1,7 @@
 /** Routes for stack files: export a stack, compare a file with it, and deploy the file. */
 import { messageOf, notFound } from "../../base/errors.ts";
 import { recordAudit } from "../audit.ts";
-import type { EngineAddress } from "../client.ts";
+import type { EngineAddress } from "../../base/engine-client.ts";
 import { type ConsoleRoute, json, route } from "../routes.ts";
 import { findDockerCli, runStackDeploy } from "./cli.ts";
 import { compareStack, differences, loadStack } from "./compare.ts";

@@ -4,6 +4,7 @@ import * as client from "openid-client";
 import type { Clock } from "../../base/time/clock.ts";
 import { forbidden, messageOf, SkeinError } from "../../base/errors.ts";
 import type { TeamIdentity, OidcSettings } from "./users.ts";
+import { isLoopback } from "../../base/net/address.ts";
 
 /** The time allowed between starting a sign-in and the provider's callback. */
 const SIGN_IN_TIMEOUT_MS = 10 * 60_000;
@@ -27,8 +28,6 @@ interface KnownProvider {
 }
 
 const secretMethods = { client_secret_post: client.ClientSecretPost, client_secret_basic: client.ClientSecretBasic };
-
-const isLoopback = (url: URL) => /^(?:127\.\d+\.\d+\.\d+|\[::1\]|localhost)$/.test(url.hostname);
 
 export class Oidc {
   readonly #clock: Clock;
@@ -55,7 +54,7 @@ export class Oidc {
     const cached = configs.get(method);
     if (cached) return cached;
     const issuer = new URL(settings.issuer);
-    if (issuer.protocol === "http:" && !isLoopback(issuer)) {
+    if (issuer.protocol === "http:" && !isLoopback(issuer.hostname)) {
       throw forbidden(
         "the identity provider's URL must use https; with http, an attacker on the network could impersonate any user",
       );

@@ -24,7 +24,9 @@ function derive(password: string, salt: Buffer, options: ScryptOptions): Promise
 }
 
 const optionsOf = (logN: number, r: number, p: number): ScryptOptions => ({
-  ...{ N: 2 ** logN, r, p },
+  N: 2 ** logN,
+  r,
+  p,
   maxmem: 128 * 2 ** logN * r + (1 << 20) * r * p,
 });
 

@@ -8,11 +8,12 @@ import { createServer as createTls } from "node:https";
 import type { AddressInfo } from "node:net";
 import { type Clock, systemClock } from "../../base/time/clock.ts";
 import { invalid, messageOf } from "../../base/errors.ts";
-import { formatHostPort, unbracket } from "../../base/net/host-port.ts";
-import type { EngineAddress } from "../client.ts";
+import { formatHostPort } from "../../base/net/host-port.ts";
+import type { EngineAddress } from "../../base/engine-client.ts";
 import { listen, MAX_HEADERS, type RunningConsole, serveConsole } from "../server.ts";
 import { teamAuthenticator } from "./login.ts";
 import { Users } from "./users.ts";
+import { isLoopback } from "../../base/net/address.ts";
 
 export interface TeamOptions {
   readonly target: EngineAddress;
@@ -38,8 +39,6 @@ export interface TeamConsole extends RunningConsole {
 const DEFAULT_IDLE_HOURS = 12;
 /** The interval at which the certificate files are checked for renewal. */
 const CERT_POLL_INTERVAL_MS = 60_000;
-
-const isLoopback = (host: string) => /^127\.\d+\.\d+\.\d+$/.test(host) || host === "::1" || host === "localhost";
 
 export async function startTeamConsole(options: TeamOptions): Promise<TeamConsole> {
   const { address, clock = systemClock, host, idleHours = DEFAULT_IDLE_HOURS, log = () => {}, port, tls } = options;
@@ -84,7 +83,7 @@ function originOf(address: string): string {
     throw invalid(`--address ${address}: expected https://NAME or https://NAME:PORT, without a path`);
   }
   // Browsers store Secure cookies only for HTTPS origins and loopback.
-  if (url.protocol === "http:" && !isLoopback(unbracket(url.hostname))) {
+  if (url.protocol === "http:" && !isLoopback(url.hostname)) {
     throw invalid(`--address ${address}: the URL must use https`);
   }
   return url.origin;

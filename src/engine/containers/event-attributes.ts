@@ -1,5 +1,5 @@
 import type { EngineContext } from "../context.ts";
-import type { Container } from "./container.ts";
+import type { Container } from "../store/container.ts";
 
 /** The attributes of every container event. */
 export function attributesOf(container: Container): Record<string, string> {

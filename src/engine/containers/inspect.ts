@@ -8,12 +8,12 @@ import type { Image } from "../../runtime/types.ts";
 import type { EngineContext } from "../context.ts";
 import { ulimitsWithDefaults } from "../defaults.ts";
 import type { Json } from "../types.ts";
-import type { Container } from "./container.ts";
+import type { Container } from "../store/container.ts";
 import { endpointOf } from "./network/endpoint.ts";
 import { parseLink } from "./network/links.ts";
 import { dnsNames, mainMac } from "./network/networking.ts";
 import { exposedPorts, hasPorts, portBindings, portMap } from "./network/ports.ts";
-import type { ContainerRecord, MountPoint, NetworkUse } from "./record.ts";
+import type { ContainerRecord, MountPoint, NetworkUse } from "../store/container-record.ts";
 import { securityOptions } from "./config/validate.ts";
 
 function stateDocument(container: Container): Json {

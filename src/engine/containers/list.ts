@@ -8,12 +8,12 @@ import type { EngineContext } from "../context.ts";
 import { exact, flag, knownFilters, labels, pattern } from "../filters.ts";
 import { humanDuration, parseRfc3339 } from "../time.ts";
 import type { Filters, Json, Unwritten } from "../types.ts";
-import type { Container } from "./container.ts";
+import type { Container } from "../store/container.ts";
 import { endpointOf } from "./network/endpoint.ts";
 import { endpointDocument, mountDocument, sizes, withoutEmpty } from "./inspect.ts";
 import { linkNames } from "./network/links.ts";
 import { exposedPorts, hasPorts, parsePort, portList } from "./network/ports.ts";
-import type { ContainerRecord } from "./record.ts";
+import type { ContainerRecord } from "../store/container-record.ts";
 
 const known = [
   "ancestor",

@@ -1,6 +1,5 @@
 /** `docker stats` and `docker top`. */
 import { execFile } from "node:child_process";
-import { readFileSync } from "node:fs";
 import { promisify } from "node:util";
 import { sleep } from "../../base/time/clock.ts";
 import { conflict, invalid, messageOf } from "../../base/errors.ts";
@@ -8,8 +7,9 @@ import type { ProcessStats } from "../../runtime/types.ts";
 import type { EngineContext } from "../context.ts";
 import { NEVER } from "../time.ts";
 import type { Json } from "../types.ts";
-import type { Container } from "./container.ts";
+import type { Container } from "../store/container.ts";
 import { queryProcess, runtimeCall } from "./lifecycle/exit-race.ts";
+import { readText } from "../../base/storage/file.ts";
 
 const NS_PER_TICK = 1e7;
 
@@ -38,14 +38,6 @@ export function netCounters(procNetDev: string): Record<string, Json> {
     };
   }
   return out;
-}
-
-function readText(path: string): string {
-  try {
-    return readFileSync(path, "utf8");
-  } catch {
-    return "";
-  }
 }
 
 interface Sample {

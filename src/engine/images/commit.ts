@@ -3,7 +3,7 @@ import { notFound } from "../../base/errors.ts";
 import { familiar, withDefaultTag, withTag } from "../../base/image-reference.ts";
 import type { ImageConfig } from "../../runtime/types.ts";
 import { emitContainer } from "../containers/event-attributes.ts";
-import type { Container } from "../containers/container.ts";
+import type { Container } from "../store/container.ts";
 import { hasExited, runtimeCall, withProcess } from "../containers/lifecycle/exit-race.ts";
 import type { EngineContext } from "../context.ts";
 import type { ContainerConfig } from "../request-schemas.ts";

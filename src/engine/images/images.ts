@@ -4,7 +4,7 @@ import { safeRegExp } from "../../base/safe-regexp.ts";
 import { type Platform, parsePlatform } from "../../base/platform.ts";
 import { familiar, splitReference, withDefaultTag, withTag } from "../../base/image-reference.ts";
 import type { Image, Progress, RemovedPart } from "../../runtime/types.ts";
-import type { Container } from "../containers/container.ts";
+import type { Container } from "../store/container.ts";
 import type { EngineContext } from "../context.ts";
 import { emitPrune } from "../events.ts";
 import { flag, knownFilters, labels, withoutLabels } from "../filters.ts";
@@ -13,7 +13,7 @@ import type { Filters, Images, Json } from "../types.ts";
 import { commit } from "./commit.ts";
 import { historyOf, sharedSizes } from "./history.ts";
 import { manifestsOf } from "./manifests.ts";
-import { requirePlatform } from "./platforms.ts";
+import { requirePlatform } from "../containers/config/platform.ts";
 import { push } from "./push.ts";
 import { progressStream } from "./progress-stream.ts";
 
@@ -30,18 +30,6 @@ async function usersOf(ctx: EngineContext): Promise<(imageId: string) => string 
     ctx.registry.all().find((container) => uses(container, imageId))?.id ??
     ctx.registry.mayUse(imageId)[0] ??
     others.find((other) => other.imageId === imageId)?.id;
-}
-
-async function pinnedByServices({ clock, network, runtime, swarm }: EngineContext): Promise<ReadonlySet<string>> {
-  const node = swarm()?.node;
-  if (node?.local().state !== "active") return new Set();
-  const { pinnedImages } = await import("../swarm/images/collect.ts");
-  return await pinnedImages({
-    store: runtime.images,
-    node: () => node,
-    isSilent: (host) => network.isSilent(host),
-    clock,
-  });
 }
 
 const missing = (ref: string): Error =>
@@ -83,7 +71,8 @@ export const listed = (image: Image): Json => ({
   Size: image.size,
 });
 
-export function createImages(ctx: EngineContext): Images {
+/** `pinnedByServices`: the images that a prune must leave. */
+export function createImages(ctx: EngineContext, pinnedByServices: () => Promise<ReadonlySet<string>>): Images {
   const store = ctx.runtime.images;
   return {
     async list({ filters, sharedSize = false, manifests = false }) {
@@ -208,7 +197,7 @@ export function createImages(ctx: EngineContext): Images {
       const danglingOnly = flag(filters, "dangling") ?? true;
       const [until] = filters.get("until") ?? [];
       const before = until === undefined ? Number.POSITIVE_INFINITY : parseTimestamp(until, ctx.clock.now());
-      const pinned = await pinnedByServices(ctx);
+      const pinned = await pinnedByServices();
       const inUse = await usersOf(ctx);
       const pruned = await store.prune((image) => {
         if (pinned.has(image.id)) return false;

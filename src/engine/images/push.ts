@@ -3,7 +3,7 @@ import { splitReference } from "../../base/image-reference.ts";
 import type { Progress } from "../../runtime/types.ts";
 import type { EngineContext } from "../context.ts";
 import type { Json, PushRequest } from "../types.ts";
-import { requirePlatform } from "./platforms.ts";
+import { requirePlatform } from "../containers/config/platform.ts";
 import { progressStream } from "./progress-stream.ts";
 
 /** Yields progress messages for the CLI, and a final one with the digest and size of each tag. */

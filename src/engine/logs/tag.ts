@@ -29,7 +29,10 @@ function count(value: TemplateValue | undefined): number {
 
 /** Defines a template function that takes a string and the given count of numbers. */
 const ofText = (numbers: number, call: (text: string, ...numbers: number[]) => string): TemplateFunction => ({
-  ...{ takes: "any", strings: 1, least: numbers + 1, most: numbers + 1 },
+  takes: "any",
+  strings: 1,
+  least: numbers + 1,
+  most: numbers + 1,
   call: ([text, ...rest]) => call(String(text), ...rest.map(count)),
 });
 
@@ -49,7 +52,9 @@ const functions: TemplateFunctions = {
   pad: ofText(2, (text, before, after) => text && " ".repeat(before) + text + " ".repeat(after)),
   json: { takes: "any", least: 1, most: 1, call: ([value = null]) => JSON.stringify(toJson(value)) },
   join: {
-    ...{ takes: "any", least: 2, most: 2 },
+    takes: "any",
+    least: 2,
+    most: 2,
     call: ([list, separator]) => {
       if (!(list instanceof GoSlice) || typeof separator !== "string")
         throw new CallError("expected a list and a string");
@@ -86,8 +91,17 @@ function render(template: string, subject: TagSubject): string {
 }
 
 const sample: TagSubject = {
-  ...{ id: "0".repeat(64), name: "", imageId: `sha256:${"0".repeat(64)}`, imageName: "", created: "" },
-  ...{ command: "", path: "", args: [], env: [], labels: {}, extra: {} },
+  id: "0".repeat(64),
+  name: "",
+  imageId: `sha256:${"0".repeat(64)}`,
+  imageName: "",
+  created: "",
+  command: "",
+  path: "",
+  args: [],
+  env: [],
+  labels: {},
+  extra: {},
 };
 
 /**

@@ -4,7 +4,7 @@
  */
 import { createBulkYielder } from "../../base/bulk.ts";
 import type { OutputChunk } from "../../runtime/types.ts";
-import { Backlog, type Backpressure } from "../containers/io/backpressure.ts";
+import { Backlog, type Backpressure } from "./backpressure.ts";
 import type { ContainerLog } from "./log.ts";
 
 /** Bytes written between two chances to yield. */

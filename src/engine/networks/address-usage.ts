@@ -4,7 +4,7 @@ import { contains, firstIn, type Ip, lastOf, parseCidr, parseIp, plainIp, sizeOf
 import type { NetworkSpec } from "../../network/types.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 import type { EngineContext } from "../context.ts";
-import { controlIfAny } from "../swarm/control.ts";
+import { controlIfAny } from "../../swarm/optional-control.ts";
 import type { Json } from "../types.ts";
 
 /** Docker's counters are 64 bits wide and saturate; this is the largest JSON number that Go still reads as one. */

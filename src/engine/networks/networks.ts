@@ -2,7 +2,6 @@
  * `docker network`: manages local networks through the network controller, and swarm-scoped ones through the managers.
  */
 import { conflict, forbidden, invalid, messageOf, notFound, SkeinError } from "../../base/errors.ts";
-import { misplacedPolicyProblem } from "../../base/policy/misplaced.ts";
 import { hexId } from "../../base/id.ts";
 import { isDriver, type NetworkSpec } from "../../network/types.ts";
 import type { EngineContext } from "../context.ts";
@@ -14,6 +13,7 @@ import { parseRfc3339, parseTimestamp, rfc3339Nano } from "../time.ts";
 import type { Filters, Networks } from "../types.ts";
 import { addressUsage, allocatedOn } from "./address-usage.ts";
 import { containersMap, encryptionMap, networkDocument, servicesMap } from "./documents.ts";
+import { labelOfGroup } from "../../base/labels/validate.ts";
 
 const predefinedNames = ["bridge", "host", "none"];
 const isPredefined = (spec: NetworkSpec): boolean => predefinedNames.includes(spec.name) && spec.scope === "local";
@@ -69,8 +69,8 @@ export function createNetworks(ctx: EngineContext): Networks {
         }
         return { Id: await swarm.networks.create(request), Warning: "" };
       }
-      const misplaced = misplacedPolicyProblem(Object.keys(request.Labels), "local network");
-      if (misplaced) throw invalid(misplaced);
+      const misplaced = labelOfGroup(request.Labels, "skein.policy");
+      if (misplaced) throw invalid(`${misplaced} needs an overlay network: policy is not enforced on local networks`);
       const spec = await ctx.network.create(networkSpecOf(request, driver, ctx.clock.now()));
       return { Id: spec.id, Warning: "" };
     },

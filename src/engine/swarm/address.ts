@@ -3,9 +3,9 @@
  * Pure: the caller passes in the host's interfaces.
  */
 import { isIP } from "node:net";
-import ipaddr from "ipaddr.js";
 import { invalid, type SkeinError } from "../../base/errors.ts";
 import { formatHostPort, type HostPort, MAX_PORT, splitHostPort } from "../../base/net/host-port.ts";
+import { contains, isLoopback, parseCidr, parseIp } from "../../base/net/address.ts";
 
 /** A network interface of this host. */
 export interface HostInterface {
@@ -42,16 +42,20 @@ export function sanitizeAddr(text: string, field: string): HostPort {
   return { host: bare, port: DEFAULT_PORT };
 }
 
-const isUnspecified = (address: string): boolean => {
-  const parsed = ipaddr.parse(address);
-  return parsed.range() === "unspecified";
-};
+const isUnspecified = (address: string): boolean => parseIp(address)?.value === 0n;
+
+function isIn(address: string, ...subnets: string[]): boolean {
+  const ip = parseIp(address.replace(/%.*/, ""));
+  return subnets.flatMap((text) => parseCidr(text)?.subnet ?? []).some((subnet) => ip && contains(subnet, ip));
+}
+
+const isLinkLocal = (address: string): boolean => isIn(address, "169.254.0.0/16", "fe80::/10");
 
 /** Go's IsGlobalUnicast: also private addresses, not loopback, link-local, multicast, broadcast, unspecified. */
-function isGlobalUnicast(address: string): boolean {
-  if (isIP(address) === 0) return false;
-  return !["unspecified", "broadcast", "multicast", "linkLocal", "loopback"].includes(ipaddr.parse(address).range());
-}
+const isGlobalUnicast = (address: string): boolean =>
+  isIP(address) !== 0 &&
+  ![isUnspecified, isLoopback, isLinkLocal].some((is) => is(address)) &&
+  !isIn(address, "224.0.0.0/4", "255.255.255.255/32", "ff00::/8");
 
 function interfaceAddress(interfaces: readonly HostInterface[], name: string): string {
   const found = interfaces.find((entry) => entry.name === name);
@@ -59,7 +63,7 @@ function interfaceAddress(interfaces: readonly HostInterface[], name: string): s
   const chosen: { 4?: string; 6?: string } = {};
   for (const address of found.addresses) {
     // A link-local address does not make the choice ambiguous.
-    if (ipaddr.parse(address).range() === "linkLocal") continue;
+    if (isLinkLocal(address)) continue;
     const family = isIP(address) === 4 ? 4 : 6;
     const before = chosen[family];
     if (before !== undefined) {

@@ -5,10 +5,9 @@ import { formatIp, lastOf, parseCidr } from "../../base/net/address.ts";
 import { invalid } from "../../base/errors.ts";
 import { type PublishOptions, publishOptions } from "../../base/net/publish-labels.ts";
 import { STACK_LABEL } from "../../base/policy/identity.ts";
-import { liveLabels } from "../../base/policy/labels.ts";
+import { liveLabels, labelValue } from "../../base/labels/values.ts";
 import type { ServiceBinding } from "../../network/types.ts";
 import { taskContainerName } from "../../swarm/templates.ts";
-import { serviceOptions } from "../../swarm/labels.ts";
 import type { TaskAttachment, TaskPolicy } from "../types.ts";
 import { isIngress, isPredefined, toNetworkSpec } from "./network-spec.ts";
 
@@ -43,7 +42,9 @@ function bindingOf(task: Task, attachment: NetworkAttachment, networkId: string,
   const vip = task.endpoint?.virtualIps.find((entry) => entry.networkId === networkId)?.addr ?? "";
   const ports = ingress ? (task.endpoint?.ports ?? []) : [];
   const localAddresses = ingress ? [...new Set(localAddressesOf(task))] : [];
-  const { masquerade, balance } = serviceOptions(task.serviceAnnotations?.labels);
+  const masquerade = labelValue(task.serviceAnnotations?.labels, "skein.mesh") === "masquerade";
+  const mode = labelValue(task.serviceAnnotations?.labels, "skein.balance");
+  const balance = mode === "random" ? undefined : mode;
   return {
     id: task.serviceId,
     name: task.serviceAnnotations?.name ?? "",

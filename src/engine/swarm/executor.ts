@@ -25,6 +25,7 @@ import { heldNetworks } from "./held-networks.ts";
 import { SwarmImages } from "./images/swarm-images.ts";
 import type { SwarmNetworks } from "./networks.ts";
 import { deviceFeatures } from "./task-devices.ts";
+import { labelFeatures } from "../../base/labels/values.ts";
 
 const GOSSIP = "networking:gossip";
 const IPSEC = "networking:ipsec";
@@ -93,7 +94,7 @@ export class HostExecutor implements Executor {
         ...(await deviceFeatures(engine.defaults)),
         ...(engine.network.enforcesPolicy() ? [POLICY_FEATURE] : []),
         IMAGE_TRANSFER,
-        "balance",
+        ...labelFeatures,
       ],
       wireguard: wireguard && { ...wireguard, address },
     });

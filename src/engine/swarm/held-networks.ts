@@ -15,7 +15,9 @@ export function heldNetworks({ containers, network }: Pick<Engine, "containers" 
       return use ? { address, containerId: key, name: endpointName, isStatic: use.isStatic } : [];
     });
     return create(HeldNetworkSchema, {
-      ...{ id, name, addresses },
+      id,
+      name,
+      addresses,
       vnis: vnisIn(spec.options),
       subnets: spec.ipam.config.map(({ subnet }) => subnet),
     });

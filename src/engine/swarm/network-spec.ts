@@ -1,13 +1,12 @@
 /** Converts between SwarmKit networks and the engine's network specs and requests. Pure. */
 import { create } from "@bufbuild/protobuf";
-import type { Timestamp } from "@bufbuild/protobuf/wkt";
 import type { Network } from "#proto/docker/swarmkit/objects_pb.js";
 import { NetworkSpecSchema, type NetworkSpec as SwarmNetworkSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import { forbidden, invalid, notImplemented } from "../../base/errors.ts";
 import { isDriver, type NetworkSpec } from "../../network/types.ts";
 import { checkIpam } from "../networks/ipam.ts";
 import type { NetworkCreate } from "../request-schemas.ts";
-import { NEVER } from "../time.ts";
+import { timeToJson } from "../time.ts";
 
 const PREDEFINED = "com.docker.swarm.predefined";
 
@@ -27,13 +26,6 @@ export function isIngress(network: Network): boolean {
 const driverOf = (network: Network): string =>
   network.driverState?.name || network.spec?.driverConfig?.name || "overlay";
 
-function time(at: Timestamp | undefined): string {
-  if (!at) return NEVER;
-  const seconds = new Date(Number(at.seconds) * 1000).toISOString().slice(0, 19);
-  const fraction = String(at.nanos).padStart(9, "0").replace(/0+$/, "");
-  return `${seconds}${fraction ? `.${fraction}` : ""}Z`;
-}
-
 /** The spec that the network controller creates and `network inspect` shows. */
 export function toNetworkSpec(network: Network): NetworkSpec {
   const { spec } = network;
@@ -44,7 +36,7 @@ export function toNetworkSpec(network: Network): NetworkSpec {
     name: spec?.annotations?.name ?? "",
     driver,
     scope: "swarm",
-    created: time(network.meta?.createdAt),
+    created: timeToJson(network.meta?.createdAt),
     enableIPv4: true,
     enableIPv6: spec?.ipv6Enabled ?? false,
     internal: spec?.internal ?? false,

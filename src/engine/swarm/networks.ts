@@ -13,7 +13,7 @@ import type { ControlApi, SwarmNode } from "../../swarm/types.ts";
 import type { NetworkCreate } from "../request-schemas.ts";
 import type { SwarmNetworkSource, SwarmNetworkView, TaskAttachment } from "../types.ts";
 import { taskAttachments } from "./attachments.ts";
-import { controlIfAny } from "./control.ts";
+import { controlIfAny } from "../../swarm/optional-control.ts";
 import { fromNetworkCreate, isIngress, isPredefined, toNetworkSpec } from "./network-spec.ts";
 
 /** How long a task waits for this node's load balancer addresses before it fails. */

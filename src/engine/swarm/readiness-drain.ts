@@ -15,9 +15,9 @@ import { type Clock, sleep } from "../../base/time/clock.ts";
 import { messageOf, SkeinError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import type { NetworkController } from "../../network/types.ts";
-import { serviceOptions } from "../../swarm/labels.ts";
 import type { Containers } from "../types.ts";
 import { isPredefined } from "./network-spec.ts";
+import { labelValue } from "../../base/labels/values.ts";
 
 export interface TrafficHost {
   readonly containers: Pick<Containers, "setActivity">;
@@ -82,8 +82,7 @@ export async function withdraw(
     await containers.setActivity(id, "draining");
     const began = clock.steady();
     await acknowledged(host, id, signal);
-    const timeoutMs =
-      serviceOptions(task.serviceAnnotations?.labels ?? {}).drainTimeoutMs ?? Math.max(graceMs, BRIEF_MS);
+    const timeoutMs = labelValue(task.serviceAnnotations?.labels, "skein.drain.timeout") ?? Math.max(graceMs, BRIEF_MS);
     const elapsed = () => clock.steady() - began;
     const isBrief = () => elapsed() < BRIEF_MS;
     const mayWait = () => elapsed() < timeoutMs && isRunning() && (isBrief() || network.hasSubstitute(id, hostname));

@@ -3,7 +3,8 @@ import { existsSync } from "node:fs";
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { isCdiDevice, isDevicePath } from "../../base/device-name.ts";
 import { scanCdi } from "../../runtime/cdi/registry.ts";
-import { DEVICES_LABEL, deviceFeature, parseDevices, type SharedDevice } from "../../swarm/devices.ts";
+import { deviceFeature } from "../../swarm/devices.ts";
+import { parseDevices, type SharedDevice } from "../../base/labels/values.ts";
 import { TaskRejected } from "../../swarm/types.ts";
 import type { ContainerDefaults } from "../defaults.ts";
 import type { HostResource } from "../generic-resources.ts";
@@ -22,9 +23,9 @@ export async function deviceFeatures({ allowedDevices, cdiSpecDirs }: ContainerD
 
 /** The node decides, not the managers: Docker's know nothing of the label, and the settings may have changed. */
 function devicesOf(task: Task, { allowed, resources }: DevicePolicy): SharedDevice[] {
-  const label = task.serviceAnnotations?.labels[DEVICES_LABEL] ?? "";
+  const label = task.serviceAnnotations?.labels["skein.devices"] ?? "";
   const shared = parseDevices(label);
-  if (!shared) throw new TaskRejected(`invalid value of label ${DEVICES_LABEL}: '${label}'`);
+  if (!shared) throw new TaskRejected(`invalid value of label skein.devices: '${label}'`);
   const refused = shared.find(({ name }) => !allowed.includes(name));
   if (refused) throw new TaskRejected(`device ${refused.name} is not allowed on this node (--allow-device)`);
   const exclusive = task.assignedGenericResources.flatMap(({ resource }) => {

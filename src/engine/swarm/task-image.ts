@@ -8,12 +8,12 @@ import { messageOf, SkeinError } from "../../base/errors.ts";
 import { normalise } from "../../base/image-reference.ts";
 import type { Logger } from "../../base/log.ts";
 import { type Clock, sleep } from "../../base/time/clock.ts";
-import { imageSourceOf } from "../../swarm/image-pin.ts";
 import type { Images } from "../types.ts";
 import type { FetchRequest } from "./images/fetch.ts";
 import type { DeployedRequest, PinnedRequest } from "./images/pinned.ts";
 import { isImmutable, withDigest } from "./images/uses.ts";
 import { registryAuth } from "./task-io.ts";
+import { labelValue } from "../../base/labels/values.ts";
 
 /** How long to wait for the registry's first response before a copy of a tag is used, which may be out of date. */
 const REGISTRY_TIMEOUT_MS = 10_000;
@@ -61,7 +61,7 @@ export async function ensureImage(
 ): Promise<string | undefined> {
   const { images, log, peerImages } = host;
   const { image, imagePin: pin } = spec;
-  const source = imageSourceOf(labels);
+  const source = labelValue(labels, "skein.image.source");
   if (pin) {
     const key = [image, source, ...pin.variants.map(({ id }) => id)];
     return await shared(host, key, signal, (stop) =>

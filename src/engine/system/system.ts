@@ -9,15 +9,13 @@ import { masked, type ProxySettings } from "../../runtime/registry/proxy.ts";
 import type { RegistryRules } from "../../runtime/registry/registry-config.ts";
 import type { Image } from "../../runtime/types.ts";
 import { writeContainers } from "../containers/list.ts";
-import { usersOfVolumes } from "../containers/store.ts";
+import { usersOfVolumes } from "../store/containers.ts";
 import { scanCdi } from "../../runtime/cdi/registry.ts";
 import type { EngineContext } from "../context.ts";
 import { genericResourcesDocument, type HostResource } from "../generic-resources.ts";
 import { sharedSizes } from "../images/history.ts";
 import { listed } from "../images/images.ts";
-import { engineProblems } from "../inspect/engine-problems.ts";
 import { logDrivers } from "../logs/drivers.ts";
-import { blockedPathWarnings } from "../swarm/blocked-paths.ts";
 import { rfc3339Nano } from "../time.ts";
 import type { Filters, Json, System } from "../types.ts";
 import { COMMIT, VERSION } from "../version.ts";
@@ -35,18 +33,9 @@ export interface SystemOptions {
   readonly api: ApiRange;
   readonly labels: readonly string[];
   readonly genericResources: readonly HostResource[];
-  readonly id: string;
   readonly registries: RegistryRules;
   readonly proxies: () => ProxySettings;
   readonly isDebug: () => boolean;
-  /** Builds the `Swarm` section. */
-  readonly swarmInfo: () => SwarmSection;
-}
-
-/** The `Swarm` section of `docker info`. Users see its warnings only if they are also in the top-level list. */
-export interface SwarmSection {
-  readonly LocalNodeState: string;
-  readonly Warnings?: readonly string[] | undefined;
 }
 
 const goArch = (): string => ({ x64: "amd64", arm64: "arm64" })[arch() as string] ?? arch();
@@ -111,12 +100,9 @@ export function createSystem(ctx: EngineContext, options: SystemOptions): System
       const running = count("running");
       const paused = count("paused");
       const total = ctx.registry.all().length;
-      const swarm = options.swarmInfo();
       const cdi = await scanCdi(ctx.defaults.cdiSpecDirs);
-      const cdiWarnings = cdi.problems.map((problem) => `WARNING: CDI: ${problem}`);
-      const allWarnings = [...warnings(ctx), ...cdiWarnings, ...(swarm.Warnings ?? [])];
       return {
-        ID: options.id,
+        ID: ctx.id,
         Containers: total,
         ContainersRunning: running,
         ContainersPaused: paused,
@@ -183,7 +169,6 @@ export function createSystem(ctx: EngineContext, options: SystemOptions): System
         ServerVersion: options.api.release,
         Runtimes: Object.fromEntries(ctx.runtime.ociRuntimes.map(({ name, path }) => [name, { path }])),
         DefaultRuntime: ctx.runtime.ociRuntimes[0]?.name ?? "",
-        Swarm: swarm,
         LiveRestoreEnabled: true,
         FirewallBackend: { Driver: "nftables" },
         Isolation: "",
@@ -199,7 +184,6 @@ export function createSystem(ctx: EngineContext, options: SystemOptions): System
         ...(cdi.devices.size > 0 && {
           DiscoveredDevices: [...cdi.devices.keys()].sort().map((ID) => ({ Source: "cdi", ID })),
         }),
-        Warnings: allWarnings.length > 0 ? allWarnings : null,
       };
     },
 
@@ -262,18 +246,4 @@ function imageUsage(ctx: EngineContext, images: readonly Image[]): Json {
       SharedSize: shared.get(image.id) ?? 0,
     })),
   };
-}
-
-/** The warnings of `docker info`. */
-function warnings(ctx: EngineContext): string[] {
-  const narrow = ctx.network.paths().filter(({ mtu, expected }) => mtu !== undefined && mtu < expected);
-  const texts = narrow.map(
-    ({ host, mtu, expected }) =>
-      `WARNING: packets of more than ${mtu} bytes do not reach ${host} (${expected} expected): overlay networks use smaller ones`,
-  );
-  const problems = [...blockedPathWarnings(ctx), ...engineProblems(ctx).map(({ text }) => text)];
-  texts.push(...problems.map((text) => `WARNING: ${text}`));
-  const { profile, missing } = ctx.runtime.appArmor;
-  if (profile === "") texts.push(`WARNING: containers run without an AppArmor profile: ${missing}`);
-  return texts;
 }

@@ -2,12 +2,12 @@
 import { messageOf, notImplemented } from "../../base/errors.ts";
 import { MountWatch } from "../../kernel/mounts/mount-watch.ts";
 import { layerSize } from "../../runtime/layer-size.ts";
-import { usersOfVolumes, volumeUsers } from "../containers/store.ts";
+import { usersOfVolumes, volumeUsers } from "../store/containers.ts";
 import type { EngineContext } from "../context.ts";
 import { emitPrune } from "../events.ts";
 import { exact, flag, knownFilters, labels, pattern, withoutLabels } from "../filters.ts";
 import type { Json, Volumes } from "../types.ts";
-import type { Volume } from "./stored.ts";
+import type { Volume } from "../store/volume-record.ts";
 
 export function volumeDocument(volume: Volume): Json {
   return {

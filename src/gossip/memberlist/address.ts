@@ -1,20 +1,21 @@
 /** Addresses as memberlist writes them: 4 raw bytes for IPv4, 16 for IPv6. */
-import { isIPv4, isIPv6 } from "node:net";
-import ipaddr from "ipaddr.js";
+import { isIPv4 } from "node:net";
 import { splitHostPort } from "../../base/net/host-port.ts";
+import { canonicalIp } from "../../base/net/address.ts";
+import { fromBytes, ipv4Bytes, ipv6Bytes } from "../../base/net/ip-bytes.ts";
 
 /** Text to bytes; throws RangeError when it is not an address. */
 export function addressBytes(text: string): Buffer {
-  if (!isIPv4(text) && !isIPv6(text)) throw new RangeError(`gossip: not an IP address: ${text}`);
-  return Buffer.from(ipaddr.process(text).toByteArray());
+  const address = canonicalIp(text.replace(/%.*/, ""));
+  if (!address) throw new RangeError(`gossip: not an IP address: ${text}`);
+  return isIPv4(address) ? ipv4Bytes(address) : ipv6Bytes(address);
 }
 
 /** Bytes to text, undefined for a wrong length. IPv4 in IPv6 becomes IPv4. */
 export function addressText(bytes: Uint8Array): string | undefined {
   if (bytes.length !== 4 && bytes.length !== 16) return undefined;
-  const parsed = ipaddr.fromByteArray([...bytes]);
-  if (parsed.kind() === "ipv4") return parsed.toString();
-  return ipaddr.process(parsed.toString()).toString();
+  const text = fromBytes(Buffer.from(bytes));
+  return bytes.length === 4 ? text : canonicalIp(text);
 }
 
 /** Splits "host", "host:port" or "[v6]:port". */

@@ -96,8 +96,15 @@ function load({ name, family, code }: ConnectProgram): number {
   const [license, log] = [Buffer.alloc(1), Buffer.alloc(LOG_BYTES)];
   try {
     return call(PROG_LOAD, operation, {
-      ...{ 0: PROG_TYPE_CGROUP_SOCK_ADDR, 4: code.length / INSTRUCTION_BYTES, 8: code, 16: license },
-      ...{ 24: 1, 28: LOG_BYTES, 32: log, 48: name, 68: attachTypes[family] },
+      0: PROG_TYPE_CGROUP_SOCK_ADDR,
+      4: code.length / INSTRUCTION_BYTES,
+      8: code,
+      16: license,
+      24: 1,
+      28: LOG_BYTES,
+      32: log,
+      48: name,
+      68: attachTypes[family],
     });
   } catch (error) {
     // The verifier's last line has statistics; the one before has the reason for the rejection.

@@ -3,11 +3,13 @@
 import { endianness } from "node:os";
 import { readFileIfAny } from "../../base/storage/file.ts";
 import { KernelError } from "../error.ts";
-import { fromBytes, toBytes } from "./inet.ts";
+import { toBytes } from "./inet.ts";
 import { AF_INET, AF_INET6 } from "../libc.ts";
 import { attributes, MessageBuilder } from "../netlink/codec.ts";
 import { NetlinkSocket } from "../netlink/socket.ts";
 import type { NetNs, TcpConnection, TcpSocket } from "../types.ts";
+import { isLoopback } from "../../base/net/address.ts";
+import { fromBytes } from "../../base/net/ip-bytes.ts";
 
 const NETLINK_SOCK_DIAG = 4;
 const SOCK_DIAG_BY_FAMILY = 20;
@@ -96,7 +98,7 @@ function listed(socket: NetlinkSocket, family: number, states: number): TcpSocke
         state: state === LISTEN ? "listen" : (1 << state) & HALF_CLOSED ? "closing" : "connected",
         localPort: body.readUInt16BE(fieldOffsets.localPort),
         remote: addressAt(family, body, fieldOffsets.remote),
-        loopback: isLoopback(family, body.subarray(fieldOffsets.local, fieldOffsets.local + 16)),
+        loopback: isLocal(family, body.subarray(fieldOffsets.local, fieldOffsets.local + 16)),
         receiveQueue: body.readUInt32LE(fieldOffsets.receiveQueue),
         sendQueue: body.readUInt32LE(fieldOffsets.sendQueue),
         sentMsAgo: field(infoOffsets.sent),
@@ -192,7 +194,7 @@ export function abortTcp(ns: NetNs, connections: readonly TcpConnection[]): numb
 
 /** Whether `ns` has an unconnected UDP socket on a non-loopback address. */
 export const hasUdpServer = (ns: NetNs): boolean =>
-  unconnectedUdp(ns).some(({ family, address }) => !isLoopback(family, address));
+  unconnectedUdp(ns).some(({ family, address }) => !isLocal(family, address));
 
 /** Reads /proc, because sock_diag for UDP is a separate module. */
 function unconnectedUdp(ns: NetNs): { family: number; address: Buffer; port: number }[] {
@@ -234,11 +236,8 @@ function request(family: number, states = 0): Buffer {
   return bytes;
 }
 
-function isLoopback(family: number, address: Buffer): boolean {
-  if (family === AF_INET) return address[0] === 127;
-  if (isMapped(address)) return address[12] === 127;
-  return address.subarray(0, 15).every((byte) => byte === 0) && address[15] === 1;
-}
+const isLocal = (family: number, address: Buffer): boolean =>
+  isLoopback(fromBytes(family === AF_INET ? address.subarray(0, 4) : address));
 
 /** ::ffff:a.b.c.d */
 const isMapped = (address: Buffer): boolean =>

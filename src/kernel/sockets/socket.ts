@@ -61,31 +61,6 @@ export async function udpSocketIn(ns: NetNs, address: string, port: number): Pro
   return socket;
 }
 
-/**
- * Creates a TCP server in `ns`; port 0 lets the kernel choose. The caller closes the server, and ends its connections,
- * which allow half-open. With `early`, the address need not exist yet.
- */
-export async function tcpListenerIn(
-  ns: NetNs,
-  address: string,
-  port: number,
-  options: Pick<BindOptions, "early"> = {},
-): Promise<net.Server> {
-  const fd = ns.run(() => bound(libc.SOCK_STREAM, 0, address, port, { ...options, reuse: true }));
-  const server = net.createServer({ allowHalfOpen: true });
-  const ready = Promise.withResolvers<void>();
-  server.once("error", ready.reject);
-  server.listen({ fd }, ready.resolve);
-  try {
-    await ready.promise;
-  } catch (error) {
-    libc.close(fd);
-    throw error;
-  }
-  server.off("error", ready.reject);
-  return server;
-}
-
 /** Starts a TCP connection from `ns`. The socket emits the same events as one from `net.connect`. */
 export function tcpConnectIn(
   ns: NetNs,

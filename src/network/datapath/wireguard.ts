@@ -93,7 +93,10 @@ export class WireguardTunnels {
       const hosts = this.#hosts ?? [];
       const key = this.#ownKey();
       this.#world = {
-        ...{ key, hosts, endpoints: this.#endpoints, translated: this.#isTranslated(hosts, key) },
+        key,
+        hosts,
+        endpoints: this.#endpoints,
+        translated: this.#isTranslated(hosts, key),
         inside: new Map(hosts.map(({ address, publicKey }) => [address, insideAddress(publicKey)])),
       };
     }

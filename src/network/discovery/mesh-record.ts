@@ -5,6 +5,7 @@
  */
 import * as z from "zod";
 import { isMac, parseIp } from "../../base/net/address.ts";
+import { parseJsonIfValid } from "../../base/collections/object.ts";
 
 export const MESH_TABLE = "skein_mesh";
 
@@ -31,9 +32,5 @@ const schema = z.object({
 export const encodeEntryNode = (node: EntryNode): Uint8Array => Buffer.from(JSON.stringify(node));
 
 export function decodeEntryNode(bytes: Uint8Array): EntryNode | undefined {
-  try {
-    return schema.parse(JSON.parse(Buffer.from(bytes).toString("utf8")));
-  } catch {
-    return undefined;
-  }
+  return schema.safeParse(parseJsonIfValid(Buffer.from(bytes).toString("utf8"))).data;
 }

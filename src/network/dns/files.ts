@@ -1,5 +1,5 @@
 /** Contents of /etc/hosts and /etc/resolv.conf of containers, as Docker writes them. */
-import { parseIp } from "../../base/net/address.ts";
+import { parseIp, isLoopback } from "../../base/net/address.ts";
 import type { DnsConfig } from "../types.ts";
 
 export interface ResolvConf {
@@ -23,12 +23,6 @@ export function parseResolvConf(text: string): ResolvConf {
   }
   return { servers, search, options };
 }
-
-/** A loopback name server of the host is not reachable at that address inside a container. */
-export const isLoopback = (server: string): boolean => {
-  const ip = parseIp(server.split("%")[0] ?? "");
-  return ip !== undefined && (ip.family === 4 ? ip.value >> 24n === 127n : ip.value === 1n);
-};
 
 const publicServers = { 4: ["8.8.8.8", "8.8.4.4"], 6: ["2001:4860:4860::8888", "2001:4860:4860::8844"] } as const;
 

@@ -3,7 +3,8 @@
  * cannot reach; the real servers are in a separate file.
  */
 import { readFileIfAny } from "../../base/storage/file.ts";
-import { isLoopback, parseResolvConf, type ResolvConf } from "./files.ts";
+import { parseResolvConf, type ResolvConf } from "./files.ts";
+import { isLoopback } from "../../base/net/address.ts";
 
 export interface HostDns {
   /** The configuration that programs on the host use. */

@@ -4,7 +4,7 @@
  */
 import { resolve } from "node:path";
 import { isDeepStrictEqual } from "node:util";
-import { contains, parseCidr, parseIp, plainIp } from "../../base/net/address.ts";
+import { contains, isLoopback, parseCidr, parseIp, plainIp } from "../../base/net/address.ts";
 import { readFileIfAny } from "../../base/storage/file.ts";
 import type { Core } from "../core.ts";
 import type { GossipCluster } from "../discovery/cluster.ts";
@@ -18,7 +18,7 @@ import type { Forward, ResolverSockets, ResolverStats, Upstream } from "./resolv
 import { queryUpstream } from "./resolver/upstream.ts";
 import { A } from "./resolver/wire.ts";
 import { type ResolverPorts, type SandboxState, sandboxKey } from "../state.ts";
-import { effectiveDns, hostsFile, isLoopback, resolvConf } from "./files.ts";
+import { effectiveDns, hostsFile, resolvConf } from "./files.ts";
 import { type HostDns, hostServers, readHostDns } from "./host-dns.ts";
 import { inSearchOrder } from "./search-order.ts";
 import { InheritedRecords } from "./inherited-records.ts";
@@ -72,7 +72,9 @@ export class SandboxDns {
     this.#policy = policy;
     this.#host = this.#hostDns();
     this.#processes = new ResolverProcesses({
-      ...{ dir: resolve(options.resolverDir), clock, log },
+      dir: resolve(options.resolverDir),
+      clock,
+      log,
       desired: () => this.#desired(),
       lookups: (batch) => policy.learn(batch),
     });

@@ -85,7 +85,10 @@ export function overlaySamples(
     return {
       caller: caller ?? byAddress(source),
       callee: ownerOf(destination) ?? byAddress(destination),
-      ...{ network: spec.name, protocol, port, count },
+      network: spec.name,
+      protocol,
+      port,
+      count,
       verdict: callee || flow.verdict !== "allowed" ? flow.verdict : "sent",
       label: judged ? labelOf(flow, judged) : "",
     };

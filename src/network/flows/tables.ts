@@ -2,7 +2,7 @@
  * Plans the tables `skein-flows`, which record the connections that no policy table judges: on an overlay's bridge, and
  * on the host for outside connections. They never drop a packet. Pure.
  */
-import { FLOWS_LABEL, type Recorded } from "../../base/policy/flows.ts";
+import type { Recorded } from "../../base/policy/flows.ts";
 import { flowParts, recordFlow } from "../plan/flow-sets.ts";
 import { type Attached, attachedTo, type PlanInputs } from "../plan/inputs.ts";
 import { baseChain, FILTER, MANGLE, namedSet, type PlannedTable, type TablePart, tableOf } from "../plan/nft-table.ts";
@@ -10,6 +10,7 @@ import { hasEgressRules, isJudged, sandboxSubject } from "../policy/members.ts";
 import { addressOf, ipFamilies, NOT_SYN } from "../policy/rules.ts";
 import type { TrackingFamily } from "../policy/tracking.ts";
 import { GATEWAY_BRIDGE, type NetworkState, type SandboxState } from "../state.ts";
+import { labelValue } from "../../base/labels/values.ts";
 
 const TABLE = "skein-flows";
 
@@ -24,8 +25,8 @@ export const overlaysOf = ({ networks }: World, { endpoints }: SandboxState): Ne
 export const isWatched = (sandbox: SandboxState, networks: readonly NetworkState[]): boolean =>
   sandbox.kind === "container" &&
   (sandboxSubject(sandbox).policy.audit ||
-    sandbox.policy?.labels[FLOWS_LABEL] === "true" ||
-    networks.some(({ spec }) => spec.labels[FLOWS_LABEL] === "true"));
+    labelValue(sandbox.policy?.labels, "skein.flows") === "true" ||
+    networks.some(({ spec }) => labelValue(spec.labels, "skein.flows") === "true"));
 
 /** The directions in which all of a container's connections are recorded, by these tables or by policy. */
 export function recordedDirections(world: World, sandbox: SandboxState, tracks: boolean): Recorded["direction"][] {

@@ -1,5 +1,5 @@
 /** The probes of `skein doctor` that need this module's state: gossip ports, and listeners behind published ports. */
-import { plainIp } from "../../base/net/address.ts";
+import { plainIp, isLoopback } from "../../base/net/address.ts";
 import { hostOfAddress } from "../../base/net/host-port.ts";
 import { GOSSIP_PORT, probePort } from "../../base/net/tcp-probe.ts";
 import type { Gossip } from "../../gossip/types.ts";
@@ -35,8 +35,6 @@ export async function gossipPorts(gossip: Gossip | undefined, managers: readonly
 }
 
 type Bound = { readonly address: string; readonly port: number };
-
-const isLoopback = (address: string): boolean => address.startsWith("127.") || address === "::1";
 
 /** `at`: the only address at which the port's traffic arrives, if that is known. */
 function portsOf({ ports, endpoints }: SandboxState) {

@@ -42,7 +42,9 @@ export function tablesOf({
   if (namespaces.host.connections.tracked() === undefined) return [];
   const max = Number(readSysctl("net.netfilter.nf_conntrack_max"));
   const tableOf = (owner: string, { connections, ns }: OpenNamespace): ConntrackTable => ({
-    ...{ owner, count: connections.tracked() ?? 0, max },
+    owner,
+    count: connections.tracked() ?? 0,
+    max,
     losses: () => lossesIn(ns),
   });
   const found = [tableOf("this host", namespaces.host)];

@@ -6,6 +6,7 @@
 import type { Clock } from "../../base/time/clock.ts";
 import { messageOf } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
+import { largestPassing } from "../../base/net/packet-size.ts";
 
 /** The minimum that every host can receive (RFC 791, RFC 8200). Smaller sizes are not probed. */
 const minMtu = { 4: 576, 6: 1280 } as const;
@@ -92,15 +93,10 @@ export class PathMtus {
     if (!(await reaches(SMALL_BYTES, FIRST_TIMEOUT_MS))) return undefined;
     const timeoutMs = Math.max(slack.leastMs, slack.factor * (clock.steady() - began));
     if (await reaches(device, timeoutMs)) return device;
-    let low: number = minMtu[host.includes(":") ? 6 : 4];
+    const low = minMtu[host.includes(":") ? 6 : 4];
     // If even the minimum fails, the problem is not the MTU.
     if (low >= device || !(await reaches(low, timeoutMs))) return undefined;
-    for (let high = device; high - low > 1; ) {
-      const middle = (low + high) >> 1;
-      if (await reaches(middle, timeoutMs)) low = middle;
-      else high = middle;
-    }
-    return low;
+    return await largestPassing(low, device, (size) => reaches(size, timeoutMs));
   }
 
   /** Returns the smallest known path MTU. */

@@ -118,7 +118,7 @@ export class PeriodicResync {
    */
   #reducedDepth(key: NamespaceKey): Depth | undefined {
     const open = this.#parts.core.namespaces.find(key);
-    const hasManyLinks = key === "host" && (open?.settled?.links.length ?? 0) > MANY_LINKS;
+    const hasManyLinks = key === "host" && (open?.plans.settled?.links.length ?? 0) > MANY_LINKS;
     if (!open || !(hasManyLinks || (open.entries?.fdb.length ?? 0) > MANY_PEERS)) return undefined;
     const visits = this.#visits.get(open) ?? 0;
     this.#visits.set(open, visits + 1);

@@ -37,7 +37,7 @@ export class DataPaths implements DataPathView {
       isProgrammed: (networkId, { address, mac }) =>
         core.namespaces
           .find(overlayKey(networkId))
-          ?.applied?.neighs.some((entry) => entry.address === address && entry.mac === mac) ?? false,
+          ?.plans.applied?.neighs.some((entry) => entry.address === address && entry.mac === mac) ?? false,
       accepts: async ({ node, nodeAddress }) =>
         (await probePort(nodeAddress, GOSSIP_PORT)) === "accepted" && !cluster.isSuspended(node),
       send: (node, payload) => cluster.gossip?.send(node, payload),

@@ -3,13 +3,12 @@ import type { SurveyedPath } from "../inspect/types.ts";
 import { ECHO_BYTES } from "./direction.ts";
 import { dataPathOf, type PathMonitor } from "./monitor.ts";
 import type { PathTarget } from "./targets.ts";
+import { largestPassing } from "../../base/net/packet-size.ts";
 
 /** The timeouts of successive tries. Most replies come at once. */
 const timeoutsMs = [50, 300, 1_000, 1_000];
 /** While searching, half of the echoes are expected to be lost. */
 const searchTimeoutsMs = [300, 300];
-/** The search stops within this many bytes of the limit. */
-const PRECISION = 8;
 
 export async function surveyPath(
   monitor: Pick<PathMonitor, "echo" | "verdictOn">,
@@ -26,12 +25,7 @@ export async function surveyPath(
     if (!verdict) return { ...dataPathOf(target), state: "unknown", mtu };
     if (verdict !== "ok") return { ...dataPathOf(target, verdict), state: "blocked", mtu };
   }
-  let [low, high] = [ECHO_BYTES, mtu];
-  while (high - low > PRECISION) {
-    const middle = (low + high) >> 1;
-    if (await passes(middle, searchTimeoutsMs)) low = middle;
-    else high = middle;
-  }
+  const low = await largestPassing(ECHO_BYTES, mtu, (size) => passes(size, searchTimeoutsMs));
   // A slow path, or an outage that has just ended, is not an MTU problem.
   if (await passes(mtu, timeoutsMs.slice(2))) return { ...dataPathOf(target), state: "ok", mtu };
   const isLimited = await passes(low, timeoutsMs);

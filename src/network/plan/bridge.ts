@@ -49,7 +49,9 @@ function make(spec: NetworkSpec, byUser: boolean): BridgePart {
     ...(byUser ? { byUser: true } : { mac: stableMac(spec.id), filtersFrames: false }),
   };
   return {
-    ...{ options, quoted, internal: spec.internal },
+    options,
+    quoted,
+    internal: spec.internal,
     within: options.icc ? `${quoted} . ${quoted}` : undefined,
     isEntered: options.trusted.length > 0 || options.modes[4] !== "nat" || options.modes[6] !== "nat",
     link,

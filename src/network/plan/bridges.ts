@@ -25,7 +25,13 @@ export interface Bridges {
 
 const nothing: Listed = { members: [], text: "" };
 const none: Bridges = {
-  ...{ networks: [], names: [], links: [], filteredLinks: [], addrs: [], ipv6: false, entered: [] },
+  networks: [],
+  names: [],
+  links: [],
+  filteredLinks: [],
+  addrs: [],
+  ipv6: false,
+  entered: [],
   sets: { bridges: nothing, internal: nothing, within: nothing },
   masquerade: nothing,
 };

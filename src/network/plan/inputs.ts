@@ -114,6 +114,8 @@ export function gatewayOf(network: NetworkState, family: 4 | 6): string {
 export const bridgeName = (network: NetworkState): string => bridgePart(network).options.bridge;
 
 export const innerHalf = (sandbox: SandboxState, { ifName, mac }: EndpointState): InnerHalf => ({
-  ...{ namespace: sandboxKey(sandbox.id), name: ifName, mac },
+  namespace: sandboxKey(sandbox.id),
+  name: ifName,
+  mac,
   ...(sandbox.handedOver && { down: true }),
 });

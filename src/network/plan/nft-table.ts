@@ -92,7 +92,11 @@ export function edited(
 ): TablePart {
   let members: readonly string[] | undefined;
   return {
-    ...{ kind, name, head, text, edit: { ...changes, id: Symbol(), base: edit?.id } },
+    kind,
+    name,
+    head,
+    text,
+    edit: { ...changes, id: Symbol(), base: edit?.id },
     get members() {
       members ??= chunks.flat();
       return members;

@@ -40,7 +40,8 @@ const RECHECK_DELAY_MS = 500;
 
 const recordOf = memoizeLast(
   ({ mac, ipv4 }: EndpointState, workload: Workload | undefined): CallerRecord => ({
-    ...{ mac, address: plainIp(ipv4) },
+    mac,
+    address: plainIp(ipv4),
     ...(workload && { workload }),
   }),
 );

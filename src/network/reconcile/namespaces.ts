@@ -10,12 +10,12 @@ import { openRtnl } from "../../kernel/rtnl.ts";
 import { Epoll, EPOLLIN } from "../../kernel/sockets/epoll.ts";
 import type { NetNs, Nft, Rtnl } from "../../kernel/types.ts";
 import { openWatch, type Touched, type KernelWatch } from "../../kernel/netns-watch.ts";
-import type { NamespacePlan } from "../plan/types.ts";
 import type { KnownEntries } from "./fdb-cache.ts";
 import { DropPolicyMarker } from "./forwarding.ts";
 import { HostIpsec } from "./ipsec.ts";
 import { type LoadedTable, NftCheckpoint, type CheckpointedTables } from "./nft-checkpoint.ts";
 import type { NamespaceKey } from "../state.ts";
+import { PlanHistory } from "./plan-history.ts";
 
 const untouched: Touched = { routing: false, tables: false };
 
@@ -31,14 +31,7 @@ export class OpenNamespace implements Disposable {
   checkpointed: CheckpointedTables | undefined;
   /** Whether the tables of a previous daemon have been listed. */
   surveyed = false;
-  /** The plan that the whole namespace is believed to match. */
-  settled: NamespacePlan | undefined;
-  /** The last applied plan, regardless of later external changes. */
-  applied: NamespacePlan | undefined;
-  /** The plan that a full comparison confirmed. Cleared by the daemon's next change, unless that is only to tables. */
-  proven: NamespacePlan | undefined;
-  /** Whether the tables of `proven` have changed since that comparison, and whether they did since the last resync. */
-  tableChanges: "none" | "recent" | "earlier" = "none";
+  readonly plans = new PlanHistory();
   /** An overlay's FDB cache. Cleared by external changes to its tunnels. */
   entries: KnownEntries | undefined;
   /** The devices for which iptables' FORWARD rules were last reconciled. */
@@ -101,7 +94,7 @@ export class OpenNamespace implements Disposable {
   /** Call after a change. Discards the pending notifications, which the reconciler caused. */
   forget(): void {
     // They may include an external change.
-    this.proven = undefined;
+    this.plans.doubt();
     this.#watch.forget();
     this.ipsec.forget();
   }

@@ -6,10 +6,11 @@
 import { createHash } from "node:crypto";
 import { fstatSync, statSync } from "node:fs";
 import * as z from "zod";
-import { readFileIfAny, writeFileAtomicNoSync } from "../../base/storage/file.ts";
+import { writeFileAtomicNoSync, readText } from "../../base/storage/file.ts";
 import { memoize } from "../../base/collections/memo.ts";
 import type { NetNs } from "../../kernel/types.ts";
 import { type PlannedTable, type TablePart, tableId } from "../plan/nft-table.ts";
+import { parseJsonIfValid } from "../../base/collections/object.ts";
 
 /** A loaded table, with the data needed to verify it later. */
 export interface LoadedTable {
@@ -94,10 +95,6 @@ export function recall({ loaded, checkpointed }: Holder, desired: readonly Plann
 }
 
 function read(path: string): Readonly<Record<string, Checkpoint>> {
-  try {
-    return checkpointFile.parse(JSON.parse(readFileIfAny(path) ?? "{}"));
-  } catch {
-    // The checkpoint is only an optimization.
-    return {};
-  }
+  // The checkpoint is only an optimization.
+  return checkpointFile.safeParse(parseJsonIfValid(readText(path))).data ?? {};
 }

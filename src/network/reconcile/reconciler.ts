@@ -1,5 +1,3 @@
-/** Reconciles a namespace with its plan: dump, diff, apply. Runs are serialized per namespace. */
-import { isDeepStrictEqual } from "node:util";
 import { KeyedMutex } from "../../base/async.ts";
 import type { Logger } from "../../base/log.ts";
 import type { NamespacePlan } from "../plan/types.ts";
@@ -21,17 +19,6 @@ export interface Comparison {
 }
 
 export type Drifted = (key: NamespaceKey, steps: readonly RepairStep[]) => void;
-
-/** A large table that was found modified is no longer in `loaded`. */
-const isProven = ({ proven, loaded }: OpenNamespace, plan: NamespacePlan): boolean =>
-  loaded.size === plan.tables.length && isDeepStrictEqual(proven, plan);
-
-/** Changed tables are listed once they have been stable for one resync. During an update, each listing would be outdated at once. */
-function maySkipResync(open: OpenNamespace, plan: NamespacePlan): boolean {
-  if (open.tableChanges === "earlier" || !isProven(open, plan)) return false;
-  if (open.tableChanges === "recent") open.tableChanges = "earlier";
-  return true;
-}
 
 export class Reconciler {
   readonly #namespaces: Namespaces;
@@ -60,18 +47,22 @@ export class Reconciler {
     return this.#busy.run(key, async () => {
       const open = this.#namespaces.find(key);
       const desired = open && plan();
-      if (!desired || (depth === "plan" && maySkipResync(open, desired))) return [];
+      if (!desired) return [];
+      // A large table that was found modified is no longer in `loaded`.
+      if (depth === "plan" && open.loaded.size === desired.tables.length && open.plans.skipsResync(desired)) return [];
       const look = depth === "change" ? "quick" : depth === "plan" ? "deep" : depth;
       const steps =
         (depth === "change" && this.#change(open, desired)) || this.#difference(open, desired, look, drifted);
-      const { proven } = open;
-      if (steps.length > 0) open.proven = undefined;
-      else if (look === "deep") [open.proven, open.tableChanges] = [desired, "none"];
-      const waits = steps.some((step) => step.do === "await inner");
-      const before = open.settled;
-      open.settled = undefined;
+      if (steps.length === 0 && look === "deep") open.plans.prove(desired);
+      const finishChange = open.plans.beginChange(desired, {
+        hasSteps: steps.length > 0,
+        isTablesOnly: depth === "tables",
+        // Only the host and overlays are large enough to benefit from incremental updates.
+        isIncremental: key === "host" || key.startsWith("overlay/"),
+      });
       // A missing device cannot be configured. The caller creates the pair first and runs this again.
-      if (steps.length > 0 && !waits) {
+      if (steps.some((step) => step.do === "await inner")) return steps;
+      if (steps.length > 0) {
         open.aboutToChange();
         const problems = await apply(open, steps, this.#namespaces).catch((error) => {
           open.entries = undefined;
@@ -84,15 +75,9 @@ export class Reconciler {
           });
         }
         open.forget();
-        if (depth === "tables" && proven)
-          [open.proven, open.tableChanges] = [{ ...proven, tables: desired.tables }, "recent"];
         this.#log.debug("reconciled", { namespace: key, steps: steps.map(describe).join("; ") });
       }
-      if (!waits)
-        open.applied = depth === "tables" && open.applied ? { ...open.applied, tables: desired.tables } : desired;
-      // Only the host and overlays are large enough to benefit from incremental updates.
-      if ((key === "host" || key.startsWith("overlay/")) && !waits)
-        open.settled = depth === "tables" ? before : desired;
+      finishChange();
       return steps;
     });
   }
@@ -111,14 +96,14 @@ export class Reconciler {
       const planned = new Set(desired.links.map(({ name }) => name));
       const links = actual.links.filter(({ name }) => planned.has(name) || !leaving?.has(name));
       const found = { ...actual, links };
-      return { plan: desired, actual, steps: stepsToTake(diff(desired, found), desired, open.applied, found) };
+      return { plan: desired, actual, steps: stepsToTake(diff(desired, found), desired, open.plans.applied, found) };
     });
   }
 
   /** Returns the steps for an incremental change, or undefined if a full comparison is needed. */
   #change(open: OpenNamespace, desired: NamespacePlan): RepairStep[] | undefined {
-    if (!open.settled || this.#broken.has(open.key)) return undefined;
-    const change = planChange(open.settled, desired);
+    if (!open.plans.settled || this.#broken.has(open.key)) return undefined;
+    const change = planChange(open.plans.settled, desired);
     const leaving = this.#leaving.get(open.key);
     if (!change || change.plan.links.some(({ name }) => leaving?.has(name))) return undefined;
     const links = [...change.links].filter((name) => !leaving?.has(name));
@@ -143,9 +128,9 @@ export class Reconciler {
     const again = new Set(desired.links.flatMap(({ name }) => (leaving?.delete(name) ? [name] : [])));
     const staying = leaving ? actual.links.filter((link) => !leaving.has(link.name)) : actual.links;
     const found = { ...actual, links: staying, brokenPairs: new Set([...actual.brokenPairs, ...again]) };
-    const steps = stepsToTake(diff({ ...desired, ...entries?.came }, found), desired, open.applied, found);
-    if (drifted && open.applied && steps.length > 0)
-      drifted(open.key, driftAmong(steps, { ...open.applied, ...entries?.gone }, found));
+    const steps = stepsToTake(diff({ ...desired, ...entries?.came }, found), desired, open.plans.applied, found);
+    if (drifted && open.plans.applied && steps.length > 0)
+      drifted(open.key, driftAmong(steps, { ...open.plans.applied, ...entries?.gone }, found));
     // Update the cache before applying the steps, so that concurrent external changes invalidate it.
     open.entries = entriesAfter(desired, actual.links, steps);
     this.#broken.delete(open.key);

@@ -39,7 +39,8 @@ export function routeCollisions(core: Core, addresses: readonly string[]): Route
     .map(({ dst, family, link }) => ({ dst, family, device: deviceOf(link) }))
     // The ingress veth's route is Skein's own.
     .filter(
-      ({ device }) => !core.namespaces.host.applied?.links.some((one) => one.kind === "inner" && one.name === device),
+      ({ device }) =>
+        !core.namespaces.host.plans.applied?.links.some((one) => one.kind === "inner" && one.name === device),
     );
   const own = new Set(
     [...core.sandboxes.values()].flatMap(({ endpoints }) =>

@@ -81,7 +81,7 @@ export async function observe(
   }
 
   const host = scope.use(openNamespace(core, "host"));
-  const inner = new Set(["lo", ...(core.namespaces.host.applied?.links.map(({ name }) => name) ?? [])]);
+  const inner = new Set(["lo", ...(core.namespaces.host.plans.applied?.links.map(({ name }) => name) ?? [])]);
   watchDevices(host, HOST_PLACE, (device) => (inner.has(device) ? "interface" : "wire"));
 
   const missing: Record<string, string> = {};

@@ -6,13 +6,12 @@ import { familyOf, sockaddr } from "../../kernel/sockets/inet.ts";
 import type { NetNs } from "../../kernel/types.ts";
 import type { SizeResult } from "./protocol.ts";
 import { localEnd, openSocket } from "./sender.ts";
+import { largestPassing } from "../../base/net/packet-size.ts";
 
 const SMALL_BYTES = 100;
 const TRIES = 3;
 const FIRST_TIMEOUT_MS = 500;
 const MIN_TIMEOUT_MS = 200;
-/** The number of sizes that are tried at once. */
-const FANOUT = 11;
 /** The level and name of IP_MTU and IPV6_MTU. */
 const mtuOptions = { 4: [0, 14], 6: [41, 24] } as const;
 
@@ -40,14 +39,7 @@ export async function measureSize(ns: NetNs, to: string, clock: Clock, signal: A
     if (!passed) return { mtu, largest: 0 };
     timeoutMs = Math.min(FIRST_TIMEOUT_MS, Math.max(MIN_TIMEOUT_MS, 4 * ms));
   }
-  let [low, high] = [SMALL_BYTES, mtu + 1];
-  while (high - low > 1) {
-    const stride = Math.ceil((high - low) / (FANOUT + 1));
-    const sizes = Array.from({ length: FANOUT }, (_, at) => low + (at + 1) * stride).filter((size) => size < high);
-    const passed = await Promise.all(sizes.map((size) => passes(size, timeoutMs)));
-    const last = passed.lastIndexOf(true);
-    [low, high] = [sizes[last] ?? low, sizes[last + 1] ?? high];
-  }
+  const low = await largestPassing(SMALL_BYTES, mtu + 1, (size) => passes(size, timeoutMs));
   // A rate limit on pings, unlike an MTU, now drops the size that passed before.
   return { mtu, largest: (await passes(low, timeoutMs)) ? low : 0 };
 }

@@ -1,5 +1,5 @@
 /** Plans where a packet from a local container goes, from the gossip records and the kernel's state. Pure. */
-import { plainIp } from "../../base/net/address.ts";
+import { plainIp, isLoopback } from "../../base/net/address.ts";
 import { taskForClient } from "../balancer/affinity.ts";
 import type { NetworkInfo, ServiceInfo } from "../inspect/types.ts";
 import type { EndpointState, SandboxState } from "../state.ts";
@@ -81,15 +81,13 @@ function serviceAt(
   return undefined;
 }
 
-export const isLoopbackAddress = (address: string): boolean => address === "::1" || covers("127.0.0.0/8", address);
-
 const has = (address: string) => (one: { address: string; address6: string }) =>
   one.address === address || one.address6 === address;
 
 function pathTo(address: string, inputs: TraceInputs): Path {
   const { sandbox, from, networks } = inputs;
   const own = sandbox.endpoints.flatMap(({ ipv4, ipv6 }) => [ipv4, ipv6].map(plainIp));
-  if (own.includes(address) || isLoopbackAddress(address)) {
+  if (own.includes(address) || isLoopback(address)) {
     const steps = [{ where: from, what: `${address} is its own address: lo`, ok: true }];
     return { ...unknownPath, steps, name: from, place: sandbox.id };
   }

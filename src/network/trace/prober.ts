@@ -1,4 +1,4 @@
-/** Implements this host's steps of a trace. `src/engine/trace` directs them. Start reading here. */
+/** Implements this host's steps of a trace. `src/diagnostics/trace` directs them. Start reading here. */
 import { randomUUID } from "node:crypto";
 import { notFound, unavailable } from "../../base/errors.ts";
 import { canonicalIp, plainIp } from "../../base/net/address.ts";
@@ -140,7 +140,7 @@ export function createProber(
 
 /** The host's addresses, those of its own interfaces before those of Skein's bridges. */
 function hostAddresses({ namespaces: { host } }: Core): string[] {
-  const planned = new Set(host.applied?.addrs.map(({ address }) => address));
+  const planned = new Set(host.plans.applied?.addrs.map(({ address }) => address));
   const all = host.rtnl.addrs().flatMap(({ address, scope }) => (scope === "global" ? [address] : []));
   return all.sort((a, b) => Number(planned.has(a)) - Number(planned.has(b)));
 }
@@ -187,8 +187,13 @@ function describePort(core: Core, info: PortInfo): TracedPort {
       .filter(({ share }) => share > 0)
       .map(({ address, share, task, host, here }) => ({
         ...unknownPath,
-        ...{ address, share, name: task, network: network?.id ?? "", port: info.target[0] ?? 0 },
-        ...{ place: `${network?.id}/${address}`, host: here ? "" : host },
+        address,
+        share,
+        name: task,
+        network: network?.id ?? "",
+        port: info.target[0] ?? 0,
+        place: `${network?.id}/${address}`,
+        host: here ? "" : host,
       })),
   };
 }

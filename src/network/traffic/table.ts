@@ -47,7 +47,8 @@ const sides: Readonly<Record<TrafficDirection, "saddr" | "daddr">> = { calls: "d
 /** `subnets`: the CIDRs of the container's overlay networks. */
 export function trafficTable(subnets: readonly string[]): PlannedTable {
   const near = families.map(({ family, ...rest }) => ({
-    ...{ family, ...rest },
+    family,
+    ...rest,
     subnets: subnets.filter((subnet) => subnet.includes(":") === (family === "ip6")),
   }));
   const sets = near.flatMap(({ family, type, subnets: own }) =>

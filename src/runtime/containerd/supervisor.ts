@@ -47,7 +47,10 @@ export class Supervisor implements AsyncDisposable {
     this.#log = log;
     this.#clock = clock;
     this.#daemon = new ProcessSupervisor({
-      ...{ name: "containerd", stopTimeoutMs: STOP_TIMEOUT, clock, log },
+      name: "containerd",
+      stopTimeoutMs: STOP_TIMEOUT,
+      clock,
+      log,
       start: (signal) => this.#launch(signal),
       restarted: () => this.onRestart?.(),
     });

@@ -23,7 +23,9 @@ export async function writeIndex(
     schemaVersion: 2,
     mediaType: mediaTypes.ociIndex,
     manifests: entries.map(({ manifest, platform: { os, architecture, variant }, annotations: said }) => ({
-      ...{ mediaType: manifest.mediaType, digest: manifest.digest, size: manifest.size },
+      mediaType: manifest.mediaType,
+      digest: manifest.digest,
+      size: manifest.size,
       ...(said && { annotations: said }),
       platform: { architecture, os, ...(variant && { variant }) },
     })),

@@ -2,9 +2,10 @@
  * TLS contexts for registries: the system's CAs, plus the CAs and client certificates in Docker's directory for the
  * host. Changed files take effect with the next request.
  */
-import { readdirSync, readFileSync, statSync } from "node:fs";
+import { readFileSync, statSync } from "node:fs";
 import { createSecureContext, rootCertificates, type SecureContext } from "node:tls";
 import { errnoOf, invalid, messageOf } from "../../base/errors.ts";
+import { namesIn } from "../../base/storage/file.ts";
 
 /** Docker's certificate directory. Each registry has a subdirectory named HOST or HOST:PORT, as in image names. */
 export const CERTS_DIR = "/etc/docker/certs.d";
@@ -33,12 +34,7 @@ const stateOf = (path: string): string | undefined => {
 
 /** The file names in a host's directory; empty if it has none. */
 function filesFor(dir: string): string[] {
-  try {
-    return readdirSync(dir).sort();
-  } catch (error) {
-    if (errnoOf(error) === "ENOENT" || errnoOf(error) === "ENOTDIR") return [];
-    throw error;
-  }
+  return namesIn(dir).sort();
 }
 
 /** Cached until a file changes, because loading a CA bundle takes 50 ms. `host` includes the port unless it is 443. */

@@ -59,7 +59,11 @@ export class RegistryConnection {
     this.#root = root;
     this.#security = { insecure: isInsecure(root.host, this.#rules) };
     this.#authorizer = new RegistryAuthorizer({
-      ...{ auth, scopes, clock, signal, denied },
+      auth,
+      scopes,
+      clock,
+      signal,
+      denied,
       send: (url, request) => this.#sendToTokenServer(url, request),
     });
   }

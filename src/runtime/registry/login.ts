@@ -20,7 +20,8 @@ export async function login(auth: RegistryAuth, signal?: AbortSignal, rules?: Re
   const denied = (reason: string) => new SkeinError("unauthorized", `Get "${connection.root.href}": ${reason}`);
   const root = apiRootOf(registryHost(auth.serveraddress ?? ""));
   const connection: RegistryConnection = new RegistryConnection(root, [], denied, {
-    ...{ auth, rules },
+    auth,
+    rules,
     ...(signal && { signal }),
   });
   await connection.connect();

@@ -1,5 +1,5 @@
 /** Docker's `insecure-registries` and `registry-mirrors` settings. Pure. */
-import { contains, parseCidr, parseIp } from "../../base/net/address.ts";
+import { contains, parseCidr, parseIp, isLoopback } from "../../base/net/address.ts";
 import { invalid } from "../../base/errors.ts";
 import { unbracket } from "../../base/net/host-port.ts";
 
@@ -51,8 +51,4 @@ export function isInsecureAddress(address: string, { insecure }: RegistryRules):
     const subnet = entry.includes("/") ? parseCidr(entry)?.subnet : undefined;
     return ip !== undefined && subnet?.family === ip.family && contains(subnet, ip);
   });
-}
-
-export function isLoopback(hostname: string): boolean {
-  return hostname === "localhost" || hostname === "[::1]" || /^127\.\d+\.\d+\.\d+$/.test(hostname);
 }

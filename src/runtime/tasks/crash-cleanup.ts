@@ -6,7 +6,7 @@
  * container. Therefore the next daemon opens all FIFOs before its first call, and FIFOs are never closed while their
  * process may still be starting.
  */
-import { closeSync, constants, openSync, readdirSync, realpathSync, rmdirSync } from "node:fs";
+import { closeSync, constants, openSync, realpathSync, rmdirSync } from "node:fs";
 import { Status } from "#proto/containerd/v1/types/task_pb.js";
 import { type Clock, sleep, systemClock } from "../../base/time/clock.ts";
 import { messageOf } from "../../base/errors.ts";
@@ -17,20 +17,12 @@ import type { Containerd } from "../containerd/client.ts";
 import { ifFound, ignoreNotFound } from "../containerd/errors.ts";
 import { type Exits, isoOf } from "./exits.ts";
 import { DRAIN_MS, type Stdio } from "./stdio.ts";
+import { namesIn } from "../../base/storage/file.ts";
 
 /** Retry interval and number of attempts for querying an exec's state. */
 const RETRY_INTERVAL_MS = 1_000;
 const MAX_ATTEMPTS = 120;
 const CALL_TIMEOUT_MS = 10_000;
-
-/** Returns no names if `dir` is not a readable directory. */
-export function namesIn(dir: string): string[] {
-  try {
-    return readdirSync(dir);
-  } catch {
-    return [];
-  }
-}
 
 /** Opens for reading every FIFO of `stdio.ts` below `dir`, and reads nothing. Disposing closes them. */
 export function holdFifos(dir: string): Disposable {

@@ -12,7 +12,7 @@ import { errnoOf, messageOf } from "../../base/errors.ts";
 import { hexId } from "../../base/id.ts";
 import type { Logger } from "../../base/log.ts";
 import type { Clock } from "../../base/time/clock.ts";
-import { namesIn } from "./crash-cleanup.ts";
+import { namesIn } from "../../base/storage/file.ts";
 
 /** Batches changes. Each FIFO adds a millisecond, because an update opens them all. */
 const DELAY_MS = 100;

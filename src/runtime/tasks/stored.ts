@@ -76,8 +76,12 @@ export class StoredContainers {
     try {
       const { parent, labels } = basis ?? (await this.basisOf(spec));
       const container = {
-        ...{ id, labels, runtime: { name: SHIM }, spec: specAny({}) },
-        ...{ snapshotter: SNAPSHOTTER, snapshotKey: id },
+        id,
+        labels,
+        runtime: { name: SHIM },
+        spec: specAny({}),
+        snapshotter: SNAPSHOTTER,
+        snapshotKey: id,
       };
       made = (await allowExisting(containers.create({ container }, call))) !== undefined;
       if (made) this.#idle.add(id);

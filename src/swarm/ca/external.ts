@@ -57,7 +57,11 @@ async function open(
 ): Promise<TLSSocket> {
   const { host, port } = parse(address);
   const socket = connect({
-    ...{ host, port, cert: certPem, key: keyPem, minVersion: "TLSv1.2" },
+    host,
+    port,
+    cert: certPem,
+    key: keyPem,
+    minVersion: "TLSv1.2",
     ...(isIP(host) ? {} : { servername: host }),
     // Verified below instead, because OpenSSL mistakes a cross-signed root for a self-signed one.
     rejectUnauthorized: false,

@@ -10,9 +10,11 @@ import { X509Certificate } from "node:crypto";
 import { once } from "node:events";
 import { connect, createSecureContext, TLSSocket } from "node:tls";
 import { errnoOf, SkeinError } from "../../base/errors.ts";
-import { Channel, type ChannelCredentials, credentials } from "../../base/grpc/grpc.ts";
+import { Channel, credentials } from "../../base/grpc/grpc.ts";
 import { splitHostPort } from "../../base/net/host-port.ts";
 import { chainOf, identityOf, verifyChain } from "./certificates.ts";
+import { withConnectHooks } from "../../base/grpc/connect-hook.ts";
+import type { Socket } from "node:net";
 
 /** The server names that a client expects in a manager's certificate. */
 const CA_NAME = "swarm-ca";
@@ -84,7 +86,11 @@ function managerOf(rootPem: string, name: string, nodeId?: string): PeerVerifier
 function open(addr: string, name: string, own: { cert?: string; key?: string }, verify: PeerVerifier): Channel {
   const context = createSecureContext({ ...own, minVersion: "TLSv1.2" });
   const channelCredentials = credentials.createFromSecureContext(context, { rejectUnauthorized: false });
-  return new Channel(addr, withVerifier(channelCredentials, verify), {
+  const secured = (socket: Socket) => {
+    const refusal = socket instanceof TLSSocket ? verify(socket) : "the connection is not TLS";
+    if (refusal !== undefined) throw new Error(`the manager is not trusted: ${refusal}`);
+  };
+  return new Channel(addr, withConnectHooks(channelCredentials, { secured }), {
     "grpc.ssl_target_name_override": name,
     "grpc.default_authority": name,
     // Give each channel its own TCP connection, so that closing the channel closes it and a new channel dials without
@@ -95,25 +101,4 @@ function open(addr: string, name: string, own: { cert?: string; key?: string }, 
     // Each small request pins a 64 KiB buffer pool, so the default of 1 MiB could cost hundreds.
     "grpc.per_rpc_retry_buffer_size": 4 << 10,
   });
-}
-
-/** Wraps credentials so that a connection is used only after `verify` has accepted the peer. */
-function withVerifier(inner: ChannelCredentials, verify: PeerVerifier): ChannelCredentials {
-  const createConnector = inner._createSecureConnector.bind(inner);
-  inner._createSecureConnector = (...args) => {
-    const connector = createConnector(...args);
-    return {
-      waitForReady: () => connector.waitForReady(),
-      getCallCredentials: () => connector.getCallCredentials(),
-      destroy: () => connector.destroy(),
-      async connect(socket) {
-        const connected = await connector.connect(socket);
-        const refusal = connected.socket instanceof TLSSocket ? verify(connected.socket) : "the connection is not TLS";
-        if (refusal === undefined) return connected;
-        connected.socket.destroy();
-        throw new Error(`the manager is not trusted: ${refusal}`);
-      },
-    };
-  };
-  return inner;
 }

@@ -87,7 +87,11 @@ export function startLeaderServices(options: LeaderServicesOptions): LeaderServi
   const ca = new CaServer(store, clusterId, authority, clock, log);
   const authorities = new ExternalCas(options.credentials, clock, log);
   const dispatcher = new Dispatcher({
-    ...{ store, clusterId, authority, clock, log },
+    store,
+    clusterId,
+    authority,
+    clock,
+    log,
     managerId: nodeId,
     managerHost: splitAddress(addr).host,
     isSilent: options.isSilent,
@@ -110,7 +114,10 @@ export function startLeaderServices(options: LeaderServicesOptions): LeaderServi
     freshKeys,
   ];
   const control = createControl({
-    ...{ store, clusterId, clock, authorities },
+    store,
+    clusterId,
+    clock,
+    authorities,
     allocated: () => controlLoops.allocator.state,
     logs: broker,
     connect: (id) => tunnels.call(id),

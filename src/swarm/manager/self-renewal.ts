@@ -45,7 +45,11 @@ export async function signOwnCertificate(
   const lifeMs = configured < MIN_NODE_EXPIRY_MS ? DEFAULT_NODE_EXPIRY_MS : configured;
   const { csrPem, keyPem } = isLost ? await createCsr() : { ...credentials, ...(await rootCsr(credentials)) };
   const certPem = await signCsr({
-    ...{ root, csrPem, cn: node.id, ou: MANAGER_OU, o: cluster.id },
+    root,
+    csrPem,
+    cn: node.id,
+    ou: MANAGER_OU,
+    o: cluster.id,
     ...extended(credentials, clock.now() + lifeMs),
     intermediatesPem: crossing?.intermediatesPem ?? "",
   });

@@ -47,7 +47,12 @@ export async function readStoreCopy(
   writeCredentials(scratch, throwaway);
   await cp(join(etcdDir(stateDir), "data"), data, { recursive: true, mode: constants.COPYFILE_FICLONE });
   const etcd = await EtcdSupervisor.start({
-    ...{ stateDir: scratch, name: cn, binary: "etcd", forceNewCluster: true, clock, log },
+    stateDir: scratch,
+    name: cn,
+    binary: "etcd",
+    forceNewCluster: true,
+    clock,
+    log,
   });
   undo.defer(() => etcd.stop());
   const client = connectEtcd(etcd.address, { ...credentials, ...throwaway });

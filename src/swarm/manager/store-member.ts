@@ -98,7 +98,10 @@ export class StoreMember {
     this.#connect(credentials());
     this.#undo.defer(() => this.#client?.close());
     const watchdog = new EtcdWatchdog({
-      ...{ alone, clock, isBusy, log },
+      alone,
+      clock,
+      isBusy,
+      log,
       pid: () => etcd.pid,
       isListening: () => etcd.isListening(),
       restart: () => etcd.restart(),
@@ -199,7 +202,15 @@ export class StoreMember {
       stateDir,
     } = this.#options;
     return EtcdSupervisor.start({
-      ...{ stateDir, name: nodeId, binary: etcdBinary, forceNewCluster, onDamaged, onOutdated, onRemoved, clock, log },
+      stateDir,
+      name: nodeId,
+      binary: etcdBinary,
+      forceNewCluster,
+      onDamaged,
+      onOutdated,
+      onRemoved,
+      clock,
+      log,
       peers: { addrOf, credentials },
       ...(join ? { join } : {}),
     });

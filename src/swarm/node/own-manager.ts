@@ -53,7 +53,12 @@ export function startOwnManager(
   { init, remotes, signal }: ManagerStart,
 ): Promise<Manager> {
   return managers.startManager({
-    ...{ stateDir, listenAddr, advertiseAddr, remotes, log, clock },
+    stateDir,
+    listenAddr,
+    advertiseAddr,
+    remotes,
+    log,
+    clock,
     ...(init ? { bootstrap: { ...init, clusterSpec: init.spec } } : {}),
     ...(signal ? { signal } : {}),
     isSilent: (host) => executor.isSilent?.(host),

@@ -40,7 +40,9 @@ export async function readmit(
     throw messages.alreadyInSwarm("the given manager belongs to another swarm");
   if (identity.expired(options.clock.now())) {
     const issued = await requestCertificate({
-      ...{ ...options, rootPem, token },
+      ...options,
+      rootPem,
+      token,
       connect: () => anonymousConnection(addr, rootPem),
       submit: async (channel, csr, call) => {
         const request = { token, csr, certificate: Buffer.from(identity.certPem), signature: identity.sign(csr) };

@@ -4,7 +4,8 @@ import type { Network, Service, Task } from "#proto/docker/swarmkit/objects_pb.j
 import type { ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import type { Annotations } from "#proto/docker/swarmkit/types_pb.js";
 import { memoize } from "../../base/collections/memo.ts";
-import { isDenyNetwork, isPolicyLabel, liveLabels } from "../../base/policy/labels.ts";
+import { isDenyNetwork, isPolicyLabel } from "../../base/policy/labels.ts";
+import { liveLabels } from "../../base/labels/values.ts";
 import { type PolicySubject, serviceSubject } from "../../base/policy/verdict.ts";
 
 export const POLICY_FEATURE = "network-policy";

@@ -40,7 +40,3 @@ export function enforcementWarnings(swarm: Pick<ControlApi, "tasks" | "node">, s
   }
   return [...warnings];
 }
-
-/** The warnings of `skein show` on a manager. */
-export const policyWarnings = (swarm: Pick<ControlApi, "tasks" | "node" | "services"> | undefined): string[] =>
-  swarm ? enforcementWarnings(swarm, swarm.services()) : [];

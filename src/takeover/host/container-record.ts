@@ -5,7 +5,7 @@ import { discardUnsupported } from "../../engine/containers/config/limits.ts";
 import { DOCKER_ROOT, redirectDockerBinds } from "../../engine/containers/files/docker-root.ts";
 import { planMounts } from "../../engine/containers/files/mounts.ts";
 import { use, withDefaults } from "../../engine/containers/lifecycle/create.ts";
-import type { ContainerRecord, MountPoint } from "../../engine/containers/record.ts";
+import type { ContainerRecord, MountPoint } from "../../engine/store/container-record.ts";
 import { formerDockerRoot } from "../../engine/former-docker-root.ts";
 import type { HostConfig } from "../../engine/request-schemas.ts";
 import { NEVER } from "../../engine/time.ts";
@@ -55,12 +55,22 @@ export function plannedMounts(container: InspectedContainer, dataRoot: string, i
   const others = container.Mounts.filter(
     ({ Type, Destination }) => Type !== "tmpfs" && !requested.some(({ target }) => target === Destination),
   ).map(({ Type, Name, Source, Destination, RW, Propagation }) => ({
-    ...{ Type, Source: Type === "bind" ? Source : Name, Target: Destination, ReadOnly: !RW, Consistency: "" },
+    Type,
+    Source: Type === "bind" ? Source : Name,
+    Target: Destination,
+    ReadOnly: !RW,
+    Consistency: "",
     BindOptions: {
-      ...{ Propagation, NonRecursive: false, CreateMountpoint: true },
-      ...{ ReadOnlyNonRecursive: false, ReadOnlyForceRecursive: false },
+      Propagation,
+      NonRecursive: false,
+      CreateMountpoint: true,
+      ReadOnlyNonRecursive: false,
+      ReadOnlyForceRecursive: false,
     },
-    ...{ VolumeOptions: undefined, TmpfsOptions: undefined, ImageOptions: undefined, ClusterOptions: undefined },
+    VolumeOptions: undefined,
+    TmpfsOptions: undefined,
+    ImageOptions: undefined,
+    ClusterOptions: undefined,
   }));
   const implied = plan({ ...HostConfig, VolumesFrom: [], Binds: [], Tmpfs: {}, Mounts: others }).map((mount) => ({
     ...mount,

@@ -1,7 +1,8 @@
 /** Accounts for every entry of Docker's data root: it is converted, known to be disposable, or reported. */
 import { join } from "node:path";
 import { type HostEngineInfo, KEPT_NAME, usesContainerdStore } from "../inventory.ts";
-import { isEmpty, isLink, namesIn } from "./files.ts";
+import { isEmpty, isLink } from "./files.ts";
+import { namesIn } from "../../base/storage/file.ts";
 
 /** Converted by their own steps, or not Docker's. */
 const handled = ["containers", "volumes", "swarm", KEPT_NAME, "lost+found", "nuke-graph-directory.sh"];

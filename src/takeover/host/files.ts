@@ -13,7 +13,6 @@ const TIME_MARGIN_MS = 2_000;
 /** Unlike `existsSync`, true for a dangling symbolic link. */
 export const isThere = (path: string): boolean => lstatSync(path, { throwIfNoEntry: false }) !== undefined;
 export const isLink = (path: string): boolean => lstatSync(path, { throwIfNoEntry: false })?.isSymbolicLink() ?? false;
-export const namesIn = (dir: string): string[] => (isDirectory(dir) ? readdirSync(dir) : []);
 /** False for a symbolic link to an empty directory. */
 export const isEmpty = (dir: string): boolean => !isLink(dir) && isDirectory(dir) && isEmptyDirectory(dir);
 

@@ -7,7 +7,8 @@ import { connectContainerd, SNAPSHOTTER } from "../../runtime/containerd/client.
 import { containerdPaths } from "../../runtime/containerd/config.ts";
 import { layersOf } from "../../runtime/rootfs.ts";
 import { type HostEngineInfo, type InspectedContainer, usesContainerdStore } from "../inventory.ts";
-import { copyTree, ensureDirectory, namesIn } from "./files.ts";
+import { copyTree, ensureDirectory } from "./files.ts";
+import { namesIn } from "../../base/storage/file.ts";
 
 /** Returns the directory of a container's writable layer; "" if it is not an overlayfs upper directory. */
 export type LayerLocator = (container: Pick<InspectedContainer, "Id" | "GraphDriver">) => Promise<string>;

@@ -3,7 +3,7 @@ import { join } from "node:path";
 import { conflict, notFound } from "../../base/errors.ts";
 import { str, struct } from "../../base/go-json.ts";
 import { nullLogger } from "../../base/log.ts";
-import { readFileIfAny, writeFileAtomic } from "../../base/storage/file.ts";
+import { namesIn, readFileIfAny, writeFileAtomic } from "../../base/storage/file.ts";
 import { removeTree } from "../../base/storage/remove-tree.ts";
 import { claim } from "../../daemon/directory-locks.ts";
 import { runtimeDirectories } from "../../daemon/previous-runtime.ts";
@@ -16,7 +16,7 @@ import type { Runtime } from "../../runtime/types.ts";
 import { type InspectedNetwork, nameOf } from "../inventory.ts";
 import { type Conversion, type MovedContainer, readImageIds } from "../journal.ts";
 import { recordOf } from "./container-record.ts";
-import { ensureDirectory, flush, namesIn, replaceTree } from "./files.ts";
+import { ensureDirectory, flush, replaceTree } from "./files.ts";
 import { copyLogs, hasJsonLog, skeinLayers } from "./layers.ts";
 
 /** Runs `work` on Skein's containerd. It touches no network, so Docker may be running. skeind cannot start meanwhile. */

@@ -4,17 +4,17 @@ import { orAbort } from "../../base/async.ts";
 import { messageOf } from "../../base/errors.ts";
 import { nullLogger } from "../../base/log.ts";
 import { splitHostPort } from "../../base/net/host-port.ts";
-import { readFileIfAny } from "../../base/storage/file.ts";
+import { namesIn, readFileIfAny } from "../../base/storage/file.ts";
 import { parseDocument } from "../../base/storage/storage-versions.ts";
 import { systemClock, timeLimit } from "../../base/time/clock.ts";
 import type { DaemonConfig } from "../../daemon/settings.ts";
 import { mountDocument } from "../../engine/containers/inspect.ts";
 import { parseSignal } from "../../engine/containers/lifecycle/signals.ts";
-import { type ContainerRecord, containerRecord } from "../../engine/containers/record.ts";
+import { type ContainerRecord, containerRecord } from "../../engine/store/container-record.ts";
 import { ContainerLog } from "../../engine/logs/log.ts";
 import { networkDocument } from "../../engine/networks/documents.ts";
 import { VERSION } from "../../engine/version.ts";
-import { readVolume } from "../../engine/volumes/stored.ts";
+import { readVolume } from "../../engine/store/volume-record.ts";
 import { volumeDocument } from "../../engine/volumes/volumes.ts";
 import { unmountAll } from "../../kernel/mounts/mount.ts";
 import { storedNetworks } from "../../network/controller.ts";
@@ -30,7 +30,7 @@ import {
   inspectedVolume,
 } from "../inventory.ts";
 import type { Conversion } from "../journal.ts";
-import { isEmpty, namesIn } from "./files.ts";
+import { isEmpty } from "./files.ts";
 import { skeinLayers } from "./layers.ts";
 import { withRuntime } from "./skein-state.ts";
 import { hasFiles, isVolume } from "./volumes.ts";
@@ -66,11 +66,24 @@ function documentOf(record: ContainerRecord): InspectedContainer {
   const Running = ["running", "paused", "restarting"].includes(state.status) || startsAtBoot;
   const networks = Object.entries(record.networks).map(([name, { settings }]) => [name, settings]);
   const document = {
-    ...{ Id: record.id, Name: `/${record.name}`, Created: record.created, Path: record.path, Args: record.args },
-    ...{ Image: record.imageId, RestartCount: record.restartCount, Config: record.config, HostConfig: hostConfig },
+    Id: record.id,
+    Name: `/${record.name}`,
+    Created: record.created,
+    Path: record.path,
+    Args: record.args,
+    Image: record.imageId,
+    RestartCount: record.restartCount,
+    Config: record.config,
+    HostConfig: hostConfig,
     State: {
-      ...{ Status: state.status, Running, Paused: state.status === "paused", OOMKilled: state.oomKilled },
-      ...{ ExitCode: state.exitCode, Error: state.error, StartedAt: state.startedAt, FinishedAt: state.finishedAt },
+      Status: state.status,
+      Running,
+      Paused: state.status === "paused",
+      OOMKilled: state.oomKilled,
+      ExitCode: state.exitCode,
+      Error: state.error,
+      StartedAt: state.startedAt,
+      FinishedAt: state.finishedAt,
     },
     Mounts: record.mounts.filter(({ type, fromMounts }) => type !== "tmpfs" || fromMounts).map(mountDocument),
     NetworkSettings: { Networks: Object.fromEntries(networks) },
@@ -94,7 +107,9 @@ export function storedInventory(dataRoot: string): Inventory {
     others: records
       .filter((record) => !isMoved(record))
       .map(({ id, name, task, mounts }) => ({
-        ...{ id, name, isTask: task !== undefined },
+        id,
+        name,
+        isTask: task !== undefined,
         volumes: mounts.flatMap((mount) => (mount.type === "volume" ? mount.name : [])),
       })),
     networks: storedNetworks(join(dataRoot, "network")).map((spec) => inspectedNetwork(networkDocument(spec), "")),

@@ -14,22 +14,11 @@
 import { mkdirSync, rmdirSync } from "node:fs";
 import { join } from "node:path";
 import { conflict } from "../../base/errors.ts";
-import { isDirectory, writeFileAtomic } from "../../base/storage/file.ts";
+import { isDirectory, namesIn, writeFileAtomic } from "../../base/storage/file.ts";
 import { removeTree } from "../../base/storage/remove-tree.ts";
 import type { EngineControl } from "../engines/control.ts";
 import { type InspectedVolume, KEPT_NAME } from "../inventory.ts";
-import {
-  beginCopy,
-  ensureDirectory,
-  finishCopy,
-  isEmpty,
-  isLink,
-  isThere,
-  keptDir,
-  mountOf,
-  move,
-  namesIn,
-} from "./files.ts";
+import { beginCopy, ensureDirectory, finishCopy, isEmpty, isLink, isThere, keptDir, mountOf, move } from "./files.ts";
 
 export type EngineRoot = Pick<EngineControl, "name" | "root">;
 

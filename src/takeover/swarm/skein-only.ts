@@ -8,19 +8,11 @@ import { encryptionOf } from "../../swarm/manager/overlay/encryption.ts";
 import { taskName } from "./convert.ts";
 import { confirm, nameIn, refuse, warn } from "./findings.ts";
 import type { TakeoverFinding } from "./types.ts";
-
-/** Without these a service runs as it would have on Docker. Any other label of Skein's is refused, including future ones. */
-const harmlessLabel = /^skein\.(drain|mesh|failover|balance|after|flows|image\.source|placement\.rebalance)(\.|$)/;
+import { findLabel } from "../../base/labels/table.ts";
+import { labelFeatures } from "../../base/labels/values.ts";
 
 /** These have findings of their own. */
-const handledFeatures = new Set(["balance", IMAGE_TRANSFER]);
-
-const consequences: readonly (readonly [RegExp, string])[] = [
-  [/^skein\.publish\./, "would publish its ports on every address, without these options"],
-  [/^skein\.policy\./, "would allow all traffic"],
-  [/^skein\.(devices|privileged)/, "would start its tasks without that access"],
-  [/^skein\.placement\.stay$/, "would move its tasks away from their volumes"],
-];
+const handledFeatures = new Set([...labelFeatures, IMAGE_TRANSFER]);
 
 function labelFindings(
   object: string,
@@ -29,8 +21,10 @@ function labelFindings(
 ): TakeoverFinding[] {
   const own = Object.keys(labels).filter((label) => label.startsWith("skein."));
   return own.sort().map((label) => {
-    if (harmlessLabel.test(label)) return warn(object, `Docker ignores its label ${label}`, "none is needed");
-    const consequence = consequences.find(([pattern]) => pattern.test(label))?.[1] ?? "would run it differently";
+    const known = findLabel(label);
+    // An unknown label may be a later version's.
+    const consequence = known ? known.underDocker : "would run it differently";
+    if (!consequence) return warn(object, `Docker ignores its label ${label}`, "none is needed");
     return refuse(object, `Docker ignores its label ${label}, and ${consequence}`, remedy(label));
   });
 }

@@ -188,16 +188,26 @@ test("responses have Docker's keys and types in each API version", async () => {
       Id: string;
     };
     const documents = {
-      ...{ full: "/containers/full/json?size=1", bare: "/containers/bare/json", ended: "/containers/ended/json" },
-      ...{ list: "/containers/json?all=1&size=1", top: "/containers/full/top", changes: "/containers/full/changes" },
-      ...{
-        stats: "/containers/full/stats?stream=0",
-        idle: "/containers/bare/stats?stream=0",
-        exec: `/exec/${exec}/json`,
-      },
-      ...{ image: "/images/alpine/json", images: "/images/json?all=1", history: "/images/alpine/history" },
-      ...{ network: "/networks/shapes", bridge: "/networks/bridge", networks: "/networks", volume: "/volumes/shapes" },
-      ...{ volumes: "/volumes", info: "/info", version: "/version", usage: "/system/df" },
+      full: "/containers/full/json?size=1",
+      bare: "/containers/bare/json",
+      ended: "/containers/ended/json",
+      list: "/containers/json?all=1&size=1",
+      top: "/containers/full/top",
+      changes: "/containers/full/changes",
+      stats: "/containers/full/stats?stream=0",
+      idle: "/containers/bare/stats?stream=0",
+      exec: `/exec/${exec}/json`,
+      image: "/images/alpine/json",
+      images: "/images/json?all=1",
+      history: "/images/alpine/history",
+      network: "/networks/shapes",
+      bridge: "/networks/bridge",
+      networks: "/networks",
+      volume: "/volumes/shapes",
+      volumes: "/volumes",
+      info: "/info",
+      version: "/version",
+      usage: "/system/df",
       events: `/events?since=0&until=${Math.ceil(Date.now() / 1000)}&filters={"event":["start"],"container":["full"]}`,
     };
     for (const [name, path] of Object.entries(documents)) {
@@ -233,9 +243,24 @@ test("the Python SDK gets the same results with old and new API versions", async
   for (const [index, line] of lines(stdout).entries()) {
     const version = versions[index] ?? "";
     assert.deepEqual(JSON.parse(line), {
-      ...{ version, status: "running", network: ["old"], port: "8098", mount: ["/v"], memory: 67108864 },
-      ...{ exec: [4, "1\n", "bad\n"], archive: ["put", 4], listed: ["old"], summary: ["old"], stats: 67108864, top: 1 },
-      ...{ logs: ["cried", "said"], wait: 137, tags: ["old:made"], info: "linux", missing: 404, events: [] },
+      version,
+      status: "running",
+      network: ["old"],
+      port: "8098",
+      mount: ["/v"],
+      memory: 67108864,
+      exec: [4, "1\n", "bad\n"],
+      archive: ["put", 4],
+      listed: ["old"],
+      summary: ["old"],
+      stats: 67108864,
+      top: 1,
+      logs: ["cried", "said"],
+      wait: 137,
+      tags: ["old:made"],
+      info: "linux",
+      missing: 404,
+      events: [],
       // Removed fields are still sent to API versions that had them.
       image: [
         "Config",

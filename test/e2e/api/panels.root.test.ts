@@ -71,7 +71,9 @@ test("Dokploy: installs, deploys, redeploys, rolls back, runs a database and rea
   await assert.rejects(docker.getNetwork("dokploy-network").inspect(), { statusCode: 404 });
   await docker.createNetwork({ Attachable: true, Name: "dokploy-network", Driver: "overlay" });
   const proxy = await docker.createContainer({
-    ...{ name: "dokploy-traefik", Image: "alpine", Cmd: ["sh", "-c", app] },
+    name: "dokploy-traefik",
+    Image: "alpine",
+    Cmd: ["sh", "-c", app],
     NetworkingConfig: { EndpointsConfig: { "dokploy-network": {} } },
     ExposedPorts: { "80/tcp": {}, "443/udp": {} },
     HostConfig: {
@@ -90,7 +92,10 @@ test("Dokploy: installs, deploys, redeploys, rolls back, runs a database and rea
       ContainerSpec: {
         // Dokploy's spelling.
         HealthCheck: { Test: ["CMD", "true"], Interval: SECOND / 2 },
-        ...{ Image: "alpine:latest", Env: [`RELEASE=${release}`], Command: ["sh"], Args: ["-c", command] },
+        Image: "alpine:latest",
+        Env: [`RELEASE=${release}`],
+        Command: ["sh"],
+        Args: ["-c", command],
         Mounts: [{ Type: "volume", Source: `${Name}-data`, Target: "/data" }],
       },
       Networks: [{ Target: "dokploy-network" }],
@@ -105,7 +110,8 @@ test("Dokploy: installs, deploys, redeploys, rolls back, runs a database and rea
   /** A rollback redeploys older settings. Dokploy treats any update error as a missing service. */
   const deploy = (desired: ReturnType<typeof settings>) =>
     update(docker, desired.Name, (spec, version) => ({
-      ...{ version, ...desired },
+      version,
+      ...desired,
       TaskTemplate: { ...desired.TaskTemplate, ForceUpdate: (spec.TaskTemplate.ForceUpdate ?? Number.NaN) + 1 },
     }));
 
@@ -158,7 +164,9 @@ test("CapRover: installs itself by updates, builds, deploys, reloads its proxy, 
     name: "captain-captain",
     TaskTemplate: {
       ContainerSpec: {
-        ...{ Image: "alpine", Command: ["sh", "-c", app], Env: ["RELEASE=0"] },
+        Image: "alpine",
+        Command: ["sh", "-c", app],
+        Env: ["RELEASE=0"],
         Mounts: [{ Source: host.scratch, Target: "/captain", Type: "bind", ReadOnly: false, Consistency: "default" }],
       },
       Resources: { Reservation: { MemoryBytes: 100 << 20 } },
@@ -175,7 +183,9 @@ test("CapRover: installs itself by updates, builds, deploys, reloads its proxy, 
       const own = { Env: [`RELEASE=${release}`], Labels: { randomLabelForceUpdate: release } };
       const ContainerSpec = { ...spec.TaskTemplate.ContainerSpec, ...own, ...container };
       return {
-        ...{ ...spec, version, authconfig: { username: "", password: "", serveraddress: "docker.io/v1" } },
+        ...spec,
+        version,
+        authconfig: { username: "", password: "", serveraddress: "docker.io/v1" },
         TaskTemplate: { ...spec.TaskTemplate, ...task, ContainerSpec },
         UpdateConfig: { Order: "stop-first", Monitor: SECOND },
       };
@@ -212,7 +222,10 @@ test("CapRover: installs itself by updates, builds, deploys, reloads its proxy, 
   await logged("captain-captain", { tail: 500, follow: false, timestamps: true }, /Z reloaded\n/);
 
   const sticky = await captain.createContainer({
-    ...{ name: "captain-netdata", Image: "alpine", Env: [], Cmd: ["sh", "-c", app] },
+    name: "captain-netdata",
+    Image: "alpine",
+    Env: [],
+    Cmd: ["sh", "-c", app],
     HostConfig: {
       CapAdd: ["SYS_PTRACE"],
       SecurityOpt: ["apparmor:unconfined"],
@@ -242,7 +255,11 @@ test("Portainer: creates, edits and rolls back a service, reads logs, and saves 
     Name: "blog",
     TaskTemplate: {
       ContainerSpec: {
-        ...{ Image: "alpine:latest", Command: ["sh", "-c", app], Env: ["RELEASE=1"], Secrets: [], Configs: [] },
+        Image: "alpine:latest",
+        Command: ["sh", "-c", app],
+        Env: ["RELEASE=1"],
+        Secrets: [],
+        Configs: [],
         Mounts: [
           { Type: "bind", Source: host.scratch, Target: "/host", ReadOnly: true, Id: "row-1" },
           {
@@ -324,7 +341,9 @@ test("Portainer's agent, a log collector and a backup job bind Docker's director
     Mode: { Global: {} },
     TaskTemplate: {
       ContainerSpec: {
-        ...{ Image: "alpine", Command: ["sh", "-c", app], ReadOnly: true },
+        Image: "alpine",
+        Command: ["sh", "-c", app],
+        ReadOnly: true,
         Mounts: [
           ...[bind(`${DOCKER}/volumes`), { ...bind(`${DOCKER}/containers`), ReadOnly: true }],
           { Type: "tmpfs", Target: "/tmp", TmpfsOptions: { Options: [["exec"]] } },

@@ -103,7 +103,8 @@ test("a Dockerfile or .dockerignore that is not UTF-8 is read correctly or refus
   const dir = client.context({
     Dockerfile: utf16("FROM scratch\r\nCOPY *é /\r\n"),
     ".dockerignore": utf16("privé\r\n"),
-    ...{ privé: "", café: "" },
+    privé: "",
+    café: "",
   });
   assert.deepEqual(listing((await client.files(dir)).path), ["café"]);
   writeFileSync(join(dir, ".dockerignore"), "# é\nprivé\n", "latin1");
@@ -129,7 +130,9 @@ const bakeFile = (platforms: readonly string[]) =>
     target: {
       base: { platforms, "dockerfile-inline": "FROM scratch\nARG TARGETARCH\nENV A=$TARGETARCH\nCOPY f /base" },
       app: {
-        ...{ platforms, contexts: { base: "target:base" }, tags: ["app"] },
+        platforms,
+        contexts: { base: "target:base" },
+        tags: ["app"],
         "dockerfile-inline": "FROM base\nCOPY --from=base /base /for-$A",
       },
     },

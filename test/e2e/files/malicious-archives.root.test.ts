@@ -48,7 +48,9 @@ interface Image {
 /** Builds an archive in the format of `docker save`, with the given overrides. */
 function image({ layers = [], config = {}, manifest, extra = [], tags = ["hostile:1"] }: Image): Promise<Buffer> {
   const document = {
-    ...{ architecture: "amd64", os: "linux", config: { Cmd: ["sh"] } },
+    architecture: "amd64",
+    os: "linux",
+    config: { Cmd: ["sh"] },
     rootfs: { type: "layers", diff_ids: layers.map(sha) },
     ...config,
   };
@@ -66,7 +68,10 @@ function send(method: string, path: string, body: Buffer, cut?: number): Promise
   return new Promise((resolve, reject) => {
     const call = request(
       {
-        ...{ socketPath: host.host("host").socket, method, path: `/v1.41${path}`, timeout: HANG_TIMEOUT_MS },
+        socketPath: host.host("host").socket,
+        method,
+        path: `/v1.41${path}`,
+        timeout: HANG_TIMEOUT_MS,
         headers: { "Content-Type": "application/x-tar", "Content-Length": body.length },
       },
       async (response) =>

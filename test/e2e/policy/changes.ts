@@ -1,7 +1,7 @@
 /** Policy while labels, tasks and daemons change. */
 import assert from "node:assert/strict";
 import { udpSocketIn } from "../../../src/kernel/sockets/socket.ts";
-import type { StatusView } from "../../../src/engine/inspect/types.ts";
+import type { StatusView } from "../../../src/diagnostics/inspect/types.ts";
 import { ensureDaemon, killDaemon } from "../../support/faults.ts";
 import { soonStable } from "../../support/lab.ts";
 import { isLong } from "../../support/long-form.ts";

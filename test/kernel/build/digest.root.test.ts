@@ -4,10 +4,10 @@ import { execFileSync } from "node:child_process";
 import { mkdtempDisposableSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { test } from "node:test";
-import { digestOf } from "../../../src/build/files/digest.ts";
-import { Patterns } from "../../../src/build/files/patterns.ts";
-import { select } from "../../../src/build/files/select.ts";
-import { Tree } from "../../../src/build/files/tree.ts";
+import { digestOf } from "../../../src/builder/files/digest.ts";
+import { Patterns } from "../../../src/builder/files/patterns.ts";
+import { select } from "../../../src/builder/files/select.ts";
+import { Tree } from "../../../src/builder/files/tree.ts";
 
 test("capabilities count, whatever the file's name, and the owners of directories that come with --parents", async ({
   signal,

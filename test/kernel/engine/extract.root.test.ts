@@ -29,7 +29,7 @@ import { Readable as NodeReadable } from "node:stream";
 import { afterEach, beforeEach, test } from "node:test";
 import { gzipSync } from "node:zlib";
 import { type Header, pack } from "tar-stream";
-import { type ExtractOptions, extract } from "../../../src/engine/containers/files/extract.ts";
+import { type ExtractOptions, extract } from "../../../src/engine/files/extract.ts";
 import { extendedAttribute, setExtendedAttribute } from "../../../src/runtime/libc.ts";
 
 let top: string;

@@ -11,7 +11,12 @@ const pin = (letter: string) => letter.repeat(12);
 
 async function container(host: TestHost, letter: string, networkId: string, ports: PortBinding[] = []) {
   await host.call("createSandbox", {
-    ...{ id: id(letter), mode: "private", hostname: pin(letter), domainname: "", extraHosts: [], ports },
+    id: id(letter),
+    mode: "private",
+    hostname: pin(letter),
+    domainname: "",
+    extraHosts: [],
+    ports,
     dns: { servers: [], search: [], options: [] },
   });
   await host.call("connect", id(letter), { networkId, name: `c-${letter}`, aliases: [] });
@@ -19,7 +24,11 @@ async function container(host: TestHost, letter: string, networkId: string, port
 }
 
 const published = (port: number): PortBinding => ({
-  ...{ protocol: "tcp", containerPort: 80, hostIp: "", hostPort: port, hostPortEnd: port },
+  protocol: "tcp",
+  containerPort: 80,
+  hostIp: "",
+  hostPort: port,
+  hostPortEnd: port,
 });
 const serve = (host: TestHost, letter: string) =>
   host.run(
@@ -40,7 +49,9 @@ test("br_netfilter is left unchanged; on or off, published ports work and contai
   await host.call("restore", []);
   const open = spec({ id: id("1"), name: "open", driver: "bridge" });
   const apart = spec({
-    ...{ id: id("2"), name: "apart", driver: "bridge" },
+    id: id("2"),
+    name: "apart",
+    driver: "bridge",
     options: { "com.docker.network.bridge.enable_icc": "false" },
   });
   await host.call<NetworkSpec>("create", open);

@@ -8,7 +8,9 @@ import { type TestHost, testLab } from "./lab.ts";
 
 const keys = [{ key: "1".repeat(32), lamportTime: "101" }];
 const net = spec({
-  ...{ id: "net1aaaaaaaaaaaaaaaaaaaaa", name: "net1", driver: "overlay" },
+  id: "net1aaaaaaaaaaaaaaaaaaaaa",
+  name: "net1",
+  driver: "overlay",
   options: { "com.docker.network.driver.overlay.vxlanid_list": "4097" },
   ipam: ipam({ subnet: "10.0.1.0/24", gateway: "10.0.1.1" }),
 });
@@ -28,7 +30,12 @@ async function join(
   await host.call("setManagers", [first]);
   await host.call("create", net, { lbAddress: `10.0.1.${n + 1}/24` });
   await host.call("createSandbox", {
-    ...{ id: sandbox(n), mode: "private", hostname: pin(n), domainname: "", extraHosts: [], ports: [] },
+    id: sandbox(n),
+    mode: "private",
+    hostname: pin(n),
+    domainname: "",
+    extraHosts: [],
+    ports: [],
     dns: { servers: [], search: [], options: [] },
   });
   await host.call("connect", sandbox(n), {
@@ -90,7 +97,8 @@ test("an address on the loopback device works from any interface; refused packet
   await lab.client(probe);
   await h1.run(probe, pin(1));
   assert.deepEqual(await h1.call<RefusedTunnels>("refusedTunnels"), {
-    ...{ strangers: 3, elsewhere: 3 },
+    strangers: 3,
+    elsewhere: 3,
     from: [{ host: "10.98.0.254", packets: 3 }],
   });
 });

@@ -47,7 +47,10 @@ async function withPeers(t: TestContext, count: number) {
     removeTree(dir);
   });
   const overlay = network({
-    ...{ id: "n1", name: "net", driver: "overlay", ipam: ipam({ subnet: "10.0.0.0/16" }) },
+    id: "n1",
+    name: "net",
+    driver: "overlay",
+    ipam: ipam({ subnet: "10.0.0.0/16" }),
     options: { "com.docker.network.driver.overlay.vxlanid_list": "4097" },
   });
   const state = { peers: Array.from({ length: count }, (_, n) => peer(n)), vni: 4097 };
@@ -139,13 +142,11 @@ test("resyncs dump a small overlay's entries every time, and a large one's every
   const { namespaces, state, run, listings, calm } = await withPeers(t, 5);
   const nothing = async () => {};
   const core = {
-    ...{
-      clock: new VirtualClock(),
-      log: nullLogger,
-      retryIngressVeth: nothing,
-      sweep: nothing,
-      verifyLargeTablesOf: nothing,
-    },
+    clock: new VirtualClock(),
+    log: nullLogger,
+    retryIngressVeth: nothing,
+    sweep: nothing,
+    verifyLargeTablesOf: nothing,
     namespaces,
     async settle([key]: [NamespaceKey], depth: Depth) {
       if (key === KEY) await run(depth);

@@ -18,7 +18,10 @@ test("the entry of an address that has a new MAC is deleted, and a single change
   }
   const box = { id: "c1", endpoints: [{ networkId: "n1", ifName: "eth0", ipv4: "", ipv6: "" }] };
   const neighbours = new Neighbours({
-    ...{ clock: new VirtualClock(), log: nullLogger, planOf: () => ({ neighs }), namespaces: { find: () => open } },
+    clock: new VirtualClock(),
+    log: nullLogger,
+    planOf: () => ({ neighs }),
+    namespaces: { find: () => open },
     world: { sandboxes: new Map([["c1", box]]), networks: new NetworkIndex() },
   } as never);
   neighbours.follow("n1");

@@ -24,7 +24,10 @@ function host(driver: "overlay" | "bridge") {
   };
   const clock = new VirtualClock();
   const core = {
-    ...{ clock, options: {}, world: here, networks: here.networks },
+    clock,
+    options: {},
+    world: here,
+    networks: here.networks,
     namespaces: { find: () => void state.swept++ },
     locks: { run: async (_key: string, job: () => Promise<void>) => await Promise.resolve().then(job) },
     async settle() {
@@ -37,7 +40,9 @@ function host(driver: "overlay" | "bridge") {
   const cluster = {
     participants: () => state.participants,
     allParticipants: () => state.participants,
-    ...{ taken: () => [], entryNodes: () => new Map(), isFinal: () => true },
+    taken: () => [],
+    entryNodes: () => new Map(),
+    isFinal: () => true,
   };
   const names = { changed() {}, resolver() {} };
   const datapath = new Datapath(core as never, cluster as never, names as never, {} as never, {} as never);

@@ -36,13 +36,11 @@ async function manySandboxes(t: TestContext) {
   });
   const nothing = async () => {};
   const core = {
-    ...{
-      clock: new VirtualClock(),
-      log: nullLogger,
-      retryIngressVeth: nothing,
-      sweep: nothing,
-      verifyLargeTablesOf: nothing,
-    },
+    clock: new VirtualClock(),
+    log: nullLogger,
+    retryIngressVeth: nothing,
+    sweep: nothing,
+    verifyLargeTablesOf: nothing,
     namespaces,
     async settle([key]: [NamespaceKey], depth: never) {
       if (key !== "host") await reconciler.run(key, () => planOf(key), depth);

@@ -65,11 +65,16 @@ test("peers are named by service, and traffic is counted only while requested", 
   await host.call("restore", []);
   const { address } = host;
   await host.call("startCluster", {
-    ...{ bindAddress: address, advertiseAddress: address, dataPathAddress: address, dataPathPort: 4789 },
+    bindAddress: address,
+    advertiseAddress: address,
+    dataPathAddress: address,
+    dataPathPort: 4789,
   });
   await host.call("setKeys", [{ key: "1".repeat(32), lamportTime: "101" }]);
   const net = spec({
-    ...{ id: "net1aaaaaaaaaaaaaaaaaaaaa", name: "net1", driver: "overlay" },
+    id: "net1aaaaaaaaaaaaaaaaaaaaa",
+    name: "net1",
+    driver: "overlay",
     options: { "com.docker.network.driver.overlay.vxlanid_list": "4097" },
     ipam: ipam({ subnet: "10.0.1.0/24", gateway: "10.0.1.1" }),
   });
@@ -80,7 +85,12 @@ test("peers are named by service, and traffic is counted only while requested", 
   ] as const;
   for (const [id, name, ipv4, vip] of made) {
     await host.call("createSandbox", {
-      ...{ id, mode: "private", hostname: name, domainname: "", extraHosts: [], ports: [] },
+      id,
+      mode: "private",
+      hostname: name,
+      domainname: "",
+      extraHosts: [],
+      ports: [],
       dns: { servers: [], search: [], options: [] },
     });
     const service = { id: `${name}-id`, name, vip, aliases: [], ingressPorts: [] };

@@ -16,7 +16,12 @@ const outer: NamespacePlan = {
   links: [
     { kind: "bridge", name: "br0", mtu: 1450, alias: "skein" },
     {
-      ...{ kind: "veth", name: "veth0", mtu: 1450, master: "br0", isolated: false, alias: "skein" },
+      kind: "veth",
+      name: "veth0",
+      mtu: 1450,
+      master: "br0",
+      isolated: false,
+      alias: "skein",
       inner: { namespace: "sandbox/c", name: "eth0", mac },
     },
   ],

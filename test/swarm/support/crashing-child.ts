@@ -65,8 +65,13 @@ answer(
     unlockKey: () => node.control().unlockKey(),
     init: (forceNewCluster = false) =>
       node.init({
-        ...{ ...addresses, autoLock: false, dataPathPort: 0, forceNewCluster },
-        ...{ defaultAddressPool: [], subnetSize: 0, spec: create(ClusterSpecSchema) },
+        ...addresses,
+        autoLock: false,
+        dataPathPort: 0,
+        forceNewCluster,
+        defaultAddressPool: [],
+        subnetSize: 0,
+        spec: create(ClusterSpecSchema),
       }),
     join: (request: { remoteAddrs: string[]; joinToken: string }) => node.join({ ...addresses, ...request }),
     dataKeyCount: () => readCredentials(stateDir)?.dataKeys.length,

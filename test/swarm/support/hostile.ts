@@ -115,12 +115,10 @@ export class RawHttp2 {
   /** Starts a call and leaves it open. */
   begin(path: string, headers: http2.OutgoingHttpHeaders = {}): http2.ClientHttp2Stream {
     const stream = this.session.request({
-      ...{
-        ":method": "POST",
-        ":path": `/docker.swarmkit.v1.${path}`,
-        "content-type": "application/grpc",
-        te: "trailers",
-      },
+      ":method": "POST",
+      ":path": `/docker.swarmkit.v1.${path}`,
+      "content-type": "application/grpc",
+      te: "trailers",
       ...headers,
     });
     stream.on("error", () => {});

@@ -36,8 +36,15 @@ answer(
   {
     init: async () => {
       await node.init({
-        ...{ listenAddr: addr, advertiseAddr: addr, dataPathAddr: "", dataPathPort: 0, availability },
-        ...{ forceNewCluster: false, autoLock: false, defaultAddressPool: [], subnetSize: 0 },
+        listenAddr: addr,
+        advertiseAddr: addr,
+        dataPathAddr: "",
+        dataPathPort: 0,
+        availability,
+        forceNewCluster: false,
+        autoLock: false,
+        defaultAddressPool: [],
+        subnetSize: 0,
         spec: create(ClusterSpecSchema),
       });
     },
@@ -74,7 +81,9 @@ answer(
     rotateTokens: async () => {
       const { meta, spec } = node.control().cluster();
       await node.control().updateCluster(meta?.version?.index ?? 0n, spec ?? create(ClusterSpecSchema), {
-        ...{ worker: true, manager: true, unlockKey: false },
+        worker: true,
+        manager: true,
+        unlockKey: false,
       });
     },
     nodes: () =>

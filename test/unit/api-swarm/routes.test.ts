@@ -4,7 +4,7 @@ import { test } from "node:test";
 import { create } from "@bufbuild/protobuf";
 import { ClusterSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { AnnotationsSchema, NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { createUnframer } from "../../../src/api/http/stdcopy.ts";
+import { createUnframer } from "../../support/unframer.ts";
 import { clusterInfoToJson } from "../../../src/api/swarm/convert/cluster.ts";
 import { eventually } from "../../support/wait.ts";
 import { startFake } from "./server.ts";
@@ -319,7 +319,12 @@ test("a dry run lists nodes by name and changes nothing", async () => {
   const [node] = s.swarm.nodes.values();
   const step = { slot: 2, what: "starts", why: "", service: "web", from: "", to: node?.description?.hostname ?? "" };
   assert.deepEqual(answer.json, {
-    ...{ stay: 1, parallelism: 1, startFirst: false, counts: { starts: 1 }, nowhere: 0, steps: [step] },
+    stay: 1,
+    parallelism: 1,
+    startFirst: false,
+    counts: { starts: 1 },
+    nowhere: 0,
+    steps: [step],
   });
   assert.equal((await s.api("POST", "/skein/v1/services/web/plan", web)).status, 400, "the version is required");
   assert.equal((await s.api("POST", "/skein/v1/services/nix/plan?version=1", web)).status, 404);

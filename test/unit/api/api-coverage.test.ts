@@ -76,7 +76,11 @@ before(async () => {
   });
   socketPath = join(dir, "s.sock");
   server = createApi({
-    ...{ engine: host.engine, builder: fakeBuilder, buildkit: fakeBuildkit, log: nullLogger },
+    engine: host.engine,
+    diagnostics: host.diagnostics,
+    builder: fakeBuilder,
+    buildkit: fakeBuildkit,
+    log: nullLogger,
     interfaces: () => oneInterface,
   });
   await listenUnix(server, socketPath);
@@ -131,7 +135,11 @@ async function things(): Promise<Readonly<Record<string, string>>> {
   }
   const task = swarm.control.tasks()[0]?.id ?? "";
   return {
-    ...{ nodes: nodeId, services: "web", tasks: task, secrets: "x", configs: "x" },
+    nodes: nodeId,
+    services: "web",
+    tasks: task,
+    secrets: "x",
+    configs: "x",
     containers: id,
     exec: String(exec.Id),
     images: "alpine",

@@ -26,6 +26,7 @@ before(async () => {
   dir = mkdtempSync(join(tmpdir(), "skein-dockerode-"));
   server = createApi({
     engine: host.engine,
+    diagnostics: host.diagnostics,
     builder: fakeBuilder,
     buildkit: fakeBuildkit,
     log: nullLogger,

@@ -66,6 +66,7 @@ before(async () => {
   socketPath = join(dir, "s.sock");
   server = createApi({
     engine: host.engine,
+    diagnostics: host.diagnostics,
     builder: fakeBuilder,
     buildkit: fakeBuildkit,
     log,
@@ -357,6 +358,7 @@ async function createFixtures(): Promise<void> {
 test("every route responds to arbitrary input", async () => {
   const routes = apiRoutes({
     engine: host.engine,
+    diagnostics: host.diagnostics,
     builder: fakeBuilder,
     buildkit: fakeBuildkit,
     interfaces: () => oneInterface,

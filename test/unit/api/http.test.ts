@@ -12,7 +12,8 @@ import { empty, hijack, json, jsonStream, RAW_STREAM, webSocket } from "../../..
 import { parseFilters } from "../../../src/api/http/request.ts";
 import { Router, route } from "../../../src/api/http/router.ts";
 import { createHttpServer } from "../../../src/api/http/server.ts";
-import { createUnframer, frame } from "../../../src/api/http/stdcopy.ts";
+import { frame } from "../../../src/api/http/stdcopy.ts";
+import { createUnframer } from "../../support/unframer.ts";
 import { conflict } from "../../../src/base/errors.ts";
 import { int, list, optional, str, struct } from "../../../src/base/go-json.ts";
 import { GrpcError, status as grpcStatus } from "../../../src/base/grpc/grpc.ts";

@@ -12,7 +12,13 @@ import { fakeBuilder, fakeBuildkit, testHost } from "../engine/fakes.ts";
 
 test("reads are allowed, writes are refused, and exec depends on the host's setting; clients may add events", async () => {
   await using host = await testHost();
-  const options = { ...{ engine: host.engine, builder: fakeBuilder, buildkit: fakeBuildkit }, log: nullLogger };
+  const options = {
+    engine: host.engine,
+    diagnostics: host.diagnostics,
+    builder: fakeBuilder,
+    buildkit: fakeBuildkit,
+    log: nullLogger,
+  };
   let calls = 0;
   const call = async (given: Parameters<typeof createApi>[1], method: string, path: string, body = {}) => {
     const server = createApi({ ...options, interfaces: () => oneInterface }, given);

@@ -21,7 +21,7 @@ const current = ["/v1.52", "/v1.53", "/v1.54", "/v1.55"];
 
 before(async () => {
   host = await testHost();
-  const parts = { engine: host.engine, builder: fakeBuilder, buildkit: fakeBuildkit };
+  const parts = { engine: host.engine, diagnostics: host.diagnostics, builder: fakeBuilder, buildkit: fakeBuildkit };
   server = createApi({ ...parts, log: nullLogger, interfaces: () => [] });
   await listenUnix(server, join(host.root, "s.sock"));
   const { Id } = await host.engine.containers.create(request({ name: "web", host: { Binds: ["used:/d"] } }));

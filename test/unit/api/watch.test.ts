@@ -7,12 +7,12 @@ import { Router } from "../../../src/api/http/router.ts";
 import { createHttpServer } from "../../../src/api/http/server.ts";
 import { watchRoutes } from "../../../src/api/watch.ts";
 import { nullLogger } from "../../../src/base/log.ts";
-import { lines } from "../../../src/console/client.ts";
+import { lines } from "../../../src/base/engine-client.ts";
 import { testHost } from "../engine/fakes.ts";
 
 test("topic and look select the same tables, and summary is an alias of now", async (t) => {
   await using host = await testHost();
-  const router = new Router().add(watchRoutes(host.engine));
+  const router = new Router().add(watchRoutes(host.engine, host.diagnostics));
   const server = createHttpServer({ router, log: nullLogger, headers: () => ({}) });
   await once(server.listen(0, "127.0.0.1"), "listening");
   t.after(() => server.close());

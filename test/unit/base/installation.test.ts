@@ -20,7 +20,7 @@ test("package.json has no script that makes npm run an inner install", () => {
   );
 });
 
-test("the commit is found in a checkout, a worktree, an archive and an npm package", () => {
+test("the commit is found in a checkout, a worktree and an archive, and an npm package has nothing of the repository", () => {
   const repo = join(dir, "repo");
   const run = (program: string, ...args: string[]) =>
     execFileSync(program, args, { cwd: repo, encoding: "utf8" }).trim();
@@ -46,7 +46,8 @@ test("the commit is found in a checkout, a worktree, an archive and an npm packa
   git("archive", "--prefix=skein/", "-o", "archive.tar", first);
   assert.equal(commitOf(unpacked("archive", "archive.tar")), first);
   const tarball = run("npm", "pack", "--silent", "--offline", `--cache=${join(dir, "cache")}`);
-  assert.equal(commitOf(unpacked("package", tarball)), head);
+  assert.equal(commitOf(unpacked("package", tarball)), "");
+  assert.doesNotMatch(run("tar", "-tf", tarball), /\.git\//);
   git("checkout", "-q", first);
   assert.equal(commitOf(repo), first);
 });

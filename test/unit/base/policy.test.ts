@@ -9,8 +9,8 @@ import {
   type Workload,
 } from "../../../src/base/policy/identity.ts";
 import { parsePolicy } from "../../../src/base/policy/labels.ts";
-import { isLikePolicyLabel } from "../../../src/base/policy/misplaced.ts";
 import { judge, mayResolve, type PolicyPort, serviceSubject } from "../../../src/base/policy/verdict.ts";
+import { labelOfGroup } from "../../../src/base/labels/validate.ts";
 
 const prefixed = (labels: Record<string, string>) =>
   Object.fromEntries(Object.entries(labels).map(([label, value]) => [`skein.policy.${label}`, value]));
@@ -115,8 +115,13 @@ test("internet leaves out private, link-local, metadata and the host's own addre
 test("names match exactly or below a wildcard, and other names do not resolve", () => {
   const to = "API.example.com., *.example.org";
   const cases = {
-    ...{ "api.example.com": true, "a.b.example.org": true, "A.Example.ORG.": true },
-    ...{ "example.org": false, "badexample.org": false, "x.api.example.com": false, "a.example.org.test": false },
+    "api.example.com": true,
+    "a.b.example.org": true,
+    "A.Example.ORG.": true,
+    "example.org": false,
+    "badexample.org": false,
+    "x.api.example.com": false,
+    "a.example.org.test": false,
   };
   for (const [name, isAllowed] of Object.entries(cases)) {
     assert.equal(outbound(to, "203.0.113.5", { names: [name] }), isAllowed, name);
@@ -158,8 +163,11 @@ test("misspelt prefixes are recognized, and other labels are not", () => {
     "skein.policies.from",
     "skein-policy.from",
     "Skein.Policy",
+    "com.skein.policy.from",
+    "io.skein.policy.5432.from",
+    "x-skein-policy-to",
   ]) {
-    assert.ok(isLikePolicyLabel(label), label);
+    assert.ok(labelOfGroup({ [label]: "" }, "skein.policy"), label);
   }
   for (const label of [
     "skein.publish.80.proxy",
@@ -168,6 +176,6 @@ test("misspelt prefixes are recognized, and other labels are not", () => {
     "policy",
     "skein.placement.stay",
   ]) {
-    assert.ok(!isLikePolicyLabel(label), label);
+    assert.ok(!labelOfGroup({ [label]: "" }, "skein.policy"), label);
   }
 });

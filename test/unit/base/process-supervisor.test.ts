@@ -18,7 +18,10 @@ const logFile = join(dir, "log");
 function supervise(command: readonly string[], more: Partial<ProcessSupervisorOptions> = {}) {
   const started: ProcessRef[] = [];
   const daemon: ProcessSupervisor = new ProcessSupervisor({
-    ...{ name: "it", stopTimeoutMs: 300, clock: systemClock, log: nullLogger },
+    name: "it",
+    stopTimeoutMs: 300,
+    clock: systemClock,
+    log: nullLogger,
     start: () => void daemon.launch(command, { logFile }, (process) => started.push(process)),
     ...more,
   });

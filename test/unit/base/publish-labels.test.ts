@@ -3,7 +3,6 @@ import { test } from "node:test";
 import {
   hasPublishLabels,
   hostAddresses,
-  publishLabels,
   publishOptions,
   publishProblem,
   subnetsOf,
@@ -69,12 +68,4 @@ test("nested subnets are omitted, because nftables sets reject overlaps", () => 
   const bound = ["10.1.0.0/16", "10.0.0.0/8", "fd00::/64", "10.1.2.3/32", "127.0.0.1/32", "127.0.0.1/32"];
   assert.deepEqual(subnetsOf(bound, 4), ["10.0.0.0/8", "127.0.0.1/32"]);
   assert.deepEqual(subnetsOf(bound, 6), ["fd00::/64"]);
-});
-
-test("only publish labels count as a change to tasks", () => {
-  const labels = { b: "1", "skein.publish.policy": "local", "skein.publish.address": "::1" };
-  assert.deepEqual(publishLabels(labels), [
-    ["skein.publish.address", "::1"],
-    ["skein.publish.policy", "local"],
-  ]);
 });

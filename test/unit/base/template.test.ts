@@ -14,10 +14,13 @@ const docker: { refused: Record<string, string>; seen: Record<string, string> } 
 function context(name: string, labels: Record<string, string>): TemplateValue {
   return new GoStruct("*template.Context", {
     Service: new GoStruct("struct { ID string; Name string; Labels map[string]string }", {
-      ...{ ID: "serviceid", Name: name, Labels: new GoMap(labels) },
+      ID: "serviceid",
+      Name: name,
+      Labels: new GoMap(labels),
     }),
     Node: new GoStruct("struct { ID string; Hostname string; Platform template.Platform }", {
-      ...{ ID: "nodeid", Hostname: "" },
+      ID: "nodeid",
+      Hostname: "",
       Platform: new GoStruct("template.Platform", { Architecture: "x86_64", OS: "linux" }),
     }),
     Task: new GoStruct("struct { ID string; Name string; Slot string }", { ID: "taskid", Name: "n", Slot: "1" }),

@@ -22,28 +22,10 @@ test("new results replace rows of the same name and leave the rest unchanged", (
   const figure = (name: string, value: number) => ({ name, unit: "ms", ours: [value], theirs: [] });
   const once = withFigures(page, "x", [figure("a", 1), figure("b", 2)]);
   const twice = withFigures(once, "x", [figure("c", 4), figure("a", 3)]);
-  const head = "| | Skein | Docker | ratio | goal |\n|---|---|---|---|---|\n";
-  const rows = "| a | 3 ms |  |  |  |\n| b | 2 ms |  |  |  |\n| c | 4 ms |  |  |  |\n";
+  const head = "| | Skein | Docker | ratio |\n|---|---|---|---|\n";
+  const rows = "| a | 3 ms |  |  |\n| b | 2 ms |  |  |\n| c | 4 ms |  |  |\n";
   assert.equal(twice, `# A\n\n<!-- bench x -->\n${head}${rows}<!-- end of bench x -->\n\nafter\n`);
   assert.throws(() => withFigures(page, "y", []), /no place for the figures of y/);
-});
-
-test("results against another Docker release get their own column and change nothing else", () => {
-  const page = "<!-- bench x -->\n<!-- end of bench x -->\n";
-  const figure = (name: string, ours: number, theirs: number) => ({ name, unit: "ms", ours: [ours], theirs: [theirs] });
-  const old = withFigures(page, "x", [figure("a", 1, 2), figure("b", 1, 4)]);
-  const both = withFigures(old, "x", [figure("a", 3, 4), figure("c", 1, 8)], "Docker 28.5");
-  const head = "| | Skein | Docker | ratio | goal | ratio to Docker 28.5 |\n|---|---|---|---|---|---|\n";
-  const rows = "| a | 1 ms | 2 ms | 0.50 |  | 0.75 |\n| b | 1 ms | 4 ms | 0.25 |  |  |\n| c |  |  |  |  | 0.13 |\n";
-  assert.equal(both, `<!-- bench x -->\n${head}${rows}<!-- end of bench x -->\n`);
-  assert.equal(
-    withFigures(both, "x", [figure("a", 1, 1)]),
-    both.replace("| a | 1 ms | 2 ms | 0.50 |", "| a | 1 ms | 1 ms | 1.00 |"),
-  );
-  const later = withFigures(both, "x", [figure("a", 1, 1)], "Docker 30.0");
-  assert.match(later, /ratio to Docker 30\.0 \|\n/);
-  assert.ok(later.includes("| a | 1 ms | 2 ms | 0.50 |  | 1.00 |\n| b | 1 ms | 4 ms | 0.25 |  |  |\n"));
-  assert.doesNotMatch(later, /0.13/);
 });
 
 test("docs/benchmarks.md has a place for each group of npm run bench", () => {

@@ -11,8 +11,8 @@ import { listenTls } from "../../../src/api/http/tls.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import { ago, fields, table } from "../../../src/cli/show/table.ts";
 import { networkText, onePortText, serviceText, statusText } from "../../../src/cli/show/text.ts";
-import { engineRequest, targetOf } from "../../../src/console/client.ts";
-import type { StatusView } from "../../../src/engine/inspect/types.ts";
+import { engineRequest, targetOf } from "../../../src/base/engine-client.ts";
+import type { StatusView } from "../../../src/diagnostics/inspect/types.ts";
 import type { NetworkInfo } from "../../../src/network/inspect/types.ts";
 import { writeCertificates } from "../../support/certificates.ts";
 

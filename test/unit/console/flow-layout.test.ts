@@ -7,7 +7,14 @@ import { random } from "../../support/random.ts";
 const flow = (from: number, to: number, verdict: Flow["verdict"]): Flow => ({
   caller: { kind: "service", name: `s${from}`, stack: "" },
   callee: { kind: "service", name: `s${to}`, stack: "" },
-  ...{ network: "app", protocol: "tcp", port: 80, verdict, label: "", count: 1, first: 0, last: 0 },
+  network: "app",
+  protocol: "tcp",
+  port: 80,
+  verdict,
+  label: "",
+  count: 1,
+  first: 0,
+  last: 0,
 });
 
 test("for any graph, boxes do not overlap, each arrow ends at its callee, and refusals are drawn", () => {

@@ -21,7 +21,8 @@ const user = { name: "anna", from: "192.0.2.1", role: "own" } as const;
 const routes = engineRoutes({ target, clock: systemClock });
 const Labels = { "com.docker.stack.namespace": "shop" };
 const uses = (SecretID: string) => ({
-  ...{ Name: "shop_db", Labels },
+  Name: "shop_db",
+  Labels,
   TaskTemplate: { ContainerSpec: { Secrets: [{ SecretID }], Mounts: [{ Source: "data" }] } },
 });
 const node = (ID: string, State: string) => ({ ID, Description: { Hostname: ID }, Status: { State } });
@@ -240,8 +241,14 @@ test("an operator may rebalance, which is audited", async () => {
 test("input that arrives while a terminal's shell is starting reaches it in order", async (t) => {
   const terminals = new Terminals(target, systemClock);
   const channels = new Channels({
-    ...{ target, clock: systemClock, person: user, terminals },
-    ...{ check: () => {}, send: () => {}, isBehind: () => false, room: async () => {} },
+    target,
+    clock: systemClock,
+    person: user,
+    terminals,
+    check: () => {},
+    send: () => {},
+    isBehind: () => false,
+    room: async () => {},
   });
   t.after(() => terminals.close());
   channels.onMessage({ channel: "t", open: "terminal", container: "c" });

@@ -9,7 +9,7 @@ import { planSentence } from "../../../console/plan.ts";
 import { folded } from "../../../console/event-format.ts";
 import { add } from "../../../console/log-buffer.ts";
 import { ago, byName, bytes, count, list, number, rate } from "../../../console/format.ts";
-import type { StoredEvent } from "../../../src/engine/inspect/types.ts";
+import type { StoredEvent } from "../../../src/engine/event-types.ts";
 
 test("the filter syntax", () => {
   const rows = [

@@ -18,7 +18,11 @@ const spec = {
   UpdateConfig: { Parallelism: 0, Delay: 1.5e9, Order: "start-first" },
   TaskTemplate: {
     ContainerSpec: {
-      ...{ Image: "pg:16", Args: ["sh", "-c", "a b"], Env: ["A=1=2", "B=2"], ReadOnly: true, CapabilityAdd: ["CAP_X"] },
+      Image: "pg:16",
+      Args: ["sh", "-c", "a b"],
+      Env: ["A=1=2", "B=2"],
+      ReadOnly: true,
+      CapabilityAdd: ["CAP_X"],
       Mounts: [{ Type: "volume", Source: "data", Target: "/data", ReadOnly: true, VolumeOptions: nfs }],
       Secrets: [{ File: { Name: "pw", UID: "70", GID: "70", Mode: 0o400 }, SecretID: "s1", SecretName: "db-pw" }],
       Healthcheck: { Test: ["CMD", "pg_isready"], Interval: 30e9 },

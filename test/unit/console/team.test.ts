@@ -187,7 +187,8 @@ test("every route rejects insufficient roles before contacting the engine", asyn
 test("the required role depends on the resulting spec, for plans and changes alike; changes are audited", async () => {
   const headers = { cookie: await signIn("operate") };
   const edit = (path: readonly string[], from: unknown, to: unknown) => ({
-    ...{ method: "POST", headers },
+    method: "POST",
+    headers,
     body: { act: "edit", edits: [{ path, from, to }] },
   });
   const privileged = edit(["TaskTemplate", "ContainerSpec", "Image"], "a", "b");
@@ -265,7 +266,9 @@ test("sessions end on idle timeout, maximum age and removal of the user, which a
 
   const removed = await signIn("operate");
   const tab = new WebSocket(`${team.origin.replace("https", "wss")}/live`, {
-    ...{ origin: team.origin, headers: { cookie: removed }, rejectUnauthorized: false },
+    origin: team.origin,
+    headers: { cookie: removed },
+    rejectUnauthorized: false,
   });
   await new Promise((resolve) => tab.once("open", resolve));
   const closed = new Promise((resolve) => tab.once("close", resolve));

@@ -111,11 +111,34 @@ test("values in Docker's JSON formats", () => {
 
 test("Docker's explicit defaults are accepted", () => {
   const config = withFile({
-    ...{ "data-root": "", "exec-root": "", pidfile: "", "cgroup-parent": "", "log-level": "", "default-runtime": "" },
-    ...{ hosts: [], labels: [], "storage-opts": [], "authorization-plugins": [], "default-network-opts": {}, mtu: 0 },
-    ...{ bip: "", bridge: "", "fixed-cidr": "", "host-gateway-ip": "", "seccomp-profile": "", "userns-remap": "" },
-    ...{ "storage-driver": "", "swarm-default-advertise-addr": "", "init-path": "docker-init", containerd: "" },
-    ...{ tls: true, tlsverify: true, tlscacert: "", tlscert: "", tlskey: "", "userland-proxy-path": "/usr/bin/x" },
+    "data-root": "",
+    "exec-root": "",
+    pidfile: "",
+    "cgroup-parent": "",
+    "log-level": "",
+    "default-runtime": "",
+    hosts: [],
+    labels: [],
+    "storage-opts": [],
+    "authorization-plugins": [],
+    "default-network-opts": {},
+    mtu: 0,
+    bip: "",
+    bridge: "",
+    "fixed-cidr": "",
+    "host-gateway-ip": "",
+    "seccomp-profile": "",
+    "userns-remap": "",
+    "storage-driver": "",
+    "swarm-default-advertise-addr": "",
+    "init-path": "docker-init",
+    containerd: "",
+    tls: true,
+    tlsverify: true,
+    tlscacert: "",
+    tlscert: "",
+    tlskey: "",
+    "userland-proxy-path": "/usr/bin/x",
   });
   const plain = configOf();
   assert.deepEqual(config, plain);
@@ -271,8 +294,12 @@ test("CDI directories have Docker's keys and defaults, and device names are chec
 /** The tables of docs/settings.md. */
 function tables(): [string, string] {
   const json: Record<Setting["kind"], string> = {
-    ...{ text: "string", list: "list of strings", switch: "true or false", number: "number" },
-    ...{ map: "object", size: "string or number" },
+    text: "string",
+    list: "list of strings",
+    switch: "true or false",
+    number: "number",
+    map: "object",
+    size: "string or number",
   };
   const rows = settings.map(({ name, short, kind, value, fallback, alias, flagOnly, reloads, help }) => {
     const flag = [short && `\`-${short}\``, `\`--${name}\``, alias && `\`--${alias}\``].filter(Boolean).join(", ");

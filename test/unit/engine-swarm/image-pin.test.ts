@@ -65,7 +65,7 @@ test("a service from an earlier version keeps its tasks until its tag is rebuilt
 
 test("Docker nodes are excluded only if another node lacks the tag and they do not run the service already", async () => {
   using swarm = new ImageSwarm();
-  swarm.control.node("w3")?.description?.engine?.plugins.pop();
+  swarm.control.node("w3")?.description?.engine?.plugins.splice(0);
   for (const id of ["m", "w1", "w2"]) swarm.store(id).tag = tag(v1);
   const first = await deploy(swarm);
   assert.equal(pinOf(first)?.needsTransfer, false);
@@ -77,7 +77,8 @@ test("Docker nodes are excluded only if another node lacks the tag and they do n
 
 test("each architecture gets the newest tag, and an absent manager's pin beats an older build", () => {
   const report = (nodeId: string, taggedMs: number, ...platforms: string[]) => ({
-    ...{ nodeId, taggedMs },
+    nodeId,
+    taggedMs,
     variants: platforms.map((platform) => ({ id: `${nodeId}@${taggedMs}`, platform })),
   });
   const ids = (variants: { id: string }[]) => variants.map(({ id }) => id);

@@ -106,8 +106,19 @@ export class ImageSwarm implements Disposable {
   readonly services: Service[] = [];
   readonly nodes = ["m", "w1", "w2", "w3"].map((id) =>
     create(NodeSchema, {
-      ...{ id, spec: {}, status: { state: NodeStatus_State.READY }, ...(id === "m" && { managerStatus: {} }) },
-      description: { hostname: id, engine: { plugins: [{ type: "Feature", name: "image-transfer" }] } },
+      id,
+      spec: {},
+      status: { state: NodeStatus_State.READY },
+      ...(id === "m" && { managerStatus: {} }),
+      description: {
+        hostname: id,
+        engine: {
+          plugins: [
+            { type: "Feature", name: "image-transfer" },
+            { type: "Manager", name: "skein" },
+          ],
+        },
+      },
     }),
   );
   readonly #stores = new Map(this.nodes.map(({ id }) => [id, new FakeImageStore()]));
@@ -155,7 +166,10 @@ export class ImageSwarm implements Disposable {
     return {
       store: this.store(nodeId) as unknown as ImageStore,
       node: () => node as unknown as SwarmNode,
-      ...{ isSilent: () => false, events: { emit() {} }, clock, log: nullLogger },
+      isSilent: () => false,
+      events: { emit() {} },
+      clock,
+      log: nullLogger,
     };
   }
 

@@ -5,7 +5,7 @@ import { NodeSchema, ServiceSchema } from "#proto/docker/swarmkit/objects_pb.js"
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { Emitter } from "../../../src/base/async.ts";
 import { nullLogger } from "../../../src/base/log.ts";
-import { NetworkDirectory } from "../../../src/engine/networks/directory.ts";
+import { NetworkDirectory } from "../../../src/engine/store/networks.ts";
 import { eventOf } from "../../../src/engine/swarm/events.ts";
 import { keysOf } from "../../../src/engine/swarm/executor.ts";
 import { placeOf } from "../../../src/engine/swarm/host.ts";

@@ -5,8 +5,8 @@ import { TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { ContainerSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
 import { containerCreate } from "../../../src/engine/swarm/container.ts";
 import { withDevices } from "../../../src/engine/swarm/task-devices.ts";
-import { serviceLabelProblem } from "../../../src/swarm/labels.ts";
 import { named } from "../../../src/swarm/manager/scheduler/generic.ts";
+import { containerLabelProblem, labelProblem } from "../../../src/base/labels/validate.ts";
 
 function devicesOf(init: MessageInitShape<typeof TaskSchema>) {
   const task = create(TaskSchema, init);
@@ -31,7 +31,7 @@ test("a node delivers only the devices that it allows or declares, whatever the 
 
 test("misspelt and misplaced image and device labels are refused", () => {
   const problem = (service: Record<string, string>, container = {}) =>
-    serviceLabelProblem({ service, container }) ?? "";
+    labelProblem("service", service) ?? containerLabelProblem(container, {}, service) ?? "";
   assert.equal(
     problem({ "skein.devices": "/dev/dri, /dev/a:/dev/b:r,a.com/gpu=0:1", "skein.image.source": "node" }),
     "",

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { Backlog, Backpressure } from "../../../src/engine/containers/io/backpressure.ts";
+import { Backlog, Backpressure } from "../../../src/engine/logs/backpressure.ts";
 
 function io() {
   const calls: string[] = [];

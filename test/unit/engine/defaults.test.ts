@@ -3,7 +3,8 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { setImmediate as turn } from "node:timers/promises";
 import { deferred, Semaphore } from "../../../src/base/async.ts";
-import { containerDefaults, logWithDefaults, networkWithDefaults } from "../../../src/engine/defaults.ts";
+import { containerDefaults, networkWithDefaults } from "../../../src/engine/defaults.ts";
+import { logWithDefaults } from "../../../src/engine/logs/drivers.ts";
 import { networkCreate } from "../../../src/engine/request-schemas.ts";
 
 test("default log options apply to their own driver; cache options apply to every forwarding driver", () => {

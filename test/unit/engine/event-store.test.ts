@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { after, test } from "node:test";
 import { nullLogger } from "../../../src/base/log.ts";
 import { createEvents } from "../../../src/engine/events.ts";
-import { EventStore } from "../../../src/engine/event-store.ts";
+import { EventStore } from "../../../src/engine/store/events.ts";
 import { VirtualClock } from "../../support/virtual-clock.ts";
 
 const dir = mkdtempSync(join(tmpdir(), "skein-history-"));

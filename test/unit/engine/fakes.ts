@@ -8,8 +8,8 @@ import { notFound, notImplemented, SkeinError } from "../../../src/base/errors.t
 import { Histogram } from "../../../src/base/collections/histogram.ts";
 import { hexId } from "../../../src/base/id.ts";
 import { nullLogger } from "../../../src/base/log.ts";
-import type { Buildkit } from "../../../src/build/buildkit/buildkit.ts";
-import type { Builder } from "../../../src/build/types.ts";
+import type { Buildkit } from "../../../src/builder/buildkit/buildkit.ts";
+import type { Builder } from "../../../src/builder/types.ts";
 import { createEngine } from "../../../src/engine/engine.ts";
 import { containerConfig, hostConfig, networkingConfig } from "../../../src/engine/request-schemas.ts";
 import type { ContainerCreate, Engine } from "../../../src/engine/types.ts";
@@ -25,6 +25,7 @@ import type {
 } from "../../../src/runtime/types.ts";
 import { VirtualClock } from "../../support/virtual-clock.ts";
 import { flushAtOnce } from "../../support/disks.ts";
+import { createDiagnostics, type Diagnostics } from "../../../src/diagnostics/diagnostics.ts";
 
 export class FakeProcess implements StartedProcess {
   static nextPid = 1000;
@@ -325,8 +326,13 @@ export function fakeNetwork(): NetworkController & { readonly sandboxes: Map<str
       differences: async () => [],
       repairs: () => ({ total: 0, byKind: {}, recent: [] }),
       measures: () => ({
-        ...{ dns: { queries: 7, forwarded: 2, failed: 1, pending: 0 }, tables: [], late: 0, networks: 3, endpoints: 1 },
-        ...{ backends: [{ service: "web", network: "n", serving: 2, draining: 1 }], agreement: new Histogram() },
+        dns: { queries: 7, forwarded: 2, failed: 1, pending: 0 },
+        tables: [],
+        late: 0,
+        networks: 3,
+        endpoints: 1,
+        backends: [{ service: "web", network: "n", serving: 2, draining: 1 }],
+        agreement: new Histogram(),
       }),
       gossip: () => undefined,
       encryption: () => undefined,
@@ -344,6 +350,7 @@ export function fakeNetwork(): NetworkController & { readonly sandboxes: Map<str
 
 export interface TestHost extends AsyncDisposable {
   engine: Engine;
+  diagnostics: Diagnostics;
   readonly runtime: FakeRuntime;
   readonly network: ReturnType<typeof fakeNetwork>;
   readonly clock: VirtualClock;
@@ -370,16 +377,20 @@ export async function testHost(): Promise<TestHost> {
       hostname: "host-1",
       api: { max: "1.55", min: "1.24", release: "29.7.2" },
     });
+  const engine = await make();
   const host: TestHost = {
-    engine: await make(),
+    engine,
+    diagnostics: createDiagnostics(engine.context),
     runtime,
     network: net,
     clock,
     root,
     async restart(more) {
-      host.engine = await make(more);
+      const next = await make(more);
+      [host.engine, host.diagnostics] = [next, createDiagnostics(next.context)];
     },
     async [Symbol.asyncDispose]() {
+      await host.diagnostics[Symbol.asyncDispose]();
       await host.engine[Symbol.asyncDispose]();
       rmSync(root, { recursive: true, force: true });
     },

@@ -1,7 +1,7 @@
 /** Converts a volume's options into the arguments of a mount. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { fileSystemOf, withAddress, withoutPasswords } from "../../../src/engine/volumes/file-system.ts";
+import { fileSystemOf, withAddress, withoutPasswords } from "../../../src/engine/files/file-system.ts";
 import { hasNetworkFs, hasNetworkFsIn } from "../../../src/kernel/mounts/network-fs.ts";
 
 test("an NFS or SMB server name is resolved to an address", async () => {

@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { test } from "node:test";
 import { formats, parseDocument } from "../../../src/base/storage/storage-versions.ts";
 import { nullLogger } from "../../../src/base/log.ts";
-import { readVolume } from "../../../src/engine/volumes/stored.ts";
+import { readVolume } from "../../../src/engine/store/volume-record.ts";
 import { NetworkStore } from "../../../src/network/store.ts";
 import { readState } from "../../../src/swarm/node/state-file.ts";
 

@@ -35,7 +35,10 @@ const subject = {
 };
 const time = "2026-01-02T03:04:05.123456789Z";
 const line = (text: string, more: Partial<LogLine> = {}): LogLine => ({
-  ...{ stream: "stdout", text, time, piece: undefined },
+  stream: "stdout",
+  text,
+  time,
+  piece: undefined,
   ...more,
 });
 
@@ -72,9 +75,21 @@ test("GELF: fields, compression, chunks, TCP", () => {
   const udp = { "gelf-address": "udp://127.0.0.1:12201", labels: "com.x", env: "A,_B" };
   const [gzip = Buffer.alloc(0)] = written("gelf", udp, line("hi", { stream: "stderr" }), line("")).parts;
   const expected = {
-    ...{ version: "1.1", host: hostname(), short_message: "hi", timestamp: 1767323045.123, level: 3 },
-    ...{ _container_id: id, _container_name: "web", _image_id: subject.imageId, _image_name: "nginx" },
-    ...{ _command: "sh -c x", _created: subject.created, _tag: "0123456789ab", "_com.x": "y", _A: "1", _B: "2" },
+    version: "1.1",
+    host: hostname(),
+    short_message: "hi",
+    timestamp: 1767323045.123,
+    level: 3,
+    _container_id: id,
+    _container_name: "web",
+    _image_id: subject.imageId,
+    _image_name: "nginx",
+    _command: "sh -c x",
+    _created: subject.created,
+    _tag: "0123456789ab",
+    "_com.x": "y",
+    _A: "1",
+    _B: "2",
   };
   assert.deepEqual(JSON.parse(gunzipSync(gzip).toString()), expected);
   const [zlib = Buffer.alloc(0)] = written("gelf", { ...udp, "gelf-compression-type": "zlib" }, line("hi")).parts;
@@ -191,7 +206,9 @@ async function setup() {
   const open = new Set<net.Socket>();
   let server: net.Server | undefined;
   const it = {
-    ...{ root, words, heard },
+    root,
+    words,
+    heard,
     forwarding: make(),
     listen: async () => {
       server = net.createServer((socket) => {

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { sleep } from "../../../src/base/time/clock.ts";
-import { HealthMonitor, type HealthMonitorOptions } from "../../../src/engine/containers/lifecycle/health.ts";
+import { HealthMonitor, type HealthMonitorOptions } from "../../../src/engine/store/container-health.ts";
 import { VirtualClock } from "../../support/virtual-clock.ts";
 
 const SECOND_NS = 1e9;

@@ -15,7 +15,7 @@ import { dirname, join } from "node:path";
 import { test } from "node:test";
 import { gunzipSync } from "node:zlib";
 import { nullLogger } from "../../../src/base/log.ts";
-import { Backpressure } from "../../../src/engine/containers/io/backpressure.ts";
+import { Backpressure } from "../../../src/engine/logs/backpressure.ts";
 import { LogWriteBuffer } from "../../../src/engine/logs/write-buffer.ts";
 import { LineCutter, MAX_LINE } from "../../../src/engine/logs/lines.ts";
 import { ContainerLog } from "../../../src/engine/logs/log.ts";

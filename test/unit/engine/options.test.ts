@@ -10,7 +10,7 @@ import { discardUnsupported, validateLimits } from "../../../src/engine/containe
 import { parseLink } from "../../../src/engine/containers/network/links.ts";
 import { detailsText, logAttributes, verifyLogAttributes } from "../../../src/engine/logs/attributes.ts";
 import { type HostConfig, hostConfig } from "../../../src/engine/request-schemas.ts";
-import { verifyOptions } from "../../../src/engine/volumes/options.ts";
+import { verifyOptions } from "../../../src/engine/store/volume-options.ts";
 import { mountHolding, mountsOfFormer } from "../../../src/kernel/mounts/mount-table.ts";
 import { request, settle, testHost } from "./fakes.ts";
 

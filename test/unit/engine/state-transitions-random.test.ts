@@ -5,7 +5,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { SkeinError } from "../../../src/base/errors.ts";
-import type { Status } from "../../../src/engine/containers/lifecycle/states.ts";
+import type { Status } from "../../../src/engine/store/container-states.ts";
 import { seedRange } from "../../support/long-form.ts";
 import { random } from "../../support/random.ts";
 import { request, settle, type TestHost, testHost } from "./fakes.ts";

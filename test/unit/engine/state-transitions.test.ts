@@ -8,7 +8,7 @@ import { join } from "node:path";
 import { test } from "node:test";
 import { deferred } from "../../../src/base/async.ts";
 import { SkeinError } from "../../../src/base/errors.ts";
-import type { Status } from "../../../src/engine/containers/lifecycle/states.ts";
+import type { Status } from "../../../src/engine/store/container-states.ts";
 import type { Engine, WaitCondition } from "../../../src/engine/types.ts";
 import { HANG_TIMEOUT_MS } from "../../support/wait.ts";
 import { request, settle, type TestHost, testHost } from "./fakes.ts";

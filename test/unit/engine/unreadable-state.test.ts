@@ -7,7 +7,7 @@ import { type SkeinError, unavailable } from "../../../src/base/errors.ts";
 import { volumeCreate } from "../../../src/engine/request-schemas.ts";
 import { busybox, request, settle, type TestHost, testHost } from "./fakes.ts";
 
-const warnings = async (host: TestHost) => ((await host.engine.system.info()).Warnings ?? []) as string[];
+const warnings = async (host: TestHost) => (await host.diagnostics.findings()).map(({ what }) => what);
 const recordOf = (host: TestHost, id: string) => join(host.root, "data/containers", id, "container.json");
 
 /** The ways in which a record can be too new or damaged. */

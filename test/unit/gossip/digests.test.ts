@@ -66,8 +66,15 @@ test("nodes in sync exchange no entries, and missed entries arrive in the next r
 test("a peer without digest support, such as Docker, gets a full sync", async () => {
   const sent: string[] = [];
   const bulk = new BulkSyncer({
-    ...{ self: "me", clock: new VirtualClock(), log: nullLogger, counters: new Counters(), time: () => 1n },
-    ...{ collect: () => [], digest: () => 7, apply: async () => {}, isKnown: () => true },
+    self: "me",
+    clock: new VirtualClock(),
+    log: nullLogger,
+    counters: new Counters(),
+    time: () => 1n,
+    collect: () => [],
+    digest: () => 7,
+    apply: async () => {},
+    isKnown: () => true,
     async send(_peer, payload) {
       const sync = decodeDb(payload);
       assert.ok(sync.kind === "bulkSync");

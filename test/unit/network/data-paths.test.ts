@@ -12,12 +12,23 @@ import { random } from "../../support/random.ts";
 import { VirtualClock } from "../../support/virtual-clock.ts";
 
 const local: LocalEnd = {
-  ...{ networkId: "n", network: "ingress", ingress: true, encryption: "none", mtu: 1450 },
-  ...{ sandboxId: "s", address: "self", mac: "m" },
+  networkId: "n",
+  network: "ingress",
+  ingress: true,
+  encryption: "none",
+  mtu: 1450,
+  sandboxId: "s",
+  address: "self",
+  mac: "m",
 };
 
 const targetOf = (host: string, cooperates = true): PathTarget => ({
-  ...{ id: host, local, node: host, nodeAddress: host, host, cooperates },
+  id: host,
+  local,
+  node: host,
+  nodeAddress: host,
+  host,
+  cooperates,
   endpoints: [{ address: host, mac: host }],
 });
 
@@ -61,7 +72,10 @@ function world(targets: readonly PathTarget[]) {
     const check =
       checks.get(at) ??
       new DirectionCheck({
-        ...{ clock, open: openAt(at), isAlive: () => state.isAlive, accepts: async () => state.accepts },
+        clock,
+        open: openAt(at),
+        isAlive: () => state.isAlive,
+        accepts: async () => state.accepts,
         isProgrammed: () => at === "self" || state.knowsUs,
         send(to, payload) {
           const delay = state.gossipDelay();
@@ -72,7 +86,11 @@ function world(targets: readonly PathTarget[]) {
     return check;
   };
   const monitor = new PathMonitor({
-    ...{ clock, log: nullLogger, open: openAt("self"), targets: () => targets, isAlive: () => state.isAlive },
+    clock,
+    log: nullLogger,
+    open: openAt("self"),
+    targets: () => targets,
+    isAlive: () => state.isAlive,
     check: (target, mayGuess, signal) => checkAt("self").check(target, mayGuess, signal),
     changed: ({ host, blocked = "clear" }) => state.changes.push(`${host} ${blocked}`),
   });

@@ -10,7 +10,11 @@ test("an address keeps its owner for a minute after the task exits, unless anoth
   const clock = new VirtualClock();
   const owners = new RemoteOwners(clock);
   const peer = (address: string, name: string) => ({
-    ...{ endpointId: name, address, prefix: 24, mac: "", vtep: "" },
+    endpointId: name,
+    address,
+    prefix: 24,
+    mac: "",
+    vtep: "",
     workload: { kind: "container", name } as const,
   });
   const names = () => [...owners.byAddress().values()].map((one) => one?.name);

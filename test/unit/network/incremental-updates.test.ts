@@ -17,7 +17,10 @@ import { endpoint, ipam, network, sandbox, world } from "./fixtures.ts";
 const way = { own: "192.0.2.1" };
 const port = { name: "", protocol: "tcp", publishedPort: 80, targetPort: 80 } as const;
 const serviceOf = (n: number, publishes = false) => ({
-  ...{ id: `s${n}`, name: `s${n}`, aliases: [`Alias${n % 2}`], vip: n === 3 ? "" : `10.0.255.${n}` },
+  id: `s${n}`,
+  name: `s${n}`,
+  aliases: [`Alias${n % 2}`],
+  vip: n === 3 ? "" : `10.0.255.${n}`,
   ingressPorts: publishes ? [port] : [],
 });
 
@@ -34,7 +37,10 @@ interface Task {
 /** A network in both families, with one task on this host. */
 function host() {
   const overlay = network({
-    ...{ id: "n1", name: "net", driver: "overlay", enableIPv6: true },
+    id: "n1",
+    name: "net",
+    driver: "overlay",
+    enableIPv6: true,
     options: { "com.docker.network.driver.overlay.vxlanid_list": "4097" },
     ipam: ipam({ subnet: "10.0.0.0/16" }, { subnet: "fd00::/64" }),
   });
@@ -52,7 +58,9 @@ function host() {
   const ours = new Set(["node2"]);
   const announce = (kind: "create" | "delete", table: string, task: Task) => {
     const state = endpoint({
-      ...{ networkId: "n1", name: `t${task.id}`, service: serviceOf(task.service, task.publishes) },
+      networkId: "n1",
+      name: `t${task.id}`,
+      service: serviceOf(task.service, task.publishes),
       ipv4: `10.0.${task.address >> 8}.${task.address & 255}/16`,
       mac: `02:42:00:00:${task.mac.toString(16).padStart(4, "0").replace(/../, "$&:")}`,
     });

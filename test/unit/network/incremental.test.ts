@@ -11,8 +11,15 @@ import type { NetworkState, SandboxState } from "../../../src/network/state.ts";
 import { endpoint, ipam, network, sandbox, world } from "./fixtures.ts";
 
 const nothing: Actual = {
-  ...{ links: [], addrs: [], routes: [], rules: [], neighs: [], fdb: [] },
-  ...{ sysctls: {}, tables: new Map(), brokenPairs: new Set() },
+  links: [],
+  addrs: [],
+  routes: [],
+  rules: [],
+  neighs: [],
+  fdb: [],
+  sysctls: {},
+  tables: new Map(),
+  brokenPairs: new Set(),
 };
 
 const made = (n: number, more: Partial<NetworkState["spec"]> = {}) =>

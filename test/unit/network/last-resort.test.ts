@@ -9,15 +9,17 @@ const port = { name: "", protocol: "tcp", targetPort: 5432, publishedPort: 5432 
 const db: ServiceBinding = { id: "id1", name: "db", vip: "10.0.1.2", aliases: [], ingressPorts: [port] };
 const web: ServiceBinding = { id: "id2", name: "web", vip: "10.0.1.3", aliases: [], ingressPorts: [] };
 const task = (n: number, more: Partial<Participant> = {}): Participant => ({
-  ...{
-    endpointId: `e${n}`,
-    name: `db.${n}.x`,
-    aliases: [`db-${n}`],
-    address: `10.0.1.1${n}`,
-    address6: "",
-    service: db,
-  },
-  ...{ draining: false, hostAddress: `192.0.2.${n}`, owner: `node${n}`, local: false, ...more },
+  endpointId: `e${n}`,
+  name: `db.${n}.x`,
+  aliases: [`db-${n}`],
+  address: `10.0.1.1${n}`,
+  address6: "",
+  service: db,
+  draining: false,
+  hostAddress: `192.0.2.${n}`,
+  owner: `node${n}`,
+  local: false,
+  ...more,
 });
 
 function setUp(doubtful = task(1)) {

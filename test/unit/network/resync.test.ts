@@ -11,13 +11,11 @@ function host() {
   const compared: string[] = [];
   const nothing = async () => {};
   const core = {
-    ...{
-      clock: new VirtualClock(),
-      log: nullLogger,
-      retryIngressVeth: nothing,
-      sweep: nothing,
-      verifyLargeTablesOf: nothing,
-    },
+    clock: new VirtualClock(),
+    log: nullLogger,
+    retryIngressVeth: nothing,
+    sweep: nothing,
+    verifyLargeTablesOf: nothing,
     namespaces: { keys: () => Array.from({ length: 20 }, (_, n) => `sandbox/${n}`), find: () => undefined },
     async settle(keys: string[]) {
       Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 5);

@@ -6,8 +6,17 @@ import type { ServiceBinding } from "../../../src/network/types.ts";
 
 const service: ServiceBinding = { id: "db", name: "db", vip: "10.0.1.2", aliases: [], ingressPorts: [] };
 const task = (more: Partial<Participant> = {}): Participant => ({
-  ...{ endpointId: "other", name: "db.2.x", aliases: ["db-2"], address: "10.0.1.4", address6: "", service },
-  ...{ draining: false, hostAddress: "192.0.2.2", owner: "node", local: false, ...more },
+  endpointId: "other",
+  name: "db.2.x",
+  aliases: ["db-2"],
+  address: "10.0.1.4",
+  address6: "",
+  service,
+  draining: false,
+  hostAddress: "192.0.2.2",
+  owner: "node",
+  local: false,
+  ...more,
 });
 const own = { id: "own", service };
 

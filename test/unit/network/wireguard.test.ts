@@ -41,11 +41,20 @@ const encrypted = network({
   options: { "com.docker.network.driver.overlay.vxlanid_list": "4097", encrypted: "WireGuard" },
 });
 const peer = (n: number, vtep = `192.0.2.${n}`) => ({
-  ...{ endpointId: `e${n}`, address: `10.0.1.${n}`, prefix: 24, mac: `02:42:0a:00:01:0${n}`, vtep },
+  endpointId: `e${n}`,
+  address: `10.0.1.${n}`,
+  prefix: 24,
+  mac: `02:42:0a:00:01:0${n}`,
+  vtep,
 });
 const there = (of: Partial<WireguardPeer> & Pick<WireguardPeer, "publicKey">): WireguardPeer => ({
-  ...{ endpoint: undefined, keepalive: 0, addresses: [insideAddress(of.publicKey)] },
-  ...{ handshake: 0, received: 0, sent: 0, ...of },
+  endpoint: undefined,
+  keepalive: 0,
+  addresses: [insideAddress(of.publicKey)],
+  handshake: 0,
+  received: 0,
+  sent: 0,
+  ...of,
 });
 
 test("a network's tunnels lie inside WireGuard, and hosts without a key are not reached at all", () => {
@@ -124,7 +133,8 @@ test("peers that left the swarm are removed first; a responsive peer keeps its e
 
 test("an unresponsive host is tried at its next address, and stays where it responds", () => {
   const [advertised, seen, roamed]: HostEndpoint[] = ["10.0.0.2", "198.51.100.2", "203.0.113.2"].map((address) => ({
-    ...{ address, port: 51872 },
+    address,
+    port: 51872,
   }));
   assert.ok(advertised && seen && roamed);
   const now = Date.UTC(2026, 0, 1);

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { amd64Level } from "../../../src/base/cpu-level.ts";
 import { isCompatible, parsePlatform } from "../../../src/base/platform.ts";
-import { draftOf } from "../../../src/build/plan/image-config.ts";
+import { draftOf } from "../../../src/builder/plan/image-config.ts";
 import { parseConfig } from "../../../src/runtime/images/manifest.ts";
 
 const json = (value: unknown) => Buffer.from(JSON.stringify(value));

@@ -13,7 +13,7 @@ test("archiving a layer and unpacking a build archive report EMFILE without cras
   t.after(() => rmSync(dir, { recursive: true }));
   writeFileSync(join(dir, "a.bz2"), "BZh91AY&SY and so on");
   const script = `import { closeSync, openSync, statSync } from "node:fs";
-    import { openArchive } from ${source("build/run/archive.ts")};
+    import { openArchive } from ${source("builder/run/archive.ts")};
     import { layerTar } from ${source("runtime/images/layer-tar.ts")};
     const at = process.argv[1] + "/a.bz2", taken = [], { stdout } = process;
     try { for (;;) taken.push(openSync(at)); } catch { for (const fd of taken.slice(-2)) closeSync(fd); }

@@ -133,25 +133,40 @@ test("other modules import network and gossip only through their entry points", 
   assert.deepEqual(beside, []);
 });
 
-test("no import in src/network goes to a higher layer", () => {
-  // The README lists the layers from the top down, one numbered line each.
-  const layers = [...readFileSync(join(root, "src/network/README.md"), "utf8").matchAll(/^\d+\. (`.*?`): /gm)].map(
-    ([, names = ""]) => names.split(", ").map((name) => `src/network/${name.slice(1, -1)}`),
-  );
-  const inNetwork = (file: string) => file.startsWith("src/network/");
-  const folderOf = (file: string) => file.replace(/^(src\/network\/[^/]+\/).*/, "$1");
-  const depthOf = (file: string): number => {
-    const own = layers.findIndex((layer) => layer.includes(file));
-    const depth = own >= 0 ? own : layers.findIndex((layer) => layer.includes(folderOf(file)));
-    assert.ok(depth >= 0, `${file} is in no layer`);
-    return depth;
-  };
-  const upward = files
-    .filter(inNetwork)
-    .flatMap((file) =>
-      (imports.get(file) ?? [])
-        .filter((target) => inNetwork(target) && depthOf(target) < depthOf(file))
-        .map((target) => `${file} → ${target}`),
+for (const name of ["network", "engine", "diagnostics"]) {
+  test(`no import in src/${name} goes to a higher layer`, () => {
+    // The README lists the layers from the top down, one numbered line each.
+    const layers = [...readFileSync(join(root, `src/${name}/README.md`), "utf8").matchAll(/^\d+\. (`.*?`): /gm)].map(
+      ([, names = ""]) => names.split(", ").map((entry) => `src/${name}/${entry.slice(1, -1)}`),
     );
-  assert.deepEqual(upward, []);
+    const isInside = (file: string) => file.startsWith(`src/${name}/`);
+    const folderOf = (file: string) => file.replace(/^(src\/\w+\/[^/]+\/).*/, "$1");
+    const depthOf = (file: string): number => {
+      const own = layers.findIndex((layer) => layer.includes(file));
+      const depth = own >= 0 ? own : layers.findIndex((layer) => layer.includes(folderOf(file)));
+      assert.ok(depth >= 0, `${file} is in no layer`);
+      return depth;
+    };
+    const edges = files
+      .filter(isInside)
+      .flatMap((file) => (imports.get(file) ?? []).filter(isInside).map((to) => [file, to] as const));
+    assert.deepEqual(
+      edges.filter(([file, to]) => depthOf(to) < depthOf(file)).map((edge) => edge.join(" → ")),
+      [],
+    );
+    if (name === "network") return;
+    const between = edges.map((edge) => edge.map(folderOf) as [string, string]).filter(([from, to]) => from !== to);
+    const folders = new Map(
+      [...Map.groupBy(between, ([from]) => from)].map(([from, all]) => [from, all.map(([, to]) => to)]),
+    );
+    assert.deepEqual(cyclesIn(folders), [], "not even within a layer");
+  });
+}
+
+test("no spread of a literal only evades the formatter", () => {
+  const sources = globSync(["{src,test,bench,bin,packaging}/**/*.ts", "console/**/*.{ts,tsx}"], { cwd: root });
+  assert.deepEqual(
+    sources.filter((file) => /\.\.\.\{\s/.test(readFileSync(join(root, file), "utf8"))),
+    [],
+  );
 });

@@ -31,8 +31,14 @@ for (const stateFile of ["missing", "damaged", "missing, in files that appear wh
     if (stateFile === "damaged") writeFileAtomic(join(dir.path, "state.json"), "{");
     if (!appearsLater) await node.restore();
     const init = {
-      ...{ ...addresses, availability: 0, autoLock: false, dataPathPort: 0, forceNewCluster: false },
-      ...{ defaultAddressPool: [], subnetSize: 0, spec: create(ClusterSpecSchema) },
+      ...addresses,
+      availability: 0,
+      autoLock: false,
+      dataPathPort: 0,
+      forceNewCluster: false,
+      defaultAddressPool: [],
+      subnetSize: 0,
+      spec: create(ClusterSpecSchema),
     };
     const refusal = /already part of a swarm.*Leaving deletes/;
     await assert.rejects(node.init(init), refusal);

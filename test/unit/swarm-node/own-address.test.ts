@@ -7,7 +7,10 @@ import type { StoredNode } from "../../../src/swarm/node/state-file.ts";
 const [OLD, NEW] = ["192.0.2.5", "192.0.2.6"];
 /** As an earlier version wrote it. */
 const worker: StoredNode = {
-  ...{ listenAddr: "0.0.0.0:2377", advertiseAddr: `${OLD}:2377`, dataPathAddr: "", manager: false },
+  listenAddr: "0.0.0.0:2377",
+  advertiseAddr: `${OLD}:2377`,
+  dataPathAddr: "",
+  manager: false,
   remotes: [{ nodeId: "m", addr: "192.0.2.1:2377" }],
 };
 const onlyManager = { ...worker, manager: true, remotes: [{ nodeId: "n", addr: `${OLD}:2377` }] };

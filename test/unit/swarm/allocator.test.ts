@@ -477,7 +477,10 @@ test("explicit addresses and subnets do not move the cursor, so their neighbours
 
   const attach = async (name: string, ...addresses: string[]) => {
     const task = create(TaskSchema, {
-      ...{ id: name, nodeId: "n1", desiredState: TaskState.RUNNING, status: { state: TaskState.NEW } },
+      id: name,
+      nodeId: "n1",
+      desiredState: TaskState.RUNNING,
+      status: { state: TaskState.NEW },
       spec: { runtime: { case: "attachment", value: {} }, networks: [{ target: id, addresses }] },
     });
     await world.store.update((tx) => tx.create("task", task));

@@ -134,7 +134,12 @@ test("an openssl root issues certificates with its exact subject, and can be cro
   const { csrPem } = await createCsr();
   const crossed = await crossSign(own.certPem, old);
   const chain = await signCsr({
-    ...{ root: own, csrPem, cn: "n", ou: "swarm-worker", o: "c", intermediatesPem: crossed },
+    root: own,
+    csrPem,
+    cn: "n",
+    ou: "swarm-worker",
+    o: "c",
+    intermediatesPem: crossed,
   });
   const subjectOf = (pem: string) => Buffer.from(new x509.X509Certificate(pem).subjectName.toArrayBuffer());
   const leaf = new x509.X509Certificate(splitPem(chain)[0] ?? "");

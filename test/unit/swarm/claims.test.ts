@@ -6,7 +6,9 @@ import { type Claimant, SessionClaims } from "../../../src/swarm/manager/dispatc
 import { VirtualClock } from "../../support/virtual-clock.ts";
 
 const skein = (host: string, instance: string, registeredMs = 0): Claimant => ({
-  ...{ host, instance, registeredMs },
+  host,
+  instance,
+  registeredMs,
   addr: `${host}:2377`,
 });
 const docker = (host: string): Claimant => ({ host, instance: "", addr: "", registeredMs: 0 });

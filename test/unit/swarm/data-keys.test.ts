@@ -120,7 +120,11 @@ class World {
       await store.reached(fence);
       const list = ids.map((nodeId, at) => ({ id: BigInt(at), nodeId, learner: false }));
       return new DataKeyRotation({
-        ...{ keys, backend, client: () => client, members: { list: async () => list }, nodeId: id },
+        keys,
+        backend,
+        client: () => client,
+        members: { list: async () => list },
+        nodeId: id,
         sendKey: async (nodeId, key): Promise<KeyringResponse> => {
           step();
           if (this.away.has(nodeId)) return "away";
@@ -128,7 +132,8 @@ class World {
           step();
           return "kept";
         },
-        ...{ clock, log: nullLogger },
+        clock,
+        log: nullLogger,
       });
     };
     const write = async (name: string, text: string) => {

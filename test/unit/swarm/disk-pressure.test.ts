@@ -5,7 +5,7 @@ import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import { NodeSchema, type Task, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import type { TaskSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
 import { Mount_Type, NodeStatus_State, TaskState, TaskStatusSchema } from "#proto/docker/swarmkit/types_pb.js";
-import { conditionWarnings, diskPressurePlugin } from "../../../src/swarm/conditions.ts";
+import { nodesWithDiskPressure, diskPressurePlugin } from "../../../src/swarm/conditions.ts";
 import { placeAvoidingPressure } from "../../../src/swarm/manager/scheduler/disk-pressure.ts";
 import { NodeInfo } from "../../../src/swarm/manager/scheduler/nodes.ts";
 
@@ -77,7 +77,7 @@ test("a service is not moved away from its data", () => {
 });
 
 test("managers warn of ready nodes only", () => {
-  assert.deepEqual(conditionWarnings([node("a"), node("full-1"), node("full-2", NodeStatus_State.DOWN)]), [
-    "node full-1 has disk pressure: the scheduler prefers other nodes",
+  assert.deepEqual(nodesWithDiskPressure([node("a"), node("full-1"), node("full-2", NodeStatus_State.DOWN)]), [
+    node("full-1"),
   ]);
 });

@@ -108,7 +108,10 @@ test("data is moved aside only after the leader replaced the member, and not aga
   const attempt = (hasQuorum: boolean) => {
     mkdirSync(join(dir, "data"), { recursive: true });
     return new MemberRebuild({
-      ...{ dir, closing: new AbortController().signal, clock: systemClock, log: nullLogger },
+      dir,
+      closing: new AbortController().signal,
+      clock: systemClock,
+      log: nullLogger,
       replaceMember: async () => assert.ok(hasQuorum && steps.push("replace")),
       stopEtcd: async () => void steps.push("stop"),
       onReady: () => steps.push("ready"),

@@ -19,12 +19,17 @@ async function restartAfter(
   } as Clock;
   let restartedAt: number | undefined;
   const watchdog = new EtcdWatchdog({
-    ...{ pid: () => 1, isBusy: () => false, isListening: async () => true, alone: () => false },
+    pid: () => 1,
+    isBusy: () => false,
+    isListening: async () => true,
+    alone: () => false,
     restart: async () => {
       restartedAt = clock.steady() / 1000;
       watchdog.close();
     },
-    ...{ clock: late, log: nullLogger, ...options },
+    clock: late,
+    log: nullLogger,
+    ...options,
   });
   if (options.responded ?? true) watchdog.responded();
   watchdog.failed();

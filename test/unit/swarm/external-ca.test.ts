@@ -256,7 +256,8 @@ test("a node's certificate is for its uses, under the names by which managers ar
         issuer: new x509.X509Certificate(root.certPem).subjectName,
         notAfter: new Date(Date.now() + 86_400_000),
         publicKey: new x509.Pkcs10CertificateRequest(csrPem).publicKey,
-        ...{ signingKey, signingAlgorithm: algorithm },
+        signingKey,
+        signingAlgorithm: algorithm,
         extensions: [
           new x509.BasicConstraintsExtension(ca, undefined, true),
           new x509.ExtendedKeyUsageExtension(uses),
@@ -269,7 +270,12 @@ test("a node's certificate is for its uses, under the names by which managers ar
     ...given: [string[], x509.ExtendedKeyUsageType[], boolean?]
   ) =>
     checkIssuedCertificate(await issue(ou, ...given), {
-      ...{ csrPem, cn: "n1", ou, o: CLUSTER, rootPem: root.certPem, now: Date.now() },
+      csrPem,
+      cn: "n1",
+      ou,
+      o: CLUSTER,
+      rootPem: root.certPem,
+      now: Date.now(),
     });
   const both = [serverAuth, clientAuth];
   assert.equal(await whyNot("swarm-manager", ["swarm-manager", "swarm-ca"], both), undefined);
@@ -323,7 +329,9 @@ test("the desired root CA with external CAs: external, another external, and int
   const spec = (cert: string, key: string, url: string, caCert: string, forceRotate = 0n) =>
     create(ClusterSpecSchema, {
       caConfig: {
-        ...{ signingCaCert: encode(cert), signingCaKey: encode(key), forceRotate },
+        signingCaCert: encode(cert),
+        signingCaKey: encode(key),
+        forceRotate,
         externalCas: url ? [{ url, caCert: encode(caCert) }] : [],
       },
     });

@@ -74,7 +74,11 @@ test("the enforcer uses the service's current placement, not the task's original
   const of = (...constraints: string[]) => create(TaskSpecSchema, { placement: { constraints } });
   const node = create(NodeSchema, { id: "n1", spec: {}, description: {}, status: { state: NodeStatus_State.READY } });
   const task = create(TaskSchema, {
-    ...{ id: "t1", serviceId: "s1", nodeId: "n1", spec: of("node.id==n1"), desiredState: TaskState.RUNNING },
+    id: "t1",
+    serviceId: "s1",
+    nodeId: "n1",
+    spec: of("node.id==n1"),
+    desiredState: TaskState.RUNNING,
     status: { state: TaskState.RUNNING },
   });
   const by = (service: Service | undefined) => misplaced(node, [task], () => service).map(({ id }) => id);

@@ -6,7 +6,7 @@ import { NodeDescriptionSchema } from "#proto/docker/swarmkit/types_pb.js";
 import { FEATURE_PLUGIN_TYPE } from "../../../src/swarm/features.ts";
 import { checkPolicy } from "../../../src/swarm/policy/check.ts";
 import { POLICY_FEATURE } from "../../../src/swarm/policy/specs.ts";
-import { policyWarnings } from "../../../src/swarm/policy/warnings.ts";
+import { enforcementWarnings } from "../../../src/swarm/policy/warnings.ts";
 import { createWorld, service } from "./support/world.ts";
 
 type Labels = Record<string, string>;
@@ -49,7 +49,9 @@ async function swarm(t: TestContext) {
   };
   await network("app");
   return {
-    ...{ world, network, addCapableNode },
+    world,
+    network,
+    addCapableNode,
     run: (name: string, labels: Labels = {}, networks = ["app"]) =>
       settled(world.control.createService(spec(name, labels, networks))),
     relabel: (id: string, labels: Labels) => {
@@ -86,15 +88,17 @@ test("a label change is written into the running task, and a node that has not r
   await addCapableNode("n1");
   const { id } = await run("db", { note: "first" });
   const [before] = world.running(id);
-  assert.deepEqual(policyWarnings(world.control), []);
+  assert.deepEqual(enforcementWarnings(world.control, world.control.services()), []);
   world.frozen.add("n1");
   await relabel(id, { note: "second", ...closed });
   const [after] = world.running(id);
   assert.deepEqual([after?.id, after?.serviceAnnotations?.labels], [before?.id, { note: "first", ...closed }]);
-  assert.deepEqual(policyWarnings(world.control), ["node n1 has not applied the current policy labels of db"]);
+  assert.deepEqual(enforcementWarnings(world.control, world.control.services()), [
+    "node n1 has not applied the current policy labels of db",
+  ]);
   world.frozen.delete("n1");
   await world.run(1_000);
-  assert.deepEqual(policyWarnings(world.control), []);
+  assert.deepEqual(enforcementWarnings(world.control, world.control.services()), []);
   await relabel(id, {});
   assert.deepEqual(world.running(id)[0]?.serviceAnnotations?.labels, { note: "first" });
 });
@@ -109,7 +113,7 @@ test("labels that nothing would enforce are refused", async (t) => {
   await assert.rejects(run("d", denying), /is a network label/);
   await assert.rejects(run("e", { "skein.policy.mode": "log" }), /must be enforce or audit/);
   await assert.rejects(network("f", { "skein.policy.default": "drop" }), /must be allow or deny/);
-  await assert.rejects(network("g", { "skein.policy.defualt": "deny" }), /unknown network label/);
+  await assert.rejects(network("g", { "skein.policy.defualt": "deny" }), /did you mean skein.policy.default/);
   await assert.rejects(network("h", denying, ["10.9.3.0/24", "10.9.4.0/24"]), /several IPv4 subnets/);
 });
 

@@ -122,7 +122,8 @@ describe("the detector", () => {
         return report;
       },
       stepDown: ({ nodeId }) => seen.steppedDown.push(nodeId),
-      ...{ clock, log: nullLogger },
+      clock,
+      log: nullLogger,
     });
     return { clock, detector, forked, peers, seen };
   }

@@ -32,7 +32,9 @@ test("a manager locks itself with a new key once it has sent it, or the client h
   const control = () => delivery.track(store as ControlApi);
   const rotate = (through = control(), autoLockManagers = true) =>
     through.updateCluster(0n, create(ClusterSpecSchema, { encryptionConfig: { autoLockManagers } }), {
-      ...{ worker: false, manager: false, unlockKey: true },
+      worker: false,
+      manager: false,
+      unlockKey: true,
     });
   const isCurrent = () => heldUnlockKey(dir.path) === unlockKeyOf(cluster);
 

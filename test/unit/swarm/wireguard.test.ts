@@ -18,7 +18,9 @@ import { random } from "../../support/random.ts";
 const publicKey = (n: number) => Buffer.alloc(32, n).toString("base64");
 const node = (id: string, plugin: { type: string; name: string }, seconds = 1, state = NodeStatus_State.READY): Node =>
   create(NodeSchema, {
-    ...{ id, meta: { createdAt: { seconds: BigInt(seconds) } }, status: { state, addr: "198.51.100.1" } },
+    id,
+    meta: { createdAt: { seconds: BigInt(seconds) } },
+    status: { state, addr: "198.51.100.1" },
     description: { engine: { plugins: [plugin] } },
   });
 

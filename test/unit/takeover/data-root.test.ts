@@ -4,7 +4,6 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { test } from "node:test";
 import { refuseDockersData } from "../../../src/daemon/docker-install.ts";
-import { dockerRootProblems } from "../../../src/engine/inspect/engine-problems.ts";
 import { isStoredIn, throughWidestMount } from "../../../src/kernel/mounts/mount-table.ts";
 import { copyRemedy, dataRootFindings } from "../../../src/takeover/data-root.ts";
 
@@ -29,13 +28,6 @@ test("a data root inside Docker's needs consent, also behind a symbolic link", (
     "confirm",
     undefined,
   ]);
-});
-
-test("the daemon warns if its data root is inside Docker's", () => {
-  const problems = (root: string) =>
-    dockerRootProblems({ root, run: "", containers: "", volumes: "", dockerRoot: "/nowhere/docker" }, []);
-  assert.match(problems("/nowhere/docker/skein")[0]?.text ?? "", /inside \/nowhere\/docker.*deletes every volume/);
-  assert.deepEqual(problems("/nowhere/docker-skein"), []);
 });
 
 test("bind mounts do not hide where a directory is stored", () => {

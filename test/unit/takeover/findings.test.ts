@@ -16,7 +16,12 @@ import type { TakeoverFinding } from "../../../src/takeover/swarm/types.ts";
 
 const info = engineInfo({ Driver: "overlay2" }, "");
 const inventoryOf = (parts: Partial<Inventory>): Inventory => ({
-  ...{ info, containers: [], tasks: [], others: [], networks: [], volumes: [] },
+  info,
+  containers: [],
+  tasks: [],
+  others: [],
+  networks: [],
+  volumes: [],
   ...parts,
 });
 const container = (name: string, more: object = {}) =>

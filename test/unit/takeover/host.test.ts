@@ -161,7 +161,9 @@ test("a failed step is undone, unless the new engine may have run", async () => 
   const attempt = async (failing: string, state: Partial<Conversion>) => {
     const ran: string[] = [];
     const step = (name: string, commits = false): TakeoverStep => ({
-      ...{ name, commits, title: name },
+      name,
+      commits,
+      title: name,
       run() {
         ran.push(name);
         if (name === failing) throw new Error("broken");

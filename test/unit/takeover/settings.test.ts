@@ -30,7 +30,11 @@ test("Docker's settings are added to Skein's, without its directories", (t) => {
   const flags = ["-H", "fd://", "-H", "tcp://127.0.0.1:2376", "--tlsverify", "--containerd=/c.sock", "--label=a=b"];
   const { change, config, findings } = plan(file, ...flags);
   assert.deepEqual(JSON.parse(change?.after ?? ""), {
-    ...{ mtu: 1400, "log-opts": { "max-size": "1m" }, "no-proxy": "a", tlsverify: true, label: ["a=b"] },
+    mtu: 1400,
+    "log-opts": { "max-size": "1m" },
+    "no-proxy": "a",
+    tlsverify: true,
+    label: ["a=b"],
     hosts: ["unix:///run/skein/docker.sock", "tcp://127.0.0.1:2376"],
   });
   assert.deepEqual([config.labels, config.containerd, findings], [["a=b"], undefined, []]);
@@ -41,13 +45,16 @@ test("Docker's settings are added to Skein's, without its directories", (t) => {
 
 test("the defaults of Docker 20.10 to 29 are no obstacle, and its newer settings are honoured", (t) => {
   const file = {
-    ...{ "live-restore": false, "firewall-backend": "iptables", ip6tables: false, "min-api-version": "1.24" },
-    ...{ "bridge-accept-fwmark": "", "nri-opts": { enable: false, "plugin-path": "/nri" }, graph: "/docker" },
-    ...{
-      features: { buildkit: false, "time-namespaces": true },
-      "containerd-namespace": "moby",
-      "default-stop-timeout": 0,
-    },
+    "live-restore": false,
+    "firewall-backend": "iptables",
+    ip6tables: false,
+    "min-api-version": "1.24",
+    "bridge-accept-fwmark": "",
+    "nri-opts": { enable: false, "plugin-path": "/nri" },
+    graph: "/docker",
+    features: { buildkit: false, "time-namespaces": true },
+    "containerd-namespace": "moby",
+    "default-stop-timeout": 0,
     builder: { entitlements: { "network-host": true }, history: { MaxEntries: 5 } },
     runtimes: { sandbox: { path: "sh", runtimeArgs: ["--platform=kvm"] } },
   };
@@ -60,19 +67,16 @@ test("the defaults of Docker 20.10 to 29 are no obstacle, and its newer settings
 test("all refused settings are reported at once, and following their remedies ends the refusals", (t) => {
   const { configFile, plan } = host(t);
   const file = {
-    ...{
-      iptables: false,
-      "storage-driver": "zfs",
-      "nri-opts": { enable: true },
-      "log-driver": "splunk",
-      dns: ["nonsense"],
-    },
-    ...{ hosts: ["tcp://127.0.0.1:2375"], runtimes: { kata: { runtimeType: "io.containerd.kata.v2" } } },
-    ...{
-      builder: { gc: { policy: [{ all: true }] } },
-      "network-control-plane-mtu": 1200,
-      "default-runtime": "missing",
-    },
+    iptables: false,
+    "storage-driver": "zfs",
+    "nri-opts": { enable: true },
+    "log-driver": "splunk",
+    dns: ["nonsense"],
+    hosts: ["tcp://127.0.0.1:2375"],
+    runtimes: { kata: { runtimeType: "io.containerd.kata.v2" } },
+    builder: { gc: { policy: [{ all: true }] } },
+    "network-control-plane-mtu": 1200,
+    "default-runtime": "missing",
   };
   const { findings, added } = plan({ ...file, mtu: 1400 });
   assert.deepEqual(added, ["mtu"]);

@@ -8,7 +8,7 @@ import { test } from "node:test";
 import { LogBroker } from "#proto/docker/swarmkit/logbroker_pb.js";
 import { addService, Server, ServerCredentials } from "../../../src/base/grpc/grpc-server.ts";
 import { nullLogger } from "../../../src/base/log.ts";
-import { FlowStore } from "../../../src/engine/flows/store.ts";
+import { FlowStore } from "../../../src/diagnostics/flows/store.ts";
 import { createRootCa } from "../../../src/swarm/ca/certificates.ts";
 import { unverifiedConnection } from "../../../src/swarm/ca/transport.ts";
 import { takeCensus } from "../../support/census.ts";

@@ -2,14 +2,14 @@
 import assert from "node:assert/strict";
 import { utimesSync } from "node:fs";
 import { nullLogger as log } from "../../../src/base/log.ts";
-import { ContextCache } from "../../../src/build/cache/context-cache.ts";
+import { ContextCache } from "../../../src/builder/cache/context-cache.ts";
 import { LoginRateLimiter } from "../../../src/console/team/login-rate-limit.ts";
 import { SessionStore } from "../../../src/console/team/sessions.ts";
-import { EventStore } from "../../../src/engine/event-store.ts";
+import { EventStore } from "../../../src/engine/store/events.ts";
 import { createEvents } from "../../../src/engine/events.ts";
-import { FlowStore } from "../../../src/engine/flows/store.ts";
+import { FlowStore } from "../../../src/diagnostics/flows/store.ts";
 import { execConfig } from "../../../src/engine/request-schemas.ts";
-import { UsageHistory } from "../../../src/engine/watch/usage-history.ts";
+import { UsageHistory } from "../../../src/diagnostics/watch/usage-history.ts";
 import { Records } from "../../../src/runtime/images/records.ts";
 import { request, settle, testHost } from "../engine/fakes.ts";
 import { type AgingRule, assertRetained, HOUR_MS, MINUTE_MS } from "./harness.ts";
@@ -122,8 +122,12 @@ export const execs: AgingRule = async () => {
 export const imageDetails: AgingRule = () => {
   let digest = "";
   const documents = () => ({
-    ...{ schemaVersion: 2, config: { mediaType: "config", digest, size: 1 }, layers: [] },
-    ...{ architecture: "amd64", os: "linux", rootfs: { type: "layers", diff_ids: [] } },
+    schemaVersion: 2,
+    config: { mediaType: "config", digest, size: 1 },
+    layers: [],
+    architecture: "amd64",
+    os: "linux",
+    rootfs: { type: "layers", diff_ids: [] },
   });
   const record = () => ({ name: digest, labels: { "skein.image.id": digest }, target: { digest, size: 1n } });
   const containerd = {

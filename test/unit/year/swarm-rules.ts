@@ -49,7 +49,10 @@ export const taskHistory: AgingRule = async () => {
   assert.ok(spec?.task);
   const { task } = spec;
   return {
-    ...{ clock, everyDays: 5, restart: world.elect, close: world.close },
+    clock,
+    everyDays: 5,
+    restart: world.elect,
+    close: world.close,
     async live(day) {
       const short = await control.createService(service(1));
       const current = control.service(id) ?? assert.fail("no service");
@@ -79,7 +82,9 @@ export const earlierSecrets: AgingRule = async () => {
   const { clock, control } = world;
   const annotations = { name: "shop_key", labels: { "com.docker.stack.namespace": "shop" } };
   return {
-    ...{ clock, restart: world.elect, close: world.close },
+    clock,
+    restart: world.elect,
+    close: world.close,
     async live(day) {
       const spec = create(SecretSpecSchema, { annotations, data: Buffer.from(String(day)) });
       const known = control.named("secret", annotations.name);

@@ -50,7 +50,10 @@ after(async () => {
 async function join(host: TestHost, keys = ring(10), address = host.address) {
   await host.call("restore", Object.values(ids));
   await host.call("startCluster", {
-    ...{ bindAddress: address, advertiseAddress: address, dataPathAddress: address, dataPathPort: port },
+    bindAddress: address,
+    advertiseAddress: address,
+    dataPathAddress: address,
+    dataPathPort: port,
   });
   await host.call("setKeys", gossip, keys);
   await host.call("setManagers", [address.replace(/\d$/, "1")]);
@@ -58,7 +61,12 @@ async function join(host: TestHost, keys = ring(10), address = host.address) {
 
 async function container(host: TestHost, id: string, name: string, ipv4: string) {
   await host.call("createSandbox", {
-    ...{ id, mode: "private", hostname: pin(id), domainname: "", extraHosts: [], ports: [] },
+    id,
+    mode: "private",
+    hostname: pin(id),
+    domainname: "",
+    extraHosts: [],
+    ports: [],
     dns: { servers: [], search: [], options: [] },
   });
   await host.call("connect", id, { networkId: encryptedSpec.id, name, aliases: [], ipv4 });

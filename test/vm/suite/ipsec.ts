@@ -69,8 +69,17 @@ class Host {
     rtnl.addAddr(wire.index, this.address, six ? 64 : 24, six ? { nodad: true } : {});
     const macOf = (host: Host) => `02:42:00:00:00:0${host.inner.at(-1)}`;
     const { index } = rtnl.addLink({
-      ...{ kind: "vxlan", name: "vxlan0", vni, port, local: this.address, learning: false, proxy: false },
-      ...{ mtu: six ? 1404 : 1424, mac: macOf(this), sources: encryptedSources, up: true },
+      kind: "vxlan",
+      name: "vxlan0",
+      vni,
+      port,
+      local: this.address,
+      learning: false,
+      proxy: false,
+      mtu: six ? 1404 : 1424,
+      mac: macOf(this),
+      sources: encryptedSources,
+      up: true,
     });
     rtnl.addAddr(index, this.inner, 24);
     rtnl.setFdb(index, macOf(other), other.address);

@@ -2,7 +2,8 @@
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 import { openNetNs } from "../../../src/kernel/netns.ts";
-import { tcpConnectIn, tcpListenerIn } from "../../../src/kernel/sockets/socket.ts";
+import { tcpConnectIn } from "../../../src/kernel/sockets/socket.ts";
+import { tcpListenerIn } from "../../support/listener.ts";
 import { readSysctl, writeSysctl } from "../../../src/kernel/sysctl.ts";
 import type { NetNs } from "../../../src/kernel/types.ts";
 import { TestLab } from "../../support/lab.ts";

@@ -50,7 +50,10 @@ async function join(host: TestHost, first: string) {
   const { address } = host;
   await host.call("restore", Object.values(ids));
   await host.call("startCluster", {
-    ...{ bindAddress: address, advertiseAddress: address, dataPathAddress: address, dataPathPort: 4789 },
+    bindAddress: address,
+    advertiseAddress: address,
+    dataPathAddress: address,
+    dataPathPort: 4789,
   });
   await host.call("setKeys", keys, keys);
   await host.call("setManagers", [first]);
@@ -63,7 +66,12 @@ async function distribute(hosts: readonly AnnouncedHost[], ...to: readonly TestH
 
 async function container(host: TestHost, id: string, name: string, ipv4: string) {
   await host.call("createSandbox", {
-    ...{ id, mode: "private", hostname: pin(id), domainname: "", extraHosts: [], ports: [] },
+    id,
+    mode: "private",
+    hostname: pin(id),
+    domainname: "",
+    extraHosts: [],
+    ports: [],
     dns: { servers: [], search: [], options: [] },
   });
   await host.call("connect", id, { networkId: encryptedSpec.id, name, aliases: [], ipv4 });

@@ -4,7 +4,8 @@ import type { Meta } from "#proto/docker/swarmkit/objects_pb.js";
 import type { Annotations, AnnotationsSchema, Driver } from "#proto/docker/swarmkit/types_pb.js";
 import { invalid } from "../../../base/errors.ts";
 import { type Decoded, dict, optional, str, struct } from "../../../base/go-json.ts";
-import { nz, timeToJson } from "./render.ts";
+import { nz } from "./render.ts";
+import { timeToJson } from "../../../engine/time.ts";
 
 /** Annotations are an embedded struct in Go, so their two fields appear directly in the spec. */
 export const annotationFields = { Name: str, Labels: dict(str) };

@@ -3,20 +3,12 @@ import type { Network, NetworkAttachment } from "#proto/docker/swarmkit/objects_
 import type { IPAMOptions } from "#proto/docker/swarmkit/types_pb.js";
 import { annotationsToJson, driverToJson, metaToJson } from "./common.ts";
 import { nz, ptr } from "./render.ts";
+import { isIngress } from "../../../engine/swarm/network-spec.ts";
 
 const ipamToJson = (ipam: IPAMOptions) => ({
   Driver: ipam.driver ? driverToJson(ipam.driver) : {},
   Configs: nz(ipam.configs.map((c) => ({ Subnet: nz(c.subnet), Range: nz(c.range), Gateway: nz(c.gateway) }))),
 });
-
-/** Swarms created by Docker before 17.05 mark their ingress network with a label. */
-export function isIngress(network: Network): boolean {
-  const annotations = network.spec?.annotations;
-  return (
-    network.spec?.ingress === true ||
-    (annotations?.name === "ingress" && annotations.labels["com.docker.swarm.internal"] !== undefined)
-  );
-}
 
 function networkToJson(network: Network) {
   const spec = network.spec;

@@ -1,5 +1,5 @@
 /** Reproduces Go's JSON encoding: `omitempty`, times, durations and enums. JSON.stringify drops undefined values. */
-import type { Duration, Timestamp } from "@bufbuild/protobuf/wkt";
+import type { Duration } from "@bufbuild/protobuf/wkt";
 
 /** The value, or undefined where Go's omitempty would leave it out (zero, "", false, empty slice or map). */
 export function nz<T>(value: T): T | undefined {
@@ -19,16 +19,6 @@ export function ptr<T, R>(value: T | undefined, fn: (value: T) => R): R | undefi
 /** Base64 of bytes, or undefined when there are none. */
 export const bytesToJson = (bytes: Uint8Array): string | undefined =>
   bytes.length ? Buffer.from(bytes).toString("base64") : undefined;
-
-const ZERO_TIME = "0001-01-01T00:00:00Z";
-
-/** RFC 3339 with up to nine digits, trailing zeros cut, as Go writes time.Time. */
-export function timeToJson(time: Timestamp | undefined): string {
-  if (!time) return ZERO_TIME;
-  const seconds = new Date(Number(time.seconds) * 1000).toISOString().slice(0, 19);
-  const fraction = String(time.nanos).padStart(9, "0").replace(/0+$/, "");
-  return `${seconds}${fraction ? `.${fraction}` : ""}Z`;
-}
 
 /** Nanoseconds, as Go writes time.Duration. */
 export function durationToJson(duration: Duration): number {

@@ -22,7 +22,8 @@ import {
   versionToJson,
 } from "./common.ts";
 import { endpointSpec, endpointSpecToJson, endpointSpecToProto, endpointToJson } from "./endpoint.ts";
-import { durationFromJson, durationOrZero, nz, ptr, timeToJson, wordOf } from "./render.ts";
+import { durationFromJson, durationOrZero, nz, ptr, wordOf } from "./render.ts";
+import { timeToJson } from "../../../engine/time.ts";
 import { marker } from "./shapes.ts";
 import {
   attachmentConfigToJson,

@@ -19,7 +19,8 @@ import { annotationsToJson, driver, driverToJson, driverToProto, metaToJson, uin
 import { containerSpec, containerSpecToJson, containerSpecToProto } from "./container.ts";
 import { portToJson } from "./endpoint.ts";
 import { attachmentToJson } from "./network.ts";
-import { durationFromJson, durationToJson, nz, ptr, timeToJson, wordOf } from "./render.ts";
+import { durationFromJson, durationToJson, nz, ptr, wordOf } from "./render.ts";
+import { timeToJson } from "../../../engine/time.ts";
 import { genericToJson, resources, resourcesToJson, resourcesToProto } from "./resources.ts";
 import { refused } from "./shapes.ts";
 

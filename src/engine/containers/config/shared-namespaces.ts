@@ -4,7 +4,7 @@
  */
 import { conflict, type SkeinError } from "../../../base/errors.ts";
 import type { EngineContext } from "../../context.ts";
-import type { Container } from "../container.ts";
+import type { Container } from "../../store/container.ts";
 import { EXIT_EVENT_WAIT_MS, hasExited } from "../lifecycle/exit-race.ts";
 import { ownerIfAny, shares } from "../network/network-owner.ts";
 import { joined } from "./spec.ts";

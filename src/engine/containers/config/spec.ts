@@ -2,7 +2,7 @@
 import type { ContainerSpec, Mount, Resources, RootfsSpec, TerminalSize } from "../../../runtime/types.ts";
 import { type ContainerDefaults, ulimitsWithDefaults } from "../../defaults.ts";
 import { processEnv } from "./merge-config.ts";
-import type { ContainerRecord, MountPoint } from "../record.ts";
+import type { ContainerRecord, MountPoint } from "../../store/container-record.ts";
 import { sizeOf } from "../io/terminal.ts";
 import { securityOptions } from "./validate.ts";
 
@@ -105,7 +105,8 @@ export const rootfsSpec = ({
   imageId,
   mounts,
 }: Pick<ContainerRecord, "id" | "imageId" | "mounts">): RootfsSpec => ({
-  ...{ id, imageId },
+  id,
+  imageId,
   mountedImages: [...new Set(mounts.flatMap(({ image }) => image || []))],
 });
 

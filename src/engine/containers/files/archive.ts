@@ -2,14 +2,14 @@
 import { posix } from "node:path";
 import { conflict, forbidden } from "../../../base/errors.ts";
 import type { EngineContext } from "../../context.ts";
-import type { InRoot } from "../../file-copy-process.ts";
+import type { InRoot } from "../../files/file-copy-process.ts";
 import type { Containers } from "../../types.ts";
 import { emitContainer } from "../event-attributes.ts";
-import type { Container } from "../container.ts";
+import type { Container } from "../../store/container.ts";
 import { readFiles, writeFiles } from "./files.ts";
 import { abortWhenStalled } from "./stalled-upload.ts";
-import { openInRoot } from "./rootpath.ts";
-import { archiveStream, pack } from "./tar.ts";
+import { openInRoot } from "../../files/rootpath.ts";
+import { archiveStream, pack } from "../../files/tar.ts";
 
 interface SplitPath {
   /** The directory to open. */

@@ -4,7 +4,7 @@ import { messageOf } from "../../../base/errors.ts";
 import { remount } from "../../../kernel/mounts/mount-process.ts";
 import type { EngineContext } from "../../context.ts";
 import { provideSource } from "./mounts.ts";
-import type { ContainerRecord, MountPoint } from "../record.ts";
+import type { ContainerRecord, MountPoint } from "../../store/container-record.ts";
 
 /**
  * Recreates missing `-v` directories before a start, as Docker does: a reboot removes those in /run and /tmp. Call it

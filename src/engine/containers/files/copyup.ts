@@ -3,8 +3,8 @@ import { lstatSync, readlinkSync } from "node:fs";
 import { join, posix } from "node:path";
 import { errnoOf, invalid } from "../../../base/errors.ts";
 import type { EngineContext } from "../../context.ts";
-import { borrowVolumes } from "../../volumes/mounting.ts";
-import type { Container } from "../container.ts";
+import { borrowVolumes } from "./volume-mounts.ts";
+import type { Container } from "../../store/container.ts";
 
 const MAX_LINKS = 40;
 

@@ -11,7 +11,7 @@ import { isWithin } from "../../../kernel/mounts/mount-table.ts";
 import type { EnginePaths } from "../../context.ts";
 import { sharedDirectories as shared } from "../../former-docker-root.ts";
 import { canReceiveMounts } from "./propagation.ts";
-import type { MountPoint } from "../record.ts";
+import type { MountPoint } from "../../store/container-record.ts";
 
 export const DOCKER_ROOT = "/var/lib/docker";
 /** Every Docker Engine creates one of these at its first start. */

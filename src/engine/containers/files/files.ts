@@ -15,15 +15,15 @@ import { errnoOf, notFound, SkeinError } from "../../../base/errors.ts";
 import { hasNetworkFsIn, maySeeNetworkFs } from "../../../kernel/mounts/network-fs.ts";
 import { bindMount, makeReadOnly, touch, unmount } from "../../../kernel/mounts/mount.ts";
 import type { EngineContext } from "../../context.ts";
-import { type InRoot, jobsIn } from "../../file-copy-process.ts";
-import { borrowVolumes, mountsRespond } from "../../volumes/mounting.ts";
-import { openParts } from "../../volumes/subpath.ts";
-import type { Container } from "../container.ts";
+import { type InRoot, jobsIn } from "../../files/file-copy-process.ts";
+import { borrowVolumes, mountsRespond } from "./volume-mounts.ts";
+import { openParts } from "./volume-subpath.ts";
+import type { Container } from "../../store/container.ts";
 import { resolveInRoot } from "./copyup.ts";
 import { etcFiles } from "../network/etc-files.ts";
 import { queryProcess, runtimeCall } from "../lifecycle/exit-race.ts";
-import type { MountPoint } from "../record.ts";
-import { openInRoot } from "./rootpath.ts";
+import type { MountPoint } from "../../store/container-record.ts";
+import { openInRoot } from "../../files/rootpath.ts";
 
 type Use<T> = (inRoot: InRoot) => Promise<T>;
 

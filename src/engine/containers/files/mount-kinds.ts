@@ -2,7 +2,7 @@
 import { stat } from "node:fs/promises";
 import { awaitNetworkFs } from "../../../kernel/mounts/network-fs.ts";
 import type { ContainerMount } from "../../types.ts";
-import type { MountPoint } from "../record.ts";
+import type { MountPoint } from "../../store/container-record.ts";
 
 /** A source that cannot be examined counts as an ordinary bind mount. */
 async function classifyBind({ source, target }: MountPoint): Promise<ContainerMount> {

@@ -4,8 +4,8 @@ import { posix } from "node:path";
 import { errnoOf, invalid, notImplemented } from "../../../base/errors.ts";
 import type { Image } from "../../../runtime/types.ts";
 import type { ContainerConfig, HostConfig, MountSpec } from "../../request-schemas.ts";
-import type { Volume } from "../../volumes/stored.ts";
-import type { ContainerRecord, MountPoint } from "../record.ts";
+import type { Volume } from "../../store/volume-record.ts";
+import type { ContainerRecord, MountPoint } from "../../store/container-record.ts";
 
 /** The host operations that planning needs. */
 export interface MountHost {

@@ -5,7 +5,7 @@
 import { readFileSync, realpathSync } from "node:fs";
 import { invalid } from "../../../base/errors.ts";
 import { mountHolding } from "../../../kernel/mounts/mount-table.ts";
-import type { MountPoint } from "../record.ts";
+import type { MountPoint } from "../../store/container-record.ts";
 
 const mountOf = (path: string) => mountHolding(realpathSync(path), readFileSync("/proc/self/mountinfo", "utf8"));
 

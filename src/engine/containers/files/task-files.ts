@@ -12,7 +12,7 @@ import { removeTree } from "../../../base/storage/remove-tree.ts";
 import { mountWith, moveMount, unmount } from "../../../kernel/mounts/mount.ts";
 import type { EngineContext } from "../../context.ts";
 import type { TaskExtras } from "../../types.ts";
-import type { ContainerRecord } from "../record.ts";
+import type { ContainerRecord } from "../../store/container-record.ts";
 
 const homeOf = (ctx: EngineContext): string => join(ctx.paths.run, "tasks");
 const taskDir = (ctx: EngineContext, id: string): string => join(homeOf(ctx), id);

@@ -6,9 +6,9 @@ import type { OutputChunk } from "../../../runtime/types.ts";
 import type { EngineContext } from "../../context.ts";
 import type { AttachIo, AttachOptions, AttachSession, LogEntry } from "../../types.ts";
 import { attributesOf } from "../event-attributes.ts";
-import type { Container } from "../container.ts";
+import type { Container } from "../../store/container.ts";
 import { parseDetachKeys } from "./detach.ts";
-import { Backlog, CLIENT_HIGH_WATER_MARK } from "./backpressure.ts";
+import { Backlog, CLIENT_HIGH_WATER_MARK } from "../../logs/backpressure.ts";
 import { runSession } from "./session.ts";
 
 /**

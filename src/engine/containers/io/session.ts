@@ -8,7 +8,7 @@ import { errnoOf } from "../../../base/errors.ts";
 import type { OutputChunk } from "../../../runtime/types.ts";
 import type { AttachIo } from "../../types.ts";
 import { DetachScanner } from "./detach.ts";
-import type { Backlog } from "./backpressure.ts";
+import type { Backlog } from "../../logs/backpressure.ts";
 
 export interface SessionParts {
   readonly io: AttachIo;

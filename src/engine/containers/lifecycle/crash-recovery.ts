@@ -3,7 +3,7 @@
  * truth: a step that it does not include was never acknowledged to a client, and is rolled back.
  */
 import type { EngineContext } from "../../context.ts";
-import type { Container } from "../container.ts";
+import type { Container } from "../../store/container.ts";
 
 /** `frozen` is the state of the container's cgroup freezer. */
 export async function recoverAfterCrash(ctx: EngineContext, container: Container, frozen: boolean): Promise<void> {

@@ -16,13 +16,14 @@ import { checkParent } from "../../../runtime/cgroups.ts";
 import { runtimeNamed } from "../../../runtime/oci.ts";
 import type { Image } from "../../../runtime/types.ts";
 import type { EngineContext } from "../../context.ts";
-import { type ContainerDefaults, logWithDefaults } from "../../defaults.ts";
-import { requirePlatform } from "../../images/platforms.ts";
+import type { ContainerDefaults } from "../../defaults.ts";
+import { logWithDefaults } from "../../logs/drivers.ts";
+import { requirePlatform } from "../config/platform.ts";
 import type { EndpointSettings, HostConfig } from "../../request-schemas.ts";
 import { NEVER, rfc3339Nano } from "../../time.ts";
 import type { ContainerCreate } from "../../types.ts";
 import { emitContainer } from "../event-attributes.ts";
-import type { Container } from "../container.ts";
+import type { Container } from "../../store/container.ts";
 import { copyUp } from "../files/copyup.ts";
 import { bindSource, isUnusedDockerRoot, redirectDockerBinds } from "../files/docker-root.ts";
 import { discardUnsupported } from "../config/limits.ts";
@@ -32,13 +33,12 @@ import { hostPaths, planMounts, provideSource } from "../files/mounts.ts";
 import { checkName, randomName } from "../config/names.ts";
 import { type FindNetwork, findNetworks } from "../network/network-refs.ts";
 import { refuseOverlap } from "../network/subnet-overlap.ts";
-import type { ContainerRecord, NetworkUse } from "../record.ts";
+import type { ContainerRecord, NetworkUse } from "../../store/container-record.ts";
 import { removeVolumes } from "./remove.ts";
 import { rootfsSpec } from "../config/spec.ts";
 import { storeTask } from "../files/task-files.ts";
-import { isLikePublishLabel } from "../../../base/net/publish-labels.ts";
-import { misplacedPolicyProblem } from "../../../base/policy/misplaced.ts";
 import { refuseConflicts, validateConfig } from "../config/validate.ts";
+import { labelOfGroup } from "../../../base/labels/validate.ts";
 
 /** Adds ":latest" to a reference without a tag or digest. */
 function withTag(reference: string): string {
@@ -133,8 +133,8 @@ async function build(
   const config = mergeConfig(request.config, image.config);
   refuseConflicts(request.config, requested);
   validateConfig(config, requested);
-  const misplaced = !request.task && misplacedPolicyProblem(Object.keys(request.config.Labels), "container");
-  if (misplaced) throw invalid(misplaced);
+  const misplaced = !request.task && labelOfGroup(request.config.Labels, "skein.policy");
+  if (misplaced) throw invalid(`${misplaced} is a service label: policy is not enforced for standalone containers`);
   checkParent(ctx.runtime.cgroupDriver, requested.CgroupParent);
   requested.Runtime ||= runtimeNamed(ctx.runtime.ociRuntimes, "").name;
   runtimeNamed(ctx.runtime.ociRuntimes, requested.Runtime);
@@ -230,7 +230,7 @@ async function build(
 }
 
 function publishWarning({ task, config }: ContainerCreate): string[] {
-  const label = !task && Object.keys(config.Labels).find(isLikePublishLabel);
+  const label = !task && labelOfGroup(config.Labels, "skein.publish");
   return label ? [`${label} is a service label, and is ignored: to limit a port, use -p ADDRESS:PORT:PORT`] : [];
 }
 

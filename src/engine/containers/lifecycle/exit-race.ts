@@ -4,7 +4,7 @@
  */
 import { sleep } from "../../../base/time/clock.ts";
 import type { EngineContext } from "../../context.ts";
-import type { Container, ContainerRun } from "../container.ts";
+import type { Container, ContainerRun } from "../../store/container.ts";
 
 /** How long an exit event may take to arrive after containerd knows of the exit. */
 const EXIT_EVENT_TIMEOUT_MS = 1_000;

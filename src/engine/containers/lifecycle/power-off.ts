@@ -5,7 +5,7 @@
  */
 import { messageOf, SkeinError } from "../../../base/errors.ts";
 import type { EngineContext } from "../../context.ts";
-import type { Container } from "../container.ts";
+import type { Container } from "../../store/container.ts";
 import { stop } from "./stop.ts";
 
 export async function powerOff(ctx: EngineContext): Promise<void> {

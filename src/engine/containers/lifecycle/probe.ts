@@ -1,8 +1,8 @@
 import { hexId } from "../../../base/id.ts";
 import { processRef } from "../../../base/process/process.ts";
 import type { EngineContext } from "../../context.ts";
-import type { Container } from "../container.ts";
-import type { ProbeProgress } from "./health.ts";
+import type { Container } from "../../store/container.ts";
+import type { ProbeProgress } from "../../store/container-health.ts";
 import { processEnv } from "../config/merge-config.ts";
 import { hostNames } from "../network/network-owner.ts";
 

@@ -4,10 +4,10 @@ import { sleep } from "../../../base/time/clock.ts";
 import { conflict, messageOf } from "../../../base/errors.ts";
 import type { EngineContext } from "../../context.ts";
 import { emitContainer } from "../event-attributes.ts";
-import type { Container } from "../container.ts";
+import type { Container } from "../../store/container.ts";
 import { ownVolumes } from "../files/mounts.ts";
-import { volumeUsers } from "../store.ts";
-import { isActiveStatus, next } from "./states.ts";
+import { volumeUsers } from "../../store/containers.ts";
+import { isActiveStatus, next } from "../../store/container-states.ts";
 import { forceKill } from "./stop.ts";
 import { removeTaskFiles } from "../files/task-files.ts";
 

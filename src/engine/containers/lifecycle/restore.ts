@@ -9,9 +9,9 @@ import type { ListedContainer, StartedProcess } from "../../../runtime/types.ts"
 import type { EngineContext } from "../../context.ts";
 import { ContainerLog } from "../../logs/log.ts";
 import { parseRfc3339, rfc3339Nano } from "../../time.ts";
-import { placeVolumes, unmountVolumes } from "../../volumes/mounting.ts";
+import { placeVolumes, unmountVolumes } from "../files/volume-mounts.ts";
 import { emitContainer } from "../event-attributes.ts";
-import type { Container } from "../container.ts";
+import type { Container } from "../../store/container.ts";
 import { adoptEtc } from "../network/etc-files.ts";
 import { recoverAfterCrash } from "./crash-recovery.ts";
 import { administers, delegateNetwork } from "../network/network-owner.ts";
@@ -19,7 +19,7 @@ import { removeNow } from "./remove.ts";
 import { restartDelay, remainingDelay, startsAtBoot } from "./restart-policy.ts";
 import { rootfsSpec } from "../config/spec.ts";
 import { scheduleRestart, watch } from "./run.ts";
-import { next } from "./states.ts";
+import { next } from "../../store/container-states.ts";
 import { cancelRestart } from "./stop.ts";
 
 const PARALLEL = 16;

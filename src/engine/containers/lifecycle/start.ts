@@ -2,10 +2,10 @@
 import { conflict, SkeinError } from "../../../base/errors.ts";
 import type { EngineContext } from "../../context.ts";
 import { emitContainer } from "../event-attributes.ts";
-import type { Container } from "../container.ts";
+import type { Container } from "../../store/container.ts";
 import { removeNow } from "./remove.ts";
 import { retryStart, startNow } from "./run.ts";
-import { isActiveStatus } from "./states.ts";
+import { isActiveStatus } from "../../store/container-states.ts";
 import { type StopOptions, stop } from "./stop.ts";
 
 /** Throws Docker's error if the container is already running, paused or restarting. */

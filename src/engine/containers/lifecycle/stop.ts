@@ -8,10 +8,10 @@ import { conflict, messageOf, SkeinError } from "../../../base/errors.ts";
 import type { EngineContext } from "../../context.ts";
 import { rfc3339Nano } from "../../time.ts";
 import { emitContainer } from "../event-attributes.ts";
-import type { Container, ContainerRun } from "../container.ts";
+import type { Container, ContainerRun } from "../../store/container.ts";
 import { hasExited, runtimeCall, withProcess } from "./exit-race.ts";
 import { parseSignal } from "./signals.ts";
-import { isActiveStatus, next } from "./states.ts";
+import { isActiveStatus, next } from "../../store/container-states.ts";
 
 const SIGKILL = 9;
 /** How long to wait for the exit after SIGKILL before failing. Uninterruptible I/O can delay it. */

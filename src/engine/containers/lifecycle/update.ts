@@ -4,7 +4,7 @@ import { conflict, invalid, notImplemented, SkeinError } from "../../../base/err
 import type { EngineContext } from "../../context.ts";
 import type { HostConfig } from "../../request-schemas.ts";
 import { emitContainer } from "../event-attributes.ts";
-import type { Container } from "../container.ts";
+import type { Container } from "../../store/container.ts";
 import { updateEtc } from "../network/etc-files.ts";
 import { discardUnsupported } from "../config/limits.ts";
 import { pinnedLinks } from "../network/links.ts";

@@ -2,8 +2,8 @@
  * `docker wait`: resolves when a run exits, even if the restart policy restarts it, or when the container is removed.
  */
 import type { WaitCondition } from "../../types.ts";
-import type { Container, ContainerExit } from "../container.ts";
-import { isActiveStatus } from "./states.ts";
+import type { Container, ContainerExit } from "../../store/container.ts";
+import { isActiveStatus } from "../../store/container-states.ts";
 
 export function waitFor(container: Container, condition: WaitCondition, signal?: AbortSignal): Promise<ContainerExit> {
   const { state } = container.record;

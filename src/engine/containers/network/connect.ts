@@ -3,7 +3,7 @@ import { conflict, forbidden, invalid } from "../../../base/errors.ts";
 import type { EngineContext } from "../../context.ts";
 import type { EndpointSettings } from "../../request-schemas.ts";
 import type { Containers } from "../../types.ts";
-import type { Container } from "../container.ts";
+import type { Container } from "../../store/container.ts";
 import { checkSettings, use } from "../lifecycle/create.ts";
 import { findNetworks } from "./network-refs.ts";
 import { updateLinked } from "./etc-files.ts";

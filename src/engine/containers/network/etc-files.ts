@@ -14,7 +14,7 @@ import {
 import { join } from "node:path";
 import type { ContainerSpec } from "../../../runtime/types.ts";
 import type { EngineContext } from "../../context.ts";
-import type { Container, EtcTexts } from "../container.ts";
+import type { Container, EtcTexts } from "../../store/container.ts";
 import { linkersOf, linkHosts } from "./links.ts";
 
 /** Files above this size are not updated: a container can make them as large as the disk. */

@@ -7,7 +7,7 @@ import { conflict, invalid, messageOf, notFound, SkeinError } from "../../../bas
 import { shortId } from "../../../base/id.ts";
 import type { NameLink } from "../../../network/types.ts";
 import type { EngineContext } from "../../context.ts";
-import type { Container } from "../container.ts";
+import type { Container } from "../../store/container.ts";
 import { endpointOf } from "./endpoint.ts";
 import { networkOwner, ownerIfAny } from "./network-owner.ts";
 import { exposedPorts, parsePort } from "./ports.ts";

@@ -4,7 +4,7 @@
 import { conflict, SkeinError } from "../../../base/errors.ts";
 import { capabilitiesFor } from "../../../runtime/spec/capabilities.ts";
 import type { EngineContext } from "../../context.ts";
-import type { Container } from "../container.ts";
+import type { Container } from "../../store/container.ts";
 import { type HostNames, joined } from "../config/spec.ts";
 
 /** The container that this one's network mode names. */

@@ -12,7 +12,7 @@ import type { ContainerSpec } from "../../../runtime/types.ts";
 import type { LocalNode } from "../../../swarm/types.ts";
 import type { ConnectedSwarm, EngineContext } from "../../context.ts";
 import { dnsWithDefaults } from "../../defaults.ts";
-import type { Container } from "../container.ts";
+import type { Container } from "../../store/container.ts";
 import { etcFiles, updateLinked, writeEtc } from "./etc-files.ts";
 import { dropSwarmNetworks, isOutsideSwarm } from "./swarm-leave.ts";
 import { nameLinks } from "./links.ts";
@@ -21,7 +21,7 @@ import { networkOwner, networkSysctls, shares } from "./network-owner.ts";
 import { refuseOverlap } from "./subnet-overlap.ts";
 import { sandboxPolicy } from "./policy.ts";
 import { portBindings } from "./ports.ts";
-import type { NetworkUse, StoredAttachment } from "../record.ts";
+import type { NetworkUse, StoredAttachment } from "../../store/container-record.ts";
 
 /** How long to wait for a pending node to reach its managers. */
 const MANAGERS_TIMEOUT_MS = 20_000;

@@ -3,7 +3,7 @@ import { isDeepStrictEqual } from "node:util";
 import type { SandboxPolicy } from "../../../network/types.ts";
 import type { EngineContext } from "../../context.ts";
 import type { TaskPolicy } from "../../types.ts";
-import type { Container } from "../container.ts";
+import type { Container } from "../../store/container.ts";
 
 const ofTask = ({ service, stack, labels }: TaskPolicy): SandboxPolicy => ({
   workload: { kind: "service", name: service, stack },

@@ -5,7 +5,7 @@
 import { invalid } from "../../../base/errors.ts";
 import type { PortBinding, PublishedPort } from "../../../network/types.ts";
 import type { ContainerConfig, HostConfig } from "../../request-schemas.ts";
-import type { Container } from "../container.ts";
+import type { Container } from "../../store/container.ts";
 
 type Protocol = PortBinding["protocol"];
 

@@ -1,6 +1,6 @@
 /** Removes swarm networks from containers after this host has left the swarm. */
 import type { EngineContext } from "../../context.ts";
-import type { Container } from "../container.ts";
+import type { Container } from "../../store/container.ts";
 
 /** Swarm network ids have 25 characters; local ones have 64. */
 const isOfSwarm = (networkId: string): boolean => /^[0-9a-z]{25}$/.test(networkId);

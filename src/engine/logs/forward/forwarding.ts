@@ -28,7 +28,13 @@ const remains = struct({
   driver: str,
   config: dict(str),
   facts: struct({
-    ...{ id: str, name: str, imageId: str, imageName: str, command: str, created: str, tag: str },
+    id: str,
+    name: str,
+    imageId: str,
+    imageName: str,
+    command: str,
+    created: str,
+    tag: str,
     extra: dict(str),
   }),
 });

@@ -15,11 +15,10 @@ import {
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { sameList } from "../../../base/collections/list.ts";
 import { shortId } from "../../../base/id.ts";
-import { containerOf, IMAGE_SOURCE_LABEL, imageSourceOf } from "../../../swarm/image-pin.ts";
+import { containerOf } from "../../../swarm/image-pin.ts";
 import { createdAt } from "../../../swarm/manager/orchestrator/task.ts";
 import { isOnNode, stateOf } from "../../../swarm/manager/tasks.ts";
 import type { ControlApi } from "../../../swarm/types.ts";
-import { hostnameOf } from "./ask-node.ts";
 import { type ClockOffsets, managerTimes } from "./clocks.ts";
 import { hasCredentials } from "./credentials.ts";
 import { newestVariants, replacesTasks } from "./plan-pin.ts";
@@ -35,6 +34,8 @@ import {
 } from "./survey.ts";
 import type { ImageHost } from "./types.ts";
 import { referenceOf } from "./uses.ts";
+import { nodeNameById } from "../../../swarm/names.ts";
+import { labelValue } from "../../../base/labels/values.ts";
 
 export interface Deployment {
   readonly control: ControlApi;
@@ -69,7 +70,7 @@ export async function pinImage(host: ImageHost, deployment: Deployment): Promise
   const { control, isWhole, service, spec, wasLookedUp } = deployment;
   const container = containerOf(spec.task);
   const name = container && referenceOf(container.image);
-  const source = imageSourceOf(spec.annotations?.labels);
+  const source = labelValue(spec.annotations?.labels, "skein.image.source");
   if (!container || !name || /(^|@)sha256:/.test(name) || source === "node") return [];
   const before = containerOf(service?.spec?.task);
   const { imagePin, registryImage }: Choice = before && referenceOf(before.image) === name ? before : {};
@@ -81,7 +82,7 @@ export async function pinImage(host: ImageHost, deployment: Deployment): Promise
   }
   const { copies, offsets, unresponsive } = await surveyManagers(host, control, name);
   const warnings = unresponsive.map(
-    (id) => `manager ${hostnameOf(control, id)} did not respond; a newer ${container.image} there is not used`,
+    (id) => `manager ${nodeNameById(control, id)} did not respond; a newer ${container.image} there is not used`,
   );
   const context = { ...deployment, host, container, name, kept, keepsTasks, copies, offsets, warnings };
   const choice = await (source === "swarm" ? chooseBuild(context, true) : choose(context));
@@ -89,7 +90,7 @@ export async function pinImage(host: ImageHost, deployment: Deployment): Promise
   if (!choice.imagePin) return choice.registryImage ? warnings : [];
   if (!wasLookedUp) return warnings;
   const builds = choice.imagePin.variants.map(
-    ({ id, nodeId }) => `${shortId(id.slice(7))} from ${hostnameOf(control, nodeId)}`,
+    ({ id, nodeId }) => `${shortId(id.slice(7))} from ${nodeNameById(control, nodeId)}`,
   );
   return [`image ${container.image} needs no registry: nodes fetch ${builds.join(", ")}`, ...warnings];
 }
@@ -127,8 +128,8 @@ async function choose(context: Context): Promise<Choice> {
   const choice = chooseCopy(context, current);
   if (build) {
     context.warnings.push(
-      `the build of ${container.image} on ${hostnameOf(control, build.nodeId)} is not deployed, because the service's ` +
-        `image comes from a registry; push it, or set the label ${IMAGE_SOURCE_LABEL}=swarm`,
+      `the build of ${container.image} on ${nodeNameById(control, build.nodeId)} is not deployed, because the service's ` +
+        `image comes from a registry; push it, or set the label skein.image.source=swarm`,
     );
   }
   return choice;
@@ -215,10 +216,10 @@ async function reliesOnTransfer({ control, host, name, service, spec, warnings, 
     );
   if (!isInUse && (await surveyNodes(host, control, eligible, name)).lacking.length > 0) return true;
   if (wasLookedUp) {
-    const names = unable.map(({ id }) => hostnameOf(control, id)).join(", ");
+    const names = unable.map(({ id }) => nodeNameById(control, id)).join(", ");
     warnings.push(
       `${names} cannot fetch images and will run whichever image has that tag there; ` +
-        `the label ${IMAGE_SOURCE_LABEL}=swarm keeps the service off such nodes`,
+        `the label skein.image.source=swarm keeps the service off such nodes`,
     );
   }
   return false;

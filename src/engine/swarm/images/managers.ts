@@ -4,7 +4,7 @@ import { messageOf, SkeinError, unavailable } from "../../../base/errors.ts";
 import { splitHostPort } from "../../../base/net/host-port.ts";
 import { timeLimit } from "../../../base/time/clock.ts";
 import type { Image } from "../../../runtime/types.ts";
-import { controlIfAny } from "../control.ts";
+import { controlIfAny } from "../../../swarm/optional-control.ts";
 import type { ManagerTimes } from "./clocks.ts";
 import type { ImageHost, ImageUses } from "./types.ts";
 import { usesOf } from "./uses.ts";

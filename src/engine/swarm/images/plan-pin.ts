@@ -7,9 +7,10 @@ import {
   TaskSpecSchema,
 } from "#proto/docker/swarmkit/specs_pb.js";
 import { parsePlatform } from "../../../base/platform.ts";
-import { containerOf, imageSourceOf } from "../../../swarm/image-pin.ts";
+import { containerOf } from "../../../swarm/image-pin.ts";
 import { canonicalTaskSpec } from "../../../swarm/manager/orchestrator/canonical-spec.ts";
 import { type ClockOffsets, localTime, managerTimes } from "./clocks.ts";
+import { labelValue } from "../../../base/labels/values.ts";
 
 /** The part of a spec whose change replaces all tasks. */
 function workOf({ task, mode }: ServiceSpec) {
@@ -23,7 +24,8 @@ function workOf({ task, mode }: ServiceSpec) {
 /** Whether the update replaces the tasks whatever their image, or asks for another source of it. */
 export const replacesTasks = (before: ServiceSpec, after: ServiceSpec): boolean =>
   !equals(TaskSpecSchema, workOf(before), workOf(after)) ||
-  imageSourceOf(before.annotations?.labels) !== imageSourceOf(after.annotations?.labels);
+  labelValue(before.annotations?.labels, "skein.image.source") !==
+    labelValue(after.annotations?.labels, "skein.image.source");
 
 /** One manager's image of the tag. */
 export interface TagReport {

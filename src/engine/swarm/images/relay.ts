@@ -10,12 +10,13 @@ import { swarmId } from "../../../base/id.ts";
 import { parsePlatform } from "../../../base/platform.ts";
 import { timeLimit } from "../../../base/time/clock.ts";
 import type { ControlApi } from "../../../swarm/types.ts";
-import { controlIfAny } from "../control.ts";
-import { askNode, hostnameOf } from "./ask-node.ts";
+import { controlIfAny } from "../../../swarm/optional-control.ts";
 import { localBlobs } from "./send.ts";
 import type { BlobProvider, ImageHost } from "./types.ts";
 import { candidatesFor, entitlingTask, isImmutable, originOf, usesOf } from "./uses.ts";
 import { IDLE_TIMEOUT_MS, type Opening, opening, remoteBlobs, serveBlobs, Wire } from "./wire.ts";
+import { askNode } from "./survey.ts";
+import { nodeNameOf, nodeNameById } from "../../../swarm/names.ts";
 
 /** Each transfer buffers about 2 MiB. Further nodes wait for their turn. */
 const MAX_TRANSFERS = 8;
@@ -93,7 +94,7 @@ export class ImageRelay {
         if (wire.isClosed) return;
         await using source = await this.#source(control, task, request);
         stopWaiting();
-        const name = hostnameOf(control, source.nodeId);
+        const name = nodeNameById(control, source.nodeId);
         await wire.send({ top: source.blobs.top, nodeId: source.nodeId, name });
         await serveBlobs(wire, source.blobs).catch((error) => {
           // An error message would be taken for part of the blob.
@@ -115,25 +116,26 @@ export class ImageRelay {
     const offer = mayServe ? await this.#host.store.offer(reference, parsePlatform(platform)) : undefined;
     if (offer) return { nodeId: self, blobs: localBlobs(offer), [Symbol.asyncDispose]: offer[Symbol.asyncDispose] };
     const origin = control.node(originOf(task, reference) ?? "");
-    const away = new Set(origin && !candidates.includes(origin) && origin.id !== task.nodeId ? [origin.id] : []);
+    const away = new Set(origin && !candidates.includes(origin) && origin.id !== task.nodeId ? [origin] : []);
     const others = candidates.filter(({ id }) => id !== self && !skip.includes(id));
     const query = new URLSearchParams({ reference, platform });
-    const holder = async ({ id }: Node) => {
-      const holds = await askNode(this.#host, control, id, "GET", `holds?${query}`, TIMEOUT_MS).catch(() => {
-        away.add(id);
+    const holder = async (node: Node) => {
+      const holds = await askNode(this.#host, control, node, `holds?${query}`, TIMEOUT_MS).catch(() => {
+        away.add(node);
       });
-      return holds === true ? id : Promise.reject(notFound(reference));
+      return holds === true ? node : Promise.reject(notFound(reference));
     };
     for (let at = 0; at < others.length; at += FAN_OUT) {
-      const nodeId = await Promise.any(others.slice(at, at + FAN_OUT).map(holder)).catch(() => undefined);
-      if (nodeId !== undefined) return await this.#connect(control, nodeId, { reference, platform, manager: self });
+      const node = await Promise.any(others.slice(at, at + FAN_OUT).map(holder)).catch(() => undefined);
+      if (node) return await this.#connect(control, node, { reference, platform, manager: self });
     }
     if (away.size === 0) throw notFound("no other node has it");
-    const names = [...away].map((id) => hostnameOf(control, id)).join(", ");
+    const names = [...away].map(nodeNameOf).join(", ");
     throw unavailable(`no reachable node has it (unreachable: ${names})`);
   }
 
-  async #connect(control: ControlApi, nodeId: string, wanted: Record<string, string>): Promise<Source> {
+  async #connect(control: ControlApi, node: Node, wanted: Record<string, string>): Promise<Source> {
+    const nodeId = node.id;
     const token = swarmId();
     const { promise, resolve } = Promise.withResolvers<Source>();
     const arrived = (wire: Wire, top: string) =>
@@ -141,17 +143,10 @@ export class ImageRelay {
     this.#expected.set(token, { nodeId, arrived });
     using limit = timeLimit(this.#host.clock, TIMEOUT_MS);
     try {
-      await askNode(
-        this.#host,
-        control,
-        nodeId,
-        "POST",
-        `send?${new URLSearchParams({ ...wanted, token })}`,
-        TIMEOUT_MS,
-      );
+      await askNode(this.#host, control, node, `send?${new URLSearchParams({ ...wanted, token })}`, TIMEOUT_MS);
       return await orAbort(promise, limit.signal);
     } catch (error) {
-      throw unavailable(`node ${hostnameOf(control, nodeId)} failed to send it: ${messageOf(error)}`);
+      throw unavailable(`node ${nodeNameOf(node)} failed to send it: ${messageOf(error)}`);
     } finally {
       this.#expected.delete(token);
     }

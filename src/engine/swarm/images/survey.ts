@@ -11,9 +11,9 @@ import { IMAGE_TRANSFER } from "../../../swarm/image-pin.ts";
 import { constraintsOf, meets } from "../../../swarm/manager/scheduler/constraints.ts";
 import type { ControlApi } from "../../../swarm/types.ts";
 import { registryAuth } from "../task-io.ts";
-import { askNode } from "./ask-node.ts";
 import type { ClockOffsets } from "./clocks.ts";
 import type { ImageHost } from "./types.ts";
+import { queryNode, queryNodes } from "../node-query.ts";
 
 /** The client waits meanwhile. */
 const TIMEOUT_MS = 3_000;
@@ -47,11 +47,19 @@ export async function describeTag({ store, clock }: ImageHost, name: string): Pr
 
 export const canTransfer = (node: Node): boolean => hasFeature(node, IMAGE_TRANSFER);
 
-const sampleOf = (nodes: readonly Node[]): string[] =>
-  nodes
-    .filter((node) => canTransfer(node) && node.status?.state !== NodeStatus_State.DOWN)
-    .slice(0, SAMPLE)
-    .map(({ id }) => id);
+const sampleOf = (nodes: readonly Node[]): Node[] =>
+  nodes.filter((node) => canTransfer(node) && node.status?.state !== NodeStatus_State.DOWN).slice(0, SAMPLE);
+
+/** Asks one of a node's `/skein/v1/images` routes. */
+export const askNode = ({ clock }: ImageHost, control: ControlApi, node: Node, route: string, timeoutMs = TIMEOUT_MS) =>
+  queryNode(node, {
+    control,
+    clock,
+    method: route.startsWith("send?") ? "POST" : "GET",
+    path: `/skein/v1/images/${route}`,
+    timeoutMs,
+    parse: (response) => response,
+  });
 
 export function eligibleNodes(control: ControlApi, { task }: ServiceSpec): Node[] {
   const constraints = constraintsOf(task) ?? [];
@@ -67,20 +75,20 @@ export interface TagSurvey {
   readonly unresponsive: string[];
 }
 
-async function survey(host: ImageHost, control: ControlApi, nodeIds: readonly string[], name: string) {
+async function survey(host: ImageHost, control: ControlApi, nodes: readonly Node[], name: string) {
   const result: TagSurvey = { copies: [], lacking: [], unresponsive: [] };
-  const route = `tag?${new URLSearchParams({ name })}`;
-  const ask = async (nodeId: string) => {
+  const ask = async (node: Node) => {
     const tag =
-      nodeId === host.node()?.local().nodeId
+      node.id === host.node()?.local().nodeId
         ? await describeTag(host, name)
-        : await askNode(host, control, nodeId, "GET", route, TIMEOUT_MS)
-            .then((response) => tagResponse.parse(response))
-            .catch(() => undefined);
-    if (tag) result.copies.push({ ...tag, nodeId, taggedMs: host.clock.now() - tag.ageMs });
-    else (tag === null ? result.lacking : result.unresponsive).push(nodeId);
+        : tagResponse.parse(await askNode(host, control, node, `tag?${new URLSearchParams({ name })}`));
+    return tag && { ...tag, nodeId: node.id, taggedMs: host.clock.now() - tag.ageMs };
   };
-  await Promise.all(nodeIds.map(ask));
+  for (const one of await queryNodes(nodes, ask)) {
+    if ("failure" in one) result.unresponsive.push(one.node.id);
+    else if (one.value) result.copies.push(one.value);
+    else result.lacking.push(one.node.id);
+  }
   result.copies.sort((a, b) => b.taggedMs - a.taggedMs);
   return result;
 }
@@ -96,11 +104,12 @@ export async function surveyManagers(
   const self = host.node()?.local().nodeId ?? "";
   const others = sampleOf(control.nodes().filter(({ id, managerStatus }) => managerStatus && id !== self));
   const offsets = new Map([[self, 0]]);
-  const readClock = async (nodeId: string) => {
-    const now = await askNode(host, control, nodeId, "GET", "clock", TIMEOUT_MS).catch(() => undefined);
-    if (typeof now === "number") offsets.set(nodeId, now - host.clock.now());
+  const readClock = async (node: Node) => {
+    const now = await askNode(host, control, node, "clock");
+    if (typeof now === "number") offsets.set(node.id, now - host.clock.now());
   };
-  const [result] = await Promise.all([survey(host, control, [self, ...others], name), ...others.map(readClock)]);
+  const all = [...[control.node(self) ?? []].flat(), ...others];
+  const [result] = await Promise.all([survey(host, control, all, name), queryNodes(others, readClock)]);
   for (const copy of result.copies) copy.createdMs -= offsets.get(copy.nodeId) ?? 0;
   return { ...result, offsets };
 }

@@ -34,7 +34,14 @@ function keyOf(participant: DnsParticipant): number {
 function onlyDns(participant: DnsParticipant): DnsParticipant {
   const { endpointId, name, aliases, address, address6, vip6, service, draining, owner, local } = participant;
   return {
-    ...{ endpointId, name, aliases, address, address6, draining, owner, local },
+    endpointId,
+    name,
+    aliases,
+    address,
+    address6,
+    draining,
+    owner,
+    local,
     ...(vip6 !== undefined && { vip6 }),
     service: service && { id: service.id, name: service.name, vip: service.vip, aliases: service.aliases },
   };
@@ -65,7 +72,9 @@ export class UpdateFeed {
       } else if (before.config !== config) changed.push(config);
     }
     const lists = {
-      ...{ networks, opened, changed },
+      networks,
+      opened,
+      changed,
       removedNetworks: [...(sent?.networks.keys() ?? [])].filter((id) => !desired.networks.has(id)),
       closed: [...(sent?.sandboxes.keys() ?? [])].filter((id) => !desired.sandboxes.has(id)),
     };

@@ -136,7 +136,10 @@ export class ResolverProcesses {
   #start(): void {
     const { clock, log } = this.#options;
     const supervisor: ProcessSupervisor = new ProcessSupervisor({
-      ...{ name: "the DNS resolver", stopTimeoutMs: 1_000, clock, log },
+      name: "the DNS resolver",
+      stopTimeoutMs: 1_000,
+      clock,
+      log,
       start: (signal) =>
         this.#launch(supervisor, signal).catch((error) => {
           if (!signal.aborted) this.#failed(messageOf(error));
@@ -176,7 +179,10 @@ export class ResolverProcesses {
   #link(process: ProcessRef, socket: Socket, inherit?: (inheritance: Inheritance) => void): ResolverLink {
     const { dir, clock, log, lookups } = this.#options;
     const link: ResolverLink = new ResolverLink({
-      ...{ socket, dir, clock, lookups },
+      socket,
+      dir,
+      clock,
+      lookups,
       log: log.with({ resolver: process.pid }),
       isBusy: () => isBusy(process.pid),
       greeted: (inheritance) => {

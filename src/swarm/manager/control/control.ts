@@ -32,7 +32,6 @@ import { swarmId } from "../../../base/id.ts";
 import type { Clock } from "../../../base/time/clock.ts";
 import { validityOf } from "../../ca/certificates.ts";
 import { formatUnlockKey } from "../../ca/encryption-at-rest.ts";
-import { nodeLabelProblem } from "../../labels.ts";
 import { lastRebalanceAt } from "../../move-status.ts";
 import { initialHold } from "../../start-order.ts";
 import type { Reader } from "../../store/memory.ts";
@@ -60,6 +59,7 @@ import { atSpecVersion, atVersion, canonical, creating } from "./preconditions.t
 import { checkDemotable, checkPromotable } from "./roles.ts";
 import { pinsAfterUpdate, releaseSlot, writePins } from "./stay.ts";
 import { checkNetwork, checkService, resolveNetworks, rollbackProblem, usersOfNetwork } from "./validate.ts";
+import { labelProblem } from "../../../base/labels/validate.ts";
 
 interface ControlOptions {
   readonly store: ObjectStore;
@@ -241,7 +241,7 @@ function changedNode(node: Node, spec: NodeSpec, view: Reader, working?: Readonl
   if (node.spec?.membership === NodeSpec_Membership.ACCEPTED && spec.membership !== NodeSpec_Membership.ACCEPTED) {
     throw rpcError("InvalidArgument", "the membership of an accepted node cannot be revoked");
   }
-  const problem = nodeLabelProblem(spec.annotations?.labels ?? {}, node.spec?.annotations?.labels ?? {});
+  const problem = labelProblem("node", spec.annotations?.labels, node.spec?.annotations?.labels);
   if (problem) throw rpcError("InvalidArgument", problem);
   return { ...node, spec };
 }

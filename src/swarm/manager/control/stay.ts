@@ -2,7 +2,6 @@
 import type { Service, Task, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { taskContainerName } from "../../templates.ts";
-import { STAY_LABEL } from "../../labels.ts";
 import { isBindPath, storageName } from "../../storage.ts";
 import type { Reader } from "../../store/memory.ts";
 import type { Transaction } from "../../store/transaction.ts";
@@ -79,7 +78,7 @@ export function releaseSlot(tx: Transaction, id: string, slot: bigint): void {
   if (!service) throw rpcError("NotFound", `service ${id} not found`);
   const name = serviceName(service);
   if (!stays(service)) {
-    throw rpcError("FailedPrecondition", `service ${name} is not a replicated service with ${STAY_LABEL}=true`);
+    throw rpcError("FailedPrecondition", `service ${name} is not a replicated service with skein.placement.stay=true`);
   }
   const pins = storedPins(tx);
   const hasSlot =

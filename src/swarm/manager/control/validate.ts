@@ -32,7 +32,6 @@ import { isImageReference } from "../../../base/image-reference.ts";
 import { checkTemplates } from "../../templates.ts";
 import { networkPolicyProblem, servicePolicyProblem } from "../../policy/validate.ts";
 import { AFTER_LABEL, cycleThrough } from "../../start-order.ts";
-import { BALANCE_LABEL, networkLabelProblem, serviceLabelProblem, serviceOptions } from "../../labels.ts";
 import type { Reader } from "../../store/memory.ts";
 import { driverName, isAllocated, isIngress, isKnownDriver, isNodeLocal, VNI_OPTION } from "../allocator/drivers.ts";
 import { isIpv6Config } from "../allocator/ipv6.ts";
@@ -43,6 +42,9 @@ import { durationMs } from "../defaults.ts";
 import { encryptionOf, noCapableNode, encryptionNames } from "../overlay/encryption.ts";
 import { parseConstraints } from "../scheduler/constraints.ts";
 import { rpcError } from "./errors.ts";
+import { labelValue } from "../../../base/labels/values.ts";
+import { containerLabelProblem, labelProblem } from "../../../base/labels/validate.ts";
+import { containerOf } from "../../image-pin.ts";
 
 const dnsName = /^[a-zA-Z0-9](?:[-_a-zA-Z0-9]*[a-zA-Z0-9])?$/;
 const fileName = /^[a-zA-Z0-9]+(?:[a-zA-Z0-9\-_.]*[a-zA-Z0-9])?$/;
@@ -286,16 +288,16 @@ export function rollbackProblem(former: ServiceSpec, store: Reader, serviceId: s
 }
 
 function checkLabels(spec: ServiceSpec, stored: Service | undefined): void {
-  const labelsOf = ({ annotations, task }: ServiceSpec) => ({
-    service: annotations?.labels ?? {},
-    container: task?.runtime.case === "container" ? task.runtime.value.labels : {},
-  });
-  const problemAfter = (previous?: ServiceSpec) => serviceLabelProblem(labelsOf(spec), previous && labelsOf(previous));
+  const labels = spec.annotations?.labels ?? {};
+  const ofContainer = (one: ServiceSpec | undefined) => containerOf(one?.task)?.labels ?? {};
+  const problemAfter = (previous?: ServiceSpec) =>
+    labelProblem("service", labels, previous?.annotations?.labels) ??
+    containerLabelProblem(ofContainer(spec), ofContainer(previous), labels);
   // A rollback may restore a label that was accepted when it was stored.
   const problem = problemAfter(stored?.previousSpec) && problemAfter(stored?.spec);
   if (problem) throw invalidArgument(problem);
-  if (spec.endpoint?.mode === EndpointSpec_ResolutionMode.DNSRR && serviceOptions(spec.annotations?.labels).balance) {
-    throw invalidArgument(`label ${BALANCE_LABEL} needs endpoint mode vip: with dnsrr, clients choose the task`);
+  if (spec.endpoint?.mode === EndpointSpec_ResolutionMode.DNSRR && labelValue(labels, "skein.balance") !== "random") {
+    throw invalidArgument(`label skein.balance needs endpoint mode vip: with dnsrr, clients choose the task`);
   }
 }
 
@@ -308,7 +310,7 @@ function checkStartOrder(spec: ServiceSpec, store: Reader): void {
 export function checkService(spec: ServiceSpec, store: Reader, serviceId?: string): void {
   checkName(spec.annotations);
   checkLabels(spec, serviceId === undefined ? undefined : store.get("service", serviceId));
-  const unenforceable = servicePolicyProblem(spec, store.get("service", serviceId ?? "")?.spec, store);
+  const unenforceable = servicePolicyProblem(spec, store);
   if (unenforceable) throw invalidArgument(unenforceable);
   checkStartOrder(spec, store);
   checkMode(spec);
@@ -338,7 +340,7 @@ export function checkNetwork(spec: NetworkSpec, store: Reader, state: AllocatorS
     );
   }
   if (driver === "overlay") checkOverlayOptions(spec.driverConfig?.options ?? {}, state);
-  const unenforceable = networkPolicyProblem(spec) ?? networkLabelProblem(spec.annotations?.labels);
+  const unenforceable = labelProblem("network", spec.annotations?.labels) ?? networkPolicyProblem(spec);
   if (unenforceable) throw invalidArgument(unenforceable);
   const encryption = encryptionOf(spec);
   if (encryption && noCapableNode(encryption, store)) {

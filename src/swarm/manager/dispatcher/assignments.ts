@@ -19,6 +19,7 @@ import { policyRevision } from "../../policy/specs.ts";
 import type { Reader } from "../../store/memory.ts";
 import { versionOf } from "../../store/objects.ts";
 import { isSkeinNode } from "../control/roles.ts";
+import { stateOf, isOver } from "../tasks.ts";
 
 const { UPDATE, REMOVE } = AssignmentChange_AssignmentAction;
 
@@ -36,9 +37,6 @@ export function dependenciesOf(spec: TaskSpec | undefined): { secrets: string[];
   }
   return { secrets: [...secrets], configs: [...configs] };
 }
-
-const stateOf = (task: Task) => task.status?.state ?? TaskState.NEW;
-const isOver = (task: Task) => stateOf(task) > TaskState.RUNNING;
 
 /** Whether the change is irrelevant to the agent, which owns the status once it has accepted the task. */
 function sameForAgent(a: Task, b: Task): boolean {

@@ -8,6 +8,7 @@ import { type Clock, sleep } from "../../../base/time/clock.ts";
 import { GrpcError, status } from "../../../base/grpc/grpc.ts";
 import { hostOfAddress } from "../../../base/net/host-port.ts";
 import { duplicateText } from "../../duplicates.ts";
+import { isLoopback } from "../../../base/net/address.ts";
 
 const PROOF_BEATS = 2;
 /** A holder that sends no heartbeat for this long is considered gone. */
@@ -55,8 +56,6 @@ export interface ClaimsOptions {
 
 /** The IP address of "ip:port", without brackets or the prefix of a mapped IPv4 address. */
 export const ipOf = (addr: string) => hostOfAddress(addr).replace(/^::ffff:/, "");
-
-const isLoopback = (ip: string) => ip === "127.0.0.1" || ip === "::1";
 
 /** A manager's own agent connects over loopback, and is known by its advertised address. */
 export function claimantOf(peer: string, instance: AgentInstance | undefined): Claimant {

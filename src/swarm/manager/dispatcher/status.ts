@@ -138,7 +138,9 @@ export function bounded(report: TaskStatus): TaskStatus {
   if (toBinary(TaskStatusSchema, report).length <= MAX_REPORT) return report;
   const { err, message, state, timestamp } = report;
   return create(TaskStatusSchema, {
-    ...{ state, message: message.slice(0, MAX_TEXT), err: err.slice(0, MAX_TEXT) },
+    state,
+    message: message.slice(0, MAX_TEXT),
+    err: err.slice(0, MAX_TEXT),
     ...(timestamp && { timestamp }),
   });
 }

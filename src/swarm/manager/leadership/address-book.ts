@@ -1,18 +1,15 @@
 /** The managers' addresses. They come from the store and are cached on disk for use before the store can be read. */
 import { join } from "node:path";
 import * as z from "zod";
-import { readFileIfAny, writeFileAtomic } from "../../../base/storage/file.ts";
+import { writeFileAtomic, readText } from "../../../base/storage/file.ts";
 import type { Reader } from "../../store/memory.ts";
+import { parseJsonIfValid } from "../../../base/collections/object.ts";
 
 const schema = z.record(z.string(), z.string());
 
 /** A missing or damaged file counts as empty; the store will supply the addresses again. */
 function readAddresses(path: string): Record<string, string> {
-  try {
-    return schema.parse(JSON.parse(readFileIfAny(path) ?? "{}"));
-  } catch {
-    return {};
-  }
+  return schema.safeParse(parseJsonIfValid(readText(path))).data ?? {};
 }
 
 export class AddressBook {

@@ -82,7 +82,9 @@ function createReads({ clock, clusterId, store }: ControlProxyOptions): ControlA
   const unused = new LogBroker(store, anonymous, clock);
   unused.close();
   return createControl({
-    ...{ store, clusterId, clock },
+    store,
+    clusterId,
+    clock,
     allocated: () => {
       throw noLeader();
     },

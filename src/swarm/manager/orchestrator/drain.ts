@@ -5,7 +5,6 @@
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { memoizeLast } from "../../../base/collections/memo.ts";
-import { drainDeadlineMs } from "../../labels.ts";
 import { MOVE_RECOVERY_MS, timestampMs } from "../defaults.ts";
 import {
   exitReason,
@@ -21,6 +20,7 @@ import type { Actions } from "./actions.ts";
 import { neverRestarts } from "./failover.ts";
 import type { OrchestratorInputs } from "./inputs.ts";
 import { createdAt } from "./task.ts";
+import { labelValue } from "../../../base/labels/values.ts";
 
 /** How often a wait that depends on other services is checked. */
 export const RECHECK_MS = 400;
@@ -101,7 +101,8 @@ export function outlastsDrain(task: Task, world: OrchestratorInputs, actions: Ac
   if (!node?.drainedAt || !isDrained(node) || isLost(node) || stateOf(task) !== TaskState.RUNNING) return false;
   const drainedAt = timestampMs(node.drainedAt);
   const deadline =
-    world.since(`${node.id} drained ${drainedAt}`, drainedAt) + drainDeadlineMs(node.spec?.annotations?.labels);
+    world.since(`${node.id} drained ${drainedAt}`, drainedAt) +
+    labelValue(node.spec?.annotations?.labels, "skein.drain.deadline");
   if (deadline <= world.now) return false;
   actions.followsProgress = true;
   actions.wake(Math.min(deadline, world.now + STRANDED_CHECK_MS));

@@ -5,12 +5,12 @@
 import type { Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { RestartPolicy_RestartCondition, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { memoizeLast } from "../../../base/collections/memo.ts";
-import { serviceOptions } from "../../labels.ts";
 import { isStateful } from "../../storage.ts";
 import { durationMs, RESTART_DELAY_MS, timestampMs } from "../defaults.ts";
 import { constraintsOf, meets } from "../scheduler/constraints.ts";
 import { isDrained, isGlobal, isInvalid, isLost, isOnNode } from "../tasks.ts";
 import type { Actions } from "./actions.ts";
+import { labelValue } from "../../../base/labels/values.ts";
 
 /** The part of `OrchestratorInputs` that is used here. */
 interface Nodes {
@@ -32,7 +32,7 @@ export const neverRestarts = ({ spec }: Task): boolean =>
   spec?.restart?.condition === RestartPolicy_RestartCondition.NONE;
 
 function failoverDelayMs(service: Service, task: Task, world: Nodes): number {
-  const { failoverDelayMs: labelled } = serviceOptions(service.spec?.annotations?.labels);
+  const labelled = labelValue(service.spec?.annotations?.labels, "skein.failover.delay");
   const restartDelay = task.spec?.restart?.delay;
   if (labelled !== undefined) return labelled + durationMs(restartDelay, 0);
   const isFast = !isStateful(task) && !neverRestarts(task) && hasOtherNode(world, service);

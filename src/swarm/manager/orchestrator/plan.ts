@@ -9,7 +9,6 @@
 import type { Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability, NodeSpec_Membership } from "#proto/docker/swarmkit/specs_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { serviceOptions } from "../../labels.ts";
 import { isStateful } from "../../storage.ts";
 import { taskContainerName } from "../../templates.ts";
 import { timestampMs } from "../defaults.ts";
@@ -32,6 +31,7 @@ import { assumedRunningUntil, awaitsNode, neverRestarts } from "./failover.ts";
 import type { OrchestratorInputs } from "./inputs.ts";
 import { restartDelayMs, shouldRestart } from "./restarts.ts";
 import { byAge, createdAt, holdsReplacement, isDirty, newTask } from "./task.ts";
+import { labelValue } from "../../../base/labels/values.ts";
 
 /** A task that has waited this long for its predecessor reports the reason. The default grace period is shorter. */
 const EXPLAIN_WAIT_MS = 15_000;
@@ -151,12 +151,13 @@ export function planReplicas(
   }
   if (filled.length > replicas) {
     // Volumes are pinned by slot number, and a redeployed service counts from 1.
-    const removed = serviceOptions(service.spec?.annotations?.labels).stay
-      ? filled
-          .toSorted(([a], [b]) => Number(a) - Number(b))
-          .slice(replicas)
-          .map(([, slot]) => slot)
-      : surplus(filled, replicas, world);
+    const removed =
+      labelValue(service.spec?.annotations?.labels, "skein.placement.stay") === "true"
+        ? filled
+            .toSorted(([a], [b]) => Number(a) - Number(b))
+            .slice(replicas)
+            .map(([, slot]) => slot)
+        : surplus(filled, replicas, world);
     for (const slot of removed) for (const task of slot) actions.setDesired(task, TaskState.REMOVE);
   }
 }
@@ -281,7 +282,7 @@ function awaitedUntil(service: Service, task: Task, world: OrchestratorInputs): 
   if (until <= world.now || isStateful(task)) return until;
   const node = world.node(task.nodeId);
   if (isLost(node)) {
-    const isRequested = serviceOptions(service.spec?.annotations?.labels).failoverDelayMs !== undefined;
+    const isRequested = labelValue(service.spec?.annotations?.labels, "skein.failover.delay") !== undefined;
     return isDrained(node) && !isRequested ? world.now : until;
   }
   const shutDownAt = isDesiredRunning(task) ? world.wall : timestampMs(task.meta?.updatedAt);

@@ -13,14 +13,17 @@ import {
   TaskSchema,
 } from "#proto/docker/swarmkit/objects_pb.js";
 import { EndpointSpecSchema, TaskSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
-import { TaskState, UpdateConfig_UpdateOrder, UpdateStatus_UpdateState } from "#proto/docker/swarmkit/types_pb.js";
+import {
+  TaskState,
+  UpdateConfig_UpdateOrder,
+  UpdateStatus_UpdateState,
+  type Annotations,
+  AnnotationsSchema,
+} from "#proto/docker/swarmkit/types_pb.js";
 import { sameList } from "../../../base/collections/list.ts";
 import { memoize } from "../../../base/collections/memo.ts";
 import { swarmId } from "../../../base/id.ts";
-import { publishLabels } from "../../../base/net/publish-labels.ts";
-import { sharedDevicesOf } from "../../devices.ts";
 import { hasFeature } from "../../features.ts";
-import { serviceOptions } from "../../labels.ts";
 import { hasPolicyLabels, POLICY_FEATURE, policyRevision } from "../../policy/specs.ts";
 import { isStateful } from "../../storage.ts";
 import { attachmentConfigs, hasIngressPort } from "../allocator/plan.ts";
@@ -30,6 +33,7 @@ import { dataLocationAfter, hasStarted } from "../scheduler/data-location.ts";
 import { exitReason, hasBegunMove, isDesiredRunning, isDrained, isOver, isToMove, stateOf } from "../tasks.ts";
 import { canonicalTaskSpec } from "./canonical-spec.ts";
 import { oneShotAfter } from "./one-shot.ts";
+import { taskLabelsKey } from "../../../base/labels/values.ts";
 
 /** An operator waits for a move, and a node's pinned tasks are down meanwhile. */
 const MAX_MOVE_MONITOR_MS = 30_000;
@@ -158,17 +162,11 @@ function hasItsImage({ status }: Task): boolean {
   return status !== undefined && status.state >= TaskState.READY && status.state <= TaskState.RUNNING;
 }
 
-/** Compares only the service labels that affect tasks: their devices, and how ports are published and load-balanced. */
-function hasSameLabels({ spec }: Service, { serviceAnnotations }: Task): boolean {
-  const relevant = (labels: Record<string, string> = {}) =>
-    JSON.stringify([
-      sharedDevicesOf(labels),
-      publishLabels(labels),
-      serviceOptions(labels).masquerade,
-      serviceOptions(labels).balance,
-    ]);
-  return relevant(spec?.annotations?.labels) === relevant(serviceAnnotations?.labels);
-}
+const labelsKey = memoize(({ labels }: Annotations) => taskLabelsKey(labels));
+const noLabels = create(AnnotationsSchema);
+
+const hasSameLabels = ({ spec }: Service, { serviceAnnotations }: Task): boolean =>
+  labelsKey(spec?.annotations ?? noLabels) === labelsKey(serviceAnnotations ?? noLabels);
 
 const noEndpoint = create(EndpointSpecSchema);
 

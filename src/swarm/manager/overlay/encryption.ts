@@ -8,7 +8,8 @@ import type { Network, Node } from "#proto/docker/swarmkit/objects_pb.js";
 import type { Reader } from "../../store/memory.ts";
 import { driverName } from "../allocator/drivers.ts";
 import { isSkeinNode } from "../control/roles.ts";
-import { releaseOf, shown } from "./overlay-support.ts";
+import { releaseOf } from "./overlay-support.ts";
+import { shown } from "../../../base/text.ts";
 
 /** The plugin type with which Skein advertises its encryption methods. */
 const PLUGIN_TYPE = "Encryption";

@@ -5,6 +5,7 @@
 import type { Network, Node } from "#proto/docker/swarmkit/objects_pb.js";
 import { driverName } from "../allocator/drivers.ts";
 import { isSkeinNode } from "../control/roles.ts";
+import { shown } from "../../../base/text.ts";
 
 /** The plugin with which Skein advertises an IPv6 data path address. */
 const plugin = { type: "Tunnel", name: "ipv6" } as const;
@@ -43,7 +44,3 @@ export function nodesAlone(nodes: readonly Node[]): string | undefined {
     ? `tasks on overlay networks do not run on nodes without ${TUNNEL}: ${shown(names)}`
     : undefined;
 }
-
-/** Joins names, abbreviating a long list. */
-export const shown = (names: readonly string[]): string =>
-  (names.length > 5 ? [...names.slice(0, 5), `${names.length - 5} more`] : names).join(", ");

@@ -10,19 +10,18 @@ import {
 import type { Reader } from "../../store/memory.ts";
 import type { StoreChange } from "../../store/store.ts";
 import { HeldResources } from "./generic.ts";
+import { stateOf, isDesiredRunning } from "../tasks.ts";
 
 /** A node is avoided for a service version after this many failures within the window. */
 export const MAX_FAILURES = 5;
 export const FAILURE_WINDOW_MS = 300_000;
 
-const stateOf = (task: Task) => task.status?.state ?? TaskState.NEW;
 /**
  * Whether a task consumes resources on its node. A task that is pending for a preassigned node does not; otherwise two
  * such tasks could block each other.
  */
 const isActive = (task: Task) =>
   stateOf(task) >= TaskState.ASSIGNED && stateOf(task) <= TaskState.RUNNING && task.nodeId !== "";
-const isDesired = (task: Task) => task.desiredState <= TaskState.COMPLETE;
 
 const versionKey = (task: Task) => `${task.serviceId}@${task.specVersion?.index ?? 0n}`;
 
@@ -75,7 +74,7 @@ export class NodeInfo {
   }
 
   #count(task: Task, sign: 1 | -1): void {
-    if (isDesired(task)) {
+    if (isDesiredRunning(task)) {
       this.desired += sign;
       bump(this.byService, task.serviceId, sign);
     }
@@ -160,7 +159,7 @@ export class NodeSet {
     info?.add(task);
     const failed = [TaskState.FAILED, TaskState.REJECTED].includes(stateOf(task));
     if (failed && old && stateOf(old) !== stateOf(task)) info?.failed(task, now);
-    return old !== undefined && isActive(old) && (!isActive(task) || isDesired(old) !== isDesired(task));
+    return old !== undefined && isActive(old) && (!isActive(task) || isDesiredRunning(old) !== isDesiredRunning(task));
   }
 }
 

@@ -13,7 +13,6 @@ import {
   VolumePinSchema,
 } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { serviceOptions } from "../../labels.ts";
 import { deviceOf, isBindPath, nodeStorageOf, storageName } from "../../storage.ts";
 import type { Reader } from "../../store/memory.ts";
 import { isDesiredRunning, isGlobal, isInvalid, isLost, isOnNode } from "../tasks.ts";
@@ -21,6 +20,7 @@ import { hasStarted, placeWithData } from "./data-location.ts";
 import { placeAvoidingPressure } from "./disk-pressure.ts";
 import type { NodeInfo } from "./nodes.ts";
 import type { Placed } from "./place.ts";
+import { labelValue } from "../../../base/labels/values.ts";
 
 /** Bounds the cluster object, which is rewritten with each new pin. */
 export const MAX_PINS = 5_000;
@@ -29,7 +29,7 @@ export const serviceName = (service: Service): string => service.spec?.annotatio
 
 /** Uses the service's current labels, since changing one replaces no task. A global service's tasks never move. */
 export const stays = (service: Service): boolean =>
-  !isGlobal(service) && serviceOptions(service.spec?.annotations?.labels).stay;
+  !isGlobal(service) && labelValue(service.spec?.annotations?.labels, "skein.placement.stay") === "true";
 
 export const placeOfPin = (pin: Pick<VolumePin, "nodeId" | "slot" | "serviceName">): string =>
   `${pin.nodeId} ${pin.slot} ${pin.serviceName}`;

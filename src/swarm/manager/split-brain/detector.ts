@@ -143,7 +143,10 @@ export class SplitDetector {
       const { addr, nodeId, report } = one;
       const { REACHABLE } = RaftMemberStatus_Reachability;
       const verdict = judgeSplit({
-        ...{ report, hasQuorum, isListedByQuorum, state },
+        report,
+        hasQuorum,
+        isListedByQuorum,
+        state,
         peer: this.#roleOf(nodeId),
         isAtKnownAddress: one.isAtKnownAddress && members().some((to) => to.nodeId === nodeId && to.addr === addr),
         takesPart: hasLeader && store?.view.get("node", nodeId)?.managerStatus?.reachability === REACHABLE,

@@ -5,10 +5,11 @@
 import { join } from "node:path";
 import * as z from "zod";
 import { IssuanceStatus_State, NodeRole } from "#proto/docker/swarmkit/types_pb.js";
-import { readFileIfAny, writeFileAtomic } from "../../../base/storage/file.ts";
+import { writeFileAtomic, readText } from "../../../base/storage/file.ts";
 import type { Reader } from "../../store/memory.ts";
 import { summarize } from "./summary.ts";
 import type { StateSummary } from "./verdict.ts";
+import { parseJsonIfValid } from "../../../base/collections/object.ts";
 
 const schema = z.looseObject({
   pending: z.boolean(),
@@ -20,11 +21,7 @@ type Stored = z.infer<typeof schema>;
 
 /** A damaged file must not keep the manager from starting. Without it, the removed managers only warn. */
 function read(path: string): Stored {
-  try {
-    return schema.parse(JSON.parse(readFileIfAny(path) ?? ""));
-  } catch {
-    return { pending: false, removed: [] };
-  }
+  return schema.safeParse(parseJsonIfValid(readText(path))).data ?? { pending: false, removed: [] };
 }
 
 export class ForkRecord {

@@ -1,6 +1,7 @@
 /** Why etcd exited, from its output, and whether new data would help. Pure. */
 import * as z from "zod";
 import { type EtcdVersion, tooNew } from "./version.ts";
+import { parseJsonIfValid } from "../../../base/collections/object.ts";
 
 export interface EtcdFailure {
   /** For users. */
@@ -48,9 +49,5 @@ function causeIn(output: string): string {
 }
 
 function parseEntry(line: string): z.infer<typeof LogLine> | undefined {
-  try {
-    return LogLine.parse(JSON.parse(line));
-  } catch {
-    return undefined;
-  }
+  return LogLine.safeParse(parseJsonIfValid(line)).data;
 }

@@ -1,25 +1,13 @@
 /** The files in a manager's etcd directory that the supervisor inspects or moves. */
-import {
-  closeSync,
-  existsSync,
-  mkdirSync,
-  openSync,
-  readdirSync,
-  readSync,
-  renameSync,
-  rmSync,
-  statSync,
-} from "node:fs";
+import { closeSync, existsSync, mkdirSync, openSync, readSync, renameSync, rmSync, statSync } from "node:fs";
 import { join } from "node:path";
-import { readFileIfAny, syncDirectory, writeFileAtomic } from "../../../base/storage/file.ts";
+import { readFileIfAny, syncDirectory, writeFileAtomic, namesIn } from "../../../base/storage/file.ts";
 import { removeTree } from "../../../base/storage/remove-tree.ts";
 import { type EtcdVersion, parseEtcdVersion } from "./version.ts";
 
 const DAMAGED = "damaged-";
 const KEEP_DAMAGED = 3;
 const MAX_OUTPUT = 1 << 20;
-
-const namesIn = (dir: string): string[] => (existsSync(dir) ? readdirSync(dir) : []);
 
 export const logSize = (dir: string): number => statSync(join(dir, "etcd.log"), { throwIfNoEntry: false })?.size ?? 0;
 

@@ -141,7 +141,10 @@ export class EtcdSupervisor {
     this.#hasServed = hasEtcdData(options.stateDir);
     const { clock, log, name, peers } = options;
     this.#daemon = new ProcessSupervisor({
-      ...{ name: "etcd", stopTimeoutMs: STOP_TIMEOUT_MS, clock, log },
+      name: "etcd",
+      stopTimeoutMs: STOP_TIMEOUT_MS,
+      clock,
+      log,
       start: (signal) =>
         this.#launch(signal).catch((error) => {
           this.#failed({ message: messageOf(error), damaged: error instanceof MissingLog });

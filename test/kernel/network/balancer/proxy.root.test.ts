@@ -6,7 +6,8 @@ import { test } from "node:test";
 import { nullLogger } from "../../../../src/base/log.ts";
 import { scratchNetNs } from "../../../../src/kernel/netns.ts";
 import { openRtnl } from "../../../../src/kernel/rtnl.ts";
-import { tcpConnectIn, tcpListenerIn } from "../../../../src/kernel/sockets/socket.ts";
+import { tcpConnectIn } from "../../../../src/kernel/sockets/socket.ts";
+import { tcpListenerIn } from "../../../support/listener.ts";
 import { proxyHeader } from "../../../../src/network/userland-proxy/proxy-protocol.ts";
 import { openProxy } from "../../../../src/network/datapath/proxy.ts";
 

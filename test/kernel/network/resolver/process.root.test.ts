@@ -12,7 +12,8 @@ import { isAlive, type ProcessRef, signal } from "../../../../src/base/process/p
 import { systemClock } from "../../../../src/base/time/clock.ts";
 import { openNft } from "../../../../src/kernel/netfilter/nft.ts";
 import { openNetNs, scratchNetNs } from "../../../../src/kernel/netns.ts";
-import { tcpConnectIn, tcpListenerIn, udpSocketIn } from "../../../../src/kernel/sockets/socket.ts";
+import { tcpConnectIn, udpSocketIn } from "../../../../src/kernel/sockets/socket.ts";
+import { tcpListenerIn } from "../../../support/listener.ts";
 import type { NetNs } from "../../../../src/kernel/types.ts";
 import { stopResolvers } from "../../../../src/network/dns/process/directory.ts";
 import type { DesiredDns } from "../../../../src/network/dns/process/feed.ts";
@@ -30,7 +31,9 @@ import { type TestHost, testLab } from "../lab.ts";
 const [NAME_SERVER, KNOWN, NEW] = ["10.98.0.254", "10.98.0.201", "10.98.0.202"];
 const keys = [1, 2, 3].map((n) => ({ key: `${n}`.repeat(32), lamportTime: String(100 + n) }));
 const net = spec({
-  ...{ id: "net1aaaaaaaaaaaaaaaaaaaaa", name: "net1", driver: "overlay" },
+  id: "net1aaaaaaaaaaaaaaaaaaaaa",
+  name: "net1",
+  driver: "overlay",
   options: { "com.docker.network.driver.overlay.vxlanid_list": "4097" },
   ipam: ipam({ subnet: "10.0.1.0/24", gateway: "10.0.1.1" }),
 });
@@ -59,7 +62,12 @@ async function joinCluster({ call, address }: TestHost) {
 
 async function container(host: TestHost, letter: string, ipv4: string, more: object = {}): Promise<NetNs> {
   await host.call("createSandbox", {
-    ...{ id: id(letter), mode: "private", hostname: letter, domainname: "", extraHosts: [], ports: [] },
+    id: id(letter),
+    mode: "private",
+    hostname: letter,
+    domainname: "",
+    extraHosts: [],
+    ports: [],
     dns: { servers: [], search: [], options: [] },
     ...more,
   });
@@ -280,7 +288,12 @@ test("a broken successor leaves the old resolver serving until a working one sta
   const sockets = stack.adopt(openSockets(ns), closeSockets);
   stack.use(openNft(ns)).run(nftTable(sockets.ports));
   const config = {
-    ...{ id: "a", ports: sockets.ports, networks: [{ id: "n" }], ndots: 0, pin: dir, stateFile: join(dir, "none") },
+    id: "a",
+    ports: sockets.ports,
+    networks: [{ id: "n" }],
+    ndots: 0,
+    pin: dir,
+    stateFile: join(dir, "none"),
     upstreams: [],
   } as const;
   const common = { aliases: [], address6: "", service: undefined, draining: false, owner: "", local: true };
@@ -289,10 +302,15 @@ test("a broken successor leaves the old resolver serving until a working one sta
     const desired: DesiredDns = {
       sandboxes: new Map([["a", { config, sockets, namespace: ns.fd }]]),
       networks: new Map([["n", { name: "n", participants: [{ ...common, endpointId: "e", name: "web", address }] }]]),
-      ...{ servicePorts: [], confirmed: [] },
+      servicePorts: [],
+      confirmed: [],
     };
     const processes = new ResolverProcesses({
-      ...{ dir, clock: systemClock, log: nullLogger, desired: () => desired, lookups: async () => {} },
+      dir,
+      clock: systemClock,
+      log: nullLogger,
+      desired: () => desired,
+      lookups: async () => {},
       ...(command && { command }),
     });
     for (const inherited of await processes.adopt()) for (const one of inherited.sockets.values()) closeSockets(one);

@@ -41,14 +41,16 @@ async function linked(t: TestContext, { isBusy = false, updateFormat = UPDATE_FO
     },
   });
   const link = new ResolverLink({
-    ...{ socket: socket as Socket, dir: scratch(t), clock, log: nullLogger, isBusy: () => isBusy },
-    ...{
-      greeted() {},
-      caughtUp: () => publish(),
-      serving() {},
-      lookups: async () => {},
-      lost: (reason) => lost.push(reason),
-    },
+    socket: socket as Socket,
+    dir: scratch(t),
+    clock,
+    log: nullLogger,
+    isBusy: () => isBusy,
+    greeted() {},
+    caughtUp: () => publish(),
+    serving() {},
+    lookups: async () => {},
+    lost: (reason) => lost.push(reason),
   });
   t.after(() => link.close());
   const send = (message: FromResolver) => socket.push(`${JSON.stringify(message)}\n`);

@@ -19,8 +19,15 @@ import { random } from "../../../support/random.ts";
 import { VirtualClock } from "../../../support/virtual-clock.ts";
 
 const task = (n: number, owner = "other"): DnsParticipant => ({
-  ...{ endpointId: `e${n}`, name: `web.${n}`, aliases: [], address: `10.0.0.${n}`, address6: "", draining: false },
-  ...{ service: { id: "s", name: "web", vip: "10.0.0.250", aliases: [] }, owner, local: owner === "" },
+  endpointId: `e${n}`,
+  name: `web.${n}`,
+  aliases: [],
+  address: `10.0.0.${n}`,
+  address6: "",
+  draining: false,
+  service: { id: "s", name: "web", vip: "10.0.0.250", aliases: [] },
+  owner,
+  local: owner === "",
 });
 const nothing: DesiredDns = { sandboxes: new Map(), networks: new Map(), servicePorts: [], confirmed: [] };
 
@@ -167,7 +174,9 @@ test("inherited records last until gossip has them, their node has synced, or go
   const changed: string[] = [];
   const state: { gossip?: { synced(peer: string): boolean } } = {};
   const inherited = new InheritedRecords({
-    ...{ clock, gossip: () => state.gossip, known: () => [task(1)] },
+    clock,
+    gossip: () => state.gossip,
+    known: () => [task(1)],
     changed: (networkId) => changed.push(networkId),
   });
   const names = (...current: DnsParticipant[]) => inherited.added("n", current).map(({ name }) => name);

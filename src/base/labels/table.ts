@@ -1,0 +1,233 @@
+/**
+ * Every label of Skein's. Validation, the replacement of tasks, scheduling by feature, the takeover, the console and
+ * docs/labels.md all follow from this table. It has no imports, because the console's page loads it too.
+ */
+
+export type LabelScope = "service" | "network" | "node";
+
+export interface LabelDefinition {
+  readonly scopes: readonly LabelScope[];
+  /** The allowed values, of which the first is the default, or the name of a parser in `values.ts`. */
+  readonly value: readonly string[] | "duration" | "services" | "devices" | "addresses" | "callers" | "destinations";
+  /** For a parser: the value that applies without the label. */
+  readonly default?: string;
+  /** What a change does. `live`: running tasks get it. `new tasks`: running tasks keep the old value. */
+  readonly change: "replaces tasks" | "live" | "new tasks" | "at once" | "fixed";
+  /** With another value than the default, tasks run only on nodes that advertise this. This version does. */
+  readonly feature?: string;
+  /** A requirement that depends on the node's kernel or settings, and is checked in `swarm/features.ts`. */
+  readonly needs?: string;
+  /** Docker ignores every label. This says how that harms the service, if it does. */
+  readonly underDocker?: string;
+  /** A mistake would expose a service, so anything similar is refused, on every kind of object. */
+  readonly restrictsAccess?: true;
+  readonly help: string;
+  /** The manual's page that explains it. */
+  readonly page: string;
+  /** What each value means, with `*` for any other. It may contain {value}, {list} and {port|otherwise}. */
+  readonly meanings: Readonly<Record<string, string>>;
+}
+
+const publish = {
+  scopes: ["service"],
+  change: "replaces tasks",
+  needs: "a Skein node",
+  underDocker: "would publish its ports on every address, without these options",
+  restrictsAccess: true,
+  page: "networks.md",
+} as const;
+
+const policy = {
+  scopes: ["service"],
+  change: "live",
+  needs: "a node that enforces policy",
+  underDocker: "would allow all traffic",
+  restrictsAccess: true,
+  page: "policy.md",
+} as const;
+
+/** `[PORT.]` is optional, and limits a label to one port. */
+export const labelTable = {
+  "skein.after": {
+    scopes: ["service"],
+    value: "services",
+    change: "at once",
+    help: "The services that must be healthy or complete before this one starts or is updated.",
+    page: "services.md",
+    meanings: { "*": "Its first start and its updates wait for {list} to be healthy or completed." },
+  },
+  "skein.balance": {
+    scopes: ["service"],
+    value: ["random", "local", "client"],
+    change: "replaces tasks",
+    feature: "balance",
+    help: "How a new connection to the service chooses a task.",
+    page: "networks.md",
+    meanings: {
+      random: "Each connection goes to a random task.",
+      local: "Connections go to a task on the caller's node, if it has one.",
+      client: "Connections from one client address go to the same task.",
+    },
+  },
+  "skein.devices": {
+    scopes: ["service"],
+    value: "devices",
+    change: "replaces tasks",
+    needs: "a node with `--allow-device` for each device",
+    underDocker: "would start its tasks without that access",
+    help: "Devices that the tasks share with others on their node.",
+    page: "devices.md",
+    meanings: { "*": "Tasks get {list}, and run only on nodes that allow this." },
+  },
+  "skein.drain.deadline": {
+    scopes: ["node"],
+    value: "duration",
+    default: "10m",
+    change: "at once",
+    help: "How long the tasks of a drained node may take to move.",
+    page: "operations.md",
+    meanings: { "*": "Tasks that have not moved {value} after a drain began are stopped." },
+  },
+  "skein.drain.timeout": {
+    scopes: ["service"],
+    value: "duration",
+    change: "new tasks",
+    help: "The longest that a stopping task waits for its open connections. By default, its stop grace period.",
+    page: "services.md",
+    meanings: {
+      "0": "A stopping task does not wait for its open connections.",
+      "*": "A stopping task waits up to {value} for its open connections.",
+    },
+  },
+  "skein.failover.delay": {
+    scopes: ["service"],
+    value: "duration",
+    change: "at once",
+    help: "How long a node may be unresponsive before the service's tasks on it are replaced.",
+    page: "stateful.md",
+    meanings: { "*": "Tasks are replaced once their node has been unresponsive for {value}." },
+  },
+  "skein.flows": {
+    scopes: ["service", "network"],
+    value: ["false", "true"],
+    change: "live",
+    help: "Whether connections are recorded in the flow log.",
+    page: "flows.md",
+    meanings: { true: "Connections are recorded in the flow log.", false: "Does not switch on the flow log." },
+  },
+  "skein.image.source": {
+    scopes: ["service"],
+    value: ["auto", "swarm", "node"],
+    change: "new tasks",
+    help: "Where nodes get the service's image.",
+    page: "images.md",
+    meanings: {
+      auto: "Nodes fetch the image from each other if no registry has it.",
+      swarm: "Tasks always run the managers' image, which nodes fetch from each other.",
+      node: "Each node pulls the tag or uses its own image of that name.",
+    },
+  },
+  "skein.mesh": {
+    scopes: ["service"],
+    value: ["direct", "masquerade"],
+    change: "replaces tasks",
+    help: "Whether the routing mesh preserves client addresses.",
+    page: "networks.md",
+    meanings: {
+      direct: "Tasks see the addresses of the clients of published ports.",
+      masquerade: "Tasks see an ingress address instead of the client's address.",
+    },
+  },
+  "skein.placement.stay": {
+    scopes: ["service"],
+    value: ["false", "true"],
+    change: "at once",
+    underDocker: "would move its tasks away from their volumes",
+    help: "Whether each slot is pinned to the node that has its local volumes.",
+    page: "stateful.md",
+    meanings: {
+      true: "Each task stays on the node that has its volumes, and waits if that node is unavailable.",
+      false: "Tasks may move to another node, without their local volumes.",
+    },
+  },
+  "skein.policy.[PORT.]from": {
+    ...policy,
+    value: "callers",
+    help: "Who may connect to the service. Without any such label, everything on its networks may.",
+    meanings: {
+      none: "This label lets no caller reach {port|any port}.",
+      "\\*": "Any container on its networks may connect to {port|any port}. Callers that no label allows are refused.",
+      "*": "{list} may connect to {port|any port}. Callers that no label allows are refused.",
+    },
+  },
+  "skein.policy.[PORT.]to": {
+    ...policy,
+    value: "destinations",
+    help: "Where the service may connect outside its overlay networks. Without any such label, anywhere.",
+    meanings: {
+      none: "Outside its overlay networks, it may connect only where another label allows.",
+      "*": "Outside its overlay networks, it may connect to {list} on {port|any port}.",
+    },
+  },
+  "skein.policy.mode": {
+    ...policy,
+    value: ["enforce", "audit"],
+    help: "Whether the policy refuses connections or only records them.",
+    meanings: {
+      audit: "The policy refuses nothing; connections that it would refuse are recorded.",
+      enforce: "The policy refuses the connections that it does not allow.",
+    },
+  },
+  "skein.policy.default": {
+    ...policy,
+    scopes: ["network"],
+    value: ["allow", "deny"],
+    change: "fixed",
+    help: "Whether services on the network accept callers that no label names.",
+    meanings: {
+      deny: "Services on this network refuse all callers that their own labels do not allow.",
+      allow: "Services without policy labels accept all callers on this network.",
+    },
+  },
+  "skein.publish.[PORT.]address": {
+    ...publish,
+    value: "addresses",
+    help: "The host addresses on which ports are published. By default, all.",
+    meanings: { "*": "Serves {port|its ports} only on {list}." },
+  },
+  "skein.publish.[PORT.]policy": {
+    ...publish,
+    value: ["mesh", "local"],
+    help: "Which nodes serve a published port.",
+    meanings: {
+      mesh: "A node forwards {port|its ports} to tasks on any node.",
+      local: "A node forwards {port|its ports} to its own tasks only.",
+    },
+  },
+  "skein.publish.[PORT.]proxy": {
+    ...publish,
+    value: ["none", "v2"],
+    help: "Whether tasks get the client's address through the PROXY protocol.",
+    meanings: {
+      none: "Connections to {port|its ports} have no PROXY protocol header.",
+      v2: "Connections to {port|its ports} start with a PROXY protocol header.",
+    },
+  },
+} as const satisfies Record<string, LabelDefinition>;
+
+export type LabelName = keyof typeof labelTable;
+export type KnownLabel = LabelDefinition & { readonly name: LabelName };
+
+export const knownLabels = Object.entries(labelTable).map(([name, rest]) => ({ ...rest, name }) as KnownLabel);
+const byName = new Map<string, KnownLabel>(knownLabels.map((known) => [known.name, known]));
+
+/** Returns the definition of a label as users write it, and its port if it has one. */
+export function findLabel(label: string): (KnownLabel & { readonly port?: string | undefined }) | undefined {
+  if (!label.startsWith("skein.") || label.includes("[")) return undefined;
+  const [, group, port, option] = /^(skein\.\w+)\.(?:(\d[^.]*)\.)?(\w+)$/.exec(label) ?? [];
+  const withPort = byName.get(`${group}.[PORT.]${option}`);
+  return withPort ? { ...withPort, port } : byName.get(label);
+}
+
+/** `skein.drain` of `skein.drain.timeout`. */
+export const labelGroup = (label: string): string => label.toLowerCase().split(".", 2).join(".");

@@ -1,0 +1,124 @@
+/** Parses the values of labels. A node may get an invalid one from a Docker manager, and then uses the default. */
+import { isCdiDevice, isDevicePath } from "../device-name.ts";
+import { parseDuration } from "../time/duration.ts";
+import {
+  findLabel,
+  type KnownLabel,
+  knownLabels,
+  type LabelDefinition,
+  type LabelName,
+  labelGroup,
+  labelTable,
+} from "./table.ts";
+
+export type Labels = Readonly<Record<string, string>>;
+
+export interface SharedDevice {
+  /** A path on the host, or a CDI name. */
+  readonly name: string;
+  /** For a path: the path in the container, and the access. Empty for the default. */
+  readonly target: string;
+  readonly permissions: string;
+}
+
+/** The syntax of `docker run --device`. */
+function parseDevice(text: string): SharedDevice | undefined {
+  if (isCdiDevice(text)) return { name: text, target: "", permissions: "" };
+  const [, name = "", target = "", permissions = ""] = /^([^:]+)(?::(\/[^:]+))?(?::([rwm]{1,3}))?$/.exec(text) ?? [];
+  return isDevicePath(name) ? { name, target, permissions } : undefined;
+}
+
+/** Undefined if the value is invalid. */
+export function parseDevices(value: string): SharedDevice[] | undefined {
+  const devices = value === "" ? [] : value.split(",").map((entry) => parseDevice(entry.trim()));
+  return devices.every((device) => device !== undefined) ? devices : undefined;
+}
+
+/** `db` in the same stack, `other/db` in another one, `/db` outside stacks. */
+function parseServices(value: string) {
+  const entries = value.trim() === "" ? [] : value.split(",");
+  const matches = entries.map((entry) => /^(?:([\w-]*)\/)?([a-zA-Z0-9][\w-]*)$/.exec(entry.trim()));
+  return matches.every((match) => match !== null)
+    ? matches.map(([, stack, name = ""]) => ({ stack, name }))
+    : undefined;
+}
+
+/** Timers overflow at 2^31 ms. */
+const MAX_DURATION_MS = 24 * 24 * 3_600_000;
+
+function parseMs(value: string): number | undefined {
+  const ms = parseDuration(value);
+  return ms !== undefined && ms <= MAX_DURATION_MS ? ms : undefined;
+}
+
+/** The labels with ports have precedence rules, and are parsed together: `net/publish-labels.ts`, `policy/labels.ts`. */
+const parsers = { duration: parseMs, services: parseServices, devices: parseDevices };
+
+const syntaxes: Record<LabelDefinition["value"] & string, string> = {
+  duration: "a duration such as 30s or 5m, at most 576h",
+  services: "service names separated by commas, such as db,migrate",
+  devices: "a list of /dev/PATH[:PATH][:rwm] or VENDOR/CLASS=NAME, separated by commas",
+  addresses: "IP addresses and subnets, separated by commas",
+  callers: "none, or a list of callers such as api, monitoring/prometheus, monitoring/*, /name, container:name or *",
+  destinations:
+    "none, or a list of addresses, subnets, DNS names such as api.example.com or *.example.com, or internet",
+};
+
+export const syntaxOf = (value: LabelDefinition["value"]): string =>
+  typeof value === "string" ? syntaxes[value] : value.join(" or ");
+
+/** Undefined if the text is invalid. */
+export function parseLabelValue({ value }: LabelDefinition, text: string): unknown {
+  if (typeof value !== "string") return value.find((choice) => choice === text);
+  return value in parsers ? parsers[value as keyof typeof parsers](text) : text;
+}
+
+function effectiveValue(definition: LabelDefinition, text: string | undefined): unknown {
+  const fallback = typeof definition.value === "string" ? (definition.default ?? "") : (definition.value[0] ?? "");
+  return parseLabelValue(definition, text ?? fallback) ?? parseLabelValue(definition, fallback);
+}
+
+type ValueOf<Definition extends LabelDefinition> = Definition extends { value: infer Name extends keyof typeof parsers }
+  ? Exclude<ReturnType<(typeof parsers)[Name]>, Definition extends { default: string } ? undefined : never>
+  : Definition["value"][number];
+
+export const labelValue = <Name extends Exclude<LabelName, `${string}[${string}`>>(
+  labels: Labels | undefined,
+  name: Name,
+) => effectiveValue(labelTable[name], labels?.[name]) as ValueOf<(typeof labelTable)[Name]>;
+
+/** An unknown label next to those with ports closes the service or the port, so it acts like them. */
+const actsLike = (label: string): KnownLabel | undefined =>
+  findLabel(label) ??
+  knownLabels.find(({ name, restrictsAccess }) => restrictsAccess && labelGroup(name) === labelGroup(label));
+
+const sorted = (labels: Labels, change: LabelDefinition["change"]) =>
+  Object.entries(labels)
+    .filter(([label]) => /^skein\./i.test(label) && actsLike(label)?.change === change)
+    .sort(([a], [b]) => (a < b ? -1 : 1));
+
+/** The service labels that reach running tasks without a restart. */
+export const liveLabels = (labels: Labels = {}): Record<string, string> => Object.fromEntries(sorted(labels, "live"));
+
+/** The labels that are set to something other than their default, with their parsed values. */
+function nonDefault(entries: readonly (readonly [string, string])[]) {
+  return entries.flatMap(([label, text]): { label: string; value: unknown; known?: KnownLabel }[] => {
+    const known = findLabel(label);
+    if (!known || known.name !== label) return [{ label, value: text }];
+    const value = effectiveValue(known, text);
+    return JSON.stringify(value) === JSON.stringify(effectiveValue(known, undefined)) ? [] : [{ label, value, known }];
+  });
+}
+
+/** Tasks are replaced when this changes. */
+export const taskLabelsKey = (labels: Labels = {}): string =>
+  JSON.stringify(nonDefault(sorted(labels, "replaces tasks")).map(({ label, value }) => [label, value]));
+
+/** The features that a node needs for these labels. */
+export const labelRequirements = (labels: Labels = {}) =>
+  nonDefault(Object.entries(labels).filter(([label]) => findLabel(label)?.feature)).flatMap(({ label, known }) =>
+    known?.feature ? { feature: known.feature, reason: `label ${label} not supported` } : [],
+  );
+
+/** Those that this version has. */
+export const labelFeatures: readonly string[] = knownLabels.flatMap(({ feature }) => feature ?? []);

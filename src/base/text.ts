@@ -1,0 +1,7 @@
+/** Counts and lists in messages. */
+
+export const count = (n: number, one: string, many = `${one}s`): string => `${n} ${n === 1 ? one : many}`;
+
+/** The first five names, and how many more there are. */
+export const shown = (names: readonly string[]): string =>
+  (names.length > 5 ? [...names.slice(0, 5), `${names.length - 5} more`] : names).join(", ");

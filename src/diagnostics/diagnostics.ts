@@ -1,0 +1,41 @@
+/** Assembles the diagnostics of one engine; start reading here. */
+import type { EngineContext } from "../engine/context.ts";
+import { createDoctor } from "./doctor/doctor.ts";
+import { SwarmFlowLog } from "./flows/flow-log.ts";
+import { currentFindings } from "./health/health.ts";
+import { hostProblems } from "./health/host-problems.ts";
+import { createViews } from "./inspect/view.ts";
+import { metricsOf } from "./metrics/metrics.ts";
+import { exposition } from "./metrics/text.ts";
+import type { Tracer } from "./trace/types.ts";
+import { readHost } from "./watch/usage.ts";
+import { UsageHistory } from "./watch/usage-history.ts";
+import { WatchHub } from "./watch/watch.ts";
+
+export type Diagnostics = ReturnType<typeof createDiagnostics>;
+
+export function createDiagnostics(ctx: EngineContext) {
+  const flows = new SwarmFlowLog(ctx);
+  const usageHistory = new UsageHistory(ctx.clock, readHost);
+  const findings = async () => currentFindings(ctx, await hostProblems(ctx));
+  let tracer: Promise<Tracer> | undefined;
+  return {
+    findings,
+    flows,
+    usageHistory,
+    views: createViews(ctx),
+    doctor: createDoctor(ctx),
+    watch: new WatchHub(ctx, flows),
+    /** In the Prometheus text format. */
+    metrics: async () => exposition(metricsOf(ctx, await findings())),
+    /** Loaded on first use. */
+    tracer() {
+      tracer ??= import("./trace/trace.ts").then(({ createTracer }) => createTracer(ctx));
+      return tracer;
+    },
+    async [Symbol.asyncDispose]() {
+      usageHistory[Symbol.dispose]();
+      await flows[Symbol.asyncDispose]();
+    },
+  };
+}

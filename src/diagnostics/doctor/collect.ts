@@ -1,0 +1,122 @@
+/** Collects the doctor's facts: this host's, and on a manager with quorum the store's and those of all other nodes. */
+import type { Node } from "#proto/docker/swarmkit/objects_pb.js";
+import { NodeStatus_State } from "#proto/docker/swarmkit/types_pb.js";
+import { orAbort } from "../../base/async.ts";
+import { messageOf } from "../../base/errors.ts";
+import { timeLimit } from "../../base/time/clock.ts";
+import { validityOf } from "../../swarm/ca/certificates.ts";
+import type { ControlApi, SwarmNode } from "../../swarm/types.ts";
+import type { EngineContext } from "../../engine/context.ts";
+import { dataPathPortOf, ownSubject } from "../health/blocked-paths.ts";
+import { NodeFailure, queryNode, queryNodes } from "../../engine/swarm/node-query.ts";
+import { subjectOf } from "../health/findings.ts";
+import {
+  type CheckedNode,
+  type DoctorFacts,
+  type NodeFacts,
+  nodeFacts,
+  type SwarmFacts,
+  type UncheckedNode,
+} from "./facts.ts";
+
+const QUORUM_TIMEOUT_MS = 5_000;
+/** For the whole run, below the command line's timeout. A node needs up to 17 s if one of its paths is blocked. */
+const DEADLINE_MS = 27_000;
+/** No node is asked after this, because it could not finish. */
+const LAST_START_MS = 9_000;
+
+export async function collectFacts(
+  ctx: EngineContext,
+  localFacts: () => Promise<NodeFacts>,
+  signal: AbortSignal,
+): Promise<DoctorFacts> {
+  const { clock } = ctx;
+  using deadline = timeLimit(clock, DEADLINE_MS, signal);
+  const node = ctx.swarm()?.node;
+  const local = node?.local();
+  const ownId = local?.nodeId;
+  const [facts, { control, manager, others }] = await Promise.all([
+    localFacts(),
+    (async () => {
+      const found = node && local?.isManager && local.state === "active" ? await withQuorum(ctx, node) : {};
+      const ready = found.control
+        ?.nodes()
+        .filter(({ id, status }) => id !== ownId && status?.state === NodeStatus_State.READY);
+      return {
+        ...found,
+        others: found.control ? await askNodes(ctx, found.control, ready ?? [], deadline.signal) : [],
+      };
+    })(),
+  ]);
+  const own = { subject: ownSubject(ctx), facts, askedAt: facts.receivedAt, answeredAt: facts.sentAt };
+  return {
+    scope: control ? "swarm" : local && local.state !== "inactive" ? "node" : "host",
+    host: ctx.hostname,
+    at: clock.now(),
+    dataPathPort: dataPathPortOf(ctx),
+    checked: [own, ...others.filter((one) => "facts" in one)],
+    unchecked: others.filter((one) => "reason" in one),
+    swarm: control && swarmFacts(control),
+    manager,
+  };
+}
+
+/** `control` is set only if a majority has just confirmed that this manager's store is current. */
+async function withQuorum(
+  { clock }: EngineContext,
+  node: SwarmNode,
+): Promise<{ control?: ControlApi; manager?: DoctorFacts["manager"] }> {
+  using limit = timeLimit(clock, QUORUM_TIMEOUT_MS);
+  let control: ControlApi | undefined;
+  try {
+    control = node.control();
+    await orAbort(control.catchUp(limit.signal), limit.signal);
+    return { control, manager: { warnings: control.warnings() } };
+  } catch (error) {
+    const message = limit.signal.aborted ? "no majority of the managers responded" : messageOf(error);
+    return { manager: { error: message, warnings: control?.warnings() ?? [] } };
+  }
+}
+
+async function askNodes({ clock }: EngineContext, control: ControlApi, nodes: readonly Node[], signal: AbortSignal) {
+  const parse = (response: unknown) => nodeFacts.safeParse(response).data;
+  const ask = async (node: Node) => {
+    const askedAt = clock.now();
+    const query = { control, clock, signal, parse, path: "/skein/v1/doctor/facts", timeoutMs: DEADLINE_MS };
+    const facts = await queryNode(node, query);
+    if (!facts) throw new NodeFailure("older");
+    return { facts, askedAt, answeredAt: clock.now() };
+  };
+  return (await queryNodes(nodes, ask, { clock, lastStartMs: LAST_START_MS })).map(
+    (one): CheckedNode | UncheckedNode => {
+      const subject = subjectOf(one.node);
+      return "value" in one
+        ? { subject, ...one.value }
+        : { subject, reason: one.failure.reason, message: one.failure.message };
+    },
+  );
+}
+
+function validity(pem: Uint8Array | undefined) {
+  try {
+    return pem?.length ? validityOf(Buffer.from(pem).toString("utf8")) : undefined;
+  } catch {
+    return undefined;
+  }
+}
+
+function swarmFacts(control: ControlApi): SwarmFacts {
+  const nodes = control.nodes();
+  const issued = nodes.flatMap(({ id, certificate }) => {
+    const period = validity(certificate?.certificate);
+    return period ? [[id, period] as const] : [];
+  });
+  return {
+    nodes,
+    services: control.services(),
+    tasks: control.tasks(),
+    networks: control.networks(),
+    rootExpiresAt: validity(control.cluster().rootCa?.caCert)?.notAfter,
+    certificates: new Map(issued),
+  };
+}

@@ -1,0 +1,24 @@
+/** The entry to the doctor. The rest of this folder is loaded on first use. */
+import type { EngineContext } from "../../engine/context.ts";
+import type { NodeFacts } from "./facts.ts";
+
+export function createDoctor(ctx: EngineContext) {
+  let running: Promise<NodeFacts> | undefined;
+  /** Concurrent callers share one set of probes. */
+  const facts = async (): Promise<NodeFacts> => {
+    const receivedAt = ctx.clock.now();
+    running ??= import("./node-facts.ts")
+      .then(({ collectNodeFacts }) => collectNodeFacts(ctx))
+      .finally(() => {
+        running = undefined;
+      });
+    return { ...(await running), receivedAt };
+  };
+  return {
+    facts,
+    async report(signal: AbortSignal) {
+      const [{ collectFacts }, { reportOf }] = await Promise.all([import("./collect.ts"), import("./report.ts")]);
+      return reportOf(await collectFacts(ctx, facts, signal));
+    },
+  };
+}

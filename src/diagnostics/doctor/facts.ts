@@ -1,0 +1,134 @@
+/** What the doctor collects. The checks are pure functions of it. `NodeFacts` is the JSON of `GET /skein/v1/doctor/facts`. */
+import * as z from "zod";
+import type { Network, Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
+import type { FindingSubject } from "../health/findings.ts";
+import type { CheckName } from "../health/types.ts";
+import type { DoctorReport } from "./types.ts";
+import type { NodeFailure } from "../../engine/swarm/node-query.ts";
+
+export const checkTitles = {
+  nodes: "Nodes",
+  quorum: "Quorum",
+  "manager-port": "Manager port",
+  gossip: "Gossip port",
+  "data-path": "Data path",
+  mtu: "MTU",
+  certificates: "Certificates",
+  clocks: "Clocks",
+  disks: "Disks",
+  versions: "Versions",
+  services: "Services",
+  listeners: "Published ports",
+  volumes: "Volumes",
+  kernel: "Kernel",
+  packages: "Packages",
+  host: "Host state",
+} as const satisfies Record<CheckName, string>;
+
+export const checkNames = Object.keys(checkTitles) as CheckName[];
+
+const tcpResult = z.enum(["accepted", "refused", "nothing"]);
+
+const hostFacts = z.object({
+  kernel: z.string(),
+  /** By feature: why it is missing, or "". Absent if the caller may not probe the kernel. */
+  features: z.record(z.string(), z.string()).optional(),
+  /** By package: why it cannot be used, or "". */
+  packages: z.record(z.string(), z.string()),
+});
+
+export const nodeFacts = z.object({
+  version: z.string(),
+  /** The node's wall clock when the request arrived and when the response left. */
+  receivedAt: z.number(),
+  sentAt: z.number(),
+  host: hostFacts,
+  isManager: z.boolean(),
+  /** The advertised address; "" outside a swarm. */
+  address: z.string(),
+  certificate: z.object({ notBefore: z.number(), notAfter: z.number() }).optional(),
+  problems: z.array(
+    z.object({
+      code: z.string().catch("unknown"),
+      check: z.enum(checkNames).catch("host"),
+      level: z.enum(["bad", "warn", "info"]).catch("warn"),
+      text: z.string(),
+      remedy: z.string(),
+    }),
+  ),
+  disks: z.array(z.object({ path: z.string(), free: z.number(), total: z.number() })),
+  managers: z.array(z.object({ nodeId: z.string(), addr: z.string(), tcp: tcpResult })),
+  gossip: z.object({
+    members: z.number(),
+    peers: z.array(z.object({ address: z.string(), tcp: tcpResult, udp: z.boolean().optional() })),
+  }),
+  dataPaths: z.object({
+    total: z.number(),
+    paths: z.array(
+      z.object({
+        host: z.string(),
+        nodeAddress: z.string(),
+        network: z.string(),
+        encryption: z.string(),
+        state: z.enum(["ok", "blocked", "unknown"]).catch("unknown"),
+        blocked: z.string().optional(),
+        mtu: z.number(),
+        largest: z.number().optional(),
+      }),
+    ),
+  }),
+  listeners: z.object({
+    published: z.number(),
+    /** Per container and protocol. The lists are cut short. */
+    failing: z.array(
+      z.object({
+        container: z.string(),
+        service: z.object({ id: z.string(), name: z.string() }).optional(),
+        protocol: z.string(),
+        /** Some of the container's other published ports have a listener. */
+        isPartial: z.boolean(),
+        unserved: z.array(z.object({ published: z.number(), target: z.number() })),
+        sockets: z.array(z.object({ address: z.string(), port: z.number() })),
+      }),
+    ),
+  }),
+});
+
+export type HostRequirements = z.infer<typeof hostFacts>;
+export type NodeFacts = z.infer<typeof nodeFacts>;
+
+/** A node that answered. */
+export interface CheckedNode {
+  readonly subject: FindingSubject;
+  readonly facts: NodeFacts;
+  /** The asking host's wall clock before the request and after the response. */
+  readonly askedAt: number;
+  readonly answeredAt: number;
+}
+
+/** A ready node that gave no facts. */
+export interface UncheckedNode {
+  readonly subject: FindingSubject;
+  readonly reason: NodeFailure["reason"];
+  readonly message: string;
+}
+
+/** From the store of a manager with quorum. */
+export interface SwarmFacts {
+  readonly nodes: readonly Node[];
+  readonly services: readonly Service[];
+  readonly tasks: readonly Task[];
+  readonly networks: readonly Network[];
+  readonly rootExpiresAt: number | undefined;
+  /** The validity of the certificates that the managers issued last, by node. */
+  readonly certificates: ReadonlyMap<string, { readonly notBefore: number; readonly notAfter: number }>;
+}
+
+export interface DoctorFacts extends Pick<DoctorReport, "scope" | "host" | "at"> {
+  readonly dataPathPort: number;
+  readonly checked: readonly CheckedNode[];
+  readonly unchecked: readonly UncheckedNode[];
+  readonly swarm?: SwarmFacts | undefined;
+  /** On managers. `error` is set if it has no quorum; `warnings` are those of its store. */
+  readonly manager?: { readonly error?: string; readonly warnings: readonly string[] } | undefined;
+}

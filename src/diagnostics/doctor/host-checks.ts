@@ -1,0 +1,85 @@
+/** The checks of each host by itself: kernel, packages and disks. Pure. */
+import { formatSize } from "../../base/size.ts";
+import { count, shown } from "../../base/text.ts";
+import { finding, type FindingSubject } from "../health/findings.ts";
+import type { Finding } from "../health/types.ts";
+import type { DoctorFacts, NodeFacts } from "./facts.ts";
+import type { CheckOutcome } from "./types.ts";
+
+type Host = Pick<NodeFacts, "host" | "isManager"> & { readonly subject: FindingSubject };
+
+/** What a missing feature breaks, and the module that has it. */
+const requiredFeatures: Readonly<Record<string, readonly [what: string, module?: string]>> = {
+  bridge: ["bridges, which container networks need", "bridge"],
+  veth: ["veth devices, which container networks need", "veth"],
+  vxlan: ["VXLAN, which overlay networks need", "vxlan"],
+  nftables: ["nftables with NAT, which container networks need", "nf_tables"],
+  overlayfs: ["overlayfs, which images need", "overlay"],
+  cgroups: ["cgroups, which containers need"],
+};
+
+/** Their absence is only a note. The managers report it when a network needs them. */
+const optionalFeatures: Readonly<Record<string, string>> = {
+  nftEgress: "The routing mesh hides client addresses without the nftables egress hook of Linux 5.16",
+  esp: "Networks with `--opt encrypted` are unavailable without IPsec ESP",
+  wireguard: "Networks with `--opt encrypted=wireguard` are unavailable without WireGuard",
+};
+
+export function checkKernel(hosts: readonly Host[]): CheckOutcome {
+  const findings = hosts.flatMap(({ subject, host }) =>
+    Object.entries(requiredFeatures).flatMap(([key, [lacking, module = ""]]) => {
+      const why = host.features?.[key];
+      const code = module ? "kernel-module" : "cgroups-missing";
+      return why ? finding(code, subject, { what: `the kernel lacks ${lacking}`, why, module, key }) : [];
+    }),
+  );
+  const notes = Object.entries(optionalFeatures).flatMap(([feature, text]) => {
+    const lacking = hosts.filter(({ host }) => host.features?.[feature]).map(({ subject }) => subject.name);
+    return lacking.length > 0 ? `${text}: ${shown(lacking)}.` : [];
+  });
+  const kernels = [...new Set(hosts.flatMap(({ host }) => (host.features ? host.kernel : [])))];
+  const observed = kernels.length > 0 ? `Linux ${shown(kernels)}` : "";
+  return { findings, notes, observed, skipped: "only root can probe the kernel" };
+}
+
+/** What a missing package breaks. */
+const packages: Readonly<Record<string, readonly [Finding["level"], string]>> = {
+  containerd: ["bad", "containers cannot run"],
+  runc: ["bad", "containers cannot run"],
+  libnftables1: ["bad", "container networks cannot be set up"],
+  mount: ["warn", "some volumes cannot be mounted"],
+  "etcd-server": ["warn", "this host cannot be a manager"],
+  tini: ["warn", "`--init` does not work"],
+  procps: ["warn", "`docker top` does not work"],
+};
+
+export function checkPackages(hosts: readonly Host[]): CheckOutcome {
+  const findings = hosts.flatMap(({ subject, host, isManager }) =>
+    Object.entries(packages).flatMap(([name, [usual, consequence]]) => {
+      const why = host.packages[name];
+      const isMild = usual === "warn" && !(name === "etcd-server" && isManager);
+      const what = `package ${name} is missing or unusable: ${consequence}`;
+      return why ? finding("package-missing", subject, { what, why, isMild, package: name, key: name }) : [];
+    }),
+  );
+  return { findings, observed: Object.keys(packages).join(", ") };
+}
+
+/** An early warning, before the node reports disk pressure. Both limits must be undercut. */
+const lowDisk = { share: 0.1, bytes: 2 * 2 ** 30 };
+
+export function checkDisks({ checked }: DoctorFacts): CheckOutcome {
+  const disks = checked.flatMap(({ subject, facts }) => facts.disks.map((disk) => ({ subject, ...disk })));
+  const low = disks
+    .filter(({ free, total }) => free < lowDisk.bytes && free < total * lowDisk.share)
+    .map(({ subject, path, free, total }) => {
+      const what = `${path} is nearly full: ${formatSize(free)} of ${formatSize(total)} free`;
+      return finding("disk-full", subject, { what });
+    });
+  const least = disks.reduce((bytes, { free }) => Math.min(bytes, free), Number.POSITIVE_INFINITY);
+  return {
+    findings: low,
+    observed: disks.length > 0 ? `${count(disks.length, "file system")}, at least ${formatSize(least)} free` : "",
+    skipped: "the data root did not respond",
+  };
+}

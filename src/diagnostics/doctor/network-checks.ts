@@ -1,0 +1,170 @@
+/** The checks between nodes: the manager port, the gossip port, the data path and its MTU. Pure. */
+import { NodeStatus_State } from "#proto/docker/swarmkit/types_pb.js";
+import { hostOfAddress } from "../../base/net/host-port.ts";
+import { count, shown } from "../../base/text.ts";
+import { aboutHost, finding, type FindingSubject, subjectOf } from "../health/findings.ts";
+import { type BrokenLink, endsOf, groupLinks } from "../health/links.ts";
+import { pathFindings } from "../health/path-findings.ts";
+import type { Finding } from "../health/types.ts";
+import type { DoctorFacts } from "./facts.ts";
+import type { CheckOutcome } from "./types.ts";
+
+/** Finds hosts by address. Those that the managers know to be down have a finding of their own. */
+function hostFinder({
+  swarm,
+  checked,
+}: DoctorFacts): (address: string) => { subject: FindingSubject; isDown: boolean } {
+  const known = (swarm?.nodes ?? [])
+    .map((node) => ({ node, subject: subjectOf(node), isDown: node.status?.state !== NodeStatus_State.READY }))
+    .sort((a, b) => Number(b.isDown) - Number(a.isDown));
+  const byAddress = new Map<string, { subject: FindingSubject; isDown: boolean }>();
+  for (const { node, ...host } of known) {
+    for (const address of [node.status?.addr ?? "", hostOfAddress(node.managerStatus?.addr ?? "")])
+      byAddress.set(address, host);
+  }
+  for (const { subject, facts } of checked) byAddress.set(facts.address, { subject, isDown: false });
+  return (address) => byAddress.get(address) ?? { subject: aboutHost(address), isDown: false };
+}
+
+function closedPort(check: "manager" | "gossip", port: string, links: readonly BrokenLink[], why: string): Finding[] {
+  return groupLinks(links).map((group) => {
+    const [ends, key] = [endsOf(group), `${port}/${group.direction}`];
+    return finding(`${check}-port-closed`, group.center, {
+      what: `${port} is not reachable ${ends}`,
+      why,
+      port,
+      ends,
+      key,
+    });
+  });
+}
+
+export function checkManagerPort(facts: DoctorFacts): CheckOutcome {
+  const hostAt = hostFinder(facts);
+  const probes = facts.checked.flatMap(({ subject, facts: { managers } }) =>
+    managers.map(({ addr, tcp }) => ({
+      from: subject,
+      to: hostAt(hostOfAddress(addr)),
+      tcp,
+      port: addr.split(":").at(-1),
+    })),
+  );
+  const failed = probes.filter(({ tcp, to }) => tcp !== "accepted" && !to.isDown);
+  const closed = [...Map.groupBy(failed, ({ port }) => port)].flatMap(([port, same]) => {
+    const links = same.map(({ from, to }) => ({ from, to: to.subject, isDirected: true }));
+    return closedPort(
+      "manager",
+      `TCP port ${port}`,
+      links,
+      "nodes get their tasks, and managers replicate, on this port",
+    );
+  });
+  // A node that cannot reach any manager cannot be asked, but its daemon still responds to gossip.
+  const cutOff = facts.checked
+    .flatMap(({ facts: { gossip } }) => gossip.peers.filter(({ udp }) => udp).map(({ address }) => hostAt(address)))
+    .filter(({ isDown }) => isDown)
+    .map(({ subject }) =>
+      finding("manager-session", subject, { what: "its daemon responds to gossip, but has no session with a manager" }),
+    );
+  const observed = probes.length > 0 ? `${count(probes.length, "TCP connection")} to managers tried` : "";
+  return { findings: [...closed, ...cutOff], observed, skipped: "no other node was asked" };
+}
+
+export function checkGossip(facts: DoctorFacts): CheckOutcome {
+  const hostAt = hostFinder(facts);
+  const probes = facts.checked
+    .flatMap(({ subject, facts: { gossip } }) =>
+      gossip.peers.map((peer) => ({ ...peer, from: subject, host: hostAt(peer.address) })),
+    )
+    .filter(({ host }) => !host.isDown);
+  const links = (failed: typeof probes, isDirected: boolean) =>
+    failed.map(({ from, host }) => ({ from, to: host.subject, isDirected }));
+  const effect = "nodes exchange the addresses and names of tasks on this port";
+  const tcp = links(
+    probes.filter((one) => one.tcp !== "accepted"),
+    true,
+  );
+  const udp = links(
+    probes.filter((one) => one.udp === false),
+    false,
+  );
+  const closed = [
+    ...closedPort("gossip", "TCP port 7946", tcp, effect),
+    ...closedPort("gossip", "UDP port 7946", udp, effect),
+  ];
+  const observed = probes.length > 0 ? `${count(probes.length, "peer")} probed on port 7946` : "";
+  return {
+    findings: [...closed, ...(closed.length > 0 ? [] : incompleteGossip(facts))],
+    observed,
+    skipped: "no other node",
+  };
+}
+
+/** Nodes that lack members although no closed port was seen: the missing ones cannot be probed by name. */
+function incompleteGossip({ swarm, checked }: DoctorFacts): Finding[] {
+  const ready = swarm?.nodes.filter(({ status }) => status?.state === NodeStatus_State.READY).length ?? 0;
+  const [worst, ...rest] = checked
+    .filter(({ facts }) => facts.gossip.members < ready)
+    .sort((a, b) => a.facts.gossip.members - b.facts.gossip.members);
+  if (!worst) return [];
+  const what = `gossip knows only ${worst.facts.gossip.members} of the ${ready} ready nodes`;
+  const why = rest.length > 0 ? `members are also missing on ${shown(rest.map(({ subject }) => subject.name))}` : "";
+  return [finding("gossip-incomplete", worst.subject, { what, why, key: "members" })];
+}
+
+function surveyed(facts: DoctorFacts) {
+  const hostAt = hostFinder(facts);
+  return facts.checked.flatMap(({ subject: reporter, facts: { dataPaths } }) =>
+    dataPaths.paths.flatMap((path) => {
+      const { subject, isDown } = hostAt(path.nodeAddress);
+      return isDown ? [] : { ...path, reporter, peer: subject.about ? subject : aboutHost(path.host) };
+    }),
+  );
+}
+
+const NO_PATHS = "no overlay network spans two hosts";
+
+export function checkDataPath(facts: DoctorFacts): CheckOutcome {
+  const paths = surveyed(facts);
+  const blocked = paths.flatMap((path) => (path.blocked ? { ...path, direction: path.blocked } : []));
+  const open = paths
+    .filter(({ state }) => state === "unknown")
+    .map(({ reporter, peer }) => `${reporter.name} to ${peer.name}`);
+  const left = facts.checked.reduce(
+    (sum, { facts: { dataPaths } }) => sum + dataPaths.total - dataPaths.paths.length,
+    0,
+  );
+  const judged = paths.length - open.length;
+  return {
+    findings: pathFindings(blocked, facts.dataPathPort),
+    observed: judged > 0 ? `${count(judged, "path")} probed through VXLAN on UDP port ${facts.dataPathPort}` : "",
+    skipped: paths.length > 0 ? "no probe was conclusive" : NO_PATHS,
+    notes: [
+      ...(open.length > 0
+        ? [`No verdict, as is usual while a node joins or restarts, on the data path from ${shown(open)}.`]
+        : []),
+      ...(left > 0 ? [`${count(left, "more data path")} only have the periodic check.`] : []),
+    ],
+  };
+}
+
+export function checkMtu(facts: DoctorFacts): CheckOutcome {
+  const paths = surveyed(facts).filter(({ state }) => state === "ok");
+  const narrow = paths.flatMap(({ largest, ...path }) => (largest === undefined ? [] : { ...path, largest }));
+  const findings = [...Map.groupBy(narrow, ({ network }) => network)].flatMap(([network, same]) => {
+    const largest = Math.min(...same.map((path) => path.largest));
+    const mtu = Math.max(...same.map((path) => path.mtu));
+    return groupLinks(same.map(({ reporter, peer }) => ({ from: reporter, to: peer, isDirected: false }))).map(
+      (group) =>
+        finding("overlay-mtu", group.center, {
+          what: `large packets on network ${network} are lost ${endsOf(group)}`,
+          why: `its MTU is ${mtu}, but only ${largest} bytes were seen to pass; connections open and then hang`,
+          excess: mtu - largest,
+          mtu: largest,
+          key: network,
+        }),
+    );
+  });
+  const observed = paths.length > 0 ? `${count(paths.length, "path")} probed with packets of the full size` : "";
+  return { findings, observed, skipped: "no working data path" };
+}

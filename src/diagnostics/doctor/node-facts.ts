@@ -1,0 +1,92 @@
+/** Collects this host's facts. It probes only the swarm's own ports, on hosts that it already knows as members. */
+import { statfs } from "node:fs/promises";
+import { join } from "node:path";
+import { orAbort } from "../../base/async.ts";
+import { splitHostPort } from "../../base/net/host-port.ts";
+import { probePort } from "../../base/net/tcp-probe.ts";
+import { timeLimit } from "../../base/time/clock.ts";
+import type { LocalNode } from "../../swarm/types.ts";
+import type { EngineContext } from "../../engine/context.ts";
+import { VERSION } from "../../engine/version.ts";
+import type { NodeFacts } from "./facts.ts";
+import { hostRequirements } from "./requirements.ts";
+import { hostProblems } from "../health/host-problems.ts";
+
+const DISK_TIMEOUT_MS = 5_000;
+const MAX_LISTED = 16;
+
+export async function collectNodeFacts(ctx: EngineContext): Promise<NodeFacts> {
+  const receivedAt = ctx.clock.now();
+  const member = ctx.swarm()?.node.local();
+  const local = member?.state === "inactive" ? undefined : member;
+  const others = local?.remoteManagers.filter(({ nodeId }) => nodeId !== local.nodeId) ?? [];
+  const [host, problems, disks, managers, gossip, dataPaths] = await Promise.all([
+    hostRequirements(["containerd", "runc"]),
+    hostProblems(ctx),
+    disksOf(ctx),
+    probeManagers(others),
+    ctx.network.view.gossipPorts(others.map(({ addr }) => addr)),
+    ctx.network.dataPaths.survey(),
+  ]);
+  return {
+    version: VERSION,
+    receivedAt,
+    host,
+    problems,
+    disks,
+    managers,
+    gossip,
+    dataPaths,
+    isManager: local?.isManager ?? false,
+    address: local?.nodeAddr ?? "",
+    ...(local?.certificate && { certificate: local.certificate }),
+    listeners: listenersOf(ctx),
+    sentAt: ctx.clock.now(),
+  };
+}
+
+function probeManagers(managers: LocalNode["remoteManagers"]): Promise<NodeFacts["managers"]> {
+  return Promise.all(
+    managers.map(async ({ nodeId, addr }) => {
+      const { host = "", port = 2377 } = splitHostPort(addr) ?? {};
+      return { nodeId, addr, tcp: host ? await probePort(host, port) : ("nothing" as const) };
+    }),
+  );
+}
+
+/** One entry per file system of the data root. */
+async function disksOf({ paths, clock }: EngineContext): Promise<NodeFacts["disks"]> {
+  using limit = timeLimit(clock, DISK_TIMEOUT_MS);
+  const disks: NodeFacts["disks"] = [];
+  for (const path of [paths.root, join(paths.root, "containerd"), paths.volumes]) {
+    const usage = await orAbort(statfs(path), limit.signal).catch(() => undefined);
+    const total = usage ? usage.blocks * usage.bsize : 0;
+    if (usage && !disks.some((disk) => disk.total === total))
+      disks.push({ path, total, free: usage.bavail * usage.bsize });
+  }
+  return disks;
+}
+
+function listenersOf({ network, registry }: EngineContext): NodeFacts["listeners"] {
+  const running = network.view.listeners().flatMap((entry) => {
+    const container = registry.byId(entry.sandbox);
+    const isReady = container?.record.state.status === "running" && container.health?.status !== "starting";
+    return isReady ? { ...entry, record: container.record } : [];
+  });
+  const served = new Set(running.filter((one) => one.unserved.length < one.published).map(({ sandbox }) => sandbox));
+  const failing = running
+    .filter(({ unserved }) => unserved.length > 0)
+    .map(({ sandbox, record, protocol, unserved, sockets }) => {
+      const { "com.docker.swarm.service.id": id, "com.docker.swarm.service.name": name } = record.config.Labels;
+      const isTarget = ({ port }: { port: number }) => Number(unserved.some(({ target }) => target === port));
+      return {
+        container: record.name.replace(/^\//, ""),
+        ...(id && name && { service: { id, name } }),
+        protocol,
+        isPartial: served.has(sandbox),
+        unserved: unserved.slice(0, MAX_LISTED),
+        sockets: sockets.toSorted((a, b) => isTarget(b) - isTarget(a) || a.port - b.port).slice(0, MAX_LISTED),
+      };
+    });
+  return { published: running.reduce((sum, { published }) => sum + published, 0), failing };
+}

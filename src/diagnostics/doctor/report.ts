@@ -1,0 +1,94 @@
+/** Makes the report from the facts. Pure. */
+import { shown } from "../../base/text.ts";
+import { hostFindings, distinctFindings } from "../health/findings.ts";
+import type { CheckName, Finding } from "../health/types.ts";
+import { checkNames, checkTitles, type DoctorFacts, type UncheckedNode } from "./facts.ts";
+import { checkDisks, checkKernel, checkPackages } from "./host-checks.ts";
+import { checkDataPath, checkGossip, checkManagerPort, checkMtu } from "./network-checks.ts";
+import { checkListeners, checkServices, checkVolumes } from "./service-checks.ts";
+import { checkCertificates, checkClocks, checkNodes, checkQuorum, checkVersions } from "./swarm-checks.ts";
+import type { CheckOutcome, CheckResult, DoctorReport } from "./types.ts";
+import { serviceStates, storeFindings, type SwarmSnapshot, swarmFindings } from "../health/swarm-findings.ts";
+
+const hostsOf = ({ checked }: DoctorFacts) => checked.map(({ subject, facts }) => ({ subject, ...facts }));
+
+const checks: Record<CheckName, (facts: DoctorFacts, tracked: readonly Finding[]) => CheckOutcome> = {
+  nodes: checkNodes,
+  quorum: checkQuorum,
+  "manager-port": checkManagerPort,
+  gossip: checkGossip,
+  "data-path": checkDataPath,
+  mtu: checkMtu,
+  certificates: checkCertificates,
+  clocks: checkClocks,
+  disks: checkDisks,
+  versions: checkVersions,
+  services: checkServices,
+  listeners: checkListeners,
+  volumes: checkVolumes,
+  kernel: (facts) => checkKernel(hostsOf(facts)),
+  packages: (facts) => checkPackages(hostsOf(facts)),
+  host: () => ({ findings: [], observed: "conntrack, firewalld, foreign VXLAN packets, stored state" }),
+};
+
+const outsideSwarm: readonly CheckName[] = ["disks", "listeners", "kernel", "packages", "host"];
+
+const uncheckedNotes: Partial<Record<UncheckedNode["reason"], string>> = {
+  docker: "Checked only from other nodes, because they run Docker",
+  older: "Checked only from other nodes, because they run another version of Skein",
+  late: "Checked only from other nodes, because the time ran out",
+};
+
+/** What each node would list in `docker info`. Its own report of a problem comes first, because it has more detail. */
+function trackedFindings({ checked, swarm, manager, at }: DoctorFacts): Finding[] {
+  const own = checked.flatMap(({ subject, facts: { problems } }) =>
+    // A manager's view of the whole swarm says more about gossip than each node's list of dead members.
+    hostFindings(subject, swarm ? problems.filter(({ check }) => check !== "gossip") : problems),
+  );
+  const ofStore = storeFindings(manager?.warnings ?? []);
+  if (!swarm) return [...own, ...ofStore];
+  const nodes = new Map(swarm.nodes.map((node) => [node.id, node]));
+  const snapshot: SwarmSnapshot = {
+    node: (id) => nodes.get(id),
+    nodes: () => [...swarm.nodes],
+    services: () => [...swarm.services],
+    tasks: () => [...swarm.tasks],
+    networks: () => [...swarm.networks],
+  };
+  return [...own, ...swarmFindings(snapshot, serviceStates(snapshot, at)), ...ofStore];
+}
+
+export function reportOf(facts: DoctorFacts): DoctorReport {
+  const names = facts.scope === "host" ? outsideSwarm : checkNames;
+  const tracked = trackedFindings(facts);
+  const outcomes = names.map((check): [CheckName, CheckOutcome] => {
+    const outcome = checks[check](facts, tracked);
+    return [check, { ...outcome, findings: [...tracked.filter((one) => one.check === check), ...outcome.findings] }];
+  });
+  const notes = [...Map.groupBy(facts.unchecked, ({ reason }) => reason)].flatMap(([reason, nodes]) => {
+    const note = uncheckedNotes[reason];
+    return note ? `${note}: ${shown(nodes.map(({ subject }) => subject.name))}.` : [];
+  });
+  if (facts.scope === "node") notes.push("Only this node was checked. A manager with quorum checks the whole swarm.");
+  return assemble(facts, outcomes, notes);
+}
+
+export function assemble(
+  { scope, host, at }: Pick<DoctorReport, "scope" | "host" | "at">,
+  outcomes: readonly (readonly [CheckName, CheckOutcome])[],
+  notes: readonly string[] = [],
+): DoctorReport {
+  const findings = distinctFindings(outcomes.flatMap(([, outcome]) => outcome.findings));
+  const results = outcomes.map(([check, { observed, skipped }]): CheckResult => {
+    const status = findings.find((one) => one.check === check)?.level ?? (observed ? "ok" : "skipped");
+    return { check, title: checkTitles[check], status, detail: observed || (skipped ?? "") };
+  });
+  return {
+    scope,
+    host,
+    at,
+    checks: results,
+    findings,
+    notes: [...notes, ...outcomes.flatMap(([, one]) => one.notes ?? [])],
+  };
+}

@@ -1,0 +1,62 @@
+import { release } from "node:os";
+import { delimiter, join } from "node:path";
+import { messageOf } from "../../base/errors.ts";
+import { packageRoot } from "../../base/installation.ts";
+import { missingFeature } from "../../kernel/feature.ts";
+import { loadNftLibrary } from "../../kernel/netfilter/nft-context.ts";
+import { findProgram } from "../../runtime/oci.ts";
+import { initBinaries } from "../../runtime/tasks/containers.ts";
+import { supportedVersionOf } from "../../swarm/store/etcd/version.ts";
+import type { HostRequirements } from "./facts.ts";
+import { readText } from "../../base/storage/file.ts";
+
+const probed = ["bridge", "veth", "vxlan", "nftables", "nftEgress", "esp", "wireguard"] as const;
+
+function kernelFeatures(): Record<string, string> | undefined {
+  const modules = `/lib/modules/${release()}`;
+  const hasOverlay =
+    /\toverlay$/m.test(readText("/proc/filesystems")) || readText(`${modules}/modules.dep`).includes("/overlay.ko");
+  try {
+    return {
+      ...Object.fromEntries(probed.map((feature) => [feature, missingFeature(feature) ?? ""])),
+      overlayfs: hasOverlay ? "" : "it is neither in /proc/filesystems nor a module",
+      cgroups: / - cgroup2? /.test(readText("/proc/self/mountinfo")) ? "" : "no cgroup file system is mounted",
+    };
+  } catch {
+    // The probes need a network namespace, which only root can create.
+    return undefined;
+  }
+}
+
+async function failureOf(attempt: () => unknown): Promise<string> {
+  try {
+    await attempt();
+    return "";
+  } catch (error) {
+    return messageOf(error);
+  }
+}
+
+/** `running`: the packages that a running daemon has already found, possibly at a configured path. */
+export async function hostRequirements(running: readonly string[] = []): Promise<HostRequirements> {
+  // As `bin/skeind` has it.
+  const path = [join(packageRoot, "programs"), process.env.PATH ?? "", "/usr/sbin", "/sbin"].join(delimiter);
+  const lacks = (...names: string[]) =>
+    names.some((name) => findProgram(name, path)) ? "" : `${names.join(" or ")} was not found`;
+  const etcd = findProgram("etcd", path);
+  const features = kernelFeatures();
+  return {
+    kernel: release(),
+    ...(features && { features }),
+    packages: {
+      containerd: lacks("containerd"),
+      runc: lacks("runc", "crun"),
+      libnftables1: await failureOf(loadNftLibrary),
+      "etcd-server": etcd ? await failureOf(() => supportedVersionOf(etcd)) : lacks("etcd"),
+      tini: initBinaries.some((binary) => findProgram(binary)) ? "" : "docker-init or tini-static was not found",
+      procps: lacks("ps"),
+      mount: lacks("mount"),
+      ...Object.fromEntries(running.map((name) => [name, ""])),
+    },
+  };
+}

@@ -1,0 +1,95 @@
+/** The checks of workloads: services, listeners behind published ports, and volumes. Pure. */
+import type { Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
+import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
+import { formatHostPort } from "../../base/net/host-port.ts";
+import { count, shown } from "../../base/text.ts";
+import { meets, parseConstraints } from "../../swarm/manager/scheduler/constraints.ts";
+import { stays } from "../../swarm/manager/scheduler/pins.ts";
+import { storageOf } from "../../swarm/storage.ts";
+import { finding, type FindingSubject, aboutService } from "../health/findings.ts";
+import { nameOf } from "../../swarm/names.ts";
+import type { Finding } from "../health/types.ts";
+import type { DoctorFacts, NodeFacts } from "./facts.ts";
+import { needsManager } from "./swarm-checks.ts";
+import type { CheckOutcome } from "./types.ts";
+
+export function checkServices({ swarm }: DoctorFacts, tracked: readonly Finding[]): CheckOutcome {
+  if (!swarm) return needsManager;
+  const total = swarm.services.length;
+  const healthy = total - tracked.filter(({ kind }) => kind === "service").length;
+  return { findings: [], observed: total > 0 ? `${healthy} of ${total} healthy` : "", skipped: "no services" };
+}
+
+type Failing = NodeFacts["listeners"]["failing"][number] & { readonly host: FindingSubject };
+
+function listenerFinding([first, ...rest]: readonly Failing[], key: string): Finding[] {
+  if (!first) return [];
+  const { service, container, host, protocol, unserved, sockets, isPartial } = first;
+  const isTarget = ({ port }: { port: number }) => unserved.some(({ target }) => target === port);
+  const addresses = shown(sockets.map(({ address, port }) => formatHostPort({ host: address, port })));
+  const ports = shown(unserved.map(({ published, target }) => `${target}/${protocol} (published as ${published})`));
+  const hosts = shown([...new Set([first, ...rest].map((one) => one.host.name))]);
+  const where = service ? `${count(rest.length + 1, "task")} on ${hosts}` : `container ${container}`;
+  const code = sockets.some(isTarget) ? "listener-address" : "listener-missing";
+  const observed = {
+    what: `nothing receives connections to port ${ports} in ${where}`,
+    why: sockets.length > 0 ? `it listens on ${addresses}` : `it has no listening ${protocol.toUpperCase()} socket`,
+    // Images often publish ports that are used only on demand.
+    isMild: isPartial,
+    key,
+  };
+  return [finding(code, service ? aboutService(service.id, service.name) : host, observed)];
+}
+
+export function checkListeners({ checked }: DoctorFacts): CheckOutcome {
+  const failing = checked.flatMap(({ subject, facts }) =>
+    facts.listeners.failing.map((one) => ({ ...one, host: subject })),
+  );
+  const groups = Map.groupBy(failing, ({ service, container, host, protocol, unserved }) =>
+    [service?.name ?? `${host.name}/${container}`, protocol, unserved[0]?.published].join("/"),
+  );
+  const published = checked.reduce((sum, { facts }) => sum + facts.listeners.published, 0);
+  return {
+    findings: [...groups].flatMap(([key, group]) => listenerFinding(group, key)),
+    observed: published > 0 ? `${count(published, "container port")} compared with the listening sockets` : "",
+    skipped: "no running container publishes a port",
+  };
+}
+
+const localVolumes = (task: Task): string[] =>
+  storageOf(task).flatMap(({ source, writable, isLocalVolume }) => (writable && isLocalVolume ? source : []));
+
+/** The number of nodes that the constraints allow, in any state: a node that is down or drained may return. */
+function allowedNodes(service: Service, nodes: readonly Node[]): number {
+  try {
+    const constraints = parseConstraints(service.spec?.task?.placement?.constraints ?? []);
+    return nodes.filter((node) => meets(node, constraints)).length;
+  } catch {
+    return 0;
+  }
+}
+
+export function checkVolumes({ swarm }: DoctorFacts): CheckOutcome {
+  if (!swarm) return needsManager;
+  const stateful = swarm.tasks.filter(
+    (task) => task.desiredState <= TaskState.RUNNING && localVolumes(task).length > 0,
+  );
+  const byService = Map.groupBy(stateful, ({ serviceId }) => serviceId);
+  const findings = swarm.services.flatMap((service) => {
+    const tasks = byService.get(service.id) ?? [];
+    const subject = aboutService(service.id, nameOf(service));
+    const moved = tasks
+      .filter(({ volumeWarning }) => volumeWarning)
+      .map(({ volumeWarning: why, slot }) =>
+        finding("volume-left", subject, { what: `task ${slot} has left its volume`, why, key: `${slot}` }),
+      );
+    const mayMove = tasks.length > 0 && service.spec?.mode.case === "replicated" && !stays(service);
+    const allowed = mayMove ? allowedNodes(service, swarm.nodes) : 0;
+    if (allowed < 2) return moved;
+    const what = `its tasks may move away from local volume ${shown([...new Set(tasks.flatMap(localVolumes))])}`;
+    const why = `${allowed} nodes may run them, and on another node the volume is empty or different`;
+    return [...moved, finding("volume-unpinned", subject, { what, why })];
+  });
+  const observed = byService.size > 0 ? `${count(byService.size, "service")} with local volumes` : "";
+  return { findings, observed, skipped: "no service writes to a local volume" };
+}

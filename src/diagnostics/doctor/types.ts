@@ -1,0 +1,34 @@
+/** The JSON of `GET /skein/v1/doctor` and `skein doctor --json`. Field names are a stable interface. */
+import type { CheckName, Finding } from "../health/types.ts";
+
+export interface DoctorReport {
+  /** `swarm` on a manager with quorum. `node` on any other swarm node, and `host` outside a swarm: this host only. */
+  readonly scope: "swarm" | "node" | "host";
+  /** The host that made the report. */
+  readonly host: string;
+  /** Milliseconds since the epoch. */
+  readonly at: number;
+  readonly checks: readonly CheckResult[];
+  /** Errors first. */
+  readonly findings: readonly Finding[];
+  /** What could not be checked, and why: a node that runs Docker, for example. These are not findings. */
+  readonly notes: readonly string[];
+}
+
+export interface CheckResult {
+  readonly check: CheckName;
+  readonly title: string;
+  /** The level of its worst finding; `skipped` if there was nothing to observe. */
+  readonly status: "ok" | "warn" | "bad" | "skipped";
+  /** What was observed, such as "6 paths". */
+  readonly detail: string;
+}
+
+/** What one check returns. */
+export interface CheckOutcome {
+  readonly findings: readonly Finding[];
+  /** What it observed; "" if nothing, and then `skipped` says why. */
+  readonly observed: string;
+  readonly skipped?: string;
+  readonly notes?: readonly string[];
+}

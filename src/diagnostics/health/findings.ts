@@ -1,0 +1,78 @@
+/** Makes problems and findings from an observation and its kind. Pure. */
+import type { Node } from "#proto/docker/swarmkit/objects_pb.js";
+import { nodeNameOf } from "../../swarm/names.ts";
+import { doctorKinds, trackedKinds } from "./kinds.ts";
+import type { Finding, HostProblem } from "./types.ts";
+
+const kinds = { ...trackedKinds, ...doctorKinds };
+export type ProblemCode = keyof typeof kinds;
+
+type WordsOf<Text> = Text extends `${string}{${infer Word}}${infer Rest}` ? Word | WordsOf<Rest> : never;
+
+type Observed<Code extends ProblemCode> = Record<
+  Exclude<WordsOf<(typeof kinds)[Code]["remedy"]>, "name">,
+  string | number
+> & {
+  readonly what: string;
+  /** Lowers the severity by one step. */
+  readonly isMild?: boolean;
+};
+
+/** A problem of this host. */
+export function problem<Code extends ProblemCode>(code: Code, observed: Observed<Code>): HostProblem {
+  const { check, level, remedy } = kinds[code];
+  const words: Readonly<Record<string, unknown>> = observed;
+  return {
+    code,
+    check,
+    level: !observed.isMild ? level : level === "bad" ? "warn" : "info",
+    text: observed.what,
+    remedy: remedy.replace(/\{(\w+)\}/g, (_, word: string) => String(words[word])),
+  };
+}
+
+/** What a finding is about. */
+export type FindingSubject = Pick<Finding, "kind" | "about" | "name">;
+
+export const theSwarm: FindingSubject = { kind: "swarm", about: "", name: "swarm" };
+export const subjectOf = (node: Node): FindingSubject => ({ kind: "node", about: node.id, name: nodeNameOf(node) });
+export const aboutHost = (name: string): FindingSubject => ({ kind: "host", about: "", name });
+export const aboutService = (id: string, name: string): FindingSubject => ({ kind: "service", about: id, name });
+
+function findingOf(
+  subject: FindingSubject,
+  { code, check, level, text, remedy }: HostProblem,
+  key = "",
+  why = "",
+): Finding {
+  const id = [check, subject.about || subject.name, key].filter(Boolean).join("/");
+  return { id, code, check, ...subject, level: level === "bad" ? "bad" : "warn", what: text, why, remedy };
+}
+
+/** `key` distinguishes several findings of one check about one subject. */
+export const finding = <Code extends ProblemCode>(
+  code: Code,
+  subject: FindingSubject,
+  observed: Observed<Code> & { readonly why?: string; readonly key?: string },
+): Finding => findingOf(subject, problem(code, { ...observed, name: subject.name }), observed.key, observed.why);
+
+/** Counts in a text change while the problem stays the same, but addresses distinguish problems. */
+const keyOf = ({ code, text }: HostProblem): string =>
+  code === "disk-full" ? "" : text.replace(/(?<![\w.:])\d+(?![\w.:])/g, "N");
+
+/** A host's problems, without those that are only information. */
+export const hostFindings = (host: FindingSubject, problems: readonly HostProblem[]): Finding[] =>
+  problems.flatMap((one) => (one.level === "info" ? [] : findingOf(host, one, keyOf(one))));
+
+/** Of two findings with one id, the first stays. Errors come first. */
+export function distinctFindings(findings: readonly Finding[]): Finding[] {
+  const byId = new Map<string, Finding>();
+  for (const one of findings) if (!byId.has(one.id)) byId.set(one.id, one);
+  return [...byId.values()].sort((a, b) => Number(b.level === "bad") - Number(a.level === "bad"));
+}
+
+/** A finding as one line, for `docker info` and `skein show`. */
+export function warningOf({ check, kind, name, what, why, remedy }: Finding): string {
+  const subject = kind === "service" || (kind === "node" && check !== "data-path") ? `${kind} ${name}: ` : "";
+  return `${subject}${what.replace(/\.$/, "")}${why && ` (${why})`}. ${remedy}`;
+}

@@ -1,0 +1,23 @@
+/** The one list of current problems that `docker info`, `skein show`, `skein watch`, the metrics and the console show. */
+import type { EngineContext } from "../../engine/context.ts";
+import { controlIfAny } from "../../swarm/optional-control.ts";
+import type { ServiceState } from "../rows/rows.ts";
+import { blockedPathFindings, ownSubject } from "./blocked-paths.ts";
+import { distinctFindings, hostFindings } from "./findings.ts";
+import { serviceStates, storeFindings, swarmFindings } from "./swarm-findings.ts";
+import type { Finding, HostProblem } from "./types.ts";
+
+/** `own` is the result of `hostProblems`. `services` saves work for a caller that has them already. */
+export function currentFindings(
+  ctx: EngineContext,
+  own: readonly HostProblem[],
+  services?: readonly ServiceState[],
+  control = controlIfAny(ctx.swarm()?.node),
+): Finding[] {
+  return distinctFindings([
+    ...hostFindings(ownSubject(ctx), own),
+    ...blockedPathFindings(ctx),
+    ...(control ? swarmFindings(control, services ?? serviceStates(control, ctx.clock.now())) : []),
+    ...storeFindings(control?.warnings() ?? []),
+  ]);
+}

@@ -1,0 +1,108 @@
+/** The problems that this host's components keep track of. Nothing here probes or waits for another host. */
+import { describeUnreadable } from "../../base/storage/unreadable-records.ts";
+import type { EngineContext } from "../../engine/context.ts";
+import { isInsideDockerRoot } from "../../engine/former-docker-root.ts";
+import type { GossipView } from "../../network/inspect/types.ts";
+import { scanCdi } from "../../runtime/cdi/registry.ts";
+import type { LocalNode } from "../../swarm/types.ts";
+import { problem } from "./findings.ts";
+import type { HostProblem } from "./types.ts";
+
+export async function hostProblems(ctx: EngineContext): Promise<HostProblem[]> {
+  const cdi = await scanCdi(ctx.defaults.cdiSpecDirs);
+  const [local, gossip] = [ctx.swarm()?.node.local(), ctx.network.view.gossip()];
+  const { enabled, profile, missing } = ctx.runtime.appArmor;
+  const unconfined = `containers run without an AppArmor profile: ${missing}`;
+  return [
+    ...(local ? membershipProblems(local) : []),
+    ...(gossip ? gossipProblems(gossip) : []),
+    ...networkProblems(ctx.network),
+    ...storageProblems(ctx),
+    ...(profile === "" ? [problem("apparmor-missing", { what: unconfined, isMild: !enabled })] : []),
+    ...cdi.problems.map((text) => problem("cdi-invalid", { what: `CDI: ${text}` })),
+  ];
+}
+
+function membershipProblems({ error, state, warning }: LocalNode): HostProblem[] {
+  const code = state === "locked" ? "swarm-locked" : "swarm-error";
+  return [
+    ...(error ? [problem(code, { what: `swarm: ${error}` })] : []),
+    ...(state === "inactive" || state === "active"
+      ? []
+      : [problem(code, { what: `this node's swarm state is ${state}` })]),
+    ...(warning ? [problem("swarm-warning", { what: warning })] : []),
+  ];
+}
+
+/** Drop reasons that indicate a problem between nodes, rather than ordinary delay or loss. */
+const significantDrops: Readonly<Record<string, string>> = {
+  undecryptable: "packets could not be decrypted: the sender may be outside the swarm or have different keys",
+  streamUndecryptable: "streams could not be decrypted: the sender may be outside the swarm or have different keys",
+  streamPlain: "streams were not encrypted",
+  badVersion: "nodes use a different protocol version",
+};
+
+/** A busy host misses responses now and then, and the counters never go down, so most of these are only information. */
+function gossipProblems({ keys, members, health, counters, dropped }: GossipView): HostProblem[] {
+  const found: HostProblem[] = [];
+  const note = (what: string) => found.push(problem("gossip-unsteady", { what }));
+  if (keys.length === 0)
+    found.push(problem("gossip-keys", { what: "gossip is waiting for its keys: no manager has sent any yet" }));
+  const alive = new Set(members.flatMap(({ address, state }) => (state === "alive" ? [address] : [])));
+  // A restarted daemon has a new member name, and the old one is remembered for a while.
+  for (const { address, state } of members.filter((member) => !alive.has(member.address))) {
+    if (state === "suspect")
+      note(`${address} is not responding to gossip; its tasks get no new connections from this node`);
+    if (state === "dead") found.push(problem("gossip-dead", { what: `gossip has declared ${address} dead` }));
+  }
+  if (health > 0)
+    note(
+      `this node is missing gossip responses (health score ${health}, 0 is healthy); it may be overloaded or partitioned`,
+    );
+  if (counters.udpBlocked) note("a gossip peer responds on TCP but not on UDP 7946; check whether UDP is blocked");
+  for (const [reason, message] of Object.entries(significantDrops))
+    if (dropped[reason]) note(`gossip: ${dropped[reason]} ${message}`);
+  return found;
+}
+
+function networkProblems(network: EngineContext["network"]): HostProblem[] {
+  const found = network.obstacles().map((what) => problem("host-firewall", { what }));
+  for (const { host, mtu, expected } of network.paths()) {
+    const narrow = `packets of more than ${mtu} bytes do not reach ${host} (${expected} expected)`;
+    const unknown = `${host} does not respond to echo requests; its path MTU is unknown`;
+    if (mtu === undefined) found.push(problem("path-mtu-unknown", { what: unknown }));
+    else if (mtu < expected) found.push(problem("path-mtu", { what: narrow, mtu }));
+  }
+  const { strangers = 0, elsewhere = 0, from = [] } = network.view.refusedTunnels() ?? {};
+  if (strangers > 0) {
+    const sources = from.map(({ host, packets }) => `${host} (${packets})`).join(", ");
+    const what = `${strangers} VXLAN packets came from hosts outside of the swarm and were dropped${sources && `: ${sources}`}`;
+    // Senders are remembered for an hour.
+    found.push(problem("vxlan-stranger", { what, isMild: from.length === 0 }));
+  }
+  if (elsewhere > 0) {
+    const what = `${elsewhere} VXLAN packets were dropped: they arrived on an interface without the data path address`;
+    found.push(problem("vxlan-interface", { what }));
+  }
+  for (const { owner, count, max, refused } of network.fullConnectionTables()) {
+    const lost = refused > 0 ? `${refused} packets of new connections were lost` : "new connections may be lost";
+    const what = `the conntrack table of ${owner} is full (${count} of ${max}): ${lost}`;
+    found.push(problem("conntrack-full", { what, limit: 2 * max }));
+  }
+  const failure = network.resolverProblem();
+  return failure ? [...found, problem("resolver-failed", { what: `the DNS resolver failed: ${failure}` })] : found;
+}
+
+function storageProblems(ctx: EngineContext): HostProblem[] {
+  const { root, formerRoot, dockerRoot } = ctx.paths;
+  const outer = [formerRoot, dockerRoot].find((dir) => dir !== undefined && isInsideDockerRoot(root, dir));
+  const nested = `the data root ${root} is inside ${outer}: removing that, or purging Docker's packages, deletes every volume`;
+  const unreadable = [...ctx.registry.unread(), ...ctx.network.unread()].map(describeUnreadable);
+  return [
+    ...(outer ? [problem("data-root-nested", { what: nested })] : []),
+    ...ctx.unshownDockerPaths.map((what) => problem("docker-paths", { what, root })),
+    ...(ctx.diskPressure.problem ? [problem("disk-full", { what: ctx.diskPressure.problem })] : []),
+    ...unreadable.map((what) => problem("record-unreadable", { what })),
+    ...ctx.leftovers.list().map((what) => problem("removal-failed", { what })),
+  ];
+}

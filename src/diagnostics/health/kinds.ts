@@ -1,0 +1,159 @@
+/**
+ * Every kind of problem, by its code: the check of `skein doctor` that lists it, its severity and its remedy. `{word}` in a
+ * remedy is filled in by the observation, and `{name}` by its subject. Codes are a stable interface.
+ */
+import type { CheckName, HostProblem } from "./types.ts";
+
+const DAEMON_LOG = "`journalctl -u skeind`";
+const GOSSIP_PORT = "Allow TCP and UDP port 7946 between all nodes.";
+const FIREWALLS = "in the hosts' firewalls and in any firewall or security group between them";
+const START_NODE = `Start it and see ${DAEMON_LOG} there; it must reach the managers on TCP port 2377.` as const;
+const TASKS = "`docker service ps --no-trunc {name}`";
+const FREE_SPACE =
+  "Free up space on it, or enlarge the disk. `docker system prune` deletes stopped containers, unused networks, dangling images and the build cache.";
+
+const kind = <const Remedy extends string, Level extends HostProblem["level"]>(
+  check: CheckName,
+  level: Level,
+  remedy: Remedy,
+) => ({ check, level, remedy });
+
+/** What a daemon knows without probing. `docker info`, `show`, `watch`, the metrics and `doctor` all report these. */
+export const trackedKinds = {
+  "swarm-error": kind("nodes", "bad", `See ${DAEMON_LOG} on it.`),
+  "swarm-locked": kind("nodes", "bad", "Run `docker swarm unlock` on it."),
+  "swarm-warning": kind("nodes", "warn", `See ${DAEMON_LOG} on it.`),
+  "node-down": kind(
+    "nodes",
+    "bad",
+    `${START_NODE} If it is permanently lost, run \`docker node rm {name}\`, which deletes its labels and revokes its certificate.`,
+  ),
+  "node-inactive": kind(
+    "nodes",
+    "warn",
+    "If it should run tasks, run `docker node update --availability active {name}`.",
+  ),
+  "node-duplicate": kind(
+    "nodes",
+    "bad",
+    "On the copy, run `docker swarm leave --force`, which deletes its task containers and swarm state, and join it as a new node.",
+  ),
+  "node-unfit": kind(
+    "nodes",
+    "warn",
+    "Give those nodes the kernel or engine that the network needs, or keep such tasks off them.",
+  ),
+  "manager-unreachable": kind(
+    "quorum",
+    "bad",
+    `${START_NODE} If it is permanently lost, run \`docker node demote {name}\`.`,
+  ),
+  "managers-even": kind(
+    "quorum",
+    "warn",
+    "Keep an odd number of managers: `docker node promote NODE` or `docker node demote NODE`.",
+  ),
+  "manager-store": kind("quorum", "warn", `See ${DAEMON_LOG} on the managers.`),
+  "gossip-keys": kind("gossip", "warn", "Check that a manager is reachable."),
+  "gossip-dead": kind("gossip", "warn", `Start that host. ${GOSSIP_PORT}`),
+  "gossip-unsteady": kind("gossip", "info", ""),
+  "path-blocked": kind("data-path", "bad", `Allow {traffic} {ends}, ${FIREWALLS}.`),
+  "path-mtu": kind(
+    "mtu",
+    "warn",
+    "Overlay networks have adapted. Set the interface's MTU to {mtu}, or raise it along the path.",
+  ),
+  "path-mtu-unknown": kind("mtu", "info", ""),
+  "disk-full": kind("disks", "warn", FREE_SPACE),
+  "data-root-nested": kind(
+    "disks",
+    "warn",
+    "Free Docker's space only with `skein takeover finish`, or move the data root.",
+  ),
+  "update-paused": kind(
+    "services",
+    "bad",
+    `Fix the cause shown by ${TASKS}, or run \`docker service rollback {name}\`.`,
+  ),
+  "service-resources": kind("services", "bad", "Lower the service's reservations, or add a node."),
+  "service-placement": kind("services", "bad", "Change the service's placement, or add a node that fits it."),
+  "service-memory": kind("services", "bad", "Raise the limit: `docker service update --limit-memory SIZE {name}`."),
+  "service-tasks": kind("services", "bad", `See ${TASKS} and \`docker service logs {name}\`.`),
+  "policy-unenforced": kind(
+    "services",
+    "warn",
+    "Run this check again in a minute. If the finding stays, upgrade the node or drain it.",
+  ),
+  "conntrack-full": kind("host", "bad", "Raise the limit: `sysctl -w net.netfilter.nf_conntrack_max={limit}`."),
+  "resolver-failed": kind("host", "bad", `It is restarted automatically; see ${DAEMON_LOG}.`),
+  "host-firewall": kind("host", "bad", "Let the host's firewall pass container traffic."),
+  "vxlan-stranger": kind(
+    "host",
+    "warn",
+    "If the sender is a node behind NAT, rejoin it with `--data-path-addr`. Otherwise block it.",
+  ),
+  "vxlan-interface": kind("host", "warn", "Route traffic for the data path address to the interface that has it."),
+  "docker-paths": kind("host", "warn", "Point backup jobs and log collectors to {root}."),
+  "record-unreadable": kind("host", "warn", "Run the version that wrote it, or restore the file."),
+  "removal-failed": kind("host", "warn", `Removal is retried; see ${DAEMON_LOG}.`),
+  "apparmor-missing": kind("host", "warn", "Install the package `apparmor`."),
+  "cdi-invalid": kind("host", "warn", "Correct the CDI specification, or remove it."),
+  "check-failed": kind("host", "warn", `See ${DAEMON_LOG}.`),
+  "kernel-drift": kind("host", "info", ""),
+};
+
+/** What only `skein doctor` looks for, because it needs probes or is advice. */
+export const doctorKinds = {
+  "daemon-down": kind("host", "bad", `Run \`systemctl start skeind\`; if it fails, see ${DAEMON_LOG}.`),
+  "node-unchecked": kind("nodes", "warn", "Run `skein doctor` on it."),
+  "quorum-lost": kind(
+    "quorum",
+    "bad",
+    "Start or reconnect more than half of the managers. If they are permanently lost, run `docker swarm init --force-new-cluster` here, which removes them and discards the changes that this manager has not received.",
+  ),
+  "manager-port-closed": kind("manager-port", "bad", `Allow {port} {ends}, ${FIREWALLS}. Check that the daemons run.`),
+  "manager-session": kind(
+    "manager-port",
+    "bad",
+    "Allow TCP port 2377 from {name} to the managers, and run `skein doctor` on it.",
+  ),
+  "gossip-port-closed": kind("gossip", "bad", `Allow {port} {ends}, ${FIREWALLS}. Check that the daemons run.`),
+  "gossip-incomplete": kind(
+    "gossip",
+    "bad",
+    `${GOSSIP_PORT} Compare \`skein show gossip\` with \`docker node ls\`, and see ${DAEMON_LOG}.`,
+  ),
+  "overlay-mtu": kind(
+    "mtu",
+    "bad",
+    "Lower the MTU of the hosts' interfaces by {excess}, or create the network with `--opt com.docker.network.driver.mtu={mtu}`.",
+  ),
+  "certificate-expired": kind(
+    "certificates",
+    "bad",
+    "Run `docker swarm join` on it with a current token; a Docker node must leave the swarm first, which deletes its task containers and swarm state.",
+  ),
+  "certificate-overdue": kind(
+    "certificates",
+    "warn",
+    `Check its clock and that it reaches the managers; ${DAEMON_LOG} on it shows why renewal fails.`,
+  ),
+  "root-expiry": kind("certificates", "bad", "Run `docker swarm ca --rotate`."),
+  "clock-skew": kind("clocks", "bad", "Synchronize the clocks, for example with `timedatectl set-ntp true`."),
+  "versions-mixed": kind("versions", "warn", "Upgrade the nodes to one version, one at a time and managers first."),
+  "listener-address": kind("listeners", "bad", "Make the program listen on 0.0.0.0."),
+  "listener-missing": kind(
+    "listeners",
+    "bad",
+    "Publish the port on which the program listens, or make it listen on the target port.",
+  ),
+  "volume-left": kind("volumes", "warn", "Constrain the service to the node that has the data, or copy the data over."),
+  "volume-unpinned": kind(
+    "volumes",
+    "warn",
+    "Run `docker service update --label-add skein.placement.stay=true {name}`, or constrain it to one node.",
+  ),
+  "kernel-module": kind("kernel", "bad", "Run `modprobe {module}`, or boot a kernel that has it."),
+  "cgroups-missing": kind("kernel", "bad", "Mount them: `mount -t cgroup2 none /sys/fs/cgroup`."),
+  "package-missing": kind("packages", "bad", "Run `apt-get install {package}`."),
+};

@@ -1,0 +1,96 @@
+/** The problems that a manager sees in the swarm's state. Pure. */
+import type { Node } from "#proto/docker/swarmkit/objects_pb.js";
+import { count } from "../../base/text.ts";
+import { DISK_PRESSURE, nodesWithDiskPressure } from "../../swarm/conditions.ts";
+import { isDuplicateText } from "../../swarm/duplicates.ts";
+import { skippedNodes } from "../../swarm/manager/overlay/encryption.ts";
+import { nodesAlone } from "../../swarm/manager/overlay/overlay-support.ts";
+import { enforcementWarnings } from "../../swarm/policy/warnings.ts";
+import { AFTER_LABEL } from "../../swarm/start-order.ts";
+import type { ControlApi } from "../../swarm/types.ts";
+import { nodeRow, type ServiceState, serviceState } from "../rows/rows.ts";
+import { aboutService, finding, subjectOf, theSwarm } from "./findings.ts";
+import type { Finding } from "./types.ts";
+
+/** This many failures within an hour indicate a crash loop. */
+const CRASH_LOOP_FAILURES = 3;
+
+function serviceCode({ why, update }: ServiceState) {
+  if (update.state === "paused") return "update-paused";
+  if (why.includes("insufficient resources")) return "service-resources";
+  if (why.startsWith("no suitable node")) return "service-placement";
+  return /^task: [^;]*out of memory/.test(why) ? "service-memory" : "service-tasks";
+}
+
+export function serviceFinding(service: ServiceState): Finding | undefined {
+  const { id, name, running, wanted, failures, update, why } = service;
+  const found = (what: string, isMild: boolean, reason = why): Finding => ({
+    ...finding(serviceCode(service), aboutService(id, name), { what, why: reason, isMild }),
+    id: `service/${id}`,
+  });
+  if (update.state.endsWith("paused"))
+    return found(update.state === "paused" ? "update paused" : "rollback paused", false, update.message);
+  const crashes = failures >= CRASH_LOOP_FAILURES ? `failed ${failures} times within the hour` : "";
+  if (running >= wanted || service.mode.endsWith("job")) return crashes ? found(crashes, true) : undefined;
+  const isStarting = failures === 0 && (why === "" || why.includes(`(${AFTER_LABEL})`));
+  const lacking = running > 0 ? `${running} of ${wanted} tasks run` : isStarting ? "is starting" : "does not run";
+  return found(crashes ? `${lacking}, ${crashes}` : lacking, failures === 0 && (running > 0 || isStarting));
+}
+
+/** `spare`: how many more managers may fail. */
+export function quorumOf(nodes: readonly Node[]) {
+  const managers = nodes.map((node) => nodeRow(node, [])).filter(({ role }) => role !== "worker");
+  const reachable = managers.filter((node) => node.reachable !== false).length;
+  return { managers: managers.length, reachable, spare: Math.max(0, reachable - Math.floor(managers.length / 2) - 1) };
+}
+
+function nodeFinding(node: Node, spare: number): Finding | undefined {
+  const { reachable, state, message, availability } = nodeRow(node, []);
+  if (reachable === false) {
+    const why = spare > 0 ? `${count(spare, "more manager")} may fail` : "if one more fails, nothing can be changed";
+    return finding("manager-unreachable", subjectOf(node), { what: "manager is not reachable", why });
+  }
+  if (state !== "ready") return finding("node-down", subjectOf(node), { what: `node is ${state}`, why: message });
+  return availability === "active"
+    ? undefined
+    : finding("node-inactive", subjectOf(node), { what: `set to ${availability}` });
+}
+
+/** `warnings`: those of a manager's store. */
+export const storeFindings = (warnings: readonly string[]): Finding[] =>
+  warnings.map((text, at) =>
+    finding("manager-store", theSwarm, { what: text.replace(/^WARNING: /, ""), key: `store/${at}` }),
+  );
+
+export type SwarmSnapshot = Pick<ControlApi, "nodes" | "node" | "services" | "tasks" | "networks">;
+
+export function serviceStates(swarm: SwarmSnapshot, now: number): ServiceState[] {
+  const tasks = Map.groupBy(swarm.tasks(), ({ serviceId }) => serviceId);
+  const lookups = { node: (id: string) => swarm.node(id), now };
+  return swarm.services().map((service) => serviceState(service, tasks.get(service.id) ?? [], lookups));
+}
+
+export function swarmFindings(swarm: SwarmSnapshot, services: readonly ServiceState[]): Finding[] {
+  const nodes = swarm.nodes();
+  const { managers, spare } = quorumOf(nodes);
+  const even = `${managers} managers tolerate no more failures than ${managers - 1}`;
+  const unfit = { encryption: skippedNodes(swarm.networks(), nodes), ipv6: nodesAlone(nodes) };
+  return [
+    ...nodes.flatMap((node) => {
+      const found = nodeFinding(node, spare);
+      return found ? { ...found, id: `node/${node.id}` } : [];
+    }),
+    ...nodes.flatMap((node) => {
+      const what = node.status?.message ?? "";
+      return isDuplicateText(what) ? finding("node-duplicate", subjectOf(node), { what, key: "duplicate" }) : [];
+    }),
+    ...(managers > 0 && managers % 2 === 0 ? [finding("managers-even", theSwarm, { what: even, key: "even" })] : []),
+    ...Object.entries(unfit).flatMap(([key, what]) => (what ? finding("node-unfit", theSwarm, { what, key }) : [])),
+    // A host's own report of the same condition has the same id.
+    ...nodesWithDiskPressure(nodes).map((node) => finding("disk-full", subjectOf(node), { what: DISK_PRESSURE })),
+    ...services.flatMap((service) => serviceFinding(service) ?? []),
+    ...enforcementWarnings(swarm, swarm.services()).map((what) =>
+      finding("policy-unenforced", theSwarm, { what, key: what }),
+    ),
+  ];
+}

@@ -1,0 +1,175 @@
+/**
+ * The JSON of `skein show`: a snapshot of this host's network state and of what it knows about the swarm. It contains
+ * no secrets. Field names are a stable interface.
+ */
+import type {
+  BackendView,
+  GossipView,
+  NamespaceDifferences,
+  NetworkInfo,
+  PortInfo,
+  RefusedTunnels,
+  ServiceInfo,
+} from "../../network/inspect/types.ts";
+import type { HostProblem } from "../health/types.ts";
+
+export interface Views {
+  status(): Promise<StatusView>;
+  networks(): Promise<ShownNetwork[]>;
+  /** Finds a network by name, id or id prefix. Throws if it is unknown, or a swarm network that is not on this node. */
+  network(ref: string): Promise<NetworkInfo>;
+  gossip(): NamedGossip;
+  services(): ServiceView[];
+  service(ref: string): ServiceView;
+  /** `port`: "8080" or "8080/udp". */
+  ports(port?: string): PortView[];
+}
+
+export interface StatusView {
+  readonly host: {
+    readonly name: string;
+    readonly version: string;
+    readonly kernel: string;
+    readonly startedAt: string;
+    readonly containers: { readonly running: number; readonly total: number };
+  };
+  readonly swarm: {
+    readonly state: string;
+    readonly role: "leader" | "manager" | "worker" | "none";
+    readonly nodeId: string;
+    readonly address: string;
+    /** The source address of VXLAN traffic, such as "192.0.2.1:4789". */
+    readonly dataPath: string;
+    readonly error: string;
+    readonly managers: readonly string[];
+    /** On managers only. */
+    readonly nodes?: readonly ShownNode[];
+  };
+  readonly gossip?: {
+    readonly health: number;
+    readonly alive: number;
+    readonly suspect: number;
+    readonly dead: number;
+    readonly keys: number;
+  };
+  readonly networks: { readonly overlay: number; readonly local: number; readonly endpoints: number };
+  readonly kernel: {
+    readonly namespaces: number;
+    readonly differences: readonly NamespaceDifferences[];
+    readonly repairs: { readonly total: number; readonly byKind: Readonly<Record<string, number>> };
+  };
+  readonly paths: readonly { readonly host: string; readonly mtu: number | null; readonly expected: number }[];
+  /** VXLAN packets that this host dropped. */
+  readonly refusedTunnels?: RefusedTunnels;
+  /** Problems that need attention, as messages. */
+  readonly warnings: readonly string[];
+  /** The warnings that concern only this host, with their severity and remedy. */
+  readonly problems: readonly HostProblem[];
+}
+
+export interface ShownNode {
+  readonly id: string;
+  readonly hostname: string;
+  readonly address: string;
+  readonly role: "leader" | "manager" | "worker";
+  readonly state: string;
+  readonly availability: string;
+  readonly reachable?: boolean;
+  readonly engine: string;
+}
+
+export interface ShownNetwork {
+  readonly id: string;
+  readonly name: string;
+  readonly driver: string;
+  readonly scope: string;
+  readonly subnets: readonly string[];
+  readonly vnis: readonly number[];
+  readonly mtu?: number;
+  readonly here: number;
+  readonly elsewhere: number;
+  readonly hosts: number;
+  readonly differences: number;
+  readonly repairs: number;
+}
+
+export interface NamedGossip extends Omit<GossipView, "members"> {
+  readonly members: readonly (GossipView["members"][number] & { readonly hostname: string })[];
+}
+
+export interface ServiceView extends Omit<ServiceInfo, "networks"> {
+  readonly networks: readonly (Omit<ServiceInfo["networks"][number], "backends"> & {
+    readonly backends: readonly (BackendView & { readonly hostname: string })[];
+  })[];
+  /** The service's tasks that should be running. On managers only. */
+  readonly tasks?: readonly {
+    readonly id: string;
+    readonly name: string;
+    readonly node: string;
+    readonly state: string;
+    readonly message: string;
+    /** Whether this node lists the task as a backend. */
+    readonly announced: boolean;
+  }[];
+}
+
+export type PortView = PortInfo & {
+  /** Names of local containers by id, and of nodes by address. */
+  readonly names: Readonly<Record<string, string>>;
+};
+
+/** The dry-run result of a service or node change: `POST /skein/v1/services/ID/plan`. */
+export interface PlanView {
+  /** Number of tasks that keep running unchanged. */
+  readonly stay: number;
+  /** The first steps. Tasks that cannot be scheduled come first. */
+  readonly steps: readonly {
+    readonly service: string;
+    /** 0 in global mode. */
+    readonly slot: number;
+    /** Names of nodes; "" for none. */
+    readonly from: string;
+    readonly to: string;
+    readonly what: "starts" | "stops" | "is replaced" | "moves";
+    /** Why the task cannot be scheduled. */
+    readonly why: string;
+    /** Set if it moves away from a local volume. */
+    readonly warning?: string;
+  }[];
+  /** Tasks that move away from a local volume; absent if none does. */
+  readonly leaveVolumes?: number;
+  /** Number of steps of each kind. */
+  readonly counts: Readonly<Record<string, number>>;
+  /** Number of tasks that cannot be scheduled. */
+  readonly nowhere: number;
+  /** How many are replaced at a time; 0: all. */
+  readonly parallelism: number;
+  readonly startFirst: boolean;
+  /** Present if the number of managers changes. */
+  readonly managers?: {
+    readonly before: { readonly total: number; readonly mayFail: number };
+    readonly after: { readonly total: number; readonly mayFail: number };
+  };
+}
+
+/** A line of `GET /skein/v1/logs`. */
+export interface LogRow {
+  /** Milliseconds since the epoch, with fractions. */
+  readonly time: number;
+  readonly stream: "stdout" | "stderr";
+  readonly service: string;
+  readonly slot: number;
+  readonly task: string;
+  readonly node: string;
+  readonly line: string;
+}
+
+/** The volume pins that a release removed. `source`: a volume's name or a bind mount's path. */
+export interface ReleaseView {
+  readonly released: readonly {
+    readonly service: string;
+    readonly slot: number;
+    readonly source: string;
+    readonly node: string;
+  }[];
+}

@@ -1,0 +1,207 @@
+/** Converts swarm objects into watch rows. Pure. */
+import type { Network, Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
+import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
+import {
+  NodeRole,
+  NodeStatus_State,
+  type PortConfig,
+  PortConfig_Protocol,
+  PortConfig_PublishMode,
+  RaftMemberStatus_Reachability,
+  TaskState,
+  UpdateStatus_UpdateState,
+} from "#proto/docker/swarmkit/types_pb.js";
+import { familiar, splitReference } from "../../base/image-reference.ts";
+import { failuresOf } from "../../swarm/failures.ts";
+import { containerOf } from "../../swarm/image-pin.ts";
+import { isSkeinNode } from "../../swarm/manager/control/roles.ts";
+import { isDirty } from "../../swarm/manager/orchestrator/task.ts";
+import { isOver, isDesiredRunning, stateOf } from "../../swarm/manager/tasks.ts";
+import { serviceStatuses, taskError } from "../../swarm/service-status.ts";
+import type { NetworkRow, NodeRow, PortRow, ServiceRow, TaskRow } from "./types.ts";
+import { STACK_LABEL } from "../../base/policy/identity.ts";
+import { nameOf, nodeNameOf } from "../../swarm/names.ts";
+
+const VNIS = "com.docker.network.driver.overlay.vxlanid_list";
+
+/** Lookups of the related objects that a row refers to. */
+export interface SwarmRows {
+  readonly node: (id: string) => Node | undefined;
+  readonly network: (id: string) => Network | undefined;
+  readonly now: number;
+}
+
+const enumName = (names: Record<number, string>, value: number | undefined): string =>
+  (names[value ?? 0] ?? "").toLowerCase().replaceAll("_", "-");
+
+const msOf = (time: { seconds: bigint; nanos: number } | undefined): number =>
+  time ? Number(time.seconds) * 1000 + Math.floor(time.nanos / 1e6) : 0;
+
+/** The image's familiar name, without the default registry or the digest. */
+function imageOf({ spec }: { readonly spec?: Task["spec"] }): string {
+  if (spec?.runtime.case !== "container") return "";
+  const [plain = ""] = spec.runtime.value.image.split("@");
+  try {
+    const reference = splitReference(plain);
+    return familiar(reference.repository) + (reference.tag ? `:${reference.tag}` : "");
+  } catch {
+    return plain;
+  }
+}
+
+const portOf = (port: PortConfig): PortRow => ({
+  protocol: PortConfig_Protocol[port.protocol].toLowerCase(),
+  published: port.publishedPort,
+  target: port.targetPort,
+  mode: port.publishMode === PortConfig_PublishMode.HOST ? "host" : "ingress",
+});
+
+const modes = {
+  replicated: "replicated",
+  global: "global",
+  replicatedJob: "replicated job",
+  globalJob: "global job",
+} as const;
+
+/** The newest error of a pending task, or else of a failed one. */
+export function reasonOf(tasks: readonly Task[]): string {
+  const withErrors = tasks
+    .filter(({ status }) => status?.err)
+    .sort((a, b) => msOf(b.status?.timestamp) - msOf(a.status?.timestamp));
+  return (withErrors.find((task) => isDesiredRunning(task) && !isOver(task)) ?? withErrors[0])?.status?.err ?? "";
+}
+
+function pinnedImagesOf({ spec, previousSpec }: Service, lookups: SwarmRows): Pick<ServiceRow, "pinnedImages"> {
+  const [current = [], previous = []] = [spec, previousSpec].map((one) =>
+    containerOf(one?.task)?.imagePin?.variants.map(({ id, platform, nodeId }) => ({
+      id,
+      platform,
+      node: nodeNameOf(lookups.node(nodeId)) || nodeId,
+    })),
+  );
+  return current.length + previous.length > 0 ? { pinnedImages: { current, previous } } : {};
+}
+
+export type ServiceState = ReturnType<typeof serviceState>;
+
+/** The part of a service's row that says whether it is healthy. */
+export function serviceState(service: Service, tasks: readonly Task[], lookups: Omit<SwarmRows, "network">) {
+  const nodes = [...new Set(tasks.map(({ nodeId }) => nodeId))].flatMap((id) => lookups.node(id) ?? []);
+  const counts = serviceStatuses([service], tasks, nodes).get(service.id);
+  const { RunningTasks: running = 0, DesiredTasks: wanted = 0, CompletedTasks: completed = 0 } = counts ?? {};
+  const mode = modes[service.spec?.mode.case ?? "replicated"];
+  return {
+    id: service.id,
+    name: nameOf(service),
+    mode,
+    running,
+    wanted,
+    completed,
+    failures: failuresOf(tasks, lookups.now),
+    why: running < wanted && !mode.endsWith("job") ? reasonOf(tasks) : "",
+    update: {
+      state: service.updateStatus ? enumName(UpdateStatus_UpdateState, service.updateStatus.state) : "",
+      message: service.updateStatus?.message ?? "",
+    },
+  };
+}
+
+export function serviceRow(service: Service, tasks: readonly Task[], lookups: SwarmRows): ServiceRow {
+  const state = serviceState(service, tasks, lookups);
+  return {
+    ...state,
+    stack: service.spec?.annotations?.labels[STACK_LABEL] ?? "",
+    image: imageOf({ spec: service.spec?.task }),
+    networks: (service.spec?.task?.networks ?? []).map(({ target }) => {
+      const network = lookups.network(target);
+      const vip = service.endpoint?.virtualIps.find(({ networkId }) => networkId === target)?.addr ?? "";
+      return { id: target, name: (network && nameOf(network)) || target, vip: vip.split("/")[0] ?? "" };
+    }),
+    ports: (service.endpoint?.ports ?? []).map(portOf),
+    version: Number(service.meta?.version?.index ?? 0n),
+    canRollBack: service.previousSpec !== undefined && !state.mode.endsWith("job"),
+    updatedAt: msOf(service.meta?.updatedAt),
+    ...pinnedImagesOf(service, lookups),
+  };
+}
+
+export function taskRow(task: Task, service: Service | undefined, lookups: SwarmRows): TaskRow {
+  const { status } = task;
+  const container = status?.runtimeStatus.case === "container" ? status.runtimeStatus.value : undefined;
+  const node = lookups.node(task.nodeId);
+  return {
+    id: task.id,
+    service: task.serviceId,
+    serviceName: task.serviceAnnotations?.name ?? "",
+    slot: Number(task.slot),
+    node: task.nodeId,
+    nodeName: nodeNameOf(node) || task.nodeId,
+    state: enumName(TaskState, stateOf(task)),
+    desired: enumName(TaskState, task.desiredState),
+    message: status?.message ?? "",
+    error: taskError(task),
+    exitCode: container?.exitCode ?? 0,
+    since: msOf(status?.timestamp),
+    created: msOf(task.meta?.createdAt),
+    image: imageOf(task),
+    container: container?.containerId ?? "",
+    addresses: task.networks.flatMap(({ network, addresses }) =>
+      network ? [{ network: nameOf(network), address: addresses[0]?.split("/")[0] ?? "" }] : [],
+    ),
+    ports: (status?.portStatus?.ports ?? []).map(portOf),
+    current: service !== undefined && !isDirty(service, task, node),
+  };
+}
+
+export function nodeRow(node: Node, tasks: readonly Task[]): NodeRow {
+  const { managerStatus, description } = node;
+  let [running, wanted, cpus, memory] = [0, 0, 0, 0];
+  for (const task of tasks) {
+    if (stateOf(task) === TaskState.RUNNING) running++;
+    if (!isDesiredRunning(task)) continue;
+    wanted++;
+    const reserved = task.spec?.resources?.reservations;
+    if (!reserved) continue;
+    cpus += Number(reserved.nanoCpus);
+    memory += Number(reserved.memoryBytes);
+  }
+  return {
+    id: node.id,
+    name: nodeNameOf(node),
+    address: node.status?.addr || (managerStatus?.addr ?? "").replace(/:\d+$/, ""),
+    role: managerStatus?.leader ? "leader" : managerStatus || node.role === NodeRole.MANAGER ? "manager" : "worker",
+    state: enumName(NodeStatus_State, node.status?.state),
+    message: node.status?.message ?? "",
+    availability: enumName(NodeSpec_Availability, node.spec?.availability),
+    ...(managerStatus && { reachable: managerStatus.reachability === RaftMemberStatus_Reachability.REACHABLE }),
+    engine: description?.engine?.engineVersion ?? "",
+    skein: isSkeinNode(node),
+    tasks: { running, wanted },
+    cpus: { reserved: cpus, total: Number(description?.resources?.nanoCpus ?? 0n) },
+    memory: { reserved: memory, total: Number(description?.resources?.memoryBytes ?? 0n) },
+    labels: node.spec?.annotations?.labels ?? {},
+    version: Number(node.meta?.version?.index ?? 0n),
+  };
+}
+
+export function networkRow(network: Network, services: readonly Service[]): NetworkRow {
+  const { spec } = network;
+  return {
+    id: network.id,
+    name: nameOf(network),
+    stack: spec?.annotations?.labels[STACK_LABEL] ?? "",
+    driver: network.driverState?.name ?? "",
+    ingress: spec?.ingress ?? false,
+    internal: spec?.internal ?? false,
+    attachable: spec?.attachable ?? false,
+    subnets: network.ipam?.configs.map(({ subnet }) => subnet) ?? [],
+    vni: network.driverState?.options[VNIS] ?? "",
+    services: services
+      .filter(
+        (service) =>
+          service.spec?.task?.networks.some(({ target }) => target === network.id) ||
+          service.endpoint?.virtualIps.some(({ networkId }) => networkId === network.id),
+      )
+      .map(({ id }) => id),
+  };
+}

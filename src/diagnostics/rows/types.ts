@@ -1,0 +1,110 @@
+/** The swarm's objects as flat JSON rows, as `skein watch` sends them. Field names are a stable interface. */
+
+export interface ServiceRow {
+  readonly id: string;
+  readonly name: string;
+  /** "" if the service is not part of a stack. */
+  readonly stack: string;
+  readonly mode: "replicated" | "global" | "replicated job" | "global job";
+  readonly running: number;
+  readonly wanted: number;
+  /** For jobs only. */
+  readonly completed: number;
+  readonly image: string;
+  readonly networks: readonly { readonly id: string; readonly name: string; readonly vip: string }[];
+  readonly ports: readonly PortRow[];
+  /** Tasks that failed within the last hour, including those that have left the task history. */
+  readonly failures: number;
+  /** Why fewer tasks than desired are running; "" if all are, or if no reason was reported. */
+  readonly why: string;
+  readonly update: { readonly state: string; readonly message: string };
+  /** The object's version, which updates require. */
+  readonly version: number;
+  readonly canRollBack: boolean;
+  readonly updatedAt: number;
+  /** The managers' images that the current and the previous spec use, if no registry had their tag; one per platform. */
+  readonly pinnedImages?: Readonly<Record<"current" | "previous", readonly PinnedImageRow[]>>;
+}
+
+export interface PinnedImageRow {
+  readonly id: string;
+  readonly platform: string;
+  /** The name of the manager that had it. */
+  readonly node: string;
+}
+
+export interface PortRow {
+  readonly protocol: string;
+  readonly published: number;
+  readonly target: number;
+  readonly mode: "ingress" | "host";
+}
+
+export interface TaskRow {
+  readonly id: string;
+  readonly service: string;
+  readonly serviceName: string;
+  /** 0 in global mode. */
+  readonly slot: number;
+  readonly node: string;
+  readonly nodeName: string;
+  readonly state: string;
+  readonly desired: string;
+  readonly message: string;
+  readonly error: string;
+  readonly exitCode: number;
+  /** When it entered its state, and when it was created, in milliseconds since the epoch. */
+  readonly since: number;
+  readonly created: number;
+  readonly image: string;
+  readonly container: string;
+  readonly addresses: readonly { readonly network: string; readonly address: string }[];
+  readonly ports: readonly PortRow[];
+  /** The task matches its service's current spec. */
+  readonly current: boolean;
+}
+
+export interface NodeRow {
+  readonly id: string;
+  readonly name: string;
+  readonly address: string;
+  readonly role: "leader" | "manager" | "worker";
+  readonly state: string;
+  readonly message: string;
+  readonly availability: string;
+  /** For managers only. */
+  readonly reachable?: boolean;
+  readonly engine: string;
+  /** True for Skein, false for Docker Engine. */
+  readonly skein: boolean;
+  readonly tasks: { readonly running: number; readonly wanted: number };
+  /** In nanoCPUs, and bytes. */
+  readonly cpus: { readonly reserved: number; readonly total: number };
+  readonly memory: { readonly reserved: number; readonly total: number };
+  readonly labels: Readonly<Record<string, string>>;
+  readonly version: number;
+  /** The blocked data paths from or to this node, by node name; absent if there are none. */
+  readonly blockedPaths?: readonly {
+    readonly from: string;
+    readonly to: string;
+    /** False if only the round trip is known to fail. */
+    readonly isDirected?: boolean;
+    readonly encryption?: string;
+  }[];
+}
+
+export interface NetworkRow {
+  readonly id: string;
+  readonly name: string;
+  readonly stack: string;
+  readonly driver: string;
+  readonly ingress: boolean;
+  readonly internal: boolean;
+  readonly attachable: boolean;
+  readonly subnets: readonly string[];
+  readonly vni: string;
+  /** The ids of the attached services. */
+  readonly services: readonly string[];
+}
+
+/** A container on this host, whether standalone or a task's. */

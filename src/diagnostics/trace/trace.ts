@@ -1,0 +1,164 @@
+/**
+ * `skein trace`: finds the source, resolves the destination, has the hosts send and watch probes, and diagnoses the
+ * result. Start reading here.
+ */
+import { invalid, SkeinError, unavailable } from "../../base/errors.ts";
+import { isLoopback } from "../../base/net/address.ts";
+import type { PolicyVerdict } from "../../base/policy/verdict.ts";
+import { timeLimit } from "../../base/time/clock.ts";
+import { HOST_PLACE, type SourcePlan } from "../../network/trace/protocol.ts";
+import { checkPolicy } from "../../swarm/policy/check.ts";
+import type { ControlApi } from "../../swarm/types.ts";
+import type { EngineContext } from "../../engine/context.ts";
+import { controlIfAny } from "../../swarm/optional-control.ts";
+import { localAgent, serveStep, type TraceNode, TraceNodes, whyFailed } from "./agents.ts";
+import { parseDestination, portLabel, type TraceDestination } from "./destination.ts";
+import { policyRefusal } from "./diagnose.ts";
+import { listOf } from "./listeners.ts";
+import { probeRoute } from "./probes.ts";
+import { findEntry, throughNode } from "./published.ts";
+import { type DeadEnd, directRoute, planTo } from "./route.ts";
+import type { TraceScope, TraceSource } from "./scope.ts";
+import { findSources, nodeNamed } from "./sources.ts";
+import { severityOf, summarize } from "./summary.ts";
+import { broken, notProbed, type Trace, type Tracer } from "./types.ts";
+import { explainName } from "./unresolved.ts";
+
+/** Below the timeout of Skein's own clients. */
+const TIMEOUT_MS = 28_000;
+/** A service is traced from this many of its nodes. */
+const MAX_SOURCES = 4;
+
+type Outcome = Omit<Trace, "from" | "to">;
+type Scope = TraceScope & { readonly swarm: ControlApi | undefined };
+
+export async function createTracer(ctx: EngineContext): Promise<Tracer> {
+  const agent = await localAgent(ctx);
+  const localTask = (name: string) =>
+    ctx.registry.all().find(({ record }) => {
+      const task = record.config.Labels["com.docker.swarm.task.name"];
+      return record.state.status === "running" && task?.startsWith(`${name.replace(/\.any$/, "")}.`);
+    })?.id;
+  return {
+    serve: (step, request, signal) => serveStep(agent, step, request, signal),
+
+    async trace(from, to, outer) {
+      const destination = parseDestination(to);
+      if (from === "") throw invalid("no source: specify a service, a task, a container, a node or outside");
+      using limit = timeLimit(ctx.clock, TIMEOUT_MS, outer);
+      const swarm = controlIfAny(ctx.swarm()?.node);
+      const scope = { swarm, nodes: new TraceNodes(ctx, swarm, agent), localTask, signal: limit.signal };
+      try {
+        return { to, ...(await traceAll(scope, from, destination)) };
+      } catch (error) {
+        throw limit.signal.aborted ? unavailable(`the trace did not finish within ${TIMEOUT_MS / 1000} s`) : error;
+      }
+    },
+  };
+}
+
+const ended = ({ steps, verdict }: DeadEnd): Outcome => ({ steps, ways: [], notes: [], verdict });
+
+/** Traces from each source, and reports the worst result. */
+async function traceAll(scope: Scope, from: string, to: TraceDestination): Promise<Outcome & { from: string }> {
+  const sources = await findSources(scope, from);
+  const isClient = sources.every(({ place }) => place === HOST_PLACE);
+  const entry = isClient || to.host === "" ? await findEntry(scope, to) : undefined;
+  if (entry && "verdict" in entry) return { from, ...ended(entry) };
+  if (sources.length === 0) return { from, ...(await traceFromOutside(scope, entry?.node, entry?.to ?? to)) };
+
+  const able = sources.filter(({ node }) => node.agent);
+  const chosen = able.length > 0 ? able.slice(0, MAX_SOURCES) : sources.slice(0, 1);
+  const all = await Promise.all(
+    chosen.map(async (source) => ({ from: source.name, ...(await traceFrom(scope, source, entry?.to ?? to)) })),
+  );
+  const worst = all.reduce((a, b) => (severityOf(b.verdict) > severityOf(a.verdict) ? b : a));
+  const others = all.filter((one) => one !== worst).map((one) => `from ${one.from}: ${one.verdict.sentence}`);
+  const rest = sources.filter((source) => !chosen.includes(source)).map(({ name }) => name);
+  return {
+    ...worst,
+    notes: [...worst.notes, ...others, ...(rest.length > 0 ? [`not traced from ${listOf(rest)}`] : [])],
+  };
+}
+
+/** Another node plays the client, so that the probe comes in through the entry node's interface and firewall. */
+async function traceFromOutside(scope: Scope, entry: TraceNode | undefined, to: TraceDestination): Promise<Outcome> {
+  const { self } = scope.nodes;
+  const node = entry === self ? (scope.nodes.others()[0] ?? self) : self;
+  const outcome = await traceFrom(scope, { node, name: node.name, place: HOST_PLACE }, to);
+  const note =
+    node === entry
+      ? `the probe came from ${node.name} itself, so its firewall for incoming connections was not tested`
+      : `the probe came from ${node.name}; a firewall may treat other clients differently`;
+  return outcome.ways.length > 0 ? { ...outcome, notes: [note, ...outcome.notes] } : outcome;
+}
+
+async function traceFrom(scope: Scope, source: TraceSource, to: TraceDestination): Promise<Outcome> {
+  const { node } = source;
+  const unable = (why: string) =>
+    ended({
+      steps: [],
+      verdict: notProbed(`No probe can be sent from ${source.name}: ${why}`, "trace from a container on another node"),
+    });
+  if (!node.agent) return unable(node.why);
+  let plan: SourcePlan | DeadEnd;
+  try {
+    plan = await planTo(scope, source, to);
+  } catch (error) {
+    if (node === scope.nodes.self) throw error;
+    return unable(whyFailed(node, error));
+  }
+  if ("verdict" in plan) return ended(plan);
+  const [first] = plan.ways;
+  const policy = policyOf(
+    scope,
+    source,
+    first?.network || !to.host.includes(".") ? (first?.address ?? "") : to.host,
+    to,
+  );
+  if (!first) {
+    const steps =
+      plan.vip === "" ? [{ where: source.name, what: `${to.host} does not resolve`, ok: false }] : plan.steps;
+    const verdict = await explainName(scope, { ...source, place: plan.place }, plan, to.host);
+    const isOutsideName = verdict.cause === "dns" || verdict.cause === "unknown-name";
+    return ended({ steps, verdict: (isOutsideName && policyRefusal({ policy })) || verdict });
+  }
+  if (plan.lookup === "silent") {
+    const problem = `${source.name} gets no answer from the embedded DNS server at 127.0.0.11`;
+    return ended({
+      steps: plan.steps,
+      verdict: broken("dns", problem, "allow loopback traffic in the container's own nftables or iptables rules"),
+    });
+  }
+  const direct = directRoute(scope, source, plan);
+  const host = plan.ways.length === 1 ? hostAt(scope, direct.source, plan, first.address) : undefined;
+  const route =
+    host && (first.place === HOST_PLACE || first.network === "") && first.place !== plan.place
+      ? await throughNode(scope, direct, first, host, to)
+      : direct;
+  if ("verdict" in route) return ended(route);
+  return summarize(route, await probeRoute(route, to, scope.signal), policy);
+}
+
+/** The node that has this address. */
+function hostAt(scope: Scope, source: TraceSource, plan: SourcePlan, address: string): TraceNode | undefined {
+  const isOwn = (source.place === HOST_PLACE && isLoopback(address)) || plan.host.addresses.includes(address);
+  return isOwn ? source.node : nodeNamed(scope, address);
+}
+
+/** Undefined where the manager's state is not at hand, or the ends are not subject to policy. */
+function policyOf(
+  { swarm }: Scope,
+  source: TraceSource,
+  target: string,
+  to: TraceDestination,
+): PolicyVerdict | undefined {
+  if (!swarm || source.place === HOST_PLACE || target === "") return undefined;
+  const port = to.protocol === "icmp" ? "ping" : portLabel(to);
+  try {
+    return checkPolicy(swarm, { from: source.service ?? `container:${source.name}`, to: target, port });
+  } catch (error) {
+    if (error instanceof SkeinError) return undefined;
+    throw error;
+  }
+}

@@ -1,0 +1,295 @@
+/**
+ * Extracts a tar archive into a container's root file system, for `docker cp`.
+ *
+ * The system's tar is unsafe here because it resolves symlinks on the host: if the container has link → /etc, the entry
+ * "link/x" would be written to the host's /etc. This code opens each parent one component at a time inside the root
+ * (`openInRoot`) and never follows a symlink in the last step. A container process that swaps a directory for a symlink
+ * meanwhile (a TOCTOU race) gains nothing, so the container need not be frozen.
+ *
+ * File names are bytes and need not be UTF-8. In this file a path is a string with one character per byte (`Raw`).
+ */
+import { execFile } from "node:child_process";
+import {
+  closeSync,
+  constants,
+  fchmodSync,
+  fchownSync,
+  ftruncateSync,
+  futimesSync,
+  lchownSync,
+  linkSync,
+  lstatSync,
+  lutimesSync,
+  mkdirSync,
+  openSync,
+  renameSync,
+  type Stats,
+  symlinkSync,
+  writeSync,
+} from "node:fs";
+import { posix } from "node:path";
+import type { Readable } from "node:stream";
+import { promisify } from "node:util";
+import { conflict, errnoOf, invalid, messageOf, SkeinError } from "../../base/errors.ts";
+import { hexId } from "../../base/id.ts";
+import { isMountPoint, removeTree } from "../../base/storage/remove-tree.ts";
+import { setExtendedAttribute } from "../../runtime/libc.ts";
+import { openTar, type TarEntry, type TarHeader } from "../../runtime/tar/read.ts";
+import { type OpenDir, openInRoot } from "./rootpath.ts";
+
+const { O_CREAT, O_DIRECTORY, O_EXCL, O_NOFOLLOW, O_RDONLY, O_WRONLY } = constants;
+const run = promisify(execFile);
+
+type Raw = string;
+const raw = (name: Buffer): Raw => name.toString("latin1");
+const bytes = (name: Raw): Buffer => Buffer.from(name, "latin1");
+/** Formats a name for messages. */
+const shownAs = (name: Raw): string => JSON.stringify(bytes(name).toString());
+
+/**
+ * The extended attributes that are restored. An archive must not set those of the kernel or file system (trusted.*,
+ * overlayfs).
+ */
+const isRestored = (attribute: string): boolean => attribute === "security.capability" || attribute.startsWith("user.");
+
+export interface ExtractOptions {
+  /** The owner of all extracted files. Defaults to each entry's own. */
+  readonly owner?: { readonly uid: number; readonly gid: number };
+  /** Refuse to replace a directory with a file, or a file with a directory. */
+  readonly noOverwriteDirNonDir?: boolean;
+  /** The directory's name in messages. */
+  readonly shown?: string;
+}
+
+/** Extracts below `dir`, a path inside `root`. Files written before an error remain, as in Docker. */
+export async function extract(
+  root: string,
+  dir: string,
+  archive: Readable,
+  options: ExtractOptions = {},
+): Promise<void> {
+  // Fail before reading the archive if the directory does not exist.
+  openInRoot(root, dir, options.shown === undefined ? {} : { shown: options.shown })[Symbol.dispose]();
+  const extraction = new Extraction(root, dir, options);
+  try {
+    for await (const entry of openTar(archive)) await extraction.add(entry);
+    extraction.finish();
+  } finally {
+    extraction[Symbol.dispose]();
+  }
+}
+
+class Extraction implements Disposable {
+  readonly #root: string;
+  readonly #dir: Raw;
+  readonly #options: ExtractOptions;
+  /** Directories whose times are set last, because writing into a directory changes them. */
+  readonly #dirs: { path: Raw; header: TarHeader }[] = [];
+  /** Caches the last opened parent: archives list their entries directory by directory. */
+  #parent: { path: Raw; open: OpenDir } | undefined;
+
+  constructor(root: string, dir: string, options: ExtractOptions) {
+    this.#root = root;
+    this.#dir = raw(Buffer.from(dir));
+    this.#options = options;
+  }
+
+  async add({ header, stream }: TarEntry): Promise<void> {
+    const path = this.#inside(header.name, () => `invalid tar header: ${shownAs(raw(header.name))} is outside`);
+    try {
+      if (path === ".") return;
+      const entry = this.#entry(path);
+      if (header.type === "file" || header.type === "contiguous-file") await this.#file(entry, path, header, stream);
+      else await this.#createSpecial(entry, path, header);
+    } catch (error) {
+      const code = errnoOf(error);
+      if (error instanceof SkeinError || code === undefined) throw error;
+      // Node's message has our /proc/self/fd path; show the user's path instead.
+      const why = messageOf(error).replace(/^\w+: ([^,]*),[\s\S]*$/, "$1");
+      throw new SkeinError("internal", `${bytes(posix.join(this.#dir, path)).toString()}: ${why}`, { cause: error });
+    }
+  }
+
+  finish(): void {
+    for (const { path, header } of this.#dirs.reverse()) {
+      const at = timeOf(header);
+      lutimesSync(this.#entry(path), at, at);
+    }
+  }
+
+  #entry(path: Raw): Buffer {
+    return this.#parentOf(path).entryOf(bytes(posix.basename(path)));
+  }
+
+  /** Normalizes an entry name relative to the target directory, and rejects one that escapes it. */
+  #inside(name: Buffer, describe: () => string): Raw {
+    const clean = posix.normalize(raw(name));
+    if (clean === ".." || clean.startsWith("../")) throw invalid(`${describe()} of ${shownAs(this.#dir)}`);
+    return clean.replace(/^\/+/, "").replace(/\/$/, "") || ".";
+  }
+
+  #parentOf(path: Raw): OpenDir {
+    const parent = posix.dirname(path);
+    if (this.#parent?.path !== parent) {
+      // The archive need not have entries for parent directories.
+      const open = openInRoot(this.#root, bytes(posix.join(this.#dir, parent)), { make: true });
+      this[Symbol.dispose]();
+      this.#parent = { path: parent, open };
+    }
+    return this.#parent.open;
+  }
+
+  /** Removes an existing file at the entry's path, unless both are directories. */
+  #removeExisting(entry: Buffer, path: Raw, { type }: TarHeader): void {
+    const existing = statOf(entry);
+    if (!existing) return;
+    const directory = type === "directory";
+    if (existing.isDirectory() && directory) return;
+    const { noOverwriteDirNonDir } = this.#options;
+    const shown = shownAs(posix.join(this.#dir, path));
+    const dest = shownAs(this.#dir);
+    if (noOverwriteDirNonDir && existing.isDirectory()) {
+      throw invalid(`cannot overwrite directory ${shown} with non-directory ${dest}`);
+    }
+    if (noOverwriteDirNonDir && directory) {
+      throw invalid(`cannot overwrite non-directory ${shown} with directory ${dest}`);
+    }
+    const place = bytes(posix.join(this.#dir, path)).toString();
+    // The kernel would detach a running container's mount, and the mount would hide the copy again after the next
+    // start.
+    if (isMountPoint(entry, this.#parentOf(path).fd)) {
+      throw conflict(`cannot overwrite ${shown}: ${place}: something is mounted there`);
+    }
+    try {
+      removeTree(entry);
+    } catch (error) {
+      // The message has our /proc/self/fd path; show the user's path instead.
+      const why = messageOf(error).replace(/^.*\/proc\/self\/fd\/\d+\/[^/:]*/, () => place);
+      throw conflict(`cannot overwrite ${shown}: ${why}`);
+    }
+  }
+
+  async #file(entry: Buffer, path: Raw, header: TarHeader, stream: TarEntry["stream"]): Promise<void> {
+    const { uid, gid } = this.#options.owner ?? header;
+    const fd = this.#create(entry, path, header);
+    try {
+      await writeFile(fd, header, stream);
+      // The order matters: chown clears setuid bits and capabilities.
+      fchownSync(fd, uid, gid);
+      fchmodSync(fd, header.mode & 0o7777);
+      setAttributes(fd, header);
+      futimesSync(fd, timeOf(header), timeOf(header));
+    } finally {
+      closeSync(fd);
+    }
+  }
+
+  /** Creates the file optimistically. It rarely exists, and a stat first would search each image layer twice. */
+  #create(entry: Buffer, path: Raw, header: TarHeader): number {
+    const create = () => openSync(entry, O_CREAT | O_EXCL | O_WRONLY | O_NOFOLLOW, 0o600);
+    try {
+      return create();
+    } catch (error) {
+      if (errnoOf(error) !== "EEXIST") throw error;
+      this.#removeExisting(entry, path, header);
+      return create();
+    }
+  }
+
+  /** Creates any entry other than a regular file. */
+  async #createSpecial(entry: Buffer, path: Raw, header: TarHeader): Promise<void> {
+    this.#removeExisting(entry, path, header);
+    const { uid, gid } = this.#options.owner ?? header;
+    const mode = header.mode & 0o7777;
+    const at = timeOf(header);
+    switch (header.type) {
+      case "directory": {
+        if (!statOf(entry)) mkdirSync(entry, 0o700);
+        const fd = openSync(entry, O_RDONLY | O_DIRECTORY | O_NOFOLLOW);
+        try {
+          fchownSync(fd, uid, gid);
+          fchmodSync(fd, mode);
+          setAttributes(fd, header);
+        } finally {
+          closeSync(fd);
+        }
+        this.#dirs.push({ path, header });
+        return;
+      }
+      case "symlink":
+        symlinkSync(header.linkname, entry);
+        break;
+      case "link": {
+        const names = `${shownAs(raw(header.name))} -> ${shownAs(raw(header.linkname))}`;
+        const target = this.#inside(header.linkname, () => `invalid hardlink ${names}: outside`);
+        using from = openInRoot(this.#root, bytes(posix.join(this.#dir, posix.dirname(target))));
+        linkSync(from.entryOf(bytes(posix.basename(target))), entry);
+        return;
+      }
+      case "character-device":
+      case "block-device":
+      case "fifo":
+        await this.#node(entry, path, header);
+        break;
+      default:
+        throw invalid(`${header.name.toString()}: unhandled tar header type`);
+    }
+    lchownSync(entry, uid, gid);
+    lutimesSync(entry, at, at);
+  }
+
+  async #node(entry: Buffer, path: Raw, { type, mode, devmajor, devminor }: TarHeader): Promise<void> {
+    const { fd, entry: pathOf } = this.#parentOf(path);
+    const kind = type === "fifo" ? "p" : type === "block-device" ? "b" : "c";
+    const numbers = type === "fifo" ? [] : [String(devmajor), String(devminor)];
+    // Node has no mknod. The mknod program reaches the directory through our descriptor and gets a temporary name,
+    // because arguments cannot carry arbitrary bytes.
+    const name = `.skein-${hexId().slice(0, 16)}`;
+    const place = `/proc/${process.pid}/fd/${fd}/${name}`;
+    await run("mknod", ["-m", (mode & 0o7777).toString(8), "--", place, kind, ...numbers]);
+    renameSync(pathOf(name), entry);
+  }
+
+  [Symbol.dispose](): void {
+    this.#parent?.open[Symbol.dispose]();
+    this.#parent = undefined;
+  }
+}
+
+function statOf(path: Buffer): Stats | undefined {
+  return lstatSync(path, { throwIfNoEntry: false });
+}
+
+/** Writes a file's content. For a sparse file, writes only the data segments. */
+async function writeFile(fd: number, { pieces, size }: TarHeader, stream: TarEntry["stream"]): Promise<void> {
+  const rest = pieces && [...pieces];
+  let piece = rest?.shift();
+  let written = 0;
+  for await (const chunk of stream) {
+    for (let done = 0; done < chunk.length; ) {
+      const length = piece ? Math.min(piece.length - written, chunk.length - done) : chunk.length - done;
+      const count = writeSync(fd, chunk, done, length, piece ? piece.offset + written : null);
+      done += count;
+      written += count;
+      if (piece && written === piece.length) {
+        piece = rest?.shift();
+        written = 0;
+      }
+    }
+  }
+  if (pieces) ftruncateSync(fd, size);
+}
+
+function setAttributes(fd: number, { xattrs }: TarHeader): void {
+  for (const [name, value] of xattrs) {
+    try {
+      if (isRestored(name)) setExtendedAttribute(fd, name, value);
+    } catch (error) {
+      // Ignored as in Docker: not every file system supports extended attributes.
+      if (errnoOf(error) !== "ENOTSUP" && errnoOf(error) !== "EOPNOTSUPP") throw error;
+    }
+  }
+}
+
+/** The modification time in seconds since the epoch. Earlier times are clamped to 0. */
+const timeOf = ({ mtime }: TarHeader): number => Math.max(0, mtime);

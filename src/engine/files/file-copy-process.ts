@@ -1,0 +1,34 @@
+/**
+ * Runs file copies in the daemon or, if a network file system is involved, in a subprocess. There any call may block
+ * for long: closing a large file waits until all of it is sent. The event loop must stay free to serve DNS and send
+ * heartbeats.
+ */
+import { closeSync, openSync } from "node:fs";
+import { type JobStreams, siblingProgram, runInSubprocess } from "../../base/process/subprocess-job.ts";
+import { hasNetworkFsIn } from "../../kernel/mounts/network-fs.ts";
+import { runInRootfs, type RootfsOperation } from "./rootfs-ops.ts";
+import type { Json } from "../types.ts";
+import { populateIfEmpty } from "./populate.ts";
+
+export type FilesJob =
+  | RootfsOperation
+  | { readonly kind: "fill"; readonly volume: string; readonly from: string; readonly subpath: string };
+export type InRoot = (job: RootfsOperation, streams?: JobStreams) => Promise<Json>;
+
+const program = siblingProgram(import.meta.url, "file-copy-child");
+
+/** `mayBeRemote`: a network file system may be mounted somewhere below `root`. */
+export function jobsIn(root: string, mayBeRemote: boolean): InRoot {
+  return async (job, streams = {}) => {
+    if (!mayBeRemote) return await runInRootfs(root, job, streams);
+    using held = new DisposableStack();
+    const fd = held.adopt(openSync(root, "r"), closeSync);
+    return (await runInSubprocess(program, job, { ...streams, fd })) as Json;
+  };
+}
+
+export async function populateVolume(volume: string, from: string, subpath: string): Promise<void> {
+  if (hasNetworkFsIn(volume))
+    await runInSubprocess(program, { kind: "fill", volume, from, subpath } satisfies FilesJob);
+  else await populateIfEmpty(volume, from, subpath);
+}

@@ -1,0 +1,158 @@
+/**
+ * Stores the events of this host and, on managers, of the swarm for seven days. The format is JSON Lines, in files of a
+ * few megabytes and at most a day, named after their start time. Writes are batched; a crash truncates at most one line.
+ */
+import { appendFile, mkdir, readdir, readFile, rm, stat } from "node:fs/promises";
+import { join } from "node:path";
+import type { Clock } from "../../base/time/clock.ts";
+import { messageOf } from "../../base/errors.ts";
+import type { Logger } from "../../base/log.ts";
+import type { EngineEvent, Events } from "../types.ts";
+import type { EventQuery, StoredEvent } from "../event-types.ts";
+import { parseJsonIfValid } from "../../base/collections/object.ts";
+
+const DAYS = 7;
+const DAY_MS = 86_400_000;
+const FILE_BYTES = 4 << 20;
+const TOTAL_BYTES = 64 << 20;
+const BATCH_DELAY_MS = 1_000;
+/** Limits the write queue, which bounds memory use when the disk hangs. */
+const MAX_WAITING = 20_000;
+export const MAX_EVENTS_RETURNED = 1_000;
+
+const states = new Set(["running", "complete", "failed", "rejected", "shutdown", "orphaned"]);
+const containers = new Set(["start", "die", "oom", "destroy"]);
+
+/**
+ * Selects the events worth storing. A task passes through a dozen states a second, and its container's events repeat
+ * them.
+ */
+export function isPersisted({ type, action, attributes }: EngineEvent): boolean {
+  if (type === "task") return states.has(attributes["state.new"] ?? "");
+  if (type === "container") return containers.has(action) && !attributes["com.docker.swarm.task.id"];
+  if (action === "connect" || action === "disconnect") return false;
+  return (
+    ["service", "node", "network", "secret", "config", "volume", "daemon"].includes(type) &&
+    action !== "mount" &&
+    action !== "unmount"
+  );
+}
+
+const startOf = (file: string): number => Number.parseInt(file, 10);
+const isFull = (file: string, bytes: number, now: number): boolean =>
+  bytes >= FILE_BYTES || now - startOf(file) >= DAY_MS;
+
+export class EventStore implements AsyncDisposable {
+  readonly #dir: string;
+  readonly #clock: Clock;
+  readonly #log: Logger;
+  readonly #stops: (() => void)[];
+  #waiting: string[] = [];
+  /** The time of the oldest queued event. */
+  #since = 0;
+  #file = "";
+  #bytes = 0;
+  #writing: Promise<void> = Promise.resolve();
+  #failing = false;
+
+  constructor(dir: string, events: Events, clock: Clock, log: Logger) {
+    this.#dir = dir;
+    this.#clock = clock;
+    this.#log = log;
+    const onEvent = (event: EngineEvent) => {
+      if (isPersisted(event)) this.#enqueue(event);
+    };
+    this.#stops = [events.stream.on(onEvent), events.tasks.on(onEvent)];
+  }
+
+  add(event: Omit<StoredEvent, "at">): void {
+    this.#enqueue({ ...event, at: this.#clock.now() });
+  }
+
+  #enqueue({ action, at, attributes, id, type }: StoredEvent): void {
+    if (this.#waiting.length >= MAX_WAITING) return;
+    if (this.#waiting.length === 0) {
+      this.#since = at;
+      this.#clock.after(BATCH_DELAY_MS, () => void this.flush());
+    }
+    this.#waiting.push(`${JSON.stringify({ at, type, action, id, attributes } satisfies StoredEvent)}\n`);
+  }
+
+  /** Newest first. */
+  async read({ about, before, limit, exclude = [] }: EventQuery): Promise<StoredEvent[]> {
+    await this.flush();
+    const terms = about.toLowerCase().split(/\s+/).filter(Boolean);
+    const found: StoredEvent[] = [];
+    for (const name of (await this.#files()).reverse()) {
+      if (before > 0 && startOf(name) >= before) continue;
+      const text = await readFile(join(this.#dir, name), "utf8").catch(() => "");
+      for (const line of text.split("\n").reverse()) {
+        const lower = line.toLowerCase();
+        if (line === "" || !terms.every((word) => lower.includes(word))) continue;
+        const event = parse(line);
+        if (!event || (before > 0 && event.at >= before) || exclude.includes(event.type)) continue;
+        found.push(event);
+        if (found.length >= Math.min(limit, MAX_EVENTS_RETURNED)) return found;
+      }
+    }
+    return found;
+  }
+
+  flush(): Promise<void> {
+    this.#writing = this.#writing.then(() => this.#write());
+    return this.#writing;
+  }
+
+  async #write(): Promise<void> {
+    const [lines, since] = [this.#waiting, this.#since];
+    if (lines.length === 0) return;
+    this.#waiting = [];
+    const text = lines.join("");
+    try {
+      if (this.#file === "" || isFull(this.#file, this.#bytes, since)) await this.#openFile(since);
+      await appendFile(join(this.#dir, this.#file), text, { mode: 0o600 });
+      this.#bytes += Buffer.byteLength(text);
+      this.#failing = false;
+    } catch (error) {
+      if (!this.#failing) this.#log.warn("failed to store events", { error: messageOf(error) });
+      this.#failing = true;
+    }
+  }
+
+  /** Continues the last file or starts a new one, and deletes expired files. */
+  async #openFile(since: number): Promise<void> {
+    await mkdir(this.#dir, { recursive: true, mode: 0o700 });
+    const files = await this.#files();
+    const last = files.at(-1);
+    const size = last ? await this.#sizeOf(last) : 0;
+    if (last && !isFull(last, size, since)) [this.#file, this.#bytes] = [last, size];
+    else [this.#file, this.#bytes] = [`${String(Math.floor(since)).padStart(15, "0")}.jsonl`, 0];
+    // Only the start of the next file bounds the age of a file's events: earlier versions wrote to one for months.
+    let [next, total] = [this.#file, FILE_BYTES];
+    for (const name of files.filter((one) => one !== this.#file).reverse()) {
+      total += await this.#sizeOf(name);
+      const isExpired = this.#clock.now() - startOf(next) > DAYS * DAY_MS;
+      if (isExpired || total > TOTAL_BYTES) await rm(join(this.#dir, name), { force: true });
+      next = name;
+    }
+  }
+
+  async #sizeOf(file: string): Promise<number> {
+    return (await stat(join(this.#dir, file))).size;
+  }
+
+  async #files(): Promise<string[]> {
+    const names = await readdir(this.#dir).catch(() => []);
+    return names.filter((name) => /^\d{15}\.jsonl$/.test(name)).sort();
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    for (const stop of this.#stops) stop();
+    await this.flush();
+  }
+}
+
+function parse(line: string): StoredEvent | undefined {
+  // A crash may have truncated the line.
+  return parseJsonIfValid(line) as StoredEvent | undefined;
+}

@@ -1,0 +1,225 @@
+/** Stores the volumes of the `local` driver: files in `<dir>/<name>/_data`, metadata in `volume.json`. */
+import { chmodSync, existsSync, mkdirSync, readdirSync, realpathSync, renameSync } from "node:fs";
+import { join } from "node:path";
+import { KeyedMutex } from "../../base/async.ts";
+import type { Clock } from "../../base/time/clock.ts";
+import { DurableFiles } from "../../base/storage/durable-files.ts";
+import { conflict, errnoOf, invalid, messageOf, notFound, SkeinError } from "../../base/errors.ts";
+import { isEmptyDirectory } from "../../base/storage/file.ts";
+import { hexId } from "../../base/id.ts";
+import type { Logger } from "../../base/log.ts";
+import { removeTreeLater } from "../../base/storage/remove-tree.ts";
+import { mountPointsIn } from "../../kernel/mounts/mount.ts";
+import type { MountWatch } from "../../kernel/mounts/mount-watch.ts";
+import { unmountInSubprocess } from "../../kernel/mounts/mount-process.ts";
+import { populateVolume } from "../files/file-copy-process.ts";
+import { rfc3339Nano } from "../time.ts";
+import { fileSystemOf } from "../files/file-system.ts";
+import { finishPopulate, isPopulateInterrupted } from "../files/populate.ts";
+import { verifyOptions } from "./volume-options.ts";
+import { readVolume, refuseUnreadable, type Volume } from "./volume-record.ts";
+
+export type { Volume } from "./volume-record.ts";
+
+/** The prefix of a directory that is being deleted. It is not a valid volume name. */
+const REMOVED_PREFIX = ".removed-";
+const valid = /^[a-zA-Z0-9][a-zA-Z0-9_.-]+$/;
+
+export class VolumeStore {
+  readonly #dir: string;
+  readonly #clock: Clock;
+  readonly #log: Logger;
+  readonly #usersOf: (name: string) => readonly string[];
+  readonly #volumes = new Map<string, Volume>();
+  readonly #files = new DurableFiles();
+  /** Record writes that are pending or have failed, by volume name. */
+  readonly #pendingWrites = new Map<string, Promise<void>>();
+  readonly #filling = new KeyedMutex();
+  /** Locks a volume by name while it is being mounted or unmounted. */
+  readonly mounts = new KeyedMutex();
+
+  /** `usersOf` returns the ids of the containers that mount a volume. Every removal checks it. */
+  constructor(dir: string, clock: Clock, log: Logger, usersOf: (name: string) => readonly string[]) {
+    mkdirSync(dir, { recursive: true, mode: 0o701 });
+    // Resolve symlinks once, because the kernel's mount table has only real paths.
+    this.#dir = realpathSync(dir);
+    this.#clock = clock;
+    this.#log = log;
+    this.#usersOf = usersOf;
+    for (const name of readdirSync(this.#dir)) {
+      const at = join(this.#dir, name);
+      if (name.startsWith(REMOVED_PREFIX)) {
+        void this.#sweep(at);
+        continue;
+      }
+      const volume = readVolume(at, name);
+      if (!volume) continue;
+      this.#volumes.set(name, volume);
+      if (volume.unread)
+        log.error("failed to read a volume's metadata; leaving the volume untouched", {
+          volume: name,
+          error: volume.unread,
+        });
+      else if (isPopulateInterrupted(volume.path)) {
+        this.#filling
+          .run(name, () => finishPopulate(volume.path))
+          .catch((error) =>
+            log.error("failed to finish populating a volume; it lacks files from its image", {
+              volume: name,
+              error: messageOf(error),
+            }),
+          );
+      }
+    }
+  }
+
+  all(): Volume[] {
+    return [...this.#volumes.keys()].flatMap((name) => this.find(name) ?? []);
+  }
+
+  find(name: string): Volume | undefined {
+    const known = this.#volumes.get(name);
+    if (!known?.unread) return known;
+    // The file may have been repaired since it was last read.
+    const again = readVolume(join(this.#dir, name), name) ?? known;
+    this.#volumes.set(name, again);
+    return again;
+  }
+
+  get(name: string): Volume {
+    const volume = this.find(name);
+    if (!volume) throw notFound(`get ${name}: no such volume`);
+    return volume;
+  }
+
+  /** Finds or creates the named volume; `made` is true if it was created. Await `durable` before writing to it. */
+  create(request: {
+    name: string;
+    driver?: string;
+    labels?: Record<string, string>;
+    options?: Record<string, string>;
+  }): { volume: Volume; made: boolean } {
+    const driver = request.driver || "local";
+    if (driver !== "local") {
+      throw notFound(`create ${request.name}: error looking up volume plugin ${driver}: plugin "${driver}" not found`);
+    }
+    const anonymous = request.name === "";
+    const name = request.name || hexId();
+    if (!valid.test(name)) {
+      throw invalid(
+        `create ${name}: "${name}" includes invalid characters for a local volume name, only "[a-zA-Z0-9][a-zA-Z0-9_.-]" are allowed. ` +
+          "If you intended to pass a host directory, use absolute path",
+      );
+    }
+    const known = this.find(name);
+    if (known) return { volume: refuseUnreadable(known, "create"), made: false };
+    const options = request.options ?? {};
+    verifyOptions(name, options);
+    const path = join(this.#dir, name, "_data");
+    mkdirSync(path, { recursive: true, mode: 0o755 });
+    chmodSync(path, 0o755);
+    const labels = { ...request.labels, ...(anonymous && { "com.docker.volume.anonymous": "" }) };
+    const record = { name, created: rfc3339Nano(this.#clock.now()), labels, options, anonymous, held: undefined };
+    const volume: Volume = { ...record, path, unread: undefined };
+    this.#volumes.set(name, volume);
+    const write = this.#files.write(join(this.#dir, name, "volume.json"), JSON.stringify(record));
+    this.#pendingWrites.set(name, write);
+    write.then(
+      () => this.#pendingWrites.get(name) === write && this.#pendingWrites.delete(name),
+      () => this.#pendingWrites.get(name) === write && this.#volumes.delete(name),
+    );
+    return { volume, made: true };
+  }
+
+  /**
+   * Resolves when the volume's record is durable. Throws if the write failed, in which case the volume does not exist.
+   */
+  async durable(name: string): Promise<void> {
+    await this.#pendingWrites.get(name);
+  }
+
+  /** Ends a volume's protection from pruning, because the container of a task now provides it. */
+  async release(name: string): Promise<void> {
+    const volume = this.find(name);
+    if (!volume?.held) return;
+    const { path: _path, unread: _unread, ...record } = { ...volume, held: undefined };
+    await this.#files.write(join(this.#dir, name, "volume.json"), JSON.stringify(record));
+    if (this.#volumes.get(name) === volume) this.#volumes.set(name, { ...volume, held: undefined });
+  }
+
+  /**
+   * Removes an unused volume and its files. Fails if something else is mounted inside it. If some files cannot be
+   * deleted, the volume stays with those files. With `force`, returns false instead of throwing for a missing volume.
+   * `mounts` caches the mount table across many removals.
+   */
+  async remove(name: string, force: boolean, mounts?: MountWatch): Promise<boolean> {
+    if (this.find(name)?.options.type) await this.mounts.run(name, () => this.#unmountUnused(name));
+    while (this.#pendingWrites.has(name) && this.#volumes.has(name)) await this.durable(name).catch(() => {});
+    const volume = this.find(name);
+    if (!volume) {
+      if (force) return false;
+      throw notFound(`get ${name}: no such volume`);
+    }
+    const users = this.#usersOf(name);
+    if (users.length > 0) throw conflict(`remove ${name}: volume is in use - [${users.join(", ")}]`);
+    refuseUnreadable(volume, "remove");
+    const dir = join(this.#dir, name);
+    const [mounted] = mountPointsIn(dir, mounts?.table());
+    if (mounted !== undefined) throw conflict(`remove ${name}: something is mounted at ${mounted}, unmount it first`);
+    // Rename atomically first, so that files from an interrupted removal cannot reappear in a new volume of the same
+    // name.
+    const gone = join(this.#dir, `${REMOVED_PREFIX}${hexId()}`);
+    try {
+      renameSync(dir, gone);
+    } catch (error) {
+      if (errnoOf(error) !== "ENOENT") throw error;
+    }
+    this.#volumes.delete(name);
+    try {
+      await removeTreeLater(join(gone, "_data"));
+    } catch (error) {
+      const back = !this.#volumes.has(name) && !existsSync(dir);
+      if (back) {
+        renameSync(gone, dir);
+        this.#volumes.set(name, volume);
+      }
+      const message = messageOf(error);
+      throw new SkeinError("internal", `remove ${name}: ${back ? message.replaceAll(gone, dir) : message}`);
+    }
+    await this.#sweep(gone);
+    return true;
+  }
+
+  /** Unmounts a volume that a crashed daemon left mounted. */
+  async #unmountUnused(name: string): Promise<void> {
+    const volume = this.find(name);
+    if (!volume?.options.type || this.#usersOf(name).length > 0) return;
+    await unmountInSubprocess(fileSystemOf(volume.options), volume.path);
+  }
+
+  /**
+   * Populates an empty volume or subpath from a directory. Calls are serialized, so only one of many identical
+   * containers copies.
+   */
+  fill(name: string, from: string, subpath = ""): Promise<void> {
+    return this.#filling.run(name, () => populateVolume(this.get(name).path, from, subpath));
+  }
+
+  /** Resolves when no population is in progress. Until then, a non-empty volume may be incomplete. */
+  filled(name: string): Promise<void> {
+    return this.#filling.run(name, async () => {});
+  }
+
+  /** Deletes the directory of a removed volume. A failure is retried at the next daemon start. */
+  async #sweep(path: string): Promise<void> {
+    await removeTreeLater(path).catch((error) =>
+      this.#log.warn("failed to delete a removed volume's files; will retry at the next daemon start", {
+        error: messageOf(error),
+      }),
+    );
+  }
+
+  isEmpty(volume: Volume): boolean {
+    return !existsSync(volume.path) || isEmptyDirectory(volume.path);
+  }
+}

@@ -1,0 +1,10 @@
+/** The names under which users know the swarm's objects. */
+import type { Node } from "#proto/docker/swarmkit/objects_pb.js";
+
+export const nameOf = (object: { spec?: { annotations?: { name: string } | undefined } | undefined }): string =>
+  object.spec?.annotations?.name ?? "";
+
+export const nodeNameOf = (node: Node | undefined): string =>
+  node === undefined ? "" : nameOf(node) || node.description?.hostname || node.id;
+export const nodeNameById = (swarm: { node(id: string): Node | undefined }, id: string): string =>
+  nodeNameOf(swarm.node(id)) || id;

@@ -1,0 +1,107 @@
+/** The responses of every route under /skein/v1 match docs/openapi.json, and have no field that it lacks. */
+import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
+import { test } from "node:test";
+import * as z from "zod";
+import { call, hijack, lines } from "../../src/base/engine-client.ts";
+import { TestLab } from "../support/lab.ts";
+import { eventually } from "../support/wait.ts";
+
+const text = readFileSync(new URL("../../docs/openapi.json", import.meta.url), "utf8");
+const document = JSON.parse(text.replaceAll("#/components/schemas/", "#/$defs/"), (_, value) =>
+  value?.type === "object" && value.properties ? { additionalProperties: false, ...value } : value,
+);
+
+test("every route responds as described", async () => {
+  await using lab = await TestLab.up("openapi", "10.159.77.0/24", { hosts: 2 });
+  await lab.swarm();
+  const docker = (command: string) => lab.ok("manager", ...command.split(" "));
+  await docker("network create -d overlay --label skein.flows=true net");
+  const common = "--no-resolve-image --stop-grace-period 0s --network net --label com.docker.stack.namespace=s -q";
+  await docker(`service create ${common} --name s_web --replicas 2 -p 8080:80 skein/hello`);
+  const client = ["skein/box", "sh", "-c", "while :; do wget -qO /dev/null s_web; echo hello; sleep 1; done"];
+  const pinned =
+    "--name s_db --label skein.placement.stay=true --mount src=data,dst=/data --constraint node.role==manager";
+  await lab.ok("manager", ...`service create ${common} ${pinned}`.split(" "), ...client);
+  await docker("service create -d --no-resolve-image --name s_none --constraint node.labels.a==b alpine");
+  const engine = { kind: "unix", path: lab.host("manager").socket } as const;
+  const docked = (path: string, body?: object) => call(engine, { method: body ? "POST" : "GET", path, body });
+  for (const kind of ["secrets", "configs"]) await docked(`/${kind}/create`, { Name: "one", Data: "eA==" });
+  type Stored = { Spec: object; Version: { Index: number } };
+  const [web, node] = (await Promise.all(["/services/s_web", "/nodes/worker-1"].map((path) => docked(path)))) as [
+    Stored,
+    Stored,
+  ];
+  await eventually("a flow is recorded", async () => JSON.stringify(await docked("/skein/v1/flows")).includes("s_web"));
+
+  const tried = new Set<string>();
+  async function check(route: string, path = "", body?: object, streamed = 0) {
+    const [method = "", template = ""] = route.split(" ");
+    const { responses } = document.paths[`/skein/v1/${template}`][method.toLowerCase()];
+    const schema = responses["200"]?.content["application/json"].schema;
+    const parser = schema ? z.fromJSONSchema({ ...schema, $defs: document.components.schemas }) : z.undefined();
+    const request = { method, path: `/skein/v1/${path || template}`, body };
+    const values: unknown[] = streamed > 0 ? [] : [await call(engine, request)];
+    if (streamed > 0) {
+      for await (const line of lines(engine, request.path, AbortSignal.timeout(60_000)))
+        if (values.push(line) === streamed) break;
+      assert.equal(values.length, streamed, route);
+    }
+    for (const value of values)
+      assert.equal(parser.safeParse(value).error?.message, undefined, `${route}: ${JSON.stringify(value)}`);
+    tried.add(`${method} /skein/v1/${template}`);
+  }
+  const plain = "status networks gossip services ports usage events flows doctor doctor/facts rebalance rebalance/plan";
+  for (const path of [...plain.split(" "), "swarm/networks", "images/clock"]) await check(`GET ${path}`);
+  await check("GET networks/{name}", "networks/net");
+  await check("GET services/{name}", "services/s_web");
+  await check("GET ports/{port}", "ports/8080");
+  for (const to of ["s_web:80", "s_web:81", "nothing:80"]) await check("GET trace", `trace?from=s_db&to=${to}`);
+  await check("POST trace/{step}", "trace/locate", { name: "nothing" });
+  await check("GET policy/check", "policy/check?from=s_db&to=s_web&port=80");
+  await check("GET policy/suggest", "policy/suggest?stack=s");
+  await check("GET logs", "logs?service=s_db&stdout=1&follow=1", undefined, 1);
+  const topics = [
+    "summary",
+    "services",
+    "nodes",
+    "networks",
+    "containers",
+    "placement",
+    "tasks:s_web",
+    "flows",
+    "usage",
+  ];
+  await check("GET watch", `watch?topic=${topics}`, undefined, topics.length);
+  await check("POST events", "", { type: "service", action: "note" });
+  for (const name of ["alpine", "missing"]) await check("GET images/tag", `images/tag?name=${name}`);
+  await check("GET images/holds", "images/holds?reference=alpine&platform=linux");
+  await check("POST services/normalize", "", web.Spec);
+  await check("POST services/{id}/plan", `services/s_web/plan?version=${web.Version.Index}`, {
+    ...web.Spec,
+    Mode: { Replicated: { Replicas: 3 } },
+  });
+  await check("POST nodes/{id}/plan", `nodes/worker-1/plan?version=${node.Version.Index}`, {
+    ...node.Spec,
+    Availability: "drain",
+  });
+  for (const kind of ["secrets", "configs"])
+    await check(`POST ${kind}/{id}/plan`, `${kind}/one/plan`, { Name: "one", Data: "eQ==" });
+  await check("POST rebalance");
+  (await hijack(engine, { method: "POST", path: "/skein/v1/nodes/worker-1/connect" })).destroy();
+  await docker("node update --availability drain worker-1");
+  await check("GET nodes/{id}/drain", "nodes/worker-1/drain");
+  await docker("service scale -d s_db=0");
+  await eventually("the slot is released", () =>
+    check("POST services/{id}/release", "services/s_db/release?slot=1").then(() => true),
+  );
+
+  const all = Object.entries(document.paths).flatMap(([path, methods]) =>
+    Object.keys(methods as object).map((method) => `${method.toUpperCase()} ${path}`),
+  );
+  // The first needs a manager's token, and is part of every image transfer. The second has no document.
+  assert.deepEqual(
+    all.filter((route) => !tried.has(route)),
+    ["POST /skein/v1/images/send", "POST /skein/v1/nodes/{id}/connect"],
+  );
+});

@@ -1,0 +1,275 @@
+/** The doctor's checks, as functions of the facts. */
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { create, type MessageInitShape } from "@bufbuild/protobuf";
+import { NodeSchema, ServiceSchema, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
+import {
+  Mount_Type,
+  NodeStatus_State,
+  RaftMemberStatus_Reachability,
+  TaskState,
+} from "#proto/docker/swarmkit/types_pb.js";
+import { doctorText, exitStatusOf } from "../../../src/cli/doctor/text.ts";
+import type { DoctorFacts, NodeFacts, SwarmFacts } from "../../../src/diagnostics/doctor/facts.ts";
+import { reportOf } from "../../../src/diagnostics/doctor/report.ts";
+import { reportWithoutDaemon } from "../../../src/diagnostics/doctor/without-daemon.ts";
+import { aboutHost } from "../../../src/diagnostics/health/findings.ts";
+import { pathFindings } from "../../../src/diagnostics/health/path-findings.ts";
+import { compareListeners } from "../../../src/network/inspect/probes.ts";
+import type { SandboxState } from "../../../src/network/state.ts";
+
+const DAY = 86_400_000;
+const NOW = 1_000 * DAY;
+const names = ["a", "b", "c"];
+
+const node = (id: string, more: MessageInitShape<typeof NodeSchema> = {}, engineVersion = "1.0") =>
+  create(NodeSchema, {
+    id,
+    status: { state: NodeStatus_State.READY, addr: `ip-${id}` },
+    description: { hostname: id, engine: { engineVersion, plugins: [{ type: "Manager", name: "skein" }] } },
+    ...(id === "a" && { managerStatus: { leader: true, reachability: RaftMemberStatus_Reachability.REACHABLE } }),
+    ...more,
+  } as MessageInitShape<typeof NodeSchema>);
+
+const pathTo = (id: string) =>
+  ({
+    host: `ip-${id}`,
+    nodeAddress: `ip-${id}`,
+    network: "ingress",
+    encryption: "none",
+    state: "ok",
+    mtu: 1450,
+  }) as const;
+
+const healthy = (id: string): NodeFacts => ({
+  version: "1.0",
+  receivedAt: NOW,
+  sentAt: NOW,
+  isManager: id === "a",
+  address: `ip-${id}`,
+  problems: [],
+  host: { kernel: "6.1", features: { vxlan: "" }, packages: {} },
+  certificate: { notBefore: NOW - 70 * DAY, notAfter: NOW + 20 * DAY },
+  disks: [{ path: "/data", free: 2 ** 33, total: 2 ** 40 }],
+  managers: id === "a" ? [] : [{ nodeId: "a", addr: "ip-a:2377", tcp: "accepted" }],
+  gossip: { members: 3, peers: [{ address: "ip-c", tcp: "accepted", udp: true }] },
+  dataPaths: { total: 2, paths: names.filter((other) => other !== id).map(pathTo) },
+  listeners: { published: 1, failing: [] },
+});
+
+type Change = Partial<Record<"a" | "b" | "c", Partial<NodeFacts>>> & {
+  swarm?: Partial<SwarmFacts>;
+  rest?: Partial<DoctorFacts>;
+};
+
+function report(change: Change = {}) {
+  const nodes = names.map((id) => node(id));
+  const swarm = {
+    nodes,
+    services: [],
+    tasks: [],
+    networks: [],
+    rootExpiresAt: NOW + 900 * DAY,
+    certificates: new Map(),
+    ...change.swarm,
+  };
+  const checked = (["a", "b", "c"] as const)
+    .filter((id) => swarm.nodes.some((one) => one.id === id && one.status?.state === NodeStatus_State.READY))
+    .map((id) => ({
+      subject: { kind: "node", about: id, name: id } as const,
+      facts: { ...healthy(id), ...change[id] },
+      askedAt: NOW,
+      answeredAt: NOW,
+    }));
+  return reportOf({
+    scope: "swarm",
+    host: "a",
+    at: NOW,
+    dataPathPort: 4789,
+    checked,
+    unchecked: [],
+    swarm,
+    manager: { warnings: [] },
+    ...change.rest,
+  });
+}
+
+const texts = (change: Change) =>
+  report(change).findings.map(({ level, check, name, what }) => `${level} ${check} ${name}: ${what}`);
+
+function database(labels = {}, constraints: string[] = [], options = {}): Change {
+  const mounts = [
+    { type: Mount_Type.VOLUME, source: "data", target: "/d", volumeOptions: { driverConfig: { options } } },
+  ];
+  const task = { runtime: { case: "container", value: { mounts } }, placement: { constraints } } as const;
+  const spec = {
+    annotations: { name: "db", labels },
+    task,
+    mode: { case: "replicated", value: { replicas: 1n } },
+  } as const;
+  const running = { desiredState: TaskState.RUNNING, status: { state: TaskState.RUNNING } };
+  const tasks = [create(TaskSchema, { id: "task1", serviceId: "s", nodeId: "a", slot: 1n, spec: task, ...running })];
+  return { swarm: { services: [create(ServiceSchema, { id: "s", spec })], tasks } };
+}
+
+const down = { status: { state: NodeStatus_State.DOWN, addr: "ip-c" } };
+const silent = { members: 2, peers: [{ address: "ip-c", tcp: "nothing" as const }] };
+const at = (ms: number) => ({ receivedAt: NOW + ms, sentAt: NOW + ms });
+
+test("a healthy swarm has no finding, and a check that observed nothing is skipped", () => {
+  const result = report();
+  assert.deepEqual([result.findings, exitStatusOf(result)], [[], 0]);
+  assert.deepEqual(
+    result.checks.filter(({ status }) => status !== "ok").map(({ check, status }) => `${check} ${status}`),
+    ["services skipped", "volumes skipped"],
+  );
+});
+
+const cases: [Change, ...string[]][] = [
+  [{ b: at(90_000) }, "warn clocks b: its clock is 90 s ahead of that of c"],
+  [{ b: at(DAY), c: at(DAY) }, "bad clocks a: its clock is 24 h behind that of b"],
+  [
+    { b: { certificate: { notBefore: NOW - 88 * DAY, notAfter: NOW + 2 * DAY } } },
+    "warn certificates b: its certificate expires in 2 days and should have been renewed",
+  ],
+  [
+    { swarm: { rootExpiresAt: NOW + 30 * DAY } },
+    "warn certificates swarm: the root CA's certificate expires in 30 days",
+  ],
+  [
+    { c: { disks: [{ path: "/data", free: 2 ** 30, total: 2 ** 35 }] } },
+    "warn disks c: /data is nearly full: 1 GiB of 32 GiB free",
+  ],
+  [
+    { swarm: { nodes: [node("a"), node("b", {}, "0.9"), node("c")] } },
+    "warn versions swarm: nodes run 2 versions of Skein",
+  ],
+  [
+    { b: { host: { kernel: "6.1", features: { vxlan: "no", esp: "no" }, packages: { "etcd-server": "no" } } } },
+    "bad kernel b: the kernel lacks VXLAN, which overlay networks need",
+    "warn packages b: package etcd-server is missing or unusable: this host cannot be a manager",
+  ],
+  [{ b: { gossip: { members: 1, peers: [] } } }, "bad gossip b: gossip knows only 1 of the 3 ready nodes"],
+  [
+    {
+      swarm: {
+        nodes: [node("a"), node("b"), node("c", down)],
+        certificates: new Map([["c", { notBefore: 0, notAfter: NOW - 3 * DAY }]]),
+      },
+      a: { gossip: silent },
+      b: { gossip: silent },
+    },
+    "bad nodes c: node is down",
+    "bad certificates c: its certificate expired 3 days ago",
+  ],
+  [
+    { swarm: { nodes: [node("a"), node("b"), node("c", down)] } },
+    "bad nodes c: node is down",
+    "bad manager-port c: its daemon responds to gossip, but has no session with a manager",
+  ],
+  [
+    {
+      swarm: {
+        nodes: [
+          node("a"),
+          node("b", { managerStatus: { reachability: RaftMemberStatus_Reachability.UNREACHABLE } }),
+          node("c"),
+        ],
+      },
+    },
+    "bad quorum b: manager is not reachable",
+    "warn quorum swarm: 2 managers tolerate no more failures than 1",
+  ],
+  [
+    { rest: { scope: "node", swarm: undefined, manager: { error: "no leader", warnings: [] } } },
+    "bad quorum swarm: no quorum: nothing can be changed or rescheduled",
+  ],
+  [
+    { rest: { unchecked: [{ subject: aboutHost("d"), reason: "failed", message: "timeout" }] } },
+    "warn nodes d: is ready, but could not be checked",
+  ],
+  [
+    { b: { problems: [{ code: "any", check: "host", level: "bad", text: "full", remedy: "Raise it." }] } },
+    "bad host b: full",
+  ],
+  [database(), "warn volumes db: its tasks may move away from local volume data"],
+];
+for (const [change, ...expected] of cases) {
+  test(`finding: ${expected.join(", ")}`, () => {
+    assert.deepEqual(texts(change), expected);
+    const result = report(change);
+    for (const { remedy } of result.findings) assert.ok(remedy && doctorText(result).includes(`Remedy: ${remedy}`));
+    assert.equal(exitStatusOf(result), expected[0]?.startsWith("bad") ? 3 : 2);
+  });
+}
+
+test("these are not findings", () => {
+  const slow = {
+    subject: { kind: "node", about: "b", name: "b" } as const,
+    facts: healthy("b"),
+    askedAt: NOW - 20_000,
+    answeredAt: NOW,
+  };
+  const own = { ...slow, subject: { kind: "node", about: "a", name: "a" } as const, facts: healthy("a"), askedAt: NOW };
+  const docker = node("c", { description: { hostname: "c", engine: { engineVersion: "28.0" } } });
+  const harmless: Record<string, Change> = {
+    "a slow request": { rest: { checked: [own, slow] } },
+    "a missed gossip response": {
+      b: { problems: [{ code: "any", check: "gossip", level: "info", text: "late", remedy: "" }] },
+    },
+    "a Docker node": { swarm: { nodes: [node("a"), node("b"), docker] } },
+    "a path without a verdict": { b: { dataPaths: { total: 1, paths: [{ ...pathTo("a"), state: "unknown" }] } } },
+    "a pinned volume": database({ "skein.placement.stay": "true" }),
+    "a constraint to one node": database({}, ["node.hostname==a"]),
+    "an NFS volume": database({}, [], { type: "nfs" }),
+  };
+  for (const [what, change] of Object.entries(harmless)) assert.deepEqual(texts(change), [], what);
+});
+
+test("one firewall gives one finding, with the ports of the path's encryption", () => {
+  const peers = Array.from({ length: 8 }, (_, index) => aboutHost(`n${index}`));
+  const common = { network: "safe", encryption: "esp" };
+  const paths = peers.flatMap((peer) => [
+    { ...common, reporter: peer, peer: aboutHost("z"), direction: "outbound" },
+    { ...common, reporter: aboutHost("z"), peer, direction: "inbound" },
+  ]);
+  const [only, ...more] = pathFindings(paths, 7777);
+  assert.deepEqual(
+    [only?.what, more],
+    ["encrypted overlay traffic from n0, n1, n2, n3, n4, 3 more to z is blocked", []],
+  );
+  assert.match(only?.remedy ?? "", /^Allow ESP \(IP protocol 50\) and UDP port 7777 /);
+});
+
+test("a published port needs a listener at the address where its traffic arrives", () => {
+  const ingressPorts = [80, 81, 82, 83].map((port) => ({
+    protocol: "tcp",
+    targetPort: port,
+    publishedPort: port + 8000,
+  }));
+  const sandbox = { id: "s", ports: [], endpoints: [{ ipv4: "10.0.0.5/24", service: { ingressPorts } }] };
+  const bound = Object.entries({
+    "::": 80,
+    "::ffff:10.0.0.5": 81,
+    "127.0.0.1": 82,
+    "10.0.9.9": 83,
+    "127.0.0.11": 4000,
+  });
+  const [found] = compareListeners(sandbox as unknown as SandboxState, () =>
+    bound.map(([address, port]) => ({ address, port })),
+  );
+  assert.deepEqual(
+    found?.unserved.map(({ target }) => target),
+    [82, 83],
+  );
+  assert.equal(found?.sockets.length, 4);
+});
+
+test("without a daemon, the packages are still checked", async () => {
+  const { findings, checks } = await reportWithoutDaemon("here", "it is not running");
+  assert.deepEqual(
+    checks.map(({ check }) => check),
+    ["kernel", "packages", "host"],
+  );
+  assert.ok(findings.some(({ what, level }) => what === "the daemon does not respond" && level === "bad"));
+});

@@ -1,0 +1,449 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { parseDestination } from "../../../src/diagnostics/trace/destination.ts";
+import { diagnose } from "../../../src/diagnostics/trace/diagnose.ts";
+import type { ObservedHost, ProbedPath } from "../../../src/diagnostics/trace/path.ts";
+import { observedSteps } from "../../../src/diagnostics/trace/steps.ts";
+import type { CipherReport, WatchReport, RouteCollision, Sighting } from "../../../src/network/trace/protocol.ts";
+
+/** A probe from web.1 on alpha to db.1 on beta, and its reply, in the order in which they are seen. */
+const journey = [
+  ["leaves web", "alpha", "interface", "web", true],
+  ["enters the tunnel", "alpha", "tunnel", "net", true],
+  ["leaves alpha", "alpha", "wire", "host", true],
+  ["reaches beta", "beta", "wire", "host", false],
+  ["exits the tunnel", "beta", "tunnel", "net", false],
+  ["reaches db", "beta", "interface", "db", false],
+  ["is delivered", "beta", "socket", "db", false],
+  ["reply leaves db", "beta", "interface", "db", true],
+  ["reply enters the tunnel", "beta", "tunnel", "net", true],
+  ["reply leaves beta", "beta", "wire", "host", true],
+  ["reply reaches alpha", "alpha", "wire", "host", false],
+  ["reply exits the tunnel", "alpha", "tunnel", "net", false],
+  ["reply reaches web", "alpha", "interface", "web", false],
+] as const;
+type Stage = (typeof journey)[number][0] | "nothing";
+
+interface Scene extends Partial<Omit<ProbedPath, "result" | "network">> {
+  readonly reply?: ProbedPath["result"]["reply"];
+  readonly alpha?: Partial<WatchReport>;
+  /** null: not observed. */
+  readonly beta?: Partial<WatchReport> | null;
+  readonly encryption?: "esp" | "wireguard";
+  readonly place?: string;
+}
+
+function observed(
+  last: Stage,
+  { reply = "none", alpha, beta, encryption, place = "db", ...rest }: Scene = {},
+): ProbedPath {
+  const seen = journey.slice(0, journey.findIndex(([stage]) => stage === last) + 1);
+  const hostOf = (name: string, dataPath: string, more: Partial<WatchReport> | null | undefined): ObservedHost => {
+    const sightings = seen
+      .filter(([, host, at]) => host === name && !(encryption && at === "wire"))
+      .map(([stage, , at, place, outgoing]): Sighting => {
+        const kind = !stage.startsWith("reply") ? "request" : reply === "reset" ? "reset" : "accept";
+        const tunnelSource = at === "wire" ? "192.0.2.1" : "";
+        return { index: 0, kind, at, place, outgoing, tunnelSource, device: "eth0", address: "10.0.1.5", port: 5432 };
+      });
+    const listeners = { db: [{ address: "0.0.0.0", port: 5432 }] };
+    const empty = { tables: {}, fullTables: {}, ciphers: [], collisions: [], unreachable: {}, strangers: [] };
+    const report = more === null ? undefined : { ...empty, sightings, listeners, ...more };
+    return { name, dataPath, report, whyUnobserved: report ? "" : `${name} runs Docker Engine` };
+  };
+  return {
+    index: 0,
+    protocol: "tcp",
+    address: "10.0.1.5",
+    source: { name: "web.1", place: "web", host: hostOf("alpha", "192.0.2.1", alpha) },
+    target: {
+      name: "db.1",
+      place,
+      address: "10.0.1.5",
+      port: 5432,
+      host: place ? hostOf("beta", "192.0.2.2", beta) : undefined,
+    },
+    network: {
+      id: "net",
+      name: "shop",
+      driver: "overlay",
+      internal: false,
+      encryption: encryption ?? "none",
+      overhead: 50,
+    },
+    otherNetwork: "",
+    tunnelPort: 4789,
+    fault: "",
+    isSubstitute: false,
+    result: { index: 0, source: "10.0.1.9", reply, errno: "" },
+    ...rest,
+  };
+}
+
+const cipher = (peer: string, more: Partial<CipherReport>) => ({
+  ciphers: [{ peer, sent: false, received: false, decrypted: false, hasSendKey: true, wrongKey: false, ...more }],
+});
+const esp = (alpha: Partial<CipherReport>, beta: Partial<CipherReport> = {}): Scene => ({
+  encryption: "esp",
+  alpha: cipher("192.0.2.2", alpha),
+  beta: cipher("192.0.2.1", beta),
+});
+const listening = (...sockets: [string, number][]) => ({
+  listeners: { db: sockets.map(([address, port]) => ({ address, port })) },
+});
+const collision = (more: Partial<RouteCollision>) => ({
+  collisions: [
+    {
+      address: "10.0.1.5",
+      network: "shop",
+      subnet: "10.0.1.0/24",
+      isOverlay: true,
+      route: "10.0.0.0/16",
+      device: "tun0",
+      winner: "network" as const,
+      ...more,
+    },
+  ],
+});
+const published = { port: 8080, owner: "db", isMesh: true, proxied: false };
+const refusal = {
+  verdict: "refused",
+  label: "skein.policy.5432.from",
+  reason: "db allows 5432 from api (skein.policy.5432.from)",
+} as const;
+const done = "reply reaches web";
+
+const cases: [what: string, last: Stage, scene: Scene, cause: string, sentence: RegExp][] = [
+  [
+    "a host that is down",
+    "enters the tunnel",
+    { alpha: { unreachable: { "192.0.2.2": "192.0.2.2" } } },
+    "host-down",
+    /^beta \(192\.0\.2\.2\) does not respond to ARP/,
+  ],
+  [
+    "no route for the reply",
+    "reply enters the tunnel",
+    { beta: { unreachable: { "192.0.2.1": "" } } },
+    "no-route",
+    /^beta has no route to alpha/,
+  ],
+  ["a round trip", done, { reply: "accept" }, "", /^web\.1 on alpha reaches db\.1 on beta on port 5432\/tcp\.$/],
+  [
+    "an output filter in the source",
+    "nothing",
+    { reply: "unsent" },
+    "container-filter",
+    /inside web\.1 on alpha drops outgoing/,
+  ],
+  [
+    "a missing FDB entry",
+    "leaves web",
+    { fault: "fdb: missing" },
+    "overlay-state",
+    /shop does not forward the packet on alpha \(fdb: missing\)/,
+  ],
+  [
+    "the source host's firewall",
+    "enters the tunnel",
+    {},
+    "host-firewall",
+    /on alpha drops outgoing UDP port 4789 to beta;/,
+  ],
+  [
+    "a firewall between",
+    "leaves alpha",
+    {},
+    "network-firewall",
+    /between the hosts drops UDP port 4789: packets leave alpha and never reach beta;/,
+  ],
+  ["the same, one way", "leaves alpha", { reversePasses: true }, "one-way", /in this direction only/],
+  [
+    "the target host's firewall",
+    "reaches beta",
+    { beta: { tables: { host: ["inet ufw"] } } },
+    "host-firewall",
+    /on beta drops incoming UDP port 4789 from alpha; .*table inet ufw/,
+  ],
+  [
+    "NAT between the hosts",
+    "reaches beta",
+    { beta: { strangers: ["192.0.2.1"] } },
+    "unknown-sender",
+    /--data-path-addr/,
+  ],
+  ["an unrelated foreign sender", "reaches beta", { beta: { strangers: ["203.0.113.9"] } }, "host-firewall", /on beta/],
+  ["an input filter in the target", "reaches db", {}, "container-filter", /inside db\.1 on beta drops incoming/],
+  [
+    "a filter's reset is not a closed port",
+    "reaches db",
+    { reply: "reset", beta: listening() },
+    "container-filter",
+    /rejects incoming/,
+  ],
+  ["a full accept queue", "is delivered", {}, "backlog", /listens on port 5432 but does not respond/],
+  [
+    "an output filter in the target",
+    "is delivered",
+    { beta: { tables: { db: ["ip filter"] } } },
+    "container-filter",
+    /drops the replies/,
+  ],
+  [
+    "a reply that the target's host drops",
+    "reply enters the tunnel",
+    {},
+    "one-way",
+    /firewall on beta drops outgoing UDP port 4789 to alpha/,
+  ],
+  [
+    "a reply lost between",
+    "reply leaves beta",
+    {},
+    "one-way",
+    /arrives at db\.1 on beta, .* leave beta and never reach alpha/,
+  ],
+  ["a reply that the source's host drops", "reply reaches alpha", {}, "one-way", /firewall on alpha drops incoming/],
+  [
+    "a reply that the source drops",
+    done,
+    { alpha: { tables: { web: ["ip filter"] } } },
+    "container-filter",
+    /inside web\.1 on alpha drops the replies/,
+  ],
+  ["a late reply is not blamed on a filter", done, {}, "no-reply", /only after the timeout/],
+  [
+    "no listener",
+    done,
+    { reply: "reset", beta: listening() },
+    "not-listening",
+    /nothing in db\.1 on beta listens on port 5432\/tcp/,
+  ],
+  [
+    "other ports",
+    done,
+    { reply: "reset", beta: listening(["::", 5433], ["0.0.0.0", 80], ["127.0.0.1", 9]) },
+    "wrong-port",
+    /listens on port 80 and 5433, not on 5432/,
+  ],
+  [
+    "loopback only",
+    done,
+    { reply: "reset", beta: listening(["127.0.0.1", 5432], ["::1", 5432]) },
+    "wrong-address",
+    /127\.0\.0\.1:5432 and \[::1\]:5432 only/,
+  ],
+  ["IPv6 only", done, { reply: "reset", beta: listening(["::", 5432]) }, "wrong-address", /\[::\]:5432 only/],
+  [
+    "UDP, which the daemon answers, without a listener",
+    done,
+    { protocol: "udp", reply: "accept", beta: listening() },
+    "not-listening",
+    /5432\/udp/,
+  ],
+  [
+    "a wrong target port",
+    done,
+    { reply: "reset", published, beta: listening(["::", 80]) },
+    "wrong-target-port",
+    /--publish-rm 5432 --publish-add 8080:80 db/,
+  ],
+  [
+    "the same behind the PROXY protocol",
+    done,
+    { reply: "accept", published: { ...published, proxied: true }, beta: listening(["10.0.1.5", 40001], ["::", 80]) },
+    "wrong-target-port",
+    /which listens on port 80;/,
+  ],
+  [
+    "an MTU black hole",
+    done,
+    { reply: "accept", size: { mtu: 1450, largest: 1300 } },
+    "mtu",
+    /over 1350 bytes, and network shop sends up to 1500.*mtu=1350/,
+  ],
+  ["a target that ignores pings", done, { reply: "accept", size: { mtu: 1450, largest: 0 } }, "", /reaches/],
+  [
+    "the source's conntrack table",
+    "nothing",
+    { reply: "unsent", alpha: { fullTables: { web: 512 } } },
+    "conntrack-full",
+    /of web\.1 on alpha is full \(512 entries\)/,
+  ],
+  [
+    "the target's conntrack table",
+    "reaches db",
+    { beta: { fullTables: { db: 512 } } },
+    "conntrack-full",
+    /of db\.1 on beta is full/,
+  ],
+  [
+    "a host's table does not track VXLAN",
+    "reaches beta",
+    { beta: { fullTables: { host: 512 } } },
+    "host-firewall",
+    /on beta/,
+  ],
+  [
+    "no key to send",
+    "enters the tunnel",
+    esp({ hasSendKey: false }),
+    "encryption-keys",
+    /alpha lacks the key to encrypt packets for beta on network shop/,
+  ],
+  [
+    "no key to receive",
+    "enters the tunnel",
+    esp({ sent: true }, { received: true, wrongKey: true }),
+    "encryption-keys",
+    /beta lacks the key to decrypt/,
+  ],
+  [
+    "ESP dropped on the way out",
+    "enters the tunnel",
+    esp({}),
+    "esp-blocked",
+    /on alpha drops outgoing ESP \(IP protocol 50\)/,
+  ],
+  ["ESP dropped between", "enters the tunnel", esp({ sent: true }), "esp-blocked", /between the hosts drops ESP/],
+  [
+    "ESP dropped on the way in",
+    "enters the tunnel",
+    esp({ sent: true }, { received: true }),
+    "esp-blocked",
+    /on beta drops incoming ESP/,
+  ],
+  [
+    "ESP replies dropped",
+    "reply enters the tunnel",
+    esp({ sent: true }, { sent: true, received: true }),
+    "esp-blocked",
+    /blocked one way: .* leave beta/,
+  ],
+  [
+    "VXLAN dropped after decryption",
+    "enters the tunnel",
+    esp({ sent: true }, { received: true, decrypted: true }),
+    "host-firewall",
+    /UDP port 4789 after decryption/,
+  ],
+  [
+    "WireGuard dropped between",
+    "enters the tunnel",
+    { ...esp({ sent: true }), encryption: "wireguard" },
+    "network-firewall",
+    /UDP port 51872/,
+  ],
+  [
+    "an overlay that hides a route",
+    "nothing",
+    { place: "", alpha: collision({}) },
+    "subnet-collision",
+    /10\.0\.1\.0\/24 of network shop collides with the route to 10\.0\.0\.0\/16 \(tun0\) on alpha/,
+  ],
+  ["an overlap that does not affect a task", "leaves alpha", { alpha: collision({}) }, "network-firewall", /between/],
+  [
+    "a bridge that hides the other host",
+    "enters the tunnel",
+    { alpha: collision({ address: "192.0.2.2", network: "bridge", isOverlay: false, route: "default" }) },
+    "subnet-collision",
+    /default route .* packets for 192\.0\.2\.2 go into the network/,
+  ],
+  [
+    "network policy",
+    "exits the tunnel",
+    { policy: refusal },
+    "policy",
+    /refuses the connection: db allows 5432 from api \(skein\.policy\.5432\.from\)/,
+  ],
+  [
+    "an unobserved host",
+    "leaves alpha",
+    { beta: null },
+    "no-reply",
+    /leaves alpha and no reply comes back from db\.1 on beta \(beta runs Docker Engine\)/,
+  ],
+  [
+    "an unobserved host that replies to pings",
+    "leaves alpha",
+    { beta: null, pingPasses: true },
+    "no-reply",
+    /responds to pings but not on port 5432/,
+  ],
+  [
+    "an unobserved host's reset",
+    done,
+    { beta: null, reply: "reset" },
+    "refused",
+    /or a firewall before it refuses port 5432/,
+  ],
+  [
+    "a reply from an unobserved host, dropped here",
+    "reply reaches alpha",
+    { beta: null },
+    "one-way",
+    /firewall on alpha drops incoming/,
+  ],
+  [
+    "UDP to an unobserved host",
+    done,
+    { beta: null, reply: "accept", protocol: "icmp", isSubstitute: true },
+    "not-probed",
+    /UDP port 5432 was not probed/,
+  ],
+];
+for (const [what, last, scene, cause, sentence] of cases) {
+  test(`diagnosis: ${what}`, () => {
+    const verdict = diagnose(observed(last, scene));
+    assert.match(verdict.sentence, sentence);
+    assert.deepEqual(
+      [verdict.cause, verdict.status],
+      [cause, { "": "ok", "not-probed": "unknown" }[cause] ?? "broken"],
+    );
+  });
+}
+
+test("a probe is said to arrive only once it was delivered, and one step marks its loss", () => {
+  for (const [index, [stage]] of journey.entries()) {
+    const steps = observedSteps(observed(stage));
+    assert.equal(
+      steps.some(({ what }) => what.startsWith("arrives")),
+      index >= 6,
+      stage,
+    );
+    assert.deepEqual(
+      steps.map(({ ok }) => ok),
+      steps.map((_, at) => at < steps.length - 1),
+      stage,
+    );
+  }
+});
+
+test("destinations", () => {
+  const parsed = (text: string) => Object.values(parseDestination(text)).join(" ");
+  const valid = ["db", "shop_db.1:5432", "dns:53/udp", ":8080", "FD00::5", "[fd00::5]:80/tcp"];
+  assert.deepEqual(valid.map(parsed), [
+    "db 0 icmp",
+    "shop_db.1 5432 tcp",
+    "dns 53 udp",
+    " 8080 tcp",
+    "fd00::5 0 icmp",
+    "fd00::5 80 tcp",
+  ]);
+  for (const text of [
+    "",
+    ":",
+    "db:",
+    "db:0",
+    "db:65536",
+    "db:http",
+    "db/udp",
+    "db:1/sctp",
+    "db:1/tcp/x",
+    "a b",
+    "a..b",
+    "http://db",
+  ]) {
+    assert.throws(() => parseDestination(text), { code: "invalid" }, text);
+  }
+});

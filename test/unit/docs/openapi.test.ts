@@ -1,0 +1,49 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { apiRoutes } from "../../../src/api/index.ts";
+import { nullLogger } from "../../../src/base/log.ts";
+import { assertGenerated } from "../../support/generated.ts";
+import { generateOpenApi } from "../../support/openapi.ts";
+import { fakeBuilder, fakeBuildkit, testHost } from "../engine/fakes.ts";
+
+test("docs/openapi.json and docs/api.md describe exactly the routes that the daemon serves", async () => {
+  const document = generateOpenApi();
+  const paths = document.paths as Record<string, Record<string, { summary: string; "x-remote"?: true }>>;
+  const operations = Object.entries(paths).flatMap(([path, methods]) =>
+    Object.entries(methods).map(([method, rest]) => ({ route: `${method.toUpperCase()} ${path}`, ...rest })),
+  );
+  await using host = await testHost();
+  const served = apiRoutes({
+    ...host,
+    builder: fakeBuilder,
+    buildkit: fakeBuildkit,
+    log: nullLogger,
+    interfaces: () => [],
+  })
+    .filter(({ pattern }) => pattern.startsWith("/skein/"))
+    .map(({ method, pattern, remote }) => `${method} ${pattern.replace(/:(\w+)\*?/g, "{$1}")} ${remote !== undefined}`);
+  assert.deepEqual(operations.map((one) => `${one.route} ${"x-remote" in one}`).sort(), served.sort());
+  assert.deepEqual(
+    operations.filter(({ summary }) => summary === ""),
+    [],
+    "each route needs a comment above it",
+  );
+  assertGenerated("docs/openapi.json", `${JSON.stringify(document, undefined, 1)}\n`);
+  const rows = operations.map((one) => `| \`${one.route}\` | ${one.summary} | ${"x-remote" in one ? "yes" : ""} |`);
+  const page = `# API
+
+The daemon serves these routes next to Docker's, on the same sockets. [openapi.json](openapi.json) has their parameters and
+response schemas. Both files are generated: \`npm test -- unit/docs --update\`. Later versions only add routes, fields and values.
+
+\`\`\`sh
+curl --unix-socket /run/skein/docker.sock http://skein/skein/v1/status
+\`\`\`
+
+A manager can call the remote routes on [any other node](protocols.md#reverse-tunnels).
+
+| Route | Purpose | Remote |
+|---|---|---|
+${rows.join("\n")}
+`;
+  assertGenerated("docs/api.md", page);
+});

@@ -1,0 +1,76 @@
+import { test } from "node:test";
+import { knownLabels } from "../../../src/base/labels/table.ts";
+import { syntaxOf } from "../../../src/base/labels/values.ts";
+import { doctorKinds, trackedKinds } from "../../../src/diagnostics/health/kinds.ts";
+import { assertGenerated } from "../../support/generated.ts";
+
+const changes = {
+  "replaces tasks": "replaces the tasks",
+  live: "reaches running tasks without a restart",
+  "new tasks": "applies to new tasks",
+  "at once": "applies at once, without a restart",
+  fixed: "is impossible after the network was created",
+};
+
+test("docs/labels.md matches the label table", () => {
+  const sections = knownLabels.map(
+    ({ name, help, page, scopes, value, change, feature, needs, underDocker, ...rest }) => {
+      const choices = typeof value === "string" ? [] : value.map((one) => `  - \`${one}\`: ${rest.meanings[one]}`);
+      const fallback = typeof value === "string" ? rest.default : value[0];
+      return [
+        `## \`${name}\`\n\n${help} See [${page}](${page}).\n`,
+        `- **On:** ${scopes.map((scope) => `${scope}s`).join(", ")}`,
+        `- **Value:**${choices.length > 0 ? "" : ` ${syntaxOf(value).replaceAll("*", "\\*")}`}`,
+        ...choices.map((line) => line.replace(/\{port\|(.*?)\}/, "$1")),
+        ...(fallback ? [`- **Default:** \`${fallback}\``] : []),
+        `- **A change** ${changes[change]}.`,
+        ...(feature || needs ? [`- **Tasks need** ${needs ?? `a node with the feature \`${feature}\``}.`] : []),
+        `- **Docker** ignores it${underDocker ? `, and ${underDocker}` : ""}.`,
+      ].join("\n");
+    },
+  );
+  const page = `# Labels
+
+This page is generated: \`npm test -- unit/docs --update\`.
+
+Set a service's labels with \`--label\` or under \`deploy.labels\` in a stack file. \`[PORT.]\` is optional, and limits a label to one
+port, such as \`5432.\` or \`53/udp.\`; policy labels also take a range, such as \`8000-8100.\`.
+
+Skein's managers refuse a label with an invalid value, one that is set on the wrong kind of object, and one that looks like a
+misspelling of those below. A label that an object already has does not block its update. Docker's managers check nothing: a node
+then uses the default, except that an invalid publish label closes the service's ports, and an invalid policy label allows nothing.
+
+${sections.join("\n\n")}
+`;
+  assertGenerated("docs/labels.md", page);
+});
+
+test("docs/problems.md matches the table of problems", () => {
+  const table = (kinds: Record<string, { check: string; level: string; remedy: string }>) =>
+    [
+      "| Code | Check | Level | Remedy |\n|---|---|---|---|",
+      ...Object.entries(kinds).map(
+        ([code, { check, level, remedy }]) =>
+          `| \`${code}\` | ${check} | ${level} | ${remedy.replace(/\{(\w+)\}/g, (_, word) => word.toUpperCase())} |`,
+      ),
+    ].join("\n");
+  const page = `# Problems
+
+This page is generated: \`npm test -- unit/docs --update\`.
+
+Every problem has a stable code. The level is the highest that it can have: \`bad\` if something does not work, \`warn\` if it works
+but needs an operator. Only \`skein show\` lists \`info\`, which a healthy host may have too.
+
+## Tracked all the time
+
+\`docker info\`, \`skein show\`, \`skein watch\`, \`skein doctor\`, the console and the metric \`skein_problems\` show the same list: a
+host's own problems, and on a manager those of the swarm. \`docker info\` prints the first 20.
+
+${table(trackedKinds)}
+
+## Found by \`skein doctor\`
+
+${table(doctorKinds)}
+`;
+  assertGenerated("docs/problems.md", page);
+});
