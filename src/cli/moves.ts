@@ -74,7 +74,7 @@ async function setDrained(target: EngineAddress, path: string, deadline: string 
   type NodeJson = { Version: { Index: number }; Spec: { Labels?: Record<string, string> } };
   for (let attempt = 1; ; attempt++) {
     const { Version, Spec } = (await call(target, { path })) as NodeJson;
-    const Labels = { ...Spec.Labels, ...(deadline !== undefined && { ["skein.drain.deadline"]: deadline }) };
+    const Labels = { ...Spec.Labels, ...(deadline !== undefined && { "skein.drain.deadline": deadline }) };
     try {
       const body = { ...Spec, Labels, Availability: "drain" };
       await call(target, { method: "POST", path: `${path}/update?version=${Version.Index}`, body });

@@ -34,7 +34,7 @@ const publish = {
   needs: "a Skein node",
   underDocker: "would publish its ports on every address, without these options",
   restrictsAccess: true,
-  page: "networks.md",
+  page: "services.md",
 } as const;
 
 const policy = {
@@ -62,7 +62,7 @@ export const labelTable = {
     change: "replaces tasks",
     feature: "balance",
     help: "How a new connection to the service chooses a task.",
-    page: "networks.md",
+    page: "services.md",
     meanings: {
       random: "Each connection goes to a random task.",
       local: "Connections go to a task on the caller's node, if it has one.",
