@@ -6,6 +6,7 @@ import { apiRequest } from "../api.ts";
 import { byName, count, reasonIn } from "../format.ts";
 import { nodeAt, serviceAt } from "../router.ts";
 import { Ago, Reason } from "./common.tsx";
+import { WithCode } from "./with-code.tsx";
 
 /** A run asks every node, so a page that is opened again within this time shows the previous result. */
 const FRESH_MS = 60_000;
@@ -66,7 +67,7 @@ export function Findings({ findings, linked }: { readonly findings: readonly Fin
         return (
           <li key={id} class={level === "bad" ? "is-bad" : ""}>
             <span>
-              <b>{name}</b> {what}
+              <b>{name}</b> <WithCode text={what} />
               <span class="unseen">{level === "bad" ? " (broken)" : " (warning)"}</span>
             </span>
             {place && (
@@ -76,10 +77,10 @@ export function Findings({ findings, linked }: { readonly findings: readonly Fin
               </a>
             )}
             <span class="why">
-              <Reason text={why} />
+              {finding.kind === "service" ? <Reason text={why} /> : <WithCode text={why} />}
               {remedy && (
                 <span class="why remedy">
-                  {remedy.split("`").map((part, at) => (at % 2 === 1 ? <code key={at}>{part}</code> : part))}
+                  <WithCode text={remedy} />
                 </span>
               )}
             </span>
@@ -124,7 +125,7 @@ export function DoctorChecks({ doctor: { result, busy, run } }: { readonly docto
       </ul>
       {result?.report?.notes.map((note) => (
         <p key={note} class="soft">
-          {note}
+          <WithCode text={note} />
         </p>
       ))}
     </section>

@@ -6,6 +6,7 @@ import { apiRequest } from "../api.ts";
 import { useTopic } from "../subscriptions.ts";
 import { reasonIn } from "../format.ts";
 import { Failure } from "./common.tsx";
+import { WithCode } from "./with-code.tsx";
 
 interface Direction {
   readonly trace?: Trace;
@@ -145,23 +146,20 @@ function Steps({ title, direction: { error, trace } }: { readonly title: string;
       {error && <p class="bad">{error}</p>}
       {trace && (
         <p class={trace.verdict.status === "broken" ? "bad" : "soft"}>
-          <b>{outcomes[trace.verdict.status]}</b>{" "}
-          {trace.verdict.sentence
-            .split("`")
-            .map((part, index) => (index % 2 === 1 ? <code key={index}>{part}</code> : part))}
+          <b>{outcomes[trace.verdict.status]}</b> <WithCode text={trace.verdict.sentence} />
         </p>
       )}
       <ol class="hops">
         {steps.map((step, index) => (
           <li key={index} class={step.ok ? "" : "is-bad"}>
-            <b>{step.where}</b> {step.what}
+            <b>{step.where}</b> <WithCode text={step.what} />
             {!step.ok && <span class="unseen"> (broken)</span>}
           </li>
         ))}
       </ol>
       {trace?.notes.map((note) => (
         <p key={note} class="soft">
-          Note: {note}
+          Note: <WithCode text={note} />
         </p>
       ))}
     </section>

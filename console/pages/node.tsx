@@ -21,6 +21,7 @@ import { usePermission } from "../capabilities.ts";
 import { bytes, count } from "../format.ts";
 import { InUse, NodeState } from "./nodes.tsx";
 import { TaskReason, taskTone } from "./service.tsx";
+import { WithCode } from "../components/with-code.tsx";
 
 export function NodePage({ name }: { readonly name: string }) {
   const { rows, ready } = useTopic("nodes");
@@ -177,7 +178,7 @@ function NodeStatus({ node }: { readonly node: NodeRow }) {
     <>
       {value.warnings.map((text) => (
         <p key={text} class="warn">
-          {text}
+          <WithCode text={text} />
         </p>
       ))}
       <p class="soft">

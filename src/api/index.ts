@@ -73,6 +73,7 @@ export function apiRoutes(options: ApiOptions): ApiRoute[] {
       advertise,
       pinImage: (deployment) => imagePins.pin(deployment),
       localNetwork: (ref) => engine.networks.find(ref),
+      tracer: diagnostics.tracer,
     }),
     ...showRoutes(diagnostics),
     ...watchRoutes(engine, diagnostics),

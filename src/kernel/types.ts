@@ -393,6 +393,8 @@ export interface Nft extends Disposable {
    * elements.
    */
   textAsync(what: string): Promise<string | undefined>;
+  /** A rule as `nft list` prints it. Undefined if it is gone or cannot be listed. */
+  ruleText(table: TableName, chain: string, handle: number): string | undefined;
   /** Lists all tables without reading their contents. A recreated table has a different `handle`. */
   tables(): { family: string; name: string; handle: number }[];
   /** Reads the set at once and parses it in parts. A set that grows meanwhile can repeat elements. */
@@ -432,6 +434,8 @@ export interface Conntrack extends Disposable {
   flush(filter: ConntrackFilter): Promise<number>;
   /** Like `flush`, but returns the deleted entries. */
   take(filter: ConntrackFilter): Promise<ConntrackFlow[]>;
+  /** Returns the matching entries. The handle must not be used until it settles. */
+  list(filter: ConntrackFilter): Promise<ConntrackFlow[]>;
   count(): number;
   losses(): ConntrackDrops;
 }

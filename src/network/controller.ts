@@ -53,8 +53,8 @@ export async function createNetworkController(options: NetworkControllerOptions)
 class Controller implements NetworkController {
   readonly events: NetworkController["events"];
   readonly view: NetworkController["view"];
-  readonly prober: NetworkController["prober"] = async (hostname) =>
-    (await import("./trace/prober.ts")).createProber({ ...this.#parts, core: this.#core }, this.view, hostname);
+  readonly prober: NetworkController["prober"] = async (host) =>
+    (await import("./trace/prober.ts")).createProber({ ...this.#parts, core: this.#core }, this.view, host);
   readonly dataPaths: NetworkController["dataPaths"];
   readonly #core: Core;
   readonly #parts: Parts;

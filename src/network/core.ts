@@ -27,6 +27,7 @@ import type { Depth } from "./reconcile/snapshot.ts";
 import { overlayKey, type SandboxState, type NamespaceKey } from "./state.ts";
 import { NetworkStore } from "./store.ts";
 import type { ClusterNetworking, NetworkControllerOptions, NetworkEvent } from "./types.ts";
+import { tableId } from "./plan/nft-table.ts";
 
 const ETHERNET_MTU = 1500;
 /** Delay between an nftables change and writing the checkpoint for the next daemon. */
@@ -64,6 +65,8 @@ export class Core {
   hostSettled: (touched: boolean) => Promise<void> = async () => {};
   /** Called after a sandbox was reconciled. */
   sandboxSettled: (sandboxId: string) => void = () => {};
+  /** Called after a table that another program had removed or changed was loaded again. */
+  tablesRepaired: (key: NamespaceKey) => void = () => {};
   readonly #reconciler: Reconciler;
   readonly #yield = createYielder();
   /** Creating the ingress veth failed. The host and its other networks must not wait for it. */
@@ -238,7 +241,12 @@ export class Core {
     const plan = () =>
       depth === "tables" ? planForTables(this.world, key, this.namespaces.find(key)?.plans.applied) : this.planOf(key);
     const run = async () => {
+      const before = this.namespaces.find(key)?.plans.applied?.tables;
       const steps = await this.#reconciler.run(key, plan, depth, drifted);
+      const wasAltered = (step: RepairStep) =>
+        step.do === "load table" &&
+        before?.some((one) => tableId(one) === tableId(step.table) && one.body !== step.had);
+      if (steps.some(wasAltered)) this.tablesRepaired(key);
       if (steps.some((step) => step.do === "load table" || step.do === "delete table")) this.#scheduleCheckpoint();
       if (key.startsWith("sandbox/")) this.sandboxSettled(key.slice("sandbox/".length));
       return steps;

@@ -137,6 +137,7 @@ const learnedAddresses = z.array(
     name: z.string(),
     address: z.union([z.ipv4(), z.ipv6()]),
     ttl: z.number().optional(),
+    tasks: z.array(z.string()).readonly().optional(),
   }),
 );
 

@@ -11,6 +11,7 @@ import type { GossipKey } from "../gossip/types.ts";
 import type { DriverName } from "./driver-names.ts";
 import type { TraceProber } from "./trace/protocol.ts";
 import type { DataPath, DataPathView, NetworkView } from "./inspect/types.ts";
+import type { ProberHost } from "./trace/prober.ts";
 
 export { type DriverName, isDriver } from "./driver-names.ts";
 
@@ -372,7 +373,7 @@ export interface NetworkController extends AsyncDisposable {
   /** Read-only inspection. */
   readonly view: NetworkView;
   /** Loads this host's part of `skein trace`. */
-  readonly prober: (hostname: () => string) => Promise<TraceProber>;
+  readonly prober: (host: ProberHost) => Promise<TraceProber>;
   /** Whether overlay traffic reaches the other hosts. */
   readonly dataPaths: DataPathView;
 

@@ -88,6 +88,7 @@ export function assemble(core: Core) {
     },
     leaving: (sandbox, endpoint) => {
       flows.readOf(sandbox);
+      if (sandbox.kind !== "container") dataPaths.left(endpoint.networkId);
       presence.leaving(endpoint);
     },
     left: (sandbox, endpoint) => {
@@ -146,6 +147,7 @@ export function assemble(core: Core) {
     log: core.log,
   });
   core.sandboxSettled = (id) => datapath.sandboxSettled(id);
+  core.tablesRepaired = (key) => policy.repaired(key);
   core.hostSettled = async (touched) => {
     const devices = core.namespaces.host.plans.settled?.forwardAccepts;
     const joined = devices && firewalld.follow(devices, touched);

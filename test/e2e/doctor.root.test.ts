@@ -7,7 +7,7 @@ import { mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from "node
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
-import { engineRequest } from "../../src/base/engine-client.ts";
+import { engineRequest, call } from "../../src/base/engine-client.ts";
 import type { StoredEvent } from "../../src/engine/event-types.ts";
 import type { Finding } from "../../src/diagnostics/health/types.ts";
 import type { NodeRow, ServiceRow } from "../../src/diagnostics/rows/types.ts";
@@ -18,6 +18,10 @@ import { cable, ensureDaemon, killDaemon } from "../support/faults.ts";
 import { soonStable, TestLab } from "../support/lab.ts";
 import { roundCount } from "../support/long-form.ts";
 import { consistently, eventually } from "../support/wait.ts";
+import { markedSpec } from "../support/marked-spec.ts";
+import { random } from "../support/random.ts";
+import { openNetNs } from "../../src/kernel/netns.ts";
+import { brokenOffload, filterIn, namespaceOf } from "../support/trace.ts";
 
 const minutes = roundCount(0, 10);
 const long = { skip: minutes === 0 && "runs with --long" };
@@ -98,6 +102,42 @@ test("a healthy swarm under load gives no finding, also across a daemon restart"
   assert.deepEqual([...(await pathEvents("manager")), ...(await pathEvents("worker-1"))], []);
   assert.match(await manager("logs", "--tail", "1", "load"), /ok/);
   await manager("rm", "--force", "load");
+});
+
+test("forwarding, TCP, loss and DNS are exercised, and each fault is named with its evidence", async () => {
+  using worker = openNetNs(lab.host("worker-1").netnsPath);
+  const found = async (check: string) => {
+    const { findings } = await doctorReport(lab, "manager");
+    return findings
+      .filter((one) => one.check === check)
+      .map(({ code, name, level, what, why }) => `${level} ${code} ${name}: ${what}: ${why}`)
+      .join("\n");
+  };
+  using task = await namespaceOf(lab, "worker-1", "web");
+  const segments = () =>
+    /^Tcp:(?: -?\d+){9} (\d+)/m.exec(task.run(() => readFileSync("/proc/thread-self/net/snmp", "utf8")))?.[1];
+  const before = segments();
+  assert.deepEqual([await found("forwarding"), segments()], ["", before], "no probe reaches the application");
+  {
+    using _ = filterIn(worker, "forward", "policy drop");
+    assert.match(
+      await found("forwarding"),
+      /^bad forwarding-blocked worker-1: .* to published port 8080, nor from its containers to the outside: in table inet broken, chain forward has the policy drop$/,
+    );
+  }
+  {
+    using _ = await brokenOffload(lab, "worker-1", ["manager"]);
+    assert.match(
+      await found("data-path"),
+      /^bad overlay-checksum worker-1: .*manager discards them for wrong checksums \(UdpInCsumErrors rose/,
+    );
+  }
+  {
+    using _ = filterIn(worker, "input", `ip saddr ${address("manager")} udp dport 4789 numgen inc mod 3 0 drop`);
+    assert.match(await found("data-path"), /^bad packet-loss \S+ packets are lost between .*: \d+ of 160 pings/);
+  }
+  using _ = filterIn(task, "output", "udp dport 53 drop");
+  assert.match(await found("dns"), /^bad resolver-silent worker-1: .* does not respond in web\.1/);
 });
 
 test("one-way blocks appear in info, events, metrics, the console's data and the doctor, and clear", async () => {
@@ -275,6 +315,29 @@ test("a port without a listener and a volume at risk are found, and the bundle h
     "skein/hello",
   );
   await errorOf("unmountable", /mount/);
+  // One field at a time, so that each has its own error. The API refuses some, which is as good.
+  const { TaskTemplate, ...rest } = markedSpec(random(68));
+  const { Image, ...fields } = TaskTemplate.ContainerSpec;
+  const marked: string[] = [];
+  for (const [field, value] of Object.entries(fields)) {
+    const Placement = { Constraints: ["node.hostname==manager", ...TaskTemplate.Placement.Constraints] };
+    const task = {
+      RestartPolicy: TaskTemplate.RestartPolicy,
+      Placement,
+      ContainerSpec: { Image, Command: ["true"], [field]: value },
+    };
+    const body = { Name: `marked-${field}`, Labels: rest.Labels, TaskTemplate: task };
+    const target = { kind: "unix", path: lab.host("manager").socket } as const;
+    await call(target, { method: "POST", path: "/services/create", body }).then(
+      () => marked.push(body.Name),
+      () => {},
+    );
+  }
+  assert.ok(marked.length > 10, `${marked}`);
+  await eventually("the marked tasks have ended", async () => {
+    const states = (await manager("service", "ps", "--format", "{{.CurrentState}}", ...marked)).split("\n");
+    return states.length === marked.length && states.every((state) => /^(Failed|Rejected|Complete)/.test(state));
+  });
   await manager("swarm", "update", "--autolock");
   const keys = [
     await manager("swarm", "unlock-key", "-q"),
@@ -304,7 +367,7 @@ test("a port without a listener and a volume at risk are found, and the bundle h
   for (const text of ["planted", ...encoded, ...tokenParts, login, "PRIVATE KEY"])
     assert.ok(!contents.includes(text), text);
   await manager("swarm", "update", "--autolock=false");
-  await manager("service", "rm", "crash", "greedy", "sick", "huge", "private", "db", "unmountable", "web");
+  await manager("service", "rm", "crash", "greedy", "sick", "huge", "private", "db", "unmountable", "web", ...marked);
   await lab.ok("worker-1", "rm", "--force", "plain");
 });
 

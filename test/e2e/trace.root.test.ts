@@ -14,7 +14,7 @@ import type { NetNs } from "../../src/kernel/types.ts";
 import { serveNoNames } from "../interop/support/nxdomain-server.ts";
 import { ensureDaemon, killDaemon } from "../support/faults.ts";
 import { TestLab } from "../support/lab.ts";
-import { assertTrace, filterIn, insertMiddlebox, namespaceOf, runTrace } from "../support/trace.ts";
+import { assertTrace, filterIn, insertMiddlebox, namespaceOf, runTrace, brokenOffload } from "../support/trace.ts";
 import { eventually } from "../support/wait.ts";
 
 let lab: TestLab;
@@ -159,7 +159,7 @@ const firewalls = [
     "alpha",
     "output",
     "udp dport 4789 drop",
-    /^A firewall on alpha drops outgoing UDP port 4789 to beta, in this direction only; allow it on alpha \(see .*inet broken/,
+    /^A firewall on alpha drops outgoing UDP port 4789 to beta, in this direction only; allow it on alpha \(see table inet broken\), where chain output has the rule `udp dport 4789 drop`\.$/,
   ],
   [
     "on the target's host",
@@ -173,7 +173,7 @@ const firewalls = [
     "between",
     "forward",
     "udp dport 4789 drop",
-    /^A firewall between the hosts drops UDP port 4789: packets leave alpha and never reach beta; allow/,
+    /^UDP port 4789 to 10\.156\.0\.12 is lost between the hosts, although pings pass: packets leave alpha and never reach beta; /,
   ],
   [
     "one way, for the reply",
@@ -226,6 +226,77 @@ for (const [where, place, hook, rule, expected] of firewalls) {
     assert.equal(/ arrives/.test(found.text), where === "one way, for the reply", found.text);
   });
 }
+
+test("a host that cannot be reached at all is not blamed on a firewall", async () => {
+  using _ = filterIn(ns.between, "forward", "ip protocol icmp drop; udp dport 4789 drop", "bridge");
+  const expected =
+    /^The probe was last seen as UDP port 4789 to 10\.156\.0\.12: .* get no reply either; possible causes/;
+  assertTrace(await trace("box", "db:80"), 1, expected);
+});
+
+test("the kernel's counters and settings are the evidence for other losses", async () => {
+  {
+    using _ = await brokenOffload(lab, "alpha", ["beta"]);
+    assertTrace(
+      await trace("box", "db:80"),
+      1,
+      /^beta .* wrong checksums \(UdpInCsumErrors rose by \d+\); turn checksum offload off on alpha/,
+    );
+  }
+  {
+    using _ = filterIn(ns.between, "forward", "iifname lab udp dport 4789 numgen inc mod 3 1 drop", "bridge");
+    assertTrace(await trace("box", "far"), 1, /^Packets are lost between alpha and beta: \d+ of 80 pings/);
+  }
+  await shell("alpha", "ip rule add iif docker_gwbridge to 10.156.0.79 blackhole");
+  assertTrace(
+    await trace("box", "10.156.0.79:80"),
+    1,
+    /last seen in alpha, .* no traced nftables rule dropped it.*; possible causes are a route/,
+  );
+  await shell("alpha", "ip rule del iif docker_gwbridge to 10.156.0.79 blackhole");
+});
+
+test("a success has a note wherever a program could get another result", async () => {
+  const { address } = lab.host("beta");
+  await container(
+    "alpha",
+    "odd",
+    "--network",
+    "net",
+    "--env",
+    "HTTP_PROXY=http://me:secret@proxy:3128",
+    "--env",
+    "NO_PROXY=far",
+    "skein/box",
+  );
+  await using _ = await tcpListenerIn(ns.far, "0.0.0.0", 5432);
+  const found = await becomes(0, /reaches/, () => trace("odd", "far:5432"));
+  assert.match(found.text, /note: far also has an IPv6 address, .*: far on beta listens on 0\.0\.0\.0:5432 only/);
+  assert.doesNotMatch(found.text, /PROXY/);
+  assert.match((await trace("odd", "db:80")).text, /note: HTTP_PROXY is set, .* the proxy proxy:3128 instead/);
+  await shell("alpha", `ip link add narrow up mtu 1400 type veth peer name wide; ip route add 192.0.2.0/24 dev narrow`);
+  assert.match(
+    (await trace("odd", "192.0.2.9:80")).text,
+    /note: the container's eth1 has MTU 1500, but the host's narrow has MTU 1400/,
+  );
+  await shell("alpha", "ip link del narrow");
+  await docker("exec", "odd", "sh", "-c", `echo nameserver ${address} >/etc/resolv.conf`);
+  assertTrace(await trace("odd", "db:80"), 1, /^odd cannot resolve db: .*its \/etc\/resolv\.conf lacks 127\.0\.0\.11/);
+  await docker("rm", "--force", "odd");
+});
+
+test("a name that two stacks have, and an outside name on an internal network", async () => {
+  for (const name of ["blog_cache", "shop_cache"])
+    await service(name, "--network", "name=net,alias=cache", "skein/hello");
+  await becomes(1, /^cache is the name of blog_cache and shop_cache on network net, so connections go to either/, () =>
+    trace("box", "cache:80"),
+  );
+  await docker("service", "rm", "blog_cache", "shop_cache");
+  await docker("network", "create", "--internal", "--subnet", "10.158.2.0/24", "closed");
+  await container("alpha", "inside", "--network", "closed", "skein/box");
+  assertTrace(await trace("inside", "api.example.com:80"), 1, /^inside is only on internal networks \(closed\)/);
+  await docker("rm", "--force", "inside");
+});
 
 test("a filter for UDP inside the target", async () => {
   await using _server = await udpSocketIn(ns.far, "0.0.0.0", 514);

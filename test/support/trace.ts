@@ -1,5 +1,6 @@
 /** Runs `skein trace` in a lab, and breaks the lab in ways that leave this machine's own firewall alone. */
 import assert from "node:assert/strict";
+import * as libc from "../../src/kernel/libc.ts";
 import { openNft } from "../../src/kernel/netfilter/nft.ts";
 import { openNetNs, scratchNetNs } from "../../src/kernel/netns.ts";
 import { openRtnl } from "../../src/kernel/rtnl.ts";
@@ -65,4 +66,36 @@ export function insertMiddlebox(lab: TestLab, host: string): NetNs {
   const { index: master } = inner.addLink({ kind: "bridge", name: "br0", up: true });
   for (const name of ["host", "lab"]) inner.setLink(inner.link(name)?.index ?? 0, { master, up: true });
   return ns;
+}
+
+const [SIOCETHTOOL, ETHTOOL_SRXCSUM, ETHTOOL_STXCSUM] = [0x8946, 0x15, 0x17];
+
+/** Like `ethtool -K eth0 rx on tx on`. */
+function setOffload(path: string, isOn: boolean): void {
+  using ns = openNetNs(path);
+  const fd = ns.run(() => libc.socket(libc.AF_INET, libc.SOCK_DGRAM, 0));
+  for (const command of [ETHTOOL_SRXCSUM, ETHTOOL_STXCSUM]) {
+    const request = Buffer.from(new ArrayBuffer(128));
+    request.write("eth0");
+    request.writeBigUInt64LE(libc.addressOf(request) + 64n, 16);
+    request.writeUInt32LE(command, 64);
+    request.writeUInt32LE(Number(isOn), 68);
+    libc.ioctl(fd, SIOCETHTOOL, Number(libc.addressOf(request)));
+  }
+  libc.close(fd);
+}
+
+/** Gives the VXLAN packets that carry a host's TCP a wrong checksum, as a faulty card does. A veth verifies none by default. */
+export async function brokenOffload(lab: TestLab, host: string, receivers: readonly string[]): Promise<Disposable> {
+  const offload = (isOn: boolean) => {
+    for (const name of [host, ...receivers]) setOffload(lab.host(name).netnsPath, isOn);
+  };
+  const scope = new DisposableStack();
+  offload(false);
+  scope.defer(() => offload(true));
+  const nft = scope.use(openNft(scope.use(openNetNs(lab.host(host).netnsPath))));
+  const rule = "udp dport 4789 @th,312,8 6 udp checksum set 0x1234";
+  nft.run(`table netdev card { chain out { type filter hook egress device eth0 priority 0; ${rule}; }; }`);
+  scope.defer(() => nft.run("delete table netdev card"));
+  return scope;
 }

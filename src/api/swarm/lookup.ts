@@ -9,6 +9,7 @@ import type { ApiRequest } from "../http/request.ts";
 import { type ApiRoute, type Method, type ParamsOf, route } from "../http/router.ts";
 import { nameOf } from "../../swarm/names.ts";
 import { taskContainerName } from "../../swarm/templates.ts";
+import type { Tracer } from "../../diagnostics/trace/types.ts";
 
 /** Host dependencies of the swarm routes. */
 export interface SwarmApi {
@@ -22,6 +23,7 @@ export interface SwarmApi {
   readonly pinImage: (deployment: Omit<Deployment, "wasLookedUp">) => Promise<string[]>;
   /** Finds a local network by name or ID, to explain why a service cannot use it. */
   readonly localNetwork: (ref: string) => { name: string; driver: string; scope: string } | undefined;
+  readonly tracer: () => Promise<Pick<Tracer, "check">>;
 }
 
 const NOT_A_MANAGER =

@@ -8,7 +8,7 @@ import { inheritCredentials } from "../../engine/swarm/images/credentials.ts";
 import type { Filters } from "../../engine/types.ts";
 import { withDefaults } from "../../swarm/defaults.ts";
 import { contentChanges } from "../../swarm/manager/control/versions.ts";
-import { missingCallers } from "../../swarm/policy/warnings.ts";
+import { missingCallers, liftedPolicy } from "../../swarm/policy/warnings.ts";
 import { serviceStatuses } from "../../swarm/service-status.ts";
 import { startFirstWarnings } from "../../swarm/start-first-warning.ts";
 import type { ControlApi } from "../../swarm/types.ts";
@@ -135,7 +135,7 @@ export function serviceRoutes(api: SwarmApi): ApiRoute[] {
       const warnings = [
         ...imageWarnings,
         ...pinWarnings(request, container.image),
-        ...missingCallers({ spec }, control),
+        ...missingCallers([{ spec }], control).flat(),
       ];
       const service = await control.createService(spec);
       return json({ ID: service.id, ...(warnings.length && { Warnings: warnings }) }, 201);
@@ -158,7 +158,8 @@ export function serviceRoutes(api: SwarmApi): ApiRoute[] {
         ...imageWarnings,
         ...pinWarnings(request, container.image),
         ...startFirstWarnings(service, spec, rollback === "previous", control),
-        ...missingCallers({ spec }, control),
+        ...missingCallers([{ spec }], control).flat(),
+        ...[liftedPolicy(service.spec, rollback === "previous" ? service.previousSpec : spec) ?? []].flat(),
       ];
       await control.updateService(service.id, version, spec, rollback === "previous");
       return json({ Warnings: warnings.length ? warnings : null });

@@ -3,10 +3,11 @@
  * unprotected. Other labels, even those that start with `skein.`, are the user's own.
  */
 import { publishLabelProblem } from "../net/publish-labels.ts";
-import { parsePolicy } from "../policy/labels.ts";
+import { parsePolicy, wordsOf } from "../policy/labels.ts";
 import { nearest } from "../spelling.ts";
 import { findLabel, type KnownLabel, knownLabels, type LabelScope, labelGroup } from "./table.ts";
 import { type Labels, parseLabelValue, syntaxOf } from "./values.ts";
+import { whyUnmatchable } from "../policy/identity.ts";
 
 const plainName = ({ name }: KnownLabel): string => name.replace("[PORT.]", "");
 const isNear = (word: string, known: string) => word === known || nearest(word, [known]) !== undefined;
@@ -44,11 +45,14 @@ export function intendedLabel(label: string, scope?: LabelScope): KnownLabel | u
   return candidates.find(({ scopes }) => scope && scopes.includes(scope)) ?? candidates[0];
 }
 
-function valueProblem(known: KnownLabel, label: string, text: string): string | undefined {
+function valueProblem(known: KnownLabel, label: string, text: string, previous = ""): string | undefined {
   if (known.name.startsWith("skein.publish.")) return publishLabelProblem(label, text);
   if (known.value === "callers" || known.value === "destinations") {
     const { from, to } = parsePolicy({ [label]: text }, "");
-    return [...from, ...to][0]?.problem;
+    const kept = new Set(wordsOf(previous));
+    const word = from.length > 0 && wordsOf(text).find((one) => !kept.has(one) && whyUnmatchable(one));
+    const unmatchable = word ? `invalid value of label ${label}: '${word}': ${whyUnmatchable(word)}` : undefined;
+    return [...from, ...to][0]?.problem ?? unmatchable;
   }
   if (parseLabelValue(known, text) !== undefined) return undefined;
   return `invalid value of label ${label}: '${text}': must be ${syntaxOf(known.value)}`;
@@ -71,7 +75,7 @@ export function labelProblem(scope: LabelScope, labels: Labels = {}, previous: L
     if (!known) continue;
     const isExact = findLabel(label) !== undefined;
     if (known.scopes.includes(scope)) {
-      const problem = isExact ? valueProblem(known, label, text) : unknown(label, known);
+      const problem = isExact ? valueProblem(known, label, text, previous[label]) : unknown(label, known);
       if (problem) return problem;
     } else if (!Object.hasOwn(previous, label)) {
       // On a node, a name such as skein.devices is useful for placement constraints.

@@ -29,7 +29,7 @@ export const ANY_CALLER = "*";
 /** The absolute callers that match a workload, apart from `*`. */
 export const callersMatching = (workload: Workload): string[] =>
   workload.kind === "service" && workload.stack !== ""
-    ? [callerOf(workload), `${workload.stack}/*`]
+    ? [callerOf(workload), `${workload.stack}/*`, `/${workload.name}`]
     : [callerOf(workload)];
 
 const NAME = "[a-zA-Z0-9][a-zA-Z0-9_.-]{0,254}";
@@ -39,6 +39,22 @@ const callerSyntax = new RegExp(`^(?:\\*|container:${NAME}|/?${NAME}|${NAME}/(?:
 export function absoluteCaller(text: string, stack: string): string | undefined {
   if (!callerSyntax.test(text)) return undefined;
   return /[*:/]/.test(text) ? text : `${stack}/${text}`;
+}
+
+/** The absolute callers that a word of a label stands for. A word such as `shop_api` may also be a full name. */
+export function callersOf(text: string, stack: string): string[] | undefined {
+  const caller = absoluteCaller(text, stack);
+  if (caller === undefined) return undefined;
+  return caller !== text && stack !== "" && text.includes("_") ? [caller, `/${text}`] : [caller];
+}
+
+/** Why a caller can match no service, whatever is deployed later. */
+export function whyUnmatchable(text: string): string | undefined {
+  if (/^\d+(?:\.\d+){3}(?:\/\d+)?$/.test(text)) return "callers are services and containers, not addresses";
+  const service = text.startsWith("container:") ? "" : text.slice(text.indexOf("/") + 1);
+  return service.includes(".")
+    ? "the name of a service has no dots, and tasks and DNS names are no callers"
+    : undefined;
 }
 
 /** The shortest way for a service of `stack` to name an absolute caller. */

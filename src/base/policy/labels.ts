@@ -1,6 +1,6 @@
 /** Parses the `skein.policy.*` labels of services and networks. docs/policy.md describes them. */
 import { type PolicyDestination, parseDestination } from "./destinations.ts";
-import { absoluteCaller } from "./identity.ts";
+import { callersOf } from "./identity.ts";
 import { type Labels, syntaxOf } from "../labels/values.ts";
 
 export const POLICY_PREFIX = "skein.policy.";
@@ -64,18 +64,20 @@ const invalidRule = (label: string, problem: string): PolicyRule<never> => ({
   text: "none",
 });
 
+export const wordsOf = (value: string): string[] => [...new Set(value.split(/[\s,]+/).filter((word) => word !== ""))];
+
 function parseRule<Peer>(
   label: string,
   value: string,
   direction: "from" | "to",
-  parsePeer: (text: string) => Peer | undefined,
+  parsePeer: (text: string) => Peer | Peer[] | undefined,
 ): PolicyRule<Peer> {
   const hasPorts = label !== POLICY_PREFIX + direction;
   const ports = hasPorts ? parsePorts(label.slice(POLICY_PREFIX.length, -direction.length - 1)) : undefined;
   if (hasPorts && !ports) {
     return invalidRule(label, `invalid port in label ${label}: must be like 5432, 53/udp or 8000-8100`);
   }
-  const words = [...new Set(value.split(/[\s,]+/).filter((word) => word !== ""))];
+  const words = wordsOf(value);
   const text = words.join(", ");
   if (text === "none") return { label, ports, peers: [], text };
   if (words.length > MAX_PEERS) return invalidRule(label, `label ${label} lists more than ${MAX_PEERS} entries`);
@@ -86,7 +88,7 @@ function parseRule<Peer>(
       const problem = `invalid value of label ${label}: '${word}': must be ${syntaxOf(direction === "from" ? "callers" : "destinations")}`;
       return invalidRule(label, problem);
     }
-    peers.push(peer);
+    peers.push(...(Array.isArray(peer) ? peer : [peer]));
   }
   return { label, ports, peers, text };
 }
@@ -102,9 +104,16 @@ export function parsePolicy(labels: Labels, stack: string): Policy {
   for (const [label, value] of Object.entries(labels)) {
     if (!isPolicyLabel(label) || (label === POLICY_MODE_LABEL && (value === "enforce" || value === "audit"))) continue;
     const direction = /^skein\.policy\.(?:.*\.)?(from|to)$/.exec(label)?.[1];
-    if (direction === "from") from.push(parseRule(label, value, "from", (text) => absoluteCaller(text, stack)));
+    if (direction === "from") from.push(parseRule(label, value, "from", (text) => callersOf(text, stack)));
     else if (direction === "to") to.push(parseRule(label, value, "to", parseDestination));
     else for (const rules of [from, to]) rules.push(invalidRule(label, `invalid label ${label}`));
   }
   return { from: from.sort(narrowestFirst), to: to.sort(narrowestFirst), audit: labels[POLICY_MODE_LABEL] === "audit" };
+}
+
+/** The directions that labels restricted `before` a change, and no longer do. Audit mode restricts nothing. */
+export function liftedDirections(before: Labels = {}, after: Labels = {}): ("from" | "to")[] {
+  const [old, now] = [parsePolicy(before, ""), parsePolicy(after, "")];
+  const restricts = (policy: Policy, direction: "from" | "to") => !policy.audit && policy[direction].length > 0;
+  return (["from", "to"] as const).filter((direction) => restricts(old, direction) && !restricts(now, direction));
 }

@@ -7,17 +7,18 @@ import { inParallel } from "../../base/async.ts";
 import { conflict, errnoOf, messageOf } from "../../base/errors.ts";
 import { call, type EngineAddress } from "../../base/engine-client.ts";
 import type { DoctorReport } from "../../diagnostics/doctor/types.ts";
-import { Redactor, rules } from "./redact.ts";
+import { errorCodes } from "./error-codes.ts";
+import { redact, redactedReport, type RedactionRule, rules } from "./redact.ts";
 import { doctorText } from "./text.ts";
 
-type Source = readonly [name: string, path: string, rule?: (typeof rules)[keyof typeof rules]];
+type Source = readonly [name: string, path: string, rule?: RedactionRule];
 
-/** Skein's own views have no user text except names, and need no rule. */
+/** Those without a rule have no user text except names. */
 const ofEachNode: readonly Source[] = [
   ["version", "/version"],
   ["info", "/info", rules.info],
   ["containers", "/containers/json?all=1", rules.containers],
-  ["status", "/skein/v1/status"],
+  ["status", "/skein/v1/status", rules.status],
   ["networks", "/skein/v1/networks"],
   ["gossip", "/skein/v1/gossip"],
   ["ports", "/skein/v1/ports"],
@@ -49,16 +50,16 @@ export async function writeBundle(
   report: DoctorReport,
   engine: EngineAddress | undefined,
 ): Promise<void> {
-  const redactor = new Redactor();
-  const documents = new Map<string, unknown>([["doctor", report]]);
+  const redacted = redactedReport(report);
+  const documents = new Map<string, unknown>([["doctor", redacted]]);
   const missing: Record<string, { error: string }> = {};
   const read = async (from: EngineAddress, folder: string, sources: readonly Source[]) => {
     const signal = AbortSignal.timeout(TIMEOUT_MS);
     for (const [name, path, rule] of sources) {
       try {
-        documents.set(folder + name, redactor.filter(await call(from, { path, signal }), rule ?? true));
+        documents.set(folder + name, redact(await call(from, { path, signal }), rule ?? true));
       } catch (error) {
-        missing[folder + name] = { error: messageOf(error) };
+        missing[folder + name] = { error: errorCodes(messageOf(error)) };
       }
     }
   };
@@ -81,8 +82,8 @@ export async function writeBundle(
   documents.set("missing", missing);
   const archive = pack();
   const add = (name: string, text: string) => archive.entry({ name: `skein-doctor/${name}`, mode: 0o600 }, text);
-  add("doctor.txt", doctorText(JSON.parse(redactor.json(report))));
-  for (const [name, document] of documents) add(`${name}.json`, redactor.json(document ?? null));
+  add("doctor.txt", doctorText(redacted));
+  for (const [name, document] of documents) add(`${name}.json`, `${JSON.stringify(document ?? null, null, 2)}\n`);
   archive.finalize();
   await writeFile(file, gzipSync(await buffer(archive)), { flag: "wx", mode: 0o600 }).catch((error) => {
     throw errnoOf(error) === "EEXIST" ? conflict(`${file} already exists`) : error;

@@ -1,150 +1,211 @@
 /**
- * Makes the engine's documents safe to share. Fields that hold users' text are dropped or masked by an allowlist, so a
- * new field is private until it is listed here. Error messages may quote such text, so the masked values are then also
- * removed from everything else. Pure.
+ * Makes the engine's documents safe to share. Only what is listed here is included, so a new field is private. Of users'
+ * text, only well-formed names are listed: a mistyped spec can have a password anywhere else. Pure.
  */
 import { isObject } from "../../base/collections/object.ts";
-import { redacted, withoutOutput } from "../../engine/swarm/failure-reason.ts";
+import { findLabel } from "../../base/labels/table.ts";
+import { labelProblem } from "../../base/labels/validate.ts";
+import { parseIp } from "../../base/net/address.ts";
+import type { DoctorReport } from "../../diagnostics/doctor/types.ts";
+import type { CheckName } from "../../diagnostics/health/types.ts";
+import { errorCodes, MASK } from "./error-codes.ts";
 
-const MASK = "[redacted]";
+/** `true` keeps a value that has no user text. A rule applies to each item of a list. */
+export type RedactionRule = true | ((value: unknown) => unknown) | { readonly [field: string]: RedactionRule };
 
-/** `true` keeps a value, `names` keeps the keys of a map or of NAME=VALUE entries, and `mask` only shows that it is set. */
-type Rule = true | "names" | "mask" | { readonly [field: string]: Rule };
+export function redact(value: unknown, rule: RedactionRule): unknown {
+  if (rule === true || value === null || value === undefined) return value;
+  if (Array.isArray(value)) return value.map((item) => redact(item, rule));
+  if (typeof rule === "function") return rule(value);
+  if (!isObject(value)) return MASK;
+  const entries = Object.entries(rule).flatMap(([key, inner]) =>
+    key in value ? [[key, redact(value[key], inner)]] : [],
+  );
+  return Object.fromEntries(entries);
+}
 
 const keep = (fields: string): Record<string, true> =>
   Object.fromEntries(fields.split(" ").map((name) => [name, true]));
 
-const driver = { Name: true, Options: "names" } as const;
-const meta = keep("ID Version CreatedAt UpdatedAt");
-const networks = { ...keep("Target Aliases"), DriverOpts: "names" } as const;
+const mask = (value: unknown) => (value === "" ? "" : MASK);
+const code = (value: unknown) => errorCodes(String(value));
+/** Keeps the start of a text that fits the pattern, and masks the rest. */
+const start = (pattern: RegExp) => (value: unknown) => {
+  const [kept = ""] = pattern.exec(String(value)) ?? [];
+  return kept === value ? kept : kept + MASK;
+};
 
-const taskSpec: Rule = {
-  ...keep("Resources RestartPolicy Placement ForceUpdate Runtime"),
+const image = start(/^(?:[\w.-]+(?::\d{1,5})?\/)?[a-z0-9][a-z0-9._/-]*(?::[\w.-]+)?(?:@sha256:[0-9a-f]{64})?$/);
+/** An entry without a value may be a mistyped one, or the end of a password. */
+const variable = start(/^(?:[A-Z_][A-Z0-9_]*|[a-z_][a-z0-9_.]*)=(?=[^=])/);
+const constraint = start(
+  /^(?:node\.(?:id|hostname|role|platform\.\w+) *[=!]= *[\w.-]+$|(?:node|engine)\.labels\.[\w.-]+ *[=!]=)/,
+);
+
+const namingLabel = /^com\.docker\.(?:stack\.namespace|swarm\.(?:node|service|task)\.(?:id|name))$/;
+const isPlainOption = (key: string, value: string) =>
+  /^(?:com\.docker\.network\.|encrypted$)/.test(key) && /^(?:[\d.,]*|true|false|wireguard)$/.test(value);
+const isSkeinLabel = (key: string, value: string) =>
+  findLabel(key)?.scopes.some((scope) => labelProblem(scope, { [key]: value }) === undefined);
+
+/** Labels and options: their names, and the values that Skein itself reads. */
+function options(map: unknown): unknown {
+  if (!isObject(map)) return MASK;
+  return Object.fromEntries(
+    Object.entries(map).map(([key, item], at) => {
+      const value = String(item);
+      if (namingLabel.test(key) || isPlainOption(key, value) || isSkeinLabel(key, value)) return [key, value];
+      return [/^[\w./-]+$/.test(key) && /^[^=]/.test(value) ? key : `${MASK} ${at + 1}`, MASK];
+    }),
+  );
+}
+
+const driver = { Name: start(/^[\w./:-]+$/), Options: options };
+const meta = keep("ID Version CreatedAt UpdatedAt");
+const networks = { Target: true, Aliases: start(/^[\w.-]+$/), DriverOpts: options } as const;
+const amounts = keep("NanoCPUs MemoryBytes Pids");
+
+function mount(value: unknown): unknown {
+  const isVolume = isObject(value) && value.Type === "volume";
+  return redact(value, {
+    ...keep("Type ReadOnly"),
+    Source: isVolume ? start(/^[\w.-]*$/) : mask,
+    Target: mask,
+    VolumeOptions: { NoCopy: true, Labels: options, DriverConfig: driver },
+  });
+}
+
+const taskSpec: RedactionRule = {
+  ...keep("RestartPolicy ForceUpdate Runtime"),
+  Resources: { Limits: amounts, Reservations: { ...amounts, GenericResources: mask } },
+  Placement: { MaxReplicas: true, Constraints: constraint, Preferences: mask, Platforms: mask },
   Networks: networks,
   LogDriver: driver,
   ContainerSpec: {
-    ...keep(
-      "Image User Init ReadOnly TTY StopSignal StopGracePeriod DNSConfig CapabilityAdd CapabilityDrop Ulimits Sysctls",
+    ...keep("Init ReadOnly TTY StopGracePeriod"),
+    ...Object.fromEntries(
+      "Command Args User StopSignal CapabilityAdd CapabilityDrop Ulimits Hosts".split(" ").map((name) => [name, mask]),
     ),
-    Env: "names",
-    Labels: "names",
-    Command: "mask",
-    Args: "mask",
-    Healthcheck: { ...keep("Interval Timeout Retries StartPeriod StartInterval"), Test: "mask" },
-    Mounts: {
-      ...keep("Type Source Target ReadOnly"),
-      VolumeOptions: { NoCopy: true, Labels: "names", DriverConfig: driver },
-    },
+    Image: image,
+    Env: variable,
+    Labels: options,
+    Sysctls: options,
+    DNSConfig: { Nameservers: (value) => (parseIp(String(value)) ? value : MASK), Search: mask, Options: mask },
+    Healthcheck: { ...keep("Interval Timeout Retries StartPeriod StartInterval"), Test: mask },
+    Mounts: mount,
     Secrets: keep("SecretName"),
     Configs: keep("ConfigName"),
   },
 };
 
-const serviceSpec: Rule = {
-  ...keep("Name Mode UpdateConfig RollbackConfig EndpointSpec"),
-  Labels: "names",
+const ports = keep("Protocol TargetPort PublishedPort PublishMode");
+const endpointSpec = { Mode: true, Ports: ports } as const;
+
+const serviceSpec: RedactionRule = {
+  ...keep("Name Mode UpdateConfig RollbackConfig"),
+  EndpointSpec: endpointSpec,
+  Labels: options,
   Networks: networks,
   TaskTemplate: taskSpec,
 };
+
+/** Their texts are made of names, addresses and figures. */
+const safeChecks = new Set<unknown>([
+  "manager-port",
+  "gossip",
+  "data-path",
+  "mtu",
+  "forwarding",
+  "dns",
+  "certificates",
+  "clocks",
+  "disks",
+  "versions",
+  "listeners",
+  "kernel",
+  "packages",
+] satisfies CheckName[]);
+const safeCodes =
+  /^(?:node-(?:down|inactive)|manager-unreachable|managers-even|conntrack-full|vxlan-\w+|policy-unenforced)$/;
+
+/** A finding or a host's problem. The reason for a service's is its task's error. */
+function problem(value: unknown): unknown {
+  if (!isObject(value) || safeChecks.has(value.check)) return value;
+  const text = value.kind === "service" || safeCodes.test(String(value.code)) ? true : code;
+  const id = () => `${value.code}/${value.name}`;
+  return redact(value, { ...keep("code check kind about name level remedy"), id, what: text, text, why: code });
+}
+
+export const redactedReport = (report: DoctorReport) =>
+  redact(report, { ...keep("scope host at checks notes"), findings: problem }) as DoctorReport;
 
 export const rules = {
   info: {
     ...keep(
       "Name ServerVersion KernelVersion OperatingSystem Architecture NCPU MemTotal Driver DriverStatus CgroupDriver",
     ),
-    ...keep("CgroupVersion LoggingDriver DefaultRuntime SecurityOptions Plugins DockerRootDir SystemTime Warnings"),
+    ...keep("CgroupVersion LoggingDriver DefaultRuntime SecurityOptions Plugins DockerRootDir SystemTime"),
     ...keep("Containers ContainersRunning ContainersPaused ContainersStopped Images"),
+    Warnings: code,
     Swarm: {
-      ...keep("NodeID NodeAddr LocalNodeState ControlAvailable Error RemoteManagers Nodes Managers"),
+      ...keep("NodeID NodeAddr LocalNodeState ControlAvailable RemoteManagers Nodes Managers"),
+      Error: code,
       Cluster: {
         ...keep("ID DataPathPort DefaultAddrPool SubnetSize RootRotationInProgress"),
         Spec: keep("Orchestration Raft Dispatcher"),
       },
     },
   },
+  status: {
+    ...keep("host gossip networks kernel paths refusedTunnels"),
+    swarm: { ...keep("state role nodeId address dataPath managers nodes"), error: code },
+    warnings: code,
+    problems: problem,
+  },
   nodes: {
     ...meta,
-    ...keep("Status ManagerStatus"),
-    Spec: { ...keep("Name Role Availability"), Labels: "names" },
+    ManagerStatus: true,
+    Status: { ...keep("State Addr"), Message: code },
+    Spec: { ...keep("Name Role Availability"), Labels: options },
     Description: {
-      ...keep("Hostname Platform Resources"),
-      Engine: { ...keep("EngineVersion Plugins"), Labels: "names" },
+      ...keep("Hostname Platform"),
+      Resources: amounts,
+      Engine: { ...keep("EngineVersion Plugins"), Labels: options },
     },
   },
   services: {
     ...meta,
-    ...keep("Endpoint UpdateStatus ServiceStatus JobStatus"),
+    ...keep("ServiceStatus JobStatus"),
+    Endpoint: { Spec: endpointSpec, Ports: ports, VirtualIPs: true },
+    UpdateStatus: { ...keep("State StartedAt CompletedAt"), Message: code },
     Spec: serviceSpec,
     PreviousSpec: serviceSpec,
   },
   tasks: {
     ...meta,
-    ...keep("ServiceID NodeID Slot DesiredState Status"),
+    ...keep("ServiceID NodeID Slot DesiredState"),
+    Status: { ...keep("Timestamp State ContainerStatus"), PortStatus: { Ports: ports }, Message: code, Err: code },
     Spec: taskSpec,
     NetworksAttachments: { Addresses: true, Network: keep("ID") },
   },
   networks: {
     ...keep("Name Id Scope Driver EnableIPv6 Internal Attachable Ingress"),
-    IPAM: keep("Driver Config"),
-    Options: "names",
-    Labels: "names",
+    IPAM: { Driver: true, Config: keep("Subnet IPRange Gateway") },
+    Options: options,
+    Labels: options,
   },
-  containers: { ...keep("Id Names Image Created State Status Ports"), Labels: "names" },
-  // Without errors: the values that those of removed services may quote are no longer known.
+  containers: { ...keep("Id Names Created State Status Ports"), Image: image, Labels: options },
   events: {
-    ...keep("at type action id"),
-    attributes: keep(
-      "name service node peer network encryption direction mtu expected mended exitCode warning state.new desired.new role.new availability.new leader.new replicas.new image.new updatestate.new",
-    ),
+    ...keep("at type"),
+    id: start(/^[\w./:-]+$/),
+    // An exec's action has its command.
+    action: start(/^(?:health_status: \w+$|[\w-]+:?)/),
+    attributes: {
+      ...keep("service node peer network encryption direction mtu expected mended exitCode"),
+      ...keep("state.new desired.new role.new availability.new leader.new replicas.new updatestate.new"),
+      name: start(/^[\w./:-]+$/),
+      "image.new": image,
+      error: code,
+    },
   },
-} as const satisfies Record<string, Rule>;
-
-/** Keys that hold no user text. */
-const harmless = /^(com\.docker\.(stack|swarm|network)\.|skein\.|encrypted$)/;
-
-export class Redactor {
-  /** Everything that was masked. */
-  readonly #values = new Set<string>();
-
-  filter(value: unknown, rule: Rule): unknown {
-    if (rule === true || value === null || value === undefined) return value;
-    if (rule === "mask") return this.#mask(value);
-    if (Array.isArray(value)) return value.map((item) => this.filter(item, rule));
-    if (rule === "names" && typeof value === "string") {
-      const at = value.indexOf("=");
-      return at < 0 ? value : `${value.slice(0, at)}=${this.#mask(value.slice(at + 1))}`;
-    }
-    if (!isObject(value)) return MASK;
-    const entries = Object.entries(value).flatMap(([key, item]) => {
-      if (rule === "names") return [[key, harmless.test(key) ? item : this.#mask(item)]];
-      const inner = Object.hasOwn(rule, key) ? rule[key] : undefined;
-      return inner ? [[key, this.filter(item, inner)]] : [];
-    });
-    return Object.fromEntries(entries);
-  }
-
-  #mask(value: unknown): string {
-    for (const text of [value].flat()) {
-      if (typeof text !== "string") continue;
-      this.#values.add(text);
-      // Mount options and command lines are quoted in pieces.
-      for (const [, piece = ""] of text.matchAll(/=([^\s,;&"']+)/g)) this.#values.add(piece);
-    }
-    return MASK;
-  }
-
-  /** Serializes a document. Call it after all documents were filtered. */
-  json(document: unknown): string {
-    const values = [...this.#values];
-    const clean = (key: string, value: unknown) => {
-      if (typeof value !== "string") return value;
-      return redacted(withoutOutput(value), messageFields.test(key) ? values : []).replace(credentials, MASK);
-    };
-    return `${JSON.stringify(document, clean, 2)}\n`;
-  }
-}
-
-/** Fields with free text, and the items of lists. Elsewhere a match is a name, such as a service's in an environment value. */
-const messageFields = /^(err|error|message|why|what|text|remedy|warning|\d+)$/i;
-/** Join tokens, unlock keys and PEM blocks. */
-const credentials = /SWM(?:TKN|KEY)-\S+|-----BEGIN [\s\S]*/g;
+} as const satisfies Record<string, RedactionRule>;

@@ -13,6 +13,8 @@ export const checkTitles = {
   gossip: "Gossip port",
   "data-path": "Data path",
   mtu: "MTU",
+  forwarding: "Forwarding",
+  dns: "DNS",
   certificates: "Certificates",
   clocks: "Clocks",
   disks: "Disks",
@@ -28,6 +30,8 @@ export const checkTitles = {
 export const checkNames = Object.keys(checkTitles) as CheckName[];
 
 const tcpResult = z.enum(["accepted", "refused", "nothing"]);
+
+const counters = z.record(z.string(), z.number());
 
 const hostFacts = z.object({
   kernel: z.string(),
@@ -74,9 +78,26 @@ export const nodeFacts = z.object({
         blocked: z.string().optional(),
         mtu: z.number(),
         largest: z.number().optional(),
+        loss: z.object({ sent: z.number(), lost: z.number() }).optional(),
+        tcp: z.object({ state: z.string(), here: counters, there: counters }).optional(),
       }),
     ),
   }),
+  forwarding: z
+    .object({
+      isOff: z.boolean(),
+      probes: z.array(
+        z.object({
+          port: z.number(),
+          from: z.string(),
+          passed: z.boolean(),
+          drop: z.object({ table: z.string(), chain: z.string(), rule: z.string() }).optional(),
+          untraced: z.array(z.string()).optional(),
+        }),
+      ),
+    })
+    .optional(),
+  resolvers: z.object({ asked: z.number(), silent: z.array(z.string()) }).optional(),
   listeners: z.object({
     published: z.number(),
     /** Per container and protocol. The lists are cut short. */

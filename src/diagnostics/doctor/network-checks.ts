@@ -8,6 +8,8 @@ import { pathFindings } from "../health/path-findings.ts";
 import type { Finding } from "../health/types.ts";
 import type { DoctorFacts } from "./facts.ts";
 import type { CheckOutcome } from "./types.ts";
+import { isLossy, isSevere } from "../../network/paths/packet-loss.ts";
+import { exchangeEvidence } from "../health/evidence.ts";
 
 /** Finds hosts by address. Those that the managers know to be down have a finding of their own. */
 function hostFinder({
@@ -122,6 +124,41 @@ function surveyed(facts: DoctorFacts) {
   );
 }
 
+type Surveyed = ReturnType<typeof surveyed>;
+
+const groupsOf = (paths: Surveyed) =>
+  groupLinks(paths.map(({ reporter, peer }) => ({ from: reporter, to: peer, isDirected: false }))).map((group) => ({
+    group,
+    members: paths.filter(({ reporter, peer }) => [reporter.name, peer.name].includes(group.center.name)),
+  }));
+
+function lossFindings(paths: Surveyed): Finding[] {
+  return groupsOf(paths.filter(({ loss }) => loss && isLossy(loss))).map(({ group, members }) => {
+    const sum = (key: "sent" | "lost") => members.reduce((total, { loss }) => total + (loss?.[key] ?? 0), 0);
+    const loss = { sent: sum("sent"), lost: sum("lost") };
+    const why = `${loss.lost} of ${loss.sent} pings through the overlay got no reply`;
+    return finding("packet-loss", group.center, {
+      what: `packets are lost ${endsOf(group)}`,
+      why,
+      isMild: !isSevere(loss),
+    });
+  });
+}
+
+function tcpFindings(paths: Surveyed): Finding[] {
+  return groupsOf(paths.filter(({ tcp }) => tcp && tcp.state !== "ok")).map(({ group, members }) => {
+    const all = members.flatMap(({ tcp, reporter, peer }) =>
+      tcp ? exchangeEvidence(tcp, reporter.name, peer.name) : [],
+    );
+    const { sender, text: why } = all.find((one) => one.sender) ?? all[0] ?? { sender: undefined, text: "" };
+    const what = `pings pass through the overlay ${endsOf(group)}, but TCP segments are lost`;
+    const subject = members.flatMap(({ reporter, peer }) => [reporter, peer]).find(({ name }) => name === sender);
+    return subject
+      ? finding("overlay-checksum", subject, { what, why })
+      : finding("overlay-tcp", group.center, { what, why });
+  });
+}
+
 const NO_PATHS = "no overlay network spans two hosts";
 
 export function checkDataPath(facts: DoctorFacts): CheckOutcome {
@@ -136,8 +173,11 @@ export function checkDataPath(facts: DoctorFacts): CheckOutcome {
   );
   const judged = paths.length - open.length;
   return {
-    findings: pathFindings(blocked, facts.dataPathPort),
-    observed: judged > 0 ? `${count(judged, "path")} probed through VXLAN on UDP port ${facts.dataPathPort}` : "",
+    findings: [...pathFindings(blocked, facts.dataPathPort), ...lossFindings(paths), ...tcpFindings(paths)],
+    observed:
+      judged > 0
+        ? `${count(judged, "path")} probed through VXLAN on UDP port ${facts.dataPathPort}, ${paths.filter(({ tcp }) => tcp).length} also with TCP`
+        : "",
     skipped: paths.length > 0 ? "no probe was conclusive" : NO_PATHS,
     notes: [
       ...(open.length > 0
@@ -149,7 +189,7 @@ export function checkDataPath(facts: DoctorFacts): CheckOutcome {
 }
 
 export function checkMtu(facts: DoctorFacts): CheckOutcome {
-  const paths = surveyed(facts).filter(({ state }) => state === "ok");
+  const paths = surveyed(facts).filter(({ state, loss }) => state === "ok" && !loss?.lost);
   const narrow = paths.flatMap(({ largest, ...path }) => (largest === undefined ? [] : { ...path, largest }));
   const findings = [...Map.groupBy(narrow, ({ network }) => network)].flatMap(([network, same]) => {
     const largest = Math.min(...same.map((path) => path.largest));

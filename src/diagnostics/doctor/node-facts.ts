@@ -1,4 +1,4 @@
-/** Collects this host's facts. It probes only the swarm's own ports, on hosts that it already knows as members. */
+/** Collects this host's facts. Its probes reach only Skein's own listeners, on hosts that it knows as members. */
 import { statfs } from "node:fs/promises";
 import { join } from "node:path";
 import { orAbort } from "../../base/async.ts";
@@ -20,13 +20,15 @@ export async function collectNodeFacts(ctx: EngineContext): Promise<NodeFacts> {
   const member = ctx.swarm()?.node.local();
   const local = member?.state === "inactive" ? undefined : member;
   const others = local?.remoteManagers.filter(({ nodeId }) => nodeId !== local.nodeId) ?? [];
-  const [host, problems, disks, managers, gossip, dataPaths] = await Promise.all([
+  const [host, problems, disks, managers, gossip, dataPaths, forwarding, resolvers] = await Promise.all([
     hostRequirements(["containerd", "runc"]),
     hostProblems(ctx),
     disksOf(ctx),
     probeManagers(others),
     ctx.network.view.gossipPorts(others.map(({ addr }) => addr)),
     ctx.network.dataPaths.survey(),
+    ctx.network.dataPaths.forwarding(ctx.network.view.ports()),
+    ctx.network.view.resolvers(),
   ]);
   return {
     version: VERSION,
@@ -37,6 +39,8 @@ export async function collectNodeFacts(ctx: EngineContext): Promise<NodeFacts> {
     managers,
     gossip,
     dataPaths,
+    forwarding,
+    resolvers,
     isManager: local?.isManager ?? false,
     address: local?.nodeAddr ?? "",
     ...(local?.certificate && { certificate: local.certificate }),

@@ -9,6 +9,7 @@ import { checkListeners, checkServices, checkVolumes } from "./service-checks.ts
 import { checkCertificates, checkClocks, checkNodes, checkQuorum, checkVersions } from "./swarm-checks.ts";
 import type { CheckOutcome, CheckResult, DoctorReport } from "./types.ts";
 import { serviceStates, storeFindings, type SwarmSnapshot, swarmFindings } from "../health/swarm-findings.ts";
+import { checkDns, checkForwarding } from "./container-checks.ts";
 
 const hostsOf = ({ checked }: DoctorFacts) => checked.map(({ subject, facts }) => ({ subject, ...facts }));
 
@@ -19,6 +20,8 @@ const checks: Record<CheckName, (facts: DoctorFacts, tracked: readonly Finding[]
   gossip: checkGossip,
   "data-path": checkDataPath,
   mtu: checkMtu,
+  forwarding: checkForwarding,
+  dns: checkDns,
   certificates: checkCertificates,
   clocks: checkClocks,
   disks: checkDisks,
@@ -31,7 +34,7 @@ const checks: Record<CheckName, (facts: DoctorFacts, tracked: readonly Finding[]
   host: () => ({ findings: [], observed: "conntrack, firewalld, foreign VXLAN packets, stored state" }),
 };
 
-const outsideSwarm: readonly CheckName[] = ["disks", "listeners", "kernel", "packages", "host"];
+const outsideSwarm: readonly CheckName[] = ["forwarding", "dns", "disks", "listeners", "kernel", "packages", "host"];
 
 const uncheckedNotes: Partial<Record<UncheckedNode["reason"], string>> = {
   docker: "Checked only from other nodes, because they run Docker",

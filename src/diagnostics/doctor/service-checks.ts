@@ -12,12 +12,19 @@ import type { Finding } from "../health/types.ts";
 import type { DoctorFacts, NodeFacts } from "./facts.ts";
 import { needsManager } from "./swarm-checks.ts";
 import type { CheckOutcome } from "./types.ts";
+import { missingCallers } from "../../swarm/policy/warnings.ts";
 
 export function checkServices({ swarm }: DoctorFacts, tracked: readonly Finding[]): CheckOutcome {
   if (!swarm) return needsManager;
   const total = swarm.services.length;
   const healthy = total - tracked.filter(({ kind }) => kind === "service").length;
-  return { findings: [], observed: total > 0 ? `${healthy} of ${total} healthy` : "", skipped: "no services" };
+  const missing = missingCallers(swarm.services, { services: () => [] });
+  const findings = swarm.services.flatMap((service, at) =>
+    (missing[at] ?? []).map((what) =>
+      finding("policy-caller", aboutService(service.id, nameOf(service)), { what, key: what }),
+    ),
+  );
+  return { findings, observed: total > 0 ? `${healthy} of ${total} healthy` : "", skipped: "no services" };
 }
 
 type Failing = NodeFacts["listeners"]["failing"][number] & { readonly host: FindingSubject };

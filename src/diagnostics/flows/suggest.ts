@@ -33,6 +33,7 @@ function suggestFor(stack: string, service: StackService, report: FlowReport): S
   const periods = report.periods.filter((period) => period.service === service.name);
   const labels: Record<string, string> = {};
   const notes: string[] = [];
+  const unnamed: string[] = [];
   const observed = new Map<Direction, Flow[]>();
   for (const direction of ["from", "to"] as const) {
     const peers = new Map(current.policy[direction].map(({ label, text }) => [label, new Set(text.split(", "))]));
@@ -41,7 +42,9 @@ function suggestFor(stack: string, service: StackService, report: FlowReport): S
       observed.set(direction, flows);
       for (const flow of flows) {
         const rule = hasPassed(flow) && !allows(current, direction, flow) && ruleFor(stack, direction, flow);
-        if (rule) peers.set(rule.label, (peers.get(rule.label) ?? new Set()).add(rule.peer));
+        if (!rule) continue;
+        peers.set(rule.label, (peers.get(rule.label) ?? new Set()).add(rule.peer));
+        if (direction === "to" && flow.callee.kind === "address") unnamed.push(flow.callee.name);
       }
       if (peers.size === 0) peers.set(POLICY_PREFIX + direction, new Set());
     } else notes.push(`${direction === "from" ? "inbound" : "outside"} connections were not recorded`);
@@ -53,6 +56,11 @@ function suggestFor(stack: string, service: StackService, report: FlowReport): S
   const suggested = serviceSubject(service.name, { ...service.labels, ...labels });
   for (const [direction, flows] of observed) {
     for (const flow of flows) if (!allows(suggested, direction, flow)) notes.push(noteOn(direction, flow));
+  }
+  for (const address of unnamed) {
+    notes.push(
+      `no lookup of ${address} was recorded: if the application resolves a name to it, list that name instead`,
+    );
   }
   const distinct = [...new Set(notes)];
   const more =
@@ -116,6 +124,9 @@ function namesIt({ workload, policy }: PolicySubject, { callee, protocol, port }
 function ruleFor(stack: string, direction: Direction, flow: Flow): { label: string; peer: string } | undefined {
   const { protocol, port } = flow;
   const party = peerOf(direction, flow);
+  // Names such as those of SRV records have no address, so the label allows only the lookup.
+  if (protocol === "dns" && party.name.startsWith("_") && flow.caller.kind !== "others")
+    return parseDestination(party.name) && { label: `${POLICY_PREFIX}53/udp.to`, peer: party.name };
   if (!hasPorts(protocol) || port === 0 || peerOf(direction === "from" ? "to" : "from", flow).kind === "others")
     return undefined;
   const label = `${POLICY_PREFIX}${formatPorts({ protocol, first: port, last: port })}.${direction}`;

@@ -57,7 +57,11 @@ export const trackedKinds = {
   "gossip-keys": kind("gossip", "warn", "Check that a manager is reachable."),
   "gossip-dead": kind("gossip", "warn", `Start that host. ${GOSSIP_PORT}`),
   "gossip-unsteady": kind("gossip", "info", ""),
-  "path-blocked": kind("data-path", "bad", `Allow {traffic} {ends}, ${FIREWALLS}.`),
+  "path-blocked": kind(
+    "data-path",
+    "bad",
+    `Allow {traffic} {ends}, ${FIREWALLS}. If it is allowed, \`skein trace\` shows where packets are lost.`,
+  ),
   "path-mtu": kind(
     "mtu",
     "warn",
@@ -123,6 +127,32 @@ export const doctorKinds = {
     "bad",
     `${GOSSIP_PORT} Compare \`skein show gossip\` with \`docker node ls\`, and see ${DAEMON_LOG}.`,
   ),
+  "packet-loss": kind(
+    "data-path",
+    "bad",
+    "Look for a congested or faulty link, or a rate limit; `ip -s link` shows each interface's errors.",
+  ),
+  "overlay-checksum": kind(
+    "data-path",
+    "bad",
+    "Turn checksum offload off on {name}: `ethtool -K DEVICE tx-checksum-ip-generic off`.",
+  ),
+  "overlay-tcp": kind(
+    "data-path",
+    "bad",
+    "Possible causes are segmentation offload (`ethtool -k DEVICE`) and a filter that inspects tunnelled packets. Run `skein trace` between two tasks there.",
+  ),
+  "forwarding-off": kind(
+    "forwarding",
+    "bad",
+    "Run `sysctl -w net.ipv4.ip_forward=1` on it, and find what sets it, such as a file in /etc/sysctl.d.",
+  ),
+  "forwarding-blocked": kind("forwarding", "bad", "Let its forward chains accept the packets of containers."),
+  "resolver-silent": kind(
+    "dns",
+    "bad",
+    `Allow loopback traffic in those containers' own rules, and see ${DAEMON_LOG}.`,
+  ),
   "overlay-mtu": kind(
     "mtu",
     "bad",
@@ -141,6 +171,7 @@ export const doctorKinds = {
   "root-expiry": kind("certificates", "bad", "Run `docker swarm ca --rotate`."),
   "clock-skew": kind("clocks", "bad", "Synchronize the clocks, for example with `timedatectl set-ntp true`."),
   "versions-mixed": kind("versions", "warn", "Upgrade the nodes to one version, one at a time and managers first."),
+  "policy-caller": kind("services", "warn", "Correct the label, or deploy that service."),
   "listener-address": kind("listeners", "bad", "Make the program listen on 0.0.0.0."),
   "listener-missing": kind(
     "listeners",

@@ -7,6 +7,8 @@ export type CheckName =
   | "gossip"
   | "data-path"
   | "mtu"
+  | "forwarding"
+  | "dns"
   | "certificates"
   | "clocks"
   | "disks"

@@ -15,6 +15,7 @@ import type { EngineContext } from "../../engine/context.ts";
 import { NodeFailure, queryNode } from "../../engine/swarm/node-query.ts";
 import { nodeNameOf } from "../../swarm/names.ts";
 import type { Node } from "#proto/docker/swarmkit/objects_pb.js";
+import { programSetupOf } from "./program-setup.ts";
 
 const QUICK_STEP_MS = 4_000;
 /** For the steps that wait for packets. */
@@ -32,7 +33,7 @@ export interface TraceNode {
 
 export async function localAgent(ctx: EngineContext): Promise<TraceAgent> {
   return {
-    ...(await ctx.network.prober(() => ctx.hostname)),
+    ...(await ctx.network.prober({ hostname: () => ctx.hostname, setupOf: (id) => programSetupOf(ctx, id) })),
     async locate({ name }) {
       const found = ctx.registry.find(name);
       if (!found) return { container: undefined };

@@ -5,13 +5,21 @@ import { listenerFault } from "./listeners.ts";
 import { explainLoss, keysVerdict } from "./losses.ts";
 import { hopsOf, labelOf, type ProbedPath, trailOf } from "./path.ts";
 import { broken, notProbed, type TraceVerdict } from "./types.ts";
+import { countersText, exchangeEvidence, offloadRemedy, ruleOf } from "../health/evidence.ts";
+import { isSevere } from "../../network/paths/packet-loss.ts";
 
 export function diagnose(path: ProbedPath): TraceVerdict {
   const { lost } = trailOf(path);
   if (!lost) {
     // A TCP server that accepts the probe itself is listening, whatever the socket table says.
     const isAccepted = path.protocol === "tcp" && !path.published?.proxied;
-    return (isAccepted ? undefined : listenerFault(path)) ?? blackHole(path) ?? success(path);
+    return (
+      (isAccepted ? undefined : listenerFault(path)) ??
+      lossy(path) ??
+      blackHole(path) ??
+      tcpFails(path) ??
+      success(path)
+    );
   }
   return listenerFault(path) ?? policyRefusal(path) ?? collision(path) ?? unroutable(path) ?? explainLoss(path, lost);
 }
@@ -30,13 +38,50 @@ function success(path: ProbedPath): TraceVerdict {
 }
 
 function blackHole({ size, network, source, entry, target }: ProbedPath): TraceVerdict | undefined {
-  if (!size || !network || size.largest === 0 || size.largest >= size.mtu) return undefined;
+  if (!size || !network || !target.host || size.largest === 0 || size.largest >= size.mtu) return undefined;
   const [carried, needed] = [size.largest + network.overhead, size.mtu + network.overhead];
   return broken(
     "mtu",
     `Small packets arrive, but an MTU black hole between ${(entry ?? source.host).name} and ${target.host?.name} drops those over ${carried} bytes, and network ${network.name} sends up to ${needed}`,
     `raise the MTU of that path, or recreate the network with \`--opt com.docker.network.driver.mtu=${carried}\``,
   );
+}
+
+function lossy(path: ProbedPath): TraceVerdict | undefined {
+  const { size, source, entry, target } = path;
+  if (!size || !isSevere(size) || !target.host) return undefined;
+  const hosts = [entry ?? source.host, target.host];
+  const found = hosts.flatMap((host) => {
+    const [drop] = Object.values(host.report?.accounts ?? {}).flatMap(({ drops }) => drops);
+    const counted = countersText(host.report?.accounts[HOST_PLACE]?.counters ?? {});
+    return drop
+      ? `on ${host.name}, in table ${drop.table}, ${ruleOf(drop)}`
+      : counted
+        ? `on ${host.name}, ${counted}`
+        : [];
+  });
+  return broken(
+    "packet-loss",
+    `Packets are lost between ${hosts.map(({ name }) => name).join(" and ")}: ${size.lost} of ${size.sent} pings to ${target.address} got no reply${found.length > 0 ? ` (${found.join("; ")})` : ""}`,
+    "look for a congested or faulty link, or a rate limit",
+  );
+}
+
+/** A lone SYN has its checksum already, so only a real connection shows what the interfaces' offloads do. */
+function tcpFails({ size, protocol, source, entry, target, network }: ProbedPath): TraceVerdict | undefined {
+  if (!size?.tcp || size.tcp.state === "ok" || protocol !== "tcp" || !target.host) return undefined;
+  const [from, to] = [(entry ?? source.host).name, target.host.name];
+  const { sender, text } = exchangeEvidence(size.tcp, from, to);
+  // A filter may cover the port of this test and not the application's.
+  if (!sender && size.tcp.state === "unconnected") return undefined;
+  const problem = `The probe returns, but the segments of a real TCP connection from ${from} to ${to} on network ${network?.name} are lost: ${text}`;
+  return sender
+    ? broken("checksum", problem, offloadRemedy(sender))
+    : broken(
+        "lost",
+        problem,
+        "possible causes are segmentation offload (`ethtool -k DEVICE`) and a device between the hosts that inspects packets",
+      );
 }
 
 export function policyRefusal({ policy }: Pick<ProbedPath, "policy">): TraceVerdict | undefined {

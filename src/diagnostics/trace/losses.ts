@@ -1,4 +1,4 @@
-/** Explains a lost probe or reply by the hop at which it was last seen. Pure. */
+/** Explains a lost probe or reply. It names a cause only with the rule, counter or setting that shows it. Pure. */
 import { HOST_PLACE } from "../../network/trace/protocol.ts";
 import { portLabel } from "./destination.ts";
 import { listOf } from "./listeners.ts";
@@ -12,8 +12,10 @@ import {
   type ObservedHost,
   type ProbedPath,
   sightingAfter,
+  dropAt,
 } from "./path.ts";
-import { broken, type TraceVerdict } from "./types.ts";
+import { broken, type TraceVerdict, notProbed } from "./types.ts";
+import { CHECKSUM_ERRORS, countersText, offloadRemedy, risen, ruleOf } from "../health/evidence.ts";
 
 export function explainLoss(path: ProbedPath, hop: Hop): TraceVerdict {
   const { host } = hop.to;
@@ -22,18 +24,16 @@ export function explainLoss(path: ProbedPath, hop: Hop): TraceVerdict {
     fullTable(path, hop, host) ??
     missingKeys(path, hop, host) ??
     noNextHop(path, hop, host) ??
-    explanations[hop.through](path, hop, host)
+    unknownSender(path, hop, host) ??
+    droppedByRule(path, hop, host) ??
+    discardedByKernel(path, hop, host) ??
+    unexplained(path, hop, host)
   );
 }
 
 const subjectOf = ({ protocol, target }: ProbedPath) =>
   protocol === "icmp" ? "pings" : `packets to port ${portLabel({ protocol, port: target.port })}`;
 const verbOf = ({ result }: ProbedPath) => (result.reply === "reset" || result.reply === "error" ? "rejects" : "drops");
-
-function tablesHint(host: ObservedHost, place: string): string {
-  const tables = host.report?.tables[place] ?? [];
-  return tables.length === 0 ? "" : ` (see ${tables.length > 1 ? "tables" : "table"} ${listOf(tables)})`;
-}
 
 /** Words a firewall's drop, as a one-way block if it hits only the reply. */
 function blocked(
@@ -56,88 +56,157 @@ function blocked(
   );
 }
 
-type Explanation = (path: ProbedPath, hop: Hop, host: ObservedHost) => TraceVerdict;
+const wireOf = (hop: Hop) => (hop.to.peer ? hop.to : hop.from);
 
-const explanations: Record<Hop["through"], Explanation> = {
-  container(path, hop, host) {
-    const end = hop.to.end ?? path.source;
-    const [name, hint] = [labelOf(end), tablesHint(host, end.place)];
-    const remedy = `change the container's own nftables or iptables rules${hint}`;
-    const isTarget = end === path.target;
-    if (hop.isReply && isTarget && hint === "" && path.protocol === "tcp") {
-      const problem = `${name} listens on port ${path.target.port} but does not respond, probably because its accept queue is full`;
-      return broken("backlog", problem, "check whether the application is stuck, paused or overloaded");
-    }
-    if (hop.isReply && !isTarget && hint === "") {
-      const problem = `The reply reaches ${name} only after the timeout, or its kernel discards it`;
-      return broken("no-reply", problem, "check the load of both hosts, and rp_filter in the container");
-    }
-    if (!hop.isReply && !isTarget && path.result.reply === "none") {
-      if (path.fault !== "") return staleState(path, host);
-      const problem = `The probe never leaves ${name}, because nothing responds to ARP or neighbour discovery for ${path.target.address} or its gateway`;
-      return broken("unknown-address", problem, "check the address and the container's routes");
-    }
+function unknownSender(path: ProbedPath, hop: Hop, host: ObservedHost): TraceVerdict | undefined {
+  const wire = wireOf(hop);
+  const sender =
+    hop.through === "tunnel" && !isOutgoing(hop) && sightingAfter(path, { ...hop, to: wire })?.tunnelSource;
+  if (!sender || !host.report?.strangers.includes(sender)) return undefined;
+  const problem = `${host.name} drops the VXLAN packets of ${wire.peer?.name}, because they come from ${sender} and not from its data path address ${wire.peer?.dataPath}`;
+  return broken(
+    "unknown-sender",
+    problem,
+    "remove the NAT between them, or rejoin that node with the right --data-path-addr",
+  );
+}
+
+function droppedByRule(path: ProbedPath, hop: Hop, host: ObservedHost): TraceVerdict | undefined {
+  const drop = dropAt(path, hop);
+  if (!drop) return undefined;
+  const { source, target, entry, network } = path;
+  const evidence = `(see table ${drop.table}), where ${ruleOf(drop)}`;
+  if (/ skein-(?:policy|egress)$/.test(drop.table) && drop.chain !== "dropped") {
+    const remedy = `change the labels to allow it ${evidence}`;
+    return broken("policy", `Network policy on ${host.name} refuses the connection`, remedy);
+  }
+  if (hop.through === "bridge") {
+    const problem = `Network ${network?.name} drops the packet on ${host.name} ${evidence}`;
+    return broken("overlay-state", problem, `run \`skein show network ${network?.name}\` there`);
+  }
+  if (hop.through === "container") {
+    const end = hop.to.end ?? source;
     const what = hop.isReply
       ? `the replies to ${subjectOf(path)}`
-      : `${isTarget ? "incoming" : "outgoing"} ${subjectOf(path)}`;
-    return broken("container-filter", `A filter inside ${name} ${verbOf(path)} ${what}`, remedy);
-  },
-
-  bridge: (path, _hop, host) => staleState(path, host),
-
-  tunnel(path, hop, host) {
-    const wire = hop.to.peer ? hop.to : hop.from;
-    const isOut = isOutgoing(hop);
-    const sender = sightingAfter(path, { ...hop, to: wire })?.tunnelSource;
-    if (!isOut && sender && host.report?.strangers.includes(sender)) {
-      const problem = `${host.name} drops the VXLAN packets of ${wire.peer?.name}, because they come from ${sender} and not from its data path address ${wire.peer?.dataPath}`;
-      return broken(
-        "unknown-sender",
-        problem,
-        "remove the NAT between them, or rejoin that node with the right --data-path-addr",
-      );
-    }
-    const isDecrypted = !isOut && path.network?.encryption === "esp" && cipherAt(wire)?.decrypted;
+      : `${end === target ? "incoming" : "outgoing"} ${subjectOf(path)}`;
+    const remedy = `change the container's own nftables or iptables rules ${evidence}`;
+    return broken("container-filter", `A filter inside ${labelOf(end)} ${verbOf(path)} ${what}`, remedy);
+  }
+  const firewall = (what: string, remedy = `allow it on ${host.name} ${evidence}`) =>
+    blocked(path, hop, "host-firewall", `a firewall on ${host.name} ${what}`, remedy);
+  const direction = isOutgoing(hop) ? "outgoing" : "incoming";
+  if (hop.through === "local")
+    return firewall(`${verbOf(path)} ${direction} ${hop.isReply ? "replies from " : ""}${carrierOf(path, hop)}`);
+  if (hop.through === "tunnel") {
+    const wire = wireOf(hop);
+    const isDecrypted = !isOutgoing(hop) && network?.encryption === "esp" && cipherAt(wire)?.decrypted;
     const carrier = isDecrypted ? `UDP port ${path.tunnelPort} after decryption` : carrierOf(path, hop);
-    const what = `a firewall on ${host.name} drops ${isOut ? "outgoing" : "incoming"} ${carrier} ${isOut ? "to" : "from"} ${wire.peer?.name}`;
-    const verdict = blocked(
-      path,
-      hop,
-      "host-firewall",
-      what,
-      `allow it on ${host.name}${tablesHint(host, HOST_PLACE)}`,
-    );
+    const verdict = firewall(`drops ${direction} ${carrier} ${isOutgoing(hop) ? "to" : "from"} ${wire.peer?.name}`);
     return isDecrypted ? { ...verdict, cause: "host-firewall" } : verdict;
-  },
+  }
+  const to = entry && entry === host ? `published port ${path.published?.port}/${path.protocol}` : target.name;
+  const packets = hop.isReply ? `the replies from ${to} to ${source.name}` : `packets from ${source.name} to ${to}`;
+  const isOwn = / skein/.test(drop.table);
+  const remedy = isOwn
+    ? `Skein isolates networks that are internal, separate or have enable_icc=false ${evidence}`
+    : `allow them on ${host.name} ${evidence}`;
+  return firewall(`${verbOf(path)} ${packets}`, remedy);
+}
 
-  local(path, hop, host) {
-    const direction = isOutgoing(hop) ? "outgoing" : "incoming";
-    const what = `a firewall on ${host.name} ${verbOf(path)} ${direction} ${hop.isReply ? "replies from " : ""}${carrierOf(path, hop)}`;
-    return blocked(path, hop, "host-firewall", what, `allow it on ${host.name}${tablesHint(host, HOST_PLACE)}`);
-  },
+/** The namespace in which a hop ends, and its name. */
+function namespaceAt(path: ProbedPath, hop: Hop, host: ObservedHost) {
+  const end = hop.through === "container" ? (hop.to.end ?? path.source) : undefined;
+  const place = end?.place ?? (hop.through === "bridge" ? path.network?.id : HOST_PLACE) ?? "";
+  return { end, place, name: end ? labelOf(end) : host.name, account: host.report?.accounts[place] };
+}
 
-  forward(path, hop, host) {
-    const { source, target, entry, network } = path;
-    const to = entry && entry === host ? `published port ${path.published?.port}/${path.protocol}` : target.name;
-    const packets = hop.isReply ? `the replies from ${to} to ${source.name}` : `packets from ${source.name} to ${to}`;
-    const icc =
-      !entry && network ? `, and check that network ${network.name} was not created with enable_icc=false` : "";
-    const remedy = `allow them in the forward chains of ${host.name} and in skein-user${tablesHint(host, HOST_PLACE)}${icc}`;
-    return blocked(path, hop, "host-firewall", `a firewall on ${host.name} ${verbOf(path)} ${packets}`, remedy);
-  },
+function discardedByKernel(path: ProbedPath, hop: Hop, host: ObservedHost): TraceVerdict | undefined {
+  const { end, name, account } = namespaceAt(path, hop, host);
+  if (!account || hop.through === "link") return undefined;
+  const { counters, settings } = account;
+  const forwarding = path.address.includes(":") ? "net.ipv6.conf.all.forwarding" : "net.ipv4.ip_forward";
+  if (hop.through === "forward" && settings[forwarding] === "0") {
+    const remedy = `run \`sysctl -w ${forwarding}=1\` there, and find what sets it, such as a file in /etc/sysctl.d`;
+    return broken("forwarding", `${name} does not forward packets, because ${forwarding} is 0`, remedy);
+  }
+  const isAnswering = hop.isReply && (end ?? hop.from.end) === path.target;
+  if (isAnswering && path.protocol === "icmp" && settings["net.ipv4.icmp_echo_ignore_all"] === "1")
+    return notProbed(`${name} ignores pings, because net.ipv4.icmp_echo_ignore_all is 1`, "trace a port instead");
+  const overflows = isAnswering && risen(counters, /ListenOverflows$/);
+  if (overflows) {
+    const problem = `${name} listens on port ${path.target.port} but does not respond, because its accept queue is full (${overflows})`;
+    return broken("backlog", problem, "check whether the application is stuck, paused or overloaded");
+  }
+  const checksums = risen(counters, CHECKSUM_ERRORS);
+  if (checksums) {
+    const sender =
+      wireOf(hop).peer?.name ?? (host === path.source.host ? path.target.host?.name : path.source.host.name);
+    const problem = `${name} receives the packets and discards them for wrong checksums (${checksums})`;
+    return broken("checksum", problem, offloadRemedy(sender ?? host.name));
+  }
+  const reversed = risen(counters, /ReversePathFilter$/);
+  if (!reversed) return undefined;
+  const problem = `${name} discards the packets, because its route to their source leads out of another interface (${reversed})`;
+  return broken("rp-filter", problem, "correct that route, or set rp_filter to 2 for the interface");
+}
 
-  link(path, hop, host) {
-    const [sender, carrier] = [hop.from.host?.name ?? path.target.name, carrierOf(path, hop)];
-    const what = `a firewall between the hosts ${verbOf(path)} ${carrier}: packets leave ${sender} and never reach ${host.name}`;
-    return blocked(
-      path,
-      hop,
-      "network-firewall",
-      what,
-      "allow it in both directions in the routers and security groups between them",
+function betweenHosts(path: ProbedPath, hop: Hop, host: ObservedHost): TraceVerdict {
+  const [sender, carrier] = [hop.from.host?.name ?? path.target.name, carrierOf(path, hop)];
+  const tried = hop.to.peer ? host.dataPath : hop.isReply ? path.result.source : path.address;
+  const trail = `packets leave ${sender} and never reach ${host.name}`;
+  const filters = "a firewall or security group between the hosts";
+  if (path.hostResponds) {
+    const what = `${carrier} to ${tried} is lost between the hosts, although pings pass: ${trail}`;
+    return blocked(path, hop, "network-firewall", what, `look for ${filters}, or a hypervisor that claims the port`);
+  }
+  const isForeign = hop.to.peer && host.report?.addresses.length && !host.report.addresses.includes(tried);
+  const facts = [
+    ...(path.hostResponds === false ? ["pings between the hosts get no reply either"] : []),
+    ...(isForeign ? [`${host.name} does not have that address`] : []),
+  ];
+  return broken(
+    "lost",
+    `The ${hop.isReply ? "reply" : "probe"} was last seen as ${carrier} to ${tried}: ${[trail, ...facts].join(", and ")}`,
+    `possible causes are an advertised or data path address that ${sender} cannot reach, a wrong route, and ${filters}`,
+  );
+}
+
+/** Says where the packet was last seen, what is ruled out, and what remains possible. */
+function unexplained(path: ProbedPath, hop: Hop, host: ObservedHost): TraceVerdict {
+  if (hop.through === "link") return betweenHosts(path, hop, host);
+  if (hop.through === "bridge") return staleState(path, host);
+  const { end, place, name, account } = namespaceAt(path, hop, host);
+  if (end && end !== path.target && !hop.isReply && path.result.reply === "none") {
+    if (path.fault !== "") return staleState(path, host);
+    const problem = `The probe never leaves ${name}, and no rule there dropped it`;
+    return broken(
+      "unknown-address",
+      problem,
+      `check that ${path.target.address} or its gateway responds to ARP or neighbour discovery`,
     );
-  },
-};
+  }
+  const tables = host.report?.tables[place] ?? [];
+  const untraced = account?.isTraced ? tables.filter((table) => /^(?:iptables-legacy|netdev) /.test(table)) : tables;
+  const counted = countersText(account?.counters ?? {});
+  const facts = [
+    ...(account?.isTraced ? ["no traced nftables rule dropped it"] : []),
+    counted || "no drop counter rose",
+  ];
+  const possible = [
+    ...(untraced.length > 0 ? [`the rules of ${untraced.length > 1 ? "tables" : "table"} ${listOf(untraced)}`] : []),
+    ...(hop.isReply && end === path.source ? ["a reply that came after the timeout"] : []),
+    ...(hop.through === "tunnel" && !isOutgoing(hop) ? [`another owner of UDP port ${path.tunnelPort}`] : []),
+    "a route or policy rule",
+    "a tc or BPF filter",
+  ];
+  const [packet, peer] = [hop.isReply ? "reply" : "probe", wireOf(hop).peer];
+  const address = peer
+    ? `${carrierOf(path, hop)} ${isOutgoing(hop) ? "to" : "from"} ${peer.dataPath}`
+    : `for ${path.address}`;
+  const outcome = verbOf(path) === "rejects" ? "is rejected" : "goes no further";
+  const problem = `The ${packet} (${address}) was last seen in ${name}, and ${outcome}: ${account ? facts.join(", and ") : "its kernel was not read"}`;
+  return broken("lost", problem, `possible causes are ${listOf(possible)}`);
+}
 
 function staleState({ network, fault, source }: ProbedPath, host: ObservedHost): TraceVerdict {
   const detail = fault !== "" && host === source.host ? ` (${fault})` : "";
@@ -184,7 +253,7 @@ function noNextHop(path: ProbedPath, hop: Hop, host: ObservedHost): TraceVerdict
 
 function missingKeys(path: ProbedPath, hop: Hop, host: ObservedHost): TraceVerdict | undefined {
   if (hop.through !== "tunnel" || !isEncrypted(path)) return undefined;
-  const wire = hop.to.peer ? hop.to : hop.from;
+  const wire = wireOf(hop);
   const cipher = cipherAt(wire);
   if (!cipher || (isOutgoing(hop) ? cipher.hasSendKey : !cipher.wrongKey || cipher.decrypted)) return undefined;
   const task = isOutgoing(hop) ? "encrypt packets for" : "decrypt the packets of";

@@ -9,6 +9,7 @@ import {
   type Sighting,
   type SizeResult,
   type TracedNetwork,
+  type RuleDrop,
 } from "../../network/trace/protocol.ts";
 
 /** There is one object for each host of a trace. */
@@ -54,6 +55,8 @@ export interface ProbedPath {
   /** For a lost probe: whether a ping from the target reached the source's host, or a ping to the target got a reply. */
   readonly reversePasses?: boolean | undefined;
   readonly pingPasses?: boolean | undefined;
+  /** For a lost probe: whether the data path address at the far end of its tunnel responds to the host's pings. */
+  readonly hostResponds?: boolean | undefined;
   readonly size?: SizeResult | undefined;
   readonly policy?: PolicyVerdict | undefined;
 }
@@ -179,6 +182,16 @@ export function trailOf(path: ProbedPath): Trail {
     if (!(isOutgoing(hop) ? cipher?.sent : cipher?.received)) break;
   }
   return { passed: hops.slice(0, next), lost: hops[next] };
+}
+
+/** The rule that dropped the probe or its reply on the host of this hop, with the place that has it. */
+export function dropAt({ index }: ProbedPath, hop: Hop): (RuleDrop & { readonly place: string }) | undefined {
+  const peer = (hop.to.peer ?? hop.from.peer)?.dataPath;
+  const isIt = (drop: RuleDrop) =>
+    drop.index === index ||
+    (drop.index < 0 && hop.through === "tunnel" && (isOutgoing(hop) ? drop.address : drop.source) === peer);
+  const accounts = hop.through === "link" ? [] : Object.entries(hop.to.host?.report?.accounts ?? {});
+  return accounts.flatMap(([place, { drops }]) => drops.filter(isIt).map((drop) => ({ ...drop, place })))[0];
 }
 
 export const labelOf = ({ name, place, host }: PathEnd): string =>

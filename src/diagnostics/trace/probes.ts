@@ -6,6 +6,7 @@ import {
   type ProbeOutcome,
   type ProbeSpec,
   type SizeResult,
+  HOST_PLACE,
 } from "../../network/trace/protocol.ts";
 import { type TraceNode, whyFailed } from "./agents.ts";
 import type { TraceDestination } from "./destination.ts";
@@ -16,6 +17,8 @@ import type { TraceSource } from "./scope.ts";
 /** The ways that are probed. The front's index follows theirs, and a follow-up adds `FOLLOW_UP` to an index. */
 export const MAX_WAYS = 32;
 const FOLLOW_UP = 64;
+/** The indexes of the pings to other hosts lie between. */
+const HOST_PINGS = MAX_WAYS + 1;
 const TIMEOUT_MS = 2_000;
 /** The daemon replies to UDP, and on a busy host it is slower than the kernel. */
 const UDP_TIMEOUT_MS = 4_000;
@@ -49,7 +52,12 @@ export function spread(ways: readonly RoutedWay[]): RoutedWay[] {
     .map(({ way }) => way);
 }
 
-export async function probeRoute(route: TraceRoute, to: TraceDestination, signal: AbortSignal): Promise<ProbedRoute> {
+export async function probeRoute(
+  route: TraceRoute,
+  to: TraceDestination,
+  admitted: readonly string[],
+  signal: AbortSignal,
+): Promise<ProbedRoute> {
   const { source, entry } = route;
   const ways = spread(route.ways);
   const token = randomInt(1, MAX_TOKEN);
@@ -86,7 +94,16 @@ export async function probeRoute(route: TraceRoute, to: TraceDestination, signal
     const targets = ways.flatMap((way) => (way.node === node ? [way.place] : []));
     const peers = (node === hub ? ways.map(({ host }) => host) : [dataPathOf(hub)]).filter(Boolean);
     const isIpv6 = ways.some(({ address }) => address.includes(":"));
-    const request = { token, protocol: to.protocol, isIpv6, places, targets, encryption, peers: [...new Set(peers)] };
+    const request = {
+      token,
+      protocol: to.protocol,
+      isIpv6,
+      places,
+      targets,
+      encryption,
+      peers: [...new Set(peers)],
+      admitted: node === source.node ? admitted.slice(0, MAX_WAYS) : [],
+    };
     const { session, missing } = await agent.watch(request, signal);
     sessions.set(node, session);
     const [reason] = Object.values(missing);
@@ -131,8 +148,18 @@ export async function probeRoute(route: TraceRoute, to: TraceDestination, signal
     const next = followUp(probe, results.get(probe.spec.index), blind);
     if (next) followUps.set(probe, next);
   }
+  const silent = probes.flatMap(
+    ({ way, spec }) => (results.get(spec.index)?.reply === "none" && (way ?? ways[0])?.host) || [],
+  );
+  const hostPings = [...new Set(silent)].slice(0, FOLLOW_UP - HOST_PINGS).map((address, at): Probe => {
+    const from = { node: hub, name: hub.name, place: HOST_PLACE };
+    return { spec: specOf(HOST_PINGS + at, from, address, false), source: from, way: undefined, isFront: false };
+  });
   // These only add detail.
-  await send([...followUps.values()], FOLLOW_UP_TIMEOUT_MS).catch(() => {});
+  const [sizes] = await Promise.all([
+    measurePaths(probes, results, token, signal),
+    send([...followUps.values(), ...hostPings], FOLLOW_UP_TIMEOUT_MS).catch(() => {}),
+  ]);
   await collect();
 
   const observed = new Map([...nodes].map((node) => [node, observedHost(node)]));
@@ -145,7 +172,6 @@ export async function probeRoute(route: TraceRoute, to: TraceDestination, signal
     };
   }
   const hostOf = (node: TraceNode) => observed.get(node) ?? observedHost(node);
-  const sizes = await measureSizes(probes, results, signal);
 
   function pathOf(probe: Probe): ProbedPath | undefined {
     const { spec, source: from, isFront } = probe;
@@ -160,6 +186,7 @@ export async function probeRoute(route: TraceRoute, to: TraceDestination, signal
     if (!way || !result) return undefined;
     const next = followUps.get(probe);
     const isReverse = next !== undefined && next.source !== from;
+    const hostPing = results.get(hostPings.find((one) => one.spec.address === way.host)?.spec.index ?? -1);
     const cameBack = reports
       .get(from.node)
       ?.sightings.some(({ index, at, outgoing }) => index === next?.spec.index && at === "tunnel" && !outgoing);
@@ -185,6 +212,7 @@ export async function probeRoute(route: TraceRoute, to: TraceDestination, signal
       fault: way.steps.find(({ ok }) => !ok)?.what ?? "",
       reversePasses: isReverse ? cameBack : undefined,
       pingPasses: next && !isReverse ? results.get(next.spec.index)?.reply === "accept" : undefined,
+      hostResponds: hostPing && hostPing.reply === "accept",
       size: sizes.get(probe),
     };
   }
@@ -218,15 +246,35 @@ function followUp(
   return { spec: { ...ping, place, address: result.source }, source: { node, name, place }, way, isFront };
 }
 
-/** Checks full-size packets once for each tunnel that small ones passed. */
-async function measureSizes(probes: readonly Probe[], results: ReadonlyMap<number, ProbeOutcome>, signal: AbortSignal) {
+/**
+ * Checks loss, full-size packets and real TCP once for each tunnel that a probe passed. An outside address gets pings from
+ * the host, since the ICMP errors that they cause would change the container's routes.
+ */
+async function measurePaths(
+  probes: readonly Probe[],
+  results: ReadonlyMap<number, ProbeOutcome>,
+  token: number,
+  signal: AbortSignal,
+) {
   const sizes = new Map<Probe, SizeResult>();
-  const passed = probes.filter(({ way, spec }) => way?.host && results.get(spec.index)?.reply === "accept");
+  const passed = probes.filter(
+    ({ way, spec }) => way && (way.host || !way.node) && results.get(spec.index)?.reply === "accept",
+  );
   await Promise.all(
     [...Map.groupBy(passed, ({ way }) => way?.host).values()].map(async (same) => {
-      const [{ source, spec } = {}] = same;
-      const size = spec && (await source?.node.agent?.measure(spec, signal).catch(() => undefined));
-      for (const probe of same) sizes.set(probe, size ?? { mtu: 0, largest: 0 });
+      const [first] = same;
+      if (!first?.way) return;
+      const { host, network } = first.way;
+      const request = {
+        place: host || network ? first.spec.place : HOST_PLACE,
+        address: first.spec.address,
+        token,
+        host,
+        network,
+      };
+      const size = await first.source.node.agent?.measure(request, signal).catch(() => undefined);
+      for (const probe of host ? same : [first])
+        sizes.set(probe, size ?? { mtu: 0, largest: 0, sent: 0, lost: 0, tcp: undefined });
     }),
   );
   return sizes;

@@ -71,28 +71,29 @@ export function routeWay(
 export function planFrom(
   { swarm, signal }: TraceScope,
   { node, place, name }: TraceSource,
-  to: string,
+  { host: to, port, protocol }: TraceDestination,
+  isIpv6 = false,
 ): Promise<SourcePlan> {
   if (!node.agent) throw new Error(node.why);
   const hosts = Object.fromEntries(swarm?.nodes().map((one) => [one.status?.addr ?? "", nodeNameOf(one)]) ?? []);
-  return node.agent.plan({ place, from: name, to, hosts }, signal);
+  return node.agent.plan({ place, from: name, to, hosts, isIpv6, port, isUdp: protocol === "udp" }, signal);
 }
 
 /** Plans the path to a name or an address. A manager also accepts the names of tasks, which DNS does not know. */
 export async function planTo(
   scope: TraceScope,
   source: TraceSource,
-  { host }: TraceDestination,
+  to: TraceDestination,
 ): Promise<SourcePlan | DeadEnd> {
-  const { swarm } = scope;
+  const [{ swarm }, { host }] = [scope, to];
   const named = swarm && tasksNamed(swarm, host);
-  if (!swarm || !named) return await planFrom(scope, source, host);
-  const { networks } = await planFrom(scope, source, "");
+  if (!swarm || !named) return await planFrom(scope, source, to);
+  const { networks } = await planFrom(scope, source, { ...to, host: "" });
   const apart = otherNetwork(swarm, source, networks, named.service, host);
   const task = named.tasks.find(isRunning);
   const address = task && networks.flatMap(({ id }) => addressOn(task, id) ?? [])[0];
   if (apart || !address) return { steps: [], verdict: apart ?? noTask(swarm, named.service, host, named.tasks) };
-  const plan = await planFrom(scope, source, address);
+  const plan = await planFrom(scope, source, { ...to, host: address });
   return {
     ...plan,
     steps: [{ where: scope.nodes.self.name, what: `task ${host} has ${address}`, ok: true }, ...plan.steps],
@@ -109,7 +110,14 @@ export function directRoute(scope: TraceScope, source: TraceSource, plan: Source
     ),
   );
   const tunnel = { dataPath: plan.host.dataPath, port: plan.host.dataPathPort };
-  return { source: { ...source, place: plan.place }, steps: plan.steps, ways, front: plan.vip, tunnel, notes: [] };
+  return {
+    source: { ...source, place: plan.place },
+    steps: plan.steps,
+    ways,
+    front: plan.vip,
+    tunnel,
+    notes: plan.notes,
+  };
 }
 
 export function apartVerdict(

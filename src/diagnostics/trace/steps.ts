@@ -8,8 +8,11 @@ import {
   type ProbedPath,
   sightingAfter,
   trailOf,
+  dropAt,
 } from "./path.ts";
 import type { TraceStep } from "./types.ts";
+import { ruleOf } from "../health/evidence.ts";
+import { isLossy } from "../../network/paths/packet-loss.ts";
 
 const probeNames = { tcp: "a TCP SYN", udp: "a UDP datagram", icmp: "a ping" };
 const replyNames = { accept: "the reply", reset: "a TCP reset", error: "an ICMP error" };
@@ -38,12 +41,23 @@ export function observedSteps(path: ProbedPath): TraceStep[] {
     const isBlind = !lost.to.host?.report;
     step(isBlind ? source.name : whereOf(lost, path), isBlind ? "receives no reply" : describeLoss(lost), false);
   }
-  if (size && size.largest > 0) {
+  const drop = lost && dropAt(path, lost);
+  if (drop) step(lost.to.host?.name ?? "", `in table ${drop.table}, ${ruleOf(drop)}`, false);
+  if (size && isLossy(size)) step(source.name, `${size.lost} of ${size.sent} pings are lost`, false);
+  if (size && size.largest > 0 && target.host) {
     const isWhole = size.largest >= size.mtu;
     step(
       source.name,
       `pings of ${isWhole ? "" : "up to "}${size.largest} bytes return${isWhole ? "" : `, but the MTU is ${size.mtu}`}`,
       isWhole,
+    );
+  }
+  if (size?.tcp) {
+    const outcomes = { ok: "carries full-size segments", unconnected: "does not open", stalled: "opens and stalls" };
+    step(
+      source.host.name,
+      `a TCP connection to the daemon of ${target.host?.name} on this network ${outcomes[size.tcp.state]}`,
+      size.tcp.state === "ok",
     );
   }
   return steps;

@@ -3,18 +3,20 @@ import type { PolicyVerdict } from "../../base/policy/verdict.ts";
 import { diagnose } from "./diagnose.ts";
 import { labelOf, type ProbedPath } from "./path.ts";
 import { MAX_WAYS, type ProbedRoute } from "./probes.ts";
-import type { TraceRoute } from "./route.ts";
+import type { RoutedWay, TraceRoute } from "./route.ts";
 import { observedSteps } from "./steps.ts";
 import { notProbed, type Trace, type TraceStep, type TraceVerdict, type TraceWay } from "./types.ts";
+import { isLossy, isSevere } from "../../network/paths/packet-loss.ts";
 
 export const severityOf = ({ status }: TraceVerdict): number => ["ok", "unknown", "broken"].indexOf(status);
 
 export function summarize(
   route: TraceRoute,
   { front, paths, unobserved }: ProbedRoute,
-  policy: PolicyVerdict | undefined,
+  policyOf: (way: RoutedWay) => PolicyVerdict | undefined,
 ): Omit<Trace, "from" | "to"> {
-  const judge = (path: ProbedPath) => diagnose({ ...path, policy });
+  const policies = new Map([...paths.keys()].map((way) => [way.address, policyOf(way)]));
+  const judge = (path: ProbedPath) => diagnose({ ...path, policy: policies.get(path.target.address) });
   const skipped = notProbed(`Only ${MAX_WAYS} tasks are probed`, "name this one to probe it");
   const ways = route.ways.map((way): TraceWay => {
     const path = paths.get(way);
@@ -34,9 +36,7 @@ export function summarize(
   const notes = [...route.notes, ...unobserved.map((why) => `not observed: ${why}`)];
   if (probed.length < ways.length)
     notes.push(`probed ${probed.length} of ${ways.length} tasks, spread over their hosts`);
-  const unmeasured = [...paths.values()].filter(({ size }) => size?.largest === 0);
-  for (const { target } of unmeasured)
-    notes.push(`the MTU was not checked: no ping to ${labelOf(target)} returned in time`);
+  notes.push(...new Set([...paths.values()].flatMap(pingNotes)));
 
   const balanced = front && judge(front);
   // The front's verdict names a single task, so it comes last unless all went well.
@@ -56,7 +56,9 @@ export function summarize(
       probed.length > 1
         ? `, and ${probed.length === 2 ? "the other target" : `the other ${probed.length - 1} targets`} too`
         : "";
-    say(`${verdict.sentence.slice(0, -1)}${others}${policyClause(policy)}.`);
+    say(
+      `${verdict.sentence.slice(0, -1)}${others}${policyClause(policies.get((front ?? [...paths.values()][0])?.target.address ?? ""))}.`,
+    );
   }
   return {
     steps: [...route.steps, ...(front && balanced ? frontSteps(route, front, balanced) : [])],
@@ -64,6 +66,25 @@ export function summarize(
     notes,
     verdict,
   };
+}
+
+/** What pings showed that is no verdict. An outside server may limit or ignore them as it likes. */
+function pingNotes({ size, target }: ProbedPath): string[] {
+  if (!size) return [];
+  const name = labelOf(target);
+  if (isLossy(size))
+    return isSevere(size) && target.host
+      ? []
+      : [
+          `${size.lost} of ${size.sent} pings to ${name} were lost, so connections may be slow, unless only pings are limited`,
+        ];
+  if (size.largest === 0) return [`the MTU was not checked: no ping to ${name} returned in time`];
+  if (size.tcp?.state === "unconnected")
+    return [`a real TCP connection between the hosts' own endpoints on this network failed; run \`skein doctor\``];
+  if (size.largest >= size.mtu || target.host) return [];
+  return [
+    `pings of more than ${size.largest} bytes to ${name} are lost, although the MTU is ${size.mtu}, so connections may open and then hang`,
+  ];
 }
 
 function policyClause(policy: PolicyVerdict | undefined): string {

@@ -2,12 +2,12 @@
  * `skein trace`: finds the source, resolves the destination, has the hosts send and watch probes, and diagnoses the
  * result. Start reading here.
  */
-import { invalid, SkeinError, unavailable } from "../../base/errors.ts";
+import { invalid, SkeinError, unavailable, notFound } from "../../base/errors.ts";
 import { isLoopback } from "../../base/net/address.ts";
 import type { PolicyVerdict } from "../../base/policy/verdict.ts";
 import { timeLimit } from "../../base/time/clock.ts";
-import { HOST_PLACE, type SourcePlan } from "../../network/trace/protocol.ts";
-import { checkPolicy } from "../../swarm/policy/check.ts";
+import { HOST_PLACE, type SourcePlan, type PlannedWay } from "../../network/trace/protocol.ts";
+import { checkPolicy, resolverFor, type ResolvedTarget } from "../../swarm/policy/check.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 import type { EngineContext } from "../../engine/context.ts";
 import { controlIfAny } from "../../swarm/optional-control.ts";
@@ -17,12 +17,13 @@ import { policyRefusal } from "./diagnose.ts";
 import { listOf } from "./listeners.ts";
 import { probeRoute } from "./probes.ts";
 import { findEntry, throughNode } from "./published.ts";
-import { type DeadEnd, directRoute, planTo } from "./route.ts";
+import { type DeadEnd, directRoute, planTo, planFrom } from "./route.ts";
 import type { TraceScope, TraceSource } from "./scope.ts";
 import { findSources, nodeNamed } from "./sources.ts";
 import { severityOf, summarize } from "./summary.ts";
 import { broken, notProbed, type Trace, type Tracer } from "./types.ts";
 import { explainName } from "./unresolved.ts";
+import { sharedName } from "./shared-name.ts";
 
 /** Below the timeout of Skein's own clients. */
 const TIMEOUT_MS = 28_000;
@@ -39,15 +40,27 @@ export async function createTracer(ctx: EngineContext): Promise<Tracer> {
       const task = record.config.Labels["com.docker.swarm.task.name"];
       return record.state.status === "running" && task?.startsWith(`${name.replace(/\.any$/, "")}.`);
     })?.id;
+  const scopeOf = (swarm: ControlApi | undefined, signal: AbortSignal): Scope => ({
+    swarm,
+    nodes: new TraceNodes(ctx, swarm, agent),
+    localTask,
+    signal,
+  });
   return {
+    async check(swarm, query, signal) {
+      const service = resolverFor(swarm, query);
+      // Without a task that can be asked, the verdict rests on the swarm's state, and its warnings say what is assumed.
+      const targets = service ? await targetsOf(scopeOf(swarm, signal), service.id, query.to).catch(() => []) : [];
+      return checkPolicy(swarm, query, targets);
+    },
+
     serve: (step, request, signal) => serveStep(agent, step, request, signal),
 
     async trace(from, to, outer) {
       const destination = parseDestination(to);
       if (from === "") throw invalid("no source: specify a service, a task, a container, a node or outside");
       using limit = timeLimit(ctx.clock, TIMEOUT_MS, outer);
-      const swarm = controlIfAny(ctx.swarm()?.node);
-      const scope = { swarm, nodes: new TraceNodes(ctx, swarm, agent), localTask, signal: limit.signal };
+      const scope = scopeOf(controlIfAny(ctx.swarm()?.node), limit.signal);
       try {
         return { to, ...(await traceAll(scope, from, destination)) };
       } catch (error) {
@@ -110,26 +123,44 @@ async function traceFrom(scope: Scope, source: TraceSource, to: TraceDestination
   }
   if ("verdict" in plan) return ended(plan);
   const [first] = plan.ways;
-  const policy = policyOf(
-    scope,
-    source,
-    first?.network || !to.host.includes(".") ? (first?.address ?? "") : to.host,
-    to,
-  );
   if (!first) {
     const steps =
       plan.vip === "" ? [{ where: source.name, what: `${to.host} does not resolve`, ok: false }] : plan.steps;
     const verdict = await explainName(scope, { ...source, place: plan.place }, plan, to.host);
-    const isOutsideName = verdict.cause === "dns" || verdict.cause === "unknown-name";
-    return ended({ steps, verdict: (isOutsideName && policyRefusal({ policy })) || verdict });
+    const isOutsideName = to.host.includes(".") && (verdict.cause === "dns" || verdict.cause === "unknown-name");
+    const policy = isOutsideName ? policyOf(scope, source, to, []) : undefined;
+    return ended({ steps, verdict: policyRefusal({ policy }) ?? verdict });
   }
   if (plan.lookup === "silent") {
     const problem = `${source.name} gets no answer from the embedded DNS server at 127.0.0.11`;
-    return ended({
-      steps: plan.steps,
-      verdict: broken("dns", problem, "allow loopback traffic in the container's own nftables or iptables rules"),
-    });
+    const remedy =
+      "check that the container's own nftables or iptables rules allow loopback traffic, and run `skein doctor`";
+    return ended({ steps: plan.steps, verdict: broken("dns", problem, remedy) });
   }
+  const overIpv6 = async () => await follow(scope, source, await planFrom(scope, source, to, true), to);
+  const [outcome, other] = await Promise.all([
+    follow(scope, source, plan, to),
+    plan.hasIpv6 ? overIpv6().catch(() => undefined) : undefined,
+  ]);
+  const differs = other && other.verdict.status !== outcome.verdict.status;
+  const shared = sharedName(plan, to.host);
+  return {
+    ...outcome,
+    verdict: shared?.verdict && outcome.verdict.cause !== "policy" ? shared.verdict : outcome.verdict,
+    notes: [
+      ...outcome.notes,
+      ...(shared && shared.note !== "" ? [shared.note] : []),
+      ...(differs
+        ? [`${to.host} also has an IPv6 address, which programs may try first: ${other.verdict.sentence}`]
+        : []),
+    ],
+  };
+}
+
+/** Probes the ways of a plan. */
+async function follow(scope: Scope, source: TraceSource, plan: SourcePlan, to: TraceDestination): Promise<Outcome> {
+  const [first] = plan.ways;
+  if (!first) throw notFound(`${to.host} has no address`);
   const direct = directRoute(scope, source, plan);
   const host = plan.ways.length === 1 ? hostAt(scope, direct.source, plan, first.address) : undefined;
   const route =
@@ -137,7 +168,28 @@ async function traceFrom(scope: Scope, source: TraceSource, to: TraceDestination
       ? await throughNode(scope, direct, first, host, to)
       : direct;
   if ("verdict" in route) return ended(route);
-  return summarize(route, await probeRoute(route, to, scope.signal), policy);
+  const admitted = plan.ways.flatMap(({ address, isPending }) => (isPending ? address : []));
+  return summarize(route, await probeRoute(route, to, admitted, scope.signal), (way) => {
+    // Behind a node's address, only the connection to that node is judged. A task always reaches itself.
+    const judged = route === direct ? way : first;
+    return judged.place === plan.place ? undefined : policyOf(scope, source, to, [targetOf(plan, judged)]);
+  });
+}
+
+const targetOf = ({ host }: SourcePlan, { address, names }: PlannedWay): ResolvedTarget => ({
+  address,
+  names,
+  isHost: host.addresses.includes(address),
+});
+
+/** What a task of the service gets for a name, in both families. Sends no probe. */
+async function targetsOf(scope: Scope, serviceId: string, host: string): Promise<ResolvedTarget[]> {
+  const source = (await findSources(scope, serviceId)).find(({ node }) => node.agent);
+  if (!source) return [];
+  const to = { host, port: 0, protocol: "icmp" } as const;
+  const plan = await planFrom(scope, source, to);
+  const plans = plan.hasIpv6 && plan.owners.length === 0 ? [plan, await planFrom(scope, source, to, true)] : [plan];
+  return plans.flatMap((one) => one.ways.map((way) => targetOf(one, way)));
 }
 
 /** The node that has this address. */
@@ -150,13 +202,13 @@ function hostAt(scope: Scope, source: TraceSource, plan: SourcePlan, address: st
 function policyOf(
   { swarm }: Scope,
   source: TraceSource,
-  target: string,
   to: TraceDestination,
+  targets: readonly ResolvedTarget[],
 ): PolicyVerdict | undefined {
-  if (!swarm || source.place === HOST_PLACE || target === "") return undefined;
+  if (!swarm || source.place === HOST_PLACE) return undefined;
   const port = to.protocol === "icmp" ? "ping" : portLabel(to);
   try {
-    return checkPolicy(swarm, { from: source.service ?? `container:${source.name}`, to: target, port });
+    return checkPolicy(swarm, { from: source.service ?? `container:${source.name}`, to: to.host, port }, targets);
   } catch (error) {
     if (error instanceof SkeinError) return undefined;
     throw error;

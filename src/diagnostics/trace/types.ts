@@ -1,8 +1,13 @@
 /** The JSON of `skein trace`. Field names are a stable interface. */
+import type { PolicyCheck } from "../../base/policy/verdict.ts";
+import type { PolicyQuery } from "../../swarm/policy/check.ts";
+import type { ControlApi } from "../../swarm/types.ts";
 
 export interface Tracer {
   /** Sends probes and diagnoses the path. Throws for malformed arguments and an unknown source. */
   trace(from: string, to: string, signal: AbortSignal): Promise<Trace>;
+  /** Judges a connection by policy, to the addresses that the caller gets for the destination. On managers only. */
+  check(swarm: ControlApi, query: PolicyQuery, signal: AbortSignal): Promise<PolicyCheck>;
   /** Performs one step of a manager's trace on this host. */
   serve(step: string, request: unknown, signal: AbortSignal): Promise<unknown>;
 }
@@ -33,6 +38,12 @@ export type TraceCause =
   | "unknown-sender"
   | "overlay-state"
   | "policy"
+  | "checksum"
+  | "rp-filter"
+  | "forwarding"
+  | "packet-loss"
+  | "ambiguous-name"
+  | "lost"
   | "refused"
   | "no-reply"
   | "not-probed";
@@ -73,7 +84,7 @@ export interface Trace {
   readonly steps: readonly TraceStep[];
   /** Empty if the trace ends earlier. */
   readonly ways: readonly TraceWay[];
-  /** What was not observed or not probed, and why. */
+  /** What was not observed or not probed, and why a program could get another result. */
   readonly notes: readonly string[];
   readonly verdict: TraceVerdict;
 }

@@ -12,6 +12,8 @@ export async function explainName(
   plan: SourcePlan,
   name: string,
 ): Promise<TraceVerdict> {
+  if (plan.owners.length > 0 && plan.failure !== "" && !plan.servers.includes("127.0.0.11"))
+    return bypassed(source, plan, name);
   const service = explainService(scope, source, plan, name);
   if (service) return service;
   if (plan.service !== "") {
@@ -25,15 +27,15 @@ export async function explainName(
   const task = scope.swarm ? undefined : scope.localTask(name);
   const found = await findContainer(scope, task ?? name);
   if (found) return explainContainer(source, own, name, found);
-  const servers = listOf(plan.servers) || "none";
   const isEmbedded = plan.servers.includes("127.0.0.11");
   if (plan.lookup === "silent" && (name.includes(".") || !isEmbedded)) {
-    const who = isEmbedded ? "the upstream DNS servers" : `its DNS servers (${servers})`;
-    return broken(
-      "dns",
-      `${source.name} gets no answer for ${name} from ${who}`,
-      "check the host's /etc/resolv.conf, the --dns option and UDP port 53",
-    );
+    const problem = `${source.name} gets no answer for ${name}: ${plan.failure || "no DNS server responds"}`;
+    return broken("dns", problem, "check that server, the host's /etc/resolv.conf, the --dns option and port 53");
+  }
+  if (plan.lookup === "unknown" && plan.failure !== "") return bypassed(source, plan, name);
+  if (plan.isConfined && name.includes(".")) {
+    const problem = `${source.name} is only on internal networks (${listOf(own)}), so outside names such as ${name} are not resolved`;
+    return broken("no-route", problem, "connect it to a network that is not internal");
   }
   const where = own.length > 0 ? `on ${own.length > 1 ? "networks" : "network"} ${listOf(own)} or ` : "";
   const dns = plan.lookup === "silent" ? "upstream, where no DNS server responds" : "in DNS";
@@ -43,6 +45,13 @@ export async function explainName(
       : "check the spelling, or trace from a manager, which also knows services without tasks and other networks";
   return broken("unknown-name", `The name ${name} is unknown ${where}${dns}`, remedy);
 }
+
+const bypassed = ({ name: source }: TraceSource, { failure }: SourcePlan, name: string): TraceVerdict =>
+  broken(
+    "dns",
+    `${source} cannot resolve ${name}: ${failure}`,
+    "do not mount or overwrite that file; set servers with --dns",
+  );
 
 function explainContainer(
   source: TraceSource,

@@ -6,6 +6,7 @@ import { taskContainerName } from "../../swarm/templates.ts";
 import type { ControlApi, StoreObject } from "../../swarm/types.ts";
 import type { EngineEvent, Events } from "../types.ts";
 import { nodePathEvents } from "./blocked-paths.ts";
+import { liftedPolicy } from "../../swarm/policy/warnings.ts";
 
 type Change = Parameters<Parameters<ControlApi["onChange"]>[0]>[0];
 type Attributes = Record<string, string>;
@@ -143,12 +144,22 @@ export function moveEventOf({ action, object, old }: Change): ReturnType<typeof 
   return { type: "service", action: "volume_left", id: object.serviceId, attributes, scope: "swarm" };
 }
 
+/** The event for a service that is open again, by an update or by a rollback. */
+export function policyEventOf({ object, old }: Change): ReturnType<typeof eventOf> {
+  if (!is(object, "docker.swarmkit.v1.Service") || !is(old, "docker.swarmkit.v1.Service")) return undefined;
+  const warning = old.spec !== object.spec && liftedPolicy(old.spec, object.spec);
+  if (!warning) return undefined;
+  const attributes = { name: object.spec?.annotations?.name ?? "", warning };
+  return { type: "service", action: "policy_removed", id: object.id, attributes, scope: "swarm" };
+}
+
 /** Forwards changes until the returned function is called. */
 export function forwardEvents(control: ControlApi, events: Pick<Events, "emit">): () => void {
   return control.onChange((change) => {
     const event = eventOf(change, (id) => control.node(id)?.description?.hostname ?? "");
     if (event) events.emit(event);
-    for (const extra of [moveEventOf(change), contentEventOf(change)]) if (extra) events.emit(extra);
+    for (const extra of [moveEventOf(change), contentEventOf(change), policyEventOf(change)])
+      if (extra) events.emit(extra);
     const { object, old } = change;
     if (!is(object, "docker.swarmkit.v1.Node") || !is(old, "docker.swarmkit.v1.Node")) return;
     for (const path of nodePathEvents(object, old, () => control.nodes())) events.emit(path);

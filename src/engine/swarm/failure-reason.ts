@@ -49,12 +49,6 @@ function outOfMemory(code: number, limit: bigint): string {
   return `${what}: out of memory (${limit > 0n ? `limit ${formatSize(limit)}` : "the task has no limit"})`;
 }
 
-/** Removes what the container printed from a text that contains a reason. */
-export function withoutOutput(text: string): string {
-  const cuts = [PROBE_MARK, LOG_MARK].map((mark) => text.indexOf(mark)).filter((at) => at >= 0);
-  return text.slice(0, Math.min(text.length, ...cuts));
-}
-
 const sensitiveName = /pass|pwd|secret|token|key|credential|auth/i;
 
 /** The lines of a task's secrets, and the values of environment variables whose names suggest a credential. */

@@ -88,6 +88,12 @@ class Table implements Conntrack {
     return (await this.take(filter)).length;
   }
 
+  async list(filter: ConntrackFilter): Promise<ConntrackFlow[]> {
+    if (this.count() === 0) return [];
+    const found = await dumps.run(() => this.#search(filter.family === 4 ? AF_INET : AF_INET6, filter));
+    return found.map(entryOf).map(flowOf);
+  }
+
   async take(filter: ConntrackFilter): Promise<ConntrackFlow[]> {
     if (this.count() === 0) return [];
     const family = filter.family === 4 ? AF_INET : AF_INET6;

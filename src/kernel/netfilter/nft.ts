@@ -16,6 +16,7 @@ import { dropRepeats, isTorn, isTornText } from "./nft-listing.ts";
 import type { CountedElement, NetNs, Nft, TableChange, TableName } from "../types.ts";
 
 const FLAG_STATELESS = 1 << 1;
+const FLAG_HANDLE = 1 << 3;
 const FLAG_JSON = 1 << 4;
 const FLAG_NUMERIC_PRIORITY = 1 << 8;
 
@@ -122,6 +123,19 @@ class Tables implements Nft {
       return parsed.nftables.filter((item: unknown) => !isMetainfo(item));
     }
     throw new KernelError("EPROTO", `nft list ${what}`, "unexpected output");
+  }
+
+  ruleText({ family, name }: TableName, chain: string, handle: number): string | undefined {
+    // Other programs choose these names, and the command has no way to quote them.
+    if (![name, chain].every((word) => /^[\w./-]+$/.test(word))) return undefined;
+    try {
+      const lines = this.#execute(`list chain ${family} ${name} ${chain}`, FLAG_STATELESS | FLAG_HANDLE).split("\n");
+      const suffix = ` # handle ${handle}`;
+      return lines.find((line) => line.startsWith("\t\t") && line.endsWith(suffix))?.slice(2, -suffix.length);
+    } catch (error) {
+      if (error instanceof KernelError) return undefined;
+      throw error;
+    }
   }
 
   tables(): { family: string; name: string; handle: number }[] {

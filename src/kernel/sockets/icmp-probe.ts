@@ -35,6 +35,8 @@ export interface EchoOptions {
   /** The namespace to send from; by default the process's. */
   readonly ns?: NetNs;
   readonly signal?: AbortSignal;
+  /** The first word of the payload, by which rules can recognize the packet. */
+  readonly tag?: number | undefined;
 }
 
 let sequence = 0;
@@ -44,7 +46,7 @@ export async function echo(options: EchoOptions): Promise<boolean> {
   const family = familyOf(options.to);
   const fd = options.ns ? options.ns.run(() => open(options)) : open(options);
   try {
-    const packet = request(family, options.size);
+    const packet = request(family, options.size, options.tag);
     try {
       libc.send(fd, packet);
     } catch (error) {
@@ -75,15 +77,17 @@ function open({ from, to }: Pick<EchoOptions, "from" | "to">): number {
 }
 
 /** Builds an ICMP header padded with zeros. For IPv6 the kernel fills in the checksum. */
-function request(family: 4 | 6, size: number): Buffer {
-  const packet = Buffer.alloc(Math.max(ICMP_HEADER, size - headers[family]));
+function request(family: 4 | 6, size: number, tag = 0): Buffer {
+  const packet = Buffer.alloc(Math.max(ICMP_HEADER + 4, size - headers[family]));
+  packet.writeUInt32BE(tag, ICMP_HEADER);
   packet.writeUInt8(types[family].request, 0);
   packet.writeUInt16BE(process.pid & 0xffff, 4);
   sequence = (sequence + 1) & 0xffff;
   packet.writeUInt16BE(sequence, 6);
   if (family === 4) {
     let sum = 0;
-    for (let at = 0; at < ICMP_HEADER; at += 2) sum += packet.readUInt16BE(at);
+    for (let at = 0; at < ICMP_HEADER + 4; at += 2) sum += packet.readUInt16BE(at);
+    sum = (sum & 0xffff) + (sum >> 16);
     packet.writeUInt16BE(~((sum & 0xffff) + (sum >> 16)) & 0xffff, 2);
   }
   return packet;
@@ -123,13 +127,13 @@ export interface EchoSocket extends Disposable {
   read(): { readonly requests: number; readonly replies: readonly number[] };
 }
 
-export function echoSocket(ends: Pick<EchoOptions, "from" | "to" | "ns">): EchoSocket {
+export function echoSocket(ends: Pick<EchoOptions, "from" | "to" | "ns" | "tag">): EchoSocket {
   const family = familyOf(ends.to);
   const fd = ends.ns ? ends.ns.run(() => open(ends)) : open(ends);
   return {
     send(size) {
       try {
-        libc.send(fd, request(family, size));
+        libc.send(fd, request(family, size, ends.tag));
       } catch {
         // Unreachable, too big, or dropped by a local firewall.
       }

@@ -10,13 +10,11 @@ import type { Core } from "../core.ts";
 import type { GossipCluster } from "../discovery/cluster.ts";
 import { gatewayOf } from "../plan/inputs.ts";
 import { hasEgressRules, sandboxSubject } from "../policy/members.ts";
-import { lookup } from "./resolver/lookup.ts";
 import { DnsForwarder } from "./resolver/forwarder.ts";
 import { closeSockets, openSockets } from "./resolver/resolver.ts";
 import { RESOLVER_ADDRESS } from "./resolver/nft-redirect.ts";
-import type { Forward, ResolverSockets, ResolverStats, Upstream } from "./resolver/types.ts";
+import type { Forward, NameView, ResolverSockets, ResolverStats, Upstream } from "./resolver/types.ts";
 import { queryUpstream } from "./resolver/upstream.ts";
-import { A } from "./resolver/wire.ts";
 import { type ResolverPorts, type SandboxState, sandboxKey } from "../state.ts";
 import { effectiveDns, hostsFile, resolvConf } from "./files.ts";
 import { type HostDns, hostServers, readHostDns } from "./host-dns.ts";
@@ -47,6 +45,13 @@ export interface DnsPolicy {
   readonly confirmed: readonly string[];
   /** Resolves when the firewall has the addresses. Must not reject. */
   learn(batch: LookupBatch): Promise<void>;
+}
+
+export interface DescribedResolver {
+  readonly config: SandboxConfig;
+  readonly view: NameView;
+  /** In search order. */
+  readonly networks: readonly ServedNetwork[];
 }
 
 export class SandboxDns {
@@ -210,16 +215,16 @@ export class SandboxDns {
     return inSearchOrder(seen, networks).map(({ networkId, links }) => ({ id: networkId, links }));
   }
 
-  /**
-   * Resolves a name to IPv4 addresses as the sandbox's resolver would. Returns undefined if it would forward the query.
-   */
-  lookup(sandboxId: string, name: string): readonly string[] | undefined {
-    const asked = name.toLowerCase().replace(/\.$/, "");
-    const networks = visibleNetworks(this.#served.get(sandboxId)?.config.networks ?? [], (id) => {
+  /** What the sandbox's resolver works with, so that a trace can do the same without it learning or recording anything. */
+  describe(sandboxId: string): DescribedResolver | undefined {
+    const config = this.#served.get(sandboxId)?.config;
+    if (!config) return undefined;
+    const networks = visibleNetworks(config.networks, (id) => {
       const network = this.#network(id);
       return network && new DnsRecords({ name: network.name, ingress: false }).follow(network.participants);
     });
-    return lookup(asked, A, { networks: () => networks })?.ipv4;
+    const served = config.networks.flatMap(({ id }) => this.#network(id) ?? []);
+    return { config, view: { networks: () => networks }, networks: served };
   }
 
   /**

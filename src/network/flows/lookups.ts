@@ -18,11 +18,12 @@ interface Resolved {
 
 export class Lookups {
   readonly #resolved = new Map<string, Resolved>();
-  #refused = new Map<string, FlowSample>();
+  #samples = new Map<string, FlowSample>();
   #lost = 0;
   #reads = 0;
 
-  add({ workload, policy }: PolicySubject, { name: asked, verdict, addresses, count = 1 }: OutsideLookup): void {
+  add({ workload, policy }: PolicySubject, lookup: OutsideLookup): void {
+    const { name: asked, verdict, addresses, isUnknown, count = 1 } = lookup;
     // A query can hold any bytes, and the name ends up in terminals.
     const name = asked.replace(/[^\w.*-]/g, "?").slice(0, 253) || "?";
     for (const address of addresses) {
@@ -33,7 +34,8 @@ export class Lookups {
       this.#resolved.set(key, { names: [name, ...others].slice(0, MAX_NAMES_PER_ADDRESS), read: this.#reads });
       if (this.#resolved.size > MAX_ADDRESSES) this.#resolved.delete(this.#resolved.keys().next().value ?? "");
     }
-    if (verdict === "allowed") return;
+    // Without a `to` label, audit mode allows every lookup, and `policy suggest` must know those that succeed.
+    if (verdict === "allowed" && (!policy.audit || policy.to.length > 0 || isUnknown)) return;
     const label = policy.to[0]?.label ?? "";
     const callee = { kind: "name", name } as const;
     const sample = {
@@ -46,9 +48,9 @@ export class Lookups {
       label,
       count,
     } as const;
-    const known = this.#refused.get(flowId(sample));
-    if (!known && this.#refused.size >= FLOW_SET_SIZE) this.#lost += count;
-    else this.#refused.set(flowId(sample), { ...sample, count: (known?.count ?? 0) + count });
+    const known = this.#samples.get(flowId(sample));
+    if (!known && this.#samples.size >= FLOW_SET_SIZE) this.#lost += count;
+    else this.#samples.set(flowId(sample), { ...sample, count: (known?.count ?? 0) + count });
   }
 
   addLost(count: number): void {
@@ -60,10 +62,10 @@ export class Lookups {
     return this.#resolved.get(`${workload} ${address}`)?.names;
   }
 
-  /** Returns the refused lookups since the previous call. Call it after the host's flows were named. */
+  /** Returns the recorded lookups since the previous call. Call it after the host's flows were named. */
   take(): { samples: FlowSample[]; lost: number } {
-    const taken = { samples: [...this.#refused.values()], lost: this.#lost };
-    this.#refused = new Map();
+    const taken = { samples: [...this.#samples.values()], lost: this.#lost };
+    this.#samples = new Map();
     this.#lost = 0;
     this.#reads++;
     return taken;

@@ -1,14 +1,16 @@
-/** The probes of `skein doctor` that need this module's state: gossip ports, and listeners behind published ports. */
+/** The probes of `skein doctor` that need this module's state: gossip ports, listeners behind published ports, and DNS. */
 import { plainIp, isLoopback } from "../../base/net/address.ts";
 import { hostOfAddress } from "../../base/net/host-port.ts";
 import { GOSSIP_PORT, probePort } from "../../base/net/tcp-probe.ts";
 import type { Gossip } from "../../gossip/types.ts";
 import { boundSockets } from "../../kernel/sockets/sockdiag.ts";
+import type { SandboxDns } from "../dns/sandbox-dns.ts";
 import type { Core } from "../core.ts";
 import { type SandboxState, sandboxKey } from "../state.ts";
-import type { GossipPorts, PortListeners } from "./types.ts";
+import type { GossipPorts, PortListeners, ResolverCheck } from "./types.ts";
 
 const MAX_PEERS = 32;
+const MAX_RESOLVERS = 16;
 const pingTimeoutsMs = [500, 1_500, 4_000];
 const RESOLVER = "127.0.0.11";
 
@@ -79,4 +81,26 @@ export function listeners(core: Core): PortListeners[] {
     const isInService = sandbox.activity === "active" || sandbox.endpoints.every(({ service }) => !service);
     return ns && isInService ? compareListeners(sandbox, (protocol) => boundSockets(ns, protocol)) : [];
   });
+}
+
+/** Asks the embedded DNS servers of some containers. No query leaves the host. */
+export async function checkResolvers(core: Core, names: SandboxDns): Promise<ResolverCheck> {
+  const [{ respondsTo }, { openNamespace }] = await Promise.all([
+    import("../trace/name-lookup.ts"),
+    import("../trace/places.ts"),
+  ]);
+  const chosen = core.sandboxes
+    .values()
+    .filter(({ id }) => names.resolver(id) && core.namespaces.find(sandboxKey(id)))
+    .map(({ id, endpoints }) => ({ id, name: endpoints.find(({ role }) => role === "user")?.name ?? id.slice(0, 12) }))
+    .take(MAX_RESOLVERS)
+    .toArray();
+  const silent = await Promise.all(
+    chosen.map(async ({ id, name }) => {
+      using ns = openNamespace(core, sandboxKey(id));
+      for (let attempt = 0; attempt < 2; attempt++) if (await respondsTo(ns, core.clock)) return [];
+      return names.resolver(id) ? [name] : [];
+    }),
+  );
+  return { asked: chosen.length, silent: silent.flat() };
 }

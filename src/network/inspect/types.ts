@@ -3,6 +3,7 @@
  * unchanged, so field names and meanings must stay stable.
  */
 import type { Histogram } from "../../base/collections/histogram.ts";
+import type { TcpExchange } from "../trace/protocol.ts";
 import type { DriverName } from "../driver-names.ts";
 
 export interface NetworkView {
@@ -24,6 +25,7 @@ export interface NetworkView {
   /** Probes the gossip ports of a bounded number of hosts. `managers`: their "host:port". */
   readonly gossipPorts: (managers: readonly string[]) => Promise<GossipPorts>;
   readonly listeners: () => PortListeners[];
+  readonly resolvers: () => Promise<ResolverCheck>;
 }
 
 export interface GossipPorts {
@@ -64,6 +66,33 @@ export interface SurveyedPath extends DataPath {
   /** The network's MTU, and the largest packet that was seen to pass if packets of that size do not. */
   readonly mtu: number;
   readonly largest?: number;
+  /** Small pings; absent if none returned. */
+  readonly loss?: { readonly sent: number; readonly lost: number };
+  /** Absent if it was not tried, or the peer does not take part. */
+  readonly tcp?: TcpExchange;
+}
+
+export interface ForwardingCheck {
+  /** `net.ipv4.ip_forward` is 0 although containers need it. */
+  readonly isOff: boolean;
+  /** The probes that reached the host's rules. */
+  readonly probes: {
+    /** The published port and the node that sent it; 0 and "" for the probe from a container to the outside. */
+    readonly port: number;
+    readonly from: string;
+    readonly passed: boolean;
+    /** `rule` is "" for the chain's policy. */
+    readonly drop?: { readonly table: string; readonly chain: string; readonly rule: string } | undefined;
+    /** The tables whose drops cannot be seen. */
+    readonly untraced?: string[];
+  }[];
+}
+
+/** Queries to the embedded DNS servers of some containers. */
+export interface ResolverCheck {
+  readonly asked: number;
+  /** The containers that got no answer. */
+  readonly silent: string[];
 }
 
 export interface DataPathView {
@@ -72,6 +101,8 @@ export interface DataPathView {
   readonly blocked: () => DataPath[];
   /** Probes a bounded number of the `total` paths now. Takes about ten seconds if one is blocked. */
   readonly survey: () => Promise<{ paths: SurveyedPath[]; total: number }>;
+  /** Probes whether the host forwards packets to these ports and from its containers. */
+  readonly forwarding: (published: readonly PortInfo[]) => Promise<ForwardingCheck>;
 }
 
 export interface RefusedTunnels {

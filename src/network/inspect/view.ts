@@ -21,7 +21,7 @@ import { countedBy, sendersIn } from "../datapath/encryption-stats.ts";
 import { gossipView } from "./gossip.ts";
 import { backendCounts } from "./metrics.ts";
 import { compareAddresses, linkInfos, localEndpoints, remoteEndpoints } from "./overlay.ts";
-import { gossipPorts, listeners } from "./probes.ts";
+import { checkResolvers, gossipPorts, listeners } from "./probes.ts";
 import { containerPortInfos, meshInfos, type Participants, serviceInfos } from "./services.ts";
 import type {
   GossipView,
@@ -116,6 +116,8 @@ export class View implements NetworkView {
   readonly gossipPorts = (managers: readonly string[]) => gossipPorts(this.#parts.cluster.gossip, managers);
 
   readonly listeners = () => listeners(this.#parts.core);
+
+  readonly resolvers = () => checkResolvers(this.#parts.core, this.#parts.names);
 
   readonly services = (): ServiceInfo[] => serviceInfos(this.#participants());
 

@@ -6,10 +6,13 @@ import { type EchoSocket, echoSocket } from "../../kernel/sockets/icmp-probe.ts"
 import type { Core } from "../core.ts";
 import type { GossipCluster } from "../discovery/cluster.ts";
 import { parseOverlay } from "../drivers/overlay.ts";
-import type { DataPath, DataPathView, SurveyedPath } from "../inspect/types.ts";
+import type { DataPath, DataPathView, ForwardingCheck, PortInfo, SurveyedPath } from "../inspect/types.ts";
 import { INGRESS_SANDBOX_ID, lbSandboxId, overlayKey, sandboxKey } from "../state.ts";
 import { DirectionCheck } from "./direction.ts";
-import { PathMonitor } from "./monitor.ts";
+import { dataPathOf, PathMonitor } from "./monitor.ts";
+import { countLoss, isLossy, type PacketLoss } from "./packet-loss.ts";
+import type { OverlayEnd, PeerProbes } from "./peer-probes.ts";
+import type { TcpExchange } from "../trace/protocol.ts";
 import { type LocalEnd, onePer, pathKey, type PathTarget, targetsOn } from "./targets.ts";
 
 /** The limit of one survey. */
@@ -21,6 +24,8 @@ export class DataPaths implements DataPathView {
   readonly #direction: DirectionCheck;
   readonly #monitor: PathMonitor;
   #gossip: Gossip | undefined;
+  /** Loaded on first use. */
+  #probes: Promise<PeerProbes> | undefined;
   #cached: { readonly ends: string; readonly targets: readonly PathTarget[] } | undefined;
 
   constructor(core: Core, cluster: GossipCluster) {
@@ -60,7 +65,10 @@ export class DataPaths implements DataPathView {
     const { gossip } = this.#cluster;
     if (gossip === this.#gossip) return;
     this.#gossip = gossip;
-    gossip?.onMessage((payload, node) => this.#direction.receive(payload, node));
+    gossip?.onMessage((payload, node) => {
+      if (!Buffer.from(payload).toString("utf8").startsWith('{"probe')) this.#direction.receive(payload, node);
+      else void this.#peerProbes().then((probes) => probes.receive(payload, node));
+    });
     this.changed();
   }
 
@@ -81,9 +89,50 @@ export class DataPaths implements DataPathView {
     // Each node begins with the hosts after its own, so that together they cover every host.
     const own = this.#core.cluster?.dataPathAddress ?? "";
     const sorted = all.toSorted((a, b) => Number(a.host < own) - Number(b.host < own) || (a.host < b.host ? -1 : 1));
-    const paths = await Promise.all(sorted.slice(0, MAX_SURVEYED).map((target) => surveyPath(this.#monitor, target)));
-    return { paths, total: all.length };
+    const examine = async (target: PathTarget): Promise<SurveyedPath> => {
+      const loss = await this.#countLoss(target);
+      // Random losses would pass for a size limit.
+      if (loss && isLossy(loss)) return { ...dataPathOf(target), state: "ok", mtu: target.local.mtu, loss };
+      const path = await surveyPath(this.#monitor, target);
+      const tcp = path.state === "ok" && !path.largest ? await (await this.#peerProbes()).exchange(target) : undefined;
+      return { ...path, ...(loss?.lost === 0 && { loss }), ...(tcp && { tcp }) };
+    };
+    return { paths: await Promise.all(sorted.slice(0, MAX_SURVEYED).map(examine)), total: all.length };
   };
+
+  readonly forwarding = async (published: readonly PortInfo[]): Promise<ForwardingCheck> => {
+    const { checkForwarding } = await import("./forwarding-check.ts");
+    const able = this.#targets().filter(({ node, cooperates }) => cooperates && this.#isAlive(node));
+    const peers = onePer(({ node }) => node, able);
+    return await checkForwarding(this.#core, await this.#peerProbes(), published, peers);
+  };
+
+  /** Tests real TCP with the host that has this data path address. Undefined if that host does not take part. */
+  async exchange(networkId: string, host: string): Promise<TcpExchange | undefined> {
+    const ends = this.#ends().filter((end) => end.networkId === networkId);
+    const target = this.#allTargets(ends).findLast((one) => one.host === host && this.#isAlive(one.node));
+    return target && (await (await this.#peerProbes()).exchange(target));
+  }
+
+  async #countLoss({ local, endpoints: [peer], cooperates }: PathTarget): Promise<PacketLoss | undefined> {
+    using socket = peer && this.#open(local.networkId, peer.address);
+    const loss = socket && (await countLoss(socket, this.#core.clock));
+    // Of a Docker node's several candidates, the first may be a container that limits pings.
+    return cooperates || loss?.lost === 0 ? loss : undefined;
+  }
+
+  #peerProbes(): Promise<PeerProbes> {
+    const endOn = (networkId: string) => this.#overlayEnd(networkId);
+    this.#probes ??= import("./peer-probes.ts").then(
+      ({ PeerProbes }) => new PeerProbes(this.#core, () => this.#gossip, endOn),
+    );
+    return this.#probes;
+  }
+
+  /** Call when this host's endpoint on a network is removed. */
+  left(networkId: string): void {
+    void this.#probes?.then((probes) => probes.closeOn(networkId));
+  }
 
   #isAlive(node: string): boolean {
     return this.#cluster.gossip?.peers().some(({ name }) => name === node) ?? false;
@@ -117,11 +166,16 @@ export class DataPaths implements DataPathView {
     return this.#cached.targets;
   }
 
-  #open(networkId: string, to: string): EchoSocket | undefined {
+  #overlayEnd(networkId: string): OverlayEnd | undefined {
     const end = this.#endOf(networkId);
     const ns = end && this.#core.namespaces.find(sandboxKey(end.sandboxId))?.ns;
+    return ns && { ns, address: end.address };
+  }
+
+  #open(networkId: string, to: string): EchoSocket | undefined {
+    const end = this.#overlayEnd(networkId);
     try {
-      return ns && echoSocket({ ns, from: end.address, to });
+      return end && echoSocket({ ns: end.ns, from: end.address, to });
     } catch (error) {
       // The endpoint is being created or removed.
       this.#core.log.debug("failed to open an echo socket", { network: networkId, error });
@@ -132,5 +186,6 @@ export class DataPaths implements DataPathView {
   close(): void {
     this.#monitor.close();
     this.#direction.close();
+    void this.#probes?.then((probes) => probes.close());
   }
 }

@@ -6,6 +6,7 @@
  * continues while the daemon is down. When a set is full, a counter takes the rest.
  */
 import { chain, counter, filledSet, type TablePart } from "./nft-table.ts";
+import { PROBE_PRIORITY } from "./probe-priority.ts";
 
 /**
  * `audited`: passed in audit mode, and would be refused otherwise. `dropped`: the caller was not known yet, so the
@@ -54,6 +55,7 @@ const partsOf = (direction: FlowDirection): TablePart[] =>
     }),
     counter(lostCounter(verdict)),
     chain(flowChain(verdict), [
+      `meta priority ${PROBE_PRIORITY} return`,
       // A UDP flow stays "new" until its first reply. A retransmitted SYN is no new connection either.
       ...(verdict === "allowed" || verdict === "audited" ? ["ct status confirmed return"] : []),
       ...flowFamilies.flatMap((family) => recording(direction, verdict, family)),

@@ -13,9 +13,10 @@ import type { Core } from "../core.ts";
 import { dualStack } from "../drivers/overlay.ts";
 import { type EndpointState, type NetworkState, overlayKey, type SandboxState, sandboxKey } from "../state.ts";
 import type { CallerRecord } from "./callers.ts";
-import type { LearnedAddresses } from "./learned.ts";
+import type { LearnedAddresses, LearnedUsers } from "./learned.ts";
 import { ephemeralPorts, sandboxSubject } from "./members.ts";
 import { addressOf, ipFamilies } from "./rules.ts";
+import { messageOf } from "../../base/errors.ts";
 
 const TCP = 6;
 const protocols = new Map<number, "tcp" | "udp" | "sctp">([
@@ -118,8 +119,7 @@ export async function closeOutbound(
   const caller = sandboxSubject(sandbox);
   const names = Map.groupBy(learned.of(workloadName(caller.workload)), ({ address }) => address);
   const hostAddresses = new Set(core.namespaces.host.rtnl.addrs().map(({ address }) => address));
-  const flows = await takeFlows(undefined, endpoint, ({ protocol, src, dst, dstPort }, own) => {
-    if (src !== own) return false;
+  const isRefused = ({ protocol, dst, dstPort }: Pick<ConntrackFlow, "protocol" | "dst" | "dstPort">) => {
     const call = { address: parseIp(dst), isHost: hostAddresses.has(dst), port: portOf(protocol, dstPort) };
     const resolved = names.get(dst)?.map(({ name }) => name);
     if (judge({ ...call, caller, names: resolved }).verdict !== "refused") return false;
@@ -132,10 +132,46 @@ export async function closeOutbound(
       candidates.length === 0 ||
       candidates.some((name) => judge({ ...call, caller, names: [name] }).verdict === "refused")
     );
-  });
-  abort(
-    core,
-    sandbox,
-    flows.filter(({ protocol }) => protocol === TCP),
+  };
+  const flows = await takeFlows(undefined, endpoint, (flow, own) => flow.src === own && isRefused(flow));
+  // A connection that was opened while the tables were missing is not tracked, or with its ends reversed.
+  const untracked = openedConnections(core, sandbox, endpoint).filter((one) => isRefused({ ...one, protocol: TCP }));
+  abort(core, sandbox, [...flows.filter(({ protocol }) => protocol === TCP), ...untracked]);
+}
+
+/** The connections that the sandbox has opened from one of the endpoint's addresses, as its sockets see them. */
+function openedConnections(core: Core, sandbox: SandboxState, endpoint: EndpointState): TcpConnection[] {
+  const ns = nsOf(core, sandbox);
+  if (!ns) return [];
+  const own = [...addressOf(endpoint, 4), ...addressOf(endpoint, 6)];
+  const [listening, { first }] = [new Set(tcpListeners(ns).map(({ localPort }) => localPort)), ephemeralPorts(sandbox)];
+  return tcpConnectionsTo(ns, { has: (remote) => !own.includes(remote) }).filter(
+    ({ src, srcPort }) => own.includes(src) && srcPort >= first && !listening.has(srcPort),
   );
+}
+
+/** Which tasks run on this host, and where they connect. */
+export function usersOn(core: Core): LearnedUsers {
+  const serviceOf = (sandbox: SandboxState) => workloadName(sandboxSubject(sandbox).workload);
+  return {
+    tasksOf: (service) => [...core.sandboxes.values()].flatMap((one) => (serviceOf(one) === service ? one.id : [])),
+    async connections() {
+      const used = new Set<string>();
+      const owners = new Map<string, string>();
+      for (const sandbox of core.sandboxes.values()) {
+        for (const one of sandbox.endpoints.filter(({ role }) => role === "gateway"))
+          for (const own of [...addressOf(one, 4), ...addressOf(one, 6)]) owners.set(own, serviceOf(sandbox));
+      }
+      try {
+        using conntrack = openConntrack();
+        for (const { family } of ipFamilies) {
+          const flows = await conntrack.list({ family, where: ({ src }) => owners.has(src) });
+          for (const { src, dst } of flows) used.add(`${owners.get(src)} ${dst}`);
+        }
+      } catch (error) {
+        core.log.warn("failed to list the connections to allowed DNS names", { error: messageOf(error) });
+      }
+      return used;
+    },
+  };
 }

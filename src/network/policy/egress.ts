@@ -27,6 +27,7 @@ import { DROP_VLAN, OWN_ARP, OWN_SOURCE_4, OWN_SOURCE_6, portSet, sourceSets } f
 import type { LearnedAddress } from "./learned.ts";
 import { isRestricted, sandboxSubject } from "./members.ts";
 import { addressOf, ipFamilies, NEIGHBOUR_DISCOVERY, NOT_SYN, objectName, portMatch, verdictChains } from "./rules.ts";
+import { ADMITTED_PRIORITY } from "../plan/probe-priority.ts";
 
 const TABLE = "skein-egress";
 const verdicts = verdictChains("egress");
@@ -108,6 +109,7 @@ export function egressTables(
       `${NOT_SYN} ct state established accept`,
       "meta l4proto != tcp ct state established,related accept",
       `${NEIGHBOUR_DISCOVERY} accept`,
+      `meta priority ${ADMITTED_PRIORITY} accept`,
       ...ipFamilies.map(({ family, ip }) => `${ip} saddr vmap @tasks${family}`),
     ]),
   ]);

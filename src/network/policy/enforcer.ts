@@ -14,7 +14,14 @@ import type { SandboxDns } from "../dns/sandbox-dns.ts";
 import { dualStack } from "../drivers/overlay.ts";
 import { type Attached, attachedTo } from "../plan/inputs.ts";
 import type { PlannedTable } from "../plan/nft-table.ts";
-import { type EndpointState, type NetworkState, overlayKey, type SandboxState, sandboxKey } from "../state.ts";
+import {
+  type EndpointState,
+  type NetworkState,
+  overlayKey,
+  type SandboxState,
+  sandboxKey,
+  type NamespaceKey,
+} from "../state.ts";
 import type { SandboxPolicy } from "../types.ts";
 import { type CallerRecord, CallerSets } from "./callers.ts";
 import { acceptedConnections, closeInbound, closeOutbound } from "./connections.ts";
@@ -58,6 +65,8 @@ export class PolicyEnforcer {
   readonly #earlierClients = new WeakMap<SandboxState, readonly string[]>();
   /** The rules before a change that has not been applied completely. */
   readonly #pending = new WeakMap<SandboxState, PolicySubject>();
+  /** The namespaces whose connections are about to be checked. */
+  readonly #repaired = new Set<NamespaceKey>();
   readonly #closing = new AbortController();
 
   constructor(core: Core, cluster: GossipCluster, dns: SandboxDns, names: OutsideNames) {
@@ -161,6 +170,22 @@ export class PolicyEnforcer {
         await this.#keepEarlierClients(sandbox);
         await this.#closeInbound(sandbox);
         await this.#closeOutbound(sandbox, sandboxSubject(sandbox));
+      }
+    });
+  }
+
+  /** Closes the forbidden connections that were opened while a namespace's tables were missing or altered. */
+  repaired(key: NamespaceKey): void {
+    if (this.#repaired.has(key)) return;
+    this.#repaired.add(key);
+    this.#inBackground(async () => {
+      // Until then, a connection that was being opened has its socket, and further repairs join this one.
+      await sleep(this.#core.clock, RECHECK_DELAY_MS, this.#closing.signal);
+      this.#repaired.delete(key);
+      for (const sandbox of [...this.#core.sandboxes.values()]) {
+        if (key === "host") await this.#closeOutbound(sandbox, { ...sandboxSubject(sandbox), policy: noPolicy });
+        else if (sandbox.endpoints.some(({ networkId }) => overlayKey(networkId) === key))
+          await this.#closeInbound(sandbox);
       }
     });
   }

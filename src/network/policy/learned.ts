@@ -1,6 +1,8 @@
 /**
  * The addresses that each service's tasks on this host have resolved from outside DNS names. The daemon holds them, not
  * the kernel, so that they survive a repair of the table, and do not expire while the daemon is down.
+ *
+ * Programs such as nginx resolve a name once, so a running task's latest answer for each name never expires.
  */
 import type { Clock } from "../../base/time/clock.ts";
 
@@ -10,45 +12,113 @@ export interface LearnedAddress {
   readonly address: string;
   /** Its longest TTL in seconds, if that exceeds the minimum lifetime. */
   readonly ttl?: number | undefined;
+  /** The sandboxes whose latest answer has it. Earlier versions did not record them, so absent means all. */
+  readonly tasks?: readonly string[] | undefined;
+}
+
+/** The addresses that one task got for a name. */
+export interface LearnedAnswer {
+  readonly service: string;
+  readonly task: string;
+  readonly name: string;
+  readonly addresses: readonly { readonly address: string; readonly ttl: number }[];
+  /** Skein asked on the task's behalf, so the task's own answer is still its latest. */
+  readonly isPrefetched?: boolean;
+}
+
+export interface LearnedUsers {
+  /** The sandboxes of a service's running tasks. */
+  tasksOf(service: string): readonly string[];
+  /** "SERVICE ADDRESS" for each outside connection that is open or has just ended. Must not reject. */
+  connections(): Promise<ReadonlySet<string>>;
+}
+
+interface Entry extends Omit<LearnedAddress, "tasks"> {
+  ttl: number | undefined;
+  tasks: string[] | undefined;
+  until: number;
 }
 
 /** Programs cache addresses far beyond their TTL. */
 const MIN_LIFETIME_MS = 3_600_000;
 const MAX_LIFETIME_MS = 7 * 24 * 3_600_000;
-/** Per service. Beyond it, the address that was resolved longest ago is forgotten. */
+/** Per service. Beyond it, the least recently used address is forgotten, and a latest answer only as a last resort. */
 export const MAX_LEARNED = 4096;
 const EXPIRY_INTERVAL_MS = 300_000;
 
+const keyOf = ({ name, address }: Pick<Entry, "name" | "address">) => `${name} ${address}`;
+const isIpv6 = (address: string) => address.includes(":");
+
 export class LearnedAddresses {
   readonly #clock: Clock;
+  readonly #users: LearnedUsers;
   readonly #expired: () => void;
-  /** By service, then by name and address, least recently resolved first. */
-  readonly #services = new Map<string, Map<string, LearnedAddress & { readonly until: number }>>();
+  /** By service, then by name and address, least recently used first. */
+  readonly #services = new Map<string, Map<string, Entry>>();
+  /** By service and name. */
+  readonly #names = new Map<string, Set<Entry>>();
   #cancel: (() => void) | undefined;
+  #isClosed = false;
 
   /**
    * The lifetime of `stored` addresses starts again. `expired` is called after some addresses were removed,
    * or have left `lasting`.
    */
-  constructor(clock: Clock, stored: readonly LearnedAddress[], expired: () => void) {
+  constructor(clock: Clock, stored: readonly LearnedAddress[], users: LearnedUsers, expired: () => void) {
     this.#clock = clock;
+    this.#users = users;
     this.#expired = expired;
-    for (const one of stored) this.add(one, one.ttl ?? 0);
+    for (const one of stored) this.#renew(one, one.ttl ?? 0).tasks = one.tasks && [...one.tasks];
   }
 
-  /** Returns whether the address is new for this name. */
-  add({ service, name, address }: LearnedAddress, ttlSeconds: number): boolean {
-    const known = this.#services.get(service) ?? new Map();
-    this.#services.set(service, known);
-    const key = `${name} ${address}`;
+  /** `isNew`: the firewall lacks one of the addresses. `hasChanged`: `all` has. */
+  add({ service, task, name, addresses, isPrefetched }: LearnedAnswer): { isNew: boolean; hasChanged: boolean } {
+    const isNew = addresses.some(({ address }) => !this.#services.get(service)?.has(keyOf({ name, address })));
+    let hasChanged = isNew;
+    const latest = new Set<Entry>();
+    for (const { address, ttl } of addresses) {
+      const entry = this.#renew({ service, name, address }, ttl);
+      latest.add(entry);
+      if (this.#tasksOf(entry).includes(task)) continue;
+      this.#tasksOf(entry).push(task);
+      hasChanged = true;
+    }
+    const families = new Set(isPrefetched ? [] : addresses.map(({ address }) => isIpv6(address)));
+    for (const entry of this.#names.get(`${service} ${name}`) ?? []) {
+      if (latest.has(entry) || !families.has(isIpv6(entry.address)) || !this.#tasksOf(entry).includes(task)) continue;
+      entry.tasks = this.#tasksOf(entry).filter((other) => other !== task);
+      hasChanged = true;
+    }
+    return { isNew, hasChanged };
+  }
+
+  #tasksOf(entry: Entry): string[] {
+    entry.tasks ??= [...this.#users.tasksOf(entry.service)];
+    return entry.tasks;
+  }
+
+  #renew({ service, name, address }: LearnedAddress, ttlSeconds: number): Entry {
+    const known = this.#services.get(service) ?? new Map<string, Entry>();
+    const key = keyOf({ name, address });
+    const entry = known.get(key) ?? { service, name, address, ttl: undefined, tasks: [], until: 0 };
     const lifetime = Math.min(MAX_LIFETIME_MS, Math.max(MIN_LIFETIME_MS, ttlSeconds * 1000));
-    const until = Math.max(this.#clock.steady() + lifetime, known.get(key)?.until ?? 0);
-    const ttl = Math.max(lifetime / 1000, known.get(key)?.ttl ?? 0);
-    const isNew = !known.delete(key);
-    known.set(key, { service, name, address, until, ...(ttl * 1000 > MIN_LIFETIME_MS && { ttl }) });
-    if (known.size > MAX_LEARNED) known.delete(known.keys().next().value);
-    this.#cancel ??= this.#clock.after(EXPIRY_INTERVAL_MS, () => this.#expire());
-    return isNew;
+    entry.until = Math.max(this.#clock.steady() + lifetime, entry.until);
+    if (lifetime > MIN_LIFETIME_MS) entry.ttl = Math.max(lifetime / 1000, entry.ttl ?? 0);
+    if (!known.delete(key) && known.size >= MAX_LEARNED) {
+      const oldest = known.values().find(({ tasks }) => tasks?.length === 0) ?? known.values().next().value;
+      if (oldest) this.#remove(oldest);
+    }
+    this.#services.set(service, known.set(key, entry));
+    this.#names.set(`${service} ${name}`, (this.#names.get(`${service} ${name}`) ?? new Set<Entry>()).add(entry));
+    this.#cancel ??= this.#clock.after(EXPIRY_INTERVAL_MS, () => void this.#expire());
+    return entry;
+  }
+
+  #remove(entry: Entry): void {
+    const { service, name } = entry;
+    const [known, same] = [this.#services.get(service), this.#names.get(`${service} ${name}`)];
+    if (known?.delete(keyOf(entry)) && known.size === 0) this.#services.delete(service);
+    if (same?.delete(entry) && same.size === 0) this.#names.delete(`${service} ${name}`);
   }
 
   of(service: string): LearnedAddress[] {
@@ -57,7 +127,7 @@ export class LearnedAddresses {
 
   all(): LearnedAddress[] {
     return [...this.#services.keys()].flatMap((service) =>
-      this.of(service).map(({ name, address, ttl }) => ({ service, name, address, ...(ttl && { ttl }) })),
+      this.of(service).map(({ name, address, ttl, tasks }) => ({ service, name, address, ttl, tasks })),
     );
   }
 
@@ -70,21 +140,28 @@ export class LearnedAddresses {
     return [...this.#services.values()].flatMap((known) => [...known.values()].filter(({ until }) => until > horizon));
   }
 
-  #expire(): void {
+  async #expire(): Promise<void> {
+    const used = await this.#users.connections();
+    if (this.#isClosed) return;
     const now = this.#clock.steady();
     let hasChanged = false;
     for (const [service, known] of this.#services) {
-      for (const [key, { until }] of known) {
-        hasChanged ||= until <= now + 2 * EXPIRY_INTERVAL_MS;
-        if (until <= now) known.delete(key);
+      const running = new Set(this.#users.tasksOf(service));
+      for (const entry of [...known.values()]) {
+        if (used.has(`${service} ${entry.address}`)) this.#renew(entry, 0);
+        entry.tasks = this.#tasksOf(entry).filter((task) => running.has(task));
+        if (entry.tasks.length > 0) entry.until = Math.max(entry.until, now + 4 * EXPIRY_INTERVAL_MS);
+        hasChanged ||= entry.until <= now + 2 * EXPIRY_INTERVAL_MS;
+        if (entry.until <= now) this.#remove(entry);
       }
-      if (known.size === 0) this.#services.delete(service);
     }
-    this.#cancel = this.#services.size > 0 ? this.#clock.after(EXPIRY_INTERVAL_MS, () => this.#expire()) : undefined;
+    this.#cancel =
+      this.#services.size > 0 ? this.#clock.after(EXPIRY_INTERVAL_MS, () => void this.#expire()) : undefined;
     if (hasChanged) this.#expired();
   }
 
   close(): void {
+    this.#isClosed = true;
     this.#cancel?.();
   }
 }

@@ -13,8 +13,9 @@ import { learnedKey, type LookupBatch, type NameRules } from "../dns/process/pro
 import { addressesIn } from "../dns/resolver/addresses.ts";
 import type { DnsPolicy } from "../dns/sandbox-dns.ts";
 import type { SandboxState } from "../state.ts";
-import { LearnedAddresses } from "./learned.ts";
+import { LearnedAddresses, type LearnedAnswer } from "./learned.ts";
 import { hasEgressRules, sandboxSubject } from "./members.ts";
+import { usersOn } from "./connections.ts";
 
 /** An outside name that a sandbox has queried. */
 export interface OutsideLookup {
@@ -22,6 +23,8 @@ export interface OutsideLookup {
   readonly name: string;
   readonly verdict: PolicyVerdict["verdict"];
   readonly addresses: readonly string[];
+  /** The response was NXDOMAIN. */
+  readonly isUnknown?: boolean | undefined;
   /** Default 1. */
   readonly count?: number;
 }
@@ -50,7 +53,9 @@ export class OutsideNames implements DnsPolicy {
   constructor(core: Core) {
     this.#core = core;
     this.lookups = new Emitter((error) => core.log.error("DNS lookup listener failed", { error }));
-    this.learned = new LearnedAddresses(core.clock, core.store.learnedAddresses(), () => this.#changed());
+    this.learned = new LearnedAddresses(core.clock, core.store.learnedAddresses(), usersOn(core), () =>
+      this.#changed(),
+    );
     this.confirmed = this.learned.lasting().map(learnedKey);
   }
 
@@ -70,12 +75,11 @@ export class OutsideNames implements DnsPolicy {
 
   async learn({ lookups, lost }: LookupBatch): Promise<void> {
     let [isNew, isAwaited] = [false, false];
-    for (const { sandboxId, name, verdict, addresses, learner, isUnconfirmed, count } of lookups) {
-      for (const { address, ttl } of addresses) {
-        if (learner !== undefined && this.learned.add({ service: learner, name, address }, ttl)) isNew = true;
-      }
+    for (const { sandboxId, name, verdict, addresses, learner, isUnconfirmed, isUnknown, count } of lookups) {
+      if (learner !== undefined && this.#add({ service: learner, task: sandboxId, name, addresses })) isNew = true;
       isAwaited ||= isUnconfirmed;
-      this.lookups.emit({ sandboxId, name, verdict, count, addresses: addresses.map(({ address }) => address) });
+      const plain = addresses.map(({ address }) => address);
+      this.lookups.emit({ sandboxId, name, verdict, count, isUnknown, addresses: plain });
     }
     if (lost > 0) this.onLost(lost);
     // An unconfirmed address that is not new was about to expire, or is being installed.
@@ -101,12 +105,18 @@ export class OutsideNames implements DnsPolicy {
     const names = new Set(namesOf(sandbox).filter((name) => !name.startsWith("*.")));
     const lookUp = async (name: string, type: "A" | "AAAA") => {
       const query = encode({ type: "query", flags: RECURSION_DESIRED, questions: [{ name, type }] });
-      const found = addressesIn(await forward(query), name);
-      if (found.filter(({ address, ttl }) => this.learned.add({ service, name, address }, ttl)).length > 0)
-        this.#changed();
+      const addresses = addressesIn(await forward(query), name);
+      if (this.#add({ service, task: sandbox.id, name, addresses, isPrefetched: true })) this.#changed();
     };
     await Promise.all([...names].flatMap((name) => [lookUp(name, "A"), lookUp(name, "AAAA")]));
     await this.#applied;
+  }
+
+  /** Returns whether the firewall lacks one of the addresses. */
+  #add(answer: LearnedAnswer): boolean {
+    const { isNew, hasChanged } = this.learned.add(answer);
+    if (hasChanged) this.#cancelSave ??= this.#core.clock.after(SAVE_DELAY_MS, () => this.#save());
+    return isNew;
   }
 
   #changed(): void {

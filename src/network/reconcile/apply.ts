@@ -30,11 +30,28 @@ export async function apply(open: OpenNamespace, steps: readonly RepairStep[], a
       if (pause) await pause;
       continue;
     }
-    const pending = perform(open, step, all);
+    const pending = explainingTunnelPort(step, open, all, () => perform(open, step, all));
     // Only link deletions are asynchronous. Nothing may yield between creating a link and adding its addresses.
     if (pending) await pending;
   }
   return problems ?? [];
+}
+
+/** A VXLAN device binds its port when it comes up, and shares it only with devices of the same kind. */
+function explainingTunnelPort<T>(step: RepairStep, open: OpenNamespace, { host }: Namespaces, run: () => T): T {
+  try {
+    return run();
+  } catch (error) {
+    const name = step.do === "add link" ? step.link.name : step.do === "change link" ? step.name : undefined;
+    const port = name && errnoOf(error) === "EADDRINUSE" ? open.rtnl.link(name)?.vxlan?.port : undefined;
+    if (port === undefined) throw error;
+    const other = host.rtnl.links().find(({ up, vxlan }) => up && vxlan?.port === port);
+    const holder = other ? `VXLAN device ${other.name}` : "another program or namespace (see `ss -ulpn`)";
+    const remedy = "free the port, or create the swarm with another --data-path-port";
+    throw new Error(`UDP port ${port}, which overlay networks need, is in use by ${holder}: ${remedy}`, {
+      cause: error,
+    });
+  }
 }
 
 const MAIN_TABLE = 254;

@@ -6,7 +6,7 @@ import { openConntrack } from "../../kernel/netfilter/conntrack.ts";
 import { familyOf, toBytes } from "../../kernel/sockets/inet.ts";
 import { matchAll, openDeviceTap, type PacketField } from "../../kernel/sockets/packet-tap.ts";
 import { readSysctl } from "../../kernel/sysctl.ts";
-import type { NetNs, Nft } from "../../kernel/types.ts";
+import type { NetNs, Nft, Rtnl } from "../../kernel/types.ts";
 import type { Core } from "../core.ts";
 import type { NetworkEncryption } from "../datapath/encryption.ts";
 import { statOf } from "../datapath/encryption-stats.ts";
@@ -19,6 +19,8 @@ import { type ClaimedSubnet, collisionsOf, covers } from "./collisions.ts";
 import { parseIpPacket } from "./packets.ts";
 import type { CipherReport, RouteCollision } from "./protocol.ts";
 import { RESPONDER_TABLE_PREFIX } from "./udp-responder.ts";
+import { forwardingSysctls } from "../reconcile/forwarding.ts";
+import { openRtnl } from "../../kernel/rtnl.ts";
 
 const [UDP, ESP] = [17, 50];
 
@@ -79,6 +81,21 @@ function unlessKernelRefuses<T>(read: () => T): T | undefined {
     if (error instanceof KernelError) return undefined;
     throw error;
   }
+}
+
+/** Reads the sysctls that can stop a probe. */
+export function dropSettings(ns: NetNs): Record<string, string> {
+  const keys = [...Object.values(forwardingSysctls), "net.ipv4.conf.all.rp_filter", "net.ipv4.icmp_echo_ignore_all"];
+  return Object.fromEntries(keys.map((key) => [key, unlessKernelRefuses(() => readSysctl(key, ns)) ?? ""]));
+}
+
+/** Says so if the host's interface towards `address` carries smaller packets than the container's. */
+export function narrowUplink({ namespaces: { host } }: Core, ns: NetNs, address: string): string | undefined {
+  const linkTo = (rtnl: Rtnl) => unlessKernelRefuses(() => rtnl.link(rtnl.routeTo(address)?.link ?? 0));
+  using inside = openRtnl(ns);
+  const [own, uplink] = [linkTo(inside), linkTo(host.rtnl)];
+  if (!own || !uplink || uplink.mtu >= own.mtu) return undefined;
+  return `the container's ${own.name} has MTU ${own.mtu}, but the host's ${uplink.name} has MTU ${uplink.mtu}: connections open and then hang wherever ICMP is blocked on the way; set the MTU of its bridge network (docker_gwbridge for tasks) to ${uplink.mtu}`;
 }
 
 export function foreignTables(ns: NetNs, nft: Nft): string[] {

@@ -14,11 +14,21 @@ import { sendersIn } from "../datapath/encryption-stats.ts";
 import { RESOLVER_ADDRESS } from "../dns/resolver/nft-redirect.ts";
 import { TUNNEL_TABLE_NAME } from "../plan/vxlan-filter.ts";
 import { overlayKey } from "../state.ts";
-import { foreignTables, routeCollisions, unreachableAmong, watchCipher, watchConntrack } from "./host-facts.ts";
+import {
+  foreignTables,
+  routeCollisions,
+  unreachableAmong,
+  watchCipher,
+  watchConntrack,
+  dropSettings,
+} from "./host-facts.ts";
 import { protocolNumber, recognize, recognizeRaw, TOKEN_MASK, tagOf, tagOffsets } from "./packets.ts";
 import { namespaceKeyOf, openNamespace, sandboxAt } from "./places.ts";
 import { HOST_PLACE, type WatchReport, type Sighting, type StepRequest } from "./protocol.ts";
 import { isResponderPort, openUdpResponder } from "./udp-responder.ts";
+import { readDropCounters, risenCounters } from "../../kernel/drop-counters.ts";
+import { hasFeature } from "../../kernel/feature.ts";
+import { traceRules } from "./rule-trace.ts";
 
 export interface ProbeObserver extends Disposable {
   /** The places that could not be watched, with the reason. */
@@ -43,6 +53,14 @@ export async function observe(
   function watchDevices(ns: NetNs, place: string, pointOf: (device: string) => Sighting["at"] | undefined): void {
     const tap = scope.use(openDeviceTap(ns, filter));
     const refused = watchConntrack(ns);
+    const counters = readDropCounters(ns);
+    const isHost = place === HOST_PLACE;
+    const rules = traceRules(scope, ns, {
+      token,
+      family: core.networks.has(place) && hasFeature("nftBridge") ? "bridge" : "inet",
+      admitted: isHost ? request.admitted : [],
+      peers: isHost && encryption !== "none" ? request.peers : [],
+    });
     readers.push((report) => {
       using rtnl = openRtnl(ns);
       for (const { data, link, outgoing } of tap.read()) {
@@ -53,6 +71,12 @@ export async function observe(
       }
       const size = refused();
       if (size !== undefined) report.fullTables[place] = size;
+      report.accounts[place] = {
+        isTraced: rules !== undefined,
+        drops: rules?.().drops ?? [],
+        counters: risenCounters(counters, readDropCounters(ns)),
+        settings: dropSettings(ns),
+      };
       using nft = openNft(ns);
       report.tables[place] = foreignTables(ns, nft);
     });
@@ -111,6 +135,8 @@ export async function observe(
     missing,
     report(addresses) {
       const report: WatchReport = {
+        accounts: {},
+        addresses: core.namespaces.host.rtnl.addrs().map(({ address }) => address),
         sightings: [],
         listeners: {},
         tables: {},

@@ -1,12 +1,13 @@
-/** Checks with pings that full-size packets make the round trip, and otherwise finds the largest that does. */
+/** Counts lost pings, checks that full-size ones make the round trip, and otherwise finds the largest that does. */
 import type { Clock } from "../../base/time/clock.ts";
 import * as libc from "../../kernel/libc.ts";
-import { echo } from "../../kernel/sockets/icmp-probe.ts";
+import { echo, echoSocket } from "../../kernel/sockets/icmp-probe.ts";
 import { familyOf, sockaddr } from "../../kernel/sockets/inet.ts";
 import type { NetNs } from "../../kernel/types.ts";
 import type { SizeResult } from "./protocol.ts";
 import { localEnd, openSocket } from "./sender.ts";
 import { largestPassing } from "../../base/net/packet-size.ts";
+import { countLoss } from "../paths/packet-loss.ts";
 
 const SMALL_BYTES = 100;
 const TRIES = 3;
@@ -15,7 +16,8 @@ const MIN_TIMEOUT_MS = 200;
 /** The level and name of IP_MTU and IPV6_MTU. */
 const mtuOptions = { 4: [0, 14], 6: [41, 24] } as const;
 
-function routeTo(ns: NetNs, address: string): { from: string; mtu: number } {
+/** Throws if the namespace has no route. */
+export function routeTo(ns: NetNs, address: string): { from: string; mtu: number } {
   using scope = new DisposableStack();
   const family = familyOf(address);
   const fd = openSocket(scope, ns, family, libc.SOCK_DGRAM);
@@ -24,9 +26,25 @@ function routeTo(ns: NetNs, address: string): { from: string; mtu: number } {
   return { from: localEnd(fd, family).address, mtu: libc.getsockopt(fd, level, name) };
 }
 
-export async function measureSize(ns: NetNs, to: string, clock: Clock, signal: AbortSignal): Promise<SizeResult> {
-  const { from } = routeTo(ns, to);
-  const passes = (size: number, timeoutMs: number) => echo({ from, to, size, timeoutMs, clock, ns, signal });
+interface PingOptions {
+  readonly ns: NetNs;
+  readonly to: string;
+  readonly tag: number;
+  readonly clock: Clock;
+  readonly signal: AbortSignal;
+}
+
+export async function measurePath(options: PingOptions): Promise<Omit<SizeResult, "tcp">> {
+  const { from, mtu } = routeTo(options.ns, options.to);
+  using socket = echoSocket({ ...options, from });
+  const loss = await countLoss(socket, options.clock, options.signal);
+  // Random losses would pass for a size limit.
+  return { ...loss, ...(loss.lost > 0 ? { mtu, largest: 0 } : await measureSize(options, from)) };
+}
+
+async function measureSize(options: PingOptions, from: string): Promise<Pick<SizeResult, "mtu" | "largest">> {
+  const { ns, to, clock } = options;
+  const passes = (size: number, timeoutMs: number) => echo({ ...options, from, size, timeoutMs });
   let mtu = 0;
   let timeoutMs = FIRST_TIMEOUT_MS;
   for (let attempt = 0; attempt < TRIES; attempt++) {

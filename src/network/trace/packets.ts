@@ -115,6 +115,14 @@ export function recognizeRaw(data: Buffer, token: number, family: 4 | 6, protoco
   return packet && recognizeTransport(packet, token);
 }
 
+/** Recognizes a probe or its reply by the tag alone, in a packet that was cut after its transport header. */
+export function recognizeHeader({ payload }: IpPacket, token: number): { index: number } | undefined {
+  const tag = [4, 8]
+    .map((at) => (payload.length >= at + 4 ? payload.readUInt32BE(at) : 0))
+    .find((one) => one >>> 8 === token);
+  return tag === undefined ? undefined : { index: (tag & 0xff) >> 1 };
+}
+
 function recognizeTransport({ protocol, address, payload }: IpPacket, token: number): RecognizedProbe | undefined {
   const found = (tag: number, kind: Sighting["kind"], port: number) =>
     tag >>> 8 === token ? { index: (tag & 0xff) >> 1, kind, address, port, tunnelSource: "" } : undefined;

@@ -24,7 +24,17 @@ export interface TraceInputs {
 type Path = Omit<PlannedWay, "address" | "share">;
 type Steps = PlannedWay["steps"];
 
-export const unknownPath: Path = { steps: [], name: "", network: "", place: "", host: "", otherNetwork: "", port: 0 };
+export const unknownPath: Path = {
+  steps: [],
+  name: "",
+  network: "",
+  place: "",
+  host: "",
+  otherNetwork: "",
+  port: 0,
+  names: [],
+  isPending: false,
+};
 
 const choices = {
   random: "chosen at random",
@@ -60,7 +70,7 @@ export function planWays(
     const sticky = network.balance === "client" ? taskForClient(serving, plainIp(client)) : undefined;
     return (sticky ? [{ ...sticky, share: 1 }] : serving).map((one) => {
       const at = address.includes(":") ? one.address6 : one.address;
-      return { address: at, share: one.share, ...pathTo(at, inputs) };
+      return { address: at, share: one.share / addresses.length, ...pathTo(at, inputs) };
     });
   });
   return { steps, ways, ...balanced };

@@ -1,7 +1,7 @@
 /** Implements this host's steps of a trace. `src/diagnostics/trace` directs them. Start reading here. */
 import { randomUUID } from "node:crypto";
 import { notFound, unavailable } from "../../base/errors.ts";
-import { canonicalIp, plainIp } from "../../base/net/address.ts";
+import { canonicalIp, plainIp, parseIp } from "../../base/net/address.ts";
 import { readFileIfAny } from "../../base/storage/file.ts";
 import type { Core } from "../core.ts";
 import { ingressOf } from "../datapath/balancer-state.ts";
@@ -12,13 +12,31 @@ import { encryptionOf, parseOverlay, underlayMtu } from "../drivers/overlay.ts";
 import type { NetworkView, PortInfo } from "../inspect/types.ts";
 import { egressRoute, gatewayOf } from "../plan/inputs.ts";
 import { INGRESS_SANDBOX_ID, type NetworkState, type SandboxState } from "../state.ts";
-import { lookUpName, type NameLookup } from "./name-lookup.ts";
+import { lookUpName, type NameLookup, type ProgramSetup } from "./name-lookup.ts";
 import { observe, type ProbeObserver } from "./observer.ts";
-import { measureSize } from "./packet-size.ts";
+import { measurePath, routeTo } from "./packet-size.ts";
 import { namespaceKeyOf, openNamespace, sandboxAt } from "./places.ts";
 import { choiceOf, planWays, unknownPath } from "./plan.ts";
-import { HOST_PLACE, type TraceProber, type TracedHost, type TracedNetwork, type TracedPort } from "./protocol.ts";
+import {
+  HOST_PLACE,
+  type TraceProber,
+  type TracedHost,
+  type TracedNetwork,
+  type TracedPort,
+  MAX_PROBES,
+  type PlannedWay,
+  type StepRequest,
+} from "./protocol.ts";
 import { sendProbe } from "./sender.ts";
+import { tagOf } from "./packets.ts";
+import { ownersOf, proxyNote } from "./program-notes.ts";
+import { narrowUplink } from "./host-facts.ts";
+import { sandboxSubject, workloadOf } from "../policy/members.ts";
+import { workloadName } from "../../base/policy/identity.ts";
+import { judge } from "../../base/policy/verdict.ts";
+import type { NetNs } from "../../kernel/types.ts";
+import type { OutsideNames } from "../policy/outside-names.ts";
+import type { DataPaths } from "../paths/data-paths.ts";
 
 /** A watch ends after this time if its trace is abandoned. It must outlast the trace's last probe. */
 const SESSION_MS = 45_000;
@@ -29,12 +47,21 @@ export interface ProberParts {
   readonly names: SandboxDns;
   readonly datapath: Datapath;
   readonly encryption: NetworkEncryption;
+  readonly outsideNames: OutsideNames;
+  readonly dataPaths: DataPaths;
+}
+
+/** What the engine knows and the network module does not. */
+export interface ProberHost {
+  hostname(): string;
+  /** Reads the files that the container's programs see, which it may have replaced. */
+  setupOf(sandboxId: string): Partial<ProgramSetup>;
 }
 
 export function createProber(
   parts: ProberParts,
   view: Pick<NetworkView, "networks" | "services" | "ports">,
-  hostname: () => string,
+  { hostname, setupOf }: ProberHost,
 ): TraceProber {
   const { core, names, datapath } = parts;
   const { clock } = core;
@@ -48,27 +75,78 @@ export function createProber(
     addresses: hostAddresses(core),
   });
 
-  async function resolve(sandbox: SandboxState | undefined, place: string, name: string, signal: AbortSignal) {
-    const address = canonicalIp(name);
-    if (address || name === "") {
-      return { lookup: "found", servers: [], addresses: address ? [address] : [], by: "" } satisfies NameLookup;
-    }
+  async function resolve(
+    sandbox: SandboxState | undefined,
+    ns: NetNs,
+    request: StepRequest<"plan">,
+    signal: AbortSignal,
+  ) {
+    const { to, port, isUdp } = request;
     const read = (path: string) => readFileIfAny(path) ?? "";
     const files = sandbox ? names.files(sandbox) : { hosts: read("/etc/hosts"), resolvConf: read("/etc/resolv.conf") };
-    using ns = open(place);
-    const found = await lookUpName(ns, name, files, clock, signal);
-    // A UDP response holds only some of a large service's tasks.
-    const all = sandbox && found.by !== "/etc/hosts" ? names.lookup(sandbox.id, name) : undefined;
-    return all?.length ? { ...found, addresses: all } : found;
+    const setup = { ...files, env: [], isMusl: false, ...(sandbox && to !== "" && setupOf(sandbox.id)) };
+    const [literal, resolver] = [canonicalIp(to), sandbox && names.describe(sandbox.id)];
+    const found =
+      literal || to === ""
+        ? { ...noLookup, addresses: literal ? [literal] : [] }
+        : await lookUpName(to, { ns, setup, resolver, clock, signal });
+    const [four, six] = [
+      found.addresses.filter((one) => !one.includes(":")),
+      found.addresses.filter((one) => one.includes(":")),
+    ];
+    const proxy = port > 0 && !isUdp ? proxyNote(setup.env, to) : undefined;
+    const owners = resolver && !literal ? ownersOf(resolver, found.by === "/etc/hosts" ? to : found.name) : [];
+    const hidden =
+      found.by === "/etc/hosts" &&
+      owners[0] &&
+      !owners.some(({ name }) => sandbox?.endpoints.some((one) => one.name === name));
+    return {
+      ...found,
+      addresses: four.length > 0 && !request.isIpv6 ? four : six,
+      hasIpv6: four.length > 0 && !request.isIpv6 && six.some((address) => hasRoute(ns, address)),
+      owners: found.by === "/etc/hosts" ? [] : owners,
+      notes: [
+        ...found.notes,
+        ...(proxy ? [proxy] : []),
+        ...(hidden ? [`/etc/hosts hides the DNS record of ${to} on network ${owners[0]?.network}`] : []),
+      ],
+    };
+  }
+
+  /** Adds what `to` labels know about an address outside the sandbox's networks. */
+  function judged(
+    sandbox: SandboxState,
+    way: PlannedWay,
+    found: NameLookup,
+    { port, isUdp }: StepRequest<"plan">,
+  ): PlannedWay {
+    const caller = sandboxSubject(sandbox);
+    const learned = parts.outsideNames.learned.of(workloadName(caller.workload));
+    const known = learned.flatMap(({ name, address }) => (address === way.address ? name : []));
+    const all = [...new Set([...known, ...(found.isLearned ? [found.name] : [])])];
+    const verdictWith = (names: readonly string[]) =>
+      judge({
+        caller,
+        names,
+        address: parseIp(way.address),
+        isHost: hostAddresses(core).includes(way.address),
+        port: port === 0 ? { protocol: "ping" } : { protocol: isUdp ? "udp" : "tcp", port },
+      }).verdict;
+    return { ...way, names: all, isPending: verdictWith(all) === "allowed" && verdictWith(known) !== "allowed" };
   }
 
   return {
-    async plan({ place, from, to, hosts }, signal) {
+    async plan(request, signal) {
+      const { place, from, to, hosts } = request;
       const sandbox = sandboxAt(core, place);
-      const { lookup, servers, addresses, by } = await resolve(sandbox, place, to, signal);
+      using ns = open(place);
+      const found = await resolve(sandbox, ns, request, signal);
+      const { lookup, servers, failure, isConfined, hasIpv6, owners, notes, addresses, by } = found;
       const host = thisHost();
       const steps = by === "" ? [] : [{ where: from, what: `${by}: ${to} is ${addresses.join(", ")}`, ok: true }];
-      const common = { host, lookup, servers };
+      const workload = sandbox && workloadOf(sandbox);
+      const stack = workload?.kind === "service" ? workload.stack : "";
+      const common = { host, lookup, servers, failure, isConfined, hasIpv6, owners, stack, notes };
       if (!sandbox?.path) {
         if (sandbox) steps.push({ where: from, what: "uses the host network: the host's routes apply", ok: true });
         const ways = addresses.map((address) => ({ ...unknownPath, address, share: 1 / addresses.length }));
@@ -90,7 +168,17 @@ export function createProber(
         const network = core.networks.get(networkId);
         return network && role === "user" && !network.spec.ingress ? [describeNetwork(core, network)] : [];
       });
-      return { ...common, ...planned, place: sandbox.id, networks, steps: [...steps, ...planned.steps] };
+      const isRouted = (way: PlannedWay) => way.network === "" && way.place === "";
+      const uplinks = planned.ways.filter(isRouted).flatMap(({ address }) => narrowUplink(core, ns, address) ?? []);
+      return {
+        ...common,
+        ...planned,
+        place: sandbox.id,
+        networks,
+        steps: [...steps, ...planned.steps],
+        ways: planned.ways.map((way) => (isRouted(way) ? judged(sandbox, way, found, request) : way)),
+        notes: [...notes, ...new Set(uplinks)],
+      };
     },
 
     async ports({ name, port, protocol }) {
@@ -131,11 +219,35 @@ export function createProber(
       }
     },
 
-    async measure({ place, address }, signal) {
+    async measure({ place, address, token, host, network }, signal) {
       using ns = open(place);
-      return await measureSize(ns, address, clock, signal);
+      const [pings, tcp] = await Promise.all([
+        measurePath({ ns, to: address, tag: tagOf(token, MAX_PROBES - 1), clock, signal }),
+        host === "" ? undefined : parts.dataPaths.exchange(network, host),
+      ]);
+      return { ...pings, tcp };
     },
   };
+}
+
+const noLookup = {
+  lookup: "found",
+  servers: [],
+  addresses: [],
+  by: "",
+  name: "",
+  failure: "",
+  isConfined: false,
+  isLearned: false,
+  notes: [],
+} satisfies NameLookup;
+
+function hasRoute(ns: NetNs, address: string): boolean {
+  try {
+    return routeTo(ns, address).from !== "";
+  } catch {
+    return false;
+  }
 }
 
 /** The host's addresses, those of its own interfaces before those of Skein's bridges. */

@@ -66,6 +66,10 @@ const way = struct({
   otherNetwork: str,
   /** The container's port, if NAT changes it. */
   port: int,
+  /** The DNS names through which the source's `to` labels admit the address, if it connects after this lookup. */
+  names: list(str),
+  /** Its labels allow the connection by a name that it has not resolved to this address yet. */
+  isPending: bool,
 });
 export type PlannedWay = Decoded<typeof way>;
 
@@ -80,6 +84,11 @@ const planRequest = struct({
   to: str,
   /** Host names by address. */
   hosts: dict(str),
+  /** Plans the name's IPv6 addresses instead of its IPv4 addresses. */
+  isIpv6: bool,
+  /** What the probes will be sent to; port 0 for a ping. */
+  port: upTo(MAX_PORT),
+  isUdp: bool,
 });
 const planResponse = struct({
   host,
@@ -89,6 +98,18 @@ const planResponse = struct({
   /** "unknown": no server has the name. "silent": no server responded, although `ways` may be known. */
   lookup: oneOf("found", "unknown", "silent"),
   servers: list(str),
+  /** What the DNS servers did, if the lookup failed. */
+  failure: str,
+  /** The source has only internal networks, so its lookups are not forwarded. */
+  isConfined: bool,
+  /** The ways are IPv4, and the name also has an IPv6 address to which the source has a route. */
+  hasIpv6: bool,
+  /** The services and containers that have the name on the source's networks. */
+  owners: list(struct({ name: str, network: str, isAnswer: bool })),
+  /** The source's stack; "" if it has none. */
+  stack: str,
+  /** Why a program could get another result than the probes. */
+  notes: list(str),
   /** The virtual IP that the destination resolves to, with the name of its service. */
   vip: str,
   service: str,
@@ -129,6 +150,8 @@ const watchRequest = struct({
   encryption: oneOf("none", "esp", "wireguard"),
   /** The data path addresses of the hosts with which encrypted packets are counted. */
   peers: few(ip),
+  /** The addresses of the ways that are `isPending`. */
+  admitted: few(ip),
 });
 /** The routes to `addresses` are checked. */
 const collectRequest = struct({ session: str, addresses: few(ip) });
@@ -191,7 +214,37 @@ const collision = struct({
 });
 export type RouteCollision = Decoded<typeof collision>;
 
+/** A rule that dropped or rejected a probe. */
+const ruleDrop = struct({
+  /** With its family: "inet filter". */
+  table: str,
+  chain: str,
+  /** "" for the chain's policy. */
+  rule: str,
+  /** -1 for a tunnel's packet, which is known only by its addresses. */
+  index: int,
+  source: str,
+  address: str,
+});
+export type RuleDrop = Decoded<typeof ruleDrop>;
+
+/** What the kernel itself says about one namespace during a trace. */
+const account = struct({
+  /** Whether `drops` is complete for nftables. */
+  isTraced: bool,
+  drops: list(ruleDrop),
+  /** The counters of discarded packets that rose, and by how much. Other traffic counts too. */
+  counters: dict(int),
+  /** The sysctls that can stop a probe. */
+  settings: dict(str),
+});
+export type KernelAccount = Decoded<typeof account>;
+
 const watchReport = struct({
+  /** By place or network ID. */
+  accounts: dict(account),
+  /** The host's own addresses. */
+  addresses: list(str),
   sightings: list(sighting),
   listeners: dict(list(struct({ address: str, port: int }))),
   /** By place, the nftables and iptables tables that are not Skein's. */
@@ -207,9 +260,28 @@ const watchReport = struct({
 });
 export type WatchReport = Decoded<typeof watchReport>;
 
-/** `largest` is the size of the largest packet that made the round trip; 0 if the target does not respond to pings. */
-const sizeResult = struct({ mtu: int, largest: int });
+/** A TCP connection between two hosts' daemons through an overlay, with full-size segments in both directions. */
+const exchange = struct({
+  state: oneOf("ok", "unconnected", "stalled"),
+  /** If it failed: the counters of discarded packets that rose on this host and on the other. */
+  here: dict(int),
+  there: dict(int),
+});
+export type TcpExchange = Decoded<typeof exchange>;
+
+const sizeResult = struct({
+  mtu: int,
+  /** The size of the largest packet that made the round trip; 0 if pings do not return, or too few. */
+  largest: int,
+  /** Small pings. */
+  sent: int,
+  lost: int,
+  tcp: optional(exchange),
+});
 export type SizeResult = Decoded<typeof sizeResult>;
+
+/** `host` and `network`: the tunnel that leads to the address, if any. */
+const measureRequest = struct({ place: str, address: ip, token: upTo(MAX_TOKEN), host: str, network: str });
 
 const container = struct({ name: str, place: str, isRunning: bool, networks: list(str) });
 export type TracedContainer = Decoded<typeof container>;
@@ -221,7 +293,7 @@ export const traceSteps = {
   watch: { request: watchRequest, response: watchResponse },
   send: { request: sendRequest, response: list(probeOutcome) },
   collect: { request: collectRequest, response: watchReport },
-  measure: { request: struct({ place: str, address: ip }), response: sizeResult },
+  measure: { request: measureRequest, response: sizeResult },
 };
 
 export type TraceStepName = keyof typeof traceSteps;

@@ -2,7 +2,7 @@
 import type { Network, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { invalid, notFound } from "../../base/errors.ts";
 import { contains, formatIp, type Ip, parseCidr, parseIp } from "../../base/net/address.ts";
-import { canonicalName, isDnsName } from "../../base/policy/destinations.ts";
+import { canonicalName, isDnsName, nonPublicSubnets } from "../../base/policy/destinations.ts";
 import { callerOf, workloadName } from "../../base/policy/identity.ts";
 import { noPolicy, parsePorts } from "../../base/policy/labels.ts";
 import {
@@ -12,13 +12,16 @@ import {
   type PolicyPort,
   type PolicySubject,
   type PolicyVerdict,
+  mayResolve,
+  type OutsideCall,
 } from "../../base/policy/verdict.ts";
 import { driverName } from "../manager/allocator/drivers.ts";
 import { isSkeinNode } from "../manager/control/roles.ts";
 import { isOnNode } from "../manager/tasks.ts";
 import type { ControlApi } from "../types.ts";
 import { networkIdsOf, subjectOf } from "./specs.ts";
-import { enforcementWarnings } from "./warnings.ts";
+import { enforcementWarnings, missingCallers } from "./warnings.ts";
+import { PortConfig_Protocol } from "#proto/docker/swarmkit/types_pb.js";
 
 type SwarmState = Pick<ControlApi, "services" | "networks" | "tasks" | "nodes" | "node">;
 
@@ -35,26 +38,96 @@ export interface PolicyQuery {
   readonly port: string;
 }
 
-export function checkPolicy(swarm: SwarmState, query: PolicyQuery): PolicyCheck {
+/** An address that a task of the caller gets for the destination. */
+export interface ResolvedTarget {
+  readonly address: string;
+  /** The DNS names through which the task's firewall admits it. */
+  readonly names: readonly string[];
+  /** It belongs to the task's host. */
+  readonly isHost: boolean;
+}
+
+/** The caller's service if only one of its tasks can tell what the destination is: a DNS name, an alias or an outside address. */
+export function resolverFor(swarm: SwarmState, query: PolicyQuery): Service | undefined {
+  parsePort(query.port);
+  const [caller, address] = [partyNamed(swarm, query.from, undefined), parseIp(query.to)];
+  if (!caller || (address ? partyAt(swarm, caller, address) : /[:/]/.test(query.to))) return undefined;
+  const isExact = swarm.services().some(({ id, spec }) => [id, spec?.annotations?.name].includes(query.to));
+  return isExact ? undefined : caller.service;
+}
+
+/** The connection passes if it does to one of `targets`. Without any, the destination is looked up in the swarm's state. */
+export function checkPolicy(
+  swarm: SwarmState,
+  query: PolicyQuery,
+  targets: readonly ResolvedTarget[] = [],
+): PolicyCheck {
   const port = parsePort(query.port);
   const caller = partyNamed(swarm, query.from, undefined);
   if (!caller) throw notFound(`service ${query.from} not found`);
-  const address = parseIp(query.to);
-  const callee = address ? partyAt(swarm, caller, address) : partyNamed(swarm, query.to, caller);
-  const tasks = swarm.tasks().filter((task) => task.serviceId === caller.service?.id && isOnNode(task));
   const asked = { from: workloadName(caller.subject.workload), port: formatPort(port) };
-  if (callee) return { ...asked, ...checkOverlay(swarm, caller, callee, port, tasks) };
+  const all = targets.map((target) => ({ target, ...checkTarget(swarm, caller, query.to, port, target) }));
+  const [best] = all.toSorted((a, b) => permissiveness[a.verdict] - permissiveness[b.verdict]);
+  if (!best) return { ...asked, ...checkTarget(swarm, caller, query.to, port, undefined) };
+  const others = all
+    .filter(({ to, verdict }) => to !== best.to || verdict !== best.verdict)
+    .map(({ target, to, networks, verdict, reason }) => {
+      const where = networks.length > 0 ? to : target.address;
+      return `the result depends on the answer: ${query.to} also resolves to ${where}, which is ${verdict}: ${reason}`;
+    });
+  const { target: _, ...check } = best;
+  return { ...asked, ...check, warnings: [...new Set([...others, ...all.flatMap(({ warnings }) => warnings)])] };
+}
 
-  const name = canonicalName(query.to);
-  if (!address && !(name.includes(".") && isDnsName(name))) throw notFound(`service ${query.to} not found`);
-  const to = address ? formatIp(address) : name;
-  const isHost = tasks.some(({ nodeId }) => swarm.node(nodeId)?.status?.addr === to);
-  const verdict = judge({ caller: caller.subject, address, names: address ? [] : [name], isHost, port });
+function checkTarget(swarm: SwarmState, caller: Party, text: string, port: PolicyPort, target?: ResolvedTarget) {
+  const address = parseIp(target?.address ?? text);
+  const callee = address ? partyAt(swarm, caller, address) : partyNamed(swarm, text, caller);
+  const tasks = swarm.tasks().filter((task) => task.serviceId === caller.service?.id && isOnNode(task));
+  if (callee) return checkOverlay(swarm, caller, callee, port, tasks);
+
+  const [from, literal] = [workloadName(caller.subject.workload), parseIp(text)];
+  const to = literal ? formatIp(literal) : canonicalName(text);
+  if (!address && !(to.includes(".") && isDnsName(to))) throw notFound(`service ${text} not found`);
+  const isHost = target?.isHost ?? tasks.some(({ nodeId }) => swarm.node(nodeId)?.status?.addr === to);
+  const call = { caller: caller.subject, names: target?.names ?? (address ? [] : [to]), isHost, port };
+  const verdict = judge({ ...call, address });
   const warnings = enforcementWarnings(swarm, [caller.service ?? []].flat());
   if (caller.networks.length > 0 && caller.networks.every(({ spec }) => spec?.internal)) {
-    warnings.push(`${asked.from} is only on internal networks, so it has no route to ${to}`);
+    warnings.push(`${from} is only on internal networks, so it has no route to ${to}`);
   }
-  return { ...asked, to, ...verdict, networks: [], warnings };
+  if (!address && dependsOnAddress(call, to)) {
+    warnings.push(
+      `the result depends on the address of ${to}, which no task of ${from} could resolve; a public one is assumed`,
+    );
+  }
+  return { to, ...verdict, networks: [], warnings };
+}
+
+function dependsOnAddress(call: Omit<OutsideCall, "address">, name: string): boolean {
+  const { policy } = call.caller;
+  const subnets = policy.to.flatMap(({ peers }) =>
+    peers.flatMap((peer) => (peer.kind === "subnet" ? peer.subnet : [])),
+  );
+  const samples = [...subnets, ...nonPublicSubnets].map(({ family, base }) => ({ family, value: base }));
+  const assumed = judge(call).verdict;
+  return mayResolve(policy, name) && samples.some((address) => judge({ ...call, address }).verdict !== assumed);
+}
+
+/** Policy does not apply to published ports, so a refusal on the overlay may protect nothing. */
+function detours(swarm: SwarmState, caller: Party, callee: Party, port: PolicyPort): string[] {
+  const isInside = caller.networks.length > 0 && caller.networks.every(({ spec }) => spec?.internal);
+  if (!("port" in port) || isInside) return [];
+  const addresses = swarm.nodes().flatMap(({ status }) => parseIp(status?.addr ?? "") ?? []);
+  return (callee.service?.endpoint?.ports ?? [])
+    .filter((one) => one.targetPort === port.port && PortConfig_Protocol[one.protocol].toLowerCase() === port.protocol)
+    .filter(({ publishedPort }) => {
+      const call = { caller: caller.subject, port: { ...port, port: publishedPort } };
+      return addresses.some((address) => judge({ ...call, address }).verdict !== "refused");
+    })
+    .map(({ publishedPort }) => {
+      const [from, to] = [workloadName(caller.subject.workload), workloadName(callee.subject.workload)];
+      return `${from} can still reach ${to} through its published port ${publishedPort || "in host mode"}, to which policy does not apply`;
+    });
 }
 
 function parsePort(text: string): PolicyPort {
@@ -82,6 +155,8 @@ function checkOverlay(swarm: SwarmState, caller: Party, callee: Party, port: Pol
   };
   const [best = unreachable] = networks.toSorted((a, b) => permissiveness[a.verdict] - permissiveness[b.verdict]);
   const warnings = enforcementWarnings(swarm, [callee.service ?? []].flat());
+  if (callee.service) warnings.push(...missingCallers([callee.service], swarm).flat());
+  if (best.verdict === "refused") warnings.push(...detours(swarm, caller, callee, port));
   const needsIdentity = best.verdict === "allowed" && shared.every((one) => on(one, false).verdict === "refused");
   if (needsIdentity && tasks.some(({ nodeId }) => !isSkeinNode(swarm.node(nodeId)))) {
     warnings.push(`tasks of ${from} on Docker nodes match only the caller *, so they are refused`);

@@ -1,23 +1,42 @@
 /** Finds policies that do not have the effect that their labels suggest. Pure. */
 import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { ANY_CALLER, callersMatching } from "../../base/policy/identity.ts";
+import { ANY_CALLER, callersMatching, callersOf } from "../../base/policy/identity.ts";
 import { hasFeature } from "../features.ts";
 import { stateOf } from "../manager/tasks.ts";
 import type { ControlApi } from "../types.ts";
 import { hasPolicyLabels, POLICY_FEATURE, policyRevision, subjectOf } from "./specs.ts";
+import { liftedDirections, POLICY_MODE_LABEL, wordsOf } from "../../base/policy/labels.ts";
+import type { ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
+
+type Described = Pick<Service, "spec">;
 
 /** A missing caller is no error, because the services of a stack are created in any order. */
-export function missingCallers(service: Pick<Service, "spec">, swarm: Pick<ControlApi, "services">): string[] {
-  const { workload, policy } = subjectOf(service);
-  if (policy.from.length === 0) return [];
-  const workloads = [workload, ...swarm.services().map((other) => subjectOf(other).workload)];
-  const known = new Set([ANY_CALLER, ...workloads.flatMap(callersMatching)]);
-  return policy.from.flatMap(({ label, peers }) =>
-    peers
-      .filter((caller) => !known.has(caller) && !caller.startsWith("container:"))
-      .map((caller) => `label ${label} of ${workload.name} names ${caller}, which matches no service yet`),
-  );
+export function missingCallers(services: readonly Described[], swarm: Pick<ControlApi, "services">): string[][] {
+  const subjects = services.map(subjectOf);
+  if (subjects.every(({ policy }) => policy.from.length === 0)) return services.map(() => []);
+  const all = [...subjects, ...swarm.services().map(subjectOf)];
+  const known = new Set([ANY_CALLER, ...all.flatMap(({ workload }) => callersMatching(workload))]);
+  return subjects.map(({ workload, policy }) => {
+    const stack = workload.kind === "service" ? workload.stack : "";
+    return policy.from.flatMap(({ label, text }) =>
+      wordsOf(text === "none" ? "" : text)
+        .map((word) => callersOf(word, stack) ?? [])
+        .filter((callers) => !callers.some((caller) => known.has(caller) || caller.startsWith("container:")))
+        .map(([caller]) => `label ${label} of ${workload.name} names ${caller}, which matches no service yet`),
+    );
+  });
+}
+
+/** Warns of a change that opens a service, such as a rollback, or a deploy without the file that has the labels. */
+export function liftedPolicy(before: ServiceSpec | undefined, after: ServiceSpec | undefined): string | undefined {
+  const labels = after?.annotations?.labels;
+  const lifted = after ? liftedDirections(before?.annotations?.labels, labels) : [];
+  if (lifted.length === 0) return undefined;
+  const connections = lifted.map((direction) => (direction === "from" ? "inbound" : "outside")).join(" and ");
+  const why =
+    labels?.[POLICY_MODE_LABEL] === "audit" ? "it is in audit mode" : `it has no ${lifted.join(" or ")} label`;
+  return `the network policy of ${after?.annotations?.name} no longer restricts its ${connections} connections: ${why} now`;
 }
 
 /** Names the nodes that run tasks of these services without enforcing their current labels. */

@@ -29,6 +29,7 @@ const zone: Record<string, Answer[]> = {
     a("cdn.example.net", outside.cdn),
   ],
   "a.b.example.org": [a("a.b.example.org", outside.wild)],
+  "intranet.example.com": [a("intranet.example.com", outside.intranet)],
   "other.example.com": [a("other.example.com", outside.other)],
 };
 

@@ -51,9 +51,12 @@ const special: Record<string, (args: unknown[]) => unknown> = {
   refusedTunnels: () => controller.view.refusedTunnels(),
   trace: ([id, to]) =>
     controller
-      .prober(() => "h1")
+      .prober({ setupOf: () => ({}), hostname: () => "h1" })
       .then(({ plan }) =>
-        plan({ place: String(id), from: "c1", to: String(to), hosts: {} }, AbortSignal.timeout(5_000)),
+        plan(
+          { place: String(id), from: "c1", to: String(to), hosts: {}, isIpv6: false, port: 0, isUdp: false },
+          AbortSignal.timeout(5_000),
+        ),
       ),
   stop: async () => {
     await controller[Symbol.asyncDispose]();

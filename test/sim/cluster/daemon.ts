@@ -28,6 +28,7 @@ import "../../../src/engine/swarm/images/collect.ts";
 import "../../../src/engine/swarm/images/deploy.ts";
 import "../../../src/engine/swarm/images/pinned.ts";
 import "../../../src/engine/swarm/images/relay.ts";
+import { checkPolicy } from "../../../src/swarm/policy/check.ts";
 
 const DIAL_TIMEOUT_MS = 5_000;
 
@@ -65,6 +66,7 @@ export class SimDaemon {
           interfaces,
           pinImage: (one) => pins.pin(one),
           localNetwork: () => undefined,
+          tracer: async () => ({ check: async (control, query) => checkPolicy(control, query) }),
         }),
       ]);
     const managers = swarm.local().remoteManagers;

@@ -13,6 +13,7 @@ import { swarmInfo } from "../../../src/api/swarm/info.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import type { HostInterface } from "../../../src/engine/swarm/address.ts";
 import { FakeSwarm } from "./fake.ts";
+import { checkPolicy } from "../../../src/swarm/policy/check.ts";
 
 export const oneInterface: HostInterface[] = [
   { name: "lo", kind: "", up: true, loopback: true, addresses: ["127.0.0.1"] },
@@ -81,6 +82,7 @@ export async function startFake(socket?: string, advertise?: string) {
         interfaces: () => oneInterface,
         advertise,
         pinImage: async () => [],
+        tracer: async () => ({ check: async (control, query) => checkPolicy(control, query) }),
         localNetwork: (ref) =>
           ref === "mybridge" ? { name: "mybridge", driver: "bridge", scope: "local" } : undefined,
       }),

@@ -8,9 +8,9 @@ import {
   STACK_LABEL,
   type Workload,
 } from "../../../src/base/policy/identity.ts";
-import { parsePolicy } from "../../../src/base/policy/labels.ts";
+import { parsePolicy, liftedDirections } from "../../../src/base/policy/labels.ts";
 import { judge, mayResolve, type PolicyPort, serviceSubject } from "../../../src/base/policy/verdict.ts";
-import { labelOfGroup } from "../../../src/base/labels/validate.ts";
+import { labelOfGroup, labelProblem } from "../../../src/base/labels/validate.ts";
 
 const prefixed = (labels: Record<string, string>) =>
   Object.fromEntries(Object.entries(labels).map(([label, value]) => [`skein.policy.${label}`, value]));
@@ -45,7 +45,8 @@ test("each form of caller matches its workloads and no others", () => {
   assert.deepEqual(admitted("blog/api"), ["foreign"]);
   assert.deepEqual(admitted("shop/*"), ["api", "web"]);
   assert.deepEqual(admitted("/api"), ["lone"]);
-  assert.deepEqual(admitted("container:api web,\n/shop_api"), ["web", "lookalike", "container"]);
+  assert.deepEqual(admitted("container:api web,\n/shop_api"), ["api", "web", "lookalike", "container"]);
+  assert.deepEqual(admitted("blog_api shop_web"), ["web", "foreign"], "the names that Skein prints");
   assert.deepEqual(admitted("none"), []);
   assert.deepEqual(admitted("*"), Object.keys(workloads));
   for (const workload of [...Object.values(workloads), service("shop", "none")].filter((one) => one !== undefined)) {
@@ -178,4 +179,25 @@ test("misspelt prefixes are recognized, and other labels are not", () => {
   ]) {
     assert.ok(!labelOfGroup({ [label]: "" }, "skein.policy"), label);
   }
+});
+
+test("a caller that can never match is refused, unless the label had it already", () => {
+  const problem = (from: string, before = "") =>
+    labelProblem("service", prefixed({ from }), prefixed({ from: before }));
+  for (const word of ["10.0.0.0/8", "10.0.1.5", "web.1", "shop/api.example.com"]) {
+    assert.match(problem(`api, ${word}`) ?? "", /^invalid value of label skein\.policy\.from: /, word);
+    assert.equal(problem(`api, ${word}`, word), undefined, word);
+  }
+  assert.equal(problem("shop_api my.stack/api container:a.b"), undefined);
+});
+
+test("a direction is lifted when its last label goes, or by audit mode", () => {
+  const both = { "80.from": "api", to: "none" };
+  const lifted = (before: Record<string, string>, after: Record<string, string>) =>
+    liftedDirections(prefixed(before), prefixed(after)).join();
+  assert.deepEqual(
+    [lifted(both, {}), lifted(both, { to: "internet" }), lifted(both, { ...both, mode: "audit" })],
+    ["from,to", "from", "from,to"],
+  );
+  assert.deepEqual([lifted({}, both), lifted({ ...both, mode: "audit" }, {}), lifted(both, both)], ["", "", ""]);
 });

@@ -14,6 +14,8 @@ import { FlowStore } from "../../../src/diagnostics/flows/store.ts";
 import { suggestPolicy } from "../../../src/diagnostics/flows/suggest.ts";
 import { FlowSum } from "../../../src/diagnostics/flows/sum.ts";
 import { VirtualClock } from "../../support/virtual-clock.ts";
+import { Lookups } from "../../../src/network/flows/lookups.ts";
+import { serviceSubject } from "../../../src/base/policy/verdict.ts";
 
 const DAY_MS = 86_400_000;
 const service = (name: string, stack = "shop"): FlowParty => ({ kind: "service", name: `${stack}_${name}`, stack });
@@ -193,4 +195,24 @@ test("the suggested file states its period, and recorded text cannot add to it",
   assert.match(text, /observed from 1970-01-01T00:00:00Z to 1970-01-01T02:00:00Z \(2 h\)/);
   const labels = { "skein.policy.from": "none", "skein.policy.to": "none", "skein.policy.mode": "audit" };
   assert.deepEqual(parse(text), { version: "3.10", services: { db: { deploy: { labels } } } });
+});
+
+test("suggest allows the lookups of audit mode that have no address, and marks an address without a name", () => {
+  const lookups = new Lookups();
+  const audited = serviceSubject("shop_db", { [STACK_LABEL]: "shop", "skein.policy.mode": "audit" });
+  for (const name of ["_db._tcp.example.com", "txt.example.com", "missing.example.com"])
+    lookups.add(audited, {
+      sandboxId: "a",
+      name,
+      verdict: "allowed",
+      addresses: [],
+      isUnknown: name.startsWith("missing"),
+    });
+  const recorded = lookups.take().samples.map((sample) => ({ ...sample, first: 1, last: 2 }));
+  const { labels, notes } = suggested([...recorded, flow(db, address("192.168.1.9"), 5432, outside)], {}, ["to"]);
+  assert.deepEqual(labels, { "skein.policy.53/udp.to": "_db._tcp.example.com", "skein.policy.5432.to": "192.168.1.9" });
+  assert.deepEqual(notes.slice(1), [
+    "not allowed: dns to txt.example.com, which was looked up but not connected to",
+    "no lookup of 192.168.1.9 was recorded: if the application resolves a name to it, list that name instead",
+  ]);
 });

@@ -5,6 +5,7 @@ import { diagnose } from "../../../src/diagnostics/trace/diagnose.ts";
 import type { ObservedHost, ProbedPath } from "../../../src/diagnostics/trace/path.ts";
 import { observedSteps } from "../../../src/diagnostics/trace/steps.ts";
 import type { CipherReport, WatchReport, RouteCollision, Sighting } from "../../../src/network/trace/protocol.ts";
+import type { KernelAccount, SizeResult } from "../../../src/network/trace/protocol.ts";
 
 /** A probe from web.1 on alpha to db.1 on beta, and its reply, in the order in which they are seen. */
 const journey = [
@@ -31,11 +32,12 @@ interface Scene extends Partial<Omit<ProbedPath, "result" | "network">> {
   readonly beta?: Partial<WatchReport> | null;
   readonly encryption?: "esp" | "wireguard";
   readonly place?: string;
+  readonly isRouted?: boolean;
 }
 
 function observed(
   last: Stage,
-  { reply = "none", alpha, beta, encryption, place = "db", ...rest }: Scene = {},
+  { reply = "none", alpha, beta, encryption, place = "db", isRouted, ...rest }: Scene = {},
 ): ProbedPath {
   const seen = journey.slice(0, journey.findIndex(([stage]) => stage === last) + 1);
   const hostOf = (name: string, dataPath: string, more: Partial<WatchReport> | null | undefined): ObservedHost => {
@@ -47,7 +49,16 @@ function observed(
         return { index: 0, kind, at, place, outgoing, tunnelSource, device: "eth0", address: "10.0.1.5", port: 5432 };
       });
     const listeners = { db: [{ address: "0.0.0.0", port: 5432 }] };
-    const empty = { tables: {}, fullTables: {}, ciphers: [], collisions: [], unreachable: {}, strangers: [] };
+    const empty = {
+      accounts: {},
+      addresses: [dataPath],
+      tables: {},
+      fullTables: {},
+      ciphers: [],
+      collisions: [],
+      unreachable: {},
+      strangers: [],
+    };
     const report = more === null ? undefined : { ...empty, sightings, listeners, ...more };
     return { name, dataPath, report, whyUnobserved: report ? "" : `${name} runs Docker Engine` };
   };
@@ -63,14 +74,16 @@ function observed(
       port: 5432,
       host: place ? hostOf("beta", "192.0.2.2", beta) : undefined,
     },
-    network: {
-      id: "net",
-      name: "shop",
-      driver: "overlay",
-      internal: false,
-      encryption: encryption ?? "none",
-      overhead: 50,
-    },
+    network: isRouted
+      ? undefined
+      : {
+          id: "net",
+          name: "shop",
+          driver: "overlay",
+          internal: false,
+          encryption: encryption ?? "none",
+          overhead: 50,
+        },
     otherNetwork: "",
     tunnelPort: 4789,
     fault: "",
@@ -83,10 +96,11 @@ function observed(
 const cipher = (peer: string, more: Partial<CipherReport>) => ({
   ciphers: [{ peer, sent: false, received: false, decrypted: false, hasSendKey: true, wrongKey: false, ...more }],
 });
-const esp = (alpha: Partial<CipherReport>, beta: Partial<CipherReport> = {}): Scene => ({
+const esp = (alpha: Partial<CipherReport>, beta: Partial<CipherReport> = {}, more: Scene = {}): Scene => ({
   encryption: "esp",
-  alpha: cipher("192.0.2.2", alpha),
-  beta: cipher("192.0.2.1", beta),
+  hostResponds: true,
+  alpha: { ...cipher("192.0.2.2", alpha), ...more.alpha },
+  beta: { ...cipher("192.0.2.1", beta), ...more.beta },
 });
 const listening = (...sockets: [string, number][]) => ({
   listeners: { db: sockets.map(([address, port]) => ({ address, port })) },
@@ -105,6 +119,16 @@ const collision = (more: Partial<RouteCollision>) => ({
     },
   ],
 });
+const size = (more: Partial<SizeResult>) => ({ mtu: 1450, largest: 1450, sent: 40, lost: 0, tcp: undefined, ...more });
+const account = (place: string, more: Partial<KernelAccount>) => ({
+  accounts: { [place]: { isTraced: true, drops: [], counters: {}, settings: {}, ...more } },
+});
+const rule = { table: "inet ufw", chain: "input", rule: "drop", source: "", address: "" };
+/** A rule that dropped the probe itself, or the tunnel's packets in both directions. */
+const dropped = (place: string) => account(place, { drops: [{ ...rule, index: 0 }] });
+const tunnelDropped = (peer: string) =>
+  account("host", { drops: [{ ...rule, index: -1, source: peer, address: peer }] });
+const [atAlpha, atBeta] = [tunnelDropped("192.0.2.2"), tunnelDropped("192.0.2.1")];
 const published = { port: 8080, owner: "db", isMesh: true, proxied: false };
 const refusal = {
   verdict: "refused",
@@ -132,7 +156,7 @@ const cases: [what: string, last: Stage, scene: Scene, cause: string, sentence: 
   [
     "an output filter in the source",
     "nothing",
-    { reply: "unsent" },
+    { reply: "unsent", alpha: dropped("web") },
     "container-filter",
     /inside web\.1 on alpha drops outgoing/,
   ],
@@ -146,22 +170,28 @@ const cases: [what: string, last: Stage, scene: Scene, cause: string, sentence: 
   [
     "the source host's firewall",
     "enters the tunnel",
-    {},
+    { alpha: atAlpha },
     "host-firewall",
     /on alpha drops outgoing UDP port 4789 to beta;/,
   ],
   [
     "a firewall between",
     "leaves alpha",
-    {},
+    { hostResponds: true },
     "network-firewall",
-    /between the hosts drops UDP port 4789: packets leave alpha and never reach beta;/,
+    /^UDP port 4789 to 192\.0\.2\.2 is lost between the hosts, although pings pass: packets leave alpha and never reach beta;/,
   ],
-  ["the same, one way", "leaves alpha", { reversePasses: true }, "one-way", /in this direction only/],
+  [
+    "the same, one way",
+    "leaves alpha",
+    { hostResponds: true, reversePasses: true },
+    "one-way",
+    /in this direction only/,
+  ],
   [
     "the target host's firewall",
     "reaches beta",
-    { beta: { tables: { host: ["inet ufw"] } } },
+    { beta: atBeta },
     "host-firewall",
     /on beta drops incoming UDP port 4789 from alpha; .*table inet ufw/,
   ],
@@ -172,46 +202,127 @@ const cases: [what: string, last: Stage, scene: Scene, cause: string, sentence: 
     "unknown-sender",
     /--data-path-addr/,
   ],
-  ["an unrelated foreign sender", "reaches beta", { beta: { strangers: ["203.0.113.9"] } }, "host-firewall", /on beta/],
-  ["an input filter in the target", "reaches db", {}, "container-filter", /inside db\.1 on beta drops incoming/],
+  [
+    "an unrelated foreign sender",
+    "reaches beta",
+    { beta: { ...atBeta, strangers: ["203.0.113.9"] } },
+    "host-firewall",
+    /on beta/,
+  ],
+  [
+    "an input filter in the target",
+    "reaches db",
+    { beta: dropped("db") },
+    "container-filter",
+    /inside db\.1 on beta drops incoming/,
+  ],
   [
     "a filter's reset is not a closed port",
     "reaches db",
-    { reply: "reset", beta: listening() },
+    { reply: "reset", beta: { ...listening(), ...dropped("db") } },
     "container-filter",
     /rejects incoming/,
   ],
-  ["a full accept queue", "is delivered", {}, "backlog", /listens on port 5432 but does not respond/],
   [
-    "an output filter in the target",
+    "a full accept queue",
     "is delivered",
-    { beta: { tables: { db: ["ip filter"] } } },
-    "container-filter",
-    /drops the replies/,
+    { beta: account("db", { counters: { TcpExtListenOverflows: 5 } }) },
+    "backlog",
+    /listens on port 5432 but does not respond/,
   ],
+  ["an output filter in the target", "is delivered", { beta: dropped("db") }, "container-filter", /drops the replies/],
   [
     "a reply that the target's host drops",
     "reply enters the tunnel",
-    {},
+    { beta: atBeta },
     "one-way",
     /firewall on beta drops outgoing UDP port 4789 to alpha/,
   ],
   [
     "a reply lost between",
     "reply leaves beta",
-    {},
+    { hostResponds: true },
     "one-way",
     /arrives at db\.1 on beta, .* leave beta and never reach alpha/,
   ],
-  ["a reply that the source's host drops", "reply reaches alpha", {}, "one-way", /firewall on alpha drops incoming/],
+  [
+    "a reply that the source's host drops",
+    "reply reaches alpha",
+    { alpha: atAlpha },
+    "one-way",
+    /firewall on alpha drops incoming/,
+  ],
   [
     "a reply that the source drops",
     done,
-    { alpha: { tables: { web: ["ip filter"] } } },
+    { alpha: dropped("web") },
     "container-filter",
     /inside web\.1 on alpha drops the replies/,
   ],
-  ["a late reply is not blamed on a filter", done, {}, "no-reply", /only after the timeout/],
+  [
+    "a late reply is not blamed on a filter",
+    done,
+    {},
+    "lost",
+    /possible causes are a reply that came after the timeout/,
+  ],
+  [
+    "an unreachable data path address",
+    "leaves alpha",
+    { hostResponds: false, beta: { addresses: ["10.9.9.9"] } },
+    "lost",
+    /to 192\.0\.2\.2: .* beta does not have that address; possible causes/,
+  ],
+  [
+    "wrong checksums",
+    "reaches beta",
+    { beta: account("host", { counters: { UdpInCsumErrors: 5 } }) },
+    "checksum",
+    /UdpInCsumErrors rose by 5.* off on alpha/,
+  ],
+  [
+    "one stray checksum error",
+    "reaches beta",
+    { beta: account("host", { counters: { UdpInCsumErrors: 1 } }) },
+    "lost",
+    /no traced nftables rule dropped it, and UdpInCsumErrors rose by 1/,
+  ],
+  [
+    "a reverse path filter",
+    "reaches beta",
+    { beta: account("host", { counters: { TcpExtIPReversePathFilter: 5 } }) },
+    "rp-filter",
+    /rose by 5/,
+  ],
+  [
+    "rules that cannot be traced",
+    "reaches beta",
+    { beta: { ...account("host", {}), tables: { host: ["inet ufw", "iptables-legacy filter"] } } },
+    "lost",
+    /possible causes are the rules of table iptables-legacy filter, /,
+  ],
+  [
+    "another peer's packets were dropped",
+    "reaches beta",
+    { beta: tunnelDropped("192.0.2.7") },
+    "lost",
+    /last seen in beta/,
+  ],
+  [
+    "forwarding is off",
+    "leaves web",
+    { place: "", isRouted: true, alpha: account("host", { settings: { "net.ipv4.ip_forward": "0" } }) },
+    "forwarding",
+    /because net\.ipv4\.ip_forward is 0/,
+  ],
+  ["loss", done, { reply: "accept", size: size({ largest: 0, sent: 80, lost: 24 }) }, "packet-loss", /24 of 80 pings/],
+  [
+    "offload that breaks only real TCP",
+    done,
+    { reply: "accept", size: size({ tcp: { state: "unconnected", here: {}, there: { TcpInCsumErrors: 3 } } }) },
+    "checksum",
+    /beta discards them .* off on alpha/,
+  ],
   [
     "no listener",
     done,
@@ -258,11 +369,11 @@ const cases: [what: string, last: Stage, scene: Scene, cause: string, sentence: 
   [
     "an MTU black hole",
     done,
-    { reply: "accept", size: { mtu: 1450, largest: 1300 } },
+    { reply: "accept", size: size({ largest: 1300 }) },
     "mtu",
     /over 1350 bytes, and network shop sends up to 1500.*mtu=1350/,
   ],
-  ["a target that ignores pings", done, { reply: "accept", size: { mtu: 1450, largest: 0 } }, "", /reaches/],
+  ["a target that ignores pings", done, { reply: "accept", size: size({ largest: 0, lost: 40 }) }, "", /reaches/],
   [
     "the source's conntrack table",
     "nothing",
@@ -280,7 +391,7 @@ const cases: [what: string, last: Stage, scene: Scene, cause: string, sentence: 
   [
     "a host's table does not track VXLAN",
     "reaches beta",
-    { beta: { fullTables: { host: 512 } } },
+    { beta: { ...atBeta, fullTables: { host: 512 } } },
     "host-firewall",
     /on beta/,
   ],
@@ -301,15 +412,15 @@ const cases: [what: string, last: Stage, scene: Scene, cause: string, sentence: 
   [
     "ESP dropped on the way out",
     "enters the tunnel",
-    esp({}),
+    esp({}, {}, { alpha: atAlpha }),
     "esp-blocked",
     /on alpha drops outgoing ESP \(IP protocol 50\)/,
   ],
-  ["ESP dropped between", "enters the tunnel", esp({ sent: true }), "esp-blocked", /between the hosts drops ESP/],
+  ["ESP dropped between", "enters the tunnel", esp({ sent: true }), "esp-blocked", /^ESP .* is lost between the hosts/],
   [
     "ESP dropped on the way in",
     "enters the tunnel",
-    esp({ sent: true }, { received: true }),
+    esp({ sent: true }, { received: true }, { beta: atBeta }),
     "esp-blocked",
     /on beta drops incoming ESP/,
   ],
@@ -323,7 +434,7 @@ const cases: [what: string, last: Stage, scene: Scene, cause: string, sentence: 
   [
     "VXLAN dropped after decryption",
     "enters the tunnel",
-    esp({ sent: true }, { received: true, decrypted: true }),
+    esp({ sent: true }, { received: true, decrypted: true }, { beta: atBeta }),
     "host-firewall",
     /UDP port 4789 after decryption/,
   ],
@@ -341,7 +452,13 @@ const cases: [what: string, last: Stage, scene: Scene, cause: string, sentence: 
     "subnet-collision",
     /10\.0\.1\.0\/24 of network shop collides with the route to 10\.0\.0\.0\/16 \(tun0\) on alpha/,
   ],
-  ["an overlap that does not affect a task", "leaves alpha", { alpha: collision({}) }, "network-firewall", /between/],
+  [
+    "an overlap that does not affect a task",
+    "leaves alpha",
+    { hostResponds: true, alpha: collision({}) },
+    "network-firewall",
+    /between/,
+  ],
   [
     "a bridge that hides the other host",
     "enters the tunnel",
@@ -380,7 +497,7 @@ const cases: [what: string, last: Stage, scene: Scene, cause: string, sentence: 
   [
     "a reply from an unobserved host, dropped here",
     "reply reaches alpha",
-    { beta: null },
+    { beta: null, alpha: atAlpha },
     "one-way",
     /firewall on alpha drops incoming/,
   ],
@@ -402,6 +519,16 @@ for (const [what, last, scene, cause, sentence] of cases) {
     );
   });
 }
+
+test("without a rule, a counter or a setting, no loss is blamed on a firewall or a filter", () => {
+  for (const [stage] of journey) {
+    for (const reply of ["none", "error"] as const) {
+      const tables = { tables: { host: ["inet ufw"], db: ["ip filter"], web: ["ip filter"] } };
+      const { cause, sentence } = diagnose(observed(stage, { reply, alpha: tables, beta: tables }));
+      assert.ok(["lost", "overlay-state", "unknown-address"].includes(cause), `${stage}: ${cause}: ${sentence}`);
+    }
+  }
+});
 
 test("a probe is said to arrive only once it was delivered, and one step marks its loss", () => {
   for (const [index, [stage]] of journey.entries()) {

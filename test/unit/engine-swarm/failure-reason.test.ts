@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { failureReason, secretTexts, UNHEALTHY, withoutOutput } from "../../../src/engine/swarm/failure-reason.ts";
+import { failureReason, secretTexts, UNHEALTHY } from "../../../src/engine/swarm/failure-reason.ts";
 
 const exit = { code: 137, cause: "", secrets: [] };
 
@@ -32,7 +32,6 @@ test("output is one bounded line that keeps the last log line and has no control
   const reason = failureReason({ ...exit, logLines });
   assert.ok(reason.length < 800 && reason.isWellFormed(), reason);
   assert.ok(reason.endsWith('"last words"'), reason);
-  assert.equal(withoutOutput(reason), "task: non-zero exit (137)");
 });
 
 test("secrets are redacted before a line is shortened", () => {

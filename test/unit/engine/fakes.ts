@@ -319,7 +319,12 @@ export function fakeNetwork(): NetworkController & { readonly sandboxes: Map<str
     fullConnectionTables: () => [],
     obstacles: () => [],
     resolverProblem: () => undefined,
-    dataPaths: { count: () => 0, blocked: () => [], survey: async () => ({ paths: [], total: 0 }) },
+    dataPaths: {
+      count: () => 0,
+      blocked: () => [],
+      survey: async () => ({ paths: [], total: 0 }),
+      forwarding: async () => ({ probes: [], isOff: false }),
+    },
     explain: () => [],
     prober: () => Promise.reject(new SkeinError("unavailable", "the fake network sends no probes")),
     view: {
@@ -342,6 +347,7 @@ export function fakeNetwork(): NetworkController & { readonly sandboxes: Map<str
       ports: () => [],
       gossipPorts: async () => ({ members: 0, peers: [] }),
       listeners: () => [],
+      resolvers: async () => ({ asked: 0, silent: [] }),
     },
     [Symbol.asyncDispose]: async () => {},
   };

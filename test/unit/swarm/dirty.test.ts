@@ -83,3 +83,19 @@ test("ports are compared without their order", () => {
   assert.equal(isDirty(service, taskWith(30000), undefined), false);
   assert.equal(isDirty(service, taskWith(30001), undefined), true);
 });
+
+test("an order is a change only where it has a meaning", () => {
+  const reordered = (field: string, items: unknown[]) =>
+    differs(running({ [field]: items }), running({ [field]: items.toReversed() }));
+  const same = {
+    mounts: [{ target: "/data" }, { target: "/backups" }],
+    env: ["B=1", "A=2"],
+    groups: ["b", "a"],
+    capabilityAdd: ["CAP_NET_RAW", "CAP_CHOWN"],
+    ulimits: [{ name: "nproc" }, { name: "nofile" }],
+    hosts: ["192.0.2.1 b", "192.0.2.2 a"],
+  };
+  for (const [field, items] of Object.entries(same)) assert.equal(reordered(field, items), false, field);
+  const meaningful = { env: ["A=1", "A=2"], hosts: ["192.0.2.1 a", "192.0.2.2 a"], args: ["a", "b"] };
+  for (const [field, items] of Object.entries(meaningful)) assert.equal(reordered(field, items), true, field);
+});

@@ -14,7 +14,13 @@ import { type AgingRule, assertRetained, DAY_MS, MINUTE_MS } from "./harness.ts"
 /** Every day a service resolves a name with a TTL of two and a half days. A restart begins that time again. */
 export const learnedAddresses: AgingRule = ({ clock, dir }) => {
   const store = new NetworkStore(dir, nullLogger);
-  const start = () => new LearnedAddresses(clock, store.learnedAddresses(), () => {});
+  const start = () =>
+    new LearnedAddresses(
+      clock,
+      store.learnedAddresses(),
+      { tasksOf: () => [], connections: async () => new Set() },
+      () => {},
+    );
   let learned = start();
   let upDays = 0;
   return {
@@ -24,9 +30,12 @@ export const learnedAddresses: AgingRule = ({ clock, dir }) => {
       learned.close();
       [learned, upDays] = [start(), 0];
     },
-    live(day) {
-      learned.add({ service: String(day), name: "example.org", address: "192.0.2.1" }, (2.5 * DAY_MS) / 1000);
-      clock.advance(5 * MINUTE_MS);
+    async live(day) {
+      // The check that was due at the start of the day waits for the list of connections.
+      await clock.advanceAsync(0);
+      const addresses = [{ address: "192.0.2.1", ttl: (2.5 * DAY_MS) / 1000 }];
+      learned.add({ service: String(day), task: "gone", name: "example.org", addresses });
+      await clock.advanceAsync(5 * MINUTE_MS);
       assertRetained(
         learned.all().map(({ service }) => Number(service)),
         day,

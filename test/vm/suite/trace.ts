@@ -50,7 +50,7 @@ const firewalls = [
     "between",
     "ingress",
     "ip protocol esp drop",
-    /^A firewall between the hosts drops ESP \(IP protocol 50\): packets leave alpha and never reach beta[,;] /,
+    /^ESP \(IP protocol 50\) to \S+ is lost between the hosts, although pings pass: packets leave alpha and never reach beta[,;] /,
   ],
   [
     "esp",

@@ -5,7 +5,7 @@
 import { canonicalName, matchesName } from "../../../base/policy/destinations.ts";
 import type { Clock } from "../../../base/time/clock.ts";
 import { addressesIn } from "../resolver/addresses.ts";
-import { codeReply, NXDOMAIN, parse } from "../resolver/wire.ts";
+import { codeReply, NXDOMAIN, parse, rcodeOf } from "../resolver/wire.ts";
 import { learnedKey, type LookupBatch, type NameRules, type ReportedLookup } from "./protocol.ts";
 
 /** How long a response waits for the firewall. musl resends a query after 2.5 s. */
@@ -20,6 +20,12 @@ interface Queued {
 }
 
 type Send = (batch: number, lookups: LookupBatch) => void;
+
+/** `isNamed`: a label lists the name, so its addresses are allowed too. */
+export function judgeLookup(rules: NameRules, name: string) {
+  const isNamed = rules.patterns.some((pattern) => matchesName(pattern, canonicalName(name)));
+  return { isNamed, verdict: rules.allowsAll || isNamed ? "allowed" : rules.audit ? "audited" : "refused" } as const;
+}
 
 export class NameFilter {
   /** By `learnedKey`. */
@@ -43,8 +49,7 @@ export class NameFilter {
   async forward(sandboxId: string, rules: NameRules, query: Buffer, upstream: () => Promise<Buffer>): Promise<Buffer> {
     const parsed = parse(query);
     const name = parsed.kind === "question" ? parsed.question.name : "";
-    const isNamed = rules.patterns.some((pattern) => matchesName(pattern, canonicalName(name)));
-    const verdict = rules.allowsAll || isNamed ? "allowed" : rules.audit ? "audited" : "refused";
+    const { isNamed, verdict } = judgeLookup(rules, name);
     // Not REFUSED, which musl retries until its timeout.
     const response = verdict === "refused" ? codeReply(query, NXDOMAIN) : await upstream();
     const addresses = addressesIn(response, name);
@@ -55,7 +60,8 @@ export class NameFilter {
       rules.learns &&
       isNamed &&
       addresses.some(({ address }) => !this.confirmed.has(learnedKey({ service, name, address })));
-    const queued = this.#enqueue({ sandboxId, name, verdict, addresses, learner, isUnconfirmed, count: 1 });
+    const isUnknown = rcodeOf(response) === NXDOMAIN;
+    const queued = this.#enqueue({ sandboxId, name, verdict, addresses, learner, isUnconfirmed, isUnknown, count: 1 });
     const learned = isUnconfirmed && queued && this.#acknowledgement(queued);
     this.#flush();
     if (learned) await learned;
@@ -99,6 +105,9 @@ export class NameFilter {
     const known = this.#queue.get(key);
     if (known) {
       known.lookup = { ...lookup, count: known.lookup.count + count };
+      // The daemon takes the last one for the task's latest answer.
+      this.#queue.delete(key);
+      this.#queue.set(key, known);
       return known;
     }
     if (this.#queue.size >= (isUnconfirmed ? 2 : 1) * MAX_QUEUED) {

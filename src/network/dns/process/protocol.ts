@@ -69,6 +69,8 @@ export interface ReportedLookup {
   readonly learner?: string | undefined;
   /** The firewall may not admit the addresses yet. */
   readonly isUnconfirmed: boolean;
+  /** The response was NXDOMAIN. */
+  readonly isUnknown?: boolean;
   readonly count: number;
 }
 

@@ -4,7 +4,12 @@
  */
 import { type ReflectMessage, reflect } from "@bufbuild/protobuf/reflect";
 import { isWrapperDesc } from "@bufbuild/protobuf/wkt";
-import { type ServiceSpec, type TaskSpec, TaskSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
+import {
+  type ServiceSpec,
+  type TaskSpec,
+  TaskSpecSchema,
+  type ContainerSpec,
+} from "#proto/docker/swarmkit/specs_pb.js";
 import type { ConfigReference, SecretReference } from "#proto/docker/swarmkit/types_pb.js";
 import { taskWithDefaults } from "../../defaults.ts";
 import { decodeTmpfsOptions, encodeTmpfsOptions } from "../../tmpfs-options.ts";
@@ -12,7 +17,23 @@ import { decodeTmpfsOptions, encodeTmpfsOptions } from "../../tmpfs-options.ts";
 type Reference = SecretReference | ConfigReference;
 
 const fileOf = ({ target }: Reference): string => (target.case === "file" ? target.value.name : "");
-const byFile = (a: Reference, b: Reference): number => fileOf(a).localeCompare(fileOf(b));
+
+/** Sorts in place. Items with the same key keep their order, which decides between them. */
+const sortBy = <T>(items: T[], key: (item: T) => string): void =>
+  void items.sort((a, b) => Number(key(a) > key(b)) - Number(key(a) < key(b)));
+
+/** Sorts the lists whose order means nothing. The CLI reorders them when it updates a service or merges stack files. */
+function sortLists(container: ContainerSpec): void {
+  for (const references of [container.secrets, container.configs]) sortBy<Reference>(references, fileOf);
+  for (const words of [container.groups, container.capabilityAdd, container.capabilityDrop]) words.sort();
+  sortBy(container.mounts, ({ target }) => target);
+  sortBy(container.ulimits, ({ name }) => name);
+  sortBy(container.env, (entry) => entry.split("=", 1)[0] ?? "");
+  // Of several addresses for one name, programs use the first.
+  const namesOf = (entry: string) => entry.split(/\s+/).slice(1);
+  if (container.hosts.every((entry) => namesOf(entry).length === 1))
+    sortBy(container.hosts, (one) => `${namesOf(one)}`);
+}
 
 /** A copy with the defaults filled in, and then without empty messages. */
 export function canonicalTaskSpec(given: TaskSpec, mode: ServiceSpec["mode"]): TaskSpec {
@@ -22,12 +43,13 @@ export function canonicalTaskSpec(given: TaskSpec, mode: ServiceSpec["mode"]): T
     const { imagePin, registryImage } = task.runtime.value;
     for (const one of imagePin?.variants ?? []) Object.assign(one, { taggedMs: 0n, times: {} });
     if (registryImage) Object.assign(registryImage, { id: "", times: {}, exact: false });
-    // The CLI sends two references to one secret or config in random order.
-    for (const references of [task.runtime.value.secrets, task.runtime.value.configs]) references.sort(byFile);
+    sortLists(task.runtime.value);
     for (const { tmpfsOptions } of task.runtime.value.mounts) {
       if (tmpfsOptions) tmpfsOptions.options = encodeTmpfsOptions(decodeTmpfsOptions(tmpfsOptions.options));
     }
   }
+  task.placement?.constraints.sort();
+  for (const { aliases } of task.networks) aliases.sort();
   dropEmptyMessages(reflect(TaskSpecSchema, task));
   return task;
 }

@@ -161,9 +161,14 @@ test("reports for a frozen daemon are bounded, count what is lost, and keep room
 test("the confirmation of an address is withdrawn before the address expires", async () => {
   const clock = new VirtualClock();
   const states: string[] = [];
-  const learned = new LearnedAddresses(clock, [{ service: "web", name: "a.org", address: "192.0.2.1" }], () => {
-    states.push(`${learned.lasting().length} of ${learned.all().length}`);
-  });
+  const learned = new LearnedAddresses(
+    clock,
+    [{ service: "web", name: "a.org", address: "192.0.2.1" }],
+    { tasksOf: () => [], connections: async () => new Set() },
+    () => {
+      states.push(`${learned.lasting().length} of ${learned.all().length}`);
+    },
+  );
   assert.equal(learned.lasting().length, 1);
   await clock.advanceAsync(3_600_000);
   assert.deepEqual([...new Set(states)], ["0 of 1", "0 of 0"]);

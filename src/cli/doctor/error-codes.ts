@@ -1,0 +1,28 @@
+/** Reduces a message, which may quote any part of a spec, to the known errors that it names. Pure. */
+import { constants } from "node:os";
+
+export const MASK = "[redacted]";
+
+/** Nothing but these phrases is copied. The numbers are Skein's or the kernel's own. */
+const phrases = [
+  "^task: non-zero exit \\(\\d{1,3}\\)",
+  "out of memory(?: \\(limit [\\d.]{1,7} [KMGT]?i?B\\))?",
+  "unhealthy container",
+  "no suitable node",
+  "(?:insufficient resources|scheduling constraints not satisfied|unsupported platform|host-mode port already in use)",
+  "(?:max replicas per node limit exceed|missing plugin|network policy not supported)",
+  "(?:update|rollback) (?:completed|paused|in progress|rolled back)",
+  "(?:heartbeat failure|no such image|pull access denied|manifest unknown|unauthorized|certificate)",
+  "(?:invalid mount config|bind source path does not exist|failed to mount local volume|invalid reference format)",
+  "(?:executable file not found|exec format error|no such file or directory|not a directory|permission denied)",
+  "(?:operation not permitted|read-only file system|no space left on device|invalid argument|unable to find user)",
+  "(?:address already in use|port is already allocated|connection refused|no route to host|timed out|timeout)",
+  "^(?:created|started|starting|preparing|pending task scheduling|assigned|accepted|finished|shutdown)$",
+];
+const known = new RegExp(phrases.join("|"), "gi");
+
+export function errorCodes(message: string): string {
+  const errnos = (message.match(/\bE[A-Z]{2,15}\b/g) ?? []).filter((word) => Object.hasOwn(constants.errno, word));
+  const found = [...new Set([...(message.match(known) ?? []), ...errnos])];
+  return message === "" || found[0] === message ? message : [...found, MASK].join("; ");
+}

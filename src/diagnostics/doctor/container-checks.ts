@@ -1,0 +1,67 @@
+/** The checks of what each host does for its containers: forwarding and DNS. Pure. */
+import { count, shown } from "../../base/text.ts";
+import { ruleOf } from "../health/evidence.ts";
+import { finding } from "../health/findings.ts";
+import type { Finding } from "../health/types.ts";
+import type { CheckedNode, DoctorFacts } from "./facts.ts";
+import type { CheckOutcome } from "./types.ts";
+
+function forwardingFindings({ subject, facts: { forwarding } }: CheckedNode): Finding[] {
+  if (forwarding?.isOff) {
+    const what = "it forwards no packets, so its published ports and its containers' outside connections fail";
+    return [finding("forwarding-off", subject, { what, why: "net.ipv4.ip_forward is 0" })];
+  }
+  const probes = forwarding?.probes ?? [];
+  const inbound = probes.filter(({ port }) => port > 0);
+  // A firewall that closes only some ports, or has a rule against the outbound probe's port, does so on purpose.
+  const stopped = [
+    ...(inbound.some(({ passed }) => passed) ? [] : inbound),
+    ...probes.filter(({ port, passed, drop }) => port === 0 && !passed && !drop?.rule),
+  ];
+  const [first] = stopped;
+  if (!first) return [];
+  const ports = stopped.flatMap(({ port }) => (port > 0 ? String(port) : []));
+  const packets = [
+    ...(ports.length > 0
+      ? [`from ${first.from} to published ${ports.length > 1 ? "ports" : "port"} ${shown(ports)}`]
+      : []),
+    ...(ports.length < stopped.length ? ["from its containers to the outside"] : []),
+  ];
+  const { drop, untraced = [] } = first;
+  const possible = [
+    ...(untraced.length > 0 ? [`the rules of ${shown(untraced)}`] : []),
+    "a route",
+    "a tc or BPF filter",
+  ];
+  const why = drop
+    ? `in table ${drop.table}, ${ruleOf(drop)}`
+    : `they arrive, and no nftables rule drops them; possible causes are ${possible.join(", ")}`;
+  const what = `it does not forward packets ${packets.join(", nor ")}`;
+  // A rule may let other clients pass.
+  return [finding("forwarding-blocked", subject, { what, why, isMild: Boolean(drop?.rule) })];
+}
+
+export function checkForwarding({ checked }: DoctorFacts): CheckOutcome {
+  const probes = checked.flatMap(({ facts }) => facts.forwarding?.probes ?? []);
+  const inbound = probes.filter(({ port }) => port > 0).length;
+  const traced = `${count(inbound, "probe")} to published ports and ${probes.length - inbound} from containers traced`;
+  return {
+    findings: checked.flatMap(forwardingFindings),
+    observed: probes.length > 0 ? traced : "",
+    skipped: "no probe reached a host's rules",
+  };
+}
+
+export function checkDns({ checked }: DoctorFacts): CheckOutcome {
+  const asked = checked.reduce((sum, { facts }) => sum + (facts.resolvers?.asked ?? 0), 0);
+  const findings = checked.flatMap(({ subject, facts: { resolvers } }) => {
+    if (!resolvers?.silent.length) return [];
+    const what = `the DNS server at 127.0.0.11 does not respond in ${shown(resolvers.silent)}`;
+    return finding("resolver-silent", subject, {
+      what,
+      why: `${resolvers.silent.length} of ${resolvers.asked} containers got no response`,
+    });
+  });
+  const observed = asked > 0 ? `the embedded server asked in ${count(asked, "container")}` : "";
+  return { findings, observed, skipped: "no container uses the embedded server" };
+}

@@ -1,0 +1,46 @@
+/** Words what the kernel reported about dropped packets, for `skein trace` and `skein doctor`. Pure. */
+import type { RuleDrop } from "../../network/trace/protocol.ts";
+
+type Counters = Readonly<Record<string, number>>;
+
+const MAX_COUNTERS = 4;
+/** Other traffic raises counters too, but a probe is sent several times. */
+const MIN_RISE = 2;
+
+export const ruleOf = ({ chain, rule }: Pick<RuleDrop, "chain" | "rule">): string =>
+  rule === "" ? `chain ${chain} has the policy drop` : `chain ${chain} has the rule \`${rule}\``;
+
+/** "UdpInCsumErrors rose by 5"; "" if none rose. */
+export const countersText = (counters: Counters): string =>
+  Object.entries(counters)
+    .sort(([, a], [, b]) => b - a)
+    .slice(0, MAX_COUNTERS)
+    .map(([name, rise]) => `${name} rose by ${rise}`)
+    .join(", ");
+
+/** Like `countersText`, for those of one kind that rose enough to be evidence. */
+export const risen = (counters: Counters | undefined, kind: RegExp): string =>
+  countersText(
+    Object.fromEntries(Object.entries(counters ?? {}).filter(([name, rise]) => kind.test(name) && rise >= MIN_RISE)),
+  );
+
+export const CHECKSUM_ERRORS = /CsumErrors$/;
+
+export const offloadRemedy = (host: string): string =>
+  `turn checksum offload off on ${host} with \`ethtool -K DEVICE tx-checksum-ip-generic off\``;
+
+/** Why a TCP exchange between two hosts failed, as far as their counters show. `sender` is set for wrong checksums. */
+export function exchangeEvidence(tcp: { readonly here: Counters; readonly there: Counters }, from: string, to: string) {
+  const ends = [
+    { counters: tcp.there, name: to, other: from },
+    { counters: tcp.here, name: from, other: to },
+  ];
+  for (const { counters, name, other } of ends) {
+    const text = risen(counters, CHECKSUM_ERRORS);
+    if (text) return { sender: other, text: `${name} discards them for wrong checksums (${text})` };
+  }
+  const counted = ends.flatMap(({ counters, name }) =>
+    countersText(counters) ? `on ${name}, ${countersText(counters)}` : [],
+  );
+  return { sender: undefined, text: counted.join("; ") || "neither host counted a discarded packet" };
+}

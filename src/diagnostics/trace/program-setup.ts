@@ -1,0 +1,33 @@
+/** Reads what a container's programs see: a mount or the container itself may have replaced its resolver files. */
+import { fstatSync, readFileSync } from "node:fs";
+import type { EngineContext } from "../../engine/context.ts";
+import { openInRoot } from "../../engine/files/rootpath.ts";
+import type { ProgramSetup } from "../../network/trace/name-lookup.ts";
+
+const MAX_FILE_BYTES = 1 << 22;
+const muslLoaders = ["x86_64", "aarch64"].map((machine) => `/lib/ld-musl-${machine}.so.1`);
+
+/** Undefined unless it is a regular file. */
+function withFile<T>(pid: number, path: string, use: (path: string) => T): T | undefined {
+  try {
+    using file = openInRoot(`/proc/${pid}/root`, path, { leaf: true });
+    const stats = fstatSync(file.fd);
+    return stats.isFile() && stats.size <= MAX_FILE_BYTES ? use(`/proc/self/fd/${file.fd}`) : undefined;
+  } catch {
+    return undefined;
+  }
+}
+
+export function programSetupOf({ registry }: EngineContext, id: string): Partial<ProgramSetup> {
+  const { state, config } = registry.byId(id)?.record ?? {};
+  if (!state?.pid || !config) return {};
+  const [hosts, resolvConf] = ["/etc/hosts", "/etc/resolv.conf"].map((path) =>
+    withFile(state.pid, path, (open) => readFileSync(open, "utf8")),
+  );
+  return {
+    env: config.Env ?? [],
+    isMusl: muslLoaders.some((path) => withFile(state.pid, path, () => true)),
+    ...(hosts !== undefined && { hosts }),
+    ...(resolvConf !== undefined && { resolvConf }),
+  };
+}

@@ -1,0 +1,43 @@
+/** Counts the small pings that a path loses. */
+import { randomInt } from "node:crypto";
+import { type Clock, sleep } from "../../base/time/clock.ts";
+import type { EchoSocket } from "../../kernel/sockets/icmp-probe.ts";
+
+const PINGS = 40;
+const INTERVAL_MS = 5;
+const REPLY_TIMEOUT_MS = 1_000;
+const POLL_MS = 20;
+/** Fewer in a round are no pattern. */
+const MIN_LOST = 2;
+
+export interface PacketLoss {
+  readonly sent: number;
+  /** 0 unless two rounds both lost some, so that an outage that has just ended does not count. */
+  readonly lost: number;
+}
+
+export const isLossy = ({ sent, lost }: PacketLoss): boolean => lost > 0 && lost < sent;
+/** From a tenth on, TCP connections stall noticeably. */
+export const isSevere = (loss: PacketLoss): boolean => isLossy(loss) && loss.lost * 10 >= loss.sent;
+
+export async function countLoss(socket: EchoSocket, clock: Clock, signal?: AbortSignal): Promise<PacketLoss> {
+  const round = async () => {
+    // The socket also gets the replies to other pings to the address, which the size sets apart.
+    const size = randomInt(101, 400);
+    let lost = PINGS;
+    const read = () => (lost -= socket.read().replies.filter((one) => one === size).length);
+    for (let sent = 0; sent < PINGS; sent++) {
+      socket.send(size);
+      await sleep(clock, INTERVAL_MS, signal);
+      read();
+    }
+    for (let waited = 0; read() > 0 && waited < REPLY_TIMEOUT_MS; waited += POLL_MS)
+      await sleep(clock, POLL_MS, signal);
+    return Math.max(0, lost);
+  };
+  const first = await round();
+  if (first < MIN_LOST || first === PINGS) return { sent: PINGS, lost: first === PINGS ? PINGS : 0 };
+  const second = await round();
+  if (second === PINGS) return { sent: PINGS, lost: PINGS };
+  return { sent: 2 * PINGS, lost: second < MIN_LOST ? 0 : first + second };
+}

@@ -1,0 +1,31 @@
+/** Finds what may make a program connect elsewhere than the probes do. Pure. */
+import { canonicalName } from "../../base/policy/destinations.ts";
+import type { DescribedResolver } from "../dns/sandbox-dns.ts";
+import type { SourcePlan } from "./protocol.ts";
+
+/** Names the proxy without its credentials. Clients differ in what they make of `no_proxy`, so only its common part counts. */
+export function proxyNote(env: readonly string[], host: string): string | undefined {
+  const variables = env.map((entry) => /^([^=]*)=(.*)$/s.exec(entry)?.slice(1) ?? []);
+  const [name, value = ""] = variables.find(([key = "", text]) => /^(?:https?|all)_proxy$/i.test(key) && text) ?? [];
+  const exempt = variables.flatMap(([key = "", text = ""]) => (/^no_proxy$/i.test(key) ? text.split(/[\s,]+/) : []));
+  const asked = canonicalName(host);
+  const covers = (entry: string) =>
+    entry === "*" || `.${asked}`.endsWith(`.${canonicalName(entry).replace(/^\./, "")}`);
+  if (name === undefined || exempt.some((entry) => entry !== "" && covers(entry))) return undefined;
+  const proxy = value.replace(/^.*(?:@|:\/\/)/s, "").replace(/\/$/, "");
+  return `${name} is set, and NO_PROXY does not list ${host}: HTTP clients connect to the proxy ${proxy} instead, which was not traced`;
+}
+
+/** The services and containers that have a name. DNS answers with those of the first network that has any. */
+export function ownersOf({ networks }: DescribedResolver, name: string): SourcePlan["owners"] {
+  const asked = name.replace(/^tasks\./, "");
+  const isIt = (one: string) => one.toLowerCase() === asked;
+  const all = networks.flatMap(({ name: network, participants }) => {
+    const owners = participants.flatMap(({ service, name: own, aliases }) => {
+      if (service && [service.name, ...service.aliases].some(isIt)) return service.name;
+      return [own, ...aliases].some(isIt) ? own : [];
+    });
+    return [...new Set(owners)].sort().map((owner) => ({ name: owner, network }));
+  });
+  return all.map((owner) => ({ ...owner, isAnswer: owner.network === all[0]?.network }));
+}

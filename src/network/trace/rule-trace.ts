@@ -1,0 +1,113 @@
+/**
+ * Finds the nftables rule that drops a probe, including the rules of iptables-nft. A temporary table turns tracing on for
+ * the packets that carry the token. Like the UDP responder's, it belongs to a socket.
+ */
+import { KernelError } from "../../kernel/error.ts";
+import { openNft } from "../../kernel/netfilter/nft.ts";
+import { type NftTraceEvent, openNftTrace } from "../../kernel/netfilter/nft-trace.ts";
+import { familyOf } from "../../kernel/sockets/inet.ts";
+import type { NetNs } from "../../kernel/types.ts";
+import { ADMITTED_PRIORITY, PROBE_PRIORITY } from "../plan/probe-priority.ts";
+import { WIREGUARD_PORT } from "../plan/wireguard.ts";
+import { parseIpPacket, recognizeHeader } from "./packets.ts";
+import type { RuleDrop } from "./protocol.ts";
+import { RESPONDER_TABLE_PREFIX } from "./udp-responder.ts";
+
+/** Before and after every usual chain. */
+const [FIRST, LAST] = [-100_000, 100_000];
+/** Where a tag is in a transport header, and in a tunnelled packet of either family. */
+const [DIRECT, TUNNELLED] = [
+  [4, 8],
+  [54, 58, 74, 78],
+];
+const MAX_DROPS = 128;
+const MAX_RULE_LENGTH = 200;
+
+export interface RuleTraceOptions {
+  readonly token: number;
+  readonly family?: "inet" | "bridge";
+  /** The addresses that the task may reach once it has resolved their name. */
+  readonly admitted?: readonly string[];
+  /** The hosts whose encrypted packets are traced too, since a probe cannot be recognized in them. */
+  readonly peers?: readonly string[];
+  /** Drops the probes after every other chain, so that they reach nothing. */
+  readonly isDryRun?: boolean;
+}
+
+export interface TracedRules {
+  /** The indexes of the probes that came to the namespace's rules, and of those that a dry run dropped itself. */
+  readonly seen: ReadonlySet<number>;
+  readonly passed: ReadonlySet<number>;
+  readonly drops: RuleDrop[];
+}
+
+let tables = 0;
+
+function scriptOf(name: string, { token, family = "inet", admitted = [], peers = [], isDryRun }: RuleTraceOptions) {
+  const tagged = (offset: number) => `@th,${offset * 8},24 ${token}`;
+  const ip = (address: string) => (familyOf(address) === 4 ? "ip" : "ip6");
+  const marking = [
+    ...DIRECT.map((offset) => `${tagged(offset)} meta nftrace set 1 meta priority set ${PROBE_PRIORITY}`),
+    ...TUNNELLED.map((offset) => `meta l4proto udp ${tagged(offset)} meta nftrace set 1`),
+    ...admitted.flatMap((address) =>
+      DIRECT.map(
+        (offset) => `${ip(address)} daddr ${address} ${tagged(offset)} meta priority set ${ADMITTED_PRIORITY}`,
+      ),
+    ),
+    ...peers.flatMap((peer) =>
+      ["meta l4proto esp", `udp dport ${WIREGUARD_PORT}`].flatMap((match) =>
+        ["saddr", "daddr"].map((end) => `${ip(peer)} ${end} ${peer} ${match} limit rate 10/second meta nftrace set 1`),
+      ),
+    ),
+  ];
+  const chain = (hook: string, priority: number, rules: readonly string[]) =>
+    `chain ${hook} { type filter hook ${hook} priority ${priority};\n${rules.join("\n")}\n}`;
+  const ending = isDryRun ? ["input", "postrouting"] : [];
+  return `table ${family} ${name} { flags owner
+${["prerouting", "output"].map((hook) => chain(hook, FIRST, marking)).join("\n")}
+${ending.map((hook) => chain(hook, LAST, [`meta l4proto tcp ${tagged(4)} drop`])).join("\n")}
+}`;
+}
+
+/** Returns a function that gives all that was traced so far. Undefined if the kernel cannot trace (before Linux 5.12). */
+export function traceRules(scope: DisposableStack, ns: NetNs, options: RuleTraceOptions) {
+  const name = `${RESPONDER_TABLE_PREFIX}${options.token.toString(16)}-rules${++tables}`;
+  const [nft, trace] = [scope.use(openNft(ns)), scope.use(openNftTrace(ns))];
+  try {
+    nft.run(scriptOf(name, options));
+  } catch (error) {
+    if (error instanceof KernelError) return undefined;
+    throw error;
+  }
+  const [seen, passed, drops] = [new Set<number>(), new Set<number>(), new Map<string, RuleDrop>()];
+  const texts = new Map<string, string>();
+
+  function textOf({ family, table, chain, handle }: NftTraceEvent): string {
+    const key = `${family} ${table} ${handle}`;
+    const text = texts.get(key) ?? nft.ruleText({ family, name: table }, chain, handle) ?? `handle ${handle}`;
+    texts.set(key, text);
+    return text.replace(/[^ -~]|`/g, "?").slice(0, MAX_RULE_LENGTH);
+  }
+
+  return (): TracedRules => {
+    for (const event of trace.read()) {
+      const packet = parseIpPacket(event.headers);
+      if (!packet) continue;
+      const probe = recognizeHeader(packet, options.token);
+      if (probe) seen.add(probe.index);
+      if (!event.isDrop) continue;
+      if (probe && event.table === name) passed.add(probe.index);
+      if (event.table.startsWith(RESPONDER_TABLE_PREFIX) || drops.size >= MAX_DROPS) continue;
+      const drop = {
+        table: `${event.family} ${event.table}`.replace(/[^ -~]|`/g, "?"),
+        chain: event.chain.replace(/[^ -~]|`/g, "?"),
+        rule: event.handle === 0 ? "" : textOf(event),
+        index: probe?.index ?? -1,
+        source: packet.source,
+        address: packet.address,
+      };
+      drops.set(JSON.stringify(drop), drop);
+    }
+    return { seen, passed, drops: [...drops.values()] };
+  };
+}
