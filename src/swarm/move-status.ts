@@ -59,6 +59,9 @@ type Swarm = Pick<ControlApi, "node" | "nodes" | "tasks" | "service" | "previewR
 /** A replacement that is not running this long after the old task stopped is reported as failed. */
 const START_TIMEOUT_MS = 600_000;
 
+/** A node that has reconnected is READY before it reports what happened meanwhile. */
+const REPORT_MS = 5_000;
+
 const hostOf = (swarm: Swarm, id: string): string => swarm.node(id)?.description?.hostname || id;
 /** A job's slots count from 0. */
 const hasSlot = (swarm: Swarm, task: Task): boolean =>
@@ -138,7 +141,10 @@ function isUp(task: Task, swarm: Swarm): boolean {
 function hasSucceeded(task: Task, swarm: Swarm, now: number): boolean {
   if (stateOf(task) === TaskState.COMPLETE) return task.desiredState > TaskState.RUNNING;
   // The leader's clock may be far ahead of this manager's.
-  return isUp(task, swarm) && Math.abs(now - changedAt(task)) >= moveMonitorMs(swarm.service(task.serviceId));
+  const since = (at: number) => Math.abs(now - at);
+  const monitorMs = moveMonitorMs(swarm.service(task.serviceId));
+  const hasReported = since(timestampMs(swarm.node(task.nodeId)?.connectedAt)) >= Math.min(monitorMs, REPORT_MS);
+  return isUp(task, swarm) && hasReported && since(changedAt(task)) >= monitorMs;
 }
 
 function slotMoves(swarm: Swarm, { moves, caused }: Operation): SlotMove[] {

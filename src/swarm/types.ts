@@ -238,6 +238,8 @@ export interface ControlApi {
    * only half-closed its connection still expects a response.
    */
   catchUp(signal: AbortSignal, client?: AbortSignal): Promise<void>;
+  /** Like `catchUp`, but first waits for a leader. Only then do the nodes' states say which are connected. */
+  catchUpWithLeader(signal: AbortSignal): Promise<void>;
   cluster(): Cluster;
   updateCluster(
     version: bigint,

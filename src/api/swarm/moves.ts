@@ -1,20 +1,29 @@
 /** /skein/v1: the progress of a drain, and rebalancing. */
-import { drainView, rebalanceProgress, rebalanceView } from "../../swarm/move-status.ts";
+import { drainView, rebalanceProgress, rebalanceView, type MoveProgress } from "../../swarm/move-status.ts";
 import { json } from "../http/reply.ts";
 import type { ApiRoute } from "../http/router.ts";
 import { controlOf, findNode, type SwarmApi, swarmRoute } from "./lookup.ts";
+import type { ControlApi } from "../../swarm/types.ts";
+
+/** Between two leaders nodes cannot report, so a task that has crashed still looks as if it ran. */
+async function confirmed<T extends MoveProgress>(api: SwarmApi, signal: AbortSignal, view: (control: ControlApi) => T) {
+  const control = controlOf(api);
+  if (view(control).moves.some(({ state }) => state === "moved")) await control.catchUpWithLeader(signal);
+  return view(control);
+}
 
 export function moveRoutes(api: SwarmApi): ApiRoute[] {
   return [
     // The progress of a node's drain.
-    swarmRoute("GET", "/skein/v1/nodes/:id/drain", ({ params }) => {
-      const control = controlOf(api);
-      return json(drainView(control, findNode(control, params.id), Date.now()));
-    }),
+    swarmRoute("GET", "/skein/v1/nodes/:id/drain", async ({ params, signal }) =>
+      json(await confirmed(api, signal, (control) => drainView(control, findNode(control, params.id), Date.now()))),
+    ),
     // The moves that a rebalance would make.
     swarmRoute("GET", "/skein/v1/rebalance/plan", () => json(rebalanceView(controlOf(api)))),
     // The progress of the latest rebalance.
-    swarmRoute("GET", "/skein/v1/rebalance", () => json(rebalanceProgress(controlOf(api), Date.now()))),
+    swarmRoute("GET", "/skein/v1/rebalance", async ({ signal }) =>
+      json(await confirmed(api, signal, (control) => rebalanceProgress(control, Date.now()))),
+    ),
     // Starts a rebalance, and returns its plan.
     swarmRoute("POST", "/skein/v1/rebalance", async () => {
       const control = controlOf(api);

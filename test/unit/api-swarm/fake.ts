@@ -191,6 +191,7 @@ export class FakeSwarm {
     },
     unlockKey: async () => "SWMKEY-1-abc",
     catchUp: () => Promise.resolve(),
+    catchUpWithLeader: async () => {},
     isLeader: () => true,
     warnings: () => this.warnings,
     nodes: () => [...this.nodes.values()],

@@ -87,6 +87,7 @@ export function createControl(options: ControlOptions): ControlApi {
   return {
     cluster: () => current("cluster", clusterId),
     catchUp: () => Promise.resolve(),
+    catchUpWithLeader: async () => {},
     isLeader: () => true,
     warnings: () => [],
     named: (kind, name) => {

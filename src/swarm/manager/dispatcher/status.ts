@@ -96,7 +96,9 @@ export class StatusWriter {
       const write = (tx: Transaction, [id, report]: [string, NodeReport]) => {
         const node = tx.get("node", id);
         const updated = node && withReport(node, report);
-        if (updated) tx.update("node", updated);
+        if (!updated) return;
+        const hasConnected = report.state === NodeStatus_State.READY && node.status?.state !== report.state;
+        tx.update("node", hasConnected ? { ...updated, connectedAt: timestampFromMs(clock.now()) } : updated);
       };
       return store.batch(reports, write, true);
     });

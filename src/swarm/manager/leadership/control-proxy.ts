@@ -66,6 +66,10 @@ export function createControlProxy(options: ControlProxyOptions): ControlApi {
       await writes.removeNode(id, force);
     },
     catchUp: (signal, client) => readBarrier(options, signal, client),
+    async catchUpWithLeader(signal) {
+      await localWriter(options);
+      await readBarrier(options, signal);
+    },
     isLeader: () => options.lead.leaderServices !== undefined,
     warnings: () =>
       [
