@@ -8,8 +8,8 @@ import { pathFindings } from "../health/path-findings.ts";
 import type { Finding } from "../health/types.ts";
 import type { DoctorFacts } from "./facts.ts";
 import type { CheckOutcome } from "./types.ts";
-import { isLossy, isSevere } from "../../network/paths/packet-loss.ts";
 import { exchangeEvidence } from "../health/evidence.ts";
+import { isLossy, isSevere } from "../../network/trace/protocol.ts";
 
 /** Finds hosts by address. Those that the managers know to be down have a finding of their own. */
 function hostFinder({

@@ -24,7 +24,7 @@ export const risen = (counters: Counters | undefined, kind: RegExp): string =>
     Object.fromEntries(Object.entries(counters ?? {}).filter(([name, rise]) => kind.test(name) && rise >= MIN_RISE)),
   );
 
-export const CHECKSUM_ERRORS = /CsumErrors$/;
+export const checksumErrors = /CsumErrors$/;
 
 export const offloadRemedy = (host: string): string =>
   `turn checksum offload off on ${host} with \`ethtool -K DEVICE tx-checksum-ip-generic off\``;
@@ -36,7 +36,7 @@ export function exchangeEvidence(tcp: { readonly here: Counters; readonly there:
     { counters: tcp.here, name: from, other: to },
   ];
   for (const { counters, name, other } of ends) {
-    const text = risen(counters, CHECKSUM_ERRORS);
+    const text = risen(counters, checksumErrors);
     if (text) return { sender: other, text: `${name} discards them for wrong checksums (${text})` };
   }
   const counted = ends.flatMap(({ counters, name }) =>

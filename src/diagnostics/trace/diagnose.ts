@@ -1,15 +1,16 @@
 /** Turns the observations of one probe into a verdict. Pure. */
-import { HOST_PLACE } from "../../network/trace/protocol.ts";
+import { HOST_PLACE, isSevere } from "../../network/trace/protocol.ts";
 import { portLabel } from "./destination.ts";
 import { listenerFault } from "./listeners.ts";
 import { explainLoss, keysVerdict } from "./losses.ts";
 import { hopsOf, labelOf, type ProbedPath, trailOf } from "./path.ts";
 import { broken, notProbed, type TraceVerdict } from "./types.ts";
 import { countersText, exchangeEvidence, offloadRemedy, ruleOf } from "../health/evidence.ts";
-import { isSevere } from "../../network/paths/packet-loss.ts";
 
 export function diagnose(path: ProbedPath): TraceVerdict {
   const { lost } = trailOf(path);
+  const own = sourceFault(path, lost !== undefined);
+  if (own) return own;
   if (!lost) {
     // A TCP server that accepts the probe itself is listening, whatever the socket table says.
     const isAccepted = path.protocol === "tcp" && !path.published?.proxied;
@@ -22,6 +23,29 @@ export function diagnose(path: ProbedPath): TraceVerdict {
     );
   }
   return listenerFault(path) ?? policyRefusal(path) ?? collision(path) ?? unroutable(path) ?? explainLoss(path, lost);
+}
+
+/** The state of the source's own namespace that keeps its packets from the target. */
+function sourceFault(
+  { source, target, result, isShadowed, staleMac }: ProbedPath,
+  isLost: boolean,
+): TraceVerdict | undefined {
+  const [name, { address }] = [labelOf(source), target];
+  if (isShadowed) {
+    const problem = `${address} belongs to ${labelOf(target)}, but ${name} has that address itself, so its packets never leave`;
+    return broken("container-state", problem, "remove the address from the source, or replace its container");
+  }
+  if (staleMac && isLost) {
+    const problem = `The neighbour entry for ${address} in ${name} has ${staleMac}, which is not the MAC of ${labelOf(target)}`;
+    return broken("container-state", problem, "delete the entry, or replace its container");
+  }
+  if (result.reply !== "unsent" || !["EADDRINUSE", "EAGAIN"].includes(result.errno)) return undefined;
+  const range = source.host.report?.accounts[source.place]?.settings["net.ipv4.ip_local_port_range"]?.replace(
+    /\s+/,
+    "-",
+  );
+  const problem = `${name} has no free local port (${result.errno}${range ? `; net.ipv4.ip_local_port_range is ${range}` : ""})`;
+  return broken("ports-exhausted", problem, "find what holds so many connections, or widen the range");
 }
 
 function success(path: ProbedPath): TraceVerdict {

@@ -15,7 +15,7 @@ import {
   dropAt,
 } from "./path.ts";
 import { broken, type TraceVerdict, notProbed } from "./types.ts";
-import { CHECKSUM_ERRORS, countersText, offloadRemedy, risen, ruleOf } from "../health/evidence.ts";
+import { checksumErrors, countersText, offloadRemedy, risen, ruleOf } from "../health/evidence.ts";
 
 export function explainLoss(path: ProbedPath, hop: Hop): TraceVerdict {
   const { host } = hop.to;
@@ -137,7 +137,7 @@ function discardedByKernel(path: ProbedPath, hop: Hop, host: ObservedHost): Trac
     const problem = `${name} listens on port ${path.target.port} but does not respond, because its accept queue is full (${overflows})`;
     return broken("backlog", problem, "check whether the application is stuck, paused or overloaded");
   }
-  const checksums = risen(counters, CHECKSUM_ERRORS);
+  const checksums = risen(counters, checksumErrors);
   if (checksums) {
     const sender =
       wireOf(hop).peer?.name ?? (host === path.source.host ? path.target.host?.name : path.source.host.name);
@@ -290,9 +290,10 @@ function unobserved(path: ProbedPath, hop: Hop): TraceVerdict {
     const problem = `${name} responds to pings but not on port ${port}${blind}`;
     return broken("no-reply", problem, "look for a filter or a network policy that covers this port");
   }
-  const left = hop.from.at === "socket" ? "was sent" : `leaves ${sender}`;
+  const exit = hop.from.peer ? undefined : sightingAfter(path, { ...hop, to: hop.from })?.device;
+  const left = hop.from.at === "socket" ? "was sent" : `leaves ${sender}${exit ? ` through ${exit}` : ""}`;
   const problem = `The probe ${left} and no reply comes back from ${name}${blind}`;
-  const open = `check that ${far?.name ?? target.address} is up and that ${carrierOf(path, hop)} is open`;
+  const open = `check ${exit ? "that this is the right interface, " : ""}that ${far?.name ?? target.address} is up and that ${carrierOf(path, hop)} is open`;
   return broken(
     "no-reply",
     problem,

@@ -49,6 +49,8 @@ export interface ProbedPath {
   readonly tunnelPort: number;
   /** The first fault in the source host's plan or kernel state; "" for none. */
   readonly fault: string;
+  readonly isShadowed?: boolean;
+  readonly staleMac?: string;
   readonly result: ProbeOutcome;
   /** A ping was sent in place of a UDP probe, which could not have been kept from the application. */
   readonly isSubstitute: boolean;

@@ -210,6 +210,8 @@ export async function probeRoute(
       otherNetwork: way.otherNetwork,
       tunnelPort: route.tunnel.port,
       fault: way.steps.find(({ ok }) => !ok)?.what ?? "",
+      isShadowed: way.isShadowed,
+      staleMac: way.staleMac,
       reversePasses: isReverse ? cameBack : undefined,
       pingPasses: next && !isReverse ? results.get(next.spec.index)?.reply === "accept" : undefined,
       hostResponds: hostPing && hostPing.reply === "accept",

@@ -2,7 +2,7 @@
 import { fstatSync, readFileSync } from "node:fs";
 import type { EngineContext } from "../../engine/context.ts";
 import { openInRoot } from "../../engine/files/rootpath.ts";
-import type { ProgramSetup } from "../../network/trace/name-lookup.ts";
+import type { ProgramSetup } from "../../network/trace/protocol.ts";
 
 const MAX_FILE_BYTES = 1 << 22;
 const muslLoaders = ["x86_64", "aarch64"].map((machine) => `/lib/ld-musl-${machine}.so.1`);

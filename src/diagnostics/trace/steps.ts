@@ -12,7 +12,7 @@ import {
 } from "./path.ts";
 import type { TraceStep } from "./types.ts";
 import { ruleOf } from "../health/evidence.ts";
-import { isLossy } from "../../network/paths/packet-loss.ts";
+import { isLossy } from "../../network/trace/protocol.ts";
 
 const probeNames = { tcp: "a TCP SYN", udp: "a UDP datagram", icmp: "a ping" };
 const replyNames = { accept: "the reply", reset: "a TCP reset", error: "an ICMP error" };

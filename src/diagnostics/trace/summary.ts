@@ -6,7 +6,7 @@ import { MAX_WAYS, type ProbedRoute } from "./probes.ts";
 import type { RoutedWay, TraceRoute } from "./route.ts";
 import { observedSteps } from "./steps.ts";
 import { notProbed, type Trace, type TraceStep, type TraceVerdict, type TraceWay } from "./types.ts";
-import { isLossy, isSevere } from "../../network/paths/packet-loss.ts";
+import { isLossy, isSevere } from "../../network/trace/protocol.ts";
 
 export const severityOf = ({ status }: TraceVerdict): number => ["ok", "unknown", "broken"].indexOf(status);
 

@@ -43,6 +43,8 @@ export type TraceCause =
   | "forwarding"
   | "packet-loss"
   | "ambiguous-name"
+  | "container-state"
+  | "ports-exhausted"
   | "lost"
   | "refused"
   | "no-reply"

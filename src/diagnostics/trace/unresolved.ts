@@ -14,6 +14,7 @@ export async function explainName(
 ): Promise<TraceVerdict> {
   if (plan.owners.length > 0 && plan.failure !== "" && !plan.servers.includes("127.0.0.11"))
     return bypassed(source, plan, name);
+  if (plan.owners.length > 0 && plan.lookup === "silent" && plan.vip === "") return silent(source, plan, name);
   const service = explainService(scope, source, plan, name);
   if (service) return service;
   if (plan.service !== "") {
@@ -27,11 +28,12 @@ export async function explainName(
   const task = scope.swarm ? undefined : scope.localTask(name);
   const found = await findContainer(scope, task ?? name);
   if (found) return explainContainer(source, own, name, found);
-  const isEmbedded = plan.servers.includes("127.0.0.11");
-  if (plan.lookup === "silent" && (name.includes(".") || !isEmbedded)) {
-    const problem = `${source.name} gets no answer for ${name}: ${plan.failure || "no DNS server responds"}`;
-    return broken("dns", problem, "check that server, the host's /etc/resolv.conf, the --dns option and port 53");
+  if (plan.isInHostFile) {
+    const problem = `${name} is only in the host's /etc/hosts, which ${source.name} does not read`;
+    return broken("unknown-name", problem, "add it with --add-host or extra_hosts");
   }
+  const isEmbedded = plan.servers.includes("127.0.0.11");
+  if (plan.lookup === "silent" && (name.includes(".") || !isEmbedded)) return silent(source, plan, name);
   if (plan.lookup === "unknown" && plan.failure !== "") return bypassed(source, plan, name);
   if (plan.isConfined && name.includes(".")) {
     const problem = `${source.name} is only on internal networks (${listOf(own)}), so outside names such as ${name} are not resolved`;
@@ -45,6 +47,13 @@ export async function explainName(
       : "check the spelling, or trace from a manager, which also knows services without tasks and other networks";
   return broken("unknown-name", `The name ${name} is unknown ${where}${dns}`, remedy);
 }
+
+const silent = ({ name: source }: TraceSource, { failure }: SourcePlan, name: string): TraceVerdict =>
+  broken(
+    "dns",
+    `${source} gets no answer for ${name}: ${failure || "no DNS server responds"}`,
+    "check that server, the host's /etc/resolv.conf, the --dns option and port 53",
+  );
 
 const bypassed = ({ name: source }: TraceSource, { failure }: SourcePlan, name: string): TraceVerdict =>
   broken(

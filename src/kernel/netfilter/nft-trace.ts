@@ -11,7 +11,7 @@ const SO_RCVBUFFORCE = 33;
 /** The kernel drops the events that do not fit. The memory is not preallocated. */
 const RECEIVE_BUFFER = 1 << 23;
 const MAX_PER_READ = 20_000;
-const NFTA_TRACE = { table: 1, chain: 2, handle: 3, verdict: 5, id: 6, network: 8, transport: 9, policy: 16 };
+const traceAttributes = { table: 1, chain: 2, handle: 3, verdict: 5, id: 6, network: 8, transport: 9, policy: 16 };
 const NFTA_VERDICT_CODE = 1;
 const families: Readonly<Record<number, string>> = {
   1: "inet",
@@ -50,17 +50,17 @@ export function openNftTrace(ns: NetNs): NftTrace {
   const headers = new Map<number, Buffer>();
 
   function eventOf(family: number, attrs: NetlinkAttributes): NftTraceEvent {
-    const id = attrs.get(NFTA_TRACE.id)?.readUInt32BE() ?? 0;
-    const [network, transport] = [attrs.get(NFTA_TRACE.network), attrs.get(NFTA_TRACE.transport)];
+    const id = attrs.get(traceAttributes.id)?.readUInt32BE() ?? 0;
+    const [network, transport] = [attrs.get(traceAttributes.network), attrs.get(traceAttributes.transport)];
     if (network) headers.set(id, Buffer.concat(transport ? [network, transport] : [network]));
     const code = (
-      attrs.get(NFTA_TRACE.policy) ?? nested(attrs, NFTA_TRACE.verdict).get(NFTA_VERDICT_CODE)
+      attrs.get(traceAttributes.policy) ?? nested(attrs, traceAttributes.verdict).get(NFTA_VERDICT_CODE)
     )?.readInt32BE();
     return {
       family: families[family] ?? String(family),
-      table: textOf(attrs, NFTA_TRACE.table) ?? "",
-      chain: textOf(attrs, NFTA_TRACE.chain) ?? "",
-      handle: Number(attrs.get(NFTA_TRACE.handle)?.readBigUInt64BE() ?? 0n),
+      table: textOf(attrs, traceAttributes.table) ?? "",
+      chain: textOf(attrs, traceAttributes.chain) ?? "",
+      handle: Number(attrs.get(traceAttributes.handle)?.readBigUInt64BE() ?? 0n),
       isDrop: code === 0,
       headers: headers.get(id) ?? Buffer.alloc(0),
     };

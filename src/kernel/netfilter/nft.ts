@@ -15,7 +15,7 @@ import { loadNftLibrary, NftContext, nftSocket } from "./nft-context.ts";
 import { dropRepeats, isTorn, isTornText } from "./nft-listing.ts";
 import type { CountedElement, NetNs, Nft, TableChange, TableName } from "../types.ts";
 
-const FLAG_STATELESS = 1 << 1;
+const FLAG_STATELESS = 1 << 2;
 const FLAG_HANDLE = 1 << 3;
 const FLAG_JSON = 1 << 4;
 const FLAG_NUMERIC_PRIORITY = 1 << 8;

@@ -87,7 +87,7 @@ export function listeners(core: Core): PortListeners[] {
 export async function checkResolvers(core: Core, names: SandboxDns): Promise<ResolverCheck> {
   const [{ respondsTo }, { openNamespace }] = await Promise.all([
     import("../trace/name-lookup.ts"),
-    import("../trace/places.ts"),
+    import("../probes/places.ts"),
   ]);
   const chosen = core.sandboxes
     .values()

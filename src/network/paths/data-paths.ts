@@ -10,9 +10,9 @@ import type { DataPath, DataPathView, ForwardingCheck, PortInfo, SurveyedPath } 
 import { INGRESS_SANDBOX_ID, lbSandboxId, overlayKey, sandboxKey } from "../state.ts";
 import { DirectionCheck } from "./direction.ts";
 import { dataPathOf, PathMonitor } from "./monitor.ts";
-import { countLoss, isLossy, type PacketLoss } from "./packet-loss.ts";
+import { countLoss } from "./packet-loss.ts";
 import type { OverlayEnd, PeerProbes } from "./peer-probes.ts";
-import type { TcpExchange } from "../trace/protocol.ts";
+import { isLossy, type PacketLoss, type TcpExchange } from "../trace/protocol.ts";
 import { type LocalEnd, onePer, pathKey, type PathTarget, targetsOn } from "./targets.ts";
 
 /** The limit of one survey. */

@@ -13,11 +13,11 @@ import { TABLE_PREFIX } from "../plan/nft-table.ts";
 import { hasEgressRules } from "../policy/members.ts";
 import { forwardingSysctls } from "../reconcile/forwarding.ts";
 import { sandboxKey } from "../state.ts";
-import { dropSettings, foreignTables } from "../trace/host-facts.ts";
-import { openNamespace } from "../trace/places.ts";
+import { dropSettings, foreignTables } from "../probes/host-facts.ts";
+import { openNamespace } from "../probes/places.ts";
 import { MAX_TOKEN } from "../trace/protocol.ts";
-import { traceRules } from "../trace/rule-trace.ts";
-import { sendProbe } from "../trace/sender.ts";
+import { traceRules } from "../probes/rule-trace.ts";
+import { sendProbe } from "../probes/sender.ts";
 import { MAX_KNOCKS, type PeerProbes } from "./peer-probes.ts";
 
 const OUTBOUND = MAX_KNOCKS;

@@ -2,6 +2,7 @@
 import { randomInt } from "node:crypto";
 import { type Clock, sleep } from "../../base/time/clock.ts";
 import type { EchoSocket } from "../../kernel/sockets/icmp-probe.ts";
+import type { PacketLoss } from "../trace/protocol.ts";
 
 const PINGS = 40;
 const INTERVAL_MS = 5;
@@ -10,16 +11,7 @@ const POLL_MS = 20;
 /** Fewer in a round are no pattern. */
 const MIN_LOST = 2;
 
-export interface PacketLoss {
-  readonly sent: number;
-  /** 0 unless two rounds both lost some, so that an outage that has just ended does not count. */
-  readonly lost: number;
-}
-
-export const isLossy = ({ sent, lost }: PacketLoss): boolean => lost > 0 && lost < sent;
-/** From a tenth on, TCP connections stall noticeably. */
-export const isSevere = (loss: PacketLoss): boolean => isLossy(loss) && loss.lost * 10 >= loss.sent;
-
+/** Reports none unless two rounds both lose some, so that an outage that has just ended does not count. */
 export async function countLoss(socket: EchoSocket, clock: Clock, signal?: AbortSignal): Promise<PacketLoss> {
   const round = async () => {
     // The socket also gets the replies to other pings to the address, which the size sets apart.

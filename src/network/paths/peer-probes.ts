@@ -15,7 +15,7 @@ import { listeningSocketIn, tcpConnectIn } from "../../kernel/sockets/socket.ts"
 import type { NetNs } from "../../kernel/types.ts";
 import type { Core } from "../core.ts";
 import { MAX_TOKEN, type TcpExchange } from "../trace/protocol.ts";
-import { sendProbe } from "../trace/sender.ts";
+import { sendProbe } from "../probes/sender.ts";
 import type { PathTarget } from "./targets.ts";
 
 const RESEND_MS = 250;

@@ -16,7 +16,7 @@ import type { Upstream } from "../dns/resolver/types.ts";
 import { queryUpstream } from "../dns/resolver/upstream.ts";
 import { NOERROR, NXDOMAIN, rcodeOf } from "../dns/resolver/wire.ts";
 import type { DescribedResolver } from "../dns/sandbox-dns.ts";
-import type { SourcePlan } from "./protocol.ts";
+import type { ProgramSetup, SourcePlan } from "./protocol.ts";
 
 const TIMEOUT_MS = 2_500;
 const RESEND_MS = 800;
@@ -26,14 +26,6 @@ const TRUNCATED = 0x0200;
 /** In the third byte of a query. */
 const STATUS_OPCODE = 2 << 3;
 const rcodes: Readonly<Record<number, string>> = { 1: "FORMERR", 2: "SERVFAIL", 4: "NOTIMP", 5: "REFUSED" };
-
-/** What decides how a container's programs resolve and connect. */
-export interface ProgramSetup {
-  readonly hosts: string;
-  readonly resolvConf: string;
-  readonly env: readonly string[];
-  readonly isMusl: boolean;
-}
 
 export interface NameLookup extends Pick<SourcePlan, "lookup" | "servers" | "failure" | "isConfined" | "notes"> {
   /** Of both families. */
@@ -193,7 +185,7 @@ export async function lookUpName(asked: string, scope: LookupScope): Promise<Nam
       const addresses = [...(four.addresses ?? []), ...(six.addresses ?? [])];
       isConfined ||= four.isConfined === true;
       if (addresses.length === 0 && !four.addresses)
-        return { ...none, lookup: "silent", failure: [...four.failures, ...bypass].join(", and ") };
+        return { ...none, lookup: "silent", failure: [...four.failures, ...bypass].join(", and "), name };
       if (addresses.length === 0) continue;
       const notes = four.failures.map(
         (failure) => `${failure}, so programs may wait for it before they ask the next one`,
@@ -205,7 +197,7 @@ export async function lookUpName(asked: string, scope: LookupScope): Promise<Nam
       if (name !== canonicalName(asked)) {
         const musl =
           setup.isMusl && !isSearchedFirst ? "; programs that use this image's musl do not try it, and fail" : "";
-        notes.push(`${asked} was found only with a search domain, as ${name}${musl}`);
+        notes.push(`${asked} was found with a search domain, as ${name}${musl}`);
       }
       const { by, isLearned = false } = four.addresses?.length ? four : six;
       return { ...none, lookup: "found", addresses, by, name, isLearned, notes };
@@ -222,7 +214,7 @@ export async function lookUpName(asked: string, scope: LookupScope): Promise<Nam
   }
 }
 
-function inHostsFile(text: string, name: string): string[] {
+export function inHostsFile(text: string, name: string): string[] {
   const found = text.split("\n").flatMap((line) => {
     const [address = "", ...names] = line.replace(/#.*/, "").trim().toLowerCase().split(/\s+/);
     return names.includes(name.toLowerCase()) ? (canonicalIp(address) ?? []) : [];

@@ -21,14 +21,14 @@ import {
   watchCipher,
   watchConntrack,
   dropSettings,
-} from "./host-facts.ts";
-import { protocolNumber, recognize, recognizeRaw, TOKEN_MASK, tagOf, tagOffsets } from "./packets.ts";
-import { namespaceKeyOf, openNamespace, sandboxAt } from "./places.ts";
+} from "../probes/host-facts.ts";
+import { protocolNumber, recognize, recognizeRaw, TOKEN_MASK, tagOf, tagOffsets } from "../probes/packets.ts";
+import { namespaceKeyOf, openNamespace, sandboxAt } from "../probes/places.ts";
 import { HOST_PLACE, type WatchReport, type Sighting, type StepRequest } from "./protocol.ts";
-import { isResponderPort, openUdpResponder } from "./udp-responder.ts";
+import { isResponderPort, openUdpResponder } from "../probes/udp-responder.ts";
 import { readDropCounters, risenCounters } from "../../kernel/drop-counters.ts";
 import { hasFeature } from "../../kernel/feature.ts";
-import { traceRules } from "./rule-trace.ts";
+import { traceRules } from "../probes/rule-trace.ts";
 
 export interface ProbeObserver extends Disposable {
   /** The places that could not be watched, with the reason. */

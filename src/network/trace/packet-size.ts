@@ -5,7 +5,7 @@ import { echo, echoSocket } from "../../kernel/sockets/icmp-probe.ts";
 import { familyOf, sockaddr } from "../../kernel/sockets/inet.ts";
 import type { NetNs } from "../../kernel/types.ts";
 import type { SizeResult } from "./protocol.ts";
-import { localEnd, openSocket } from "./sender.ts";
+import { localEnd, openSocket } from "../probes/sender.ts";
 import { largestPassing } from "../../base/net/packet-size.ts";
 import { countLoss } from "../paths/packet-loss.ts";
 

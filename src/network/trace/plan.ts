@@ -3,7 +3,7 @@ import { plainIp, isLoopback } from "../../base/net/address.ts";
 import { taskForClient } from "../balancer/affinity.ts";
 import type { NetworkInfo, ServiceInfo } from "../inspect/types.ts";
 import type { EndpointState, SandboxState } from "../state.ts";
-import { covers } from "./collisions.ts";
+import { covers } from "../probes/collisions.ts";
 import { HOST_PLACE, type PlannedWay, type SourcePlan } from "./protocol.ts";
 
 export interface TraceInputs {
@@ -34,6 +34,8 @@ export const unknownPath: Path = {
   port: 0,
   names: [],
   isPending: false,
+  isShadowed: false,
+  staleMac: "",
 };
 
 const choices = {

@@ -9,13 +9,13 @@ import type { Datapath } from "../datapath/datapath.ts";
 import type { NetworkEncryption } from "../datapath/encryption.ts";
 import type { SandboxDns } from "../dns/sandbox-dns.ts";
 import { encryptionOf, parseOverlay, underlayMtu } from "../drivers/overlay.ts";
-import type { NetworkView, PortInfo } from "../inspect/types.ts";
+import type { NetworkInfo, NetworkView, PortInfo } from "../inspect/types.ts";
 import { egressRoute, gatewayOf } from "../plan/inputs.ts";
 import { INGRESS_SANDBOX_ID, type NetworkState, type SandboxState } from "../state.ts";
-import { lookUpName, type NameLookup, type ProgramSetup } from "./name-lookup.ts";
+import { lookUpName, type NameLookup, inHostsFile } from "./name-lookup.ts";
 import { observe, type ProbeObserver } from "./observer.ts";
 import { measurePath, routeTo } from "./packet-size.ts";
-import { namespaceKeyOf, openNamespace, sandboxAt } from "./places.ts";
+import { namespaceKeyOf, openNamespace, sandboxAt } from "../probes/places.ts";
 import { choiceOf, planWays, unknownPath } from "./plan.ts";
 import {
   HOST_PLACE,
@@ -26,17 +26,20 @@ import {
   MAX_PROBES,
   type PlannedWay,
   type StepRequest,
+  type ProberHost,
 } from "./protocol.ts";
-import { sendProbe } from "./sender.ts";
-import { tagOf } from "./packets.ts";
+import { sendProbe } from "../probes/sender.ts";
+import { tagOf } from "../probes/packets.ts";
 import { ownersOf, proxyNote } from "./program-notes.ts";
-import { narrowUplink } from "./host-facts.ts";
+import { narrowUplink } from "../probes/host-facts.ts";
 import { sandboxSubject, workloadOf } from "../policy/members.ts";
 import { workloadName } from "../../base/policy/identity.ts";
 import { judge } from "../../base/policy/verdict.ts";
 import type { NetNs } from "../../kernel/types.ts";
 import type { OutsideNames } from "../policy/outside-names.ts";
 import type { DataPaths } from "../paths/data-paths.ts";
+import { openRtnl } from "../../kernel/rtnl.ts";
+import { canonicalName } from "../../base/policy/destinations.ts";
 
 /** A watch ends after this time if its trace is abandoned. It must outlast the trace's last probe. */
 const SESSION_MS = 45_000;
@@ -49,13 +52,6 @@ export interface ProberParts {
   readonly encryption: NetworkEncryption;
   readonly outsideNames: OutsideNames;
   readonly dataPaths: DataPaths;
-}
-
-/** What the engine knows and the network module does not. */
-export interface ProberHost {
-  hostname(): string;
-  /** Reads the files that the container's programs see, which it may have replaced. */
-  setupOf(sandboxId: string): Partial<ProgramSetup>;
 }
 
 export function createProber(
@@ -95,20 +91,26 @@ export function createProber(
       found.addresses.filter((one) => one.includes(":")),
     ];
     const proxy = port > 0 && !isUdp ? proxyNote(setup.env, to) : undefined;
-    const owners = resolver && !literal ? ownersOf(resolver, found.by === "/etc/hosts" ? to : found.name) : [];
+    const isDirect = found.by !== "/etc/hosts" && canonicalName(found.name) === canonicalName(to);
+    const owners = resolver && !literal ? ownersOf(resolver, canonicalName(to)) : [];
+    // A container's own names are in its hosts file.
     const hidden =
-      found.by === "/etc/hosts" &&
-      owners[0] &&
-      !owners.some(({ name }) => sandbox?.endpoints.some((one) => one.name === name));
+      found.lookup === "found" &&
+      !isDirect &&
+      !found.addresses.some((one) => sandbox?.endpoints.some(({ ipv4 }) => plainIp(ipv4) === one)) &&
+      owners[0];
+    const instead = found.by === "/etc/hosts" ? "an entry in /etc/hosts" : "that";
     return {
       ...found,
       addresses: four.length > 0 && !request.isIpv6 ? four : six,
       hasIpv6: four.length > 0 && !request.isIpv6 && six.some((address) => hasRoute(ns, address)),
-      owners: found.by === "/etc/hosts" ? [] : owners,
+      owners: isDirect || found.lookup !== "found" ? owners : [],
+      failure:
+        found.lookup === "silent" && !isDirect ? `it first tries ${found.name}, and ${found.failure}` : found.failure,
       notes: [
         ...found.notes,
+        ...(hidden ? [`${instead} hides ${hidden.name} on network ${hidden.network}`] : []),
         ...(proxy ? [proxy] : []),
-        ...(hidden ? [`/etc/hosts hides the DNS record of ${to} on network ${owners[0]?.network}`] : []),
       ],
     };
   }
@@ -146,7 +148,8 @@ export function createProber(
       const steps = by === "" ? [] : [{ where: from, what: `${by}: ${to} is ${addresses.join(", ")}`, ok: true }];
       const workload = sandbox && workloadOf(sandbox);
       const stack = workload?.kind === "service" ? workload.stack : "";
-      const common = { host, lookup, servers, failure, isConfined, hasIpv6, owners, stack, notes };
+      const isInHostFile = lookup === "unknown" && inHostsFile(readFileIfAny("/etc/hosts") ?? "", to).length > 0;
+      const common = { host, isInHostFile, lookup, servers, failure, isConfined, hasIpv6, owners, stack, notes };
       if (!sandbox?.path) {
         if (sandbox) steps.push({ where: from, what: "uses the host network: the host's routes apply", ok: true });
         const ways = addresses.map((address) => ({ ...unknownPath, address, share: 1 / addresses.length }));
@@ -154,12 +157,13 @@ export function createProber(
       }
       const out = egressRoute(core.world, sandbox)?.endpoint;
       const through = out && core.networks.get(out.networkId);
+      const known = addresses.length > 0 ? await view.networks() : [];
       const planned = planWays(addresses, {
         sandbox,
         from,
         hostname: host.name,
         hosts,
-        networks: addresses.length > 0 ? await view.networks() : [],
+        networks: known,
         services: view.services(),
         atConnect: (vip) => datapath.atConnect?.translates(sandbox.id, vip) ?? false,
         wayOut: out && through && { gateway: gatewayOf(through, 4), ifName: out.ifName, network: through.spec.name },
@@ -176,7 +180,9 @@ export function createProber(
         place: sandbox.id,
         networks,
         steps: [...steps, ...planned.steps],
-        ways: planned.ways.map((way) => (isRouted(way) ? judged(sandbox, way, found, request) : way)),
+        ways: withConflicts(ns, sandbox, known, planned.ways).map((way) =>
+          isRouted(way) ? judged(sandbox, way, found, request) : way,
+        ),
         notes: [...notes, ...new Set(uplinks)],
       };
     },
@@ -228,6 +234,30 @@ export function createProber(
       return { ...pings, tcp };
     },
   };
+}
+
+/** Compares the container's own addresses and neighbour entries with the owners of the ways' addresses. */
+function withConflicts(
+  ns: NetNs,
+  { id }: SandboxState,
+  networks: readonly NetworkInfo[],
+  ways: readonly PlannedWay[],
+): PlannedWay[] {
+  using rtnl = openRtnl(ns);
+  const own = new Set(rtnl.addrs().map(({ address }) => address));
+  const cached = new Map(rtnl.neighs().map(({ address, mac }) => [address, mac]));
+  const macs = new Map(
+    networks.flatMap(({ id, here, elsewhere }) =>
+      [...elsewhere.filter(({ unused }) => unused === ""), ...here].flatMap(({ address, address6, mac }) =>
+        [address, address6].map((one) => [`${id} ${one}`, mac] as const),
+      ),
+    ),
+  );
+  return ways.map((way) => {
+    const [mac, right] = [cached.get(way.address), macs.get(`${way.network} ${way.address}`)];
+    if (!right || way.place === id) return way;
+    return { ...way, isShadowed: own.has(way.address), staleMac: mac && mac !== right ? mac : "" };
+  });
 }
 
 const noLookup = {

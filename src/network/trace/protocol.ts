@@ -70,6 +70,10 @@ const way = struct({
   names: list(str),
   /** Its labels allow the connection by a name that it has not resolved to this address yet. */
   isPending: bool,
+  /** The source's own interfaces have the address, although it belongs to another container. */
+  isShadowed: bool,
+  /** The MAC in the source's neighbour entry for the address, if it is not its owner's. */
+  staleMac: str,
 });
 export type PlannedWay = Decoded<typeof way>;
 
@@ -102,6 +106,8 @@ const planResponse = struct({
   failure: str,
   /** The source has only internal networks, so its lookups are not forwarded. */
   isConfined: bool,
+  /** The name is unknown to the source, but the host's /etc/hosts has it. */
+  isInHostFile: bool,
   /** The ways are IPv4, and the name also has an IPv6 address to which the source has a route. */
   hasIpv6: bool,
   /** The services and containers that have the name on the source's networks. */
@@ -280,6 +286,11 @@ const sizeResult = struct({
 });
 export type SizeResult = Decoded<typeof sizeResult>;
 
+export type PacketLoss = Readonly<Pick<SizeResult, "sent" | "lost">>;
+export const isLossy = ({ sent, lost }: PacketLoss): boolean => lost > 0 && lost < sent;
+/** From a tenth on, TCP connections stall noticeably. */
+export const isSevere = (loss: PacketLoss): boolean => isLossy(loss) && loss.lost * 10 >= loss.sent;
+
 /** `host` and `network`: the tunnel that leads to the address, if any. */
 const measureRequest = struct({ place: str, address: ip, token: upTo(MAX_TOKEN), host: str, network: str });
 
@@ -307,3 +318,18 @@ export type TraceAgent = {
 
 /** The steps that the network module implements. It does not know the names of containers and hosts. */
 export type TraceProber = Omit<TraceAgent, "locate">;
+
+/** What decides how a container's programs resolve and connect. */
+export interface ProgramSetup {
+  readonly hosts: string;
+  readonly resolvConf: string;
+  readonly env: readonly string[];
+  readonly isMusl: boolean;
+}
+
+/** What the engine knows and the network module does not. */
+export interface ProberHost {
+  hostname(): string;
+  /** Reads the files that the container's programs see, which it may have replaced. */
+  setupOf(sandboxId: string): Partial<ProgramSetup>;
+}

@@ -121,7 +121,7 @@ test("a healthy swarm has no finding, and a check that observed nothing is skipp
   assert.deepEqual([result.findings, exitStatusOf(result)], [[], 0]);
   assert.deepEqual(
     result.checks.filter(({ status }) => status !== "ok").map(({ check, status }) => `${check} ${status}`),
-    ["services skipped", "volumes skipped"],
+    ["forwarding skipped", "dns skipped", "services skipped", "volumes skipped"],
   );
 });
 

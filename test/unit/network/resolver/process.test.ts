@@ -153,7 +153,7 @@ test("reports for a frozen daemon are bounded, count what is lost, and keep room
   filter.acknowledge(1);
   const { lookups, lost } = batches.at(-1) ?? assert.fail();
   assert.deepEqual(
-    [lookups.length, lost, lookups[0]?.count, lookups.at(-1)?.name],
+    [lookups.length, lost, lookups.at(-2)?.count, lookups.at(-1)?.name],
     [MAX_QUEUED + 1, 3, 2, "a.example.com"],
   );
 });

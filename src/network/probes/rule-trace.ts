@@ -10,7 +10,7 @@ import type { NetNs } from "../../kernel/types.ts";
 import { ADMITTED_PRIORITY, PROBE_PRIORITY } from "../plan/probe-priority.ts";
 import { WIREGUARD_PORT } from "../plan/wireguard.ts";
 import { parseIpPacket, recognizeHeader } from "./packets.ts";
-import type { RuleDrop } from "./protocol.ts";
+import type { RuleDrop } from "../trace/protocol.ts";
 import { RESPONDER_TABLE_PREFIX } from "./udp-responder.ts";
 
 /** Before and after every usual chain. */

@@ -7,7 +7,7 @@ import type { NetNs } from "../../kernel/types.ts";
 import type { Core } from "../core.ts";
 import { attachedTo } from "../plan/inputs.ts";
 import { type NamespaceKey, type SandboxState, sandboxKey } from "../state.ts";
-import { HOST_PLACE } from "./protocol.ts";
+import { HOST_PLACE } from "../trace/protocol.ts";
 
 /** Undefined for the host. */
 export function sandboxAt(core: Core, place: string): SandboxState | undefined {

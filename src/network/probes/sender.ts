@@ -12,7 +12,7 @@ import { familyOf, fromBytes, sockaddr } from "../../kernel/sockets/inet.ts";
 import type { NetNs } from "../../kernel/types.ts";
 import { attachFilter, matchWord } from "../../kernel/sockets/packet-tap.ts";
 import { echoOf, payloadOf, protocolNumber, recognizeRaw, synOf, TOKEN_MASK, tagOf, tagOffsets } from "./packets.ts";
-import type { ProbeOutcome, ProbeSpec } from "./protocol.ts";
+import type { ProbeOutcome, ProbeSpec } from "../trace/protocol.ts";
 
 const pollBackoff = { firstMs: 1, maxMs: 25 };
 const RESEND_MS = 400;
@@ -63,7 +63,11 @@ export async function sendProbe(ns: NetNs, probe: ProbeSpec, options: SendOption
   if (protocol === "tcp") {
     // Holding the source port keeps the probe apart from the container's own connections.
     const holder = openSocket(scope, ns, family, libc.SOCK_STREAM);
-    libc.bind(holder, sockaddr(source, 0));
+    try {
+      libc.bind(holder, sockaddr(source, 0));
+    } catch (error) {
+      return result("unsent", error);
+    }
     packet = synOf(tag, { source, sourcePort: localEnd(holder, family).port, address, port });
   }
   const buffer = Buffer.alloc(256);

@@ -6,7 +6,7 @@
  * the payload.
  */
 import { fromBytes, toBytes } from "../../kernel/sockets/inet.ts";
-import type { ProbeProtocol, Sighting } from "./protocol.ts";
+import type { ProbeProtocol, Sighting } from "../trace/protocol.ts";
 
 const [ICMP, TCP, UDP, ICMP6] = [1, 6, 17, 58];
 const [SYN, RST, ACK] = [0x02, 0x04, 0x10];

@@ -17,7 +17,7 @@ import { TABLE_PREFIX, tableId } from "../plan/nft-table.ts";
 import { WIREGUARD_PORT } from "../plan/wireguard.ts";
 import { type ClaimedSubnet, collisionsOf, covers } from "./collisions.ts";
 import { parseIpPacket } from "./packets.ts";
-import type { CipherReport, RouteCollision } from "./protocol.ts";
+import type { CipherReport, RouteCollision } from "../trace/protocol.ts";
 import { RESPONDER_TABLE_PREFIX } from "./udp-responder.ts";
 import { forwardingSysctls } from "../reconcile/forwarding.ts";
 import { openRtnl } from "../../kernel/rtnl.ts";
@@ -85,7 +85,7 @@ function unlessKernelRefuses<T>(read: () => T): T | undefined {
 
 /** Reads the sysctls that can stop a probe. */
 export function dropSettings(ns: NetNs): Record<string, string> {
-  const keys = [...Object.values(forwardingSysctls), "net.ipv4.conf.all.rp_filter", "net.ipv4.icmp_echo_ignore_all"];
+  const keys = [...Object.values(forwardingSysctls), "net.ipv4.ip_local_port_range", "net.ipv4.icmp_echo_ignore_all"];
   return Object.fromEntries(keys.map((key) => [key, unlessKernelRefuses(() => readSysctl(key, ns)) ?? ""]));
 }
 

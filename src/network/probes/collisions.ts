@@ -1,6 +1,6 @@
 /** Finds addresses that both a network's subnet and one of the host's other routes claim. Pure. */
 import { contains, parseCidr, parseIp } from "../../base/net/address.ts";
-import type { RouteCollision } from "./protocol.ts";
+import type { RouteCollision } from "../trace/protocol.ts";
 
 export interface ClaimedSubnet {
   readonly network: string;
