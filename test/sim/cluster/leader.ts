@@ -16,7 +16,7 @@ import type { SimProcess } from "../fakes/process.ts";
 import type { SimCluster } from "./cluster.ts";
 import type { SimHost } from "./host.ts";
 import { CLUSTER } from "./storage.ts";
-import { NodeStatus_State } from "#proto/docker/swarmkit/types_pb.js";
+import { awaitSessions } from "../../../src/swarm/manager/dispatcher/status.ts";
 
 const PROBE_TIMEOUT_MS = 300;
 
@@ -48,7 +48,7 @@ export async function startLeader(cluster: SimCluster, host: SimHost): Promise<S
     CLUSTER,
     { blacklisted: () => false, demoted: () => false },
   );
-  const inherited = new Set(store.view.all("node").filter(({ status }) => status?.state === NodeStatus_State.READY));
+  await awaitSessions(store);
   const dispatcher = new Dispatcher({
     store,
     clusterId: CLUSTER,
@@ -80,10 +80,6 @@ export async function startLeader(cluster: SimCluster, host: SimHost): Promise<S
     authorities: { reachable: async () => false, crossSign: () => Promise.reject(new Error("no external CA")) },
     underFreshKey: (work) => work(),
   });
-  // A real leader serves only after it has marked the nodes that its predecessor left as ready.
-  control.catchUpWithLeader = async () => {
-    while (store.view.all("node").some((node) => inherited.has(node))) await sleep(clock, 10);
-  };
   const handlers = { ...dispatcher.handlers(), ...logs.broker(), ...tunnels.handlers() };
   return { host, process: clock, control, handlerOf: ({ localName }) => handlers[localName as never] };
 }

@@ -35,6 +35,15 @@ export const awaitingSession = {
   message: 'Node moved to "unknown" state due to leadership change in cluster',
 };
 
+/** Marks the nodes that were ready under the previous leader. */
+export async function awaitSessions(store: ObjectStore): Promise<void> {
+  const ready = store.view.all("node").filter(({ status }) => status?.state === NodeStatus_State.READY);
+  await store.batch(ready, (tx, { id }) => {
+    const node = tx.get("node", id);
+    if (node?.status) tx.update("node", { ...node, status: { ...node.status, ...awaitingSession } });
+  });
+}
+
 interface Waiting<T> {
   report: T;
   readonly done: (() => void)[];

@@ -3,18 +3,14 @@
  * for that term, stops them as soon as leadership is lost, and transfers leadership on request.
  */
 import { create } from "@bufbuild/protobuf";
-import {
-  ManagerStatusSchema,
-  NodeStatus_State,
-  RaftMemberStatus_Reachability,
-} from "#proto/docker/swarmkit/types_pb.js";
+import { ManagerStatusSchema, RaftMemberStatus_Reachability } from "#proto/docker/swarmkit/types_pb.js";
 import type { Logger } from "../../../base/log.ts";
 import { Backoff } from "../../../base/time/backoff.ts";
 import type { Clock } from "../../../base/time/clock.ts";
 import { afterResponsive } from "../../../base/time/responsive-time.ts";
 import type { EtcdBackend } from "../../store/etcd/backend.ts";
 import type { ObjectStore } from "../../store/store.ts";
-import { awaitingSession } from "../dispatcher/status.ts";
+import { awaitSessions } from "../dispatcher/status.ts";
 import type { LeaderServices } from "../leader-services.ts";
 import { noLeader } from "./errors.ts";
 import { ALONE_MS, type LeaderWatch } from "./leader-watch.ts";
@@ -205,11 +201,7 @@ export class Leadership {
   /** Records the leader in the store. Nodes are marked first, so that nobody sees the new leader with stale `Ready` nodes. */
   async #announce(store: ObjectStore, member: bigint): Promise<void> {
     const { addr, nodeId } = this.#options;
-    const ready = store.view.all("node").filter(({ status }) => status?.state === NodeStatus_State.READY);
-    await store.batch(ready, (tx, { id }) => {
-      const node = tx.get("node", id);
-      if (node?.status) tx.update("node", { ...node, status: { ...node.status, ...awaitingSession } });
-    });
+    await awaitSessions(store);
     await store.update((tx) => {
       for (const node of tx.all("node")) {
         const last = node.managerStatus;
