@@ -106,6 +106,10 @@ test("a working path is seen on both hosts, by name", async () => {
   );
 });
 
+test("a container's first address is that of its overlay network", async () => {
+  assert.match(await docker("exec", "box", "ip", "-o", "-4", "addr"), /^1: lo .*\n\d+: eth0 +inet 10\.157\.1\./);
+});
+
 test("a follower traces from services, tasks and containers of any node", async () => {
   const task = await lab.ok("alpha", "ps", "--format", "{{.Names}}", "--filter", "name=^web");
   const vip6 = await eventually(

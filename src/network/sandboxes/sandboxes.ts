@@ -217,6 +217,8 @@ export class Sandboxes {
       if (needs && !gateway) added.push(await this.#addGateway(sandbox));
       if (role === "user" && !published) this.#publish(sandbox, endpoint);
       await this.#hooks.joining(sandbox);
+      // Programs list interfaces in the order of their creation, and advertise the first address to their peers.
+      if (added.length > 1) await core.settle(this.#outer(endpoint), "change");
       await this.#settle(sandbox, added);
       if (!published) await flushUntranslated(core, udpPorts(sandbox.ports));
       core.store.saveSandbox(sandbox);
