@@ -49,6 +49,9 @@ profile "${PROFILE}" flags=(attach_disconnected,mediate_deleted) {
   signal (receive) peer="${peer}",
   signal (send,receive) peer="${PROFILE}",
   ptrace (trace,tracedby,read,readby) peer="${PROFILE}",
+  # With no-new-privileges, crun 1.14 and later stack this profile on their own.
+  signal (send,receive) peer="crun//&${PROFILE}",
+  ptrace (trace,tracedby,read,readby) peer="crun//&${PROFILE}",
 
   # /proc: a process's own directory, and shm* of /proc/sys/kernel.
   deny @{PROC}/* w,

@@ -20,6 +20,7 @@ import { rfc3339Nano } from "../time.ts";
 import type { Filters, Json, System } from "../types.ts";
 import { COMMIT, VERSION } from "../version.ts";
 import { volumeDocument } from "../volumes/volumes.ts";
+import { hasController } from "../containers/config/limits.ts";
 
 /** The range of Docker API versions that `src/api` serves. */
 export interface ApiRange {
@@ -119,13 +120,13 @@ export function createSystem(ctx: EngineContext, options: SystemOptions): System
           Authorization: null,
           Log: logDrivers,
         },
-        MemoryLimit: true,
-        SwapLimit: true,
-        CpuCfsPeriod: true,
-        CpuCfsQuota: true,
-        CPUShares: true,
-        CPUSet: true,
-        PidsLimit: true,
+        MemoryLimit: hasController("memory"),
+        SwapLimit: hasController("memory"),
+        CpuCfsPeriod: hasController("cpu"),
+        CpuCfsQuota: hasController("cpu"),
+        CPUShares: hasController("cpu"),
+        CPUSet: hasController("cpuset"),
+        PidsLimit: hasController("pids"),
         IPv4Forwarding: true,
         Debug: options.isDebug(),
         NFd: readdirSync("/proc/self/fd").length,

@@ -192,15 +192,14 @@ function deletion(family: number, entry: NetlinkAttributes): MessageBuilder {
 
 /** Builds a dump request with the part of the filter that the kernel can apply: single addresses, protocol and port. */
 function filtered(family: number, filter: ConntrackFilter): MessageBuilder {
-  const [src, dst] = filter.family === 4 ? [CTA_IP_V4_SRC, CTA_IP_V4_DST] : [CTA_IP_V6_SRC, CTA_IP_V6_DST];
   const builder = new MessageBuilder(header(family));
   const tuple = (type: number, from?: string, to?: string, protocol?: number, port?: number): number => {
     const addresses = (from === undefined ? 0 : FILTER_IP_SRC) | (to === undefined ? 0 : FILTER_IP_DST);
     if (!addresses && protocol === undefined) return 0;
     builder.nest(type, (inner) => {
       inner.nest(CTA_TUPLE_IP, (ip) => {
-        if (from !== undefined) ip.attr(src, toBytes(from));
-        if (to !== undefined) ip.attr(dst, toBytes(to));
+        if (from !== undefined) ip.attr(CTA_IP_V4_SRC, toBytes(from));
+        if (to !== undefined) ip.attr(CTA_IP_V4_DST, toBytes(to));
       });
       if (protocol === undefined) return;
       inner.nest(CTA_TUPLE_PROTO, (proto) => {
@@ -212,8 +211,10 @@ function filtered(family: number, filter: ConntrackFilter): MessageBuilder {
     return addresses | FILTER_PROTO_NUM | (port === undefined ? 0 : FILTER_PROTO_DST_PORT);
   };
   const [onlyPort] = filter.origDstPorts?.size === 1 ? filter.origDstPorts : [];
-  const orig = tuple(CTA_TUPLE_ORIG, filter.origSrc, filter.origDst, filter.protocol, onlyPort);
-  const sources = [filter.replySrc ?? []].flat();
+  // Most kernels since 5.8 invert the comparison of IPv6 addresses.
+  const { origSrc, origDst, replySrc = [] }: Partial<ConntrackFilter> = filter.family === 4 ? filter : {};
+  const orig = tuple(CTA_TUPLE_ORIG, origSrc, origDst, filter.protocol, onlyPort);
+  const sources = [replySrc].flat();
   const reply = sources.length === 1 ? tuple(CTA_TUPLE_REPLY, sources[0]) : 0;
   if (orig || reply) {
     builder.nest(CTA_FILTER, (flags) => {

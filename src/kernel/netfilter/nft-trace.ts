@@ -2,12 +2,11 @@
 import { errnoOf } from "../../base/errors.ts";
 import * as libc from "../libc.ts";
 import { attributes, messages, nested, type NetlinkAttributes, textOf } from "../netlink/codec.ts";
-import { closeNetfilter, NETLINK_NETFILTER } from "../netlink/socket.ts";
+import { closeNetfilter, NETLINK_NETFILTER, setBuffer } from "../netlink/socket.ts";
 import type { NetNs } from "../types.ts";
 
 const NFNLGRP_NFTRACE = 9;
 const NFT_MSG_TRACE = (10 << 8) | 17;
-const SO_RCVBUFFORCE = 33;
 /** The kernel drops the events that do not fit. The memory is not preallocated. */
 const RECEIVE_BUFFER = 1 << 23;
 const MAX_PER_READ = 20_000;
@@ -44,7 +43,7 @@ export function openNftTrace(ns: NetNs): NftTrace {
   using scope = new DisposableStack();
   const fd = ns.run(() => libc.socket(libc.AF_NETLINK, libc.SOCK_RAW | libc.SOCK_NONBLOCK, NETLINK_NETFILTER));
   scope.defer(() => closeNetfilter(fd));
-  libc.setsockopt(fd, libc.SOL_SOCKET, SO_RCVBUFFORCE, RECEIVE_BUFFER);
+  setBuffer(fd, "receive", RECEIVE_BUFFER);
   libc.bind(fd, libc.sockaddrNl(1 << (NFNLGRP_NFTRACE - 1)));
   /** By packet. Only its first event in each base chain has them. */
   const headers = new Map<number, Buffer>();

@@ -27,8 +27,8 @@ const NETLINK_CAP_ACK = 10;
 const NETLINK_EXT_ACK = 11;
 const NETLINK_GET_STRICT_CHK = 12;
 const SO_RCVTIMEO = 20;
-const SO_SNDBUFFORCE = 32;
-const SO_RCVBUFFORCE = 33;
+/** SO_SNDBUF and SO_RCVBUF, and their variants that exceed the sysctls' limits. */
+const bufferOptions = { send: { plain: 7, forced: 32 }, receive: { plain: 8, forced: 33 } };
 const NLMSGERR_ATTR_MSG = 1;
 const NLM_F_CAPPED = 0x100;
 const NLM_F_ACK_TLVS = 0x200;
@@ -48,6 +48,16 @@ const DUMP_PART = 1 << 15;
 
 /** All sockets share this buffer, because synchronous reads copy the data out. */
 const scratch = Buffer.alloc(1 << 18);
+
+/** In a user namespace the size cannot be forced, and `net.core.rmem_max` or `wmem_max` limits it. */
+export function setBuffer(fd: number, direction: keyof typeof bufferOptions, bytes: number): void {
+  try {
+    libc.setsockopt(fd, libc.SOL_SOCKET, bufferOptions[direction].forced, bytes);
+  } catch (error) {
+    if (errnoOf(error) !== "EPERM") throw error;
+    libc.setsockopt(fd, libc.SOL_SOCKET, bufferOptions[direction].plain, bytes);
+  }
+}
 
 export interface NetlinkRequest {
   readonly type: number;
@@ -69,8 +79,8 @@ export class NetlinkSocket implements Disposable {
     // The response is normally queued before send returns. The timeout keeps a lost one from blocking the process
     // indefinitely.
     libc.setTimeoutOption(this.#fd, libc.SOL_SOCKET, SO_RCVTIMEO, RESPONSE_TIMEOUT_S);
-    libc.setsockopt(this.#fd, libc.SOL_SOCKET, SO_RCVBUFFORCE, RECEIVE_BUFFER);
-    if (protocol === NETLINK_NETFILTER) libc.setsockopt(this.#fd, libc.SOL_SOCKET, SO_SNDBUFFORCE, SEND_BUFFER);
+    setBuffer(this.#fd, "receive", RECEIVE_BUFFER);
+    if (protocol === NETLINK_NETFILTER) setBuffer(this.#fd, "send", SEND_BUFFER);
     // Without CAP_ACK, an error would echo the whole request before the extended ACK.
     libc.setsockopt(this.#fd, SOL_NETLINK, NETLINK_CAP_ACK, 1);
     libc.setsockopt(this.#fd, SOL_NETLINK, NETLINK_EXT_ACK, 1);

@@ -22,6 +22,7 @@ import {
   sysctlName,
 } from "./types.ts";
 import { gatewayOf, gsoMaxOf, type PlanInputs, egressRoute } from "./inputs.ts";
+import { ALL_GROUPS } from "../../kernel/process/user-namespace.ts";
 
 export function planSandbox(world: PlanInputs, sandbox: SandboxState, extras: SandboxExtras): NamespacePlan {
   const links: PlannedLink[] = [{ kind: "loopback", name: "lo" }];
@@ -57,7 +58,7 @@ export function planSandbox(world: PlanInputs, sandbox: SandboxState, extras: Sa
     "net.ipv6.conf.default.disable_ipv6": ipv6 ? "0" : "1",
     "net.ipv6.conf.all.disable_ipv6": ipv6 ? "0" : "1",
     ...(sandbox.kind === "container"
-      ? { "net.ipv4.ip_unprivileged_port_start": "0", "net.ipv4.ping_group_range": "0 2147483647" }
+      ? { "net.ipv4.ip_unprivileged_port_start": "0", "net.ipv4.ping_group_range": ALL_GROUPS }
       : {}),
     ...neighbourSysctls,
   };

@@ -14,6 +14,7 @@ import type { OciProcess, OciSpec, OciUser } from "./oci.ts";
 import { ociResources } from "./resources.ts";
 import { scopeAnnotations } from "./systemd-scope.ts";
 import { customSeccomp, defaultSeccomp } from "./seccomp.ts";
+import { ALL_GROUPS } from "../../kernel/process/user-namespace.ts";
 
 /** `home` is the default for HOME, which crun omits for an exec whose user has no passwd entry. */
 type Account = OciUser & { readonly home?: string };
@@ -170,7 +171,7 @@ function sysctls(spec: ContainerSpec): Record<string, string> {
   if (spec.netnsPath) {
     // As in Docker, allow unprivileged ports below 1024 and ping in the container's network namespace.
     result["net.ipv4.ip_unprivileged_port_start"] = "0";
-    result["net.ipv4.ping_group_range"] = "0 2147483647";
+    result["net.ipv4.ping_group_range"] = ALL_GROUPS;
   }
   if (spec.domainname && spec.utsMode !== "host") result["kernel.domainname"] = spec.domainname;
   return { ...result, ...spec.sysctls };

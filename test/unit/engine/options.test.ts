@@ -13,6 +13,7 @@ import { type HostConfig, hostConfig } from "../../../src/engine/request-schemas
 import { verifyOptions } from "../../../src/engine/store/volume-options.ts";
 import { mountHolding, mountsOfFormer } from "../../../src/kernel/mounts/mount-table.ts";
 import { request, settle, testHost } from "./fakes.ts";
+import { pingGroupRange } from "../../../src/kernel/process/user-namespace.ts";
 
 const host = (fields: object) => hostConfig(fields, "");
 
@@ -212,4 +213,26 @@ test("options that have no effect in Docker on Linux are accepted with a warning
   };
   const { Warnings } = await host.engine.containers.create(request({ host: options }));
   assert.match(String(Warnings), /KernelMemory discarded.*CpuCount discarded.*CpuPercent discarded.*SELinux/);
+});
+
+test("limits whose cgroup controller is missing are discarded with a warning", (t) => {
+  const sys = mkdtempSync(join(tmpdir(), "skein-sys-"));
+  t.after(() => removeTree(sys));
+  mkdirSync(join(sys, "fs/cgroup"), { recursive: true });
+  writeFileSync(join(sys, "fs/cgroup/cgroup.controllers"), "cpu io pids\n");
+  const asked = { Memory: 1 << 26, MemorySwap: 1 << 27, CpusetCpus: "0", NanoCpus: 1e9, PidsLimit: 9 };
+  const { host: left, warnings } = discardUnsupported(host(asked), sys);
+  assert.deepEqual([left.Memory, left.MemorySwap, left.CpusetCpus, left.NanoCpus, left.PidsLimit], [0, 0, "", 1e9, 9]);
+  assert.deepEqual(
+    warnings.map((text) => /support (.*) or the cgroup/.exec(text)?.[1]),
+    ["memory limit capabilities", "cpuset"],
+  );
+});
+
+test("the groups that may ping end with the last one that the user namespace maps", () => {
+  assert.deepEqual(["  0  0 4294967295\n", "  0 100000 65536\n", ""].map(pingGroupRange), [
+    "0 2147483647",
+    "0 65535",
+    "0 2147483647",
+  ]);
 });

@@ -8,6 +8,39 @@ import type { HostConfig } from "../../request-schemas.ts";
 
 const MIN_MEMORY = 6 * 1024 * 1024;
 
+/** The options that need each cgroup controller, by the name that Docker's warning has for them. */
+const optionsByController = {
+  memory: {
+    "memory limit capabilities": ["Memory", "MemorySwap"],
+    "memory soft limit capabilities": ["MemoryReservation"],
+  },
+  cpu: { "CPU shares": ["CpuShares"], "CPU CFS scheduler": ["CpuPeriod", "CpuQuota", "NanoCpus"] },
+  cpuset: { cpuset: ["CpusetCpus", "CpusetMems"] },
+  pids: { "PIDs limit capabilities": ["PidsLimit"] },
+  io: {
+    "Block I/O weight": ["BlkioWeight", "BlkioWeightDevice"],
+    "Block I/O limits": ["BlkioDeviceReadBps", "BlkioDeviceWriteBps", "BlkioDeviceReadIOps", "BlkioDeviceWriteIOps"],
+  },
+} as const satisfies Record<string, Record<string, readonly (keyof HostConfig)[]>>;
+
+/** Raspberry Pi OS, for one, boots without the memory controller. */
+export function hasController(name: keyof typeof optionsByController, sys = "/sys"): boolean {
+  const unified = readFileIfAny(`${sys}/fs/cgroup/cgroup.controllers`);
+  return unified?.split(/\s+/).includes(name) ?? existsSync(`${sys}/fs/cgroup/${name === "io" ? "blkio" : name}`);
+}
+
+function discardUncontrolled(host: HostConfig, sys: string): string[] {
+  const isSet = (value: unknown) => (typeof value === "number" ? value > 0 : `${value ?? ""}` !== "");
+  const cleared = (value: unknown) => (Array.isArray(value) ? [] : typeof value === "string" ? "" : value && 0);
+  return Object.entries(optionsByController).flatMap(([controller, groups]) =>
+    Object.entries<readonly (keyof HostConfig)[]>(groups).flatMap(([what, options]) => {
+      if (!options.some((option) => isSet(host[option])) || hasController(controller as never, sys)) return [];
+      Object.assign(host, Object.fromEntries(options.map((option) => [option, cleared(host[option])])));
+      return `Your kernel does not support ${what} or the cgroup is not mounted. Limitation discarded.`;
+    }),
+  );
+}
+
 /** Drops the options that this kernel does not support, as Docker does. The CLI prints the returned warnings. */
 export function discardUnsupported(requested: HostConfig, sys = "/sys"): { host: HostConfig; warnings: string[] } {
   const host = { ...requested };
@@ -26,6 +59,7 @@ export function discardUnsupported(requested: HostConfig, sys = "/sys"): { host:
       host.BlkioWeightDevice = [];
     }
   }
+  warnings.push(...discardUncontrolled(host, sys));
   host.BlkioWeightDevice = host.BlkioWeightDevice.filter(({ Path }) => {
     if (!lacksIoWeights(Path, sys)) return true;
     warnings.push(`Block I/O weight_device needs the I/O scheduler bfq on ${Path}. Weight-device discarded.`);

@@ -1,0 +1,14 @@
+/** What differs when the daemon runs in a user namespace, such as that of an unprivileged LXC container. */
+import { readFileIfAny } from "../../base/storage/file.ts";
+
+const MAX_GROUP = 2 ** 31 - 1;
+
+/** The value of `net.ipv4.ping_group_range` that lets every group ping. The kernel refuses a bound that is not mapped. */
+export function pingGroupRange(gidMap: string): string {
+  const ends = [...gidMap.matchAll(/^\s*(\d+)\s+\d+\s+(\d+)$/gm)].map(
+    ([, first, count]) => Number(first) + Number(count) - 1,
+  );
+  return `0 ${Math.min(MAX_GROUP, ...(ends.length > 0 ? [Math.max(...ends)] : []))}`;
+}
+
+export const ALL_GROUPS = pingGroupRange(readFileIfAny("/proc/self/gid_map") ?? "");
