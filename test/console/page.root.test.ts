@@ -8,6 +8,8 @@ import { TestLab } from "../support/lab.ts";
 import { PASSWORD, teamFor } from "../support/team.ts";
 import { Tunnel } from "../support/tunnel.ts";
 import { consistently, eventually, hold } from "../support/wait.ts";
+import { openNetNs } from "../../src/kernel/netns.ts";
+import { filterIn } from "../support/trace.ts";
 
 let lab: TestLab;
 let changing: Console;
@@ -173,6 +175,11 @@ test("a trace between two tasks shows both directions", async () => {
   await page.getByLabel("Port", { exact: true }).fill("1");
   await page.getByRole("button", { name: "Trace both directions" }).click();
   await page.getByText(/The path is broken\. pets\.\d+ on worker-2 listens on port \d+, not on 1\/tcp/).waitFor();
+  using host = openNetNs(lab.host("worker-2").netnsPath);
+  using _ = filterIn(host, "output", "udp dport 4789 drop");
+  await page.getByRole("button", { name: "Trace both directions" }).click();
+  await page.locator(".hops code", { hasText: "udp dport 4789 drop" }).first().waitFor();
+  assert.doesNotMatch(await page.getByRole("status").last().innerText(), /`/);
 });
 
 test("traffic between services is on the map, and is measured only while it is displayed", async () => {

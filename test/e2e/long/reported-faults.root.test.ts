@@ -109,3 +109,15 @@ test("a node was closed to the routing mesh on purpose, and forgotten (ops.tips)
   await onHost("nft insert rule inet operator skein-user meta l4proto tcp ct original proto-dst 8081 drop");
   await assertNamed("outside", "b:8081", /chain skein-user has the rule `.* 8081 drop`/);
 });
+
+test("another VXLAN device holds the data path port", async () => {
+  await using own = await TestLab.up("vxport", "10.179.0.0/24", { names: ["a"] });
+  assert.equal((await own.in("a", "sh", "-ec", "ip link add cni0 up type vxlan dstport 4789 external")).code, 0);
+  await own.ok("a", "swarm", "init", "--advertise-addr", own.host("a").address);
+  await own.ok("a", "network", "create", "-d", "overlay", "net");
+  await own.ok("a", "service", "create", "-d", "--no-resolve-image", "--name=web", "--network=net", "skein/hello");
+  await eventually("the task's error names the device", async () => {
+    const errors = await own.ok("a", "service", "ps", "--no-trunc", "--format={{.Error}}", "web");
+    return errors.includes("UDP port 4789, which overlay networks need, is in use by VXLAN device cni0");
+  });
+});
