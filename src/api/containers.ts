@@ -154,7 +154,7 @@ export function containerRoutes(engine: Engine): ApiRoute[] {
       return json(await containers.update(request.params.name, await readUpdate(request)));
     }),
     route("POST", "/containers/:name*/resize", async ({ params, query }) => {
-      await containers.resize(params.name, query.int("w") ?? 0, query.int("h") ?? 0);
+      await containers.resize(params.name, ...query.terminalSize());
       return empty(200);
     }),
     route("POST", "/containers/:name*/wait", (request) => waitReply(engine, request)),

@@ -24,7 +24,7 @@ export function execRoutes(engine: Engine): ApiRoute[] {
       return Detach ? empty(200) : sessionReply(request, session);
     }),
     remoteExecRoute("POST", "/exec/:id/resize", async ({ params, query }) => {
-      await containers.execResize(params.id, query.int("w") ?? 0, query.int("h") ?? 0);
+      await containers.execResize(params.id, ...query.terminalSize());
       return empty(200);
     }),
     remoteRoute("GET", "/exec/:id/json", ({ params }) => json(containers.execInspect(params.id))),

@@ -57,6 +57,7 @@ import type {
   RuntimeVersion,
   StartedProcess,
 } from "./types.ts";
+import { initFilesIn } from "./init-files.ts";
 
 const run = promisify(execFile);
 
@@ -423,7 +424,10 @@ class ContainerdRuntime implements Runtime {
 
   async writableSize(id: string): Promise<number> {
     const [upper] = await this.#stored.layersOf(id);
-    return upper === undefined ? 0 : layerSize(upper);
+    if (upper === undefined) return 0;
+    return initFilesIn(upper)
+      .values()
+      .reduce((rest, size) => Math.max(0, rest - size), await layerSize(upper));
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

@@ -334,7 +334,7 @@ test("logs: rotated files are compressed, and are returned in full", async () =>
 });
 
 test(
-  "a volume subpath is resolved inside the volume, whatever symlinks it contains",
+  "a volume subpath cannot leave the volume, whatever symlinks it contains",
   cliRelease < 26 ? { skip: "this command line has no `volume-subpath`" } : skipControl,
   async () => {
     const run = (mount: string, ...command: string[]) =>
@@ -342,14 +342,13 @@ test(
     await host.docker("volume", "create", "parts");
     await host.docker(
       ...["run", "--rm", "-v", "parts:/v", "alpine", "sh", "-c"],
-      "mkdir -p /v/a/b; echo deep > /v/a/b/f; echo top > /v/top; ln -s /a/b /v/abs; ln -s ../../../../a /v/up; ln -s /usr /v/host; mkfifo /v/fifo",
+      "mkdir -p /v/a/b; echo deep > /v/a/b/f; echo top > /v/top; ln -s /a/b /v/abs; ln -s ../../../../a /v/up; ln -s / /v/a/root; ln -s a/b /v/near; mkfifo /v/fifo",
     );
     for (const [part, command, says] of [
       ["a/b", "cat /p/f; echo more > /p/g", "deep"],
       ["a/b", "cat /p/g; ls /p", "more\nf\ng"],
       ["a/b/f", "cat /p", "deep"],
-      ["abs", "cat /p/f", "deep"],
-      ["up/b", "cat /p/f", "deep"],
+      ["near", "cat /p/f", "deep"],
     ] as const) {
       const { stdout, stderr } = await run(`volume-subpath=${part}`, "sh", "-c", command);
       assert.equal(stdout.trim(), says, `${part}: ${stderr}`);
@@ -357,8 +356,9 @@ test(
     assert.match((await run("volume-subpath=a,readonly", "touch", "/p/x")).stderr, /Read-only file system/);
     for (const [part, words] of [
       ["nosuch", /cannot access path \S+\/nosuch: no such file or directory/],
-      // A symlink in the volume is resolved relative to the volume.
-      ["host", /cannot access path \S+\/host: no such file or directory/],
+      ["abs", /escapes the base directory/],
+      ["up/b", /escapes the base directory/],
+      ["a/root", /escapes the base directory/],
       ["fifo", /neither a directory nor a file/],
       ["../x", /subpath must be a relative path within the volume/],
       ["a/../../x", /subpath must be a relative path within the volume/],
@@ -931,4 +931,51 @@ test("prune: containers, images, volumes and networks, by label and age, with re
   await host.docker("rm", "p1");
   await host.docker("network", "rm", "pn1", "pn3");
   await host.docker("volume", "rm", "pv1");
+});
+
+test("a container has /.dockerenv and /etc/mtab, which are not among its changes", async () => {
+  await host.docker("run", "--name", "marked", "alpine", "sh", "-ec", "test -f /.dockerenv; grep -q proc /etc/mtab");
+  assert.equal(await host.docker("diff", "marked"), "");
+  assert.equal(await host.docker("inspect", "--size", "--format", "{{.SizeRw}}", "marked"), "0");
+  await host.docker("commit", "marked", "marked");
+  await host.docker("create", "--name", "heir", "marked", "true");
+  if (!control) assert.notEqual((await host.attempt("cp", "heir:/.dockerenv", "-")).code, 0, "the image lacks it");
+  await host.docker("rm", "heir");
+  await host.docker("rmi", "marked");
+});
+
+test("requests that cannot work are refused with Docker's status", skipControl, async () => {
+  await host.docker("run", "-d", "-t", "--rm", "--name", "strict", "-w", "/tmp/", "alpine", "sleep", "600");
+  const status = async (path: string, body: object) =>
+    (await raw("POST", `/containers/${path}`, JSON.stringify(body)))[0];
+  assert.deepEqual(
+    [
+      await status("strict/exec", { User: "unknown", Cmd: ["id"] }),
+      await status("strict/resize", {}),
+      await status("strict/update", { RestartPolicy: { Name: "always" } }),
+      await status("create", { Image: "alpine", HostConfig: { PidMode: "container:unknown" } }),
+      await host.docker("inspect", "--format", "{{.Config.WorkingDir}}", "strict"),
+    ],
+    [400, 400, 409, 400, "/tmp"],
+  );
+});
+
+test("an internal bridge without a host address reserves no gateway", skipControl, async () => {
+  const options = ["--internal", "--subnet", "10.100.9.0/31", "-o", "com.docker.network.bridge.inhibit_ipv4=true"];
+  await host.docker("network", "create", ...options, "pair");
+  for (const name of ["one", "two"])
+    await host.docker("run", "-d", "--name", name, "--network", "pair", "alpine", "sleep", "600");
+  await host.docker("exec", "one", "ping", "-c", "1", "two");
+  await host.docker("rm", "-f", "one", "two");
+  await host.docker("network", "rm", "pair");
+});
+
+test("containers and execs do not inherit containerd's OOM score", skipControl, async () => {
+  const scoreOfContainerd = (score: number) =>
+    run(inside(host.state, ["sh", "-ec", `echo ${score} >/proc/$(pgrep -xo containerd)/oom_score_adj`]));
+  assert.equal((await scoreOfContainerd(300)).code, 0);
+  await host.docker("run", "-d", "--name", "scored", "alpine", "sleep", "600");
+  await scoreOfContainerd(0);
+  const script = 'until [ "$(cat /proc/$$/oom_score_adj)" = 0 ]; do sleep 0.1; done; cat /proc/1/oom_score_adj';
+  assert.equal(await host.docker("exec", "scored", "sh", "-c", script), "0");
 });

@@ -138,6 +138,14 @@ export class Query {
     return Number(value);
   }
 
+  /** The width and height of a resize, which are both required. */
+  terminalSize(): [number, number] {
+    const [height, width] = [this.int("h"), this.int("w")];
+    if (height === undefined) throw invalid('invalid resize height "": invalid syntax');
+    if (width === undefined) throw invalid('invalid resize width "": invalid syntax');
+    return [width, height];
+  }
+
   /** The `filters` parameter: {"label":["a"]} or the old form {"label":{"a":true}}. */
   filters(): Filters {
     return parseFilters(this.string("filters"));

@@ -123,7 +123,10 @@ export function createContainers(ctx: EngineContext): Containers {
     stats: (ref, options) => streamStats(ctx, get(ref), options),
 
     async execCreate(ref, config) {
-      return { Id: createExec(ctx, get(ref), config).id };
+      const container = get(ref);
+      requireRunning(container, "exec");
+      if (config.User) await ctx.runtime.userOf(container.id, config.User);
+      return { Id: createExec(ctx, container, config).id };
     },
     async execStart(id, options) {
       const { container, exec } = findExec(ctx, id);

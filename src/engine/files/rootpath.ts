@@ -42,11 +42,14 @@ interface OpenOptions {
   readonly make?: boolean;
   /** Allow the last component to be any type of file. It is opened with O_PATH. */
   readonly leaf?: boolean;
+  /** Refuse absolute links and ".." above the root, instead of ending them at the root. */
+  readonly beneath?: boolean;
 }
 
 /** `path` may be a Buffer, because file names need not be UTF-8. */
 export function openInRoot(root: string, path: string | Buffer, options: OpenOptions = {}): OpenDir {
-  const { shown = path.toString(), make = false, leaf = false } = options;
+  const { shown = path.toString(), make = false, leaf = false, beneath = false } = options;
+  const escaping = () => invalid(`cannot access path ${shown}: path concatenation escapes the base directory`);
   // The open ancestors, for "..". The root is at the bottom and is never popped.
   const stack = [openSync(root, constants.O_RDONLY | constants.O_DIRECTORY)];
   const top = () => stack.at(-1) ?? -1;
@@ -65,6 +68,7 @@ export function openInRoot(root: string, path: string | Buffer, options: OpenOpt
       if (part === ".") continue;
       if (part === "..") {
         if (stack.length > 1) closeSync(stack.pop() ?? -1);
+        else if (beneath) throw escaping();
         continue;
       }
       const here = Buffer.from(`/proc/self/fd/${top()}/${part}`, "latin1");
@@ -75,6 +79,7 @@ export function openInRoot(root: string, path: string | Buffer, options: OpenOpt
         continue;
       }
       if (++links > MAX_LINKS) throw invalid(`too many levels of symbolic links in ${shown}`);
+      if (beneath && posix.isAbsolute(target)) throw escaping();
       if (posix.isAbsolute(target)) while (stack.length > 1) closeSync(stack.pop() ?? -1);
       const parts = target.split("/").filter(Boolean);
       linked += parts.length;

@@ -2,6 +2,7 @@
  * Finds OOM kills in the kernel log. A cgroup's own counter disappears with the cgroup, which systemd removes as soon
  * as it is empty.
  */
+import { writeFileSync } from "node:fs";
 import * as libc from "../libc.ts";
 
 interface Kill {
@@ -39,5 +40,14 @@ export class OomLog {
     const isNew = own.some((key) => !this.#reported.has(key));
     this.#reported = new Set([...kills.map(keyOf).filter((key) => this.#reported.has(key)), ...own]);
     return isNew;
+  }
+}
+
+/** crun sets no score for an exec, and before 1.9 none that is 0, so the process would keep containerd's. */
+export function setOomScore(pid: number, score: number): void {
+  try {
+    writeFileSync(`/proc/${pid}/oom_score_adj`, String(score));
+  } catch {
+    // The process has already exited.
   }
 }

@@ -67,7 +67,11 @@ export function completeLocal(host: LocalWorld, requested: NetworkSpec): Network
   );
   const asks = named.some((pool) => pool.subnet) ? named : (device.pools ?? named);
   // Decide whether the network gets a default gateway address when none was given.
-  const gateway = spec.driver === "bridge" || (spec.driver === "macvlan" && !spec.internal) || spec.driver === "ipvlan";
+  const isUnrouted = spec.driver === "bridge" && spec.internal && !spec.enableIPv6 && parseBridge(spec).inhibitIpv4;
+  const gateway =
+    (spec.driver === "bridge" && !isUnrouted) ||
+    (spec.driver === "macvlan" && !spec.internal) ||
+    spec.driver === "ipvlan";
   const config = completePools(asks, { ipv4: spec.enableIPv4, ipv6: spec.enableIPv6, gateway }, takenSubnets(host));
   return {
     spec: { ...spec, ipam: { ...spec.ipam, driver: spec.ipam.driver || "default", config } },

@@ -16,6 +16,7 @@ import { withDiskSpaceGuard } from "./disk-space.ts";
 import { type LayerListing, layerTar } from "./layer-tar.ts";
 import { mediaTypes } from "./manifest.ts";
 import { type WrittenBlob, writeBlob } from "./write.ts";
+import { initFilesIn } from "../init-files.ts";
 
 type Directories = Pick<OpenLayer, "upper" | "lower">;
 
@@ -87,7 +88,9 @@ async function listed({ upper, lower }: Directories): Promise<LayerListing | und
       if (lookup(lower, [...at, name]) !== undefined) deleted.push([...at, name].join("/"));
     }
   }
-  return { written: written.sort(), deleted: deleted.sort() };
+  const initFiles = initFilesIn(upper);
+  const isOwn = (path: string) => !initFiles.has(path) || lookup(lower, path.split("/")) !== undefined;
+  return { written: written.filter(isOwn).sort(), deleted: deleted.sort() };
 }
 
 /** Invalid UTF-8 decodes to U+FFFD, and the file cannot be opened by that name. */

@@ -39,6 +39,9 @@ import { type Shim, shimAt, shims } from "./shims.ts";
 import { SharedMemory } from "./shm.ts";
 import { START_TIMEOUT_MS, expectEnd, type FifoPaths, makeFifos, type Stdio, taskIo } from "./stdio.ts";
 import { allowExisting, type StoredContainers } from "./stored.ts";
+import { setOomScore } from "../../kernel/process/oom.ts";
+import { writeInitFiles } from "../init-files.ts";
+import { layersOf } from "../rootfs.ts";
 
 export interface ContainersOptions {
   readonly run: string;
@@ -152,6 +155,7 @@ export class TaskContainers {
       before?.io.discard();
       await before?.reaped;
       const mounts = await this.#stored.create(spec);
+      if (spec.hasInitFiles) writeInitFiles(layersOf(mounts));
       return await withCgroupWarmup(() => this.#start(spec, mounts));
     });
   }
@@ -180,11 +184,9 @@ export class TaskContainers {
       };
       const create = () => tasks.create(task, call);
       // An earlier daemon left a task behind, which the shim may have partly deleted.
-      if (!(await allowExisting(create()))) {
-        await this.#delete(id);
-        await create();
-      }
+      const waiting = (await allowExisting(create())) ?? (await this.#delete(id).then(create));
       created = true;
+      if (isCrun && waiting) setOomScore(waiting.pid, record.process.oomScoreAdj ?? 0);
       this.#uncertain.delete(id);
       const { pid } = await tasks.start({ containerId: id }, call);
       this.#exits.started(id, "", pid);

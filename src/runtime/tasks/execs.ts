@@ -1,8 +1,3 @@
-/**
- * Runs execs: additional processes in a container. Each has a FIFO directory that outlives the daemon, through which
- * the next daemon finds it (`crash-cleanup.ts`).
- */
-import { writeFileSync } from "node:fs";
 import { KeyedSemaphore } from "../../base/async.ts";
 import type { Logger } from "../../base/log.ts";
 import { removeTree } from "../../base/storage/remove-tree.ts";
@@ -18,6 +13,7 @@ import { OrphanedExecs } from "./crash-cleanup.ts";
 import { restoreNullDevice } from "./null-device.ts";
 import { START_TIMEOUT_MS, DRAIN_MS, makeFifos, outputsIn, removeFifos, type Stdio, taskIo } from "./stdio.ts";
 import type { StoredContainers } from "./stored.ts";
+import { setOomScore } from "../../kernel/process/oom.ts";
 
 /**
  * Limits concurrent exec starts per container. The shim queues up to 32 child exits, of runtimes and execs alike, and
@@ -26,15 +22,6 @@ import type { StoredContainers } from "./stored.ts";
  */
 const MAX_CONCURRENT_STARTS = 4;
 const DELETE_TIMEOUT_MS = 10_000;
-
-/** crun sets the score only for a container's init process. */
-function adjustOomScore(pid: number, score = 0): void {
-  try {
-    if (score !== 0) writeFileSync(`/proc/${pid}/oom_score_adj`, String(score));
-  } catch {
-    // The process has already exited.
-  }
-}
 
 export interface ExecsOptions {
   readonly containerd: Containerd;
@@ -89,7 +76,7 @@ export class Execs implements Disposable {
       await tasks.exec({ ...command, ...fifos, terminal: spec.tty, spec: processAny(process) }, call(START_TIMEOUT_MS));
       const { pid } = await tasks.start(command, call(START_TIMEOUT_MS)).finally(restoreNullDevice);
       exits.started(id, execId, pid);
-      adjustOomScore(pid, process.oomScoreAdj);
+      setOomScore(pid, process.oomScoreAdj ?? 0);
       this.#open.set(io, id);
       void raw.then(async () => {
         // Drain before deleting: the shim drops pending output two seconds after the delete.

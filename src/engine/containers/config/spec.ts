@@ -164,6 +164,7 @@ export function runtimeSpec(record: ContainerRecord, place: RunPaths): Container
     utsMode: host.UTSMode === "host" ? "host" : "private",
     ...(host.ShmSize > 0 && { shmSize: host.ShmSize }),
     oomScoreAdj: host.OomScoreAdj,
+    hasInitFiles: true,
     init: host.Init ?? defaults.init,
     ...(host.CgroupParent && { cgroupParent: host.CgroupParent }),
   };

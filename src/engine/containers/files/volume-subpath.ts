@@ -50,7 +50,7 @@ export function openParts(run: string): VolumeParts {
       if (whole !== undefined && subpath === "") return whole;
       const source = whole ?? mount.source;
       const shown = `${image === "" ? source : name}/${subpath}`;
-      using part = openPart(source, subpath, shown);
+      using part = openPart(source, subpath, shown, image === "");
       const kind = fstatSync(part.fd).mode & constants.S_IFMT;
       if (kind !== constants.S_IFDIR && kind !== constants.S_IFREG) {
         throw invalid(`cannot mount ${shown}: it is neither a directory nor a file`);
@@ -82,9 +82,10 @@ function clear(place: string): void {
   else unlinkSync(place);
 }
 
-function openPart(source: string, subpath: string, shown: string): OpenDir {
+/** In an image an absolute link means its own root. In a volume it would expose what the subpath is meant to hide. */
+function openPart(source: string, subpath: string, shown: string, beneath: boolean): OpenDir {
   try {
-    return openInRoot(source, subpath, { shown, leaf: true });
+    return openInRoot(source, subpath, { shown, beneath, leaf: true });
   } catch (error) {
     if (!(error instanceof SkeinError) || error.code !== "notFound") throw error;
     throw invalid(`cannot access path ${shown}: no such file or directory`);

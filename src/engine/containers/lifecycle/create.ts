@@ -35,10 +35,11 @@ import { type FindNetwork, findNetworks } from "../network/network-refs.ts";
 import { refuseOverlap } from "../network/subnet-overlap.ts";
 import type { ContainerRecord, NetworkUse } from "../../store/container-record.ts";
 import { removeVolumes } from "./remove.ts";
-import { rootfsSpec } from "../config/spec.ts";
+import { rootfsSpec, joined } from "../config/spec.ts";
 import { storeTask } from "../files/task-files.ts";
 import { refuseConflicts, validateConfig } from "../config/validate.ts";
 import { labelOfGroup } from "../../../base/labels/validate.ts";
+import { posix } from "node:path";
 
 /** Adds ":latest" to a reference without a tag or digest. */
 function withTag(reference: string): string {
@@ -139,6 +140,9 @@ async function build(
   requested.Runtime ||= runtimeNamed(ctx.runtime.ociRuntimes, "").name;
   runtimeNamed(ctx.runtime.ociRuntimes, requested.Runtime);
   const { host: hostConfig, warnings } = discardUnsupported(requested);
+  const pidDonor = joined(hostConfig.PidMode);
+  if (pidDonor !== undefined && !ctx.registry.find(pidDonor)) throw invalid(`No such container: ${pidDonor}`);
+  config.WorkingDir &&= posix.resolve(config.WorkingDir);
   // On other networks a link is only a name, which is resolved when it is used.
   if (hostConfig.NetworkMode === "bridge") checkLinks(ctx, hostConfig.Links);
   else hostConfig.Links.forEach(parseLink);

@@ -78,7 +78,7 @@ export async function update(
     if (change.RestartPolicy?.Name) {
       checkRestartPolicy(change.RestartPolicy);
       if (requested.AutoRemove && change.RestartPolicy.Name !== "no") {
-        throw invalid("Restart policy cannot be updated because AutoRemove is enabled for the container");
+        throw conflict("Restart policy cannot be updated because AutoRemove is enabled for the container");
       }
       requested.RestartPolicy = change.RestartPolicy;
     }
