@@ -238,10 +238,14 @@ export class Core {
   }
 
   async #run(key: NamespaceKey, depth: Depth, drifted?: Drifted): Promise<RepairStep[]> {
-    const plan = () =>
-      depth === "tables" ? planForTables(this.world, key, this.namespaces.find(key)?.plans.applied) : this.planOf(key);
+    let before: NamespacePlan["tables"] | undefined;
+    // Called under the namespace's lock, so `before` is what this very run changes.
+    const plan = () => {
+      const applied = this.namespaces.find(key)?.plans.applied;
+      before = applied?.tables;
+      return depth === "tables" ? planForTables(this.world, key, applied) : this.planOf(key);
+    };
     const run = async () => {
-      const before = this.namespaces.find(key)?.plans.applied?.tables;
       const steps = await this.#reconciler.run(key, plan, depth, drifted);
       const wasAltered = (step: RepairStep) =>
         step.do === "load table" &&

@@ -15,7 +15,7 @@ import { randomPolicies, truthTable } from "./policy/verdicts.ts";
 import { sleeper, World } from "./policy/world.ts";
 import { hasFeature } from "../../src/kernel/feature.ts";
 import { eventually } from "../support/wait.ts";
-import { flushedFirewall, lostPolicy, randomEgress } from "./policy/diagnosis.ts";
+import { flushedFirewall, lostPolicy, randomEgress, traceOnClosedNetwork } from "./policy/diagnosis.ts";
 
 const withDocker = isLong;
 const labOptions = { names: withDocker ? ["a", "b", "c"] : ["a", "b"], dockerd: withDocker ? ["c"] : [] };
@@ -132,6 +132,7 @@ test("network policy", { timeout: (isLong ? 3_600_000 : 900_000) * TIMEOUT_SCALE
   await t.test("a rolling update loses no request and admits no other caller", () => rollingUpdate(world));
   await t.test("policy check equals real probes for random policies", () => randomPolicies(world));
   await t.test("policy check and trace equal real outside connections for random policies", () => randomEgress(world));
+  await t.test("trace and doctor find no fault on a network that denies by default", () => traceOnClosedNetwork(world));
   await t.test("a connection that was opened while the firewall was flushed is closed", () => flushedFirewall(world));
   await t.test("a policy that protects nothing, or is lost, is reported", () => lostPolicy(world));
   await t.test("verdicts hold through flushed tables, a killed daemon and a reused address", () => daemonFaults(world));

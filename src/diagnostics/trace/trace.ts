@@ -51,7 +51,13 @@ export async function createTracer(ctx: EngineContext): Promise<Tracer> {
       const service = resolverFor(swarm, query);
       // Without a task that can be asked, the verdict rests on the swarm's state, and its warnings say what is assumed.
       const targets = service ? await targetsOf(scopeOf(swarm, signal), service.id, query.to).catch(() => []) : [];
-      return checkPolicy(swarm, query, targets);
+      try {
+        return checkPolicy(swarm, query, targets);
+      } catch (error) {
+        // The task's DNS may still have an address that the managers have released.
+        if (targets.length === 0 || !(error instanceof SkeinError)) throw error;
+        return checkPolicy(swarm, query);
+      }
     },
 
     serve: (step, request, signal) => serveStep(agent, step, request, signal),

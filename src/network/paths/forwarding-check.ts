@@ -42,7 +42,13 @@ export async function checkForwarding(
   const ports = [...new Set(published.filter(isServedEverywhere).map(({ port }) => port))].slice(0, MAX_KNOCKS);
   const sender = core.sandboxes
     .values()
-    .find((one) => one.kind === "container" && one.path && !hasEgressRules(one) && egressRoute(core.world, one));
+    .find(
+      (one) =>
+        one.kind === "container" &&
+        core.namespaces.find(sandboxKey(one.id)) &&
+        !hasEgressRules(one) &&
+        egressRoute(core.world, one),
+    );
   if (ports.length === 0 && !sender) return { probes: [], isOff: false };
   using scope = new DisposableStack();
   const host = scope.use(openNamespace(core, "host"));

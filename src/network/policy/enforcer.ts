@@ -182,10 +182,15 @@ export class PolicyEnforcer {
       // Until then, a connection that was being opened has its socket, and further repairs join this one.
       await sleep(this.#core.clock, RECHECK_DELAY_MS, this.#closing.signal);
       this.#repaired.delete(key);
-      for (const sandbox of [...this.#core.sandboxes.values()]) {
+      const close = async (sandbox: SandboxState) => {
         if (key === "host") await this.#closeOutbound(sandbox, { ...sandboxSubject(sandbox), policy: noPolicy });
-        else if (sandbox.endpoints.some(({ networkId }) => overlayKey(networkId) === key))
-          await this.#closeInbound(sandbox);
+        else await this.#closeInbound(sandbox);
+      };
+      for (const sandbox of [...this.#core.sandboxes.values()]) {
+        const isOn = sandbox.endpoints.some(({ networkId }) => overlayKey(networkId) === key);
+        // The lock waits for a label change that is still resolving its names.
+        if (key === "host" ? isRestricted(sandbox) : isOn)
+          await this.#core.locks.run(sandboxKey(sandbox.id), () => close(sandbox));
       }
     });
   }

@@ -8,6 +8,7 @@ import { random } from "../../support/random.ts";
 import { eventually } from "../../support/wait.ts";
 import { outside } from "./outside.ts";
 import { Place, reset, type World } from "./world.ts";
+import type { DoctorReport } from "../../../src/diagnostics/doctor/types.ts";
 
 const traceOf = (world: World, from: string, to: string) =>
   world.get<Trace>("a", `/skein/v1/trace?${new URLSearchParams({ from, to })}`);
@@ -73,6 +74,21 @@ export async function randomEgress(world: World): Promise<void> {
   assert.equal(await task.tcp(outside.wild, 443), "refused", "neither command opens the firewall");
   world.release(task);
   await world.docker("service", "rm", "caller");
+}
+
+/** The daemons' own TCP test must not be taken for a caller. */
+export async function traceOnClosedNetwork(world: World): Promise<void> {
+  const { ways } = await traceOf(world, "shop_proxy", "shop_api:8080");
+  const steps = ways.flatMap((way) => way.steps.map(({ what }) => what));
+  assert.ok(
+    steps.includes("a TCP connection to the daemon of b on this network carries full-size segments"),
+    `${steps}`,
+  );
+  const { findings } = await world.get<DoctorReport>("a", "/skein/v1/doctor");
+  assert.deepEqual(
+    findings.filter(({ check }) => ["data-path", "forwarding", "dns"].includes(check)),
+    [],
+  );
 }
 
 export async function flushedFirewall(world: World): Promise<void> {
