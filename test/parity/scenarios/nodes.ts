@@ -4,6 +4,7 @@ import { terminate } from "../../../src/base/process/process.ts";
 import { hostOf } from "../../../src/lab/lab.ts";
 import { ensureDaemon } from "../../support/faults.ts";
 import type { Operator, Scenario, StackService } from "../support/operator.ts";
+import { eventually } from "../../support/wait.ts";
 
 const set = (availability: string, node: string) => `docker node update --availability ${availability} ${node}`;
 const DRAIN = "`node update --availability drain`";
@@ -114,6 +115,13 @@ const scenarios: readonly Scenario[] = [
       const { daemon } = hostOf(o.swarm.lab.lab, "worker-2").state;
       assert.ok(daemon && (await terminate(daemon, "SIGTERM", 120_000)));
       await ensureDaemon(o.swarm.lab, "worker-2");
+      await eventually("the node runs the task", async () => {
+        if ((await o.swarm.lab.ok("worker-2", "ps", "--quiet", "--filter", "name=_db")) !== "") return true;
+        // Docker sometimes leaves the network's VXLAN device on the host, and rejects the task until it is deleted.
+        const stray = "ip -o link | grep -o 'vx-[0-9a-f]*-[0-9a-z]*' | xargs -rn1 ip link del";
+        await o.swarm.lab.in("worker-2", "sh", "-c", stray);
+        return false;
+      });
       await o.sees("v1", "ready");
       await o.settle();
     },
