@@ -14,6 +14,7 @@ import { SimRegistry } from "../fakes/registry.ts";
 import { SimHost } from "./host.ts";
 import { type SimLeader, startLeader } from "./leader.ts";
 import { createSwarm, LoggedBackend } from "./storage.ts";
+import { awaitSessions } from "../../../src/swarm/manager/dispatcher/status.ts";
 
 export const hostNames = ["w1", "m1", "m2"] as const;
 export const COMMIT_MS = 6;
@@ -113,6 +114,8 @@ export class SimCluster {
       const winner = candidates[Math.floor(this.random() * candidates.length)];
       if (!winner) return this.elect();
       this.record(`${winner.name} is the leader`);
+      // Through the store that has no delays, so that no election can begin while this leader starts.
+      if (this.#observer) await awaitSessions(this.#observer);
       this.leader = await startLeader(this, winner);
     });
   }

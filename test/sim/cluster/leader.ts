@@ -16,7 +16,6 @@ import type { SimProcess } from "../fakes/process.ts";
 import type { SimCluster } from "./cluster.ts";
 import type { SimHost } from "./host.ts";
 import { CLUSTER } from "./storage.ts";
-import { awaitSessions } from "../../../src/swarm/manager/dispatcher/status.ts";
 
 const PROBE_TIMEOUT_MS = 300;
 
@@ -48,7 +47,6 @@ export async function startLeader(cluster: SimCluster, host: SimHost): Promise<S
     CLUSTER,
     { blacklisted: () => false, demoted: () => false },
   );
-  await awaitSessions(store);
   const dispatcher = new Dispatcher({
     store,
     clusterId: CLUSTER,

@@ -5,6 +5,7 @@ import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import type { SimContainer } from "../fakes/machine.ts";
 import { programOf } from "../scenario/workload.ts";
 import { type Invariant, type Observer, stateOf, taskName } from "./observer.ts";
+import { taskLabelsKey } from "../../../src/base/labels/values.ts";
 
 const writtenBy = ({ mounts, host }: SimContainer): string[] =>
   mounts.flatMap(({ kind, source, writable }) =>
@@ -13,7 +14,12 @@ const writtenBy = ({ mounts, host }: SimContainer): string[] =>
 
 /** The order `start-first` asks for an overlap of two versions, and of nothing else. */
 function isRequestedOverlap(swarm: Observer, task: Task, other: Task): boolean {
-  const isUpdate = !isDeepStrictEqual(task.spec, other.spec) || !isDeepStrictEqual(task.endpoint, other.endpoint);
+  const versionOf = ({ spec, endpoint, serviceAnnotations }: Task) => [
+    spec,
+    endpoint,
+    taskLabelsKey(serviceAnnotations?.labels ?? {}),
+  ];
+  const isUpdate = !isDeepStrictEqual(versionOf(task), versionOf(other));
   const isStartFirst = [task, other].some((one) => swarm.intentOf(one).definition.startFirst);
   return task.serviceId === other.serviceId && isUpdate && isStartFirst;
 }
