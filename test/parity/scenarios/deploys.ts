@@ -111,6 +111,8 @@ export const deploys: readonly Scenario[] = [
       o.stack({
         web: {
           update: startFirst,
+          // Docker may start the new task beside the old one, and an instant start would then sometimes hide the outage.
+          environment: { START_SECONDS: "5" },
           deploy: { placement: { constraints: ["node.role==manager"], max_replicas_per_node: 1 } },
         },
       }),

@@ -3,6 +3,7 @@
 # no mount for that, because mounts change how a task is scheduled.
 #   VERSION       set by the image. "crash" exits before it is healthy, and "unhealthy" never becomes healthy
 #   EXIT          makes it a one-shot task with this exit status
+#   START_SECONDS how long it takes to become ready
 #   STOP_SECONDS  how long it takes to exit after SIGTERM
 [ "$VERSION" != crash ] || exit 1
 report() { echo "$*" >&3; }
@@ -22,6 +23,7 @@ if [ -n "$EXIT" ]; then
   exit "$EXIT"
 fi
 if [ "$VERSION" != unhealthy ]; then
+  sleep "${START_SECONDS:-0}"
   # The observer knows of a ready task before the engine does.
   report ready
   read -ru 3
