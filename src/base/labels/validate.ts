@@ -64,7 +64,9 @@ const howToSet: Record<LabelScope, string> = {
   node: "set it with docker node update --label-add",
 };
 
-const unknown = (label: string, { name }: KnownLabel) => `unknown label ${label}: did you mean ${name}?`;
+/** Scripts may match the start of the message, which has always differed for `skein.publish`. */
+const unknown = (label: string, { name }: KnownLabel) =>
+  `${labelGroup(label) === "skein.publish" ? "invalid" : "unknown"} label ${label}: did you mean ${name}?`;
 const misplaced = (label: string, { scopes: [scope = "service"] }: KnownLabel) =>
   `${label} is a ${scope} label: ${howToSet[scope]}`;
 

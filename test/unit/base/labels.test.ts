@@ -75,7 +75,7 @@ test("every service label is refused when misspelt, unless the service has it al
       `com.${label}`,
     ]) {
       const labels = { [typo]: value };
-      assert.match(problem(labels), /^unknown label/, typo);
+      assert.match(problem(labels), /^(?:unknown|invalid) label/, typo);
       assert.match(problem({}, labels), /deploy.labels/, typo);
       assert.equal(
         labelProblem("service", labels, labels) ?? containerLabelProblem(labels, labels, {}),
