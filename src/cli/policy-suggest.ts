@@ -114,14 +114,14 @@ export function suggestionText(
   ].join("\n");
 }
 
-function serviceLines({ name, period, labels, notes }: SuggestedService, mode: string): string[] {
+function serviceLines({ name, period, labels, notes, caveats = [] }: SuggestedService, mode: string): string[] {
   // A plain key such as "no" or "123" would not be a string in YAML.
   const key = /^(?!(?:y|n|yes|no|on|off|true|false|null)$)[a-z][\w-]*$/i.test(name) ? name : JSON.stringify(name);
   const entries = Object.entries({ ...labels, ...(period && { [POLICY_MODE_LABEL]: mode }) });
   if (entries.length === 0) return [comment(`${name} was not recorded and stays open`)];
   return [
     `${key}:`,
-    ...[...(period ? [`observed ${periodText(period.first, period.last)}`] : []), ...notes].map(
+    ...[...(period ? [`observed ${periodText(period.first, period.last)}`] : []), ...notes, ...caveats].map(
       (one) => `  ${comment(one)}`,
     ),
     "  deploy:",

@@ -65,7 +65,7 @@ const syntaxes: Record<LabelDefinition["value"] & string, string> = {
 };
 
 export const syntaxOf = (value: LabelDefinition["value"]): string =>
-  typeof value === "string" ? syntaxes[value] : value.join(" or ");
+  typeof value === "string" ? syntaxes[value] : (value.includes("true") ? value.toReversed() : value).join(" or ");
 
 /** Undefined if the text is invalid. */
 export function parseLabelValue({ value }: LabelDefinition, text: string): unknown {

@@ -33,7 +33,7 @@ function suggestFor(stack: string, service: StackService, report: FlowReport): S
   const periods = report.periods.filter((period) => period.service === service.name);
   const labels: Record<string, string> = {};
   const notes: string[] = [];
-  const unnamed: string[] = [];
+  const unnamed: Flow[] = [];
   const observed = new Map<Direction, Flow[]>();
   for (const direction of ["from", "to"] as const) {
     const peers = new Map(current.policy[direction].map(({ label, text }) => [label, new Set(text.split(", "))]));
@@ -44,7 +44,7 @@ function suggestFor(stack: string, service: StackService, report: FlowReport): S
         const rule = hasPassed(flow) && !allows(current, direction, flow) && ruleFor(stack, direction, flow);
         if (!rule) continue;
         peers.set(rule.label, (peers.get(rule.label) ?? new Set()).add(rule.peer));
-        if (direction === "to" && flow.callee.kind === "address") unnamed.push(flow.callee.name);
+        if (direction === "to" && flow.callee.kind === "address") unnamed.push(flow);
       }
       if (peers.size === 0) peers.set(POLICY_PREFIX + direction, new Set());
     } else notes.push(`${direction === "from" ? "inbound" : "outside"} connections were not recorded`);
@@ -57,11 +57,11 @@ function suggestFor(stack: string, service: StackService, report: FlowReport): S
   for (const [direction, flows] of observed) {
     for (const flow of flows) if (!allows(suggested, direction, flow)) notes.push(noteOn(direction, flow));
   }
-  for (const address of unnamed) {
-    notes.push(
-      `no lookup of ${address} was recorded: if the application resolves a name to it, list that name instead`,
-    );
-  }
+  const caveatOn = ({ callee }: Flow) =>
+    `no lookup of ${callee.name} was recorded: if the application resolves a name to it, list that name instead`;
+  // A connection that was never seen to open is older than the recording, and so is any lookup for it.
+  notes.push(...unnamed.filter(({ count }) => count === 0).map(caveatOn));
+  const caveats = [...new Set(unnamed.map(caveatOn))].filter((one) => !notes.includes(one)).slice(0, MAX_NOTES);
   const distinct = [...new Set(notes)];
   const more =
     distinct.length > MAX_NOTES ? [`and ${distinct.length - MAX_NOTES} more: see skein flows ${service.name}`] : [];
@@ -71,6 +71,7 @@ function suggestFor(stack: string, service: StackService, report: FlowReport): S
     ...(periods.length > 0 && { period: { first, last } }),
     labels,
     notes: [...distinct.slice(0, MAX_NOTES), ...more],
+    caveats,
   };
 }
 

@@ -37,4 +37,6 @@ export interface SuggestedService {
   readonly labels: Readonly<Record<string, string>>;
   /** What the labels do not allow although it was observed, and what was not observed. */
   readonly notes: readonly string[];
+  /** What the labels assume, and the recording could not confirm. Absent from earlier versions. */
+  readonly caveats?: readonly string[];
 }

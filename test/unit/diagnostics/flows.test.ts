@@ -209,8 +209,17 @@ test("suggest allows the lookups of audit mode that have no address, and marks a
       isUnknown: name.startsWith("missing"),
     });
   const recorded = lookups.take().samples.map((sample) => ({ ...sample, first: 1, last: 2 }));
-  const { labels, notes } = suggested([...recorded, flow(db, address("192.168.1.9"), 5432, outside)], {}, ["to"]);
-  assert.deepEqual(labels, { "skein.policy.53/udp.to": "_db._tcp.example.com", "skein.policy.5432.to": "192.168.1.9" });
+  const older = flow(db, address("192.168.1.9"), 5432, { ...outside, count: 0 });
+  const { labels, notes, caveats } = suggested(
+    [...recorded, older, flow(db, address("192.168.1.8"), 5432, outside)],
+    {},
+    ["to"],
+  );
+  assert.deepEqual(labels, {
+    "skein.policy.53/udp.to": "_db._tcp.example.com",
+    "skein.policy.5432.to": "192.168.1.8, 192.168.1.9",
+  });
+  assert.match(`${caveats}`, /^no lookup of 192\.168\.1\.8 was recorded[^,]*, list that name instead$/);
   assert.deepEqual(notes.slice(1), [
     "not allowed: dns to txt.example.com, which was looked up but not connected to",
     "no lookup of 192.168.1.9 was recorded: if the application resolves a name to it, list that name instead",
