@@ -9,7 +9,7 @@ export const hasDiskPressure = ({ description }: Node): boolean =>
     ({ type, name }) => type === diskPressurePlugin.type && name === diskPressurePlugin.name,
   ) ?? false;
 
-export const DISK_PRESSURE = "disk pressure: the scheduler prefers other nodes";
+export const DISK_PRESSURE = "has disk pressure, so the scheduler prefers other nodes";
 
 /** What a node reported before it went down is left out. */
 export const nodesWithDiskPressure = (nodes: readonly Node[]): Node[] =>

@@ -74,5 +74,8 @@ export function distinctFindings(findings: readonly Finding[]): Finding[] {
 /** A finding as one line, for `docker info` and `skein show`. */
 export function warningOf({ check, kind, name, what, why, remedy }: Finding): string {
   const subject = kind === "service" || (kind === "node" && check !== "data-path") ? `${kind} ${name}: ` : "";
+  // Monitoring matches these lines, so they keep their form, and the remedy follows on its own.
+  if (what.startsWith("has disk pressure")) return `${kind} ${name} ${what}\n${remedy}`;
+  if (what.startsWith("disk pressure")) return `${what}\n${remedy}`;
   return `${subject}${what.replace(/\.$/, "")}${why && ` (${why})`}. ${remedy}`;
 }

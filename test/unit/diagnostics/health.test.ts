@@ -97,7 +97,7 @@ const problems: [string, RegExp, Record<string, object>][] = [
   ],
   [
     "disk-full",
-    /^node w1: disk pressure/,
+    /^node w1 has disk pressure/,
     { nodes: [node("w1", { description: { hostname: "w1", engine: { plugins: [diskPressurePlugin] } } })] },
   ],
   ["service-tasks", /^service web: is starting/, { services: [web] }],
