@@ -5,7 +5,6 @@ import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import type { SimContainer } from "../fakes/machine.ts";
 import { programOf } from "../scenario/workload.ts";
 import { type Invariant, type Observer, stateOf, taskName } from "./observer.ts";
-import { taskLabelsKey } from "../../../src/base/labels/values.ts";
 
 const writtenBy = ({ mounts, host }: SimContainer): string[] =>
   mounts.flatMap(({ kind, source, writable }) =>
@@ -17,7 +16,9 @@ function isRequestedOverlap(swarm: Observer, task: Task, other: Task): boolean {
   const versionOf = ({ spec, endpoint, serviceAnnotations }: Task) => [
     spec,
     endpoint,
-    taskLabelsKey(serviceAnnotations?.labels ?? {}),
+    Object.entries(serviceAnnotations?.labels ?? {})
+      .filter(([label]) => /^skein\.(?:publish|balance|devices|mesh)/.test(label))
+      .sort(),
   ];
   const isUpdate = !isDeepStrictEqual(versionOf(task), versionOf(other));
   const isStartFirst = [task, other].some((one) => swarm.intentOf(one).definition.startFirst);
