@@ -33,16 +33,21 @@ function portOf(number: number, port: number): PolicyPort {
 
 const nsOf = (core: Core, { id }: SandboxState) => core.namespaces.find(sandboxKey(id))?.ns;
 
-/** The connections that the sandbox has accepted at one of the endpoint's addresses, as its sockets see them. */
-export function acceptedConnections(core: Core, sandbox: SandboxState, endpoint: EndpointState): TcpConnection[] {
+/** The connections at one of the endpoint's addresses, as the sandbox's sockets see them. */
+function connectionsAt(core: Core, sandbox: SandboxState, endpoint: EndpointState) {
   const ns = nsOf(core, sandbox);
-  if (!ns) return [];
+  if (!ns) return { accepted: [], opened: [] };
   const own = [...addressOf(endpoint, 4), ...addressOf(endpoint, 6)];
-  const listening = new Set(tcpListeners(ns).map(({ localPort }) => localPort));
-  return tcpConnectionsTo(ns, { has: (remote) => !own.includes(remote) }).filter(
-    ({ src, srcPort }) => own.includes(src) && listening.has(srcPort),
-  );
+  const [listening, { first }] = [new Set(tcpListeners(ns).map(({ localPort }) => localPort)), ephemeralPorts(sandbox)];
+  const all = tcpConnectionsTo(ns, { has: (remote) => !own.includes(remote) }).filter(({ src }) => own.includes(src));
+  return {
+    accepted: all.filter(({ srcPort }) => listening.has(srcPort)),
+    opened: all.filter(({ srcPort }) => srcPort >= first && !listening.has(srcPort)),
+  };
 }
+
+export const acceptedConnections = (core: Core, sandbox: SandboxState, endpoint: EndpointState): TcpConnection[] =>
+  connectionsAt(core, sandbox, endpoint).accepted;
 
 async function takeFlows(
   ns: NetNs | undefined,
@@ -135,19 +140,8 @@ export async function closeOutbound(
   };
   const flows = await takeFlows(undefined, endpoint, (flow, own) => flow.src === own && isRefused(flow));
   // A connection that was opened while the tables were missing is not tracked, or with its ends reversed.
-  const untracked = openedConnections(core, sandbox, endpoint).filter((one) => isRefused({ ...one, protocol: TCP }));
+  const untracked = connectionsAt(core, sandbox, endpoint).opened.filter((one) => isRefused({ ...one, protocol: TCP }));
   abort(core, sandbox, [...flows.filter(({ protocol }) => protocol === TCP), ...untracked]);
-}
-
-/** The connections that the sandbox has opened from one of the endpoint's addresses, as its sockets see them. */
-function openedConnections(core: Core, sandbox: SandboxState, endpoint: EndpointState): TcpConnection[] {
-  const ns = nsOf(core, sandbox);
-  if (!ns) return [];
-  const own = [...addressOf(endpoint, 4), ...addressOf(endpoint, 6)];
-  const [listening, { first }] = [new Set(tcpListeners(ns).map(({ localPort }) => localPort)), ephemeralPorts(sandbox)];
-  return tcpConnectionsTo(ns, { has: (remote) => !own.includes(remote) }).filter(
-    ({ src, srcPort }) => own.includes(src) && srcPort >= first && !listening.has(srcPort),
-  );
 }
 
 /** Which tasks run on this host, and where they connect. */
