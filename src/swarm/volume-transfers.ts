@@ -1,0 +1,103 @@
+/**
+ * What the leader asks of a node to move a volume or to replace its content. Every request is idempotent, and survives a
+ * restart of either side. A node refuses every request but `end` for an id that it has ended.
+ */
+
+/** A move is identified by its id in every request. */
+export interface TransferRef {
+  readonly id: string;
+  /** Names of local volumes. */
+  readonly volumes: readonly string[];
+}
+
+export interface VolumeSurvey {
+  readonly name: string;
+  /** `tombstone`: the volume has moved away from this node, and a move back may replace the record. */
+  readonly state: "missing" | "present" | "sealed" | "tombstone";
+  /** Allocated bytes, and directory entries. Zero unless `present` and measured. */
+  readonly bytes: number;
+  readonly files: number;
+  readonly labels: Readonly<Record<string, string>>;
+  /** Containers that mount it. `taskId` is empty for one that is no task's. */
+  readonly users: readonly { readonly container: string; readonly taskId: string; readonly isRunning: boolean }[];
+  /** Why it cannot be copied, each with its remedy: a plugin, mount options, submounts, `trusted.*` attributes. */
+  readonly obstacles: readonly string[];
+}
+
+export interface NodeSurvey {
+  readonly freeBytes: number;
+  readonly volumes: readonly VolumeSurvey[];
+}
+
+export interface PassRequest extends TransferRef {
+  /** Identifies the pass. Repeating a request reports on the same pass; a higher number starts a new one. */
+  readonly pass: number;
+  readonly targetNodeId: string;
+  /** The volumes are sealed. The pass ends with verification, and with `syncfs` on the target. */
+  readonly isFinal: boolean;
+  readonly verify: "quick" | "full";
+}
+
+export interface PassStatus {
+  readonly state: "running" | "done" | "failed";
+  /** Sent so far in this pass. */
+  readonly bytes: number;
+  readonly elapsedMs: number;
+  readonly error?: string;
+}
+
+export interface OldCopy {
+  readonly id: string;
+  readonly volume: string;
+  readonly bytes: number;
+  /** RFC 3339. */
+  readonly movedAt: string;
+  /** The node that has the volume since, or this one after a restore. */
+  readonly movedTo: string;
+}
+
+/** One node's side. The leader calls it through the node's reverse tunnel, and the simulation has one in memory. */
+export interface VolumeTransfers {
+  survey(volumes: readonly string[], options: { readonly measure: boolean }): Promise<NodeSurvey>;
+
+  /** Target: creates empty staging directories, and accepts copies into them from that node. `labels` are by volume. */
+  prepare(
+    ref: TransferRef & {
+      readonly sourceNodeId: string;
+      readonly labels: Readonly<Record<string, Readonly<Record<string, string>>>>;
+    },
+  ): Promise<void>;
+
+  /** Source: starts the pass unless it has started. Returns when it ends, or after about a second with its progress. */
+  copy(request: PassRequest): Promise<PassStatus>;
+
+  /**
+   * Source: durably refuses to mount, create or remove the volumes. Fails while a running container mounts one; stopped
+   * containers of tasks cannot start again.
+   */
+  seal(ref: TransferRef): Promise<void>;
+
+  /**
+   * Called only after the outcome is stored on the managers.
+   * - `aborted`: stops copying, deletes the staging directories and unseals.
+   * - `committed`, on the target: renames the staged volumes into place, replacing a tombstone. A volume that this transfer
+   *   has sealed on the same node (a restore) becomes an old copy first.
+   * - `committed`, on the source: keeps the volumes as old copies, and leaves tombstones that name `movedTo`.
+   */
+  end(
+    ref: TransferRef & {
+      readonly outcome: "aborted" | "committed";
+      readonly role: "source" | "target";
+      readonly movedTo: string;
+    },
+  ): Promise<void>;
+
+  /** The transfers that have left state on this node and have not ended, so that the leader can end forgotten ones. */
+  unfinished(): Promise<readonly (TransferRef & { readonly role: "source" | "target" })[]>;
+
+  oldCopies(): Promise<readonly OldCopy[]>;
+  removeOldCopy(id: string, volume: string): Promise<void>;
+}
+
+/** What a node advertises once it can do all this. */
+export const VOLUME_MOVE_FEATURE = "volume-move";
