@@ -1,8 +1,8 @@
 /** Finds the OCI runtimes installed on this host. */
 import { spawnSync } from "node:child_process";
-import { accessSync, constants, existsSync, statSync } from "node:fs";
-import { delimiter, join } from "node:path";
+import { join } from "node:path";
 import { invalid } from "../base/errors.ts";
+import { findProgram } from "../base/process/programs.ts";
 import { writeFileAtomicNoSync } from "../base/storage/file.ts";
 
 export interface OciRuntime {
@@ -91,25 +91,4 @@ export function runtimeNamed(runtimes: readonly OciRuntime[], name: string): Oci
   if (found) return found;
   if (name === "") throw invalid("no OCI runtime is installed: runc or crun");
   throw invalid(`unknown or invalid runtime name: ${name}`);
-}
-
-/** Finds an executable by absolute path, or by name in `path`. */
-export function findProgram(name: string, path = process.env.PATH ?? ""): string | undefined {
-  if (name.includes("/")) return name.startsWith("/") && isProgram(name) ? name : undefined;
-  return path
-    .split(delimiter)
-    .filter((dir) => dir.startsWith("/"))
-    .map((dir) => join(dir, name))
-    .find(isProgram);
-}
-
-function isProgram(path: string): boolean {
-  // Most candidates do not exist, and an exception costs more than the system call.
-  if (!existsSync(path)) return false;
-  try {
-    accessSync(path, constants.X_OK);
-    return statSync(path).isFile();
-  } catch {
-    return false;
-  }
 }

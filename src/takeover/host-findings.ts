@@ -4,7 +4,7 @@ import { join } from "node:path";
 import { dict, list, str, struct } from "../base/go-json.ts";
 import { packageRoot } from "../base/installation.ts";
 import { isDirectory, namesIn } from "../base/storage/file.ts";
-import { findProgram } from "../runtime/oci.ts";
+import { findProgram } from "../base/process/programs.ts";
 import { spiFixOf } from "../swarm/manager/overlay/encryption.ts";
 import { isBindPath } from "../swarm/storage.ts";
 import type { EngineClient } from "./engines/client.ts";

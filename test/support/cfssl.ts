@@ -6,7 +6,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { inside } from "../../src/lab/host.ts";
 import { hostOf } from "../../src/lab/lab.ts";
-import { findProgram } from "../../src/runtime/oci.ts";
+import { findProgram } from "../../src/base/process/programs.ts";
 import type { TestLab } from "./lab.ts";
 import { eventually } from "./wait.ts";
 

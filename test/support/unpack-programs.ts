@@ -5,7 +5,7 @@
 import { execFileSync } from "node:child_process";
 import { existsSync, globSync, mkdirSync, renameSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { join, relative } from "node:path";
-import { findProgram } from "../../src/runtime/oci.ts";
+import { findProgram } from "../../src/base/process/programs.ts";
 import { madeOnce } from "./fixture-cache.ts";
 import { programsBin, programsDir } from "./programs.ts";
 

@@ -4,7 +4,7 @@ import { messageOf } from "../../base/errors.ts";
 import { packageRoot } from "../../base/installation.ts";
 import { missingFeature } from "../../kernel/feature.ts";
 import { loadNftLibrary } from "../../kernel/netfilter/nft-context.ts";
-import { findProgram } from "../../runtime/oci.ts";
+import { findProgram } from "../../base/process/programs.ts";
 import { initBinaries } from "../../runtime/tasks/containers.ts";
 import { supportedVersionOf } from "../../swarm/store/etcd/version.ts";
 import type { HostRequirements } from "./facts.ts";

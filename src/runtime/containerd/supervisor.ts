@@ -12,7 +12,7 @@ import { isSameFile, readFileIfAny } from "../../base/storage/file.ts";
 import { grpcMessageOf } from "../../base/grpc/grpc.ts";
 import type { Logger } from "../../base/log.ts";
 import { type ProcessRef, processRef } from "../../base/process/process.ts";
-import { findProgram } from "../oci.ts";
+import { findProgram } from "../../base/process/programs.ts";
 import { type Containerd, SNAPSHOTTER } from "./client.ts";
 import { containerdConfig, containerdEnvironment, type ContainerdPaths } from "./config.ts";
 import { fileIdentity, installedVersion, Upgrades } from "./upgrades.ts";

@@ -5,7 +5,7 @@ import { KernelError } from "../../kernel/error.ts";
 import { openNft } from "../../kernel/netfilter/nft.ts";
 import { openRtnl } from "../../kernel/rtnl.ts";
 import { destroyNamespaces } from "../../network/controller.ts";
-import { findProgram } from "../../runtime/oci.ts";
+import { findProgram } from "../../base/process/programs.ts";
 import { execute } from "../engines/processes.ts";
 import type { InspectedNetwork } from "../inventory.ts";
 

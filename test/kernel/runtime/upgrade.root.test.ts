@@ -5,7 +5,7 @@ import { copyFileSync, mkdtempSync, readFileSync, renameSync, rmSync } from "nod
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import { test } from "node:test";
-import { findProgram } from "../../../src/runtime/oci.ts";
+import { findProgram } from "../../../src/base/process/programs.ts";
 import type { Runtime } from "../../../src/runtime/types.ts";
 import { newerDocker } from "../../support/newer-docker.ts";
 import { eventually } from "../../support/wait.ts";
