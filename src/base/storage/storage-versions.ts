@@ -5,7 +5,8 @@
  */
 export const formats = {
   container: 1,
-  volume: 1,
+  /** 2 only with a plugin or a seal: an earlier version would mount such a volume as a local directory. */
+  volume: 2,
   network: 1,
   membership: 1,
   "build step": 1,

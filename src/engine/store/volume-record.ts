@@ -1,13 +1,13 @@
 /**
- * Reads a volume from disk. An unreadable volume is left untouched and keeps its name, so that repairing its file
- * restores it.
+ * Reads and encodes a volume's record. An unreadable volume is left untouched and keeps its name, so that repairing its
+ * file restores it.
  */
 import { readdirSync, rmdirSync, statSync, unlinkSync } from "node:fs";
 import { join } from "node:path";
 import { conflict, errnoOf, messageOf } from "../../base/errors.ts";
+import { bool, type Decoded, dict, optional, str, struct } from "../../base/go-json.ts";
 import { isEmptyDirectory, readFileIfAny } from "../../base/storage/file.ts";
 import { parseDocument } from "../../base/storage/storage-versions.ts";
-import { bool, dict, type Decoded, optional, str, struct } from "../../base/go-json.ts";
 import { rfc3339Nano } from "../time.ts";
 
 const volumeRecord = struct({
@@ -18,13 +18,34 @@ const volumeRecord = struct({
   anonymous: bool,
   /** The containers of Docker's tasks kept it from being pruned, and a takeover has left them behind. */
   held: optional(bool),
+  /** Set if a plugin stores the files. `mountId` is written before `Mount` is called, and `mountPath` after it. */
+  plugin: optional(struct({ driver: str, mountId: optional(str), mountPath: optional(str) })),
+  /** Set while a transfer to another node forbids any use. With `movedTo`, only this record is left of the volume. */
+  sealed: optional(struct({ transfer: str, movedTo: optional(str) })),
 });
 
-export type Volume = Decoded<typeof volumeRecord> & {
+export type VolumeRecord = Decoded<typeof volumeRecord>;
+
+export type Volume = VolumeRecord & {
   readonly path: string;
   /** Why its `volume.json` cannot be read. Such a volume must not be used or removed. */
   readonly unread: string | undefined;
 };
+
+/** Returns the text of `volume.json`, in the earliest format that can express the record. */
+export function encodeVolume({
+  name,
+  created,
+  labels,
+  options,
+  anonymous,
+  held,
+  plugin,
+  sealed,
+}: VolumeRecord): string {
+  const format = plugin || sealed ? 2 : undefined;
+  return JSON.stringify({ format, name, created, labels, options, anonymous, held, plugin, sealed });
+}
 
 /** Reads the volume in `dir`. Returns undefined if the path is not a volume. */
 export function readVolume(dir: string, name: string): Volume | undefined {
@@ -37,6 +58,8 @@ export function readVolume(dir: string, name: string): Volume | undefined {
     options: {},
     anonymous: false,
     held: undefined,
+    plugin: undefined,
+    sealed: undefined,
     path,
   });
   try {

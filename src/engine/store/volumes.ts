@@ -2,22 +2,22 @@
 import { chmodSync, existsSync, mkdirSync, readdirSync, realpathSync, renameSync } from "node:fs";
 import { join } from "node:path";
 import { KeyedMutex } from "../../base/async.ts";
-import type { Clock } from "../../base/time/clock.ts";
-import { DurableFiles } from "../../base/storage/durable-files.ts";
 import { conflict, errnoOf, invalid, messageOf, notFound, SkeinError } from "../../base/errors.ts";
-import { isEmptyDirectory } from "../../base/storage/file.ts";
 import { hexId } from "../../base/id.ts";
 import type { Logger } from "../../base/log.ts";
+import { DurableFiles } from "../../base/storage/durable-files.ts";
+import { isEmptyDirectory } from "../../base/storage/file.ts";
 import { removeTreeLater } from "../../base/storage/remove-tree.ts";
+import type { Clock } from "../../base/time/clock.ts";
 import { mountPointsIn } from "../../kernel/mounts/mount.ts";
-import type { MountWatch } from "../../kernel/mounts/mount-watch.ts";
 import { unmountInSubprocess } from "../../kernel/mounts/mount-process.ts";
+import type { MountWatch } from "../../kernel/mounts/mount-watch.ts";
 import { populateVolume } from "../files/file-copy-process.ts";
-import { rfc3339Nano } from "../time.ts";
 import { fileSystemOf } from "../files/file-system.ts";
 import { finishPopulate, isPopulateInterrupted } from "../files/populate.ts";
+import { rfc3339Nano } from "../time.ts";
 import { verifyOptions } from "./volume-options.ts";
-import { readVolume, refuseUnreadable, type Volume } from "./volume-record.ts";
+import { encodeVolume, readVolume, refuseUnreadable, type Volume, type VolumeRecord } from "./volume-record.ts";
 
 export type { Volume } from "./volume-record.ts";
 
@@ -120,14 +120,8 @@ export class VolumeStore {
     chmodSync(path, 0o755);
     const labels = { ...request.labels, ...(anonymous && { "com.docker.volume.anonymous": "" }) };
     const record = { name, created: rfc3339Nano(this.#clock.now()), labels, options, anonymous, held: undefined };
-    const volume: Volume = { ...record, path, unread: undefined };
-    this.#volumes.set(name, volume);
-    const write = this.#files.write(join(this.#dir, name, "volume.json"), JSON.stringify(record));
-    this.#pendingWrites.set(name, write);
-    write.then(
-      () => this.#pendingWrites.get(name) === write && this.#pendingWrites.delete(name),
-      () => this.#pendingWrites.get(name) === write && this.#volumes.delete(name),
-    );
+    const volume: Volume = { ...record, plugin: undefined, sealed: undefined, path, unread: undefined };
+    void this.#write(volume, undefined);
     return { volume, made: true };
   }
 
@@ -138,13 +132,39 @@ export class VolumeStore {
     await this.#pendingWrites.get(name);
   }
 
+  /**
+   * Rewrites a volume's record and resolves when it is durable. `find` returns the new record from the start of the
+   * write, and the old one again if the write fails.
+   */
+  async update(name: string, change: Partial<Omit<VolumeRecord, "name">>): Promise<Volume> {
+    while (this.#pendingWrites.has(name) && this.#volumes.has(name)) await this.durable(name).catch(() => {});
+    const before = refuseUnreadable(this.get(name), "update");
+    const volume = { ...before, ...change };
+    await this.#write(volume, before);
+    return volume;
+  }
+
+  #write(volume: Volume, before: Volume | undefined): Promise<void> {
+    const { name } = volume;
+    this.#volumes.set(name, volume);
+    const write = this.#files.write(join(this.#dir, name, "volume.json"), encodeVolume(volume));
+    this.#pendingWrites.set(name, write);
+    write.then(
+      () => this.#pendingWrites.get(name) === write && this.#pendingWrites.delete(name),
+      () => {
+        if (this.#pendingWrites.get(name) !== write) return;
+        // The failed write of a new volume stays, so that `durable` reports it.
+        if (!before) return void this.#volumes.delete(name);
+        this.#volumes.set(name, before);
+        this.#pendingWrites.delete(name);
+      },
+    );
+    return write;
+  }
+
   /** Ends a volume's protection from pruning, because the container of a task now provides it. */
   async release(name: string): Promise<void> {
-    const volume = this.find(name);
-    if (!volume?.held) return;
-    const { path: _path, unread: _unread, ...record } = { ...volume, held: undefined };
-    await this.#files.write(join(this.#dir, name, "volume.json"), JSON.stringify(record));
-    if (this.#volumes.get(name) === volume) this.#volumes.set(name, { ...volume, held: undefined });
+    if (this.find(name)?.held) await this.update(name, { held: undefined });
   }
 
   /**

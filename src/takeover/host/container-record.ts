@@ -5,9 +5,9 @@ import { discardUnsupported } from "../../engine/containers/config/limits.ts";
 import { DOCKER_ROOT, redirectDockerBinds } from "../../engine/containers/files/docker-root.ts";
 import { planMounts } from "../../engine/containers/files/mounts.ts";
 import { use, withDefaults } from "../../engine/containers/lifecycle/create.ts";
-import type { ContainerRecord, MountPoint } from "../../engine/store/container-record.ts";
 import { formerDockerRoot } from "../../engine/former-docker-root.ts";
 import type { HostConfig } from "../../engine/request-schemas.ts";
+import type { ContainerRecord, MountPoint } from "../../engine/store/container-record.ts";
 import { NEVER } from "../../engine/time.ts";
 import { runtimeNamed } from "../../runtime/oci.ts";
 import type { Image } from "../../runtime/types.ts";
@@ -42,6 +42,8 @@ export function plannedMounts(container: InspectedContainer, dataRoot: string, i
         options: {},
         anonymous: false,
         held: undefined,
+        plugin: undefined,
+        sealed: undefined,
         unread: undefined,
       }),
       isEmpty: () => false,
