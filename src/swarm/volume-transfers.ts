@@ -56,11 +56,20 @@ export interface OldCopy {
   readonly movedTo: string;
 }
 
+export interface UnfinishedTransfer extends TransferRef {
+  readonly role: "source" | "target";
+  /** The other node, from `prepare` or `copy`; empty if there was neither request. */
+  readonly peerNodeId: string;
+}
+
 /** One node's side. The leader calls it through the node's reverse tunnel, and the simulation has one in memory. */
 export interface VolumeTransfers {
   survey(volumes: readonly string[], options: { readonly measure: boolean }): Promise<NodeSurvey>;
 
-  /** Target: creates empty staging directories, and accepts copies into them from that node. `labels` are by volume. */
+  /**
+   * Target: creates empty staging directories, and accepts copies into them from that node. `labels` are by volume. Unless
+   * that node is this one (a restore), it fails if such a volume exists, and none can be created until the transfer ends.
+   */
   prepare(
     ref: TransferRef & {
       readonly sourceNodeId: string;
@@ -83,6 +92,9 @@ export interface VolumeTransfers {
    * - `committed`, on the target: renames the staged volumes into place, replacing a tombstone. A volume that this transfer
    *   has sealed on the same node (a restore) becomes an old copy first.
    * - `committed`, on the source: keeps the volumes as old copies, and leaves tombstones that name `movedTo`.
+   *
+   * It also ends an id that the node has never seen, since an earlier request may still be on its way. For an id that has
+   * ended, it changes nothing and returns the first outcome: managers that were restored from a backup learn it that way.
    */
   end(
     ref: TransferRef & {
@@ -90,10 +102,10 @@ export interface VolumeTransfers {
       readonly role: "source" | "target";
       readonly movedTo: string;
     },
-  ): Promise<void>;
+  ): Promise<"aborted" | "committed">;
 
   /** The transfers that have left state on this node and have not ended, so that the leader can end forgotten ones. */
-  unfinished(): Promise<readonly (TransferRef & { readonly role: "source" | "target" })[]>;
+  unfinished(): Promise<readonly UnfinishedTransfer[]>;
 
   oldCopies(): Promise<readonly OldCopy[]>;
   removeOldCopy(id: string, volume: string): Promise<void>;
