@@ -92,9 +92,7 @@ test("every route responds as described", async () => {
   await docker("node update --availability drain worker-1");
   await check("GET nodes/{id}/drain", "nodes/worker-1/drain");
   await docker("service scale -d s_db=0");
-  await eventually("the slot is released", () =>
-    check("POST services/{id}/release", "services/s_db/release?slot=1").then(() => true),
-  );
+  await check("POST services/{id}/release", "services/s_db/release?slot=1");
 
   const all = Object.entries(document.paths).flatMap(([path, methods]) =>
     Object.keys(methods as object).map((method) => `${method.toUpperCase()} ${path}`),

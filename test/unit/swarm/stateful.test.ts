@@ -17,7 +17,7 @@ import {
   UpdateConfigSchema,
 } from "#proto/docker/swarmkit/types_pb.js";
 import { moveEventOf } from "../../../src/engine/swarm/events.ts";
-import { writePins } from "../../../src/swarm/manager/control/stay.ts";
+import { releaseSlot, writePins } from "../../../src/swarm/manager/control/stay.ts";
 import { MAX_PINS } from "../../../src/swarm/manager/scheduler/pins.ts";
 import { stateOf } from "../../../src/swarm/manager/tasks.ts";
 import { taskError } from "../../../src/swarm/service-status.ts";
@@ -379,6 +379,19 @@ test("release: refused while the task runs; after the node's removal it moves wi
   assert.deepEqual(world.nodesOf(backup), [moved]);
   await world.lose(moved, 60_000);
   assert.equal(taskError(world.task(db)), `waiting for node ${moved}, which has volume data`);
+});
+
+test("release: accepted right after scaling to 0, before the orchestrator has removed the task", async (t) => {
+  const world = await swarm(t);
+  const db = await world.deploy({ labels: STAY });
+  await world.store.update((tx) => {
+    const scaled = structuredClone(tx.get("service", db.id) as Service);
+    scale(0n)(scaled.spec as ServiceSpec);
+    tx.update("service", scaled);
+    releaseSlot(tx, db.id, 1n);
+  });
+  await world.run(1_000);
+  assert.deepEqual([world.control.cluster().volumePins, world.running(db.id)], [[], []]);
 });
 
 test("release during the failover delay: the old task does not resume when its node returns", async (t) => {

@@ -108,6 +108,8 @@ function usersOf(pin: VolumePin, view: Reader): Task[] {
   return view.tasksOfNode(pin.nodeId).filter((task) => {
     const service = view.get("service", task.serviceId);
     if (!isDesiredRunning(task) || !isOnNode(task) || !service || !stays(service)) return false;
+    // The orchestrator is about to remove it.
+    if (service.spec?.mode.case === "replicated" && service.spec.mode.value.replicas === 0n) return false;
     return pinnedSources(task).some((source) => isSameData(pin, { ...pin, source, serviceName: serviceName(service) }));
   });
 }
