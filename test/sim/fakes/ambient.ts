@@ -3,6 +3,7 @@
  * seed wherever the product draws them, also in code that is added later.
  */
 import crypto from "node:crypto";
+import { getEventListeners } from "node:events";
 import { syncBuiltinESMExports } from "node:module";
 import os from "node:os";
 import { BulkScheduler } from "../../../src/base/bulk.ts";
@@ -11,6 +12,10 @@ import { BulkScheduler } from "../../../src/base/bulk.ts";
 export function withoutTimeSlices(): Disposable {
   performance.now = () => 0;
   return { [Symbol.dispose]: () => void Reflect.deleteProperty(performance, "now") };
+}
+
+function removeListeners(signal: AbortSignal): void {
+  for (const listener of getEventListeners(signal, "abort")) signal.removeEventListener("abort", listener as never);
 }
 
 export function replaceAmbient(random: () => number, now: () => number): Disposable {
@@ -31,6 +36,9 @@ export function replaceAmbient(random: () => number, now: () => number): Disposa
   replace(os, "totalmem", () => 8 * 2 ** 30);
   // Every cancellation creates an error, and its stack trace is most of the cost.
   replace(Error, "stackTraceLimit", 2);
+  // Node.js keeps a combined signal while it has a listener, and a run ends without stopping its daemons.
+  const any = AbortSignal.any;
+  replace(AbortSignal, "any", (signals: AbortSignal[]) => undo.adopt(any(signals), removeListeners));
   syncBuiltinESMExports();
   return undo;
 }
