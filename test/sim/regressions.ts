@@ -430,4 +430,28 @@ export const regressions: Record<string, Scenario> = {
       { fault: "leader change" },
     ],
   },
+  "a start-first rollback starts beside the task that the update is still stopping": {
+    seed: 1220095,
+    stack: { a: { replicas: 2, grace: 70, mount: "nfs", startFirst: true } },
+    steps: [{ do: "edit all and deploy" }, { do: "rollback", service: "a" }],
+  },
+  "a crash during an update is restarted while a cancelled task of its slot is stopping": {
+    seed: 1220120,
+    stack: {
+      a: {},
+      b: {},
+      c: { replicas: 2, program: "crashes while starting", startFirst: true, constraint: "node.role==manager" },
+    },
+    steps: [
+      { do: "edit all and deploy", wait: 0 },
+      { fault: "reset", host: "m1", wait: 4 },
+      { do: "drain", host: "w1" },
+      { do: "rollback", service: "c", wait: 0.05 },
+      { do: "update --force", service: "a", wait: 0.05 },
+      { do: "edit and deploy", service: "a", change: { program: "crashes while starting" }, wait: 0 },
+      { do: "edit and deploy", service: "c", change: {} },
+      { do: "deploy" },
+      { do: "rollback", service: "c" },
+    ],
+  },
 };

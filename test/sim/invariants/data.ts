@@ -20,7 +20,9 @@ function isRequestedOverlap(swarm: Observer, task: Task, other: Task): boolean {
       .filter(([label]) => /^skein\.(?:publish|balance|devices|mesh)/.test(label))
       .sort(),
   ];
-  const isUpdate = !isDeepStrictEqual(versionOf(task), versionOf(other));
+  // As on Docker, a rollback can follow an update whose old task is still stopping, and has the version of that task.
+  const between = swarm.neighboursOf(other).after.filter((one) => swarm.neighboursOf(task).before.includes(one));
+  const isUpdate = [other, ...between].some((one) => !isDeepStrictEqual(versionOf(task), versionOf(one)));
   const isStartFirst = [task, other].some((one) => swarm.intentOf(one).definition.startFirst);
   return task.serviceId === other.serviceId && isUpdate && isStartFirst;
 }

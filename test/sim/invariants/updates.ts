@@ -3,7 +3,7 @@ import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import type { TaskSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import { TaskState, UpdateStatus_UpdateState } from "#proto/docker/swarmkit/types_pb.js";
 import { isGlobal, isJob, meetsConstraint } from "../scenario/workload.ts";
-import { type Invariant, isLive, isUp, stateOf, taskName } from "./observer.ts";
+import { type Invariant, isLive, isUp, isWanted, stateOf, taskName } from "./observer.ts";
 
 const { COMPLETED, ROLLBACK_COMPLETED, ROLLBACK_STARTED } = UpdateStatus_UpdateState;
 
@@ -12,7 +12,9 @@ const releaseIn = (spec: TaskSpec | undefined) => (spec?.runtime.case === "conta
 export const parallelismHolds: Invariant = (swarm, fail) => {
   /** By service: the tasks that replaced a working one since the operator's last change. */
   const replacements = new Map<string, Task[]>();
+  const givenUpAt = new Map<string, number>();
   swarm.cluster.restored.on(() => replacements.clear());
+  swarm.onTask((task) => isWanted(task) || givenUpAt.has(task.id) || givenUpAt.set(task.id, swarm.now));
   swarm.onService(
     (service, old) => service.specVersion?.index === old?.specVersion?.index || replacements.delete(service.id),
   );
@@ -20,8 +22,12 @@ export const parallelismHolds: Invariant = (swarm, fail) => {
     const service = swarm.view.get("service", task.serviceId);
     const { definition } = swarm.intentOf(task);
     if (old || isJob(definition) || task.specVersion?.index !== service?.specVersion?.index) return;
+    // A task that was given up earlier may still be stopping, but is not the one that is replaced.
+    const replaced = swarm
+      .neighboursOf(task)
+      .before.findLast(({ id }) => (givenUpAt.get(id) ?? swarm.now) === swarm.now);
     // A restore forgets the tasks that were created since the backup.
-    const last = swarm.view.get("task", swarm.neighboursOf(task).before.at(-1)?.id ?? "");
+    const last = swarm.view.get("task", replaced?.id ?? "");
     if (!last || stateOf(last) !== TaskState.RUNNING || last.desiredState === TaskState.REMOVE) return;
     if (swarm.containers.get(last.id)?.status !== "running" || last.specVersion?.index === task.specVersion?.index)
       return;
