@@ -1,0 +1,43 @@
+/** The files that make-optional-files.ts stored are read whole by this version. */
+import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
+import { mkdtempSync, readdirSync, readFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { after, describe, test } from "node:test";
+import { nullLogger } from "../../src/base/log.ts";
+import { removeTree } from "../../src/base/storage/remove-tree.ts";
+import { FlowStore } from "../../src/diagnostics/flows/store.ts";
+import { formerDockerRoot } from "../../src/engine/former-docker-root.ts";
+import { NetworkStore } from "../../src/network/store.ts";
+import { readImageIds, readJournal } from "../../src/takeover/journal.ts";
+import { VirtualClock } from "../support/virtual-clock.ts";
+import { FIXTURES } from "./fixture.ts";
+
+for (const archive of readdirSync(FIXTURES).filter((name) => name.endsWith(".tar.gz"))) {
+  describe(archive, () => {
+    const root = mkdtempSync(join(tmpdir(), "optional-files-"));
+    execFileSync("tar", ["--no-same-owner", "-C", root, "-xzf", join(FIXTURES, archive)]);
+    after(() => removeTree(root));
+    const stored = (path: string) => JSON.parse(readFileSync(join(root, path), "utf8"));
+
+    test("a takeover's journal, image ids and Docker's data root", () => {
+      const journal = stored("takeover/journal.json");
+      assert.partialDeepStrictEqual(readJournal(root), journal);
+      assert.deepEqual({ ...readImageIds(root) }, stored("takeover/images.json"));
+      assert.equal(formerDockerRoot(root), journal.docker.root);
+    });
+
+    test("the flow log", async () => {
+      const [day = ""] = readdirSync(join(root, "flows"));
+      const flows = new FlowStore(join(root, "flows"), new VirtualClock(Date.parse(day.slice(0, 10))), nullLogger);
+      assert.partialDeepStrictEqual(await Array.fromAsync(flows.days()), [stored(`flows/${day}`)]);
+    });
+
+    test("learned addresses", () => {
+      const learned = new NetworkStore(join(root, "network"), nullLogger).learnedAddresses();
+      assert.equal(learned[0]?.name, "api.example.com");
+      assert.partialDeepStrictEqual(learned, stored("network/learned-addresses.json"));
+    });
+  });
+}
