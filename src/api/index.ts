@@ -5,6 +5,7 @@ import type { Logger } from "../base/log.ts";
 import { systemClock } from "../base/time/clock.ts";
 import type { Buildkit } from "../builder/buildkit/buildkit.ts";
 import type { Builder } from "../builder/types.ts";
+import type { Diagnostics } from "../diagnostics/diagnostics.ts";
 import type { HostInterface } from "../engine/swarm/address.ts";
 import { imageHostOf } from "../engine/swarm/images/swarm-images.ts";
 import type { Engine } from "../engine/types.ts";
@@ -29,11 +30,11 @@ import { streamRoutes } from "./streams.ts";
 import { ImagePins, imageTransferRoutes } from "./swarm/image-transfer.ts";
 import { allSwarmRoutes, currentIfPossible, swarmHeader } from "./swarm/index.ts";
 import { withRemoteTasks } from "./swarm/remote-tasks.ts";
+import { taskImageRoutes } from "./swarm/task-image.ts";
 import { systemRoutes } from "./system.ts";
 import { unsupportedRoutes } from "./unsupported.ts";
 import { volumeRoutes } from "./volumes.ts";
 import { watchRoutes } from "./watch.ts";
-import type { Diagnostics } from "../diagnostics/diagnostics.ts";
 
 export interface ApiOptions {
   readonly engine: Engine;
@@ -65,6 +66,7 @@ export function apiRoutes(options: ApiOptions): ApiRoute[] {
     ...buildkitRoutes(buildkit),
     ...distributionRoutes(engine, (image) => imagePins.lookupFailed(image)),
     ...imageTransferRoutes(imageHost),
+    ...taskImageRoutes(engine, imageHost),
     ...currentIfPossible(() => engine.swarm, networkRoutes(engine)),
     ...volumeRoutes(engine),
     ...allSwarmRoutes({

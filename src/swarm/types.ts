@@ -8,15 +8,16 @@ import type { WireguardHosts } from "#proto/docker/swarmkit/dispatcher_pb.js";
 import type { LogMessage, LogSubscriptionOptions } from "#proto/docker/swarmkit/logbroker_pb.js";
 import type {
   BlockedPath,
-  HeldNetwork,
-  Reattachment,
   Cluster,
   Config,
+  HeldNetwork,
   Network,
   Node,
+  Reattachment,
   Secret,
   Service,
   Task,
+  VolumeMove,
 } from "#proto/docker/swarmkit/objects_pb.js";
 import type {
   ClusterSpec,
@@ -28,6 +29,7 @@ import type {
   ServiceSpec,
 } from "#proto/docker/swarmkit/specs_pb.js";
 import type { EncryptionKey, MountStatus, NodeDescription, PortConfig } from "#proto/docker/swarmkit/types_pb.js";
+import type { StoredMovePlan } from "./volume-move-status.ts";
 
 /** Secrets and configs that were assigned to this node. */
 export interface Dependencies {
@@ -269,6 +271,11 @@ export interface ControlApi {
   removeService(id: string): RemoveResult;
   /** Lets a slot that stays with its volumes start on another node. Throws while a task runs with them. */
   releaseSlot(id: string, slot: bigint): Promise<void>;
+  /** What a move of the slot's volumes would take along. Without a target, only the rest is checked. */
+  previewVolumeMove(id: string, slot: bigint, targetNodeId: string): StoredMovePlan;
+  /** Starts a move, of which the caller sets the id, slot, target and options. `cluster()` has its progress. */
+  createVolumeMove(move: VolumeMove): Promise<void>;
+  cancelVolumeMove(id: string): Promise<void>;
 
   tasks(): Task[];
   task(id: string): Task | undefined;

@@ -15,6 +15,7 @@ import { serviceRoutes } from "./services.ts";
 import { stackPreviewRoutes } from "./stack-preview.ts";
 import { swarmRoutes } from "./swarm.ts";
 import { taskRoutes } from "./tasks.ts";
+import { volumeMoveRoutes } from "./volume-moves.ts";
 
 export { swarmHeader } from "./info.ts";
 export type { SwarmApi } from "./lookup.ts";
@@ -38,6 +39,7 @@ export function allSwarmRoutes(api: SwarmApi): ApiRoute[] {
     ...stackPreviewRoutes(api),
     ...releaseRoutes(api),
     ...moveRoutes(api),
+    ...volumeMoveRoutes(api),
     ...policyRoutes(api),
     ...searchRoutes(api),
     ...secretRoutes(api),

@@ -2,14 +2,15 @@
 import type { Config, Network, Node, Secret, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { type ErrorCode, invalid, notFound, SkeinError, unavailable } from "../../base/errors.ts";
 import { grpcCodeOf, grpcMessageOf, status } from "../../base/grpc/grpc.ts";
+import type { Tracer } from "../../diagnostics/trace/types.ts";
 import type { Deployment } from "../../engine/swarm/images/deploy.ts";
+import { nameOf } from "../../swarm/names.ts";
+import { taskContainerName } from "../../swarm/templates.ts";
 import type { ControlApi, SwarmNode } from "../../swarm/types.ts";
+import type { MoveNodes } from "../../swarm/volume-move-status.ts";
 import type { Reply } from "../http/reply.ts";
 import type { ApiRequest } from "../http/request.ts";
 import { type ApiRoute, type Method, type ParamsOf, route } from "../http/router.ts";
-import { nameOf } from "../../swarm/names.ts";
-import { taskContainerName } from "../../swarm/templates.ts";
-import type { Tracer } from "../../diagnostics/trace/types.ts";
 
 /** Host dependencies of the swarm routes. */
 export interface SwarmApi {
@@ -24,6 +25,8 @@ export interface SwarmApi {
   /** Finds a local network by name or ID, to explain why a service cannot use it. */
   readonly localNetwork: (ref: string) => { name: string; driver: string; scope: string } | undefined;
   readonly tracer: () => Promise<Pick<Tracer, "check">>;
+  /** How to reach the nodes of a volume move. Default: their reverse tunnels. */
+  readonly moveNodes?: (control: ControlApi) => MoveNodes;
 }
 
 const NOT_A_MANAGER =
@@ -162,6 +165,12 @@ export function versionOf(request: ApiRequest, kind: string): bigint {
     );
   }
   return BigInt(raw);
+}
+
+export function slotOf({ query }: ApiRequest): bigint {
+  const slot = query.string("slot");
+  if (!/^\d{1,15}$/.test(slot)) throw invalid(`invalid slot '${slot}': must be a number`);
+  return BigInt(slot);
 }
 
 /** Go's strconv.ParseBool of a query parameter; absent is false. */

@@ -1,12 +1,19 @@
 /** Converts changes of swarm objects into `docker events`, on managers. */
-import type { Config, Node, Secret, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
+import {
+  type Config,
+  type Node,
+  type Secret,
+  type Service,
+  type Task,
+  VolumeMove_Phase,
+} from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
 import { NodeRole, NodeStatus_State, TaskState, UpdateStatus_UpdateState } from "#proto/docker/swarmkit/types_pb.js";
+import { liftedPolicy } from "../../swarm/policy/warnings.ts";
 import { taskContainerName } from "../../swarm/templates.ts";
 import type { ControlApi, StoreObject } from "../../swarm/types.ts";
 import type { EngineEvent, Events } from "../types.ts";
 import { nodePathEvents } from "./blocked-paths.ts";
-import { liftedPolicy } from "../../swarm/policy/warnings.ts";
 
 type Change = Parameters<Parameters<ControlApi["onChange"]>[0]>[0];
 type Attributes = Record<string, string>;
@@ -144,6 +151,33 @@ export function moveEventOf({ action, object, old }: Change): ReturnType<typeof 
   return { type: "service", action: "volume_left", id: object.serviceId, attributes, scope: "swarm" };
 }
 
+const moveActions: Partial<Record<VolumeMove_Phase, string>> = {
+  [VolumeMove_Phase.COPYING]: "move_started",
+  [VolumeMove_Phase.STOPPING]: "move_stopping",
+  [VolumeMove_Phase.COMMITTED]: "move_committed",
+  [VolumeMove_Phase.ABORTED]: "move_aborted",
+};
+
+/** The events of volume moves that have entered another phase. */
+export function volumeMoveEventsOf({ object, old }: Change): ReturnType<typeof eventOf>[] {
+  if (!is(object, "docker.swarmkit.v1.Cluster") || !is(old, "docker.swarmkit.v1.Cluster")) return [];
+  return object.volumeMoves.flatMap((move) => {
+    const action = moveActions[move.phase];
+    if (!action || move.serviceId === "" || old.volumeMoves.find(({ id }) => id === move.id)?.phase === move.phase)
+      return [];
+    const attributes = {
+      name: move.serviceName,
+      slot: String(move.slot),
+      move: move.id,
+      from: move.sourceName,
+      to: move.targetName,
+      volumes: move.volumes.join(","),
+      ...(move.error !== "" && { error: move.error }),
+    };
+    return { type: "service", action, id: move.serviceId, attributes, scope: "swarm" } as const;
+  });
+}
+
 /** The event for a service that is open again, by an update or by a rollback. */
 export function policyEventOf({ object, old }: Change): ReturnType<typeof eventOf> {
   if (!is(object, "docker.swarmkit.v1.Service") || !is(old, "docker.swarmkit.v1.Service")) return undefined;
@@ -158,7 +192,12 @@ export function forwardEvents(control: ControlApi, events: Pick<Events, "emit">)
   return control.onChange((change) => {
     const event = eventOf(change, (id) => control.node(id)?.description?.hostname ?? "");
     if (event) events.emit(event);
-    for (const extra of [moveEventOf(change), contentEventOf(change), policyEventOf(change)])
+    for (const extra of [
+      moveEventOf(change),
+      contentEventOf(change),
+      policyEventOf(change),
+      ...volumeMoveEventsOf(change),
+    ])
       if (extra) events.emit(extra);
     const { object, old } = change;
     if (!is(object, "docker.swarmkit.v1.Node") || !is(old, "docker.swarmkit.v1.Node")) return;

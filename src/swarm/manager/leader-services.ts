@@ -10,34 +10,36 @@ import { ResourceAllocator } from "#proto/docker/swarmkit/resource_pb.js";
 import { Hosts } from "#proto/skein/swarm/hosts_pb.js";
 import { Managers } from "#proto/skein/swarm/managers_pb.js";
 import { Nodes } from "#proto/skein/swarm/nodes_pb.js";
-import type { Clock } from "../../base/time/clock.ts";
 import { GrpcError, status } from "../../base/grpc/grpc.ts";
 import type { Handlers } from "../../base/grpc/grpc-server.ts";
 import type { Logger } from "../../base/log.ts";
+import { probeTcp } from "../../base/net/tcp-probe.ts";
+import type { Clock } from "../../base/time/clock.ts";
+import { moveNodesOf } from "../move-nodes.ts";
 import type { DataKeys } from "../store/data-keys.ts";
 import type { ObjectStore } from "../store/store.ts";
 import type { ControlApi } from "../types.ts";
-import { type Authorizer, guarded, managersOnly, anyNode } from "./server/auth.ts";
-import { ExternalCas } from "./ca/external-cas.ts";
 import { CaServer } from "./ca/ca-server.ts";
+import { ExternalCas } from "./ca/external-cas.ts";
+import { RootRotator } from "./ca/root-rotation.ts";
+import { Signing } from "./ca/signing.ts";
 import { createControl } from "./control/control.ts";
 import { startControlLoops } from "./control-loops.ts";
 import { Dispatcher } from "./dispatcher/dispatcher.ts";
-import { probeTcp } from "../../base/net/tcp-probe.ts";
 import { KeyManager } from "./keys/network-keys.ts";
-import { noLeaderNow } from "./leadership/errors.ts";
 import type { DataKeyRotation } from "./leadership/data-key-rotation.ts";
-import { MembershipReconciler } from "./leadership/membership.ts";
+import { noLeaderNow } from "./leadership/errors.ts";
 import type { Members } from "./leadership/members.ts";
+import { MembershipReconciler } from "./leadership/membership.ts";
 import type { ProbeLink } from "./leadership/probes.ts";
 import { performWrite } from "./leadership/writes.ts";
 import { LogBroker } from "./logs/log-broker.ts";
 import { resourceHandlers } from "./server/attachment-api.ts";
-import { RootRotator } from "./ca/root-rotation.ts";
-import { splitAddress } from "./server/server.ts";
-import { Signing } from "./ca/signing.ts";
+import { type Authorizer, anyNode, guarded, managersOnly } from "./server/auth.ts";
 import { NodeTunnelBroker } from "./server/node-tunnels.ts";
+import { splitAddress } from "./server/server.ts";
 import { lostBy } from "./tasks.ts";
+import { VolumeMover } from "./volume-moves/mover.ts";
 
 /** The gRPC services that the leader handles. */
 export const services = {
@@ -124,6 +126,7 @@ export function startLeaderServices(options: LeaderServicesOptions): LeaderServi
     checkManagers: (except) => membership.checkManagers(except),
     underFreshKey: (work) => freshKeys.use(work),
   });
+  const mover = new VolumeMover(store, moveNodesOf(control), clock, log);
   return {
     control,
     handlers: {
@@ -145,7 +148,7 @@ export function startLeaderServices(options: LeaderServicesOptions): LeaderServi
       },
     },
     close() {
-      for (const loop of loops) loop.close();
+      for (const loop of [...loops, mover]) loop.close();
       dispatcher.close();
       broker.close();
       stopWatching();

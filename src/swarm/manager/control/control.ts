@@ -29,6 +29,7 @@ import {
 } from "#proto/docker/swarmkit/types_pb.js";
 import { notFound } from "../../../base/errors.ts";
 import { swarmId } from "../../../base/id.ts";
+import { labelProblem } from "../../../base/labels/validate.ts";
 import type { Clock } from "../../../base/time/clock.ts";
 import { validityOf } from "../../ca/certificates.ts";
 import { formatUnlockKey } from "../../ca/encryption-at-rest.ts";
@@ -52,6 +53,8 @@ import { rolledBack } from "../orchestrator/updater.ts";
 import { previewNode, previewService } from "../preview.ts";
 import { planRebalance } from "../scheduler/rebalance.ts";
 import { isDrained, isJob, isOver, isReconnecting } from "../tasks.ts";
+import { planVolumeMove } from "../volume-moves/plan.ts";
+import { beginMove, cancelVolumeMove } from "../volume-moves/transitions.ts";
 import { checkCluster, updatedCluster } from "./cluster.ts";
 import { dependencyApi } from "./dependencies.ts";
 import { rpcError } from "./errors.ts";
@@ -59,7 +62,6 @@ import { atSpecVersion, atVersion, canonical, creating } from "./preconditions.t
 import { checkDemotable, checkPromotable } from "./roles.ts";
 import { pinsAfterUpdate, releaseSlot, writePins } from "./stay.ts";
 import { checkNetwork, checkService, resolveNetworks, rollbackProblem, usersOfNetwork } from "./validate.ts";
-import { labelProblem } from "../../../base/labels/validate.ts";
 
 interface ControlOptions {
   readonly store: ObjectStore;
@@ -198,6 +200,9 @@ export function createControl(options: ControlOptions): ControlApi {
         tx.remove("service", id);
       }),
     releaseSlot: (id, slot) => store.update((tx) => releaseSlot(tx, id, slot)),
+    previewVolumeMove: (serviceId, slot, targetNodeId) => planVolumeMove({ serviceId, slot, targetNodeId }, store.view),
+    createVolumeMove: (move) => store.update((tx) => beginMove(tx, move, options.clock.now())),
+    cancelVolumeMove: (id) => store.update((tx) => cancelVolumeMove(tx, id)),
 
     tasks: () => store.view.all("task"),
     task: (id) => store.view.get("task", id),

@@ -1,26 +1,27 @@
 /** Changes of volume pins after scheduling: a task's first start, adding the label `skein.placement.stay`, and a release. */
 import type { Service, Task, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { taskContainerName } from "../../templates.ts";
 import { isBindPath, storageName } from "../../storage.ts";
 import type { Reader } from "../../store/memory.ts";
 import type { Transaction } from "../../store/transaction.ts";
+import { taskContainerName } from "../../templates.ts";
 import { lastStarted, newTask } from "../orchestrator/task.ts";
 import {
   allPins,
   boundBy,
   confirmsPins,
-  placeOfPin,
-  placeOfTask,
   PINS_FULL,
   pinnedSources,
+  placeOfPin,
+  placeOfTask,
   serviceName,
   stays,
   storedPins,
   withinLimit,
   withPins,
 } from "../scheduler/pins.ts";
-import { isInvalid, isLost, isOnNode, isDesiredRunning, stateOf } from "../tasks.ts";
+import { isDesiredRunning, isInvalid, isLost, isOnNode, stateOf } from "../tasks.ts";
+import { allMoves, isUnderWay } from "../volume-moves/record.ts";
 import { rpcError } from "./errors.ts";
 
 export function writePins(tx: Transaction, pins: readonly VolumePin[]): void {
@@ -91,6 +92,11 @@ export function releaseSlot(tx: Transaction, id: string, slot: bigint): void {
   });
   const bound = boundBy(pins, name, next).flat();
   if (bound.length === 0) throw rpcError("FailedPrecondition", `${name}.${slot} is not pinned to a node`);
+  const move = allMoves(tx).find(isUnderWay);
+  if (move && bound.some((pin) => pin.nodeId === move.sourceNodeId && move.volumes.includes(pin.source))) {
+    const cancel = `skein service move --cancel ${move.serviceName}.${move.slot}`;
+    throw rpcError("FailedPrecondition", `the volumes of ${name}.${slot} are being moved: run '${cancel}' first`);
+  }
   // If only some volumes are unavailable, release only those.
   const unavailable = bound.filter(({ nodeId }) => isInvalid(tx.get("node", nodeId)));
   const released = unavailable.length > 0 ? unavailable : bound;

@@ -23,6 +23,8 @@ type Writes = Pick<
   | "updateService"
   | "removeService"
   | "releaseSlot"
+  | "createVolumeMove"
+  | "cancelVolumeMove"
   | "removeTask"
   | "rebalance"
   | "createNetwork"
@@ -59,6 +61,8 @@ const perform: Record<WriteMethod, (control: Writes, request: WriteRequest) => P
   },
   removeService: (control, { id }) => control.removeService(id),
   releaseSlot: (control, { id, slot }) => control.releaseSlot(id, slot),
+  createVolumeMove: (control, request) => control.createVolumeMove(specOf(request, "volumeMove")),
+  cancelVolumeMove: (control, { id }) => control.cancelVolumeMove(id),
   removeTask: (control, { id }) => control.removeTask(id),
   rebalance: (control) => control.rebalance(),
   createNetwork: (control, request) => control.createNetwork(specOf(request, "network")),
@@ -135,6 +139,10 @@ export function forwardedWrites(send: (request: WriteRequest) => Promise<string>
     releaseSlot: async (id, slot) => {
       await request("releaseSlot", { id, slot });
     },
+    createVolumeMove: async (value) => {
+      await request("createVolumeMove", { spec: { case: "volumeMove", value } });
+    },
+    cancelVolumeMove: (id) => remove("cancelVolumeMove", id),
     removeTask: (id) => remove("removeTask", id),
     rebalance: async () => {
       await request("rebalance");

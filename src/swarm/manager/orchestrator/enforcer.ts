@@ -5,17 +5,17 @@
 import { timestampFromMs } from "@bufbuild/protobuf/wkt";
 import type { Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
-import { TaskState, NodeStatus_State } from "#proto/docker/swarmkit/types_pb.js";
-import type { Clock } from "../../../base/time/clock.ts";
+import { NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import type { Logger } from "../../../base/log.ts";
-import type { StoreChange, ObjectStore } from "../../store/store.ts";
+import type { Clock } from "../../../base/time/clock.ts";
 import { isStateful } from "../../storage.ts";
+import type { ObjectStore, StoreChange } from "../../store/store.ts";
 import type { Transaction } from "../../store/transaction.ts";
 import { ReconcileLoop } from "../loop.ts";
 import { constraintsOf, meets } from "../scheduler/constraints.ts";
 import { HeldResources, stillHas } from "../scheduler/generic.ts";
 import { genericOf } from "../scheduler/nodes.ts";
-import { isLost, isOnNode, isDesiredRunning } from "../tasks.ts";
+import { isDesiredRunning, isLost, isOnNode } from "../tasks.ts";
 import { neverRestarts } from "./failover.ts";
 import { isHeldBack } from "./prerequisites.ts";
 import { byAge, keepVersion, newTask } from "./task.ts";
@@ -52,12 +52,15 @@ export function misplaced(node: Node, tasks: readonly Task[], service: (id: stri
   return result;
 }
 
-/** Shuts a task down and replaces it. Unlike a rejected task, it does not count as stopped at once, so its replacement waits. */
-export function evict(tx: Transaction, task: Task, wall: number): void {
+/**
+ * Shuts a task down and replaces it. Unlike a rejected task, it does not count as stopped at once, so its replacement waits.
+ * What an operator has requested overrides the restart condition, as an update does.
+ */
+export function evict(tx: Transaction, task: Task, wall: number, { isRequested = false } = {}): void {
   const service = tx.get("service", task.serviceId);
   const slot = tx.tasksOfService(task.serviceId).filter((other) => other.slot === task.slot);
   tx.update("task", { ...task, desiredState: TaskState.SHUTDOWN });
-  if (service?.spec?.mode.case !== "replicated" || neverRestarts(task)) return;
+  if (service?.spec?.mode.case !== "replicated" || (neverRestarts(task) && !isRequested)) return;
   if (slot.some((other) => other.id !== task.id && isDesiredRunning(other))) return;
   const place = { service, slot: task.slot, nodeId: "", desiredState: TaskState.READY };
   const fresh = newTask(place, slot, { cluster: tx.all("cluster")[0], wall });

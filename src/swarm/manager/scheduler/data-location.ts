@@ -140,7 +140,9 @@ export function placeWithData(
 export function moveWarning(task: Task, nodeId: string, view: Reader): string {
   const location = task.dataLocation;
   if (!location || nodeId === "" || location.nodeId === nodeId) return "";
-  const left = writtenSources(task).filter((source) => location.sources.includes(source));
+  const wasMoved = (source: string) =>
+    view.all("cluster")[0]?.volumePins.some((pin) => pin.moved && pin.source === source && pin.nodeId === nodeId);
+  const left = writtenSources(task).filter((source) => location.sources.includes(source) && !wasMoved(source));
   if (left.length === 0) return "";
   const nameOf = (id: string) => view.get("node", id)?.description?.hostname || id;
   const names = left.map(storageName).join(" and ");

@@ -13,14 +13,15 @@ import {
   VolumePinSchema,
 } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
+import { labelValue } from "../../../base/labels/values.ts";
 import { deviceOf, isBindPath, nodeStorageOf, storageName } from "../../storage.ts";
 import type { Reader } from "../../store/memory.ts";
 import { isDesiredRunning, isGlobal, isInvalid, isLost, isOnNode } from "../tasks.ts";
+import { holdsAgainst, type VolumeHold, volumeHolds } from "../volume-moves/holds.ts";
 import { hasStarted, placeWithData } from "./data-location.ts";
 import { placeAvoidingPressure } from "./disk-pressure.ts";
 import type { NodeInfo } from "./nodes.ts";
 import type { Placed } from "./place.ts";
-import { labelValue } from "../../../base/labels/values.ts";
 
 /** Bounds the cluster object, which is rewritten with each new pin. */
 export const MAX_PINS = 5_000;
@@ -121,10 +122,12 @@ export const PINS_FULL = `too many pinned volumes: the limit is ${MAX_PINS}`;
 /** Schedules tasks. Those of pinned services are scheduled one at a time, so that each sees the earlier pins. */
 export class PinnedPlacer {
   readonly #view: Reader;
+  readonly #holds: readonly VolumeHold[];
   #pins: readonly VolumePin[];
 
   constructor(view: Reader, pins = storedPins(view)) {
     this.#view = view;
+    this.#holds = volumeHolds(view.all("cluster")[0]);
     this.#pins = pins;
   }
 
@@ -135,8 +138,20 @@ export class PinnedPlacer {
     now: number,
     service = this.#view.get("service", tasks[0]?.serviceId ?? ""),
   ): Placed[] {
-    if (!service || !stays(service)) return [this.#placeByPreference(tasks, all, now, all)];
-    return tasks.map((task) => this.#place(service, task, all, now));
+    if (service && stays(service)) return tasks.map((task) => this.#place(service, task, all, now));
+    const isHeld = tasks.some((task) => holdsAgainst(this.#holds, task).length > 0);
+    if (!isHeld) return [this.#placeByPreference(tasks, all, now, all)];
+    return tasks.map((task) => this.#placeUnpinned(task, all, now));
+  }
+
+  /** A hold must not send a task away from its data. */
+  #placeUnpinned(task: Task, all: NodeInfo[], now: number): Placed {
+    const holds = holdsAgainst(this.#holds, task).filter(({ nodeId }) => !isLost(this.#view.get("node", nodeId)));
+    const free = all.filter(({ node }) => !holds.some(({ nodeId }) => nodeId === node.id));
+    const home = holds.find(({ nodeId }) => nodeId === task.dataLocation?.nodeId);
+    const placed = this.#placeByPreference([task], all, now, home ? [] : free);
+    const hold = home ?? holds[0];
+    return hold ? { ...placed, explanation: hold.reason } : placed;
   }
 
   #placeByPreference(tasks: readonly Task[], all: NodeInfo[], now: number, allowed: NodeInfo[]): Placed {
@@ -151,9 +166,17 @@ export class PinnedPlacer {
     const name = serviceName(service);
     const refuse = (explanation: string): Placed => ({ placements: [], unplaced: [task], explanation });
     const bound = boundBy(this.#pins, name, task);
-    const allowed = all.filter(({ node }) => allows(bound, node));
+    const pinned = all.filter(({ node }) => allows(bound, node));
+    const holds = holdsAgainst(this.#holds, task);
+    const holdOn = ({ node }: NodeInfo) => holds.find(({ nodeId }) => nodeId === node.id);
+    const allowed = pinned.filter((info) => !holdOn(info));
+    const hold = pinned
+      .filter(({ node }) => !isLost(node))
+      .map(holdOn)
+      .find(Boolean);
     const placed = this.#placeByPreference([task], all, now, allowed);
     const info = allowed.find(({ node }) => node.id === placed.placements[0]?.nodeId);
+    if (!info && hold) return refuse(hold.reason);
     if (!info) return bound.length === 0 ? placed : refuse(this.#explain(bound, allowed, placed));
     const pins = withinLimit(withPins(this.#pins, name, task, info.node), this.#view);
     if (!pins) {

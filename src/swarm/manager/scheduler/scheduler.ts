@@ -2,18 +2,19 @@
 import { timestampFromMs } from "@bufbuild/protobuf/wkt";
 import type { Node, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import type { Clock } from "../../../base/time/clock.ts";
 import { pushAll } from "../../../base/collections/list.ts";
 import type { Logger } from "../../../base/log.ts";
+import type { Clock } from "../../../base/time/clock.ts";
 import { isStateful } from "../../storage.ts";
-import type { StoreChange, ObjectStore } from "../../store/store.ts";
 import type { Reader } from "../../store/memory.ts";
+import type { ObjectStore, StoreChange } from "../../store/store.ts";
 import type { Transaction } from "../../store/transaction.ts";
 import { writePins } from "../control/stay.ts";
 import { ReconcileLoop } from "../loop.ts";
-import { isOnNode, isDesiredRunning } from "../tasks.ts";
-import { FilterPipeline } from "./filters.ts";
+import { isDesiredRunning, isOnNode } from "../tasks.ts";
+import { holdsAgainst, volumeHolds } from "../volume-moves/holds.ts";
 import { moveWarning, withCurrentLocation } from "./data-location.ts";
+import { FilterPipeline } from "./filters.ts";
 import { NodeSet } from "./nodes.ts";
 import {
   allows,
@@ -130,11 +131,12 @@ export class Scheduler {
     for (const task of preassigned) {
       const info = this.#nodes.get(task.nodeId || task.preferredNodeId);
       const pipeline = new FilterPipeline(task, all);
-      if (info && pipeline.check(info)) {
+      const hold = info && holdOn(this.#store.view, task, info.node.id);
+      if (info && !hold && pipeline.check(info)) {
         const message = "scheduler confirmed task can run on preassigned node";
         placements.push({ ...book(task, info), message });
       } else if (task.nodeId === "") free.push(task);
-      else refuse(task, pipeline.explain());
+      else refuse(task, hold?.reason ?? pipeline.explain());
     }
     const groups = Map.groupBy(free, (task) =>
       task.serviceId ? `${task.serviceId}@${task.specVersion?.index ?? 0n}` : task.id,
@@ -197,9 +199,12 @@ export class Scheduler {
   }
 }
 
-/** A release, or a service that loses its label, may give a waiting task a node. */
+/** A release, the end of a hold, or a service that loses its label may give a waiting task a node. */
 function freesPinned({ kind, object, old }: StoreChange): boolean {
-  if (kind === "cluster") return object.volumePins.length < (old?.volumePins.length ?? 0);
+  if (kind === "cluster") {
+    const isSameHold = JSON.stringify(volumeHolds(object)) === JSON.stringify(volumeHolds(old));
+    return !isSameHold || object.volumePins.length < (old?.volumePins.length ?? 0);
+  }
   return kind === "service" && old !== undefined && stays(old) && !stays(object);
 }
 
@@ -209,6 +214,7 @@ function freesPinned({ kind, object, old }: StoreChange): boolean {
  */
 function pin(tx: Transaction, task: Task, node: Node): Partial<Task> | undefined {
   const service = tx.get("service", task.serviceId);
+  if (holdOn(tx, task, node.id)) return undefined;
   if (!service || !stays(service)) return {};
   const [name, before] = [serviceName(service), storedPins(tx)];
   const pins = allows(boundBy(before, name, task), node) && withinLimit(withPins(before, name, task, node), tx);
@@ -216,6 +222,9 @@ function pin(tx: Transaction, task: Task, node: Node): Partial<Task> | undefined
   writePins(tx, pins);
   return { requiredVolumes: requiredVolumes(pins, task, node.id) };
 }
+
+const holdOn = (view: Reader, task: Task, nodeId: string) =>
+  holdsAgainst(volumeHolds(view.all("cluster")[0]), task).find((hold) => hold.nodeId === nodeId);
 
 /** The tasks of a task's slot. Each service's tasks are grouped once. */
 function slotReader(view: Reader): (task: Task) => Task[] {

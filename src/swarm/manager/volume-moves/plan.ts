@@ -1,0 +1,203 @@
+/** What a move would take along, and why it cannot be made, as far as the store tells. Pure. */
+import { type Node, type Service, type Task, VolumeMove_Phase } from "#proto/docker/swarmkit/objects_pb.js";
+import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
+import { Mount_Type, NodeRole, NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
+import { hasFeature } from "../../features.ts";
+import { nameOf, nodeNameOf } from "../../names.ts";
+import { isBindPath, mountsOf, storageOf } from "../../storage.ts";
+import type { Reader } from "../../store/memory.ts";
+import type { MoveRefusal, StoredMovePlan } from "../../volume-move-status.ts";
+import { VOLUME_MOVE_FEATURE } from "../../volume-transfers.ts";
+import { rpcError } from "../control/errors.ts";
+import { byAge, newTask } from "../orchestrator/task.ts";
+import { FilterPipeline } from "../scheduler/filters.ts";
+import { NodeSet } from "../scheduler/nodes.ts";
+import { boundBy, stays, storedPins } from "../scheduler/pins.ts";
+import { book } from "../scheduler/place.ts";
+import { isDesiredRunning, isGlobal, isJob, isLost, isOnNode, isReconnecting } from "../tasks.ts";
+import { allMoves, isUnderWay, slotKey, volumeUsedBy } from "./record.ts";
+import { addStayLabel, admit, convertBind } from "./remedies.ts";
+
+export interface MoveSubject {
+  /** Set if the move is stored already. */
+  readonly id?: string;
+  readonly serviceId: string;
+  readonly slot: bigint;
+  /** Empty to check only what does not depend on the target. */
+  readonly targetNodeId: string;
+}
+
+/** A slot with the task that it would get next. */
+interface Member {
+  readonly service: Service;
+  readonly next: Task;
+  readonly tasks: readonly Task[];
+}
+
+const refusal = (reason: string, ...commands: string[]): MoveRefusal => ({ reason, commands });
+const labelOf = ({ service, next }: Member): string => `${nameOf(service)}.${next.slot}`;
+
+function memberOf(service: Service, slot: bigint, view: Reader): Member {
+  const tasks = view.tasksOfService(service.id).filter((task) => task.slot === slot);
+  const place = { service, slot, nodeId: "", desiredState: TaskState.READY };
+  const fresh = newTask(place, [], { cluster: view.all("cluster")[0], wall: 0 });
+  const networks = tasks.toSorted(byAge).findLast((task) => task.networks.length > 0)?.networks ?? [];
+  return { service, tasks, next: { ...fresh, networks, endpoint: service.endpoint } };
+}
+
+/** The slots that share data with `first` on its node, directly or through others: each needs all its data on one node. */
+function groupOf(first: Member, nodeId: string, view: Reader): Map<Member, string[]> {
+  const pins = storedPins(view);
+  const sourcesOf = ({ service, next }: Member) =>
+    boundBy(pins, nameOf(service), next).flatMap((found) => found.find((pin) => pin.nodeId === nodeId)?.source ?? []);
+  const others = new Map<string, Member>();
+  for (const pin of pins) {
+    const service = pin.nodeId === nodeId ? view.byName("service", pin.serviceName) : undefined;
+    const key = slotKey({ serviceId: service?.id ?? "", slot: pin.slot });
+    if (service && stays(service) && key !== slotKey(first.next)) others.set(key, memberOf(service, pin.slot, view));
+  }
+  const group = new Map([[first, sourcesOf(first)]]);
+  for (const shared of group.values()) {
+    for (const other of others.values()) {
+      const sources = group.has(other) ? [] : sourcesOf(other);
+      if (sources.some((source) => !isBindPath(source) && shared.includes(source))) group.set(other, sources);
+    }
+  }
+  return group;
+}
+
+export function planVolumeMove(subject: MoveSubject, view: Reader): StoredMovePlan {
+  const service = view.get("service", subject.serviceId);
+  if (!service) throw rpcError("NotFound", `service ${subject.serviceId} not found`);
+  const first = memberOf(service, subject.slot, view);
+  const [name, pins] = [nameOf(service), storedPins(view)];
+  const isKnown = pins.some((pin) => pin.serviceName === name && pin.slot === subject.slot);
+  if (!isGlobal(service) && !isKnown && first.tasks.every((task) => task.desiredState >= TaskState.REMOVE)) {
+    throw rpcError("NotFound", `service ${name} has no slot ${subject.slot}`);
+  }
+  const refused = (one: MoveRefusal): StoredMovePlan => ({
+    sourceNodeId: "",
+    volumes: [],
+    restarts: [],
+    refusals: [one],
+    warnings: [],
+  });
+  if (isGlobal(service)) return refused(refusal(`${name} is a global service, whose tasks cannot change their node`));
+  if (!stays(service)) return refused(refusal(`${name} is not pinned to its volumes`, addStayLabel(service)));
+  const bound = boundBy(pins, name, first.next);
+  const nodeIds = [...new Set(bound.flat().map(({ nodeId }) => nodeId))];
+  const [sourceNodeId] = nodeIds;
+  if (sourceNodeId === undefined || bound.flat().every(({ provisional }) => provisional)) {
+    return refused(refusal(`${labelOf(first)} has no pin: it has not started with a local volume`));
+  }
+  if (nodeIds.length > 1) return refused(refusal(`${labelOf(first)} has volumes on ${nodeIds.length} nodes`));
+
+  const group = groupOf(first, sourceNodeId, view);
+  const volumes = [...new Set([...group.values()].flat())].filter((source) => !isBindPath(source)).sort();
+  const [source, target] = [view.get("node", sourceNodeId), view.get("node", subject.targetNodeId)];
+  const members = [...group.keys()];
+  const refusals = [
+    ...[...group].flatMap(([member, sources]) =>
+      sources.filter(isBindPath).map((path) => {
+        const reason = `${labelOf(member)} writes to the bind mount ${path}: only volumes can be moved`;
+        return refusal(reason, ...convertBind(member.service, member.next, path, source));
+      }),
+    ),
+    ...otherUsers(sourceNodeId, volumes, view),
+    ...otherMoves(subject, volumes, view),
+    ...nodeRefusals(source, bound[0]?.[0]?.hostname || sourceNodeId, target, view),
+    ...(target && target !== source ? targetRefusals(target, members, volumes, view) : []),
+  ];
+  if (target && target === source) refusals.push(refusal(`${labelOf(first)} is already on ${nodeNameOf(target)}`));
+  if (subject.targetNodeId !== "" && !target) refusals.push(refusal("the target node was removed"));
+  const restarting = members.filter((one) => !isJob(one.service) && one.tasks.some(isDesiredRunning));
+  const warnings = restarting.flatMap(leftBehind);
+  if (source?.spec?.availability === NodeSpec_Availability.PAUSE) {
+    warnings.push(`${nodeNameOf(source)} is paused: if the move fails, its stopped tasks wait until it is active`);
+  }
+  return { sourceNodeId, volumes, restarts: restarting.map((member) => member.next), refusals, warnings };
+}
+
+function otherUsers(nodeId: string, volumes: readonly string[], view: Reader): MoveRefusal[] {
+  const users = view.tasksOfNode(nodeId).filter((task) => isOnNode(task) && volumeUsedBy(task, volumes));
+  return [...Map.groupBy(users, ({ serviceId }) => serviceId)].flatMap(([id, [task]]) => {
+    const service = view.get("service", id);
+    if (!service || !task || stays(service)) return [];
+    const uses = `${nameOf(service)} also uses volume ${volumeUsedBy(task, volumes)}`;
+    return isGlobal(service)
+      ? refusal(
+          `the global service ${uses}`,
+          `docker service update --constraint-add 'node.id!=${nodeId}' ${nameOf(service)}`,
+        )
+      : refusal(`${uses}, and would not follow it`, addStayLabel(service));
+  });
+}
+
+function otherMoves({ id }: MoveSubject, volumes: readonly string[], view: Reader): MoveRefusal[] {
+  return allMoves(view).flatMap((move) => {
+    if (move.id === id) return [];
+    const slot = `${move.serviceName}.${move.slot}`;
+    if (isUnderWay(move)) {
+      return refusal(`${slot} is being moved, and one move runs at a time`, `skein service move --cancel ${slot}`);
+    }
+    // A node that is gone for good would block the volume until it is removed, so only an unknown outcome does.
+    const isOpen =
+      move.phase === VolumeMove_Phase.RECOVERING || (move.phase === VolumeMove_Phase.COMMITTED && !move.targetEnded);
+    const volume = move.volumes.find((one) => volumes.includes(one));
+    return isOpen && volume ? refusal(`an earlier move of volume ${volume} is waiting for ${move.targetName}`) : [];
+  });
+}
+
+function nodeRefusals(source: Node | undefined, name: string, target: Node | undefined, view: Reader): MoveRefusal[] {
+  if (!source) return [refusal(`node ${name}, which has the data, was removed`)];
+  const managers = view.all("node").filter(({ role }) => role === NodeRole.MANAGER);
+  const down = [...new Set([source, target ?? source])].filter(isLost);
+  const older = [...new Set([source, target ?? source, ...managers])].filter(
+    (node) => !hasFeature(node, VOLUME_MOVE_FEATURE),
+  );
+  return [
+    ...down.map((node) => refusal(`node ${nodeNameOf(node)} is down`)),
+    ...older.map((node) =>
+      refusal(
+        `${managers.includes(node) ? "manager" : "node"} ${nodeNameOf(node)} cannot move volumes: ` +
+          "it runs Docker or an older version of Skein, or lacks rsync",
+      ),
+    ),
+  ];
+}
+
+function targetRefusals(target: Node, members: readonly Member[], volumes: readonly string[], view: Reader) {
+  const name = nodeNameOf(target);
+  const taken = storedPins(view).filter((pin) => pin.nodeId === target.id && volumes.includes(pin.source));
+  const refusals = taken.map((pin) =>
+    refusal(`${name} has its own volume ${pin.source}, to which ${pin.serviceName}.${pin.slot} is pinned`),
+  );
+  const nodes = NodeSet.of(view);
+  const info = nodes.get(target.id);
+  if (!info || isLost(target)) return refusals;
+  if (target.status && isReconnecting(target)) {
+    info.node = { ...target, status: { ...target.status, state: NodeStatus_State.READY } };
+  }
+  for (const member of members) {
+    const pipeline = new FilterPipeline(member.next, nodes.all());
+    if (!pipeline.check(info)) {
+      const why = pipeline.explain().replace(/^no suitable node \((.*?)( on 1 node)?\)/, "$1");
+      refusals.push(refusal(`${labelOf(member)} cannot run on ${name}: ${why}`, ...admit(member.service, target)));
+    } else if (!isJob(member.service) && member.tasks.some(isDesiredRunning)) book(member.next, info);
+  }
+  return refusals;
+}
+
+function leftBehind(member: Member): string[] {
+  const { next, tasks } = member;
+  const reused = storageOf(next).map(({ mount }) => mount);
+  const own = mountsOf(next).filter((mount) => mount.type === Mount_Type.VOLUME && !reused.includes(mount));
+  const ofImage = tasks.filter(isDesiredRunning).flatMap(({ status }) => status?.mounts?.imageVolumes ?? []);
+  const binds = mountsOf(next).filter(({ type, readonly }) => type === Mount_Type.BIND && readonly);
+  return [
+    ...[...new Set([...own.map(({ target }) => target), ...ofImage])].map(
+      (path) => `${labelOf(member)} gets an empty anonymous volume at ${path}, as at every restart`,
+    ),
+    ...binds.map(({ source }) => `${labelOf(member)} reads the bind mount ${source}, which is not copied`),
+  ];
+}

@@ -1,0 +1,121 @@
+/**
+ * The state machine of a move: from the stored record to the steps that are due. Pure.
+ *
+ *     COPYING ──> STOPPING ──> FINAL ──> COMMITTED: end on the target, then on the source
+ *        └───────────┴───────────┴─────> ABORTED:   end on both
+ *
+ * The source is sealed before the final pass, and the target's copy cannot be mounted before its `end`. A node is told an
+ * outcome only once that is stored, so at most one copy can be mounted, whatever fails.
+ */
+import { type Task, type VolumeMove, VolumeMove_Phase } from "#proto/docker/swarmkit/objects_pb.js";
+import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
+import type { Reader } from "../../store/memory.ts";
+import { timestampMs } from "../defaults.ts";
+import { byAge, createdAt } from "../orchestrator/task.ts";
+import { stays } from "../scheduler/pins.ts";
+import { exitReason, isDesiredRunning, isJob, isLost, isOnNode, isOver, isRefused, stateOf } from "../tasks.ts";
+import { type MoveRole, nodeIdOf, slotKey, volumeUsedBy } from "./record.ts";
+
+const { COPYING, STOPPING, FINAL, COMMITTED, ABORTED, RECOVERING } = VolumeMove_Phase;
+
+/** The scheduler needs a moment to replace the hold's message. */
+const REFUSAL_MS = 10_000;
+const START_MS = 600_000;
+
+export type MoveStep =
+  | { readonly do: "prepare" | "copy" | "stop" | "seal" | "recover" }
+  | { readonly do: "abort"; readonly reason: string }
+  /** `skip end` is for a node that was removed. */
+  | { readonly do: "end" | "skip end"; readonly role: MoveRole }
+  | { readonly do: "resume"; readonly error: string };
+
+export interface MoveInputs {
+  readonly view: Reader;
+  /** Milliseconds since the stored time `stamp` or, without one, since this was first asked about `what`. */
+  readonly elapsed: (what: string, stamp?: number) => number;
+}
+
+export function stepsOf(move: VolumeMove, inputs: MoveInputs): MoveStep[] {
+  const { view } = inputs;
+  if (move.phase === RECOVERING) {
+    if (view.get("node", move.targetNodeId)) return [{ do: "recover" }];
+    return [{ do: "abort", reason: `node ${move.targetName} was removed` }];
+  }
+  if (move.phase === COMMITTED || move.phase === ABORTED) return [...ends(move, view), ...resumption(move, inputs)];
+  const reason = reasonToAbort(move, inputs);
+  if (reason) return [{ do: "abort", reason }];
+  const users = usersOf(move, view);
+  switch (move.phase) {
+    case COPYING:
+      if (move.pass === 0) return [{ do: "prepare" }];
+      if (move.precopyMs.length < move.pass) return [{ do: "copy" }];
+      return users.some((task) => isJobTask(task, view)) ? [] : [{ do: "stop" }];
+    case STOPPING:
+      return users.length > 0 ? [] : [{ do: "seal" }];
+    case FINAL:
+      return [{ do: "copy" }];
+    default:
+      return [];
+  }
+}
+
+/** The tasks that may have the volumes open on the source. */
+export const usersOf = (move: VolumeMove, view: Reader): Task[] =>
+  view.tasksOfNode(move.sourceNodeId).filter((task) => isOnNode(task) && volumeUsedBy(task, move.volumes));
+
+/** A job would not resume where it was stopped, so a move waits for it. */
+export const isJobTask = (task: Task, view: Reader): boolean =>
+  isDesiredRunning(task) && isJob(view.get("service", task.serviceId) ?? { spec: undefined });
+
+export const formatMs = (ms: number | bigint): string => `${Number((Number(ms) / 1000).toFixed(1))} s`;
+
+function reasonToAbort(move: VolumeMove, { view, elapsed }: MoveInputs): string | undefined {
+  const service = view.get("service", move.serviceId);
+  if (!service) return `service ${move.serviceName} was removed`;
+  if (!stays(service)) return `service ${move.serviceName} lost the label skein.placement.stay`;
+  if (isLost(view.get("node", move.sourceNodeId))) return `node ${move.sourceName} is down`;
+  if (isLost(view.get("node", move.targetNodeId))) return `node ${move.targetName} is down`;
+  if (move.stoppedAt && elapsed("stop", timestampMs(move.stoppedAt)) >= move.maxDowntimeMs) {
+    const what = move.phase === STOPPING ? "the tasks did not stop" : "the final pass did not end";
+    return `${what} within the maximum downtime of ${formatMs(move.maxDowntimeMs)}`;
+  }
+  return undefined;
+}
+
+/** The source keeps a committed volume in place until the target has it, so that a sealed source shows an open move. */
+function ends(move: VolumeMove, view: Reader): MoveStep[] {
+  const roles: MoveRole[] = move.targetEnded ? [] : ["target"];
+  if (!move.sourceEnded && (move.targetEnded || move.phase === ABORTED)) roles.push("source");
+  return roles.map((role) => ({ do: view.get("node", nodeIdOf(move, role)) ? "end" : "skip end", role }));
+}
+
+/** Records when the stopped slots run again, or why they do not. */
+function resumption(move: VolumeMove, inputs: MoveInputs): MoveStep[] {
+  if (move.resumedAt) return [];
+  const isCommitted = move.phase === COMMITTED;
+  if (!isCommitted && !move.stoppedAt) return [{ do: "resume", error: "" }];
+  if (isLost(inputs.view.get("node", nodeIdOf(move, isCommitted ? "target" : "source")))) {
+    return [{ do: "resume", error: `node ${isCommitted ? move.targetName : move.sourceName} is down` }];
+  }
+  if (!(isCommitted ? move.targetEnded : move.sourceEnded)) return [];
+  const results = move.stoppedSlots.map((key) => startResult(move, key, inputs));
+  const error = results.find((result) => result);
+  return error || results.every((result) => result === "") ? [{ do: "resume", error: error ?? "" }] : [];
+}
+
+/** "" if the slot runs or is gone, why it does not, or undefined while it is starting. */
+function startResult(move: VolumeMove, key: string, { view, elapsed }: MoveInputs): string | undefined {
+  const [serviceId = ""] = key.split(".");
+  const tasks = view
+    .tasksOfService(serviceId)
+    .filter((task) => slotKey(task) === key && task.desiredState < TaskState.REMOVE);
+  const last = tasks.sort(byAge).at(-1);
+  if (!last || [TaskState.RUNNING, TaskState.COMPLETE].includes(stateOf(last))) return "";
+  const name = `${last.serviceAnnotations?.name}.${last.slot}`;
+  const ended = tasks.findLast(isOver);
+  const isNew = ended && (ended.nodeId === move.targetNodeId || createdAt(ended) >= timestampMs(move.stoppedAt));
+  if (isNew && exitReason(ended)) return `${name}: ${exitReason(ended)}`;
+  const waited = elapsed("start");
+  if (isRefused(last) && waited >= REFUSAL_MS) return `${name}: ${last.status?.err}`;
+  return waited >= START_MS ? `${name} is not running after ${START_MS / 60_000} minutes` : undefined;
+}

@@ -1,0 +1,140 @@
+/** The transactions of a move. Those of the leader's loop get the stored record, which `advance` has checked. */
+import { create } from "@bufbuild/protobuf";
+import { timestampFromMs } from "@bufbuild/protobuf/wkt";
+import { type VolumeMove, VolumeMove_Phase, VolumeMoveSchema } from "#proto/docker/swarmkit/objects_pb.js";
+import { sameList } from "../../../base/collections/list.ts";
+import { conflict, notFound } from "../../../base/errors.ts";
+import { nameOf, nodeNameOf } from "../../names.ts";
+import type { Reader } from "../../store/memory.ts";
+import type { Transaction } from "../../store/transaction.ts";
+import { refusalText } from "../../volume-move-status.ts";
+import type { PassStatus, UnfinishedTransfer } from "../../volume-transfers.ts";
+import { writePins } from "../control/stay.ts";
+import { evict } from "../orchestrator/enforcer.ts";
+import { allPins } from "../scheduler/pins.ts";
+import { isDesiredRunning } from "../tasks.ts";
+import { planVolumeMove } from "./plan.ts";
+import { allMoves, isUnderWay, slotKey, writeMove } from "./record.ts";
+import { formatMs, isJobTask, usersOf } from "./steps.ts";
+
+const { STOPPING, FINAL, COMMITTED, ABORTED, RECOVERING } = VolumeMove_Phase;
+
+const MAX_PRECOPIES = 3;
+/** After a pass that is this short, another would not shorten the downtime. */
+const SHORT_PASS_MS = 2_000;
+
+/** Stores a move that an operator has requested. The checks are repeated, since the store may have changed. */
+export function beginMove(tx: Transaction, request: VolumeMove, wall: number): void {
+  const { id, serviceId, slot, targetNodeId, maxDowntimeMs, verifyFull, totalBytes } = request;
+  const { refusals, sourceNodeId, volumes } = planVolumeMove(request, tx);
+  if (refusals.length > 0) throw conflict(refusalText(refusals));
+  const move = create(VolumeMoveSchema, {
+    ...{ id, serviceId, slot, targetNodeId, maxDowntimeMs, verifyFull, totalBytes, sourceNodeId },
+    volumes: [...volumes],
+    serviceName: nameOf(tx.get("service", serviceId) ?? {}),
+    sourceName: nodeNameOf(tx.get("node", sourceNodeId)),
+    targetName: nodeNameOf(tx.get("node", targetNodeId)),
+    startedAt: timestampFromMs(wall),
+  });
+  writeMove(tx, move);
+}
+
+export const CANCELLED = "cancelled";
+
+export function cancelVolumeMove(tx: Transaction, id: string): void {
+  const move = allMoves(tx).find((one) => one.id === id);
+  if (!move) throw notFound(`move ${id} not found`);
+  if (isUnderWay(move)) writeMove(tx, aborted(move, CANCELLED));
+  else if (move.phase === COMMITTED) {
+    throw conflict(`the move to ${move.targetName} is committed, and can only be undone by a move back`);
+  } else if (move.phase === RECOVERING) {
+    throw conflict(`only ${move.targetName} knows whether the move was committed: start that node, or remove it`);
+  }
+}
+
+/** Applies `change` unless the move has left the phase or the pass in which the step was planned. */
+export function advance(tx: Transaction, seen: VolumeMove, change: (move: VolumeMove) => VolumeMove): void {
+  const move = allMoves(tx).find(({ id }) => id === seen.id);
+  if (move?.phase !== seen.phase || move.pass !== seen.pass) return;
+  const next = change(move);
+  if (next !== move) writeMove(tx, next);
+}
+
+export const aborted = (move: VolumeMove, error: string): VolumeMove => ({ ...move, phase: ABORTED, error });
+
+export const nextPass = (move: VolumeMove): VolumeMove => ({ ...move, pass: move.pass + 1, passBytes: 0n, passMs: 0n });
+
+export const sealed = (move: VolumeMove): VolumeMove => ({ ...nextPass(move), phase: FINAL });
+
+export function afterPass(tx: Transaction, before: VolumeMove, status: PassStatus): VolumeMove {
+  const move = { ...before, passBytes: BigInt(Math.round(status.bytes)), passMs: BigInt(Math.round(status.elapsedMs)) };
+  if (status.state === "running") return move;
+  if (status.state === "failed") return aborted(move, `failed to copy: ${status.error}`);
+  if (move.phase === FINAL) {
+    const { obstacle } = replan(move, tx);
+    return obstacle ? aborted(move, obstacle) : committed(tx, move);
+  }
+  const done = { ...move, precopyMs: [...move.precopyMs.slice(0, move.pass - 1), move.passMs] };
+  const isTooLong = move.passMs > move.maxDowntimeMs;
+  const isShrinking = move.passMs * 2n < (move.precopyMs[move.pass - 2] ?? Number.POSITIVE_INFINITY);
+  if (move.pass < MAX_PRECOPIES && (isTooLong || (move.passMs > SHORT_PASS_MS && isShrinking))) return nextPass(done);
+  if (!isTooLong) return done;
+  const limit = formatMs(move.maxDowntimeMs);
+  return aborted(done, `the expected downtime of ${formatMs(move.passMs)} exceeds the maximum of ${limit}`);
+}
+
+/** The services and nodes may have changed during the copy. */
+function replan(move: VolumeMove, view: Reader) {
+  if (!view.get("service", move.serviceId))
+    return { restarts: [], obstacle: `service ${move.serviceName} was removed` };
+  const { refusals, restarts, sourceNodeId, volumes } = planVolumeMove(move, view);
+  const isSame = sourceNodeId === move.sourceNodeId && sameList(volumes, move.volumes);
+  return { restarts, obstacle: refusals[0]?.reason ?? (isSame ? undefined : "the slot's volumes have changed") };
+}
+
+/** Stops the volumes' users. Their replacements are pending until the hold ends. */
+export function stopped(tx: Transaction, move: VolumeMove, wall: number): VolumeMove {
+  const { obstacle, restarts } = replan(move, tx);
+  if (obstacle) return aborted(move, obstacle);
+  const users = usersOf(move, tx).filter(isDesiredRunning);
+  if (users.some((task) => isJobTask(task, tx))) return move;
+  for (const task of users) evict(tx, task, wall, { isRequested: true });
+  const stoppedSlots = [...new Set([...restarts, ...users].map(slotKey))];
+  return { ...move, phase: STOPPING, stoppedSlots, stoppedAt: timestampFromMs(wall) };
+}
+
+/** The one transaction that changes which copy is authoritative. */
+export function committed(tx: Transaction, move: VolumeMove): VolumeMove {
+  const there = { nodeId: move.targetNodeId, hostname: move.targetName, provisional: false, moved: true };
+  const pins = allPins(tx).map((pin) =>
+    pin.nodeId === move.sourceNodeId && move.volumes.includes(pin.source) ? { ...pin, ...there } : pin,
+  );
+  writePins(tx, pins);
+  return { ...move, phase: COMMITTED };
+}
+
+/** `outcome` is how the target has ended the move. */
+export function recovered(tx: Transaction, move: VolumeMove, outcome: "aborted" | "committed"): VolumeMove {
+  const decided =
+    outcome === "committed" ? committed(tx, move) : aborted(move, "the swarm was restored from a backup or recreated");
+  return { ...decided, targetEnded: true };
+}
+
+/**
+ * Stores a move that a node knows and the store does not. A target that is not in the store may have joined after the
+ * backup, and have newer data: a source that is sealed then keeps its own only as an old copy.
+ */
+export function adopt(tx: Transaction, nodeId: string, found: UnfinishedTransfer, isSealed: boolean, wall: number) {
+  if (allMoves(tx).some(({ id }) => id === found.id)) return;
+  const [sourceNodeId, targetNodeId] =
+    found.role === "source" ? [nodeId, found.peerNodeId] : [found.peerNodeId, nodeId];
+  const nameOfNode = (id: string) => nodeNameOf(tx.get("node", id)) || id;
+  const move = create(VolumeMoveSchema, {
+    ...{ id: found.id, phase: RECOVERING, sourceNodeId, targetNodeId, volumes: [...found.volumes] },
+    sourceName: nameOfNode(sourceNodeId),
+    targetName: nameOfNode(targetNodeId),
+    startedAt: timestampFromMs(wall),
+    ...(isSealed && { stoppedAt: timestampFromMs(wall) }),
+  });
+  writeMove(tx, isSealed && targetNodeId !== "" && !tx.get("node", targetNodeId) ? committed(tx, move) : move);
+}

@@ -1,0 +1,29 @@
+/** A manager's requests to the nodes of a volume move, through their reverse tunnels. */
+import { create, toBinary } from "@bufbuild/protobuf";
+import { ContainerSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
+import { call, type EngineAddress } from "../base/engine-client.ts";
+import { notImplemented } from "../base/errors.ts";
+import { containerOf } from "./image-pin.ts";
+import { nodeNameById } from "./names.ts";
+import type { ControlApi } from "./types.ts";
+import type { MoveNodes } from "./volume-move-status.ts";
+
+export function moveNodesOf(control: Pick<ControlApi, "connect" | "node">): MoveNodes {
+  const tunnel = (nodeId: string): EngineAddress => ({
+    kind: "tunnel",
+    node: nodeNameById(control, nodeId),
+    connect: (signal) => control.connect(nodeId, signal),
+  });
+  return {
+    transfers() {
+      throw notImplemented("volume transfers");
+    },
+    async fetchImage(nodeId, task, signal) {
+      const { image = "", imagePin, registryImage, pullOptions } = containerOf(task.spec) ?? {};
+      const spec = create(ContainerSpecSchema, { image });
+      const encoded = toBinary(ContainerSpecSchema, { ...spec, imagePin, registryImage, pullOptions });
+      const body = { Spec: Buffer.from(encoded).toString("base64"), Labels: task.serviceAnnotations?.labels };
+      await call(tunnel(nodeId), { method: "POST", path: "/skein/v1/images/fetch", body, signal, timeoutMs: 0 });
+    },
+  };
+}
