@@ -1,9 +1,9 @@
 /** `skein node drain` and `skein rebalance`: start moving tasks, and show the progress until they have moved. */
 import { Command } from "commander";
-import { conflict, invalid, SkeinError } from "../base/errors.ts";
-import { sleep, systemClock } from "../base/time/clock.ts";
-import { parseDuration } from "../base/time/duration.ts";
 import { call, type EngineAddress, engineRequest, targetOf } from "../base/engine-client.ts";
+import { conflict, invalid } from "../base/errors.ts";
+import { count } from "../base/text.ts";
+import { parseDuration } from "../base/time/duration.ts";
 import {
   type DrainView,
   type MoveProgress,
@@ -11,18 +11,9 @@ import {
   outcomeOf,
   type RebalanceView,
 } from "../swarm/move-status.ts";
+import { follow, hostOption, print } from "./follow.ts";
 import { section, table } from "./show/table.ts";
-import { count } from "../base/text.ts";
-
-const POLL_MS = 500;
-/** The moves continue through an election or a restart of the manager, so the command outlasts them too. */
-const OUTAGE_MS = 120_000;
-
-const hostOption = [
-  "-H, --host <socket>",
-  "manager to connect to (default: DOCKER_HOST, or the local engine)",
-] as const;
-const print = (line: string) => process.stdout.write(`${line}\n`);
+import { maxDowntimeOption, moveAllSlots, type VolumeMoveFlags, verifyOption } from "./volume-moves.ts";
 
 function describe({ task, from, to, state, detail }: MoveView): string {
   const texts: Record<MoveView["state"], string> = {
@@ -38,27 +29,7 @@ function describe({ task, from, to, state, detail }: MoveView): string {
   return `${task}: ${texts[state]}${detail && `: ${detail}`}`;
 }
 
-/** Prints each change of a move until all have ended. */
-async function follow<T extends MoveProgress>(target: EngineAddress, path: string): Promise<T> {
-  const shown = new Map<string, string>();
-  for (let lastResponse = systemClock.steady(); ; await sleep(systemClock, POLL_MS)) {
-    let progress: T;
-    try {
-      progress = (await call(target, { path })) as T;
-    } catch (error) {
-      const isGone = error instanceof SkeinError && error.code === "notFound";
-      if (isGone || systemClock.steady() - lastResponse > OUTAGE_MS) throw error;
-      continue;
-    }
-    lastResponse = systemClock.steady();
-    for (const move of progress.moves) {
-      const line = describe(move);
-      if (shown.get(move.task) !== line) print(line);
-      shown.set(move.task, line);
-    }
-    if (progress.finished) return progress;
-  }
-}
+const linesOf = ({ moves }: MoveProgress): [string, string][] => moves.map((move) => [move.task, describe(move)]);
 
 /** Prints the last line, and sets the exit status. An older manager reports no outcome, so it is derived here. */
 function conclude(moves: readonly MoveView[], success: string, failure: string): void {
@@ -86,6 +57,8 @@ async function setDrained(target: EngineAddress, path: string, deadline: string 
   }
 }
 
+type DrainFlags = VolumeMoveFlags & { deadline?: string; host?: string; moveVolumes?: boolean };
+
 export function nodeCommand(): Command {
   const command = new Command("node").description("manage the nodes of a swarm");
   command
@@ -95,8 +68,17 @@ export function nodeCommand(): Command {
       "--deadline <duration>",
       "stop the tasks that have not moved by then; kept as a label of the node (default: 10m)",
     )
+    .option(
+      "--move-volumes",
+      "first move the pinned slots with their volumes, one at a time, as skein service move does",
+    )
+    .option(...maxDowntimeOption)
+    .option(...verifyOption)
     .option(...hostOption)
-    .action(async (node: string, { deadline, host }: { deadline?: string; host?: string }) => {
+    .action(async (node: string, { deadline, host, moveVolumes, ...flags }: DrainFlags) => {
+      if (!moveVolumes && (flags.maxDowntime ?? flags.verify) !== undefined) {
+        throw invalid("--max-downtime and --verify need --move-volumes");
+      }
       if (deadline !== undefined && parseDuration(deadline) === undefined) {
         throw invalid(`invalid deadline '${deadline}': must be a duration such as 30s or 5m`);
       }
@@ -105,8 +87,10 @@ export function nodeCommand(): Command {
       const path = `/skein/v1${nodePath}/drain`;
       // Fails before anything changes if the manager runs Docker.
       await engineRequest(target, path);
+      if (moveVolumes)
+        await moveAllSlots(target, ((await call(target, { path: nodePath })) as { ID: string }).ID, flags);
       await setDrained(target, nodePath, deadline);
-      const result = await follow<DrainView>(target, path);
+      const result = await follow<DrainView>(target, path, linesOf);
       if (!result.drained) throw conflict(`the drain was cancelled: the availability of ${result.node} has changed`);
       conclude(result.moves, `${result.node} is drained`, `the drain of ${result.node} failed`);
     });
@@ -140,7 +124,7 @@ export function rebalanceCommand(): Command {
       process.stdout.write(planText(plan));
       if (dryRun || plan.moves.length === 0) return;
       print("");
-      const { moves } = await follow(target, path);
+      const { moves } = await follow<MoveProgress>(target, path, linesOf);
       const reported = new Set(moves.map(({ task }) => task));
       const missing = plan.moves.map(({ task }) => task).filter((task) => !reported.has(task));
       if (missing.length > 0)

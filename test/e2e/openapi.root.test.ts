@@ -88,6 +88,10 @@ test("every route responds as described", async () => {
   for (const kind of ["secrets", "configs"])
     await check(`POST ${kind}/{id}/plan`, `${kind}/one/plan`, { Name: "one", Data: "eQ==" });
   await check("POST rebalance");
+  await check("POST images/fetch", "", { Spec: btoa("\n\x09skein/box") });
+  await check("GET pins");
+  await check("GET services/{id}/move/plan", "services/s_db/move/plan?slot=1&node=worker-1");
+  await check("GET volume-moves");
   (await hijack(engine, { method: "POST", path: "/skein/v1/nodes/worker-1/connect" })).destroy();
   await docker("node update --availability drain worker-1");
   await check("GET nodes/{id}/drain", "nodes/worker-1/drain");
@@ -100,6 +104,12 @@ test("every route responds as described", async () => {
   // The first needs a manager's token, and is part of every image transfer. The second has no document.
   assert.deepEqual(
     all.filter((route) => !tried.has(route)),
-    ["POST /skein/v1/images/send", "POST /skein/v1/nodes/{id}/connect"],
+    [
+      "POST /skein/v1/images/send",
+      "POST /skein/v1/nodes/{id}/connect",
+      "POST /skein/v1/services/{id}/move",
+      "GET /skein/v1/volume-moves/{id}",
+      "POST /skein/v1/volume-moves/{id}/cancel",
+    ],
   );
 });

@@ -14,3 +14,6 @@ export function parseDuration(text: string): number | undefined {
   }
   return total;
 }
+
+/** Milliseconds as "2.5 s". */
+export const formatSeconds = (ms: number | bigint): string => `${Number((Number(ms) / 1000).toFixed(1))} s`;

@@ -9,6 +9,7 @@
  */
 import { type Task, type VolumeMove, VolumeMove_Phase } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
+import { formatSeconds } from "../../../base/time/duration.ts";
 import type { Reader } from "../../store/memory.ts";
 import { timestampMs } from "../defaults.ts";
 import { byAge, createdAt } from "../orchestrator/task.ts";
@@ -67,8 +68,6 @@ export const usersOf = (move: VolumeMove, view: Reader): Task[] =>
 export const isJobTask = (task: Task, view: Reader): boolean =>
   isDesiredRunning(task) && isJob(view.get("service", task.serviceId) ?? { spec: undefined });
 
-export const formatMs = (ms: number | bigint): string => `${Number((Number(ms) / 1000).toFixed(1))} s`;
-
 function reasonToAbort(move: VolumeMove, { view, elapsed }: MoveInputs): string | undefined {
   const service = view.get("service", move.serviceId);
   if (!service) return `service ${move.serviceName} was removed`;
@@ -77,7 +76,7 @@ function reasonToAbort(move: VolumeMove, { view, elapsed }: MoveInputs): string 
   if (isLost(view.get("node", move.targetNodeId))) return `node ${move.targetName} is down`;
   if (move.stoppedAt && elapsed("stop", timestampMs(move.stoppedAt)) >= move.maxDowntimeMs) {
     const what = move.phase === STOPPING ? "the tasks did not stop" : "the final pass did not end";
-    return `${what} within the maximum downtime of ${formatMs(move.maxDowntimeMs)}`;
+    return `${what} within the maximum downtime of ${formatSeconds(move.maxDowntimeMs)}`;
   }
   return undefined;
 }

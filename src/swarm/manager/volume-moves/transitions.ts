@@ -4,6 +4,7 @@ import { timestampFromMs } from "@bufbuild/protobuf/wkt";
 import { type VolumeMove, VolumeMove_Phase, VolumeMoveSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { sameList } from "../../../base/collections/list.ts";
 import { conflict, notFound } from "../../../base/errors.ts";
+import { formatSeconds } from "../../../base/time/duration.ts";
 import { nameOf, nodeNameOf } from "../../names.ts";
 import type { Reader } from "../../store/memory.ts";
 import type { Transaction } from "../../store/transaction.ts";
@@ -15,7 +16,7 @@ import { allPins } from "../scheduler/pins.ts";
 import { isDesiredRunning } from "../tasks.ts";
 import { planVolumeMove } from "./plan.ts";
 import { allMoves, isUnderWay, slotKey, writeMove } from "./record.ts";
-import { formatMs, isJobTask, usersOf } from "./steps.ts";
+import { isJobTask, usersOf } from "./steps.ts";
 
 const { STOPPING, FINAL, COMMITTED, ABORTED, RECOVERING } = VolumeMove_Phase;
 
@@ -79,8 +80,8 @@ export function afterPass(tx: Transaction, before: VolumeMove, status: PassStatu
   const isShrinking = move.passMs * 2n < (move.precopyMs[move.pass - 2] ?? Number.POSITIVE_INFINITY);
   if (move.pass < MAX_PRECOPIES && (isTooLong || (move.passMs > SHORT_PASS_MS && isShrinking))) return nextPass(done);
   if (!isTooLong) return done;
-  const limit = formatMs(move.maxDowntimeMs);
-  return aborted(done, `the expected downtime of ${formatMs(move.passMs)} exceeds the maximum of ${limit}`);
+  const limit = formatSeconds(move.maxDowntimeMs);
+  return aborted(done, `the expected downtime of ${formatSeconds(move.passMs)} exceeds the maximum of ${limit}`);
 }
 
 /** The services and nodes may have changed during the copy. */

@@ -1,0 +1,40 @@
+/** Polls a manager for the progress of something that continues without the client. */
+import { call, type EngineAddress } from "../base/engine-client.ts";
+import { SkeinError } from "../base/errors.ts";
+import { sleep, systemClock } from "../base/time/clock.ts";
+
+const POLL_MS = 500;
+/** Moves continue through an election or a restart of the manager, so the command outlasts them too. */
+const OUTAGE_MS = 120_000;
+
+export const hostOption = [
+  "-H, --host <socket>",
+  "manager to connect to (default: DOCKER_HOST, or the local engine)",
+] as const;
+
+export const print = (line: string) => process.stdout.write(`${line}\n`);
+
+/** Prints each line of `linesOf` that has changed under its key, until the document says that it is finished. */
+export async function follow<T extends { readonly finished: boolean }>(
+  target: EngineAddress,
+  path: string,
+  linesOf: (progress: T) => [key: string, line: string][],
+): Promise<T> {
+  const shown = new Map<string, string>();
+  for (let lastResponse = systemClock.steady(); ; await sleep(systemClock, POLL_MS)) {
+    let progress: T;
+    try {
+      progress = (await call(target, { path })) as T;
+    } catch (error) {
+      const isGone = error instanceof SkeinError && error.code === "notFound";
+      if (isGone || systemClock.steady() - lastResponse > OUTAGE_MS) throw error;
+      continue;
+    }
+    lastResponse = systemClock.steady();
+    for (const [key, line] of linesOf(progress)) {
+      if (shown.get(key) !== line) print(line);
+      shown.set(key, line);
+    }
+    if (progress.finished) return progress;
+  }
+}

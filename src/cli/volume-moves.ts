@@ -1,0 +1,169 @@
+/** `skein service move` and `skein node drain --move-volumes`: preview a move of volumes, start it and show its progress. */
+import { call, type EngineAddress, engineRequest } from "../base/engine-client.ts";
+import { conflict, notFound } from "../base/errors.ts";
+import { formatSize } from "../base/size.ts";
+import { count } from "../base/text.ts";
+import { formatSeconds } from "../base/time/duration.ts";
+import {
+  type PinnedSlotView,
+  refusalText,
+  type VolumeMovePlan,
+  type VolumeMoveView,
+} from "../swarm/volume-move-status.ts";
+import { follow, print } from "./follow.ts";
+import { table } from "./show/table.ts";
+
+export interface SlotName {
+  readonly service: string;
+  readonly slot: number;
+}
+
+export interface VolumeMoveFlags {
+  readonly maxDowntime?: string;
+  readonly verify?: string;
+}
+
+export const maxDowntimeOption = [
+  "--max-downtime <duration>",
+  "give up and restart the tasks on the source if they would be stopped for longer (default: 5m)",
+] as const;
+export const verifyOption = [
+  "--verify <level>",
+  "compare the copy by sizes, times and attributes (quick, the default), or also by checksums (full)",
+] as const;
+
+const MOVES = "/skein/v1/volume-moves";
+const nameOfSlot = ({ service, slot }: SlotName) => `${service}.${slot}`;
+
+function pathOf({ service, slot }: SlotName, suffix: string, query: Record<string, string | undefined>): string {
+  const given = Object.entries(query).flatMap(([key, value]) => (value === undefined ? [] : [[key, value]]));
+  const search = new URLSearchParams([["slot", String(slot)], ...given]);
+  return `/skein/v1/services/${encodeURIComponent(service)}/move${suffix}?${search}`;
+}
+
+/** Measuring a large volume takes as long as it takes. */
+const planOf = async (target: EngineAddress, slot: SlotName, node: string | undefined) =>
+  (await call(target, { path: pathOf(slot, "/plan", { node }), timeoutMs: 0 })) as VolumeMovePlan;
+
+/** Also fails if the manager runs Docker. */
+const unfinishedMoves = async (target: EngineAddress) =>
+  ((await engineRequest(target, MOVES)) as { moves: VolumeMoveView[] }).moves.filter(({ finished }) => !finished);
+
+const isOfSlot = (move: VolumeMoveView, slot: SlotName) => nameOfSlot(move) === nameOfSlot(slot);
+
+const refusalOf = (plan: VolumeMovePlan) => `${nameOfSlot(plan)} cannot be moved:\n${refusalText(plan.refusals)}`;
+
+function printPlan(plan: VolumeMovePlan): void {
+  if (plan.volumes.length === 0) return;
+  const free = plan.freeBytes === undefined ? "" : `, which has ${formatSize(plan.freeBytes)} free`;
+  print(`${nameOfSlot(plan)}: from ${plan.from}${plan.to && ` to ${plan.to}${free}`}`);
+  const rows = plan.volumes.map(({ name, bytes, files }) => [
+    name,
+    bytes === undefined ? "?" : formatSize(bytes),
+    String(files ?? "?"),
+  ]);
+  process.stdout.write(table(["VOLUME", "SIZE", "FILES"], rows));
+  print(`restarts: ${plan.restarts.join(", ") || "no task"}`);
+  for (const warning of plan.warnings) print(`warning: ${warning}`);
+}
+
+function progressLine(move: VolumeMoveView): string | undefined {
+  const { from, to, pass, bytes, expectedDowntimeMs } = move;
+  const total = pass === 1 ? ` of ${formatSize(move.totalBytes)}` : "";
+  const sent = bytes > 0 ? `: ${formatSize(bytes)}${total} at ${formatSize(move.bytesPerSecond)}/s` : "";
+  const expected = expectedDowntimeMs === undefined ? "" : `; expected downtime ${formatSeconds(expectedDowntimeMs)}`;
+  const lines: Partial<Record<VolumeMoveView["state"], string>> = {
+    preparing: `fetching the image on ${to}`,
+    copying: `copying, pass ${pass}${sent}${expected}`,
+    stopping: `stopping on ${from}${expected && `${expected}, plus the time to stop and start`}`,
+    final: `copying the rest and verifying${sent}`,
+    starting: `starting on ${to}`,
+    aborting: `aborting: ${move.error}`,
+    recovering: `waiting for ${to}, which knows whether the move was committed`,
+  };
+  return lines[move.state];
+}
+
+async function awaitMove(target: EngineAddress, { id }: VolumeMoveView): Promise<VolumeMoveView> {
+  return await follow<VolumeMoveView>(target, `${MOVES}/${id}`, (move) => {
+    const line = progressLine(move);
+    return line === undefined ? [] : [["", `${nameOfSlot(move)}: ${line}`]];
+  });
+}
+
+const downtimeOf = ({ downtimeMs }: VolumeMoveView) =>
+  downtimeMs === undefined ? "" : `; it was down for ${formatSeconds(downtimeMs)}`;
+
+const notRunning = ({ startError }: VolumeMoveView) =>
+  startError ? `, but a task has not started: ${startError}` : "";
+
+/** Throws unless the volumes have moved and their tasks run. */
+function conclude(move: VolumeMoveView): void {
+  const { from, to } = move;
+  if (move.state === "aborted") {
+    const remains = `The data remains on ${from}${notRunning(move)}`;
+    throw conflict(`the move of ${nameOfSlot(move)} was aborted: ${move.error}\n${remains}`);
+  }
+  if (move.startError) throw conflict(`the volumes of ${nameOfSlot(move)} moved to ${to}${notRunning(move)}`);
+  print(`${nameOfSlot(move)} moved to ${to}${downtimeOf(move)}`);
+  print(
+    `${from} keeps ${count(move.volumes.length, "old copy", "old copies")} until you delete ${move.volumes.length === 1 ? "it" : "them"}`,
+  );
+}
+
+async function run(target: EngineAddress, plan: VolumeMovePlan, flags: VolumeMoveFlags): Promise<void> {
+  printPlan(plan);
+  if (plan.refusals.length > 0) throw conflict(refusalOf(plan));
+  const path = pathOf(plan, "", { node: plan.toId, maxDowntime: flags.maxDowntime, verify: flags.verify });
+  const started = (await call(target, { method: "POST", path, timeoutMs: 0 })) as VolumeMoveView;
+  print(`the move continues without this command; to cancel it: skein service move --cancel ${nameOfSlot(plan)}`);
+  conclude(await awaitMove(target, started));
+}
+
+/** If that move is under way already, only shows it. */
+export async function moveSlot(
+  target: EngineAddress,
+  slot: SlotName,
+  node: string | undefined,
+  flags: VolumeMoveFlags,
+) {
+  const begun = (await unfinishedMoves(target)).findLast((move) => isOfSlot(move, slot) && move.state !== "aborting");
+  if (begun && (node === undefined || node === begun.to)) conclude(await awaitMove(target, begun));
+  else await run(target, await planOf(target, slot, node), flags);
+}
+
+export async function previewSlot(target: EngineAddress, slot: SlotName, node: string | undefined): Promise<void> {
+  await unfinishedMoves(target);
+  const plan = await planOf(target, slot, node);
+  printPlan(plan);
+  if (plan.refusals.length > 0) throw conflict(refusalOf(plan));
+}
+
+export async function cancelSlot(target: EngineAddress, slot: SlotName): Promise<void> {
+  const begun = (await unfinishedMoves(target)).findLast((move) => isOfSlot(move, slot));
+  if (!begun) throw notFound(`${nameOfSlot(slot)} is not being moved`);
+  await call(target, { method: "POST", path: `${MOVES}/${begun.id}/cancel` });
+  const move = await awaitMove(target, begun);
+  const text = `cancelled; the data of ${nameOfSlot(move)} remains on ${move.from}${notRunning(move)}${downtimeOf(move)}`;
+  if (move.startError) throw conflict(text);
+  print(text);
+}
+
+/** Moves a node's pinned slots one at a time. Nothing moves unless all of them could. */
+export async function moveAllSlots(target: EngineAddress, nodeId: string, flags: VolumeMoveFlags): Promise<void> {
+  const remaining = async () =>
+    ((await call(target, { path: "/skein/v1/pins" })) as { slots: PinnedSlotView[] }).slots.filter(
+      (slot) => slot.nodeId === nodeId,
+    );
+  for (const begun of await unfinishedMoves(target)) if (begun.cancellable) conclude(await awaitMove(target, begun));
+  const refused: string[] = [];
+  for (const slot of await remaining()) {
+    const plan = await planOf(target, slot, undefined);
+    if (plan.refusals.length > 0) refused.push(refusalOf(plan));
+  }
+  if (refused.length > 0) throw conflict(`nothing was moved or drained\n${refused.join("\n")}`);
+  for (let [slot] = await remaining(); slot; [slot] = await remaining()) {
+    await run(target, await planOf(target, slot, undefined), flags);
+    print("");
+  }
+}
