@@ -1,8 +1,7 @@
 /** The documents of the API for volume moves, and how they follow from the store. Pure. */
-import { type Task, type VolumeMove, VolumeMove_Phase } from "#proto/docker/swarmkit/objects_pb.js";
+import { type Node, type Task, type VolumeMove, VolumeMove_Phase } from "#proto/docker/swarmkit/objects_pb.js";
 import { timestampMs } from "./manager/defaults.ts";
 import { isLost } from "./manager/tasks.ts";
-import type { ControlApi } from "./types.ts";
 import type { VolumeTransfers } from "./volume-transfers.ts";
 
 /** How a manager reaches the nodes of a move. */
@@ -107,7 +106,9 @@ export const refusalText = (refusals: readonly MoveRefusal[]): string =>
 
 const { COPYING, STOPPING, FINAL, COMMITTED, ABORTED } = VolumeMove_Phase;
 
-function stateOfMove(move: VolumeMove, swarm: Pick<ControlApi, "node">): VolumeMoveView["state"] {
+type NodeLookup = { node(id: string): Node | undefined };
+
+function stateOfMove(move: VolumeMove, swarm: NodeLookup): VolumeMoveView["state"] {
   const isAwaited = (hasEnded: boolean, nodeId: string) => !hasEnded && !isLost(swarm.node(nodeId));
   const isBusy =
     !move.resumedAt ||
@@ -121,7 +122,7 @@ function stateOfMove(move: VolumeMove, swarm: Pick<ControlApi, "node">): VolumeM
   return "recovering";
 }
 
-export function volumeMoveView(move: VolumeMove, swarm: Pick<ControlApi, "node">): VolumeMoveView {
+export function volumeMoveView(move: VolumeMove, swarm: NodeLookup): VolumeMoveView {
   const state = stateOfMove(move, swarm);
   const expected = move.precopyMs.at(-1);
   const wasDown = move.resumedAt && move.stoppedSlots.length > 0 && move.startError === "";

@@ -30,7 +30,14 @@ export function beginMove(tx: Transaction, request: VolumeMove, wall: number): v
   const { refusals, sourceNodeId, volumes } = planVolumeMove(request, tx);
   if (refusals.length > 0) throw conflict(refusalText(refusals));
   const move = create(VolumeMoveSchema, {
-    ...{ id, serviceId, slot, targetNodeId, maxDowntimeMs, verifyFull, totalBytes, sourceNodeId },
+    id,
+    serviceId,
+    slot,
+    targetNodeId,
+    maxDowntimeMs,
+    verifyFull,
+    totalBytes,
+    sourceNodeId,
     volumes: [...volumes],
     serviceName: nameOf(tx.get("service", serviceId) ?? {}),
     sourceName: nodeNameOf(tx.get("node", sourceNodeId)),
@@ -131,7 +138,11 @@ export function adopt(tx: Transaction, nodeId: string, found: UnfinishedTransfer
     found.role === "source" ? [nodeId, found.peerNodeId] : [found.peerNodeId, nodeId];
   const nameOfNode = (id: string) => nodeNameOf(tx.get("node", id)) || id;
   const move = create(VolumeMoveSchema, {
-    ...{ id: found.id, phase: RECOVERING, sourceNodeId, targetNodeId, volumes: [...found.volumes] },
+    id: found.id,
+    phase: RECOVERING,
+    sourceNodeId,
+    targetNodeId,
+    volumes: [...found.volumes],
     sourceName: nameOfNode(sourceNodeId),
     targetName: nameOfNode(targetNodeId),
     startedAt: timestampFromMs(wall),
