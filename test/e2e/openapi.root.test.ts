@@ -108,8 +108,8 @@ test("every route responds as described", async () => {
       "POST /skein/v1/images/send",
       "POST /skein/v1/nodes/{id}/connect",
       "POST /skein/v1/services/{id}/move",
-      "GET /skein/v1/volume-moves/{id}",
       "POST /skein/v1/volume-moves/{id}/cancel",
+      "GET /skein/v1/volume-moves/{id}",
     ],
   );
 });
