@@ -36,8 +36,8 @@ const MOVES = "/skein/v1/volume-moves";
 const nameOfSlot = ({ service, slot }: SlotName) => `${service}.${slot}`;
 
 function pathOf({ service, slot }: SlotName, suffix: string, query: Record<string, string | undefined>): string {
-  const given = Object.entries(query).flatMap(([key, value]) => (value === undefined ? [] : [[key, value]]));
-  const search = new URLSearchParams([["slot", String(slot)], ...given]);
+  const search = new URLSearchParams({ slot: String(slot) });
+  for (const [key, value] of Object.entries(query)) if (value !== undefined) search.set(key, value);
   return `/skein/v1/services/${encodeURIComponent(service)}/move${suffix}?${search}`;
 }
 
