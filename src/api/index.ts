@@ -31,6 +31,7 @@ import { ImagePins, imageTransferRoutes } from "./swarm/image-transfer.ts";
 import { allSwarmRoutes, currentIfPossible, swarmHeader } from "./swarm/index.ts";
 import { withRemoteTasks } from "./swarm/remote-tasks.ts";
 import { taskImageRoutes } from "./swarm/task-image.ts";
+import { volumeTransferRoutes } from "./swarm/volume-transfer.ts";
 import { systemRoutes } from "./system.ts";
 import { unsupportedRoutes } from "./unsupported.ts";
 import { volumeRoutes } from "./volumes.ts";
@@ -67,6 +68,7 @@ export function apiRoutes(options: ApiOptions): ApiRoute[] {
     ...distributionRoutes(engine, (image) => imagePins.lookupFailed(image)),
     ...imageTransferRoutes(imageHost),
     ...taskImageRoutes(engine, imageHost),
+    ...volumeTransferRoutes(engine),
     ...currentIfPossible(() => engine.swarm, networkRoutes(engine)),
     ...volumeRoutes(engine),
     ...allSwarmRoutes({

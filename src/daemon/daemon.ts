@@ -20,6 +20,7 @@ import { createBuildkit } from "../builder/buildkit/buildkit.ts";
 import { createEngine } from "../engine/engine.ts";
 import { systemAddress } from "../engine/swarm/address.ts";
 import { createSwarmHost } from "../engine/swarm/host.ts";
+import { findRsync } from "../engine/volumes/transfer/rsync.ts";
 import { hostInterfaces } from "../engine/swarm/interfaces.ts";
 import type { Engine } from "../engine/types.ts";
 import { VERSION_TEXT } from "../engine/version.ts";
@@ -290,6 +291,7 @@ async function joinSwarm(
 ): Promise<void> {
   const { genericResources, nodeLabels: labels } = config;
   const host = createSwarmHost({
+    canMoveVolumes: async () => (await findRsync()) !== undefined,
     engine,
     log,
     interfaces,

@@ -36,6 +36,7 @@ import { ActionCounters } from "./action-counters.ts";
 import { NetworkDirectory } from "./store/networks.ts";
 import { createNetworks } from "./networks/networks.ts";
 import { localPathEvent } from "./swarm/blocked-paths.ts";
+import { createTransfers } from "./swarm/volumes/local.ts";
 import { type ApiRange, createSystem } from "./system/system.ts";
 import type { Engine } from "./types.ts";
 import { VolumeStore } from "./store/volumes.ts";
@@ -129,6 +130,7 @@ export async function createEngine(options: EngineOptions): Promise<Engine & { r
     containers: ctx.counters.timedContainers(createContainers(ctx)),
     images: ctx.counters.timedImages(createImages(ctx, () => pinnedByServices(ctx))),
     volumes: createVolumes(ctx),
+    transfers: createTransfers(ctx),
     networks: createNetworks(ctx),
     system: createSystem(ctx, {
       api: options.api,

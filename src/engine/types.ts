@@ -10,6 +10,7 @@ import type { Platform } from "../base/platform.ts";
 import type { EndpointRequest, NetworkController, NetworkSpec } from "../network/types.ts";
 import type { Image, ImageConfig, OutputChunk, Progress, RegistryAuth, Runtime } from "../runtime/types.ts";
 import type { SwarmNode } from "../swarm/types.ts";
+import type { NodeTransfers } from "../swarm/volume-transfers.ts";
 import type { ContainerDefaults } from "./defaults.ts";
 import type { DiskPressure } from "./disk-pressure.ts";
 import type {
@@ -54,6 +55,8 @@ export interface Engine extends AsyncDisposable {
   readonly containers: Containers;
   readonly images: Images;
   readonly volumes: Volumes;
+  /** This node's side of moving volumes. */
+  readonly transfers: NodeTransfers;
   readonly networks: Networks;
   readonly system: System;
   readonly events: Events;

@@ -92,6 +92,8 @@ export function withoutSignals<T>(call: () => T): T {
 
 export const CLONE_NEWNET = 0x40000000;
 export const CLONE_NEWNS = 0x00020000;
+export const CLONE_NEWIPC = 0x08000000;
+export const CLONE_NEWPID = 0x20000000;
 export const CLONE_FS = 0x00000200;
 
 export const AF_INET = 2;
@@ -119,6 +121,23 @@ export function mount(source: string, target: string, type: string, flags: numbe
 
 export function umount2(target: string, flags: number): void {
   check(`umount ${target}`, () => raw.umount2(target, flags));
+}
+
+export function pivotRoot(newRoot: string, putOld: string): void {
+  const SYS_PIVOT_ROOT = process.arch === "arm64" ? 41 : 155;
+  const call = lib.func("long syscall(long, str, str)") as Call<[number, string, string]>;
+  check("pivot_root", () => call(SYS_PIVOT_ROOT, newRoot, putOld));
+}
+
+export function prctl(option: number, argument: number): void {
+  const call = lib.func("int prctl(int, long, long, long, long)") as Call<[number, number, number, number, number]>;
+  check("prctl", () => call(option, argument, 0, 0, 0));
+}
+
+/** Writes a file system's dirty pages to disk. It may block for minutes, so it is only for a subprocess. */
+export function syncfs(fd: number): void {
+  const call = lib.func("int syncfs(int fd)") as Call<[number]>;
+  check("syncfs", () => call(fd));
 }
 
 const AT_FDCWD = -100;

@@ -62,12 +62,17 @@ export function setExtendedAttribute(fd: number, name: string, value: Buffer): v
 /** The kernel's limit for a list of attribute names, and for one value. */
 const scratch = Buffer.alloc(64 * 1024);
 
-/** The extended attributes that are copied with a file, sorted by name: capabilities and `user.*`. */
-export function copiedAttributes(path: Path): { name: string; value: Buffer }[] {
+/** The names of a file's extended attributes, sorted; none on error. */
+export function attributeNames(path: Path): string[] {
   const size = Number(c.llistxattr(nulTerminated(path), scratch, scratch.length));
   if (size <= 0) return [];
-  const names = scratch.toString("utf8", 0, size).split("\0").sort();
-  return names.flatMap((name) => {
+  const names = scratch.toString("utf8", 0, size - 1);
+  return names.split("\0").sort();
+}
+
+/** The extended attributes that are copied with a file, sorted by name: capabilities and `user.*`. */
+export function copiedAttributes(path: Path): { name: string; value: Buffer }[] {
+  return attributeNames(path).flatMap((name) => {
     if (name !== "security.capability" && !name.startsWith("user.")) return [];
     const length = Number(c.lgetxattr(nulTerminated(path), name, scratch, scratch.length));
     return length < 0 ? [] : { name, value: Buffer.from(scratch.subarray(0, length)) };

@@ -2,9 +2,9 @@
 import { create, toBinary } from "@bufbuild/protobuf";
 import { ContainerSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
 import { call, type EngineAddress } from "../base/engine-client.ts";
-import { notImplemented } from "../base/errors.ts";
 import { containerOf } from "./image-pin.ts";
 import { nodeNameById } from "./names.ts";
+import { remoteTransfers } from "./remote-transfers.ts";
 import type { ControlApi } from "./types.ts";
 import type { MoveNodes } from "./volume-move-status.ts";
 
@@ -15,9 +15,7 @@ export function moveNodesOf(control: Pick<ControlApi, "connect" | "node">): Move
     connect: (signal) => control.connect(nodeId, signal),
   });
   return {
-    transfers() {
-      throw notImplemented("volume transfers");
-    },
+    transfers: (nodeId) => remoteTransfers(tunnel(nodeId)),
     async fetchImage(nodeId, task, signal) {
       const { image = "", imagePin, registryImage, pullOptions } = containerOf(task.spec) ?? {};
       const spec = create(ContainerSpecSchema, { image });

@@ -73,6 +73,8 @@ export interface Executor {
   answer?(connection: Duplex): void;
   /** On a manager: serves a connection that a member of the swarm opened with `dialImages`. */
   acceptImages?(socket: Socket, nodeId: string): void;
+  /** The same for `dialVolumes`. */
+  acceptVolumes?(socket: Socket, nodeId: string): void;
 }
 
 /** Controls one task on this host. The agent serializes the calls, and each one honours its signal. */
@@ -214,6 +216,8 @@ export interface SwarmNode extends AsyncDisposable {
   detachNetwork(attachmentId: string): Promise<void>;
   /** Opens a connection for image transfers to a manager's port. Throws `notImplemented` if that manager has none. */
   dialImages(managerId: string): Promise<Socket>;
+  /** The same for volume transfers. */
+  dialVolumes(managerId: string): Promise<Socket>;
 }
 
 export type RemoveResult = Promise<void>;

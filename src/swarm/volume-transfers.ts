@@ -2,6 +2,7 @@
  * What the leader asks of a node to move a volume or to replace its content. Every request is idempotent, and survives a
  * restart of either side. A node refuses every request but `end` for an id that it has ended.
  */
+import type { Duplex } from "node:stream";
 
 /** A move is identified by its id in every request. */
 export interface TransferRef {
@@ -54,6 +55,8 @@ export interface OldCopy {
   readonly movedAt: string;
   /** The node that has the volume since, or this one after a restore. */
   readonly movedTo: string;
+  /** Where its files are on this node. */
+  readonly path?: string;
 }
 
 export interface UnfinishedTransfer extends TransferRef {
@@ -109,6 +112,24 @@ export interface VolumeTransfers {
 
   oldCopies(): Promise<readonly OldCopy[]>;
   removeOldCopy(id: string, volume: string): Promise<void>;
+}
+
+/** What one connection does. `flush` makes the copy durable; `verify` does so too, and then compares it. */
+export const transferSteps = ["copy", "flush", "verify"] as const;
+export type TransferStep = (typeof transferSteps)[number];
+
+export interface TransferStepRequest {
+  readonly id: string;
+  readonly volume: string;
+  readonly step: TransferStep;
+}
+
+/** What a node's own daemon can ask as well. */
+export interface NodeTransfers extends VolumeTransfers {
+  /** The directory that becomes the volume at the commit. Throws unless this node is prepared as the target. */
+  stagingPath(id: string, volume: string): string;
+  /** Target: calls `connect` if it expects that volume from that node, and then serves the connection in the background. */
+  receive(request: TransferStepRequest, sourceNodeId: string, connect: () => Promise<Duplex>): Promise<void>;
 }
 
 /** What a node advertises once it can do all this. */

@@ -98,12 +98,27 @@ test("every route responds as described", async () => {
   await docker("service scale -d s_db=0");
   await check("POST services/{id}/release", "services/s_db/release?slot=1");
 
+  // A restore of a new volume, twice, so that the first content becomes an old copy.
+  const self = await docker("info -f {{.Swarm.NodeID}}");
+  for (const id of ["first", "second"]) {
+    const ref = { id, volumes: ["restored"] };
+    await check("POST transfers/prepare", "", { ...ref, sourceNodeId: self, labels: {} });
+    await check("POST transfers/seal", "", ref);
+    await check("GET transfers");
+    await check("POST transfers/end", "", { ...ref, outcome: "committed", role: "target", movedTo: "manager" });
+  }
+  await check("POST transfers/survey", "", { volumes: ["restored", "data", "missing"], measure: true });
+  const pass = { pass: 1, targetNodeId: "none", isFinal: false, verify: "quick" };
+  await check("POST transfers/copy", "", { id: "unknown", volumes: ["restored"], ...pass });
+  await check("GET transfers/old-copies");
+  await check("DELETE transfers/old-copies/{id}/{volume}", "transfers/old-copies/second/restored");
+
   const all = Object.entries(document.paths).flatMap(([path, methods]) =>
     Object.keys(methods as object).map((method) => `${method.toUpperCase()} ${path}`),
   );
-  // The first needs a manager's token, and is part of every image transfer. The second has no document.
+  // The first needs a manager's token, as `transfers/receive` does, and is part of every image transfer. The second has no document.
   assert.deepEqual(
-    all.filter((route) => !tried.has(route)),
+    all.filter((route) => !tried.has(route) && route !== "POST /skein/v1/transfers/receive"),
     [
       "POST /skein/v1/images/send",
       "POST /skein/v1/nodes/{id}/connect",

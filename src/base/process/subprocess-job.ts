@@ -3,13 +3,14 @@
  * caller for minutes or indefinitely, which would tie up one of libuv's four pool threads and keep this process from
  * exiting.
  */
-import { spawn } from "node:child_process";
-import { once } from "node:events";
-import { finished, type Readable, type Writable } from "node:stream";
+import { type ChildProcess, spawn } from "node:child_process";
+import { addAbortListener, once } from "node:events";
+import { Duplex, finished, type Readable, type Writable } from "node:stream";
 import { text } from "node:stream/consumers";
 import { pipeline } from "node:stream/promises";
 import { fileURLToPath } from "node:url";
 import { type ErrorCode, messageOf, SkeinError } from "../errors.ts";
+import { splice } from "../net/splice.ts";
 
 export interface JobStreams {
   readonly input?: Readable;
@@ -17,10 +18,22 @@ export interface JobStreams {
   readonly output?: Writable;
 }
 
+interface JobOptions extends JobStreams {
+  readonly fd?: number;
+  /** Joined to a socket of the job. It is ended when the job finishes. */
+  readonly connection?: Duplex | undefined;
+  /** Kills the job and destroys its connection. */
+  readonly signal?: AbortSignal | undefined;
+  /** Wraps the creation of the process. */
+  readonly launch?: (start: () => ChildProcess) => ChildProcess;
+}
+
 type Outcome = { readonly value?: unknown } | { readonly failure: string; readonly code?: ErrorCode };
 
 /** The descriptor under which the job inherits the `fd` passed to `runInSubprocess`. */
 export const INHERITED_FD = 4;
+/** The descriptor of the blocking socket that leads to the `connection`. */
+export const CONNECTION_FD = 5;
 
 /** The path of the program `name` in the directory of the module at `url`, whether source or bundle. */
 export const siblingProgram = (url: string, name: string): string =>
@@ -29,16 +42,25 @@ export const siblingProgram = (url: string, name: string): string =>
 /**
  * Settles only after the subprocess has exited, because until then it may still use files that the caller would remove.
  */
-export async function runInSubprocess(
-  program: string,
-  job: object,
-  io: JobStreams & { fd?: number } = {},
-): Promise<unknown> {
-  const { input, output, fd } = io;
-  const child = spawn(process.execPath, [program], {
-    stdio: [input ? "pipe" : "ignore", output ? "pipe" : "ignore", "pipe", "ipc", fd ?? "ignore"],
-  });
+export async function runInSubprocess(program: string, job: object, io: JobOptions = {}): Promise<unknown> {
+  const { input, output, fd, connection, launch = (start) => start() } = io;
+  const pipeIf = (stream: unknown) => (stream ? "pipe" : "ignore");
+  io.signal?.throwIfAborted();
+  const child = launch(() =>
+    // The signal would start a debugger, and a confined program may be able to send it.
+    spawn(process.execPath, ["--disable-sigusr1", program], {
+      stdio: [pipeIf(input), pipeIf(output), "pipe", "ipc", fd ?? "ignore", pipeIf(connection)],
+    }),
+  );
+  using _kill =
+    io.signal &&
+    addAbortListener(io.signal, () => {
+      child.kill("SIGKILL");
+      connection?.destroy();
+    });
   await once(child, "spawn");
+  const socket = child.stdio.at(CONNECTION_FD);
+  if (connection && socket instanceof Duplex) splice(connection, socket);
   const { stdin, stdout, stderr } = child;
   let outcome: Outcome | undefined;
   /** The first error of the caller's streams. The job sees it only as EOF. */
@@ -64,6 +86,7 @@ export async function runInSubprocess(
   const [errorOutput, [, signal]] = await Promise.all([stderr ? text(stderr) : "", once(child, "close"), passed]);
   const failure = broken;
   input?.destroy();
+  io.signal?.throwIfAborted();
   if (failure) throw failure;
   if (!outcome) throw new Error(errorOutput.trim() || `the subprocess was killed by ${signal}`);
   if (!("failure" in outcome)) return outcome.value;

@@ -24,6 +24,9 @@ import {
 import { basename, dirname, join, resolve } from "node:path";
 import { errnoOf } from "../errors.ts";
 
+/** File systems store times with a granularity of up to two seconds. */
+export const TIME_MARGIN_MS = 2_000;
+
 /** Creates a directory with exactly this mode, or sets the mode of an existing one. */
 export function makeDirectory(path: string, mode: number): void {
   mkdirSync(path, { recursive: true, mode });

@@ -11,6 +11,7 @@ export const formats = {
   membership: 1,
   "build step": 1,
   "unsent log": 1,
+  transfers: 1,
 } as const;
 
 /** Parses a stored document. Throws if its format is newer than this version supports. */

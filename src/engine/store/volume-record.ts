@@ -2,7 +2,7 @@
  * Reads and encodes a volume's record. An unreadable volume is left untouched and keeps its name, so that repairing its
  * file restores it.
  */
-import { readdirSync, rmdirSync, statSync, unlinkSync } from "node:fs";
+import { existsSync, readdirSync, rmdirSync, statSync, unlinkSync } from "node:fs";
 import { join } from "node:path";
 import { conflict, errnoOf, messageOf } from "../../base/errors.ts";
 import { bool, type Decoded, dict, optional, str, struct } from "../../base/go-json.ts";
@@ -94,4 +94,20 @@ function createdAt(dir: string): string {
 export function refuseUnreadable(volume: Volume, action: string): Volume {
   if (volume.unread === undefined) return volume;
   throw conflict(`${action} ${volume.name}: the volume is left as it is until it can be read again: ${volume.unread}`);
+}
+
+/** Why a sealed volume cannot be used, and where its files are. */
+export function sealOf({ name, path, sealed }: Volume): string | undefined {
+  if (!sealed) return undefined;
+  if (sealed.movedTo !== undefined) {
+    return `the volume has moved to node ${sealed.movedTo}; to create an empty one here, first run 'docker volume rm ${name}'`;
+  }
+  const where = existsSync(path) ? `its files are at ${path}` : "its files are not in place on this node";
+  return `the volume is sealed until its move or restore ${sealed.transfer} ends; ${where}`;
+}
+
+/** Returns the volume, or throws if it is being moved or has moved. */
+export function refuseSealed(volume: Volume, action: string): Volume {
+  if (!volume.sealed) return volume;
+  throw conflict(`${action} ${volume.name}: ${sealOf(volume)}`);
 }

@@ -5,7 +5,7 @@ import { KeyedMutex } from "../../base/async.ts";
 import { conflict, errnoOf, invalid, messageOf, notFound, SkeinError } from "../../base/errors.ts";
 import { hexId } from "../../base/id.ts";
 import type { Logger } from "../../base/log.ts";
-import { DurableFiles } from "../../base/storage/durable-files.ts";
+import { DurableFiles, flushDirectory } from "../../base/storage/durable-files.ts";
 import { isEmptyDirectory } from "../../base/storage/file.ts";
 import { removeTreeLater } from "../../base/storage/remove-tree.ts";
 import type { Clock } from "../../base/time/clock.ts";
@@ -17,12 +17,19 @@ import { fileSystemOf } from "../files/file-system.ts";
 import { finishPopulate, isPopulateInterrupted } from "../files/populate.ts";
 import { rfc3339Nano } from "../time.ts";
 import { verifyOptions } from "./volume-options.ts";
-import { encodeVolume, readVolume, refuseUnreadable, type Volume, type VolumeRecord } from "./volume-record.ts";
+import {
+  encodeVolume,
+  readVolume,
+  refuseSealed,
+  refuseUnreadable,
+  type Volume,
+  type VolumeRecord,
+} from "./volume-record.ts";
 
 export type { Volume } from "./volume-record.ts";
 
 /** The prefix of a directory that is being deleted. It is not a valid volume name. */
-const REMOVED_PREFIX = ".removed-";
+export const REMOVED_PREFIX = ".removed-";
 const valid = /^[a-zA-Z0-9][a-zA-Z0-9_.-]+$/;
 
 export class VolumeStore {
@@ -112,7 +119,7 @@ export class VolumeStore {
       );
     }
     const known = this.find(name);
-    if (known) return { volume: refuseUnreadable(known, "create"), made: false };
+    if (known) return { volume: refuseSealed(refuseUnreadable(known, "create"), "create"), made: false };
     const options = request.options ?? {};
     verifyOptions(name, options);
     const path = join(this.#dir, name, "_data");
@@ -142,6 +149,24 @@ export class VolumeStore {
     const volume = { ...before, ...change };
     await this.#write(volume, before);
     return volume;
+  }
+
+  /** Keeps a free name for a transfer, with a sealed record and no files. */
+  reserve(name: string, transfer: string): Promise<void> {
+    const record = { name, created: rfc3339Nano(this.#clock.now()), labels: {}, options: {}, anonymous: false };
+    const unset = { held: undefined, plugin: undefined, unread: undefined };
+    const sealed = { transfer, movedTo: undefined };
+    return this.#write({ ...record, ...unset, sealed, path: join(this.#dir, name, "_data") }, undefined);
+  }
+
+  /** Durably frees a name that `reserve` has kept. */
+  async unreserve(name: string): Promise<void> {
+    const gone = join(this.#dir, `${REMOVED_PREFIX}${hexId()}`);
+    if (existsSync(this.get(name).path)) throw conflict(`remove ${name}: the volume has files`);
+    renameSync(join(this.#dir, name), gone);
+    this.#volumes.delete(name);
+    await flushDirectory(this.#dir);
+    await this.#sweep(gone);
   }
 
   #write(volume: Volume, before: Volume | undefined): Promise<void> {
@@ -183,6 +208,7 @@ export class VolumeStore {
     const users = this.#usersOf(name);
     if (users.length > 0) throw conflict(`remove ${name}: volume is in use - [${users.join(", ")}]`);
     refuseUnreadable(volume, "remove");
+    if (volume.sealed?.movedTo === undefined) refuseSealed(volume, "remove");
     const dir = join(this.#dir, name);
     const [mounted] = mountPointsIn(dir, mounts?.table());
     if (mounted !== undefined) throw conflict(`remove ${name}: something is mounted at ${mounted}, unmount it first`);

@@ -14,6 +14,7 @@ import { IMAGE_TRANSFER } from "../../swarm/image-pin.ts";
 import { POLICY_FEATURE } from "../../swarm/policy/specs.ts";
 import { expandContainerSpec, templateContext } from "../../swarm/templates.ts";
 import { type Dependencies, type Executor, type TaskController, TaskRejected } from "../../swarm/types.ts";
+import { VOLUME_MOVE_FEATURE } from "../../swarm/volume-transfers.ts";
 import type { HostResource } from "../generic-resources.ts";
 import type { Engine } from "../types.ts";
 import { VERSION } from "../version.ts";
@@ -25,6 +26,7 @@ import { heldNetworks } from "./held-networks.ts";
 import { SwarmImages } from "./images/swarm-images.ts";
 import type { SwarmNetworks } from "./networks.ts";
 import { deviceFeatures } from "./task-devices.ts";
+import { VolumeRelay } from "./volumes/relay.ts";
 import { labelFeatures } from "../../base/labels/values.ts";
 
 const GOSSIP = "networking:gossip";
@@ -41,6 +43,7 @@ export interface ExecutorOptions {
   /** Labels of the daemon (`skeind --label`). */
   readonly labels: Readonly<Record<string, string>>;
   readonly genericResources: readonly HostResource[];
+  readonly canMoveVolumes?: (() => Promise<boolean>) | undefined;
   /** This node's swarm addresses, once they are known. The data path port comes from the node object. */
   readonly place: () => Omit<ClusterNetworking, "dataPathPort"> | undefined;
 }
@@ -55,6 +58,7 @@ export function keysOf(keys: readonly EncryptionKey[], subsystem: string): Gossi
 export class HostExecutor implements Executor {
   readonly images: SwarmImages;
   readonly #options: ExecutorOptions;
+  readonly #volumeRelay: VolumeRelay;
   /** Ensures that cluster networking starts once, whichever message from the managers arrives first. */
   readonly #mutex = new Mutex();
   #cluster: ClusterNetworking | undefined;
@@ -65,10 +69,15 @@ export class HostExecutor implements Executor {
   constructor(options: ExecutorOptions) {
     this.#options = options;
     this.images = new SwarmImages(options.engine, options.clock, options.log);
+    this.#volumeRelay = new VolumeRelay(() => options.engine.swarm, options.clock);
   }
 
   acceptImages(socket: Socket, nodeId: string): void {
     this.images.accept(socket, nodeId);
+  }
+
+  acceptVolumes(socket: Socket, nodeId: string): void {
+    void this.#volumeRelay.accept(socket, nodeId);
   }
 
   answer(connection: Duplex): void {
@@ -94,6 +103,7 @@ export class HostExecutor implements Executor {
         ...(await deviceFeatures(engine.defaults)),
         ...(engine.network.enforcesPolicy() ? [POLICY_FEATURE] : []),
         IMAGE_TRANSFER,
+        ...((await this.#options.canMoveVolumes?.()) ? [VOLUME_MOVE_FEATURE] : []),
         ...labelFeatures,
       ],
       wireguard: wireguard && { ...wireguard, address },

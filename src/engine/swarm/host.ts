@@ -32,6 +32,8 @@ export interface SwarmHostOptions {
   /** Serves a connection on which a manager sends requests to this host. */
   readonly serve?: (connection: Duplex) => void;
   readonly genericResources?: readonly HostResource[];
+  /** Whether this host has what a volume move needs. Default: it has not. */
+  readonly canMoveVolumes?: () => Promise<boolean>;
 }
 
 export interface SwarmHost {
@@ -72,6 +74,7 @@ export function createSwarmHost(options: SwarmHostOptions): SwarmHost {
     labels: options.labels ?? {},
     serve: options.serve,
     genericResources: options.genericResources ?? [],
+    canMoveVolumes: options.canMoveVolumes,
     place: () => {
       const local = node?.local();
       return local && placeOf(local, interfaces());

@@ -7,7 +7,7 @@ import type { EngineContext } from "../context.ts";
 import { emitPrune } from "../events.ts";
 import { exact, flag, knownFilters, labels, pattern, withoutLabels } from "../filters.ts";
 import type { Json, Volumes } from "../types.ts";
-import type { Volume } from "../store/volume-record.ts";
+import { sealOf, type Volume } from "../store/volume-record.ts";
 
 export function volumeDocument(volume: Volume): Json {
   return {
@@ -19,6 +19,7 @@ export function volumeDocument(volume: Volume): Json {
     Options: Object.keys(volume.options).length ? volume.options : null,
     Scope: "local",
     ...(volume.held && { Status: { prune: "skipped: a task used it before the takeover" } }),
+    ...(volume.sealed && { Status: { move: sealOf(volume) } }),
     ...(volume.unread !== undefined && { Status: { error: volume.unread } }),
   };
 }
@@ -50,7 +51,8 @@ export function createVolumes(ctx: EngineContext): Volumes {
             pattern(filters, "name", volume.name) &&
             exact(filters, "driver", "local") &&
             labels(filters, volume.labels) &&
-            (dangling === undefined || dangling === (!volume.held && users(volume.name).length === 0)),
+            (dangling === undefined ||
+              dangling === (!volume.held && !volume.sealed && users(volume.name).length === 0)),
         )
         .map(volumeDocument);
       return { Volumes, Warnings: null };
@@ -70,6 +72,8 @@ export function createVolumes(ctx: EngineContext): Volumes {
       using mounts = new MountWatch();
       for (const volume of ctx.volumes.all()) {
         if ((!all && !volume.anonymous) || volume.unread || volume.held || users(volume.name).length > 0) continue;
+        // A tombstone keeps a stale task from starting on an empty volume.
+        if (volume.sealed) continue;
         // As in Docker, skip a volume with mount options: it uses no local space, and its options may not be recorded
         // anywhere else.
         if (volume.options.type) continue;

@@ -22,6 +22,10 @@ const MANAGER_NAME = "swarm-manager";
 
 /** The ALPN protocol of image transfers. */
 export const IMAGES_ALPN = "skein-images";
+/** The ALPN protocol of volume transfers. */
+export const VOLUMES_ALPN = "skein-volumes";
+const cargoOf = { [IMAGES_ALPN]: "images", [VOLUMES_ALPN]: "volumes" } as const;
+export type TransferAlpn = keyof typeof cargoOf;
 const DIAL_TIMEOUT_MS = 5_000;
 
 /** Returns why a peer is rejected, or undefined. */
@@ -47,23 +51,25 @@ export function nodeConnection(
   return open(addr, MANAGER_NAME, { cert: certPem, key: keyPem }, managerOf(rootPem, MANAGER_NAME, managerId));
 }
 
-/** A mutual TLS connection for image transfers. It is separate from the session's, which bulk data would delay. */
-export async function imageConnection(
+/** A mutual TLS connection for a transfer. It is separate from the session's, which bulk data would delay. */
+export async function transferConnection(
   addr: string,
+  alpn: TransferAlpn,
   { rootPem, certPem, keyPem }: { rootPem: string; certPem: string; keyPem: string },
 ): Promise<TLSSocket> {
   const { host = "", port = Number.NaN } = splitHostPort(addr) ?? {};
   const secureContext = createSecureContext({ cert: certPem, key: keyPem, minVersion: "TLSv1.2" });
-  const tls = { secureContext, servername: MANAGER_NAME, ALPNProtocols: [IMAGES_ALPN], rejectUnauthorized: false };
+  const tls = { secureContext, servername: MANAGER_NAME, ALPNProtocols: [alpn], rejectUnauthorized: false };
   const socket = connect({ host, port, ...tls }).on("error", () => {});
-  const unsupported = () => new SkeinError("notImplemented", `the manager at ${addr} does not transfer images`);
+  const unsupported = () =>
+    new SkeinError("notImplemented", `the manager at ${addr} does not transfer ${cargoOf[alpn]}`);
   const timeOut = () => socket.destroy(new Error(`timed out connecting to the manager at ${addr}`));
   socket.setTimeout(DIAL_TIMEOUT_MS, timeOut);
   try {
     await once(socket, "secureConnect");
     const refusal = managerOf(rootPem, MANAGER_NAME)(socket);
     if (refusal !== undefined) throw new Error(`the manager is not trusted: ${refusal}`);
-    if (socket.alpnProtocol !== IMAGES_ALPN) throw unsupported();
+    if (socket.alpnProtocol !== alpn) throw unsupported();
     return socket.setTimeout(0).off("timeout", timeOut);
   } catch (error) {
     socket.destroy();

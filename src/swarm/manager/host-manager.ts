@@ -409,6 +409,7 @@ export class HostManager implements Manager {
       isForcedOut: (nodeId) => this.#isForcedOut(nodeId),
       splits: this.#splits,
       acceptImages: this.#options.acceptImages,
+      acceptVolumes: this.#options.acceptVolumes,
       checkStore: () => this.#checkStore(),
       dataKeys: this.#dataKeys,
       addr: () => this.#addr,

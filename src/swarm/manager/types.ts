@@ -57,6 +57,7 @@ export interface ManagerOptions {
   readonly isSilent?: ((host: string) => boolean | undefined) | undefined;
   /** Serves a member's connection for image transfers. */
   readonly acceptImages?: ((socket: Socket, nodeId: string) => void) | undefined;
+  readonly acceptVolumes?: ((socket: Socket, nodeId: string) => void) | undefined;
   readonly log: Logger;
   readonly clock: Clock;
   /** The etcd binary; default `etcd` from PATH. */

@@ -7,7 +7,7 @@ import type { Channel } from "../../base/grpc/grpc.ts";
 import { identityOf, issuerOf, keyMatches, MANAGER_OU, splitPem, validityOf, verifyChain } from "../ca/certificates.ts";
 import { finishRenewal, type NodeCredentials, readUncheckedCredentials, writeCredentials } from "../ca/files.ts";
 import { signRequest } from "../ca/possession.ts";
-import { imageConnection, nodeConnection } from "../ca/transport.ts";
+import { type TransferAlpn, transferConnection, nodeConnection } from "../ca/transport.ts";
 import { checkRoots, type IssuedCertificate } from "./certificate-client.ts";
 
 export class NodeIdentity {
@@ -103,8 +103,8 @@ export class NodeIdentity {
     return nodeConnection(addr, this.#credentials);
   }
 
-  dialImages(addr: string): Promise<Socket> {
-    return imageConnection(addr, this.#credentials);
+  dialTransfer(addr: string, alpn: TransferAlpn): Promise<Socket> {
+    return transferConnection(addr, alpn, this.#credentials);
   }
 
   /** The issuer of this node's certificate. During a root rotation it differs from the trusted root. */

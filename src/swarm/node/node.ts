@@ -4,6 +4,7 @@ import type { Socket } from "node:net";
 import { join } from "node:path";
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { messageOf, SkeinError, unavailable } from "../../base/errors.ts";
+import { IMAGES_ALPN, type TransferAlpn, VOLUMES_ALPN } from "../ca/transport.ts";
 import type { Logger } from "../../base/log.ts";
 import type { HostPort } from "../../base/net/host-port.ts";
 import { type Clock, systemClock } from "../../base/time/clock.ts";
@@ -311,7 +312,15 @@ class HostNode implements SwarmNode {
     if (this.#membership.phase.kind === "member") await this.#membership.phase.member.agent.detachNetwork(attachmentId);
   }
 
-  async dialImages(managerId: string): Promise<Socket> {
+  dialImages(managerId: string): Promise<Socket> {
+    return this.#dial(managerId, IMAGES_ALPN);
+  }
+
+  dialVolumes(managerId: string): Promise<Socket> {
+    return this.#dial(managerId, VOLUMES_ALPN);
+  }
+
+  async #dial(managerId: string, alpn: TransferAlpn): Promise<Socket> {
     const { phase } = this.#membership;
     if (phase.kind !== "member") throw unavailable("this node is not in a swarm");
     const { identity, manager, remotes } = phase.member;
@@ -320,7 +329,7 @@ class HostNode implements SwarmNode {
         ? manager.localAddr
         : remotes.peers().find(({ nodeId }) => nodeId === managerId)?.addr;
     if (addr === undefined) throw unavailable(`the address of manager ${managerId} is unknown`);
-    return await identity.dialImages(addr);
+    return await identity.dialTransfer(addr, alpn);
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

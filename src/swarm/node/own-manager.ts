@@ -63,6 +63,7 @@ export function startOwnManager(
     ...(signal ? { signal } : {}),
     isSilent: (host) => executor.isSilent?.(host),
     acceptImages: executor.acceptImages?.bind(executor),
+    acceptVolumes: executor.acceptVolumes?.bind(executor),
   });
 }
 

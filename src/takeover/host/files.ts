@@ -1,14 +1,11 @@
 /** Durable moves and copies of directory trees. */
 import { existsSync, lstatSync, mkdirSync, readdirSync, readFileSync, renameSync } from "node:fs";
 import { basename, dirname, join, relative } from "node:path";
-import { isDirectory, isEmptyDirectory, realPath, syncDirectory } from "../../base/storage/file.ts";
+import { isDirectory, isEmptyDirectory, realPath, syncDirectory, TIME_MARGIN_MS } from "../../base/storage/file.ts";
 import { removeTree } from "../../base/storage/remove-tree.ts";
 import { mountHolding, throughWidestMount } from "../../kernel/mounts/mount-table.ts";
 import { execute } from "../engines/processes.ts";
 import { KEPT_NAME } from "../inventory.ts";
-
-/** File systems store times with a granularity of up to two seconds. */
-const TIME_MARGIN_MS = 2_000;
 
 /** Unlike `existsSync`, true for a dangling symbolic link. */
 export const isThere = (path: string): boolean => lstatSync(path, { throwIfNoEntry: false }) !== undefined;

@@ -339,6 +339,7 @@ export class FakeSwarm {
       throw unavailable("no");
     },
     dialImages: () => Promise.reject(new Error("no manager")),
+    dialVolumes: () => Promise.reject(new Error("no manager")),
     detachNetwork: async () => {},
     [Symbol.asyncDispose]: async () => {},
   };

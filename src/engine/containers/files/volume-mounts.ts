@@ -13,7 +13,7 @@ import { movedSource } from "./docker-root.ts";
 import type { MountPoint } from "../../store/container-record.ts";
 import type { EngineContext } from "../../context.ts";
 import { fileSystemOf, withAddress, withoutPasswords } from "../../files/file-system.ts";
-import { refuseUnreadable, type Volume } from "../../store/volume-record.ts";
+import { refuseSealed, refuseUnreadable, type Volume } from "../../store/volume-record.ts";
 
 /** Resolves the volume paths in all records by name at startup, because the data root may have been moved. */
 export function placeVolumes(ctx: EngineContext): void {
@@ -84,7 +84,7 @@ async function mountMatching(
 ): Promise<void> {
   for (const mount of container.record.mounts) {
     if (mount.type !== "volume" || !isNeeded(mount.name)) continue;
-    const { path, options } = refuseUnreadable(ctx.volumes.get(mount.name), "mount");
+    const { path, options } = refuseSealed(refuseUnreadable(ctx.volumes.get(mount.name), "mount"), "mount");
     mount.source = path;
     // The OCI runtime would create an empty directory instead. Volumes with mount options are not checked, because that
     // may block.

@@ -25,10 +25,10 @@ export async function dial({ node }: Pick<ImageHost, "node">, managerId: string)
   }
 }
 
-type Asker = Pick<ImageHost, "node" | "isSilent" | "clock">;
+export type Asker = Pick<ImageHost, "node" | "isSilent" | "clock">;
 
 /** `preferred` first, because it needs no relay; then this node; last those that gossip suspects. */
-function managersInOrder({ node, isSilent, clock }: Asker, preferred: string | undefined): string[] {
+export function managersInOrder({ node, isSilent, clock }: Asker, preferred: string | undefined): string[] {
   const local = node()?.local();
   return (local?.remoteManagers ?? [])
     .map(({ nodeId, addr }) => {

@@ -13,7 +13,7 @@ import { addService, type CallContext, type Handlers, type Server } from "../../
 import type { Logger } from "../../../base/log.ts";
 import { type Identity, MANAGER_OU } from "../../ca/certificates.ts";
 import type { NodeCredentials } from "../../ca/files.ts";
-import { IMAGES_ALPN } from "../../ca/transport.ts";
+import { IMAGES_ALPN, VOLUMES_ALPN } from "../../ca/transport.ts";
 import type { DataKeys } from "../../store/data-keys.ts";
 import { acceptTunnel, TUNNEL_ALPN } from "../../store/etcd/tunnel.ts";
 import type { Reader } from "../../store/memory.ts";
@@ -55,6 +55,7 @@ export interface PortOptions {
   readonly isForcedOut: (nodeId: string) => boolean;
   readonly splits: Pick<SplitDetector, "respond">;
   readonly acceptImages: ManagerOptions["acceptImages"];
+  readonly acceptVolumes: ManagerOptions["acceptVolumes"];
   /** Throws unless this host's etcd works. */
   readonly checkStore: () => Promise<void>;
   readonly credentials: NodeCredentials;
@@ -102,20 +103,21 @@ export async function openPort(options: PortOptions): Promise<Port> {
       else socket.destroy();
     },
   };
-  const images: Tunnels = {
-    alpn: IMAGES_ALPN,
+  const forMembers = (alpn: string, serve: PortOptions["acceptImages"]): Tunnels => ({
+    alpn,
     accept: (socket, { cn, o }) => {
       const allowed = o === clusterId && !standing.blacklisted(cn) && options.view()?.get("node", cn) !== undefined;
-      if (allowed && options.acceptImages) options.acceptImages(socket, cn);
+      if (allowed && serve) serve(socket, cn);
       else socket.destroy();
     },
-  };
+  });
+  const transfers = [forMembers(IMAGES_ALPN, options.acceptImages), forMembers(VOLUMES_ALPN, options.acceptVolumes)];
   const register = (grpc: Server, identityOf: IdentityOf) => {
     served ??= servedBy(options, standing, identityOf);
     addServices(options, served, grpc);
   };
   try {
-    const server = await listenManager(listenAddr, credentials, register, clock, log, [etcd, images]);
+    const server = await listenManager(listenAddr, credentials, register, clock, log, [etcd, ...transfers]);
     if (!served) throw new Error("no service was registered");
     return { server, authority: served.authority };
   } catch (error) {

@@ -1,0 +1,44 @@
+/** A node's connections to the managers' relay. */
+import type { Socket } from "node:net";
+import { messageOf, SkeinError, unavailable } from "../../../base/errors.ts";
+import { keepAlive } from "../../../base/net/keep-alive.ts";
+import { timeLimit } from "../../../base/time/clock.ts";
+import type { TransferStepRequest } from "../../../swarm/volume-transfers.ts";
+import { type Asker, hasCode, managersInOrder } from "../images/managers.ts";
+import { HANDSHAKE_TIMEOUT_MS, open, type VolumeOpening } from "./handshake.ts";
+
+export async function connectTo(
+  { node, clock }: Pick<Asker, "node" | "clock">,
+  managerId: string,
+  opening: VolumeOpening,
+  signal?: AbortSignal,
+): Promise<Socket> {
+  const swarm = node();
+  if (!swarm) throw unavailable("this node is not in a swarm");
+  const socket = await swarm.dialVolumes(managerId).catch((error) => {
+    throw error instanceof SkeinError ? error : unavailable(messageOf(error));
+  });
+  using limit = timeLimit(clock, HANDSHAKE_TIMEOUT_MS, signal);
+  // There is no idle timeout, because rsync is silent while it computes the checksum of a large file.
+  return await open(keepAlive(socket).setNoDelay(true), opening, limit.signal);
+}
+
+/** Tries one manager after another. If either node is a manager, the data crosses the network only once. */
+export async function connectToTarget(
+  host: Asker,
+  request: TransferStepRequest,
+  targetNodeId: string,
+  signal: AbortSignal,
+): Promise<Socket> {
+  let failure: unknown = unavailable("no manager is known");
+  for (const managerId of managersInOrder(host, targetNodeId)) {
+    signal.throwIfAborted();
+    try {
+      return await connectTo(host, managerId, { ...request, op: "send" }, signal);
+    } catch (error) {
+      if (!hasCode(error, "unavailable", "notImplemented")) throw error;
+      failure = error;
+    }
+  }
+  throw failure;
+}

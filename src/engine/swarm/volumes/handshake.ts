@@ -1,0 +1,67 @@
+/** The start of a volume connection: a line of JSON to the manager, and one in reply. The bytes that follow are relayed. */
+import type { Socket } from "node:net";
+import * as z from "zod";
+import { errorCodes, invalid, messageOf, SkeinError, unavailable } from "../../../base/errors.ts";
+import { stepRequest } from "../../../swarm/remote-transfers.ts";
+
+const MAX_LINE_BYTES = 4096;
+/** Covers the manager's request to the target, and the target's own connection. */
+export const HANDSHAKE_TIMEOUT_MS = 30_000;
+
+export const volumeOpening = z.discriminatedUnion("op", [
+  stepRequest.extend({ op: z.literal("send") }),
+  z.object({ op: z.literal("receive"), token: z.string() }),
+]);
+export type VolumeOpening = z.infer<typeof volumeOpening>;
+
+const reply = z.object({ error: z.string().optional(), code: z.enum(errorCodes).catch("unavailable") });
+
+export const writeLine = (socket: Socket, message: object): void => void socket.write(`${JSON.stringify(message)}\n`);
+
+export function refuse(socket: Socket, error: unknown): void {
+  writeLine(socket, { error: messageOf(error), code: error instanceof SkeinError ? error.code : "unavailable" });
+  socket.destroySoon();
+}
+
+/** Leaves the socket paused, with whatever follows the line unread. */
+export async function readLine<T>(socket: Socket, schema: z.ZodType<T>, signal: AbortSignal): Promise<T> {
+  using held = new DisposableStack();
+  const { promise, resolve, reject } = Promise.withResolvers<Buffer>();
+  let seen = Buffer.alloc(0);
+  const onData = (chunk: Buffer) => {
+    seen = Buffer.concat([seen, chunk]);
+    const end = seen.indexOf("\n");
+    if (end < 0 && seen.length <= MAX_LINE_BYTES) return;
+    socket.pause().off("data", onData);
+    if (end < 0) return reject(invalid("the message is too long"));
+    socket.unshift(seen.subarray(end + 1));
+    resolve(seen.subarray(0, end));
+  };
+  const onClose = () => reject(unavailable("the connection was closed"));
+  const onAbort = () => reject(unavailable(`there was no reply: ${messageOf(signal.reason)}`));
+  socket.on("data", onData).once("close", onClose).resume();
+  signal.addEventListener("abort", onAbort);
+  held.defer(() => signal.removeEventListener("abort", onAbort));
+  held.defer(() => void socket.off("data", onData).off("close", onClose));
+  if (socket.closed) onClose();
+  if (signal.aborted) onAbort();
+  const line = await promise;
+  try {
+    return schema.parse(JSON.parse(line.toString()));
+  } catch {
+    throw invalid("malformed message");
+  }
+}
+
+/** A node's side. Throws the manager's refusal, and then destroys the socket. */
+export async function open(socket: Socket, opening: VolumeOpening, signal: AbortSignal): Promise<Socket> {
+  try {
+    writeLine(socket, opening);
+    const { error, code } = await readLine(socket, reply, signal);
+    if (error !== undefined) throw new SkeinError(code, error);
+    return socket;
+  } catch (error) {
+    socket.destroy();
+    throw error;
+  }
+}

@@ -1,0 +1,45 @@
+/**
+ * The directories of transfers. They are beside the volumes, so that a rename moves a volume's files, and their names are
+ * not valid volume names:
+ *
+ *   .incoming/ID/NAME/_data   the copy that a transfer fills
+ *   .outgoing/ID/             the source's lists of files
+ *   .moved/ID/NAME/           an old copy: `_data`, and `copy.json` to describe it
+ */
+import { existsSync, mkdirSync, renameSync } from "node:fs";
+import { dirname, join } from "node:path";
+import { invalid } from "../../../base/errors.ts";
+import { flushDirectory } from "../../../base/storage/durable-files.ts";
+import { removeTreeLater } from "../../../base/storage/remove-tree.ts";
+
+/** Ids and volume names come from requests and become paths. */
+export function checkName(name: string): string {
+  if (/^[a-zA-Z0-9][a-zA-Z0-9_.-]{0,254}$/.test(name)) return name;
+  throw invalid(`${JSON.stringify(name)} is not the name of a volume or a transfer`);
+}
+
+export const incomingDir = (dir: string, id: string): string => join(dir, ".incoming", checkName(id));
+export const outgoingDir = (dir: string, id: string): string => join(dir, ".outgoing", checkName(id));
+export const oldCopiesDir = (dir: string): string => join(dir, ".moved");
+
+export const stagingPath = (dir: string, id: string, volume: string): string =>
+  join(incomingDir(dir, id), checkName(volume), "_data");
+
+export const oldCopyDir = (dir: string, id: string, volume: string): string =>
+  join(oldCopiesDir(dir), checkName(id), checkName(volume));
+
+/** Only root may enter it: the files below may include set-user-ID programs. */
+export function makePrivateDirectory(path: string): void {
+  mkdirSync(path, { recursive: true, mode: 0o700 });
+}
+
+export async function renameDurably(from: string, to: string): Promise<void> {
+  renameSync(from, to);
+  await flushDirectory(dirname(to));
+  await flushDirectory(dirname(from));
+}
+
+export async function removeDurably(path: string): Promise<void> {
+  await removeTreeLater(path);
+  if (existsSync(dirname(path))) await flushDirectory(dirname(path));
+}

@@ -1,0 +1,148 @@
+/**
+ * Finds the files that may have changed since the last pass. rsync compares size and mtime, which programs can keep or
+ * restore; the inode number and ctime are beyond their control. Lists are streamed, so memory does not grow with them.
+ * Everything here blocks, and runs in the sandbox. Paths are Latin-1 strings, because names are arbitrary bytes.
+ */
+import { type BigIntStats, lstatSync, lutimesSync, readdirSync, readSync, unlinkSync, writeFileSync } from "node:fs";
+import { conflict, errnoOf } from "../../../base/errors.ts";
+import { TIME_MARGIN_MS } from "../../../base/storage/file.ts";
+import { attributeNames } from "../../../runtime/libc.ts";
+
+const BLOCK = 64 * 1024;
+/** Follows the inode number and ctime of an entry that could change again without getting another ctime. */
+const RECENT = "?";
+/** An mtime, in seconds, that no real file has. */
+const STALE_TIME = 1.234567;
+
+const bytes = (path: string): Buffer => Buffer.from(path, "latin1");
+
+/** The volume is in use, so any entry may vanish or change its type. */
+function unlessGone<T>(access: () => T): T | undefined {
+  try {
+    return access();
+  } catch (error) {
+    if (["ENOENT", "ENOTDIR", "ELOOP"].includes(errnoOf(error) ?? "")) return undefined;
+    throw error;
+  }
+}
+
+/** Yields `root` itself as "/", then its entries as "/a", "/a/b", in the order of `sortKey`. */
+function* walk(root: string): Generator<{ path: string; stat: BigIntStats }> {
+  const todo = ["/"];
+  for (let path = todo.pop(); path !== undefined; path = todo.pop()) {
+    const at = bytes(root + path);
+    const stat = unlessGone(() => lstatSync(at, { bigint: true }));
+    if (!stat) continue;
+    yield { path, stat };
+    if (!stat.isDirectory()) continue;
+    const names = unlessGone(() => readdirSync(at, "latin1")) ?? [];
+    for (const name of names.sort().reverse()) todo.push(`${path === "/" ? "" : path}/${name}`);
+  }
+}
+
+const sortKey = (path: string): string => path.replaceAll("/", "\0");
+
+/** Reads NUL-terminated records. */
+function* recordsOf(fd: number): Generator<string, undefined> {
+  const block = Buffer.alloc(BLOCK);
+  let rest = "";
+  for (let size = readSync(fd, block); size > 0; size = readSync(fd, block)) {
+    const records = (rest + block.toString("latin1", 0, size)).split("\0");
+    rest = records.pop() ?? "";
+    yield* records;
+  }
+}
+
+function recordWriter(fd: number) {
+  let pending = "";
+  const flush = () => {
+    writeFileSync(fd, bytes(pending));
+    pending = "";
+  };
+  const write = (record: string) => {
+    pending += `${record}\0`;
+    if (pending.length >= BLOCK) flush();
+  };
+  return { write, flush };
+}
+
+/** Returns a function that looks up the stamps of a list. Its paths must come in the list's order. */
+function stampsIn(list: number | undefined): (path: string) => string | undefined {
+  if (list === undefined) return () => undefined;
+  const records = recordsOf(list);
+  const next = () => ({ path: records.next().value, stamp: records.next().value });
+  let entry = next();
+  return (path) => {
+    while (entry.path !== undefined && entry.path !== path && sortKey(entry.path) < sortKey(path)) entry = next();
+    return entry.path === path ? entry.stamp : undefined;
+  };
+}
+
+/** Copying these attributes takes CAP_SYS_ADMIN, and rsync would drop some of them silently. */
+function obstacleAt(root: string, path: string): string | undefined {
+  const name = attributeNames(bytes(root + path)).find((one) =>
+    /^(trusted\.|security\.(?!capability$|selinux$))/.test(one),
+  );
+  if (name === undefined) return undefined;
+  const file = JSON.stringify(bytes(path).toString());
+  return `the file ${file} has the extended attribute ${name}, which cannot be copied: remove it with setfattr -x`;
+}
+
+export interface TreeSize {
+  /** Allocated, with hard links counted once. */
+  readonly bytes: number;
+  readonly files: number;
+  /** The first reason why the tree cannot be copied. */
+  readonly obstacle?: string | undefined;
+}
+
+export function measureTree(root: string): TreeSize {
+  let [size, files] = [0, 0];
+  let obstacle: string | undefined;
+  for (const { path, stat } of walk(root)) {
+    size += (Number(stat.blocks) * 512) / (stat.isDirectory() ? 1 : Number(stat.nlink) || 1);
+    if (path !== "/") files++;
+    obstacle ??= obstacleAt(root, path);
+  }
+  return { bytes: Math.round(size), files, obstacle };
+}
+
+/**
+ * Writes the tree's list to `next`, and the paths of the files that differ from `previous` to `changes`, followed by an
+ * empty record. Without a previous list, all differ.
+ */
+export function listChanges(root: string, fds: { previous: number | undefined; next: number; changes: number }): void {
+  const stampBefore = stampsIn(fds.previous);
+  const [next, changes] = [recordWriter(fds.next), recordWriter(fds.changes)];
+  let renamed: string | undefined;
+  for (const { path, stat } of walk(root)) {
+    const stamp = `${stat.ino} ${stat.ctimeNs}`;
+    const before = stampBefore(path);
+    next.write(path);
+    next.write(Number(stat.ctimeMs) > Date.now() - TIME_MARGIN_MS ? stamp + RECENT : stamp);
+    if (renamed !== undefined && !path.startsWith(renamed)) renamed = undefined;
+    if (stamp === before && renamed === undefined) continue;
+    const obstacle = obstacleAt(root, path);
+    if (obstacle !== undefined) throw conflict(obstacle);
+    if (!stat.isDirectory()) changes.write(path);
+    // A rename changes only a directory's ctime. Another may have been in its place while the last pass read it.
+    else if (path !== "/" && stat.ctimeNs !== stat.mtimeNs && stamp + RECENT !== before) renamed ??= `${path}/`;
+  }
+  next.flush();
+  changes.write("");
+  changes.flush();
+}
+
+/** Makes rsync compare the content of the files that `listChanges` has named. */
+export function markStale(root: string, changes: number): void {
+  for (const path of recordsOf(changes)) {
+    if (path === "") return;
+    const at = bytes(root + path);
+    const stat = unlessGone(() => lstatSync(at));
+    if (!stat || stat.isDirectory()) continue;
+    // An update in place would also change the other names, which the source may have split off.
+    if (stat.nlink > 1) unlinkSync(at);
+    else lutimesSync(at, STALE_TIME, STALE_TIME);
+  }
+  throw new Error("the connection was closed");
+}

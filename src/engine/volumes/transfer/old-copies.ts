@@ -1,0 +1,91 @@
+/** The files that a volume had before it was moved or restored. Only the operator deletes them. */
+import { existsSync, renameSync, rmdirSync } from "node:fs";
+import { dirname, join } from "node:path";
+import * as z from "zod";
+import { KeyedMutex } from "../../../base/async.ts";
+import { conflict, messageOf, notFound } from "../../../base/errors.ts";
+import { hexId } from "../../../base/id.ts";
+import { DurableFiles } from "../../../base/storage/durable-files.ts";
+import { isEmptyDirectory, namesIn, readText } from "../../../base/storage/file.ts";
+import { removeTreeLater } from "../../../base/storage/remove-tree.ts";
+import { mountPointsIn } from "../../../kernel/mounts/mount.ts";
+import type { OldCopy } from "../../../swarm/volume-transfers.ts";
+import type { Volume } from "../../store/volume-record.ts";
+import { REMOVED_PREFIX } from "../../store/volumes.ts";
+import { makePrivateDirectory, oldCopiesDir, oldCopyDir, renameDurably } from "./directories.ts";
+import type { TransferHost } from "./types.ts";
+
+const description = z.looseObject({ movedAt: z.string(), movedTo: z.string(), bytes: z.number().optional() });
+
+/** A copy is listed even if its description is damaged. */
+function describe(dir: string): z.infer<typeof description> {
+  try {
+    return description.parse(JSON.parse(readText(join(dir, "copy.json"))));
+  } catch {
+    return { movedAt: "", movedTo: "" };
+  }
+}
+
+export class OldCopies {
+  readonly #host: TransferHost;
+  readonly #files = new DurableFiles();
+  /** By directory. */
+  readonly #locks = new KeyedMutex();
+
+  constructor(host: TransferHost) {
+    this.#host = host;
+  }
+
+  /** Takes the files out of a sealed volume, if it still has them. */
+  async keep(id: string, volume: Volume, commit: { movedTo: string; movedAt: string }): Promise<void> {
+    if (!existsSync(volume.path)) return;
+    const dir = oldCopyDir(this.#host.dir, id, volume.name);
+    makePrivateDirectory(dir);
+    await this.#files.write(join(dir, "copy.json"), JSON.stringify({ ...commit, labels: volume.labels }));
+    await renameDurably(volume.path, join(dir, "_data"));
+  }
+
+  /** Measures each copy once. */
+  async list(): Promise<OldCopy[]> {
+    const root = oldCopiesDir(this.#host.dir);
+    const copies: OldCopy[] = [];
+    for (const id of namesIn(root)) {
+      for (const volume of namesIn(join(root, id))) {
+        const dir = join(root, id, volume);
+        const path = join(dir, "_data");
+        await this.#locks.run(dir, async () => {
+          if (!existsSync(path)) return;
+          const { movedAt, movedTo, bytes = await this.#measure(dir) } = describe(dir);
+          copies.push({ id, volume, bytes, movedAt, movedTo, path });
+        });
+      }
+    }
+    return copies.sort((a, b) => a.movedAt.localeCompare(b.movedAt));
+  }
+
+  async #measure(dir: string): Promise<number> {
+    const { jobs, log } = this.#host;
+    const { bytes } = await jobs.measure(join(dir, "_data"));
+    // On a full disk, the list is needed most.
+    await this.#files
+      .write(join(dir, "copy.json"), JSON.stringify({ ...describe(dir), bytes }))
+      .catch((error) => log.debug("failed to record the size of an old copy", { dir, error: messageOf(error) }));
+    return bytes;
+  }
+
+  async remove(id: string, volume: string): Promise<void> {
+    const dir = oldCopyDir(this.#host.dir, id, volume);
+    // The store deletes what an interruption leaves under this name.
+    const gone = join(this.#host.dir, REMOVED_PREFIX + hexId());
+    await this.#locks.run(dir, async () => {
+      if (!existsSync(dir)) throw notFound(`no old copy of volume ${volume} from transfer ${id}`);
+      const [mounted] = mountPointsIn(dir);
+      if (mounted !== undefined) throw conflict(`something is mounted at ${mounted}, unmount it first`);
+      const [user] = this.#host.bindersOf(dir);
+      if (user !== undefined) throw conflict(`the old copy of volume ${volume} is in use by container ${user}`);
+      renameSync(dir, gone);
+      if (isEmptyDirectory(dirname(dir))) rmdirSync(dirname(dir));
+    });
+    await removeTreeLater(gone);
+  }
+}

@@ -1,0 +1,116 @@
+/**
+ * The changes that a transfer makes to volumes and their directories. Each can be repeated after a crash at any point, and
+ * at no point can a container mount a volume that is incomplete, empty or left behind: files only enter or leave a volume
+ * while its record is sealed.
+ */
+import { chmodSync, existsSync, mkdirSync } from "node:fs";
+import { dirname } from "node:path";
+import { conflict } from "../../../base/errors.ts";
+import { flushDirectory } from "../../../base/storage/durable-files.ts";
+import { refuseSealed } from "../../store/volume-record.ts";
+import { incomingDir, makePrivateDirectory, removeDurably, renameDurably, stagingPath } from "./directories.ts";
+import type { OpenTransfer } from "./ledger.ts";
+import type { OldCopies } from "./old-copies.ts";
+import { copyable, stateOf } from "./survey.ts";
+import type { TransferHost } from "./types.ts";
+
+type Commit = NonNullable<OpenTransfer["commit"]>;
+
+export const isSealedBy = ({ store }: TransferHost, name: string, id: string): boolean =>
+  store.find(name)?.sealed?.transfer === id;
+
+export function refuseRunningUsers(host: TransferHost, name: string): void {
+  const running = host.usersOf(name).flatMap(({ container, isRunning }) => (isRunning ? container : []));
+  if (running.length > 0) throw conflict(`volume ${name} is in use - [${running.join(", ")}]`);
+}
+
+export async function sealVolume(host: TransferHost, id: string, name: string): Promise<void> {
+  if (!isSealedBy(host, name, id)) {
+    refuseSealed(host.store.get(name), "seal");
+    copyable(host, name);
+    refuseRunningUsers(host, name);
+    await host.store.update(name, { sealed: { transfer: id, movedTo: undefined } });
+  }
+  await host.store.filled(name);
+  // A container may have begun to start before the record changed.
+  refuseRunningUsers(host, name);
+}
+
+/** Which names the target must reserve. Only a restore may replace a volume that exists. */
+export function planReservations(
+  { store }: TransferHost,
+  names: readonly string[],
+  isRestore: boolean,
+): OpenTransfer["reserved"] {
+  return names.flatMap((name) => {
+    const volume = store.find(name);
+    if (!volume) return { name };
+    const { transfer = "", movedTo = undefined } = volume.sealed ?? {};
+    if (movedTo !== undefined) return { name, tombstone: { transfer, movedTo } };
+    refuseSealed(volume, "replace");
+    if (isRestore) return [];
+    throw conflict(`volume ${name} already exists on this node`);
+  });
+}
+
+/** Reserves the names with sealed records that have no files, and creates the staging directories. */
+export async function stage(host: TransferHost, { id, volumes, reserved }: OpenTransfer): Promise<void> {
+  const { dir, store } = host;
+  for (const { name } of reserved) {
+    if (isSealedBy(host, name, id)) continue;
+    const state = stateOf(store.find(name));
+    if (state === "missing") await store.reserve(name, id);
+    else if (state === "tombstone") await store.update(name, { sealed: { transfer: id, movedTo: undefined } });
+    else throw conflict(`volume ${name} already exists on this node`);
+  }
+  for (const name of volumes) {
+    const path = stagingPath(dir, id, name);
+    makePrivateDirectory(dirname(path));
+    if (mkdirSync(path, { recursive: true }) !== undefined) chmodSync(path, 0o755);
+    await flushDirectory(path);
+  }
+}
+
+/** Leaves the volumes as they were before the transfer. */
+export async function undo(host: TransferHost, { id, volumes, reserved }: OpenTransfer): Promise<void> {
+  const { dir, store } = host;
+  // This comes before any write, because the copy may have filled the disk.
+  await removeDurably(incomingDir(dir, id));
+  for (const name of volumes) {
+    if (!isSealedBy(host, name, id)) continue;
+    const reservation = reserved.find((one) => one.name === name);
+    if (reservation && !reservation.tombstone) await store.unreserve(name);
+    else await store.update(name, { sealed: reservation?.tombstone });
+  }
+}
+
+/** The source's commit. */
+export async function retire(host: TransferHost, oldCopies: OldCopies, transfer: OpenTransfer, commit: Commit) {
+  const { id, volumes } = transfer;
+  for (const name of volumes) {
+    if (!isSealedBy(host, name, id)) continue;
+    // The files leave first, because a tombstone may be removed.
+    await oldCopies.keep(id, host.store.get(name), commit);
+    await host.store.update(name, { sealed: { transfer: id, movedTo: commit.movedTo } });
+  }
+}
+
+/** The target's commit. No volume is unsealed until all have their files. */
+export async function install(host: TransferHost, oldCopies: OldCopies, transfer: OpenTransfer, commit: Commit) {
+  const { dir, store } = host;
+  const { id, volumes, labels } = transfer;
+  for (const name of volumes) {
+    const staged = stagingPath(dir, id, name);
+    if (!existsSync(staged)) continue;
+    await sealVolume(host, id, name);
+    await oldCopies.keep(id, store.get(name), commit);
+    await renameDurably(staged, store.get(name).path);
+  }
+  for (const name of volumes) {
+    if (!isSealedBy(host, name, id)) continue;
+    const volume = store.get(name);
+    if (!existsSync(volume.path)) throw conflict(`the copy of volume ${name} is missing from ${incomingDir(dir, id)}`);
+    await store.update(name, { sealed: undefined, labels: labels[name] ?? volume.labels });
+  }
+  await removeDurably(incomingDir(dir, id));
+}

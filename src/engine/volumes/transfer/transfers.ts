@@ -1,0 +1,194 @@
+/** This node's side of moving and restoring volumes; start reading here. The interface has the contract. */
+import type { Duplex } from "node:stream";
+import { KeyedMutex, orAbort } from "../../../base/async.ts";
+import { conflict, forbidden, messageOf } from "../../../base/errors.ts";
+import { timeLimit } from "../../../base/time/clock.ts";
+import type * as contract from "../../../swarm/volume-transfers.ts";
+import { rfc3339Nano } from "../../time.ts";
+import { checkName, incomingDir, outgoingDir, removeDurably, stagingPath } from "./directories.ts";
+import { Ledger, type OpenTransfer, type TransferOutcome } from "./ledger.ts";
+import { OldCopies } from "./old-copies.ts";
+import {
+  install,
+  isSealedBy,
+  planReservations,
+  refuseRunningUsers,
+  retire,
+  sealVolume,
+  stage,
+  undo,
+} from "./placement.ts";
+import { VolumeReceiver } from "./receiver.ts";
+import { VolumeSender } from "./sender.ts";
+import { surveyVolumes } from "./survey.ts";
+import type { TransferHost } from "./types.ts";
+
+const PROGRESS_INTERVAL_MS = 1_000;
+
+type Request<Method extends "prepare" | "end"> = Parameters<contract.VolumeTransfers[Method]>[0];
+
+export class LocalTransfers implements contract.NodeTransfers {
+  readonly #host: TransferHost;
+  readonly #ledger: Ledger;
+  readonly #oldCopies: OldCopies;
+  /** These three are by transfer. */
+  readonly #locks = new KeyedMutex();
+  readonly #senders = new Map<string, VolumeSender>();
+  readonly #receivers = new Map<string, VolumeReceiver>();
+
+  constructor(host: TransferHost) {
+    this.#host = host;
+    this.#ledger = new Ledger(host.dir);
+    this.#oldCopies = new OldCopies(host);
+  }
+
+  survey(volumes: readonly string[], { measure }: { readonly measure: boolean }): Promise<contract.NodeSurvey> {
+    return surveyVolumes(this.#host, volumes, measure);
+  }
+
+  prepare(request: Request<"prepare">): Promise<void> {
+    const { id, volumes, sourceNodeId, labels } = request;
+    return this.#unlessEnded(request, async (known) => {
+      if (known && (known.role !== "target" || known.peerNodeId !== sourceNodeId)) {
+        throw conflict(`transfer ${id} has begun with other nodes`);
+      }
+      const transfer = known ?? {
+        id,
+        volumes: [...volumes],
+        role: "target",
+        peerNodeId: sourceNodeId,
+        labels,
+        reserved: planReservations(this.#host, volumes, sourceNodeId === this.#host.nodeId()),
+      };
+      if (!known) await this.#ledger.put(transfer);
+      await stage(this.#host, transfer);
+    });
+  }
+
+  stagingPath(id: string, volume: string): string {
+    const transfer = this.#ledger.find(id);
+    if (transfer?.role !== "target" || transfer.commit || !transfer.volumes.includes(volume)) {
+      throw conflict(`this node is not prepared for volume ${volume} of transfer ${id}`);
+    }
+    return stagingPath(this.#host.dir, id, volume);
+  }
+
+  async copy(request: contract.PassRequest): Promise<contract.PassStatus> {
+    const { id, volumes, targetNodeId } = request;
+    const pass = await this.#unlessEnded(request, async (known) => {
+      if (known?.role === "target") throw conflict(`this node is the target of transfer ${id}`);
+      for (const name of request.isFinal ? volumes : []) {
+        if (!isSealedBy(this.#host, name, id)) throw conflict(`volume ${name} is not sealed`);
+        refuseRunningUsers(this.#host, name);
+      }
+      if (known?.peerNodeId !== targetNodeId) await this.#ledger.put(asSource(request, targetNodeId));
+      const sender = this.#senders.get(id) ?? new VolumeSender(this.#host);
+      this.#senders.set(id, sender);
+      return sender.pass(request);
+    });
+    using limit = timeLimit(this.#host.clock, PROGRESS_INTERVAL_MS);
+    await orAbort(pass.ended, limit.signal).catch(() => {});
+    return pass.status();
+  }
+
+  async receive(
+    request: contract.TransferStepRequest,
+    sourceNodeId: string,
+    connect: () => Promise<Duplex>,
+  ): Promise<void> {
+    const { id, volume } = request;
+    const check = () => {
+      this.stagingPath(id, volume);
+      if (this.#ledger.find(id)?.peerNodeId !== sourceNodeId) throw forbidden(`transfer ${id} has another source`);
+    };
+    check();
+    const connection = await connect();
+    await this.#locks.run(id, async () => {
+      try {
+        check();
+      } catch (error) {
+        connection.destroy();
+        throw error;
+      }
+      const receiver = this.#receivers.get(id) ?? new VolumeReceiver(this.#host);
+      this.#receivers.set(id, receiver);
+      receiver.accept(request, connection);
+    });
+  }
+
+  seal(ref: contract.TransferRef): Promise<void> {
+    return this.#unlessEnded(ref, async (known) => {
+      if (!known) await this.#ledger.put(asSource(ref, ""));
+      for (const name of ref.volumes) await sealVolume(this.#host, ref.id, name);
+      // No pass flushes what the job of a restore has written, and the commit follows.
+      if (known?.role === "target") await this.#host.jobs.flush(incomingDir(this.#host.dir, ref.id));
+    });
+  }
+
+  end({ id, volumes, outcome, role, movedTo }: Request<"end">): Promise<TransferOutcome> {
+    const { clock, dir, store } = this.#host;
+    return this.#locks.run(id, async () => {
+      const first = this.#ledger.outcomeOf(checkName(id));
+      if (first) return first;
+      for (const workers of [this.#senders, this.#receivers]) {
+        await workers.get(id)?.stop();
+        workers.delete(id);
+      }
+      await removeDurably(outgoingDir(dir, id));
+      const known = this.#ledger.find(id);
+      const result = known?.commit ? "committed" : outcome;
+      if (known && result === "aborted") await undo(this.#host, known);
+      else if (known) await this.#commit(known, known.commit ?? { movedTo, movedAt: rfc3339Nano(clock.now()) });
+      else if (result === "committed" && role === "target" && !volumes.every((name) => store.find(name))) {
+        throw conflict(`this node has no copy from transfer ${id}`);
+      }
+      await this.#ledger.end(id, result);
+      return result;
+    });
+  }
+
+  async #commit(transfer: OpenTransfer, commit: NonNullable<OpenTransfer["commit"]>): Promise<void> {
+    if (!transfer.commit) await this.#ledger.put({ ...transfer, commit });
+    await (transfer.role === "target" ? install : retire)(this.#host, this.#oldCopies, transfer, commit);
+    // Measures the new old copies, so that `skein doctor` need not wait for that.
+    this.#oldCopies
+      .list()
+      .catch((error) =>
+        this.#host.log.warn("failed to measure the old copies of volumes", { error: messageOf(error) }),
+      );
+  }
+
+  async unfinished(): Promise<contract.UnfinishedTransfer[]> {
+    return this.#ledger.all().map(({ id, volumes, role, peerNodeId }) => ({ id, volumes, role, peerNodeId }));
+  }
+
+  oldCopies(): Promise<contract.OldCopy[]> {
+    return this.#oldCopies.list();
+  }
+
+  removeOldCopy(id: string, volume: string): Promise<void> {
+    return this.#oldCopies.remove(id, volume);
+  }
+
+  #unlessEnded<T>({ id, volumes }: contract.TransferRef, work: (known?: OpenTransfer) => Promise<T>): Promise<T> {
+    return this.#locks.run(id, async () => {
+      for (const name of [id, ...volumes]) checkName(name);
+      const known = this.#ledger.find(id);
+      if (known?.commit || this.#ledger.outcomeOf(id)) throw conflict(`transfer ${id} has ended`);
+      // `end` undoes only what the ledger names.
+      if (known && !volumes.every((name) => known.volumes.includes(name))) {
+        throw conflict(`transfer ${id} has begun with other volumes`);
+      }
+      return await work(known);
+    });
+  }
+}
+
+const asSource = ({ id, volumes }: contract.TransferRef, peerNodeId: string): OpenTransfer => ({
+  id,
+  volumes: [...volumes],
+  role: "source",
+  peerNodeId,
+  labels: {},
+  reserved: [],
+});

@@ -1,0 +1,24 @@
+/** What the modules of this folder need from the engine. */
+import type { Duplex } from "node:stream";
+import type { Logger } from "../../../base/log.ts";
+import type { Clock } from "../../../base/time/clock.ts";
+import type { TransferStepRequest, VolumeSurvey } from "../../../swarm/volume-transfers.ts";
+import type { VolumeStore } from "../../store/volumes.ts";
+import type { TransferJobs } from "./jobs.ts";
+
+export interface TransferHost {
+  /** The real path of the store's directory. */
+  readonly dir: string;
+  readonly store: VolumeStore;
+  readonly jobs: TransferJobs;
+  readonly clock: Clock;
+  readonly log: Logger;
+  /** Empty outside a swarm. */
+  nodeId(): string;
+  /** A container that is starting, or whose files are being copied, counts as running. */
+  usersOf(volume: string): VolumeSurvey["users"];
+  /** The running containers with a bind mount of this directory, or of something in it. */
+  bindersOf(dir: string): readonly string[];
+  /** Opens a connection that leads to `receive` on the target. */
+  connect(request: TransferStepRequest, targetNodeId: string, signal: AbortSignal): Promise<Duplex>;
+}

@@ -1,0 +1,87 @@
+/**
+ * A container for the programs that a dedicated subprocess starts: no network, no other processes, few capabilities, and
+ * only the files that it is given. Unlike a container of the runtime, it cannot outlive the daemon.
+ */
+import { closeSync, existsSync, mkdirSync, openSync, readFileSync, statSync, writeFileSync } from "node:fs";
+import { dirname } from "node:path";
+import * as libc from "../libc.ts";
+import { makeReadOnly, mountWith, touch } from "../mounts/mount.ts";
+
+const [MS_RDONLY, MS_NOSUID, MS_NODEV, MS_NOEXEC, MS_REMOUNT] = [0x1, 0x2, 0x4, 0x8, 0x20];
+const [MS_BIND, MS_REC, MS_PRIVATE, MNT_DETACH] = [0x1000, 0x4000, 0x40000, 2];
+const [PR_SET_PDEATHSIG, PR_CAPBSET_DROP, PR_SET_NO_NEW_PRIVS, SIGKILL] = [1, 24, 38, 9];
+
+const capabilityNumbers = {
+  CHOWN: 0,
+  DAC_OVERRIDE: 1,
+  FOWNER: 3,
+  FSETID: 4,
+  SETGID: 6,
+  SETUID: 7,
+  SYS_CHROOT: 18,
+  MKNOD: 27,
+  SETFCAP: 31,
+} as const;
+
+/** What the host's programs need to run. */
+const systemPaths = ["/usr", "/bin", "/lib", "/lib64", "/etc/ld.so.cache"];
+
+export interface SandboxSpec {
+  /** Appears at `at`, without its submounts. Its devices cannot be opened, nor its programs run. */
+  readonly data: { readonly path: string; readonly at: string; readonly isWritable: boolean };
+  /** Further paths of the host, read-only. */
+  readonly programs: readonly string[];
+  /** Text by path. */
+  readonly files: Readonly<Record<string, string>>;
+  readonly capabilities: readonly (keyof typeof capabilityNumbers)[];
+}
+
+/**
+ * Makes the process that `start` creates the init of a new PID namespace. When it has exited, so has everything that it
+ * started.
+ */
+export function asInit<T>(start: () => T): T {
+  using held = new DisposableStack();
+  const own = held.adopt(openSync("/proc/self/ns/pid", "r"), closeSync);
+  const restore = () => libc.setns(own, libc.CLONE_NEWPID);
+  // If the way back is barred, fail before anything has changed.
+  restore();
+  libc.unshare(libc.CLONE_NEWPID);
+  held.defer(restore);
+  return start();
+}
+
+/**
+ * Moves the calling thread into the sandbox for good. It keeps its own capabilities. Asynchronous file operations run on
+ * other threads and would see the host's files, so they must not be used afterwards.
+ */
+export function enterSandbox({ data, programs, files, capabilities }: SandboxSpec): void {
+  libc.prctl(PR_SET_PDEATHSIG, SIGKILL);
+  const lastCapability = Number(readFileSync("/proc/sys/kernel/cap_last_cap", "utf8"));
+  libc.unshare(libc.CLONE_NEWNS | libc.CLONE_NEWNET | libc.CLONE_NEWIPC);
+  libc.mount("", "/", "", MS_REC | MS_PRIVATE, "");
+  const readOnly = MS_RDONLY | MS_NOSUID | MS_NODEV;
+  const mounts = [
+    ...[...systemPaths.filter(existsSync), ...programs].map((path) => ({ path, at: path, flags: readOnly })),
+    { path: "/dev/null", at: "/dev/null", flags: MS_RDONLY | MS_NOSUID },
+    { ...data, flags: MS_NOSUID | MS_NODEV | MS_NOEXEC | (data.isWritable ? 0 : MS_RDONLY) },
+  ].map((mount) => ({ ...mount, isFile: !statSync(mount.path).isDirectory(), clone: libc.cloneMount(mount.path) }));
+  // Any directory will do as a mount point, because the sources are already open.
+  mountWith("tmpfs", "sandbox", data.path, ["size=1m", "mode=755", "nosuid", "nodev"]);
+  process.chdir(data.path);
+  libc.pivotRoot(".", ".");
+  libc.umount2(".", MNT_DETACH);
+  process.chdir("/");
+  for (const { at, flags, isFile, clone } of mounts) {
+    mkdirSync(isFile ? dirname(at) : at, { recursive: true });
+    if (isFile) touch(at);
+    libc.attachMount(clone, at);
+    libc.close(clone);
+    libc.mount("", at, "", MS_BIND | MS_REMOUNT | flags, "");
+  }
+  for (const [path, text] of Object.entries(files)) writeFileSync(path, text);
+  makeReadOnly("/");
+  const kept = new Set<number>(capabilities.map((name) => capabilityNumbers[name]));
+  for (let number = 0; number <= lastCapability; number++) if (!kept.has(number)) libc.prctl(PR_CAPBSET_DROP, number);
+  libc.prctl(PR_SET_NO_NEW_PRIVS, 1);
+}

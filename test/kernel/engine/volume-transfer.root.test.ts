@@ -1,0 +1,158 @@
+/** Copies volumes between two directories with the real rsync in its sandbox. */
+import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
+import { randomBytes } from "node:crypto";
+import * as fs from "node:fs";
+import type { Socket } from "node:net";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { type TestContext, test } from "node:test";
+import { childrenOf } from "../../../src/base/process/process.ts";
+import { readText, TIME_MARGIN_MS } from "../../../src/base/storage/file.ts";
+import { sandboxedJobs } from "../../../src/engine/volumes/transfer/jobs.ts";
+import { mountWith, unmount } from "../../../src/kernel/mounts/mount.ts";
+import { TransferNode } from "../../support/transfer-node.ts";
+import { describeTree, setAttribute, setTraps, writeAt } from "../../support/volume-traps.ts";
+import { eventually, hold } from "../../support/wait.ts";
+
+const MIB = 1 << 20;
+const ref = { id: "move1", volumes: ["data"] };
+const pass = (number: number, isFinal = false, verify: "quick" | "full" = "quick") =>
+  ({ ...ref, pass: number, targetNodeId: "b", isFinal, verify }) as const;
+
+function disk(t: TestContext, type: "ext4" | "tmpfs", megabytes: number): string {
+  const dir = fs.mkdtempSync(join(tmpdir(), "skein-volumes-"));
+  const [image, at] = [join(dir, "image"), join(dir, "mount")];
+  fs.mkdirSync(at);
+  t.after(() => {
+    unmount(at);
+    fs.rmSync(dir, { recursive: true });
+  });
+  if (type === "tmpfs") mountWith("tmpfs", "tmpfs", at, [`size=${megabytes}m`]);
+  else {
+    execFileSync("mkfs.ext4", ["-q", "-I", "256", "-b", "4096", image, `${megabytes}M`]);
+    execFileSync("mount", ["-o", "loop", image, at]);
+  }
+  return join(at, "volumes");
+}
+
+async function twoNodes(t: TestContext, type: "ext4" | "tmpfs", targetMegabytes = 64) {
+  const source = new TransferNode("a", disk(t, type, 64), sandboxedJobs);
+  const target = new TransferNode("b", disk(t, type, targetMegabytes), sandboxedJobs);
+  source.peer = target;
+  const path = await source.create("data");
+  await target.transfers.prepare({ ...ref, sourceNodeId: "a", labels: {} });
+  const end = async (outcome: "aborted" | "committed") => {
+    await target.transfers.end({ ...ref, outcome, role: "target", movedTo: "b" });
+    await source.transfers.end({ ...ref, outcome, role: "source", movedTo: "b" });
+  };
+  return { source, target, path, staged: target.transfers.stagingPath(ref.id, "data"), end };
+}
+
+async function succeeds(node: TransferNode, request: ReturnType<typeof pass>): Promise<number> {
+  const { state, error, bytes } = await node.pass(request);
+  assert.deepEqual({ state, error }, { state: "done", error: undefined });
+  return bytes;
+}
+
+const descendants = (pid: number): number[] => childrenOf(pid).flatMap((child) => [child, ...descendants(child)]);
+const rsyncs = () => descendants(process.pid).filter((pid) => readText(`/proc/${pid}/comm`) === "rsync\n");
+
+for (const type of ["ext4", "tmpfs"] as const) {
+  test(`every trap arrives intact on ${type}, and unchanged files are not sent again`, async (t) => {
+    const { source, target, path, staged, end } = await twoNodes(t, type);
+    const spring = setTraps(path);
+    fs.writeFileSync(join(path, "large"), randomBytes(8 * MIB));
+    await hold("recent files are compared anyway", TIME_MARGIN_MS + 100);
+    assert.ok((await succeeds(source, pass(1))) > 8 * MIB);
+    assert.deepEqual(describeTree(staged), describeTree(path));
+    const untouched = () => fs.statSync(join(staged, "large"), { bigint: true }).ctimeNs;
+    const before = untouched();
+    spring();
+    await source.transfers.seal(ref);
+    assert.ok((await succeeds(source, pass(2, true))) < 17 * MIB);
+    assert.equal(untouched(), before);
+    const wanted = describeTree(path);
+    await end("committed");
+    assert.deepEqual(describeTree(target.store.get("data").path), wanted);
+    const [old] = await source.transfers.oldCopies();
+    assert.deepEqual(describeTree(old?.path ?? ""), wanted);
+    assert.equal(Math.floor((old?.bytes ?? 0) / MIB), 8);
+  });
+}
+
+test("a pass after a broken one trusts nothing that was copied, and full verification finds a damaged copy", async (t) => {
+  const { source, path, staged, end } = await twoNodes(t, "ext4");
+  writeAt(join(path, "f"), "good");
+  await hold("recent files are compared anyway", TIME_MARGIN_MS + 100);
+  await succeeds(source, pass(1));
+  // A power loss of the target may keep a file's times but not its content.
+  writeAt(join(staged, "f"), "torn");
+  await source.transfers.seal(ref);
+  assert.match((await source.pass(pass(2, true, "full"))).error ?? "", /data: the copy differs from the volume: .* f$/);
+  source.onConnect = (socket) => socket.destroy();
+  assert.equal((await source.pass(pass(3, true))).state, "failed");
+  source.onConnect = () => {};
+  await succeeds(source, pass(4, true));
+  assert.deepEqual(describeTree(staged), describeTree(path));
+  await end("aborted");
+});
+
+test("a full target fails the pass with the reason, and the abort frees its disk", async (t) => {
+  const { source, target, path, end } = await twoNodes(t, "tmpfs", 4);
+  fs.writeFileSync(join(path, "large"), randomBytes(16 * MIB));
+  assert.match((await source.pass(pass(1))).error ?? "", /No space left on device/);
+  await end("aborted");
+  assert.deepEqual(target.store.all(), []);
+  assert.ok((await target.transfers.survey([], { measure: false })).freeBytes > 3 * MIB);
+});
+
+test("attributes that cannot be copied and submounts are obstacles, also if they appear after the survey", async (t) => {
+  const { source, path, end } = await twoNodes(t, "ext4");
+  const survey = async () => (await source.transfers.survey(["data"], { measure: true })).volumes[0];
+  fs.mkdirSync(join(path, "dir"));
+  fs.writeFileSync(join(path, "dir/f"), randomBytes(MIB));
+  fs.linkSync(join(path, "dir/f"), join(path, "g"));
+  const { files, bytes = 0, obstacles } = (await survey()) ?? {};
+  assert.deepEqual([files, Math.floor(bytes / MIB), obstacles], [3, 1, []]);
+  setAttribute(join(path, "dir"), "trusted.overlay.opaque", "y");
+  const attribute = /the file "\/dir" has the extended attribute trusted\.overlay\.opaque/;
+  assert.match((await survey())?.obstacles.join() ?? "", attribute);
+  assert.match((await source.pass(pass(1))).error ?? "", attribute);
+  mountWith("tmpfs", "tmpfs", join(path, "dir"), []);
+  assert.match((await survey())?.obstacles.join() ?? "", /something is mounted at .*\/dir: unmount it/);
+  assert.match((await source.pass(pass(2))).error ?? "", /something is mounted at/);
+  await end("aborted");
+});
+
+test("rsync has only the volume and no network, and an abort ends it while the connection stalls", async (t) => {
+  const { source, path, staged, end } = await twoNodes(t, "tmpfs");
+  fs.writeFileSync(join(path, "large"), randomBytes(32 * MIB));
+  source.onConnect = (socket: Socket) => {
+    const write = socket._write.bind(socket);
+    Object.assign(socket, {
+      _writev: undefined,
+      _write: (...args: Parameters<typeof write>) => void (socket.bytesWritten < 4 * MIB && write(...args)),
+    });
+  };
+  assert.equal((await source.transfers.copy(pass(1))).state, "running");
+  await eventually("the copy is under way", () => fs.existsSync(join(staged, "large")));
+  const seen = rsyncs().map((pid) => {
+    for (const kind of ["net", "pid", "ipc", "mnt"])
+      assert.notEqual(fs.readlinkSync(`/proc/${pid}/ns/${kind}`), fs.readlinkSync(`/proc/self/ns/${kind}`));
+    const root = fs.readdirSync(`/proc/${pid}/root`);
+    const capabilities = /^CapEff:\s0*(\w+)$/m.exec(readText(`/proc/${pid}/status`))?.[1];
+    if (root.includes("large")) return `in the volume with ${capabilities}`;
+    assert.deepEqual(fs.readdirSync(`/proc/${pid}/root/etc`), ["ld.so.cache"]);
+    assert.throws(() => fs.writeFileSync(`/proc/${pid}/root/volume/new`, ""), /EROFS/);
+    return `reading with ${capabilities}`;
+  });
+  assert.deepEqual([...new Set(seen)].sort(), ["in the volume with 880400db", "reading with 2"]);
+  const running = rsyncs();
+  await end("aborted");
+  assert.deepEqual(
+    running.filter((pid) => fs.existsSync(`/proc/${pid}`)),
+    [],
+  );
+  assert.equal(fs.existsSync(staged), false);
+});
