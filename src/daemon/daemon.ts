@@ -31,6 +31,7 @@ import { useProxies } from "../runtime/registry/agents.ts";
 import { startRuntime } from "../runtime/runtime.ts";
 import { createSwarmNode } from "../swarm/node/node.ts";
 import { claim } from "./directory-locks.ts";
+import { publishLayerIds } from "../engine/layer-ids.ts";
 import { refuseDockersData, refuseIncompleteTakeover, logDockerConfigHint } from "./docker-install.ts";
 import { errorOutput } from "./journal.ts";
 import { isHostShuttingDown } from "./shutdown-detect.ts";
@@ -169,6 +170,7 @@ async function start(
   refuseIncompleteTakeover(config.dataRoot);
   for (const endpoint of config.endpoints) if (endpoint.kind === "unix") await assertFree(endpoint.path);
   parts.use(takePidfile(config.pidfile));
+  parts.use(publishLayerIds(config.dataRoot, config.runDir, log));
 
   const [runtime, network] = await both(
     waitFor(

@@ -5,13 +5,15 @@
 import { existsSync } from "node:fs";
 import { conflict } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
+import { hasLayerIdLink } from "../engine/layer-ids.ts";
 import type { DaemonConfig } from "./settings.ts";
 
 const DOCKER_CONFIG = "/etc/docker/daemon.json";
 
 /** In a shared data root, each engine would mistake the other's containers, volumes and networks for its own. */
 export function refuseDockersData(dataRoot: string): void {
-  const signs = ["image/overlay2", "image/overlayfs", "network/files/local-kv.db"];
+  const imageStores = hasLayerIdLink(dataRoot) ? [] : ["image/overlay2", "image/overlayfs"];
+  const signs = [...imageStores, "network/files/local-kv.db"];
   const found = signs.find((sign) => existsSync(`${dataRoot}/${sign}`));
   if (!found) return;
   throw conflict(

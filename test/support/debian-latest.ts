@@ -1,15 +1,15 @@
-/** Packages of Debian's unstable release, unpacked in `.cache` and never installed. */
+/** Packages of another Debian release, by default unstable, unpacked in `.cache` and never installed. */
 import { spawnSync } from "node:child_process";
 import { existsSync, mkdirSync, readdirSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { madeOnce } from "./fixture-cache.ts";
 
-const source = "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] http://deb.debian.org/debian sid main\n";
+const archive = "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] http://deb.debian.org/debian";
 
 /** Returns the directory `.cache/NAME` with the files of the packages. The first call needs a network. */
-export function debianLatest(name: string, packages: readonly string[]): string {
+export function debianLatest(name: string, packages: readonly string[], release = "sid"): string {
   const cache = new URL(`../../.cache/${name}`, import.meta.url).pathname;
-  if (!existsSync(cache)) madeOnce(() => unpack(cache, packages));
+  if (!existsSync(cache)) madeOnce(() => unpack(cache, packages, release));
   return cache;
 }
 
@@ -19,7 +19,7 @@ function must(command: string, ...args: string[]): string {
   return stdout;
 }
 
-function unpack(cache: string, packages: readonly string[]): void {
+function unpack(cache: string, packages: readonly string[], release: string): void {
   if (existsSync(cache)) return;
   const work = `${cache}.new`;
   rmSync(work, { recursive: true, force: true });
@@ -27,7 +27,7 @@ function unpack(cache: string, packages: readonly string[]): void {
   const apt = join(work, "apt");
   mkdirSync(join(apt, "lists/partial"), { recursive: true });
   mkdirSync(join(apt, "cache/archives/partial"), { recursive: true });
-  writeFileSync(join(apt, "sources.list"), source);
+  writeFileSync(join(apt, "sources.list"), `${archive} ${release} main\n`);
   writeFileSync(join(apt, "status"), "");
   const places = {
     "Dir::Etc::SourceList": join(apt, "sources.list"),

@@ -11,6 +11,7 @@ import type { Containers } from "../types.ts";
 import { archives } from "./files/archive.ts";
 import { attach } from "./io/attach.ts";
 import { emitContainer } from "./event-attributes.ts";
+import { launched } from "./lifecycle/run.ts";
 import { restart, start } from "./lifecycle/start.ts";
 import { attached, connect, disconnect, leaveSwarm, reattach } from "./network/connect.ts";
 import { createContainer } from "./lifecycle/create.ts";
@@ -92,6 +93,7 @@ export function createContainers(ctx: EngineContext): Containers {
     networkToJoin: (ref) => networkToJoin(ctx, ref),
     async inspect(ref, options = {}) {
       const container = get(ref);
+      await launched(ctx, container);
       const document = await inspectContainer(ctx, container, options.size ?? false);
       // Only report state that would survive a crash.
       await ctx.registry.written(container.id);

@@ -76,6 +76,8 @@ export class Container {
   readonly writes = new Set<Promise<unknown>>();
   /** A start is waiting for `writes`. */
   awaitsWrites = false;
+  /** The runtime is starting its process, which `record.state` does not show yet. */
+  isLaunching = false;
   /** A commit has frozen the container, which `record.state` does not show. */
   isFrozenForCommit = false;
   /** Number of times that it has been unfrozen. */

@@ -19,6 +19,7 @@ import {
   describeUnreadable,
 } from "../../base/storage/unreadable-records.ts";
 import type { DeferredCleanup } from "../deferred-cleanup.ts";
+import { writeLayerId } from "../layer-ids.ts";
 import { logAttributes, logFacts } from "../logs/attributes.ts";
 import type { Forwarding } from "../logs/forward/forwarding.ts";
 import { ContainerLog } from "../logs/log.ts";
@@ -155,6 +156,7 @@ export class ContainerStore {
     container.log.forwarder = this.#forwarding.start(container.log, log, () => logFacts(log, container.record));
     this.#byId.set(record.id, container);
     if (!hasDockerConfig(this.dir(record.id))) this.describe(record);
+    writeLayerId(this.dir(record.id), this.#log);
     return container;
   }
 

@@ -7,8 +7,9 @@
  *             start again ◀── delay ◀── restarting ◀── decision ◀── networks released, log closed
  */
 
-import { deferred } from "../../../base/async.ts";
+import { deferred, orAbort } from "../../../base/async.ts";
 import { conflict, messageOf, SkeinError } from "../../../base/errors.ts";
+import { timeLimit } from "../../../base/time/clock.ts";
 import type { ExitStatus, StartedProcess } from "../../../runtime/types.ts";
 import { scanCdi } from "../../../runtime/cdi/registry.ts";
 import { resolveDeviceRequests } from "../config/device-requests.ts";
@@ -35,6 +36,9 @@ import { restartDelay, restarts } from "./restart-policy.ts";
 import { runtimeSpec } from "../config/spec.ts";
 import { next } from "../../store/container-states.ts";
 import { cancelRestart } from "./stop.ts";
+
+/** A runtime that hangs delays `inspect` by no more than this. */
+const LAUNCH_WAIT_MS = 5_000;
 
 /** A start in progress was cancelled. */
 class StartCancelled extends Error {}
@@ -98,8 +102,10 @@ export async function startNow(
       });
       if (!isDesired()) throw new StartCancelled("it was stopped meanwhile");
       const activity = record.task || !place.own ? undefined : ctx.network.setActivity(record.id, "active");
+      container.isLaunching = true;
       [process] = await Promise.all([withSharedNamespaces(ctx, container, () => ctx.runtime.start(spec)), activity]);
     } catch (error) {
+      container.isLaunching = false;
       await leaveNetworks(ctx, container);
       throw error;
     }
@@ -108,6 +114,7 @@ export async function startNow(
     await failStart(ctx, container, error);
     throw startError(error);
   }
+  container.isLaunching = false;
   state.status = next(state.status, "start");
   state.pid = process.pid;
   state.exitCode = 0;
@@ -120,6 +127,19 @@ export async function startNow(
   ctx.registry.saveInBackground(container);
   for (const other of linkersOf(ctx, container)) updateEtc(ctx, other);
   emitContainer(ctx, container, "start");
+}
+
+/**
+ * Waits for a start that has reached the runtime. A client that has seen the container's cgroup or process expects
+ * `inspect` to report it as running: cAdvisor asks once, and ignores the container otherwise.
+ */
+export async function launched(ctx: EngineContext, container: Container): Promise<void> {
+  if (!container.isLaunching) return;
+  const over = deferred<void>();
+  using limit = timeLimit(ctx.clock, LAUNCH_WAIT_MS);
+  const stopListening = container.runs.on(() => over.resolve());
+  await orAbort(over.promise, limit.signal).catch(() => {});
+  stopListening();
 }
 
 async function failStart(ctx: EngineContext, container: Container, error: unknown): Promise<void> {

@@ -1,0 +1,23 @@
+/** An earlier commit of this repository, built in `.cache`. */
+import { execFileSync } from "node:child_process";
+import { existsSync, mkdirSync, renameSync, rmSync } from "node:fs";
+import { join } from "node:path";
+import { madeOnce } from "./fixture-cache.ts";
+
+const root = join(import.meta.dirname, "../..");
+
+/** Returns the path of its `skeind`. The first call needs a network and the repository's history. */
+export function earlierDaemon(commit: string): string {
+  const dir = join(root, ".cache", `skein-${commit}`);
+  if (!existsSync(dir)) madeOnce(() => existsSync(dir) || build(commit, dir));
+  return join(dir, "bin/skeind");
+}
+
+function build(commit: string, dir: string): void {
+  const work = `${dir}.new`;
+  rmSync(work, { recursive: true, force: true });
+  mkdirSync(work);
+  const script = 'git -C "$0" archive "$1" | tar -x; npm ci --no-audit --no-fund --ignore-scripts; bin/build';
+  execFileSync("bash", ["-eo", "pipefail", "-c", script, root, commit], { cwd: work, stdio: "pipe" });
+  renameSync(work, dir);
+}

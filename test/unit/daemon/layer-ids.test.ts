@@ -1,0 +1,63 @@
+/** The files that cAdvisor reads, and the check for Docker's data that looks at the same path. */
+import assert from "node:assert/strict";
+import { spawnSync } from "node:child_process";
+import { existsSync, mkdirSync, mkdtempDisposableSync, readFileSync, rmSync, symlinkSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { test } from "node:test";
+import { nullLogger } from "../../../src/base/log.ts";
+import { refuseDockersData } from "../../../src/daemon/docker-install.ts";
+import { hasLayerIdLink, publishLayerIds } from "../../../src/engine/layer-ids.ts";
+import { request, testHost } from "../engine/fakes.ts";
+
+function directories() {
+  const dir = mkdtempDisposableSync(join(tmpdir(), "skein-layer-ids-"));
+  const [data, run] = [join(dir.path, "data"), join(dir.path, "run")];
+  for (const path of [data, run]) mkdirSync(path);
+  return { ...dir, data, run };
+}
+
+test("a container's mount-id names a directory, also if an earlier version created the container", async () => {
+  await using host = await testHost();
+  const [data, run] = [join(host.root, "data"), join(host.root, "run")];
+  mkdirSync(run, { recursive: true });
+  using _published = publishLayerIds(data, run, nullLogger);
+  const { Id } = await host.engine.containers.create(request());
+  const path = join(data, "image/overlay2/layerdb/mounts", Id, "mount-id");
+  const hasLayer = () => existsSync(join(data, "overlay2", readFileSync(path, "utf8"), "diff"));
+  assert.ok(hasLayer());
+  rmSync(path);
+  await host.restart();
+  assert.ok(hasLayer());
+  refuseDockersData(data);
+});
+
+test("image/overlay2 is gone after a shutdown, a reboot and a kill", () => {
+  using dir = directories();
+  const isThere = () => existsSync(join(dir.data, "image/overlay2"));
+  publishLayerIds(dir.data, dir.run, nullLogger)[Symbol.dispose]();
+  assert.ok(!isThere());
+
+  publishLayerIds(dir.data, dir.run, nullLogger);
+  assert.ok(isThere());
+  rmSync(join(dir.run, "layer-ids"), { recursive: true });
+  assert.ok(!isThere());
+
+  const script = `const { publishLayerIds } = await import(process.argv[1]);
+    publishLayerIds(process.argv[2], process.argv[3], console);
+    if (fs.existsSync(process.argv[2] + "/image/overlay2")) process.kill(process.pid, "SIGKILL");`;
+  const module = import.meta.resolve("../../../src/engine/layer-ids.ts");
+  assert.equal(spawnSync(process.execPath, ["-e", script, module, dir.data, dir.run]).signal, "SIGKILL");
+  assert.ok(hasLayerIdLink(dir.data) && !isThere());
+
+  using _published = publishLayerIds(dir.data, dir.run, nullLogger);
+  assert.ok(isThere());
+});
+
+test("Docker's image store is refused and left alone, also behind a link", () => {
+  using dir = directories();
+  mkdirSync(join(dir.path, "elsewhere/overlay2"), { recursive: true });
+  symlinkSync("../elsewhere", join(dir.data, "image"));
+  publishLayerIds(dir.data, dir.run, nullLogger)[Symbol.dispose]();
+  assert.throws(() => refuseDockersData(dir.data), /the data of a Docker Engine \(image\/overlay2\)/);
+});
