@@ -88,6 +88,7 @@ function build(builder: Builder, request: ApiRequest): Reply {
     limits: limitsOf(query),
     outputs: [{ kind: "image", names }],
     everyStep: true,
+    hasInitFiles: true,
     signal,
   };
   return jsonStream(buildLines(builder, asked, { quiet: query.bool("q") }), { patient: true });

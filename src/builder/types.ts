@@ -211,6 +211,8 @@ export interface BuildRequest {
   readonly provenance?: Provenance;
   /** Report every instruction as a step, as the classic builder does, instead of only those that do work. */
   readonly everyStep?: boolean;
+  /** RUN steps see `/.dockerenv` and `/etc/mtab`, as with the classic builder. */
+  readonly hasInitFiles?: boolean;
   /** Backpressure hook, called after command output. The command blocks until the returned promise resolves. */
   readonly drained?: () => Promise<void> | undefined;
   /** The layers of `BuildResult.built` are retained until this settles, also without an image that has them. */

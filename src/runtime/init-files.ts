@@ -2,11 +2,12 @@
  * The files of Docker's init layer that programs look for: `/.dockerenv`, by which they detect a container, and `/etc/mtab`.
  * They are written to the container's own layer, and left out of its commits and its size.
  */
-import { chmodSync, chownSync, mkdirSync, readlinkSync, symlinkSync, writeFileSync } from "node:fs";
-import { lookup, statOf } from "./rootfs.ts";
+import { chmodSync, chownSync, mkdirSync, readlinkSync, symlinkSync, unlinkSync, writeFileSync } from "node:fs";
 import { errnoOf } from "../base/errors.ts";
+import { lookup, statOf } from "./rootfs.ts";
 
 const MTAB_TARGET = "/proc/mounts";
+export const initFilePaths = ["/.dockerenv", "/etc/mtab"];
 
 /** `layers` starts with the writable one, which must not be mounted. What the image has, or the container removed, stays so. */
 export function writeInitFiles([upper, ...lower]: readonly string[]): void {
@@ -31,6 +32,15 @@ function write(upper: string, lower: readonly string[]): void {
     chmodSync(`${upper}/etc`, (etc?.mode ?? 0o755) & 0o7777);
   }
   symlinkSync(MTAB_TARGET, `${upper}/etc/mtab`);
+}
+
+/** Writes the files for a build step. The returned function removes those that the step has left unchanged. */
+export function lendInitFiles(layers: readonly [string, ...string[]]): () => void {
+  const [upper, ...lower] = layers;
+  writeInitFiles(layers);
+  return () => {
+    for (const path of initFilesIn(upper).keys()) if (!lookup(lower, path.split("/"))) unlinkSync(`${upper}/${path}`);
+  };
 }
 
 /** Those that a writable layer has unchanged, with their sizes. */

@@ -7,6 +7,7 @@ import { invalid, messageOf } from "../../base/errors.ts";
 import { hexId } from "../../base/id.ts";
 import type { Platform } from "../../base/platform.ts";
 import { removeTree } from "../../base/storage/remove-tree.ts";
+import { initFilePaths, lendInitFiles } from "../../runtime/init-files.ts";
 import type { CommittedLayer, ContainerSpec, Mount, ProcessIo } from "../../runtime/types.ts";
 import type { CacheMounts } from "../cache/cache-mounts.ts";
 import { BuildFailure } from "../failure.ts";
@@ -47,10 +48,11 @@ export async function runStep(
   signal.throwIfAborted();
   const layer = await job.work.open(ground.chain, id);
   undo.defer(() => job.work.discard(layer));
-  const clear = recordStubs(
-    layer,
-    mounts.map(({ target }) => target),
-  );
+  const clear = recordStubs(layer, [
+    ...mounts.map(({ target }) => target),
+    ...(request.hasInitFiles ? initFilePaths : []),
+  ]);
+  const removeInitFiles = request.hasInitFiles ? lendInitFiles([layer.upper, ...layer.lower]) : undefined;
   undo.use(host.engine.containers.claim(id));
   const spec = {
     ...specOf(job, work, id),
@@ -76,6 +78,7 @@ export async function runStep(
     const why = missingEmulator(platform);
     throw new BuildFailure({ step: step.id, command: work.args, exitCode, lines: step.lines, ...(why && { why }) });
   }
+  removeInitFiles?.();
   clear();
   return await job.work.commit(layer, ground.diffIds);
 }
