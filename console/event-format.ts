@@ -44,6 +44,8 @@ const pastTense = new Map(
     destroy: "removed",
     deploy: "deployed",
     rebalance: "rebalanced",
+    move: "move started",
+    "cancel-move": "move cancelled",
     restart: "restarted",
     rollback: "rolled back",
     start: "started",

@@ -11,6 +11,7 @@ import { joinRoutes } from "./join.ts";
 import { moveRoutes } from "./moves.ts";
 import { nodeResourceRoutes } from "./node-resources.ts";
 import { redactService } from "./redact.ts";
+import { volumeMoveRoutes } from "./volume-moves.ts";
 import { aboutFor, hasRole } from "./roles.ts";
 import { type ConsoleRoute, json, route } from "./routes.ts";
 import { secretRoutes } from "./secrets.ts";
@@ -64,6 +65,7 @@ export function engineRoutes({ target, clock, nodeAddress = "" }: EngineOptions)
     ...secretRoutes(target),
     ...joinRoutes(target),
     ...moveRoutes(target),
+    ...volumeMoveRoutes(target),
     ...stackRemovalRoutes(target, clock),
     ...stackRoutes(target),
   ];

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 import type { Locator, Page } from "playwright-core";
 import type { Console } from "../../src/console/single-user.ts";
-import { Browser, consoleFor, accessibilityViolations, tabTo } from "../support/browser.ts";
+import { accessibilityViolations, Browser, consoleFor, tabTo } from "../support/browser.ts";
 import { TestLab } from "../support/lab.ts";
 import { eventually } from "../support/wait.ts";
 
@@ -181,6 +181,56 @@ test("a rebalance is previewed, and moves tasks back to the emptied node", async
   await dialog.getByRole("button", { name: "Rebalance" }).click();
   await page.getByText("Finished: 3 tasks moved.").waitFor();
   assert.equal((await running("worker-1")).length, 3);
+});
+
+test("a slot's move is previewed, refused with its remedy, cancelled, and made with its data", async () => {
+  const script = "test -e /data/rows || hostname >/data/rows; exec sleep 1d";
+  const options = "--label skein.placement.stay=true --mount src=rows,dst=/data --constraint node.hostname==worker-1";
+  await lab.ok(
+    ...["manager", "service", "create", "--quiet", "--name", "db", "--stop-signal", "KILL", ...options.split(" ")],
+    ...["skein/box", "sh", "-c", script],
+  );
+  const rowsOn = (host: string) => lab.ok(host, "run", "--rm", "-v", "rows:/data", "skein/box", "cat", "/data/rows");
+  const written = await rowsOn("worker-1");
+  await open("/services/db");
+  const dialog = page.getByRole("dialog");
+  const openDialog = async () => {
+    await page.getByRole("button", { name: "Move slot 1 …" }).click();
+    await dialog.getByLabel("To node").selectOption({ label: "worker-2" });
+  };
+  await openDialog();
+  await dialog.getByText(/docker service update.*--constraint-rm/).waitFor();
+  assert.ok(await dialog.getByRole("button", { name: "Move" }).isDisabled());
+  await dialog.getByRole("button", { name: "Cancel" }).click();
+
+  // From here on the task ignores its stop signal, so that a move waits until the test kills it.
+  const change = "--constraint-rm node.hostname==worker-1 --stop-signal TERM --stop-grace-period 1h";
+  await lab.ok("manager", "service", "update", "--quiet", ...change.split(" "), "db");
+  const kill = async (host: string) => lab.ok(host, "kill", await lab.ok(host, "ps", "-q", "--filter", "name=db.1"));
+  await openDialog();
+  await dialog.getByText(/^From worker-1 to worker-2, which has .* free/).waitFor();
+  await dialog.getByText("Down during the last pass: db.1.").waitFor();
+  assert.deepEqual(await accessibilityViolations(page), []);
+  await dialog.getByLabel("Longest downtime").fill("soon");
+  await dialog.getByRole("button", { name: "Move" }).click();
+  await dialog.getByText(/invalid maximum downtime 'soon'/).waitFor();
+  await dialog.getByLabel("Longest downtime").fill("");
+  await dialog.getByRole("button", { name: "Move" }).click();
+  await page.getByText(/^Stopping the task from worker-1 to worker-2.*Expected downtime: /).waitFor();
+  await page.getByRole("button", { name: "Cancel the move" }).click();
+  await page.getByText("Aborting").waitFor();
+  await kill("worker-1");
+  await page.getByText(/The data remains on worker-1/).waitFor();
+
+  await openDialog();
+  await dialog.getByRole("button", { name: "Move" }).click();
+  await page.getByText("Stopping the task").waitFor();
+  await kill("worker-1");
+  await page.getByText(/worker-1 keeps the old copy until you delete it\. It was down for/).waitFor();
+  await page.locator("section.moves").getByRole("link", { name: "worker-2" }).waitFor();
+  assert.equal(await rowsOn("worker-2"), written);
+  await lab.ok("manager", "service", "rm", "db");
+  await kill("worker-2");
 });
 
 test("the plan of a promotion shows the fault tolerance, and applying it creates a manager", async () => {

@@ -128,6 +128,8 @@ const actions = [
   ["/api/volumes/data/remove", {}, "volume remove"],
   ["/api/images/a%2Fb:1/remove", {}, "image remove"],
   ["/api/stacks/shop/remove", {}, "stack remove"],
+  ["/api/services/db/move", { slot: 1, node: "a&verify=b" }, "service move"],
+  ["/api/volume-moves/m1/cancel", {}, "service cancel-move"],
   ["/api/swarm/join-command", { role: "worker" }, "swarm show"],
 ] as const;
 
@@ -144,6 +146,7 @@ test("every action needs the admin role, and is audited with the user but withou
     assert.doesNotMatch(JSON.stringify(response), /VALUE/, path);
   }
   assert.ok(writes.includes("DELETE /images/a%2Fb%3A1"));
+  assert.ok(writes.includes("POST /skein/v1/services/db/move?slot=1&node=a%26verify%3Db&maxDowntime=&verify="));
   assert.ok(!writes.some((write) => write.includes("force")));
   assert.equal(findRoute(routes, "GET", "/api/configs/old/data").route.role, "own");
   assert.throws(() => findRoute(routes, "GET", "/api/secrets/old/data"), /no such page/);
