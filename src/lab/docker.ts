@@ -1,17 +1,15 @@
 /** Runs the stock Docker CLI against a lab host. */
-import { createReadStream, existsSync } from "node:fs";
-import { delimiter } from "node:path";
+import { createReadStream } from "node:fs";
 import { SkeinError } from "../base/errors.ts";
 import { isCheckout } from "../base/installation.ts";
+import { bundledProgram, findProgram } from "../base/process/programs.ts";
 import { TIMEOUT_SCALE } from "./host.ts";
 import { type ProcessOutput, run } from "./process.ts";
 import type { HostSpec } from "./spec.ts";
 
-/** Returns the path of the Docker CLI: the first `docker` in PATH, or the one that `bin/setup` installed. */
+/** Returns the path of the Docker CLI: the first `docker` in PATH, or the release's. */
 export function dockerCli(): string {
-  const own = "/usr/local/lib/skein/docker";
-  const dirs = (process.env.PATH ?? "").split(delimiter);
-  const found = [...dirs.map((dir) => `${dir}/docker`), own].find((path) => existsSync(path));
+  const found = findProgram("docker") ?? bundledProgram("docker");
   if (found) return found;
   const hint = isCheckout() ? "bin/setup installs one" : "install Debian's docker-cli, or docker.io on Debian 12";
   throw new SkeinError("notFound", "the docker command was not found", { hint });

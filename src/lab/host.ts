@@ -7,6 +7,7 @@ import { dirname, isAbsolute, join, resolve } from "node:path";
 import { fileURLToPath } from "node:url";
 import { SkeinError } from "../base/errors.ts";
 import { packageRoot } from "../base/installation.ts";
+import { bundledProgram } from "../base/process/programs.ts";
 import {
   childrenOf,
   isAlive,
@@ -67,7 +68,7 @@ if [ -e /sys/fs/cgroup/memory ]; then umount -n -l /sys/fs/cgroup/unified 2>/dev
 rmdir "$fresh/cgroup" "$fresh/security"
 mount -n --move "$fresh" /run
 ${offline() ? withoutHub(host) : ""}: > ${host.runDir}/ready
-exec tini -- sleep infinity
+exec '${bundledProgram("tini-static") ?? "tini"}' -- sleep infinity
 `;
 }
 

@@ -3,7 +3,7 @@ import { spawnSync } from "node:child_process";
 import { existsSync, statfsSync, statSync } from "node:fs";
 import { delimiter, dirname, join } from "node:path";
 import { SkeinError } from "../base/errors.ts";
-import { packageRoot } from "../base/installation.ts";
+import { bundledDir } from "../base/process/programs.ts";
 import { type Feature, missingFeature } from "../kernel/feature.ts";
 
 /** The kernel features that every lab host needs, each with the name of its module. */
@@ -29,12 +29,12 @@ const neededPrograms = {
   containerd: ["containerd"],
   runc: ["runc", "crun"],
   "etcd-server": ["etcd"],
-  tini: ["tini"],
+  tini: ["tini", "tini-static"],
 };
 
 /** Throws with an `apt-get` hint if programs are missing, since npm cannot install them. */
-export function checkPrograms(path = process.env.PATH ?? ""): void {
-  const dirs = [...path.split(delimiter), join(packageRoot, "programs")];
+export function checkPrograms(path = `${bundledDir()}:${process.env.PATH ?? ""}`): void {
+  const dirs = path.split(delimiter);
   const isInstalled = (program: string) => dirs.some((dir) => existsSync(join(dir, program)));
   const missing = Object.entries(neededPrograms).filter(([, programs]) => !programs.some(isInstalled));
   if (missing.length === 0) return;

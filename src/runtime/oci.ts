@@ -2,7 +2,7 @@
 import { spawnSync } from "node:child_process";
 import { join } from "node:path";
 import { invalid } from "../base/errors.ts";
-import { findProgram } from "../base/process/programs.ts";
+import { bundledProgram, findProgram, newestProgram } from "../base/process/programs.ts";
 import { writeFileAtomicNoSync } from "../base/storage/file.ts";
 
 export interface OciRuntime {
@@ -20,12 +20,9 @@ const aliases: Readonly<Record<string, string>> = { "io.containerd.runc.v2": "ru
 
 /**
  * Returns the installed runtimes, default first, followed by `more`, which must exist. `preferred` must be one of them.
+ * With a `path`, only that is searched, and the release's runtimes are left out.
  */
-export function findRuntimes(
-  preferred?: string,
-  path = process.env.PATH ?? "",
-  more: readonly OciRuntime[] = [],
-): OciRuntime[] {
+export function findRuntimes(preferred?: string, path?: string, more: readonly OciRuntime[] = []): OciRuntime[] {
   const added = more.map(({ name, path: program, args }) => {
     if (name === "runc") throw invalid("--add-runtime: the name runc is reserved for the one that is installed");
     if (!/^[A-Za-z\d][\w.-]*$/.test(name))
@@ -36,11 +33,15 @@ export function findRuntimes(
   });
   const own = known.filter((name) => !more.some((one) => one.name === name));
   const found = own.flatMap((name) => {
-    const program = findProgram(name, path);
+    const program = path === undefined ? newestProgram(name) : findProgram(name, path);
     return program ? [{ name, path: program }] : [];
   });
   const [first, second] = found;
-  if (first?.name === "crun" && second && isOldCrun(first.path)) found.reverse();
+  if (first?.name === "crun" && second) {
+    // A host that keeps its own runc up to date stays with it.
+    const prefersOwn = first.path === bundledProgram("crun") && second.path !== bundledProgram("runc");
+    if (prefersOwn || isOldCrun(first.path)) found.reverse();
+  }
   found.push(...added);
   if (preferred === undefined) return found;
   const chosen = found.find(({ name }) => name === (aliases[preferred] ?? preferred));

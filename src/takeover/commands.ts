@@ -3,7 +3,6 @@ import { createHash } from "node:crypto";
 import { statSync } from "node:fs";
 import { join } from "node:path";
 import { conflict, forbidden, invalid, SkeinError } from "../base/errors.ts";
-import { packageRoot } from "../base/installation.ts";
 import { removeTree } from "../base/storage/remove-tree.ts";
 import { hideFromDockerPaths, isInSharedDirectory, showAtDockerPaths } from "../engine/former-docker-root.ts";
 import { layerSize } from "../runtime/layer-size.ts";
@@ -54,9 +53,9 @@ export interface TakeoverRequest {
 function skeinOf({ skeindFlags }: TakeoverRequest): SkeinInstallation {
   if (process.getuid?.() !== 0)
     throw new SkeinError("forbidden", "skein takeover must run as root", { hint: "use sudo" });
-  // As in skeind: directories that containers enter must not depend on the caller, and the package includes etcd.
+  // As in skeind: directories that containers enter must not depend on the caller.
   process.umask(0o022);
-  process.env.PATH = `${join(packageRoot, "programs")}:${process.env.PATH}:/usr/sbin:/sbin`;
+  process.env.PATH = `${process.env.PATH}:/usr/sbin:/sbin`;
   return findSkein(skeindFlags);
 }
 

@@ -2,9 +2,9 @@
 import { statSync } from "node:fs";
 import { join } from "node:path";
 import { dict, list, str, struct } from "../base/go-json.ts";
-import { packageRoot } from "../base/installation.ts";
+import { isCheckout } from "../base/installation.ts";
 import { isDirectory, namesIn } from "../base/storage/file.ts";
-import { findProgram } from "../base/process/programs.ts";
+import { bundledProgram, findProgram } from "../base/process/programs.ts";
 import { spiFixOf } from "../swarm/manager/overlay/encryption.ts";
 import { isBindPath } from "../swarm/storage.ts";
 import type { EngineClient } from "./engines/client.ts";
@@ -41,9 +41,8 @@ function clientVersion(program: string | undefined): string | undefined {
 
 /** Skein's package provides its own client once Docker's is removed. */
 export function olderClient(
-  bundled = clientVersion(findProgram(join(packageRoot, "programs/docker"))),
-  current = bundled &&
-    clientVersion(findProgram("docker", process.env.PATH?.replace(`${join(packageRoot, "programs")}:`, ""))),
+  bundled = clientVersion(isCheckout() ? undefined : bundledProgram("docker")),
+  current = bundled && clientVersion(findProgram("docker")),
 ): TakeoverFinding[] {
   const [own, theirs] = [Number.parseInt(bundled ?? "", 10), Number.parseInt(current ?? "", 10)];
   if (!(own < theirs)) return [];

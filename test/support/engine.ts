@@ -14,6 +14,7 @@ import { labSpec } from "../../src/lab/spec.ts";
 import { flags } from "./flags.ts";
 import { TestLab } from "./lab.ts";
 import { seed } from "./preloaded-data.ts";
+import { bundledDir } from "../../src/base/process/programs.ts";
 import { debianCliDir } from "./programs.ts";
 import { HANG_TIMEOUT_MS } from "./wait.ts";
 
@@ -27,6 +28,7 @@ export const skipControl = control ? { skip: "Skein's own" } : {};
 export const clis: readonly (readonly [version: string, path: string])[] = [
   ...new Map(
     [...(process.env.PATH ?? "").split(":"), "/usr/local/bin", "/usr/bin", "/usr/local/lib/skein", debianCliDir]
+      .filter((dir) => dir !== bundledDir())
       .map((dir) => join(dir, "docker"))
       .filter((path) => existsSync(path))
       .map((path) => [execFileSync(path, ["--version"], { encoding: "utf8" }).trim(), path] as const),

@@ -1,10 +1,9 @@
 import { release } from "node:os";
-import { delimiter, join } from "node:path";
+import { delimiter } from "node:path";
 import { messageOf } from "../../base/errors.ts";
-import { packageRoot } from "../../base/installation.ts";
 import { missingFeature } from "../../kernel/feature.ts";
 import { loadNftLibrary } from "../../kernel/netfilter/nft-context.ts";
-import { findProgram } from "../../base/process/programs.ts";
+import { bundledDir, findProgram } from "../../base/process/programs.ts";
 import { initBinaries } from "../../runtime/tasks/containers.ts";
 import { supportedVersionOf } from "../../swarm/store/etcd/version.ts";
 import type { HostRequirements } from "./facts.ts";
@@ -39,8 +38,7 @@ async function failureOf(attempt: () => unknown): Promise<string> {
 
 /** `running`: the packages that a running daemon has already found, possibly at a configured path. */
 export async function hostRequirements(running: readonly string[] = []): Promise<HostRequirements> {
-  // As `bin/skeind` has it.
-  const path = [join(packageRoot, "programs"), process.env.PATH ?? "", "/usr/sbin", "/sbin"].join(delimiter);
+  const path = [bundledDir(), process.env.PATH ?? "", "/usr/sbin", "/sbin"].join(delimiter);
   const lacks = (...names: string[]) =>
     names.some((name) => findProgram(name, path)) ? "" : `${names.join(" or ")} was not found`;
   const etcd = findProgram("etcd", path);

@@ -10,6 +10,7 @@ import koffi from "koffi";
 import { KernelError } from "../error.ts";
 import * as libc from "../libc.ts";
 import { NETLINK_NETFILTER } from "../netlink/socket.ts";
+import { openNftLibrary } from "./nft-library.ts";
 
 const FD_SETSIZE = 1024;
 const [SO_PROTOCOL, SO_DOMAIN] = [38, 39];
@@ -26,7 +27,7 @@ export type NftLibrary = ReturnType<typeof loadNftLibrary>;
 export function loadNftLibrary() {
   let lib: ReturnType<typeof koffi.load>;
   try {
-    lib = koffi.load("libnftables.so.1");
+    lib = openNftLibrary();
   } catch {
     throw new KernelError("ENOSYS", "nftables", "libnftables.so.1 is not installed (package libnftables1)");
   }

@@ -1,4 +1,6 @@
 /** Paths, configuration file and environment of the containerd that Skein manages. */
+import { dirname } from "node:path";
+import { bundledDir } from "../../base/process/programs.ts";
 
 export interface ContainerdPaths {
   /** Images, snapshots, metadata: survives a reboot. */
@@ -64,8 +66,10 @@ const OOM_SCORE = -500;
  * XDG_RUNTIME_DIR, which disappears with the login session. GOGC is not lowered, because container starts would take 10
  * % longer.
  */
-export const containerdEnvironment = (): NodeJS.ProcessEnv => ({
+export const containerdEnvironment = (binary: string): NodeJS.ProcessEnv => ({
   ...process.env,
+  // containerd looks for its shim in PATH first, where the host may have another version's.
+  ...(dirname(binary) === bundledDir() && { PATH: `${bundledDir()}:${process.env.PATH ?? ""}` }),
   XDG_RUNTIME_DIR: undefined,
 });
 

@@ -12,10 +12,10 @@ import { isSameFile, readFileIfAny } from "../../base/storage/file.ts";
 import { grpcMessageOf } from "../../base/grpc/grpc.ts";
 import type { Logger } from "../../base/log.ts";
 import { type ProcessRef, processRef } from "../../base/process/process.ts";
-import { findProgram } from "../../base/process/programs.ts";
+import { fileIdentity, newestProgram } from "../../base/process/programs.ts";
 import { type Containerd, SNAPSHOTTER } from "./client.ts";
 import { containerdConfig, containerdEnvironment, type ContainerdPaths } from "./config.ts";
-import { fileIdentity, installedVersion, Upgrades } from "./upgrades.ts";
+import { containerdBinary, installedVersion, Upgrades } from "./upgrades.ts";
 
 /**
  * On a busy host right after boot, startup can take half a minute. A shorter timeout would kill containerd on every
@@ -26,7 +26,7 @@ const STOP_TIMEOUT = 10_000;
 /** The longest that a container's start waits for containerd's restart after an upgrade. */
 const UPGRADE_WAIT_MS = 60_000;
 
-const installedBinary = () => fileIdentity(findProgram("containerd"));
+const installedBinary = () => fileIdentity(newestProgram("containerd"));
 
 export class Supervisor implements AsyncDisposable {
   #paths: ContainerdPaths;
@@ -104,8 +104,9 @@ export class Supervisor implements AsyncDisposable {
     rmSync(paths.socket, { force: true });
     writeFileSync(paths.config, containerdConfig(paths), { mode: 0o600 });
     this.#binary = installedBinary();
-    const command = ["containerd", "--config", paths.config];
-    const options = { logFile: paths.log, env: containerdEnvironment() };
+    const binary = containerdBinary();
+    const command = [binary, "--config", paths.config];
+    const options = { logFile: paths.log, env: containerdEnvironment(binary) };
     const launched = this.#daemon.launch(command, options, ({ pid }) =>
       writeFileSync(paths.pidFile, `${pid}\n`, { mode: 0o600 }),
     );

@@ -3,11 +3,11 @@
  * protocol it may not know, and would miss security fixes. Containers keep running under their shims.
  */
 import { execFile } from "node:child_process";
-import { statSync } from "node:fs";
 import { promisify } from "node:util";
 import { type Clock, sleep } from "../../base/time/clock.ts";
 import { messageOf } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
+import { newestProgram } from "../../base/process/programs.ts";
 
 const POLL_MS = 2_000;
 /** The binary must be unchanged for this long: it may still be written, and its shim may follow. */
@@ -16,26 +16,18 @@ const VERSION_TIMEOUT_MS = 30_000;
 /** A binary that does not run is retried at this interval: a library that it needs may be installed later. */
 const RETRY_MS = 30_000;
 
-/** Changes when the file is replaced or rewritten; undefined if there is none. */
-export function fileIdentity(path: string | undefined): string | undefined {
-  try {
-    const { ino, size, mtimeNs } = statSync(path ?? "", { bigint: true });
-    return `${ino} ${size} ${mtimeNs}`;
-  } catch {
-    return undefined;
-  }
-}
+export const containerdBinary = (): string => newestProgram("containerd") ?? "containerd";
 
 /** What `containerd --version` prints. */
 export const installedVersion = async (): Promise<string> =>
-  (await promisify(execFile)("containerd", ["--version"], { timeout: VERSION_TIMEOUT_MS })).stdout.trim();
+  (await promisify(execFile)(containerdBinary(), ["--version"], { timeout: VERSION_TIMEOUT_MS })).stdout.trim();
 
 const majorOf = (version: string): number => Number(/(?:^|\s)v?(\d+)\.\d/.exec(version)?.[1]);
 
 export interface UpgradeOptions {
   /** The running containerd, by the identity of its binary; undefined while there is none. */
   readonly running: () => { readonly binary: string | undefined; readonly version: string } | undefined;
-  /** The identity of the binary on the PATH. */
+  /** The identity of the binary that would be started. */
   readonly installed: () => string | undefined;
   readonly installedVersion: () => Promise<string>;
   readonly restart: () => Promise<void>;

@@ -9,6 +9,7 @@ import { execFile } from "node:child_process";
 import { existsSync, mkdirSync } from "node:fs";
 import { setImmediate as turn } from "node:timers/promises";
 import { promisify } from "node:util";
+import { bundledDir } from "../../base/process/programs.ts";
 import { Status } from "#proto/containerd/v1/types/task_pb.js";
 import { KeyedMutex } from "../../base/async.ts";
 import { sleep, systemClock } from "../../base/time/clock.ts";
@@ -81,6 +82,7 @@ const MAX_QUERY_ATTEMPTS = 3;
 const UNCERTAIN_MS = 60_000;
 const run = promisify(execFile);
 export const initBinaries = [
+  `${bundledDir()}/tini-static`,
   "/usr/bin/docker-init",
   "/usr/bin/tini-static",
   "/usr/libexec/docker/docker-init",

@@ -60,7 +60,7 @@ export interface ManagerOptions {
   readonly acceptVolumes?: ((socket: Socket, nodeId: string) => void) | undefined;
   readonly log: Logger;
   readonly clock: Clock;
-  /** The etcd binary; default `etcd` from PATH. */
+  /** The etcd binary; default `etcd`, the release's or from PATH. */
   readonly etcdBinary?: string;
 }
 

@@ -43,13 +43,11 @@ const tools: Record<string, string> = {
   --audit) grep -lx half "$STATE"/pkg-* 2>/dev/null || true ;;
   --configure) die_at configure; for f in "$STATE"/pkg-*; do sed -i s/half/installed/ "$f"; done ;;
 esac`,
-  "dpkg-deb": `mkdir -p root/usr/bin; printf '#!/bin/sh\\n' >root/usr/bin/docker; die_at dpkg-deb; echo 'exit 0' >>root/usr/bin/docker; chmod 755 root/usr/bin/docker`,
-  "apt-cache": "exit 0",
+  programs: `dir=.cache/release/programs; mkdir -p $dir; printf '#!/bin/sh\\n' >$dir/docker; die_at programs; echo 'exit 0' >>$dir/docker; chmod 755 $dir/docker`,
   "apt-get": `for last in "$@"; do :; done
 case " $* " in
   *" update "*) die_at update ;;
   *" --simulate "*) cat "$STATE/plan" 2>/dev/null || true ;;
-  *" download "*) echo >docker.deb; die_at download ;;
   *" install "*)
     [ -e /usr/sbin/policy-rc.d ] || { echo "services would start" >&2; exit 1; }
     ! grep -qsx half "$STATE"/pkg-* || { echo "dpkg was interrupted" >&2; exit 100; }
@@ -71,7 +69,7 @@ function copyOfRepo(dir: string): string {
   }
   writeFileSync(
     join(copy, "bin/node"),
-    `#!/bin/sh\nexport PATH="$TOOLS:$PATH"\n[ "$1" = --input-type=module-typescript ] || { echo "$*" >>"$STATE/node"; exit 0; }\nmkdir -p dist/skeind; echo half >dist/skeind/main.1.js\n${dieAt}die_at bundle\necho whole >dist/skeind/main.js; rm -f dist/skeind/main.*.js\n`,
+    `#!/bin/sh\nexport PATH="$TOOLS:$PATH"\n[ "$1" != packaging/programs.ts ] || exec programs\n[ "$1" = --input-type=module-typescript ] || { echo "$*" >>"$STATE/node"; exit 0; }\nmkdir -p dist/skeind; echo half >dist/skeind/main.1.js\n${dieAt}die_at bundle\necho whole >dist/skeind/main.js; rm -f dist/skeind/main.*.js\n`,
     { mode: 0o755 },
   );
   return copy;
@@ -171,7 +169,7 @@ function isWhole({ dir, copy }: Sandbox): void {
 }
 
 /** The step "configure" is reached only after a run that was killed during an installation. */
-const steps = ["none", "update", "install", "download", "dpkg-deb", "npm", "buf", "bundle"];
+const steps = ["none", "update", "install", "npm", "buf", "bundle", "programs"];
 
 describe("bin/setup", { concurrency: 3 }, () => {
   for (const step of steps) {
@@ -190,7 +188,7 @@ describe("bin/setup", { concurrency: 3 }, () => {
         if (step === "install") {
           // Both the installation and its repair are interrupted.
           const twice = sandbox("configure");
-          writeFileSync(join(twice.dir, "state/pkg-runc"), "half\n");
+          writeFileSync(join(twice.dir, "state/pkg-tini"), "half\n");
           assert.notEqual((await setUp(twice, "configure")).code, 0);
           const last = await setUp(twice, "configure");
           assert.equal(last.code, 0, last.said);
@@ -241,9 +239,9 @@ describe("the decisions of bin/setup", () => {
       const { installed, systemctl } = await decide(mode, { ...dockerCe, "repo/bin/skein": "#!/bin/sh" });
       assert.deepEqual(
         installed.filter((name) => /^(containerd|runc|docker|etcd)/.test(name)),
-        ["etcd-server"],
+        [],
       );
-      assert.deepEqual(systemctl, ["disable --quiet etcd"]);
+      assert.deepEqual(systemctl, []);
     });
   }
 
@@ -266,8 +264,8 @@ describe("the decisions of bin/setup", () => {
   });
 
   test("a unit that existed before its package stays enabled", async () => {
-    const { systemctl } = await decide("", { "state/unit-etcd": "enabled" });
-    assert.deepEqual(systemctl, ["disable --quiet containerd"]);
+    assert.deepEqual((await decide("clients")).systemctl, ["disable --quiet containerd"]);
+    assert.deepEqual((await decide("clients", { "state/unit-containerd": "enabled" })).systemctl, []);
   });
 
   const tests = {
@@ -282,7 +280,7 @@ describe("the decisions of bin/setup", () => {
     ["test e2e/c", " e2e/c", ["docker.io", "chromium"]],
     ["integration --verbose", " --tier integration --verbose", ["docker.io", "chromium", "flex"]],
     ["extended", " --tier extended", ["docker.io", "chromium", "flex", "mmdebstrap"]],
-    ["host install --keep", " --tier extended test/host/install --keep", ["mmdebstrap"]],
+    ["host install --keep", " --tier extended test/host/install --keep", ["docker.io", "mmdebstrap"]],
   ] as const) {
     test(`${args} gets only the packages that it needs`, async () => {
       const { installed, unpacked, ran } = await decide(args, tests);

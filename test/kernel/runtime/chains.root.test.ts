@@ -10,9 +10,12 @@ import { hasChain, leaseChain } from "../../../src/runtime/images/chains.ts";
 import { diskSpaceAt } from "../../../src/runtime/images/disk-space.ts";
 import { ContainerdImages } from "../../../src/runtime/images/store.ts";
 import type { LayerWork } from "../../../src/runtime/types.ts";
+import { withoutReleasePrograms } from "../../support/programs.ts";
 import { bench, busyboxTar } from "../../unit/runtime/support.ts";
 
 test("layers that are collected between the check and the lease are recreated", async (t) => {
+  // containerd 2 leases an existing snapshot when it refuses a commit, which leaves no race.
+  using _older = withoutReleasePrograms();
   await using b = await bench();
   const paths = containerdPaths({ root: `${b.dir}/root`, run: `${b.dir}/run` });
   const containerd = connectContainerd(paths.socket, "skein", diskSpaceAt(b.dir), paths);

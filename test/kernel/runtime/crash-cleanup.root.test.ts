@@ -13,6 +13,7 @@ import { startRuntime } from "../../../src/runtime/runtime.ts";
 import { processAny, readRecord } from "../../../src/runtime/tasks/encode.ts";
 import { unmountRootfs } from "../../../src/runtime/tasks/crash-cleanup.ts";
 import { makeFifos } from "../../../src/runtime/tasks/stdio.ts";
+import { withoutReleasePrograms } from "../../support/programs.ts";
 import { eventually } from "../../support/wait.ts";
 import { bench } from "../../unit/runtime/support.ts";
 
@@ -38,6 +39,8 @@ test("layers that a killed daemon left mounted are unmounted with their submount
 });
 
 test("a container is adopted although its shim is blocked on the FIFOs of a dead daemon's exec", async () => {
+  // The shim of containerd 2 does not block.
+  using _older = withoutReleasePrograms();
   await using b = await bench();
   const { pid } = await b.runtime.start(b.spec("busy", ["sleep", "100"]));
   const dir = `${b.dir}/run/io/busy-exec/cut`;

@@ -5,9 +5,9 @@ import { copyFileSync, mkdtempSync, readFileSync, renameSync, rmSync } from "nod
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import { test } from "node:test";
-import { findProgram } from "../../../src/base/process/programs.ts";
+import { bundledDir, findProgram } from "../../../src/base/process/programs.ts";
 import type { Runtime } from "../../../src/runtime/types.ts";
-import { newerDocker } from "../../support/newer-docker.ts";
+import { withoutReleasePrograms } from "../../support/programs.ts";
 import { eventually } from "../../support/wait.ts";
 import { bench, output } from "../../unit/runtime/support.ts";
 
@@ -15,11 +15,12 @@ const SHIM = "containerd-shim-runc-v2";
 
 test("containerd is restarted when its binary is replaced; containers keep running, and new ones start", async () => {
   const older = dirname(findProgram("containerd") ?? "");
-  const newer = join(dirname(newerDocker()), "../bin");
   using stack = new DisposableStack();
   const bin = stack.adopt(mkdtempSync(join(tmpdir(), "upgrade-")), (dir) => rmSync(dir, { recursive: true }));
   stack.adopt(process.env.PATH, (path) => void Object.assign(process.env, { PATH: path }));
   process.env.PATH = `${bin}:${process.env.PATH}`;
+  const newer = bundledDir();
+  stack.use(withoutReleasePrograms());
   /** As dpkg does it. */
   const install = (from: string) => {
     for (const name of ["containerd", SHIM]) copyFileSync(join(from, name), join(bin, `${name}.new`));

@@ -38,6 +38,7 @@ import { readDockerNode } from "../../../src/takeover/swarm/import.ts";
 import { swarmTakeover } from "../../../src/takeover/swarm/index.ts";
 import type { TakeoverFinding } from "../../../src/takeover/swarm/types.ts";
 import { dataKey, scratchDir } from "../../unit/takeover/raft-files.ts";
+import { withoutReleasePrograms } from "../../support/programs.ts";
 
 const SECRET = "the content of a secret";
 const lock = randomBytes(32);
@@ -159,6 +160,7 @@ test("an imported node is not ready until it has connected, so that the takeover
 test("an import whose store cannot be filled leaves nothing that the daemon would serve", async (t) => {
   const { location } = await dockerNode(t, true);
   const path = process.env.PATH;
+  using _none = withoutReleasePrograms();
   process.env.PATH = "/nowhere";
   await assert.rejects(swarmTakeover.importSwarm(location), /etcd/).finally(() => {
     process.env.PATH = path;

@@ -23,7 +23,7 @@ import { lacksLog, logSize, outputSince, readDataVersion, writeDataVersion } fro
 import { stopOrphanedEtcd } from "./orphans.ts";
 import { TlsFiles } from "./tls-files.ts";
 import { PeerSockets, type PeerSocketsOptions, peerUrl } from "./tunnel.ts";
-import { checkDataVersion, type EtcdVersion, skipSanFlag, supportedVersionOf } from "./version.ts";
+import { checkDataVersion, chooseEtcd, type EtcdVersion, skipSanFlag } from "./version.ts";
 
 export interface EtcdOptions {
   /** The swarm's state directory. */
@@ -372,10 +372,11 @@ export class EtcdSupervisor {
 
   /** On the previous client port, unless another process has taken it. */
   async #launch(signal: AbortSignal): Promise<void> {
-    const { name, binary, forceNewCluster } = this.#options;
+    const { name, forceNewCluster } = this.#options;
     // Each time: a package upgrade may have replaced the binary.
-    const version = await supportedVersionOf(binary);
-    checkDataVersion(version, readDataVersion(this.#dir));
+    const data = readDataVersion(this.#dir);
+    const { path: binary, version } = await chooseEtcd(this.#options.binary, data);
+    checkDataVersion(version, data);
     if (this.#hasServed && lacksLog(this.#dir)) {
       throw new MissingLog("etcd's data is damaged: its write-ahead log is missing");
     }

@@ -2,6 +2,7 @@
 import { execFile } from "node:child_process";
 import { promisify } from "node:util";
 import { errnoOf, messageOf, unavailable } from "../../../base/errors.ts";
+import { bundledProgram, compareVersions, findProgram } from "../../../base/process/programs.ts";
 
 export interface EtcdVersion {
   readonly major: number;
@@ -20,8 +21,31 @@ export function parseEtcdVersion(text: string): EtcdVersion | undefined {
   return match ? { text: match[1] ?? "", major: Number(match[2]), minor: Number(match[3]) } : undefined;
 }
 
-/** Throws unless the binary runs and has a supported version. */
-export async function supportedVersionOf(binary: string): Promise<EtcdVersion> {
+export interface EtcdProgram {
+  readonly path: string;
+  readonly version: EtcdVersion;
+}
+
+/**
+ * Chooses the etcd for data that was last served by the version `data`. All managers should run the same one, so the release's comes
+ * first. The one in PATH is for data that the release's would downgrade, or could reach only by skipping a minor version.
+ * Throws unless it runs and has a supported version.
+ */
+export async function chooseEtcd(binary: string, data?: EtcdVersion): Promise<EtcdProgram> {
+  const describe = async (path: string) => ({ path, version: await versionOf(path) });
+  const suits = ({ version }: EtcdProgram) =>
+    !data || (compareVersions(version.text, data.text) >= 0 && version.minor <= data.minor + 1);
+  const hosts = findProgram(binary);
+  const first = await describe(bundledProgram(binary) ?? hosts ?? binary);
+  if (suits(first) || !hosts || hosts === first.path) return first;
+  const second = await describe(hosts).catch(() => undefined);
+  return second && suits(second) ? second : first;
+}
+
+/** The version that a new manager would run. */
+export const supportedVersionOf = async (binary: string): Promise<EtcdVersion> => (await chooseEtcd(binary)).version;
+
+async function versionOf(binary: string): Promise<EtcdVersion> {
   const { stdout } = await promisify(execFile)(binary, ["--version"], { timeout: TIMEOUT_MS }).catch((error) => {
     const reason = errnoOf(error) === "ENOENT" ? "is it installed?" : messageOf(error).trim();
     throw unavailable(`etcd (${binary}) could not be started: ${reason}`);

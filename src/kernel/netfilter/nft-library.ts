@@ -1,0 +1,33 @@
+/** Chooses between the release's libnftables and the host's. */
+import { existsSync, readFileSync } from "node:fs";
+import { machine } from "node:os";
+import { join } from "node:path";
+import koffi from "koffi";
+import { bundledDir } from "../../base/process/programs.ts";
+
+const SONAME = "libnftables.so.1";
+/** In the order of their dependencies. The loader does not search for a library that is loaded already. */
+const dependencies = ["libgmp.so.10", "libjansson.so.4", "libmnl.so.0", "libnftnl.so.11", "libxtables.so.12"];
+const hostDirs = [`/usr/lib/${machine()}-linux-gnu`, "/usr/lib64", "/usr/lib"];
+/** The library does not report its version. This function came with 1.0.9, which is newer than the release's. */
+const NEWER_SYMBOL = "nft_ctx_input_get_flags";
+
+/**
+ * The files to load, libnftables last. A newer library of the host is preferred, because the host's other rules were written with
+ * it, and an older one may be unable to read them.
+ */
+export function nftLibraryFiles(bundled = join(bundledDir(), "lib/nftables"), dirs = hostDirs): string[] {
+  if (!existsSync(join(bundled, SONAME))) return [SONAME];
+  const hosts = dirs.map((dir) => join(dir, SONAME)).find(existsSync);
+  if (hosts && readFileSync(hosts).includes(NEWER_SYMBOL)) return [hosts];
+  return [...dependencies, SONAME].map((name) => join(bundled, name));
+}
+
+type Library = ReturnType<typeof koffi.load>;
+/** koffi unloads a library that is no longer referenced. */
+let loaded: Library[] | undefined;
+
+export function openNftLibrary(): Library {
+  loaded ??= nftLibraryFiles().map((file) => koffi.load(file));
+  return loaded.at(-1) as Library;
+}
