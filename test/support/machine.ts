@@ -7,7 +7,7 @@
  *   const one = await site.machine("one");
  *   await one.run("systemctl is-system-running");
  *
- * The dependencies of Skein's package are in apt's cache, so `apt-get install` works offline.
+ * Some packages are in apt's cache, so their `apt-get install` works offline.
  */
 import assert from "node:assert/strict";
 import { type ChildProcess, spawn, spawnSync } from "node:child_process";
@@ -22,20 +22,19 @@ import { flags } from "./flags.ts";
 import { eventually } from "./wait.ts";
 
 const cache = new URL("../../.cache/hosts", import.meta.url).pathname;
-const debian = flags.with.debian ?? "bookworm";
-const base = join(cache, debian);
+const defaultDebian = flags.with.debian ?? "bookworm";
 /** Moves a command into the machine's cgroup, which entering its namespaces does not do. */
 const ENTER = `for tree in /sys/fs/cgroup /sys/fs/cgroup/systemd; do
   [ ! -e $tree/user.slice/cgroup.procs ] || echo $$ >$tree/user.slice/cgroup.procs
 done`;
-const sources = [debian, `${debian}-updates`]
-  .map((suite) => `deb http://deb.debian.org/debian ${suite} main\n`)
-  .concat(`deb http://deb.debian.org/debian-security ${debian}-security main\n`);
+const sourcesOf = (debian: string) =>
+  [debian, `${debian}-updates`]
+    .map((suite) => `deb http://deb.debian.org/debian ${suite} main\n`)
+    .concat(`deb http://deb.debian.org/debian-security ${debian}-security main\n`)
+    .join("");
 const included = "systemd,systemd-sysv,dbus,iproute2,ca-certificates,procps,less,netbase,ifupdown,busybox-static";
-/** The dependencies of Skein's package, and other software that hosts commonly run. */
-const cached = "libnftables1 containerd runc crun tini systemd-resolved firewalld docker.io needrestart";
-/** The base tree is rebuilt when these lists change. */
-const recipe = `${sources.join("")}${included}\n${cached}\n`;
+/** The dependencies of Skein's earlier packages, and other software that hosts commonly run. */
+const cached = "libnftables1 containerd runc crun tini systemd-resolved firewalld docker.io needrestart rpm";
 
 export interface Outcome {
   readonly code: number;
@@ -50,14 +49,19 @@ function host(command: string, ...args: string[]): string {
   return stdout;
 }
 
-/** Builds the base tree from which machines are copied. */
-function makeBase(): void {
-  if (readFileIfAny(`${base}.recipe`) === recipe) return;
+/**
+ * Returns the directory `name` with a minimal Debian, in which `included` are installed, and `cached` can be installed offline. It is
+ * rebuilt when these lists change.
+ */
+export function debianTree(name: string, debian: string, included: string, cached: string): string {
+  const base = join(cache, name);
+  const recipe = `${sourcesOf(debian)}${included}\n${cached}\n`;
+  if (readFileIfAny(`${base}.recipe`) === recipe) return base;
   mkdirSync(cache, { recursive: true });
   const fresh = `${base}.new`;
   for (const old of [base, fresh]) rmSync(old, { recursive: true, force: true });
   const list = join(cache, "sources.list");
-  writeFileSync(list, sources.join(""));
+  writeFileSync(list, sourcesOf(debian));
   host(
     "mmdebstrap",
     "--quiet",
@@ -75,6 +79,7 @@ function makeBase(): void {
   rmSync(join(fresh, "etc/resolv.conf"));
   renameSync(fresh, base);
   writeFileSync(`${base}.recipe`, recipe);
+  return base;
 }
 
 /** The prefix of the resources that a test process creates on this machine. */
@@ -108,7 +113,8 @@ function removeCgroup(path: string): void {
 }
 
 /** Performs the part of `openSite` that needs a network. */
-export const prepareMachines = (): void => madeOnce(makeBase);
+export const prepareMachines = (debian = defaultDebian): string =>
+  madeOnce(() => debianTree(debian, debian, included, cached));
 
 export interface Site extends AsyncDisposable {
   /** The machines' gateway and DNS server, on the bridge in its own network namespace. */
@@ -117,7 +123,7 @@ export interface Site extends AsyncDisposable {
    * Boots a machine with the next address. With cgroup v2 it has only the controllers that this machine has not bound
    * to v1. Debian 13 no longer boots with v1.
    */
-  machine(name: string, cgroups?: 1 | 2): Promise<Machine>;
+  machine(name: string, cgroups?: 1 | 2, debian?: string): Promise<Machine>;
 }
 
 /** `trees` is the directory for the machines' files. Engines inside need it not to be on overlayfs. */
@@ -133,7 +139,8 @@ export async function openSite(subnet: string, { trees: dir = cache } = {}): Pro
   host("ip", "-n", id, "addr", "add", `${gateway.address}/24`, "dev", "switch");
   return {
     gateway,
-    async machine(name, cgroups = 2) {
+    async machine(name, cgroups = 2, debian = defaultDebian) {
+      const base = prepareMachines(debian);
       const made = new Machine(`${id}-${name}`, name, `${net}.${11 + machines.length}`, id, cgroups, dir);
       machines.push(made);
       host("cp", "-a", "--reflink=auto", base, made.root);

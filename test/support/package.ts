@@ -1,11 +1,13 @@
 /**
- * Builds Skein's .deb for tests when it is out of date, repacks it as other versions, and runs the manual's commands.
+ * Builds Skein's packages for tests when they are out of date, repacks the .deb as other versions, and runs the manual's commands.
  */
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
 import { existsSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import type { Architecture } from "../../packaging/debian-archive.ts";
+import { fileNames, type formats } from "../../packaging/formats.ts";
 import { flags } from "./flags.ts";
 import type { Machine, Outcome } from "./machine.ts";
 import { madeOnce } from "./fixture-cache.ts";
@@ -21,28 +23,30 @@ function run(command: string, ...args: string[]): void {
   if (status !== 0) throw new Error(`${command} ${args.join(" ")}: ${error ?? stderr}`);
 }
 
-const own = join(root, `packages/skein_${version}_amd64.deb`);
-const npmOwn = join(root, `packages/skein-${version}.tgz`);
 const parts = ["bin/node", "bin/skein", "bin/skeind", "dist", "etc", "packaging"];
 
+type Format = keyof typeof formats | "npm";
+
+/** Returns the current version's package, which is built if it is out of date. */
+export function builtPackage(format: Format, architecture: Architecture = "amd64"): string {
+  const file = join(root, "packages", format === "npm" ? `skein-${version}.tgz` : fileNames(architecture)[format]);
+  return madeOnce(() => {
+    run("bin/build");
+    const newer = spawnSync("find", [...parts, "-type", "f", "-newer", file], { cwd: root, encoding: "utf8" });
+    if (!existsSync(file) || newer.stdout !== "")
+      run("bin/node", "packaging/build.ts", "--format", format, "--arch", architecture);
+    return file;
+  });
+}
+
 /**
- * Returns the package of an existing version. `--with package=PATH` names a prebuilt one of the current version, for machines
+ * Returns the .deb of an existing version. `--with package=PATH` names a prebuilt one of the current version, for machines
  * that cannot build it.
  */
 export const packageOf = (wanted: string): string =>
-  wanted === version ? (flags.with.package ?? madeOnce(made)) : join(repacks, `${wanted}.deb`);
+  wanted === version ? (flags.with.package ?? builtPackage("deb")) : join(repacks, `${wanted}.deb`);
 
-export function npmPackage(): string {
-  madeOnce(made);
-  return npmOwn;
-}
-
-function made(): string {
-  run("bin/build");
-  const newest = spawnSync("find", [...parts, "-type", "f", "-newer", own], { cwd: root, encoding: "utf8" });
-  if (!existsSync(own) || !existsSync(npmOwn) || newest.stdout !== "") run("bin/node", "packaging/build.ts");
-  return own;
-}
+export const npmPackage = (): string => builtPackage("npm");
 
 /** Asserts that the manual contains a command, and returns it with its placeholders substituted. */
 export function documented(command: string, values: Readonly<Record<string, string>> = {}): string {
