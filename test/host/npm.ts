@@ -42,7 +42,12 @@ test("both packages contain the license and the notices of the software in them"
   run("dpkg-deb", "--extract", packageOf(version), tree);
   run("tar", "-C", tree, "-xf", npmPackage());
   const bundled = [/^@grpc\/grpc-js \d/m, /^preact \d/m];
-  const copied = [/^node-linux-\w+ \d/m, /^koffi \d/m, /^Debian's package etcd-server 3/m, /^Debian's package docker-cli /m];
+  const copied = [
+    /^node-linux-\w+ \d/m,
+    /^koffi \d/m,
+    /^Debian's package etcd-server 3/m,
+    /^Debian's package docker-cli /m,
+  ];
   for (const [directory, titles] of [
     ["usr/share/doc/skein", [...bundled, ...copied]],
     ["package", bundled],

@@ -6,7 +6,6 @@
  * namespace's socket is duplicated onto that number. This also saves creating a context, and waiting for its socket to
  * close, on every namespace switch.
  */
-import koffi from "koffi";
 import { KernelError } from "../error.ts";
 import * as libc from "../libc.ts";
 import { NETLINK_NETFILTER } from "../netlink/socket.ts";
@@ -25,7 +24,7 @@ type RunScript = ((ctx: unknown, script: string) => number) & {
 export type NftLibrary = ReturnType<typeof loadNftLibrary>;
 
 export function loadNftLibrary() {
-  let lib: ReturnType<typeof koffi.load>;
+  let lib: ReturnType<typeof openNftLibrary>;
   try {
     lib = openNftLibrary();
   } catch {
