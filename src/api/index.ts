@@ -25,6 +25,7 @@ import { createHttpServer } from "./http/server.ts";
 import { DOCKER_RELEASE } from "./http/version.ts";
 import { imageRoutes } from "./images.ts";
 import { networkRoutes } from "./networks.ts";
+import { pluginRoutes } from "./plugins.ts";
 import { showRoutes } from "./show.ts";
 import { streamRoutes } from "./streams.ts";
 import { ImagePins, imageTransferRoutes } from "./swarm/image-transfer.ts";
@@ -71,6 +72,7 @@ export function apiRoutes(options: ApiOptions): ApiRoute[] {
     ...volumeTransferRoutes(engine),
     ...currentIfPossible(() => engine.swarm, networkRoutes(engine)),
     ...volumeRoutes(engine),
+    ...pluginRoutes(engine),
     ...allSwarmRoutes({
       node: () => engine.swarm,
       interfaces,

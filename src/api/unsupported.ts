@@ -1,8 +1,7 @@
 /**
  * Docker routes that Skein does not implement. They return a 501 that names the feature instead of "page not found".
  */
-import { notFound, notImplemented } from "../base/errors.ts";
-import { json } from "./http/reply.ts";
+import { notImplemented } from "../base/errors.ts";
 import { type ApiRoute, type Method, route } from "./http/router.ts";
 
 const refuse = (method: Method, pattern: string, what: string): ApiRoute =>
@@ -15,11 +14,4 @@ export const unsupportedRoutes: ApiRoute[] = [
   refuse("GET", "/containers/:name*/checkpoints", "checkpoints"),
   refuse("POST", "/containers/:name*/checkpoints", "checkpoints"),
   refuse("DELETE", "/containers/:name*/checkpoints/:checkpoint", "checkpoints"),
-  route("GET", "/plugins", () => json([])),
-  refuse("POST", "/plugins/:rest*", "plugins"),
-  route("GET", "/plugins/:name*/json", ({ params }) => {
-    throw notFound(`plugin ${JSON.stringify(params.name)} not found`);
-  }),
-  refuse("GET", "/plugins/:rest*", "plugins"),
-  refuse("DELETE", "/plugins/:rest*", "plugins"),
 ];

@@ -18,6 +18,7 @@ import { waitFor } from "../base/time/slow-wait-log.ts";
 import { createBuilder } from "../builder/builder.ts";
 import { createBuildkit } from "../builder/buildkit/buildkit.ts";
 import { createEngine } from "../engine/engine.ts";
+import { dockerPluginDirectories } from "../engine/plugins/discovery.ts";
 import { systemAddress } from "../engine/swarm/address.ts";
 import { createSwarmHost } from "../engine/swarm/host.ts";
 import { findRsync } from "../engine/volumes/transfer/rsync.ts";
@@ -220,6 +221,7 @@ async function start(
       root: config.dataRoot,
       run: config.runDir,
       log: log.with({ room: "engine" }),
+      pluginDirectories: dockerPluginDirectories,
       hostname: config.hostname,
       labels: config.labels,
       genericResources: config.genericResources,

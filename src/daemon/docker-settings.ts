@@ -132,7 +132,7 @@ export const fixedSettings: readonly FixedSetting[] = [
     alias: "containerd-plugin-namespace",
     kind: "text",
     accepted: ["*"],
-    why: "there are no managed plugins",
+    why: "plugins run in the namespace of the containers",
     place: true,
   },
   {

@@ -8,6 +8,7 @@ import type { SwarmNode } from "../swarm/types.ts";
 import type { ContainerStore } from "./store/containers.ts";
 import type { ContainerDefaults } from "./defaults.ts";
 import type { DiskPressure } from "./disk-pressure.ts";
+import type { PluginHost } from "./plugins/host.ts";
 import type { DeferredCleanup } from "./deferred-cleanup.ts";
 import type { ActionCounters } from "./action-counters.ts";
 import type { NetworkDirectory } from "./store/networks.ts";
@@ -52,6 +53,7 @@ export interface EngineContext {
   readonly unshownDockerPaths: readonly string[];
   readonly diskPressure: DiskPressure;
   readonly volumes: VolumeStore;
+  readonly plugins: PluginHost;
   readonly networks: NetworkDirectory;
   /** Serializes the changes of each container. */
   readonly locks: KeyedMutex;

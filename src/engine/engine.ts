@@ -22,6 +22,7 @@ import { powerOff } from "./containers/lifecycle/power-off.ts";
 import { ContainerStore, volumeUsers } from "./store/containers.ts";
 import { restoreContainers } from "./containers/lifecycle/restore.ts";
 import { adoptTaskFiles } from "./containers/files/task-files.ts";
+import { activeUsers } from "./containers/files/volume-mounts.ts";
 import type { ConnectedSwarm, EngineContext, EnginePaths } from "./context.ts";
 import { type ContainerDefaults, containerDefaults } from "./defaults.ts";
 import { DiskPressure } from "./disk-pressure.ts";
@@ -35,12 +36,16 @@ import { Forwarding } from "./logs/forward/forwarding.ts";
 import { ActionCounters } from "./action-counters.ts";
 import { NetworkDirectory } from "./store/networks.ts";
 import { createNetworks } from "./networks/networks.ts";
+import type { PluginDirectories } from "./plugins/discovery.ts";
+import { PluginHost } from "./plugins/host.ts";
 import { localPathEvent } from "./swarm/blocked-paths.ts";
 import { createTransfers } from "./swarm/volumes/local.ts";
 import { type ApiRange, createSystem } from "./system/system.ts";
 import type { Engine } from "./types.ts";
+import { createPlugins } from "./volumes/plugins.ts";
 import { VolumeStore } from "./store/volumes.ts";
 import { sweepParts } from "./containers/files/volume-subpath.ts";
+import { handleLostVolume } from "./containers/lifecycle/lost-volume.ts";
 import { createVolumes } from "./volumes/volumes.ts";
 import { formerDockerRoot, showAtDockerPaths } from "./former-docker-root.ts";
 
@@ -53,6 +58,8 @@ interface EngineOptions {
   readonly run: string;
   /** For tests. */
   readonly dockerRoot?: string;
+  /** Where legacy plugins announce themselves. Default: nowhere. */
+  readonly pluginDirectories?: PluginDirectories;
   readonly log: Logger;
   readonly clock?: Clock;
   /** Default: the kernel's current host name. */
@@ -86,6 +93,18 @@ export async function createEngine(options: EngineOptions): Promise<Engine & { r
   const leftovers = new DeferredCleanup(clock, log);
   const forwarding = new Forwarding(join(options.root, "unsent-logs"), clock, log, leftovers);
   const registry = new ContainerStore(paths.containers, log, leftovers, forwarding);
+  const volumes = new VolumeStore(paths.volumes, clock, log, (name) => volumeUsers({ registry }, name));
+  const plugins = new PluginHost({
+    runtime,
+    clock,
+    log,
+    paths,
+    directories: options.pluginDirectories ?? { sockets: [], specs: [] },
+    store: volumes,
+    hostname: () => options.hostname ?? hostname(),
+    isInUse: (name) => activeUsers({ registry }, name).length + registry.mayUse(name).length > 0,
+    usersOf: (name) => volumeUsers({ registry }, name),
+  });
   const ctx: EngineContext = {
     id: engineId(options.root),
     runtime,
@@ -103,7 +122,8 @@ export async function createEngine(options: EngineOptions): Promise<Engine & { r
     leftovers,
     unshownDockerPaths: showAtDockerPaths(paths.root),
     diskPressure: new DiskPressure([paths.root, join(paths.root, "containerd"), paths.volumes], clock, log),
-    volumes: new VolumeStore(paths.volumes, clock, log, (name) => volumeUsers(ctx, name)),
+    volumes,
+    plugins,
     networks: new NetworkDirectory(network, () => swarm?.networks),
     locks: new ContainerLocks(registry),
     ending: new AbortController(),
@@ -121,6 +141,8 @@ export async function createEngine(options: EngineOptions): Promise<Engine & { r
   adoptTaskFiles(ctx);
   forwarding.load();
   await restoreContainers(ctx);
+  plugins.mounts.lost.on((name) => handleLostVolume(ctx, name));
+  plugins.start();
   runtime.sweep();
   await ctx.diskPressure.check();
   return {
@@ -131,6 +153,7 @@ export async function createEngine(options: EngineOptions): Promise<Engine & { r
     images: ctx.counters.timedImages(createImages(ctx, () => pinnedByServices(ctx))),
     volumes: createVolumes(ctx),
     transfers: createTransfers(ctx),
+    plugins: createPlugins(ctx),
     networks: createNetworks(ctx),
     system: createSystem(ctx, {
       api: options.api,
@@ -160,6 +183,7 @@ export async function createEngine(options: EngineOptions): Promise<Engine & { r
         container.health?.stop();
         container.run?.logBuffer.handOver();
       }
+      await plugins[Symbol.asyncDispose]();
       await registry.allWritten();
       await history[Symbol.asyncDispose]();
       forwarding[Symbol.dispose]();

@@ -35,6 +35,7 @@ export interface EngineEvent {
     | "image"
     | "network"
     | "volume"
+    | "plugin"
     | "daemon"
     | "service"
     | "node"
@@ -57,6 +58,7 @@ export interface Engine extends AsyncDisposable {
   readonly volumes: Volumes;
   /** This node's side of moving volumes. */
   readonly transfers: NodeTransfers;
+  readonly plugins: Plugins;
   readonly networks: Networks;
   readonly system: System;
   readonly events: Events;
@@ -290,6 +292,8 @@ export interface ContainerStatus {
   readonly status: "created" | "running" | "paused" | "restarting" | "exited" | "removing" | "dead";
   /** A `docker restart` is in progress, so an exit is not final. */
   readonly restartRequested?: boolean;
+  /** A plugin is still unmounting one of its volumes. `wait` waits for that. */
+  readonly isUnmounting?: boolean;
   readonly pid: number;
   readonly exitCode: number;
   readonly oomKilled: boolean;
@@ -354,10 +358,43 @@ export interface Images {
 
 export interface Volumes {
   create(request: VolumeCreate): Promise<Json>;
-  list(filters: Filters): Promise<{ Volumes: Json[]; Warnings: null }>;
+  list(filters: Filters): Promise<{ Volumes: Json[]; Warnings: string[] | null }>;
   inspect(name: string): Promise<Json>;
   remove(name: string, force: boolean): Promise<void>;
   prune(filters: Filters, version?: string): Promise<{ VolumesDeleted: string[]; SpaceReclaimed: number }>;
+}
+
+/** A plugin in a registry. */
+export interface PluginSource {
+  readonly remote: string;
+  readonly auth: RegistryAuth | undefined;
+  readonly signal: AbortSignal;
+}
+
+export interface PluginDownload {
+  /** The plugin's name on this host. */
+  readonly name: string;
+  readonly progress: AsyncIterable<Json>;
+}
+
+type Privileges = { Name: string; Description: string; Value: string[] }[];
+
+export interface Plugins {
+  /** The installed volume plugins, legacy and managed, whether or not they respond. */
+  volumeDrivers(): string[];
+  onVolumeDriversChange(listener: () => void): () => void;
+  list(filters: Filters): Json[];
+  inspect(ref: string): Json;
+  privileges(source: PluginSource): Promise<Privileges>;
+  create(name: string, archive: Readable): Promise<void>;
+  install(alias: string, source: PluginSource, granted: Privileges): PluginDownload;
+  upgrade(ref: string, source: PluginSource, granted: Privileges): PluginDownload;
+  push(ref: string, access: Omit<PluginSource, "remote">): AsyncIterable<Json>;
+  set(ref: string, assignments: readonly string[]): Promise<void>;
+  /** `timeout` is in seconds; 0 selects the default. */
+  enable(ref: string, timeout: number): Promise<void>;
+  disable(ref: string, force: boolean): Promise<void>;
+  remove(ref: string, force: boolean): Promise<void>;
 }
 
 export interface ContainerList {

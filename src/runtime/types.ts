@@ -399,6 +399,8 @@ export interface RootfsSpec {
   readonly imageId: string;
   /** A chain id to use instead of the image's layers. */
   readonly chain?: string;
+  /** A directory of this host to use instead of any layers. It is written in place, and outlives the container. */
+  readonly directory?: string;
   /** Images whose layers must be retained for the container's lifetime, even if they are untagged. */
   readonly mountedImages?: readonly string[];
 }
@@ -421,6 +423,8 @@ export interface ContainerSpec extends RootfsSpec {
   readonly labels: Record<string, string>;
   /** Absent: the host's network namespace. */
   readonly netnsPath?: string;
+  /** Without `netnsPath`: a new network namespace instead of the host's. */
+  readonly hasEmptyNetwork?: boolean;
   /** Files the engine wrote for it: bind-mounted over /etc/hosts, /etc/hostname, /etc/resolv.conf. */
   readonly etc?: { hosts: string; hostname: string; resolvConf: string };
   readonly mounts: Mount[];

@@ -104,6 +104,16 @@ export const nodeStorageOf = (task: Task): TaskStorage[] =>
     ({ source, writable, isLocalVolume }) => isLocalVolume || (writable && isBindPath(source)),
   );
 
+/** What `skein.placement.stay` pins. A plugin's volume may be on the node's disks, whatever scope the plugin reports. */
+export const pinnableStorageOf = (task: Task): TaskStorage[] =>
+  storageOf({ ...task, nodeId: "" }).filter(
+    ({ mount, source, writable, isLocalVolume }) =>
+      isLocalVolume || isPluginVolume(mount) || (writable && isBindPath(source)),
+  );
+
+export const isPluginVolume = ({ type, volumeOptions }: Mount): boolean =>
+  type === Mount_Type.VOLUME && !["", "local"].includes(volumeOptions?.driverConfig?.name ?? "");
+
 export const isBindPath = (source: string): boolean => source.startsWith("/");
 
 /** "volume data" or "bind mount /srv/data", for messages. */

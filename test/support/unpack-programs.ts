@@ -35,6 +35,8 @@ const packages: Record<string, Package> = {
     command: '"$root/usr/sbin/rsyslogd" -M "$root"/usr/lib/*-linux-gnu/rsyslog/',
   },
   bindfs: { programs: ["bindfs"] },
+  rclone: { programs: ["rclone"], exact: true, standalone: true },
+  fuse3: { programs: ["fusermount3"], exact: true, standalone: true },
   zstd: { programs: ["zstd"] },
   "iputils-ping": { programs: ["ping"] },
   "bind9-dnsutils": { programs: ["dig", "nslookup"] },

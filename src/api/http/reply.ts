@@ -10,7 +10,13 @@ export type Reply =
    * Streams one JSON document per item. An error ends the stream with Docker's error object. With `patient`, the status
    * line is deferred until the first document, so an earlier error gets its own status code.
    */
-  | { kind: "jsonStream"; items: AsyncIterable<unknown>; contentType: string; patient: boolean }
+  | {
+      kind: "jsonStream";
+      items: AsyncIterable<unknown>;
+      contentType: string;
+      patient: boolean;
+      headers?: Record<string, string>;
+    }
   | { kind: "bytes"; contentType: string; body: Readable | AsyncIterable<Uint8Array>; headers?: Record<string, string> }
   /** Hijacks the connection: 101 if the client requested an upgrade, otherwise 200 and a raw body. */
   | { kind: "hijack"; contentType: string; run: (stream: Hijacked) => Promise<void> }
@@ -24,12 +30,13 @@ export const json = (value: unknown, status = 200): Reply => ({ kind: "json", st
 export const text = (body: string, status = 200): Reply => ({ kind: "text", status, text: body });
 export const jsonStream = (
   items: AsyncIterable<unknown>,
-  options: { patient?: boolean; contentType?: string } = {},
+  options: { patient?: boolean; contentType?: string; headers?: Record<string, string> } = {},
 ): Reply => ({
   kind: "jsonStream",
   items,
   contentType: options.contentType ?? "application/json",
   patient: options.patient ?? false,
+  ...(options.headers && { headers: options.headers }),
 });
 export const bytes = (
   contentType: string,

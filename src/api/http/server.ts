@@ -18,12 +18,11 @@ import { acceptLfRequest } from "./lf-requests.ts";
 import { refuseForeignPages } from "./origin.ts";
 import type { Reply } from "./reply.ts";
 import { ApiRequest } from "./request.ts";
-import type { Match, Router } from "./router.ts";
+import type { ApiRoute, Match, Router } from "./router.ts";
 import { httpServer } from "./tls.ts";
 import { upgradeBody } from "./upgrade-body.ts";
 import { checkVersion, MAX_API, splitVersion } from "./version.ts";
 import { acceptWebSocket, hijackedWebSocket, wantsWebSocket } from "./websocket.ts";
-import type { ApiRoute } from "./router.ts";
 
 export interface HttpOptions {
   readonly router: Router;
@@ -230,7 +229,7 @@ async function sendJsonStream(
   const [before, after] = reply.contentType === "application/json-seq" ? ["\x1e", "\n"] : ["", "\r\n"];
   const write = (document: unknown) => response.write(`${before}${JSON.stringify(document)}${after}`);
   const begin = () => {
-    response.writeHead(200, { "Content-Type": reply.contentType });
+    response.writeHead(200, { "Content-Type": reply.contentType, ...reply.headers });
     response.flushHeaders();
   };
   if (!reply.patient) begin();

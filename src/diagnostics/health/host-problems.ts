@@ -102,7 +102,7 @@ function storageProblems(ctx: EngineContext): HostProblem[] {
     ...(outer ? [problem("data-root-nested", { what: nested })] : []),
     ...ctx.unshownDockerPaths.map((what) => problem("docker-paths", { what, root })),
     ...(ctx.diskPressure.problem ? [problem("disk-full", { what: ctx.diskPressure.problem })] : []),
-    ...unreadable.map((what) => problem("record-unreadable", { what })),
+    ...[...unreadable, ...ctx.plugins.unread].map((what) => problem("record-unreadable", { what })),
     ...ctx.leftovers.list().map((what) => problem("removal-failed", { what })),
   ];
 }

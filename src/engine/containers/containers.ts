@@ -58,7 +58,10 @@ export function createContainers(ctx: EngineContext): Containers {
     },
     wait(ref, condition, signal) {
       const container = get(ref);
-      const end = waitFor(container, condition, signal).finally(() => ctx.registry.written(container.id));
+      const end = waitFor(container, condition, signal).finally(() => {
+        const written = ctx.registry.written(container.id);
+        return container.unmounting ? Promise.all([written, container.unmounting]) : written;
+      });
       return { exit: end.then(({ exitCode }) => ({ StatusCode: exitCode })) };
     },
     update: async (ref, change) => update(ctx, get(ref), change),

@@ -43,7 +43,7 @@ export function mountDocument(mount: MountPoint): Json {
     ...(mount.name && { Name: mount.name }),
     Source: mount.source,
     Destination: mount.target,
-    ...(mount.type === "volume" && { Driver: "local" }),
+    ...(mount.type === "volume" && { Driver: mount.driver ?? "local" }),
     Mode: mount.mode,
     RW: mount.rw,
     Propagation: mount.propagation,

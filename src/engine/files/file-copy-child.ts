@@ -6,6 +6,6 @@ import { populateIfEmpty } from "./populate.ts";
 
 serveSubprocessJob((job: FilesJob) =>
   job.kind === "fill"
-    ? populateIfEmpty(job.volume, job.from, job.subpath)
+    ? populateIfEmpty(job.volume, job.from, job.subpath, job.isForeign)
     : runInRootfs(`/proc/self/fd/${INHERITED_FD}`, job, { input: process.stdin, output: process.stdout }),
 );

@@ -4,15 +4,21 @@
  * heartbeats.
  */
 import { closeSync, openSync } from "node:fs";
-import { type JobStreams, siblingProgram, runInSubprocess } from "../../base/process/subprocess-job.ts";
+import { type JobStreams, runInSubprocess, siblingProgram } from "../../base/process/subprocess-job.ts";
 import { hasNetworkFsIn } from "../../kernel/mounts/network-fs.ts";
-import { runInRootfs, type RootfsOperation } from "./rootfs-ops.ts";
+import { type RootfsOperation, runInRootfs } from "./rootfs-ops.ts";
 import type { Json } from "../types.ts";
 import { populateIfEmpty } from "./populate.ts";
 
 export type FilesJob =
   | RootfsOperation
-  | { readonly kind: "fill"; readonly volume: string; readonly from: string; readonly subpath: string };
+  | {
+      readonly kind: "fill";
+      readonly volume: string;
+      readonly from: string;
+      readonly subpath: string;
+      readonly isForeign: boolean;
+    };
 export type InRoot = (job: RootfsOperation, streams?: JobStreams) => Promise<Json>;
 
 const program = siblingProgram(import.meta.url, "file-copy-child");
@@ -27,8 +33,8 @@ export function jobsIn(root: string, mayBeRemote: boolean): InRoot {
   };
 }
 
-export async function populateVolume(volume: string, from: string, subpath: string): Promise<void> {
-  if (hasNetworkFsIn(volume))
-    await runInSubprocess(program, { kind: "fill", volume, from, subpath } satisfies FilesJob);
+export async function populateVolume(volume: string, from: string, subpath: string, isForeign = false): Promise<void> {
+  if (isForeign || hasNetworkFsIn(volume))
+    await runInSubprocess(program, { kind: "fill", volume, from, subpath, isForeign } satisfies FilesJob);
   else await populateIfEmpty(volume, from, subpath);
 }

@@ -5,7 +5,19 @@
  * the next daemon finishes the move.
  */
 import { execFile } from "node:child_process";
-import { linkSync, lstatSync, readlinkSync, renameSync, statSync, symlinkSync, unlinkSync, utimesSync } from "node:fs";
+import {
+  chmodSync,
+  chownSync,
+  mkdirSync,
+  linkSync,
+  lstatSync,
+  readlinkSync,
+  renameSync,
+  statSync,
+  symlinkSync,
+  unlinkSync,
+  utimesSync,
+} from "node:fs";
 import { readdir } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { promisify } from "node:util";
@@ -14,7 +26,9 @@ import { errnoOf, SkeinError } from "../../base/errors.ts";
 import { isEmptyDirectory } from "../../base/storage/file.ts";
 import { removeTreeLater } from "../../base/storage/remove-tree.ts";
 import { mountPointsIn } from "../../kernel/mounts/mount.ts";
+import { extract } from "./extract.ts";
 import { openInRoot } from "./rootpath.ts";
+import { archiveStream, pack } from "./tar.ts";
 
 const run = promisify(execFile);
 /** The staging directory inside a volume that is a separate disk or a host directory. */
@@ -22,6 +36,35 @@ const INSIDE = ".skein-new";
 /** The name suffix of a completed staging copy. */
 const COMPLETE_SUFFIX = "-whole";
 const isEmpty = (dir: string): boolean => isEmptyDirectory(dir, INSIDE);
+
+interface Copier {
+  /** Creates `to` with the files of `from`. */
+  tree(from: string, to: string): Promise<unknown>;
+  /** Gives `to` the owner and mode of the empty directory `from`. */
+  attributes(from: string, to: string): Promise<unknown>;
+}
+
+const copyAll = (from: string, to: string) => run("cp", ["-aT", "--", from, to]);
+const exactCopier: Copier = { tree: copyAll, attributes: copyAll };
+
+/** For plugins. `cp` sets modes through ACLs, which some FUSE file systems answer with EIO. */
+const plainCopier: Copier = {
+  async tree(from, to) {
+    mkdirSync(to);
+    using source = openInRoot(from, "/");
+    await extract(
+      to,
+      "/",
+      archiveStream((out) => pack(source.fd, ".", out)),
+    );
+    await plainCopier.attributes(from, to);
+  },
+  async attributes(from, to) {
+    const [wanted, actual] = [statSync(from), statSync(to)];
+    if (wanted.uid !== actual.uid || wanted.gid !== actual.gid) chownSync(to, wanted.uid, wanted.gid);
+    if (wanted.mode !== actual.mode) chmodSync(to, wanted.mode & 0o7777);
+  },
+};
 
 /** The staging directory next to a volume. */
 const stagingDir = (volume: string): string => join(dirname(volume), "new");
@@ -41,28 +84,32 @@ export async function finishPopulate(volume: string): Promise<void> {
   if (isPart) unlinkSync(subpathMarker(volume));
 }
 
-/** With `subpath`, populates only that directory of the volume, if it exists. */
-export async function populateIfEmpty(volume: string, from: string, subpath = ""): Promise<void> {
-  if (isPopulateInterrupted(volume)) await finishPopulate(volume);
+/**
+ * With `subpath`, populates only that directory of the volume, if it exists. `isForeign`: the directory around the volume
+ * is a plugin's, and is not touched.
+ */
+export async function populateIfEmpty(volume: string, from: string, subpath = "", isForeign = false): Promise<void> {
+  if (!isForeign && isPopulateInterrupted(volume)) await finishPopulate(volume);
   using place = openPlace(volume, subpath);
   if (!place) return;
   const { dir, path } = place;
-  const isOnMount = mountPointsIn(volume).some((at) => `${path}/`.startsWith(`${at}/`));
+  const isOnMount = isForeign || mountPointsIn(volume).some((at) => `${path}/`.startsWith(`${at}/`));
   const copy = isOnMount ? join(dir, INSIDE) : stagingDir(volume);
-  if (isOnMount) await finish(copy, dir);
+  const copier = isForeign ? plainCopier : exactCopier;
+  if (isOnMount) await finish(copy, dir, copier);
   if (!isEmpty(dir)) return;
   // The source is empty, so this only sets the directory's owner, mode and times and needs no staging.
   if (isEmpty(from)) {
-    await run("cp", ["-aT", "--", from, dir]);
+    await copier.attributes(from, dir);
     return;
   }
   const isNoted = subpath !== "" && !isOnMount;
   if (isNoted) symlinkSync(subpath, subpathMarker(volume));
   try {
-    await run("cp", ["-aT", "--", from, copy]);
+    await copier.tree(from, copy);
     if (isEmpty(dir)) renameSync(copy, copy + COMPLETE_SUFFIX);
   } finally {
-    await finish(copy, dir);
+    await finish(copy, dir, copier);
     if (isNoted) unlinkSync(subpathMarker(volume));
   }
 }
@@ -88,14 +135,14 @@ function openPlace(volume: string, subpath: string): Place | undefined {
 }
 
 /** Moves a completed copy into the volume. Deletes an incomplete one, or one whose destination is gone. */
-async function finish(copy: string, dir: string | undefined): Promise<void> {
+async function finish(copy: string, dir: string | undefined, copier = exactCopier): Promise<void> {
   if (lstatSync(copy + COMPLETE_SUFFIX, { throwIfNoEntry: false })?.isDirectory()) {
-    await (dir === undefined ? removeTreeLater(copy + COMPLETE_SUFFIX) : moveIn(copy + COMPLETE_SUFFIX, dir));
+    await (dir === undefined ? removeTreeLater(copy + COMPLETE_SUFFIX) : moveIn(copy + COMPLETE_SUFFIX, dir, copier));
   }
   await removeTreeLater(copy);
 }
 
-async function moveIn(copy: string, volume: string): Promise<void> {
+async function moveIn(copy: string, volume: string, copier: Copier): Promise<void> {
   try {
     const { atime, mtime } = statSync(copy);
     const yieldIfDue = createYielder();
@@ -105,7 +152,7 @@ async function moveIn(copy: string, volume: string): Promise<void> {
       if (source && target) move(source, target);
     }
     utimesSync(copy, atime, mtime);
-    if (isEmpty(copy)) await run("cp", ["-aT", "--", copy, volume]);
+    if (isEmpty(copy)) await copier.attributes(copy, volume);
   } finally {
     await removeTreeLater(copy);
   }
@@ -121,8 +168,11 @@ function move(source: Buffer, target: Buffer): void {
     }
   } catch (error) {
     const code = errnoOf(error) ?? "";
-    // The file system does not support hard links.
-    if (["EPERM", "EOPNOTSUPP"].includes(code) && !lstatSync(target, { throwIfNoEntry: false })) {
+    // The file system does not support hard links. Those of FUSE say so in several ways.
+    if (
+      ["EPERM", "EOPNOTSUPP", "ENOTSUP", "ENOSYS", "EIO"].includes(code) &&
+      !lstatSync(target, { throwIfNoEntry: false })
+    ) {
       renameSync(source, target);
     } else if (code === "EEXIST" && lstatSync(source).ino === lstatSync(target).ino) {
       // A previous daemon linked it and then crashed.

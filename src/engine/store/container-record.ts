@@ -1,5 +1,5 @@
 /** The schema of a container's record on disk: everything that must survive a daemon restart or power loss. */
-import { bool, dict, int, list, num, optional, type Decoder, type Decoded, str, struct } from "../../base/go-json.ts";
+import { bool, type Decoded, type Decoder, dict, int, list, num, optional, str, struct } from "../../base/go-json.ts";
 import type { IngressPort } from "../../network/types.ts";
 import { containerConfig, endpointSettings, hostConfig } from "../request-schemas.ts";
 import type { Status } from "./container-states.ts";
@@ -36,6 +36,8 @@ const mountPoint = struct({
   type: oneOf("bind", "volume", "tmpfs", "image"),
   /** Name of the volume or the image, "" otherwise. */
   name: str,
+  /** The plugin that has the volume; absent for a local one. */
+  driver: optional(str),
   /** Id of the image, "" otherwise. */
   image: str,
   /** Path on the host; "" for tmpfs and images. */

@@ -70,6 +70,8 @@ export class Container {
   cancelRestart: (() => void) | undefined;
   /** Its volumes are mounted or being mounted, so another container's exit must not unmount them. */
   holdsVolumes = false;
+  /** Set while plugins unmount its volumes. Its exit is not reported as complete before that. */
+  unmounting: Promise<unknown> | undefined;
   /** Number of file copies in progress that need its volumes mounted, whether it runs or not. */
   copies = 0;
   /** Copies into the container that are in progress. A copy may outlast the run in which it began. */
@@ -130,6 +132,7 @@ export class Container {
       name,
       status: state.status,
       restartRequested: this.restarts > 0,
+      ...(this.unmounting && { isUnmounting: true }),
       pid: state.pid,
       exitCode: state.exitCode,
       oomKilled: state.oomKilled,

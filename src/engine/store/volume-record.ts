@@ -2,6 +2,7 @@
  * Reads and encodes a volume's record. An unreadable volume is left untouched and keeps its name, so that repairing its
  * file restores it.
  */
+import { createHash } from "node:crypto";
 import { existsSync, readdirSync, rmdirSync, statSync, unlinkSync } from "node:fs";
 import { join } from "node:path";
 import { conflict, errnoOf, messageOf } from "../../base/errors.ts";
@@ -47,6 +48,15 @@ export function encodeVolume({
   return JSON.stringify({ format, name, created, labels, options, anonymous, held, plugin, sealed });
 }
 
+/** A plugin accepts names that a directory cannot have, such as "server/share". */
+export const directoryNameOf = (name: string): string =>
+  /^[a-zA-Z0-9][\w.-]*$/.test(name) ? name : `%${createHash("sha256").update(name).digest("hex")}`;
+
+/** Where the files are; "" for a plugin's volume that is not mounted. */
+export const filesOf = ({ path, plugin }: Volume): string => (plugin ? (plugin.mountPath ?? "") : path);
+
+export const driverOf = (volume: Volume | undefined): string => volume?.plugin?.driver ?? "local";
+
 /** Reads the volume in `dir`. Returns undefined if the path is not a volume. */
 export function readVolume(dir: string, name: string): Volume | undefined {
   const path = join(dir, "_data");
@@ -64,8 +74,10 @@ export function readVolume(dir: string, name: string): Volume | undefined {
   });
   try {
     const text = readFileIfAny(file);
-    if (text !== undefined)
-      return { ...volumeRecord(parseDocument("volume", text), ""), name, path, unread: undefined };
+    if (text !== undefined) {
+      const record = volumeRecord(parseDocument("volume", text), "");
+      return { ...record, name: directoryNameOf(record.name) === name ? record.name : name, path, unread: undefined };
+    }
   } catch (error) {
     if (errnoOf(error) === "ENOTDIR") return undefined;
     return { ...bare(), unread: `${file} cannot be read: ${messageOf(error)}` };

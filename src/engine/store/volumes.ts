@@ -1,6 +1,6 @@
-/** Stores the volumes of the `local` driver: files in `<dir>/<name>/_data`, metadata in `volume.json`. */
+/** Stores volumes: metadata in `<dir>/<name>/volume.json` and, unless a plugin has them, files in `_data`. */
 import { chmodSync, existsSync, mkdirSync, readdirSync, realpathSync, renameSync } from "node:fs";
-import { join } from "node:path";
+import { dirname, join } from "node:path";
 import { KeyedMutex } from "../../base/async.ts";
 import { conflict, errnoOf, invalid, messageOf, notFound, SkeinError } from "../../base/errors.ts";
 import { hexId } from "../../base/id.ts";
@@ -18,6 +18,7 @@ import { finishPopulate, isPopulateInterrupted } from "../files/populate.ts";
 import { rfc3339Nano } from "../time.ts";
 import { verifyOptions } from "./volume-options.ts";
 import {
+  directoryNameOf,
   encodeVolume,
   readVolume,
   refuseSealed,
@@ -31,6 +32,14 @@ export type { Volume } from "./volume-record.ts";
 /** The prefix of a directory that is being deleted. It is not a valid volume name. */
 export const REMOVED_PREFIX = ".removed-";
 const valid = /^[a-zA-Z0-9][a-zA-Z0-9_.-]+$/;
+
+export interface VolumeRequest {
+  /** "" creates an anonymous volume. */
+  name: string;
+  driver?: string;
+  labels?: Record<string, string>;
+  options?: Record<string, string>;
+}
 
 export class VolumeStore {
   readonly #dir: string;
@@ -61,7 +70,7 @@ export class VolumeStore {
       }
       const volume = readVolume(at, name);
       if (!volume) continue;
-      this.#volumes.set(name, volume);
+      this.#volumes.set(volume.name, volume);
       if (volume.unread)
         log.error("failed to read a volume's metadata; leaving the volume untouched", {
           volume: name,
@@ -99,20 +108,18 @@ export class VolumeStore {
     return volume;
   }
 
-  /** Finds or creates the named volume; `made` is true if it was created. Await `durable` before writing to it. */
-  create(request: {
-    name: string;
-    driver?: string;
-    labels?: Record<string, string>;
-    options?: Record<string, string>;
-  }): { volume: Volume; made: boolean } {
+  /**
+   * Finds or creates the named volume; `made` is true if it was created. Await `durable` before writing to it.
+   * `inPlugin` records a volume that a plugin has already created.
+   */
+  create(request: VolumeRequest, inPlugin?: { name: string; driver: string }): { volume: Volume; made: boolean } {
     const driver = request.driver || "local";
-    if (driver !== "local") {
+    if (driver !== "local" && !inPlugin) {
       throw notFound(`create ${request.name}: error looking up volume plugin ${driver}: plugin "${driver}" not found`);
     }
     const anonymous = request.name === "";
-    const name = request.name || hexId();
-    if (!valid.test(name)) {
+    const name = inPlugin?.name ?? (request.name || hexId());
+    if (!inPlugin && !valid.test(name)) {
       throw invalid(
         `create ${name}: "${name}" includes invalid characters for a local volume name, only "[a-zA-Z0-9][a-zA-Z0-9_.-]" are allowed. ` +
           "If you intended to pass a host directory, use absolute path",
@@ -121,13 +128,16 @@ export class VolumeStore {
     const known = this.find(name);
     if (known) return { volume: refuseSealed(refuseUnreadable(known, "create"), "create"), made: false };
     const options = request.options ?? {};
-    verifyOptions(name, options);
-    const path = join(this.#dir, name, "_data");
-    mkdirSync(path, { recursive: true, mode: 0o755 });
-    chmodSync(path, 0o755);
+    const path = join(this.#dir, directoryNameOf(name), "_data");
+    const plugin = inPlugin && { driver: inPlugin.driver, mountId: undefined, mountPath: undefined };
+    if (!plugin) {
+      verifyOptions(name, options);
+      mkdirSync(path, { recursive: true, mode: 0o755 });
+      chmodSync(path, 0o755);
+    }
     const labels = { ...request.labels, ...(anonymous && { "com.docker.volume.anonymous": "" }) };
     const record = { name, created: rfc3339Nano(this.#clock.now()), labels, options, anonymous, held: undefined };
-    const volume: Volume = { ...record, plugin: undefined, sealed: undefined, path, unread: undefined };
+    const volume: Volume = { ...record, plugin, sealed: undefined, path, unread: undefined };
     void this.#write(volume, undefined);
     return { volume, made: true };
   }
@@ -172,7 +182,7 @@ export class VolumeStore {
   #write(volume: Volume, before: Volume | undefined): Promise<void> {
     const { name } = volume;
     this.#volumes.set(name, volume);
-    const write = this.#files.write(join(this.#dir, name, "volume.json"), encodeVolume(volume));
+    const write = this.#files.write(join(dirname(volume.path), "volume.json"), encodeVolume(volume));
     this.#pendingWrites.set(name, write);
     write.then(
       () => this.#pendingWrites.get(name) === write && this.#pendingWrites.delete(name),
@@ -198,7 +208,8 @@ export class VolumeStore {
    * `mounts` caches the mount table across many removals.
    */
   async remove(name: string, force: boolean, mounts?: MountWatch): Promise<boolean> {
-    if (this.find(name)?.options.type) await this.mounts.run(name, () => this.#unmountUnused(name));
+    const found = this.find(name);
+    if (found?.options.type && !found.plugin) await this.mounts.run(name, () => this.#unmountUnused(name));
     while (this.#pendingWrites.has(name) && this.#volumes.has(name)) await this.durable(name).catch(() => {});
     const volume = this.find(name);
     if (!volume) {
@@ -209,7 +220,7 @@ export class VolumeStore {
     if (users.length > 0) throw conflict(`remove ${name}: volume is in use - [${users.join(", ")}]`);
     refuseUnreadable(volume, "remove");
     if (volume.sealed?.movedTo === undefined) refuseSealed(volume, "remove");
-    const dir = join(this.#dir, name);
+    const dir = dirname(volume.path);
     const [mounted] = mountPointsIn(dir, mounts?.table());
     if (mounted !== undefined) throw conflict(`remove ${name}: something is mounted at ${mounted}, unmount it first`);
     // Rename atomically first, so that files from an interrupted removal cannot reappear in a new volume of the same
@@ -248,7 +259,10 @@ export class VolumeStore {
    * containers copies.
    */
   fill(name: string, from: string, subpath = ""): Promise<void> {
-    return this.#filling.run(name, () => populateVolume(this.get(name).path, from, subpath));
+    return this.#filling.run(name, () => {
+      const { path, plugin } = this.get(name);
+      return populateVolume(plugin?.mountPath ?? path, from, subpath, plugin !== undefined);
+    });
   }
 
   /** Resolves when no population is in progress. Until then, a non-empty volume may be incomplete. */

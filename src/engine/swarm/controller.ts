@@ -19,7 +19,7 @@ import { messageOf, SkeinError } from "../../base/errors.ts";
 import type { TemplateValue } from "../../base/template.ts";
 import { sleep } from "../../base/time/clock.ts";
 import { taskContainerName } from "../../swarm/templates.ts";
-import { type Dependencies, type TaskLogLine, type TaskController, TaskFailed, TaskRetry } from "../../swarm/types.ts";
+import { type Dependencies, type TaskController, TaskFailed, type TaskLogLine, TaskRetry } from "../../swarm/types.ts";
 import type { ContainerStatus, Containers, Events, Images, Volumes } from "../types.ts";
 import { taskPolicy } from "./attachments.ts";
 import { containerCreate, TASK_LABEL } from "./container.ts";
@@ -227,6 +227,9 @@ export class ContainerController implements TaskController {
   async shutdown(signal: AbortSignal): Promise<void> {
     do await this.#stop(signal);
     while (await this.#wasRestarted(signal));
+    // The replacement may mount the same volume on another node as soon as this task has ended.
+    const state = this.#find();
+    if (state?.isUnmounting) await orAbort(this.#host.containers.wait(state.id, "not-running", signal).exit, signal);
   }
 
   async #stop(signal: AbortSignal): Promise<void> {

@@ -21,6 +21,7 @@ export interface HostFacts {
   readonly labels: Readonly<Record<string, string>>;
   readonly genericResources: readonly HostResource[];
   readonly networkDrivers: readonly DriverName[];
+  readonly volumePlugins?: readonly string[];
   /** The overlay encryption modes that this host supports. */
   readonly encryption: readonly string[];
   /** The address that receives overlay traffic; empty outside a swarm. */
@@ -72,7 +73,7 @@ export function describeHost(facts: HostFacts): NodeDescription {
         ...named("Network", facts.networkDrivers),
         // Lets the managers determine which Docker nodes would be unable to reach their peers.
         ...tunnelPlugins(facts.dataPathAddress ?? ""),
-        ...named("Volume", ["local"]),
+        ...named("Volume", ["local", ...(facts.volumePlugins ?? [])]),
         // The managers distribute this to the other nodes.
         ...(facts.wireguard ? [wireguardPlugin(facts.wireguard)] : []),
       ],

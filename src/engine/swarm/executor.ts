@@ -96,6 +96,7 @@ export class HostExecutor implements Executor {
       genericResources,
       engineVersion: VERSION,
       networkDrivers: engine.network.drivers(),
+      volumePlugins: engine.plugins.volumeDrivers(),
       encryption: engine.network.encryption(address),
       dataPathAddress: address,
       hasDiskPressure: engine.diskPressure.problem !== undefined,
@@ -113,7 +114,11 @@ export class HostExecutor implements Executor {
   }
 
   onDescriptionChange(listener: () => void): () => void {
-    return this.#options.engine.diskPressure.onChange(listener);
+    const { diskPressure, plugins } = this.#options.engine;
+    const stops = [diskPressure.onChange(listener), plugins.onVolumeDriversChange(listener)];
+    return () => {
+      for (const stop of stops) stop();
+    };
   }
 
   configure(node: Node): Promise<void> {

@@ -115,7 +115,7 @@ export function createSystem(ctx: EngineContext, options: SystemOptions): System
           ["Snapshotter", "containerd overlayfs"],
         ],
         Plugins: {
-          Volume: ["local"],
+          Volume: ["local", ...ctx.plugins.drivers.names()],
           Network: ctx.network.drivers(),
           Authorization: null,
           Log: logDrivers,
@@ -206,7 +206,7 @@ export function createSystem(ctx: EngineContext, options: SystemOptions): System
 
 async function volumeUsage(ctx: EngineContext): Promise<Json[]> {
   const users = usersOfVolumes(ctx);
-  const all = ctx.volumes.all();
+  const all = ctx.volumes.all().filter(({ plugin }) => !plugin);
   const documents: Json[] = [];
   await inParallel(all, SIZE_CONCURRENCY, async (volume, index) => {
     // A volume with mount options stores its files on another file system, possibly a remote one.

@@ -3,18 +3,20 @@ import { messageOf, notImplemented } from "../../base/errors.ts";
 import { MountWatch } from "../../kernel/mounts/mount-watch.ts";
 import { layerSize } from "../../runtime/layer-size.ts";
 import { usersOfVolumes, volumeUsers } from "../store/containers.ts";
+import type { PluginListing } from "../plugins/listings.ts";
+import type { RemoteVolume } from "../plugins/volume-driver.ts";
 import type { EngineContext } from "../context.ts";
 import { emitPrune } from "../events.ts";
 import { exact, flag, knownFilters, labels, pattern, withoutLabels } from "../filters.ts";
 import type { Json, Volumes } from "../types.ts";
-import { sealOf, type Volume } from "../store/volume-record.ts";
+import { driverOf, filesOf, sealOf, type Volume } from "../store/volume-record.ts";
 
 export function volumeDocument(volume: Volume): Json {
   return {
     CreatedAt: volume.created.replace(/\.\d+Z$/, "Z"),
-    Driver: "local",
+    Driver: driverOf(volume),
     Labels: Object.keys(volume.labels).length ? volume.labels : null,
-    Mountpoint: volume.path,
+    Mountpoint: filesOf(volume),
     Name: volume.name,
     Options: Object.keys(volume.options).length ? volume.options : null,
     Scope: "local",
@@ -24,44 +26,97 @@ export function volumeDocument(volume: Volume): Json {
   };
 }
 
+/** A plugin's volume. This host has a record of it only if it has created or used it. */
+function remoteDocument(record: Volume | undefined, driver: string, scope: string, remote: RemoteVolume): Json {
+  const { Name, Mountpoint, CreatedAt, Status } = remote;
+  return {
+    ...(record ? volumeDocument(record) : { Labels: null, Mountpoint: "", Name, Options: null }),
+    ...(CreatedAt && { CreatedAt }),
+    ...(Mountpoint && { Mountpoint }),
+    ...(Object.keys(Status).length > 0 && { Status }),
+    Driver: driver,
+    Scope: scope,
+  };
+}
+
+interface ListedVolume {
+  readonly name: string;
+  readonly driver: string;
+  readonly record: Volume | undefined;
+  readonly document: () => Json;
+}
+
+/** This host's volumes and the plugins'. A record that its plugin no longer lists is shown only while it is used. */
+function merged(records: readonly Volume[], listings: readonly PluginListing[], isUsed: (name: string) => boolean) {
+  const byName = new Map(records.map((record) => [record.name, record]));
+  const current = new Set(listings.flatMap(({ driver, problem }) => (problem ? [] : driver)));
+  const listed = new Map<string, ListedVolume>();
+  for (const record of records) {
+    const [{ name }, driver] = [record, driverOf(record)];
+    if (!current.has(driver) || isUsed(name))
+      listed.set(name, { name, driver, record, document: () => volumeDocument(record) });
+  }
+  for (const { driver, scope, volumes } of listings) {
+    for (const remote of volumes) {
+      const [name, record] = [remote.Name, byName.get(remote.Name)];
+      if (record ? driverOf(record) === driver : !listed.has(name))
+        listed.set(name, { name, driver, record, document: () => remoteDocument(record, driver, scope, remote) });
+    }
+  }
+  return [...listed.values()];
+}
+
 export function createVolumes(ctx: EngineContext): Volumes {
-  const emit = (action: string, name: string) =>
-    ctx.events.emit({ type: "volume", action, id: name, attributes: { driver: "local" } });
+  const inPlugins = ctx.plugins.volumes;
+  const emit = (action: string, name: string, driver = "local") =>
+    ctx.events.emit({ type: "volume", action, id: name, attributes: { driver } });
   return {
     async create(request) {
       if (request.ClusterVolumeSpec) throw notImplemented("cluster volumes");
-      const { volume, made } = ctx.volumes.create({
+      const wanted = {
         name: request.Name,
         driver: request.Driver,
         labels: request.Labels,
         options: request.DriverOpts,
-      });
-      if (made) emit("create", volume.name);
+      };
+      const provided = inPlugins.mayHave(wanted) ? await inPlugins.provide(wanted) : undefined;
+      const { volume, made } = provided ?? ctx.volumes.create(wanted);
+      if (made) emit("create", volume.name, driverOf(volume));
       await ctx.volumes.durable(volume.name);
-      return volumeDocument(volume);
+      return {
+        ...volumeDocument(volume),
+        Scope: (volume.plugin && ctx.plugins.drivers.find(driverOf(volume))?.scope) ?? "local",
+      };
     },
     async list(filters) {
       knownFilters(filters, ["dangling", "driver", "label", "name"]);
       const dangling = flag(filters, "dangling");
+      const isLocalOnly = filters.get("driver")?.every((driver) => driver === "local");
+      const listings = isLocalOnly ? [] : await ctx.plugins.listings.all();
       const users = usersOfVolumes(ctx);
-      const Volumes = ctx.volumes
-        .all()
+      const isUsed = (name: string) => users(name).length > 0;
+      const Volumes = merged(ctx.volumes.all(), listings, isUsed)
         .filter(
-          (volume) =>
-            pattern(filters, "name", volume.name) &&
-            exact(filters, "driver", "local") &&
-            labels(filters, volume.labels) &&
-            (dangling === undefined ||
-              dangling === (!volume.held && !volume.sealed && users(volume.name).length === 0)),
+          ({ name, driver, record }) =>
+            pattern(filters, "name", name) &&
+            [driver, driver.replace(/:latest$/, "")].some((one) => exact(filters, "driver", one)) &&
+            labels(filters, record?.labels ?? {}) &&
+            (dangling === undefined || dangling === (!record?.held && !record?.sealed && !isUsed(name))),
         )
-        .map(volumeDocument);
-      return { Volumes, Warnings: null };
+        .map(({ document }) => document());
+      const problems = listings.flatMap(({ problem }) => problem ?? []);
+      return { Volumes, Warnings: problems.length > 0 ? problems : null };
     },
     async inspect(name) {
-      return volumeDocument(ctx.volumes.get(name));
+      const driver = inPlugins.mayHave({ name }) ? await inPlugins.driverOf(name) : undefined;
+      if (driver === undefined) return volumeDocument(ctx.volumes.get(name));
+      const { remote, scope } = await inPlugins.inspect(name, driver);
+      return remoteDocument(ctx.volumes.find(name), driver, scope, { ...remote, Name: name });
     },
     async remove(name, force) {
-      if (await ctx.volumes.remove(name, force)) emit("destroy", name);
+      const driver = inPlugins.mayHave({ name }) ? await inPlugins.driverOf(name) : undefined;
+      if (driver !== undefined) await inPlugins.remove(name, driver, force);
+      if (driver !== undefined || (await ctx.volumes.remove(name, force))) emit("destroy", name, driver);
     },
     async prune(filters) {
       knownFilters(filters, ["all", "label", "label!"]);
@@ -74,9 +129,9 @@ export function createVolumes(ctx: EngineContext): Volumes {
         if ((!all && !volume.anonymous) || volume.unread || volume.held || users(volume.name).length > 0) continue;
         // A tombstone keeps a stale task from starting on an empty volume.
         if (volume.sealed) continue;
-        // As in Docker, skip a volume with mount options: it uses no local space, and its options may not be recorded
-        // anywhere else.
-        if (volume.options.type) continue;
+        // As in Docker, skip a volume with mount options or a plugin: it uses no local space, and its options may
+        // not be recorded anywhere else.
+        if (volume.options.type || volume.plugin) continue;
         if (!labels(filters, volume.labels) || !withoutLabels(filters, volume.labels)) continue;
         const size = await layerSize(volume.path);
         // The volume may have been removed or come into use while it was measured.

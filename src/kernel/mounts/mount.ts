@@ -11,6 +11,7 @@ const MS_BIND = 0x1000;
 const MS_REC = 0x4000;
 const MS_MOVE = 0x2000;
 const MS_PRIVATE = 0x40000;
+const MS_SHARED = 0x100000;
 const MNT_DETACH = 2;
 
 const flagOf: Readonly<Record<string, number>> = {
@@ -56,6 +57,11 @@ export function bindMount(source: string, target: string, options: { recursive?:
 /** Keeps mounts below the source of this bind mount from appearing in it. */
 export function makePrivate(target: string): void {
   libc.mount("", target, "", MS_PRIVATE, "");
+}
+
+/** Lets mounts below this one propagate between it and its later bind mounts. */
+export function makeShared(target: string): void {
+  libc.mount("", target, "", MS_SHARED, "");
 }
 
 /** Makes this mount read-only. Other mounts of the file system are unaffected. */

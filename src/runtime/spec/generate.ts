@@ -156,6 +156,7 @@ export function mergeEnv(base: readonly string[], over: readonly string[]): stri
 function namespaces(spec: ContainerSpec, cgroup2: boolean): { type: string; path?: string }[] {
   const result: { type: string; path?: string }[] = [{ type: "mount" }];
   if (spec.netnsPath) result.push({ type: "network", path: spec.netnsPath });
+  else if (spec.hasEmptyNetwork) result.push({ type: "network" });
   if (spec.utsMode !== "host") result.push({ type: "uts" });
   if (typeof spec.pidMode === "object") result.push({ type: "pid", path: `/proc/${spec.pidMode.containerPid}/ns/pid` });
   else if (spec.pidMode !== "host") result.push({ type: "pid" });

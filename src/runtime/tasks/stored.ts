@@ -72,6 +72,7 @@ export class StoredContainers {
     if (known) return known;
     const { containers, snapshots } = this.#containerd;
     const call = this.#containerd.call();
+    if (spec.directory !== undefined) return await this.#createOn(id, spec.directory);
     let made = false;
     try {
       const { parent, labels } = basis ?? (await this.basisOf(spec));
@@ -98,6 +99,17 @@ export class StoredContainers {
       if (before) return before;
       throw translate(error);
     }
+  }
+
+  /** Creates a record without a snapshot. */
+  async #createOn(id: string, directory: string): Promise<SnapshotMount[]> {
+    const container = { id, runtime: { name: SHIM }, spec: specAny({}) };
+    await allowExisting(this.#containerd.containers.create({ container }, this.#containerd.call())).catch((error) => {
+      throw translate(error);
+    });
+    const mounts = [{ type: "bind", source: directory, options: ["bind", "rw"] }];
+    this.#mounts.set(id, mounts);
+    return mounts;
   }
 
   /**

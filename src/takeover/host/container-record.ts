@@ -3,7 +3,7 @@ import { join } from "node:path";
 import type { DaemonConfig } from "../../daemon/settings.ts";
 import { discardUnsupported } from "../../engine/containers/config/limits.ts";
 import { DOCKER_ROOT, redirectDockerBinds } from "../../engine/containers/files/docker-root.ts";
-import { planMounts } from "../../engine/containers/files/mounts.ts";
+import { planMounts, plannedVolume } from "../../engine/containers/files/mounts.ts";
 import { use, withDefaults } from "../../engine/containers/lifecycle/create.ts";
 import { formerDockerRoot } from "../../engine/former-docker-root.ts";
 import type { HostConfig } from "../../engine/request-schemas.ts";
@@ -34,18 +34,7 @@ export function plannedMounts(container: InspectedContainer, dataRoot: string, i
   const volumes = join(dataRoot, "volumes");
   const plan = (settings: HostConfig) =>
     planMounts({ Volumes: {} }, settings, {
-      volume: ({ name }) => ({
-        name,
-        path: "",
-        created: "",
-        labels: {},
-        options: {},
-        anonymous: false,
-        held: undefined,
-        plugin: undefined,
-        sealed: undefined,
-        unread: undefined,
-      }),
+      volume: plannedVolume,
       isEmpty: () => false,
       mountsOf: () => [],
       provide: () => {},

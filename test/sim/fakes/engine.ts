@@ -40,6 +40,7 @@ export function createSimEngine({ machine, store, clock, swarm, isSilent = () =>
     network: { ...networkOf(), isSilent },
     events: { stream, tasks: new Emitter(), emit },
     defaults: { allowedDevices: [SHARED_DEVICE], cdiSpecDirs: [] },
+    plugins: { volumeDrivers: () => [], onVolumeDriversChange: () => () => {} },
     diskPressure: { problem: undefined, onChange: () => () => {} },
   } as unknown as Engine;
 }

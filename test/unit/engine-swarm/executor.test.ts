@@ -43,6 +43,7 @@ function setup() {
       leaveSwarm: async () => void calls.push("free the others"),
     },
     defaults: containerDefaults,
+    plugins: { volumeDrivers: () => [] },
     diskPressure: { problem: undefined },
   } as unknown as Engine;
   const networks = {

@@ -365,7 +365,8 @@ export interface TestHost extends AsyncDisposable {
   restart(more?: object): Promise<void>;
 }
 
-export async function testHost(): Promise<TestHost> {
+/** `options` apply to every engine of the host. */
+export async function testHost(options: object = {}): Promise<TestHost> {
   flushAtOnce();
   const root = mkdtempSync(join(tmpdir(), "skein-engine-"));
   const runtime = new FakeRuntime();
@@ -373,6 +374,7 @@ export async function testHost(): Promise<TestHost> {
   const clock = new VirtualClock(1_700_000_000_000);
   const make = (more: object = {}) =>
     createEngine({
+      ...options,
       ...more,
       runtime,
       network: net,

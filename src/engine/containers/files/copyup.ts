@@ -5,6 +5,7 @@ import { errnoOf, invalid } from "../../../base/errors.ts";
 import type { EngineContext } from "../../context.ts";
 import { borrowVolumes } from "./volume-mounts.ts";
 import type { Container } from "../../store/container.ts";
+import type { MountPoint } from "../../store/container-record.ts";
 
 const MAX_LINKS = 40;
 
@@ -30,6 +31,7 @@ export function resolveInRoot(root: string, path: string, options: { followLast?
     try {
       if (lstatSync(here).isSymbolicLink()) target = readlinkSync(here);
     } catch (error) {
+      if (errnoOf(error) === "ENAMETOOLONG") throw invalid(`file name too long: ${path}`);
       if (!["ENOENT", "ENOTDIR"].includes(errnoOf(error) ?? "")) throw error;
     }
     if (target === undefined) {
@@ -43,9 +45,16 @@ export function resolveInRoot(root: string, path: string, options: { followLast?
   return join(root, ...at);
 }
 
-export async function copyUp(ctx: EngineContext, container: Container): Promise<void> {
+/** Whether the container has a plugin's volume that it has not populated yet. */
+export const awaitsCopyUp = ({ record }: Container): boolean => record.mounts.some((one) => one.copyUp && one.driver);
+
+export async function copyUp(
+  ctx: EngineContext,
+  container: Container,
+  isDue = (mount: MountPoint) => mount.copyUp,
+): Promise<void> {
   const { record } = container;
-  const fresh = record.mounts.filter((mount) => mount.copyUp);
+  const fresh = record.mounts.filter(isDue);
   if (fresh.length === 0) return;
   // Mount read-only: unmounting a writable overlay waits until the whole disk is flushed.
   await ctx.runtime.withLayers(record.id, async (root) => {

@@ -19,7 +19,7 @@ import { type InRoot, jobsIn } from "../../files/file-copy-process.ts";
 import { borrowVolumes, mountsRespond } from "./volume-mounts.ts";
 import { openParts } from "./volume-subpath.ts";
 import type { Container } from "../../store/container.ts";
-import { resolveInRoot } from "./copyup.ts";
+import { awaitsCopyUp, copyUp, resolveInRoot } from "./copyup.ts";
 import { etcFiles } from "../network/etc-files.ts";
 import { queryProcess, runtimeCall } from "../lifecycle/exit-race.ts";
 import type { MountPoint } from "../../store/container-record.ts";
@@ -127,6 +127,7 @@ async function withMountedRootfs<T>(
     // copies.
     if (mounts.some(({ target }) => isNeeded(target))) {
       borrowed.use(await borrowVolumes(ctx, container));
+      if (awaitsCopyUp(container)) await copyUp(ctx, container);
       using parts = openParts(ctx.paths.run);
       await parts.openImages(mounts, (image, place) => ctx.runtime.mountImage(container.id, image, place));
       for (const mount of mounts.toSorted((a, b) => depth(a) - depth(b))) {

@@ -4,18 +4,14 @@ import { posix } from "node:path";
 import { errnoOf, invalid, notImplemented } from "../../../base/errors.ts";
 import type { Image } from "../../../runtime/types.ts";
 import type { ContainerConfig, HostConfig, MountSpec } from "../../request-schemas.ts";
-import type { Volume } from "../../store/volume-record.ts";
+import { filesOf, type Volume } from "../../store/volume-record.ts";
+import type { VolumeRequest } from "../../store/volumes.ts";
 import type { ContainerRecord, MountPoint } from "../../store/container-record.ts";
 
 /** The host operations that planning needs. */
 export interface MountHost {
   /** Finds or creates a volume. The name "" creates an anonymous volume. */
-  volume(request: {
-    name: string;
-    driver?: string;
-    labels?: Record<string, string>;
-    options?: Record<string, string>;
-  }): Volume;
+  volume(request: VolumeRequest): Volume;
   isEmpty(volume: Volume): boolean;
   /** Mounts of another container, for --volumes-from. */
   mountsOf(ref: string): readonly MountPoint[];
@@ -33,6 +29,7 @@ const accessModes = [...propagations, "ro", "rw", "z", "Z", "nocopy", "cached", 
 const point = (target: string, part: Partial<MountPoint>): MountPoint => ({
   type: "bind",
   name: "",
+  driver: undefined,
   image: "",
   source: "",
   target,
@@ -76,21 +73,15 @@ function volumeMount(
   return point(target, {
     type: "volume",
     name: volume.name,
-    source: volume.path,
+    driver: volume.plugin?.driver,
+    source: filesOf(volume),
     own: requested.name === "",
-    // Whether a volume with mount options, or a subpath, is empty is only known once it is mounted or opened.
-    copyUp: !nocopy && (volume.options.type !== undefined || Boolean(part.subpath) || host.isEmpty(volume)),
+    // Whether a volume with mount options or a plugin, or a subpath, is empty is only known once it is mounted or opened.
+    copyUp:
+      !nocopy && (volume.options.type !== undefined || Boolean(volume.plugin || part.subpath) || host.isEmpty(volume)),
     mode: "z",
     ...rest,
   });
-}
-
-/**
- * Validates `--volume-driver`. Returns 400 where Docker returns 404, which the CLI would mistake for a missing image.
- */
-function knownDriver(driver: string): string {
-  if (driver === "" || driver === "local") return driver;
-  throw invalid(`error looking up volume plugin ${driver}: plugin "${driver}" not found`);
 }
 
 /** Ensures that a bind source exists: creates a missing directory if allowed, otherwise rejects the mount. */
@@ -123,7 +114,7 @@ function parseBind(host: MountHost, spec: string, driver: string): MountPoint {
     rw: !modes.includes("ro"),
     propagation: modes.find((word) => propagations.includes(word)) ?? "",
   };
-  if (second === undefined) return volumeMount(host, { name: "", driver: knownDriver(driver) }, target, {});
+  if (second === undefined) return volumeMount(host, { name: "", driver }, target, {});
   if (!posix.isAbsolute(first)) {
     if (first.includes("/")) {
       throw invalid(
@@ -131,7 +122,7 @@ function parseBind(host: MountHost, spec: string, driver: string): MountPoint {
           "If you intended to pass a host directory, use absolute path",
       );
     }
-    return volumeMount(host, { name: first, driver: knownDriver(driver) }, target, {
+    return volumeMount(host, { name: first, driver }, target, {
       ...common,
       mode: mode || "z",
       nocopy: modes.includes("nocopy"),
@@ -270,13 +261,24 @@ export function planMounts(
   for (const requested of Object.keys(config.Volumes)) {
     const target = checkTarget(requested, requested);
     if (!byTarget.has(target))
-      byTarget.set(
-        target,
-        volumeMount(host, { name: "", driver: knownDriver(hostConfig.VolumeDriver) }, target, { mode: "" }),
-      );
+      byTarget.set(target, volumeMount(host, { name: "", driver: hostConfig.VolumeDriver }, target, { mode: "" }));
   }
   return [...byTarget.values()];
 }
+
+/** A volume for a plan that creates nothing. */
+export const plannedVolume = ({ name }: VolumeRequest): Volume => ({
+  name,
+  path: "",
+  created: "",
+  labels: {},
+  options: {},
+  anonymous: false,
+  held: undefined,
+  plugin: undefined,
+  sealed: undefined,
+  unread: undefined,
+});
 
 /** The anonymous volumes created for this container. Only these may be removed with it. */
 export function ownVolumes({ mounts, hostConfig }: Pick<ContainerRecord, "mounts" | "hostConfig">): string[] {

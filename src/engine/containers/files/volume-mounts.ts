@@ -1,7 +1,7 @@
 /**
  * Mounts volumes that have mount options (`volume create --opt type=… --opt device=… --opt o=…`) when the first
  * container that uses them starts, and unmounts them when the last one stops. The kernel's mount table is the source of
- * truth, so this survives a daemon crash.
+ * truth, so this survives a daemon crash. Plugins' volumes are mounted and unmounted at the same moments.
  */
 import { existsSync } from "node:fs";
 import { messageOf, notFound, SkeinError } from "../../../base/errors.ts";
@@ -13,13 +13,14 @@ import { movedSource } from "./docker-root.ts";
 import type { MountPoint } from "../../store/container-record.ts";
 import type { EngineContext } from "../../context.ts";
 import { fileSystemOf, withAddress, withoutPasswords } from "../../files/file-system.ts";
-import { refuseSealed, refuseUnreadable, type Volume } from "../../store/volume-record.ts";
+import { filesOf, refuseSealed, refuseUnreadable, type Volume } from "../../store/volume-record.ts";
 
 /** Resolves the volume paths in all records by name at startup, because the data root may have been moved. */
 export function placeVolumes(ctx: EngineContext): void {
   for (const { record } of ctx.registry.all()) {
     for (const mount of record.mounts) {
-      if (mount.type === "volume") mount.source = ctx.volumes.find(mount.name)?.path ?? mount.source;
+      const volume = mount.type === "volume" ? ctx.volumes.find(mount.name) : undefined;
+      if (volume) [mount.source, mount.driver] = [filesOf(volume), volume.plugin?.driver];
     }
   }
 }
@@ -27,7 +28,7 @@ export function placeVolumes(ctx: EngineContext): void {
 const mountable = (ctx: EngineContext, container: Container): Volume[] =>
   container.record.mounts.flatMap((mount) => {
     const volume = mount.type === "volume" ? ctx.volumes.find(mount.name) : undefined;
-    return volume?.options.type ? [volume] : [];
+    return volume?.options.type && !volume.plugin ? [volume] : [];
   });
 
 /**
@@ -72,8 +73,8 @@ export async function borrowVolumes(
 
 /** Waits until mount sources that may be remote respond. Call this before accessing them from the event loop. */
 export function mountsRespond(ctx: EngineContext, mounts: readonly MountPoint[]): Promise<void> {
-  const mayBeRemote = ({ type, name }: MountPoint) =>
-    type === "bind" || (type === "volume" && ctx.volumes.find(name)?.options.type);
+  const mayBeRemote = ({ type, name, driver, source }: MountPoint) =>
+    type === "bind" || (type === "volume" && (driver ? source !== "" : ctx.volumes.find(name)?.options.type));
   return awaitNetworkFs(mounts.filter(mayBeRemote).map(({ source }) => source));
 }
 
@@ -84,7 +85,14 @@ async function mountMatching(
 ): Promise<void> {
   for (const mount of container.record.mounts) {
     if (mount.type !== "volume" || !isNeeded(mount.name)) continue;
-    const { path, options } = refuseSealed(refuseUnreadable(ctx.volumes.get(mount.name), "mount"), "mount");
+    const { path, options, plugin } = refuseSealed(refuseUnreadable(ctx.volumes.get(mount.name), "mount"), "mount");
+    mount.driver = plugin?.driver;
+    if (plugin) {
+      mount.source = await ctx.volumes.mounts.run(mount.name, () =>
+        ctx.plugins.mounts.mount(mount.name, plugin.driver),
+      );
+      continue;
+    }
     mount.source = path;
     // The OCI runtime would create an empty directory instead. Volumes with mount options are not checked, because that
     // may block.
@@ -116,10 +124,10 @@ async function mount(ctx: EngineContext, { path, options }: Volume): Promise<voi
 
 /** Emits a mount or unmount event for each of the container's volumes. */
 export function emitVolumeEvents(ctx: EngineContext, { record }: Container, action: "mount" | "unmount"): void {
-  for (const { type, name, target, propagation, rw } of record.mounts) {
+  for (const { type, name, target, propagation, rw, driver = "local" } of record.mounts) {
     if (type !== "volume") continue;
     const where = { destination: target, propagation, "read/write": String(rw) };
-    const attributes = { container: record.id, driver: "local", ...(action === "mount" && where) };
+    const attributes = { container: record.id, driver, ...(action === "mount" && where) };
     ctx.events.emit({ type: "volume", action, id: name, attributes });
   }
 }
@@ -133,13 +141,32 @@ export function unmountVolumes(ctx: EngineContext, container: Container): Promis
   return unmountUnused(ctx, container);
 }
 
+/** The containers that run, start or copy files with a volume. */
+export const activeUsers = ({ registry }: Pick<EngineContext, "registry">, volume: string): Container[] =>
+  registry
+    .all()
+    .filter((one) => one.copies > 0 || one.up || one.holdsVolumes)
+    .filter(({ record }) => record.mounts.some(({ type, name }) => type === "volume" && name === volume));
+
+function releaseToPlugins(ctx: EngineContext, container: Container): Promise<unknown> | undefined {
+  const names = container.record.mounts.flatMap(({ name, driver }) => (driver ? name : []));
+  if (names.length === 0) return undefined;
+  const releases = names.map((name) => ctx.volumes.mounts.run(name, () => ctx.plugins.mounts.release(name)));
+  const all = Promise.all(releases).finally(() => {
+    if (container.unmounting === all) container.unmounting = undefined;
+  });
+  container.unmounting = all;
+  return all;
+}
+
 async function unmountUnused(ctx: EngineContext, container: Container): Promise<void> {
-  const has = (other: Container) => other.copies > 0 || other.up || other.holdsVolumes;
+  const released = releaseToPlugins(ctx, container);
   const unmount = async (volume: Volume) => {
-    if (ctx.registry.all().some((other) => has(other) && mountable(ctx, other).includes(volume))) return;
+    if (activeUsers(ctx, volume.name).length > 0) return;
     await unmountInSubprocess(fileSystemOf(volume.options), volume.path).catch((error) =>
       ctx.log.warn("failed to unmount an unused volume", { volume: volume.name, error: messageOf(error) }),
     );
   };
   await Promise.all(mountable(ctx, container).map((one) => ctx.volumes.mounts.run(one.name, () => unmount(one))));
+  if (released) await released;
 }

@@ -24,18 +24,19 @@ import { NEVER, rfc3339Nano } from "../../time.ts";
 import type { ContainerCreate } from "../../types.ts";
 import { emitContainer } from "../event-attributes.ts";
 import type { Container } from "../../store/container.ts";
-import { copyUp } from "../files/copyup.ts";
+import { awaitsCopyUp, copyUp } from "../files/copyup.ts";
 import { bindSource, isUnusedDockerRoot, redirectDockerBinds } from "../files/docker-root.ts";
 import { discardUnsupported } from "../config/limits.ts";
 import { checkLinks, parseLink } from "../network/links.ts";
 import { commandLine, mergeConfig } from "../config/merge-config.ts";
 import { hostPaths, planMounts, provideSource } from "../files/mounts.ts";
+import { volumeProvider } from "../files/new-volumes.ts";
 import { checkName, randomName } from "../config/names.ts";
 import { type FindNetwork, findNetworks } from "../network/network-refs.ts";
 import { refuseOverlap } from "../network/subnet-overlap.ts";
-import type { ContainerRecord, NetworkUse } from "../../store/container-record.ts";
+import type { ContainerRecord, MountPoint, NetworkUse } from "../../store/container-record.ts";
 import { removeVolumes } from "./remove.ts";
-import { rootfsSpec, joined } from "../config/spec.ts";
+import { joined, rootfsSpec } from "../config/spec.ts";
 import { storeTask } from "../files/task-files.ts";
 import { refuseConflicts, validateConfig } from "../config/validate.ts";
 import { labelOfGroup } from "../../../base/labels/validate.ts";
@@ -155,26 +156,32 @@ async function build(
     sources.map((source) => bindSource(ctx.paths, source)).filter((path) => !sources.includes(path)),
   );
   const images = await mountedImages(ctx, hostConfig);
+  const lookups = {
+    mountsOf: (ref: string) => existing(ctx, ref).record.mounts,
+    image: (ref: string) => images.get(ref),
+    flatReadOnly: request.flatReadOnly ?? false,
+  };
+  const volume = await volumeProvider(
+    ctx,
+    (host) => planMounts(config, hostConfig, { ...lookups, ...host }),
+    (name) => undo.defer(() => removeVolumes(ctx, [name])),
+  );
+  // A container that only holds volumes for others may never start.
+  for (const spec of hostConfig.VolumesFrom) {
+    const holder = existing(ctx, spec.split(":")[0] ?? "");
+    if (awaitsCopyUp(holder)) await ctx.locks.run(holder.id, () => copyUp(ctx, holder));
+  }
   const find = await findNetworks(ctx, id, [
     hostConfig.NetworkMode,
     ...Object.keys(request.networking.EndpointsConfig),
   ]);
   const planned = planMounts(config, hostConfig, {
-    volume: (requested) => {
-      const { volume, made } = ctx.volumes.create(requested);
-      if (made) {
-        ctx.events.emit({ type: "volume", action: "create", id: volume.name, attributes: { driver: "local" } });
-        if (requested.name === "") undo.defer(() => removeVolumes(ctx, [volume.name]));
-      }
-      return volume;
-    },
+    ...lookups,
+    volume,
     isEmpty: (volume) => ctx.volumes.isEmpty(volume),
-    mountsOf: (ref) => existing(ctx, ref).record.mounts,
     provide: (source, mayMake) => {
       if (!isUnusedDockerRoot(ctx.paths, source)) provideSource(bindSource(ctx.paths, source), mayMake);
     },
-    image: (ref) => images.get(ref),
-    flatReadOnly: request.flatReadOnly ?? false,
   });
   const mounts = redirectDockerBinds(ctx.paths, planned);
   const { path, args } = commandLine(config);
@@ -221,9 +228,11 @@ async function build(
   }
   const recorded = deferred<void>();
   try {
-    const needsLayer = mounts.some((mount) => mount.copyUp);
+    // A plugin's volume is populated at the first start. Until then, another node may have it mounted.
+    const isDue = (mount: MountPoint) => mount.copyUp && !mount.driver;
+    const needsLayer = mounts.some(isDue);
     await ctx.runtime.create(rootfsSpec(record), needsLayer ? undefined : recorded.promise);
-    await copyUp(ctx, container);
+    await copyUp(ctx, container, isDue);
     // Save the record last. After a crash, a container without one was never acknowledged and is cleaned up.
     await ctx.registry.save(container);
     for (const { type, name } of request.task ? mounts : []) if (type === "volume") await ctx.volumes.release(name);

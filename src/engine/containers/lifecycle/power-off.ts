@@ -20,6 +20,8 @@ export async function powerOff(ctx: EngineContext): Promise<void> {
   await others;
   // Stop what remains: tasks without an agent, and containers that were starting when the shutdown began.
   await Promise.all(up().map((container) => stopped(ctx, container)));
+  await Promise.all(registry.all().map(({ unmounting }) => unmounting));
+  await ctx.plugins.powerOff();
 }
 
 async function stopped(ctx: EngineContext, container: Container): Promise<void> {

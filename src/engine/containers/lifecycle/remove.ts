@@ -1,4 +1,5 @@
 /** `docker rm`, and the automatic removal of --rm containers. */
+
 import { createYielder } from "../../../base/yield.ts";
 import { sleep } from "../../../base/time/clock.ts";
 import { conflict, messageOf } from "../../../base/errors.ts";
@@ -113,8 +114,10 @@ export async function removeVolumes(ctx: EngineContext, own: readonly string[]):
     await yieldIfDue();
     if (volumeUsers(ctx, name).length > 0) continue;
     try {
-      if (await ctx.volumes.remove(name, true)) {
-        ctx.events.emit({ type: "volume", action: "destroy", id: name, attributes: { driver: "local" } });
+      const driver = ctx.volumes.find(name)?.plugin?.driver;
+      if (driver) await ctx.plugins.volumes.remove(name, driver, false);
+      if (driver || (await ctx.volumes.remove(name, true))) {
+        ctx.events.emit({ type: "volume", action: "destroy", id: name, attributes: { driver: driver ?? "local" } });
       }
     } catch (error) {
       ctx.log.warn("failed to delete a removed container's anonymous volume", {

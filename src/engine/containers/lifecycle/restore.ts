@@ -2,12 +2,14 @@
  * Restores containers after a daemon or host restart: adopts those that still run, and corrects the state of the
  * others.
  */
+
 import { sleep } from "../../../base/time/clock.ts";
 import { messageOf, SkeinError } from "../../../base/errors.ts";
 import { waitFor } from "../../../base/time/slow-wait-log.ts";
 import type { ListedContainer, StartedProcess } from "../../../runtime/types.ts";
 import type { EngineContext } from "../../context.ts";
 import { ContainerLog } from "../../logs/log.ts";
+import { isPluginContainer } from "../../plugins/spec.ts";
 import { parseRfc3339, rfc3339Nano } from "../../time.ts";
 import { placeVolumes, unmountVolumes } from "../files/volume-mounts.ts";
 import { emitContainer } from "../event-attributes.ts";
@@ -16,7 +18,7 @@ import { adoptEtc } from "../network/etc-files.ts";
 import { recoverAfterCrash } from "./crash-recovery.ts";
 import { administers, delegateNetwork } from "../network/network-owner.ts";
 import { removeNow } from "./remove.ts";
-import { restartDelay, remainingDelay, startsAtBoot } from "./restart-policy.ts";
+import { remainingDelay, restartDelay, startsAtBoot } from "./restart-policy.ts";
 import { rootfsSpec } from "../config/spec.ts";
 import { scheduleRestart, watch } from "./run.ts";
 import { next } from "../../store/container-states.ts";
@@ -56,7 +58,7 @@ export async function restoreContainers(ctx: EngineContext): Promise<void> {
     if ((ctx.registry.byId(id)?.up || unread.has(id)) && (running || unresponsive)) alive.add(id);
   }
   await during("the networks of containers", ctx.network.restore(alive));
-  const foreign = known.filter(({ id }) => !ctx.registry.byId(id) && !unread.has(id));
+  const foreign = known.filter(({ id }) => !ctx.registry.byId(id) && !unread.has(id) && !isPluginContainer(id));
   for (const { id } of foreign) {
     // It belongs to another engine on the same containerd, or our containers directory was lost.
     if (!ctx.registry.isUnfinished(id)) ctx.leftovers.note(`container ${id} of containerd`, FOREIGN_REASON);

@@ -19,6 +19,7 @@ import { parseRfc3339, rfc3339Nano } from "../../time.ts";
 import { mountVolumes, emitVolumeEvents, unmountVolumes } from "../files/volume-mounts.ts";
 import { openParts } from "../files/volume-subpath.ts";
 import { emitContainer } from "../event-attributes.ts";
+import { awaitsCopyUp, copyUp } from "../files/copyup.ts";
 import { provideSources } from "../files/binds.ts";
 import type { Container, ContainerRun } from "../../store/container.ts";
 import { ipcOf, pidOf, withSharedNamespaces } from "../config/shared-namespaces.ts";
@@ -73,6 +74,7 @@ export async function startNow(
     const cdiEdits =
       requests.length > 0 ? resolveDeviceRequests(requests, await scanCdi(ctx.defaults.cdiSpecDirs)) : undefined;
     await mountVolumes(ctx, container);
+    if (awaitsCopyUp(container)) await copyUp(ctx, container);
     provideSources(record);
     checkPropagation(record.mounts);
     emitVolumeEvents(ctx, container, "mount");

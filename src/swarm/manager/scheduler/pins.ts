@@ -14,7 +14,7 @@ import {
 } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { labelValue } from "../../../base/labels/values.ts";
-import { deviceOf, isBindPath, nodeStorageOf, storageName } from "../../storage.ts";
+import { deviceOf, isBindPath, isPluginVolume, pinnableStorageOf, storageName } from "../../storage.ts";
 import type { Reader } from "../../store/memory.ts";
 import { isDesiredRunning, isGlobal, isInvalid, isLost, isOnNode } from "../tasks.ts";
 import { holdsAgainst, type VolumeHold, volumeHolds } from "../volume-moves/holds.ts";
@@ -55,15 +55,15 @@ export function storedPins(view: Reader): readonly VolumePin[] {
   return kept.length === pins.length ? pins : kept;
 }
 
-export const pinnedSources = (task: Task): string[] => nodeStorageOf(task).map(({ source }) => source);
+export const pinnedSources = (task: Task): string[] => pinnableStorageOf(task).map(({ source }) => source);
 
 /** Whether a task's process is known to have run. In STARTING, the container may yet fail to start. */
 export const confirmsPins = (task: Task): boolean => hasStarted(task) && task.status?.state !== TaskState.STARTING;
 
 /** The task's volumes that have been used on this node. One with a device has its data elsewhere, and can be recreated. */
 export const requiredVolumes = (pins: readonly VolumePin[], task: Task, nodeId: string): string[] =>
-  nodeStorageOf(task)
-    .filter(({ isLocalVolume, mount }) => isLocalVolume && deviceOf(mount) === "")
+  pinnableStorageOf(task)
+    .filter(({ isLocalVolume, mount }) => (isLocalVolume && deviceOf(mount) === "") || isPluginVolume(mount))
     .filter(({ source }) => pins.some((pin) => pin.source === source && pin.nodeId === nodeId && !pin.provisional))
     .map(({ mount }) => mount.source);
 

@@ -1,6 +1,6 @@
 /** The stored moves, which are in the cluster object so that one transaction changes a move and its pins. Pure. */
 import { type Task, type VolumeMove, VolumeMove_Phase } from "#proto/docker/swarmkit/objects_pb.js";
-import { nodeStorageOf } from "../../storage.ts";
+import { pinnableStorageOf } from "../../storage.ts";
 import type { Reader } from "../../store/memory.ts";
 import type { Transaction } from "../../store/transaction.ts";
 
@@ -27,7 +27,7 @@ export const nodeIdOf = (move: VolumeMove, role: MoveRole): string =>
 export const slotKey = ({ serviceId, slot }: Pick<Task, "serviceId" | "slot">): string => `${serviceId}.${slot}`;
 
 export const volumeUsedBy = (task: Task, volumes: readonly string[]): string | undefined =>
-  nodeStorageOf(task).find(({ source }) => volumes.includes(source))?.source;
+  pinnableStorageOf(task).find(({ source }) => volumes.includes(source))?.source;
 
 /** Adds or replaces a move. */
 export function writeMove(tx: Transaction, move: VolumeMove): void {

@@ -1,0 +1,175 @@
+/** A plugin's package: an image manifest whose configuration is the plugin's. Builds, downloads and uploads it. */
+import { execFile } from "node:child_process";
+import { createHash } from "node:crypto";
+import {
+  createReadStream,
+  createWriteStream,
+  existsSync,
+  lstatSync,
+  mkdirSync,
+  readFileSync,
+  renameSync,
+  statSync,
+} from "node:fs";
+import { join, posix } from "node:path";
+import type { Readable } from "node:stream";
+import { pipeline } from "node:stream/promises";
+import { promisify } from "node:util";
+import { invalid, messageOf, notFound, SkeinError } from "../../base/errors.ts";
+import { hexId } from "../../base/id.ts";
+import { namesIn } from "../../base/storage/file.ts";
+import { removeTree, removeTreeLater } from "../../base/storage/remove-tree.ts";
+import { gzipped } from "../../runtime/images/gzip.ts";
+import { mediaTypes, parseManifest } from "../../runtime/images/manifest.ts";
+import { choose } from "../../runtime/images/remote-content.ts";
+import { openTar } from "../../runtime/tar/read.ts";
+import type { BlobSink, BlobSource, Layer, Progress } from "../../runtime/types.ts";
+import { extract } from "../files/extract.ts";
+import { openInRoot } from "../files/rootpath.ts";
+import { archiveStream, pack } from "../files/tar.ts";
+import { checkPluginConfig, type PluginConfig, pluginConfig } from "./config.ts";
+import { blobPath, type PluginRecord } from "./store.ts";
+
+const CONFIG_TYPE = "application/vnd.docker.plugin.v1+json";
+const MAX_CONFIG = 4 * 1024 * 1024;
+const WHITEOUT = ".wh.";
+const OPAQUE = ".wh..wh..opq";
+
+type Digests = Pick<PluginRecord, "Config" | "Blobsums" | "Manifest">;
+type Report = (progress: Progress) => void;
+type Bytes = AsyncIterable<Uint8Array> | Iterable<Uint8Array>;
+
+const shortOf = (digest: string): string => digest.slice("sha256:".length).slice(0, 12);
+const digestOf = (bytes: Uint8Array): string => `sha256:${createHash("sha256").update(bytes).digest("hex")}`;
+const flush = (dir: string) => promisify(execFile)("sync", ["--file-system", dir]);
+
+function parseConfig(bytes: Buffer): PluginConfig {
+  let config: PluginConfig;
+  try {
+    config = pluginConfig(JSON.parse(bytes.toString("utf8")), "");
+  } catch (error) {
+    throw invalid(`failed to parse config: ${messageOf(error)}`);
+  }
+  checkPluginConfig(config);
+  return config;
+}
+
+async function writeBlob(dir: string, bytes: Bytes): Promise<string> {
+  const [hash, partial] = [createHash("sha256"), join(dir, "blobs", hexId())];
+  async function* hashed() {
+    for await (const chunk of bytes) {
+      hash.update(chunk);
+      yield chunk;
+    }
+  }
+  await pipeline(hashed, createWriteStream(partial, { mode: 0o600 }));
+  const digest = `sha256:${hash.digest("hex")}`;
+  renameSync(partial, blobPath(dir, digest));
+  return digest;
+}
+
+/** Builds a plugin in `dir` from an archive with `config.json` and `rootfs`. */
+export async function buildPlugin(dir: string, archive: Readable): Promise<{ config: PluginConfig; digests: Digests }> {
+  const [context, rootfs] = [join(dir, "context"), join(dir, "rootfs")];
+  mkdirSync(context);
+  await extract(context, "/", archive);
+  const statOf = (name: string) => lstatSync(join(context, name), { throwIfNoEntry: false });
+  const file = statOf("config.json");
+  if (!file?.isFile()) throw invalid("config not found");
+  if (file.size > MAX_CONFIG) throw invalid(`config.json is larger than ${MAX_CONFIG} bytes`);
+  const given = parseConfig(readFileSync(join(context, "config.json")));
+  if (!statOf("rootfs")?.isDirectory()) throw invalid("no rootfs found");
+  renameSync(join(context, "rootfs"), rootfs);
+  await removeTreeLater(context);
+  using root = openInRoot(rootfs, "/");
+  const layer = await writeBlob(dir, gzipped(archiveStream((out) => pack(root.fd, ".", out))));
+  // Docker also lists the digest of the compressed layer here.
+  const config = { ...given, rootfs: { type: "layers", diff_ids: [layer] } };
+  const Config = await writeBlob(dir, [Buffer.from(JSON.stringify(config))]);
+  await flush(dir);
+  return { config, digests: { Config, Blobsums: [layer], Manifest: "" } };
+}
+
+export interface RemotePlugin {
+  readonly config: PluginConfig;
+  /** Downloads and unpacks the plugin into `dir`. */
+  download(dir: string, report: Report, signal: AbortSignal): Promise<Digests>;
+}
+
+/** Reads a plugin's configuration, and nothing else yet. */
+export async function openPlugin(
+  reference: string,
+  { source, top }: { source: BlobSource; top: string },
+): Promise<RemotePlugin> {
+  const document = await choose(source, await source.manifest(top));
+  const { config, layers } = parseManifest(document.bytes);
+  if (config.mediaType !== CONFIG_TYPE)
+    throw invalid(`did not find plugin config for specified reference ${reference}`);
+  if (config.size > MAX_CONFIG) throw invalid(`the plugin's configuration is larger than ${MAX_CONFIG} bytes`);
+  const verify = (actual: string, expected: string) => {
+    if (actual !== expected) throw new SkeinError("internal", `the registry sent ${actual} instead of ${expected}`);
+  };
+  const bytes = Buffer.concat(await Array.fromAsync(source.blob(config.digest, config.size)));
+  verify(digestOf(bytes), config.digest);
+  return {
+    config: parseConfig(bytes),
+    async download(dir, report, signal) {
+      mkdirSync(join(dir, "rootfs"), { mode: 0o755 });
+      for (const [index, { digest, size }] of layers.entries()) {
+        report({ id: shortOf(digest), status: "Downloading" });
+        verify(await writeBlob(dir, source.blob(digest, size, { signal })), digest);
+        await applyLayer(join(dir, "rootfs"), blobPath(dir, digest), index > 0);
+        report({ id: shortOf(digest), status: "Complete" });
+      }
+      const [Config, Manifest] = [await writeBlob(dir, [bytes]), await writeBlob(dir, [document.bytes])];
+      await flush(dir);
+      report({ status: `Digest: ${top}` });
+      return { Config, Blobsums: layers.map(({ digest }) => digest), Manifest };
+    },
+  };
+}
+
+async function applyLayer(root: string, blob: string, mayDelete: boolean): Promise<void> {
+  const whiteouts: string[] = [];
+  for await (const { header } of mayDelete ? openTar(createReadStream(blob)) : []) {
+    const path = posix.resolve("/", header.name.toString());
+    if (posix.basename(path).startsWith(WHITEOUT)) whiteouts.push(path);
+  }
+  const remove = (path: string, names: (name: string, dir: string) => string[]) => {
+    using parent = openInRoot(root, posix.dirname(path), { make: true });
+    for (const name of names(posix.basename(path), parent.entry(".")))
+      if (!["", ".", ".."].includes(name)) removeTree(parent.entry(name));
+  };
+  for (const path of whiteouts)
+    remove(path, (name, dir) => (name === OPAQUE ? namesIn(dir) : [name.slice(WHITEOUT.length)]));
+  await extract(root, "/", createReadStream(blob));
+  for (const path of whiteouts) remove(path, (name) => [name]);
+}
+
+/** Uploads the package as it was created or downloaded, without what the plugin has written since. */
+export async function pushPlugin(
+  dir: string,
+  digests: Digests,
+  sink: BlobSink,
+  report: Report,
+): Promise<Layer["blob"]> {
+  const blobOf = (mediaType: string, digest: string) => {
+    if (!existsSync(blobPath(dir, digest))) throw notFound(`the blob ${digest} of this plugin is missing`);
+    return { mediaType, digest, size: statSync(blobPath(dir, digest)).size };
+  };
+  const config = blobOf(CONFIG_TYPE, digests.Config);
+  const layers = digests.Blobsums.map((digest) => blobOf(mediaTypes.dockerLayerGzip, digest));
+  const bytes =
+    digests.Manifest !== "" && existsSync(blobPath(dir, digests.Manifest))
+      ? readFileSync(blobPath(dir, digests.Manifest))
+      : Buffer.from(JSON.stringify({ schemaVersion: 2, mediaType: mediaTypes.dockerManifest, config, layers }));
+  for (const blob of [...layers, config]) {
+    const exists = await sink.has(blob.digest);
+    if (!exists) await sink.putBlob(blob, () => createReadStream(blobPath(dir, blob.digest)));
+    if (blob !== config) report({ id: shortOf(blob.digest), status: exists ? "Layer already exists" : "Pushed" });
+  }
+  const mediaType = parseManifest(bytes).mediaType ?? mediaTypes.ociManifest;
+  const manifest = { mediaType, digest: digestOf(bytes), size: bytes.length };
+  await sink.putManifest(manifest, bytes, true);
+  return manifest;
+}
