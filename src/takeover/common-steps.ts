@@ -8,6 +8,7 @@ import { type EngineControl, stopSurvivors } from "./engines/control.ts";
 import { isEmpty, isThere, keptDir, move } from "./host/files.ts";
 import { namesIn } from "../base/storage/file.ts";
 import type { LayerLocator } from "./host/layers.ts";
+import { movablePlugins } from "./host/plugins.ts";
 import { stopStoredWorkloads } from "./host/stored-objects.ts";
 import { extrasIn, hasFiles, isVolume, straysOf, type VolumeMove, volumesOf } from "./host/volumes.ts";
 import { releaseVolumes, startWorkloads, stopWorkloads } from "./host/workloads.ts";
@@ -84,6 +85,7 @@ export function stopSource(
           conversion.held.push(Name);
         }
         conversion.strays = straysOf(source);
+        conversion.plugins = movablePlugins(source);
       },
     },
     {
@@ -154,7 +156,8 @@ export function compareObjects(
     name: "compare objects",
     title: "Comparing the objects with those before",
     async run() {
-      const { containers, networks, volumes, fingerprints } = conversion;
+      const { containers, networks, fingerprints } = conversion;
+      const volumes = [...conversion.volumes, ...conversion.pluginVolumes];
       const roots = [skein.root, docker.root];
       const before = {
         ...fingerprints,

@@ -4,6 +4,7 @@ import { join } from "node:path";
 import { isObject } from "../base/collections/object.ts";
 import { anything, list, str, struct } from "../base/go-json.ts";
 import { isInSharedDirectory } from "../engine/former-docker-root.ts";
+import { checkPluginConfig, pluginDocument } from "../engine/plugins/config.ts";
 import type { EngineClient } from "./engines/client.ts";
 import {
   type InspectedContainer,
@@ -12,6 +13,7 @@ import {
   listImages,
   nameOf,
 } from "./inventory.ts";
+import { rejection } from "./swarm/findings.ts";
 
 /** The values of a document by their paths, such as `HostConfig.Memory`. */
 type Fields = Record<string, string>;
@@ -138,12 +140,16 @@ const swarmObject = struct({ ID: str, Spec: anything });
 const specName = struct({ Name: str });
 const HASH = "hash:";
 
-/** Images by name, and a manager's objects. The values are hashed, because the journal must not hold a locked swarm's data. */
+/** Images and volume plugins by name, and a manager's objects. The values are hashed, because the journal must not hold a locked swarm's data. */
 export async function fingerprintsOf(client: EngineClient, isManager: boolean): Promise<Snapshot> {
   const documents: [string, unknown][] = [];
   for (const { Id, RepoTags } of await listImages(client)) {
     const image = RepoTags.length > 0 ? await client.find(`/images/${Id}/json`, imageDocument) : undefined;
     for (const tag of image ? RepoTags : []) documents.push([`image ${tag}`, image]);
+  }
+  for (const { Name, Enabled, Config, Settings } of await client.get("/plugins", list(pluginDocument))) {
+    if (rejection(() => checkPluginConfig(Config)) === undefined)
+      documents.push([`plugin ${Name}`, { Enabled, Settings }]);
   }
   for (const kind of isManager ? ["service", "secret", "config", "node"] : []) {
     for (const object of await client.get(`/${kind}s`, list(swarmObject)))

@@ -74,8 +74,7 @@ export function takeoverFindings(inventory: Inventory, config: DaemonConfig): Ta
     ),
     ...volumes.flatMap(({ Name, Driver, Options }) =>
       validated(`volume ${Name}`, "copy its files to a plain local volume, and remove it", () => {
-        if (Driver !== "local") throw new Error(`it uses the plugin ${Driver}, and Skein has no volume plugins`);
-        verifyOptions(Name, Options);
+        if (Driver === "local") verifyOptions(Name, Options);
       }),
     ),
     ...clashes("container", containers.map(nameOf)),

@@ -7,6 +7,7 @@ import { isWithin } from "../kernel/mounts/mount-table.ts";
 import { disposable, holdsNoFile, layerStore, unknownEntries } from "./host/docker-root.ts";
 import { isLink, isThere } from "./host/files.ts";
 import { hasJsonLog, hasOverlayLayers } from "./host/layers.ts";
+import { installedPlugins, movablePlugins, pluginsOf } from "./host/plugins.ts";
 import { extrasIn, isVolume, outdatedIn, straysOf, volumesOf } from "./host/volumes.ts";
 import { type Inventory, KEPT_NAME, TASK_LABEL } from "./inventory.ts";
 import type { TakeoverJournal } from "./journal.ts";
@@ -88,6 +89,8 @@ export function planFinish(
       : undefined;
   for (const name of layerStore(info)) decide(join(root, name), layersReason);
   for (const name of disposable) decide(join(root, name));
+  if (installedPlugins(docker).length === 0) decide(join(pluginsOf(docker), "storage"));
+  for (const id of movablePlugins(docker)) decide(join(pluginsOf(docker), id), "it was not converted");
   for (const name of unknownEntries(root, info)) decide(join(root, name), "it is not known to be obsolete");
   if (!holdsNoFile(join(root, "swarm"))) decide(join(root, "swarm"), "Docker has joined a swarm since the takeover");
   for (const name of [...namesIn(volumesOf(docker)).filter((one) => isVolume(docker, one)), ...straysOf(docker)])
@@ -95,7 +98,7 @@ export function planFinish(
 
   for (const path of [join(root, KEPT_NAME), join(volumesOf(docker), KEPT_NAME)].flatMap(below).flatMap(below)) {
     const name = path.slice(dirname(path).length + 1);
-    if (/^(swarm(\.\d+)?|containers|volumes\.(copied|incoming))$/.test(name)) decide(path);
+    if (/^(swarm(\.\d+)?|containers|(volumes|plugins)\.(copied|incoming))$/.test(name)) decide(path);
     else if (name !== "volumes") decide(path, "it is not known to be obsolete");
     else {
       const outdated = outdatedIn(path);

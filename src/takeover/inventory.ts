@@ -82,6 +82,8 @@ export interface Inventory {
   /** Local networks, including the default bridge. */
   readonly networks: readonly InspectedNetwork[];
   readonly volumes: readonly InspectedVolume[];
+  /** One for each plugin whose volumes may be missing from `volumes`. */
+  readonly volumeWarnings?: readonly string[];
 }
 
 export interface OtherContainer {
@@ -129,13 +131,18 @@ export async function takeInventory(client: EngineClient): Promise<Inventory> {
     const container = await inspect(client, Id);
     if (container && !nameOf(container).startsWith(TEMPORARY_PREFIX)) (isTask ? tasks : containers).push(container);
   }
+  const { Volumes, Warnings } = await client.get(
+    "/volumes",
+    struct({ Volumes: list(inspectedVolume), Warnings: list(str) }),
+  );
   return inOrder({
     info: await client.get("/info", engineInfo),
     containers,
     tasks,
     others,
     networks: await client.get("/networks", list(inspectedNetwork)),
-    volumes: (await client.get("/volumes", struct({ Volumes: list(inspectedVolume) }))).Volumes,
+    volumes: Volumes,
+    volumeWarnings: Warnings,
   });
 }
 

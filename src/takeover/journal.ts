@@ -44,6 +44,10 @@ const conversion = struct({
   containers: list(movedContainer),
   networks: list(inspectedNetwork),
   volumes: list(inspectedVolume),
+  /** The volumes that plugins have; `volumes` are the local ones. */
+  pluginVolumes: list(inspectedVolume),
+  /** The ids of the managed plugins that move. */
+  plugins: list(str),
   /** The volumes of the containers that stay behind, which must not become prunable. */
   held: list(str),
   /** The user's other files and directories in the source's `volumes` directory. */

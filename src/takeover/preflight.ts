@@ -14,6 +14,10 @@ import { commonFindings, returnFindings, takeoverFindings } from "./findings.ts"
 import { mountOf } from "./host/files.ts";
 import { listedOf } from "./host/images.ts";
 import { dockerLayers, type LayerLocator, logFiles, skeinLayers } from "./host/layers.ts";
+import { movablePlugins, pluginsOf } from "./host/plugins.ts";
+import { pluginFindings } from "./plugin-findings.ts";
+import { realPath } from "../base/storage/file.ts";
+import { mountPointsIn } from "../kernel/mounts/mount.ts";
 import { withRuntime } from "./host/skein-state.ts";
 import { storedInventory } from "./host/stored-objects.ts";
 import { type EngineRoot, hasFiles, isVolume, straysOf, volumesOf } from "./host/volumes.ts";
@@ -91,11 +95,18 @@ async function reportOf(survey: Survey): Promise<Omit<TakeoverReport, "settings"
   for (const name of isCopy ? [...plain.map(({ Name }) => Name), ...straysOf(source)] : []) {
     needed += await layerSize(join(volumesOf(source), name));
   }
+  // What a plugin has mounted is not copied, and must not be walked.
+  for (const id of mountOf(pluginsOf(source)) === mountOf(pluginsOf(target)) ? [] : movablePlugins(source)) {
+    const dir = join(pluginsOf(source), id);
+    const hasMounts = mountPointsIn(realPath(dir)).some((at) => at.includes("/propagated-mount/"));
+    needed += await layerSize(hasMounts ? join(dir, "rootfs") : dir);
+  }
   const { bavail, blocks, bsize } = statfsSync(mountOf(target.root));
   const available = Math.max(0, bavail * bsize - Math.floor(Math.min(RESERVE, (blocks * bsize) / 20)));
   const findings = [
     ...survey.findings,
     ...accountForObjects(source, target, inventory),
+    ...pluginFindings(source, target, inventory),
     ...rehearseStarts(inventory),
     ...commonFindings(inventory, target),
   ];

@@ -38,6 +38,7 @@ import { isEmpty, isThere, keptDir, move } from "./host/files.ts";
 import { namesIn } from "../base/storage/file.ts";
 import { addDockerDigests, copyImagesToDocker } from "./host/images.ts";
 import { skeinLayers } from "./host/layers.ts";
+import { forgetPluginVolumes, PluginMove, registerPluginVolumes } from "./host/plugins.ts";
 import { addContainers, removeContainers, withRuntime } from "./host/skein-state.ts";
 import { disposableContainers } from "./host/stored-objects.ts";
 import { COPIED, keptVolumes, outdatedIn, VolumeMove, volumesOf } from "./host/volumes.ts";
@@ -60,6 +61,7 @@ export function toDocker(ctx: TakeoverContext): ConversionPlan {
   const { stamp } = conversion;
   const config = installation.config();
   const volumes = new VolumeMove(skein, docker, stamp);
+  const plugins = new PluginMove(skein, docker, stamp);
   const directories = new VolumeDirectories(ctx);
   const dockerInfo = async () => {
     await docker.start();
@@ -92,6 +94,7 @@ export function toDocker(ctx: TakeoverContext): ConversionPlan {
           await stopResolvers(join(config.runDir, "dns"));
           await tearDownHost(join(config.runDir, "netns"), config.meshRouting);
           for (const volume of conversion.volumes) directories.restore(volume);
+          plugins.move(conversion.plugins);
         },
       },
       {
@@ -116,6 +119,7 @@ export function toDocker(ctx: TakeoverContext): ConversionPlan {
             volumes.move(volume);
           }
           for (const name of conversion.strays) volumes.moveStray(name);
+          await registerPluginVolumes(docker.client, conversion.pluginVolumes);
         },
       },
       {
@@ -183,7 +187,11 @@ export function toDocker(ctx: TakeoverContext): ConversionPlan {
           await withRuntime(config, (runtime) => removeContainers(dataRoot, runtime, ids));
           volumes.removeIncoming();
           const kept = keptVolumes(skein, stamp);
-          const copies = [...outdatedIn(kept), join(keptDir(skein, stamp), "containers")];
+          const copies = [
+            ...outdatedIn(kept),
+            ...["containers", "plugins.copied"].map((name) => join(keptDir(skein, stamp), name)),
+          ];
+          forgetPluginVolumes(skein);
           for (const dir of [join(dataRoot, "network"), ...copies]) removeTree(dir);
           if (isEmpty(kept)) rmdirSync(kept);
           for (const name of namesIn(kept)) out.say(`  files that a mount had covered stay in ${join(kept, name)}`);
@@ -224,6 +232,7 @@ export function toDocker(ctx: TakeoverContext): ConversionPlan {
             volumes.restore(volume.Name);
           }
           for (const name of conversion.strays) volumes.undoStray(name);
+          plugins.undo(conversion.plugins);
           move(keptSwarmDir(skein, conversion), swarmDir(skein));
         },
       },

@@ -23,6 +23,7 @@ import { dockerIdOf, syncLate } from "./host/docker-state.ts";
 import { flush, isThere, move } from "./host/files.ts";
 import { copyImagesToSkein, replaceRemovedImages } from "./host/images.ts";
 import { dockerLayers } from "./host/layers.ts";
+import { forgetPluginVolumes, PluginMove, writePluginVolumes } from "./host/plugins.ts";
 import { addContainers, addNetworks, removeContainers, removeNetworks, withRuntime } from "./host/skein-state.ts";
 import { VolumeMove, writeSkeinVolume } from "./host/volumes.ts";
 import { inStartOrder } from "./host/workloads.ts";
@@ -36,6 +37,7 @@ export function toSkein(ctx: TakeoverContext): ConversionPlan {
   const { dataRoot, configFile } = installation;
   const { info, stamp } = conversion;
   const volumes = new VolumeMove(docker, skein, stamp);
+  const plugins = new PluginMove(docker, skein, stamp);
   const config = () => installation.config();
   const copyImages = async () => {
     await docker.start();
@@ -84,6 +86,8 @@ export function toSkein(ctx: TakeoverContext): ConversionPlan {
             writeSkeinVolume(skein, volume, conversion.held.includes(volume.Name));
           }
           for (const name of conversion.strays) volumes.moveStray(name);
+          plugins.move(conversion.plugins);
+          writePluginVolumes(skein, conversion.pluginVolumes);
           setFormerDockerRoot(dataRoot, docker.root);
           volumes.removeIncoming();
         },
@@ -151,6 +155,8 @@ export function toSkein(ctx: TakeoverContext): ConversionPlan {
             volumes.restore(volume.Name);
           }
           for (const name of conversion.strays) volumes.undoStray(name);
+          plugins.undo(conversion.plugins);
+          forgetPluginVolumes(skein, conversion.pluginVolumes);
           flush(dataRoot);
           move(keptSwarmDir(docker, conversion), swarmDir(docker));
         },

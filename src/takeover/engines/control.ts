@@ -154,7 +154,11 @@ async function responds(client: EngineClient, kind: string, daemon: ProcessRef, 
 
 /** Stops containers that outlived their engine because it was killed. A volume must never move while it is in use. */
 export async function stopSurvivors(root: string): Promise<void> {
-  const ids = new Set(namesIn(join(root, "containers")));
+  // Plugins come last, because they serve the containers' volumes.
+  for (const dir of ["containers", "plugins"]) await stopProcessesOf(new Set(namesIn(join(root, dir))));
+}
+
+async function stopProcessesOf(ids: ReadonlySet<string>): Promise<void> {
   for (const name of ["SIGTERM", "SIGKILL"] as const) {
     const survivors = processesOf(ids);
     if (survivors.length === 0) return;

@@ -2,6 +2,7 @@
 import { join } from "node:path";
 import { type HostEngineInfo, KEPT_NAME, usesContainerdStore } from "../inventory.ts";
 import { isEmpty, isLink } from "./files.ts";
+import { movablePlugins } from "./plugins.ts";
 import { namesIn } from "../../base/storage/file.ts";
 
 /** Converted by their own steps, or not Docker's. */
@@ -25,8 +26,11 @@ export function holdsNoFile(path: string): boolean {
 
 /** The entries that a takeover neither converts nor knows to be disposable, relative to the root. */
 export function unknownEntries(root: string, info: HostEngineInfo): string[] {
-  const known = new Set([...handled, ...disposable, ...layerStore(info)]);
+  const plugins = ["storage", "tmp", ...movablePlugins({ root })].map((name) => join("plugins", name));
+  const known = new Set([...handled, ...disposable, ...layerStore(info), ...plugins]);
   return namesIn(root)
-    .flatMap((name) => (name === "image" ? namesIn(join(root, name)).map((driver) => join(name, driver)) : name))
+    .flatMap((name) =>
+      ["image", "plugins"].includes(name) ? namesIn(join(root, name)).map((one) => join(name, one)) : name,
+    )
     .filter((name) => !known.has(name) && !holdsNoFile(join(root, name)));
 }

@@ -1,4 +1,5 @@
 /** Reads Skein's objects from its files and stops its containers, for a return to Docker while skeind does not run. */
+import { hostname } from "node:os";
 import { join } from "node:path";
 import { orAbort } from "../../base/async.ts";
 import { messageOf } from "../../base/errors.ts";
@@ -8,11 +9,15 @@ import { namesIn, readFileIfAny } from "../../base/storage/file.ts";
 import { parseDocument } from "../../base/storage/storage-versions.ts";
 import { systemClock, timeLimit } from "../../base/time/clock.ts";
 import type { DaemonConfig } from "../../daemon/settings.ts";
+import { DOCKER_ROOT } from "../../engine/containers/files/docker-root.ts";
 import { mountDocument } from "../../engine/containers/inspect.ts";
 import { parseSignal } from "../../engine/containers/lifecycle/signals.ts";
 import { type ContainerRecord, containerRecord } from "../../engine/store/container-record.ts";
 import { ContainerLog } from "../../engine/logs/log.ts";
 import { networkDocument } from "../../engine/networks/documents.ts";
+import { dockerPluginDirectories } from "../../engine/plugins/discovery.ts";
+import { PluginHost } from "../../engine/plugins/host.ts";
+import { VolumeStore } from "../../engine/store/volumes.ts";
 import { VERSION } from "../../engine/version.ts";
 import { readVolume } from "../../engine/store/volume-record.ts";
 import { volumeDocument } from "../../engine/volumes/volumes.ts";
@@ -32,8 +37,9 @@ import {
 import type { Conversion } from "../journal.ts";
 import { isEmpty } from "./files.ts";
 import { skeinLayers } from "./layers.ts";
+import { installedPlugins } from "./plugins.ts";
 import { withRuntime } from "./skein-state.ts";
-import { hasFiles, isVolume } from "./volumes.ts";
+import { hasFiles, isPluginRecord, isVolume } from "./volumes.ts";
 import { recordObjects } from "./workloads.ts";
 
 /** The longest timer, for a container that is never to be killed. */
@@ -98,7 +104,7 @@ export function storedInventory(dataRoot: string): Inventory {
     ? { NodeAddr: splitHostPort(node.advertiseAddr)?.host, LocalNodeState: "active", ControlAvailable: node.manager }
     : { LocalNodeState: "inactive" };
   const volumes = namesIn(join(dataRoot, "volumes"))
-    .filter((name) => isVolume({ name: "Skein", root: dataRoot }, name))
+    .filter((name) => [isVolume, isPluginRecord].some((is) => is({ name: "Skein", root: dataRoot }, name)))
     .flatMap((name) => readVolume(join(dataRoot, "volumes", name), name) ?? []);
   return inOrder({
     info: engineInfo({ ServerVersion: VERSION, DockerRootDir: dataRoot, Driver: "overlay2", Swarm }, ""),
@@ -142,6 +148,27 @@ async function stop(runtime: Runtime, record: ContainerRecord, config: DaemonCon
   await runtime.end(id);
 }
 
+/** Has the plugins unmount their volumes, and stops the managed ones. */
+async function stopPlugins(runtime: Runtime, config: DaemonConfig, { pluginVolumes }: Conversion): Promise<void> {
+  const [clock, log] = [systemClock, nullLogger];
+  if (pluginVolumes.length + installedPlugins({ root: config.dataRoot }).length === 0) return;
+  const store = new VolumeStore(join(config.dataRoot, "volumes"), clock, log, () => []);
+  await using plugins = new PluginHost({
+    runtime,
+    clock,
+    log,
+    store,
+    paths: { root: config.dataRoot, run: config.runDir, dockerRoot: DOCKER_ROOT },
+    directories: dockerPluginDirectories,
+    hostname: () => config.hostname ?? hostname(),
+    isInUse: () => false,
+    usersOf: () => [],
+  });
+  plugins.start();
+  await Promise.all(plugins.volumesOf().map((name) => store.mounts.run(name, () => {})));
+  await plugins.powerOff();
+}
+
 /** Like `stopWorkloads`. The records keep their restart policies, because skeind cannot start during a conversion. */
 export async function stopStoredWorkloads(
   config: DaemonConfig,
@@ -165,6 +192,7 @@ export async function stopStoredWorkloads(
       }),
     );
     for (const result of await Promise.allSettled(stops)) if (result.status === "rejected") throw result.reason;
+    await stopPlugins(runtime, config, conversion);
   });
   for (const volume of conversion.volumes)
     if (!hasFiles(volume)) unmountAll(join(dataRoot, "volumes", volume.Name, "_data"));

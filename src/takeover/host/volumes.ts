@@ -16,6 +16,7 @@ import { join } from "node:path";
 import { conflict } from "../../base/errors.ts";
 import { isDirectory, namesIn, writeFileAtomic } from "../../base/storage/file.ts";
 import { removeTree } from "../../base/storage/remove-tree.ts";
+import { readVolume } from "../../engine/store/volume-record.ts";
 import type { EngineControl } from "../engines/control.ts";
 import { type InspectedVolume, KEPT_NAME } from "../inventory.ts";
 import { beginCopy, ensureDirectory, finishCopy, isEmpty, isLink, isThere, keptDir, mountOf, move } from "./files.ts";
@@ -48,9 +49,18 @@ export function isVolume(engine: EngineRoot, name: string): boolean {
   return !isEngines(name) && isDirectory(dir) && isThere(join(dir, "_data"));
 }
 
+/** Whether a directory has nothing but Skein's record of a plugin's volume. */
+export function isPluginRecord(engine: EngineRoot, name: string): boolean {
+  const dir = join(volumesOf(engine), name);
+  const hasOnlyRecord = isDirectory(dir) && isThere(join(dir, "volume.json")) && namesIn(dir).every(isMetadata);
+  return engine.name === "Skein" && hasOnlyRecord && readVolume(dir, name)?.plugin !== undefined;
+}
+
 /** The user's files and directories beside the volumes. */
 export const straysOf = (engine: EngineRoot): string[] =>
-  namesIn(volumesOf(engine)).filter((name) => !isEngines(name) && !isVolume(engine, name));
+  namesIn(volumesOf(engine)).filter(
+    (name) => !isEngines(name) && !isVolume(engine, name) && !isPluginRecord(engine, name),
+  );
 
 /** The user's files and directories beside the `_data` in `dir`. */
 export const extrasIn = (dir: string): string[] => namesIn(dir).filter((name) => name !== "_data" && !isMetadata(name));

@@ -65,6 +65,7 @@ export function recordObjects(
 ): void {
   conversion.networks = [...networks];
   conversion.volumes = volumes.filter(({ Driver, Name }) => Driver === "local" && isVolume(engine, Name));
+  conversion.pluginVolumes = volumes.filter(({ Driver }) => Driver !== "local");
   conversion.held = [...new Set(others.flatMap((one) => one.volumes))];
 }
 

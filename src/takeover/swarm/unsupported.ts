@@ -2,7 +2,7 @@
 import { create } from "@bufbuild/protobuf";
 import type { Cluster, Network, Service } from "#proto/docker/swarmkit/objects_pb.js";
 import type { ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
-import { Mount_Type, TaskState, VersionSchema } from "#proto/docker/swarmkit/types_pb.js";
+import { TaskState, VersionSchema } from "#proto/docker/swarmkit/types_pb.js";
 import { serviceSpec, serviceSpecToJson, serviceSpecToProto } from "../../api/swarm/convert/service.ts";
 import { notImplemented } from "../../base/errors.ts";
 import { systemClock } from "../../base/time/clock.ts";
@@ -27,10 +27,6 @@ function validateService(service: Service, spec: ServiceSpec, objects: Reader, c
   if (runtime?.case !== "container") throw notImplemented("the plugin runtime of services");
   throughApi(spec);
   checkService(spec, objects, service.id);
-  for (const { type, volumeOptions } of runtime.value.mounts) {
-    const driver = volumeOptions?.driverConfig?.name || "local";
-    if (type === Mount_Type.VOLUME && driver !== "local") throw notImplemented(`the volume plugin ${driver}`);
-  }
   const task = newTask({ service, slot: 1n, nodeId: "", desiredState: TaskState.RUNNING }, [], { cluster, wall: 0 });
   const { config, hostConfig } = containerCreate(task, runtime.value, { attachments: [], files: [] });
   // Options without a driver belong to each node's default driver, which the manager does not know.

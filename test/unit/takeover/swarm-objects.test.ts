@@ -207,7 +207,6 @@ test("what Skein's validators refuse is named", () => {
   const expected = [
     /service plugin: .*plugin runtime/,
     /service csi: .*cluster volumes/,
-    /service ebs: .*volume plugin rexray/,
     /service cloud: .*awslogs/,
     /network weave: .*weaveworks/,
     /network ipam: .*infoblox/,

@@ -1,0 +1,59 @@
+/** The obstacles among plugins and their volumes, in either direction. */
+import { join } from "node:path";
+import { namesIn } from "../base/storage/file.ts";
+import { DOCKER_ROOT } from "../engine/containers/files/docker-root.ts";
+import { isInSharedDirectory } from "../engine/former-docker-root.ts";
+import { type InstalledPlugin, installedPlugins, pluginsOf } from "./host/plugins.ts";
+import type { EngineRoot } from "./host/volumes.ts";
+import { type Inventory, objectOf } from "./inventory.ts";
+import { confirm, refuse, warn } from "./swarm/findings.ts";
+import type { TakeoverFinding } from "./swarm/types.ts";
+
+function managedFindings(
+  { id, record, obstacle }: InstalledPlugin,
+  source: EngineRoot,
+  target: EngineRoot,
+  { volumes }: Inventory,
+): TakeoverFinding[] {
+  const name = record?.plugin.Name ?? id;
+  const object = `plugin ${name}`;
+  if (obstacle !== undefined) {
+    const hasVolumes = volumes.some(({ Driver }) => Driver === name || `${Driver}:latest` === name);
+    return hasVolumes
+      ? [refuse(object, `it has volumes, and ${obstacle}`, "copy their files to other volumes, and remove them")]
+      : [warn(object, `it stays behind: ${obstacle}`, "none is needed if nothing uses it")];
+  }
+  if (installedPlugins(target).some((one) => one.id === id || one.record?.plugin.Name === name))
+    return [refuse(object, `${pluginsOf(target)} has a plugin of this name`, "remove one")];
+  return (record?.plugin.Config.Mounts ?? []).flatMap(({ Source }) =>
+    Source && isInSharedDirectory(Source, source.root)
+      ? refuse(object, `it mounts ${Source}, which moves`, "keep its files outside the data root")
+      : [],
+  );
+}
+
+export function pluginFindings(source: EngineRoot, target: EngineRoot, inventory: Inventory): TakeoverFinding[] {
+  const { containers, tasks, volumes, volumeWarnings = [] } = inventory;
+  const listed = new Set(volumes.map(({ Name }) => Name));
+  const shared = join(pluginsOf(source), "shared");
+  return [
+    ...installedPlugins(source).flatMap((plugin) => managedFindings(plugin, source, target, inventory)),
+    ...volumeWarnings.map((warning) =>
+      confirm("volumes", `a plugin has not listed its volumes (${warning})`, "start the plugin, or remove it"),
+    ),
+    ...[...containers, ...tasks].flatMap((container) =>
+      container.Mounts.filter(({ Type, Name }) => Type === "volume" && !listed.has(Name)).map(({ Name }) =>
+        confirm(objectOf(container), `${source.name} does not list its volume ${Name}`, "enable the volume's plugin"),
+      ),
+    ),
+    ...(source.name === "Skein" && namesIn(shared).length > 0
+      ? [
+          refuse(
+            shared,
+            `it has the state that plugins expect in ${DOCKER_ROOT}/plugins`,
+            "disable the plugins, move the files there, remove the directory, and enable them",
+          ),
+        ]
+      : []),
+  ];
+}
