@@ -11,7 +11,10 @@ import type { ApiRequest } from "../http/request.ts";
 import { type ApiRoute, remoteRoute } from "../http/router.ts";
 
 async function bodyOf<T>(request: ApiRequest, schema: z.ZodType<T>): Promise<T> {
-  const { data, error } = schema.safeParse(await request.json(anything, { required: true }));
+  const body = await request.json(anything, { required: true });
+  const { data, error } = schema.safeParse(body, {
+    error: ({ input }) => (input === undefined ? "missing" : undefined),
+  });
   if (!error) return data;
   throw invalid(error.issues.map(({ path, message }) => `${path.join(".") || "body"}: ${message}`).join("; "));
 }
