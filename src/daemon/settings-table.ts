@@ -120,7 +120,7 @@ export const settings: readonly Setting[] = [
     name: "default-runtime",
     kind: "text",
     value: "NAME",
-    help: "default OCI runtime: crun, runc or a name from --add-runtime (default: crun if 1.0 or later is installed, otherwise runc)",
+    help: "default OCI runtime: runc, crun or a name from --add-runtime (default: runc, or crun if only that is installed)",
     reloads: true,
   },
   {

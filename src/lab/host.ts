@@ -136,6 +136,7 @@ export function daemonCommand(host: HostSpec): string[] {
     host.cgroup,
     "--config-file",
     configFile(host),
+    ...(process.env.SKEIN_LAB_RUNTIME ? ["--default-runtime", process.env.SKEIN_LAB_RUNTIME] : []),
     ...registries(host),
   ];
 }

@@ -1,8 +1,7 @@
 /** Finds the OCI runtimes installed on this host. */
-import { spawnSync } from "node:child_process";
 import { join } from "node:path";
 import { invalid } from "../base/errors.ts";
-import { bundledProgram, findProgram, newestProgram } from "../base/process/programs.ts";
+import { findProgram, newestProgram } from "../base/process/programs.ts";
 import { writeFileAtomicNoSync } from "../base/storage/file.ts";
 
 export interface OciRuntime {
@@ -13,8 +12,8 @@ export interface OciRuntime {
   readonly args?: readonly string[];
 }
 
-/** In order of preference: crun takes half of runc's time for a start and a third of it for an exec. */
-const known = ["crun", "runc"];
+/** In order of preference. crun is faster, but treats some mounts and execs differently (docs/differences.md). */
+const known = ["runc", "crun"];
 /** Docker's name for the runc shim. */
 const aliases: Readonly<Record<string, string>> = { "io.containerd.runc.v2": "runc" };
 
@@ -36,12 +35,6 @@ export function findRuntimes(preferred?: string, path?: string, more: readonly O
     const program = path === undefined ? newestProgram(name) : findProgram(name, path);
     return program ? [{ name, path: program }] : [];
   });
-  const [first, second] = found;
-  if (first?.name === "crun" && second) {
-    // A host that keeps its own runc up to date stays with it.
-    const prefersOwn = first.path === bundledProgram("crun") && second.path !== bundledProgram("runc");
-    if (prefersOwn || isOldCrun(first.path)) found.reverse();
-  }
   found.push(...added);
   if (preferred === undefined) return found;
   const chosen = found.find(({ name }) => name === (aliases[preferred] ?? preferred));
@@ -50,12 +43,6 @@ export function findRuntimes(preferred?: string, path?: string, more: readonly O
     throw invalid(`--default-runtime ${preferred}: not found; available: ${names}`);
   }
   return [chosen, ...found.filter((one) => one !== chosen)];
-}
-
-/** Ubuntu 22.04 installs crun 0.x with Podman. It lacks recursive read-only mounts. */
-function isOldCrun(path: string): boolean {
-  const { stdout } = spawnSync(path, ["--version"], { encoding: "utf8", timeout: 5_000 });
-  return /^crun version 0\./.test(stdout ?? "");
 }
 
 /** The mount is made private first, or the unmount would propagate to the host. */

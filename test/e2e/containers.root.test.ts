@@ -1,3 +1,4 @@
+// @default-runtime
 /**
  * Container operations beyond `run`, and their error cases: listing, sizes, cp, logs, links, volumes backed by mounts,
  * invalid requests and client disconnects. `--docker` runs the tests against Docker Engine.

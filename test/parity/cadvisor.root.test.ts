@@ -3,7 +3,7 @@
  * The files that it needs survive a restart, and do not prevent a rollback.
  */
 import assert from "node:assert/strict";
-import { readFileSync } from "node:fs";
+import { globSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
 import { startDetached, terminate } from "../../src/base/process/process.ts";
@@ -110,6 +110,18 @@ for (const signal of ["SIGTERM", "SIGKILL"] as const) {
     await ensureDaemon(lab, "skein");
     await startCadvisor("skein");
     await samplesOf("skein", `earlier-${signal}`);
+
+    // It keeps that version's default runtime.
+    await lab.ok("skein", "exec", `earlier-${signal}`, "true");
+    await lab.ok("skein", "restart", "-t0", `earlier-${signal}`);
+    const [id, runtime] = (
+      await lab.ok("skein", "inspect", "-f", "{{.Id}} {{.HostConfig.Runtime}}", `earlier-${signal}`)
+    ).split(" ");
+    assert.equal(runtime, "crun");
+    assert.deepEqual(
+      globSync(`**/{crun,runc}/skein/${id}`, { cwd: host.runDir }).map((path) => path.split("/").at(-3)),
+      ["crun"],
+    );
   });
 }
 

@@ -15,7 +15,12 @@ const GRACE_MS = 10_000;
 /** Returns why the process failed, or undefined if it exited with status 0. */
 async function runProcess(job: Job, flags: TestFlags, onLine: (line: string) => void, signal?: AbortSignal) {
   const [program = "", ...args] = job.command;
-  const env = { ...process.env, NODE_TEST_CONTEXT: undefined, [FLAGS_VARIABLE]: JSON.stringify(flags) };
+  const env = {
+    ...process.env,
+    NODE_TEST_CONTEXT: undefined,
+    SKEIN_LAB_RUNTIME: job.runtime,
+    [FLAGS_VARIABLE]: JSON.stringify(flags),
+  };
   const child = spawn(program, args, { cwd: root, env, stdio: ["ignore", "pipe", "pipe"] });
   for (const input of [child.stdout, child.stderr]) createInterface({ input }).on("line", onLine);
   using stack = new DisposableStack();

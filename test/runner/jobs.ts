@@ -12,6 +12,8 @@ export interface Job {
   readonly slots: number;
   readonly needsImages: boolean;
   readonly timeoutMs: number;
+  /** The OCI runtime of its labs, unless that is the default. */
+  readonly runtime?: string | undefined;
 }
 
 /** Timeouts only end a hang. A test may take half as long as its process. */
@@ -75,6 +77,10 @@ function slotsOf(file: string): number {
 const processOf = (file: string): string =>
   ["unit", "e2e"].includes(folderOf(file)) && !hasTag(file, "isolated") ? file.split("/", 3).join("/") : file;
 
+/** crun saves the integration tier several minutes. Files that test what the runtime does are tagged to keep the default. */
+const runtimeOf = (files: readonly string[]): string | undefined =>
+  files.every((file) => tierOf(file) === "integration" && !hasTag(file, "default-runtime")) ? "crun" : undefined;
+
 /** Returns the jobs, those that are likely to take longest first: virtual machines, labs, and then by size. */
 export function jobsOf(all: readonly string[], flags: Partial<TestFlags>): Job[] {
   const planned = [...Map.groupBy(all, processOf)].map(([group, files]) => {
@@ -89,6 +95,7 @@ export function jobsOf(all: readonly string[], flags: Partial<TestFlags>): Job[]
       slots: Math.max(...files.map(slotsOf)),
       needsImages,
       timeoutMs,
+      runtime: flags.with?.runtime ?? runtimeOf(files),
     };
     const rank = needsVirtualMachine(file) ? 2 : Number(needsImages);
     return { job, rank, size: files.reduce((sum, each) => sum + sizeOf(each), 0) };

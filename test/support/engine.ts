@@ -4,7 +4,7 @@
  */
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
-import { existsSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { existsSync, mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { provisionImages } from "../../src/lab/demo.ts";
@@ -19,8 +19,6 @@ import { debianCliDir } from "./programs.ts";
 import { HANG_TIMEOUT_MS } from "./wait.ts";
 
 export const control = flags.docker === true;
-/** `--with runtime=runc` overrides the default OCI runtime. */
-const ociRuntime = flags.with.runtime;
 /** Skips a test of a Skein-only feature when running against Docker. */
 export const skipControl = control ? { skip: "Skein's own" } : {};
 
@@ -46,11 +44,6 @@ export class EngineHost extends TestLab {
   static async make(name: string, subnet: string): Promise<EngineHost> {
     await down(name);
     const { hosts } = labSpec({ name, subnet, hosts: ["host"] });
-    if (ociRuntime && !control) {
-      const { stateDir = "" } = hosts[0] ?? {};
-      mkdirSync(stateDir, { recursive: true, mode: 0o711 });
-      writeFileSync(join(stateDir, "engine.json"), JSON.stringify({ "default-runtime": ociRuntime }));
-    }
     if (!control) seed(hosts, ["basic"]);
     const lab: Lab = await up({ name, subnet, names: ["host"], ...(control && { dockerd: ["host"] }) });
     await provisionImages(lab, "basic");

@@ -32,6 +32,7 @@ export PATH='${programsBin}':$PATH
 modprobe -a br_netfilter ip_vs
 sysctl -q -w net.ipv4.ip_forward=1 net.bridge.bridge-nf-call-iptables=1
 export SKEIN_LAB_OFFLINE=1 SKEIN_LAB_PATIENCE=10 NODE_COMPILE_CACHE='${root}/.cache/vm/modules'
+export SKEIN_LAB_RUNTIME='${process.env.SKEIN_LAB_RUNTIME ?? ""}'
 `;
 
 /** Warms the page cache so that engines start faster, because Docker gives its containerd only 15 s. */

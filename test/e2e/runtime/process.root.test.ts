@@ -1,3 +1,4 @@
+// @default-runtime
 /**
  * The initial state of a container's processes, and how their output is stored: terminals, variables, limits and logs.
  * `--docker` runs the tests against Docker Engine; some need a version newer than 20.10.

@@ -27,7 +27,7 @@ after(() => host?.[Symbol.asyncDispose]());
 test("docker info reports the driver, the version and the runtimes", async () => {
   const format =
     "{{.CgroupDriver}} {{.CgroupVersion}} {{.DefaultRuntime}} {{.MemoryLimit}} {{.CPUCfsQuota}} {{.PidsLimit}}";
-  assert.equal(await sh(`docker info -f '${format}'`), "systemd 2 crun true true true");
+  assert.equal(await sh(`docker info -f '${format}'`), "systemd 2 runc true true true");
 });
 
 for (const runtime of ["crun", "runc"]) {
