@@ -11,6 +11,7 @@ import { labCommand } from "./lab.ts";
 import { manCommand } from "./man.ts";
 import { policyCommand } from "./policy.ts";
 import { nodeCommand, rebalanceCommand } from "./moves.ts";
+import { oldCopyCommand } from "./old-copies.ts";
 import { serviceCommand } from "./service.ts";
 import { showCommand } from "./show/command.ts";
 import { startCommand } from "./start.ts";
@@ -34,6 +35,7 @@ export function createProgram(): Command {
     .addCommand(policyCommand())
     .addCommand(serviceCommand())
     .addCommand(nodeCommand())
+    .addCommand(oldCopyCommand())
     .addCommand(rebalanceCommand())
     .addCommand(swarmCommand())
     .addCommand(takeoverCommand())

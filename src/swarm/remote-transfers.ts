@@ -4,7 +4,7 @@ import { call, type EngineAddress } from "../base/engine-client.ts";
 import { transferSteps, type VolumeTransfers } from "./volume-transfers.ts";
 
 const TIMEOUT_MS = 30_000;
-/** For requests that read or delete every file. */
+/** For requests that read, flush or delete every file. */
 const LONG_TIMEOUT_MS = 600_000;
 
 const labels = z.record(z.string(), z.string());
@@ -50,7 +50,7 @@ const passStatus = z.object({
   error: z.string().exactOptional(),
 });
 const unfinished = z.array(ref.extend({ role, peerNodeId: z.string() }));
-const oldCopies = z.array(
+export const oldCopiesResponse = z.array(
   z.object({
     id: z.string(),
     volume: z.string(),
@@ -79,10 +79,10 @@ export const remoteTransfers = (node: EngineAddress, signal?: AbortSignal): Volu
     ask(node, signal, { route: "/survey", body: { volumes, measure }, isLong: measure }, nodeSurvey),
   prepare: (body) => ask(node, signal, { route: "/prepare", body }, nothing),
   copy: (body) => ask(node, signal, { route: "/copy", body }, passStatus),
-  seal: (body) => ask(node, signal, { route: "/seal", body }, nothing),
+  seal: (body) => ask(node, signal, { route: "/seal", body, isLong: true }, nothing),
   end: async (body) => (await ask(node, signal, { route: "/end", body }, z.object({ outcome }))).outcome,
   unfinished: () => ask(node, signal, { method: "GET", route: "" }, unfinished),
-  oldCopies: () => ask(node, signal, { method: "GET", route: "/old-copies", isLong: true }, oldCopies),
+  oldCopies: () => ask(node, signal, { method: "GET", route: "/old-copies", isLong: true }, oldCopiesResponse),
   removeOldCopy(id, volume) {
     const route = `/old-copies/${encodeURIComponent(id)}/${encodeURIComponent(volume)}`;
     return ask(node, signal, { method: "DELETE", route, isLong: true }, nothing);

@@ -59,6 +59,15 @@ export interface OldCopy {
   readonly path?: string;
 }
 
+export interface OldCopyList {
+  /** `node`: this is no manager, so only its own copies are listed. */
+  readonly scope: "swarm" | "node";
+  /** Oldest first. `node` is empty unless the scope is `swarm`. */
+  readonly copies: readonly (OldCopy & { readonly node: string; readonly nodeId: string })[];
+  /** Nodes that may have further copies. */
+  readonly unreachable: readonly { readonly node: string; readonly reason: string }[];
+}
+
 export interface UnfinishedTransfer extends TransferRef {
   readonly role: "source" | "target";
   /** The other node, from `prepare` or `copy`; empty if there was neither request. */

@@ -8,6 +8,7 @@ import { mountPointsIn } from "../kernel/mounts/mount.ts";
 import { isWithin } from "../kernel/mounts/mount-table.ts";
 import { unknownEntries } from "./host/docker-root.ts";
 import { isEmpty, isLink, isThere } from "./host/files.ts";
+import { moveFindings } from "./host/moved-volumes.ts";
 import { type EngineRoot, extrasIn, hasFiles, isVolume, straysOf, volumesOf } from "./host/volumes.ts";
 import { type InspectedContainer, type InspectedVolume, type Inventory, isGenerated, objectOf } from "./inventory.ts";
 import { confirm, refuse, warn } from "./swarm/findings.ts";
@@ -159,6 +160,7 @@ export function accountForSkein(
   const used = new Set([...containers, ...tasks].flatMap(({ Mounts }) => Mounts.map(({ Name }) => Name)));
   const held = new Set(others.flatMap((one) => one.volumes).filter((name) => !used.has(name) && !isGenerated(name)));
   return [
+    ...moveFindings(skein),
     ...[...mounts, ...devices]
       .filter(({ source }) => isAbsolute(source) && isMoved(skein.root, source))
       .map(({ object, source }) =>

@@ -1,7 +1,7 @@
 /** The steps that both directions share: stopping the source engine, and bringing up an engine with its workloads. */
 import { join } from "node:path";
 import { list, str, struct } from "../base/go-json.ts";
-import { messageOf } from "../base/errors.ts";
+import { conflict, messageOf } from "../base/errors.ts";
 import { differences, fingerprintsOf, hostSnapshot } from "./comparison.ts";
 import { waitUntil } from "./engines/client.ts";
 import { type EngineControl, stopSurvivors } from "./engines/control.ts";
@@ -10,6 +10,7 @@ import { namesIn } from "../base/storage/file.ts";
 import type { LayerLocator } from "./host/layers.ts";
 import { movablePlugins } from "./host/plugins.ts";
 import { stopStoredWorkloads } from "./host/stored-objects.ts";
+import { isLeftByMove, sealedVolumes } from "./host/moved-volumes.ts";
 import { extrasIn, hasFiles, isVolume, straysOf, type VolumeMove, volumesOf } from "./host/volumes.ts";
 import { releaseVolumes, startWorkloads, stopWorkloads } from "./host/workloads.ts";
 import { engineInfo, inspectedVolume, takeInventory } from "./inventory.ts";
@@ -76,6 +77,10 @@ export function stopSource(
         await source.stop();
         if (conversion.done.includes(STOP_ENGINE)) return;
         await stopSurvivors(source.root);
+        // A move may have begun or ended since the check.
+        const [sealed] = sealedVolumes(source);
+        if (sealed !== undefined) throw conflict(`the move or restore of volume ${sealed} has not ended`);
+        conversion.volumes = conversion.volumes.filter(({ Name }) => !isLeftByMove(source, Name));
         // A task may have created a volume after the last listing.
         const known = new Set(conversion.volumes.map(({ Name }) => Name));
         for (const Name of namesIn(volumesOf(source)).filter((name) => !known.has(name) && isVolume(source, name))) {

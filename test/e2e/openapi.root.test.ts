@@ -98,9 +98,9 @@ test("every route responds as described", async () => {
   await docker("service scale -d s_db=0");
   await check("POST services/{id}/release", "services/s_db/release?slot=1");
 
-  // A restore of a new volume, twice, so that the first content becomes an old copy.
+  // A restore of a new volume, three times, which leaves two old copies.
   const self = await docker("info -f {{.Swarm.NodeID}}");
-  for (const id of ["first", "second"]) {
+  for (const id of ["first", "second", "third"]) {
     const ref = { id, volumes: ["restored"] };
     await check("POST transfers/prepare", "", { ...ref, sourceNodeId: self, labels: {} });
     await check("POST transfers/seal", "", ref);
@@ -112,6 +112,8 @@ test("every route responds as described", async () => {
   await check("POST transfers/copy", "", { id: "unknown", volumes: ["restored"], ...pass });
   await check("GET transfers/old-copies");
   await check("DELETE transfers/old-copies/{id}/{volume}", "transfers/old-copies/second/restored");
+  await check("GET old-copies");
+  await check("DELETE old-copies/{id}/{volume}", "old-copies/third/restored");
 
   const all = Object.entries(document.paths).flatMap(([path, methods]) =>
     Object.keys(methods as object).map((method) => `${method.toUpperCase()} ${path}`),

@@ -3,6 +3,7 @@ import { createHash, randomBytes } from "node:crypto";
 import * as fs from "node:fs";
 import { join } from "node:path";
 import koffi from "koffi";
+import { errnoOf } from "../../src/base/errors.ts";
 import { attributeNames, extendedAttribute, makeNode, mkfifo, setExtendedAttribute } from "../../src/runtime/libc.ts";
 
 const libc = koffi.load("libc.so.6");
@@ -99,7 +100,10 @@ const traps: Record<string, Trap> = {
       fs.closeSync(fd);
     };
     write(8 * MIB);
+    for (const name of ["zeroed", "shrunk"]) writeAt(at(name), randomBytes(16 * PAGE));
     return () => {
+      writeAt(at("zeroed"), Buffer.concat([Buffer.alloc(7 * PAGE + 1), Buffer.from("x"), Buffer.alloc(9 * PAGE - 2)]));
+      fs.truncateSync(at("shrunk"), PAGE + 1);
       write(2 * MIB);
       fs.truncateSync(at("f"), 16 * MIB);
     };
@@ -192,4 +196,38 @@ export function describeTree(root: string): Record<string, object> {
   };
   visit("");
   return found;
+}
+
+/**
+ * Makes one random change below `root`. Names, sizes and mtimes come from small sets, so that different files often look
+ * alike. A change that the tree does not allow does nothing.
+ */
+export function changeAtRandom(root: string, pick: (below: number) => number): void {
+  const dir = () => join(root, ...Array.from({ length: pick(3) }, () => `d${pick(3)}`));
+  const file = () => join(dir(), `f${pick(4)}`);
+  const write = () => writeAt(file(), String(1000 + pick(9000)));
+  const makeDir = () => fs.mkdirSync(dir(), { recursive: true });
+  const swap = (a: string, b: string) => {
+    if (![a, b].every(fs.existsSync) || a.startsWith(b) || b.startsWith(a)) return;
+    fs.renameSync(a, join(root, "swap"));
+    fs.renameSync(b, a);
+    fs.renameSync(join(root, "swap"), b);
+  };
+  const changes = [
+    ...[write, write, write, write, makeDir],
+    () => fs.linkSync(file(), file()),
+    () => fs.linkSync(file(), file()),
+    () => fs.renameSync(file(), file()),
+    () => fs.renameSync(dir(), dir()),
+    () => swap(dir(), dir()),
+    () => swap(file(), file()),
+    () => fs.unlinkSync(file()),
+    () => fs.chmodSync(file(), 0o600 + pick(2)),
+    () => setAttribute(file(), "user.n", String(pick(2))),
+  ];
+  try {
+    changes[pick(changes.length)]?.();
+  } catch (error) {
+    if (!["ENOENT", "EEXIST", "EINVAL", "ENOTEMPTY"].includes(errnoOf(error) ?? "")) throw error;
+  }
 }

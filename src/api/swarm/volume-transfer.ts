@@ -4,11 +4,12 @@ import { invalid } from "../../base/errors.ts";
 import { anything } from "../../base/go-json.ts";
 import { systemClock } from "../../base/time/clock.ts";
 import { connectTo } from "../../engine/swarm/volumes/connect.ts";
+import { listOldCopies, removeOldCopy } from "../../engine/swarm/volumes/old-copies.ts";
 import { transferRequests } from "../../swarm/remote-transfers.ts";
 import type { Engine } from "../../engine/types.ts";
 import { json } from "../http/reply.ts";
 import type { ApiRequest } from "../http/request.ts";
-import { type ApiRoute, remoteRoute } from "../http/router.ts";
+import { type ApiRoute, remoteRoute, route } from "../http/router.ts";
 
 async function bodyOf<T>(request: ApiRequest, schema: z.ZodType<T>): Promise<T> {
   const body = await request.json(anything, { required: true });
@@ -59,6 +60,13 @@ export function volumeTransferRoutes(engine: Engine): ApiRoute[] {
     // Deletes an old copy on this node.
     remoteRoute("DELETE", "/skein/v1/transfers/old-copies/:id/:volume", async ({ params }) => {
       await engine.transfers.removeOldCopy(params.id, params.volume);
+      return json({});
+    }),
+    // The old copies of volumes on all nodes, or on this one if it is no manager.
+    route("GET", "/skein/v1/old-copies", async () => json(await listOldCopies(engine, systemClock))),
+    // Deletes an old copy on the node with the ID `node`, by default this one.
+    route("DELETE", "/skein/v1/old-copies/:id/:volume", async ({ params, query }) => {
+      await removeOldCopy(engine, query.string("node"), params.id, params.volume);
       return json({});
     }),
   ];

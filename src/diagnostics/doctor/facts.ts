@@ -61,6 +61,8 @@ export const nodeFacts = z.object({
     }),
   ),
   disks: z.array(z.object({ path: z.string(), free: z.number(), total: z.number() })),
+  /** Of moved and restored volumes. `bytes` is absent while they are being measured. */
+  oldCopies: z.object({ count: z.number(), bytes: z.number().optional() }).optional(),
   managers: z.array(z.object({ nodeId: z.string(), addr: z.string(), tcp: tcpResult })),
   gossip: z.object({
     members: z.number(),

@@ -76,9 +76,15 @@ export function checkDisks({ checked }: DoctorFacts): CheckOutcome {
       const what = `${path} is nearly full: ${formatSize(free)} of ${formatSize(total)} free`;
       return finding("disk-full", subject, { what });
     });
+  const oldCopies = checked.flatMap(({ subject, facts: { oldCopies } }) => {
+    if (!oldCopies?.count) return [];
+    const size = oldCopies.bytes === undefined ? "not measured yet" : formatSize(oldCopies.bytes);
+    const what = `it keeps ${count(oldCopies.count, "old volume copy", "old volume copies")} (${size})`;
+    return finding("volume-old-copies", subject, { what });
+  });
   const least = disks.reduce((bytes, { free }) => Math.min(bytes, free), Number.POSITIVE_INFINITY);
   return {
-    findings: low,
+    findings: [...low, ...oldCopies],
     observed: disks.length > 0 ? `${count(disks.length, "file system")}, at least ${formatSize(least)} free` : "",
     skipped: "the data root did not respond",
   };

@@ -8,6 +8,7 @@ import { timeLimit } from "../../base/time/clock.ts";
 import type { LocalNode } from "../../swarm/types.ts";
 import type { EngineContext } from "../../engine/context.ts";
 import { VERSION } from "../../engine/version.ts";
+import { oldCopyTotals } from "../../engine/volumes/transfer/old-copies.ts";
 import type { NodeFacts } from "./facts.ts";
 import { hostRequirements } from "./requirements.ts";
 import { hostProblems } from "../health/host-problems.ts";
@@ -36,6 +37,7 @@ export async function collectNodeFacts(ctx: EngineContext): Promise<NodeFacts> {
     host,
     problems,
     disks,
+    oldCopies: oldCopyTotals(ctx.paths.volumes),
     managers,
     gossip,
     dataPaths,

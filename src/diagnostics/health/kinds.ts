@@ -184,6 +184,11 @@ export const doctorKinds = {
     "warn",
     "Run `docker service update --label-add skein.placement.stay=true {name}`, or constrain it to one node.",
   ),
+  "volume-old-copies": kind(
+    "disks",
+    "warn",
+    "Once the volumes work on their nodes, list the copies with `skein old-copy ls` and delete them with `skein old-copy rm ID`.",
+  ),
   "kernel-module": kind("kernel", "bad", "Run `modprobe {module}`, or boot a kernel that has it."),
   "cgroups-missing": kind("kernel", "bad", "Mount them: `mount -t cgroup2 none /sys/fs/cgroup`."),
   "package-missing": kind("packages", "bad", "Run `apt-get install {package}`."),

@@ -20,6 +20,7 @@ import { readVolume } from "../../engine/store/volume-record.ts";
 import type { EngineControl } from "../engines/control.ts";
 import { type InspectedVolume, KEPT_NAME } from "../inventory.ts";
 import { beginCopy, ensureDirectory, finishCopy, isEmpty, isLink, isThere, keptDir, mountOf, move } from "./files.ts";
+import { isLeftByMove } from "./moved-volumes.ts";
 
 export type EngineRoot = Pick<EngineControl, "name" | "root">;
 
@@ -59,7 +60,7 @@ export function isPluginRecord(engine: EngineRoot, name: string): boolean {
 /** The user's files and directories beside the volumes. */
 export const straysOf = (engine: EngineRoot): string[] =>
   namesIn(volumesOf(engine)).filter(
-    (name) => !isEngines(name) && !isVolume(engine, name) && !isPluginRecord(engine, name),
+    (name) => !isEngines(name) && !isVolume(engine, name) && !isPluginRecord(engine, name) && !isLeftByMove(engine, name),
   );
 
 /** The user's files and directories beside the `_data` in `dir`. */

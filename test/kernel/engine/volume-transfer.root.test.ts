@@ -11,8 +11,10 @@ import { childrenOf } from "../../../src/base/process/process.ts";
 import { readText, TIME_MARGIN_MS } from "../../../src/base/storage/file.ts";
 import { sandboxedJobs } from "../../../src/engine/volumes/transfer/jobs.ts";
 import { mountWith, unmount } from "../../../src/kernel/mounts/mount.ts";
+import { seedRange } from "../../support/long-form.ts";
+import { random } from "../../support/random.ts";
 import { TransferNode } from "../../support/transfer-node.ts";
-import { describeTree, setAttribute, setTraps, writeAt } from "../../support/volume-traps.ts";
+import { changeAtRandom, describeTree, setAttribute, setTraps, writeAt } from "../../support/volume-traps.ts";
 import { eventually, hold } from "../../support/wait.ts";
 
 const MIB = 1 << 20;
@@ -78,6 +80,26 @@ for (const type of ["ext4", "tmpfs"] as const) {
     const [old] = await source.transfers.oldCopies();
     assert.deepEqual(describeTree(old?.path ?? ""), wanted);
     assert.equal(Math.floor((old?.bytes ?? 0) / MIB), 8);
+  });
+}
+
+for (const seed of seedRange(1, 20)) {
+  test(`random changes between passes arrive, with seed ${seed}`, async (t) => {
+    const { source, path, staged, end } = await twoNodes(t, "ext4");
+    const pick = random(seed);
+    const trees = Array.from({ length: 40 }, (_, index) => join(path, String(index)));
+    const change = (times: number) => {
+      for (const tree of trees) for (let done = 0; done < times; done++) changeAtRandom(tree, pick);
+    };
+    for (const tree of trees) fs.mkdirSync(tree);
+    change(300);
+    await hold("recent files are compared anyway", TIME_MARGIN_MS + 100);
+    await succeeds(source, pass(1));
+    change(10);
+    await source.transfers.seal(ref);
+    await succeeds(source, pass(2, true));
+    assert.deepEqual(describeTree(staged), describeTree(path));
+    await end("aborted");
   });
 }
 

@@ -141,6 +141,15 @@ const cases: [Change, ...string[]][] = [
     "warn disks c: /data is nearly full: 1 GiB of 32 GiB free",
   ],
   [
+    {
+      a: { oldCopies: { count: 0, bytes: 0 } },
+      b: { oldCopies: { count: 2, bytes: 2 ** 30 } },
+      c: { oldCopies: { count: 1 } },
+    },
+    "warn disks b: it keeps 2 old volume copies (1 GiB)",
+    "warn disks c: it keeps 1 old volume copy (not measured yet)",
+  ],
+  [
     { swarm: { nodes: [node("a"), node("b", {}, "0.9"), node("c")] } },
     "warn versions swarm: nodes run 2 versions of Skein",
   ],

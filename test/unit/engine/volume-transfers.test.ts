@@ -1,7 +1,16 @@
 // @isolated
 /** Sealing, staging and ending transfers on one node, with a crash at every step. The copying itself is in test/kernel. */
 import assert from "node:assert/strict";
-import { existsSync, globSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import {
+  existsSync,
+  globSync,
+  mkdtempSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from "node:fs";
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import { type TestContext, test } from "node:test";
@@ -256,6 +265,21 @@ test("a restore is flushed before its commit, also on a node that never had the 
   assert.equal(flushed.at(-1), join(node.dir, ".incoming", ref.id));
   await end(node, "committed", "target");
   assert.deepEqual([await contents(node), await oldCopies(node)], [["new", "new"], []]);
+});
+
+test("a volume whose files are not plainly this node's is neither copied nor sealed", async (t) => {
+  const node = newNode(t);
+  const linked = await node.create("linked");
+  renameSync(linked, join(node.dir, "elsewhere"));
+  symlinkSync(join(node.dir, "elsewhere"), linked);
+  node.store.create({ name: "nfs", options: { type: "nfs", device: ":/share", o: "addr=192.0.2.1" } });
+  rmSync(await node.create("lost"), { recursive: true });
+  const reasons = { linked: /is a symbolic link to/, nfs: /it has mount options/, lost: /its files are not at/ };
+  for (const [name, reason] of Object.entries(reasons)) {
+    const { volumes } = await node.transfers.survey([name], { measure: true });
+    assert.match(volumes[0]?.obstacles.join() ?? "", reason);
+    await assert.rejects(node.transfers.seal({ id: name, volumes: [name] }), reason);
+  }
 });
 
 test("a target that has lost its state does not confirm a commit", async (t) => {

@@ -93,6 +93,22 @@ test("a task's files in an anonymous volume, and paths into Skein's volumes on t
   ]);
 });
 
+test("on the way back a sealed volume is refused, and tombstones and old copies stay with Skein", (t) => {
+  const { docker, skein, verdicts } = hostWith(
+    t,
+    `mkdir ../s/volumes; cd ../s/volumes
+     mkdir -p sealed/_data reserved moved mine .moved/m1/moved/_data .incoming/m3 .outgoing; touch .transfers.json
+     echo '{"format":2,"sealed":{"transfer":"m1","movedTo":"w2"}}' >moved/volume.json
+     echo '{"format":2,"sealed":{"transfer":"m2"}}' | tee sealed/volume.json >reserved/volume.json`,
+  );
+  const inventory = inventoryOf({ volumes: ["sealed", "reserved", "moved"].map((name) => volume(name)) });
+  assert.deepEqual(verdicts(accountForSkein(skein, docker.root, inventory, [])), [
+    ...["refuse volume reserved", "refuse volume sealed"],
+    ...["warn s/volumes/.moved/m1/moved/_data", "warn volume moved"],
+  ]);
+  assert.deepEqual(verdicts(accountForObjects(skein, docker, inventory)), ["warn s/volumes/mine"]);
+});
+
 test("the rehearsal finds what a restart lacks", () => {
   const needing = (name: string, HostConfig: object, Running = true) =>
     container(name, { HostConfig, State: { Running } });

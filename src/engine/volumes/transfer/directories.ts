@@ -21,6 +21,10 @@ export function checkName(name: string): string {
 export const incomingDir = (dir: string, id: string): string => join(dir, ".incoming", checkName(id));
 export const outgoingDir = (dir: string, id: string): string => join(dir, ".outgoing", checkName(id));
 export const oldCopiesDir = (dir: string): string => join(dir, ".moved");
+export const ledgerPath = (dir: string): string => join(dir, ".transfers.json");
+
+/** All that transfers keep beside the volumes. */
+export const transferEntries: readonly string[] = [".incoming", ".outgoing", ".moved", ".transfers.json"];
 
 export const stagingPath = (dir: string, id: string, volume: string): string =>
   join(incomingDir(dir, id), checkName(volume), "_data");

@@ -1,11 +1,11 @@
 /** The durable record of this node's transfers: what each open one has begun, and how the latest ones ended. */
-import { join } from "node:path";
 import * as z from "zod";
 import { Mutex } from "../../../base/async.ts";
 import { conflict, messageOf } from "../../../base/errors.ts";
 import { DurableFiles } from "../../../base/storage/durable-files.ts";
 import { readFileIfAny } from "../../../base/storage/file.ts";
 import { parseDocument } from "../../../base/storage/storage-versions.ts";
+import { ledgerPath } from "./directories.ts";
 
 /** A delayed request arrives within minutes, and managers restored from a backup ask about their latest moves. */
 const REMEMBERED = 1_000;
@@ -43,7 +43,7 @@ export class Ledger {
   #known: Document | undefined;
 
   constructor(volumesDir: string) {
-    this.#path = join(volumesDir, ".transfers.json");
+    this.#path = ledgerPath(volumesDir);
   }
 
   /** Throws while the file is unreadable, because a guess could unseal a volume that has moved. */

@@ -26,6 +26,26 @@ function describe(dir: string): z.infer<typeof description> {
   }
 }
 
+/** Finds the directories of the old copies. */
+const copiesIn = (volumesDir: string) =>
+  namesIn(oldCopiesDir(volumesDir))
+    .flatMap((id) =>
+      namesIn(join(oldCopiesDir(volumesDir), id)).map((volume) => {
+        const dir = join(oldCopiesDir(volumesDir), id, volume);
+        return { id, volume, dir, path: join(dir, "_data") };
+      }),
+    )
+    .filter(({ path }) => existsSync(path));
+
+export const oldCopyPaths = (volumesDir: string): string[] => copiesIn(volumesDir).map(({ path }) => path);
+
+/** Uses only the recorded sizes, so it reads no copy. */
+export function oldCopyTotals(volumesDir: string): { count: number; bytes?: number } {
+  const sizes = copiesIn(volumesDir).map(({ dir }) => describe(dir).bytes ?? Number.NaN);
+  const bytes = sizes.reduce((sum, size) => sum + size, 0);
+  return { count: sizes.length, ...(!Number.isNaN(bytes) && { bytes }) };
+}
+
 export class OldCopies {
   readonly #host: TransferHost;
   readonly #files = new DurableFiles();
@@ -47,18 +67,13 @@ export class OldCopies {
 
   /** Measures each copy once. */
   async list(): Promise<OldCopy[]> {
-    const root = oldCopiesDir(this.#host.dir);
     const copies: OldCopy[] = [];
-    for (const id of namesIn(root)) {
-      for (const volume of namesIn(join(root, id))) {
-        const dir = join(root, id, volume);
-        const path = join(dir, "_data");
-        await this.#locks.run(dir, async () => {
-          if (!existsSync(path)) return;
-          const { movedAt, movedTo, bytes = await this.#measure(dir) } = describe(dir);
-          copies.push({ id, volume, bytes, movedAt, movedTo, path });
-        });
-      }
+    for (const { id, volume, dir, path } of copiesIn(this.#host.dir)) {
+      await this.#locks.run(dir, async () => {
+        if (!existsSync(path)) return;
+        const { movedAt, movedTo, bytes = await this.#measure(dir) } = describe(dir);
+        copies.push({ id, volume, bytes, movedAt, movedTo, path });
+      });
     }
     return copies.sort((a, b) => a.movedAt.localeCompare(b.movedAt));
   }

@@ -1,5 +1,5 @@
 /** What the leader needs to know about volumes before it moves them. */
-import { existsSync } from "node:fs";
+import { existsSync, realpathSync } from "node:fs";
 import { statfs } from "node:fs/promises";
 import { dirname } from "node:path";
 import { conflict } from "../../../base/errors.ts";
@@ -22,6 +22,9 @@ function obstaclesOf({ unread, plugin, options, path }: Volume): string[] {
   if (plugin) return [`it belongs to the plugin ${plugin.driver}, ${elsewhere}`];
   if (options.type) return [`it has mount options (type=${options.type}), ${elsewhere}`];
   if (!existsSync(path)) return [`its files are not at ${path}: restore them`];
+  // A commit would rename only the link, and mounts below its target would go unnoticed.
+  const real = realpathSync(path);
+  if (real !== path) return [`${path} is a symbolic link to ${real}: move that directory into its place`];
   return mountPointsIn(dirname(path)).map((at) => `something is mounted at ${at}: unmount it`);
 }
 

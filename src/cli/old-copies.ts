@@ -1,0 +1,77 @@
+/** `skein old-copy`: the files that volumes had before they were moved or restored. */
+import { Command } from "commander";
+import { call, type EngineAddress, engineRequest, targetOf } from "../base/engine-client.ts";
+import { invalid, notFound } from "../base/errors.ts";
+import { shortId } from "../base/id.ts";
+import { formatSize } from "../base/size.ts";
+import type { OldCopyList } from "../swarm/volume-transfers.ts";
+import { hostOption, print } from "./follow.ts";
+import { table } from "./show/table.ts";
+
+const PATH = "/skein/v1/old-copies";
+
+async function listOf(target: EngineAddress): Promise<OldCopyList> {
+  // Fails clearly on Docker and on an older Skein. The list itself may wait for slow nodes.
+  await engineRequest(target, "/skein/v1/transfers");
+  return (await call(target, { path: PATH, timeoutMs: 0 })) as OldCopyList;
+}
+
+/** Why the list may be incomplete. */
+const gapsOf = ({ scope, unreachable }: OldCopyList): string[] => [
+  ...(scope === "node" ? ["only this node was asked; a manager asks all nodes"] : []),
+  ...unreachable.map(({ node, reason }) => `${node} was not asked: ${reason}`),
+];
+
+export function oldCopyTable({ copies }: OldCopyList): string {
+  const rows = copies.map(({ id, volume, node, bytes, movedAt, movedTo, path = "" }) => [
+    shortId(id),
+    volume,
+    node || "this node",
+    formatSize(bytes),
+    movedAt.replace(/\.\d+Z$/, "Z"),
+    movedTo === node ? "(restored)" : movedTo,
+    path,
+  ]);
+  return table(["ID", "VOLUME", "NODE", "SIZE", "SINCE", "MOVED TO", "PATH"], rows);
+}
+
+/** Resolves every id before anything is deleted. */
+export function selectOldCopies(list: OldCopyList, prefixes: readonly string[]): OldCopyList["copies"] {
+  const chosen = prefixes.flatMap((prefix) => {
+    const matches = list.copies.filter(({ id }) => prefix !== "" && id.startsWith(prefix));
+    if (matches.length === 0) throw notFound([`no old copy has the ID '${prefix}'`, ...gapsOf(list)].join("\n"));
+    if (new Set(matches.map(({ id }) => id)).size > 1) throw invalid(`several old copies match '${prefix}'`);
+    return matches;
+  });
+  return [...new Set(chosen)];
+}
+
+export function oldCopyCommand(): Command {
+  const command = new Command("old-copy").description(
+    "manage the files that moved and restored volumes have left behind",
+  );
+  command
+    .command("ls")
+    .description("list the old copies on all nodes; exits with 1 if a node could not be asked")
+    .option("--json", "print JSON")
+    .option(...hostOption)
+    .action(async (flags: { host?: string; json?: boolean }) => {
+      const list = await listOf(targetOf(flags.host, process.env));
+      process.stdout.write(flags.json ? `${JSON.stringify(list, undefined, 2)}\n` : oldCopyTable(list));
+      for (const gap of gapsOf(list)) process.stderr.write(`skein: ${gap}\n`);
+      if (list.unreachable.length > 0) process.exitCode = 1;
+    });
+  command
+    .command("rm <id...>")
+    .description("permanently delete the old copies of all volumes of these moves or restores")
+    .option(...hostOption)
+    .action(async (ids: string[], flags: { host?: string }) => {
+      const target = targetOf(flags.host, process.env);
+      for (const { id, volume, node, nodeId, bytes } of selectOldCopies(await listOf(target), ids)) {
+        const path = `${PATH}/${encodeURIComponent(id)}/${encodeURIComponent(volume)}?node=${nodeId}`;
+        await call(target, { method: "DELETE", path, timeoutMs: 0 });
+        print(`deleted the old copy of ${volume} on ${node || "this node"}: ${formatSize(bytes)}`);
+      }
+    });
+  return command;
+}

@@ -1,0 +1,48 @@
+/** The old copies of volumes: those of the whole swarm on a manager, and otherwise this node's. */
+import type { Node } from "#proto/docker/swarmkit/objects_pb.js";
+import { notFound, unavailable } from "../../../base/errors.ts";
+import type { Clock } from "../../../base/time/clock.ts";
+import { nodeNameOf } from "../../../swarm/names.ts";
+import { controlIfAny } from "../../../swarm/optional-control.ts";
+import { oldCopiesResponse, remoteTransfers } from "../../../swarm/remote-transfers.ts";
+import type { OldCopy, OldCopyList } from "../../../swarm/volume-transfers.ts";
+import type { Engine } from "../../types.ts";
+import { queryNode, queryNodes, tunnelTo } from "../node-query.ts";
+
+/** A node reads a new old copy once to measure it. */
+const TIMEOUT_MS = 60_000;
+
+type Host = Pick<Engine, "swarm" | "transfers">;
+
+export async function listOldCopies({ swarm, transfers }: Host, clock: Clock): Promise<OldCopyList> {
+  const control = controlIfAny(swarm);
+  const self = swarm?.local().nodeId ?? "";
+  const on = (nodeId: string, copies: readonly OldCopy[]) =>
+    copies.map((copy) => ({ ...copy, nodeId, node: nodeNameOf(control?.node(nodeId)) }));
+  if (!control) return { scope: "node", copies: on(self, await transfers.oldCopies()), unreachable: [] };
+  const query = { control, clock, path: "/skein/v1/transfers/old-copies", timeoutMs: TIMEOUT_MS };
+  const ask = (node: Node) =>
+    node.id === self ? transfers.oldCopies() : queryNode(node, { ...query, parse: oldCopiesResponse.parse });
+  const outcomes = await queryNodes(control.nodes(), ask);
+  return {
+    scope: "swarm",
+    copies: outcomes
+      .flatMap((one) => ("value" in one ? on(one.node.id, one.value) : []))
+      .sort((a, b) => a.movedAt.localeCompare(b.movedAt)),
+    unreachable: outcomes.flatMap((one) =>
+      "failure" in one && !["docker", "older"].includes(one.failure.reason)
+        ? { node: nodeNameOf(one.node), reason: one.failure.message }
+        : [],
+    ),
+  };
+}
+
+/** An empty `nodeId` means this node. */
+export async function removeOldCopy({ swarm, transfers }: Host, nodeId: string, id: string, volume: string) {
+  if (nodeId === "" || nodeId === swarm?.local().nodeId) return await transfers.removeOldCopy(id, volume);
+  const control = controlIfAny(swarm);
+  if (!control) throw unavailable("only a manager can delete the old copies of another node");
+  const node = control.node(nodeId);
+  if (!node) throw notFound(`node ${nodeId} not found`);
+  await remoteTransfers(tunnelTo(control, node)).removeOldCopy(id, volume);
+}
