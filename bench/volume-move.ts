@@ -65,7 +65,10 @@ async function deploy(name: string, ...rest: string[]): Promise<string> {
   const pinned = ["--label", "skein.placement.stay=true", "--constraint", "node.role==worker"];
   const common = ["-d", "--no-resolve-image", "--name", name, "--mount", `src=${name},dst=/data`];
   await on("manager", "service", "create", ...common, ...pinned, ...rest);
-  const id = await eventually(`${name} runs`, () => on(SOURCE, "ps", "-q", "--filter", `volume=${name}`));
+  const id = await eventually(
+    `${name} runs`,
+    async () => (await on(SOURCE, "ps", "-q", "--filter", `volume=${name}`)) || undefined,
+  );
   await on("manager", "node", "update", "--availability", "active", TARGET);
   return id;
 }

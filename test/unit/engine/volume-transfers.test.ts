@@ -4,6 +4,7 @@ import assert from "node:assert/strict";
 import {
   existsSync,
   globSync,
+  mkdirSync,
   mkdtempSync,
   readFileSync,
   renameSync,
@@ -295,6 +296,33 @@ test("old copies stay until each is deleted, and tombstones outlast them", async
   await assert.rejects(node.transfers.removeOldCopy("move0", "two"), /no old copy of volume two from transfer move0/);
   const [{ bytes, movedTo } = {}] = await node.transfers.oldCopies();
   assert.deepEqual([bytes, movedTo], [4096, "there"]);
+});
+
+test("the files of format 1 are read, and a commit that they record is completed", async (t) => {
+  const { dir } = newNode(t);
+  // Stored data: do not change these.
+  const stored = {
+    ".transfers.json":
+      '{"open":[{"id":"move1","volumes":["one"],"role":"target","peerNodeId":"there","labels":{"one":{"tier":"db"}},' +
+      '"reserved":[{"name":"one","tombstone":{"transfer":"move0","movedTo":"there"}}],' +
+      '"commit":{"movedTo":"here","movedAt":"2026-01-02T03:04:05Z"}}],"ended":[{"id":"move0","outcome":"committed"}]}',
+    "one/volume.json": '{"format":2,"name":"one","sealed":{"transfer":"move1"}}',
+    "two/volume.json": '{"format":2,"name":"two","sealed":{"transfer":"move0","movedTo":"there"}}',
+    ".incoming/move1/one/_data/f": "new",
+    ".moved/move0/one/_data/f": "old",
+    ".moved/move0/one/copy.json": '{"movedTo":"there","movedAt":"2026-01-01T00:00:00Z","labels":{},"bytes":8192}',
+  };
+  for (const [name, text] of Object.entries(stored)) {
+    mkdirSync(dirname(join(dir, name)), { recursive: true });
+    writeFileSync(join(dir, name), text);
+  }
+  const node = new TransferNode("here", dir, jobs);
+  for (const id of ["move0", "move1"]) assert.equal(await end(node, "aborted", "target", id), "committed");
+  assert.deepEqual([await contents(node), await oldCopies(node)], [["new", "tombstone"], ["one old"]]);
+  assert.deepEqual(
+    [node.store.get("one").labels, (await node.transfers.oldCopies())[0]?.bytes],
+    [{ tier: "db" }, 8192],
+  );
 });
 
 test("ids and names that are not plain names are refused, and an unreadable ledger changes nothing", async (t) => {
