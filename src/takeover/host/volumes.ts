@@ -60,7 +60,8 @@ export function isPluginRecord(engine: EngineRoot, name: string): boolean {
 /** The user's files and directories beside the volumes. */
 export const straysOf = (engine: EngineRoot): string[] =>
   namesIn(volumesOf(engine)).filter(
-    (name) => !isEngines(name) && !isVolume(engine, name) && !isPluginRecord(engine, name) && !isLeftByMove(engine, name),
+    (name) =>
+      !isEngines(name) && !isVolume(engine, name) && !isPluginRecord(engine, name) && !isLeftByMove(engine, name),
   );
 
 /** The user's files and directories beside the `_data` in `dir`. */
