@@ -17,6 +17,7 @@ import { createLogger, type Logger } from "../base/log.ts";
 import { waitFor } from "../base/time/slow-wait-log.ts";
 import { createBuilder } from "../builder/builder.ts";
 import { createBuildkit } from "../builder/buildkit/buildkit.ts";
+import type { EngineContext } from "../engine/context.ts";
 import { createEngine } from "../engine/engine.ts";
 import { dockerPluginDirectories } from "../engine/plugins/discovery.ts";
 import { systemAddress } from "../engine/swarm/address.ts";
@@ -46,6 +47,7 @@ import { DOCKER_SOCKET, guardSockets } from "./socket-guard.ts";
 import { listen } from "./sockets.ts";
 import { runtimeDirectories } from "./previous-runtime.ts";
 import { createDiagnostics } from "../diagnostics/diagnostics.ts";
+import { platformProblems } from "../diagnostics/health/platform-problems.ts";
 
 /** From sysexits.h. It tells the service manager that a restart cannot help. */
 const EX_CONFIG = 78;
@@ -53,7 +55,7 @@ const EX_CONFIG = 78;
 const STOP_TIMEOUT_MS = 15_000;
 /** How long startup waits for swarm membership to be restored before it opens the API sockets. */
 const RESTORE_TIMEOUT_MS = 3_000;
-/** Delay after which memory that only startup needed is released. */
+/** Delay after which unused kernel features are tried, and memory that only startup needed is released. */
 const SETTLED_MS = 2_000;
 
 /**
@@ -264,6 +266,7 @@ async function start(
   const sockets = config.endpoints.map(shownEndpoint).join(",");
   // Delayed, so that the first requests still find the pages that startup loaded.
   const later = setTimeout(() => {
+    logPlatformProblems(engine.context, log);
     // Save the cache now rather than at shutdown, which a killed daemon never reaches.
     keepCode();
     releaseStartup();
@@ -271,6 +274,14 @@ async function start(
   parts.defer(() => clearTimeout(later));
   log.info("ready", { sockets, tookMs: Math.round(performance.now() - began), ...marks });
   return engine;
+}
+
+function logPlatformProblems(context: EngineContext, log: Logger): void {
+  try {
+    for (const { text, remedy } of platformProblems(context)) log.warn(text, { remedy });
+  } catch (error) {
+    log.warn("failed to try the kernel's features; each is tried again on first use", { error: messageOf(error) });
+  }
 }
 
 /** Awaits both resources. If one fails, the other is disposed of. */

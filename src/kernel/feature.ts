@@ -96,6 +96,20 @@ export function hasFeature(feature: Feature): boolean {
   return missingFeature(feature) === undefined;
 }
 
+/** Loads an nftables script into a scratch namespace. Returns the error of libnftables or the kernel, if there is one. */
+export function rejectionOf(script: string): string | undefined {
+  using ns = scratchNetNs();
+  using nft = openNft(ns);
+  try {
+    nft.run(script);
+    return undefined;
+  } catch (error) {
+    // A passing shortage says nothing about the script.
+    if (/Cannot allocate memory|No buffer space|Too many open files/.test(messageOf(error))) throw error;
+    return messageOf(error);
+  }
+}
+
 function probe(feature: Feature): string | undefined {
   // The probe's objects are destroyed with its namespace, so no deletion has to be awaited.
   using ns = scratchNetNs();

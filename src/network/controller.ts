@@ -13,11 +13,11 @@ import { Core } from "./core.ts";
 import { encryptionMethods } from "./datapath/encryption.ts";
 import { explain } from "./plan/explain.ts";
 import { attachedTo } from "./plan/inputs.ts";
-import { bridgeTracking } from "./policy/tracking.ts";
 import { Restore } from "./restore.ts";
 import { busyConnections, hasClients, isListening } from "./sandboxes/connections.ts";
 import { hasSubstitute } from "./sandboxes/substitutes.ts";
 import { type Activity, INGRESS_SANDBOX_ID, type SandboxState, sandboxKey } from "./state.ts";
+import { missingCapabilities } from "./support/needs.ts";
 import type {
   ClusterNetworking,
   DriverName,
@@ -46,7 +46,12 @@ export { destroyNamespaces, tearDownHost } from "./teardown.ts";
 export async function createNetworkController(options: NetworkControllerOptions): Promise<NetworkController> {
   const core = new Core(options);
   const controller = new Controller(core);
-  await controller.load();
+  try {
+    await controller.load();
+  } catch (error) {
+    core.require("bridge");
+    throw error;
+  }
   return controller;
 }
 
@@ -80,7 +85,7 @@ class Controller implements NetworkController {
     if (hasFeature("ipvlan")) found.push("ipvlan");
     if (hasFeature("macvlan")) found.push("macvlan");
     found.push("null");
-    if (hasFeature("vxlan")) found.push("overlay");
+    if (!this.#core.missing("overlay")) found.push("overlay");
     return found;
   }
 
@@ -98,6 +103,7 @@ class Controller implements NetworkController {
 
   async create(spec: NetworkSpec, options: { lbAddress?: string } = {}): Promise<NetworkSpec> {
     if (spec.scope === "local") return (await this.#parts.networks.createLocal(spec)).spec;
+    if (spec.driver === "overlay" && !spec.configOnly) this.#core.require("overlay");
     this.#parts.encryption.require(spec);
     if (spec.ingress) await this.#parts.overlays.replaceIngress(spec);
     if (spec.driver === "overlay" && !spec.configOnly) await this.#parts.overlays.awaitIds(spec);
@@ -197,7 +203,7 @@ class Controller implements NetworkController {
   }
 
   enforcesPolicy(): boolean {
-    return bridgeTracking() !== undefined;
+    return !this.#core.missing("policy");
   }
 
   setPolicy(sandboxId: string, policy: SandboxPolicy): Promise<void> {
@@ -366,6 +372,10 @@ class Controller implements NetworkController {
 
   paths(): { host: string; mtu: number | undefined; expected: number }[] {
     return this.#parts.pathMtu.list();
+  }
+
+  missingCapabilities() {
+    return missingCapabilities(this.#core, this.#parts.cluster);
   }
 
   obstacles(): string[] {

@@ -5,7 +5,8 @@
 import { Emitter, KeyedMutex } from "../base/async.ts";
 import { createYielder } from "../base/yield.ts";
 import { type Clock, systemClock } from "../base/time/clock.ts";
-import { messageOf } from "../base/errors.ts";
+import { hostDistribution } from "../base/distribution.ts";
+import { messageOf, SkeinError } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
 import { hasFeature } from "../kernel/feature.ts";
 import { familyOf } from "../kernel/sockets/inet.ts";
@@ -25,8 +26,15 @@ import { Namespaces } from "./reconcile/namespaces.ts";
 import { type Comparison, type Drifted, Reconciler } from "./reconcile/reconciler.ts";
 import type { Depth } from "./reconcile/snapshot.ts";
 import { overlayKey, type SandboxState, type NamespaceKey } from "./state.ts";
+import { remedyOf } from "./remedies.ts";
 import { NetworkStore } from "./store.ts";
-import type { ClusterNetworking, NetworkControllerOptions, NetworkEvent } from "./types.ts";
+import type {
+  Capability,
+  ClusterNetworking,
+  MissingCapability,
+  NetworkControllerOptions,
+  NetworkEvent,
+} from "./types.ts";
 import { tableId } from "./plan/nft-table.ts";
 
 const ETHERNET_MTU = 1500;
@@ -61,6 +69,8 @@ export class Core {
   filtersFrames = false;
   /** See `PlanInputs.discovered`. Set once, after the components that provide it exist. */
   discovered: Discovered = nothingDiscovered;
+  /** Why this host cannot do something; see `support/capabilities.ts`. */
+  missing: (capability: Capability) => MissingCapability | undefined = () => undefined;
   /** Called after the host was reconciled. `touched`: another program may have changed it. */
   hostSettled: (touched: boolean) => Promise<void> = async () => {};
   /** Called after a sandbox was reconciled. */
@@ -96,6 +106,12 @@ export class Core {
     this.#reconciler = new Reconciler(this.namespaces, options.log);
     this.#ingressVethNeeded = this.namespaces.host.rtnl.link(INGRESS_VETH_NAME) !== undefined;
     this.readHostSettings();
+  }
+
+  /** Throws unless this host has the capability. */
+  require(capability: Capability): void {
+    const missing = this.missing(capability);
+    if (missing) throw new SkeinError("notImplemented", `${missing.text}. ${remedyOf(missing, hostDistribution())}`);
   }
 
   /** Reads the host settings that plans depend on and that other programs may change. */

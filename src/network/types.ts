@@ -253,6 +253,15 @@ export interface WireguardHost {
   readonly seen: string;
 }
 
+/** The parts of networking that a host's kernel or libnftables may be unable to do. */
+export type Capability = "bridge" | "ports" | "overlay" | "mesh" | "affinity" | "flows" | "guards" | "policy";
+
+export type MissingCapability = { readonly capability: Capability; readonly text: string } & (
+  | { readonly cause: "module"; readonly module: string }
+  /** The rules are rejected although their modules are there. */
+  | { readonly cause: "library" | "kernel" }
+);
+
 export interface NetworkController extends AsyncDisposable {
   readonly events: Emitter<NetworkEvent>;
   /** The drivers that this kernel supports, as in `docker info`. */
@@ -293,7 +302,7 @@ export interface NetworkController extends AsyncDisposable {
   renameEndpoints(sandboxId: string, name: string): Promise<void>;
 
   readonly flows: FlowSource;
-  /** Whether this kernel can enforce network policy. */
+  /** Whether this host can enforce network policy. */
   enforcesPolicy(): boolean;
   /** Changes a sandbox's rules, and closes the connections that they refuse. Unknown ids are no error. */
   setPolicy(sandboxId: string, policy: SandboxPolicy): Promise<void>;
@@ -363,6 +372,9 @@ export interface NetworkController extends AsyncDisposable {
   /** The full conntrack tables, with their owner, size, limit and drop counts. */
   fullConnectionTables(): { owner: string; count: number; max: number; refused: number; displaced: number }[];
 
+  /** Tries the capabilities, each only once. `isNeeded`: this host uses it, or any host in its role does. */
+  missingCapabilities(): (MissingCapability & { readonly isNeeded: boolean })[];
+
   /** Warnings about other software on the host that blocks container traffic. */
   obstacles(): string[];
 
@@ -423,6 +435,8 @@ export interface NetworkControllerOptions {
    * support.
    */
   readonly vipAtConnect?: boolean;
+  /** Replaces the trials of `support/capabilities.ts`, for tests. */
+  readonly missing?: (capability: Capability) => MissingCapability | undefined;
   readonly log: import("../base/log.ts").Logger;
   readonly clock?: import("../base/time/clock.ts").Clock;
 }

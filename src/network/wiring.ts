@@ -28,6 +28,7 @@ import { Propagation } from "./propagation.ts";
 import { GratuitousArp } from "./sandboxes/gratuitous-arp.ts";
 import { Neighbours } from "./sandboxes/neighbours.ts";
 import { Sandboxes } from "./sandboxes/sandboxes.ts";
+import { capabilityTrials } from "./support/capabilities.ts";
 import { Traffic } from "./traffic/traffic.ts";
 import { ConntrackUsage, tablesOf } from "./maintenance/conntrack-usage.ts";
 import { Firewalld, firewallCmd, firewalldTable } from "./maintenance/firewalld.ts";
@@ -40,6 +41,7 @@ import { View } from "./inspect/view.ts";
 export type Parts = ReturnType<typeof assemble>;
 
 export function assemble(core: Core) {
+  core.missing = core.options.missing ?? capabilityTrials();
   const ports: HostPorts = new HostPorts({
     reach: (owner) => ({
       ...reachOf(core.world, owner),
@@ -77,7 +79,10 @@ export function assemble(core: Core) {
   const encryption = new NetworkEncryption(core, cluster, wireguard);
   const datapath: Datapath = new Datapath(core, cluster, names, ports, proxies);
   const sandboxes: Sandboxes = new Sandboxes(core, ports, {
-    admit: (sandbox, network) => policy.admit(sandbox, network),
+    admit: (sandbox, network) => {
+      if (sandbox.kind === "container" && network.spec.ingress) core.require("mesh");
+      policy.admit(sandbox, network);
+    },
     prepareOverlay: (network) => overlays.ensure(network),
     gatewayBridge: () => networks.ensureGatewayBridge(),
     joining: (sandbox) => presence.serve(sandbox),

@@ -2,6 +2,7 @@
 import { closeSync, openSync } from "node:fs";
 import { invalid } from "../base/errors.ts";
 import { mountWith } from "../kernel/mounts/mount.ts";
+import { explainLayerError } from "./layer-storage.ts";
 import type { SnapshotMount } from "./rootfs.ts";
 
 /** Mount options are limited to one page, which the paths of fifty layers exceed. */
@@ -19,7 +20,11 @@ export function mountOverlay(lower: readonly string[], options: readonly string[
   // The kernel would truncate the options and might mount only some layers.
   if (Buffer.byteLength(optionsFor(paths).join()) >= MAX_OPTIONS)
     throw invalid(`max depth exceeded: ${lower.length} layers`);
-  mountWith("overlay", "overlay", target, optionsFor(paths));
+  try {
+    mountWith("overlay", "overlay", target, optionsFor(paths));
+  } catch (error) {
+    throw explainLayerError(error, options);
+  }
 }
 
 /** Performs a mount that containerd's snapshotter returned. */

@@ -10,6 +10,7 @@ import { after, before, test } from "node:test";
 import { terminate } from "../../src/base/process/process.ts";
 import { respondsToPing, daemonCommand, inside } from "../../src/lab/host.ts";
 import { hostOf } from "../../src/lab/lab.ts";
+import { doctorReport } from "../support/doctor.ts";
 import { TestLab } from "../support/lab.ts";
 import { eventually, HANG_TIMEOUT_MS } from "../support/wait.ts";
 
@@ -126,4 +127,27 @@ test("builds, images and volumes work under a non-ASCII data root", async () => 
     await lab.ok("host", "run", "--rm", "-v", "/data", "made", "sh", "-c", "cat /data/*; test ! -e /usr/a"),
     "texttext",
   );
+});
+
+test("a data root on overlayfs is named, with its remedy, by run, build, the log and the doctor", async () => {
+  const { stateDir } = lab.host("host");
+  const [dir, archive] = [`${stateDir}/nested`, `${stateDir}/alpine.tar`];
+  {
+    await using _ = await daemonBy(`exec "$@"`);
+    await lab.ok("host", "save", "-o", archive, "alpine");
+  }
+  await using _ = await daemonBy(`mkdir ${dir}; mount -n -t tmpfs layers ${dir}; cd ${dir}; mkdir lower upper work root
+    mount -n -t overlay -o lowerdir=lower,upperdir=upper,workdir=work overlay root
+    exec "$@" --data-root ${dir}/root 2>${dir}.log`);
+  const explained = /the data root is on overlayfs, which cannot hold .*Set `data-root` to a directory on ext4/;
+  await lab.ok("host", "load", "-i", archive);
+  const { stderr } = await lab.try("host", "run", "--rm", "alpine", "true");
+  assert.match(stderr, explained);
+  assert.doesNotMatch(stderr, /upperdir/);
+  mkdirSync(`${dir}.context`);
+  writeFileSync(`${dir}.context/Dockerfile`, "FROM alpine\nRUN true\n");
+  assert.match((await lab.try("host", "build", `${dir}.context`)).stderr, explained);
+  const found = (await doctorReport(lab, "host")).findings.find(({ code }) => code === "data-root-unsupported");
+  assert.match(`${found?.what}. ${found?.remedy}`, explained);
+  await eventually("the daemon has logged it", () => explained.test(readFileSync(`${dir}.log`, "utf8")));
 });

@@ -35,6 +35,8 @@ const counters = z.record(z.string(), z.number());
 
 const hostFacts = z.object({
   kernel: z.string(),
+  /** Chooses the remedies. Earlier versions, which omit it, were packaged only for Debian's family. */
+  distribution: z.object({ ids: z.array(z.string()), isContainer: z.boolean() }).optional(),
   /** By feature: why it is missing, or "". Absent if the caller may not probe the kernel. */
   features: z.record(z.string(), z.string()).optional(),
   /** By package: why it cannot be used, or "". */

@@ -1,4 +1,5 @@
 /** The checks of each host by itself: kernel, packages and disks. Pure. */
+import { type LinuxDistribution, moduleSource, packageSource } from "../../base/distribution.ts";
 import { formatSize } from "../../base/size.ts";
 import { count, shown } from "../../base/text.ts";
 import { finding, type FindingSubject } from "../health/findings.ts";
@@ -6,7 +7,12 @@ import type { Finding } from "../health/types.ts";
 import type { DoctorFacts, NodeFacts } from "./facts.ts";
 import type { CheckOutcome } from "./types.ts";
 
-type Host = Pick<NodeFacts, "host" | "isManager"> & { readonly subject: FindingSubject };
+type Host = Pick<NodeFacts, "host" | "isManager" | "problems"> & { readonly subject: FindingSubject };
+
+const distributionOf = ({ kernel, distribution }: Host["host"]): LinuxDistribution => ({
+  kernel,
+  ...(distribution ?? { ids: ["debian"], isContainer: false }),
+});
 
 /** What a missing feature breaks, and the module that has it. */
 const requiredFeatures: Readonly<Record<string, readonly [what: string, module?: string]>> = {
@@ -26,17 +32,24 @@ const optionalFeatures: Readonly<Record<string, string>> = {
 };
 
 export function checkKernel(hosts: readonly Host[]): CheckOutcome {
-  const findings = hosts.flatMap(({ subject, host }) =>
+  const findings = hosts.flatMap(({ subject, host, problems }) =>
     Object.entries(requiredFeatures).flatMap(([key, [lacking, module = ""]]) => {
       const why = host.features?.[key];
       const code = module ? "kernel-module" : "cgroups-missing";
-      return why ? finding(code, subject, { what: `the kernel lacks ${lacking}`, why, module, key }) : [];
+      const isReported = problems.some(({ level, text }) => level === "bad" && text.endsWith(`the module ${module}`));
+      if (!why || isReported) return [];
+      const source = moduleSource(distributionOf(host));
+      return finding(code, subject, { what: `the kernel lacks ${lacking}`, why, module, source, key });
     }),
   );
   const notes = Object.entries(optionalFeatures).flatMap(([feature, text]) => {
     const lacking = hosts.filter(({ host }) => host.features?.[feature]).map(({ subject }) => subject.name);
     return lacking.length > 0 ? `${text}: ${shown(lacking)}.` : [];
   });
+  for (const { subject, problems } of hosts) {
+    const unused = problems.filter(({ check, level }) => check === "kernel" && level === "info");
+    notes.push(...unused.map(({ text, remedy }) => `${subject.name}: ${text}. ${remedy}`));
+  }
   const kernels = [...new Set(hosts.flatMap(({ host }) => (host.features ? host.kernel : [])))];
   const observed = kernels.length > 0 ? `Linux ${shown(kernels)}` : "";
   return { findings, notes, observed, skipped: "only root can probe the kernel" };
@@ -59,7 +72,8 @@ export function checkPackages(hosts: readonly Host[]): CheckOutcome {
       const why = host.packages[name];
       const isMild = usual === "warn" && !(name === "etcd-server" && isManager);
       const what = `package ${name} is missing or unusable: ${consequence}`;
-      return why ? finding("package-missing", subject, { what, why, isMild, package: name, key: name }) : [];
+      const source = packageSource(distributionOf(host), name);
+      return why ? finding("package-missing", subject, { what, why, isMild, source, key: name }) : [];
     }),
   );
   return { findings, observed: Object.keys(packages).join(", ") };

@@ -1,5 +1,6 @@
 import { release } from "node:os";
 import { delimiter } from "node:path";
+import { hostDistribution } from "../../base/distribution.ts";
 import { messageOf } from "../../base/errors.ts";
 import { missingFeature } from "../../kernel/feature.ts";
 import { loadNftLibrary } from "../../kernel/netfilter/nft-context.ts";
@@ -43,8 +44,10 @@ export async function hostRequirements(running: readonly string[] = []): Promise
     names.some((name) => findProgram(name, path)) ? "" : `${names.join(" or ")} was not found`;
   const etcd = findProgram("etcd", path);
   const features = kernelFeatures();
+  const { kernel, ids, isContainer } = hostDistribution();
   return {
-    kernel: release(),
+    kernel,
+    distribution: { ids: [...ids], isContainer },
     ...(features && { features }),
     packages: {
       containerd: lacks("containerd"),

@@ -7,7 +7,7 @@ import type { DoctorReport } from "./types.ts";
 /** `why`: the error of the connection attempt. */
 export async function reportWithoutDaemon(name: string, why: string): Promise<DoctorReport> {
   const subject = aboutHost(name);
-  const hosts = [{ subject, host: await hostRequirements(), isManager: false }];
+  const hosts = [{ subject, host: await hostRequirements(), isManager: false, problems: [] }];
   const stopped = finding("daemon-down", subject, { what: "the daemon does not respond", why });
   return assemble({ scope: "host", host: name, at: Date.now() }, [
     ["kernel", checkKernel(hosts)],

@@ -1,4 +1,4 @@
-/** The problems that this host's components keep track of. Nothing here probes or waits for another host. */
+/** The problems that this host's components keep track of. Nothing here sends probes or waits for another host. */
 import { describeUnreadable } from "../../base/storage/unreadable-records.ts";
 import type { EngineContext } from "../../engine/context.ts";
 import { isInsideDockerRoot } from "../../engine/former-docker-root.ts";
@@ -6,6 +6,7 @@ import type { GossipView } from "../../network/inspect/types.ts";
 import { scanCdi } from "../../runtime/cdi/registry.ts";
 import type { LocalNode } from "../../swarm/types.ts";
 import { problem } from "./findings.ts";
+import { platformProblems } from "./platform-problems.ts";
 import type { HostProblem } from "./types.ts";
 
 export async function hostProblems(ctx: EngineContext): Promise<HostProblem[]> {
@@ -16,6 +17,7 @@ export async function hostProblems(ctx: EngineContext): Promise<HostProblem[]> {
   return [
     ...(local ? membershipProblems(local) : []),
     ...(gossip ? gossipProblems(gossip) : []),
+    ...platformProblems(ctx),
     ...networkProblems(ctx.network),
     ...storageProblems(ctx),
     ...(profile === "" ? [problem("apparmor-missing", { what: unconfined, isMild: !enabled })] : []),

@@ -2,6 +2,8 @@
  * Every kind of problem, by its code: the check of `skein doctor` that lists it, its severity and its remedy. `{word}` in a
  * remedy is filled in by the observation, and `{name}` by its subject. Codes are a stable interface.
  */
+import { kernelRemedies } from "../../base/distribution.ts";
+import { MOVE_DATA_ROOT } from "../../runtime/layer-storage.ts";
 import type { CheckName, HostProblem } from "./types.ts";
 
 const DAEMON_LOG = "`journalctl -u skeind`";
@@ -74,6 +76,7 @@ export const trackedKinds = {
     "warn",
     "Free Docker's space only with `skein takeover finish`, or move the data root.",
   ),
+  "data-root-unsupported": kind("disks", "bad", MOVE_DATA_ROOT),
   "update-paused": kind(
     "services",
     "bad",
@@ -88,6 +91,9 @@ export const trackedKinds = {
     "warn",
     "Run this check again in a minute. If the finding stays, upgrade the node or drain it.",
   ),
+  "kernel-module": kind("kernel", "bad", kernelRemedies.module),
+  "kernel-outdated": kind("kernel", "bad", kernelRemedies.kernel),
+  "nftables-outdated": kind("kernel", "bad", kernelRemedies.library),
   "conntrack-full": kind("host", "bad", "Raise the limit: `sysctl -w net.netfilter.nf_conntrack_max={limit}`."),
   "resolver-failed": kind("host", "bad", `It is restarted automatically; see ${DAEMON_LOG}.`),
   "host-firewall": kind("host", "bad", "Let the host's firewall pass container traffic."),
@@ -189,7 +195,6 @@ export const doctorKinds = {
     "warn",
     "Once the volumes work on their nodes, list the copies with `skein old-copy ls` and delete them with `skein old-copy rm ID`.",
   ),
-  "kernel-module": kind("kernel", "bad", "Run `modprobe {module}`, or boot a kernel that has it."),
   "cgroups-missing": kind("kernel", "bad", "Mount them: `mount -t cgroup2 none /sys/fs/cgroup`."),
-  "package-missing": kind("packages", "bad", "Run `apt-get install {package}`."),
+  "package-missing": kind("packages", "bad", "Install it {source}."),
 };

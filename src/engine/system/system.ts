@@ -1,7 +1,8 @@
 /** `docker info`, `version` and `system df`. */
-import { existsSync, readdirSync, readFileSync, statfsSync } from "node:fs";
+import { readdirSync, statfsSync } from "node:fs";
 import { arch, availableParallelism, release, totalmem } from "node:os";
 import { inParallel } from "../../base/async.ts";
+import { osRelease } from "../../base/distribution.ts";
 import { invalid } from "../../base/errors.ts";
 import { cgroupVersion } from "../../kernel/process/cgroup.ts";
 import { layerSize } from "../../runtime/layer-size.ts";
@@ -41,20 +42,6 @@ export interface SystemOptions {
 
 const goArch = (): string => ({ x64: "amd64", arm64: "arm64" })[arch() as string] ?? arch();
 const unameArch = (): string => ({ x64: "x86_64", arm64: "aarch64" })[arch() as string] ?? arch();
-
-function osName(): string {
-  for (const path of ["/etc/os-release", "/usr/lib/os-release"]) {
-    if (!existsSync(path)) continue;
-    const name = /^PRETTY_NAME="?([^"\n]*)"?/m.exec(readFileSync(path, "utf8"))?.[1];
-    if (name) return name;
-  }
-  return "Linux";
-}
-
-function osVersion(): string {
-  if (!existsSync("/etc/os-release")) return "";
-  return /^VERSION_ID="?([^"\n]*)"?/m.exec(readFileSync("/etc/os-release", "utf8"))?.[1] ?? "";
-}
 
 const none: Filters = new Map();
 const used = ["container", "image", "volume", "build-cache"];
@@ -138,8 +125,8 @@ export function createSystem(ctx: EngineContext, options: SystemOptions): System
         CgroupVersion: cgroupVersion(),
         NEventsListener: 0,
         KernelVersion: release(),
-        OperatingSystem: osName(),
-        OSVersion: osVersion(),
+        OperatingSystem: osRelease("PRETTY_NAME") || "Linux",
+        OSVersion: osRelease("VERSION_ID"),
         OSType: "linux",
         Architecture: unameArch(),
         IndexServerAddress: "https://index.docker.io/v1/",

@@ -80,7 +80,8 @@ export class Datapath {
   async prepare({ spec }: NetworkState): Promise<void> {
     if (!spec.ingress || ingressVethOf(this.#core.world)) return;
     const services = servicesOf(this.#cluster.participants(spec.id));
-    if (services.some(({ ports }) => ports.length > 0)) await this.#core.ensureIngressVeth(spec.id);
+    const hasPorts = services.some(({ ports }) => ports.length > 0);
+    if (hasPorts && !this.#core.missing("mesh")) await this.#core.ensureIngressVeth(spec.id);
   }
 
   sandboxExtras(sandbox: SandboxState): SandboxExtras {
@@ -184,8 +185,17 @@ export class Datapath {
   #meshPorts(): readonly MeshPort[] {
     const ingress = ingressOf(this.#core.world);
     if (!ingress) return [];
-    this.#mesh ??= meshPorts(this.#cluster.participants(ingress.spec.id), this.#cluster.entryNodes(), this.returns);
+    this.#mesh ??= this.#supported(
+      meshPorts(this.#cluster.participants(ingress.spec.id), this.#cluster.entryNodes(), this.returns),
+    );
     return this.#mesh;
+  }
+
+  /** Other nodes decide which ports exist, and a table that cannot be loaded would block every change of this host. */
+  #supported(ports: MeshPort[]): MeshPort[] {
+    if (ports.length === 0 || this.#core.missing("mesh")) return [];
+    const lacksAffinity = ports.some(({ sticky }) => sticky) && this.#core.missing("affinity");
+    return lacksAffinity ? ports.map(({ sticky: _, ...port }) => port) : ports;
   }
 
   /** Call after `changed`. Updates the outdated load balancer tables of this network. */

@@ -52,15 +52,19 @@ export class FlowRecorder implements FlowSource {
 
   /** Adds the flow log's own tables to those of policy. */
   overlayTables(network: NetworkState, policy: readonly PlannedTable[]): PlannedTable[] {
-    const tables = [...policy, ...overlayFlowTables(this.#core.world, network, bridgeTracking)];
+    const tables = [...policy, ...this.#loadable(overlayFlowTables(this.#core.world, network, bridgeTracking))];
     this.#planned(overlayKey(network.spec.id), tables)?.follow(this.#core.discovered.remotePeers(network.spec.id));
     return tables;
   }
 
   hostTables(policy: readonly PlannedTable[]): PlannedTable[] {
-    const tables = [...policy, ...hostFlowTables(this.#core)];
+    const tables = [...policy, ...this.#loadable(hostFlowTables(this.#core))];
     this.#planned("host", tables);
     return tables;
+  }
+
+  #loadable(tables: PlannedTable[]): PlannedTable[] {
+    return tables.length > 0 && this.#core.missing("flows") ? [] : tables;
   }
 
   #planned(key: NamespaceKey, tables: readonly PlannedTable[]): RemoteOwners | undefined {
@@ -223,6 +227,7 @@ export class FlowRecorder implements FlowSource {
     const isAsked = [...core.sandboxes.values()].some((sandbox) => isWatched(sandbox, overlaysOf(core, sandbox)));
     const unsupported =
       "overlay connections are not recorded: the kernel has neither nf_conntrack_bridge nor br_netfilter";
-    return this.#failure ?? (isAsked && !bridgeTracking() ? unsupported : undefined);
+    if (this.#failure !== undefined || !isAsked) return this.#failure;
+    return core.missing("flows")?.text ?? (bridgeTracking() ? undefined : unsupported);
   }
 }

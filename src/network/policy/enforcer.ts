@@ -7,7 +7,6 @@ import type { Workload } from "../../base/policy/identity.ts";
 import { noPolicy } from "../../base/policy/labels.ts";
 import type { PolicySubject } from "../../base/policy/verdict.ts";
 import { sleep } from "../../base/time/clock.ts";
-import { hasFeature } from "../../kernel/feature.ts";
 import type { Core } from "../core.ts";
 import type { GossipCluster } from "../discovery/cluster.ts";
 import type { SandboxDns } from "../dns/sandbox-dns.ts";
@@ -85,7 +84,8 @@ export class PolicyEnforcer {
     if (driver !== "overlay") throw refuse("it is not an overlay network");
     if (ipam.config.filter(({ subnet }) => !subnet.includes(":")).length > 1)
       throw refuse("it has several IPv4 subnets");
-    if (!bridgeTracking()) throw refuse("this kernel has neither nf_conntrack_bridge nor br_netfilter");
+    const missing = this.#core.missing("policy");
+    if (missing) throw refuse(missing.text);
   }
 
   overlayTables(network: NetworkState): PlannedTable[] {
@@ -100,12 +100,12 @@ export class PolicyEnforcer {
     const isEveryPort = needsGuards(this.#core, network, this.#cluster.hasClosedPeers(id));
     if (judged.length === 0) this.#callers.delete(network);
     const isGuarded = isEveryPort || closed.length + restricted.length > 0;
-    if ((!isGuarded && judged.length === 0) || !hasFeature("nftBridge")) return [];
+    if ((!isGuarded && judged.length === 0) || this.#core.missing("guards")) return [];
 
     const senders = isEveryPort ? local : restricted;
     const tables = isGuarded ? [guardTable(network, { senders, isEveryPort, closed, restricted })] : [];
-    // A host that cannot track connections has no judged tasks, but still guards its ports.
-    const family = bridgeTracking();
+    // A host that cannot enforce policy has no judged tasks, but still guards its ports.
+    const family = !this.#core.missing("policy") && bridgeTracking();
     if (family && ingress && restricted.length > 0) {
       const clients = restricted.flatMap(({ sandbox }) => this.#earlierClients.get(sandbox) ?? []);
       tables.push(replyOnlyTable(family, restricted, clients));
@@ -125,6 +125,7 @@ export class PolicyEnforcer {
       const endpoint = hasEgressRules(sandbox) && gatewayEndpoint(sandbox);
       if (endpoint) judged.push({ sandbox, endpoint });
     }
+    if (judged.length > 0 && this.#core.missing("policy")) return [];
     return egressTables(judged, (service) => this.#names.learned.of(service));
   }
 

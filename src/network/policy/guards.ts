@@ -4,16 +4,7 @@
  */
 import { lastOf, parseCidr, parseIp } from "../../base/net/address.ts";
 import type { Attached } from "../plan/inputs.ts";
-import {
-  baseChain,
-  chain,
-  mapTypedAs,
-  namedSet,
-  type PlannedTable,
-  RAW,
-  type TablePart,
-  tableOf,
-} from "../plan/nft-table.ts";
+import { baseChain, chain, namedSet, type PlannedTable, RAW, type TablePart, tableOf } from "../plan/nft-table.ts";
 import type { EndpointState, NetworkState } from "../state.ts";
 import { addressOf, ipFamilies, NEIGHBOUR_DISCOVERY, subnetIn } from "./rules.ts";
 
@@ -70,7 +61,9 @@ export function guardTable(network: NetworkState, ports: GuardedPorts): PlannedT
 function sending(network: NetworkState, { senders, isEveryPort, restricted }: GuardedPorts): TablePart[] {
   const [v4, v6] = [subnetIn(network, 4), subnetIn(network, 6)];
   const targets = senders.flatMap(({ endpoint }) =>
-    addressOf(endpoint, 6).map((address) => `${portOf(endpoint)} . ${hex(parseIp(address)?.value ?? 0n)}`),
+    addressOf(endpoint, 6).map(
+      (address) => `iifname ${portOf(endpoint)} ${TARGET} ${hex(parseIp(address)?.value ?? 0n)} return`,
+    ),
   );
   return [
     namedSet(
@@ -79,7 +72,8 @@ function sending(network: NetworkState, { senders, isEveryPort, restricted }: Gu
       senders.map(({ endpoint }) => `${portOf(endpoint)} . ${endpoint.mac}`),
     ),
     ...sourceSets(senders),
-    { ...mapTypedAs("targets", `iifname . ${TARGET}`, targets), kind: "set" },
+    // Rules, because libnftables 1.0.2 allows no raw payload in a concatenation. Only advertisements get here.
+    chain("advertising", [...targets, "drop"]),
     portSet("restricted", restricted),
     chain(
       "confined",
@@ -102,7 +96,7 @@ function sending(network: NetworkState, { senders, isEveryPort, restricted }: Gu
       ...v4.flatMap((subnet) => [`ip saddr ${subnet} drop`, `${OWN_ARP} accept`, `arp saddr ip ${subnet} drop`]),
       "icmpv6 type { nd-router-advert, nd-redirect } drop",
       ...v6.flatMap((subnet) => [
-        `icmpv6 type nd-neighbor-advert ${targetIn(subnet)} iifname . ${TARGET} != @targets drop`,
+        `icmpv6 type nd-neighbor-advert ${targetIn(subnet)} jump advertising`,
         `${OWN_SOURCE_6} accept`,
         `ip6 saddr ${subnet} drop`,
       ]),

@@ -8,7 +8,7 @@ export type TrackingFamily = "bridge" | "inet";
  * Returns undefined if this kernel cannot enforce policy. br_netfilter is used only where it is already loaded, because
  * loading it enables filtering on the host's other bridges.
  */
-export function bridgeTracking(): TrackingFamily | undefined {
-  if (hasFeature("bridgeConntrack")) return "bridge";
-  return hasFeature("bridgeNetfilter") && hasFeature("nftBridge") ? "inet" : undefined;
+export function bridgeTracking(has = hasFeature): TrackingFamily | undefined {
+  if (has("bridgeConntrack")) return "bridge";
+  return has("bridgeNetfilter") && has("nftBridge") ? "inet" : undefined;
 }

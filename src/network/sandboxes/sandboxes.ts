@@ -295,6 +295,7 @@ export class Sandboxes {
     const out = egressRoute(this.#core.world, sandbox);
     const network = out && this.#core.networks.get(out.endpoint.networkId);
     if (!out || !network || network.spec.driver !== "bridge") return;
+    this.#core.require("ports");
     try {
       const { hostBinding, modes } = parseBridge(network.spec);
       const routed = { routed4: modes[4] === "routed", routed6: modes[6] === "routed" };

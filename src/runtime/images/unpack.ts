@@ -3,6 +3,7 @@ import { invalid, notImplemented } from "../../base/errors.ts";
 import { grpcCodeOf, grpcMessageOf, status } from "../../base/grpc/grpc.ts";
 import { hexId } from "../../base/id.ts";
 import { type Containerd, type Lease, SNAPSHOTTER } from "../containerd/client.ts";
+import { explainLayerError } from "../layer-storage.ts";
 import { commitChain, takeChain } from "./chains.ts";
 import type { Descriptor } from "./content.ts";
 import { withDiskSpaceGuard } from "./disk-space.ts";
@@ -71,7 +72,7 @@ async function unpackLayer(
     const { applied } = await withDiskSpaceGuard(containerd.diskSpace, (signal) =>
       diff
         .apply({ diff: { ...layer, mediaType, size: BigInt(layer.size) }, mounts }, containerd.call({ lease, signal }))
-        .catch((error) => Promise.reject(unpackError(error))),
+        .catch((error) => Promise.reject(explainLayerError(unpackError(error), mounts[0]?.options ?? []))),
     );
     const actual = applied?.digest ?? "";
     if (diffId !== undefined && actual !== diffId) {

@@ -42,6 +42,7 @@ import { START_TIMEOUT_MS, expectEnd, type FifoPaths, makeFifos, type Stdio, tas
 import { allowExisting, type StoredContainers } from "./stored.ts";
 import { setOomScore } from "../../kernel/process/oom.ts";
 import { writeInitFiles } from "../init-files.ts";
+import { explainLayerError } from "../layer-storage.ts";
 import { layersOf } from "../rootfs.ts";
 
 export interface ContainersOptions {
@@ -204,7 +205,7 @@ export class TaskContainers {
         io.destroy();
         this.#removeFifos(id);
       }
-      throw translateStart(error, record.process.args[0] ?? "");
+      throw explainLayerError(translateStart(error, record.process.args[0] ?? ""), mounts[0]?.options ?? []);
     }
   }
 

@@ -6,12 +6,19 @@ import { execFileSync } from "node:child_process";
 import { createInterface } from "node:readline";
 import { messageOf } from "../../../src/base/errors.ts";
 import { createLogger } from "../../../src/base/log.ts";
+import { missingFeature, rejectionOf } from "../../../src/kernel/feature.ts";
 import { createNetworkController } from "../../../src/network/controller.ts";
+import { capabilityTrials } from "../../../src/network/support/capabilities.ts";
 import { hold } from "../../support/wait.ts";
 
-const [stateDir = "", netnsDir = "", resolvConf = "", resolverDir = ""] = process.argv.slice(2);
+const [stateDir = "", netnsDir = "", resolvConf = "", resolverDir = "", rejected = ""] = process.argv.slice(2);
 const log = createLogger((line) => process.stderr.write(`${line}\n`), "info");
-const controller = await createNetworkController({ stateDir, netnsDir, resolverDir, resolvConf, log });
+const missing = capabilityTrials({
+  feature: missingFeature,
+  rules: (script) =>
+    rejected && RegExp(rejected).test(script) ? "Error: Could not process rule" : rejectionOf(script),
+});
+const controller = await createNetworkController({ stateDir, netnsDir, resolverDir, resolvConf, missing, log });
 const drift: unknown[] = [];
 controller.events.on((event) => {
   if (event.kind === "drift") drift.push(event);

@@ -38,7 +38,8 @@ export interface TestLab extends AsyncDisposable {
 
 const program = new URL("./host.ts", import.meta.url).pathname;
 
-export async function testLab(names: string[], tag: string): Promise<TestLab> {
+/** `rejected`: by host, a pattern for the nftables scripts that its trials find unsupported. */
+export async function testLab(names: string[], tag: string, rejected: Record<string, RegExp> = {}): Promise<TestLab> {
   const dir = mkdtempSync(join(tmpdir(), `nw-${tag}-`));
   const pins = join(dir, "hosts");
   mkdirSync(pins);
@@ -63,7 +64,7 @@ export async function testLab(names: string[], tag: string): Promise<TestLab> {
     if (!eth0) throw new Error("no eth0");
     inside.addAddr(eth0.index, address, 24);
     inside.setRoute({ dst: "default", gateway: "10.98.0.254", link: eth0.index });
-    return host(name, address, ns, dir, resolvConf);
+    return host(name, address, ns, dir, resolvConf, rejected[name]);
   });
   writeSysctl("net.ipv4.ip_forward", 1, sw);
   for (const one of hosts) await one.start();
@@ -97,7 +98,7 @@ function runIn(ns: NetNs, command: string): Promise<{ code: number; out: string 
   });
 }
 
-function host(name: string, address: string, ns: NetNs, dir: string, resolvConf: string): TestHost {
+function host(name: string, address: string, ns: NetNs, dir: string, resolvConf: string, rejected?: RegExp): TestHost {
   const netnsDir = join(dir, `${name}-netns`);
   const resolverDir = join(dir, `${name}-dns`);
   let child: ChildProcess | undefined;
@@ -110,7 +111,7 @@ function host(name: string, address: string, ns: NetNs, dir: string, resolvConf:
     resolverDir,
     lastMs: 0,
     async start() {
-      const args = [program, join(dir, `${name}-state`), netnsDir, resolvConf, resolverDir];
+      const args = [program, join(dir, `${name}-state`), netnsDir, resolvConf, resolverDir, rejected?.source ?? ""];
       const made = ns.run(() => spawn(process.execPath, args, { stdio: ["pipe", "pipe", "pipe"] }));
       child = made;
       made.stderr?.on("data", (chunk) => {

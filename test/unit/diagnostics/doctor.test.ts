@@ -282,3 +282,18 @@ test("without a daemon, the packages are still checked", async () => {
   );
   assert.ok(findings.some(({ what, level }) => what === "the daemon does not respond" && level === "bad"));
 });
+
+test("remedies fit each node's distribution, and a module that the node reports itself is listed once", () => {
+  const distribution = { ids: ["rocky", "rhel"], isContainer: false };
+  const host = { kernel: "5.14", distribution, features: { vxlan: "no" }, packages: { procps: "no" } };
+  const remedies = (facts: Partial<NodeFacts>) => report({ b: facts }).findings.map(({ remedy }) => remedy);
+  assert.deepEqual(remedies({ host }), [
+    "Run `modprobe vxlan` and restart the daemon. If the module is not found, run `dnf install kernel-modules-extra-5.14`.",
+    "Install it with `dnf install procps-ng`.",
+  ]);
+  const text = "no overlays: the kernel lacks the module vxlan";
+  const own = { code: "kernel-module", check: "kernel", level: "bad", text, remedy: "Load it." } as const;
+  assert.deepEqual(remedies({ host: { ...host, packages: {} }, problems: [own] }), ["Load it."]);
+  const unused = report({ b: { problems: [{ ...own, level: "info" }] } });
+  assert.deepEqual([unused.findings, unused.notes], [[], [`b: ${text}. Load it.`]]);
+});
