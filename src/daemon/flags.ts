@@ -54,6 +54,8 @@ export function fromFlags(argv: readonly string[]): Values {
       if (on === undefined) throw invalid(`invalid argument ${JSON.stringify(argv[token.index])}: true or false`);
       text = String(on);
     }
+    // A feature is a switch too.
+    if (option.name === "features" && !text.includes("=")) text += "=true";
     values.set(option.name, [...(values.get(option.name) ?? []), text]);
   }
   return values;

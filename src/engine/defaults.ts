@@ -2,6 +2,7 @@
  * The daemon's default settings for containers and networks. A configuration reload mutates this object, so read values
  * when they are needed and do not cache them.
  */
+import { invalid } from "../base/errors.ts";
 import type { DnsConfig } from "../network/types.ts";
 import type { HostConfig, NetworkCreate } from "./request-schemas.ts";
 import { parseBool } from "./values.ts";
@@ -64,13 +65,18 @@ export function networkWithDefaults(
   { networkOptions }: ContainerDefaults,
 ): NetworkCreate {
   const defaults = networkOptions[driver];
-  if (!defaults || request.ConfigFrom?.Network) return request;
+  const isLocal = driver !== "overlay" && request.Scope !== "swarm";
+  if ((!defaults && !isLocal) || request.ConfigFrom?.Network) return request;
   const options = { ...defaults, ...request.Options };
   const families: Partial<NetworkCreate> = {};
   for (const key of ["EnableIPv4", "EnableIPv6"] as const) {
-    const value = options[familyOptions[key]];
-    delete options[familyOptions[key]];
-    if (request[key] === undefined && value !== undefined) families[key] = parseBool(value);
+    const name = familyOptions[key];
+    const value = request[key] === undefined ? options[name] : undefined;
+    // A default that the request overrides would be misleading in `network inspect`.
+    if (!isLocal || (value === undefined && request.Options[name] === undefined)) delete options[name];
+    if (value === undefined) continue;
+    families[key] = parseBool(value);
+    if (families[key] === undefined) throw invalid(`driver-opt "${name}" is not a valid bool`);
   }
   return { ...request, ...families, Options: options };
 }

@@ -479,6 +479,8 @@ test("invalid requests get a client error with a message, and create nothing", a
     ["POST", create, '{"Image":5}', faults, /cannot unmarshal number into Go struct field .*Image of type string/],
     ["POST", create, "{}", [400], /./],
     ["POST", create, '{"Image":"nosuch"}', [404], /No such image: nosuch:latest/],
+    ["POST", create, `{"Image":"alpine:sha256:${"a".repeat(64)}"}`, [400], /invalid reference format/],
+    ["POST", create, `{"Image":"${"a".repeat(64)}"}`, [404], /No such image/],
     [
       "POST",
       `${create}?name=b1`,
@@ -955,9 +957,10 @@ test("requests that cannot work are refused with Docker's status", skipControl, 
       await status("strict/resize", {}),
       await status("strict/update", { RestartPolicy: { Name: "always" } }),
       await status("create", { Image: "alpine", HostConfig: { PidMode: "container:unknown" } }),
+      await status("create", { Image: "alpine", HostConfig: { Annotations: { "": "a" } } }),
       await host.docker("inspect", "--format", "{{.Config.WorkingDir}}", "strict"),
     ],
-    [400, 400, 409, 400, "/tmp"],
+    [400, 400, 409, 400, 400, "/tmp"],
   );
 });
 

@@ -237,6 +237,10 @@ describe("published ports", () => {
     assert.equal(await awaitResponse("IPv4", "outside", `http://${own}:8091/`), other);
     assert.equal(await clientSeen("outside", `http://[${own6}]:8091/`), other6);
     assert.ok(await clientSeen("host", "http://[::1]:8091/"));
+    await lab.in("host", "ip", "addr", "add", "fe80::11/64", "dev", "eth0", "nodad");
+    await lab.in("outside", "ip", "addr", "add", "fe80::12/64", "dev", "eth0", "nodad");
+    for (const from of ["host", "outside"] as const)
+      assert.ok(await clientSeen(from, "http://[fe80::11%25eth0]:8091/"), `the link-local address, from ${from}`);
     assert.equal(await inspect("both", "{{.NetworkSettings.Networks.dual.GlobalIPv6Address}}"), "fd30::2");
     assert.ok((await attempt("exec", "both", "ping", "-c1", "-W2", other6)).stdout.includes("1 packets received"));
     await ok("rm", "-f", "both");
@@ -381,6 +385,12 @@ describe("networks", () => {
     assert.equal(await awaitResponse("the published port", "outside", "http://10.203.0.2/"), other);
     assert.equal(await inspect("g1", '{{(index .NetworkSettings.Ports "80/tcp" 0).HostPort}}'), "");
     assert.match((await attempt("exec", "g1", "ping", "-c1", "-W1", other)).stdout, /1 packets received/);
+    await ok("network", "create", "--ipv6", "-o", `${prefix}gateway_mode_ipv6=routed`, "--subnet", "fd31::/64", "half");
+    await ok("run", "-d", "--name", "g0", "--network", "half", "-p", "8109:80", "skein/hello");
+    assert.equal(
+      await inspect("g0", '{{range index .NetworkSettings.Ports "80/tcp"}}{{.HostIp}}={{.HostPort}};{{end}}'),
+      "0.0.0.0=8109;::=;",
+    );
     await ok("run", "-d", "--name", "g2", "--network", "routed", "skein/hello");
     assert.equal(await clientSeen("outside", "http://10.203.0.3/", 1), "", "nothing was published there");
 
@@ -406,8 +416,8 @@ describe("networks", () => {
       (await attempt("network", "create", "-o", `${prefix}gateway_mode_ipv4=isolated`, "bad")).stderr,
       /only be used for an internal network/,
     );
-    await ok("rm", "-f", "g1", "g2", "g3", "g4", "g5");
-    await ok("network", "rm", "routed", "trust", "lone");
+    await ok("rm", "-f", "g0", "g1", "g2", "g3", "g4", "g5");
+    await ok("network", "rm", "routed", "half", "trust", "lone");
   });
 
   test("an internal network reaches only its own containers", async () => {

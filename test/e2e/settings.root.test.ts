@@ -151,3 +151,15 @@ test("a new address of the default bridge takes effect when no container is atta
   );
   assert.match(await ok("run", "--rm", "skein/box", "ip", "addr"), /inet 172\.27\.0\.2\/24/);
 });
+
+test(
+  "host-gateway has both addresses of the default bridge, unless the container disables IPv6",
+  skipControl,
+  async () => {
+    await restartWith({ ...file, ipv6: true, "fixed-cidr-v6": "fd64::/64" });
+    const entries = (...flags: string[]) =>
+      ok("run", "--rm", "--add-host", "gw:host-gateway", ...flags, "skein/box", "grep", "gw$", "/etc/hosts");
+    assert.equal(await entries(), "172.26.0.1\tgw\nfd64::1\tgw");
+    assert.equal(await entries("--sysctl", "net.ipv6.conf.all.disable_ipv6=1"), "172.26.0.1\tgw");
+  },
+);

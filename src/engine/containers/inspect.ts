@@ -162,7 +162,7 @@ export async function inspectContainer(ctx: EngineContext, container: Container,
     GraphDriver: { Data: null, Name: "overlay2" },
     ...layers,
     Mounts: record.mounts.filter((mount) => mount.type !== "tmpfs" || mount.fromMounts).map(mountDocument),
-    Config: configDocument(record),
+    Config: { ...configDocument(record), ...configuredMac(record) },
     NetworkSettings: networkSettings(ctx, container),
   };
 }
@@ -181,10 +181,16 @@ export async function sizes(
   return { SizeRw: own, SizeRootFs: own + (images(record.imageId)?.size ?? 0) };
 }
 
+/** Older clients look for the primary network's MAC address in `Config`. */
+function configuredMac({ config, hostConfig, networks }: ContainerRecord): Json {
+  const MacAddress = config.MacAddress || networks[hostConfig.NetworkMode]?.settings?.MacAddress;
+  return MacAddress ? { MacAddress } : {};
+}
+
 function configDocument({ config }: ContainerRecord): Json {
   const {
     ArgsEscaped,
-    MacAddress,
+    MacAddress: _,
     NetworkDisabled,
     Healthcheck,
     Shell,
@@ -206,7 +212,6 @@ function configDocument({ config }: ContainerRecord): Json {
     ...(Shell && { Shell }),
     ...(StopTimeout !== undefined && { StopTimeout }),
     ...(StopSignal && { StopSignal }),
-    ...(MacAddress && { MacAddress }),
     ...(ArgsEscaped && { ArgsEscaped }),
     ...(NetworkDisabled && { NetworkDisabled }),
   };
@@ -243,7 +248,8 @@ function hostConfigDocument({ defaults, registry }: EngineContext, record: Conta
     DeviceRequests: orNull(host.DeviceRequests),
     MemorySwappiness: host.MemorySwappiness === -1 ? null : (host.MemorySwappiness ?? null),
     OomKillDisable: host.OomKillDisable ?? (cgroupVersion() === "1" ? false : null),
-    PidsLimit: host.PidsLimit || null,
+    // An update stores a removed limit as -1.
+    PidsLimit: host.PidsLimit ? Math.max(0, host.PidsLimit) : null,
     Ulimits: orNull(ulimitsWithDefaults(host.Ulimits, defaults)),
     MaskedPaths: host.Privileged ? null : (host.MaskedPaths ?? maskedPaths),
     ReadonlyPaths: host.Privileged ? null : (host.ReadonlyPaths ?? readonlyPaths),

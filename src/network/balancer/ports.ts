@@ -11,6 +11,8 @@
  * cannot be DNATed at all, because Linux routes it nowhere else. Unless ../datapath/relay.ts listens there, the
  * connection is refused and clients of "localhost" fall back to 127.0.0.1.
  *
+ * A link-local IPv6 client cannot be forwarded, so it is left to that listener too.
+ *
  * With br_netfilter enabled, DNAT already happens on the bridge (plan/host.ts).
  *
  * Loopback clients need `route_localnet` on the bridge, which in turn needs the bridge firewall's guard for
@@ -38,7 +40,7 @@ export function portsTable(state: HostState): PlannedTable {
       "dnat ip to ip daddr . meta l4proto . th dport map @bound4",
       "meta nfproto ipv4 dnat ip to meta l4proto . th dport map @any4",
       "dnat ip6 to ip6 daddr . meta l4proto . th dport map @bound6",
-      "meta nfproto ipv6 dnat ip6 to meta l4proto . th dport map @any6",
+      "ip6 saddr != fe80::/10 dnat ip6 to meta l4proto . th dport map @any6",
     ]),
     baseChain("prerouting", "nat", "prerouting", DSTNAT, [
       "ip daddr 127.0.0.0/8 return",

@@ -101,7 +101,9 @@ export class HostPorts {
       return requests.flatMap(({ binding, routed }) => {
         const { protocol, containerPort } = binding;
         const open = routed.map((hostIp) => ({ protocol, containerPort, hostIp, hostPort: 0 }));
-        return [...open, ...(heldFor.get(binding) ?? []).map(({ port }) => port)];
+        const all = [...open, ...(heldFor.get(binding) ?? []).map(({ port }) => port)];
+        // Clients read the first entry, and expect IPv4's.
+        return all.sort((a, b) => Number(isIPv6(a.hostIp)) - Number(isIPv6(b.hostIp)));
       });
     } catch (error) {
       this.#release(taken, this.#reported.size !== reportedBefore);

@@ -84,8 +84,8 @@ function format(servers: readonly string[], search: readonly string[], options: 
 const localhost = [
   "127.0.0.1\tlocalhost",
   "::1\tlocalhost ip6-localhost ip6-loopback",
-  "fe00::0\tip6-localnet",
-  "ff00::0\tip6-mcastprefix",
+  "fe00::\tip6-localnet",
+  "ff00::\tip6-mcastprefix",
   "ff02::1\tip6-allnodes",
   "ff02::2\tip6-allrouters",
 ];
@@ -100,6 +100,8 @@ export interface HostsInput {
   /** "name:ip" or "name=ip"; "host-gateway" for the addresses given here. */
   readonly extraHosts: readonly string[];
   readonly hostGateway: readonly string[];
+  /** The user has disabled IPv6, so no name may resolve to an IPv6 address. */
+  readonly withoutIpv6?: boolean;
 }
 
 export function hostsFile(input: HostsInput): string {
@@ -113,5 +115,10 @@ export function hostsFile(input: HostsInput): string {
     return addresses.map((one) => `${one}\t${entry.slice(0, at)}`);
   });
   const base = input.base === undefined ? localhost : [input.base.replace(/\n+$/, "")];
-  return [...base, ...extra, ...input.addresses.map((address) => `${address}\t${names}`), ""].join("\n");
+  const lines = [...base, ...extra, ...input.addresses.map((address) => `${address}\t${names}`), ""];
+  return lines.filter((line) => !(input.withoutIpv6 && /^\S*:/.test(line))).join("\n");
 }
+
+/** Whether a container's own sysctls take ::1 away. */
+export const disablesLoopback6 = (sysctls: Readonly<Record<string, string>> = {}): boolean =>
+  Number(sysctls["net.ipv6.conf.lo.disable_ipv6"] ?? sysctls["net.ipv6.conf.all.disable_ipv6"] ?? 0) !== 0;

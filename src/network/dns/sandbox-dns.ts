@@ -16,7 +16,7 @@ import { RESOLVER_ADDRESS } from "./resolver/nft-redirect.ts";
 import type { Forward, NameView, ResolverSockets, ResolverStats, Upstream } from "./resolver/types.ts";
 import { queryUpstream } from "./resolver/upstream.ts";
 import { type ResolverPorts, type SandboxState, sandboxKey } from "../state.ts";
-import { effectiveDns, hostsFile, resolvConf } from "./files.ts";
+import { disablesLoopback6, effectiveDns, hostsFile, resolvConf } from "./files.ts";
 import { type HostDns, hostServers, readHostDns } from "./host-dns.ts";
 import { inSearchOrder } from "./search-order.ts";
 import { InheritedRecords } from "./inherited-records.ts";
@@ -316,7 +316,8 @@ export class SandboxDns {
         extraHosts: request.extraHosts,
         hostGateway: this.#core.options.hostGateway?.length
           ? this.#core.options.hostGateway
-          : [bridge ? gatewayOf(bridge, 4) : ""],
+          : ([4, 6] as const).flatMap((family) => (bridge && gatewayOf(bridge, family)) || []),
+        withoutIpv6: request.mode === "private" && disablesLoopback6(request.sysctls),
       }),
       resolvConf: this.#resolvConf(sandbox, this.#hostDns()),
     };

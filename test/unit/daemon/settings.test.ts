@@ -284,6 +284,7 @@ test("CDI directories have Docker's keys and defaults, and device names are chec
   const dirs = (content: object) => withFile(content).containers.cdiSpecDirs;
   assert.deepEqual(dirs({ features: { cdi: true, buildkit: true } }), ["/etc/cdi", "/var/run/cdi"]);
   assert.deepEqual(dirs({ "cdi-spec-dirs": ["/opt/cdi"] }), ["/opt/cdi"]);
+  assert.deepEqual(configOf("--feature", "cdi").containers.cdiSpecDirs, ["/etc/cdi", "/var/run/cdi"]);
   assert.deepEqual([dirs({ "cdi-spec-dirs": [] }), dirs({ features: { cdi: false } })], [[], []]);
   assert.throws(() => dirs({ "cdi-spec-dirs": ["cdi"] }), /must be an absolute path/);
   assert.throws(() => configOf("--allow-device", "/dev/../etc"), /--allow-device must be a path below \/dev/);

@@ -19,6 +19,7 @@ interface Shown {
   readonly NetworkSettings: {
     readonly Networks: Record<string, { Aliases: string[] | null; IPAMConfig: { IPv4Address?: string } | null }>;
   };
+  readonly Config: { readonly MacAddress?: string };
   readonly HostConfig: { readonly PidsLimit: number | null };
 }
 const inspect = async (host: TestHost, ref: string) => (await host.engine.containers.inspect(ref)) as unknown as Shown;
@@ -202,6 +203,24 @@ test("an update removes the PID limit with 0, and keeps it if the field is absen
   await containers.update("web", { CpuShares: 512 });
   assert.equal((await inspect(host, "web")).HostConfig.PidsLimit, 50);
   await containers.update("web", { PidsLimit: 0 });
-  assert.equal((await inspect(host, "web")).HostConfig.PidsLimit, null);
+  assert.equal((await inspect(host, "web")).HostConfig.PidsLimit, 0);
   assert.deepEqual(sent, [50, -1]);
+  for (const PidsLimit of [0, -1]) {
+    const { Id } = await containers.create(request({ host: { PidsLimit } }));
+    assert.equal((await inspect(host, Id)).HostConfig.PidsLimit, null);
+  }
+});
+
+test("Config.MacAddress is the address that was configured for the primary network", async () => {
+  await using host = await testHost();
+  await network(host, "app", "10.1.0.0/24");
+  const MacAddress = "02:42:ac:11:00:42";
+  const shown = async (NetworkMode: string, networks: Record<string, object>) => {
+    const { Id } = await host.engine.containers.create(request({ host: { NetworkMode }, networks }));
+    await host.engine.containers.start(Id);
+    return (await inspect(host, Id)).Config.MacAddress;
+  };
+  assert.equal(await shown("default", { bridge: { MacAddress } }), MacAddress);
+  assert.equal(await shown("app", { app: { MacAddress } }), MacAddress);
+  assert.equal(await shown("app", { app: {}, bridge: { MacAddress } }), undefined);
 });

@@ -21,9 +21,14 @@ test("default network options, including the two that enable IPv4 and IPv6", () 
   const defaults = { ...containerDefaults, networkOptions: { bridge: options } };
   const asked = (more: object) => networkCreate({ Name: "n", ...more }, "");
   const made = networkWithDefaults(asked({ Options: { a: "b" } }), "bridge", defaults);
-  assert.deepEqual(made.Options, { "com.docker.network.driver.mtu": "1400", a: "b" });
+  assert.deepEqual(made.Options, { ...options, a: "b" });
   assert.equal(made.EnableIPv6, true);
-  assert.equal(networkWithDefaults(asked({ EnableIPv6: false }), "bridge", defaults).EnableIPv6, false);
+  const overridden = networkWithDefaults(asked({ EnableIPv6: false }), "bridge", defaults);
+  assert.deepEqual([overridden.EnableIPv6, overridden.Options], [false, { "com.docker.network.driver.mtu": "1400" }]);
+  const own = (value: string) =>
+    networkWithDefaults(asked({ Options: { "com.docker.network.enable_ipv6": value } }), "bridge", containerDefaults);
+  assert.equal(own("1").EnableIPv6, true);
+  assert.throws(() => own("yes"), /driver-opt "com.docker.network.enable_ipv6" is not a valid bool/);
   const configured = asked({ ConfigFrom: { Network: "c" } });
   assert.equal(networkWithDefaults(configured, "bridge", defaults), configured);
   assert.equal(networkWithDefaults(configured, "overlay", defaults), configured);

@@ -59,8 +59,8 @@ test("hosts: loopback names, extra hosts, the container's own address on each ne
     text,
     `127.0.0.1\tlocalhost
 ::1\tlocalhost ip6-localhost ip6-loopback
-fe00::0\tip6-localnet
-ff00::0\tip6-mcastprefix
+fe00::\tip6-localnet
+ff00::\tip6-mcastprefix
 ff02::1\tip6-allnodes
 ff02::2\tip6-allrouters
 10.1.1.1\tdb
@@ -69,5 +69,13 @@ fd00::1\tsix
 10.0.1.3\tbox.example.com box
 172.20.0.2\tbox.example.com box
 `,
+  );
+});
+
+test("hosts: no IPv6 lines if the user has disabled IPv6", () => {
+  const input = { hostname: "box", domainname: "", addresses: ["10.0.1.3"], hostGateway: ["172.17.0.1", "fd00::1"] };
+  assert.equal(
+    hostsFile({ ...input, extraHosts: ["gw:host-gateway"], withoutIpv6: true }),
+    "127.0.0.1\tlocalhost\n172.17.0.1\tgw\n10.0.1.3\tbox\n",
   );
 });

@@ -96,6 +96,8 @@ function refuseUnsupported(host: HostConfig): void {
     throw invalid(`invalid PID mode: ${host.PidMode}`);
   }
   if (!["", "private", "host"].includes(host.UTSMode)) throw invalid(`invalid UTS mode: ${host.UTSMode}`);
+  if (Object.hasOwn(host.Annotations, ""))
+    throw invalid("invalid Annotations: the empty string is not permitted as an annotation key");
   securityOptions(host.SecurityOpt);
 }
 

@@ -7,6 +7,7 @@ import { deferred } from "../../../base/async.ts";
 import { createTickQueue } from "../../../base/yield.ts";
 import { cpuPlatform } from "../../../base/cpu-level.ts";
 import { conflict, invalid, messageOf, notFound } from "../../../base/errors.ts";
+import { splitReference } from "../../../base/image-reference.ts";
 import { hexId, shortId } from "../../../base/id.ts";
 import { formatPlatform, isCompatible, normalPlatform, parsePlatform } from "../../../base/platform.ts";
 import { cgroupVersion } from "../../../kernel/process/cgroup.ts";
@@ -63,7 +64,11 @@ export async function createContainer(
   const platform = request.platform ? parsePlatform(request.platform) : undefined;
   await nextTick();
   const image = await ctx.runtime.images.find(request.imageId ?? request.config.Image, platform);
-  if (!image) throw notFound(`No such image: ${withTag(request.config.Image)}`);
+  if (!image) {
+    // A 404 would make the client pull it, so a malformed reference gets its own error.
+    splitReference(request.config.Image);
+    throw notFound(`No such image: ${withTag(request.config.Image)}`);
+  }
   requirePlatform(request.config.Image, image, platform, isCompatible);
   // Choose and reserve the name synchronously, because other creations run concurrently.
   const name = requested || randomName((taken) => ctx.registry.nameTaken(taken));
@@ -255,6 +260,7 @@ export function withDefaults(host: HostConfig, defaults: ContainerDefaults): Hos
     RestartPolicy: { ...host.RestartPolicy, Name: host.RestartPolicy.Name || "no" },
     ShmSize: host.ShmSize || defaults.shmSize,
     IpcMode: host.IpcMode || defaults.ipcMode,
+    PidsLimit: host.PidsLimit && Math.max(0, host.PidsLimit),
     // As much swap as memory.
     MemorySwap: host.MemorySwap || Math.max(0, host.Memory) * 2,
     CgroupnsMode: host.CgroupnsMode || cgroupnsMode(host, defaults),

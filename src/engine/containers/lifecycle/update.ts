@@ -74,7 +74,7 @@ export async function update(
     if (change.CpusetCpus) requested.CpusetCpus = change.CpusetCpus;
     if (change.CpusetMems) requested.CpusetMems = change.CpusetMems;
     // Here 0 is a real value and means unlimited.
-    if (change.PidsLimit !== undefined) requested.PidsLimit = Math.max(0, change.PidsLimit);
+    if (change.PidsLimit !== undefined) requested.PidsLimit = change.PidsLimit > 0 ? change.PidsLimit : -1;
     if (change.RestartPolicy?.Name) {
       checkRestartPolicy(change.RestartPolicy);
       if (requested.AutoRemove && change.RestartPolicy.Name !== "no") {
