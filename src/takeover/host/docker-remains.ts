@@ -4,6 +4,7 @@ import { openXfrm } from "../../kernel/encryption/xfrm.ts";
 import { KernelError } from "../../kernel/error.ts";
 import { openNft } from "../../kernel/netfilter/nft.ts";
 import { openRtnl } from "../../kernel/rtnl.ts";
+import type { Nft } from "../../kernel/types.ts";
 import { destroyNamespaces } from "../../network/controller.ts";
 import { findProgram } from "../../base/process/programs.ts";
 import { execute } from "../engines/processes.ts";
@@ -32,8 +33,14 @@ export async function removeDockerRemains(runDir: string, networks: readonly Ins
     if (script !== "") execute([`${program}-restore`, "--wait", "--noflush"], script);
   }
   using nft = openNft();
-  for (const { family, name } of nft.tables()) if (name === "docker-bridges") nft.run(`delete table ${family} ${name}`);
+  removeDockerTables(nft);
   removeIpsecStates();
+}
+
+/** The tables of Docker 29's nftables backend. `docker-overlay` marks and drops the packets of encrypted networks. */
+export function removeDockerTables(nft: Nft): void {
+  for (const { family, name } of nft.tables())
+    if (name === "docker-bridges" || name === "docker-overlay") nft.run(`delete table ${family} ${name}`);
 }
 
 /** Skein derives the same SPIs, and could not add its own states. */
