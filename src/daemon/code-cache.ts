@@ -3,7 +3,7 @@
  * while modules load, and compiling the functions that are first called later took a third of the startup time. With
  * this cache the daemon is ready after 0.12 s instead of 0.2 s, and uses a fifth less CPU to get there.
  */
-import { existsSync, readdirSync, readFileSync, rmSync } from "node:fs";
+import { readdirSync, readFileSync, rmSync } from "node:fs";
 import { createRequire } from "node:module";
 import { dirname, join } from "node:path";
 import { cachedDataVersionTag } from "node:v8";
@@ -51,8 +51,13 @@ export function loadWithCodeCache<T>(file: string, dir: string): Loaded<T> {
 }
 
 function readCache(path: string): Buffer | undefined {
-  if (!existsSync(path)) return undefined;
-  const bytes = readFileSync(path);
+  let bytes: Buffer;
+  try {
+    bytes = readFileSync(path);
+  } catch {
+    // There is none yet, or it belongs to the root of another user namespace.
+    return undefined;
+  }
   const data = bytes.subarray(CHECKSUM_BYTES);
   return bytes.length > CHECKSUM_BYTES && bytes.readUInt32LE() === crc32(data) ? data : undefined;
 }
