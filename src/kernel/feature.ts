@@ -31,11 +31,15 @@ const probes = {
       'table netdev probe { chain c { type filter hook ingress device "lo" priority 0; ip daddr 127.0.0.1 udp dport 1 udp dport set 2; }\n}',
     ),
   /**
-   * What the routing mesh needs to preserve client addresses: the netdev egress hook (Linux 5.16) and conntrack zones.
+   * What the routing mesh needs to preserve client addresses: the netdev egress hook (Linux 5.16), conntrack zones,
+   * and rewriting frames, which newer kernels forbid in a user namespace.
    */
   nftEgress: (ns) =>
     withLower(ns, () => {
-      tryNft(ns, 'table netdev probe { chain c { type filter hook egress device "lower" priority 0; }\n}');
+      tryNft(
+        ns,
+        'table netdev probe { chain c { type filter hook egress device "lower" priority 0; ether daddr set 2:0:0:0:0:1; }\n}',
+      );
       tryNft(
         ns,
         [

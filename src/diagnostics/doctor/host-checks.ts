@@ -26,7 +26,8 @@ const requiredFeatures: Readonly<Record<string, readonly [what: string, module?:
 
 /** Their absence is only a note. The managers report it when a network needs them. */
 const optionalFeatures: Readonly<Record<string, string>> = {
-  nftEgress: "The routing mesh hides client addresses without the nftables egress hook of Linux 5.16",
+  nftEgress:
+    "The routing mesh hides client addresses without the nftables egress hook of Linux 5.16, which a user namespace may restrict",
   esp: "Networks with `--opt encrypted` are unavailable without IPsec ESP",
   wireguard: "Networks with `--opt encrypted=wireguard` are unavailable without WireGuard",
 };
