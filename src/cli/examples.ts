@@ -58,7 +58,7 @@ export const examples: Readonly<Record<string, readonly string[]>> = {
     "skein service move --max-downtime 30s db.1 worker-2",
     "skein service move --cancel db.1",
   ],
-  "skein service release": ["skein service release db.1"],
+  "skein service release": ["skein service release db.1", "skein service release --hold db.1"],
   "skein node": ["skein node drain worker-1"],
   "skein node drain": [
     "skein node drain worker-1",

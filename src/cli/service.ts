@@ -46,14 +46,19 @@ export function serviceCommand(): Command {
   command
     .command("release <task>")
     .description("let SERVICE.SLOT start on another node, without the data in its volumes (label skein.placement.stay)")
+    .option("--hold", "keep it from starting until a job with skein.volume.access=replace has restored its volumes")
     .option(...hostOption)
-    .action(async (task: string, options: { host?: string }) => {
+    .action(async (task: string, options: { host?: string; hold?: boolean }) => {
       const { service, slot } = slotNameOf(task);
-      const path = `/skein/v1/services/${encodeURIComponent(service)}/release?slot=${slot}`;
-      const { released } = (await call(targetOf(options.host, process.env), { method: "POST", path })) as ReleaseView;
+      const path = `/skein/v1/services/${encodeURIComponent(service)}/release?slot=${slot}${options.hold ? "&hold=1" : ""}`;
+      const target = targetOf(options.host, process.env);
+      // An older manager would ignore `hold`. It lacks this route too.
+      if (options.hold) await call(target, { path: "/skein/v1/pins" });
+      const { released } = (await call(target, { method: "POST", path })) as ReleaseView;
       for (const pin of released) {
         print(`released ${pin.service}.${pin.slot}; ${storageName(pin.source)} remains on ${pin.node}`);
       }
+      if (options.hold) print(`${service}.${slot} starts when a job with skein.volume.access=replace has restored its volumes`);
     });
   return command;
 }

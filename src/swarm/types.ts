@@ -273,8 +273,11 @@ export interface ControlApi {
   /** A dry run of `updateService`: returns its effect on tasks, and throws the same errors. */
   previewService(id: string, version: bigint, spec: ServiceSpec, rollback: boolean): Preview;
   removeService(id: string): RemoveResult;
-  /** Lets a slot that stays with its volumes start on another node. Throws while a task runs with them. */
-  releaseSlot(id: string, slot: bigint): Promise<void>;
+  /**
+   * Lets a slot that stays with its volumes start on another node. Throws while a task runs with them.
+   * With `hold`, it waits for a job to restore them.
+   */
+  releaseSlot(id: string, slot: bigint, hold?: boolean): Promise<void>;
   /** What a move of the slot's volumes would take along. Without a target, only the rest is checked. */
   previewVolumeMove(id: string, slot: bigint, targetNodeId: string): StoredMovePlan;
   /** Starts a move, of which the caller sets the id, slot, target and options. `cluster()` has its progress. */

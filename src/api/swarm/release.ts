@@ -12,12 +12,12 @@ const keyOf = ({ source, serviceName, slot, nodeId }: VolumePin) => `${nodeId} $
 
 export function releaseRoutes(api: SwarmApi): ApiRoute[] {
   return [
-    // Unpins a slot from the node that has its volumes.
+    // Unpins a slot from the node that has its volumes. With `hold`, it then waits for a restore.
     swarmRoute("POST", "/skein/v1/services/:id/release", async (request) => {
       const control = controlOf(api);
       const slot = slotOf(request);
       const before = control.cluster().volumePins;
-      await control.releaseSlot(findService(control, request.params.id).id, slot);
+      await control.releaseSlot(findService(control, request.params.id).id, slot, request.query.bool("hold"));
       const kept = new Set(control.cluster().volumePins.map(keyOf));
       const released = before
         .filter((pin) => !kept.has(keyOf(pin)))

@@ -7,6 +7,7 @@ import { swarmId } from "../../base/id.ts";
 import { parseDuration } from "../../base/time/duration.ts";
 import { newTask } from "../../swarm/manager/orchestrator/task.ts";
 import { pinnedSources, placeOfPin, stays } from "../../swarm/manager/scheduler/pins.ts";
+import { isMove } from "../../swarm/manager/volume-moves/record.ts";
 import { moveNodesOf } from "../../swarm/move-nodes.ts";
 import { nodeNameOf } from "../../swarm/names.ts";
 import type { ControlApi } from "../../swarm/types.ts";
@@ -36,14 +37,14 @@ function optionsOf({ query }: ApiRequest) {
 }
 
 function viewOf(control: ControlApi, id: string) {
-  const move = control.cluster().volumeMoves.find((one) => one.id === id);
+  const move = control.cluster().volumeMoves.find((one) => one.id === id && isMove(one));
   if (!move) throw notFound(`move ${id} not found`);
   return volumeMoveView(move, control);
 }
 
 /** Those of existing services, without the pins of mounts that their specs no longer have. */
 function pinnedSlots(control: ControlApi): PinnedSlotView[] {
-  const confirmed = control.cluster().volumePins.filter(({ provisional }) => !provisional);
+  const confirmed = control.cluster().volumePins.filter(({ provisional, nodeId }) => !provisional && nodeId !== "");
   return [...Map.groupBy(confirmed, placeOfPin).values()].flatMap((pins) => {
     const [pin] = pins;
     const service = pin && control.named("service", pin.serviceName);
@@ -90,7 +91,7 @@ export function volumeMoveRoutes(api: SwarmApi): ApiRoute[] {
     // The volume moves that have not ended and the last ten that have, oldest first.
     swarmRoute("GET", "/skein/v1/volume-moves", () => {
       const control = controlOf(api);
-      return json({ moves: control.cluster().volumeMoves.map((move) => volumeMoveView(move, control)) });
+      return json({ moves: control.cluster().volumeMoves.filter(isMove).map((move) => volumeMoveView(move, control)) });
     }),
     // The progress of a volume move.
     swarmRoute("GET", "/skein/v1/volume-moves/:id", ({ params }) => json(viewOf(controlOf(api), params.id))),

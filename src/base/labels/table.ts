@@ -213,6 +213,30 @@ export const labelTable = {
       v2: "Connections to {port|its ports} start with a PROXY protocol header.",
     },
   },
+  "skein.volume.access": {
+    scopes: ["service"],
+    value: ["none", "live", "stopped", "replace"],
+    change: "new tasks",
+    feature: "volume-access",
+    underDocker: "would run on any node, against volumes that are empty or in use",
+    help: "Runs a job on the node that has another service's pinned volumes, for a backup or a restore.",
+    page: "backups.md",
+    meanings: {
+      none: "The job is placed like any other.",
+      live: "The job runs where its volumes are, while their users keep running.",
+      stopped: "The job runs where its volumes are, and their users are stopped meanwhile.",
+      replace: "The job fills empty volumes, which replace the pinned ones if it succeeds.",
+    },
+  },
+  "skein.volume.timeout": {
+    scopes: ["service"],
+    value: "duration",
+    default: "1h",
+    change: "new tasks",
+    help: "How long a job with `skein.volume.access` may keep the users of its volumes stopped.",
+    page: "backups.md",
+    meanings: { "*": "The job is killed once the users of its volumes have been stopped for {value}." },
+  },
 } as const satisfies Record<string, LabelDefinition>;
 
 export type LabelName = keyof typeof labelTable;

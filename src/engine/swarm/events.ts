@@ -5,6 +5,7 @@ import {
   type Secret,
   type Service,
   type Task,
+  VolumeMove_Kind,
   VolumeMove_Phase,
 } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
@@ -151,18 +152,22 @@ export function moveEventOf({ action, object, old }: Change): ReturnType<typeof 
   return { type: "service", action: "volume_left", id: object.serviceId, attributes, scope: "swarm" };
 }
 
-const moveActions: Partial<Record<VolumeMove_Phase, string>> = {
+const moveActions: Partial<Record<VolumeMove_Kind, Partial<Record<VolumeMove_Phase, string>>>> = {
+  [VolumeMove_Kind.STOP]: { [VolumeMove_Phase.STOPPING]: "volume_users_stopping" },
+  [VolumeMove_Kind.REPLACE]: { [VolumeMove_Phase.STOPPING]: "volume_users_stopping", [VolumeMove_Phase.COMMITTED]: "volume_replaced" },
+  [VolumeMove_Kind.MOVE]: {
   [VolumeMove_Phase.COPYING]: "move_started",
   [VolumeMove_Phase.STOPPING]: "move_stopping",
   [VolumeMove_Phase.COMMITTED]: "move_committed",
   [VolumeMove_Phase.ABORTED]: "move_aborted",
+},
 };
 
 /** The events of volume moves that have entered another phase. */
 export function volumeMoveEventsOf({ object, old }: Change): ReturnType<typeof eventOf>[] {
   if (!is(object, "docker.swarmkit.v1.Cluster") || !is(old, "docker.swarmkit.v1.Cluster")) return [];
   return object.volumeMoves.flatMap((move) => {
-    const action = moveActions[move.phase];
+    const action = moveActions[move.kind]?.[move.phase];
     if (!action || move.serviceId === "" || old.volumeMoves.find(({ id }) => id === move.id)?.phase === move.phase)
       return [];
     const attributes = {

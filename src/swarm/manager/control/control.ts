@@ -199,7 +199,7 @@ export function createControl(options: ControlOptions): ControlApi {
         if (!tx.get("service", id)) throw rpcError("NotFound", `service ${id} not found`);
         tx.remove("service", id);
       }),
-    releaseSlot: (id, slot) => store.update((tx) => releaseSlot(tx, id, slot)),
+    releaseSlot: (id, slot, hold) => store.update((tx) => releaseSlot(tx, id, slot, hold)),
     previewVolumeMove: (serviceId, slot, targetNodeId) => planVolumeMove({ serviceId, slot, targetNodeId }, store.view),
     createVolumeMove: (move) => store.update((tx) => beginMove(tx, move, options.clock.now())),
     cancelVolumeMove: (id) => store.update((tx) => cancelVolumeMove(tx, id)),

@@ -21,7 +21,8 @@ import {
   withPins,
 } from "../scheduler/pins.ts";
 import { isDesiredRunning, isInvalid, isLost, isOnNode, stateOf } from "../tasks.ts";
-import { allMoves, isUnderWay } from "../volume-moves/record.ts";
+import { isHeldPin } from "../volume-moves/access-site.ts";
+import { allMoves, isMove, isUnderWay } from "../volume-moves/record.ts";
 import { rpcError } from "./errors.ts";
 
 export function writePins(tx: Transaction, pins: readonly VolumePin[]): void {
@@ -73,8 +74,9 @@ export function pinsAfterUpdate(view: Reader, before: Service, after: Service): 
 
 /**
  * Unpins a slot's volumes, including for the slots that share them. Tasks that still count as using them are replaced.
+ * With `hold`, the slots start nowhere until a job has restored the volumes.
  */
-export function releaseSlot(tx: Transaction, id: string, slot: bigint): void {
+export function releaseSlot(tx: Transaction, id: string, slot: bigint, hold = false): void {
   const service = tx.get("service", id);
   if (!service) throw rpcError("NotFound", `service ${id} not found`);
   const name = serviceName(service);
@@ -92,7 +94,7 @@ export function releaseSlot(tx: Transaction, id: string, slot: bigint): void {
   });
   const bound = boundBy(pins, name, next).flat();
   if (bound.length === 0) throw rpcError("FailedPrecondition", `${name}.${slot} is not pinned to a node`);
-  const move = allMoves(tx).find(isUnderWay);
+  const move = allMoves(tx).find((one) => isMove(one) && isUnderWay(one));
   if (move && bound.some((pin) => pin.nodeId === move.sourceNodeId && move.volumes.includes(pin.source))) {
     const cancel = `skein service move --cancel ${move.serviceName}.${move.slot}`;
     throw rpcError("FailedPrecondition", `the volumes of ${name}.${slot} are being moved: run '${cancel}' first`);
@@ -101,10 +103,26 @@ export function releaseSlot(tx: Transaction, id: string, slot: bigint): void {
   const unavailable = bound.filter(({ nodeId }) => isInvalid(tx.get("node", nodeId)));
   const released = unavailable.length > 0 ? unavailable : bound;
   for (const pin of released) for (const task of usersOf(pin, tx)) evict(tx, task, pin);
-  writePins(
-    tx,
-    allPins(tx).filter((pin) => !released.some((one) => isSameData(one, pin))),
+  if (hold) checkHold(released, tx);
+  const after = (pin: VolumePin) => {
+    if (!released.some((one) => isSameData(one, pin))) return pin;
+    return hold && !isBindPath(pin.source) ? { ...pin, nodeId: "", releasedFrom: pin.releasedFrom || pin.nodeId } : [];
+  };
+  writePins(tx, allPins(tx).flatMap(after));
+}
+
+/** A restore finds its slot by the volume's name. */
+function checkHold(released: readonly VolumePin[], view: Reader): void {
+  if (released.every(({ source }) => isBindPath(source))) {
+    throw rpcError("FailedPrecondition", "--hold waits for the restore of a volume, and this slot has only bind mounts");
+  }
+  const other = allPins(view).find(
+    (pin) => isHeldPin(pin) && released.some((one) => one.source === pin.source && !isHeldPin(one)),
   );
+  if (other) {
+    const slot = `${other.serviceName}.${other.slot}`;
+    throw rpcError("FailedPrecondition", `${slot} is already waiting for a restore of volume ${other.source}`);
+  }
 }
 
 const isSameData = (a: VolumePin, b: VolumePin): boolean =>

@@ -41,6 +41,7 @@ import { PREDEFINED_LABEL } from "../bootstrap.ts";
 import { durationMs } from "../defaults.ts";
 import { encryptionOf, noCapableNode, encryptionNames } from "../overlay/encryption.ts";
 import { parseConstraints } from "../scheduler/constraints.ts";
+import { accessProblem } from "../volume-moves/access-check.ts";
 import { rpcError } from "./errors.ts";
 import { labelValue } from "../../../base/labels/values.ts";
 import { containerLabelProblem, labelProblem } from "../../../base/labels/validate.ts";
@@ -314,6 +315,8 @@ export function checkService(spec: ServiceSpec, store: Reader, serviceId?: strin
   if (unenforceable) throw invalidArgument(unenforceable);
   checkStartOrder(spec, store);
   checkMode(spec);
+  const misused = accessProblem(spec, store, serviceId === undefined ? undefined : store.get("service", serviceId));
+  if (misused) throw invalidArgument(misused);
   checkTask(spec.task, spec.annotations);
   checkUpdate("update", spec.update);
   checkUpdate("rollback", spec.rollback);

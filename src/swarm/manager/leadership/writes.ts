@@ -36,7 +36,7 @@ type Writes = Pick<
   | "updateConfig"
   | "removeConfig"
 >;
-type WriteMethod = keyof Writes;
+type WriteMethod = keyof Writes | "holdSlot";
 
 type SpecCase = Exclude<WriteRequest["spec"]["case"], undefined>;
 type SpecOf<C extends SpecCase> = Extract<WriteRequest["spec"], { case: C }>["value"];
@@ -61,6 +61,8 @@ const perform: Record<WriteMethod, (control: Writes, request: WriteRequest) => P
   },
   removeService: (control, { id }) => control.removeService(id),
   releaseSlot: (control, { id, slot }) => control.releaseSlot(id, slot),
+  // A method of its own, because an older leader would ignore a flag and start the slot without its data.
+  holdSlot: (control, { id, slot }) => control.releaseSlot(id, slot, true),
   createVolumeMove: (control, request) => control.createVolumeMove(specOf(request, "volumeMove")),
   cancelVolumeMove: (control, { id }) => control.cancelVolumeMove(id),
   removeTask: (control, { id }) => control.removeTask(id),
@@ -136,8 +138,8 @@ export function forwardedWrites(send: (request: WriteRequest) => Promise<string>
       return object("service", sent, read.service);
     },
     removeService: (id) => remove("removeService", id),
-    releaseSlot: async (id, slot) => {
-      await request("releaseSlot", { id, slot });
+    releaseSlot: async (id, slot, hold) => {
+      await request(hold ? "holdSlot" : "releaseSlot", { id, slot });
     },
     createVolumeMove: async (value) => {
       await request("createVolumeMove", { spec: { case: "volumeMove", value } });

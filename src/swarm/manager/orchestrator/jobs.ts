@@ -6,6 +6,7 @@ import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { isStateful } from "../../storage.ts";
+import { isAccessTask } from "../../volume-access.ts";
 import { TASK_HISTORY } from "../defaults.ts";
 import { type Constraint, parseConstraints } from "../scheduler/constraints.ts";
 import { isInvalid, isOver, stateOf } from "../tasks.ts";
@@ -105,7 +106,9 @@ function replace(
   }
   const before = earlier.filter((task) => iterationOf(task) === iterationOf(service.jobStatus));
   const last = before.toSorted(byAge).at(-1);
-  if (last && (stateOf(last) === TaskState.FAILED || stateOf(last) === TaskState.REJECTED)) {
+  // Without counting as a failure, a job that is killed at its deadline would stop the volume's users again and again.
+  const wasKilled = last !== undefined && last.evictionReason !== "" && isAccessTask(last);
+  if (last && (wasKilled || stateOf(last) === TaskState.FAILED || stateOf(last) === TaskState.REJECTED)) {
     const endedAt = stateSince(last, world);
     if (!shouldRestart(service, last, world.history, endedAt)) return;
     const at = endedAt + restartDelayMs(service);

@@ -17,6 +17,9 @@ import { labelValue } from "../../../base/labels/values.ts";
 import { deviceOf, isBindPath, isPluginVolume, pinnableStorageOf, storageName } from "../../storage.ts";
 import type { Reader } from "../../store/memory.ts";
 import { isDesiredRunning, isGlobal, isInvalid, isLost, isOnNode } from "../tasks.ts";
+import { accessOf, isAccessTask } from "../../volume-access.ts";
+import { isHeldPin } from "../volume-moves/access-site.ts";
+import { heldText, placeAccessJob } from "./access-placement.ts";
 import { holdsAgainst, type VolumeHold, volumeHolds } from "../volume-moves/holds.ts";
 import { hasStarted, placeWithData } from "./data-location.ts";
 import { placeAvoidingPressure } from "./disk-pressure.ts";
@@ -28,9 +31,12 @@ export const MAX_PINS = 5_000;
 
 export const serviceName = (service: Service): string => service.spec?.annotations?.name ?? "";
 
-/** Uses the service's current labels, since changing one replaces no task. A global service's tasks never move. */
+/**
+ * Uses the service's current labels, since changing one replaces no task. A global service's tasks never move, and
+ * a job with `skein.volume.access` only follows the pins of others.
+ */
 export const stays = (service: Service): boolean =>
-  !isGlobal(service) && labelValue(service.spec?.annotations?.labels, "skein.placement.stay") === "true";
+  !isGlobal(service) && accessOf(service.spec?.annotations) === "none" && labelValue(service.spec?.annotations?.labels, "skein.placement.stay") === "true";
 
 export const placeOfPin = (pin: Pick<VolumePin, "nodeId" | "slot" | "serviceName">): string =>
   `${pin.nodeId} ${pin.slot} ${pin.serviceName}`;
@@ -138,6 +144,7 @@ export class PinnedPlacer {
     now: number,
     service = this.#view.get("service", tasks[0]?.serviceId ?? ""),
   ): Placed[] {
+    if (tasks.some(isAccessTask)) return tasks.map((task) => placeAccessJob(task, this.#pins, all, now, this.#view));
     if (service && stays(service)) return tasks.map((task) => this.#place(service, task, all, now));
     const isHeld = tasks.some((task) => holdsAgainst(this.#holds, task).length > 0);
     if (!isHeld) return [this.#placeByPreference(tasks, all, now, all)];
@@ -188,6 +195,8 @@ export class PinnedPlacer {
   }
 
   #explain(bound: readonly VolumePin[][], allowed: readonly NodeInfo[], { explanation }: Placed): string {
+    const held = new Set(bound.flat().filter(isHeldPin).map(({ source }) => storageName(source)));
+    if (held.size > 0) return heldText([...held].join(" and "));
     const byNode = Map.groupBy(bound.flat(), ({ nodeId }) => nodeId);
     const places = [...byNode].map(([nodeId, pins]) => {
       const node = this.#view.get("node", nodeId);

@@ -12,6 +12,8 @@ import type { Transaction } from "../../store/transaction.ts";
 import { writePins } from "../control/stay.ts";
 import { ReconcileLoop } from "../loop.ts";
 import { isDesiredRunning, isOnNode } from "../tasks.ts";
+import { isAccessTask } from "../../volume-access.ts";
+import { admitJob } from "../volume-moves/access.ts";
 import { holdsAgainst, volumeHolds } from "../volume-moves/holds.ts";
 import { moveWarning, withCurrentLocation } from "./data-location.ts";
 import { FilterPipeline } from "./filters.ts";
@@ -82,6 +84,7 @@ export class Scheduler {
     for (const change of changes) {
       if (this.#nodes.apply(change, this.#store.view, this.#clock.steady())) this.#retryAll = true;
       if (freesPinned(change)) this.#retryAll = true;
+      if (change.kind === "cluster") this.#retryAccessJobs();
       if (change.kind === "service" && change.old && change.old.startHold !== change.object.startHold)
         this.#retryAll = true;
       if (change.kind !== "task") continue;
@@ -93,6 +96,14 @@ export class Scheduler {
       }
     }
     if (this.#untried.size > 0 || (this.#retryAll && this.#waiting.size > 0)) this.#loop.mark();
+  }
+
+  /** They wait for the pins of other services. */
+  #retryAccessJobs(): void {
+    for (const id of this.#waiting) {
+      const task = this.#store.view.get("task", id);
+      if (task && isAccessTask(task)) this.#untried.add(id);
+    }
   }
 
   /** The tasks to try now. An unschedulable task is retried only after a change that could help it. */
@@ -169,7 +180,7 @@ export class Scheduler {
         const stored = tx.get("task", id);
         const task = stored && { ...stored, dataLocation };
         const node = tx.get("node", nodeId);
-        const pinned = task && node && isWaiting(task) && pin(tx, task, node);
+        const pinned = task && node && isWaiting(task) && pin(tx, task, node, this.#clock.now());
         if (!task?.status || !pinned) {
           lost = true;
           return;
@@ -202,8 +213,12 @@ export class Scheduler {
 /** A release, the end of a hold, or a service that loses its label may give a waiting task a node. */
 function freesPinned({ kind, object, old }: StoreChange): boolean {
   if (kind === "cluster") {
-    const isSameHold = JSON.stringify(volumeHolds(object)) === JSON.stringify(volumeHolds(old));
-    return !isSameHold || object.volumePins.length < (old?.volumePins.length ?? 0);
+    const waits = (cluster: typeof old) =>
+      JSON.stringify([
+        volumeHolds(cluster),
+        cluster?.volumePins.filter(({ releasedFrom }) => releasedFrom !== "").length,
+      ]);
+    return object.volumePins.length < (old?.volumePins.length ?? 0) || waits(object) !== waits(old);
   }
   return kind === "service" && old !== undefined && stays(old) && !stays(object);
 }
@@ -212,9 +227,10 @@ function freesPinned({ kind, object, old }: StoreChange): boolean {
  * Pins the slot of a task that stays, with its assignment. Returns the task's new fields, or undefined if the pins changed
  * and no longer allow the node.
  */
-function pin(tx: Transaction, task: Task, node: Node): Partial<Task> | undefined {
+function pin(tx: Transaction, task: Task, node: Node, wall: number): Partial<Task> | undefined {
   const service = tx.get("service", task.serviceId);
   if (holdOn(tx, task, node.id)) return undefined;
+  if (isAccessTask(task)) return admitJob(tx, task, node.id, wall);
   if (!service || !stays(service)) return {};
   const [name, before] = [serviceName(service), storedPins(tx)];
   const pins = allows(boundBy(before, name, task), node) && withinLimit(withPins(before, name, task, node), tx);

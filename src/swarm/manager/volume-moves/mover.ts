@@ -3,7 +3,7 @@
  * node that hangs delays neither a cancellation nor the limit of the downtime. A new leader repeats the last request.
  */
 import { timestampFromMs } from "@bufbuild/protobuf/wkt";
-import { type Node, type VolumeMove, VolumeMove_Phase } from "#proto/docker/swarmkit/objects_pb.js";
+import { type Node, type VolumeMove, VolumeMove_Kind, VolumeMove_Phase } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeStatus_State } from "#proto/docker/swarmkit/types_pb.js";
 import { messageOf } from "../../../base/errors.ts";
 import type { Logger } from "../../../base/log.ts";
@@ -14,10 +14,11 @@ import type { Transaction } from "../../store/transaction.ts";
 import type { MoveNodes } from "../../volume-move-status.ts";
 import { VOLUME_MOVE_FEATURE } from "../../volume-transfers.ts";
 import { ReconcileLoop } from "../loop.ts";
+import { surveyObstacle, unmanagedUser } from "./access.ts";
 import { planVolumeMove } from "./plan.ts";
-import { allMoves, hasEnded, isUnderWay, nodeIdOf } from "./record.ts";
+import { allMoves, hasEnded, isMove, isUnderWay, nodeIdOf } from "./record.ts";
 import { type MoveStep, stepsOf } from "./steps.ts";
-import { aborted, adopt, advance, afterPass, nextPass, recovered, sealed, stopped } from "./transitions.ts";
+import { aborted, adopt, advance, afterPass, nextPass, recovered, sealed, stopped, toFinal } from "./transitions.ts";
 
 const DEBOUNCE_MS = 1;
 const POLL_MS = 500;
@@ -125,7 +126,7 @@ export class VolumeMover {
     if (failure && failure.retryAt > this.#clock.steady())
       return this.#loop.markIn(failure.retryAt - this.#clock.steady());
     run.busy.add(name);
-    const write = (change: Change) => this.#store.update((tx) => advance(tx, move, (stored) => change(stored, tx)));
+    const write = (change: Change) => this.#store.update((tx) => advance(tx, move, this.#clock.now(), (stored) => change(stored, tx)));
     try {
       const change = await this.#perform(move, step, run);
       if (change) await write(change);
@@ -155,9 +156,13 @@ export class VolumeMover {
     const on = (nodeId: string) => this.#nodes.transfers(nodeId);
     switch (step.do) {
       case "prepare": {
-        const { restarts } = planVolumeMove(move, this.#store.view);
-        for (const task of restarts) await this.#nodes.fetchImage(targetNodeId, task, run.underWay.signal);
+        const { view } = this.#store;
+        const tasks = isMove(move) ? planVolumeMove(move, view).restarts : [view.get("task", move.jobTaskId) ?? []].flat();
+        for (const task of tasks) await this.#nodes.fetchImage(targetNodeId, task, run.underWay.signal);
         const found = await on(sourceNodeId).survey(volumes, { measure: false });
+        const obstacle = isMove(move) ? undefined : (unmanagedUser(move, view) ?? surveyObstacle(move, found));
+        if (obstacle) return (stored) => aborted(stored, obstacle);
+        if (move.kind === VolumeMove_Kind.STOP) return nextPass;
         const labels = Object.fromEntries(found.volumes.map((volume) => [volume.name, volume.labels]));
         await on(targetNodeId).prepare({ id, volumes, sourceNodeId, labels });
         return nextPass;
@@ -174,6 +179,10 @@ export class VolumeMover {
       case "seal":
         await on(sourceNodeId).seal({ id, volumes });
         return sealed;
+      case "admit":
+        return toFinal;
+      case "complete":
+        return (stored) => ({ ...stored, phase: VolumeMove_Phase.COMMITTED });
       case "abort":
         return (stored) => aborted(stored, step.reason);
       case "recover": {

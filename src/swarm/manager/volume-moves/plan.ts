@@ -1,11 +1,12 @@
 /** What a move would take along, and why it cannot be made, as far as the store tells. Pure. */
-import { type Node, type Service, type Task, VolumeMove_Phase } from "#proto/docker/swarmkit/objects_pb.js";
+import { type Node, type Service, type Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
 import { Mount_Type, NodeRole, NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { hasFeature } from "../../features.ts";
 import { nameOf, nodeNameOf } from "../../names.ts";
 import { isBindPath, mountsOf, storageOf } from "../../storage.ts";
 import type { Reader } from "../../store/memory.ts";
+import { isAccessTask } from "../../volume-access.ts";
 import type { MoveRefusal, StoredMovePlan } from "../../volume-move-status.ts";
 import { VOLUME_MOVE_FEATURE } from "../../volume-transfers.ts";
 import { rpcError } from "../control/errors.ts";
@@ -15,7 +16,7 @@ import { NodeSet } from "../scheduler/nodes.ts";
 import { boundBy, stays, storedPins } from "../scheduler/pins.ts";
 import { book } from "../scheduler/place.ts";
 import { isDesiredRunning, isGlobal, isJob, isLost, isOnNode, isReconnecting } from "../tasks.ts";
-import { allMoves, isUnderWay, slotKey, volumeUsedBy } from "./record.ts";
+import { allMoves, blocksAccess, isMove, isUnderWay, slotKey, volumeUsedBy } from "./record.ts";
 import { addStayLabel, admit, convertBind } from "./remedies.ts";
 
 export interface MoveSubject {
@@ -90,6 +91,7 @@ export function planVolumeMove(subject: MoveSubject, view: Reader): StoredMovePl
   if (sourceNodeId === undefined || bound.flat().every(({ provisional }) => provisional)) {
     return refused(refusal(`${labelOf(first)} has no pin: it has not started with a local volume`));
   }
+  if (nodeIds.includes("")) return refused(refusal(`${labelOf(first)} was released, and is waiting for a restore`));
   if (nodeIds.length > 1) return refused(refusal(`${labelOf(first)} has volumes on ${nodeIds.length} nodes`));
 
   const group = groupOf(first, sourceNodeId, view);
@@ -122,7 +124,7 @@ function otherUsers(nodeId: string, volumes: readonly string[], view: Reader): M
   const users = view.tasksOfNode(nodeId).filter((task) => isOnNode(task) && volumeUsedBy(task, volumes));
   return [...Map.groupBy(users, ({ serviceId }) => serviceId)].flatMap(([id, [task]]) => {
     const service = view.get("service", id);
-    if (!service || !task || stays(service)) return [];
+    if (!service || !task || stays(service) || isAccessTask(task)) return [];
     const uses = `${nameOf(service)} also uses volume ${volumeUsedBy(task, volumes)}`;
     return isGlobal(service)
       ? refusal(
@@ -137,14 +139,12 @@ function otherMoves({ id }: MoveSubject, volumes: readonly string[], view: Reade
   return allMoves(view).flatMap((move) => {
     if (move.id === id) return [];
     const slot = `${move.serviceName}.${move.slot}`;
-    if (isUnderWay(move)) {
+    if (isMove(move) && isUnderWay(move)) {
       return refusal(`${slot} is being moved, and one move runs at a time`, `skein service move --cancel ${slot}`);
     }
-    // A node that is gone for good would block the volume until it is removed, so only an unknown outcome does.
-    const isOpen =
-      move.phase === VolumeMove_Phase.RECOVERING || (move.phase === VolumeMove_Phase.COMMITTED && !move.targetEnded);
-    const volume = move.volumes.find((one) => volumes.includes(one));
-    return isOpen && volume ? refusal(`an earlier move of volume ${volume} is waiting for ${move.targetName}`) : [];
+    if (!blocksAccess(move, volumes)) return [];
+    const names = `volume ${move.volumes.join(", ")}`;
+    return refusal(isMove(move) ? `an earlier move of ${names} is waiting for ${move.targetName}` : `job ${move.serviceName} has ${names}`);
   });
 }
 

@@ -1,10 +1,11 @@
 /** The stored moves, which are in the cluster object so that one transaction changes a move and its pins. Pure. */
-import { type Task, type VolumeMove, VolumeMove_Phase } from "#proto/docker/swarmkit/objects_pb.js";
+import { type Task, type VolumeMove, VolumeMove_Kind, VolumeMove_Phase } from "#proto/docker/swarmkit/objects_pb.js";
 import { pinnableStorageOf } from "../../storage.ts";
 import type { Reader } from "../../store/memory.ts";
 import type { Transaction } from "../../store/transaction.ts";
+import { isOnNode } from "../tasks.ts";
 
-const { COPYING, STOPPING, FINAL, RECOVERING } = VolumeMove_Phase;
+const { COPYING, STOPPING, FINAL, ABORTED, RECOVERING } = VolumeMove_Phase;
 
 /** How many moves are retained after they have ended. */
 export const MOVE_HISTORY = 10;
@@ -21,6 +22,18 @@ export const isUnderWay = ({ phase }: VolumeMove): boolean =>
 export const hasEnded = (move: VolumeMove): boolean =>
   move.sourceEnded && move.targetEnded && move.resumedAt !== undefined;
 
+export const isMove = ({ kind }: VolumeMove): boolean => kind === VolumeMove_Kind.MOVE;
+
+/** Whether the job of a record may run. */
+export const admitsJob = ({ kind, phase, pass }: VolumeMove): boolean =>
+  kind === VolumeMove_Kind.STOP ? phase === FINAL : kind === VolumeMove_Kind.REPLACE && phase === COPYING && pass > 0;
+
+/** Whether a record keeps others from these volumes. An aborted one does not: its node may be gone for good. */
+export function blocksAccess(move: VolumeMove, volumes: readonly string[]): boolean {
+  const isOpen = move.phase !== ABORTED && (isUnderWay(move) || !move.targetEnded);
+  return isOpen && move.volumes.some((volume) => volumes.includes(volume));
+}
+
 export const nodeIdOf = (move: VolumeMove, role: MoveRole): string =>
   role === "source" ? move.sourceNodeId : move.targetNodeId;
 
@@ -29,17 +42,22 @@ export const slotKey = ({ serviceId, slot }: Pick<Task, "serviceId" | "slot">): 
 export const volumeUsedBy = (task: Task, volumes: readonly string[]): string | undefined =>
   pinnableStorageOf(task).find(({ source }) => volumes.includes(source))?.source;
 
-/** Adds or replaces a move. */
+/** The tasks that may have the volumes open on the source. */
+export const usersOf = (move: VolumeMove, view: Reader): Task[] =>
+  view.tasksOfNode(move.sourceNodeId).filter((task) => isOnNode(task) && volumeUsedBy(task, move.volumes));
+
+/** Adds or replaces a record. That of a job is dropped when it ends: the job's task shows the result. */
 export function writeMove(tx: Transaction, move: VolumeMove): void {
   const [cluster] = tx.all("cluster");
   if (!cluster) return;
   const at = cluster.volumeMoves.findIndex(({ id }) => id === move.id);
   const moves = at < 0 ? [...cluster.volumeMoves, move] : cluster.volumeMoves.with(at, move);
-  const forgotten = moves.filter(hasEnded).slice(0, -MOVE_HISTORY);
-  tx.update("cluster", { ...cluster, volumeMoves: moves.filter((one) => !forgotten.includes(one)) });
+  const history = moves.filter((one) => isMove(one) && hasEnded(one)).slice(-MOVE_HISTORY);
+  tx.update("cluster", { ...cluster, volumeMoves: moves.filter((one) => !hasEnded(one) || history.includes(one)) });
 }
 
 /** For a store that may have lost its last writes: a move that it shows under way may have been committed since. */
 export function doubtMoves(tx: Transaction): void {
-  for (const move of allMoves(tx).filter(isUnderWay)) writeMove(tx, { ...move, phase: RECOVERING });
+  const doubtful = allMoves(tx).filter((move) => isUnderWay(move) && move.kind !== VolumeMove_Kind.STOP);
+  for (const move of doubtful) writeMove(tx, { ...move, phase: RECOVERING });
 }

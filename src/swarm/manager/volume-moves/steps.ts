@@ -7,7 +7,7 @@
  * The source is sealed before the final pass, and the target's copy cannot be mounted before its `end`. A node is told an
  * outcome only once that is stored, so at most one copy can be mounted, whatever fails.
  */
-import { type Task, type VolumeMove, VolumeMove_Phase } from "#proto/docker/swarmkit/objects_pb.js";
+import { type Task, type VolumeMove, VolumeMove_Kind, VolumeMove_Phase } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { formatSeconds } from "../../../base/time/duration.ts";
 import type { Reader } from "../../store/memory.ts";
@@ -15,9 +15,11 @@ import { timestampMs } from "../defaults.ts";
 import { byAge, createdAt } from "../orchestrator/task.ts";
 import { stays } from "../scheduler/pins.ts";
 import { exitReason, isDesiredRunning, isJob, isLost, isOnNode, isOver, isRefused, stateOf } from "../tasks.ts";
-import { type MoveRole, nodeIdOf, slotKey, volumeUsedBy } from "./record.ts";
+import { jobFailure } from "./access.ts";
+import { isMove, type MoveRole, nodeIdOf, slotKey, usersOf } from "./record.ts";
 
 const { COPYING, STOPPING, FINAL, COMMITTED, ABORTED, RECOVERING } = VolumeMove_Phase;
+const { STOP, REPLACE } = VolumeMove_Kind;
 
 /** The scheduler needs a moment to replace the hold's message. */
 const REFUSAL_MS = 10_000;
@@ -25,8 +27,10 @@ const START_MS = 600_000;
 
 export type MoveStep =
   | { readonly do: "prepare" | "copy" | "stop" | "seal" | "recover" }
+  /** For the record of a job with `stopped`: its turn has come, or it has completed. */
+  | { readonly do: "admit" | "complete" }
   | { readonly do: "abort"; readonly reason: string }
-  /** `skip end` is for a node that was removed. */
+  /** `skip end` is for a node that was removed, or has nothing to end. */
   | { readonly do: "end" | "skip end"; readonly role: MoveRole }
   | { readonly do: "resume"; readonly error: string };
 
@@ -46,53 +50,61 @@ export function stepsOf(move: VolumeMove, inputs: MoveInputs): MoveStep[] {
   const reason = reasonToAbort(move, inputs);
   if (reason) return [{ do: "abort", reason }];
   const users = usersOf(move, view);
+  const job = view.get("task", move.jobTaskId);
+  const hasJobCompleted = job !== undefined && stateOf(job) === TaskState.COMPLETE;
   switch (move.phase) {
     case COPYING:
       if (move.pass === 0) return [{ do: "prepare" }];
-      if (move.precopyMs.length < move.pass) return [{ do: "copy" }];
+      if (isMove(move) && move.precopyMs.length < move.pass) return [{ do: "copy" }];
+      if (move.kind === REPLACE && !hasJobCompleted) return [];
       return users.some((task) => isJobTask(task, view)) ? [] : [{ do: "stop" }];
     case STOPPING:
-      return users.length > 0 ? [] : [{ do: "seal" }];
+      return users.length > 0 ? [] : [{ do: move.kind === STOP ? "admit" : "seal" }];
     case FINAL:
-      return [{ do: "copy" }];
+      if (isMove(move)) return [{ do: "copy" }];
+      return hasJobCompleted ? [{ do: "complete" }] : [];
     default:
       return [];
   }
 }
-
-/** The tasks that may have the volumes open on the source. */
-export const usersOf = (move: VolumeMove, view: Reader): Task[] =>
-  view.tasksOfNode(move.sourceNodeId).filter((task) => isOnNode(task) && volumeUsedBy(task, move.volumes));
 
 /** A job would not resume where it was stopped, so a move waits for it. */
 export const isJobTask = (task: Task, view: Reader): boolean =>
   isDesiredRunning(task) && isJob(view.get("service", task.serviceId) ?? { spec: undefined });
 
 function reasonToAbort(move: VolumeMove, { view, elapsed }: MoveInputs): string | undefined {
-  const service = view.get("service", move.serviceId);
-  if (!service) return `service ${move.serviceName} was removed`;
-  if (!stays(service)) return `service ${move.serviceName} lost the label skein.placement.stay`;
+  const reason = isMove(move) ? serviceChange(move, view) : jobFailure(move, view);
+  if (reason) return reason;
   if (isLost(view.get("node", move.sourceNodeId))) return `node ${move.sourceName} is down`;
   if (isLost(view.get("node", move.targetNodeId))) return `node ${move.targetName} is down`;
   if (move.stoppedAt && elapsed("stop", timestampMs(move.stoppedAt)) >= move.maxDowntimeMs) {
-    const what = move.phase === STOPPING ? "the tasks did not stop" : "the final pass did not end";
-    return `${what} within the maximum downtime of ${formatSeconds(move.maxDowntimeMs)}`;
+    const what = move.phase === STOPPING ? "the tasks did not stop" : `the ${isMove(move) ? "final pass" : "job"} did not end`;
+    const limit = isMove(move) ? "the maximum downtime" : "the skein.volume.timeout";
+    return `${what} within ${limit} of ${formatSeconds(move.maxDowntimeMs)}`;
   }
   return undefined;
 }
 
+function serviceChange(move: VolumeMove, view: Reader): string | undefined {
+  const service = view.get("service", move.serviceId);
+  if (!service) return `service ${move.serviceName} was removed`;
+  return stays(service) ? undefined : `service ${move.serviceName} lost the label skein.placement.stay`;
+}
+
 /** The source keeps a committed volume in place until the target has it, so that a sealed source shows an open move. */
 function ends(move: VolumeMove, view: Reader): MoveStep[] {
+  const job = view.get("task", move.jobTaskId);
+  if (job && isOnNode(job)) return [];
   const roles: MoveRole[] = move.targetEnded ? [] : ["target"];
   if (!move.sourceEnded && (move.targetEnded || move.phase === ABORTED)) roles.push("source");
-  return roles.map((role) => ({ do: view.get("node", nodeIdOf(move, role)) ? "end" : "skip end", role }));
+  return roles.map((role) => ({ do: move.kind !== STOP && view.get("node", nodeIdOf(move, role)) ? "end" : "skip end", role }));
 }
 
 /** Records when the stopped slots run again, or why they do not. */
 function resumption(move: VolumeMove, inputs: MoveInputs): MoveStep[] {
   if (move.resumedAt) return [];
   const isCommitted = move.phase === COMMITTED;
-  if (!isCommitted && !move.stoppedAt) return [{ do: "resume", error: "" }];
+  if (!isMove(move) || (!isCommitted && !move.stoppedAt)) return [{ do: "resume", error: "" }];
   if (isLost(inputs.view.get("node", nodeIdOf(move, isCommitted ? "target" : "source")))) {
     return [{ do: "resume", error: `node ${isCommitted ? move.targetName : move.sourceName} is down` }];
   }

@@ -1,7 +1,7 @@
 /** The transactions of a move. Those of the leader's loop get the stored record, which `advance` has checked. */
 import { create } from "@bufbuild/protobuf";
 import { timestampFromMs } from "@bufbuild/protobuf/wkt";
-import { type VolumeMove, VolumeMove_Phase, VolumeMoveSchema } from "#proto/docker/swarmkit/objects_pb.js";
+import { type VolumeMove, type VolumePin, VolumeMove_Phase, VolumeMoveSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { sameList } from "../../../base/collections/list.ts";
 import { conflict, notFound } from "../../../base/errors.ts";
 import { formatSeconds } from "../../../base/time/duration.ts";
@@ -14,9 +14,11 @@ import { writePins } from "../control/stay.ts";
 import { evict } from "../orchestrator/enforcer.ts";
 import { allPins } from "../scheduler/pins.ts";
 import { isDesiredRunning } from "../tasks.ts";
+import { isHeldPin } from "./access-site.ts";
+import { failJob, isStillPinned, unmanagedUser } from "./access.ts";
 import { planVolumeMove } from "./plan.ts";
-import { allMoves, isUnderWay, slotKey, writeMove } from "./record.ts";
-import { isJobTask, usersOf } from "./steps.ts";
+import { allMoves, isMove, isUnderWay, slotKey, usersOf, writeMove } from "./record.ts";
+import { isJobTask } from "./steps.ts";
 
 const { STOPPING, FINAL, COMMITTED, ABORTED, RECOVERING } = VolumeMove_Phase;
 
@@ -50,7 +52,7 @@ export function beginMove(tx: Transaction, request: VolumeMove, wall: number): v
 export const CANCELLED = "cancelled";
 
 export function cancelVolumeMove(tx: Transaction, id: string): void {
-  const move = allMoves(tx).find((one) => one.id === id);
+  const move = allMoves(tx).find((one) => one.id === id && isMove(one));
   if (!move) throw notFound(`move ${id} not found`);
   if (isUnderWay(move)) writeMove(tx, aborted(move, CANCELLED));
   else if (move.phase === COMMITTED) {
@@ -61,10 +63,11 @@ export function cancelVolumeMove(tx: Transaction, id: string): void {
 }
 
 /** Applies `change` unless the move has left the phase or the pass in which the step was planned. */
-export function advance(tx: Transaction, seen: VolumeMove, change: (move: VolumeMove) => VolumeMove): void {
+export function advance(tx: Transaction, seen: VolumeMove, wall: number, change: (move: VolumeMove) => VolumeMove): void {
   const move = allMoves(tx).find(({ id }) => id === seen.id);
   if (move?.phase !== seen.phase || move.pass !== seen.pass) return;
   const next = change(move);
+  if (next.phase === ABORTED && move.phase !== ABORTED) failJob(tx, move, next.error, wall);
   if (next !== move) writeMove(tx, next);
 }
 
@@ -72,16 +75,22 @@ export const aborted = (move: VolumeMove, error: string): VolumeMove => ({ ...mo
 
 export const nextPass = (move: VolumeMove): VolumeMove => ({ ...move, pass: move.pass + 1, passBytes: 0n, passMs: 0n });
 
-export const sealed = (move: VolumeMove): VolumeMove => ({ ...nextPass(move), phase: FINAL });
+/** Nothing uses the volumes any more. */
+export const toFinal = (move: VolumeMove): VolumeMove => ({ ...nextPass(move), phase: FINAL });
+
+/** A restore has no final pass. */
+export const sealed = (move: VolumeMove, tx: Transaction): VolumeMove => (isMove(move) ? toFinal(move) : commitIfValid(tx, move));
+
+function commitIfValid(tx: Transaction, move: VolumeMove): VolumeMove {
+  const { obstacle } = replan(move, tx);
+  return obstacle ? aborted(move, obstacle) : committed(tx, move);
+}
 
 export function afterPass(tx: Transaction, before: VolumeMove, status: PassStatus): VolumeMove {
   const move = { ...before, passBytes: BigInt(Math.round(status.bytes)), passMs: BigInt(Math.round(status.elapsedMs)) };
   if (status.state === "running") return move;
   if (status.state === "failed") return aborted(move, `failed to copy: ${status.error}`);
-  if (move.phase === FINAL) {
-    const { obstacle } = replan(move, tx);
-    return obstacle ? aborted(move, obstacle) : committed(tx, move);
-  }
+  if (move.phase === FINAL) return commitIfValid(tx, move);
   const done = { ...move, precopyMs: [...move.precopyMs.slice(0, move.pass - 1), move.passMs] };
   const isTooLong = move.passMs > move.maxDowntimeMs;
   const isShrinking = move.passMs * 2n < (move.precopyMs[move.pass - 2] ?? Number.POSITIVE_INFINITY);
@@ -93,6 +102,9 @@ export function afterPass(tx: Transaction, before: VolumeMove, status: PassStatu
 
 /** The services and nodes may have changed during the copy. */
 function replan(move: VolumeMove, view: Reader) {
+  if (!isMove(move)) {
+    return { restarts: [], obstacle: isStillPinned(move, view) ? unmanagedUser(move, view) : "the volume was released" };
+  }
   if (!view.get("service", move.serviceId))
     return { restarts: [], obstacle: `service ${move.serviceName} was removed` };
   const { refusals, restarts, sourceNodeId, volumes } = planVolumeMove(move, view);
@@ -114,9 +126,9 @@ export function stopped(tx: Transaction, move: VolumeMove, wall: number): Volume
 /** The one transaction that changes which copy is authoritative. */
 export function committed(tx: Transaction, move: VolumeMove): VolumeMove {
   const there = { nodeId: move.targetNodeId, hostname: move.targetName, provisional: false, moved: true };
-  const pins = allPins(tx).map((pin) =>
-    pin.nodeId === move.sourceNodeId && move.volumes.includes(pin.source) ? { ...pin, ...there } : pin,
-  );
+  const isConcerned = (pin: VolumePin) =>
+    move.volumes.includes(pin.source) && (isMove(move) ? pin.nodeId === move.sourceNodeId : isHeldPin(pin));
+  const pins = allPins(tx).map((pin) => (isConcerned(pin) ? { ...pin, ...there, releasedFrom: "" } : pin));
   writePins(tx, pins);
   return { ...move, phase: COMMITTED };
 }

@@ -1,0 +1,69 @@
+/** Schedules the task of a job with `skein.volume.access`. Pure. */
+import { create } from "@bufbuild/protobuf";
+import { type Node, type Task, TaskSchema, type VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
+import { nodeNameOf } from "../../names.ts";
+import type { Reader } from "../../store/memory.ts";
+import { accessOf } from "../../volume-access.ts";
+import { isLost } from "../tasks.ts";
+import { claimedVolumes, followedPins, isAccessSite, isHeldPin } from "../volume-moves/access-site.ts";
+import { holdsAgainst, reasonOfMove, volumeHolds } from "../volume-moves/holds.ts";
+import { admitsJob, allMoves, blocksAccess } from "../volume-moves/record.ts";
+import { constraintsOf, meets } from "./constraints.ts";
+import { FilterPipeline } from "./filters.ts";
+import type { NodeInfo } from "./nodes.ts";
+import { type Placed, place } from "./place.ts";
+
+export const heldText = (volumes: string) =>
+  `waiting for a job with skein.volume.access=replace to restore ${volumes}, or for a release without --hold`;
+
+export function placeAccessJob(task: Task, pins: readonly VolumePin[], all: NodeInfo[], now: number, view: Reader): Placed {
+  const refuse = (explanation: string): Placed => ({ placements: [], unplaced: [task], explanation });
+  const own = allMoves(view).find(({ jobTaskId }) => jobTaskId === task.id);
+  if (own && !admitsJob(own)) return refuse(`preparing volume ${own.volumes.join(", ")} on ${own.targetName}`);
+  if (own) return place([task], all, now, all.filter(({ node }) => node.id === own.targetNodeId));
+
+  const followed = followedPins(task, pins);
+  const claimed = claimedVolumes(task, pins);
+  if (claimed.length === 0) {
+    return refuse("none of the job's volumes is pinned: a service with skein.placement.stay=true must have started with it");
+  }
+  const isLive = accessOf(task.serviceAnnotations) === "live";
+  const earlier = isLive ? undefined : allMoves(view).find((move) => blocksAccess(move, claimed));
+  if (earlier) return refuse(reasonOfMove(earlier));
+
+  const constraints = constraintsOf(task.spec) ?? [];
+  const nodeIds = new Set([...followed.values()].flat().map(({ nodeId }) => nodeId));
+  const held = [...followed.values()].flat().filter(isHeldPin);
+  const isFree = accessOf(task.serviceAnnotations) === "replace" && nodeIds.size === 1 && held.length > 0;
+  const sites = all.filter(({ node }) => isAccessSite(task, pins, node.id));
+  const chosen = sites.filter(({ node }) => meets(node, constraints));
+  if (!isFree && chosen.length > 1) {
+    const names = chosen.map(({ node }) => nodeNameOf(node)).join(" and ");
+    return refuse(`${names} each have a volume ${claimed[0]}: choose one with a constraint`);
+  }
+  const holds = holdsAgainst(volumeHolds(view.all("cluster")[0]), task);
+  const hold = holds.find(({ nodeId }) => chosen.some(({ node }) => node.id === nodeId && !isLost(node)));
+  if (hold) return refuse(hold.reason);
+  const suitable = isFree ? sites.filter((info) => suitsOwners(info, held, pins, all, view)) : sites;
+  if (isFree && suitable.length === 0) return refuse(`no node can run the services that use volume ${claimed[0]}`);
+  const placed = place([task], all, now, suitable);
+  if (placed.placements.length > 0 || isFree) return placed;
+  if (sites.length === 0 && held.length > 0) return refuse(heldText(`volume ${held[0]?.source}`));
+  const places = [...followed].map(([volume, found]) => `volume ${volume} on ${found.map((pin) => pin.hostname).join(" or ")}`);
+  const isUp = sites.some(({ node }) => !isLost(node));
+  return refuse(`waiting for ${places.join(" and ")}${isUp ? `: ${placed.explanation}` : ""}`);
+}
+
+/** Whether the slots that wait for a restore could run on the node afterwards. */
+function suitsOwners(info: NodeInfo, held: readonly VolumePin[], pins: readonly VolumePin[], all: NodeInfo[], view: Reader) {
+  const isElsewhere = (pin: VolumePin, node: Node) => !isHeldPin(pin) && pin.nodeId !== node.id;
+  return held.every(({ serviceName, slot }) => {
+    const service = view.byName("service", serviceName);
+    if (!service?.spec) return true;
+    const restored = pins.filter((pin) => pin.serviceName === serviceName && pin.slot === slot && pin.moved);
+    if (restored.some((pin) => isElsewhere(pin, info.node))) return false;
+    const { task: spec, annotations: serviceAnnotations } = service.spec;
+    const task = { ...create(TaskSchema), serviceId: service.id, spec, serviceAnnotations, endpoint: service.endpoint };
+    return new FilterPipeline(task, all).check(info);
+  });
+}

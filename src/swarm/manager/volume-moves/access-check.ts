@@ -1,0 +1,34 @@
+/** Refuses a spec whose label `skein.volume.access` could not do what it says. Pure. */
+import { create } from "@bufbuild/protobuf";
+import { type Service, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
+import type { ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
+import { NodeRole, RestartPolicy_RestartCondition } from "#proto/docker/swarmkit/types_pb.js";
+import { labelTable } from "../../../base/labels/table.ts";
+import { labelValue } from "../../../base/labels/values.ts";
+import { hasFeature } from "../../features.ts";
+import { nodeNameOf } from "../../names.ts";
+import type { Reader } from "../../store/memory.ts";
+import { accessedVolumes, accessOf } from "../../volume-access.ts";
+
+export function accessProblem(spec: ServiceSpec, view: Reader, before: Service | undefined): string | undefined {
+  const access = accessOf(spec.annotations);
+  if (access === "none") return undefined;
+  const label = `skein.volume.access=${access}`;
+  if (spec.mode.case !== "replicatedJob") return `${label} needs --mode replicated-job`;
+  const volumes = accessedVolumes({ ...create(TaskSchema), spec: spec.task, serviceAnnotations: spec.annotations });
+  if (!volumes.some(({ writable }) => writable || access !== "replace")) {
+    return `${label} needs a ${access === "replace" ? "writable " : ""}mount of a named local volume`;
+  }
+  if (access !== "live") {
+    if (spec.mode.value.totalCompletions > 1n) return `${label} allows one replica`;
+    const { condition, maxAttempts = 0n } = spec.task?.restart ?? {};
+    if (condition !== RestartPolicy_RestartCondition.NONE && maxAttempts === 0n) {
+      return `${label} needs --restart-condition none or --restart-max-attempts, or a failing job would never let go of the volume`;
+    }
+    if (labelValue(spec.annotations?.labels, "skein.volume.timeout") === 0) return "skein.volume.timeout must not be 0";
+  }
+  if (accessOf(before?.spec?.annotations) === access) return undefined;
+  const { feature } = labelTable["skein.volume.access"];
+  const older = view.all("node").find((node) => node.role === NodeRole.MANAGER && node.description && !hasFeature(node, feature));
+  return older && `${label} is not supported by manager ${nodeNameOf(older)}: upgrade Skein there`;
+}

@@ -1,0 +1,113 @@
+/**
+ * Jobs that stop a volume's users or replace its content. Pure. Each has a record like a move's, with one node as both
+ * source and target, which the scheduler creates instead of assigning the job's task:
+ *
+ *     stopped:  COPYING: check ──> STOPPING ──> FINAL: the job runs ──> COMMITTED
+ *     replace:  COPYING: the job fills the staging directories ──> STOPPING: then seal ──> COMMITTED
+ */
+import { create } from "@bufbuild/protobuf";
+import { timestampFromMs } from "@bufbuild/protobuf/wkt";
+import {
+  type Task,
+  type VolumeMove,
+  VolumeMove_Kind,
+  VolumeMove_Phase,
+  VolumeMoveSchema,
+} from "#proto/docker/swarmkit/objects_pb.js";
+import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
+import { labelValue } from "../../../base/labels/values.ts";
+import { nodeNameOf } from "../../names.ts";
+import type { Reader } from "../../store/memory.ts";
+import type { Transaction } from "../../store/transaction.ts";
+import { accessOf, isAccessTask } from "../../volume-access.ts";
+import type { NodeSurvey } from "../../volume-transfers.ts";
+import { allPins, stays } from "../scheduler/pins.ts";
+import { exitReason, isDesiredRunning, isOnNode, isOver, stateOf } from "../tasks.ts";
+import { claimedVolumes, isAccessSite, isHeldPin } from "./access-site.ts";
+import { admitsJob, allMoves, blocksAccess, usersOf, writeMove } from "./record.ts";
+
+const { STOP, REPLACE } = VolumeMove_Kind;
+
+/**
+ * Called when the scheduler has found a node for a task. Returns the task's new fields if it may be assigned now. A job
+ * that must wait for its record gets one.
+ */
+export function admitJob(tx: Transaction, task: Task, nodeId: string, wall: number): Partial<Task> | undefined {
+  const access = accessOf(task.serviceAnnotations);
+  const own = allMoves(tx).find(({ jobTaskId }) => jobTaskId === task.id);
+  if (own) {
+    if (!admitsJob(own) || own.targetNodeId !== nodeId) return undefined;
+    return { volumeMoveId: own.id, stagedVolumes: own.kind === REPLACE ? own.volumes : [] };
+  }
+  if (!isAccessSite(task, allPins(tx), nodeId)) return undefined;
+  if (access === "live") return {};
+  const volumes = claimedVolumes(task, allPins(tx));
+  if (volumes.length === 0 || allMoves(tx).some((move) => blocksAccess(move, volumes))) return undefined;
+  const name = nodeNameOf(tx.get("node", nodeId));
+  const move = create(VolumeMoveSchema, {
+    // A task that is placed again after a restore must not reuse an id that a node has ended.
+    id: `${task.id}-${wall.toString(36)}`,
+    kind: access === "replace" ? REPLACE : STOP,
+    jobTaskId: task.id,
+    serviceId: task.serviceId,
+    serviceName: task.serviceAnnotations?.name ?? "",
+    volumes,
+    sourceNodeId: nodeId,
+    targetNodeId: nodeId,
+    sourceName: name,
+    targetName: name,
+    sourceEnded: true,
+    maxDowntimeMs: BigInt(Math.round(labelValue(task.serviceAnnotations?.labels, "skein.volume.timeout"))),
+    startedAt: timestampFromMs(wall),
+  });
+  writeMove(tx, move);
+  return undefined;
+}
+
+/** Why a job's record must be aborted although its node is up. */
+export function jobFailure(move: VolumeMove, view: Reader): string | undefined {
+  const task = view.get("task", move.jobTaskId);
+  if (task && stateOf(task) === TaskState.COMPLETE) return undefined;
+  // Its result is in, and the job may be removed at once.
+  if (move.kind === REPLACE && move.phase !== VolumeMove_Phase.COPYING) return undefined;
+  return task && isDesiredRunning(task) && !isOver(task) ? undefined : (task && exitReason(task)) || "the job was stopped";
+}
+
+/** A user of the volumes that could not be stopped and started again. */
+export function unmanagedUser(move: VolumeMove, view: Reader): string | undefined {
+  for (const task of usersOf(move, view).filter((one) => isDesiredRunning(one) && !isAccessTask(one))) {
+    const service = view.get("service", task.serviceId);
+    if (!service || stays(service)) continue;
+    return `service ${task.serviceAnnotations?.name} also uses the volume, and is not a replicated service with skein.placement.stay=true`;
+  }
+  return undefined;
+}
+
+/** What the node knows against the job. A restore needs no volume to exist. */
+export function surveyObstacle(move: VolumeMove, { volumes }: NodeSurvey): string | undefined {
+  for (const { name, state, users, obstacles } of volumes) {
+    const other = users.find(({ taskId, isRunning }) => taskId === "" && isRunning);
+    if (other) return `container ${other.container.slice(0, 12)} on ${move.targetName} also uses volume ${name}`;
+    if (move.kind === STOP && state !== "present") return `volume ${name} is missing on ${move.targetName}`;
+    if (move.kind === REPLACE && obstacles[0]) return `volume ${name} cannot be replaced: ${obstacles[0]}`;
+  }
+  return undefined;
+}
+
+/** Whether a restore's volumes are still pinned to its node, or held. */
+export const isStillPinned = (move: VolumeMove, view: Reader): boolean =>
+  move.volumes.every((volume) =>
+    allPins(view).some((pin) => pin.source === volume && (isHeldPin(pin) || pin.nodeId === move.targetNodeId)),
+  );
+
+/** Shows an abort as the failure of its job, even if that has completed: a restore that was not applied has failed. */
+export function failJob(tx: Transaction, { jobTaskId }: VolumeMove, reason: string, wall: number): void {
+  const task = tx.get("task", jobTaskId);
+  if (!task?.status || !isDesiredRunning(task) || stateOf(task) > TaskState.COMPLETE) return;
+  if (isOnNode(task)) tx.update("task", { ...task, desiredState: TaskState.SHUTDOWN, evictionReason: reason });
+  else {
+    const state = isOver(task) ? TaskState.FAILED : TaskState.REJECTED;
+    const timestamp = timestampFromMs(wall);
+    tx.update("task", { ...task, status: { ...task.status, state, err: reason, timestamp, appliedAt: timestamp } });
+  }
+}

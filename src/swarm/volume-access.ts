@@ -1,0 +1,13 @@
+/** The label `skein.volume.access`, with which a job runs where another service's volumes are. Pure. */
+import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
+import type { Annotations } from "#proto/docker/swarmkit/types_pb.js";
+import { labelValue } from "../base/labels/values.ts";
+import { deviceOf, nodeStorageOf, type TaskStorage } from "./storage.ts";
+
+export const accessOf = (annotations: Annotations | undefined) => labelValue(annotations?.labels, "skein.volume.access");
+
+export const isAccessTask = (task: Task): boolean => accessOf(task.serviceAnnotations) !== "none";
+
+/** The named volumes with files on the node's own disks. Such a job never creates one. */
+export const accessedVolumes = (task: Task): TaskStorage[] =>
+  nodeStorageOf(task).filter(({ isLocalVolume, mount }) => isLocalVolume && deviceOf(mount) === "");
