@@ -1,0 +1,158 @@
+/** Jobs with `skein.volume.access`, with every fault at every point. */
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
+import { isLong } from "../support/long-form.ts";
+import { reasonOf, stateOf } from "./invariants/observer.ts";
+import { disturb, faults, operations } from "./volume-moves/disturbances.ts";
+import { DATABASE, database, MoveWorld, mountsVolume, RESTORED_ROWS, VOLUME } from "./volume-moves/world.ts";
+
+const start = (world: MoveWorld, ...given: Parameters<MoveWorld["jobSpec"]>) =>
+  world.call("POST", "/services/create", world.jobSpec(...given));
+
+/** Waits for the job's only task to end. */
+async function ended(world: MoveWorld) {
+  await world.until("the job has ended", () => world.tasksOf("job").some((task) => stateOf(task) > TaskState.RUNNING));
+  await world.settle();
+  const [task, ...more] = world.tasksOf("job");
+  assert.ok(task && more.length === 0);
+  return task;
+}
+
+/** Nothing else uses the volume while the job runs. Each start and exit of a container is a point too. */
+function requireExclusive(world: MoveWorld): void {
+  world.cluster.containerEvents.on(({ action, container }) => {
+    const users = world.cluster.host(container.host).machine.running.filter(mountsVolume);
+    if (users.length > 1 && users.some(({ mounts }) => !mounts[0]?.writable)) world.violate("the job runs beside a writer");
+    if (action === "start" || action === "die") world.cluster.time.after(0, () => world.points.emit(action));
+  });
+}
+
+test("live: the job runs on the volume's node, also after a move, and stops nothing", async () => {
+  await MoveWorld.run(1, { a: database }, async (world) => {
+    await start(world, "live", "slow one-shot");
+    await world.until("it runs", () => world.isRunning("job"));
+    const [source, target] = [world.pinnedTo, world.otherNode()];
+    await world.move(target);
+    const task = await ended(world);
+    assert.deepEqual([stateOf(task), task.nodeId, world.pinnedTo], [TaskState.COMPLETE, source, target]);
+    await world.call("DELETE", "/services/job");
+    await start(world, "live", "quick one-shot");
+    assert.equal((await ended(world)).nodeId, target);
+    assert.equal(world.tasksOf(DATABASE).length, 2);
+  });
+});
+
+test("a job never creates a volume", async () => {
+  await MoveWorld.run(2, { a: database }, async (world) => {
+    await start(world, "live", "quick one-shot", {}, "misspelt");
+    await world.until("it waits", () => world.tasksOf("job").some((task) => /none of the job's volumes is pinned/.test(reasonOf(task))));
+    await world.call("DELETE", "/services/job");
+    const spec = world.jobSpec("live", "quick one-shot");
+    spec.TaskTemplate.ContainerSpec.Mounts.push({ Type: "volume", Source: "misspelt", Target: "/more", ReadOnly: true });
+    await world.call("POST", "/services/create", spec);
+    assert.match(reasonOf(await ended(world)), /^volume misspelt is missing on this node/);
+    assert.ok(world.cluster.hosts.every(({ machine }) => !machine.volumes.has("misspelt")));
+  });
+});
+
+test("a spec that could not keep the label's promise is refused", async () => {
+  await MoveWorld.run(3, { a: database }, async (world) => {
+    const spec = world.jobSpec("stopped", "quick one-shot");
+    const refuses = (change: object, message: RegExp) => assert.rejects(world.call("POST", "/services/create", { ...spec, ...change }), message);
+    await refuses({ Mode: { Replicated: { Replicas: 1 } } }, /needs --mode replicated-job/);
+    await refuses({ Mode: { ReplicatedJob: { TotalCompletions: 2 } } }, /allows one replica/);
+    await refuses({ TaskTemplate: { ...spec.TaskTemplate, RestartPolicy: {} } }, /needs --restart-condition none/);
+    await refuses({ Labels: { "skein.volume.access": "replace" } }, /needs a writable mount/);
+    await refuses({ Labels: { "skein.volume.access": "stop" } }, /must be none or live or stopped or replace/);
+    await refuses({ Labels: { ...spec.Labels, "skein.volume.timeout": "0s" } }, /must not be 0/);
+  });
+});
+
+test("stopped: a job that hangs is killed at its deadline, once, and the service resumes", async () => {
+  await MoveWorld.run(4, { a: database }, async (world) => {
+    requireExclusive(world);
+    await start(world, "stopped", "server", { "skein.volume.timeout": "30s" });
+    await world.until("it runs", () => world.isRunning("job"));
+    assert.ok(world.tasksOf(DATABASE).some((task) => reasonOf(task) === "waiting for job job, which has volume uploads"));
+    await assert.rejects(world.move(world.otherNode()), /job job has volume uploads/);
+    assert.equal((await ended(world)).evictionReason, "the job did not end within the skein.volume.timeout of 30 s");
+    await world.isServed();
+    await world.cluster.time.advanceAsync(60_000);
+    assert.deepEqual([world.tasksOf("job").length, world.tasksOf(DATABASE).length, world.records], [1, 2, []]);
+  });
+});
+
+test("a user of the volume that would not be stopped fails the job before anything stops", async () => {
+  const constraint = "node.hostname==w1";
+  await MoveWorld.run(5, { a: { ...database, constraint }, b: { mount: "shared volume", constraint } }, async (world) => {
+    await world.until("both run", () => world.isRunning("app_b"));
+    await start(world, "stopped", "quick one-shot");
+    assert.match(reasonOf(await ended(world)), /^service app_b also uses the volume/);
+    assert.equal(world.tasksOf(DATABASE).length, 1);
+  });
+});
+
+test("replace: a failed restore changes nothing, and one that succeeds keeps the old content as an old copy", async () => {
+  await MoveWorld.run(6, { a: database }, async (world) => {
+    await start(world, "replace", "crashes while starting");
+    assert.equal(stateOf(await ended(world)), TaskState.FAILED);
+    assert.ok(world.tasksOf(DATABASE).length === 1 && world.acknowledged < RESTORED_ROWS);
+    await world.call("DELETE", "/services/job");
+    await start(world, "replace", "quick one-shot");
+    assert.equal(stateOf(await ended(world)), TaskState.COMPLETE);
+    await world.isServed();
+    assert.ok(world.acknowledged >= RESTORED_ROWS && world.disk(world.pinnedTo).old.length === 1);
+  });
+});
+
+test("after its node is lost, a slot that is released with a hold starts only on the restored volume", async () => {
+  await MoveWorld.run(7, { a: { ...database, constraint: "node.hostname==w1" } }, async (world) => {
+    world.cluster.host("w1").suffer("power loss", 1e9);
+    world.abandon("w1");
+    await world.perform({ do: "edit and deploy", service: "a", change: { constraint: "node.role==manager" } });
+    await world.until("w1 is down", () => world.tasksOf(DATABASE).some((task) => /waiting for node w1/.test(reasonOf(task))));
+    await start(world, "replace", "crashes while starting");
+    await world.until("the job waits", () => world.tasksOf("job").some((task) => /^waiting for volume uploads on w1$/.test(reasonOf(task))));
+    await world.call("POST", "/skein/v1/services/app_a/release?slot=1&hold=1");
+    assert.equal(stateOf(await ended(world)), TaskState.FAILED);
+    assert.deepEqual([world.isRunning(), world.mountable], [false, []]);
+    assert.ok(world.tasksOf(DATABASE).some((task) => /to restore volume uploads/.test(reasonOf(task))));
+    await world.call("DELETE", "/services/job");
+    await start(world, "replace", "quick one-shot");
+    await ended(world);
+    await world.isServed();
+    assert.ok(world.acknowledged >= RESTORED_ROWS && world.pinnedTo.startsWith("m"));
+  });
+});
+
+const POINTS = 22;
+const STRIDE = isLong ? 1 : 11;
+const { cancel: _, "full target": __, "drain of the target": ___, ...ofService } = operations;
+const disturbances: typeof faults = {
+  ...Object.fromEntries(Object.entries(faults).filter(([name]) => !name.includes("target"))),
+  ...ofService,
+  "removal of the job": ({ world }) => world.tryCall("DELETE", "/services/job"),
+};
+
+for (const access of ["stopped", "replace"]) {
+  test(`${access}: after any disturbance at any point the service resumes, on a whole volume`, async () => {
+    for (const [index, [name, apply]] of Object.entries(disturbances).entries()) {
+      for (let at = index % STRIDE; at < POINTS; at += STRIDE) {
+        await MoveWorld.run(index * POINTS + at, { a: database }, async (world) => {
+          world.cluster.record(`PLAN ${name} at ${at}`);
+          requireExclusive(world);
+          const passed = disturb(world, world.pinnedTo, [[at, apply]]);
+          await start(world, access, "quick one-shot").catch((error) => assert.equal(error.code, "unavailable"));
+          await world.until("the job has ended", () => passed.length > 0 && world.tasksOf("job").every((task) => stateOf(task) > TaskState.RUNNING));
+          await world.settle();
+          await world.isServed();
+          const tasks = world.tasksOf("job");
+          if (access !== "replace" || tasks.length === 0) return;
+          const hasCompleted = tasks.some((task) => stateOf(task) === TaskState.COMPLETE);
+          assert.equal(world.disk(world.pinnedTo).rowsOf(VOLUME) >= RESTORED_ROWS, hasCompleted);
+        });
+      }
+    }
+  });
+}

@@ -1,0 +1,171 @@
+/** The node's side of volume transfers on a simulated machine. A volume's content is the number of rows written to it. */
+import { conflict } from "../../../src/base/errors.ts";
+import { sleep } from "../../../src/base/time/clock.ts";
+import type * as contract from "../../../src/swarm/volume-transfers.ts";
+import type { SimCluster } from "../cluster/cluster.ts";
+import type { SimHost } from "../cluster/host.ts";
+
+const FIRST_PASS_MS = 2_500;
+const LATER_PASS_MS = 1_200;
+export const VOLUME_BYTES = 500 << 20;
+
+type Outcome = "aborted" | "committed";
+type Request<Method extends "prepare" | "end"> = Parameters<contract.VolumeTransfers[Method]>[0];
+
+interface Pass {
+  readonly number: number;
+  readonly startedAt: number;
+  status?: contract.PassStatus;
+}
+
+export const stagingPathOf = (id: string, volume: string): string => `/staging/${id}/${volume}`;
+
+export class SimDisk implements contract.VolumeTransfers {
+  /** The rows of each volume, by its identity in `SimMachine.volumes`. */
+  readonly rows = new Map<symbol | undefined, number>();
+  /** The rows of each staging directory, by its path. */
+  readonly staged = new Map<string, number>();
+  readonly tombstones = new Set<string>();
+  readonly old: (contract.OldCopy & { readonly rows: number })[] = [];
+  readonly open = new Map<string, contract.UnfinishedTransfer>();
+  freeBytes = 10 * VOLUME_BYTES;
+  /** How long the passes after the first take. */
+  passMs = LATER_PASS_MS;
+  readonly host: SimHost;
+  readonly #cluster: SimCluster;
+  readonly #diskOf: (name: string) => SimDisk;
+  readonly #ended = new Map<string, Outcome>();
+  /** The transfer that has sealed or reserved each name. */
+  readonly #sealedBy = new Map<string, string>();
+  /** They end with the daemon. */
+  readonly #passes = new WeakMap<object, Map<string, Pass>>();
+
+  constructor(cluster: SimCluster, host: SimHost, diskOf: (name: string) => SimDisk) {
+    this.#cluster = cluster;
+    this.host = host;
+    this.#diskOf = diskOf;
+    host.machine.isSealed = (name) => this.#sealedBy.has(name) || this.tombstones.has(name);
+  }
+
+  rowsOf(volume: string): number {
+    return this.rows.get(this.host.machine.volumes.get(volume)) ?? 0;
+  }
+
+  isMountable(volume: string): boolean {
+    const { machine } = this.host;
+    return machine.volumes.has(volume) && !machine.isSealed(volume);
+  }
+
+  #users(volume: string) {
+    const containers = [...this.host.machine.containers.values()];
+    return containers
+      .filter(({ mounts }) => mounts.some(({ source }) => source === volume))
+      .map(({ id, taskId, status }) => ({ container: id, taskId, isRunning: status === "running" }));
+  }
+
+  #refuseEnded(id: string): void {
+    if (this.#ended.has(id)) throw conflict(`transfer ${id} has ended`);
+  }
+
+  async survey(names: readonly string[]): Promise<contract.NodeSurvey> {
+    const volumes = names.map((name): contract.VolumeSurvey => {
+      const isHere = this.host.machine.volumes.has(name);
+      const unsealed = this.tombstones.has(name) ? "tombstone" : isHere ? "present" : "missing";
+      const state = this.#sealedBy.has(name) ? "sealed" : unsealed;
+      return { name, state, bytes: VOLUME_BYTES, files: 1, labels: {}, users: this.#users(name), obstacles: [] };
+    });
+    return { freeBytes: this.freeBytes, volumes };
+  }
+
+  async prepare({ id, volumes, sourceNodeId }: Request<"prepare">): Promise<void> {
+    this.#refuseEnded(id);
+    if (this.open.has(id)) return;
+    const present = volumes.filter((name) => this.host.machine.volumes.has(name));
+    if (volumes.some((name) => this.#sealedBy.has(name))) throw conflict("the volume is sealed");
+    if (present.length > 0 && sourceNodeId !== this.host.name) throw conflict(`volume ${present} already exists`);
+    this.open.set(id, { id, volumes, role: "target", peerNodeId: sourceNodeId });
+    for (const name of volumes) {
+      this.staged.set(stagingPathOf(id, name), 0);
+      if (!present.includes(name)) this.#sealedBy.set(name, id);
+    }
+  }
+
+  async copy(request: contract.PassRequest): Promise<contract.PassStatus> {
+    const { id, volumes, targetNodeId, isFinal } = request;
+    const { daemon } = this.host;
+    this.#refuseEnded(id);
+    if (!daemon) throw conflict("the daemon has exited");
+    if (isFinal && volumes.some((name) => this.#sealedBy.get(name) !== id)) throw conflict("the volume is not sealed");
+    this.open.set(id, { id, volumes, role: "source", peerNodeId: targetNodeId });
+    const passes = this.#passes.get(daemon) ?? new Map<string, Pass>();
+    this.#passes.set(daemon, passes);
+    if ((passes.get(id)?.number ?? 0) < request.pass) {
+      const fresh = { number: request.pass, startedAt: this.#cluster.now };
+      passes.set(id, fresh);
+      void this.#send(request, fresh, daemon.process);
+    }
+    const pass = passes.get(id) as Pass;
+    for (let waits = 0; waits < 10 && !pass.status; waits++) await sleep(daemon.process, 100);
+    return pass.status ?? { state: "running", bytes: 1 << 20, elapsedMs: this.#cluster.now - pass.startedAt };
+  }
+
+  /** A pass sends the rows that there were when it began. */
+  async #send({ id, volumes, targetNodeId }: contract.PassRequest, pass: Pass, clock: Parameters<typeof sleep>[0]) {
+    const target = this.#diskOf(targetNodeId);
+    const [receiver, rows] = [target.host.daemon, volumes.map((name) => this.rowsOf(name))];
+    await sleep(clock, pass.number === 1 ? FIRST_PASS_MS : this.passMs);
+    const isConnected = receiver?.process.isAlive && this.#cluster.network.reaches(this.host.name, targetNodeId);
+    const isExpected = target.open.has(id) && !this.#ended.has(id);
+    const error = !isConnected || !isExpected ? "connection reset" : target.freeBytes === 0 && "no space left on device";
+    if (!error) for (const [at, name] of volumes.entries()) target.staged.set(stagingPathOf(id, name), rows[at] ?? 0);
+    const progress = { bytes: VOLUME_BYTES, elapsedMs: this.#cluster.now - pass.startedAt };
+    pass.status = error ? { ...progress, state: "failed", error } : { ...progress, state: "done" };
+  }
+
+  async seal({ id, volumes }: contract.TransferRef): Promise<void> {
+    this.#refuseEnded(id);
+    if (!this.open.has(id)) this.open.set(id, { id, volumes, role: "source", peerNodeId: "" });
+    for (const name of volumes) {
+      if (this.#sealedBy.get(name) === id) continue;
+      if (!this.isMountable(name)) throw conflict(`volume ${name} is missing or sealed`);
+      if (this.#users(name).some(({ isRunning }) => isRunning)) throw conflict(`volume ${name} is in use`);
+      this.#sealedBy.set(name, id);
+    }
+  }
+
+  async end({ id, outcome, movedTo }: Request<"end">): Promise<Outcome> {
+    const [first, transfer] = [this.#ended.get(id), this.open.get(id)];
+    if (first) return first;
+    const { volumes } = this.host.machine;
+    for (const volume of transfer?.volumes ?? []) {
+      const [path, isSealed] = [stagingPathOf(id, volume), this.#sealedBy.get(volume) === id];
+      if (outcome === "committed" && volumes.has(volume)) {
+        if (!isSealed) this.#cluster.errors.push(`${this.host.name} commits volume ${volume}, which is not sealed`);
+        this.old.push({ id, volume, bytes: VOLUME_BYTES, movedAt: "", movedTo, rows: this.rowsOf(volume) });
+        volumes.delete(volume);
+        this.tombstones.add(volume);
+      }
+      if (outcome === "committed" && transfer?.role === "target") {
+        this.rows.set(volumes.set(volume, Symbol(volume)).get(volume), this.staged.get(path) ?? 0);
+        this.tombstones.delete(volume);
+      }
+      this.staged.delete(path);
+      if (isSealed) this.#sealedBy.delete(volume);
+    }
+    this.open.delete(id);
+    this.#ended.set(id, outcome);
+    return outcome;
+  }
+
+  async unfinished() {
+    return [...this.open.values()];
+  }
+
+  async oldCopies() {
+    return this.old;
+  }
+
+  async removeOldCopy(): Promise<void> {
+    throw new Error("only an operator deletes an old copy");
+  }
+}
