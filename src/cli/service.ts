@@ -58,7 +58,8 @@ export function serviceCommand(): Command {
       for (const pin of released) {
         print(`released ${pin.service}.${pin.slot}; ${storageName(pin.source)} remains on ${pin.node}`);
       }
-      if (options.hold) print(`${service}.${slot} starts when a job with skein.volume.access=replace has restored its volumes`);
+      if (options.hold)
+        print(`${service}.${slot} starts when a job with skein.volume.access=replace has restored its volumes`);
     });
   return command;
 }

@@ -1,5 +1,6 @@
 /** A manager's requests to the nodes of a volume move, through their reverse tunnels. */
 import { create, toBinary } from "@bufbuild/protobuf";
+import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { ContainerSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
 import { call, type EngineAddress } from "../base/engine-client.ts";
 import { containerOf } from "./image-pin.ts";
@@ -7,6 +8,14 @@ import { nodeNameById } from "./names.ts";
 import { remoteTransfers } from "./remote-transfers.ts";
 import type { ControlApi } from "./types.ts";
 import type { MoveNodes } from "./volume-move-status.ts";
+
+/** The body of `POST /skein/v1/images/fetch`. */
+export function imageRequestOf(task: Task): object {
+  const { image = "", imagePin, registryImage, pullOptions } = containerOf(task.spec) ?? {};
+  const spec = create(ContainerSpecSchema, { image });
+  const encoded = toBinary(ContainerSpecSchema, { ...spec, imagePin, registryImage, pullOptions });
+  return { Spec: Buffer.from(encoded).toString("base64"), Labels: task.serviceAnnotations?.labels };
+}
 
 export function moveNodesOf(control: Pick<ControlApi, "connect" | "node">): MoveNodes {
   const tunnel = (nodeId: string): EngineAddress => ({
@@ -17,10 +26,7 @@ export function moveNodesOf(control: Pick<ControlApi, "connect" | "node">): Move
   return {
     transfers: (nodeId) => remoteTransfers(tunnel(nodeId)),
     async fetchImage(nodeId, task, signal) {
-      const { image = "", imagePin, registryImage, pullOptions } = containerOf(task.spec) ?? {};
-      const spec = create(ContainerSpecSchema, { image });
-      const encoded = toBinary(ContainerSpecSchema, { ...spec, imagePin, registryImage, pullOptions });
-      const body = { Spec: Buffer.from(encoded).toString("base64"), Labels: task.serviceAnnotations?.labels };
+      const body = imageRequestOf(task);
       await call(tunnel(nodeId), { method: "POST", path: "/skein/v1/images/fetch", body, signal, timeoutMs: 0 });
     },
   };

@@ -4,7 +4,8 @@ import type { Annotations } from "#proto/docker/swarmkit/types_pb.js";
 import { labelValue } from "../base/labels/values.ts";
 import { deviceOf, nodeStorageOf, type TaskStorage } from "./storage.ts";
 
-export const accessOf = (annotations: Annotations | undefined) => labelValue(annotations?.labels, "skein.volume.access");
+export const accessOf = (annotations: Annotations | undefined) =>
+  labelValue(annotations?.labels, "skein.volume.access");
 
 export const isAccessTask = (task: Task): boolean => accessOf(task.serviceAnnotations) !== "none";
 

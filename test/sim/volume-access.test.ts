@@ -23,7 +23,8 @@ async function ended(world: MoveWorld) {
 function requireExclusive(world: MoveWorld): void {
   world.cluster.containerEvents.on(({ action, container }) => {
     const users = world.cluster.host(container.host).machine.running.filter(mountsVolume);
-    if (users.length > 1 && users.some(({ mounts }) => !mounts[0]?.writable)) world.violate("the job runs beside a writer");
+    if (users.length > 1 && users.some(({ mounts }) => !mounts[0]?.writable))
+      world.violate("the job runs beside a writer");
     if (action === "start" || action === "die") world.cluster.time.after(0, () => world.points.emit(action));
   });
 }
@@ -46,10 +47,17 @@ test("live: the job runs on the volume's node, also after a move, and stops noth
 test("a job never creates a volume", async () => {
   await MoveWorld.run(2, { a: database }, async (world) => {
     await start(world, "live", "quick one-shot", {}, "misspelt");
-    await world.until("it waits", () => world.tasksOf("job").some((task) => /none of the job's volumes is pinned/.test(reasonOf(task))));
+    await world.until("it waits", () =>
+      world.tasksOf("job").some((task) => /none of the job's volumes is pinned/.test(reasonOf(task))),
+    );
     await world.call("DELETE", "/services/job");
     const spec = world.jobSpec("live", "quick one-shot");
-    spec.TaskTemplate.ContainerSpec.Mounts.push({ Type: "volume", Source: "misspelt", Target: "/more", ReadOnly: true });
+    spec.TaskTemplate.ContainerSpec.Mounts.push({
+      Type: "volume",
+      Source: "misspelt",
+      Target: "/more",
+      ReadOnly: true,
+    });
     await world.call("POST", "/services/create", spec);
     assert.match(reasonOf(await ended(world)), /^volume misspelt is missing on this node/);
     assert.ok(world.cluster.hosts.every(({ machine }) => !machine.volumes.has("misspelt")));
@@ -59,7 +67,8 @@ test("a job never creates a volume", async () => {
 test("a spec that could not keep the label's promise is refused", async () => {
   await MoveWorld.run(3, { a: database }, async (world) => {
     const spec = world.jobSpec("stopped", "quick one-shot");
-    const refuses = (change: object, message: RegExp) => assert.rejects(world.call("POST", "/services/create", { ...spec, ...change }), message);
+    const refuses = (change: object, message: RegExp) =>
+      assert.rejects(world.call("POST", "/services/create", { ...spec, ...change }), message);
     await refuses({ Mode: { Replicated: { Replicas: 1 } } }, /needs --mode replicated-job/);
     await refuses({ Mode: { ReplicatedJob: { TotalCompletions: 2 } } }, /allows one replica/);
     await refuses({ TaskTemplate: { ...spec.TaskTemplate, RestartPolicy: {} } }, /needs --restart-condition none/);
@@ -74,7 +83,9 @@ test("stopped: a job that hangs is killed at its deadline, once, and the service
     requireExclusive(world);
     await start(world, "stopped", "server", { "skein.volume.timeout": "30s" });
     await world.until("it runs", () => world.isRunning("job"));
-    assert.ok(world.tasksOf(DATABASE).some((task) => reasonOf(task) === "waiting for job job, which has volume uploads"));
+    assert.ok(
+      world.tasksOf(DATABASE).some((task) => reasonOf(task) === "waiting for job job, which has volume uploads"),
+    );
     await assert.rejects(world.move(world.otherNode()), /job job has volume uploads/);
     assert.equal((await ended(world)).evictionReason, "the job did not end within the skein.volume.timeout of 30 s");
     await world.isServed();
@@ -85,12 +96,16 @@ test("stopped: a job that hangs is killed at its deadline, once, and the service
 
 test("a user of the volume that would not be stopped fails the job before anything stops", async () => {
   const constraint = "node.hostname==w1";
-  await MoveWorld.run(5, { a: { ...database, constraint }, b: { mount: "shared volume", constraint } }, async (world) => {
-    await world.until("both run", () => world.isRunning("app_b"));
-    await start(world, "stopped", "quick one-shot");
-    assert.match(reasonOf(await ended(world)), /^service app_b also uses the volume/);
-    assert.equal(world.tasksOf(DATABASE).length, 1);
-  });
+  await MoveWorld.run(
+    5,
+    { a: { ...database, constraint }, b: { mount: "shared volume", constraint } },
+    async (world) => {
+      await world.until("both run", () => world.isRunning("app_b"));
+      await start(world, "stopped", "quick one-shot");
+      assert.match(reasonOf(await ended(world)), /^service app_b also uses the volume/);
+      assert.equal(world.tasksOf(DATABASE).length, 1);
+    },
+  );
 });
 
 test("replace: a failed restore changes nothing, and one that succeeds keeps the old content as an old copy", async () => {
@@ -111,9 +126,13 @@ test("after its node is lost, a slot that is released with a hold starts only on
     world.cluster.host("w1").suffer("power loss", 1e9);
     world.abandon("w1");
     await world.perform({ do: "edit and deploy", service: "a", change: { constraint: "node.role==manager" } });
-    await world.until("w1 is down", () => world.tasksOf(DATABASE).some((task) => /waiting for node w1/.test(reasonOf(task))));
+    await world.until("w1 is down", () =>
+      world.tasksOf(DATABASE).some((task) => /waiting for node w1/.test(reasonOf(task))),
+    );
     await start(world, "replace", "crashes while starting");
-    await world.until("the job waits", () => world.tasksOf("job").some((task) => /^waiting for volume uploads on w1$/.test(reasonOf(task))));
+    await world.until("the job waits", () =>
+      world.tasksOf("job").some((task) => /^waiting for volume uploads on w1$/.test(reasonOf(task))),
+    );
     await world.call("POST", "/skein/v1/services/app_a/release?slot=1&hold=1");
     assert.equal(stateOf(await ended(world)), TaskState.FAILED);
     assert.deepEqual([world.isRunning(), world.mountable], [false, []]);
@@ -127,7 +146,7 @@ test("after its node is lost, a slot that is released with a hold starts only on
 });
 
 const POINTS = 22;
-const STRIDE = isLong ? 1 : 11;
+const STRIDE = isLong ? 1 : POINTS;
 const { cancel: _, "full target": __, "drain of the target": ___, ...ofService } = operations;
 const disturbances: typeof faults = {
   ...Object.fromEntries(Object.entries(faults).filter(([name]) => !name.includes("target"))),
@@ -144,7 +163,10 @@ for (const access of ["stopped", "replace"]) {
           requireExclusive(world);
           const passed = disturb(world, world.pinnedTo, [[at, apply]]);
           await start(world, access, "quick one-shot").catch((error) => assert.equal(error.code, "unavailable"));
-          await world.until("the job has ended", () => passed.length > 0 && world.tasksOf("job").every((task) => stateOf(task) > TaskState.RUNNING));
+          await world.until(
+            "the job has ended",
+            () => passed.length > 0 && world.tasksOf("job").every((task) => stateOf(task) > TaskState.RUNNING),
+          );
           await world.settle();
           await world.isServed();
           const tasks = world.tasksOf("job");

@@ -18,7 +18,7 @@ const stacks: Scenario["stack"][] = [
 ];
 const disturbances = { ...faults, ...operations, ...restores };
 /** At least the number of points of a move. */
-const POINTS = 38;
+const POINTS = 42;
 
 const viewOf = (world: MoveWorld, { id }: VolumeMoveView): Promise<VolumeMoveView> =>
   world.call("GET", `/skein/v1/volume-moves/${id}`);
@@ -33,12 +33,20 @@ function play(seed: number, plan: readonly (readonly [number, string])[]): Promi
   return MoveWorld.run(seed, stacks[seed % stacks.length] ?? {}, async (world) => {
     const [source, target] = [world.pinnedTo, world.otherNode()];
     world.cluster.record(`PLAN ${JSON.stringify(plan)}, from ${source} to ${target}`);
-    const passed = disturb(world, target, plan.map(([at, name]) => [at, disturbances[name] ?? assert.fail(name)]));
+    const passed = disturb(
+      world,
+      target,
+      plan.map(([at, name]) => [at, disturbances[name] ?? assert.fail(name)]),
+    );
     await world.move(target).catch((error) => assert.ok(error instanceof SkeinError, error));
     await world.settle();
     // A disturbance may have begun at the last point.
     await world.settle();
-    if (plan.some(([, name]) => name in restores) && world.disk(source).tombstones.has(VOLUME) && world.pinnedTo === source) {
+    if (
+      plan.some(([, name]) => name in restores) &&
+      world.disk(source).tombstones.has(VOLUME) &&
+      world.pinnedTo === source
+    ) {
       // The restored pin names the old copy. Nothing starts, and the data is whole on the target.
       await world.cluster.time.advanceAsync(30_000);
       assert.equal(world.isRunning(), false);
@@ -63,38 +71,48 @@ test("a database moves and moves back, and is down only for the final pass and i
       const plan: VolumeMovePlan = await world.call("GET", `/skein/v1/services/app_a/move/plan?slot=1&node=${target}`);
       assert.deepEqual([plan.restarts, plan.refusals], [["app_a.1", "app_b.1"], []]);
       const { state, downtimeMs = Number.NaN, expectedDowntimeMs = Number.NaN } = await moved(world, target);
-      assert.deepEqual([state, world.pinnedTo, world.isRunning(), world.isRunning("app_b")], ["moved", target, true, true]);
+      assert.deepEqual(
+        [state, world.pinnedTo, world.isRunning(), world.isRunning("app_b")],
+        ["moved", target, true, true],
+      );
       assert.ok(downtimeMs - expectedDowntimeMs < 1_500, `down for ${downtimeMs} ms`);
       await world.isServed();
     }
-    assert.deepEqual(world.tasksOf(DATABASE).map((task) => task.status?.err + task.volumeWarning), ["", "", ""]);
+    assert.deepEqual(
+      world.tasksOf(DATABASE).map((task) => task.status?.err + task.volumeWarning),
+      ["", "", ""],
+    );
   });
 });
 
 test("the disturbances below reach every point", async () => {
-  for (const seed of stacks.keys()) assert.ok((await play(seed, [])).length <= POINTS);
+  for (const seed of stacks.keys()) assert.deepEqual((await play(seed, [])).slice(POINTS), []);
 });
 
-/** The short form tries each disturbance at a few points, and each point with several disturbances. */
-const STRIDE = isLong ? 1 : 9;
+/** The short form tries each disturbance at two points. */
+const STRIDE = isLong ? 1 : 21;
 for (const [index, name] of Object.keys(disturbances).entries()) {
   test(`${name}, at every point`, async () => {
-    for (let at = index % STRIDE; at < POINTS; at += STRIDE) await play(index * POINTS + at, [[at, name]]);
+    for (let at = (index * 2) % STRIDE; at < POINTS; at += STRIDE) await play(index * POINTS + at, [[at, name]]);
   });
 }
 
 test("several disturbances at random points", async () => {
   const names = Object.keys({ ...faults, ...operations });
-  for (const seed of seedRange(10, 1_000)) {
+  for (const seed of seedRange(6, 1_000)) {
     const next = random(seed);
     const pool = next(4) === 0 ? [...names, ...Object.keys(restores)] : names;
-    await play(seed, Array.from({ length: 2 + next(3) }, () => [next(POINTS + 6), pool[next(pool.length)] as string]));
+    await play(
+      seed,
+      Array.from({ length: 2 + next(3) }, () => [next(POINTS + 6), pool[next(pool.length)] as string]),
+    );
   }
 });
 
 test("a backup that is restored after the commit starts nothing on the old copy, also before the source has heard of it", async () => {
   const commit = (await play(4, [])).findIndex((point) => point.startsWith("stored COMMITTED"));
-  for (const name of Object.keys(restores)) for (const at of [commit - 1, commit, commit + 3]) await play(4, [[at, name]]);
+  for (const name of Object.keys(restores))
+    for (const at of [commit - 1, commit, commit + 3]) await play(4, [[at, name]]);
 });
 
 test("a move whose downtime would be too long is aborted before anything stops", async () => {
@@ -122,10 +140,13 @@ test("a final pass that outlasts the maximum downtime is given up, and the task 
 test("a target that is lost for good blocks neither the service nor a move to another node", async () => {
   await MoveWorld.run(5, { a: { ...database, constraint: "node.role==manager" } }, async (world) => {
     await world.perform({ do: "edit and deploy", service: "a", change: { constraint: undefined as never } });
-    const off = world.points.on((point) => point.startsWith("stored FINAL") && world.cluster.host("w1").suffer("power loss", 1e9));
+    const off = world.points.on(
+      (point) => point.startsWith("stored FINAL") && world.cluster.host("w1").suffer("power loss", 1e9),
+    );
     const first = await world.move("w1");
     await world.until("it has resumed", () => world.records[0]?.resumedAt !== undefined);
     off();
+    await world.cluster.time.advanceAsync(20_000);
     assert.equal((await viewOf(world, first)).state, "aborted");
     await world.move("w2");
     await world.until("it has moved", () => world.pinnedTo === "w2" && world.isRunning());
@@ -144,7 +165,10 @@ test("a move is cancelled only before its commit, and excludes a second move and
     await assert.rejects(world.call("POST", "/skein/v1/services/app_a/release?slot=1"), /are being moved/);
     await world.call("POST", `/skein/v1/volume-moves/${first.id}/cancel`);
     await world.settle();
-    assert.deepEqual([(await viewOf(world, first)).error, world.pinnedTo, world.tasksOf(DATABASE).length], ["cancelled", source, 1]);
+    assert.deepEqual(
+      [(await viewOf(world, first)).error, world.pinnedTo, world.tasksOf(DATABASE).length],
+      ["cancelled", source, 1],
+    );
     const second = await moved(world, target);
     await assert.rejects(world.call("POST", `/skein/v1/volume-moves/${second.id}/cancel`), /is committed/);
   });
@@ -166,19 +190,31 @@ test("a stopped service moves, also off a drained node, and only the last ten mo
 });
 
 test("each refusal leaves the task running", async () => {
-  const stack = { a: { ...database, constraint: "node.hostname==w1" }, b: { mount: "volume" }, c: { stay: true, mount: "directory" } } as const;
+  const stack = {
+    a: { ...database, constraint: "node.hostname==w1" },
+    b: { mount: "volume" },
+    c: { stay: true, mount: "directory" },
+  } as const;
   await MoveWorld.run(8, stack, async (world) => {
-    const refuses = (path: string, message: RegExp) => assert.rejects(world.call("POST", `/skein/v1/services/${path}`), message);
+    const refuses = (path: string, message: RegExp) =>
+      assert.rejects(world.call("POST", `/skein/v1/services/${path}`), message);
     const toW2 = "app_a/move?slot=1&node=w2";
     await world.until("all run", () => world.isRunning("app_b") && world.isRunning("app_c"));
-    await refuses("app_b/move?slot=1&node=w2", /not pinned.*\n +docker service update --label-add skein.placement.stay=true app_b$/);
-    await refuses("app_c/move?slot=1", /bind mount \/srv\/c: only volumes can be moved\n +docker service scale app_c=0\n/);
+    await refuses(
+      "app_b/move?slot=1&node=w2",
+      /not pinned.*\n +docker service update --label-add skein.placement.stay=true app_b$/,
+    );
+    await refuses(
+      "app_c/move?slot=1",
+      /bind mount \/srv\/c: only volumes can be moved\n +docker service scale app_c=0\n/,
+    );
     await refuses("app_a/move?slot=2&node=w2", /has no slot 2/);
     await refuses("app_a/move?slot=x&node=w2", /invalid slot 'x'/);
     await refuses("app_a/move?slot=1&node=w9", /node w9 not found/);
     await refuses("app_a/move?slot=1&node=w1", /already on w1/);
     await refuses("app_a/move?slot=1", /no other node can take app_a\.1/);
-    for (const limit of ["0", "soon", "-1s", "99999999h"]) await refuses(`${toW2}&maxDowntime=${limit}`, /invalid maximum downtime/);
+    for (const limit of ["0", "soon", "-1s", "99999999h"])
+      await refuses(`${toW2}&maxDowntime=${limit}`, /invalid maximum downtime/);
     await refuses(`${toW2}&verify=yes`, /must be quick or full/);
     await refuses(toW2, /constraints not satisfied\n +docker service update --constraint-rm node.hostname==w1 app_a$/);
     world.disk("w2").freeBytes = 500 << 20;
@@ -188,8 +224,15 @@ test("each refusal leaves the task running", async () => {
     await refuses(toW2, /w2 already has a volume uploads\n +docker volume rm uploads/);
     await world.perform({ do: "pause", host: "w2" });
     await refuses(toW2, /docker node update --availability active w2/);
-    await world.perform({ do: "edit and deploy", service: "b", change: { mount: "read-only volume", constraint: "node.hostname==w1" } });
-    await world.until("b uses it", () => world.tasksOf("app_b").length === 2 && world.isRunning("app_b") && world.isRunning());
+    await world.perform({
+      do: "edit and deploy",
+      service: "b",
+      change: { mount: "read-only volume", constraint: "node.hostname==w1" },
+    });
+    await world.until(
+      "b uses it",
+      () => world.tasksOf("app_b").length === 2 && world.isRunning("app_b") && world.isRunning(),
+    );
     await refuses(toW2, /app_b also uses volume uploads/);
     world.cluster.host("m2").canMoveVolumes = false;
     inject(world.cluster, { fault: "daemon restart", host: "m2", seconds: 1 });

@@ -91,7 +91,12 @@ export function volumeMoveRoutes(api: SwarmApi): ApiRoute[] {
     // The volume moves that have not ended and the last ten that have, oldest first.
     swarmRoute("GET", "/skein/v1/volume-moves", () => {
       const control = controlOf(api);
-      return json({ moves: control.cluster().volumeMoves.filter(isMove).map((move) => volumeMoveView(move, control)) });
+      return json({
+        moves: control
+          .cluster()
+          .volumeMoves.filter(isMove)
+          .map((move) => volumeMoveView(move, control)),
+      });
     }),
     // The progress of a volume move.
     swarmRoute("GET", "/skein/v1/volume-moves/:id", ({ params }) => json(viewOf(controlOf(api), params.id))),

@@ -31,7 +31,7 @@ import type { SwarmNetworks } from "./networks.ts";
 import { type DevicePolicy, withDevices } from "./task-devices.ts";
 import { ensureImage, type PeerImages } from "./task-image.ts";
 import { logAttrs, logLine } from "./task-io.ts";
-import { mountStatus, requireVolumes } from "./task-mounts.ts";
+import { mountStatus, requireVolumes, withStaging } from "./task-mounts.ts";
 import { admit, hostPorts, isNamed, type TrafficHost, withdraw } from "./readiness-drain.ts";
 import type { ContainerDefaults } from "../defaults.ts";
 
@@ -40,6 +40,7 @@ export interface TaskHost extends TrafficHost {
   readonly containers: Containers;
   readonly images: Images;
   readonly volumes: Pick<Volumes, "inspect">;
+  readonly transfers: Parameters<typeof withStaging>[0];
   readonly peerImages: PeerImages;
   readonly devices: DevicePolicy;
   readonly defaults: Pick<ContainerDefaults, "stopTimeout">;
@@ -97,7 +98,8 @@ export class ContainerController implements TaskController {
     await requireVolumes(this.#host.volumes, this.#task, this.#spec);
     signal.throwIfAborted();
     try {
-      const plain = containerCreate(this.#task, this.#spec, { attachments, files, policy: taskPolicy(this.#task) });
+      const spec = withStaging(this.#host.transfers, this.#task, this.#spec);
+      const plain = containerCreate(this.#task, spec, { attachments, files, policy: taskPolicy(this.#task) });
       const request = withDevices(plain, this.#task, this.#host.devices);
       const { Id } = await containers.create({ ...request, ...(imageId && { imageId }) });
       this.#containerId = Id;

@@ -154,13 +154,16 @@ export function moveEventOf({ action, object, old }: Change): ReturnType<typeof 
 
 const moveActions: Partial<Record<VolumeMove_Kind, Partial<Record<VolumeMove_Phase, string>>>> = {
   [VolumeMove_Kind.STOP]: { [VolumeMove_Phase.STOPPING]: "volume_users_stopping" },
-  [VolumeMove_Kind.REPLACE]: { [VolumeMove_Phase.STOPPING]: "volume_users_stopping", [VolumeMove_Phase.COMMITTED]: "volume_replaced" },
+  [VolumeMove_Kind.REPLACE]: {
+    [VolumeMove_Phase.STOPPING]: "volume_users_stopping",
+    [VolumeMove_Phase.COMMITTED]: "volume_replaced",
+  },
   [VolumeMove_Kind.MOVE]: {
-  [VolumeMove_Phase.COPYING]: "move_started",
-  [VolumeMove_Phase.STOPPING]: "move_stopping",
-  [VolumeMove_Phase.COMMITTED]: "move_committed",
-  [VolumeMove_Phase.ABORTED]: "move_aborted",
-},
+    [VolumeMove_Phase.COPYING]: "move_started",
+    [VolumeMove_Phase.STOPPING]: "move_stopping",
+    [VolumeMove_Phase.COMMITTED]: "move_committed",
+    [VolumeMove_Phase.ABORTED]: "move_aborted",
+  },
 };
 
 /** The events of volume moves that have entered another phase. */

@@ -236,6 +236,7 @@ export class HostExecutor implements Executor {
         containers: engine.containers,
         images: engine.images,
         volumes: engine.volumes,
+        transfers: engine.transfers,
         peerImages: this.images,
         defaults: engine.defaults,
         devices: { allowed: engine.defaults.allowedDevices, resources: this.#options.genericResources },

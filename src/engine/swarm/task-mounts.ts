@@ -3,9 +3,11 @@ import { posix } from "node:path";
 import { create } from "@bufbuild/protobuf";
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import type { ContainerSpec } from "#proto/docker/swarmkit/specs_pb.js";
-import { type MountStatus, MountStatusSchema } from "#proto/docker/swarmkit/types_pb.js";
+import { Mount_Type, MountSchema, type MountStatus, MountStatusSchema } from "#proto/docker/swarmkit/types_pb.js";
 import { SkeinError } from "../../base/errors.ts";
 import { TaskRejected } from "../../swarm/types.ts";
+import { accessedVolumes, accessOf, isAccessTask } from "../../swarm/volume-access.ts";
+import type { NodeTransfers } from "../../swarm/volume-transfers.ts";
 import type { ContainerMount, Volumes } from "../types.ts";
 
 /** Managers know a mount by its source before expansion. */
@@ -22,22 +24,49 @@ export function mountStatus(task: Task, spec: ContainerSpec, mounts: readonly Co
   return status;
 }
 
-/** Rejects a task whose pinned volume is gone, because creating its container would create an empty one. */
+/** Rejects a task whose pinned or accessed volume is gone, because creating its container would create an empty one. */
 export async function requireVolumes(
   volumes: Pick<Volumes, "inspect">,
   task: Task,
   spec: ContainerSpec,
 ): Promise<void> {
+  const required = isAccessTask(task) ? accessedVolumes(task).map(({ mount }) => mount.source) : task.requiredVolumes;
   for (const [index, { source }] of spec.mounts.entries()) {
-    if (!task.requiredVolumes.includes(declaredSource(task, index))) continue;
+    if (!required.includes(declaredSource(task, index)) || task.stagedVolumes.includes(source)) continue;
     try {
       await volumes.inspect(source);
     } catch (error) {
       if (!(error instanceof SkeinError && error.code === "notFound")) throw error;
+      if (isAccessTask(task)) {
+        throw new TaskRejected(
+          `volume ${source} is missing on this node, and a job with skein.volume.access creates none`,
+        );
+      }
       const release = `skein service release ${task.serviceAnnotations?.name ?? ""}.${task.slot}`;
       throw new TaskRejected(
         `pinned volume ${source} is missing on this node: restore it, or run '${release}' to start with an empty one`,
       );
     }
   }
+}
+
+/**
+ * The spec with staging directories in place of the volumes that a job restores. Managers that do not know the label
+ * have stopped and staged nothing, so their task must not run.
+ */
+export function withStaging(
+  transfers: Pick<NodeTransfers, "stagingPath">,
+  task: Task,
+  spec: ContainerSpec,
+): ContainerSpec {
+  const access = accessOf(task.serviceAnnotations);
+  if (access !== "stopped" && access !== "replace") return spec;
+  if (task.volumeMoveId === "")
+    throw new TaskRejected(`the swarm's leader does not support skein.volume.access=${access}`);
+  const mounts = spec.mounts.map((mount) => {
+    if (mount.type !== Mount_Type.VOLUME || !task.stagedVolumes.includes(mount.source)) return mount;
+    const source = transfers.stagingPath(task.volumeMoveId, mount.source);
+    return create(MountSchema, { type: Mount_Type.BIND, source, target: mount.target, readonly: mount.readonly });
+  });
+  return { ...spec, mounts };
 }

@@ -4,17 +4,19 @@ import { Emitter } from "../../../src/base/async.ts";
 import { createLogger, type Logger, nullLogger } from "../../../src/base/log.ts";
 import { VirtualClock } from "../../../src/base/time/virtual-clock.ts";
 import { markRestored } from "../../../src/swarm/manager/allocator/holdings.ts";
+import { awaitSessions } from "../../../src/swarm/manager/dispatcher/status.ts";
 import type { Reader } from "../../../src/swarm/store/memory.ts";
 import { ObjectStore, type StoreChange } from "../../../src/swarm/store/store.ts";
 import type { Write } from "../../../src/swarm/store/transaction.ts";
+import type { MoveNodes } from "../../../src/swarm/volume-move-status.ts";
 import { random } from "../../support/random.ts";
 import { type ContainerEvent, type Program, type SimContainer, SimMachine } from "../fakes/machine.ts";
 import { SimNetwork } from "../fakes/network.ts";
+import type { SimProcess } from "../fakes/process.ts";
 import { SimRegistry } from "../fakes/registry.ts";
 import { SimHost } from "./host.ts";
 import { type SimLeader, startLeader } from "./leader.ts";
 import { createSwarm, LoggedBackend } from "./storage.ts";
-import { awaitSessions } from "../../../src/swarm/manager/dispatcher/status.ts";
 
 export const hostNames = ["w1", "m1", "m2"] as const;
 export const COMMIT_MS = 6;
@@ -35,6 +37,8 @@ export class SimCluster {
   readonly restored = new Emitter<void>((error) => this.errors.push(error));
   backend = new LoggedBackend();
   leader: SimLeader | undefined;
+  /** Set where volumes can be moved: how a process reaches the nodes for that. */
+  moveNodesOf: ((caller: SimProcess) => MoveNodes) | undefined;
   /** The longest that a write to the store takes. */
   commitMs = COMMIT_MS;
   /** The end of the latest fault or election. It may lie in the future. */

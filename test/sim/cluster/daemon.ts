@@ -7,6 +7,7 @@ import { Router } from "../../../src/api/http/router.ts";
 import { MAX_API } from "../../../src/api/http/version.ts";
 import { ImagePins, imageTransferRoutes } from "../../../src/api/swarm/image-transfer.ts";
 import { allSwarmRoutes } from "../../../src/api/swarm/index.ts";
+import { taskImageRoutes } from "../../../src/api/swarm/task-image.ts";
 import { messageOf, SkeinError, unavailable } from "../../../src/base/errors.ts";
 import { sleep } from "../../../src/base/time/clock.ts";
 import type { HostExecutor } from "../../../src/engine/swarm/executor.ts";
@@ -52,7 +53,9 @@ export class SimDaemon {
     const engine = createSimEngine({ machine, store, clock, swarm, isSilent: (at) => cluster.hostAt(at).isSuspected });
     const interfaces = () => [{ name: "eth0", addresses: [address] }] as never;
     const serve = (connection: unknown) => void this.#httpServer().emit("connection", connection);
-    const { executor, attach } = createSwarmHost({ engine, log, clock, hostname: name, interfaces, serve });
+    const { moveNodesOf } = cluster;
+    const moving = host.canMoveVolumes && { canMoveVolumes: async () => true };
+    const { executor, attach } = createSwarmHost({ engine, log, clock, hostname: name, interfaces, serve, ...moving });
     attach(swarm);
     this.#executor = executor;
     this.images = imageHostOf(engine, clock, log);
@@ -61,10 +64,12 @@ export class SimDaemon {
       new Router().add([
         ...distributionRoutes(engine, (image) => pins.lookupFailed(image)),
         ...imageTransferRoutes(this.images),
+        ...taskImageRoutes(engine, this.images),
         ...allSwarmRoutes({
           node: () => swarm,
           interfaces,
           pinImage: (one) => pins.pin(one),
+          ...(moveNodesOf && { moveNodes: () => moveNodesOf(clock) }),
           localNetwork: () => undefined,
           tracer: async () => ({ check: async (control, query) => checkPolicy(control, query) }),
         }),

@@ -18,6 +18,7 @@ export class SimHost {
   readonly taskDb = memoryTaskDb();
   readonly timing: HostTiming = { skewMs: 0, stalledUntil: 0, lateMs: 0 };
   daemon: SimDaemon | undefined;
+  canMoveVolumes = false;
   /** When a leader last received its heartbeat. */
   lastHeartbeatAt = 0;
   /** The end of its latest power loss or partition, and of its latest fault of any kind. They may lie in the future. */

@@ -2,13 +2,14 @@
 import type { DescMethod } from "@bufbuild/protobuf";
 import { sleep } from "../../../src/base/time/clock.ts";
 import { WORKER_OU } from "../../../src/swarm/ca/certificates.ts";
-import { startControlLoops } from "../../../src/swarm/manager/control-loops.ts";
 import { createControl } from "../../../src/swarm/manager/control/control.ts";
+import { startControlLoops } from "../../../src/swarm/manager/control-loops.ts";
 import { Dispatcher } from "../../../src/swarm/manager/dispatcher/dispatcher.ts";
 import { LogBroker } from "../../../src/swarm/manager/logs/log-broker.ts";
 import { createAuthorizer } from "../../../src/swarm/manager/server/auth.ts";
 import { NodeTunnelBroker } from "../../../src/swarm/manager/server/node-tunnels.ts";
 import { lostBy } from "../../../src/swarm/manager/tasks.ts";
+import { VolumeMover } from "../../../src/swarm/manager/volume-moves/mover.ts";
 import type { StoreBackend } from "../../../src/swarm/store/backend.ts";
 import { ObjectStore } from "../../../src/swarm/store/store.ts";
 import type { ControlApi } from "../../../src/swarm/types.ts";
@@ -68,6 +69,7 @@ export async function startLeader(cluster: SimCluster, host: SimHost): Promise<S
     for (const lost of changes.map(lostBy)) if (lost !== undefined) tunnels.disconnect(lost);
   });
   const { allocator } = startControlLoops(store, CLUSTER, clock, log);
+  if (cluster.moveNodesOf) new VolumeMover(store, cluster.moveNodesOf(clock), clock, log);
   const control = createControl({
     store,
     clusterId: CLUSTER,

@@ -19,6 +19,8 @@ interface SimEngineOptions {
   readonly isSilent?: (address: string) => boolean | undefined;
 }
 
+export const stagingPath = (id: string, volume: string): string => `/staging/${id}/${volume}`;
+
 export function createSimEngine({ machine, store, clock, swarm, isSilent = () => false }: SimEngineOptions): Engine {
   const stream = new Emitter<EngineEvent>();
   const emit = (event: object) => stream.emit({ scope: "local", at: clock.now(), ...event } as EngineEvent);
@@ -36,6 +38,7 @@ export function createSimEngine({ machine, store, clock, swarm, isSilent = () =>
     images,
     containers: { ...containersOf(machine, clock, stream), attached: () => [] },
     volumes: { inspect: async (name: string) => (machine.volumes.has(name) ? {} : Promise.reject(notFound(name))) },
+    transfers: { stagingPath },
     runtime: { images: store },
     network: { ...networkOf(), isSilent },
     events: { stream, tasks: new Emitter(), emit },

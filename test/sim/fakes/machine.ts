@@ -58,6 +58,8 @@ export class SimMachine {
   readonly containers = new Map<string, SimContainer>();
   /** The value tells a volume from an earlier one of the same name. */
   readonly volumes = new Map<string, symbol>();
+  /** Whether a volume transfer forbids the use of that name. */
+  isSealed: (volume: string) => boolean = () => false;
   readonly images = new HostImages();
   /** All other paths exist. */
   readonly missingPaths = new Set<string>();
@@ -97,12 +99,17 @@ export class SimMachine {
       exitCode: 0,
     };
     if (this.programOf(container).failsAt === "create") throw invalid("the runtime refused the container");
+    this.#refuseSealed(container);
     for (const { kind, source } of container.mounts) {
       if (kind !== "bind" && kind !== "socket" && !this.volumes.has(source)) this.volumes.set(source, Symbol(source));
     }
     this.containers.set(container.id, container);
     this.events.emit({ action: "create", container });
     return container;
+  }
+
+  #refuseSealed({ mounts }: SimContainer): void {
+    for (const { source } of mounts) if (this.isSealed(source)) throw conflict(`volume ${source} is sealed`);
   }
 
   #mountsOf({ hostConfig }: ContainerCreate, image: SimImage): SimMount[] {
@@ -126,6 +133,7 @@ export class SimMachine {
   start(container: SimContainer): void {
     const { failsAt, health, exit } = this.programOf(container);
     if (failsAt === "start") throw invalid("executable file not found in $PATH");
+    this.#refuseSealed(container);
     const taken = hostPortsOf(container).find((port) => this.running.flatMap(hostPortsOf).includes(port));
     if (taken) throw conflict(`Bind for 0.0.0.0:${taken} failed: port is already allocated`);
     container.status = "running";

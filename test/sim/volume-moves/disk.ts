@@ -4,6 +4,7 @@ import { sleep } from "../../../src/base/time/clock.ts";
 import type * as contract from "../../../src/swarm/volume-transfers.ts";
 import type { SimCluster } from "../cluster/cluster.ts";
 import type { SimHost } from "../cluster/host.ts";
+import { stagingPath } from "../fakes/engine.ts";
 
 const FIRST_PASS_MS = 2_500;
 const LATER_PASS_MS = 1_200;
@@ -17,8 +18,6 @@ interface Pass {
   readonly startedAt: number;
   status?: contract.PassStatus;
 }
-
-export const stagingPathOf = (id: string, volume: string): string => `/staging/${id}/${volume}`;
 
 export class SimDisk implements contract.VolumeTransfers {
   /** The rows of each volume, by its identity in `SimMachine.volumes`. */
@@ -85,7 +84,7 @@ export class SimDisk implements contract.VolumeTransfers {
     if (present.length > 0 && sourceNodeId !== this.host.name) throw conflict(`volume ${present} already exists`);
     this.open.set(id, { id, volumes, role: "target", peerNodeId: sourceNodeId });
     for (const name of volumes) {
-      this.staged.set(stagingPathOf(id, name), 0);
+      this.staged.set(stagingPath(id, name), 0);
       if (!present.includes(name)) this.#sealedBy.set(name, id);
     }
   }
@@ -116,8 +115,9 @@ export class SimDisk implements contract.VolumeTransfers {
     await sleep(clock, pass.number === 1 ? FIRST_PASS_MS : this.passMs);
     const isConnected = receiver?.process.isAlive && this.#cluster.network.reaches(this.host.name, targetNodeId);
     const isExpected = target.open.has(id) && !this.#ended.has(id);
-    const error = !isConnected || !isExpected ? "connection reset" : target.freeBytes === 0 && "no space left on device";
-    if (!error) for (const [at, name] of volumes.entries()) target.staged.set(stagingPathOf(id, name), rows[at] ?? 0);
+    const error =
+      !isConnected || !isExpected ? "connection reset" : target.freeBytes === 0 && "no space left on device";
+    if (!error) for (const [at, name] of volumes.entries()) target.staged.set(stagingPath(id, name), rows[at] ?? 0);
     const progress = { bytes: VOLUME_BYTES, elapsedMs: this.#cluster.now - pass.startedAt };
     pass.status = error ? { ...progress, state: "failed", error } : { ...progress, state: "done" };
   }
@@ -138,7 +138,7 @@ export class SimDisk implements contract.VolumeTransfers {
     if (first) return first;
     const { volumes } = this.host.machine;
     for (const volume of transfer?.volumes ?? []) {
-      const [path, isSealed] = [stagingPathOf(id, volume), this.#sealedBy.get(volume) === id];
+      const [path, isSealed] = [stagingPath(id, volume), this.#sealedBy.get(volume) === id];
       if (outcome === "committed" && volumes.has(volume)) {
         if (!isSealed) this.#cluster.errors.push(`${this.host.name} commits volume ${volume}, which is not sealed`);
         this.old.push({ id, volume, bytes: VOLUME_BYTES, movedAt: "", movedTo, rows: this.rowsOf(volume) });

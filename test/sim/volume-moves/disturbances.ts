@@ -49,7 +49,8 @@ export const faults: Record<string, Disturbance> = {
   ...Object.fromEntries(ofHosts),
   "leader change": ({ world }) => inject(world.cluster, { fault: "leader change" }),
   "slow store": ({ world }) => inject(world.cluster, { fault: "slow store", seconds: 10 }),
-  "slow link to the source": ({ world, source }) => inject(world.cluster, { fault: "delay", host: source, seconds: 10 }),
+  "slow link to the source": ({ world, source }) =>
+    inject(world.cluster, { fault: "delay", host: source, seconds: 10 }),
   "container crash": ({ world, source }) => inject(world.cluster, { fault: "container crash", host: source }),
 };
 
@@ -103,7 +104,8 @@ export function disturb(world: MoveWorld, target: string, plan: readonly (readon
   let previous = first;
   world.points.on((point) => {
     const at = passed.push(point) - 1;
-    for (const [number, apply] of plan) if (number === at) apply({ world, source, target, backups: { first, previous } });
+    for (const [number, apply] of plan)
+      if (number === at) apply({ world, source, target, backups: { first, previous } });
     if (point.startsWith("before")) previous = [...world.cluster.backend.log];
   });
   return passed;

@@ -8,6 +8,7 @@ import { VolumeMove_Phase } from "#proto/docker/swarmkit/objects_pb.js";
 import { Emitter, orAbort } from "../../../src/base/async.ts";
 import { SkeinError, unavailable } from "../../../src/base/errors.ts";
 import { sleep, timeLimit } from "../../../src/base/time/clock.ts";
+import { imageRequestOf } from "../../../src/swarm/move-nodes.ts";
 import type { MoveNodes, VolumeMoveView } from "../../../src/swarm/volume-move-status.ts";
 import type { VolumeTransfers } from "../../../src/swarm/volume-transfers.ts";
 import { SimCluster } from "../cluster/cluster.ts";
@@ -19,7 +20,7 @@ import { isUp, Observer } from "../invariants/observer.ts";
 import { Operator } from "../scenario/operator.ts";
 import type { Operation, Scenario } from "../scenario/types.ts";
 import { imageName, programOf } from "../scenario/workload.ts";
-import { SimDisk, stagingPathOf } from "./disk.ts";
+import { SimDisk } from "./disk.ts";
 
 export const VOLUME = "uploads";
 export const DATABASE = "app_a";
@@ -49,8 +50,11 @@ export class MoveWorld {
     const cluster = new SimCluster(seed, ["w1", "w2", "m1", "m2"], programOf);
     this.cluster = cluster;
     this.points = new Emitter((error) => cluster.errors.push(error));
-    this.disks = new Map(cluster.hosts.map((host) => [host.name, new SimDisk(cluster, host, (name) => this.disk(name))]));
-    cluster.volumeMoves = { nodesOf: (process) => this.#nodesOf(process), stagingPath: stagingPathOf };
+    this.disks = new Map(
+      cluster.hosts.map((host) => [host.name, new SimDisk(cluster, host, (name) => this.disk(name))]),
+    );
+    cluster.moveNodesOf = (process) => this.#nodesOf(process);
+    for (const host of cluster.hosts) host.canMoveVolumes = true;
   }
 
   /** Deploys the stack and runs `play`. A failure has the end of the event log. */
@@ -88,7 +92,9 @@ export class MoveWorld {
   }
 
   get mountable(): string[] {
-    return [...this.disks].flatMap(([name, disk]) => (disk.isMountable(VOLUME) && !this.#abandoned.has(name) ? name : []));
+    return [...this.disks].flatMap(([name, disk]) =>
+      disk.isMountable(VOLUME) && !this.#abandoned.has(name) ? name : [],
+    );
   }
 
   tasksOf(name: string) {
@@ -127,7 +133,10 @@ export class MoveWorld {
   async settle(): Promise<void> {
     const isOpen = () => [...this.disks].some(([name, { open }]) => open.size > 0 && !this.#abandoned.has(name));
     const hasEnded = () => this.records.every((move) => move.sourceEnded && move.targetEnded && move.resumedAt);
-    await this.until("all has ended", () => this.cluster.now > this.cluster.faultyUntil + 3_000 && hasEnded() && !isOpen());
+    await this.until(
+      "all has ended",
+      () => this.cluster.now > this.cluster.faultyUntil + 3_000 && hasEnded() && !isOpen(),
+    );
   }
 
   /** Exactly one copy can be mounted, it is complete, and the database runs on it. */
@@ -140,9 +149,11 @@ export class MoveWorld {
   /** Lets virtual time pass until `work` has settled. */
   async finish<T>(work: Promise<T>): Promise<T> {
     let isDone = false;
-    void work.catch(() => {}).then(() => {
-      isDone = true;
-    });
+    void work
+      .catch(() => {})
+      .then(() => {
+        isDone = true;
+      });
     while (!isDone) await this.cluster.time.advanceAsync(10);
     return await work;
   }
@@ -236,7 +247,8 @@ export class MoveWorld {
 
   #checkComplete(container: SimContainer): void {
     const rows = this.disk(container.host).rowsOf(VOLUME);
-    if (rows !== this.acknowledged) this.violate(`${nameOf(container)} runs on ${container.host} with a stale or empty copy`);
+    if (rows !== this.acknowledged)
+      this.violate(`${nameOf(container)} runs on ${container.host} with a stale or empty copy`);
   }
 
   #checkCopies(): void {
@@ -286,9 +298,14 @@ export class MoveWorld {
           get:
             (_, method: keyof VolumeTransfers) =>
             (...given: never[]) =>
-              this.#request(caller, nodeId, method, () => Reflect.apply(this.disk(nodeId)[method], this.disk(nodeId), given)),
+              this.#request(caller, nodeId, method, () =>
+                Reflect.apply(this.disk(nodeId)[method], this.disk(nodeId), given),
+              ),
         }),
-      fetchImage: (nodeId) => this.#request(caller, nodeId, "fetch", async () => {}),
+      fetchImage: (nodeId, task) =>
+        this.#request(caller, nodeId, "fetch", async () => {
+          await this.cluster.host(nodeId).daemon?.request("POST", "/skein/v1/images/fetch", imageRequestOf(task));
+        }),
     };
   }
 }

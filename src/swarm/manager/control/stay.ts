@@ -114,7 +114,10 @@ export function releaseSlot(tx: Transaction, id: string, slot: bigint, hold = fa
 /** A restore finds its slot by the volume's name. */
 function checkHold(released: readonly VolumePin[], view: Reader): void {
   if (released.every(({ source }) => isBindPath(source))) {
-    throw rpcError("FailedPrecondition", "--hold waits for the restore of a volume, and this slot has only bind mounts");
+    throw rpcError(
+      "FailedPrecondition",
+      "--hold waits for the restore of a volume, and this slot has only bind mounts",
+    );
   }
   const other = allPins(view).find(
     (pin) => isHeldPin(pin) && released.some((one) => one.source === pin.source && !isHeldPin(one)),

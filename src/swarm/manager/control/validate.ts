@@ -16,6 +16,11 @@ import {
   PortConfig_Protocol,
   type UpdateConfig,
 } from "#proto/docker/swarmkit/types_pb.js";
+import { invalid, messageOf } from "../../../base/errors.ts";
+import { rpcText } from "../../../base/grpc/rpc-error.ts";
+import { isImageReference } from "../../../base/image-reference.ts";
+import { containerLabelProblem, labelProblem } from "../../../base/labels/validate.ts";
+import { labelValue } from "../../../base/labels/values.ts";
 import {
   contains,
   firstIn,
@@ -25,27 +30,22 @@ import {
   parseIpv4Subnet,
   type Subnet,
 } from "../../../base/net/address.ts";
-import { invalid, messageOf } from "../../../base/errors.ts";
 import { type PublishedPortSpec, publishProblem } from "../../../base/net/publish-labels.ts";
-import { rpcText } from "../../../base/grpc/rpc-error.ts";
-import { isImageReference } from "../../../base/image-reference.ts";
-import { checkTemplates } from "../../templates.ts";
+import { containerOf } from "../../image-pin.ts";
 import { networkPolicyProblem, servicePolicyProblem } from "../../policy/validate.ts";
 import { AFTER_LABEL, cycleThrough } from "../../start-order.ts";
 import type { Reader } from "../../store/memory.ts";
+import { checkTemplates } from "../../templates.ts";
 import { driverName, isAllocated, isIngress, isKnownDriver, isNodeLocal, VNI_OPTION } from "../allocator/drivers.ts";
 import { isIpv6Config } from "../allocator/ipv6.ts";
 import { isIngressPort } from "../allocator/plan.ts";
 import type { AllocatorState } from "../allocator/state.ts";
 import { PREDEFINED_LABEL } from "../bootstrap.ts";
 import { durationMs } from "../defaults.ts";
-import { encryptionOf, noCapableNode, encryptionNames } from "../overlay/encryption.ts";
+import { encryptionNames, encryptionOf, noCapableNode } from "../overlay/encryption.ts";
 import { parseConstraints } from "../scheduler/constraints.ts";
 import { accessProblem } from "../volume-moves/access-check.ts";
 import { rpcError } from "./errors.ts";
-import { labelValue } from "../../../base/labels/values.ts";
-import { containerLabelProblem, labelProblem } from "../../../base/labels/validate.ts";
-import { containerOf } from "../../image-pin.ts";
 
 const dnsName = /^[a-zA-Z0-9](?:[-_a-zA-Z0-9]*[a-zA-Z0-9])?$/;
 const fileName = /^[a-zA-Z0-9]+(?:[a-zA-Z0-9\-_.]*[a-zA-Z0-9])?$/;

@@ -1,10 +1,10 @@
 /** Schedules the task of a job with `skein.volume.access`. Pure. */
 import { create } from "@bufbuild/protobuf";
-import { type Node, type Task, TaskSchema, type VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
+import { type Task, TaskSchema, type VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
 import { nodeNameOf } from "../../names.ts";
 import type { Reader } from "../../store/memory.ts";
 import { accessOf } from "../../volume-access.ts";
-import { isLost } from "../tasks.ts";
+import { isInvalid, isLost } from "../tasks.ts";
 import { claimedVolumes, followedPins, isAccessSite, isHeldPin } from "../volume-moves/access-site.ts";
 import { holdsAgainst, reasonOfMove, volumeHolds } from "../volume-moves/holds.ts";
 import { admitsJob, allMoves, blocksAccess } from "../volume-moves/record.ts";
@@ -16,16 +16,30 @@ import { type Placed, place } from "./place.ts";
 export const heldText = (volumes: string) =>
   `waiting for a job with skein.volume.access=replace to restore ${volumes}, or for a release without --hold`;
 
-export function placeAccessJob(task: Task, pins: readonly VolumePin[], all: NodeInfo[], now: number, view: Reader): Placed {
+export function placeAccessJob(
+  task: Task,
+  pins: readonly VolumePin[],
+  all: NodeInfo[],
+  now: number,
+  view: Reader,
+): Placed {
   const refuse = (explanation: string): Placed => ({ placements: [], unplaced: [task], explanation });
   const own = allMoves(view).find(({ jobTaskId }) => jobTaskId === task.id);
   if (own && !admitsJob(own)) return refuse(`preparing volume ${own.volumes.join(", ")} on ${own.targetName}`);
-  if (own) return place([task], all, now, all.filter(({ node }) => node.id === own.targetNodeId));
+  if (own)
+    return place(
+      [task],
+      all,
+      now,
+      all.filter(({ node }) => node.id === own.targetNodeId),
+    );
 
   const followed = followedPins(task, pins);
   const claimed = claimedVolumes(task, pins);
   if (claimed.length === 0) {
-    return refuse("none of the job's volumes is pinned: a service with skein.placement.stay=true must have started with it");
+    return refuse(
+      "none of the job's volumes is pinned: a service with skein.placement.stay=true must have started with it",
+    );
   }
   const isLive = accessOf(task.serviceAnnotations) === "live";
   const earlier = isLive ? undefined : allMoves(view).find((move) => blocksAccess(move, claimed));
@@ -49,19 +63,26 @@ export function placeAccessJob(task: Task, pins: readonly VolumePin[], all: Node
   const placed = place([task], all, now, suitable);
   if (placed.placements.length > 0 || isFree) return placed;
   if (sites.length === 0 && held.length > 0) return refuse(heldText(`volume ${held[0]?.source}`));
-  const places = [...followed].map(([volume, found]) => `volume ${volume} on ${found.map((pin) => pin.hostname).join(" or ")}`);
+  const places = [...followed].map(
+    ([volume, found]) => `volume ${volume} on ${found.map((pin) => pin.hostname).join(" or ")}`,
+  );
   const isUp = sites.some(({ node }) => !isLost(node));
   return refuse(`waiting for ${places.join(" and ")}${isUp ? `: ${placed.explanation}` : ""}`);
 }
 
 /** Whether the slots that wait for a restore could run on the node afterwards. */
-function suitsOwners(info: NodeInfo, held: readonly VolumePin[], pins: readonly VolumePin[], all: NodeInfo[], view: Reader) {
-  const isElsewhere = (pin: VolumePin, node: Node) => !isHeldPin(pin) && pin.nodeId !== node.id;
+function suitsOwners(
+  info: NodeInfo,
+  held: readonly VolumePin[],
+  pins: readonly VolumePin[],
+  all: NodeInfo[],
+  view: Reader,
+) {
+  const isElsewhere = ({ nodeId }: VolumePin) => nodeId !== info.node.id && !isInvalid(view.get("node", nodeId));
   return held.every(({ serviceName, slot }) => {
     const service = view.byName("service", serviceName);
     if (!service?.spec) return true;
-    const restored = pins.filter((pin) => pin.serviceName === serviceName && pin.slot === slot && pin.moved);
-    if (restored.some((pin) => isElsewhere(pin, info.node))) return false;
+    if (pins.some((pin) => pin.serviceName === serviceName && pin.slot === slot && isElsewhere(pin))) return false;
     const { task: spec, annotations: serviceAnnotations } = service.spec;
     const task = { ...create(TaskSchema), serviceId: service.id, spec, serviceAnnotations, endpoint: service.endpoint };
     return new FilterPipeline(task, all).check(info);

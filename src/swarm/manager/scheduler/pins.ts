@@ -16,11 +16,11 @@ import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { labelValue } from "../../../base/labels/values.ts";
 import { deviceOf, isBindPath, isPluginVolume, pinnableStorageOf, storageName } from "../../storage.ts";
 import type { Reader } from "../../store/memory.ts";
-import { isDesiredRunning, isGlobal, isInvalid, isLost, isOnNode } from "../tasks.ts";
 import { accessOf, isAccessTask } from "../../volume-access.ts";
+import { isDesiredRunning, isGlobal, isInvalid, isLost, isOnNode } from "../tasks.ts";
 import { isHeldPin } from "../volume-moves/access-site.ts";
-import { heldText, placeAccessJob } from "./access-placement.ts";
 import { holdsAgainst, type VolumeHold, volumeHolds } from "../volume-moves/holds.ts";
+import { heldText, placeAccessJob } from "./access-placement.ts";
 import { hasStarted, placeWithData } from "./data-location.ts";
 import { placeAvoidingPressure } from "./disk-pressure.ts";
 import type { NodeInfo } from "./nodes.ts";
@@ -36,7 +36,9 @@ export const serviceName = (service: Service): string => service.spec?.annotatio
  * a job with `skein.volume.access` only follows the pins of others.
  */
 export const stays = (service: Service): boolean =>
-  !isGlobal(service) && accessOf(service.spec?.annotations) === "none" && labelValue(service.spec?.annotations?.labels, "skein.placement.stay") === "true";
+  !isGlobal(service) &&
+  accessOf(service.spec?.annotations) === "none" &&
+  labelValue(service.spec?.annotations?.labels, "skein.placement.stay") === "true";
 
 export const placeOfPin = (pin: Pick<VolumePin, "nodeId" | "slot" | "serviceName">): string =>
   `${pin.nodeId} ${pin.slot} ${pin.serviceName}`;
@@ -195,7 +197,12 @@ export class PinnedPlacer {
   }
 
   #explain(bound: readonly VolumePin[][], allowed: readonly NodeInfo[], { explanation }: Placed): string {
-    const held = new Set(bound.flat().filter(isHeldPin).map(({ source }) => storageName(source)));
+    const held = new Set(
+      bound
+        .flat()
+        .filter(isHeldPin)
+        .map(({ source }) => storageName(source)),
+    );
     if (held.size > 0) return heldText([...held].join(" and "));
     const byNode = Map.groupBy(bound.flat(), ({ nodeId }) => nodeId);
     const places = [...byNode].map(([nodeId, pins]) => {

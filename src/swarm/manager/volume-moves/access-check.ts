@@ -19,6 +19,9 @@ export function accessProblem(spec: ServiceSpec, view: Reader, before: Service |
   if (!volumes.some(({ writable }) => writable || access !== "replace")) {
     return `${label} needs a ${access === "replace" ? "writable " : ""}mount of a named local volume`;
   }
+  if (access === "replace" && volumes.some(({ writable, mount }) => writable && mount.volumeOptions?.subpath)) {
+    return `${label} replaces whole volumes, and cannot mount a subpath`;
+  }
   if (access !== "live") {
     if (spec.mode.value.totalCompletions > 1n) return `${label} allows one replica`;
     const { condition, maxAttempts = 0n } = spec.task?.restart ?? {};
@@ -29,6 +32,8 @@ export function accessProblem(spec: ServiceSpec, view: Reader, before: Service |
   }
   if (accessOf(before?.spec?.annotations) === access) return undefined;
   const { feature } = labelTable["skein.volume.access"];
-  const older = view.all("node").find((node) => node.role === NodeRole.MANAGER && node.description && !hasFeature(node, feature));
+  const older = view
+    .all("node")
+    .find((node) => node.role === NodeRole.MANAGER && node.description && !hasFeature(node, feature));
   return older && `${label} is not supported by manager ${nodeNameOf(older)}: upgrade Skein there`;
 }

@@ -21,7 +21,9 @@ export function followedPins(task: Task, pins: readonly VolumePin[]): Map<string
 export function claimedVolumes(task: Task, pins: readonly VolumePin[]): string[] {
   const isRestore = accessOf(task.serviceAnnotations) === "replace";
   const followed = followedPins(task, pins);
-  const claimed = accessedVolumes(task).filter(({ source, writable }) => followed.has(source) && (writable || !isRestore));
+  const claimed = accessedVolumes(task).filter(
+    ({ source, writable }) => followed.has(source) && (writable || !isRestore),
+  );
   return [...new Set(claimed.map(({ source }) => source))].sort();
 }
 

@@ -70,7 +70,9 @@ export function jobFailure(move: VolumeMove, view: Reader): string | undefined {
   if (task && stateOf(task) === TaskState.COMPLETE) return undefined;
   // Its result is in, and the job may be removed at once.
   if (move.kind === REPLACE && move.phase !== VolumeMove_Phase.COPYING) return undefined;
-  return task && isDesiredRunning(task) && !isOver(task) ? undefined : (task && exitReason(task)) || "the job was stopped";
+  return task && isDesiredRunning(task) && !isOver(task)
+    ? undefined
+    : (task && exitReason(task)) || "the job was stopped";
 }
 
 /** A user of the volumes that could not be stopped and started again. */

@@ -22,7 +22,8 @@ export const reasonOfMove = (move: VolumeMove): string =>
 /** The source is held from the stop, and the target from the start, until that node has acted on the outcome. */
 function holdsOfMove(move: VolumeMove): VolumeHold[] {
   const [{ volumes, jobTaskId }, reason] = [move, reasonOfMove(move)];
-  if (!isMove(move)) return move.stoppedAt && !move.targetEnded ? [{ nodeId: move.targetNodeId, volumes, reason, jobTaskId }] : [];
+  if (!isMove(move))
+    return move.stoppedAt && !move.targetEnded ? [{ nodeId: move.targetNodeId, volumes, reason, jobTaskId }] : [];
   return [
     ...(move.stoppedAt && !move.sourceEnded ? [{ nodeId: move.sourceNodeId, volumes, reason }] : []),
     ...(move.targetEnded ? [] : [{ nodeId: move.targetNodeId, volumes, reason }]),

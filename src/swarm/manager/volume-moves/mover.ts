@@ -126,7 +126,8 @@ export class VolumeMover {
     if (failure && failure.retryAt > this.#clock.steady())
       return this.#loop.markIn(failure.retryAt - this.#clock.steady());
     run.busy.add(name);
-    const write = (change: Change) => this.#store.update((tx) => advance(tx, move, this.#clock.now(), (stored) => change(stored, tx)));
+    const write = (change: Change) =>
+      this.#store.update((tx) => advance(tx, move, this.#clock.now(), (stored) => change(stored, tx)));
     try {
       const change = await this.#perform(move, step, run);
       if (change) await write(change);
@@ -157,7 +158,9 @@ export class VolumeMover {
     switch (step.do) {
       case "prepare": {
         const { view } = this.#store;
-        const tasks = isMove(move) ? planVolumeMove(move, view).restarts : [view.get("task", move.jobTaskId) ?? []].flat();
+        const tasks = isMove(move)
+          ? planVolumeMove(move, view).restarts
+          : [view.get("task", move.jobTaskId) ?? []].flat();
         for (const task of tasks) await this.#nodes.fetchImage(targetNodeId, task, run.underWay.signal);
         const found = await on(sourceNodeId).survey(volumes, { measure: false });
         const obstacle = isMove(move) ? undefined : (unmanagedUser(move, view) ?? surveyObstacle(move, found));

@@ -1,5 +1,5 @@
 /** What a move would take along, and why it cannot be made, as far as the store tells. Pure. */
-import { type Node, type Service, type Task } from "#proto/docker/swarmkit/objects_pb.js";
+import type { Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
 import { Mount_Type, NodeRole, NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { hasFeature } from "../../features.ts";
@@ -144,7 +144,11 @@ function otherMoves({ id }: MoveSubject, volumes: readonly string[], view: Reade
     }
     if (!blocksAccess(move, volumes)) return [];
     const names = `volume ${move.volumes.join(", ")}`;
-    return refusal(isMove(move) ? `an earlier move of ${names} is waiting for ${move.targetName}` : `job ${move.serviceName} has ${names}`);
+    return refusal(
+      isMove(move)
+        ? `an earlier move of ${names} is waiting for ${move.targetName}`
+        : `job ${move.serviceName} has ${names}`,
+    );
   });
 }
 

@@ -78,7 +78,8 @@ function reasonToAbort(move: VolumeMove, { view, elapsed }: MoveInputs): string 
   if (isLost(view.get("node", move.sourceNodeId))) return `node ${move.sourceName} is down`;
   if (isLost(view.get("node", move.targetNodeId))) return `node ${move.targetName} is down`;
   if (move.stoppedAt && elapsed("stop", timestampMs(move.stoppedAt)) >= move.maxDowntimeMs) {
-    const what = move.phase === STOPPING ? "the tasks did not stop" : `the ${isMove(move) ? "final pass" : "job"} did not end`;
+    const what =
+      move.phase === STOPPING ? "the tasks did not stop" : `the ${isMove(move) ? "final pass" : "job"} did not end`;
     const limit = isMove(move) ? "the maximum downtime" : "the skein.volume.timeout";
     return `${what} within ${limit} of ${formatSeconds(move.maxDowntimeMs)}`;
   }
@@ -97,7 +98,10 @@ function ends(move: VolumeMove, view: Reader): MoveStep[] {
   if (job && isOnNode(job)) return [];
   const roles: MoveRole[] = move.targetEnded ? [] : ["target"];
   if (!move.sourceEnded && (move.targetEnded || move.phase === ABORTED)) roles.push("source");
-  return roles.map((role) => ({ do: move.kind !== STOP && view.get("node", nodeIdOf(move, role)) ? "end" : "skip end", role }));
+  return roles.map((role) => ({
+    do: move.kind !== STOP && view.get("node", nodeIdOf(move, role)) ? "end" : "skip end",
+    role,
+  }));
 }
 
 /** Records when the stopped slots run again, or why they do not. */

@@ -1,7 +1,12 @@
 /** The transactions of a move. Those of the leader's loop get the stored record, which `advance` has checked. */
 import { create } from "@bufbuild/protobuf";
 import { timestampFromMs } from "@bufbuild/protobuf/wkt";
-import { type VolumeMove, type VolumePin, VolumeMove_Phase, VolumeMoveSchema } from "#proto/docker/swarmkit/objects_pb.js";
+import {
+  type VolumeMove,
+  VolumeMove_Phase,
+  VolumeMoveSchema,
+  type VolumePin,
+} from "#proto/docker/swarmkit/objects_pb.js";
 import { sameList } from "../../../base/collections/list.ts";
 import { conflict, notFound } from "../../../base/errors.ts";
 import { formatSeconds } from "../../../base/time/duration.ts";
@@ -14,8 +19,8 @@ import { writePins } from "../control/stay.ts";
 import { evict } from "../orchestrator/enforcer.ts";
 import { allPins } from "../scheduler/pins.ts";
 import { isDesiredRunning } from "../tasks.ts";
-import { isHeldPin } from "./access-site.ts";
 import { failJob, isStillPinned, unmanagedUser } from "./access.ts";
+import { isHeldPin } from "./access-site.ts";
 import { planVolumeMove } from "./plan.ts";
 import { allMoves, isMove, isUnderWay, slotKey, usersOf, writeMove } from "./record.ts";
 import { isJobTask } from "./steps.ts";
@@ -63,7 +68,12 @@ export function cancelVolumeMove(tx: Transaction, id: string): void {
 }
 
 /** Applies `change` unless the move has left the phase or the pass in which the step was planned. */
-export function advance(tx: Transaction, seen: VolumeMove, wall: number, change: (move: VolumeMove) => VolumeMove): void {
+export function advance(
+  tx: Transaction,
+  seen: VolumeMove,
+  wall: number,
+  change: (move: VolumeMove) => VolumeMove,
+): void {
   const move = allMoves(tx).find(({ id }) => id === seen.id);
   if (move?.phase !== seen.phase || move.pass !== seen.pass) return;
   const next = change(move);
@@ -79,7 +89,8 @@ export const nextPass = (move: VolumeMove): VolumeMove => ({ ...move, pass: move
 export const toFinal = (move: VolumeMove): VolumeMove => ({ ...nextPass(move), phase: FINAL });
 
 /** A restore has no final pass. */
-export const sealed = (move: VolumeMove, tx: Transaction): VolumeMove => (isMove(move) ? toFinal(move) : commitIfValid(tx, move));
+export const sealed = (move: VolumeMove, tx: Transaction): VolumeMove =>
+  isMove(move) ? toFinal(move) : commitIfValid(tx, move);
 
 function commitIfValid(tx: Transaction, move: VolumeMove): VolumeMove {
   const { obstacle } = replan(move, tx);
@@ -103,7 +114,10 @@ export function afterPass(tx: Transaction, before: VolumeMove, status: PassStatu
 /** The services and nodes may have changed during the copy. */
 function replan(move: VolumeMove, view: Reader) {
   if (!isMove(move)) {
-    return { restarts: [], obstacle: isStillPinned(move, view) ? unmanagedUser(move, view) : "the volume was released" };
+    return {
+      restarts: [],
+      obstacle: isStillPinned(move, view) ? unmanagedUser(move, view) : "the volume was released",
+    };
   }
   if (!view.get("service", move.serviceId))
     return { restarts: [], obstacle: `service ${move.serviceName} was removed` };
