@@ -1,0 +1,343 @@
+/**
+ * Moves, backups and restores of a PostgreSQL whose client keeps committing, with the stack of docs/examples/restic.yml.
+ * `--long` makes the database 500 MB, and adds a fault in every phase of a move.
+ */
+import assert from "node:assert/strict";
+import { mkdirSync, mkdtempSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { after, before, test } from "node:test";
+import { call } from "../../src/base/engine-client.ts";
+import { terminate } from "../../src/base/process/process.ts";
+import { removeTree } from "../../src/base/storage/remove-tree.ts";
+import { hostOf } from "../../src/lab/lab.ts";
+import { run } from "../../src/lab/process.ts";
+import type { PinnedSlotView, VolumeMoveView } from "../../src/swarm/volume-move-status.ts";
+import type { OldCopyList } from "../../src/swarm/volume-transfers.ts";
+import { cable, ensureDaemon, killDaemon } from "../support/faults.ts";
+import { TestLab } from "../support/lab.ts";
+import { isLong, longOnly } from "../support/long-form.ts";
+import { POSTGRES_IMAGE, postgresArchive } from "../support/postgres.ts";
+import { resticArchive } from "../support/restic.ts";
+import { despiteErrors, eventually, HANG_TIMEOUT_MS } from "../support/wait.ts";
+
+const root = new URL("../..", import.meta.url).pathname;
+const workers = ["worker-1", "worker-2"];
+const [DB, VOLUME] = ["shop_db", "shop_data"];
+
+// The first run downloads packages, which must not count against a test's time limit.
+const [postgres, restic] = [await postgresArchive(), await resticArchive()];
+const scratch = mkdtempSync(join(tmpdir(), "skein-moves-"));
+let lab: TestLab;
+/** When each server ran, by container. All hosts have this machine's clock. */
+const servers = new Map<string, { from: number; to: number }>();
+
+const manager = (command: string) => lab.ok("manager", ...command.split(" "));
+const api = (method: string, path: string) =>
+  call({ kind: "unix", path: lab.host("manager").socket }, { method, path: `/skein/v1/${path}`, timeoutMs: 0 });
+const otherThan = (worker: string) => workers.find((name) => name !== worker) as string;
+const tasks = (name: string, format: string) => lab.ok("manager", "service", "ps", "--no-trunc", "--format", format, name);
+const newest = async (name: string) => (await tasks(name, "{{.Node}} {{.CurrentState}} {{.Error}}")).split("\n")[0] ?? "";
+const shows = (name: string, text: RegExp) =>
+  eventually(`${name} shows ${text}`, async () => assert.match(await newest(name), text) ?? true);
+const containerOn = (host: string, service = DB) =>
+  lab.ok(host, "ps", "-q", "--filter", `label=com.docker.swarm.service.name=${service}`);
+
+const skein = (command: string) =>
+  run([`${root}bin/skein`, ...command.split(" "), "-H", `unix://${lab.host("manager").socket}`], {
+    timeoutMs: 5 * HANG_TIMEOUT_MS,
+  });
+
+async function succeeds(command: string): Promise<string> {
+  const { code, stdout, stderr } = await skein(command);
+  assert.equal(code, 0, `${stdout}${stderr}${lab.warnings().join("\n")}`);
+  return stdout;
+}
+
+async function refused(command: string, message: RegExp): Promise<string> {
+  const { code, stderr } = await skein(command);
+  assert.match(stderr, message);
+  assert.equal(code, 1);
+  return stderr;
+}
+
+/** The example, with the test's image. That has its data in /data, and needs a network that the client can join. */
+async function deploy(): Promise<void> {
+  const db = {
+    image: POSTGRES_IMAGE,
+    user: "nobody",
+    volumes: ["data:/data"],
+    stop_grace_period: "1s",
+    networks: ["net"],
+    deploy: { placement: { constraints: ["node.role==worker"] }, restart_policy: { delay: "1s" } },
+  };
+  const override = join(scratch, "override.json");
+  writeFileSync(override, JSON.stringify({ version: "3.9", services: { db }, networks: { net: { external: true } } }));
+  await manager(`stack deploy --resolve-image never -c ${root}docs/examples/restic.yml -c ${override} shop`);
+}
+
+async function pinnedTo(service = DB): Promise<string> {
+  const { slots } = (await api("GET", "pins")) as { slots: PinnedSlotView[] };
+  return slots.find((slot) => slot.service === service)?.node ?? "";
+}
+
+const acknowledged = async () => (await manager("logs client")).split("\n").filter((line) => /^[\da-f-]{36}$/.test(line));
+
+const sql = async (host: string, query: string) =>
+  lab.ok(host, "exec", await containerOn(host), "psql", "-h", "/tmp", "-U", "postgres", "-Atc", query);
+
+/** Sealed volumes and tombstones have a status. */
+async function isMountable(host: string): Promise<boolean> {
+  const { code, stdout } = await lab.try(host, "volume", "inspect", VOLUME);
+  return code === 0 && JSON.parse(stdout)[0].Status === undefined;
+}
+
+async function recordServers(host: string): Promise<void> {
+  const ids = await lab.ok(host, "ps", "-aq", "--filter", `label=com.docker.swarm.service.name=${DB}`);
+  const format = "{{.Id}} {{.State.Status}} {{.State.StartedAt}} {{.State.FinishedAt}}";
+  // One may have been removed meanwhile.
+  const { stdout } = await lab.try(host, "inspect", "--format", format, ...ids.split("\n"));
+  for (const [id = "", status, from = "", to = ""] of stdout.split("\n").map((line) => line.split(" "))) {
+    if (Date.parse(from) > 0) servers.set(id, { from: Date.parse(from), to: status === "exited" ? Date.parse(to) : Date.now() });
+  }
+}
+
+/** Waits until the database serves its client on the node of its pin, and returns that node. */
+async function served(hosts = workers, rows?: string[]): Promise<string> {
+  const host = await eventually(
+    "the database accepts commits",
+    despiteErrors(async () => {
+      const [pinned, count] = [await pinnedTo(), "select count(*) from acks"];
+      assert.match(await newest(DB), new RegExp(`^${pinned} Running`));
+      const first = await sql(pinned, count);
+      return (await sql(pinned, count)) !== first && pinned;
+    }),
+  );
+  const acks = rows ?? (await acknowledged());
+  const stored = new Set((await sql(host, "select id from acks")).split("\n"));
+  assert.deepEqual(acks.filter((ack) => !stored.has(ack)), [], "acknowledged rows are lost");
+  for (const one of hosts) {
+    assert.equal(await isMountable(one), one === host, `the volume on ${one}`);
+    await recordServers(one);
+  }
+  const runs = [...servers.values()].sort((a, b) => a.from - b.from);
+  assert.ok(runs.every(({ from }, at) => from >= (runs[at - 1]?.to ?? 0)), `two servers ran: ${JSON.stringify(runs)}`);
+  return host;
+}
+
+async function removeOldCopies(): Promise<void> {
+  const { copies } = JSON.parse(await succeeds("old-copy ls --json")) as OldCopyList;
+  for (const id of new Set(copies.map((copy) => copy.id))) await succeeds(`old-copy rm ${id}`);
+}
+
+/** Starts a job of the example, as its page does, and waits for the state of its new task. */
+async function runJob(name: string, state: RegExp, flags = ""): Promise<void> {
+  const earlier = await tasks(name, "{{.ID}}");
+  await manager(`service update -d --no-resolve-image --replicas 1 --force ${flags}${name}`);
+  await eventually(`${name} has a new task`, async () => !earlier.includes((await tasks(name, "{{.ID}}")).slice(0, 25)));
+  await shows(name, state);
+}
+
+before(async () => {
+  lab = await TestLab.up("volmove", "10.161.160.0/24", { hosts: 3, images: [] });
+  await Promise.all([
+    ...["manager", ...workers].map((host) => lab.ok(host, "load", "-q", "-i", postgres)),
+    ...workers.map((host) => lab.ok(host, "load", "-q", "-i", restic)),
+    lab.swarm(),
+  ]);
+  process.env.BACKUP_DIR = join(scratch, "repository");
+  mkdirSync(process.env.BACKUP_DIR);
+  writeFileSync(join(scratch, "password"), "secret");
+  for (const name of ["db_password", "restic_password"]) await manager(`secret create ${name} ${scratch}/password`);
+  await manager("network create --driver overlay --attachable net");
+  await deploy();
+  await manager(`run -d --name client --network net ${POSTGRES_IMAGE} commit ${DB}`);
+  await served();
+});
+
+after(async () => {
+  await lab?.[Symbol.asyncDispose]();
+  removeTree(scratch);
+});
+
+test("a dry run and each refusal leave the task running", async () => {
+  const source = await pinnedTo();
+  const [target, container] = [otherThan(source), await containerOn(source)];
+  const plan = await succeeds(`service move --dry-run ${DB}.1 ${target}`);
+  assert.match(plan, new RegExp(`^shop_db.1: from ${source} to ${target}, which has [\\d.]+ .iB free\n`));
+  assert.match(plan, /\nshop_data +[\d.]+ MiB +\d+\nrestarts: shop_db.1\n$/);
+  await refused(`service move ${DB}.1 manager`, /constraints not satisfied\n +docker service update --constraint-rm node.role==worker/);
+  await lab.ok(target, "volume", "create", VOLUME);
+  const other = await lab.ok(source, "create", "-v", `${VOLUME}:/data`, POSTGRES_IMAGE);
+  await refused(`service move ${DB}.1 ${target}`, /container \w+ also uses volume shop_data[\s\S]+already has a volume shop_data/);
+  await lab.ok(target, "volume", "rm", VOLUME);
+  await lab.ok(source, "rm", other);
+  await refused(`service move --cancel ${DB}.1`, /shop_db.1 is not being moved/);
+  assert.deepEqual([await containerOn(source), await tasks(DB, "{{.Node}}")], [container, source]);
+});
+
+test("the database moves to the other worker, and back with a drain: no row is lost, and no node goes down", async () => {
+  const source = await pinnedTo();
+  const [target, since] = [otherThan(source), Math.floor(Date.now() / 1000)];
+  if (isLong) await sql(source, "create table ballast as select repeat(md5(n::text), 32) from generate_series(1, 450000) n");
+  const output = await succeeds(`service move ${DB}.1 ${target}`);
+  assert.match(output, new RegExp(`\nshop_db.1 moved to ${target}; it was down for [\\d.]+ s\n${source} keeps 1 old copy`));
+  assert.equal(await served(), target);
+  assert.equal(await newest(DB).then((line) => /data left/.test(line)), false);
+
+  assert.match(await succeeds(`node drain --move-volumes --verify full ${target}`), /moved to worker-\d[\s\S]+is drained/);
+  assert.equal(await served(), source);
+  await manager(`node update --availability active ${target}`);
+  const events = await manager(`events --since ${since} --until 0s --filter scope=swarm`);
+  assert.deepEqual(events.match(/move_\w+/g)?.slice(0, 3), ["move_started", "move_stopping", "move_committed"]);
+  assert.doesNotMatch(events, /state.new=down/);
+  if (!isLong) return;
+  await sql(source, "drop table ballast");
+  await sql(source, "alter system set max_wal_size = 32");
+  await sql(source, "select pg_reload_conf()");
+  await sql(source, "checkpoint");
+});
+
+interface Sides {
+  readonly source: string;
+  readonly target: string;
+  readonly id: string;
+}
+
+const nodeIs = (host: string, state: string) =>
+  eventually(`${host} is ${state}`, despiteErrors(async () => (await manager(`node inspect -f {{.Status.State}} ${host}`)) === state));
+
+async function restart(host: string): Promise<void> {
+  await killDaemon(lab, host);
+  await ensureDaemon(lab, host);
+}
+
+async function disconnect(host: string, noticed = host): Promise<void> {
+  cable(lab, host, false);
+  await nodeIs(noticed, "down").finally(() => cable(lab, host, true));
+}
+
+const faults: Record<string, (sides: Sides) => Promise<unknown>> = {
+  "the source is killed": ({ source }) => restart(source),
+  "the target is killed": ({ target }) => restart(target),
+  "the leader is killed": () => restart("manager"),
+  "the source is disconnected": ({ source }) => disconnect(source),
+  "the target is disconnected": ({ target }) => disconnect(target),
+  "the leader is disconnected": ({ source }) => disconnect("manager", source),
+  "it is cancelled": ({ id }) => api("POST", `volume-moves/${id}/cancel`).catch((error) => assert.match(error.message, /is committed/)),
+  "the service is redeployed": () => manager(`service update -d --no-resolve-image --force ${DB}`),
+  "the service is removed": () => manager(`service rm ${DB}`).then(deploy),
+};
+
+const phases = ["copying", "stopping", "final", "starting"];
+for (const [at, phase] of phases.entries()) {
+  for (const [name, fault] of Object.entries(faults)) {
+    test(`in the phase ${phase}, ${name}`, longOnly, async (t) => {
+      for (const host of workers) await nodeIs(host, "ready");
+      const source = await pinnedTo();
+      const target = otherThan(source);
+      const { id } = (await api("POST", `services/${DB}/move?slot=1&node=${target}`)) as VolumeMoveView;
+      const viewOf = despiteErrors(() => api("GET", `volume-moves/${id}`) as Promise<VolumeMoveView>);
+      let view = await viewOf();
+      // Without a pause, because a phase can be short.
+      while (!view.finished && phases.indexOf(view.state) < at) view = await viewOf();
+      await fault({ source, target, id });
+      const end = await eventually("the move ends", async () => {
+        // In this order, because the volume only ever passes from the source to the target.
+        if ((await isMountable(target)) && (await isMountable(source))) throw new Error("two copies can be mounted");
+        const now = await viewOf();
+        return now.finished && !JSON.stringify(await unfinished()).includes(id) && now;
+      });
+      t.diagnostic(`hit in ${view.state}: ${end.state} ${end.error ?? ""}`);
+      assert.equal(await served(), end.state === "moved" ? target : source);
+      await removeOldCopies();
+    });
+  }
+}
+
+const unfinished = () =>
+  Promise.all(workers.map((host) => call({ kind: "unix", path: lab.host(host).socket }, { path: "/skein/v1/transfers" })));
+
+test("the target's disk fills up during the copy", longOnly, async () => {
+  const source = await pinnedTo();
+  const [target, container] = [otherThan(source), await containerOn(source)];
+  const incoming = join(lab.host(target).stateDir, "volumes/.incoming");
+  assert.equal((await lab.in(target, "sh", "-c", `mkdir -p ${incoming} && mount -t tmpfs -o size=4m tmpfs ${incoming}`)).code, 0);
+  await refused(`service move ${DB}.1 ${target}`, /aborted: failed to copy: [\s\S]*No space left[\s\S]*remains on/i);
+  assert.equal((await lab.in(target, "umount", incoming)).code, 0);
+  assert.deepEqual([await served(), await containerOn(source)], [source, container]);
+});
+
+test("the commands of a refusal convert a bind mount, and the service then moves", longOnly, async () => {
+  const [source = "", target = ""] = workers;
+  const directory = join(scratch, "uploads");
+  mkdirSync(directory);
+  writeFileSync(join(directory, "file"), "content");
+  await lab.ok(source, "tag", POSTGRES_IMAGE, "alpine");
+  const flags = `--label skein.placement.stay=true --constraint node.hostname==${source} --stop-grace-period 0s`;
+  await manager(`service create --no-resolve-image --name files ${flags} --mount type=bind,src=${directory},dst=/files ${POSTGRES_IMAGE} sleep 9999`);
+  const message = await refused(`service move files.1 ${target}`, /only volumes can be moved/);
+  for (const line of message.match(/(?<=^ {4})docker .*/gm) ?? []) {
+    const host = /# on (\S+)$/.exec(line)?.[1] ?? "manager";
+    const { code, stderr } = await run(["sh", "-c", `export DOCKER_HOST=unix://${lab.host(host).socket}; ${line}`], { timeoutMs: HANG_TIMEOUT_MS });
+    assert.equal(code, 0, `${line}: ${stderr}`);
+  }
+  await succeeds(`service move files.1 ${target}`);
+  assert.equal(await lab.ok(target, "exec", await containerOn(target, "files"), "cat", "/files/file"), "content");
+  await manager("service rm files");
+});
+
+test("managers that are restored from before a move start nothing on the old copy", longOnly, async () => {
+  const source = await pinnedTo();
+  const [target, { stateDir }] = [otherThan(source), lab.host("manager")];
+  const swarm = async (...words: string[]) => {
+    const { code, stderr } = await lab.in("manager", `${root}bin/skein`, "swarm", ...words, `${stateDir}/swarm.tar`, "--data-root", stateDir);
+    assert.equal(code, 0, stderr);
+  };
+  await swarm("backup", "--online");
+  await succeeds(`service move ${DB}.1 ${target}`);
+  await served();
+  const { daemon } = hostOf(lab.lab, "manager").state;
+  assert.ok(daemon && (await terminate(daemon, "SIGTERM", HANG_TIMEOUT_MS)));
+  removeTree(`${stateDir}/swarm`);
+  await swarm("restore");
+  await ensureDaemon(lab, "manager");
+  await eventually("the task is rejected", despiteErrors(async () => assert.match(await tasks(DB, "{{.Error}}"), new RegExp(`moved to .*${target}`)) ?? true));
+  assert.equal(await containerOn(source), "");
+  // As the manual says.
+  await manager(`service update -d --no-resolve-image --constraint-add node.hostname==${target} ${DB}`);
+  await succeeds(`service release ${DB}.1`);
+  await manager("start client");
+  assert.equal(await served(), target);
+  await manager(`service update -d --no-resolve-image --constraint-rm node.hostname==${target} ${DB}`);
+});
+
+test("a backup job that is killed resumes the service", async () => {
+  const host = await pinnedTo();
+  const job = `--mode replicated-job --restart-condition none --label skein.volume.access=stopped --mount src=${VOLUME},dst=/data,ro`;
+  await manager(`service create -d --no-resolve-image --name hanging ${job} ${POSTGRES_IMAGE} sleep 9999`);
+  await shows("hanging", new RegExp(`^${host} Running`));
+  assert.equal(await containerOn(host), "");
+  await shows(DB, /waiting for job hanging/);
+  await lab.ok(host, "kill", await containerOn(host, "hanging"));
+  await served();
+  await manager("service rm hanging");
+});
+
+test("restic backs the database up, a failed restore changes nothing, and another node restores it", async () => {
+  const lost = await pinnedTo();
+  const backedUp = await acknowledged();
+  await runJob("shop_backup", new RegExp(`^${lost} Complete`));
+  await served();
+
+  const container = await containerOn(lost);
+  await runJob("shop_restore", /Failed/, "--env-add SNAPSHOT=00000000 ");
+  assert.deepEqual([await served(), await containerOn(lost)], [lost, container]);
+
+  cable(lab, lost, false);
+  await nodeIs(lost, "down");
+  await succeeds(`service release --hold ${DB}.1`);
+  await shows(DB, /waiting for a job with skein.volume.access=replace to restore volume shop_data/);
+  await runJob("shop_restore", new RegExp(`^${otherThan(lost)} Complete`), "--env-rm SNAPSHOT ");
+  assert.equal(await served([otherThan(lost)], backedUp), otherThan(lost));
+});
