@@ -10,6 +10,7 @@ import { after, before, test } from "node:test";
 import { call } from "../../src/base/engine-client.ts";
 import { terminate } from "../../src/base/process/process.ts";
 import { removeTree } from "../../src/base/storage/remove-tree.ts";
+import { dockerOk } from "../../src/lab/docker.ts";
 import { hostOf } from "../../src/lab/lab.ts";
 import { run } from "../../src/lab/process.ts";
 import type { PinnedSlotView, VolumeMoveView } from "../../src/swarm/volume-move-status.ts";
@@ -36,8 +37,10 @@ const manager = (command: string) => lab.ok("manager", ...command.split(" "));
 const api = (method: string, path: string) =>
   call({ kind: "unix", path: lab.host("manager").socket }, { method, path: `/skein/v1/${path}`, timeoutMs: 0 });
 const otherThan = (worker: string) => workers.find((name) => name !== worker) as string;
-const tasks = (name: string, format: string) => lab.ok("manager", "service", "ps", "--no-trunc", "--format", format, name);
-const newest = async (name: string) => (await tasks(name, "{{.Node}} {{.CurrentState}} {{.Error}}")).split("\n")[0] ?? "";
+const tasks = (name: string, format: string) =>
+  lab.ok("manager", "service", "ps", "--no-trunc", "--format", format, name);
+const newest = async (name: string) =>
+  (await tasks(name, "{{.Node}} {{.CurrentState}} {{.Error}}")).split("\n")[0] ?? "";
 const shows = (name: string, text: RegExp) =>
   eventually(`${name} shows ${text}`, async () => assert.match(await newest(name), text) ?? true);
 const containerOn = (host: string, service = DB) =>
@@ -81,7 +84,8 @@ async function pinnedTo(service = DB): Promise<string> {
   return slots.find((slot) => slot.service === service)?.node ?? "";
 }
 
-const acknowledged = async () => (await manager("logs client")).split("\n").filter((line) => /^[\da-f-]{36}$/.test(line));
+const acknowledged = async () =>
+  (await manager("logs client")).split("\n").filter((line) => /^[\da-f-]{36}$/.test(line));
 
 const sql = async (host: string, query: string) =>
   lab.ok(host, "exec", await containerOn(host), "psql", "-h", "/tmp", "-U", "postgres", "-Atc", query);
@@ -98,7 +102,8 @@ async function recordServers(host: string): Promise<void> {
   // One may have been removed meanwhile.
   const { stdout } = await lab.try(host, "inspect", "--format", format, ...ids.split("\n"));
   for (const [id = "", status, from = "", to = ""] of stdout.split("\n").map((line) => line.split(" "))) {
-    if (Date.parse(from) > 0) servers.set(id, { from: Date.parse(from), to: status === "exited" ? Date.parse(to) : Date.now() });
+    if (Date.parse(from) > 0)
+      servers.set(id, { from: Date.parse(from), to: status === "exited" ? Date.parse(to) : Date.now() });
   }
 }
 
@@ -115,13 +120,20 @@ async function served(hosts = workers, rows?: string[]): Promise<string> {
   );
   const acks = rows ?? (await acknowledged());
   const stored = new Set((await sql(host, "select id from acks")).split("\n"));
-  assert.deepEqual(acks.filter((ack) => !stored.has(ack)), [], "acknowledged rows are lost");
+  assert.deepEqual(
+    acks.filter((ack) => !stored.has(ack)),
+    [],
+    "acknowledged rows are lost",
+  );
   for (const one of hosts) {
     assert.equal(await isMountable(one), one === host, `the volume on ${one}`);
     await recordServers(one);
   }
   const runs = [...servers.values()].sort((a, b) => a.from - b.from);
-  assert.ok(runs.every(({ from }, at) => from >= (runs[at - 1]?.to ?? 0)), `two servers ran: ${JSON.stringify(runs)}`);
+  assert.ok(
+    runs.every(({ from }, at) => from >= (runs[at - 1]?.to ?? 0)),
+    `two servers ran: ${JSON.stringify(runs)}`,
+  );
   return host;
 }
 
@@ -134,15 +146,21 @@ async function removeOldCopies(): Promise<void> {
 async function runJob(name: string, state: RegExp, flags = ""): Promise<void> {
   const earlier = await tasks(name, "{{.ID}}");
   await manager(`service update -d --no-resolve-image --replicas 1 --force ${flags}${name}`);
-  await eventually(`${name} has a new task`, async () => !earlier.includes((await tasks(name, "{{.ID}}")).slice(0, 25)));
+  await eventually(
+    `${name} has a new task`,
+    async () => !earlier.includes((await tasks(name, "{{.ID}}")).slice(0, 25)),
+  );
   await shows(name, state);
 }
+
+const load = (host: string, archive: string) =>
+  dockerOk(lab.host(host), ["load", "-q", "-i", archive], { timeoutMs: 3 * HANG_TIMEOUT_MS });
 
 before(async () => {
   lab = await TestLab.up("volmove", "10.161.160.0/24", { hosts: 3, images: [] });
   await Promise.all([
-    ...["manager", ...workers].map((host) => lab.ok(host, "load", "-q", "-i", postgres)),
-    ...workers.map((host) => lab.ok(host, "load", "-q", "-i", restic)),
+    ...["manager", ...workers].map((host) => load(host, postgres)),
+    ...workers.map((host) => load(host, restic)),
     lab.swarm(),
   ]);
   process.env.BACKUP_DIR = join(scratch, "repository");
@@ -166,10 +184,16 @@ test("a dry run and each refusal leave the task running", async () => {
   const plan = await succeeds(`service move --dry-run ${DB}.1 ${target}`);
   assert.match(plan, new RegExp(`^shop_db.1: from ${source} to ${target}, which has [\\d.]+ .iB free\n`));
   assert.match(plan, /\nshop_data +[\d.]+ MiB +\d+\nrestarts: shop_db.1\n$/);
-  await refused(`service move ${DB}.1 manager`, /constraints not satisfied\n +docker service update --constraint-rm node.role==worker/);
+  await refused(
+    `service move ${DB}.1 manager`,
+    /constraints not satisfied\n +docker service update --constraint-rm node.role==worker/,
+  );
   await lab.ok(target, "volume", "create", VOLUME);
   const other = await lab.ok(source, "create", "-v", `${VOLUME}:/data`, POSTGRES_IMAGE);
-  await refused(`service move ${DB}.1 ${target}`, /container \w+ also uses volume shop_data[\s\S]+already has a volume shop_data/);
+  await refused(
+    `service move ${DB}.1 ${target}`,
+    /container \w+ also uses volume shop_data[\s\S]+already has a volume shop_data/,
+  );
   await lab.ok(target, "volume", "rm", VOLUME);
   await lab.ok(source, "rm", other);
   await refused(`service move --cancel ${DB}.1`, /shop_db.1 is not being moved/);
@@ -179,13 +203,20 @@ test("a dry run and each refusal leave the task running", async () => {
 test("the database moves to the other worker, and back with a drain: no row is lost, and no node goes down", async () => {
   const source = await pinnedTo();
   const [target, since] = [otherThan(source), Math.floor(Date.now() / 1000)];
-  if (isLong) await sql(source, "create table ballast as select repeat(md5(n::text), 32) from generate_series(1, 450000) n");
+  if (isLong)
+    await sql(source, "create table ballast as select repeat(md5(n::text), 32) from generate_series(1, 450000) n");
   const output = await succeeds(`service move ${DB}.1 ${target}`);
-  assert.match(output, new RegExp(`\nshop_db.1 moved to ${target}; it was down for [\\d.]+ s\n${source} keeps 1 old copy`));
+  assert.match(
+    output,
+    new RegExp(`\nshop_db.1 moved to ${target}; it was down for [\\d.]+ s\n${source} keeps 1 old copy`),
+  );
   assert.equal(await served(), target);
   assert.equal(await newest(DB).then((line) => /data left/.test(line)), false);
 
-  assert.match(await succeeds(`node drain --move-volumes --verify full ${target}`), /moved to worker-\d[\s\S]+is drained/);
+  assert.match(
+    await succeeds(`node drain --move-volumes --verify full ${target}`),
+    /moved to worker-\d[\s\S]+is drained/,
+  );
   assert.equal(await served(), source);
   await manager(`node update --availability active ${target}`);
   const events = await manager(`events --since ${since} --until 0s --filter scope=swarm`);
@@ -205,7 +236,10 @@ interface Sides {
 }
 
 const nodeIs = (host: string, state: string) =>
-  eventually(`${host} is ${state}`, despiteErrors(async () => (await manager(`node inspect -f {{.Status.State}} ${host}`)) === state));
+  eventually(
+    `${host} is ${state}`,
+    despiteErrors(async () => (await manager(`node inspect -f {{.Status.State}} ${host}`)) === state),
+  );
 
 async function restart(host: string): Promise<void> {
   await killDaemon(lab, host);
@@ -224,7 +258,8 @@ const faults: Record<string, (sides: Sides) => Promise<unknown>> = {
   "the source is disconnected": ({ source }) => disconnect(source),
   "the target is disconnected": ({ target }) => disconnect(target),
   "the leader is disconnected": ({ source }) => disconnect("manager", source),
-  "it is cancelled": ({ id }) => api("POST", `volume-moves/${id}/cancel`).catch((error) => assert.match(error.message, /is committed/)),
+  "it is cancelled": ({ id }) =>
+    api("POST", `volume-moves/${id}/cancel`).catch((error) => assert.match(error.message, /is committed/)),
   "the service is redeployed": () => manager(`service update -d --no-resolve-image --force ${DB}`),
   "the service is removed": () => manager(`service rm ${DB}`).then(deploy),
 };
@@ -256,13 +291,18 @@ for (const [at, phase] of phases.entries()) {
 }
 
 const unfinished = () =>
-  Promise.all(workers.map((host) => call({ kind: "unix", path: lab.host(host).socket }, { path: "/skein/v1/transfers" })));
+  Promise.all(
+    workers.map((host) => call({ kind: "unix", path: lab.host(host).socket }, { path: "/skein/v1/transfers" })),
+  );
 
 test("the target's disk fills up during the copy", longOnly, async () => {
   const source = await pinnedTo();
   const [target, container] = [otherThan(source), await containerOn(source)];
   const incoming = join(lab.host(target).stateDir, "volumes/.incoming");
-  assert.equal((await lab.in(target, "sh", "-c", `mkdir -p ${incoming} && mount -t tmpfs -o size=4m tmpfs ${incoming}`)).code, 0);
+  assert.equal(
+    (await lab.in(target, "sh", "-c", `mkdir -p ${incoming} && mount -t tmpfs -o size=4m tmpfs ${incoming}`)).code,
+    0,
+  );
   await refused(`service move ${DB}.1 ${target}`, /aborted: failed to copy: [\s\S]*No space left[\s\S]*remains on/i);
   assert.equal((await lab.in(target, "umount", incoming)).code, 0);
   assert.deepEqual([await served(), await containerOn(source)], [source, container]);
@@ -275,11 +315,15 @@ test("the commands of a refusal convert a bind mount, and the service then moves
   writeFileSync(join(directory, "file"), "content");
   await lab.ok(source, "tag", POSTGRES_IMAGE, "alpine");
   const flags = `--label skein.placement.stay=true --constraint node.hostname==${source} --stop-grace-period 0s`;
-  await manager(`service create --no-resolve-image --name files ${flags} --mount type=bind,src=${directory},dst=/files ${POSTGRES_IMAGE} sleep 9999`);
+  await manager(
+    `service create --no-resolve-image --name files ${flags} --mount type=bind,src=${directory},dst=/files ${POSTGRES_IMAGE} sleep 9999`,
+  );
   const message = await refused(`service move files.1 ${target}`, /only volumes can be moved/);
   for (const line of message.match(/(?<=^ {4})docker .*/gm) ?? []) {
     const host = /# on (\S+)$/.exec(line)?.[1] ?? "manager";
-    const { code, stderr } = await run(["sh", "-c", `export DOCKER_HOST=unix://${lab.host(host).socket}; ${line}`], { timeoutMs: HANG_TIMEOUT_MS });
+    const { code, stderr } = await run(["sh", "-c", `export DOCKER_HOST=unix://${lab.host(host).socket}; ${line}`], {
+      timeoutMs: HANG_TIMEOUT_MS,
+    });
     assert.equal(code, 0, `${line}: ${stderr}`);
   }
   await succeeds(`service move files.1 ${target}`);
@@ -291,7 +335,15 @@ test("managers that are restored from before a move start nothing on the old cop
   const source = await pinnedTo();
   const [target, { stateDir }] = [otherThan(source), lab.host("manager")];
   const swarm = async (...words: string[]) => {
-    const { code, stderr } = await lab.in("manager", `${root}bin/skein`, "swarm", ...words, `${stateDir}/swarm.tar`, "--data-root", stateDir);
+    const { code, stderr } = await lab.in(
+      "manager",
+      `${root}bin/skein`,
+      "swarm",
+      ...words,
+      `${stateDir}/swarm.tar`,
+      "--data-root",
+      stateDir,
+    );
     assert.equal(code, 0, stderr);
   };
   await swarm("backup", "--online");
@@ -302,7 +354,10 @@ test("managers that are restored from before a move start nothing on the old cop
   removeTree(`${stateDir}/swarm`);
   await swarm("restore");
   await ensureDaemon(lab, "manager");
-  await eventually("the task is rejected", despiteErrors(async () => assert.match(await tasks(DB, "{{.Error}}"), new RegExp(`moved to .*${target}`)) ?? true));
+  await eventually(
+    "the task is rejected",
+    despiteErrors(async () => assert.match(await tasks(DB, "{{.Error}}"), new RegExp(`moved to .*${target}`)) ?? true),
+  );
   assert.equal(await containerOn(source), "");
   // As the manual says.
   await manager(`service update -d --no-resolve-image --constraint-add node.hostname==${target} ${DB}`);
