@@ -143,9 +143,9 @@ async function removeOldCopies(): Promise<void> {
 }
 
 /** Starts a job of the example, as its page does, and waits for the state of its new task. */
-async function runJob(name: string, state: RegExp, flags = ""): Promise<void> {
+async function runJob(name: string, state: RegExp): Promise<void> {
   const earlier = await tasks(name, "{{.ID}}");
-  await manager(`service update -d --no-resolve-image --replicas 1 --force ${flags}${name}`);
+  await manager(`service scale -d ${name}=1`);
   await eventually(
     `${name} has a new task`,
     async () => !earlier.includes((await tasks(name, "{{.ID}}")).slice(0, 25)),
@@ -382,17 +382,22 @@ test("a backup job that is killed resumes the service", async () => {
 test("restic backs the database up, a failed restore changes nothing, and another node restores it", async () => {
   const lost = await pinnedTo();
   const backedUp = await acknowledged();
-  await runJob("shop_backup", new RegExp(`^${lost} Complete`));
+  assert.equal(await tasks("shop_backup", "{{.ID}}"), "", "a deploy runs no job");
+  // The same command runs it again.
+  for (let round = 0; round < (isLong ? 2 : 1); round++) await runJob("shop_backup", new RegExp(`^${lost} Complete`));
   await served();
 
   const container = await containerOn(lost);
-  await runJob("shop_restore", /Failed/, "--env-add SNAPSHOT=00000000 ");
+  await manager("service update -d --no-resolve-image --env-add SNAPSHOT=00000000 shop_restore");
+  await runJob("shop_restore", /Failed/);
+  await manager("service scale -d shop_restore=0");
+  await manager("service update -d --no-resolve-image --env-rm SNAPSHOT shop_restore");
   assert.deepEqual([await served(), await containerOn(lost)], [lost, container]);
 
   cable(lab, lost, false);
   await nodeIs(lost, "down");
   await succeeds(`service release --hold ${DB}.1`);
   await shows(DB, /waiting for a job with skein.volume.access=replace to restore volume shop_data/);
-  await runJob("shop_restore", new RegExp(`^${otherThan(lost)} Complete`), "--env-rm SNAPSHOT ");
+  await runJob("shop_restore", new RegExp(`^${otherThan(lost)} Complete`));
   assert.equal(await served([otherThan(lost)], backedUp), otherThan(lost));
 });
