@@ -145,7 +145,7 @@ export function moveWarning(task: Task, nodeId: string, view: Reader): string {
   const left = writtenSources(task).filter((source) => location.sources.includes(source) && !wasMoved(source));
   if (left.length === 0) return "";
   const nameOf = (id: string) => view.get("node", id)?.description?.hostname || id;
-  const names = left.map(storageName).join(" and ");
+  const names = [...new Set(left)].map(storageName).join(" and ");
   const outcome = left.every(isBindPath) ? "has it only if the nodes share that storage" : "does not have it";
   return `data left on ${nameOf(location.nodeId)} in ${names}: the task on ${nameOf(nodeId)} ${outcome}`;
 }
