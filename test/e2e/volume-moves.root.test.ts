@@ -14,7 +14,7 @@ import { dockerOk } from "../../src/lab/docker.ts";
 import { hostOf } from "../../src/lab/lab.ts";
 import { run } from "../../src/lab/process.ts";
 import type { PinnedSlotView, VolumeMoveView } from "../../src/swarm/volume-move-status.ts";
-import type { OldCopyList } from "../../src/swarm/volume-transfers.ts";
+import type { OldCopy } from "../../src/swarm/volume-transfers.ts";
 import { cable, ensureDaemon, killDaemon } from "../support/faults.ts";
 import { TestLab } from "../support/lab.ts";
 import { isLong, longOnly } from "../support/long-form.ts";
@@ -34,8 +34,8 @@ let lab: TestLab;
 const servers = new Map<string, { from: number; to: number }>();
 
 const manager = (command: string) => lab.ok("manager", ...command.split(" "));
-const api = (method: string, path: string) =>
-  call({ kind: "unix", path: lab.host("manager").socket }, { method, path: `/skein/v1/${path}`, timeoutMs: 0 });
+const api = (method: string, path: string, host = "manager") =>
+  call({ kind: "unix", path: lab.host(host).socket }, { method, path: `/skein/v1/${path}`, timeoutMs: 0 });
 const otherThan = (worker: string) => workers.find((name) => name !== worker) as string;
 const tasks = (name: string, format: string) =>
   lab.ok("manager", "service", "ps", "--no-trunc", "--format", format, name);
@@ -137,9 +137,10 @@ async function served(hosts = workers, rows?: string[]): Promise<string> {
   return host;
 }
 
-async function removeOldCopies(): Promise<void> {
-  const { copies } = JSON.parse(await succeeds("old-copy ls --json")) as OldCopyList;
-  for (const id of new Set(copies.map((copy) => copy.id))) await succeeds(`old-copy rm ${id}`);
+async function removeOldCopies(host: string): Promise<void> {
+  for (const { id, volume } of (await api("GET", "transfers/old-copies", host)) as OldCopy[]) {
+    await api("DELETE", `transfers/old-copies/${id}/${volume}`, host);
+  }
 }
 
 /** Starts a job of the example, as its page does, and waits for the state of its new task. */
@@ -285,15 +286,12 @@ for (const [at, phase] of phases.entries()) {
       });
       t.diagnostic(`hit in ${view.state}: ${end.state} ${end.error ?? ""}`);
       assert.equal(await served(), end.state === "moved" ? target : source);
-      await removeOldCopies();
+      await removeOldCopies(source);
     });
   }
 }
 
-const unfinished = () =>
-  Promise.all(
-    workers.map((host) => call({ kind: "unix", path: lab.host(host).socket }, { path: "/skein/v1/transfers" })),
-  );
+const unfinished = () => Promise.all(workers.map((host) => api("GET", "transfers", host)));
 
 test("the target's disk fills up during the copy", longOnly, async () => {
   const source = await pinnedTo();
