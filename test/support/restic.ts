@@ -17,7 +17,7 @@ export async function resticArchive(): Promise<string> {
   const layer = new LayerWriter();
   for (const path of ["usr/bin/restic", ...(await librariesIn(root, "usr/bin/restic"))]) layer.copy(root, path);
   const layers = [await baseLayer(root), await layer.finish()];
-  const config = { Entrypoint: ["/usr/bin/restic"], Env: ["PATH=/usr/bin:/bin"] };
+  const config = { Cmd: ["restic"], Env: ["PATH=/usr/bin:/bin"] };
   await writeArchive(archive, [{ tags: ["restic/restic:latest"], layers, config }]);
   return archive;
 }
