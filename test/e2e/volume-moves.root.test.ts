@@ -301,7 +301,7 @@ test("the target's disk fills up during the copy", longOnly, async () => {
     (await lab.in(target, "sh", "-c", `mkdir -p ${incoming} && mount -t tmpfs -o size=4m tmpfs ${incoming}`)).code,
     0,
   );
-  await refused(`service move ${DB}.1 ${target}`, /aborted: failed to copy: [\s\S]*No space left[\s\S]*remains on/i);
+  await refused(`service move ${DB}.1 ${target}`, /aborted: [\s\S]*No space left[\s\S]*remains on/i);
   assert.equal((await lab.in(target, "umount", incoming)).code, 0);
   assert.deepEqual([await served(), await containerOn(source)], [source, container]);
 });

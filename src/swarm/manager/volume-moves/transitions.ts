@@ -100,7 +100,7 @@ function commitIfValid(tx: Transaction, move: VolumeMove): VolumeMove {
 export function afterPass(tx: Transaction, before: VolumeMove, status: PassStatus): VolumeMove {
   const move = { ...before, passBytes: BigInt(Math.round(status.bytes)), passMs: BigInt(Math.round(status.elapsedMs)) };
   if (status.state === "running") return move;
-  if (status.state === "failed") return aborted(move, `failed to copy: ${status.error}`);
+  if (status.state === "failed") return aborted(move, status.error || "failed to copy");
   if (move.phase === FINAL) return commitIfValid(tx, move);
   const done = { ...move, precopyMs: [...move.precopyMs.slice(0, move.pass - 1), move.passMs] };
   const isTooLong = move.passMs > move.maxDowntimeMs;
