@@ -34,13 +34,13 @@ export function makeDirectory(path: string, mode: number): void {
 }
 
 /**
- * Whether a directory is empty, ignoring the entry `but`. Reads only the first entries, since a user's directory may
+ * Whether a directory is empty, ignoring entries that match `but`. Reads only the first entries, since a user's directory may
  * have millions.
  */
-export function isEmptyDirectory(path: string, but?: string): boolean {
+export function isEmptyDirectory(path: string, but?: RegExp): boolean {
   using dir = opendirSync(path, { bufferSize: 2 });
   try {
-    for (let entry = dir.readSync(); entry; entry = dir.readSync()) if (entry.name !== but) return false;
+    for (let entry = dir.readSync(); entry; entry = dir.readSync()) if (!but?.test(entry.name)) return false;
     return true;
   } catch (error) {
     // If the file system reports no d_type, Node calls lstat on the entry, which fails for a name that is not UTF-8.

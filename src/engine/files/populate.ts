@@ -5,6 +5,7 @@
  * the next daemon finishes the move.
  */
 import { execFile } from "node:child_process";
+import { createHash } from "node:crypto";
 import {
   chmodSync,
   chownSync,
@@ -19,6 +20,7 @@ import {
   utimesSync,
 } from "node:fs";
 import { readdir } from "node:fs/promises";
+import { hostname } from "node:os";
 import { dirname, join } from "node:path";
 import { promisify } from "node:util";
 import { createYielder } from "../../base/yield.ts";
@@ -35,7 +37,9 @@ const run = promisify(execFile);
 const INSIDE = ".skein-new";
 /** The name suffix of a completed staging copy. */
 const COMPLETE_SUFFIX = "-whole";
-const isEmpty = (dir: string): boolean => isEmptyDirectory(dir, INSIDE);
+const isEmpty = (dir: string): boolean => isEmptyDirectory(dir, /^\.skein-new(\.[0-9a-f]{12})?$/);
+/** Tasks on several nodes may populate a plugin's volume at once, and must not discard each other's copies. */
+const insideForHost = (): string => `${INSIDE}.${createHash("sha256").update(hostname()).digest("hex").slice(0, 12)}`;
 
 interface Copier {
   /** Creates `to` with the files of `from`. */
@@ -94,7 +98,7 @@ export async function populateIfEmpty(volume: string, from: string, subpath = ""
   if (!place) return;
   const { dir, path } = place;
   const isOnMount = isForeign || mountPointsIn(volume).some((at) => `${path}/`.startsWith(`${at}/`));
-  const copy = isOnMount ? join(dir, INSIDE) : stagingDir(volume);
+  const copy = isOnMount ? join(dir, isForeign ? insideForHost() : INSIDE) : stagingDir(volume);
   const copier = isForeign ? plainCopier : exactCopier;
   if (isOnMount) await finish(copy, dir, copier);
   if (!isEmpty(dir)) return;

@@ -1,11 +1,26 @@
 /** Volumes of a legacy plugin, with a mock that records its calls, fails, hangs and comes late. */
 import assert from "node:assert/strict";
-import { existsSync, mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from "node:fs";
+import { once } from "node:events";
+import {
+  chmodSync,
+  existsSync,
+  readFileSync,
+  statSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  rmSync,
+  writeFileSync,
+} from "node:fs";
+import { createServer } from "node:https";
+import type { AddressInfo } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { type TestContext, test } from "node:test";
 import { deferred } from "../../../src/base/async.ts";
+import { populateIfEmpty } from "../../../src/engine/files/populate.ts";
 import { volumeCreate } from "../../../src/engine/request-schemas.ts";
+import { writeCertificates } from "../../support/certificates.ts";
 import { MockVolumePlugin } from "../../support/volume-plugin.ts";
 import { eventually } from "../../support/wait.ts";
 import { request, settle, testHost } from "./fakes.ts";
@@ -176,7 +191,9 @@ test("a hung plugin delays only its users, and no local volume takes its place",
   await run("fresh:/data");
   assert.deepEqual(await names({ driver: ["mock"] }), ["mock data", "mock elsewhere"]);
   await assert.rejects(inTime(starting, 20_000), /VolumeDriver.Mount: plugin mock: no response within 120 s/);
-  await assert.rejects(inTime(create("elsewhere:/data"), 20_000), /no response within 60 s/);
+  const creating = create("elsewhere:/data");
+  await eventually("Get arrives", () => plugin.calls.some(({ verb, Name }) => verb === "Get" && Name === "elsewhere"));
+  await assert.rejects(inTime(creating, 20_000), /no response within 60 s/);
   assert.deepEqual([hasLocalFiles("data"), hasLocalFiles("elsewhere"), plugin.count("Mount")], [false, false, 1]);
 
   plugin.intercept = () => undefined;
@@ -288,4 +305,49 @@ test("plugins are advertised as they appear, stay while they restart, and other 
   other.implements = ["LogDriver"];
   await assert.rejects(volume("data", "other"), /plugin other is not a volume plugin: it implements \[LogDriver\]/);
   assert.deepEqual([plugins.volumeDrivers(), await names(), other.count("Create")], [["mock"], [], 0]);
+});
+
+test("a plugin behind TLS gets the client's certificate, and must have one of the named CA", async (t) => {
+  const { dir, volume, inTime } = await setUp(t);
+  const plugin = new MockVolumePlugin(join(dir, "remote"));
+  for (const name of ["etc", "ours", "theirs"]) mkdirSync(join(dir, name));
+  const { server, client } = await writeCertificates(join(dir, "ours"), ["server", "client"], ["127.0.0.1"]);
+  const { stranger } = await writeCertificates(join(dir, "theirs"), ["stranger"], ["127.0.0.1"]);
+  const [ca, cert, key] = [server.ca, server.cert, server.key].map((path) => readFileSync(path));
+  await using listener = createServer({ ca, cert, key, requestCert: true }, plugin.handle);
+  await once(listener.listen(0, "127.0.0.1"), "listening");
+  const Addr = `https://127.0.0.1:${(listener.address() as AddressInfo).port}`;
+  const announce = (name: string, CAFile: string) =>
+    writeFileSync(
+      join(dir, `etc/${name}.json`),
+      JSON.stringify({ Addr, TLSConfig: { CAFile, CertFile: client.cert, KeyFile: client.key } }),
+    );
+  announce("secure", client.ca);
+  announce("wrong", stranger.ca);
+  writeFileSync(join(dir, "etc/bad.spec"), "ftp://127.0.0.1");
+  await volume("data", "secure");
+  await assert.rejects(inTime(volume("other", "wrong"), 500), /plugin wrong is not reachable: .*certificate/);
+  await assert.rejects(
+    inTime(volume("other", "bad")),
+    /bad.spec: "ftp:..127.0.0.1" is not a unix, tcp, http or https URL/,
+  );
+  assert.deepEqual(readdirSync(plugin.dir), ["data"]);
+});
+
+test("populating touches neither the plugin's other volumes nor another node's copy", async (t) => {
+  const { dir } = await setUp(t);
+  const [image, volume, theirs] = [join(dir, "image"), join(dir, "data/db"), ".skein-new.0123456789ab"];
+  for (const path of [join(image, "sub"), join(volume, theirs), join(dir, "data/new")])
+    mkdirSync(path, { recursive: true, mode: 0o755 });
+  chmodSync(image, 0o710);
+  writeFileSync(join(image, "sub/file"), "text");
+  await populateIfEmpty(volume, image, "", true);
+  assert.deepEqual(readdirSync(join(dir, "data"), { recursive: true }).sort(), [
+    "db",
+    `db/${theirs}`,
+    "db/sub",
+    "db/sub/file",
+    "new",
+  ]);
+  assert.equal(statSync(volume).mode & 0o777, 0o710);
 });
