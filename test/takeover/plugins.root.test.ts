@@ -1,6 +1,6 @@
 /** A host with rclone as a legacy and as a managed plugin is converted and returns, with its containers and tasks. */
 import assert from "node:assert/strict";
-import { existsSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
+import { mkdirSync, mkdtempSync, readdirSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
@@ -14,7 +14,7 @@ import { convert, takeover } from "../support/takeover.ts";
 import { eventually } from "../support/wait.ts";
 
 const MANAGED = "localhost:5000/rclone:latest";
-const START = `echo >>/data/starts; ${IDLE}`;
+const START = `echo >/data/$(cat /proc/sys/kernel/random/uuid); ${IDLE}`;
 const scratch = mkdtempSync(join(tmpdir(), "plugins-"));
 const remote = join(scratch, "remote");
 let lab: TestLab;
@@ -27,8 +27,7 @@ function remoteDir(name: string): string {
 
 const haveStarted = (times: Record<string, number>) =>
   eventually("each has written to its remote", () => {
-    const count = (name: string, file = join(remote, name, "starts")) =>
-      existsSync(file) ? readFileSync(file).length : 0;
+    const count = (name: string) => readdirSync(join(remote, name)).length;
     assert.deepEqual(Object.fromEntries(Object.keys(times).map((name) => [name, count(name)])), times);
     return true;
   });
