@@ -38,7 +38,7 @@ import { isEmpty, isThere, keptDir, move } from "./host/files.ts";
 import { namesIn } from "../base/storage/file.ts";
 import { addDockerDigests, copyImagesToDocker } from "./host/images.ts";
 import { skeinLayers } from "./host/layers.ts";
-import { forgetPluginVolumes, PluginMove, registerPluginVolumes } from "./host/plugins.ts";
+import { forgetPluginVolumes, PluginMove, registerPluginVolumes, stillMounted } from "./host/plugins.ts";
 import { addContainers, removeContainers, withRuntime } from "./host/skein-state.ts";
 import { disposableContainers } from "./host/stored-objects.ts";
 import { COPIED, keptVolumes, outdatedIn, VolumeMove, volumesOf } from "./host/volumes.ts";
@@ -94,6 +94,8 @@ export function toDocker(ctx: TakeoverContext): ConversionPlan {
           await stopResolvers(join(config.runDir, "dns"));
           await tearDownHost(join(config.runDir, "netns"), config.meshRouting);
           for (const volume of conversion.volumes) directories.restore(volume);
+          for (const name of stillMounted(skein))
+            out.problem(`the plugin of the volume ${name} has not answered Unmount, and may still have it mounted`);
           plugins.move(conversion.plugins);
         },
       },

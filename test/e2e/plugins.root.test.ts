@@ -79,6 +79,9 @@ async function exercise(driver: string, remoteOf: (name: string) => string): Pro
   await eventually("the stack is removed", async () => (await lab.try("m", "stack", "rm", stack)).code === 0);
   await eventually("no container is left", async () => (await m.docker("ps -aq")) === "");
   await eventually("nothing is mounted", async () => (await fuseMounts()) === "");
+  // Both are unmounted when it exits.
+  await m.docker(`run --rm -v ${files}:/a -v ${stack}_data:/b ${BOX} true`);
+  assert.equal(await fuseMounts(), "");
   await m.docker(`volume rm ${files} ${stack}_data`);
   assert.deepEqual(readdirSync(join(remote, files)), ["a", "b"]);
 }

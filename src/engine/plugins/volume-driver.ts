@@ -1,12 +1,16 @@
 /** Docker's VolumeDriver protocol, for one plugin. */
 import { posix } from "node:path";
+import { Mutex, orAbort } from "../../base/async.ts";
 import { SkeinError } from "../../base/errors.ts";
 import { anything, type Decoded, dict, list, optional, str, struct } from "../../base/go-json.ts";
+import { timeLimit } from "../../base/time/clock.ts";
 import { callPlugin, type PluginEndpoint, PluginRefusal, PluginUnreachable } from "./client.ts";
 
 /** Docker's timeouts: the long one is for `Create` and `Mount`. */
 const LONG_TIMEOUT_MS = 120_000;
 const TIMEOUT_MS = 60_000;
+/** How long one `Mount` or `Unmount` can hold up the next. */
+const TURN_MS = 2_000;
 
 const remoteVolume = struct({ Name: str, Mountpoint: str, CreatedAt: str, Status: dict(anything) });
 export type RemoteVolume = Decoded<typeof remoteVolume>;
@@ -20,6 +24,7 @@ export class VolumeDriver {
   readonly #endpoint: PluginEndpoint;
   /** Maps a managed plugin's paths to the host's. Legacy plugins have none, and need a handshake instead. */
   readonly #hostPath: ((path: string) => string) | undefined;
+  readonly #turns = new Mutex();
   #isReady = false;
 
   constructor(endpoint: PluginEndpoint, hostPath?: (path: string) => string) {
@@ -55,6 +60,18 @@ export class VolumeDriver {
     return await callPlugin(this.#endpoint, `VolumeDriver.${verb}`, body, decode, ms);
   }
 
+  /** rclone deadlocks on two `Unmount` calls at once, so they take turns. A slow volume delays others only briefly. */
+  async #inTurn<T>(call: () => Promise<T>): Promise<T> {
+    if (!this.#isReady) await this.#prepare();
+    const { result } = await this.#turns.run(async () => {
+      const result = call();
+      using limit = timeLimit(this.#endpoint.clock, TURN_MS);
+      await orAbort(result, limit.signal).catch(() => {});
+      return { result };
+    });
+    return await result;
+  }
+
   #onHost(path: string): string {
     return path && (this.#hostPath?.(path) ?? path);
   }
@@ -69,13 +86,15 @@ export class VolumeDriver {
 
   /** Returns the path on this host. */
   async mount(Name: string, ID: string): Promise<string> {
-    const { Mountpoint } = await this.#call("Mount", { Name, ID }, struct({ Mountpoint: str }), LONG_TIMEOUT_MS);
+    const { Mountpoint } = await this.#inTurn(() =>
+      this.#call("Mount", { Name, ID }, struct({ Mountpoint: str }), LONG_TIMEOUT_MS),
+    );
     if (posix.isAbsolute(Mountpoint) && !Mountpoint.includes("\0")) return posix.resolve(this.#onHost(Mountpoint));
     throw new SkeinError("internal", `VolumeDriver.Mount: plugin ${this.name} returned "${Mountpoint}" as the path`);
   }
 
   async unmount(Name: string, ID: string): Promise<void> {
-    await this.#call("Unmount", { Name, ID }, anything);
+    await this.#inTurn(() => this.#call("Unmount", { Name, ID }, anything));
   }
 
   /** The protocol has no answer for "absent", so any error that the plugin reports counts as that. */

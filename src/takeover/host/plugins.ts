@@ -10,7 +10,7 @@ import { namesIn, realPath, writeFileAtomic } from "../../base/storage/file.ts";
 import { removeTree } from "../../base/storage/remove-tree.ts";
 import { checkPluginConfig } from "../../engine/plugins/config.ts";
 import { blobPath, isPluginId, type PluginRecord, readPluginRecord, unmountBelow } from "../../engine/plugins/store.ts";
-import { directoryNameOf, encodeVolume } from "../../engine/store/volume-record.ts";
+import { directoryNameOf, encodeVolume, readVolume } from "../../engine/store/volume-record.ts";
 import type { EngineClient } from "../engines/client.ts";
 import { type InspectedVolume, inspectedVolume } from "../inventory.ts";
 import { rejection } from "../swarm/findings.ts";
@@ -122,6 +122,13 @@ export function writePluginVolumes(skein: EngineRoot, volumes: readonly Inspecte
     writeFileAtomic(join(dir, "volume.json"), encodeVolume({ ...record, held: undefined, sealed: undefined }));
   }
 }
+
+/** The volumes whose `Unmount` a plugin has not answered before Skein stopped. */
+export const stillMounted = (skein: EngineRoot): string[] =>
+  namesIn(volumesOf(skein))
+    .filter((name) => isPluginRecord(skein, name))
+    .flatMap((name) => readVolume(join(volumesOf(skein), name), name) ?? [])
+    .flatMap(({ name, plugin }) => (plugin?.mountId ? name : []));
 
 /** Removes Skein's records. The volumes stay in their plugins. */
 export function forgetPluginVolumes(skein: EngineRoot, only?: readonly InspectedVolume[]): void {

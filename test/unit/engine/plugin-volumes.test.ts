@@ -22,7 +22,7 @@ import { populateIfEmpty } from "../../../src/engine/files/populate.ts";
 import { volumeCreate } from "../../../src/engine/request-schemas.ts";
 import { writeCertificates } from "../../support/certificates.ts";
 import { MockVolumePlugin } from "../../support/volume-plugin.ts";
-import { eventually } from "../../support/wait.ts";
+import { consistently, eventually } from "../../support/wait.ts";
 import { request, settle, testHost } from "./fakes.ts";
 
 const NEVER = new Promise<undefined>(() => {});
@@ -127,6 +127,19 @@ test("containers share one Mount, made at the first start; the last exit waits f
   unmounted.resolve(undefined);
   await ended;
   assert.equal(plugin.mounts.size, 0);
+});
+
+test("a plugin's mounts take turns, and one that hangs delays the next only briefly", async (t) => {
+  const { plugin, host, create } = await setUp(t);
+  const [stuck, other] = [await create("stuck:/data", "mock"), await create("other:/data", "mock")];
+  plugin.intercept = ({ verb, Name }) => (verb === "Mount" && Name === "stuck" ? NEVER : undefined);
+  host.engine.containers.start(stuck).catch(() => {});
+  await eventually("Mount arrives", () => plugin.count("Mount") === 1);
+  const starting = host.engine.containers.start(other);
+  await consistently("the next one waits", () => plugin.count("Mount") === 1, 200);
+  await host.clock.advanceAsync(2_000);
+  await starting;
+  assert.deepEqual([...plugin.mounts.values()], ["other"]);
 });
 
 test("anonymous volumes are the plugin's, and go with their container", async (t) => {
