@@ -53,6 +53,13 @@ function memoryOf(host: string): number {
   return Number(/^RssAnon:\s+(\d+)/m.exec(status)?.[1]) / 1024;
 }
 
+/** CPU seconds so far: the daemon's, and those of its subprocesses that have exited, with rsync. */
+function cpuOf(host: string): number[] {
+  const stat = readText(`/proc/${hostOf(lab.lab, host).state.daemon?.pid}/stat`);
+  const ticks = stat.slice(stat.lastIndexOf(")") + 2).split(" ");
+  return [11, 13].map((at) => (Number(ticks[at]) + Number(ticks[at + 1])) / 100);
+}
+
 async function inHost(host: string, ...command: string[]): Promise<void> {
   const { code, stderr } = await run(inside(hostOf(lab.lab, host).state, command), { timeoutMs: TIMEOUT_MS });
   // Status 24: files have vanished, as they do in a database.
@@ -100,6 +107,7 @@ async function move(name: string, title: string): Promise<void> {
   for (const host of mbit > 0 ? hosts : []) await shapeLink(lab.host(host), { rate: mbit });
   const plainMs = await plainCopy(name);
   const before = hosts.map(memoryOf);
+  const cpuBefore = hosts.map(cpuOf);
   let peaks = before;
   let firstPassMs: number | undefined;
   let view = (await api("POST", `services/${name}/move?slot=1&node=${TARGET}&maxDowntime=1h`)) as VolumeMoveView;
@@ -113,11 +121,15 @@ async function move(name: string, title: string): Promise<void> {
   assert.deepEqual([view.state, view.error, view.startError], ["moved", undefined, undefined]);
   assert.ok(firstPassMs && view.downtimeMs, "the first pass or the downtime was missed");
   const memory = hosts.map((_, index) => `${before[index]?.toFixed(0)} → ${peaks[index]?.toFixed(0)}`);
+  const cpu = hosts.map((host, index) =>
+    cpuOf(host).map((now, kind) => (now - (cpuBefore[index]?.[kind] ?? 0)).toFixed(1)).join(" + "),
+  );
   console.log(`${title} (${(view.totalBytes / 1e6).toFixed(0)} MB on disk)`);
   console.log(`  first pass: ${seconds(firstPassMs)}; plain rsync: ${seconds(plainMs)}`);
   console.log(`  first pass's rate ÷ plain rsync's: ${(plainMs / firstPassMs).toFixed(2)}`);
   console.log(`  from the request to stop until the task ran again: ${seconds(view.downtimeMs)}`);
   console.log(`  skeind's anonymous MiB on source, manager and target, before → peak: ${memory.join(", ")}`);
+  console.log(`  CPU seconds of skeind + its subprocesses on them: ${cpu.join(", ")}`);
 }
 
 async function remove(name: string): Promise<void> {
@@ -174,7 +186,7 @@ async function idleFiles(name: string, title: string, fill: (dir: string) => voi
 
 if (databaseMb > 0) await database();
 if (largeMb > 0) {
-  await idleFiles("large", `${largeMb} MB in files of 1 GB`, (dir) => {
+  await idleFiles("large", `${largeMb} MB in files of up to 1 GB`, (dir) => {
     for (let mb = 0; mb < largeMb; mb++) appendFileSync(join(dir, `part${Math.floor(mb / 1000)}`), randomBytes(1e6));
   });
 }
