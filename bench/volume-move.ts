@@ -122,7 +122,9 @@ async function move(name: string, title: string): Promise<void> {
   assert.ok(firstPassMs && view.downtimeMs, "the first pass or the downtime was missed");
   const memory = hosts.map((_, index) => `${before[index]?.toFixed(0)} → ${peaks[index]?.toFixed(0)}`);
   const cpu = hosts.map((host, index) =>
-    cpuOf(host).map((now, kind) => (now - (cpuBefore[index]?.[kind] ?? 0)).toFixed(1)).join(" + "),
+    cpuOf(host)
+      .map((now, kind) => (now - (cpuBefore[index]?.[kind] ?? 0)).toFixed(1))
+      .join(" + "),
   );
   console.log(`${title} (${(view.totalBytes / 1e6).toFixed(0)} MB on disk)`);
   console.log(`  first pass: ${seconds(firstPassMs)}; plain rsync: ${seconds(plainMs)}`);

@@ -1,13 +1,13 @@
 /** Copies volumes between two directories with the real rsync in its sandbox. */
 import assert from "node:assert/strict";
-import { execFileSync } from "node:child_process";
+import { execFileSync, spawn } from "node:child_process";
 import { randomBytes } from "node:crypto";
 import * as fs from "node:fs";
 import type { Socket } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { type TestContext, test } from "node:test";
-import { childrenOf } from "../../../src/base/process/process.ts";
+import { childrenOf, isAlive, processRef, signal } from "../../../src/base/process/process.ts";
 import { readText, TIME_MARGIN_MS } from "../../../src/base/storage/file.ts";
 import { sandboxedJobs } from "../../../src/engine/volumes/transfer/jobs.ts";
 import { mountWith, unmount } from "../../../src/kernel/mounts/mount.ts";
@@ -177,4 +177,21 @@ test("rsync has only the volume and no network, and an abort ends it while the c
     [],
   );
   assert.equal(fs.existsSync(staged), false);
+});
+
+test("rsync does not outlive a daemon that is killed", async (t) => {
+  const jobs = new URL("../../../src/engine/volumes/transfer/jobs.ts", import.meta.url);
+  const script = `const { sandboxedJobs } = await import(process.argv[1]);
+    const silent = new stream.Duplex({ read() {}, write: (_chunk, _encoding, done) => done() });
+    await sandboxedJobs.receive({ path: process.argv[2], step: "verify" }, silent, new AbortController().signal);`;
+  const path = join(disk(t, "tmpfs", 1), "..");
+  const daemon = spawn(process.execPath, ["-e", script, jobs.href, path], { stdio: "ignore" });
+  t.after(() => daemon.kill("SIGKILL"));
+  const isServing = (pid: number) => readText(`/proc/${pid}/cmdline`).includes("--daemon");
+  const rsync = await eventually("rsync runs", () => processRef(rsyncs().find(isServing) ?? 0));
+  t.after(() => signal(rsync, "SIGKILL"));
+  // It cannot notice that its connection closes.
+  signal(rsync, "SIGSTOP");
+  daemon.kill("SIGKILL");
+  await eventually("rsync is gone", () => !isAlive(rsync));
 });
