@@ -3,7 +3,6 @@ import assert from "node:assert/strict";
 import { execFileSync, spawn } from "node:child_process";
 import { randomBytes } from "node:crypto";
 import * as fs from "node:fs";
-import type { Socket } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { type TestContext, test } from "node:test";
@@ -39,6 +38,8 @@ function disk(t: TestContext, type: "ext4" | "tmpfs", megabytes: number): string
 }
 
 async function twoNodes(t: TestContext, type: "ext4" | "tmpfs", targetMegabytes = 64) {
+  // Before the disks are unmounted. A pass that a failed test leaves running would keep this process alive.
+  t.after(() => end("aborted"));
   const source = new TransferNode("a", disk(t, type, 64), sandboxedJobs);
   const target = new TransferNode("b", disk(t, type, targetMegabytes), sandboxedJobs);
   source.peer = target;
@@ -58,7 +59,8 @@ async function succeeds(node: TransferNode, request: ReturnType<typeof pass>): P
 }
 
 const descendants = (pid: number): number[] => childrenOf(pid).flatMap((child) => [child, ...descendants(child)]);
-const rsyncs = () => descendants(process.pid).filter((pid) => readText(`/proc/${pid}/comm`) === "rsync\n");
+const rsyncs = (ancestor = process.pid) =>
+  descendants(ancestor).filter((pid) => readText(`/proc/${pid}/comm`) === "rsync\n");
 
 for (const type of ["ext4", "tmpfs"] as const) {
   test(`every trap arrives intact on ${type}, and unchanged files are not sent again`, async (t) => {
@@ -150,12 +152,14 @@ test("attributes that cannot be copied and submounts are obstacles, also if they
 test("rsync has only the volume and no network, and an abort ends it while the connection stalls", async (t) => {
   const { source, path, staged, end } = await twoNodes(t, "tmpfs");
   fs.writeFileSync(join(path, "large"), randomBytes(32 * MIB));
-  source.onConnect = (socket: Socket) => {
-    const write = socket._write.bind(socket);
-    Object.assign(socket, {
-      _writev: undefined,
-      _write: (...args: Parameters<typeof write>) => void (socket.bytesWritten < 4 * MIB && write(...args)),
-    });
+  source.onConnect = (socket) => {
+    const write = socket.write.bind(socket);
+    let sent = 0;
+    socket.write = (chunk: Buffer) => {
+      sent += chunk.length;
+      if (sent > 4 * MIB) socket.cork();
+      return write(chunk);
+    };
   };
   assert.equal((await source.transfers.copy(pass(1))).state, "running");
   await eventually("the copy is under way", () => fs.existsSync(join(staged, "large")));
@@ -188,7 +192,7 @@ test("rsync does not outlive a daemon that is killed", async (t) => {
   const daemon = spawn(process.execPath, ["-e", script, jobs.href, path], { stdio: "ignore" });
   t.after(() => daemon.kill("SIGKILL"));
   const isServing = (pid: number) => readText(`/proc/${pid}/cmdline`).includes("--daemon");
-  const rsync = await eventually("rsync runs", () => processRef(rsyncs().find(isServing) ?? 0));
+  const rsync = await eventually("rsync runs", () => processRef(rsyncs(daemon.pid).find(isServing) ?? 0));
   t.after(() => signal(rsync, "SIGKILL"));
   // It cannot notice that its connection closes.
   signal(rsync, "SIGSTOP");
