@@ -91,6 +91,12 @@ test("every route responds as described", async () => {
   await check("POST images/fetch", "", { Spec: btoa("\n\x09skein/box") });
   await check("GET pins");
   await check("GET services/{id}/move/plan", "services/s_db/move/plan?slot=1&node=worker-1");
+  await docker("service update -d --no-resolve-image --constraint-rm node.role==manager s_db");
+  // With this limit it is never committed, so it can always be cancelled.
+  await check("POST services/{id}/move", "services/s_db/move?slot=1&node=worker-1&maxDowntime=1ms");
+  const { moves } = (await docked("/skein/v1/volume-moves")) as { moves: { id: string }[] };
+  await check("POST volume-moves/{id}/cancel", `volume-moves/${moves[0]?.id}/cancel`);
+  await check("GET volume-moves/{id}", `volume-moves/${moves[0]?.id}`);
   await check("GET volume-moves");
   (await hijack(engine, { method: "POST", path: "/skein/v1/nodes/worker-1/connect" })).destroy();
   await docker("node update --availability drain worker-1");
@@ -121,12 +127,6 @@ test("every route responds as described", async () => {
   // The first needs a manager's token, as `transfers/receive` does, and is part of every image transfer. The second has no document.
   assert.deepEqual(
     all.filter((route) => !tried.has(route) && route !== "POST /skein/v1/transfers/receive"),
-    [
-      "POST /skein/v1/images/send",
-      "POST /skein/v1/nodes/{id}/connect",
-      "POST /skein/v1/services/{id}/move",
-      "POST /skein/v1/volume-moves/{id}/cancel",
-      "GET /skein/v1/volume-moves/{id}",
-    ],
+    ["POST /skein/v1/images/send", "POST /skein/v1/nodes/{id}/connect"],
   );
 });
