@@ -2,6 +2,7 @@
 import { closeSync, openSync } from "node:fs";
 import { invalid } from "../base/errors.ts";
 import { mountWith } from "../kernel/mounts/mount.ts";
+import { isInUserNamespace } from "../kernel/process/user-namespace.ts";
 import { explainLayerError } from "./layer-storage.ts";
 import type { SnapshotMount } from "./rootfs.ts";
 
@@ -12,7 +13,9 @@ const LOWER = "lowerdir=";
 
 /** Mounts up to about 200 directories, topmost first. Long or unusual paths are passed as /proc/self/fd links. */
 export function mountOverlay(lower: readonly string[], options: readonly string[], target: string): void {
-  const optionsFor = (paths: readonly string[]) => [...options, `${LOWER}${paths.join(":")}`];
+  // As containerd mounts them. Otherwise the contents of deleted directories would show again.
+  const all = isInUserNamespace ? new Set([...options, "userxattr"]) : options;
+  const optionsFor = (paths: readonly string[]) => [...all, `${LOWER}${paths.join(":")}`];
   const isPlain =
     Buffer.byteLength(optionsFor(lower).join()) < MAX_OPTIONS && !lower.some((path) => /[:,\\]/.test(path));
   using open = new DisposableStack();

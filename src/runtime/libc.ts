@@ -3,6 +3,7 @@
  */
 import { getSystemErrorName } from "node:util";
 import koffi from "koffi";
+import { OVERLAY_ATTRIBUTES } from "../kernel/process/user-namespace.ts";
 
 const libc = koffi.load("libc.so.6");
 const c = {
@@ -70,10 +71,14 @@ export function attributeNames(path: Path): string[] {
   return names.split("\0").sort();
 }
 
-/** The extended attributes that are copied with a file, sorted by name: capabilities and `user.*`. */
+/** Capabilities and `user.*` belong to a file. The others are the kernel's or the file system's. */
+export const isCopiedAttribute = (name: string): boolean =>
+  name === "security.capability" || (name.startsWith("user.") && !name.startsWith(OVERLAY_ATTRIBUTES));
+
+/** The extended attributes that are copied with a file, sorted by name. */
 export function copiedAttributes(path: Path): { name: string; value: Buffer }[] {
   return attributeNames(path).flatMap((name) => {
-    if (name !== "security.capability" && !name.startsWith("user.")) return [];
+    if (!isCopiedAttribute(name)) return [];
     const length = Number(c.lgetxattr(nulTerminated(path), name, scratch, scratch.length));
     return length < 0 ? [] : { name, value: Buffer.from(scratch.subarray(0, length)) };
   });

@@ -5,6 +5,7 @@
 import { type Dirent, lstatSync, readdirSync, readFileSync, readlinkSync } from "node:fs";
 import { createYielder } from "../base/yield.ts";
 import { errnoOf } from "../base/errors.ts";
+import { OVERLAY_ATTRIBUTES } from "../kernel/process/user-namespace.ts";
 import { extendedAttribute } from "./libc.ts";
 
 export interface SnapshotMount {
@@ -142,4 +143,5 @@ export function statOf(path: string | Buffer) {
   }
 }
 
-export const isOpaque = (dir: string | Buffer): boolean => extendedAttribute(dir, "trusted.overlay.opaque") === "y";
+export const isOpaque = (dir: string | Buffer): boolean =>
+  extendedAttribute(dir, `${OVERLAY_ATTRIBUTES}opaque`) === "y";

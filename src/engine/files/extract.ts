@@ -33,7 +33,7 @@ import { promisify } from "node:util";
 import { conflict, errnoOf, invalid, messageOf, SkeinError } from "../../base/errors.ts";
 import { hexId } from "../../base/id.ts";
 import { isMountPoint, removeTree } from "../../base/storage/remove-tree.ts";
-import { setExtendedAttribute } from "../../runtime/libc.ts";
+import { isCopiedAttribute, setExtendedAttribute } from "../../runtime/libc.ts";
 import { openTar, type TarEntry, type TarHeader } from "../../runtime/tar/read.ts";
 import { type OpenDir, openInRoot } from "./rootpath.ts";
 
@@ -45,12 +45,6 @@ const raw = (name: Buffer): Raw => name.toString("latin1");
 const bytes = (name: Raw): Buffer => Buffer.from(name, "latin1");
 /** Formats a name for messages. */
 const shownAs = (name: Raw): string => JSON.stringify(bytes(name).toString());
-
-/**
- * The extended attributes that are restored. An archive must not set those of the kernel or file system (trusted.*,
- * overlayfs).
- */
-const isRestored = (attribute: string): boolean => attribute === "security.capability" || attribute.startsWith("user.");
 
 export interface ExtractOptions {
   /** The owner of all extracted files. Defaults to each entry's own. */
@@ -283,7 +277,7 @@ async function writeFile(fd: number, { pieces, size }: TarHeader, stream: TarEnt
 function setAttributes(fd: number, { xattrs }: TarHeader): void {
   for (const [name, value] of xattrs) {
     try {
-      if (isRestored(name)) setExtendedAttribute(fd, name, value);
+      if (isCopiedAttribute(name)) setExtendedAttribute(fd, name, value);
     } catch (error) {
       // Ignored as in Docker: not every file system supports extended attributes.
       if (errnoOf(error) !== "ENOTSUP" && errnoOf(error) !== "EOPNOTSUPP") throw error;

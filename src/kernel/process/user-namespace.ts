@@ -12,3 +12,11 @@ export function pingGroupRange(gidMap: string): string {
 }
 
 export const ALL_GROUPS = pingGroupRange(readFileIfAny("/proc/self/gid_map") ?? "");
+
+/** Only the initial namespace maps every ID. */
+export const isInUserNamespace = !/^\s*0\s+0\s+4294967295\s*$/.test(
+  readFileIfAny("/proc/self/uid_map") ?? "0 0 4294967295",
+);
+
+/** The prefix of overlayfs's own extended attributes. `trusted.*` is only for the initial namespace. */
+export const OVERLAY_ATTRIBUTES = isInUserNamespace ? "user.overlay." : "trusted.overlay.";

@@ -27,7 +27,7 @@ import { errnoOf, invalid } from "../../../base/errors.ts";
 import { writeFileAtomicNoSync } from "../../../base/storage/file.ts";
 import { removeTree } from "../../../base/storage/remove-tree.ts";
 import { bootId } from "../../../base/time/boot-time.ts";
-import { makeNode, setExtendedAttribute } from "../../../runtime/libc.ts";
+import { isCopiedAttribute, makeNode, setExtendedAttribute } from "../../../runtime/libc.ts";
 import { place, type Raw } from "../../files/byte-paths.ts";
 import type { FileStat, Receiver } from "./transfer.ts";
 
@@ -290,7 +290,7 @@ function summaryOf({ kind, mode, size, modified, link, device, attributes }: Fil
 }
 
 function setAttribute(fd: number, name: string, value: Uint8Array): void {
-  if (name !== "security.capability" && !name.startsWith("user.")) return;
+  if (!isCopiedAttribute(name)) return;
   try {
     setExtendedAttribute(fd, name, Buffer.from(value));
   } catch (error) {
