@@ -8,7 +8,8 @@
  */
 import { KernelError } from "../error.ts";
 import * as libc from "../libc.ts";
-import { NETLINK_NETFILTER } from "../netlink/socket.ts";
+import { makeRoomForBatches, NETLINK_NETFILTER } from "../netlink/socket.ts";
+import { isInUserNamespace } from "../process/user-namespace.ts";
 import { openNftLibrary } from "./nft-library.ts";
 
 const FD_SETSIZE = 1024;
@@ -48,6 +49,8 @@ export function loadNftLibrary() {
 export function nftSocket(): number {
   const fd = libc.socket(libc.AF_NETLINK, libc.SOCK_RAW | libc.SOCK_NONBLOCK, NETLINK_NETFILTER);
   libc.setsockopt(fd, SOL_NETLINK, NETLINK_EXT_ACK, 1);
+  // The library enlarges them only with the option that a user namespace forbids.
+  if (isInUserNamespace) makeRoomForBatches(fd);
   return fd;
 }
 

@@ -79,8 +79,8 @@ export class NetlinkSocket implements Disposable {
     // The response is normally queued before send returns. The timeout keeps a lost one from blocking the process
     // indefinitely.
     libc.setTimeoutOption(this.#fd, libc.SOL_SOCKET, SO_RCVTIMEO, RESPONSE_TIMEOUT_S);
-    setBuffer(this.#fd, "receive", RECEIVE_BUFFER);
-    if (protocol === NETLINK_NETFILTER) setBuffer(this.#fd, "send", SEND_BUFFER);
+    if (protocol === NETLINK_NETFILTER) makeRoomForBatches(this.#fd);
+    else setBuffer(this.#fd, "receive", RECEIVE_BUFFER);
     // Without CAP_ACK, an error would echo the whole request before the extended ACK.
     libc.setsockopt(this.#fd, SOL_NETLINK, NETLINK_CAP_ACK, 1);
     libc.setsockopt(this.#fd, SOL_NETLINK, NETLINK_EXT_ACK, 1);
@@ -249,4 +249,10 @@ function explanation({ type, flags, body }: NetlinkMessage): string {
   let at = 4;
   if (type === NLMSG_ERROR) at += flags & NLM_F_CAPPED ? 16 : body.readUInt32LE(4);
   return textOf(attributes(body, at), NLMSGERR_ATTR_MSG) ?? "";
+}
+
+/** Sizes a netfilter socket's buffers for the largest transaction. */
+export function makeRoomForBatches(fd: number): void {
+  setBuffer(fd, "receive", RECEIVE_BUFFER);
+  setBuffer(fd, "send", SEND_BUFFER);
 }

@@ -4,11 +4,14 @@ import { mkdtempSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { test } from "node:test";
-import { imageCache } from "../../../src/lab/demo.ts";
-import { archiveOf } from "../../../src/lab/image/library.ts";
-import { run } from "../../../src/lab/process.ts";
-import { unprivilegedHost, whyNoUnprivilegedHosts } from "../../support/unprivileged-host.ts";
-import { eventually } from "../../support/wait.ts";
+import { openNetNs } from "../../src/kernel/netns.ts";
+import { udpSocketIn } from "../../src/kernel/sockets/socket.ts";
+import { readSysctl } from "../../src/kernel/sysctl.ts";
+import { imageCache } from "../../src/lab/demo.ts";
+import { archiveOf } from "../../src/lab/image/library.ts";
+import { run } from "../../src/lab/process.ts";
+import { unprivilegedHost, whyNoUnprivilegedHosts } from "../support/unprivileged-host.ts";
+import { eventually } from "../support/wait.ts";
 
 const [ONE, TWO] = ["10.161.81.1", "10.161.81.2"];
 
@@ -24,7 +27,8 @@ test("hosts in user namespaces", { skip: await whyNoUnprivilegedHosts() }, async
     await one.ok("swarm", "init", "--advertise-addr", ONE, "--dispatcher-heartbeat", "30s");
     await two.ok("swarm", "join", "--token", await one.ok("swarm", "join-token", "-q", "worker"), `${ONE}:2377`);
     await one.ok("network", "create", "--driver", "overlay", "--attachable", "net");
-    const flags = "--network net --publish 8080:80 --constraint node.hostname==two --limit-memory 64m";
+    const flags =
+      "--network net --publish 8080:80 --publish 5353:53/udp --constraint node.hostname==two --limit-memory 64m";
     await one.ok("service", "create", "-d", "--no-resolve-image", "--name", "web", ...flags.split(" "), "skein/hello");
     await one.ok("run", "-d", "--name", "client", "--network", "net", "skein/box", "sleep", "1000");
     assert.match(await one.ok("exec", "client", "cat", "/proc/self/uid_map"), /^0\s+100000\s+65536$/);
@@ -38,6 +42,12 @@ test("hosts in user namespaces", { skip: await whyNoUnprivilegedHosts() }, async
       const page = () => from.sh(`curl -sm5 --noproxy '*' http://${to}:8080/`);
       await eventually(`${to} serves the port`, async () => (await page()).includes("Hello"));
     }
+    const pin = await two.ok("inspect", "--format", "{{.NetworkSettings.SandboxKey}}", await two.ok("ps", "-q"));
+    using task = openNetNs(`/proc/${two.pid}/root${pin}`);
+    await using server = await udpSocketIn(task, "0.0.0.0", 53);
+    server.on("message", (message, { address, port }) => server.send(message, port, address));
+    const echo = `exec 3<>/dev/udp/${ONE}/5353; echo datagram >&3; timeout 5 head -n1 <&3`;
+    await eventually("a datagram is answered", async () => (await two.sh(`bash -c '${echo}'`)) === "datagram\n");
     await one.ok("service", "update", "-d", "--no-resolve-image", "--label-add", "skein.policy.from=none", "web");
     // curl's status for a refused connection.
     await eventually("the policy refuses the client", async () => (await call("web")).code === 7);
@@ -63,4 +73,15 @@ test("hosts in user namespaces", { skip: await whyNoUnprivilegedHosts() }, async
       "/d/b /d/c /e/c",
     );
   });
+});
+
+const SET_SIZE = 30_000;
+const hasRoom = Number(readSysctl("net.core.wmem_max")) >= 2 ** 20;
+
+test("a transaction may exceed the default socket buffer", { skip: !hasRoom && "wmem_max is small" }, async () => {
+  const program = `import { rejectionOf } from "${import.meta.resolve("../../src/kernel/feature.ts")}";
+    const marks = Array.from({ length: ${SET_SIZE} }, (_, n) => n).join();
+    console.log(rejectionOf("table ip t { set s { type mark; elements = { " + marks + " }; }; }") ?? "loaded");`;
+  const { stdout, stderr } = await run(["unshare", "-rn", process.execPath, "--input-type=module", "-e", program]);
+  assert.equal(stdout, "loaded\n", stderr);
 });
