@@ -5,7 +5,7 @@ import { DOCKER_ROOT } from "../engine/containers/files/docker-root.ts";
 import { isInSharedDirectory } from "../engine/former-docker-root.ts";
 import { type InstalledPlugin, installedPlugins, pluginsOf } from "./host/plugins.ts";
 import type { EngineRoot } from "./host/volumes.ts";
-import { type Inventory, objectOf } from "./inventory.ts";
+import { type InspectedContainer, type Inventory, objectOf } from "./inventory.ts";
 import { confirm, refuse, warn } from "./swarm/findings.ts";
 import type { TakeoverFinding } from "./swarm/types.ts";
 
@@ -35,6 +35,8 @@ function managedFindings(
 export function pluginFindings(source: EngineRoot, target: EngineRoot, inventory: Inventory): TakeoverFinding[] {
   const { containers, tasks, volumes, volumeWarnings = [] } = inventory;
   const listed = new Set(volumes.map(({ Name }) => Name));
+  const isUnlisted = ({ Type, Name, Source }: InspectedContainer["Mounts"][number]) =>
+    Type === "volume" && !listed.has(Name) && !Source.endsWith(`/${Name}/_data`);
   const shared = join(pluginsOf(source), "shared");
   return [
     ...installedPlugins(source).flatMap((plugin) => managedFindings(plugin, source, target, inventory)),
@@ -42,7 +44,7 @@ export function pluginFindings(source: EngineRoot, target: EngineRoot, inventory
       confirm("volumes", `a plugin has not listed its volumes (${warning})`, "start the plugin, or remove it"),
     ),
     ...[...containers, ...tasks].flatMap((container) =>
-      container.Mounts.filter(({ Type, Name }) => Type === "volume" && !listed.has(Name)).map(({ Name }) =>
+      container.Mounts.filter(isUnlisted).map(({ Name }) =>
         confirm(objectOf(container), `${source.name} does not list its volume ${Name}`, "enable the volume's plugin"),
       ),
     ),
