@@ -1,5 +1,4 @@
 /** Builds the response of `docker inspect` for a container. */
-import { join } from "node:path";
 import { cgroupVersion } from "../../kernel/process/cgroup.ts";
 import type { Endpoint, NetworkSpec } from "../../network/types.ts";
 import { profileOf } from "../../runtime/apparmor.ts";
@@ -10,7 +9,9 @@ import { ulimitsWithDefaults } from "../defaults.ts";
 import type { Json } from "../types.ts";
 import type { Container } from "../store/container.ts";
 import { endpointOf } from "./network/endpoint.ts";
+import { etcFiles } from "./network/etc-files.ts";
 import { parseLink } from "./network/links.ts";
+import { ownerIfAny } from "./network/network-owner.ts";
 import { dnsNames, mainMac } from "./network/networking.ts";
 import { exposedPorts, hasPorts, portBindings, portMap } from "./network/ports.ts";
 import type { ContainerRecord, MountPoint, NetworkUse } from "../store/container-record.ts";
@@ -55,6 +56,12 @@ const split = (cidr: string): { address: string; prefix: number } => {
   return { address, prefix: Number(prefix) };
 };
 
+/** As in Docker, a task's container requests the addresses that the managers have assigned to the task. */
+function assignedAddresses({ task }: ContainerRecord, network: string) {
+  const request = task?.attachments.find(({ networkName }) => networkName === network)?.request;
+  return request && { IPv4Address: split(request.ipv4).address, IPv6Address: split(request.ipv6).address };
+}
+
 /** Finds a network by full id or full name. */
 type NetworkFinder = (ref: string) => NetworkSpec | undefined;
 
@@ -70,7 +77,7 @@ export function endpointDocument(
   const network = networks(use.networkId) ?? networks(key);
   const v4 = split(live.ipv4 ?? "");
   const v6 = split(live.ipv6 ?? "");
-  const ipam = settings.IPAMConfig;
+  const ipam = assignedAddresses(container.record, key) ?? settings.IPAMConfig;
   const names = network ? dnsNames(container, network, use) : [];
   return {
     IPAMConfig: ipam
@@ -136,7 +143,8 @@ function networkSettings(ctx: EngineContext, container: Container): Json {
 
 export async function inspectContainer(ctx: EngineContext, container: Container, size: boolean): Promise<Json> {
   const { record } = container;
-  const dir = ctx.registry.dir(record.id);
+  const etc = etcFiles(ctx, ownerIfAny(ctx, container) ?? container);
+  const bound = (path: string) => record.mounts.find(({ type, target }) => type === "bind" && target === path)?.source;
   const { apparmorProfile } = securityOptions(record.hostConfig.SecurityOpt);
   const layers = size ? await sizes(ctx, record, await ctx.runtime.images.finder()) : {};
   return {
@@ -146,9 +154,9 @@ export async function inspectContainer(ctx: EngineContext, container: Container,
     Args: record.args,
     State: stateDocument(container),
     Image: record.imageId,
-    ResolvConfPath: join(dir, "resolv.conf"),
-    HostnamePath: join(dir, "hostname"),
-    HostsPath: join(dir, "hosts"),
+    ResolvConfPath: bound("/etc/resolv.conf") ?? etc.resolvConf,
+    HostnamePath: bound("/etc/hostname") ?? etc.hostname,
+    HostsPath: bound("/etc/hosts") ?? etc.hosts,
     LogPath: container.log.isEnabled ? container.log.path : "",
     Name: `/${record.name}`,
     RestartCount: record.restartCount,
@@ -239,6 +247,7 @@ function hostConfigDocument({ defaults, registry }: EngineContext, record: Conta
       host.Links.map(parseLink).map(({ ref, alias }) => `/${registry.byId(ref)?.name ?? ref}:/${record.name}/${alias}`),
     ),
     SecurityOpt: orNull(host.SecurityOpt),
+    Isolation: record.task ? "default" : host.Isolation,
     ConsoleSize: host.ConsoleSize ?? [0, 0],
     BlkioDeviceReadBps: orNull(host.BlkioDeviceReadBps),
     BlkioDeviceWriteBps: orNull(host.BlkioDeviceWriteBps),

@@ -59,18 +59,18 @@ function defaultMounts(spec: ContainerSpec, shmPath: string | undefined): OciMou
       options: [...((spec.writableCgroups ?? spec.privileged) ? [] : ["ro"]), "nosuid", "noexec", "nodev"],
     },
   ];
-  if (spec.ipcMode === "host") {
-    // Not every host has message queues mounted.
-    if (existsSync("/dev/mqueue")) mounts.push(bind("/dev/mqueue", "/dev/mqueue", []));
-    mounts.push(bind("/dev/shm", "/dev/shm", []));
-    return mounts;
-  }
-  mounts.push({
+  const mqueue = {
     destination: "/dev/mqueue",
     type: "mqueue",
     source: "mqueue",
     options: ["nosuid", "noexec", "nodev"],
-  });
+  };
+  if (spec.ipcMode === "host") {
+    // A bind also works where the IPC namespace is not ours, but not every host has message queues mounted.
+    const queues = existsSync("/dev/mqueue") ? bind("/dev/mqueue", "/dev/mqueue", []) : mqueue;
+    return [...mounts, queues, bind("/dev/shm", "/dev/shm", [])];
+  }
+  mounts.push(mqueue);
   if (shmPath !== undefined) {
     mounts.push(bind(shmPath, "/dev/shm", ["nosuid", "noexec", "nodev"]));
   } else if (spec.ipcMode !== "none") {
@@ -111,7 +111,14 @@ function userMount(mount: Mount): OciMount {
   if (!wanted.some((option) => propagations.includes(option))) options.push("rprivate");
   // "rro" is the recursive form of "ro".
   if ((mount.readonly || mount.options.includes("ro")) && !wanted.includes("rro")) options.push("ro");
-  return { destination: mount.target, type: "bind", source: mount.source, options };
+  // crun would make the bind itself recursive for a recursive propagation mode.
+  const flat = options.map((option) => (propagations.includes(option) ? option.replace(/^r/, "") : option));
+  return {
+    destination: mount.target,
+    type: "bind",
+    source: mount.source,
+    options: wanted.includes("bind") ? flat : options,
+  };
 }
 
 /** Docker's default tmpfs options, each of which the user can override. */

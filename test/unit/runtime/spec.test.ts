@@ -222,3 +222,17 @@ test("the list of masked paths is stable, because tools compare inspect output",
   const then = ["/proc/timer_list", "/proc/timer_stats", "/proc/sched_debug", "/proc/scsi", "/sys/firmware"];
   assert.deepEqual(maskedPaths.slice(0, 12), [...first, ...then, "/sys/devices/virtual/powercap"]);
 });
+
+test("a bind that is not recursive gets no recursive option", () => {
+  const optionsOf = (...options: string[]) => {
+    const mounts = [{ type: "bind" as const, source: "/srv", target: "/m", readonly: false, options }];
+    return ociSpec(spec({ mounts }), around).mounts.at(-1)?.options;
+  };
+  assert.deepEqual(optionsOf(), ["rbind", "rprivate"]);
+  assert.deepEqual(optionsOf("bind"), ["bind", "private"]);
+  assert.deepEqual(optionsOf("bind", "rslave"), ["bind", "slave"]);
+});
+
+test("a container in the host's IPC namespace has /dev/mqueue, whether the host has mounted it or not", () => {
+  assert.ok(ociSpec(spec({ ipcMode: "host" }), around).mounts.some(({ destination }) => destination === "/dev/mqueue"));
+});

@@ -240,6 +240,7 @@ export function planMounts(
       if (mount.type !== "tmpfs")
         byTarget.set(mount.target, {
           ...mount,
+          mode: "",
           rw: mount.rw && !modes.includes("ro"),
           own: false,
           anonymous: false,
