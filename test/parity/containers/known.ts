@@ -1,0 +1,145 @@
+/** The differences that docs/differences.md lists, as lines of `differences()`: Skein's value, then the other one. */
+import type { Known } from "./verdict.ts";
+
+const EMPTY = String.raw`(null|\[\]|\{\}|""|0|false|absent)`;
+
+export const fromDocker: readonly Known[] = [
+  { row: "`GraphDriver.Data` is `null`", lines: [/inspect\.GraphDriver\.Data(: null ≠ absent|\.\w+: absent ≠ .*)/] },
+  {
+    row: "an unset option may be",
+    lines: [
+      String.raw`HostConfig\.(Blkio\w+|Devices|Dns\w*|Ulimits|KernelMemory(TCP)?|Mounts\.\d\.\w+Options\..*)`,
+      String.raw`NetworkSettings\.Networks\.host\.IPAMConfig`,
+    ].map((path) => new RegExp(String.raw`inspect\.${path}: ${EMPTY} ≠ ${EMPTY}`)),
+  },
+  {
+    row: "`SecurityOpt` is as requested",
+    cases: /^(privileged|host-namespaces)$/,
+    lines: [/inspect\.HostConfig\.SecurityOpt: null ≠ \["label=disable"\]/],
+  },
+  { row: "`LogPath` is set", cases: /^metadata$/, lines: [/inspect\.LogPath: ".*-json\.log" ≠ ""/] },
+  { row: "`SandboxKey` is empty", cases: /host-network$/, lines: [/inspect\.NetworkSettings\.SandboxKey: "" ≠ .*/] },
+  { row: "`Config.StopTimeout` is", cases: /^task-process$/, lines: [/inspect\.Config\.StopTimeout: 1 ≠ absent/] },
+  {
+    row: "`IPAMConfig` has only",
+    cases: /^attachable$/,
+    lines: [/inspect\..*\.IPAMConfig(: null ≠ absent|\.IPv4Address: absent ≠ .*)/],
+  },
+  {
+    row: "`inspect` shows the container's own",
+    cases: /^joined$/,
+    lines: [/inspect\.Config\.Hostname: "SHORT-ID" ≠ "peer"/],
+  },
+  {
+    row: "stores the name until that container is renamed",
+    cases: /^joined$/,
+    lines: [/inspect\.HostConfig\.\w+Mode: "container:peer" ≠ "container:PEER"/],
+  },
+  {
+    row: "have the host's name",
+    cases: /^host-namespaces$/,
+    lines: [/((exec )?env HOSTNAME|inspect\.Config\.Hostname|text \/etc\/host(s|name)): .*\bhost\b.* ≠ .*SHORT-ID.*/],
+  },
+  {
+    row: "the host name is `buildkitsandbox`",
+    cases: /^build$/,
+    lines: [
+      /(env HOSTNAME|sysctl kernel\.hostname|text \/etc\/host(s|name)): .*buildkitsandbox.* ≠ .*SHORT-ID.*/,
+      /mount \/etc\/\S+ source: .*\/build\/steps\/ID\/\S+ ≠ .*/,
+    ],
+  },
+  {
+    row: "also has the target's short ID",
+    cases: /^link$/,
+    lines: [/text \/etc\/hosts: (.*) (\S+ SHORT-ID \|) (\S+) db peer peer's ID \| ≠ \1 \3 db peer peer \| \2/],
+  },
+  { row: "has no comments", lines: [/resolv\.conf layout: [^#]* ≠ #.*/] },
+  {
+    row: "the root file system, volumes, secrets and configs are private",
+    lines: [/mount \/(data|mnt|work|anonymous|new\/dir|settings|run\/secrets\/\w+)? propagation: {2}≠ master/],
+  },
+  {
+    row: "one tmpfs for all tasks",
+    cases: /^task-secret/,
+    lines: [/mount \S+ source: skein-tasks \S+ ≠ tmpfs \S+/, /mount \S+ superblock: rw,mode=700 ≠ ro/],
+  },
+  {
+    row: "each target has its own owner and mode",
+    cases: /^task-secret-twice$/,
+    lines: [
+      /file \S+(own: regular file 400 1000:0 .* ≠ .* 444 0:0|password: regular file 444 0:0 .* ≠ .* 400 1000:0) .*/,
+    ],
+  },
+  {
+    row: "the loopback interface has no `::1`",
+    lines: [
+      /addresses of lo: (127\.0\.0\.1\/8 scope host) ≠ \1 \| ::1\/128 scope host/,
+      /sysctl net\.ipv6\.conf\.(all|default|lo)\.disable_ipv6: 1 ≠ 0/,
+    ],
+  },
+  { row: "transmit queue length is 1000", lines: [/queue length of .*: 1000 \| ≠ 0 \|/] },
+  {
+    row: "the service's networks are `eth0`",
+    cases: /^task-(overlays|ingress)$/,
+    lines: [/order of links: lo \| eth0 10\.29\.1\.N \| eth2 172\.18\.0\.N \| eth1 10\.\S+ ≠ .*/],
+  },
+  {
+    row: "ARP requests are repeated",
+    lines: [/sysctl net\.ipv4\.neigh\.\(10\.\S+\)\.(mcast_solicit: 30 ≠ 3|retrans_time(_ms)?: (100?) ≠ \d+)/],
+  },
+  {
+    row: "a routing rule for marked replies",
+    cases: /^task-ingress$/,
+    lines: [
+      /rules: (.*) 5100: from all fwmark \S+ lookup 5100 \| (.*) ≠ \1 \2/,
+      /sysctl net\.ipv4\.ip_early_demux: 0 ≠ 1/,
+      /sysctl net\.ipv4\.tcp_fwmark_accept: 1 ≠ 0/,
+    ],
+  },
+];
+
+/** crun's value, then runc's. */
+export const betweenRuntimes: readonly Known[] = [
+  { row: "keeps the runtime that it was created with", lines: [/inspect\.HostConfig\.Runtime: "crun" ≠ "runc"/] },
+  {
+    row: "tmpfs without a mode",
+    cases: /^(tmpfs|tmpfs-mounts|task-mounts)$/,
+    lines: [/file \/\w+: directory 1777 (.*) ≠ directory 7\d\d \1/, /mount \/\w+ superblock: (.*) ≠ \1,mode=7\d\d/],
+  },
+  { row: "parent directory of a mount point", lines: [/file \/new: directory 1755 (.*) ≠ directory 755 \1/] },
+  {
+    row: "leads no session",
+    lines: [/exec process leads: group 0, session 0, terminal 0 ≠ group 1, session 1, terminal 0/],
+  },
+  { row: "containerd's OOM score", sometimes: true, lines: [/exec process oom_score_adj: .*/] },
+  {
+    row: "belongs to the container's user",
+    cases: /^terminal-user$/,
+    lines: [/exec fd \d: \S+ 620 1000:5 ≠ \S+ 620 65534:5/],
+  },
+  {
+    row: "standard streams",
+    lines: [
+      /(exec )?fd \d: pipe 600 (\d+):\d+ ≠ pipe 600 \2:0/,
+      /((exec )?fd 0|file \/dev\/null): .* 666 [1-9]\d*:\d+.* ≠ .* 666 0:0.*/,
+    ],
+  },
+  {
+    row: "a bind with `private`",
+    cases: /^propagation$/,
+    lines: [/mount \/work\/below propagation: {2}≠ shared/],
+  },
+  {
+    row: "masked and read-only paths",
+    lines: [
+      /mount \/(proc\/\w+|sys(\/firmware|\/devices\/\S+)?) (superblock|source|type): .*/,
+      /mount \/proc\/[\w-]+ options: ro,relatime ≠ .*/,
+      /mount \/dev\/console options: rw,relatime ≠ rw,nosuid,noexec,relatime/,
+    ],
+  },
+  {
+    row: "masked and read-only paths",
+    sometimes: true,
+    lines: [/mount \/sys\/fs\/cgroup\S* (superblock|source): .*/, /file \/dev\/core: symbolic link .* ≠ absent/],
+  },
+];
