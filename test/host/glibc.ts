@@ -30,7 +30,7 @@ function oldSystem(): string {
       .digest("hex"),
     SYSROOT_SHA256,
   );
-  outputOf("sh", ["-ec", "busybox unzip -q sysroot.zip; tar -xf pkg-*.tar.zst"], work);
+  outputOf("sh", ["-ec", "python3 -m zipfile -e sysroot.zip .; tar -xf pkg-*.tar.zst"], work);
   using debian = new DebianSuite("bullseye", "amd64");
   const tree = join(work, "tree");
   debian.unpack(
