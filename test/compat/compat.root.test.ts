@@ -4,16 +4,16 @@ import { once } from "node:events";
 import { mkdirSync, readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, describe, test } from "node:test";
-import { formats } from "../../src/base/storage/storage-versions.ts";
 import { terminate } from "../../src/base/process/process.ts";
 import { removeTree } from "../../src/base/storage/remove-tree.ts";
+import { formats } from "../../src/base/storage/storage-versions.ts";
 import { openNetNs } from "../../src/kernel/netns.ts";
-import { tcpListenerIn } from "../support/listener.ts";
 import { down, hostOf, up } from "../../src/lab/lab.ts";
 import { run } from "../../src/lab/process.ts";
 import { labSpec } from "../../src/lab/spec.ts";
 import { ensureDaemon } from "../support/faults.ts";
 import { TestLab } from "../support/lab.ts";
+import { tcpListenerIn } from "../support/listener.ts";
 import { eventually } from "../support/wait.ts";
 import {
   build,
@@ -28,24 +28,25 @@ import {
   storedObjects,
 } from "./fixture.ts";
 import { commandLines, served } from "./interfaces.ts";
+import { checkMovedVolume, checkPlugins } from "./volumes.ts";
 
 const archives = readdirSync(FIXTURES).filter((name) => name.endsWith(".tar.zst"));
 const manifestOf = async (archive: string) =>
   JSON.parse(await must(["tar", "-xOf", join(FIXTURES, archive), "manifest.json"])) as Manifest;
+const manifests = await Promise.all(archives.map(manifestOf));
 
-test("every stored format has a fixture", async () => {
-  const manifests = await Promise.all(archives.map(manifestOf));
+test("every stored format has a fixture", () => {
   const missing = Object.entries(formats).filter(
     ([kind, version]) => !manifests.some((one) => one.formats[kind] === version),
   );
   assert.deepEqual(missing, [], "add one with test/compat/make-fixture.ts");
 });
 
-for (const archive of archives) {
+for (const [index, manifest] of manifests.entries()) {
+  const archive = archives[index] as string;
   describe(archive, () => {
     const { stateDir: root } = labSpec({ name: LAB.name, subnet: LAB.subnet, hosts: LAB.names });
     let lab: TestLab;
-    let manifest: Manifest;
 
     const serves = (host: string, port: number, body: string) =>
       eventually(
@@ -57,7 +58,6 @@ for (const archive of archives) {
       eventually("the manager leads", async () => (await lab.try("manager", "node", "ls")).code === 0);
 
     before(async () => {
-      manifest = await manifestOf(archive);
       await down(LAB.name);
       mkdirSync(root, { recursive: true, mode: 0o711 });
       await must([
@@ -110,6 +110,15 @@ for (const archive of archives) {
       assert.equal(stdout, "layer\nbuilt\n");
       assert.match(stderr, /\/etc\/removed.*No such file/);
     });
+
+    if ((manifest.formats.volume ?? 1) >= 2) {
+      test("a moved volume is served from its new node, and its old copy stays out of use", async () => {
+        await serves("manager", 8082, "rows");
+        await checkMovedVolume(lab);
+      });
+
+      test("a plugin's volume and a managed plugin have their settings", () => checkPlugins(lab));
+    }
 
     test("the build cache is used", async () => {
       assert.equal(await build(lab), manifest.builtImage);

@@ -36,6 +36,7 @@ function fieldsOf(value: unknown, path: string): string[] {
 const routes = [
   ...["status", "networks", "networks/net", "networks/front", "gossip", "services", "services/api"],
   ...["ports", "ports/8080", "ports/8081", "trace?from=client&to=api"],
+  ...["pins", "volume-moves", "old-copies"],
 ];
 
 /** Lists the JSON fields and metrics that the manager of a fixture's swarm serves. */

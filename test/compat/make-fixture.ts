@@ -5,8 +5,8 @@
 import { X509Certificate } from "node:crypto";
 import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { formats } from "../../src/base/storage/storage-versions.ts";
 import { terminate } from "../../src/base/process/process.ts";
+import { formats } from "../../src/base/storage/storage-versions.ts";
 import { hostOf } from "../../src/lab/lab.ts";
 import { ensureDaemon } from "../support/faults.ts";
 import { TestLab } from "../support/lab.ts";
@@ -25,6 +25,7 @@ import {
   USR,
 } from "./fixture.ts";
 import { commandLines, served } from "./interfaces.ts";
+import { storeVolumes } from "./volumes.ts";
 
 const [name] = process.argv.slice(2);
 const archive = join(FIXTURES, `${name}.tar.zst`);
@@ -50,7 +51,7 @@ const stop = async (host: string) => {
 const apiRuns = () =>
   eventually(
     "both tasks run",
-    async () => (await onManager("docker service ls --format '{{.Replicas}}' || true")) === "2/2",
+    async () => (await onManager("docker service ls --filter name=api --format '{{.Replicas}}' || true")) === "2/2",
     WAIT_MS,
   );
 
@@ -93,6 +94,8 @@ await onManager(`
 await apiRuns();
 await onManager(`docker service update --quiet --env-add EDITION=2 api
   docker run -d --name client ${USR} --restart always --network net --stop-signal KILL base:1 sleep 1000d`);
+
+await storeVolumes(lab);
 
 const { stateDir } = lab.host("manager");
 const root = join(stateDir, "..");
