@@ -4,6 +4,7 @@ import { test } from "node:test";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { isLong } from "../support/long-form.ts";
 import { reasonOf, stateOf } from "./invariants/observer.ts";
+import { inject } from "./scenario/faults.ts";
 import { disturb, faults, operations } from "./volume-moves/disturbances.ts";
 import { DATABASE, database, MoveWorld, mountsVolume, RESTORED_ROWS, VOLUME } from "./volume-moves/world.ts";
 
@@ -142,6 +143,18 @@ test("after its node is lost, a slot that is released with a hold starts only on
     await ended(world);
     await world.isServed();
     assert.ok(world.acknowledged >= RESTORED_ROWS && world.pinnedTo.startsWith("m"));
+  });
+});
+
+test("a restore that completes while its node is cut off is not applied, and shows as failed", async () => {
+  await MoveWorld.run(8, { a: database }, async (world) => {
+    await start(world, "replace", "slow one-shot");
+    await world.until("it runs", () => world.isRunning("job"));
+    inject(world.cluster, { fault: "partition", host: world.pinnedTo, seconds: 40 });
+    const task = await ended(world);
+    await world.isServed();
+    assert.deepEqual([stateOf(task), world.records, world.acknowledged < RESTORED_ROWS], [TaskState.FAILED, [], true]);
+    assert.match(reasonOf(task), /^node \w+ is down$/);
   });
 });
 

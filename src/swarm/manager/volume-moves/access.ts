@@ -105,11 +105,15 @@ export const isStillPinned = (move: VolumeMove, view: Reader): boolean =>
 /** Shows an abort as the failure of its job, even if that has completed: a restore that was not applied has failed. */
 export function failJob(tx: Transaction, { jobTaskId }: VolumeMove, reason: string, wall: number): void {
   const task = tx.get("task", jobTaskId);
-  if (!task?.status || !isDesiredRunning(task) || stateOf(task) > TaskState.COMPLETE) return;
+  if (!task?.status || task.desiredState > TaskState.SHUTDOWN || stateOf(task) > TaskState.COMPLETE) return;
   if (isOnNode(task)) tx.update("task", { ...task, desiredState: TaskState.SHUTDOWN, evictionReason: reason });
   else {
     const state = isOver(task) ? TaskState.FAILED : TaskState.REJECTED;
     const timestamp = timestampFromMs(wall);
-    tx.update("task", { ...task, status: { ...task.status, state, err: reason, timestamp, appliedAt: timestamp } });
+    tx.update("task", {
+      ...task,
+      evictionReason: "",
+      status: { ...task.status, state, err: reason, timestamp, appliedAt: timestamp },
+    });
   }
 }

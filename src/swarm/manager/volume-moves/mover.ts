@@ -210,7 +210,10 @@ export class VolumeMover {
     if (!isReady(this.#store.view.get("node", nodeId))) return;
     try {
       const node = this.#nodes.transfers(nodeId);
+      // The record of a job may be dropped while the node is being asked.
+      const known = allMoves(this.#store.view).map(({ id }) => id);
       for (const found of await node.unfinished()) {
+        if (known.includes(found.id)) continue;
         const { volumes } = await node.survey(found.volumes, { measure: false });
         const isSealed = found.role === "source" && volumes.some(({ state }) => state === "sealed");
         await this.#store.update((tx) => adopt(tx, nodeId, found, isSealed, this.#clock.now()));

@@ -77,7 +77,8 @@ export function advance(
   const move = allMoves(tx).find(({ id }) => id === seen.id);
   if (move?.phase !== seen.phase || move.pass !== seen.pass) return;
   const next = change(move);
-  if (next.phase === ABORTED && move.phase !== ABORTED) failJob(tx, move, next.error, wall);
+  // Also in the later steps: a job on a node that was cut off reports only then that it has completed.
+  if (next.phase === ABORTED) failJob(tx, move, next.error, wall);
   if (next !== move) writeMove(tx, next);
 }
 
