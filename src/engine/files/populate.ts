@@ -38,7 +38,7 @@ const INSIDE = ".skein-new";
 /** The name suffix of a completed staging copy. */
 const COMPLETE_SUFFIX = "-whole";
 const isEmpty = (dir: string): boolean => isEmptyDirectory(dir, /^\.skein-new(\.[0-9a-f]{12})?$/);
-/** Tasks on several nodes may populate a plugin's volume at once, and must not discard each other's copies. */
+/** Tasks on several nodes may populate shared storage at once, and must not discard each other's copies. */
 const insideForHost = (): string => `${INSIDE}.${createHash("sha256").update(hostname()).digest("hex").slice(0, 12)}`;
 
 interface Copier {
@@ -98,9 +98,10 @@ export async function populateIfEmpty(volume: string, from: string, subpath = ""
   if (!place) return;
   const { dir, path } = place;
   const isOnMount = isForeign || mountPointsIn(volume).some((at) => `${path}/`.startsWith(`${at}/`));
-  const copy = isOnMount ? join(dir, isForeign ? insideForHost() : INSIDE) : stagingDir(volume);
+  const copy = isOnMount ? join(dir, insideForHost()) : stagingDir(volume);
   const copier = isForeign ? plainCopier : exactCopier;
-  if (isOnMount) await finish(copy, dir, copier);
+  // Earlier versions staged under the bare name.
+  if (isOnMount) for (const left of [join(dir, INSIDE), copy]) await finish(left, dir, copier);
   if (!isEmpty(dir)) return;
   // The source is empty, so this only sets the directory's owner, mode and times and needs no staging.
   if (isEmpty(from)) {

@@ -176,6 +176,23 @@ test("a volume that binds an empty host directory gets the image's files atomica
   await create();
   assert.equal(read(shown, "conf"), "written");
 
+  // Two hosts that share the directory, as over NFS, stage under different names.
+  const staged: string[] = [];
+  for (const name of ["one", "two"]) {
+    const shared = join(host.root, name);
+    mkdirSync(shared);
+    const script = `
+      import { watch } from "node:fs";
+      import { populateIfEmpty } from ${JSON.stringify(import.meta.resolve("../../../src/engine/files/populate.ts"))};
+      const watcher = watch(process.argv[1], (_, file) => { console.log(file); watcher.close(); });
+      await populateIfEmpty(process.argv[1], process.argv[2]);`;
+    const steps = 'hostname "$0" && mount --bind "$3" "$3" && exec "$1" --input-type=module -e "$2" "$3" "$4"';
+    const command = ["-um", "sh", "-c", steps, name, process.execPath, script, shared, shown];
+    staged.push(execFileSync("unshare", command, { encoding: "utf8" }).split("\n")[0] ?? "");
+    assert.deepEqual(readdirSync(shared).sort(), ["conf", "dir"]);
+  }
+  assert.notEqual(staged[0], staged[1]);
+
   const { path } = await make(host, "small", { DriverOpts: { type: "tmpfs", device: "tmpfs", o: "size=64k" } });
   withFiles(host, { big: "x".repeat(100_000) });
   const user = await start(host, { host: { Binds: ["small:/other:nocopy"] } });
