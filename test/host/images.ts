@@ -12,6 +12,7 @@ import { bundledDir } from "../../src/base/process/programs.ts";
 import { Dockerd } from "../interop/support/dockerd.ts";
 import { madeOnce } from "../support/fixture-cache.ts";
 import { debianTree } from "../support/machine.ts";
+import { newerDocker } from "../support/newer-docker.ts";
 import { builtPackage, documented, root } from "../support/package.ts";
 import { eventually } from "../support/wait.ts";
 
@@ -40,6 +41,8 @@ before(async () => {
     readFileSync(join(root, "packaging/demo/Dockerfile"), "utf8"),
   )?.[1];
   const tree = madeOnce(() => debianTree("image-base", "bookworm", "apt", packages ?? ""));
+  // Docker 20.10 cannot run a privileged container on a machine that lacks a capability itself.
+  dockerd.program = newerDocker();
   await dockerd.start();
   // The build must not reach beyond this machine.
   sh("ip route delete default");

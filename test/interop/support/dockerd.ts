@@ -2,7 +2,7 @@
 import { execFile, execFileSync, spawn } from "node:child_process";
 import { existsSync, mkdtempSync, openSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
-import { join } from "node:path";
+import { dirname, join } from "node:path";
 import { promisify } from "node:util";
 import { outside } from "../../support/external-resources.ts";
 import { programsBin } from "../../support/programs.ts";
@@ -29,6 +29,8 @@ export class Dockerd implements AsyncDisposable {
   readonly bridge: string | undefined;
   readonly #made = new DisposableStack();
   #pid: number | undefined;
+  /** Another release than the default one, with its containerd in `../bin`. */
+  program: string | undefined;
 
   /** `prefix` names the namespace and the links; `subnet` like "10.211.1". */
   constructor(prefix: string, subnet: string, on: { bridge?: string; host?: number; gateway?: number } = {}) {
@@ -59,7 +61,9 @@ export class Dockerd implements AsyncDisposable {
   async startDaemon(): Promise<void> {
     const log = openSync(join(this.dir, "log"), "a");
     const options = `--data-root ${this.dir}/data --exec-root ${this.dir}/exec --pidfile ${this.dir}/pid -H unix://${this.dir}/sock`;
-    const script = `mount -t tmpfs tmpfs /run; exec ${binary} ${options}`;
+    const own = this.program && dirname(this.program);
+    const command = own ? `env PATH=${own}/../bin:${own}:$PATH ${this.program}` : binary;
+    const script = `mount -t tmpfs tmpfs /run; exec ${command} ${options}`;
     // Kill dockerd when this process exits, because an interrupted run cannot stop it.
     const bound = ["setpriv", "--pdeathsig", "KILL"];
     const child = spawn("nsenter", [`--net=/run/netns/${this.ns}`, "unshare", "-m", ...bound, "sh", "-c", script], {
