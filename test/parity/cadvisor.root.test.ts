@@ -7,6 +7,7 @@ import { globSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
 import { startDetached, terminate } from "../../src/base/process/process.ts";
+import { bundledDir } from "../../src/base/process/programs.ts";
 import { daemonCommand, inside, respondsToPing } from "../../src/lab/host.ts";
 import { hostOf } from "../../src/lab/lab.ts";
 import { debianLatest } from "../support/debian-latest.ts";
@@ -93,10 +94,12 @@ for (const signal of ["SIGTERM", "SIGKILL"] as const) {
   test(`${EARLIER} starts after ${signal}, and its containers are reported after the next upgrade`, async () => {
     const { host, state } = hostOf(lab.lab, "skein");
     const [pidfile, log] = [join(host.runDir, "earlier.pid"), join(host.runDir, `earlier-${signal}.log`)];
-    const command = [earlierDaemon(EARLIER), ...daemonCommand(host).slice(1), "--pidfile", pidfile];
+    // It would replace the bundled containerd with the host's older one, which ends the containers.
+    const programs = ["env", `PATH=${bundledDir()}:${process.env.PATH}`];
+    const command = [...programs, earlierDaemon(EARLIER), ...daemonCommand(host).slice(1), "--pidfile", pidfile];
     const pid = await lab.ok("skein", "inspect", "-f", "{{.State.Pid}}", "early");
     await stopDaemon(signal);
-    startDetached(inside(state, ["setsid", "--fork", ...command]), log);
+    startDetached(inside(state, command), log);
     await eventually(
       "the earlier daemon responds",
       async () => assert.ok(await respondsToPing(host.socket), readFileSync(log, "utf8")) === undefined,
