@@ -17,6 +17,9 @@ import { gone, unlisted } from "./containers/verdict.ts";
 /** A probe that ends early would agree with another that does. */
 const MIN_FACTS = 200;
 
+/** Docker connects a container's networks in random order, and the CLI sorts a service's by their random IDs. */
+const unordered = /^(networks|task-overlays) (order of links|text \/etc\/hosts):/;
+
 const recorders = [
   { name: "build", record: (subject: Subject) => subject.recordBuild() },
   ...cases.map((one) => ({ name: one.name, record: (subject: Subject) => subject.record(one) })),
@@ -47,7 +50,9 @@ for (const { name, record } of chosen) {
     await Promise.allSettled(runs);
     const [docker, runc, crun] = await Promise.all(runs);
     assert.ok(docker && runc && crun && docker.has("end") && docker.size > MIN_FACTS);
-    const [ofEngines, ofRuntimes] = [differences(runc, docker), differences(crun, runc)];
+    const [ofEngines = [], ofRuntimes = []] = [differences(runc, docker), differences(crun, runc)].map((lines) =>
+      lines.filter((line) => !unordered.test(`${name} ${line}`)),
+    );
     found.docker.set(name, ofEngines);
     found.crun.set(name, ofRuntimes);
     if (flags.verbose) console.error([name, ...ofEngines, `${name}, crun`, ...ofRuntimes].join("\n"));
