@@ -4,6 +4,7 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { type TestContext, test } from "node:test";
+import { crc32 } from "node:zlib";
 import { loadWithCodeCache } from "../../../src/daemon/code-cache.ts";
 
 /** A module as the bundle has it. */
@@ -47,6 +48,8 @@ test("a truncated or corrupt cache is ignored and replaced", (t) => {
   for (const bad of [Buffer.alloc(0), whole.subarray(0, 3), whole.subarray(0, whole.length / 2), altered]) {
     writeFileSync(path, bad);
     start("one");
-    assert.equal(readFileSync(path).length, whole.length);
+    // V8 does not serialize the same code to the same length each time.
+    const replaced = readFileSync(path);
+    assert.ok(replaced.length > 4 && replaced.readUInt32LE() === crc32(replaced.subarray(4)));
   }
 });
