@@ -8,6 +8,7 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { test } from "node:test";
+import { components } from "../../../packaging/programs.ts";
 import { fileURLToPath } from "node:url";
 
 const root = fileURLToPath(new URL("../../..", import.meta.url));
@@ -60,7 +61,7 @@ test("docs/dependencies.md names each package that is installed, with its versio
   const debian = [...setup.matchAll(/\b(?:packages|unpacked)="([^"]*)"/g)].flatMap(([, names = ""]) =>
     names.split(" "),
   );
-  const wanted = [...Object.keys(npm), ...debian.filter((name) => /^\w/.test(name))];
+  const wanted = [...Object.keys(npm), ...Object.keys(components), ...debian.filter((name) => /^\w/.test(name))];
   assert.deepEqual([...new Set(documented.map(([name]) => name))].sort(), [...new Set(wanted)].sort());
   for (const [name, version] of documented) if (name in npm) assert.equal(version, npm[name], name);
 });
