@@ -142,7 +142,7 @@ class ContainerdRuntime implements Runtime {
     this.#found = options.ociRuntimes ?? findRuntimes(options.defaultRuntime);
     this.#wrap = runtimeWrapper(`${options.root}/oci`, hasMixedControllers());
     this.appArmor = new AppArmor(log);
-    this.#exits = new Exits(containerd, log);
+    this.#exits = new Exits(containerd, log, systemClock, supervisor?.stopped);
     this.#stored = new StoredContainers(containerd, (id) => images.topOf(id));
     this.#containers = new TaskContainers(
       containerd,

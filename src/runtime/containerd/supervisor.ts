@@ -5,6 +5,7 @@
  */
 import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { dirname } from "node:path";
+import type { Process } from "#proto/containerd/v1/types/task_pb.js";
 import { ProcessSupervisor, terminateThenKill, type Launched } from "../../base/process/process-supervisor.ts";
 import { type Clock, sleep, systemClock } from "../../base/time/clock.ts";
 import { errnoOf, unavailable } from "../../base/errors.ts";
@@ -15,6 +16,7 @@ import { type ProcessRef, processRef } from "../../base/process/process.ts";
 import { fileIdentity, newestProgram } from "../../base/process/programs.ts";
 import { type Containerd, SNAPSHOTTER } from "./client.ts";
 import { containerdConfig, containerdEnvironment, type ContainerdPaths } from "./config.ts";
+import { stoppedTasks } from "./stopped-tasks.ts";
 import { containerdBinary, installedVersion, Upgrades } from "./upgrades.ts";
 
 /**
@@ -40,6 +42,8 @@ export class Supervisor implements AsyncDisposable {
   #version = "";
   /** containerd had died or was upgraded, and responds again. */
   onRestart: (() => void) | undefined;
+  /** The tasks that had exited when containerd was started, by container. Their reader removes them. */
+  readonly stopped = new Map<string, Process>();
 
   constructor(paths: ContainerdPaths, client: Containerd, log: Logger, clock: Clock = systemClock) {
     this.#paths = paths;
@@ -101,6 +105,8 @@ export class Supervisor implements AsyncDisposable {
     for (const dir of [paths.root, paths.state, dirname(paths.socket), dirname(paths.log)]) {
       mkdirSync(dir, { recursive: true, mode: 0o711 });
     }
+    for (const [id, task] of await stoppedTasks(paths.state, this.#client.namespace)) this.stopped.set(id, task);
+    signal.throwIfAborted();
     rmSync(paths.socket, { force: true });
     writeFileSync(paths.config, containerdConfig(paths), { mode: 0o600 });
     this.#binary = installedBinary();
@@ -145,7 +151,7 @@ export class Supervisor implements AsyncDisposable {
   /** containerd keeps running when a plugin fails to load, so call every service that Skein needs. */
   async #probe(): Promise<void> {
     const { content, images, leases, snapshots, tasks } = this.#client;
-    const call = this.#client.call({ timeoutMs: 5_000 });
+    const call = this.#client.call({ timeoutMs: READY_TIMEOUT });
     const none = ["name==none"];
     const drain = async (stream: AsyncIterable<unknown>) => {
       for await (const _each of stream);

@@ -332,7 +332,7 @@ export class TaskContainers {
       const live = this.#live.get(id);
       if (live) return live;
       const exit = this.#exits.expect(id);
-      let process = await this.#queryTask(id);
+      let process = (await this.#queryTask(id)) ?? this.#exits.stoppedTask(id);
       for (let times = 1; process?.status === Status.UNKNOWN; times++) {
         if (times === MAX_QUERY_ATTEMPTS) {
           this.#exits.forget(id);

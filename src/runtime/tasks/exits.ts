@@ -5,7 +5,7 @@
 import { fromBinary } from "@bufbuild/protobuf";
 import { type Timestamp, timestampDate } from "@bufbuild/protobuf/wkt";
 import { TaskExitSchema, TaskOOMSchema } from "#proto/containerd/events/task_pb.js";
-import { Status } from "#proto/containerd/v1/types/task_pb.js";
+import { type Process, Status } from "#proto/containerd/v1/types/task_pb.js";
 import { type Deferred, deferred } from "../../base/async.ts";
 import { type Clock, sleep, systemClock } from "../../base/time/clock.ts";
 import { errnoOf, messageOf } from "../../base/errors.ts";
@@ -61,8 +61,11 @@ export class Exits {
   #cancelPoll: () => void;
   /** Waiters whose process was gone at the previous poll. */
   #gone = new Set<Waiter>();
+  #stopped: Map<string, Process>;
 
-  constructor(containerd: Containerd, log: Logger, clock: Clock = systemClock) {
+  /** `stopped` has the tasks that containerd may have deleted when it started. */
+  constructor(containerd: Containerd, log: Logger, clock: Clock = systemClock, stopped = new Map<string, Process>()) {
+    this.#stopped = stopped;
     this.#containerd = containerd;
     this.#log = log;
     this.#clock = clock;
@@ -102,11 +105,18 @@ export class Exits {
     const key = keyOf(id, execId);
     this.#waiters.get(key)?.exit.resolve(exit);
     this.#waiters.delete(key);
+    if (!execId) this.#stopped.delete(id);
+  }
+
+  /** The container's task as its shim reported it, if it exited while containerd was down and that is not settled yet. */
+  stoppedTask(id: string): Process | undefined {
+    return this.#stopped.get(id);
   }
 
   /** Forgets a container that has been removed. */
   drop(id: string): void {
     this.#oom.delete(id);
+    this.#stopped.delete(id);
   }
 
   wasOomKilled(id: string): boolean {
@@ -181,7 +191,8 @@ export class Exits {
     const call = this.#containerd.call({ timeoutMs: CALL_TIMEOUT_MS });
     try {
       const found = await ifFound(this.#containerd.tasks.get({ containerId: id, execId }, call));
-      const process = found?.process;
+      const stopped = this.#stopped.get(id);
+      const process = found?.process ?? (!execId && stopped?.pid === pid ? stopped : undefined);
       if (process?.status === Status.STOPPED) {
         this.settle(id, execId, { exitCode: process.exitStatus, exitedAt: isoOf(process.exitedAt) });
       } else if (!process && pid !== 0) {
