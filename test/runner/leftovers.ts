@@ -53,7 +53,10 @@ async function killAll(isDoomed: Doomed): Promise<void> {
   for (let all = processesOf(isDoomed); all.length > 0; all = processesOf(isDoomed)) {
     // A shim's socket is always in containerd's default directory, and a paused container cannot be killed.
     const sockets = all.map(
-      ({ pid }) => /^unix:\/\/(\/run\/containerd\/s\/\w+)$/.exec(readProc(pid, "cwd/address"))?.[1],
+      ({ pid }) =>
+        /unix:\/\/(\/run\/containerd\/s\/\w+)/.exec(
+          readProc(pid, "cwd/bootstrap.json") || readProc(pid, "cwd/address"),
+        )?.[1],
     );
     const freezers = all.map(({ pid }) => /:freezer:\/(skein.+)/.exec(readProc(pid, "cgroup"))?.[1]);
     for (const name of freezers) if (name) thawCgroup(name);

@@ -26,7 +26,7 @@ async function makeAndWait(report: string): Promise<void> {
   await b.runtime.pause("paused");
   const shim = parentOf(paused.pid) ?? 0;
   const containerd = Number(readFileSync(`${b.dir}/run/containerd/containerd.pid`, "utf8"));
-  const socket = readFileSync(`/proc/${shim}/cwd/address`, "utf8").replace("unix://", "");
+  const socket = JSON.parse(readFileSync(`/proc/${shim}/cwd/bootstrap.json`, "utf8")).address.replace("unix://", "");
   const processes = [process.pid, containerd, shim, paused.pid].map(processRef);
   const paths = [tmpdir(), `/run/netns/${netns}`, socket];
   writeFileSync(`${report}.new`, JSON.stringify({ processes, paths, cgroup: b.cgroupParent }));
