@@ -126,7 +126,7 @@ finish_installation() {
   drop_releases_but "$release"
 }
 
-has_containers() { grep -qsazx -e '/run/skein/containerd/containerd\.sock' /proc/[0-9]*/cmdline; }
+has_containers() { grep -qsazx -e '/run/skein/containerd/containerd/containerd\.sock' /proc/[0-9]*/cmdline; }
 
 # Stops the containers, as a host shutdown does, because no daemon would manage them after a removal.
 stop_everything() {
