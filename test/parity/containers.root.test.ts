@@ -45,7 +45,10 @@ after(() => cleanup.disposeAsync());
 
 for (const { name, record } of chosen) {
   test(name, async () => {
-    const runs: Promise<Facts>[] = subjects.map(record);
+    // crun runs last, because its exec briefly changes the owner of the /dev/null that all three hosts share.
+    const runs: Promise<Facts>[] = subjects.slice(0, -1).map(record);
+    await Promise.allSettled(runs);
+    runs.push(...subjects.slice(-1).map(record));
     // A failure on one host must not start the next case while the others are still busy.
     await Promise.allSettled(runs);
     const [docker, runc, crun] = await Promise.all(runs);
