@@ -278,7 +278,7 @@ export interface ControlApi {
    * With `hold`, it waits for a job to restore them.
    */
   releaseSlot(id: string, slot: bigint, hold?: boolean): Promise<void>;
-  /** What a move of the slot's volumes would take along. Without a target, only the rest is checked. */
+  /** What a move of the slot's volumes would include. Without a target, only the rest is checked. */
   previewVolumeMove(id: string, slot: bigint, targetNodeId: string): StoredMovePlan;
   /** Starts a move, of which the caller sets the id, slot, target and options. `cluster()` has its progress. */
   createVolumeMove(move: VolumeMove): Promise<void>;

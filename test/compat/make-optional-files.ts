@@ -51,7 +51,7 @@ await eventually(
     existsSync(flows) &&
     readdirSync(flows).some((day) => day.endsWith(".json") && readFileSync(join(flows, day), "utf8").includes('"api"')),
 );
-// The lab's dockerd has the environment and the paths of whoever runs this.
+// The lab's dockerd has the environment and the paths of the machine that runs this.
 const journal = JSON.parse(readFileSync(journalPath(stateDir), "utf8"));
 journal.docker.env = ["LANG=C.UTF-8"];
 journal.docker.command[0] = "/usr/sbin/dockerd";

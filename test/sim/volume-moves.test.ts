@@ -137,7 +137,7 @@ test("a final pass that outlasts the maximum downtime is given up, and the task 
   });
 });
 
-test("a target that is lost for good blocks neither the service nor a move to another node", async () => {
+test("a target that is permanently lost blocks neither the service nor a move to another node", async () => {
   await MoveWorld.run(5, { a: { ...database, constraint: "node.role==manager" } }, async (world) => {
     await world.perform({ do: "edit and deploy", service: "a", change: { constraint: undefined as never } });
     const off = world.points.on(

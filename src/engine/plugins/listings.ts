@@ -14,7 +14,7 @@ import { PluginRefusal } from "./client.ts";
 import type { VolumeDrivers } from "./drivers.ts";
 import type { RemoteVolume, VolumeDriver } from "./volume-driver.ts";
 
-const PATIENCE_MS = 10_000;
+const TIMEOUT_MS = 10_000;
 const RETRY_MS = 1_000;
 
 export interface PluginListing {
@@ -82,7 +82,7 @@ export class Listings {
   async #ask<T>(driver: VolumeDriver, question: () => Promise<T>): Promise<T> {
     const silence = new Error(`plugin ${driver.name} is not responding`);
     if (this.#silent.has(driver)) throw silence;
-    using limit = timeLimit(this.#clock, PATIENCE_MS, this.#signal);
+    using limit = timeLimit(this.#clock, TIMEOUT_MS, this.#signal);
     try {
       return await orAbort(question(), limit.signal);
     } catch (error) {

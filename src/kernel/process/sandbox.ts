@@ -52,7 +52,7 @@ export function asInit<T>(start: () => T): T {
 }
 
 /**
- * Moves the calling thread into the sandbox for good. It keeps its own capabilities. Asynchronous file operations run on
+ * Permanently moves this thread into the sandbox. It keeps its own capabilities. Asynchronous file operations run on
  * other threads and would see the host's files, so they must not be used afterwards.
  */
 export function enterSandbox({ data, programs, files, capabilities }: SandboxSpec): void {

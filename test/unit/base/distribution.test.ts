@@ -25,7 +25,7 @@ test("a package is named as the distribution, or the first one that it resembles
   }
 });
 
-test("modules come from whoever owns the kernel", () => {
+test("modules come from the owner of the kernel", () => {
   assert.equal(moduleSource(host("ubuntu debian", "6.8.0-aws")), "run `apt-get install linux-modules-extra-6.8.0-aws`");
   assert.equal(moduleSource(host("almalinux rhel", "5.14.0")), "run `dnf install kernel-modules-extra-5.14.0`");
   assert.match(moduleSource(host("ubuntu debian", "6.6.87.2-microsoft-standard-WSL2")), /wsl --update/);

@@ -33,7 +33,7 @@ test("policy needs either way of tracking bridged connections, and the guards ne
   assert.deepEqual(missingOn(undefined, "", ["bridgeConntrack", "bridgeNetfilter"]), { policy: "nf_conntrack_bridge" });
 });
 
-test("rules that fail although their modules are there are blamed on whoever rejected them", () => {
+test("rules that fail although their modules are there are blamed on the component that rejected them", () => {
   assert.deepEqual(missingOn(/set bound \{/), each("kernel", "mesh", "affinity"));
   assert.deepEqual(missingOn(/@th,64,128/, "Error: syntax error"), each("library", "guards", "policy"));
 });

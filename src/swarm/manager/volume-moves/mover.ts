@@ -23,7 +23,7 @@ import { aborted, adopt, advance, afterPass, nextPass, recovered, sealed, stoppe
 const DEBOUNCE_MS = 1;
 const POLL_MS = 500;
 /** How long a request may keep failing before the move is aborted. It outlasts a restart of the node's daemon. */
-const PATIENCE_MS = 15_000;
+const RETRY_TIMEOUT_MS = 15_000;
 const MAX_RETRY_MS = 30_000;
 /** Progress is stored, so that every manager can report it. A long pass does so this rarely. */
 const MAX_PROGRESS_MS = 10_000;
@@ -142,7 +142,7 @@ export class VolumeMover {
           step: name,
           error: messageOf(error),
         });
-      if (isUnderWay(move) && now - since >= PATIENCE_MS) {
+      if (isUnderWay(move) && now - since >= RETRY_TIMEOUT_MS) {
         await write((stored) => aborted(stored, `failed to ${name}: ${messageOf(error)}`)).catch(() => {});
       }
     } finally {
@@ -220,7 +220,7 @@ export class VolumeMover {
       }
     } catch (error) {
       this.#log.debug("failed to list a node's volume transfers; retrying", { node: nodeId, error: messageOf(error) });
-      this.#unasked.set(nodeId, this.#clock.steady() + PATIENCE_MS);
+      this.#unasked.set(nodeId, this.#clock.steady() + RETRY_TIMEOUT_MS);
       this.#loop.mark();
     }
   }

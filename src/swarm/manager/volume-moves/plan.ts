@@ -1,4 +1,4 @@
-/** What a move would take along, and why it cannot be made, as far as the store tells. Pure. */
+/** What a move would include, and why it cannot be made, according to the store. Pure. */
 import type { Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
 import { Mount_Type, NodeRole, NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";

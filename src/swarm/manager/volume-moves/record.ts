@@ -28,7 +28,7 @@ export const isMove = ({ kind }: VolumeMove): boolean => kind === VolumeMove_Kin
 export const admitsJob = ({ kind, phase, pass }: VolumeMove): boolean =>
   kind === VolumeMove_Kind.STOP ? phase === FINAL : kind === VolumeMove_Kind.REPLACE && phase === COPYING && pass > 0;
 
-/** Whether a record keeps others from these volumes. An aborted one does not: its node may be gone for good. */
+/** Whether a record keeps others from these volumes. An aborted one does not: its node may never return. */
 export function blocksAccess(move: VolumeMove, volumes: readonly string[]): boolean {
   const isOpen = move.phase !== ABORTED && (isUnderWay(move) || !move.targetEnded);
   return isOpen && move.volumes.some((volume) => volumes.includes(volume));

@@ -4,7 +4,7 @@
  *     COPYING ──> STOPPING ──> FINAL ──> COMMITTED: end on the target, then on the source
  *        └───────────┴───────────┴─────> ABORTED:   end on both
  *
- * The source is sealed before the final pass, and the target's copy cannot be mounted before its `end`. A node is told an
+ * The source is sealed before the final pass, and the target's copy cannot be mounted before its `end`. A node is sent an
  * outcome only once that is stored, so at most one copy can be mounted, whatever fails.
  */
 import { type Task, type VolumeMove, VolumeMove_Kind, VolumeMove_Phase } from "#proto/docker/swarmkit/objects_pb.js";
