@@ -33,10 +33,16 @@ interface Progress {
   readonly deadline?: string;
 }
 
+/** Like `useRefresh`, but quick while something moves. */
+export function useMoveRefresh() {
+  const [isMoving, setMoving] = useState(false);
+  const [tick, refresh] = useRefresh(isMoving ? MOVING_MS : IDLE_MS);
+  return { tick, refresh, setMoving };
+}
+
 /** Polls quickly while tasks move. `when` restarts it. */
 function useProgress(path: string, when: unknown): Progress | undefined {
-  const [isMoving, setMoving] = useState(false);
-  const [tick] = useRefresh(isMoving ? MOVING_MS : IDLE_MS);
+  const { tick, setMoving } = useMoveRefresh();
   const { value } = useApi<Progress>(path, `${tick}/${when}`);
   useEffect(() => setMoving(value?.finished === false), [value]);
   return value;

@@ -1,16 +1,14 @@
 /** A service's pinned slots, the dialog that previews the move of one, and the progress of its moves. */
 import { useEffect, useState } from "preact/hooks";
 import type { ServiceRow } from "../../src/diagnostics/rows/types.ts";
-import { apiRequest, useApi, useRefresh } from "../api.ts";
+import { apiRequest, useApi } from "../api.ts";
 import { usePermission } from "../capabilities.ts";
 import { byName, bytes, count, duration, list, reasonIn } from "../format.ts";
 import { nodeAt } from "../router.ts";
 import { useTopic } from "../subscriptions.ts";
 import { Action, CheckField, Opener, TextField } from "./action.tsx";
 import { Command, Failure, Reason, Table } from "./common.tsx";
-
-const MOVING_MS = 1_000;
-const IDLE_MS = 15_000;
+import { useMoveRefresh } from "./moves.tsx";
 
 interface PinnedSlot {
   readonly serviceId: string;
@@ -81,8 +79,7 @@ function detailOf(move: VolumeMove): string {
 
 export function PinnedVolumes({ service }: { readonly service: ServiceRow }) {
   const owns = usePermission("own");
-  const [isMoving, setMoving] = useState(false);
-  const [tick, refresh] = useRefresh(isMoving ? MOVING_MS : IDLE_MS);
+  const { tick, refresh, setMoving } = useMoveRefresh();
   const when = `${tick}/${service.running}/${service.version}`;
   const all = useApi<{ moves: VolumeMove[] }>("/api/volume-moves", when).value?.moves ?? [];
   const moves = all.filter((move) => move.service === service.name);
