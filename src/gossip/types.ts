@@ -6,6 +6,36 @@
 import type { Logger } from "../base/log.ts";
 import type { Clock } from "../base/time/clock.ts";
 
+/** Why a message is counted as dropped or ignored. */
+export const DROP_REASONS = [
+  "undecryptable",
+  "label",
+  "crc",
+  "malformed",
+  "truncatedCompound",
+  "unknownType",
+  "streamLimit",
+  "streamFailed",
+  "streamPlain",
+  "streamTooLarge",
+  "streamUndecryptable",
+  "streamMalformed",
+  "badVersion",
+  "badIncarnation",
+  "badAddress",
+  "conflict",
+  "full",
+  "pingForOther",
+  "dbMalformed",
+  "absurdTime",
+  "aboutUs",
+  "notInNetwork",
+  "ownerUnknown",
+  "attachmentsFull",
+  "pendingFull",
+  "tablesFull",
+] as const;
+
 /** A swarm bootstrap key (`docker.swarmkit.v1.EncryptionKey`, subsystem "networking:gossip"). */
 export interface GossipKey {
   /** 16 bytes. */

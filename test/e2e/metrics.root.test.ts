@@ -83,6 +83,10 @@ test("promtool objects only to Docker's own metric names", async () => {
   }
 });
 
+test("a counter is exported before its first event", async () => {
+  assert.match(await page("two"), /^skein_gossip_dropped_total\{reason="tablesFull"\} 0$/m);
+});
+
 test("external changes to a host's network are counted", async () => {
   await lab.in("two", "ip", "link", "set", "docker0", "down");
   const total = async () =>

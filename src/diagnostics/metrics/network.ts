@@ -1,5 +1,5 @@
 /** Network metrics: gossip, convergence, drift repairs, path MTU, conntrack, load balancers and DNS. */
-import type { NetworkController } from "../../network/types.ts";
+import { DROP_REASONS, type NetworkController } from "../../network/types.ts";
 import { byLabel, counter, gauge, type MetricFamily, withAlias } from "./text.ts";
 
 const count = <T>(items: readonly T[], by: (item: T) => string, known: readonly string[]): Map<string, number> => {
@@ -7,6 +7,10 @@ const count = <T>(items: readonly T[], by: (item: T) => string, known: readonly 
   for (const item of items) counts.set(by(item), (counts.get(by(item)) ?? 0) + 1);
   return counts;
 };
+
+/** A counter that appeared only with its first event would hide that event from `increase()`. */
+const fromZero = (known: readonly string[], counts: Readonly<Record<string, number>>) =>
+  new Map([...known.map((name) => [name, 0] as const), ...Object.entries(counts)]);
 
 /** The gossip statistics that are gauges rather than counters. */
 const levels = ["peers", "failedPeers", "networks", "entries"];
@@ -36,7 +40,7 @@ function gossipMetrics({ view }: NetworkController): MetricFamily[] {
       "skein_gossip_dropped_total",
       "Number of dropped gossip messages by reason.",
       "reason",
-      Object.entries(gossip.dropped),
+      fromZero(DROP_REASONS, gossip.dropped),
     ),
     byLabel(
       "gauge",
@@ -89,10 +93,7 @@ export function networkMetrics(network: NetworkController): MetricFamily[] {
       "skein_repairs_total",
       "Number of repairs of kernel network state that another program changed, by kind.",
       "kind",
-      [
-        ...count([] as string[], String, ["link", "address", "route", "table"]),
-        ...Object.entries(repairs.byKind),
-      ].reduce((all, [kind, value]) => all.set(kind, value), new Map<string, number>()),
+      fromZero(["link", "address", "route", "table"], repairs.byKind),
     ),
     {
       name: "skein_path_mtu_bytes",

@@ -1,8 +1,17 @@
+import type { DROP_REASONS } from "../types.ts";
+
+/** Refuses a reason that is not listed. */
+type Checked<Name> = Name extends `${"dropped" | "ignored"}.${infer Reason}`
+  ? Reason extends (typeof DROP_REASONS)[number]
+    ? Name
+    : never
+  : Name;
+
 /** Event counters, mainly for dropped messages by reason. */
 export class Counters {
   readonly #counts = new Map<string, number>();
 
-  add(name: string, by = 1): void {
+  add<Name extends string>(name: Name & NoInfer<Checked<Name>>, by = 1): void {
     this.#counts.set(name, (this.#counts.get(name) ?? 0) + by);
   }
 
