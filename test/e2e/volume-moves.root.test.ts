@@ -147,11 +147,12 @@ async function removeOldCopies(host: string): Promise<void> {
 async function runJob(name: string, state: RegExp): Promise<void> {
   const earlier = await tasks(name, "{{.ID}}");
   await manager(`service scale -d ${name}=1`);
-  await eventually(
-    `${name} has a new task`,
-    async () => !earlier.includes((await tasks(name, "{{.ID}}")).slice(0, 25)),
-  );
-  await shows(name, state);
+  // The CLI sorts the first slot of a job by node ID, so the new task need not come first.
+  await eventually(`a new task of ${name} shows ${state}`, async () => {
+    const lines = (await tasks(name, "{{.ID}} {{.Node}} {{.CurrentState}} {{.Error}}")).split("\n");
+    const added = lines.find((line) => !earlier.includes(line.slice(0, 25)));
+    return assert.match(added?.slice(26) ?? "", state) ?? true;
+  });
 }
 
 const load = (host: string, archive: string) =>
