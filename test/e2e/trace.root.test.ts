@@ -7,6 +7,7 @@ import { readFileSync } from "node:fs";
 import { after, before, test } from "node:test";
 import type { Trace } from "../../src/diagnostics/trace/types.ts";
 import { openNft } from "../../src/kernel/netfilter/nft.ts";
+import { openNftTrace } from "../../src/kernel/netfilter/nft-trace.ts";
 import { openNetNs } from "../../src/kernel/netns.ts";
 import { udpSocketIn } from "../../src/kernel/sockets/socket.ts";
 import { tcpListenerIn } from "../support/listener.ts";
@@ -149,6 +150,14 @@ test("servers notice nothing of concurrent TCP and UDP probes, and nothing stays
   await eventually("the server gets a real datagram", async () => noticed.length > 0);
   assert.deepEqual(noticed, ["datagram real"]);
   await eventually("the taps and the table are gone", async () => leftIn(ns.db).length + leftIn(ns.beta).length === 0);
+});
+
+test("on a path without loss, the pings that count it cause no nftables trace events", async () => {
+  using events = openNftTrace(ns.far);
+  assertTrace(await trace("box", "far"), 0, /reaches far/);
+  const packets = new Set(events.read().map(({ headers }) => headers.toString("hex")));
+  // A round has 40 pings. Reading their events would block the daemon, for a time that grows with the cube of the watches.
+  assert.ok(packets.size > 0 && packets.size < 40, `${packets.size} packets were traced`);
 });
 
 function leftIn(where: NetNs): string[] {

@@ -18,7 +18,7 @@ import type { Node } from "#proto/docker/swarmkit/objects_pb.js";
 import { programSetupOf } from "./program-setup.ts";
 
 const QUICK_STEP_MS = 4_000;
-/** For the steps that wait for packets. */
+/** For the steps that wait for packets, or enter several namespaces. */
 const SLOW_STEP_MS = 9_000;
 
 export interface TraceNode {
@@ -65,9 +65,9 @@ function remoteAgent(ctx: EngineContext, control: ControlApi, node: Node): Trace
     locate: remote("locate"),
     plan: remote("plan", SLOW_STEP_MS),
     ports: remote("ports"),
-    watch: remote("watch"),
+    watch: remote("watch", SLOW_STEP_MS),
     send: remote("send", SLOW_STEP_MS),
-    collect: remote("collect"),
+    collect: remote("collect", SLOW_STEP_MS),
     measure: remote("measure", SLOW_STEP_MS),
   };
 }

@@ -121,8 +121,8 @@ function received(fd: number, buffer: Buffer, flags = 0): number {
 
 /** A socket that stays open for many echoes to one address. The kernel queues what arrives until it is read. */
 export interface EchoSocket extends Disposable {
-  /** A packet that cannot be sent counts as lost. */
-  send(size: number): void;
+  /** A packet that cannot be sent counts as lost. `tag` replaces the socket's. */
+  send(size: number, tag?: number): void;
   /** What arrived from the address since the last call: its own requests, and the sizes of its replies. */
   read(): { readonly requests: number; readonly replies: readonly number[] };
 }
@@ -131,9 +131,9 @@ export function echoSocket(ends: Pick<EchoOptions, "from" | "to" | "ns" | "tag">
   const family = familyOf(ends.to);
   const fd = ends.ns ? ends.ns.run(() => open(ends)) : open(ends);
   return {
-    send(size) {
+    send(size, tag = ends.tag) {
       try {
-        libc.send(fd, request(family, size, ends.tag));
+        libc.send(fd, request(family, size, tag));
       } catch {
         // Unreachable, too big, or dropped by a local firewall.
       }

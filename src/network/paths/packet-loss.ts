@@ -11,15 +11,23 @@ const POLL_MS = 20;
 /** Fewer in a round are no pattern. */
 const MIN_LOST = 2;
 
-/** Reports none unless two rounds both lose some, so that an outage that has just ended does not count. */
-export async function countLoss(socket: EchoSocket, clock: Clock, signal?: AbortSignal): Promise<PacketLoss> {
-  const round = async () => {
+/**
+ * Reports none unless two rounds both lose some, so that an outage that has just ended does not count. `firstTag`
+ * replaces the socket's tag in the first round.
+ */
+export async function countLoss(
+  socket: EchoSocket,
+  clock: Clock,
+  signal?: AbortSignal,
+  firstTag?: number,
+): Promise<PacketLoss> {
+  const round = async (tag?: number) => {
     // The socket also gets the replies to other pings to the address, which the size sets apart.
     const size = randomInt(101, 400);
     let lost = PINGS;
     const read = () => (lost -= socket.read().replies.filter((one) => one === size).length);
     for (let sent = 0; sent < PINGS; sent++) {
-      socket.send(size);
+      socket.send(size, tag);
       await sleep(clock, INTERVAL_MS, signal);
       read();
     }
@@ -27,7 +35,7 @@ export async function countLoss(socket: EchoSocket, clock: Clock, signal?: Abort
       await sleep(clock, POLL_MS, signal);
     return Math.max(0, lost);
   };
-  const first = await round();
+  const first = await round(firstTag);
   if (first < MIN_LOST || first === PINGS) return { sent: PINGS, lost: first === PINGS ? PINGS : 0 };
   const second = await round();
   if (second === PINGS) return { sent: PINGS, lost: PINGS };

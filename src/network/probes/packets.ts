@@ -20,6 +20,9 @@ export const TOKEN_MASK = 0xffffff00;
 /** Where a tag can be: in a transport header that is bare, behind IPv4 or IPv6, or in a tunnel of either family. */
 export const tagOffsets = [0, 20, 40, 70, 90, 110].flatMap((header) => [header + 4, header + 8]);
 
+/** Packets with this index cause no nftables trace events. Each other packet causes one per chain, for every open watch. */
+export const UNTRACED_INDEX = 126;
+
 export const tagOf = (token: number, index: number): number => ((token << 8) | (index << 1)) >>> 0;
 
 export const protocolNumber = (protocol: ProbeProtocol, family: 4 | 6): number =>

@@ -9,7 +9,7 @@ import { familyOf } from "../../kernel/sockets/inet.ts";
 import type { NetNs } from "../../kernel/types.ts";
 import { ADMITTED_PRIORITY, PROBE_PRIORITY } from "../plan/probe-priority.ts";
 import { WIREGUARD_PORT } from "../plan/wireguard.ts";
-import { parseIpPacket, recognizeHeader } from "./packets.ts";
+import { parseIpPacket, recognizeHeader, UNTRACED_INDEX } from "./packets.ts";
 import type { RuleDrop } from "../trace/protocol.ts";
 import { RESPONDER_TABLE_PREFIX } from "./udp-responder.ts";
 
@@ -45,10 +45,11 @@ let tables = 0;
 
 function scriptOf(name: string, { token, family = "inet", admitted = [], peers = [], isDryRun }: RuleTraceOptions) {
   const tagged = (offset: number) => `@th,${offset * 8},24 ${token}`;
+  const traced = (offset: number) => `@th,${offset * 8 + 24},7 != ${UNTRACED_INDEX} meta nftrace set 1`;
   const ip = (address: string) => (familyOf(address) === 4 ? "ip" : "ip6");
   const marking = [
-    ...DIRECT.map((offset) => `${tagged(offset)} meta nftrace set 1 meta priority set ${PROBE_PRIORITY}`),
-    ...TUNNELLED.map((offset) => `meta l4proto udp ${tagged(offset)} meta nftrace set 1`),
+    ...DIRECT.map((offset) => `${tagged(offset)} meta priority set ${PROBE_PRIORITY} ${traced(offset)}`),
+    ...TUNNELLED.map((offset) => `meta l4proto udp ${tagged(offset)} ${traced(offset)}`),
     ...admitted.flatMap((address) =>
       DIRECT.map(
         (offset) => `${ip(address)} daddr ${address} ${tagged(offset)} meta priority set ${ADMITTED_PRIORITY}`,

@@ -30,6 +30,8 @@ interface PingOptions {
   readonly ns: NetNs;
   readonly to: string;
   readonly tag: number;
+  /** For the pings that only find out whether any are lost. */
+  readonly untracedTag: number;
   readonly clock: Clock;
   readonly signal: AbortSignal;
 }
@@ -37,7 +39,7 @@ interface PingOptions {
 export async function measurePath(options: PingOptions): Promise<Omit<SizeResult, "tcp">> {
   const { from, mtu } = routeTo(options.ns, options.to);
   using socket = echoSocket({ ...options, from });
-  const loss = await countLoss(socket, options.clock, options.signal);
+  const loss = await countLoss(socket, options.clock, options.signal, options.untracedTag);
   // Random losses would pass for a size limit.
   return { ...loss, ...(loss.lost > 0 ? { mtu, largest: 0 } : await measureSize(options, from)) };
 }

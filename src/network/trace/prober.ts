@@ -29,7 +29,7 @@ import {
   type ProberHost,
 } from "./protocol.ts";
 import { sendProbe } from "../probes/sender.ts";
-import { tagOf } from "../probes/packets.ts";
+import { tagOf, UNTRACED_INDEX } from "../probes/packets.ts";
 import { ownersOf, proxyNote } from "./program-notes.ts";
 import { narrowUplink } from "../probes/host-facts.ts";
 import { sandboxSubject, workloadOf } from "../policy/members.ts";
@@ -227,8 +227,9 @@ export function createProber(
 
     async measure({ place, address, token, host, network }, signal) {
       using ns = open(place);
+      const [tag, untracedTag] = [tagOf(token, MAX_PROBES - 1), tagOf(token, UNTRACED_INDEX)];
       const [pings, tcp] = await Promise.all([
-        measurePath({ ns, to: address, tag: tagOf(token, MAX_PROBES - 1), clock, signal }),
+        measurePath({ ns, to: address, tag, untracedTag, clock, signal }),
         host === "" ? undefined : parts.dataPaths.exchange(network, host),
       ]);
       return { ...pings, tcp };
