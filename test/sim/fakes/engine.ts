@@ -6,7 +6,7 @@ import type { Containers, Engine, EngineEvent, Images } from "../../../src/engin
 import type { NetworkSpec } from "../../../src/network/types.ts";
 import type { ImageStore } from "../../../src/runtime/types.ts";
 import type { SwarmNode } from "../../../src/swarm/types.ts";
-import type { SimContainer, SimMachine } from "./machine.ts";
+import { hasPlugin, PLUGIN, type SimContainer, type SimMachine } from "./machine.ts";
 
 const CREATE_MS = 8;
 export const SHARED_DEVICE = "/dev/null";
@@ -43,7 +43,7 @@ export function createSimEngine({ machine, store, clock, swarm, isSilent = () =>
     network: { ...networkOf(), isSilent },
     events: { stream, tasks: new Emitter(), emit },
     defaults: { allowedDevices: [SHARED_DEVICE], cdiSpecDirs: [] },
-    plugins: { volumeDrivers: () => [], onVolumeDriversChange: () => () => {} },
+    plugins: { volumeDrivers: () => (hasPlugin(machine.name) ? [PLUGIN] : []), onVolumeDriversChange: () => () => {} },
     diskPressure: { problem: undefined, onChange: () => () => {} },
   } as unknown as Engine;
 }

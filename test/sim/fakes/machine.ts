@@ -21,7 +21,7 @@ export interface Program {
 }
 
 export interface SimMount {
-  readonly kind: "volume" | "anonymous" | "nfs" | "bind" | "socket";
+  readonly kind: "volume" | "anonymous" | "nfs" | "plugin" | "bind" | "socket";
   readonly source: string;
   readonly target: string;
   readonly writable: boolean;
@@ -52,6 +52,10 @@ const hostPortsOf = ({ request }: SimContainer): string[] =>
   Object.values(request.hostConfig.PortBindings ?? {}).flatMap((bindings) =>
     bindings.flatMap((one) => one.HostPort || []),
   );
+
+/** The volume plugin. All hosts that have it reach the same data through it. */
+export const PLUGIN = "share";
+export const hasPlugin = (host: string): boolean => host !== "m2";
 
 export class SimMachine {
   readonly name: string;
@@ -120,6 +124,10 @@ export class SimMachine {
         throw invalid(`invalid mount config for type "bind": bind source path does not exist: ${Source}`);
       }
       if (Type === "bind") return { ...mount, kind: Source.endsWith(".sock") ? "socket" : "bind" };
+      if (VolumeOptions?.DriverConfig?.Name === PLUGIN) {
+        if (!hasPlugin(this.name)) throw notFound(`plugin "${PLUGIN}" not found`);
+        return { ...mount, kind: "plugin" };
+      }
       if (VolumeOptions?.DriverConfig?.Options.type === "nfs") return { ...mount, kind: "nfs" };
       return { ...mount, kind: Source ? "volume" : "anonymous" };
     });

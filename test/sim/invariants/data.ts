@@ -2,13 +2,15 @@
 import { isDeepStrictEqual } from "node:util";
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import type { SimContainer } from "../fakes/machine.ts";
+import { hasPlugin, type SimContainer, type SimMount } from "../fakes/machine.ts";
 import { programOf } from "../scenario/workload.ts";
 import { type Invariant, type Observer, stateOf, taskName } from "./observer.ts";
 
+const isRemote = (kind: SimMount["kind"]): boolean => kind === "nfs" || kind === "plugin";
+
 const writtenBy = ({ mounts, host }: SimContainer): string[] =>
   mounts.flatMap(({ kind, source, writable }) =>
-    writable && kind !== "socket" ? `${source} on ${kind === "nfs" ? "the file server" : host}` : [],
+    writable && kind !== "socket" ? `${source} on ${isRemote(kind) ? "the file server" : host}` : [],
   );
 
 /** The order `start-first` asks for an overlap of two versions, and of nothing else. */
@@ -51,8 +53,10 @@ interface Home {
   readonly since: number;
 }
 
-const volumeOf = (container: SimContainer | undefined) =>
-  container?.mounts.find(({ kind, writable }) => kind === "volume" && writable)?.source;
+type Kinds = readonly SimMount["kind"][];
+
+const volumeOf = (container: SimContainer | undefined, kinds: Kinds) =>
+  container?.mounts.find(({ kind, writable }) => kinds.includes(kind) && writable)?.source;
 
 const crashes = (swarm: Observer, { id }: Task): boolean =>
   Boolean(programOf(swarm.containers.get(id) as SimContainer).exit?.code);
@@ -63,13 +67,13 @@ function hasWorked(swarm: Observer, { id }: Task): boolean {
   return container?.servingAt !== undefined && container.exitCode !== 1;
 }
 
-/** Where each slot of a replicated service was last reported to run with a named local volume. */
-function trackHomes(swarm: Observer): Map<string, Home> {
+/** Where each slot of a replicated service was last reported to run with a volume of these kinds. */
+function trackHomes(swarm: Observer, kinds: Kinds): Map<string, Home> {
   const homes = new Map<string, Home>();
   swarm.cluster.restored.on(() => homes.clear());
   swarm.onTask((task, old) => {
     if (stateOf(task) !== TaskState.RUNNING || stateOf(old) === TaskState.RUNNING) return;
-    const volume = volumeOf(swarm.containers.get(task.id));
+    const volume = volumeOf(swarm.containers.get(task.id), kinds);
     const isElsewhere = (homes.get(swarm.slotOf(task))?.task ?? task).nodeId !== task.nodeId;
     // A release that crashes on another node has stored nothing there.
     if (isElsewhere && crashes(swarm, task)) return;
@@ -84,7 +88,7 @@ function trackHomes(swarm: Observer): Map<string, Home> {
 const mountsIn = ({ spec }: Task) => spec?.runtime.case === "container" && spec.runtime.value.mounts;
 
 export const slotsFollowTheirData: Invariant = (swarm, fail) => {
-  const homes = trackHomes(swarm);
+  const homes = trackHomes(swarm, ["volume"]);
   swarm.onTask((task, old) => {
     const home = homes.get(swarm.slotOf(task));
     if (!home || old?.nodeId !== "" || task.nodeId === "" || task.nodeId === home.task.nodeId) return;
@@ -124,7 +128,8 @@ export const slotsFollowTheirData: Invariant = (swarm, fail) => {
 };
 
 export const pinnedSlotsKeepTheirData: Invariant = (swarm, fail) => {
-  const homes = trackHomes(swarm);
+  const kinds = ["volume", "plugin"] as const;
+  const homes = trackHomes(swarm, kinds);
   /** When each service last had a spec without the label, or changed its mounts. */
   const unpinnedAt = new Map<string, number>();
   swarm.onService((service, old) => {
@@ -135,7 +140,7 @@ export const pinnedSlotsKeepTheirData: Invariant = (swarm, fail) => {
   swarm.onContainer("start", (container, task) => {
     const home = homes.get(swarm.slotOf(task));
     const { name, definition } = swarm.intentOf(task);
-    if (!home || !definition.stay || volumeOf(container) !== home.volume) return;
+    if (!home || !definition.stay || volumeOf(container, kinds) !== home.volume) return;
     if ((unpinnedAt.get(name) ?? 0) >= home.since - 5_000 || swarm.didSince(home.since, "release")) return;
     if (container.host !== home.task.nodeId) {
       fail(`${taskName(task)} starts on ${container.host}, but is pinned to ${home.volume} on ${home.task.nodeId}`);
@@ -146,11 +151,18 @@ export const pinnedSlotsKeepTheirData: Invariant = (swarm, fail) => {
   });
 };
 
+export const tasksHaveTheirPlugin: Invariant = (swarm, fail) =>
+  swarm.onTask((task) => {
+    const needsIt = swarm.intentOf(task).definition.mount === "plugin";
+    if (needsIt && stateOf(task) === TaskState.ASSIGNED && !hasPlugin(task.nodeId))
+      fail(`${taskName(task)} is assigned to ${task.nodeId}, which lacks its volume plugin`);
+  });
+
 export const rebalanceLeavesNoData: Invariant = (swarm, fail) =>
   swarm.onTask((task, old) => {
     if (!task.move?.to || old?.move?.to) return;
     const local = swarm.containers
       .get(task.id)
-      ?.mounts.find(({ kind, writable }) => writable && kind !== "nfs" && kind !== "socket");
+      ?.mounts.find(({ kind, writable }) => writable && !isRemote(kind) && kind !== "socket");
     if (local) fail(`a rebalance moves ${taskName(task)} away from its ${local.kind} mount`);
   });

@@ -6,7 +6,7 @@ import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
 import { NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import type { SimCluster } from "../cluster/cluster.ts";
-import type { ContainerEvent, SimContainer } from "../fakes/machine.ts";
+import { type ContainerEvent, hasPlugin, type SimContainer } from "../fakes/machine.ts";
 import type { Intent, Operator } from "../scenario/operator.ts";
 import { isGlobal, meetsConstraint } from "../scenario/workload.ts";
 
@@ -144,6 +144,7 @@ export class Observer {
     const hasHostPort = (one: Task) => one.endpoint?.ports.some(({ publishedPort }) => publishedPort === 8080);
     if (hasHostPort(task) && others.some(hasHostPort)) return false;
     if (definition.onePerNode && others.some((one) => one.serviceId === task.serviceId && isWanted(one))) return false;
+    if (definition.mount === "plugin" && !hasPlugin(host)) return false;
     const [constraint] = task.spec?.placement?.constraints ?? [];
     return this.isAvailable(host) && meetsConstraint({ constraint: constraint as never }, host);
   }

@@ -20,7 +20,7 @@ const weighted = (...choices: [number, fc.Arbitrary<unknown>][]) =>
 const host = oneOf(...hostNames);
 const service = oneOf(...serviceNames);
 const program = oneOf(...Object.keys(programs));
-const mount = weighted([1, oneOf("volume", "shared volume", "nfs")], [1, oneOf(...Object.keys(mounts))]);
+const mount = weighted([1, oneOf("volume", "shared volume", "nfs", "plugin")], [1, oneOf(...Object.keys(mounts))]);
 const constraint = oneOf("node.role==manager", "node.hostname==w1", "node.hostname!=m1");
 const port = oneOf("host", "ingress");
 const label = oneOf(...otherLabels);
@@ -51,6 +51,7 @@ const traits = fc.record({
 const archetypes: Definition[] = [
   { mount: "volume", healthCheck: true },
   { mount: "volume", stay: true },
+  { mount: "plugin", stay: true },
   { mount: "directory of one node", stay: true },
   { mount: "shared volume", grace: 70, replicas: 2 },
   { program: "quick one-shot", restart: "on-failure" },

@@ -1,6 +1,6 @@
 /** Services as a user describes them, their Engine API specs, and what their containers do. */
 import { SHARED_DEVICE } from "../fakes/engine.ts";
-import type { Program, SimContainer } from "../fakes/machine.ts";
+import { PLUGIN, type Program, type SimContainer } from "../fakes/machine.ts";
 import { REGISTRY } from "../fakes/registry.ts";
 
 export const STACK = "app";
@@ -21,6 +21,7 @@ export const mounts = {
   "volume per slot": (name: string) => volume(`${name}_{{.Task.Slot}}`),
   "shared volume": () => volume("uploads"),
   nfs: (name: string) => volume(`${name}_nfs`, { VolumeOptions: nfs }),
+  plugin: (name: string) => volume(`${name}_share`, { VolumeOptions: { DriverConfig: { Name: PLUGIN } } }),
   "read-only volume": () => volume("uploads", { ReadOnly: true }),
   "anonymous volume": () => volume(""),
   "image's volume": () => undefined,
