@@ -18,9 +18,11 @@ export function createEvents(clock: Clock): Events {
   const taskHistory: EngineEvent[] = [];
   const taskStream = new Emitter<EngineEvent>();
   const stream = new Emitter<EngineEvent>();
+  let watchers = 0;
   return {
     stream,
     tasks: taskStream,
+    watchers: () => watchers,
     emit(event) {
       const full: EngineEvent = { scope: "local", ...event, at: clock.now() };
       const buffer = full.type === "task" ? taskHistory : history;
@@ -57,12 +59,14 @@ export function createEvents(clock: Clock): Events {
     const cancelTimer = to === undefined ? () => {} : clock.after(Math.max(0, to - clock.now()), end);
     signal.addEventListener("abort", end, { once: true });
     if (signal.aborted || (to !== undefined && to <= clock.now())) queue.end();
+    watchers++;
     try {
       for (const event of past) {
         if ((to === undefined || event.at <= to) && matchesEvent(event, filters)) yield eventDocument(event);
       }
       for await (const event of queue) yield eventDocument(event);
     } finally {
+      watchers--;
       for (const stop of stops) stop();
       cancelTimer();
       signal.removeEventListener("abort", end);

@@ -86,6 +86,8 @@ export interface Events {
   /** Swarm task events. They are separate because they can be very numerous. */
   readonly tasks: Emitter<EngineEvent>;
   emit(event: Omit<EngineEvent, "at" | "scope"> & { scope?: EngineEvent["scope"] }): void;
+  /** The number of clients that follow events. */
+  watchers(): number;
   /** Docker's documents, past (bounded history) and future, until `until` or abort. */
   watch(options: { since?: string; until?: string; filters: Filters; signal: AbortSignal }): AsyncIterable<Json>;
 }

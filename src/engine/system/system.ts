@@ -123,7 +123,7 @@ export function createSystem(ctx: EngineContext, options: SystemOptions): System
         LoggingDriver: ctx.defaults.log.Type,
         CgroupDriver: ctx.runtime.cgroupDriver,
         CgroupVersion: cgroupVersion(),
-        NEventsListener: 0,
+        NEventsListener: ctx.events.watchers(),
         KernelVersion: release(),
         OperatingSystem: osRelease("PRETTY_NAME") || "Linux",
         OSVersion: osRelease("VERSION_ID"),

@@ -53,3 +53,13 @@ test("task events are opt-in, past and future, and do not evict other events", a
   assert.equal((await heard([["task", ["last"]]])).length, 3);
   assert.deepEqual(await heard([["type", ["volume"]]]), ["volume"]);
 });
+
+test("a client counts as a listener until it leaves", async () => {
+  const events = createEvents(new VirtualClock());
+  const client = new AbortController();
+  const following = Array.fromAsync(events.watch({ filters: new Map(), signal: client.signal }));
+  assert.equal(events.watchers(), 1);
+  client.abort();
+  await following;
+  assert.equal(events.watchers(), 0);
+});
