@@ -19,7 +19,7 @@ import { inside } from "../src/lab/host.ts";
 import { hostOf } from "../src/lab/lab.ts";
 import { shapeLink } from "../src/lab/link-shaping.ts";
 import { run } from "../src/lab/process.ts";
-import type { VolumeMoveView } from "../src/swarm/volume-move-status.ts";
+import type { VolumeMoveView } from "../src/swarm/volume-move-views.ts";
 import type { OldCopyList } from "../src/swarm/volume-transfers.ts";
 import { TestLab } from "../test/support/lab.ts";
 import { POSTGRES_IMAGE, postgresArchive } from "../test/support/postgres.ts";

@@ -1,6 +1,7 @@
 /** A service's pinned slots, the dialog that previews the move of one, and the progress of its moves. */
 import { useEffect, useState } from "preact/hooks";
 import type { ServiceRow } from "../../src/diagnostics/rows/types.ts";
+import type { PinnedSlotView, VolumeMovePlan, VolumeMoveView } from "../../src/swarm/volume-move-views.ts";
 import { apiRequest, useApi } from "../api.ts";
 import { usePermission } from "../capabilities.ts";
 import { byName, bytes, count, duration, list, reasonIn } from "../format.ts";
@@ -9,44 +10,6 @@ import { useTopic } from "../subscriptions.ts";
 import { Action, CheckField, Opener, TextField } from "./action.tsx";
 import { Command, Failure, Reason, Table } from "./common.tsx";
 import { useMoveRefresh } from "./moves.tsx";
-
-interface PinnedSlot {
-  readonly serviceId: string;
-  readonly slot: number;
-  readonly node: string;
-  readonly nodeId: string;
-  readonly sources: readonly string[];
-}
-
-interface VolumeMove {
-  readonly id: string;
-  readonly service: string;
-  readonly slot: number;
-  readonly from: string;
-  readonly to: string;
-  readonly state: keyof typeof descriptions;
-  readonly finished: boolean;
-  readonly cancellable: boolean;
-  readonly totalBytes: number;
-  readonly pass: number;
-  readonly bytes: number;
-  readonly bytesPerSecond: number;
-  readonly expectedDowntimeMs?: number;
-  readonly downtimeMs?: number;
-  readonly error?: string;
-  readonly startError?: string;
-}
-
-interface MovePlan {
-  readonly from: string;
-  readonly to: string;
-  readonly toId: string;
-  readonly volumes: readonly { readonly name: string; readonly bytes?: number; readonly files?: number }[];
-  readonly freeBytes?: number;
-  readonly restarts: readonly string[];
-  readonly refusals: readonly { readonly reason: string; readonly commands: readonly string[] }[];
-  readonly warnings: readonly string[];
-}
 
 const seconds = (ms: number) => duration(Math.ceil(ms / 100) * 100);
 
@@ -62,7 +25,7 @@ const descriptions = {
   recovering: "Asking the target whether the move was committed",
 } as const;
 
-function detailOf(move: VolumeMove): string {
+function detailOf(move: VolumeMoveView): string {
   const { state, pass, expectedDowntimeMs, downtimeMs } = move;
   const total = pass === 1 ? ` of ${bytes(move.totalBytes)}` : "";
   return [
@@ -81,10 +44,10 @@ export function PinnedVolumes({ service }: { readonly service: ServiceRow }) {
   const owns = usePermission("own");
   const { tick, refresh, setMoving } = useMoveRefresh();
   const when = `${tick}/${service.running}/${service.version}`;
-  const all = useApi<{ moves: VolumeMove[] }>("/api/volume-moves", when).value?.moves ?? [];
+  const all = useApi<{ moves: VolumeMoveView[] }>("/api/volume-moves", when).value?.moves ?? [];
   const moves = all.filter((move) => move.service === service.name);
   const states = moves.map(({ state }) => state).join();
-  const pins = useApi<{ slots: PinnedSlot[] }>("/api/pins", `${when}/${states}`).value?.slots ?? [];
+  const pins = useApi<{ slots: PinnedSlotView[] }>("/api/pins", `${when}/${states}`).value?.slots ?? [];
   const slots = pins.filter(({ serviceId }) => serviceId === service.id).sort((a, b) => a.slot - b.slot);
   useEffect(() => setMoving(moves.some(({ finished }) => !finished)), [states]);
   if (slots.length === 0) return null;
@@ -129,7 +92,7 @@ function MoveProgress({
   mayCancel,
   refresh,
 }: {
-  readonly move: VolumeMove;
+  readonly move: VolumeMoveView;
   readonly mayCancel: boolean;
   readonly refresh: () => void;
 }) {
@@ -164,7 +127,7 @@ function MoveProgress({
 
 interface DialogProps {
   readonly service: ServiceRow;
-  readonly pinned: PinnedSlot;
+  readonly pinned: PinnedSlotView;
   readonly close: () => void;
   readonly done: () => void;
 }
@@ -175,7 +138,9 @@ function MoveDialog({ service, pinned: { slot, nodeId }, close, done }: DialogPr
   const [maxDowntime, setMaxDowntime] = useState("");
   const [verifiesFully, setVerifiesFully] = useState(false);
   const path = `/api/services/${service.id}/move`;
-  const { value, error } = useApi<MovePlan>(`${path}/plan?${new URLSearchParams({ slot: `${slot}`, node: chosen })}`);
+  const { value, error } = useApi<VolumeMovePlan>(
+    `${path}/plan?${new URLSearchParams({ slot: `${slot}`, node: chosen })}`,
+  );
   // The plan for the previous choice stays until the new one has arrived.
   const plan = chosen === "" || value?.toId === chosen ? value : undefined;
   const flags = `${maxDowntime && ` --max-downtime ${maxDowntime}`}${verifiesFully ? " --verify full" : ""}`;
@@ -214,7 +179,7 @@ function MoveDialog({ service, pinned: { slot, nodeId }, close, done }: DialogPr
   );
 }
 
-function Preview({ plan }: { readonly plan: MovePlan }) {
+function Preview({ plan }: { readonly plan: VolumeMovePlan }) {
   const { from, to, freeBytes, refusals, restarts } = plan;
   const free = freeBytes === undefined ? "" : `, which has ${bytes(freeBytes)} free`;
   return (

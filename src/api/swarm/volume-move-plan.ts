@@ -6,7 +6,8 @@ import { hasFeature } from "../../swarm/features.ts";
 import { isDesiredRunning, isLost, isOnNode } from "../../swarm/manager/tasks.ts";
 import { nameOf, nodeNameById, nodeNameOf } from "../../swarm/names.ts";
 import type { ControlApi } from "../../swarm/types.ts";
-import type { MoveNodes, MoveRefusal, StoredMovePlan, VolumeMovePlan } from "../../swarm/volume-move-status.ts";
+import type { MoveNodes, StoredMovePlan } from "../../swarm/volume-move-status.ts";
+import type { MoveRefusal, VolumeMovePlan } from "../../swarm/volume-move-views.ts";
 import { type NodeSurvey, VOLUME_MOVE_FEATURE, type VolumeSurvey } from "../../swarm/volume-transfers.ts";
 
 /** For what is written during the copy, and for another file system's overhead. */
