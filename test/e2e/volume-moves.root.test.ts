@@ -3,17 +3,19 @@
  * `--long` makes the database 500 MB, and adds a fault in every phase of a move.
  */
 import assert from "node:assert/strict";
-import { mkdirSync, mkdtempSync, writeFileSync } from "node:fs";
+import { mkdirSync, mkdtempSync, readFileSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
 import { call } from "../../src/base/engine-client.ts";
 import { terminate } from "../../src/base/process/process.ts";
 import { removeTree } from "../../src/base/storage/remove-tree.ts";
+import { open } from "../../src/engine/swarm/volumes/handshake.ts";
 import { dockerOk } from "../../src/lab/docker.ts";
 import { hostOf } from "../../src/lab/lab.ts";
 import { run } from "../../src/lab/process.ts";
-import type { PinnedSlotView, VolumeMoveView } from "../../src/swarm/volume-move-status.ts";
+import { transferConnection, VOLUMES_ALPN } from "../../src/swarm/ca/transport.ts";
+import type { PinnedSlotView, VolumeMoveView } from "../../src/swarm/volume-move-views.ts";
 import type { OldCopy } from "../../src/swarm/volume-transfers.ts";
 import { cable, ensureDaemon, killDaemon } from "../support/faults.ts";
 import { TestLab } from "../support/lab.ts";
@@ -155,6 +157,9 @@ async function runJob(name: string, state: RegExp): Promise<void> {
   });
 }
 
+const NODE_DOWN = /state.new=down/;
+const swarmEvents = (since: number) => manager(`events --since ${since} --until 0s --filter scope=swarm`);
+
 const load = (host: string, archive: string) =>
   dockerOk(lab.host(host), ["load", "-q", "-i", archive], { timeoutMs: 3 * HANG_TIMEOUT_MS });
 
@@ -202,6 +207,35 @@ test("a dry run and each refusal leave the task running", async () => {
   assert.deepEqual([await containerOn(source), await tasks(DB, "{{.Node}}")], [container, source]);
 });
 
+test("a running job delays the stop, no third node can join the transfer, and a cancellation changes nothing", async () => {
+  const source = await pinnedTo();
+  const [target, container] = [otherThan(source), await containerOn(source)];
+  const job = `--mode replicated-job --label skein.volume.access=live --stop-grace-period 0s --mount src=${VOLUME},dst=/data,ro`;
+  await manager(`service create -d --no-resolve-image --name reader ${job} ${POSTGRES_IMAGE} sleep 9999`);
+  await shows("reader", new RegExp(`^${source} Running`));
+  const { id } = (await api("POST", `services/${DB}/move?slot=1&node=${target}`)) as VolumeMoveView;
+  const viewOf = () => api("GET", `volume-moves/${id}`) as Promise<VolumeMoveView>;
+  await eventually("a pass has ended", async () => (await viewOf()).expectedDowntimeMs !== undefined);
+
+  const dial = async (host: string, opening: Parameters<typeof open>[1]) => {
+    const read = (name: string) => readFileSync(`${lab.host(host).stateDir}/swarm/certificates/swarm-${name}`, "utf8");
+    const node = { rootPem: read("root-ca.crt"), certPem: read("node.crt"), keyPem: read("node.key") };
+    const socket = await transferConnection(`${lab.host("manager").address}:2377`, VOLUMES_ALPN, node);
+    await open(socket, opening, AbortSignal.timeout(HANG_TIMEOUT_MS)).finally(() => socket.destroy());
+  };
+  for (const host of ["manager", target]) {
+    await assert.rejects(dial(host, { op: "send", id, volume: VOLUME, step: "copy" }), /no move \w+ copies volume/);
+    await assert.rejects(dial(host, { op: "receive", token: id }), /was not asked to receive/);
+  }
+  assert.equal((await viewOf()).state, "copying");
+
+  await succeeds(`service move --cancel ${DB}.1`);
+  await eventually("the move is aborted", async () => (await viewOf()).state === "aborted");
+  await manager("service rm reader");
+  await eventually("the job is gone", async () => !(await lab.ok(source, "ps", "-aq", "--filter", "name=reader")));
+  assert.deepEqual([await served(), await containerOn(source)], [source, container]);
+});
+
 test("the database moves to the other worker, and back with a drain: no row is lost, and no node goes down", async () => {
   const source = await pinnedTo();
   const [target, since] = [otherThan(source), Math.floor(Date.now() / 1000)];
@@ -221,9 +255,9 @@ test("the database moves to the other worker, and back with a drain: no row is l
   );
   assert.equal(await served(), source);
   await manager(`node update --availability active ${target}`);
-  const events = await manager(`events --since ${since} --until 0s --filter scope=swarm`);
+  const events = await swarmEvents(since);
   assert.deepEqual(events.match(/move_\w+/g)?.slice(0, 3), ["move_started", "move_stopping", "move_committed"]);
-  assert.doesNotMatch(events, /state.new=down/);
+  assert.doesNotMatch(events, NODE_DOWN);
   if (!isLong) return;
   await sql(source, "drop table ballast");
   await sql(source, "alter system set max_wal_size = 32");
@@ -395,6 +429,7 @@ test("restic backs the database up, a failed restore changes nothing, and anothe
 
   cable(lab, lost, false);
   await nodeIs(lost, "down");
+  assert.match(await swarmEvents(0), NODE_DOWN);
   await succeeds(`service release --hold ${DB}.1`);
   await shows(DB, /waiting for a job with skein.volume.access=replace to restore volume shop_data/);
   await runJob("shop_restore", new RegExp(`^${otherThan(lost)} Complete`));
