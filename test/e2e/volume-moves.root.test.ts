@@ -158,7 +158,9 @@ async function runJob(name: string, state: RegExp): Promise<void> {
 }
 
 const NODE_DOWN = /state.new=down/;
-const swarmEvents = (since: number) => manager(`events --since ${since} --until 0s --filter scope=swarm`);
+/** The CLI would round `--until 0s` down to a whole second. */
+const swarmEvents = (since: number) =>
+  manager(`events --since ${since} --until ${new Date().toISOString()} --filter scope=swarm`);
 
 const load = (host: string, archive: string) =>
   dockerOk(lab.host(host), ["load", "-q", "-i", archive], { timeoutMs: 3 * HANG_TIMEOUT_MS });
