@@ -7,7 +7,8 @@ import { accessOf } from "../../volume-access.ts";
 import { isInvalid, isLost } from "../tasks.ts";
 import { claimedVolumes, followedPins, isAccessSite, isHeldPin } from "../volume-moves/access-site.ts";
 import { holdsAgainst, reasonOfMove, volumeHolds } from "../volume-moves/holds.ts";
-import { admitsJob, allMoves, blocksAccess } from "../volume-moves/record.ts";
+import { admitsJob, allMoves, blocksAccess, usersOf } from "../volume-moves/record.ts";
+import { isJobTask } from "../volume-moves/steps.ts";
 import { constraintsOf, meets } from "./constraints.ts";
 import { FilterPipeline } from "./filters.ts";
 import type { NodeInfo } from "./nodes.ts";
@@ -25,7 +26,11 @@ export function placeAccessJob(
 ): Placed {
   const refuse = (explanation: string): Placed => ({ placements: [], unplaced: [task], explanation });
   const own = allMoves(view).find(({ jobTaskId }) => jobTaskId === task.id);
-  if (own && !admitsJob(own)) return refuse(`preparing volume ${own.volumes.join(", ")} on ${own.targetName}`);
+  if (own && !admitsJob(own)) {
+    const volumes = `volume ${own.volumes.join(", ")} on ${own.targetName}`;
+    const job = usersOf(own, view).find((user) => isJobTask(user, view))?.serviceAnnotations?.name;
+    return refuse(job ? `waiting for job ${job}, which uses ${volumes}` : `preparing ${volumes}`);
+  }
   if (own)
     return place(
       [task],
