@@ -280,6 +280,8 @@ export interface ControlApi {
   releaseSlot(id: string, slot: bigint, hold?: boolean): Promise<void>;
   /** What a move of the slot's volumes would include. Without a target, only the rest is checked. */
   previewVolumeMove(id: string, slot: bigint, targetNodeId: string): StoredMovePlan;
+  /** The tasks that a node is being prepared for by a move or a job's turn. They are not assigned yet. */
+  incomingTasks(nodeId: string): Task[];
   /** Starts a move, of which the caller sets the id, slot, target and options. `cluster()` has its progress. */
   createVolumeMove(move: VolumeMove): Promise<void>;
   cancelVolumeMove(id: string): Promise<void>;

@@ -48,6 +48,9 @@ const shows = (name: string, text: RegExp) =>
 const containerOn = (host: string, service = DB) =>
   lab.ok(host, "ps", "-q", "--filter", `label=com.docker.swarm.service.name=${service}`);
 
+/** A fetched image has no tag. */
+const imageId = () => manager(`image inspect -f {{.Id}} ${POSTGRES_IMAGE}`);
+
 const skein = (command: string) =>
   run([`${root}bin/skein`, ...command.split(" "), "-H", `unix://${lab.host("manager").socket}`], {
     timeoutMs: 5 * HANG_TIMEOUT_MS,
@@ -167,11 +170,8 @@ const load = (host: string, archive: string) =>
 
 before(async () => {
   lab = await TestLab.up("volmove", "10.161.160.0/24", { hosts: 3, images: [] });
-  await Promise.all([
-    ...["manager", ...workers].map((host) => load(host, postgres)),
-    ...workers.map((host) => load(host, restic)),
-    lab.swarm(),
-  ]);
+  // No registry has the images, so the target of a move or a job must get them from the manager.
+  await Promise.all([load("manager", postgres), load("manager", restic), lab.swarm()]);
   process.env.BACKUP_DIR = join(scratch, "repository");
   mkdirSync(process.env.BACKUP_DIR);
   writeFileSync(join(scratch, "password"), "secret");
@@ -198,7 +198,7 @@ test("a dry run and each refusal leave the task running", async () => {
     /constraints not satisfied\n +docker service update --constraint-rm node.role==worker/,
   );
   await lab.ok(target, "volume", "create", VOLUME);
-  const other = await lab.ok(source, "create", "-v", `${VOLUME}:/data`, POSTGRES_IMAGE);
+  const other = await lab.ok(source, "create", "-v", `${VOLUME}:/data`, await imageId());
   await refused(
     `service move ${DB}.1 ${target}`,
     /container \w+ also uses volume shop_data[\s\S]+already has a volume shop_data/,
@@ -348,7 +348,7 @@ test("the commands of a refusal convert a bind mount, and the service then moves
   const directory = join(scratch, "uploads");
   mkdirSync(directory);
   writeFileSync(join(directory, "file"), "content");
-  await lab.ok(source, "tag", POSTGRES_IMAGE, "alpine");
+  await lab.ok(source, "tag", await imageId(), "alpine");
   const flags = `--label skein.placement.stay=true --constraint node.hostname==${source} --stop-grace-period 0s`;
   await manager(
     `service create --no-resolve-image --name files ${flags} --mount type=bind,src=${directory},dst=/files ${POSTGRES_IMAGE} sleep 9999`,

@@ -5,6 +5,7 @@ import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { isLong } from "../support/long-form.ts";
 import { reasonOf, stateOf } from "./invariants/observer.ts";
 import { inject } from "./scenario/faults.ts";
+import { imageName } from "./scenario/workload.ts";
 import { disturb, faults, operations } from "./volume-moves/disturbances.ts";
 import { DATABASE, database, MoveWorld, mountsVolume, RESTORED_ROWS, VOLUME } from "./volume-moves/world.ts";
 
@@ -42,6 +43,34 @@ test("live: the job runs on the volume's node, also after a move, and stops noth
     await start(world, "live", "quick one-shot");
     assert.equal((await ended(world)).nodeId, target);
     assert.equal(world.tasksOf(DATABASE).length, 2);
+  });
+});
+
+for (const access of ["live", "stopped", "replace"]) {
+  test(`${access}: the job gets an image that only a manager has`, async () => {
+    const b = { image: "built on a manager", constraint: "node.role==manager" } as const;
+    await MoveWorld.run(1, { a: { ...database, constraint: "node.hostname==w1" }, b }, async (world) => {
+      const spec = world.jobSpec(access, "quick one-shot");
+      spec.TaskTemplate.ContainerSpec.Image = imageName("b", b);
+      await world.call("POST", "/services/create", spec);
+      const task = await ended(world);
+      assert.deepEqual([stateOf(task), reasonOf(task)], [TaskState.COMPLETE, ""]);
+    });
+  });
+}
+
+test("stopped: a job that waits for another one names it, and the service runs meanwhile", async () => {
+  await MoveWorld.run(1, { a: database }, async (world) => {
+    await world.call("POST", "/services/create", { ...world.jobSpec("live", "server"), Name: "dump" });
+    await world.until("it runs", () => world.isRunning("dump"));
+    await start(world, "stopped", "quick one-shot");
+    await world.cluster.time.advanceAsync(30_000);
+    assert.deepEqual(world.tasksOf("job").map(reasonOf), [
+      `waiting for job dump, which uses volume ${VOLUME} on ${world.pinnedTo}`,
+    ]);
+    assert.ok(world.isRunning());
+    await world.call("DELETE", "/services/dump");
+    assert.equal(stateOf(await ended(world)), TaskState.COMPLETE);
   });
 });
 

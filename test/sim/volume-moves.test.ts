@@ -7,6 +7,7 @@ import { isLong, seedRange } from "../support/long-form.ts";
 import { random } from "../support/random.ts";
 import { inject } from "./scenario/faults.ts";
 import type { Scenario } from "./scenario/types.ts";
+import { imageKinds } from "./scenario/workload.ts";
 import { disturb, faults, operations, restores } from "./volume-moves/disturbances.ts";
 import { DATABASE, database, MoveWorld, VOLUME } from "./volume-moves/world.ts";
 
@@ -26,6 +27,8 @@ const viewOf = (world: MoveWorld, { id }: VolumeMoveView): Promise<VolumeMoveVie
 async function moved(world: MoveWorld, target: string, more = ""): Promise<VolumeMoveView> {
   const started = await world.move(target, more);
   await world.settle();
+  // The observer sees a write before the manager that serves the API does.
+  await world.cluster.time.advanceAsync(100);
   return await viewOf(world, started);
 }
 
@@ -84,6 +87,19 @@ test("a database moves and moves back, and is down only for the final pass and i
     );
   });
 });
+
+for (const image of imageKinds) {
+  test(`a database whose image is ${image} moves to every node`, async () => {
+    await MoveWorld.run(3, { a: { ...database, image } }, async (world) => {
+      for (const target of world.disks.keys()) {
+        if (target === world.pinnedTo) continue;
+        const { state, error } = await moved(world, target);
+        assert.deepEqual([state, error], ["moved", undefined]);
+        await world.isServed();
+      }
+    });
+  });
+}
 
 test("the disturbances below reach every point", async () => {
   for (const seed of stacks.keys()) assert.deepEqual((await play(seed, [])).slice(POINTS), []);

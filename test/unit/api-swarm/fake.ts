@@ -238,6 +238,7 @@ export class FakeSwarm {
     tasks: () => [...this.tasks.values()],
     task: (id) => this.tasks.get(id),
     releaseSlot: async () => {},
+    incomingTasks: () => [],
     previewVolumeMove: () => ({ sourceNodeId: "", volumes: [], restarts: [], refusals: [], warnings: [] }),
     createVolumeMove: async () => {},
     cancelVolumeMove: async () => {},

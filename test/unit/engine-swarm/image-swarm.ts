@@ -128,6 +128,7 @@ export class ImageSwarm implements Disposable {
   readonly control = {
     catchUp: async () => {},
     tasks: () => this.tasks,
+    incomingTasks: () => [],
     services: () => this.services,
     nodes: () => this.nodes,
     node: (id: string) => this.nodes.find((node) => node.id === id),

@@ -88,7 +88,7 @@ export class ImageRelay {
     const stopWaiting = clock.every(IDLE_TIMEOUT_MS / 4, () => void wire.send({ wait: true }).catch(() => {}));
     try {
       const control = await this.#currentControl();
-      const task = entitlingTask(control.tasks(), nodeId, request.reference);
+      const task = entitlingTask(control, nodeId, request.reference);
       if (!task) throw forbidden(`no task on this node uses the image ${request.reference}`);
       await this.#transfers.run(async () => {
         if (wire.isClosed) return;

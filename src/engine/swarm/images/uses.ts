@@ -8,6 +8,7 @@ import { hasFeature } from "../../../swarm/features.ts";
 import { containerOf, IMAGE_TRANSFER } from "../../../swarm/image-pin.ts";
 import { isOnNode, isOver, stateOf } from "../../../swarm/manager/tasks.ts";
 import type { ImageUses } from "./types.ts";
+import type { ControlApi } from "../../../swarm/types.ts";
 
 /** An image id as it is, or the full name; undefined for an invalid reference. */
 export function referenceOf(image: string): string | undefined {
@@ -64,8 +65,15 @@ export function usesOf(
 }
 
 /** The task that entitles a node to an image. */
-export const entitlingTask = (tasks: readonly Task[], nodeId: string, reference: string): Task | undefined =>
-  tasks.find((task) => task.nodeId === nodeId && isOnNode(task) && referencesOf(task.spec).includes(reference));
+export function entitlingTask(
+  control: Pick<ControlApi, "tasks" | "incomingTasks">,
+  nodeId: string,
+  reference: string,
+): Task | undefined {
+  const usesIt = ({ spec }: Task) => referencesOf(spec).includes(reference);
+  const assigned = control.tasks().find((task) => task.nodeId === nodeId && isOnNode(task) && usesIt(task));
+  return assigned ?? control.incomingTasks(nodeId).find(usesIt);
+}
 
 /** The manager on which a pinned image was built or loaded. */
 export const originOf = (task: Task, reference: string): string | undefined =>

@@ -53,7 +53,7 @@ import { rolledBack } from "../orchestrator/updater.ts";
 import { previewNode, previewService } from "../preview.ts";
 import { planRebalance } from "../scheduler/rebalance.ts";
 import { isDrained, isJob, isOver, isReconnecting } from "../tasks.ts";
-import { planVolumeMove } from "../volume-moves/plan.ts";
+import { incomingTasks, planVolumeMove } from "../volume-moves/plan.ts";
 import { beginMove, cancelVolumeMove } from "../volume-moves/transitions.ts";
 import { checkCluster, updatedCluster } from "./cluster.ts";
 import { dependencyApi } from "./dependencies.ts";
@@ -201,6 +201,7 @@ export function createControl(options: ControlOptions): ControlApi {
       }),
     releaseSlot: (id, slot, hold) => store.update((tx) => releaseSlot(tx, id, slot, hold)),
     previewVolumeMove: (serviceId, slot, targetNodeId) => planVolumeMove({ serviceId, slot, targetNodeId }, store.view),
+    incomingTasks: (nodeId) => incomingTasks(nodeId, store.view),
     createVolumeMove: (move) => store.update((tx) => beginMove(tx, move, options.clock.now())),
     cancelVolumeMove: (id) => store.update((tx) => cancelVolumeMove(tx, id)),
 

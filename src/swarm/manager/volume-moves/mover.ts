@@ -15,7 +15,7 @@ import type { MoveNodes } from "../../volume-move-status.ts";
 import { VOLUME_MOVE_FEATURE } from "../../volume-transfers.ts";
 import { ReconcileLoop } from "../loop.ts";
 import { surveyObstacle, unmanagedUser } from "./access.ts";
-import { planVolumeMove } from "./plan.ts";
+import { tasksToPrepare } from "./plan.ts";
 import { allMoves, hasEnded, isMove, isUnderWay, nodeIdOf } from "./record.ts";
 import { type MoveStep, stepsOf } from "./steps.ts";
 import { aborted, adopt, advance, afterPass, nextPass, recovered, sealed, stopped, toFinal } from "./transitions.ts";
@@ -158,10 +158,8 @@ export class VolumeMover {
     switch (step.do) {
       case "prepare": {
         const { view } = this.#store;
-        const tasks = isMove(move)
-          ? planVolumeMove(move, view).restarts
-          : [view.get("task", move.jobTaskId) ?? []].flat();
-        for (const task of tasks) await this.#nodes.fetchImage(targetNodeId, task, run.underWay.signal);
+        for (const task of tasksToPrepare(move, view))
+          await this.#nodes.fetchImage(targetNodeId, task, run.underWay.signal);
         const found = await on(sourceNodeId).survey(volumes, { measure: false });
         const obstacle = isMove(move) ? undefined : (unmanagedUser(move, view) ?? surveyObstacle(move, found));
         if (obstacle) return (stored) => aborted(stored, obstacle);

@@ -1,7 +1,8 @@
 /** What a move would include, and why it cannot be made, according to the store. Pure. */
-import type { Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
+import type { Node, Service, Task, VolumeMove } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
 import { Mount_Type, NodeRole, NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
+import { notFound } from "../../../base/errors.ts";
 import { hasFeature } from "../../features.ts";
 import { nameOf, nodeNameOf } from "../../names.ts";
 import { isBindPath, mountsOf, storageOf } from "../../storage.ts";
@@ -10,7 +11,6 @@ import { isAccessTask } from "../../volume-access.ts";
 import type { StoredMovePlan } from "../../volume-move-status.ts";
 import type { MoveRefusal } from "../../volume-move-views.ts";
 import { VOLUME_MOVE_FEATURE } from "../../volume-transfers.ts";
-import { rpcError } from "../control/errors.ts";
 import { byAge, newTask } from "../orchestrator/task.ts";
 import { FilterPipeline } from "../scheduler/filters.ts";
 import { NodeSet } from "../scheduler/nodes.ts";
@@ -70,12 +70,12 @@ function groupOf(first: Member, nodeId: string, view: Reader): Map<Member, strin
 
 export function planVolumeMove(subject: MoveSubject, view: Reader): StoredMovePlan {
   const service = view.get("service", subject.serviceId);
-  if (!service) throw rpcError("NotFound", `service ${subject.serviceId} not found`);
+  if (!service) throw notFound(`service ${subject.serviceId} not found`);
   const first = memberOf(service, subject.slot, view);
   const [name, pins] = [nameOf(service), storedPins(view)];
   const isKnown = pins.some((pin) => pin.serviceName === name && pin.slot === subject.slot);
   if (!isGlobal(service) && !isKnown && first.tasks.every((task) => task.desiredState >= TaskState.REMOVE)) {
-    throw rpcError("NotFound", `service ${name} has no slot ${subject.slot}`);
+    throw notFound(`service ${name} has no slot ${subject.slot}`);
   }
   const refused = (one: MoveRefusal): StoredMovePlan => ({
     sourceNodeId: "",
@@ -120,6 +120,17 @@ export function planVolumeMove(subject: MoveSubject, view: Reader): StoredMovePl
   }
   return { sourceNodeId, volumes, restarts: restarting.map((member) => member.next), refusals, warnings };
 }
+
+/** The tasks that will start on the target, which fetches their images before anything stops. */
+export function tasksToPrepare(move: VolumeMove, view: Reader): readonly Task[] {
+  if (!isMove(move)) return [view.get("task", move.jobTaskId) ?? []].flat();
+  return view.get("service", move.serviceId) ? planVolumeMove(move, view).restarts : [];
+}
+
+export const incomingTasks = (nodeId: string, view: Reader): Task[] =>
+  allMoves(view)
+    .filter((move) => isUnderWay(move) && move.targetNodeId === nodeId)
+    .flatMap((move) => tasksToPrepare(move, view).map((task) => ({ ...task, nodeId })));
 
 function otherUsers(nodeId: string, volumes: readonly string[], view: Reader): MoveRefusal[] {
   const users = view.tasksOfNode(nodeId).filter((task) => isOnNode(task) && volumeUsedBy(task, volumes));
