@@ -26,7 +26,9 @@ function forward(from: Duplex, to: Duplex): void {
     if (!hasRoom && to.writableLength >= MAX_PENDING_BYTES) from.pause();
   };
   from.on("error", () => {});
-  from.on("data", onData).once("end", () => to.end());
+  from.on("data", onData);
+  if (from.readableEnded) to.end();
+  else from.once("end", () => to.end());
   to.on("drain", () => from.resume());
   const finish = () => void from.off("data", onData).resume().end();
   if (to.closed) queueMicrotask(finish);

@@ -40,6 +40,16 @@ for (const kind of ["socket", "stream that keeps its chunks"]) {
   });
 }
 
+test("an end that came before the splice is passed on, and the reply still arrives", async (t) => {
+  const [[client, a], [b, server]] = [await socketPair(t), await socketPair(t)];
+  client.end();
+  await once(a.resume(), "end");
+  splice(a, b);
+  await once(server.resume(), "end");
+  server.end("reply");
+  assert.equal(String(await buffer(client)), "reply");
+});
+
 test("reading pauses while the other side does not read, and resumes to discard the rest when it closes", async (t) => {
   const [client, a] = await socketPair(t);
   const [b] = duplexPair();
