@@ -4,7 +4,17 @@
  */
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
-import { chmodSync, chownSync, cpSync, existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
+import {
+  chmodSync,
+  chownSync,
+  cpSync,
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readFileSync,
+  rmSync,
+  writeFileSync,
+} from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, test } from "node:test";
@@ -75,7 +85,7 @@ test("the package runs hosts and their containers", async () => {
 });
 
 /** The working tree as a repository with two commits, so that uncommitted changes are tested too. */
-function repository(): { url: string; first: string; head: string } {
+function repository(): { url: string; first: string } {
   const clone = join(dir, "repository");
   const git = (...args: string[]) =>
     run("git", "-C", clone, "-c", "user.name=test", "-c", "user.email=test@example.org", ...args).trim();
@@ -83,11 +93,16 @@ function repository(): { url: string; first: string; head: string } {
     const listed = run("git", "-C", root, "ls-files", "--cached", "--others", "--exclude-standard").trim().split("\n");
     for (const file of listed.filter((one) => existsSync(join(root, one)))) cpSync(join(root, file), join(clone, file));
     git("init", "-q");
+    // An install from git does not know its commit, so the first one's build names itself.
+    const path = join(clone, "src/engine/version.ts");
+    const source = readFileSync(path, "utf8");
+    writeFileSync(path, source.replace('|| "unknown"', '|| "first"'));
     git("add", "-A");
     git("commit", "-qm", "first");
-    git("commit", "-qm", "second", "--allow-empty");
+    writeFileSync(path, source);
+    git("commit", "-qam", "second");
   }
-  return { url: `git+file://${clone}`, first: git("rev-parse", "HEAD^"), head: git("rev-parse", "HEAD") };
+  return { url: `git+file://${clone}`, first: git("rev-parse", "HEAD^") };
 }
 
 function assertVersions(bin: string, commit: string): void {
@@ -144,15 +159,12 @@ test("installing another commit replaces the build; a user who cannot write to i
     `HOME=${home}`,
     "PATH=/usr/bin:/bin",
   ];
-  assert.equal(
-    run("setpriv", ...asUser, join(bin, "skein"), "--version"),
-    `${version} (commit ${first.slice(0, 7)})\n`,
-  );
+  assert.equal(run("setpriv", ...asUser, join(bin, "skein"), "--version"), `${version} (commit first)\n`);
   assert.ok(existsSync(join(home, ".cache/skein")));
   // Two first runs at the same time, without a home, as systemd starts a service.
   const both = `"$0/skeind" --version & "$0/skein" --version && wait $!`;
   assert.equal(run("env", "-i", "PATH=/usr/bin:/bin", "sh", "-c", both, bin).match(/\(commit /g)?.length, 2);
-  assertVersions(bin, "unknown");
+  assertVersions(bin, "first");
 });
 
 test("so does the file that `npm pack` makes of a git address", needsGit, () => {
