@@ -7,7 +7,7 @@ import type { Logger } from "../base/log.ts";
 import type { Clock } from "../base/time/clock.ts";
 
 /** Why a message is counted as dropped or ignored. */
-export const DROP_REASONS = [
+export const dropReasons = [
   "undecryptable",
   "label",
   "crc",

@@ -12,7 +12,7 @@ import type { DriverName } from "./driver-names.ts";
 import type { ProberHost, TraceProber } from "./trace/protocol.ts";
 import type { DataPath, DataPathView, NetworkView } from "./inspect/types.ts";
 
-export { DROP_REASONS } from "../gossip/types.ts";
+export { dropReasons } from "../gossip/types.ts";
 export { type DriverName, isDriver } from "./driver-names.ts";
 
 export interface IpamPool {

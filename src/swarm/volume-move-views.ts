@@ -1,5 +1,6 @@
 /** The API's documents for volume moves. The console shares them, so this file imports nothing. */
 
+/** Why a move cannot be made. */
 export interface MoveRefusal {
   readonly reason: string;
   /** Shell commands that remove the reason, in order. There may be none. */

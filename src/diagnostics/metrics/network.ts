@@ -1,5 +1,5 @@
 /** Network metrics: gossip, convergence, drift repairs, path MTU, conntrack, load balancers and DNS. */
-import { DROP_REASONS, type NetworkController } from "../../network/types.ts";
+import { dropReasons, type NetworkController } from "../../network/types.ts";
 import { byLabel, counter, gauge, type MetricFamily, withAlias } from "./text.ts";
 
 const count = <T>(items: readonly T[], by: (item: T) => string, known: readonly string[]): Map<string, number> => {
@@ -40,7 +40,7 @@ function gossipMetrics({ view }: NetworkController): MetricFamily[] {
       "skein_gossip_dropped_total",
       "Number of dropped gossip messages by reason.",
       "reason",
-      fromZero(DROP_REASONS, gossip.dropped),
+      fromZero(dropReasons, gossip.dropped),
     ),
     byLabel(
       "gauge",

@@ -1,8 +1,8 @@
-import type { DROP_REASONS } from "../types.ts";
+import type { dropReasons } from "../types.ts";
 
 /** Refuses a reason that is not listed. */
 type Checked<Name> = Name extends `${"dropped" | "ignored"}.${infer Reason}`
-  ? Reason extends (typeof DROP_REASONS)[number]
+  ? Reason extends (typeof dropReasons)[number]
     ? Name
     : never
   : Name;

@@ -3,7 +3,7 @@ import { type Task, type VolumeMove, VolumeMove_Kind, VolumeMove_Phase } from "#
 import { pinnableStorageOf } from "../../storage.ts";
 import type { Reader } from "../../store/memory.ts";
 import type { Transaction } from "../../store/transaction.ts";
-import { isOnNode } from "../tasks.ts";
+import { isDesiredRunning, isJob, isOnNode } from "../tasks.ts";
 
 const { COPYING, STOPPING, FINAL, ABORTED, RECOVERING } = VolumeMove_Phase;
 
@@ -45,6 +45,10 @@ export const volumeUsedBy = (task: Task, volumes: readonly string[]): string | u
 /** The tasks that may have the volumes open on the source. */
 export const usersOf = (move: VolumeMove, view: Reader): Task[] =>
   view.tasksOfNode(move.sourceNodeId).filter((task) => isOnNode(task) && volumeUsedBy(task, move.volumes));
+
+/** A job would not resume where it was stopped, so a move waits for it. */
+export const isJobTask = (task: Task, view: Reader): boolean =>
+  isDesiredRunning(task) && isJob(view.get("service", task.serviceId) ?? { spec: undefined });
 
 /** Adds or replaces a record. That of a job is dropped when it ends: the job's task shows the result. */
 export function writeMove(tx: Transaction, move: VolumeMove): void {

@@ -7,16 +7,16 @@
  * The source is sealed before the final pass, and the target's copy cannot be mounted before its `end`. A node is sent an
  * outcome only once that is stored, so at most one copy can be mounted, whatever fails.
  */
-import { type Task, type VolumeMove, VolumeMove_Kind, VolumeMove_Phase } from "#proto/docker/swarmkit/objects_pb.js";
+import { type VolumeMove, VolumeMove_Kind, VolumeMove_Phase } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { formatSeconds } from "../../../base/time/duration.ts";
 import type { Reader } from "../../store/memory.ts";
 import { timestampMs } from "../defaults.ts";
 import { byAge, createdAt } from "../orchestrator/task.ts";
 import { stays } from "../scheduler/pins.ts";
-import { exitReason, isDesiredRunning, isJob, isLost, isOnNode, isOver, isRefused, stateOf } from "../tasks.ts";
+import { exitReason, isLost, isOnNode, isOver, isRefused, stateOf } from "../tasks.ts";
 import { jobFailure } from "./access.ts";
-import { isMove, type MoveRole, nodeIdOf, slotKey, usersOf } from "./record.ts";
+import { isJobTask, isMove, type MoveRole, nodeIdOf, slotKey, usersOf } from "./record.ts";
 
 const { COPYING, STOPPING, FINAL, COMMITTED, ABORTED, RECOVERING } = VolumeMove_Phase;
 const { STOP, REPLACE } = VolumeMove_Kind;
@@ -67,10 +67,6 @@ export function stepsOf(move: VolumeMove, inputs: MoveInputs): MoveStep[] {
       return [];
   }
 }
-
-/** A job would not resume where it was stopped, so a move waits for it. */
-export const isJobTask = (task: Task, view: Reader): boolean =>
-  isDesiredRunning(task) && isJob(view.get("service", task.serviceId) ?? { spec: undefined });
 
 function reasonToAbort(move: VolumeMove, { view, elapsed }: MoveInputs): string | undefined {
   const reason = isMove(move) ? serviceChange(move, view) : jobFailure(move, view);

@@ -22,8 +22,7 @@ import { isDesiredRunning } from "../tasks.ts";
 import { failJob, isStillPinned, unmanagedUser } from "./access.ts";
 import { isHeldPin } from "./access-site.ts";
 import { planVolumeMove } from "./plan.ts";
-import { allMoves, isMove, isUnderWay, slotKey, usersOf, writeMove } from "./record.ts";
-import { isJobTask } from "./steps.ts";
+import { allMoves, isJobTask, isMove, isUnderWay, slotKey, usersOf, writeMove } from "./record.ts";
 
 const { STOPPING, FINAL, COMMITTED, ABORTED, RECOVERING } = VolumeMove_Phase;
 
