@@ -12,7 +12,7 @@ import {
   type SessionMessage,
 } from "#proto/docker/swarmkit/dispatcher_pb.js";
 import { LogBroker } from "#proto/docker/swarmkit/logbroker_pb.js";
-import type { NodeDescription } from "#proto/docker/swarmkit/types_pb.js";
+import { type NodeDescription, NodeStatus_State } from "#proto/docker/swarmkit/types_pb.js";
 import { Hosts } from "#proto/skein/swarm/hosts_pb.js";
 import { orAbort } from "../../base/async.ts";
 import { type Clock, sleep } from "../../base/time/clock.ts";
@@ -100,16 +100,19 @@ export async function runSession(options: SessionOptions): Promise<never> {
         }
       },
     });
+    let { node } = first.value;
+    const isShownDown = () => node?.status?.state === NodeStatus_State.DOWN;
     const read = async (): Promise<never> => {
       for (;;) {
         const next = await messages.next();
         if (next.done) throw new GrpcError(status.ABORTED, "the manager closed the session");
+        node = next.value.node;
         options.onMessage(next.value, false);
       }
     };
     const parts = [
       read(),
-      heartbeats(dispatcher, id, options, signal),
+      heartbeats(dispatcher, id, isShownDown, options, signal),
       watchAssignments(dispatcher, id, worker, log, signal),
       serveLogSubscriptions({ broker: connection.client(LogBroker), worker, nodeId, log, signal }),
       serveReverseTunnels({ hosts: connection.client(Hosts), answer: options.answer, log, signal }),
@@ -136,6 +139,7 @@ async function heartbeat(
 async function heartbeats(
   dispatcher: GrpcClient<typeof Dispatcher>,
   sessionId: string,
+  isShownDown: () => boolean,
   { clock, log, blockedPaths, heldNetworks }: Pick<SessionOptions, "clock" | "log" | "blockedPaths" | "heldNetworks">,
   signal: AbortSignal,
 ): Promise<never> {
@@ -150,6 +154,7 @@ async function heartbeats(
     // Measure the period from send to send. With a second of queueing delay, period plus round trip would look like two
     // missed heartbeats.
     const remaining = Math.max(0, pause - (receivedAt - sentAt));
+    const wasShownDown = isShownDown();
     // After a freeze, the session may be aborted before the timer fires.
     await sleep(clock, remaining, signal).finally(() =>
       warnIfLate(
@@ -157,6 +162,9 @@ async function heartbeats(
         clock.steady() - receivedAt - remaining,
       ),
     );
+    // If a node's previous session expires while the next one registers, Docker's managers accept the heartbeats but
+    // leave the node down. Only a registration marks it as ready.
+    if (wasShownDown && isShownDown()) throw new Error("the manager accepts heartbeats but shows this node as down");
   }
 }
 

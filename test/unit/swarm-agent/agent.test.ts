@@ -7,7 +7,7 @@ import {
   type AssignmentChangeSchema,
   AssignmentsMessage_Type as Type,
 } from "#proto/docker/swarmkit/dispatcher_pb.js";
-import { NodeTLSInfoSchema, TaskState } from "#proto/docker/swarmkit/types_pb.js";
+import { NodeStatus_State, NodeTLSInfoSchema, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { sleep } from "../../../src/base/time/clock.ts";
 import { GrpcError, status } from "../../../src/base/grpc/grpc.ts";
 import { type Logger, nullLogger } from "../../../src/base/log.ts";
@@ -111,6 +111,26 @@ describe("the agent", () => {
     await settle();
     await agent.close();
     assert.equal(manager.closed, manager.connections);
+  });
+
+  it("registers again if the manager accepts its heartbeats but keeps showing the node as down", async () => {
+    const { agent, executor, manager, settle } = await start();
+    const show = (state: NodeStatus_State) =>
+      manager.last.messages.push(manager.message({ node: { id: "n1", spec: {}, status: { state } } }));
+    manager.last.assignments[0]?.push(complete(update({ case: "task", value: task("t1") })));
+    await settle(4_000);
+    show(NodeStatus_State.DOWN);
+    await settle(4_000);
+    show(NodeStatus_State.READY);
+    await settle(60_000);
+    assert.equal(manager.sessions.length, 1, "a state that the manager corrects is no reason");
+    show(NodeStatus_State.DOWN);
+    await settle(11_000);
+    assert.equal(manager.sessions.length, 2);
+    await settle(60_000);
+    assert.equal(manager.sessions.length, 2);
+    assert.deepEqual(executor.controllers.get("t1")?.calls, ["prepare", "start", "wait"]);
+    await agent.close();
   });
 
   it("passes only changes on to the host", async () => {
