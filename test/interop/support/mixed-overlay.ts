@@ -175,6 +175,7 @@ export function overlayTests(lab: () => MixedLab, otherHost: Host): void {
         });
         report(lab(), `${host} and the others gave each other up`, Date.now() - began);
         await hold("the partition lasts", Math.max(0, partitionMs - (Date.now() - began)));
+        await lab().sessionExpired(host);
       } finally {
         cable(lab(), host, true);
       }

@@ -13,7 +13,7 @@ import { inconsistencies } from "../../support/consistency.ts";
 import { ensureDaemon, killDaemon } from "../../support/faults.ts";
 import { flags } from "../../support/flags.ts";
 import { TestLab } from "../../support/lab.ts";
-import { eventually } from "../../support/wait.ts";
+import { despiteErrors, eventually } from "../../support/wait.ts";
 import { serveNoNames } from "./nxdomain-server.ts";
 
 export const HOSTS = ["manager", "docker", "skein"] as const;
@@ -88,14 +88,27 @@ export class MixedLab extends TestLab {
         const answers = await this.ask("manager", "box-manager", [`box-${host}`]);
         return answers.get(`box-${host}`)?.length === 0;
       });
+      await this.sessionExpired(host);
     }
     // The pid in the file may have been reused, because a host's PID namespace has few processes.
     if (this.engineOf(host) === "dockerd") rmSync(`${this.host(host).runDir}/dockerd.pid`, { force: true });
     await ensureDaemon(this, host);
     if (this.engineOf(host) === "skeind") return;
     for (const container of containers) {
-      await eventually(`${container} runs`, async () => (await this.try(host, "start", container)).code === 0);
+      await eventually(
+        `${container} runs`,
+        despiteErrors(() => this.ok(host, "start", container)),
+      );
     }
+  }
+
+  /**
+   * Waits until a Docker manager has marked an absent Docker worker as down. A worker that registers in the moment in
+   * which its previous session expires stays down for good. This is a Docker bug, from which Skein's agent recovers.
+   */
+  async sessionExpired(host: Host): Promise<void> {
+    if (this.managedBy !== "dockerd" || this.engineOf(host) !== "dockerd" || host === "manager") return;
+    await eventually(`${host} is down`, async () => (await this.nodes()).includes(`[${host}] Down Active`));
   }
 
   async join(host: Host): Promise<void> {
