@@ -40,7 +40,7 @@ export function serviceCommand(): Command {
       const [target, slot] = [targetOf(flags.host, process.env), slotNameOf(task)];
       if (node === "") throw invalid("the node's name is empty");
       if (flags.cancel) await cancelSlot(target, slot);
-      else if (flags.dryRun) await previewSlot(target, slot, node);
+      else if (flags.dryRun) await previewSlot(target, slot, node, flags);
       else await moveSlot(target, slot, node, flags);
     });
   command

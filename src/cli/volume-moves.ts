@@ -38,8 +38,10 @@ function pathOf({ service, slot }: SlotName, suffix: string, query: Record<strin
 }
 
 /** Measuring a large volume takes as long as it takes. */
-const planOf = async (target: EngineAddress, slot: SlotName, node: string | undefined) =>
-  (await call(target, { path: pathOf(slot, "/plan", { node }), timeoutMs: 0 })) as VolumeMovePlan;
+async function planOf(target: EngineAddress, slot: SlotName, node: string | undefined, flags: VolumeMoveFlags) {
+  const path = pathOf(slot, "/plan", { node, maxDowntime: flags.maxDowntime, verify: flags.verify });
+  return (await call(target, { path, timeoutMs: 0 })) as VolumeMovePlan;
+}
 
 /** Also fails if the manager runs Docker. */
 const unfinishedMoves = async (target: EngineAddress) =>
@@ -125,12 +127,17 @@ export async function moveSlot(
 ) {
   const begun = (await unfinishedMoves(target)).findLast((move) => isOfSlot(move, slot) && move.state !== "aborting");
   if (begun && (node === undefined || node === begun.to)) conclude(await awaitMove(target, begun));
-  else await run(target, await planOf(target, slot, node), flags);
+  else await run(target, await planOf(target, slot, node, flags), flags);
 }
 
-export async function previewSlot(target: EngineAddress, slot: SlotName, node: string | undefined): Promise<void> {
+export async function previewSlot(
+  target: EngineAddress,
+  slot: SlotName,
+  node: string | undefined,
+  flags: VolumeMoveFlags,
+): Promise<void> {
   await unfinishedMoves(target);
-  const plan = await planOf(target, slot, node);
+  const plan = await planOf(target, slot, node, flags);
   printPlan(plan);
   if (plan.refusals.length > 0) throw conflict(refusalOf(plan));
 }
@@ -154,12 +161,12 @@ export async function moveAllSlots(target: EngineAddress, nodeId: string, flags:
   for (const begun of await unfinishedMoves(target)) if (begun.cancellable) conclude(await awaitMove(target, begun));
   const refused: string[] = [];
   for (const slot of await remaining()) {
-    const plan = await planOf(target, slot, undefined);
+    const plan = await planOf(target, slot, undefined, flags);
     if (plan.refusals.length > 0) refused.push(refusalOf(plan));
   }
   if (refused.length > 0) throw conflict(`nothing was moved or drained\n${refused.join("\n")}`);
   for (let [slot] = await remaining(); slot; [slot] = await remaining()) {
-    await run(target, await planOf(target, slot, undefined), flags);
+    await run(target, await planOf(target, slot, undefined, flags), flags);
     print("");
   }
 }

@@ -193,6 +193,8 @@ test("a dry run and each refusal leave the task running", async () => {
   const plan = await succeeds(`service move --dry-run ${DB}.1 ${target}`);
   assert.match(plan, new RegExp(`^shop_db.1: from ${source} to ${target}, which has [\\d.]+ .iB free\n`));
   assert.match(plan, /\nshop_data +[\d.]+ MiB +\d+\nrestarts: shop_db.1\n$/);
+  await refused(`service move --dry-run --verify fully ${DB}.1 ${target}`, /invalid verification 'fully'/);
+  await refused(`service move --dry-run --max-downtime 5 ${DB}.1 ${target}`, /invalid maximum downtime '5'/);
   await refused(
     `service move ${DB}.1 manager`,
     /constraints not satisfied\n +docker service update --constraint-rm node.role==worker/,

@@ -72,10 +72,13 @@ export function volumeMoveRoutes(api: SwarmApi): ApiRoute[] {
   return [
     // The slots that are pinned to the nodes of their volumes.
     swarmRoute("GET", "/skein/v1/pins", () => json({ slots: pinnedSlots(controlOf(api)) })),
-    // What a move of a slot's volumes would do, and why it would be refused. Without `node`, one is chosen.
+    // What a move of a slot's volumes would do, and why it would be refused. Without `node`, one is chosen. The options
+    // are only validated.
     swarmRoute("GET", "/skein/v1/services/:id/move/plan", async (request) => {
       const control = controlOf(api);
-      return json(await preview(control, subjectOf(control, request)));
+      const subject = subjectOf(control, request);
+      optionsOf(request);
+      return json(await preview(control, subject));
     }),
     // Starts a move of a slot's volumes, or refuses it with status 409.
     swarmRoute("POST", "/skein/v1/services/:id/move", async (request) => {
