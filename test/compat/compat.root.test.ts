@@ -34,6 +34,8 @@ const archives = readdirSync(FIXTURES).filter((name) => name.endsWith(".tar.zst"
 const manifestOf = async (archive: string) =>
   JSON.parse(await must(["tar", "-xOf", join(FIXTURES, archive), "manifest.json"])) as Manifest;
 const manifests = await Promise.all(archives.map(manifestOf));
+/** Listing them starts the CLI once for each command. */
+let listedCommands: string[] | undefined;
 
 test("every stored format has a fixture", () => {
   const missing = Object.entries(formats).filter(
@@ -134,7 +136,8 @@ for (const [index, manifest] of manifests.entries()) {
     });
 
     test("every command, flag, metric and JSON field is still there", async () => {
-      const commands = await commandLines();
+      listedCommands ??= await commandLines();
+      const commands = listedCommands;
       let missing: string[] = [];
       const isComplete = async () => {
         const now = new Set([...commands, ...(await served(lab))]);

@@ -5,6 +5,7 @@ import type { Page } from "playwright-core";
 import type { Console } from "../../src/console/single-user.ts";
 import { Browser, consoleFor, accessibilityViolations, tabTo } from "../support/browser.ts";
 import { TestLab } from "../support/lab.ts";
+import { isLong } from "../support/long-form.ts";
 import { PASSWORD, teamFor } from "../support/team.ts";
 import { Tunnel } from "../support/tunnel.ts";
 import { consistently, eventually, hold } from "../support/wait.ts";
@@ -413,7 +414,10 @@ test("resource usage is shown, and a standalone container's logs open by keyboar
   await page.getByText("found it").waitFor();
 });
 
-const appearances = [false, true].flatMap((dark) => [1280, 360].map((width) => ({ dark, width })));
+/** The short form has each colour scheme and each width once. */
+const appearances = [false, true]
+  .flatMap((dark) => [1280, 360].map((width) => ({ dark, width })))
+  .filter(({ dark, width }) => isLong || dark === (width === 360));
 
 async function setAppearance(given: Page, { dark, width }: (typeof appearances)[number]): Promise<void> {
   await given.emulateMedia({ colorScheme: dark ? "dark" : "light" });

@@ -4,7 +4,7 @@
  * replica runs exactly once and nothing else runs, no address is allocated twice, all hosts have the same entries, load
  * balancers and DNS records, and the published port responds on every host.
  *
- * `--rounds 50` runs longer (default 2). `--seed N` repeats a run, apart from timing.
+ * `--rounds 50` runs longer (default 1). `--seed N` repeats a run, apart from timing.
  * `--keep` leaves the lab up.
  */
 import assert from "node:assert/strict";
@@ -29,11 +29,11 @@ import {
 } from "../support/faults.ts";
 import { flags } from "../support/flags.ts";
 import { TestLab } from "../support/lab.ts";
-import { isLong, roundCount } from "../support/long-form.ts";
+import { isLong, longOnly, roundCount } from "../support/long-form.ts";
 import { eventually, hold } from "../support/wait.ts";
 
 const names = ["m1", "m2", "m3", "w1"];
-const rounds = roundCount(2, 50);
+const rounds = roundCount(1, 50);
 const seed = flags.seed ?? (isLong ? randomInt(1_000_000) : 1);
 const random = seeded(seed);
 const desired = { service: "web", replicas: 6, everywhere: "glob", network: "net" };
@@ -206,7 +206,7 @@ test("a manager's disk is full: the other managers and its containers keep runni
   });
 });
 
-test("a worker's disk is full: its tasks keep running, and new ones run on other nodes", async (t) => {
+test("a worker's disk is full: its tasks keep running, and new ones run on other nodes", longOnly, async (t) => {
   const running = async () => (await lab.ok("w1", "ps", "--quiet", "--no-trunc")).split("\n").filter(Boolean);
   const before = await running();
   await fillDisk(lab, "w1");
@@ -226,7 +226,7 @@ test("a worker's disk is full: its tasks keep running, and new ones run on other
   await heal(t);
 });
 
-test("a manager's disk is lost: it is replaced by a new member on the same host", async (t) => {
+test("a manager's disk is lost: it is replaced by a new member on the same host", longOnly, async (t) => {
   const nodeId = await lab.ok("m3", "info", "--format", "{{.Swarm.NodeID}}");
   await killDaemon(lab, "m3");
   await killProgram(lab, "m3", "etcd");

@@ -13,7 +13,7 @@ import { run } from "../../src/lab/process.ts";
 import { sha256 } from "../../src/runtime/images/content.ts";
 import { cable, ensureDaemon, fillDisk, freeDisk, killDaemon, onSmallDisk } from "../support/faults.ts";
 import { soonStable, TestLab } from "../support/lab.ts";
-import { longOnly } from "../support/long-form.ts";
+import { isLong, longOnly } from "../support/long-form.ts";
 import { ManagerLab } from "../support/manager-lab.ts";
 import { debianCli } from "../support/programs.ts";
 import { startRegistry } from "../support/registry.ts";
@@ -26,8 +26,9 @@ const scratch = mkdtempSync(join(tmpdir(), "skein-transfer-"));
 let lab: ManagerLab;
 
 before(async () => {
+  const dockerd = isLong ? ["d1"] : [];
   lab = new ManagerLab(
-    (await TestLab.up("imxfer", "10.165.0.0/24", { names: [...skeinHosts, "d1"], dockerd: ["d1"] })).lab,
+    (await TestLab.up("imxfer", "10.165.0.0/24", { names: [...skeinHosts, ...dockerd], dockerd })).lab,
   );
   await onSmallDisk(lab, "w1", 300);
   await lab.initManagers();
@@ -389,30 +390,34 @@ test("a secret that a placeholder replaced is recovered as the manual describes"
   assert.equal(await lab.ok("m1", "secret", "ls", "-q"), "");
 });
 
-test("a transfer survives the loss of its source, which is the leader, and a restart of the receiver", async () => {
-  const { leader, followers } = await lab.healthy();
-  const [other, receiver] = followers;
-  await build(leader, "large", "v1", { bytes: 6_000_000 });
-  await create(leader, "holder", ...on(other), "large");
-  await runs("holder", "v1", [other]);
-  await shapeLink(lab.host(receiver), { rate: 12 });
-  await create(leader, "large", ...on(receiver), "large");
-  const staging = `find ${lab.host(receiver).stateDir} -path '*incoming/*' -size +500k`;
-  const midway = () =>
-    eventually("the transfer is under way", async () => (await lab.in(receiver, "sh", "-c", staging)).stdout !== "");
-  await midway();
-  await killDaemon(lab, receiver);
-  await ensureDaemon(lab, receiver);
-  await midway();
-  await killDaemon(lab, leader);
-  await runs("large", "v1", [receiver]);
-  await shapeLink(lab.host(receiver), {});
-  assert.equal((await fetched(receiver, "large")).from, other);
-  assert.doesNotMatch(await ps("large", "{{.CurrentState}}", other), /Rejected|Failed/);
-  await ensureDaemon(lab, leader);
-  await lab.healthy();
-  await removeServices();
-});
+test(
+  "a transfer survives the loss of its source, which is the leader, and a restart of the receiver",
+  longOnly,
+  async () => {
+    const { leader, followers } = await lab.healthy();
+    const [other, receiver] = followers;
+    await build(leader, "large", "v1", { bytes: 6_000_000 });
+    await create(leader, "holder", ...on(other), "large");
+    await runs("holder", "v1", [other]);
+    await shapeLink(lab.host(receiver), { rate: 12 });
+    await create(leader, "large", ...on(receiver), "large");
+    const staging = `find ${lab.host(receiver).stateDir} -path '*incoming/*' -size +500k`;
+    const midway = () =>
+      eventually("the transfer is under way", async () => (await lab.in(receiver, "sh", "-c", staging)).stdout !== "");
+    await midway();
+    await killDaemon(lab, receiver);
+    await ensureDaemon(lab, receiver);
+    await midway();
+    await killDaemon(lab, leader);
+    await runs("large", "v1", [receiver]);
+    await shapeLink(lab.host(receiver), {});
+    assert.equal((await fetched(receiver, "large")).from, other);
+    assert.doesNotMatch(await ps("large", "{{.CurrentState}}", other), /Rejected|Failed/);
+    await ensureDaemon(lab, leader);
+    await lab.healthy();
+    await removeServices();
+  },
+);
 
 test("a worker's copy is relayed when the only manager that had the image is lost", {
   ...longOnly,
@@ -434,7 +439,7 @@ test("a worker's copy is relayed when the only manager that had the image is los
   await removeServices();
 });
 
-test("a Docker node gets tasks of images that were copied to every node, and no others", async () => {
+test("a Docker node gets tasks of images that were copied to every node, and no others", longOnly, async () => {
   await joinAsWorker("d1");
   await lab.hasIngress("d1");
   await build("m1", "solo", "v1");

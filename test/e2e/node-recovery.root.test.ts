@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { after, before, test } from "node:test";
 import { soonStable, TestLab } from "../support/lab.ts";
+import { longOnly } from "../support/long-form.ts";
 import { bootClone, changeAddress, powerOff, powerOn } from "../support/machines.ts";
 import { eventually } from "../support/wait.ts";
 
@@ -124,18 +125,22 @@ for (const [original, address] of [
   });
 }
 
-test("--force-new-cluster with a new address keeps tasks attached, and a worker follows with its ID", async () => {
-  const [id, container] = [await info("w1", ".Swarm.NodeID"), await task("m1")];
-  for (const host of ["m2", "m3"]) await powerOff(lab, host);
-  await changeAddress(lab, "m1", ip(111));
-  await lab.ok("m1", "swarm", "init", "--force-new-cluster", "--advertise-addr", ip(111));
-  leaderAddr = `${ip(111)}:2377`;
-  const token = await lab.ok("m1", "swarm", "join-token", "-q", "worker");
-  const rejoin = async () => (await lab.try("w1", "swarm", "join", "--token", token, leaderAddr)).code === 0;
-  await eventually("the worker has noticed that its managers are gone, and rejoins", rejoin);
-  assert.equal(await info("w1", ".Swarm.NodeID"), id);
-  await connected("m1", "w1");
-  assert.equal(await task("m1"), container);
-  const published = async () => (await lab.in("w1", "curl", "-sm2", `${ip(111)}:8080`)).stdout.trim() === container;
-  await eventually("its published port works", published);
-});
+test(
+  "--force-new-cluster with a new address keeps tasks attached, and a worker follows with its ID",
+  longOnly,
+  async () => {
+    const [id, container] = [await info("w1", ".Swarm.NodeID"), await task("m1")];
+    for (const host of ["m2", "m3"]) await powerOff(lab, host);
+    await changeAddress(lab, "m1", ip(111));
+    await lab.ok("m1", "swarm", "init", "--force-new-cluster", "--advertise-addr", ip(111));
+    leaderAddr = `${ip(111)}:2377`;
+    const token = await lab.ok("m1", "swarm", "join-token", "-q", "worker");
+    const rejoin = async () => (await lab.try("w1", "swarm", "join", "--token", token, leaderAddr)).code === 0;
+    await eventually("the worker has noticed that its managers are gone, and rejoins", rejoin);
+    assert.equal(await info("w1", ".Swarm.NodeID"), id);
+    await connected("m1", "w1");
+    assert.equal(await task("m1"), container);
+    const published = async () => (await lab.in("w1", "curl", "-sm2", `${ip(111)}:8080`)).stdout.trim() === container;
+    await eventually("its published port works", published);
+  },
+);

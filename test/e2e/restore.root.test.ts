@@ -8,6 +8,7 @@ import { inside, startDaemon } from "../../src/lab/host.ts";
 import { hostOf } from "../../src/lab/lab.ts";
 import { run } from "../../src/lab/process.ts";
 import { TestLab } from "../support/lab.ts";
+import { longOnly } from "../support/long-form.ts";
 import { despiteErrors, eventually, HANG_TIMEOUT_MS } from "../support/wait.ts";
 
 const root = new URL("../..", import.meta.url).pathname.replace(/\/$/, "");
@@ -112,7 +113,7 @@ test("after a restore, nothing gets what a node reports, and the conflicts of a 
   assert.match(log(), /after a restore, container late1 on node w2 and container \w+ on node w1 both have 10\./);
 });
 
-test("a follower's backup during a CA rotation is complete and stays locked", async () => {
+test("a follower's backup during a CA rotation is complete and stays locked", longOnly, async () => {
   await lab.ok("m1", "node", "promote", "w1");
   await eventually("w1 is a manager", async () => (await lab.try("w1", "node", "ls")).code === 0);
   const key = /SWMKEY-1-\S+/.exec(await lab.ok("m1", "swarm", "update", "--autolock=true"))?.[0];

@@ -12,6 +12,7 @@ import { hostOf } from "../../src/lab/lab.ts";
 import { run } from "../../src/lab/process.ts";
 import { killProgram } from "../support/faults.ts";
 import { TestLab } from "../support/lab.ts";
+import { longOnly } from "../support/long-form.ts";
 import { consistently, eventually, HANG_TIMEOUT_MS } from "../support/wait.ts";
 
 const root = new URL("../..", import.meta.url).pathname.replace(/\/$/, "");
@@ -201,40 +202,44 @@ test("a node that leaves a swarm or loses its swarm state keeps its volumes", as
   }
 });
 
-test("restoring one manager's backup into a live swarm is refused, and the consequence is reported", async () => {
-  const [m1, m2] = [lab.host("m1"), lab.host("m2")];
-  await lab.ok("m1", "swarm", "init", "--advertise-addr", m1.address);
-  const token = (await lab.ok("m1", "swarm", "join-token", "-q", "manager")).trim();
-  const join = (host: string) =>
-    lab.ok(host, "swarm", "join", "--token", token, "--advertise-addr", lab.host(host).address, `${m1.address}:2377`);
-  for (const host of ["m2", "m3"]) await join(host);
-  const manages = async (host: string) => (await lab.try(host, "node", "ls")).code === 0;
-  for (const host of managers) await eventually(`${host} is a manager`, () => manages(host));
-  assert.equal((await skein("m2", "backup", "--online", "/run/m2.tar")).code, 0);
-  for (let n = 0; n < 5; n++) await lab.ok("m1", "network", "create", "-d", "overlay", `later${n}`);
-  await eventually("m2 has the network", async () => (await lab.ok("m2", "network", "ls")).includes("later4"));
-  await stop("m2");
-  removeTree(`${m2.stateDir}/swarm`);
-  const refused = await skein("m2", "restore", "/run/m2.tar");
-  assert.match(
-    refused.stderr,
-    /the swarm of this backup is still running: a manager is listening on 10\.88\.0\.1[13]:2377/,
-  );
-  assert.ok(!existsSync(`${m2.stateDir}/swarm`));
-  const forced = await skein("m2", "restore", "--force", "/run/m2.tar");
-  assert.equal(forced.code, 0, forced.stderr);
-  assert.match(forced.stdout, /docker swarm init --force-new-cluster/);
-  await start("m2");
-  const isReported = async () =>
-    (await lab.try("m2", "info", "-f", "{{.Swarm.Error}}")).stdout.includes("older than what the other managers");
-  await eventually("m2 reports the error", isReported);
-  const log = () => readFileSync(`${m2.stateDir}/swarm/etcd/etcd.log`, "utf8").split("tocommit").length;
-  const ends = log();
-  await consistently("its etcd is not restarted in a loop", () => log() === ends, 3_000);
-  // The steps that the error recommends, in its order and without a pause.
-  await lab.ok("m1", "node", "demote", "m2");
-  await lab.ok("m1", "node", "rm", "--force", "m2");
-  await lab.ok("m2", "swarm", "leave", "--force");
-  await join("m2");
-  await eventually("m2 is a manager once more", () => manages("m2"));
-});
+test(
+  "restoring one manager's backup into a live swarm is refused, and the consequence is reported",
+  longOnly,
+  async () => {
+    const [m1, m2] = [lab.host("m1"), lab.host("m2")];
+    await lab.ok("m1", "swarm", "init", "--advertise-addr", m1.address);
+    const token = (await lab.ok("m1", "swarm", "join-token", "-q", "manager")).trim();
+    const join = (host: string) =>
+      lab.ok(host, "swarm", "join", "--token", token, "--advertise-addr", lab.host(host).address, `${m1.address}:2377`);
+    for (const host of ["m2", "m3"]) await join(host);
+    const manages = async (host: string) => (await lab.try(host, "node", "ls")).code === 0;
+    for (const host of managers) await eventually(`${host} is a manager`, () => manages(host));
+    assert.equal((await skein("m2", "backup", "--online", "/run/m2.tar")).code, 0);
+    for (let n = 0; n < 5; n++) await lab.ok("m1", "network", "create", "-d", "overlay", `later${n}`);
+    await eventually("m2 has the network", async () => (await lab.ok("m2", "network", "ls")).includes("later4"));
+    await stop("m2");
+    removeTree(`${m2.stateDir}/swarm`);
+    const refused = await skein("m2", "restore", "/run/m2.tar");
+    assert.match(
+      refused.stderr,
+      /the swarm of this backup is still running: a manager is listening on 10\.88\.0\.1[13]:2377/,
+    );
+    assert.ok(!existsSync(`${m2.stateDir}/swarm`));
+    const forced = await skein("m2", "restore", "--force", "/run/m2.tar");
+    assert.equal(forced.code, 0, forced.stderr);
+    assert.match(forced.stdout, /docker swarm init --force-new-cluster/);
+    await start("m2");
+    const isReported = async () =>
+      (await lab.try("m2", "info", "-f", "{{.Swarm.Error}}")).stdout.includes("older than what the other managers");
+    await eventually("m2 reports the error", isReported);
+    const log = () => readFileSync(`${m2.stateDir}/swarm/etcd/etcd.log`, "utf8").split("tocommit").length;
+    const ends = log();
+    await consistently("its etcd is not restarted in a loop", () => log() === ends, 3_000);
+    // The steps that the error recommends, in its order and without a pause.
+    await lab.ok("m1", "node", "demote", "m2");
+    await lab.ok("m1", "node", "rm", "--force", "m2");
+    await lab.ok("m2", "swarm", "leave", "--force");
+    await join("m2");
+    await eventually("m2 is a manager once more", () => manages("m2"));
+  },
+);

@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { closeSync, openSync, readdirSync, readFileSync, rmSync, writeFileSync, writeSync } from "node:fs";
 import { after, before, test } from "node:test";
 import { isAlive, signal } from "../../src/base/process/process.ts";
+import { longOnly } from "../support/long-form.ts";
 import { ManagerLab, managerNames } from "../support/manager-lab.ts";
 import { eventually, hold } from "../support/wait.ts";
 
@@ -24,24 +25,28 @@ const writes = (host: string, label: string) =>
     async () => (await lab.try(host, "node", "update", "--label-add", label, host)).code === 0,
   );
 
-test("a stall of all hosts, with requests to etcd in flight, makes no leader resign and restarts no etcd", async () => {
-  const { leader } = await lab.healthy();
-  const [etcds, daemons] = [managerNames.map((host) => lab.etcd(host)), managerNames.map((host) => lab.daemon(host))];
-  try {
-    for (const etcd of etcds) signal(etcd, "SIGSTOP");
-    await hold("requests to etcd pile up", 400);
-    for (const daemon of daemons) signal(daemon, "SIGSTOP");
-    await hold("all hosts stall", 11_000);
-  } finally {
-    for (const process of [...daemons, ...etcds]) signal(process, "SIGCONT");
-  }
-  await writes(leader, "after=stall");
-  // A busy machine may cause a real election. A leader that resigned because of its own timers starts again in the same term.
-  const terms = [...logOf(leader).matchAll(/this manager leads the swarm.*term\W+(\d+)/g)].map(([, term]) => term);
-  assert.notEqual(terms.length, 0);
-  assert.deepEqual(terms, [...new Set(terms)]);
-  assert.deepEqual(etcds.map(isAlive), [true, true, true]);
-});
+test(
+  "a stall of all hosts, with requests to etcd in flight, makes no leader resign and restarts no etcd",
+  longOnly,
+  async () => {
+    const { leader } = await lab.healthy();
+    const [etcds, daemons] = [managerNames.map((host) => lab.etcd(host)), managerNames.map((host) => lab.daemon(host))];
+    try {
+      for (const etcd of etcds) signal(etcd, "SIGSTOP");
+      await hold("requests to etcd pile up", 400);
+      for (const daemon of daemons) signal(daemon, "SIGSTOP");
+      await hold("all hosts stall", 11_000);
+    } finally {
+      for (const process of [...daemons, ...etcds]) signal(process, "SIGCONT");
+    }
+    await writes(leader, "after=stall");
+    // A busy machine may cause a real election. A leader that resigned because of its own timers starts again in the same term.
+    const terms = [...logOf(leader).matchAll(/this manager leads the swarm.*term\W+(\d+)/g)].map(([, term]) => term);
+    assert.notEqual(terms.length, 0);
+    assert.deepEqual(terms, [...new Set(terms)]);
+    assert.deepEqual(etcds.map(isAlive), [true, true, true]);
+  },
+);
 
 test("a leader that cannot reach its etcd restarts it, and the swarm accepts writes again", async () => {
   const { leader, followers } = await lab.healthy();

@@ -54,17 +54,17 @@ async function flushFirewall(): Promise<void> {
   assert.equal(code, 0, stderr);
 }
 
-async function whileDaemonIsDown(action?: () => Promise<void>): Promise<void> {
+async function flushWhileDaemonIsDown(): Promise<void> {
   await killDaemon(lab, "worker-1");
-  await action?.();
+  await flushFirewall();
   await hold("the daemon is down", 2_000);
   await ensureDaemon(lab, "worker-1");
 }
 
+/** vm/suite/encrypted-swarm.ts has the other faults. */
 const faults: Record<string, () => Promise<void>> = {
-  "the daemon is killed": () => whileDaemonIsDown(),
   "the firewall is flushed": flushFirewall,
-  "the firewall is flushed while the daemon is down": () => whileDaemonIsDown(flushFirewall),
+  "the firewall is flushed while the daemon is down": flushWhileDaemonIsDown,
 };
 for (const [what, inject] of Object.entries(faults)) {
   test(`no plaintext, and traffic resumes: ${what}`, async () => {

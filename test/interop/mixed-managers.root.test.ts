@@ -8,6 +8,7 @@ import { down, up } from "../../src/lab/lab.ts";
 import { provisionImages } from "../../src/lab/demo.ts";
 import { ensureDaemon, killDaemon } from "../support/faults.ts";
 import { TestLab } from "../support/lab.ts";
+import { longOnly } from "../support/long-form.ts";
 import { eventually } from "../support/wait.ts";
 import { dockerdMissing } from "./support/dockerd.ts";
 import { serveNoNames } from "./support/nxdomain-server.ts";
@@ -147,7 +148,7 @@ describe("a real Docker Engine under three managers of Skein", { skip: dockerdMi
     await eventually("the old leader is back", async () => (await nodes(old)).includes(`${old} Ready Reachable`));
   });
 
-  it("waits without a quorum, keeps its tasks, and resumes when the quorum returns", async () => {
+  it("waits without a quorum, keeps its tasks, and resumes when the quorum returns", longOnly, async () => {
     const before = await containers("stays");
     const lead = await leader(managers);
     const gone = managers.filter((host) => host !== lead);

@@ -21,6 +21,7 @@ import {
   translations,
 } from "../../support/consistency.ts";
 import { soonStable, type TestLab } from "../../support/lab.ts";
+import { longOnly } from "../../support/long-form.ts";
 import { namespaceOf } from "../../support/trace.ts";
 import { eventually, HANG_TIMEOUT_MS } from "../../support/wait.ts";
 import { useLab } from "./lab.ts";
@@ -161,7 +162,7 @@ for (const signal of ["SIGTERM", "SIGKILL"] as const) {
   });
 }
 
-test("a rolling restart of all daemons, with scaling to 4 and to 2, leaves no stale state", async () => {
+test("a rolling restart of all daemons, with scaling to 4 and to 2, leaves no stale state", longOnly, async () => {
   for (const host of hosts) await restart(host, "SIGTERM");
   await lab.ok("manager", "service", "scale", "web=4");
   await lab.ok("manager", "service", "scale", "web=2");

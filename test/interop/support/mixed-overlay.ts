@@ -129,7 +129,7 @@ export function overlayTests(lab: () => MixedLab, otherHost: Host): void {
     });
   }
 
-  for (const host of ["skein", "docker"] as const) {
+  for (const host of rounds > 0 ? (["skein", "docker"] as const) : [otherHost]) {
     it(`${host} leaves the swarm, is forgotten, and joins again, as a worker only`, async () => {
       const others = HOSTS.filter((other) => other !== host);
       const gone = (await lab().placedOn(host, scene.network)).map(({ name }) => name);
