@@ -22,6 +22,8 @@ import { consistently, eventually, HANG_TIMEOUT_MS, hold } from "../support/wait
 
 let host: EngineHost;
 const lines = (text: string): string[] => text.split("\n").filter(Boolean);
+/** Docker lists images of the same age in any order. */
+const imageIds = async () => lines(await host.docker("images", "-aq")).sort();
 
 before(async () => {
   host = await EngineHost.make("conts", "10.100.0.0/24");
@@ -208,7 +210,8 @@ test("cp: volumes are mounted for a container that is not running", async () => 
   assert.doesNotMatch((await on("cat", "/proc/self/mounts")).stdout, /rootfs\//);
 });
 
-test("cp: volumes stay mounted if the container exits during a copy, in both directions", async () => {
+// Docker locks the container during a copy, so the second copy and the kill would wait for the first.
+test("cp: volumes stay mounted if the container exits during a copy, in both directions", skipControl, async () => {
   const dir = join(host.scratch, "midway");
   mkdirSync(join(dir, "in/db"), { recursive: true });
   writeFileSync(join(dir, "in/db/new"), "new");
@@ -535,13 +538,13 @@ test("invalid requests get a client error with a message, and create nothing", a
 });
 
 test("invalid archives create no image", { skip: control ? "Docker makes one" : false }, async () => {
-  const before = await host.docker("images", "-aq");
+  const before = await imageIds();
   for (const path of ["/images/load", "/images/create?fromSrc=-"]) {
     const [status, reply] = await raw("POST", path, "garbage", "application/x-tar");
     assert.equal(status, 400, reply);
     assert.doesNotMatch(reply, /\/containerd\/|UNKNOWN/, "the error reveals none of the engine's paths");
   }
-  assert.equal(await host.docker("images", "-aq"), before);
+  assert.deepEqual(await imageIds(), before);
 });
 
 test("clients that disconnect mid-request leave nothing behind", async () => {
@@ -584,13 +587,13 @@ test("the connection to a hanging registry is closed when the client disconnects
   });
   try {
     await eventually("the registry listens", async () => printed.startsWith("0"));
-    const before = await host.docker("images", "-aq");
+    const before = await imageIds();
     const [docker = "", ...args] = host.command(["pull", "localhost:5998/x"]);
     const client = spawn(docker, args, { stdio: "ignore" });
     await eventually("the registry has a connection", async () => /[1-9]/.test(printed));
     client.kill("SIGKILL");
     await eventually("the registry's connections are closed", async () => lines(printed).at(-1) === "0");
-    assert.equal(await host.docker("images", "-aq"), before);
+    assert.deepEqual(await imageIds(), before);
   } finally {
     registry.kill("SIGKILL");
   }
