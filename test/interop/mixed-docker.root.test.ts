@@ -3,7 +3,7 @@ import { after, before, describe } from "node:test";
 import { dockerdMissing } from "./support/dockerd.ts";
 import { MixedLab } from "./support/mixed.ts";
 import { meshTests } from "./support/mixed-mesh.ts";
-import { overlayTests, stage } from "./support/mixed-overlay.ts";
+import { overlayTests, partitionTests, stage } from "./support/mixed-overlay.ts";
 import { roleTests } from "./support/mixed-roles.ts";
 import { serviceTests } from "./support/mixed-services.ts";
 
@@ -19,6 +19,7 @@ describe("a mixed swarm managed by the real Docker Engine", { skip: dockerdMissi
 
   overlayTests(() => lab, "skein");
   serviceTests(() => lab);
+  partitionTests(() => lab, "skein");
   meshTests(() => lab);
   roleTests(() => lab);
 });

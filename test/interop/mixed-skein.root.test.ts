@@ -3,7 +3,7 @@ import { after, before, describe } from "node:test";
 import { dockerdMissing } from "./support/dockerd.ts";
 import { MixedLab } from "./support/mixed.ts";
 import { meshTests } from "./support/mixed-mesh.ts";
-import { overlayTests, stage } from "./support/mixed-overlay.ts";
+import { overlayTests, partitionTests, stage } from "./support/mixed-overlay.ts";
 import { roleTests } from "./support/mixed-roles.ts";
 import { serviceTests } from "./support/mixed-services.ts";
 
@@ -19,6 +19,7 @@ describe("a mixed swarm managed by Skein", { skip: dockerdMissing() ?? false }, 
 
   overlayTests(() => lab, "docker");
   serviceTests(() => lab);
+  partitionTests(() => lab, "docker");
   meshTests(() => lab);
   roleTests(() => lab);
 });

@@ -156,7 +156,13 @@ export function overlayTests(lab: () => MixedLab, otherHost: Host): void {
       report(lab(), `after ${host} joined again`, await agreed(lab(), scene));
     });
   }
+}
 
+/**
+ * Must follow the tests of service logs. If a node's connection from before a partition closes later than its new one
+ * opens, Docker's managers report the node's logs as not available from then on.
+ */
+export function partitionTests(lab: () => MixedLab, otherHost: Host): void {
   const cuts: Host[] =
     rounds > 0 ? Array.from({ length: rounds }, () => ["docker", "skein", "manager"] as const).flat() : [otherHost];
   for (const [round, host] of cuts.entries()) {
