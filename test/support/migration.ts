@@ -171,11 +171,11 @@ export async function runMigration(
     await node("update --availability active", host);
     await settled();
     const after = (await containersElsewhere(host)).join("\n");
-    assert.deepEqual(
-      before.filter((id) => !after.includes(id)),
-      [],
-      `${verb} on ${host} stopped containers elsewhere`,
-    );
+    const stopped = before.filter((id) => !after.includes(id));
+    if (stopped.length === 0) return;
+    const format = "{{.Name}} {{.Node}} {{.DesiredState}} {{.CurrentState}} {{.Error}}";
+    const tasks = await docker(`stack ps --no-trunc --format '${format}' shop`);
+    assert.fail(`${verb} on ${host} stopped containers elsewhere: ${stopped.join(", ")}\n${tasks}`);
   };
   const tally = async (file: string) => {
     const read = `docker exec $(docker ps -q -f name=shop_client) sh -c 'cat /tally/${file} 2>/dev/null; true'`;
