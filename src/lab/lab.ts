@@ -2,7 +2,7 @@
  * The lifecycle of a lab. `up` is idempotent: in a complete lab it only restarts dead hosts and daemons, and it removes
  * and recreates a partially created lab.
  */
-import { existsSync, readdirSync, rmdirSync, rmSync } from "node:fs";
+import { existsSync, rmdirSync, rmSync } from "node:fs";
 import { dirname } from "node:path";
 import { errnoOf, SkeinError } from "../base/errors.ts";
 import { isCheckout, skeinCommand } from "../base/installation.ts";
@@ -239,12 +239,11 @@ async function sweepCgroups(name: string): Promise<void> {
 }
 
 function removeIfEmpty(dir: string): void {
-  if (!existsSync(dir) || readdirSync(dir).length > 0) return;
   try {
     rmdirSync(dir);
   } catch (error) {
-    // The directory may be a mount point.
-    if (errnoOf(error) !== "EBUSY") throw error;
+    // Other labs share the directory, so a check beforehand would race with them. It may also be a mount point.
+    if (!["ENOENT", "ENOTEMPTY", "EEXIST", "EBUSY"].includes(errnoOf(error) ?? "")) throw error;
   }
 }
 
