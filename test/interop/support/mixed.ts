@@ -104,7 +104,7 @@ export class MixedLab extends TestLab {
 
   /**
    * Waits until a Docker manager has marked an absent Docker worker as down. A worker that registers in the moment in
-   * which its previous session expires stays down for good. This is a Docker bug, from which Skein's agent recovers.
+   * which its previous session expires stays down permanently. This is a Docker bug, from which Skein's agent recovers.
    */
   async sessionExpired(host: Host): Promise<void> {
     if (this.managedBy !== "dockerd" || this.engineOf(host) !== "dockerd" || host === "manager") return;
