@@ -1,7 +1,7 @@
 /** Sends API requests to the console's server, with this tab's session. */
 import { useEffect, useReducer, useState } from "preact/hooks";
 import { connection, onOpen, onDisconnect } from "./subscriptions.ts";
-import { currentSession } from "./session.ts";
+import { currentSession, whenInSession } from "./session.ts";
 
 const RETRY_MS = 1_000;
 
@@ -32,6 +32,8 @@ export async function apiRequest<T>(path: string, body?: unknown): Promise<T> {
 }
 
 async function fetchJson(path: string, body: unknown) {
+  // A change does not wait: it must not be applied at some later sign-in.
+  if (body === undefined) await whenInSession();
   const response = await fetch(path, {
     method: body === undefined ? "GET" : "POST",
     headers: {

@@ -92,8 +92,25 @@ export type SessionStart =
 /** Reports whether the URL is a one-time link printed by `skein console`. */
 export const hasLink = (): boolean => /^#[\w-]{43}$/.test(location.hash);
 
+let beginning: Promise<SessionStart> | undefined;
+
 /** Establishes a session, or returns what the user must do to get one. */
-export async function beginSession(): Promise<SessionStart> {
+export function beginSession(): Promise<SessionStart> {
+  beginning = establishSession();
+  return beginning;
+}
+
+/** Resolves once this tab has a session. The first page is rendered while its link is still being exchanged for one. */
+export async function whenInSession(): Promise<void> {
+  await beginning;
+  if (session) return;
+  const { promise, resolve } = Promise.withResolvers<void>();
+  listeners.add(resolve);
+  await promise;
+  listeners.delete(resolve);
+}
+
+async function establishSession(): Promise<SessionStart> {
   const key = location.hash.slice(1);
   if (hasLink()) {
     history.replaceState(null, "", location.pathname + location.search);

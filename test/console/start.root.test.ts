@@ -21,7 +21,19 @@ test("npm start ends with a link: the demo's service is listed, responds, and ca
 
   const browser = cleanup.use(await Browser.launch());
   const page = await browser.context.newPage();
+  // The exchange of the link takes longer than the first render, as it does through an SSH tunnel.
+  await page.route(
+    "**/session",
+    async (route) => {
+      await page.waitForFunction("document.title.startsWith('Overview')");
+      await route.continue();
+    },
+    { times: 1 },
+  );
   await page.goto(link);
+  const doctor = page.getByText(/checks passed|The checks did not run/);
+  assert.match(await doctor.innerText(), /^\d+ of \d+ checks passed/);
+  assert.match(await page.getByRole("heading", { level: 1 }).innerText(), /healthy/);
   await page.getByText("Changes enabled").waitFor();
   await page.getByRole("link", { name: "Services", exact: true }).click();
   const row = page.getByRole("row", { name: /hello/ });
