@@ -15,13 +15,12 @@ import type { Clock } from "../../base/time/clock.ts";
 import type { Reader } from "../store/memory.ts";
 import type { ManagerCount, Preview, PreviewStep } from "../types.ts";
 import { pinsAfterUpdate } from "./control/stay.ts";
-import { Actions } from "./orchestrator/actions.ts";
-import type { OrchestratorInputs } from "./orchestrator/inputs.ts";
-import { planJob } from "./orchestrator/jobs.ts";
-import { planTasks } from "./orchestrator/plan.ts";
-import { RestartHistory } from "./orchestrator/restarts.ts";
-import { newTask } from "./orchestrator/task.ts";
-import { slotsToUpdate } from "./orchestrator/updater.ts";
+import { storedInputs } from "./orchestrator/inputs.ts";
+import { jobSteps } from "./orchestrator/jobs.ts";
+import { nextTask } from "./orchestrator/next-task.ts";
+import { readSlots } from "./orchestrator/scaling.ts";
+import { isOccupied } from "./orchestrator/slot.ts";
+import { slotSteps } from "./orchestrator/steps.ts";
 import { FilterPipeline } from "./scheduler/filters.ts";
 import { moveWarning } from "./scheduler/data-location.ts";
 import { NodeSet } from "./scheduler/nodes.ts";
@@ -49,12 +48,12 @@ const siteOf = (service: Service, view: Reader, nodes: NodeSet, placer: PinnedPl
   place: (tasks) => placer.placeAll(tasks, nodes.all(), clock.steady(), service),
 });
 
-export function previewService(service: Service, view: Reader, clusterId: string, clock: Clock): Preview {
+export function previewService(service: Service, view: Reader, clock: Clock): Preview {
   const rollback = service.updateStatus !== undefined;
   const config = rollback ? service.spec?.rollback : service.spec?.update;
   const startFirst = config?.order === UpdateConfig_UpdateOrder.START_FIRST;
   const placer = new PinnedPlacer(view, pinsAfterUpdate(view, view.get("service", service.id) ?? service, service));
-  const plan = planOf(service, view, worldOf(service, view, clusterId, clock));
+  const plan = planOf(service, view, clock);
   return {
     stay: plan.stay,
     steps: settle(plan, siteOf(service, view, NodeSet.of(view), placer, clock), startFirst),
@@ -63,7 +62,7 @@ export function previewService(service: Service, view: Reader, clusterId: string
   };
 }
 
-export function previewNode(node: Node, view: Reader, clusterId: string, clock: Clock): Preview {
+export function previewNode(node: Node, view: Reader, clock: Clock): Preview {
   const after = withNode(view, node);
   const own = view
     .tasksOfNode(node.id)
@@ -76,9 +75,8 @@ export function previewNode(node: Node, view: Reader, clusterId: string, clock: 
   for (const id of concerned) {
     const service = view.get("service", id);
     if (!service) continue;
-    const world = worldOf(service, after, clusterId, clock);
-    const before = planOf(service, view, worldOf(service, view, clusterId, clock));
-    const plan = planOf(service, after, world);
+    const before = planOf(service, view, clock);
+    const plan = planOf(service, after, clock);
     // Exclude what would happen without this change.
     const anyway = new Set([...before.gone, ...before.wishes.map(({ fresh }) => fresh)].map(slotOf));
     const isNew = (task: Task) => !anyway.has(slotOf(task));
@@ -116,27 +114,21 @@ interface Plan {
   readonly stay: number;
 }
 
-function planOf(service: Service, view: Reader, world: OrchestratorInputs): Plan {
-  const actions = new Actions();
+function planOf(service: Service, view: Reader, clock: Clock): Plan {
+  const world = { ...storedInputs(service, view, clock.now()), isPreview: true };
   const tasks = view.tasksOfService(service.id);
-  const stable = isJob(service) ? [] : planTasks(service, tasks, world, actions);
-  if (isJob(service)) planJob(service, tasks, world, actions);
-  const leaving = tasks.filter(
-    (task) => isDesiredRunning(task) && (actions.desired.get(task.id) ?? 0) > TaskState.COMPLETE,
-  );
-  const wishes = actions.created.map((fresh): PlannedTask => {
-    const old = leaving.find((task) => slotOf(task) === slotOf(fresh));
-    return { fresh, old, what: old ? "moves" : "starts" };
+  const slots = isJob(service) ? [] : readSlots(world);
+  const steps = isJob(service) ? jobSteps(world) : slots.flatMap((slot) => slotSteps(slot, undefined, world));
+  const leaving = steps.flatMap((step) => (step.do === "stop" && isDesiredRunning(step.task) ? step.task : []));
+  const wishes = steps.flatMap((step): PlannedTask | [] => {
+    if (step.do !== "create") return [];
+    const old = leaving.find((task) => slotOf(task) === slotOf(step.task));
+    return { fresh: step.task, old, what: old ? "moves" : "starts" };
   });
-  for (const [, slot] of isJob(service) ? [] : slotsToUpdate(service, stable, world)) {
-    const [old] = slot;
-    if (!old) continue;
-    const nodeId = old.slot > 0n ? "" : old.nodeId;
-    wishes.push({
-      fresh: newTask({ service, slot: old.slot, nodeId, desiredState: TaskState.READY }, slot, world),
-      old,
-      what: "is replaced",
-    });
+  for (const slot of slots) {
+    const old = isOccupied(slot) ? slot.current : slot.phase === "finished" && slot.last;
+    if (!old || slot.update !== "due") continue;
+    wishes.push({ fresh: nextTask(slot, old, TaskState.READY, world), old, what: "is replaced" });
   }
   const replaced = new Set(wishes.map(({ old }) => old?.id));
   const gone = leaving.filter((task) => !replaced.has(task.id) && !isOver(task));
@@ -214,28 +206,6 @@ function withPorts(task: Task): Task {
   const { endpoint } = task;
   const ports = endpoint?.spec?.ports.filter(({ publishMode }) => publishMode === PortConfig_PublishMode.HOST) ?? [];
   return endpoint && ports.length > 0 ? { ...task, endpoint: { ...endpoint, ports } } : task;
-}
-
-function worldOf(service: Service, view: Reader, clusterId: string, clock: Clock): OrchestratorInputs {
-  const [now, wall] = [clock.steady(), clock.now()];
-  const history = new RestartHistory();
-  history.recall(service, view.tasksOfService(service.id), wall - now);
-  return {
-    cluster: view.get("cluster", clusterId),
-    node: (id) => view.get("node", id),
-    nodes: () => view.all("node"),
-    tasks: () => view.all("task"),
-    tasksOfNode: (id) => view.tasksOfNode(id),
-    tasksOfService: (id) => view.tasksOfService(id),
-    history,
-    isPreview: true,
-    isPrerequisite: () => false,
-    waitingFor: () => "",
-    rollbackObstacle: () => undefined,
-    now,
-    wall,
-    since: (_what, stamp) => now - Math.max(0, wall - stamp),
-  };
 }
 
 /** A view of the store with this node replaced. */

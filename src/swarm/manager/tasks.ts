@@ -45,7 +45,8 @@ export function lostBy({ action, kind, object, old }: StoreChange): string | und
 }
 
 /** A task's position in its service: its slot, or its node in global mode. */
-export const slotOf = (task: Task): string => (task.slot > 0n ? String(task.slot) : task.nodeId);
+export const slotOf = (task: Pick<Task, "slot" | "nodeId">): string =>
+  task.slot > 0n ? String(task.slot) : task.nodeId;
 
 export const isGlobal = (service: Service): boolean =>
   service.spec?.mode.case === "global" || service.spec?.mode.case === "globalJob";

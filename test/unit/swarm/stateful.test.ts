@@ -388,7 +388,7 @@ test("release: accepted right after scaling to 0, before the orchestrator has re
     const scaled = structuredClone(tx.get("service", db.id) as Service);
     scale(0n)(scaled.spec as ServiceSpec);
     tx.update("service", scaled);
-    releaseSlot(tx, db.id, 1n);
+    releaseSlot(tx, db.id, 1n, 0);
   });
   await world.run(1_000);
   assert.deepEqual([world.control.cluster().volumePins, world.running(db.id)], [[], []]);

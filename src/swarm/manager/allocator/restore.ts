@@ -6,7 +6,7 @@ import type { Clock } from "../../../base/time/clock.ts";
 import type { ObjectStore, StoreChange } from "../../store/store.ts";
 import type { Transaction } from "../../store/transaction.ts";
 import { ReconcileLoop } from "../loop.ts";
-import { evict } from "../orchestrator/enforcer.ts";
+import { evict } from "../orchestrator/evict.ts";
 import { type AddressConflict, addressConflicts, conflictWarnings } from "./conflicts.ts";
 import { hasAddress, withHoldings } from "./holdings.ts";
 import { RESTORE_WAIT_MS } from "./state.ts";
@@ -17,7 +17,7 @@ const DEBOUNCE_MS = 100;
 function withdraw(tx: Transaction, { address, networkId, remedy, text }: AddressConflict, wall: number): void {
   if (remedy?.kind === "replace task") {
     const task = tx.get("task", remedy.taskId);
-    if (task && task.evictionReason === "") evict(tx, { ...task, evictionReason: text }, wall);
+    if (task && task.evictionReason === "") evict(tx, task, "eviction", wall, text);
   } else if (remedy?.kind === "replace virtual IP") {
     const service = tx.get("service", remedy.serviceId);
     if (!service?.endpoint) return;

@@ -48,8 +48,9 @@ import type { ExternalCaSource } from "../ca/external-cas.ts";
 import { generatesUnlockKey, unlockKeyOf } from "../keys/autolock.ts";
 import { rotationsDue } from "../keys/network-keys.ts";
 import type { LogBroker } from "../logs/log-broker.ts";
-import { isHeldBack } from "../orchestrator/prerequisites.ts";
-import { rolledBack } from "../orchestrator/updater.ts";
+import { awaitsPrerequisites } from "../orchestrator/prerequisites.ts";
+import { endTask } from "../orchestrator/stops.ts";
+import { rolledBack } from "../orchestrator/update-status.ts";
 import { previewNode, previewService } from "../preview.ts";
 import { planRebalance } from "../scheduler/rebalance.ts";
 import { isDrained, isJob, isOver, isReconnecting } from "../tasks.ts";
@@ -138,12 +139,7 @@ export function createControl(options: ControlOptions): ControlApi {
     },
     previewNode: (id, version, given) => {
       const node = atVersion(store.view, "node", id, version);
-      return previewNode(
-        changedNode(node, canonical(NodeSpecSchema, given), store.view),
-        store.view,
-        clusterId,
-        options.clock,
-      );
+      return previewNode(changedNode(node, canonical(NodeSpecSchema, given), store.view), store.view, options.clock);
     },
     removeNode: (id, force) => store.update((tx) => removeNode(tx, clusterId, id, force, options.clock.now())),
 
@@ -192,14 +188,14 @@ export function createControl(options: ControlOptions): ControlApi {
         : updatedService(service, canonical(ServiceSpecSchema, given), view, options);
       // Use a version that no task has yet, as a real commit would.
       const specVersion = rollback ? after.specVersion : create(VersionSchema, { index: store.revision + 1n });
-      return previewService({ ...after, specVersion }, view, clusterId, options.clock);
+      return previewService({ ...after, specVersion }, view, options.clock);
     },
     removeService: (id) =>
       store.update((tx) => {
         if (!tx.get("service", id)) throw rpcError("NotFound", `service ${id} not found`);
         tx.remove("service", id);
       }),
-    releaseSlot: (id, slot, hold) => store.update((tx) => releaseSlot(tx, id, slot, hold)),
+    releaseSlot: (id, slot, hold) => store.update((tx) => releaseSlot(tx, id, slot, options.clock.now(), hold)),
     previewVolumeMove: (serviceId, slot, targetNodeId) => planVolumeMove({ serviceId, slot, targetNodeId }, store.view),
     incomingTasks: (nodeId) => incomingTasks(nodeId, store.view),
     createVolumeMove: (move) => store.update((tx) => beginMove(tx, move, options.clock.now())),
@@ -280,21 +276,14 @@ function removeNode(tx: Transaction, clusterId: string, id: string, force: boole
     });
   }
   for (const task of tx.tasksOfNode(id)) {
-    if (isOver(task) || !task.status) continue;
-    const status = {
-      ...task.status,
-      state: TaskState.ORPHANED,
-      message: "node removed",
-      timestamp: timestampFromMs(now),
-    };
-    tx.update("task", { ...task, status });
+    if (!isOver(task)) endTask(tx, task, { state: TaskState.ORPHANED, message: "node removed" }, now);
   }
   tx.remove("node", id);
 }
 
-/** A rollback waits for no prerequisite, so it must never lead to a spec that was held back. */
+/** A rollback waits for no prerequisite, so it must never lead to a spec that was still waiting for one. */
 const asRollbackTarget = (service: Service, view: Reader): Partial<Service> =>
-  isHeldBack(service, view) ? {} : { previousSpec: service.spec, previousSpecVersion: service.specVersion };
+  awaitsPrerequisites(service, view) ? {} : { previousSpec: service.spec, previousSpecVersion: service.specVersion };
 
 function updatedService(service: Service, spec: ServiceSpec, tx: Reader, options: ControlOptions): Service {
   const resolved = resolveNetworks(spec, tx);

@@ -5,6 +5,7 @@ import { isBindPath, storageName } from "../../storage.ts";
 import type { Reader } from "../../store/memory.ts";
 import type { Transaction } from "../../store/transaction.ts";
 import { taskContainerName } from "../../templates.ts";
+import { evict } from "../orchestrator/evict.ts";
 import { lastStarted, newTask } from "../orchestrator/task.ts";
 import {
   allPins,
@@ -76,7 +77,7 @@ export function pinsAfterUpdate(view: Reader, before: Service, after: Service): 
  * Unpins a slot's volumes, including for the slots that share them. Tasks that still count as using them are replaced.
  * With `hold`, the slots start nowhere until a job has restored the volumes.
  */
-export function releaseSlot(tx: Transaction, id: string, slot: bigint, hold = false): void {
+export function releaseSlot(tx: Transaction, id: string, slot: bigint, wall: number, hold = false): void {
   const service = tx.get("service", id);
   if (!service) throw rpcError("NotFound", `service ${id} not found`);
   const name = serviceName(service);
@@ -90,7 +91,7 @@ export function releaseSlot(tx: Transaction, id: string, slot: bigint, hold = fa
   if (!hasSlot) throw rpcError("NotFound", `service ${name} has no slot ${slot}`);
   const next = newTask({ service, slot, nodeId: "", desiredState: TaskState.READY }, [], {
     cluster: undefined,
-    wall: 0,
+    wall,
   });
   const bound = boundBy(pins, name, next).flat();
   if (bound.length === 0) throw rpcError("FailedPrecondition", `${name}.${slot} is not pinned to a node`);
@@ -102,7 +103,12 @@ export function releaseSlot(tx: Transaction, id: string, slot: bigint, hold = fa
   // If only some volumes are unavailable, release only those.
   const unavailable = bound.filter(({ nodeId }) => isInvalid(tx.get("node", nodeId)));
   const released = unavailable.length > 0 ? unavailable : bound;
-  for (const pin of released) for (const task of usersOf(pin, tx)) evict(tx, task, pin);
+  for (const pin of released) {
+    for (const task of usersOf(pin, tx)) {
+      checkNotRunning(task, pin, tx);
+      evict(tx, task, "eviction", wall);
+    }
+  }
   if (hold) checkHold(released, tx);
   const after = (pin: VolumePin) => {
     if (!released.some((one) => isSameData(one, pin))) return pin;
@@ -141,8 +147,8 @@ function usersOf(pin: VolumePin, view: Reader): Task[] {
   });
 }
 
-function evict(tx: Transaction, task: Task, pin: VolumePin): void {
-  const node = tx.get("node", pin.nodeId);
+function checkNotRunning(task: Task, pin: VolumePin, view: Reader): void {
+  const node = view.get("node", pin.nodeId);
   if (stateOf(task) === TaskState.RUNNING && !isLost(node)) {
     const where = `${storageName(pin.source)} on ${node?.description?.hostname || pin.nodeId}`;
     throw rpcError(
@@ -150,5 +156,4 @@ function evict(tx: Transaction, task: Task, pin: VolumePin): void {
       `task ${taskContainerName(task)} is running with ${where}: drain that node or change the constraints first`,
     );
   }
-  tx.update("task", { ...task, desiredState: TaskState.SHUTDOWN });
 }

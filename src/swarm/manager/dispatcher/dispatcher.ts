@@ -24,8 +24,10 @@ import { sleep } from "../../../base/time/clock.ts";
 import type { ObjectStore, StoreChange } from "../../store/store.ts";
 import { isSkeinNode } from "../control/roles.ts";
 import { durationMs, HEARTBEAT_PERIOD_MS } from "../defaults.ts";
+import { endTask } from "../orchestrator/stops.ts";
 import { concernsWireguard, wireguardHosts } from "../overlay/wireguard.ts";
 import { type Authorizer, anyNode } from "../server/auth.ts";
+import { isOnNode } from "../tasks.ts";
 import { AssignmentSet } from "./assignments.ts";
 import { claimantOf, SessionClaims } from "./claims.ts";
 import { Feeds } from "./feeds.ts";
@@ -222,9 +224,7 @@ export class Dispatcher {
   async #orphan(nodeId: string): Promise<void> {
     await this.#store.batch(this.#store.view.tasksOfNode(nodeId), (tx, { id }) => {
       const task = tx.get("task", id);
-      const state = task?.status?.state ?? TaskState.NEW;
-      if (!task?.status || state < TaskState.ASSIGNED || state > TaskState.RUNNING) return;
-      tx.update("task", { ...task, status: { ...task.status, state: TaskState.ORPHANED } });
+      if (task && isOnNode(task)) endTask(tx, task, { state: TaskState.ORPHANED }, this.#clock.now());
     });
   }
 

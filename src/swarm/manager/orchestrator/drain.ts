@@ -1,5 +1,5 @@
 /**
- * Which tasks keep running on a drained node. Pure. Replicas stay until `moves.ts` has moved them. Tasks that cannot move
+ * Which tasks keep running on a drained node. Pure. Replicas stay until their turn has come. Tasks that cannot move
  * stop last, together: the others may need them to start, and they stay down until the node is active again.
  */
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
@@ -16,9 +16,8 @@ import {
   isRefused,
   stateOf,
 } from "../tasks.ts";
-import type { Actions } from "./actions.ts";
 import { neverRestarts } from "./failover.ts";
-import type { OrchestratorInputs } from "./inputs.ts";
+import { hasPassed, type OrchestratorInputs } from "./inputs.ts";
 import { createdAt } from "./task.ts";
 import { labelValue } from "../../../base/labels/values.ts";
 
@@ -29,9 +28,11 @@ const STRANDED_CHECK_MS = 5_000;
 const REFUSAL_MS = 800;
 
 /** Whether a refusal, which the caller sees in every plan under the same `key`, is the scheduler's last word. */
-export function isRefusalFinal(key: string, world: OrchestratorInputs, actions: Actions): boolean {
-  actions.wake(world.now + RECHECK_MS);
-  return !world.nodes().some(isReconnecting) && world.since(`refused ${key}`, world.wall) + REFUSAL_MS <= world.now;
+export function isRefusalFinal(key: string, world: OrchestratorInputs): boolean {
+  world.wake(world.now + RECHECK_MS);
+  return (
+    !world.view.all("node").some(isReconnecting) && world.since(`refused ${key}`, world.wall) + REFUSAL_MS <= world.now
+  );
 }
 
 interface DrainState {
@@ -48,10 +49,10 @@ export const leftInDrain = ({ origin }: Task, world: OrchestratorInputs, nodeId:
 
 /** Whether a service has left the node and runs nowhere else, so that every further wait prolongs its outage. */
 const hasStrandedService = memoizeLast((world: OrchestratorInputs, nodeId: string): boolean =>
-  world.tasks().some((task) => {
+  world.view.all("task").some((task) => {
     if (!task.origin || task.jobIteration || !isDesiredRunning(task) || !leftInDrain(task, world, nodeId)) return false;
     const keepsFailing = task.origin.failure && createdAt(task) > timestampMs(task.origin.begunAt) + MOVE_RECOVERY_MS;
-    return (isRefused(task) || keepsFailing) && !world.tasksOfService(task.serviceId).some(isUp);
+    return (isRefused(task) || keepsFailing) && !world.view.tasksOfService(task.serviceId).some(isUp);
   }),
 );
 
@@ -66,7 +67,7 @@ function isFailing(tasks: readonly Task[], world: OrchestratorInputs, nodeId: st
 /** The state of one service's replicas on a drained node. */
 const drainState = memoizeLast((world: OrchestratorInputs, nodeId: string, serviceId: string): DrainState => {
   const state = { moving: new Set<string>(), hasRefusal: false };
-  const tasks = world.tasksOfService(serviceId).filter((task) => task.slot > 0n && !task.jobIteration);
+  const tasks = world.view.tasksOfService(serviceId).filter((task) => task.slot > 0n && !task.jobIteration);
   // Its replacements may need the stranded service, which returns only after the drain.
   if (isFailing(tasks, world, nodeId) && hasStrandedService(world, nodeId)) return state;
   const desired = tasks.filter(isDesiredRunning);
@@ -85,30 +86,26 @@ const drainState = memoizeLast((world: OrchestratorInputs, nodeId: string, servi
 });
 
 /** Whether every task that can leave the node has done so. */
-const haveOthersLeft = memoizeLast((world: OrchestratorInputs, nodeId: string, actions: Actions): boolean => {
+const haveOthersLeft = memoizeLast((world: OrchestratorInputs, nodeId: string): boolean => {
   let hasRefusal = false;
-  for (const serviceId of new Set(world.tasksOfNode(nodeId).map((task) => task.serviceId))) {
+  for (const serviceId of new Set(world.view.tasksOfNode(nodeId).map((task) => task.serviceId))) {
     const state = drainState(world, nodeId, serviceId);
     if (state.moving.size > 0) return false;
     hasRefusal ||= state.hasRefusal;
   }
-  return !hasRefusal || isRefusalFinal(nodeId, world, actions);
+  return !hasRefusal || isRefusalFinal(nodeId, world);
 });
 
-/** Whether a task is kept although its node is drained. */
-export function outlastsDrain(task: Task, world: OrchestratorInputs, actions: Actions): boolean {
+/** Why a task is kept although its node is drained; undefined if it is not. */
+export function standingInDrain(task: Task, world: OrchestratorInputs): "moves" | "stops last" | undefined {
   const node = world.node(task.nodeId);
-  if (!node?.drainedAt || !isDrained(node) || isLost(node) || stateOf(task) !== TaskState.RUNNING) return false;
+  if (!node?.drainedAt || !isDrained(node) || isLost(node) || stateOf(task) !== TaskState.RUNNING) return undefined;
   const drainedAt = timestampMs(node.drainedAt);
-  const deadline =
-    world.since(`${node.id} drained ${drainedAt}`, drainedAt) +
-    labelValue(node.spec?.annotations?.labels, "skein.drain.deadline");
-  if (deadline <= world.now) return false;
-  actions.followsProgress = true;
-  actions.wake(Math.min(deadline, world.now + STRANDED_CHECK_MS));
-  if (drainState(world, node.id, task.serviceId).moving.has(task.id)) return true;
-  if (haveOthersLeft(world, node.id, actions)) return false;
-  actions.wake(world.now + RECHECK_MS);
-  actions.explain(task, "waiting for the other tasks of its drained node to move; it cannot move, and stops last");
-  return true;
+  const deadlineMs = labelValue(node.spec?.annotations?.labels, "skein.drain.deadline");
+  if (hasPassed(world.since(`${node.id} drained ${drainedAt}`, drainedAt) + deadlineMs, world)) return undefined;
+  world.wake(world.now + STRANDED_CHECK_MS);
+  if (drainState(world, node.id, task.serviceId).moving.has(task.id)) return "moves";
+  if (haveOthersLeft(world, node.id)) return undefined;
+  world.wake(world.now + RECHECK_MS);
+  return "stops last";
 }

@@ -2,7 +2,6 @@
  * The constraint enforcer rejects tasks whose node no longer meets their constraints or reservations (changed labels,
  * fewer resources). The orchestrator then replaces them on other nodes.
  */
-import { timestampFromMs } from "@bufbuild/protobuf/wkt";
 import type { Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
 import { NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
@@ -10,15 +9,15 @@ import type { Logger } from "../../../base/log.ts";
 import type { Clock } from "../../../base/time/clock.ts";
 import { isStateful } from "../../storage.ts";
 import type { ObjectStore, StoreChange } from "../../store/store.ts";
-import type { Transaction } from "../../store/transaction.ts";
 import { ReconcileLoop } from "../loop.ts";
 import { constraintsOf, meets } from "../scheduler/constraints.ts";
 import { HeldResources, stillHas } from "../scheduler/generic.ts";
 import { genericOf } from "../scheduler/nodes.ts";
 import { isDesiredRunning, isLost, isOnNode } from "../tasks.ts";
-import { neverRestarts } from "./failover.ts";
-import { isHeldBack } from "./prerequisites.ts";
-import { byAge, keepVersion, newTask } from "./task.ts";
+import { evict } from "./evict.ts";
+import { awaitsPrerequisites } from "./prerequisites.ts";
+import { endTask } from "./stops.ts";
+import { byAge } from "./task.ts";
 
 const DEBOUNCE_MS = 100;
 
@@ -50,22 +49,6 @@ export function misplaced(node: Node, tasks: readonly Task[], service: (id: stri
     generic.count(genericOf(task), 1);
   }
   return result;
-}
-
-/**
- * Shuts a task down and replaces it. Unlike a rejected task, it does not count as stopped at once, so its replacement waits.
- * What an operator has requested overrides the restart condition, as an update does.
- */
-export function evict(tx: Transaction, task: Task, wall: number, { isRequested = false } = {}): void {
-  const service = tx.get("service", task.serviceId);
-  const slot = tx.tasksOfService(task.serviceId).filter((other) => other.slot === task.slot);
-  tx.update("task", { ...task, desiredState: TaskState.SHUTDOWN });
-  if (service?.spec?.mode.case !== "replicated" || (neverRestarts(task) && !isRequested)) return;
-  if (slot.some((other) => other.id !== task.id && isDesiredRunning(other))) return;
-  const place = { service, slot: task.slot, nodeId: "", desiredState: TaskState.READY };
-  const fresh = newTask(place, slot, { cluster: tx.all("cluster")[0], wall });
-  if (isHeldBack(service, tx)) keepVersion(fresh, task, slot, wall);
-  tx.create("task", fresh);
 }
 
 export class Enforcer {
@@ -114,24 +97,22 @@ export class Enforcer {
       // The constraints of a spec that waits for its prerequisites are not in force yet.
       return misplaced(node, tasks, (service) => view.get("service", service)).filter((task) => {
         const service = view.get("service", task.serviceId);
-        return byOwnSpec.includes(task) || !service || !isHeldBack(service, view);
+        return byOwnSpec.includes(task) || !service || !awaitsPrerequisites(service, view);
       });
     });
     this.#dirty.clear();
     await this.#store.batch(tasks, (tx, { id }) => {
       const task = tx.get("task", id);
-      if (!task?.status || !isOnNode(task) || !isDesiredRunning(task)) return;
+      if (!task || !isOnNode(task) || !isDesiredRunning(task)) return;
       // A rejected task counts as stopped, which a node that is not connected cannot make true.
       const mustConfirm = isStateful(task) || tx.get("node", task.nodeId)?.status?.state !== NodeStatus_State.READY;
-      if (mustConfirm && task.desiredState >= TaskState.RUNNING) return evict(tx, task, this.#clock.now());
-      const status = {
-        ...task.status,
+      if (mustConfirm && task.desiredState >= TaskState.RUNNING) return evict(tx, task, "eviction", this.#clock.now());
+      const end = {
         state: TaskState.REJECTED,
         message: "task rejected by constraint enforcer",
         err: "assigned node no longer meets constraints",
-        timestamp: timestampFromMs(this.#clock.now()),
       };
-      tx.update("task", { ...task, status });
+      endTask(tx, task, end, this.#clock.now());
     });
   }
 }

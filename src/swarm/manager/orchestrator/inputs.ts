@@ -1,19 +1,20 @@
-/** What the orchestrator's planners know besides a service and its tasks. */
-import type { Cluster, Node, Task } from "#proto/docker/swarmkit/objects_pb.js";
-import type { RestartHistory } from "./restarts.ts";
+/** What one plan of one service knows. */
+import type { Cluster, Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
+import type { Reader } from "../../store/memory.ts";
+import { timestampMs } from "../defaults.ts";
+import { stateOf } from "../tasks.ts";
+import { RestartHistory } from "./restarts.ts";
 
 export interface OrchestratorInputs {
+  readonly service: Service;
+  readonly view: Reader;
   readonly cluster: Cluster | undefined;
   readonly node: (id: string) => Node | undefined;
-  readonly nodes: () => Node[];
-  readonly tasks: () => readonly Task[];
-  readonly tasksOfNode: (id: string) => readonly Task[];
-  readonly tasksOfService: (id: string) => readonly Task[];
   /** A preview shows the result of a change, without its waits. */
   readonly isPreview?: boolean;
   readonly history: RestartHistory;
-  /** What the service's start or update is waiting for (`skein.after`); "" if nothing. */
-  readonly waitingFor: () => string;
+  /** What the service's start or update is waiting for (`skein.after`), if anything. */
+  readonly waitingFor: () => string | undefined;
   /** Whether another service starts after this one. */
   readonly isPrerequisite: () => boolean;
   /** Why this service cannot be rolled back; undefined if it can. */
@@ -27,4 +28,36 @@ export interface OrchestratorInputs {
    * affect it.
    */
   readonly since: (what: string, stamp: number) => number;
+  /** Asks for another plan at this monotonic time. */
+  readonly wake: (at: number) => void;
+}
+
+/** Whether a monotonic time has come. If not, the service is planned again then. */
+export function hasPassed(at: number, world: OrchestratorInputs): boolean {
+  if (at > world.now) world.wake(at);
+  return at <= world.now;
+}
+
+/** When the managers recorded a task's current state, in monotonic milliseconds. */
+export const stateSince = (task: Task, world: OrchestratorInputs): number =>
+  world.since(`${task.id} ${stateOf(task)}`, timestampMs(task.status?.appliedAt ?? task.meta?.updatedAt));
+
+/** The inputs for a single plan outside the orchestrator's loop, from the store alone. */
+export function storedInputs(service: Service, view: Reader, wall: number): OrchestratorInputs {
+  const history = new RestartHistory();
+  history.recall(service, view.tasksOfService(service.id), 0);
+  return {
+    service,
+    view,
+    cluster: view.all("cluster")[0],
+    node: (id) => view.get("node", id),
+    history,
+    waitingFor: () => undefined,
+    isPrerequisite: () => false,
+    rollbackObstacle: () => undefined,
+    now: wall,
+    wall,
+    since: (_what, stamp) => Math.min(wall, stamp),
+    wake: () => {},
+  };
 }

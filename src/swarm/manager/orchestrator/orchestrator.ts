@@ -4,7 +4,7 @@
  * snapshot.
  */
 
-import type { Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
+import type { Node, Service } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { minOf } from "../../../base/collections/list.ts";
 import { messageOf } from "../../../base/errors.ts";
@@ -20,7 +20,9 @@ import { isPrerequisite, Prerequisites } from "./prerequisites.ts";
 import { RestartHistory } from "./restarts.ts";
 import { planService } from "./service.ts";
 import { hasOutdatedPolicy } from "./task.ts";
-import type { UpdateRun } from "./updater.ts";
+import { stop } from "./steps.ts";
+import { removalStops } from "./stops.ts";
+import type { UpdateRun } from "./update-run.ts";
 
 const DEBOUNCE_MS = 1;
 
@@ -33,8 +35,8 @@ export class Orchestrator {
   readonly #stopWatching: () => void;
   readonly #history = new RestartHistory();
   readonly #runs = new Map<string, UpdateRun>();
-  /** The services whose tasks are being moved. */
-  readonly #moving = new Set<string>();
+  /** The services whose tasks are being updated or moved. */
+  readonly #followed = new Set<string>();
   readonly #prerequisites: Prerequisites;
   readonly #dirty = new Set<string>();
   /** When each service must be planned again. */
@@ -105,7 +107,7 @@ export class Orchestrator {
     if (!old) return object.desiredState === TaskState.READY || hasOutdatedPolicy(object, service);
     if (old.desiredState !== object.desiredState || old.move !== object.move) return true;
     if (old.nodeId !== object.nodeId && isInvalid(this.#store.view.get("node", object.nodeId))) return true;
-    const isFollowed = this.#runs.has(object.serviceId) || this.#moving.has(object.serviceId);
+    const isFollowed = this.#followed.has(object.serviceId);
     if (isFollowed && isRefused(old) !== isRefused(object)) return true;
     return stateOf(old) !== stateOf(object) && (isOver(object) || isFollowed);
   }
@@ -141,7 +143,8 @@ export class Orchestrator {
     const service = this.#store.view.get("service", id);
     const rest = this.#remainders.get(id);
     this.#remainders.delete(id);
-    const actions = rest && rest.service === service ? rest.actions : this.#plan(id, service, now);
+    const actions =
+      rest && rest.service === service ? rest.actions : service ? this.#plan(service, now) : this.#planRemoval(id);
     if (actions.isEmpty) return;
     let left = new Actions();
     await this.#store.update((tx) => {
@@ -150,50 +153,48 @@ export class Orchestrator {
     if (!left.isEmpty) this.#remainders.set(id, { service: this.#store.view.get("service", id), actions: left });
   }
 
-  #plan(id: string, service: Service | undefined, now: number): Actions {
-    const store = this.#store.view;
+  #planRemoval(id: string): Actions {
+    this.#history.forget(id);
+    for (const byService of [this.#runs, this.#followed, this.#wakeAt, this.#since]) byService.delete(id);
     const actions = new Actions();
-    const tasks: Task[] = store.tasksOfService(id);
+    const wall = this.#clock.now();
+    for (const decided of removalStops(this.#store.view.tasksOfService(id))) actions.add(stop(decided), wall);
+    return actions;
+  }
+
+  #plan(service: Service, now: number): Actions {
+    const [{ id }, { view }, wall] = [service, this.#store, this.#clock.now()];
     const since = new Map<string, number>();
-    if (!service) {
-      this.#history.forget(id);
-      this.#runs.delete(id);
-      this.#wakeAt.delete(id);
-      for (const task of tasks) actions.setDesired(task, TaskState.REMOVE);
-    } else {
-      const wall = this.#clock.now();
-      let waitingFor: string | undefined;
-      const world: OrchestratorInputs = {
-        cluster: store.get("cluster", this.#clusterId),
-        node: (nodeId) => store.get("node", nodeId),
-        nodes: () => store.all("node"),
-        tasks: () => store.all("task"),
-        tasksOfNode: (nodeId) => store.tasksOfNode(nodeId),
-        tasksOfService: (serviceId) => store.tasksOfService(serviceId),
-        isPrerequisite: () => isPrerequisite(service, store),
-        history: this.#history,
-        waitingFor: () => {
-          waitingFor ??= this.#prerequisites.waitingFor(service, store, world, actions);
-          return waitingFor;
-        },
-        rollbackObstacle: () => service.previousSpec && rollbackProblem(service.previousSpec, store, id),
-        now,
-        wall,
-        since: (what, stamp) => {
-          const at = this.#since.get(id)?.get(what) ?? now - Math.max(0, wall - stamp);
-          since.set(what, at);
-          return at;
-        },
-      };
-      const run = planService(service, tasks, world, this.#runs.get(id), actions);
-      if (run) this.#runs.set(id, run);
-      else this.#runs.delete(id);
-    }
-    if (actions.followsProgress) this.#moving.add(id);
-    else this.#moving.delete(id);
+    let prerequisites: { readonly waitingFor: string | undefined } | undefined;
+    this.#wakeAt.delete(id);
+    const world: OrchestratorInputs = {
+      service,
+      view,
+      cluster: view.get("cluster", this.#clusterId),
+      node: (nodeId) => view.get("node", nodeId),
+      history: this.#history,
+      waitingFor: () => {
+        prerequisites ??= { waitingFor: this.#prerequisites.waitingFor(world) };
+        return prerequisites.waitingFor;
+      },
+      isPrerequisite: () => isPrerequisite(service, view),
+      rollbackObstacle: () => service.previousSpec && rollbackProblem(service.previousSpec, view, id),
+      now,
+      wall,
+      since: (what, stamp) => {
+        const at = this.#since.get(id)?.get(what) ?? now - Math.max(0, wall - stamp);
+        since.set(what, at);
+        return at;
+      },
+      wake: (at) => this.#wakeAt.set(id, Math.min(at, this.#wakeAt.get(id) ?? at)),
+    };
+    const { actions, run, followsProgress } = planService(this.#runs.get(id), world);
+    if (run) this.#runs.set(id, run);
+    else this.#runs.delete(id);
+    if (followsProgress) this.#followed.add(id);
+    else this.#followed.delete(id);
     if (since.size > 0) this.#since.set(id, since);
     else this.#since.delete(id);
-    if (actions.wakeAt !== Number.POSITIVE_INFINITY) this.#wakeAt.set(id, actions.wakeAt);
     return actions;
   }
 }

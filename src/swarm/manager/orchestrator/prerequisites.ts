@@ -6,19 +6,17 @@ import { prerequisitesOf, stackOf, waitingText } from "../../start-order.ts";
 import type { Reader } from "../../store/memory.ts";
 import type { StoreChange } from "../../store/store.ts";
 import { isDesiredRunning, isGlobal, isInvalid, isJob, isLost, isOnNode, isRefused, stateOf } from "../tasks.ts";
-import type { Actions } from "./actions.ts";
-import type { OrchestratorInputs } from "./inputs.ts";
+import { type OrchestratorInputs, stateSince } from "./inputs.ts";
 import { completionWindowMs } from "./one-shot.ts";
-import { slotsOf, stateSince } from "./plan.ts";
-import { isDirty } from "./task.ts";
-import { isUpdateWaiting } from "./updater.ts";
+import { isDirty, tasksBySlot } from "./task.ts";
+import { isUpdateWaiting } from "./update-status.ts";
 
 /**
  * `docker stack deploy` sends a stack's services one by one in random order, and does not say when it is done. Until
  * none has arrived for this long, a prerequisite that looks ready may be about to change.
  */
 const QUIET_MS = 5_000;
-/** Something that changes the stack constantly, such as an autoscaler, must not hold a service forever. */
+/** Something that changes the stack constantly, such as an autoscaler, must not delay a service forever. */
 const MAX_QUIET_WAIT_MS = 60_000;
 
 const { UPDATING, PAUSED, ROLLBACK_STARTED, ROLLBACK_PAUSED, ROLLBACK_COMPLETED } = UpdateStatus_UpdateState;
@@ -32,7 +30,7 @@ function takesTasks(nodeId: string, view: Reader): boolean {
 
 /** The task that stands for each slot: the one that runs, else the one that should, else the last one if it exited. */
 function currentTasks(service: Service, view: Reader): Task[] {
-  return [...slotsOf(view.tasksOfService(service.id)).values()].flatMap((slot) => {
+  return [...tasksBySlot(view.tasksOfService(service.id)).values()].flatMap((slot) => {
     const desired = slot.filter(isDesiredRunning);
     const task = desired.find((one) => stateOf(one) === TaskState.RUNNING) ?? desired.at(-1) ?? slot.at(-1);
     if (!task || task.desiredState >= TaskState.REMOVE) return [];
@@ -45,7 +43,7 @@ const isOutdated = (service: Service, task: Task, view: Reader): boolean =>
   (!isGlobal(service) || takesTasks(task.nodeId, view)) && isDirty(service, task, view.get("node", task.nodeId));
 
 /** Whether the service's spec waits for its prerequisites, or is so new that they have not been checked. */
-export function isHeldBack(service: Service, view: Reader): boolean {
+export function awaitsPrerequisites(service: Service, view: Reader): boolean {
   if (isJob(service) || prerequisitesOf(service.spec).length === 0) return false;
   if (service.startHold !== "" || isUpdateWaiting(service)) return true;
   return !service.updateStatus && currentTasks(service, view).some((task) => isOutdated(service, task, view));
@@ -54,7 +52,7 @@ export function isHeldBack(service: Service, view: Reader): boolean {
 export const isPrerequisite = ({ id }: Service, view: Reader): boolean =>
   view.all("service").some(({ spec }) => prerequisitesOf(spec).some((name) => view.byName("service", name)?.id === id));
 
-function jobProblem({ spec, jobStatus }: Service, tasks: readonly Task[], view: Reader): string {
+function jobProblem({ spec, jobStatus }: Service, tasks: readonly Task[], view: Reader): string | undefined {
   const iteration = jobStatus?.jobIteration?.index ?? 0n;
   const current = tasks.filter((task) => (task.jobIteration?.index ?? 0n) === iteration);
   const completed = current.filter(isComplete).length;
@@ -66,13 +64,13 @@ function jobProblem({ spec, jobStatus }: Service, tasks: readonly Task[], view: 
     spec?.mode.case === "replicatedJob"
       ? Number(spec.mode.value.totalCompletions)
       : Math.max(1, new Set(expected.map(({ nodeId }) => nodeId)).size);
-  if (completed >= total) return "";
+  if (completed >= total) return undefined;
   const hasFailed = current.some((task) => [TaskState.FAILED, TaskState.REJECTED].includes(stateOf(task)));
   return hasFailed ? "has failed" : "has not completed";
 }
 
-/** Why a service is not ready, as the rest of a sentence about it; "" if it is ready. Pure. */
-function problemOf(service: Service | undefined, view: Reader, world: OrchestratorInputs, actions: Actions): string {
+/** Why a service is not ready, as the rest of a sentence about it; undefined if it is ready. Pure. */
+function problemOf(service: Service | undefined, view: Reader, world: OrchestratorInputs): string | undefined {
   if (!service) return "does not exist";
   if (service.startHold !== "") return "has not started";
   if (isJob(service)) return jobProblem(service, view.tasksOfService(service.id), view);
@@ -88,7 +86,7 @@ function problemOf(service: Service | undefined, view: Reader, world: Orchestrat
   if (isCurrent && tasks.filter(isDone).length >= wanted) {
     // After an automatic rollback, it is the previous release's migration that has completed.
     const isRolledBack = (state === ROLLBACK_COMPLETED || state === ROLLBACK_PAUSED) && !service.previousSpec;
-    return isRolledBack ? "was rolled back" : "";
+    return isRolledBack ? "was rolled back" : undefined;
   }
   if (state === PAUSED || state === ROLLBACK_PAUSED) return "has a paused update";
   // A task is RUNNING only once its health check has passed.
@@ -103,8 +101,8 @@ function problemOf(service: Service | undefined, view: Reader, world: Orchestrat
     completionWindowMs(task) > 0 ? stateSince(task, world) + completionWindowMs(task) : [],
   );
   const end = ends.find((at) => at > world.now);
-  if (end === undefined) return "";
-  actions.wake(end);
+  if (end === undefined) return undefined;
+  world.wake(end);
   return running.some(({ oneShot }) => oneShot) ? "has not completed" : "has no health check and may still complete";
 }
 
@@ -148,24 +146,25 @@ export class Prerequisites {
     }
   }
 
-  /** What the service is waiting for; "" if it may start or be updated. */
-  waitingFor(service: Service, view: Reader, world: OrchestratorInputs, actions: Actions): string {
+  /** What the service is waiting for; undefined if it may start or be updated. */
+  waitingFor(world: OrchestratorInputs): string | undefined {
+    const { service, view } = world;
     this.#awaited.delete(service.id);
     const names = prerequisitesOf(service.spec);
     for (const name of names) {
-      const problem = problemOf(view.byName("service", name), view, world, actions);
-      if (problem === "") continue;
+      const problem = problemOf(view.byName("service", name), view, world);
+      if (problem === undefined) continue;
       this.#awaited.set(service.id, name.toLowerCase());
       return waitingText(`${name}, which ${problem}`);
     }
     const stack = stackOf(service.spec);
-    if (names.length === 0 || stack === "") return "";
+    if (names.length === 0 || stack === "") return undefined;
     const until = Math.min(
       (this.#stackWrittenAt.get(stack) ?? this.#startedAt) + QUIET_MS,
       (this.#writtenAt.get(service.id) ?? this.#startedAt) + MAX_QUIET_WAIT_MS,
     );
-    if (until <= world.now) return "";
-    actions.wake(until);
+    if (until <= world.now) return undefined;
+    world.wake(until);
     return waitingText(`the rest of stack ${stack} to be deployed`);
   }
 }

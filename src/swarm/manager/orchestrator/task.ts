@@ -8,15 +8,12 @@ import {
   type Node,
   type Service,
   type Task,
-  type TaskOrigin,
-  TaskOriginSchema,
   TaskSchema,
 } from "#proto/docker/swarmkit/objects_pb.js";
 import { EndpointSpecSchema, TaskSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
 import {
   TaskState,
   UpdateConfig_UpdateOrder,
-  UpdateStatus_UpdateState,
   type Annotations,
   AnnotationsSchema,
 } from "#proto/docker/swarmkit/types_pb.js";
@@ -29,10 +26,10 @@ import { isStateful } from "../../storage.ts";
 import { attachmentConfigs, hasIngressPort } from "../allocator/plan.ts";
 import { durationMs, timestampMs, UPDATE_MONITOR_MS } from "../defaults.ts";
 import { constraintsOf, meets } from "../scheduler/constraints.ts";
-import { dataLocationAfter, hasStarted } from "../scheduler/data-location.ts";
-import { exitReason, hasBegunMove, isDesiredRunning, isDrained, isOver, isToMove, stateOf } from "../tasks.ts";
+import { hasStarted } from "../scheduler/data-location.ts";
+import { isOver, slotOf, stateOf } from "../tasks.ts";
 import { canonicalTaskSpec } from "./canonical-spec.ts";
-import { oneShotAfter } from "./one-shot.ts";
+import { updateConfigOf } from "./update-status.ts";
 import { taskLabelsKey } from "../../../base/labels/values.ts";
 
 /** An operator waits for a move, and a node's pinned tasks are down meanwhile. */
@@ -49,7 +46,6 @@ export interface NewTask {
 interface Context {
   readonly cluster: Cluster | undefined;
   readonly wall: number;
-  readonly node?: (id: string) => Node | undefined;
 }
 
 /**
@@ -59,28 +55,20 @@ interface Context {
 export function newTask(
   { service, slot, nodeId, desiredState }: NewTask,
   before: readonly Task[],
-  { cluster, wall, node }: Context,
+  { cluster, wall }: Context,
 ): Task {
   const spec = service.spec;
   const logDriver = spec?.task?.logDriver ?? cluster?.spec?.taskDefaults?.logDriver;
   const endpointSpec = spec?.endpoint;
-  const isRollback = service.updateStatus?.state === UpdateStatus_UpdateState.ROLLBACK_STARTED;
-  const last = before.toSorted(byAge).at(-1);
-  const leaving = before.findLast(
-    (task) => isDesiredRunning(task) && (isToMove(task) || isDrained(node?.(task.nodeId))),
-  );
   return create(TaskSchema, {
     id: swarmId(),
     serviceId: service.id,
     slot,
     nodeId,
     desiredState,
-    startFirst: (isRollback ? spec?.rollback : spec?.update)?.order === UpdateConfig_UpdateOrder.START_FIRST,
-    dataLocation: nodeId === "" ? dataLocationAfter(service, before.toSorted(byAge), wall) : undefined,
+    startFirst: updateConfigOf(service)?.order === UpdateConfig_UpdateOrder.START_FIRST,
     spec: spec?.task ?? {},
     specVersion: service.specVersion ?? {},
-    origin: leaving ? originAt(leaving, node?.(leaving.nodeId), wall) : inheritedOrigin(last),
-    oneShot: oneShotAfter(last, wall),
     annotations: {},
     serviceAnnotations: spec?.annotations ?? {},
     meta: {
@@ -93,29 +81,6 @@ export function newTask(
   });
 }
 
-/** Gives a task that has not been written yet the version of `model`. `before` are the slot's earlier tasks. */
-export function keepVersion(task: Task, model: Task, before: readonly Task[], wall: number): void {
-  if (!model.spec) return;
-  // The allocator attaches every task to the service's current networks.
-  task.spec = { ...model.spec, networks: task.spec?.networks ?? [] };
-  task.specVersion = model.specVersion;
-  task.dataLocation &&= dataLocationAfter(task, before.toSorted(byAge), wall);
-}
-
-const originAt = (leaving: Task, node: Node | undefined, wall: number): TaskOrigin =>
-  create(TaskOriginSchema, {
-    nodeId: leaving.nodeId,
-    requestedAt: isToMove(leaving) ? leaving.move?.requestedAt : undefined,
-    // An earlier leader's clock may have been ahead.
-    begunAt: timestampFromMs(Math.max(wall, timestampMs(node?.drainedAt))),
-  });
-
-/** Restarts pass the origin on, because they push the moved task out of the history. */
-function inheritedOrigin(last: Task | undefined): TaskOrigin | undefined {
-  if (!last?.origin || stateOf(last) === TaskState.RUNNING || last.desiredState === TaskState.REMOVE) return undefined;
-  return { ...last.origin, failure: exitReason(last) || last.origin.failure };
-}
-
 /** Whether a move may run the task's replacement beside it. The update order permits two writers only in an update. */
 export const movesStartFirst = ({ spec }: Service, task: Task): boolean =>
   spec?.update?.order === UpdateConfig_UpdateOrder.START_FIRST && !isStateful(task);
@@ -123,10 +88,6 @@ export const movesStartFirst = ({ spec }: Service, task: Task): boolean =>
 /** How long a replacement must stay up before its move counts as a success. */
 export const moveMonitorMs = (service: Service | undefined): number =>
   Math.min(durationMs(service?.spec?.update?.monitor, UPDATE_MONITOR_MS), MAX_MOVE_MONITOR_MS);
-
-/** Whether a move keeps the task's replacement in READY until this one has stopped. */
-export const holdsReplacement = (service: Service, task: Task): boolean =>
-  isDesiredRunning(task) && hasBegunMove(task) && !movesStartFirst(service, task);
 
 /**
  * Whether the task's spec is equivalent to the service's. An explicit default equals an omitted one, so clients that
@@ -214,10 +175,20 @@ export function isDirty(service: Service, task: Task, node: Node | undefined): b
   return task.endpoint !== undefined && !isSameEndpointSpec(service.spec?.endpoint, task.endpoint.spec);
 }
 
+export const isOfVersion = (service: Service, task: Task): boolean =>
+  task.specVersion?.index === service.specVersion?.index;
+
 export const createdAt = (task: Task) => timestampMs(task.meta?.createdAt);
 
 /** Oldest first. */
 export const byAge = (a: Task, b: Task) => createdAt(a) - createdAt(b) || (a.id < b.id ? -1 : 1);
+
+/** Groups a service's tasks by slot (by node in global mode), oldest first. */
+export function tasksBySlot(tasks: readonly Task[]): Map<string, Task[]> {
+  const slots = Map.groupBy(tasks, slotOf);
+  for (const slot of slots.values()) if (slot.length > 1) slot.sort(byAge);
+  return slots;
+}
 
 /** The newest of a slot's tasks that was started on a node. */
 export const lastStarted = (slot: readonly Task[]): Task | undefined => slot.filter(hasStarted).sort(byAge).at(-1);

@@ -3,7 +3,7 @@
  * history and the leader. The scheduler prefers that node, and reports a task that it places on another one.
  */
 import { create } from "@bufbuild/protobuf";
-import { type DataLocation, DataLocationSchema, type Service, type Task } from "#proto/docker/swarmkit/objects_pb.js";
+import { type DataLocation, DataLocationSchema, type Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { isBindPath, nodeStorageOf, storageName } from "../../storage.ts";
 import type { Reader } from "../../store/memory.ts";
@@ -71,14 +71,19 @@ function locationAfter(task: Task, known: DataLocation | undefined, wall: number
   return { ...known, sources: written, failures: known.failures + (hasFailed ? 1 : 0) };
 }
 
-/** The location for the next task of a slot with the tasks `before`, oldest first. Failures count only within a version. */
-export function dataLocationAfter(
-  { specVersion }: Service | Task,
-  before: readonly Task[],
-  wall: number,
-): DataLocation | undefined {
+/** Where a slot with these tasks, oldest first, has its data. */
+export function dataLocationOf(tasks: readonly Task[], wall: number): DataLocation | undefined {
   let location: DataLocation | undefined;
-  for (const task of before) location = locationAfter(task, task.dataLocation ?? location, wall);
+  for (const task of tasks) location = locationAfter(task, task.dataLocation ?? location, wall);
+  return location;
+}
+
+/** The location for a task that follows those `before`. Failures count only within a version. */
+export function forVersion(
+  location: DataLocation | undefined,
+  { specVersion }: Task,
+  before: readonly Task[],
+): DataLocation | undefined {
   const isSameVersion = before.at(-1)?.specVersion?.index === (specVersion?.index ?? 0n);
   return location && !isSameVersion ? { ...location, failures: 0 } : location;
 }
@@ -89,7 +94,7 @@ export function withCurrentLocation(task: Task, slotOf: (task: Task) => readonly
   const before = slotOf(task)
     .filter((other) => byCreation(other, task) < 0)
     .sort(byCreation);
-  const dataLocation = dataLocationAfter(task, before, wall);
+  const dataLocation = forVersion(dataLocationOf(before, wall), task, before);
   return dataLocation && dataLocation.nodeId !== task.dataLocation?.nodeId ? { ...task, dataLocation } : task;
 }
 

@@ -21,6 +21,8 @@ import type { Reader } from "../../store/memory.ts";
 import type { Transaction } from "../../store/transaction.ts";
 import { accessOf, isAccessTask } from "../../volume-access.ts";
 import type { NodeSurvey } from "../../volume-transfers.ts";
+import { evict } from "../orchestrator/evict.ts";
+import { endTask } from "../orchestrator/stops.ts";
 import { allPins, stays } from "../scheduler/pins.ts";
 import { exitReason, isDesiredRunning, isOnNode, isOver, stateOf } from "../tasks.ts";
 import { claimedVolumes, isAccessSite, isHeldPin } from "./access-site.ts";
@@ -106,14 +108,9 @@ export const isStillPinned = (move: VolumeMove, view: Reader): boolean =>
 export function failJob(tx: Transaction, { jobTaskId }: VolumeMove, reason: string, wall: number): void {
   const task = tx.get("task", jobTaskId);
   if (!task?.status || task.desiredState > TaskState.SHUTDOWN || stateOf(task) > TaskState.COMPLETE) return;
-  if (isOnNode(task)) tx.update("task", { ...task, desiredState: TaskState.SHUTDOWN, evictionReason: reason });
+  if (isOnNode(task)) evict(tx, task, "volume move", wall, reason);
   else {
     const state = isOver(task) ? TaskState.FAILED : TaskState.REJECTED;
-    const timestamp = timestampFromMs(wall);
-    tx.update("task", {
-      ...task,
-      evictionReason: "",
-      status: { ...task.status, state, err: reason, timestamp, appliedAt: timestamp },
-    });
+    endTask(tx, { ...task, evictionReason: "" }, { state, err: reason }, wall);
   }
 }

@@ -16,7 +16,7 @@ import type { Transaction } from "../../store/transaction.ts";
 import { refusalText } from "../../volume-move-status.ts";
 import type { PassStatus, UnfinishedTransfer } from "../../volume-transfers.ts";
 import { writePins } from "../control/stay.ts";
-import { evict } from "../orchestrator/enforcer.ts";
+import { evict } from "../orchestrator/evict.ts";
 import { allPins } from "../scheduler/pins.ts";
 import { isDesiredRunning } from "../tasks.ts";
 import { failJob, isStillPinned, unmanagedUser } from "./access.ts";
@@ -132,7 +132,7 @@ export function stopped(tx: Transaction, move: VolumeMove, wall: number): Volume
   if (obstacle) return aborted(move, obstacle);
   const users = usersOf(move, tx).filter(isDesiredRunning);
   if (users.some((task) => isJobTask(task, tx))) return move;
-  for (const task of users) evict(tx, task, wall, { isRequested: true });
+  for (const task of users) evict(tx, task, "volume move", wall);
   const stoppedSlots = [...new Set([...restarts, ...users].map(slotKey))];
   return { ...move, phase: STOPPING, stoppedSlots, stoppedAt: timestampFromMs(wall) };
 }

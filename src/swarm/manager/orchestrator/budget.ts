@@ -1,0 +1,166 @@
+/**
+ * Admits a service's replacements within its parallelism and delay. Pure. Each slot uses a share of the budget, by the table
+ * in docs/slots.md, and what is left goes to the slots that ask for a turn, by the priority of their causes.
+ *
+ * For example, with a parallelism of 2: slot 1 is restarting, and slots 2 and 3 are on a drained node. Stop-first, slot 2
+ * moves and slot 3 waits, since two slots are then out of service. Start-first, both move.
+ */
+import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
+import { TaskState, type UpdateConfig } from "#proto/docker/swarmkit/types_pb.js";
+import { durationMs } from "../defaults.ts";
+import { exitReason, isDrained, isOver, isRefused, stateOf } from "../tasks.ts";
+import { handoverOf, isToLeaveNode, isUp, updatesStartFirst } from "./causes.ts";
+import { leftInDrain } from "./drain.ts";
+import { hasPassed, type OrchestratorInputs, stateSince } from "./inputs.ts";
+import { isMoveCause, isOccupied, type OccupiedSlot, type Slot } from "./slot.ts";
+import { isFirstOfMove } from "./starts.ts";
+import { handoverStop, turnStops } from "./stops.ts";
+import { moveMonitorMs } from "./task.ts";
+import type { UpdateRun } from "./update-run.ts";
+import { updateConfigOf } from "./update-status.ts";
+
+/** After a single failure, the restart usually succeeds. */
+const FAILURES_OF_BROKEN_SLOT = 2;
+
+/** The budget's response to a slot that asks: it may go ahead, or what it waits for. */
+export type Admission = "admitted" | "turn" | "delay" | "update";
+
+interface BudgetShare {
+  /** It has a successor, was replaced a moment ago, is out of service, or none of these. */
+  readonly state: "replacing" | "settling" | "down" | "free";
+  /** Whether it counts against an update too. */
+  readonly delaysUpdate: boolean;
+}
+
+class Budget {
+  readonly used = { replacing: 0, settling: 0, down: 0, free: 0, byUpdate: 0 };
+  readonly #shares = new Map<Slot, BudgetShare>();
+
+  set(slot: Slot, share: BudgetShare): void {
+    const before = this.#shares.get(slot);
+    if (before) this.#count(before, -1);
+    this.#count(share, 1);
+    this.#shares.set(slot, share);
+  }
+
+  #count({ state, delaysUpdate }: BudgetShare, change: number): void {
+    this.used[state] += change;
+    if (delaysUpdate) this.used.byUpdate += change;
+  }
+}
+
+/** In Docker's API, a parallelism of 0 means all at once. */
+const parallelismOf = (config: UpdateConfig | undefined): number =>
+  Number(config ? config.parallelism : 1n) || Number.POSITIVE_INFINITY;
+
+/** Responds to every slot that asks to begin a replacement, or to stop its task in a stop-first move. */
+export function admit(
+  slots: readonly Slot[],
+  run: UpdateRun | undefined,
+  world: OrchestratorInputs,
+): Map<Slot, Admission> {
+  const { service } = world;
+  const admissions = new Map<Slot, Admission>();
+  const updates = run ? updateQueue(slots, run, world) : [];
+  const moves = slots.filter(isOccupied).filter(({ cause }) => isMoveCause(cause));
+  if (updates.length === 0 && moves.length === 0) return admissions;
+
+  const budget = new Budget();
+  const { used } = budget;
+  const isDraining = moves.some(({ cause }) => cause === "drain");
+  for (const slot of slots) budget.set(slot, shareOf(slot, run, isDraining, world));
+
+  for (const slot of updates) {
+    const fits = used.byUpdate < parallelismOf(updateConfigOf(service));
+    admissions.set(slot, fits ? "admitted" : "update");
+    if (fits) budget.set(slot, { state: servesDuringUpdate(slot, world) ? "replacing" : "down", delaysUpdate: true });
+  }
+
+  const parallelism = parallelismOf(service.spec?.update);
+  const isStopFirst = ({ cause, current }: OccupiedSlot) => handoverOf(cause, current, service).isStopFirst;
+  // Other slots may have gone down since a stop-first move began, so its handover asks again.
+  for (const slot of moves.filter((one) => isStopFirst(one) && handoverStop(one, world))) {
+    const fits = used.down < parallelism;
+    admissions.set(slot, fits ? "admitted" : "turn");
+    if (fits) budget.set(slot, { state: "down", delaysUpdate: false });
+  }
+
+  const isUpdateQueued = updates.some((slot) => admissions.get(slot) !== "admitted");
+  for (const slot of moveQueue(moves, world)) {
+    const inUse = used.replacing + used.settling + (isStopFirst(slot) ? used.down : 0);
+    if (isUpdateQueued) admissions.set(slot, "update");
+    else if (inUse >= parallelism) admissions.set(slot, used.settling > 0 ? "delay" : "turn");
+    else {
+      admissions.set(slot, "admitted");
+      budget.set(slot, { state: "replacing", delaysUpdate: false });
+    }
+  }
+  return admissions;
+}
+
+function servesDuringUpdate(slot: Slot, world: OrchestratorInputs): boolean {
+  if (!isOccupied(slot) || !updatesStartFirst(world.service)) return false;
+  return !turnStops(slot, world).some(({ task }) => task === slot.current);
+}
+
+function shareOf(slot: Slot, run: UpdateRun | undefined, isDraining: boolean, world: OrchestratorInputs): BudgetShare {
+  const turn = run?.turnOf(slot, world);
+  const delaysUpdate = turn !== undefined || (slot.phase === "interrupted" && slot.update === "due");
+  if (slot.phase === "replacing") return { state: "replacing", delaysUpdate };
+  if (slot.phase === "finished" || slot.phase === "removed") return { state: "free", delaysUpdate };
+
+  const current = isOccupied(slot) ? slot.current : undefined;
+  if (current && isUp(current, world)) {
+    const isSettling = !isToLeaveNode(current, world) && (turn === "delay" || hasJustMoved(current, world));
+    return { state: isSettling ? "settling" : "free", delaysUpdate };
+  }
+  // Waiting for these would end only at the drain's deadline.
+  if (current && isRefused(current)) return { state: "free", delaysUpdate };
+  if (isDraining && keepsFailing(slot, world)) return { state: "free", delaysUpdate };
+  // An outdated slot does not count: the update takes it first.
+  const isDownForMove = current !== undefined && isFirstOfMove(current) && stateOf(current) < TaskState.RUNNING;
+  return { state: "down", delaysUpdate: delaysUpdate || (isDownForMove && slot.update === "none") };
+}
+
+function hasJustMoved(task: Task, world: OrchestratorInputs): boolean {
+  if (!task.origin) return false;
+  const delayMs = durationMs(world.service.spec?.update?.delay, 0);
+  // A rebalance is not urgent, so it sees each replacement stay up before it risks another task.
+  const monitorMs = task.origin.requestedAt ? moveMonitorMs(world.service) : 0;
+  return !hasPassed(stateSince(task, world) + Math.max(delayMs, monitorMs), world);
+}
+
+/** Whether a slot keeps failing, and no drain made it so. */
+function keepsFailing({ tasks }: Slot, world: OrchestratorInputs): boolean {
+  const latest = tasks.filter(isOver).slice(-FAILURES_OF_BROKEN_SLOT);
+  if (latest.filter(exitReason).length < FAILURES_OF_BROKEN_SLOT) return false;
+  return !tasks.some(
+    (task) => task.origin && isDrained(world.node(task.origin.nodeId)) && leftInDrain(task, world, task.origin.nodeId),
+  );
+}
+
+/** The slots that ask for an update's turn, in their order. */
+function updateQueue(slots: readonly Slot[], run: UpdateRun, world: OrchestratorInputs): Slot[] {
+  const [downForMove, drained, others, repeated]: [Slot[], Slot[], Slot[], Slot[]] = [[], [], [], []];
+  for (const slot of slots) {
+    if (slot.update !== "due" || slot.phase === "interrupted" || run.turnOf(slot, world)) continue;
+    if (isOccupied(slot) && (slot.retry || handoverStop(slot, world))) continue;
+    if (run.hasHadTurn(slot)) repeated.push(slot);
+    else if (!isOccupied(slot)) others.push(slot);
+    else if (isInMove(slot)) downForMove.push(slot);
+    else if (isDrained(world.node(slot.current.nodeId))) drained.push(slot);
+    else others.push(slot);
+  }
+  return [...downForMove, ...drained, ...others, ...repeated];
+}
+
+/** Whether a move has created a task in this slot that is not running yet. */
+const isInMove = ({ tasks, current, successor = current }: OccupiedSlot): boolean =>
+  stateOf(successor) < TaskState.RUNNING && tasks.some(({ move }) => move?.begunAt);
+
+/** The slots that ask for a move's turn. A drain has a deadline, so it goes first. */
+function moveQueue(moves: readonly OccupiedSlot[], world: OrchestratorInputs): OccupiedSlot[] {
+  const asking = moves.filter(({ phase, current }) => phase === "running" && isUp(current, world));
+  asking.sort((a, b) => Number(a.place.slot - b.place.slot));
+  return [...asking.filter(({ cause }) => cause === "drain"), ...asking.filter(({ cause }) => cause === "rebalance")];
+}

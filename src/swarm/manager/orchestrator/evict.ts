@@ -1,0 +1,35 @@
+/** Lets other parts of the manager replace a task within their own transaction, by supplying a cause to its slot. */
+import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
+import { initialHold } from "../../start-order.ts";
+import type { Transaction } from "../../store/transaction.ts";
+import { Actions } from "./actions.ts";
+import { storedInputs } from "./inputs.ts";
+import { slotHistory } from "./next-task.ts";
+import { awaitsPrerequisites } from "./prerequisites.ts";
+import { readSlot } from "./read-slot.ts";
+import type { EvictionCause } from "./slot.ts";
+import { type SlotStep, slotSteps, stop } from "./steps.ts";
+import { requestedStop } from "./stops.ts";
+import { byAge } from "./task.ts";
+
+/** `reason` is shown with the task in `service ps`. */
+export function evict(tx: Transaction, task: Task, cause: EvictionCause, wall: number, reason?: string): void {
+  if (reason !== undefined) tx.update("task", { ...task, evictionReason: reason });
+  const actions = new Actions();
+  for (const step of evictionSteps(tx, task, cause, wall)) {
+    if (step.do === "stop" || step.do === "create") actions.add(step, wall);
+  }
+  actions.apply(tx, tx.get("service", task.serviceId));
+}
+
+/** Only a replica that loses its last task is replaced here. The orchestrator's next plan sees to everything else. */
+function evictionSteps(tx: Transaction, task: Task, cause: EvictionCause, wall: number): SlotStep[] {
+  const [service, request] = [tx.get("service", task.serviceId), requestedStop(task, cause)];
+  if (service?.spec?.mode.case !== "replicated") return [stop(request)];
+  const waitingFor = awaitsPrerequisites(service, tx) ? initialHold(service.spec) : undefined;
+  const world = { ...storedInputs(service, tx, wall), waitingFor: () => waitingFor };
+  const tasks = tx.tasksOfService(service.id).filter(({ slot }) => slot === task.slot);
+  const history = slotHistory({ slot: task.slot, nodeId: "" }, tasks.sort(byAge), wall);
+  const slot = readSlot(history, world, ({ id }) => (id === task.id ? request : undefined));
+  return slot.phase === "interrupted" ? slotSteps(slot, undefined, world) : [stop(request)];
+}

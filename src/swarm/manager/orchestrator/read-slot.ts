@@ -1,0 +1,171 @@
+/** Derives a slot from its stored tasks: its current task and successor, its phase and cause, and why it waits. Pure. */
+import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
+import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
+import { hasBegunMove, isDesiredRunning, isGlobal, isOver, stateOf } from "../tasks.ts";
+import { handoverOf, isOutdated, isUp, moveCause, updateCause, updateObstacle, updateOf } from "./causes.ts";
+import { standingInDrain } from "./drain.ts";
+import { neverRestarts } from "./failover.ts";
+import { type OrchestratorInputs, stateSince } from "./inputs.ts";
+import { reasonToCancelMove } from "./move-cancellation.ts";
+import { hasExitedByItself, shouldRestart } from "./restarts.ts";
+import type { OccupiedSlot, PacedCause, Slot, SlotHistory, TaskWait, VacantSlot } from "./slot.ts";
+import { decideStart } from "./starts.ts";
+import { type OwnStop, ownStop, placelessStops } from "./stops.ts";
+import { isOfVersion } from "./task.ts";
+import { isUpdatePaused, isUpdateUnderWay } from "./update-status.ts";
+
+/** `stopOf` says which of the tasks that should run cannot go on. */
+export function readSlot(history: SlotHistory, world: OrchestratorInputs, stopOf = ownStop): Slot {
+  const live: Task[] = [];
+  const stops: OwnStop[] = [];
+  /** The stop of the newest task. An older task has its replacement already. */
+  let ended: OwnStop | undefined;
+  for (const task of history.tasks) {
+    if (!isDesiredRunning(task)) continue;
+    ended = stopOf(task, world);
+    if (ended) stops.push(ended);
+    else live.push(task);
+  }
+  const current = live.find(hasBegunMove) ?? live.find((task) => stateOf(task) === TaskState.RUNNING) ?? live[0];
+  const found = { history, live, stops, ended };
+  return current ? readOccupied(current, found, world) : readVacant(found, world);
+}
+
+interface SortedTasks {
+  readonly history: SlotHistory;
+  /** The tasks that should run and can go on, oldest first. */
+  readonly live: readonly Task[];
+  readonly stops: readonly OwnStop[];
+  readonly ended: OwnStop | undefined;
+}
+
+function readVacant({ history, stops, ended }: SortedTasks, world: OrchestratorInputs): VacantSlot {
+  const empty: VacantSlot = { ...history, phase: "empty", update: "none", stops };
+  if (ended?.reason === "removed") return empty;
+  if (ended && isReplaced(ended, world)) {
+    const { task: last, reason: cause } = ended;
+    const update = updateOf(last, world);
+    // No update begins because of an exit. Nor does one wait for a failover, which may find no node.
+    const isTurn = cause === "restart" && isUpdateUnderWay(world.service);
+    return {
+      ...history,
+      phase: "interrupted",
+      last,
+      cause,
+      stops,
+      update: update === "due" && !isTurn ? "none" : update,
+    };
+  }
+  const last = history.tasks.at(-1);
+  if (!last || last.desiredState >= TaskState.REMOVE) return empty;
+  // A global service starts again on a node that returns, whatever its restart condition.
+  const isFinished = hasExitedForGood(last, world) || (neverRestarts(last) && !isGlobal(world.service));
+  return isFinished ? { ...history, phase: "finished", last, stops, update: updateOf(last, world) } : empty;
+}
+
+/** Whether a task that cannot go on gets a replacement. */
+function isReplaced({ task, reason }: OwnStop, world: OrchestratorInputs): boolean {
+  if (reason === "restart") return shouldRestart(world.service, task, world.history, world.now);
+  if (reason === "removed" || isGlobal(world.service)) return false;
+  // What an operator has requested overrides the restart condition, as an update does.
+  if (reason === "volume move") return true;
+  return !neverRestarts(task) || task.desiredState < TaskState.RUNNING;
+}
+
+/** Whether the task exited by itself and must not be restarted. */
+export function hasExitedForGood(task: Task, world: OrchestratorInputs): boolean {
+  if (!hasExitedByItself(task) || task.desiredState >= TaskState.REMOVE) return false;
+  return !shouldRestart(world.service, task, world.history, stateSince(task, world));
+}
+
+function readOccupied(current: Task, found: SortedTasks, world: OrchestratorInputs): OccupiedSlot {
+  const { history, live, ended } = found;
+  const candidate = successorAmong(live, current, world);
+  const restart = ended && !candidate && isReplaced(ended, world) ? ended : undefined;
+
+  let update = updateOf(current, world);
+  const last = history.tasks.at(-1) ?? current;
+  if (update !== "none" && !candidate && !restart && last !== current) {
+    if (isOfVersion(world.service, last) && hasExitedForGood(last, world)) update = "failed";
+  }
+
+  const cancelledMove = reasonToCancelMove(current, candidate, update, world);
+  let cause: PacedCause | undefined;
+  if (update === "due") cause = updateCause(world.service);
+  else if (!cancelledMove) cause = moveCause(current, world);
+  const isMoving = update !== "due" && cause !== undefined && hasBegunMove(current);
+
+  // A successor lasts as long as its cause.
+  let successor: Task | undefined;
+  let retry: OwnStop | undefined;
+  if (isMoving) {
+    successor = candidate;
+    retry = restart;
+  } else if (!cancelledMove) {
+    if (candidate && continuesUpdate(current, candidate, world)) successor = candidate;
+    if (restart && retriesUpdate(current, restart.task, world)) retry = restart;
+    if (successor || retry) cause = updateCause(world.service);
+  }
+
+  const slot = {
+    ...history,
+    phase: isMoving || successor || retry ? ("replacing" as const) : phaseOf(current),
+    current,
+    successor,
+    retry,
+    cause,
+    update,
+    cancelledMove,
+    stops: [...found.stops, ...placelessStops(live, current, successor)],
+  };
+  return { ...slot, ...readWaits(slot, world) };
+}
+
+function phaseOf(task: Task): OccupiedSlot["phase"] {
+  if (task.desiredState === TaskState.READY) return "waiting";
+  return stateOf(task) === TaskState.RUNNING ? "running" : "starting";
+}
+
+/** The newest task. An older one than `current` qualifies only if a rollback returns to it. */
+function successorAmong(live: readonly Task[], current: Task, world: OrchestratorInputs): Task | undefined {
+  if (live.at(-1) !== current) return live.at(-1);
+  return live.findLast((task) => task !== current && !isOutdated(task, world) && isOutdated(current, world));
+}
+
+/** While an update is paused, a version that may be failing is not tried beside one that runs. */
+function needsNewVersion(current: Task, world: OrchestratorInputs): boolean {
+  if (isUpdatePaused(world.service) && stateOf(current) === TaskState.RUNNING) return false;
+  return isOutdated(current, world);
+}
+
+/** Whether the successor of a start-first update is kept. One that runs already is, unless it would be a step back. */
+function continuesUpdate(current: Task, successor: Task, world: OrchestratorInputs): boolean {
+  if (!isUp(successor, world)) return needsNewVersion(current, world);
+  return isOutdated(current, world) || !isOutdated(successor, world);
+}
+
+/** Another attempt has the service's spec, so a successor of an earlier version gets none: its slot waits for a turn. */
+function retriesUpdate(current: Task, ended: Task, world: OrchestratorInputs): boolean {
+  return needsNewVersion(current, world) && !isOutdated(ended, world) && updateObstacle(world) === undefined;
+}
+
+function readWaits(
+  { tasks, current, successor, cause }: Pick<OccupiedSlot, "tasks" | "current" | "successor" | "cause">,
+  world: OrchestratorInputs,
+): Pick<OccupiedSlot, "startable" | "waits"> {
+  const startable: Task[] = [];
+  const waits: TaskWait[] = [];
+  for (const task of successor ? [current, successor] : [current]) {
+    if (standingInDrain(task, world) === "stops last") waits.push({ task, reason: { for: "rest of the drain" } });
+    if (task.desiredState !== TaskState.READY) continue;
+    if (task === successor && !isOver(task) && handoverOf(cause, current, world.service).isStopFirst) {
+      waits.push({ task, reason: { for: "predecessor", predecessor: current } });
+      continue;
+    }
+    const stopped = tasks.filter((other) => other !== current && other !== successor);
+    const { mayStart, reason } = decideStart(task, stopped, world);
+    if (mayStart) startable.push(task);
+    if (reason) waits.push({ task, reason });
+  }
+  return { startable, waits };
+}

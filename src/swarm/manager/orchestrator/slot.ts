@@ -1,0 +1,99 @@
+/** The types of docs/slots.md. Nothing here is stored: `read-slot.ts` derives it from the tasks, once per plan. */
+import type { DataLocation, Task } from "#proto/docker/swarmkit/objects_pb.js";
+
+/** The causes that other parts of the manager supply (`evict.ts`). */
+export type EvictionCause = "volume move" | "eviction";
+/** The causes that take no turn. */
+export type UrgentCause = EvictionCause | "failover" | "restart";
+/** A move takes a slot to another node, without its volumes. */
+export type MoveCause = "drain" | "rebalance";
+/** The causes that wait for their turn in the budget. */
+export type PacedCause = "update" | "rollback" | MoveCause;
+
+export const isMoveCause = (cause: UrgentCause | PacedCause | undefined): cause is MoveCause =>
+  cause === "drain" || cause === "rebalance";
+
+export type StopReason =
+  | UrgentCause
+  | PacedCause
+  /** Another task of the slot takes its place. */
+  | "superseded"
+  /** It is the successor in a move that was cancelled. */
+  | "move cancelled"
+  /** Its slot, its job's run or its service is no longer needed, or its spec was replaced before the first start. */
+  | "removed";
+
+/** Only `stops.ts` makes these. */
+export interface TaskStop {
+  readonly task: Task;
+  readonly reason: StopReason;
+}
+
+export type WaitReason =
+  | { readonly for: "predecessor"; readonly predecessor: Task }
+  | { readonly for: "prerequisite"; readonly text: string }
+  | { readonly for: "turn" | "delay" | "update" | "rest of the drain" | "drain deadline" | "own stop" }
+  | { readonly for: "successor to run" | "successor's node" | "successor's image" };
+
+/** What `service ps` shows for a task. */
+export interface TaskWait {
+  readonly task: Task;
+  readonly reason: WaitReason;
+}
+
+/** What the service's spec means for a slot. */
+export type SlotUpdate =
+  | "none"
+  /** It is outdated, and is replaced in its turn. */
+  | "due"
+  /** It is outdated, and the update waits for its prerequisites. */
+  | "waiting"
+  /** Its start-first successor has exited and is not restarted, so the old task serves until the next version. */
+  | "failed";
+
+/** What a slot passes on to its next task. */
+export interface SlotHistory {
+  /** Its number, or its node's ID in a global service. */
+  readonly key: string;
+  /** The fields of a new task that put it into this slot. */
+  readonly place: Pick<Task, "slot" | "nodeId">;
+  /** Oldest first. */
+  readonly tasks: readonly Task[];
+  /** Where its data is. Few plans need this, so it is computed on demand. */
+  readonly data: () => DataLocation | undefined;
+}
+
+interface SlotBase extends SlotHistory {
+  readonly update: SlotUpdate;
+  /** The tasks that lose their place in this plan, whatever the budget. */
+  readonly stops: readonly TaskStop[];
+}
+
+/** A slot without a task that should run. */
+export type VacantSlot = SlotBase &
+  (
+    | { readonly phase: "empty" }
+    | { readonly phase: "removed" }
+    | { readonly phase: "finished"; readonly last: Task }
+    | { readonly phase: "interrupted"; readonly last: Task; readonly cause: UrgentCause }
+  );
+
+export interface OccupiedSlot extends SlotBase {
+  readonly phase: "waiting" | "starting" | "running" | "replacing";
+  readonly current: Task;
+  readonly successor: Task | undefined;
+  /** A successor that has just ended and gets another attempt. */
+  readonly retry: TaskStop | undefined;
+  /** Why `current` is being replaced, or will be in its turn. */
+  readonly cause: PacedCause | undefined;
+  /** Why the move that `current` records ends in this plan. */
+  readonly cancelledMove: string | undefined;
+  /** Its tasks in READY whose wait is over. */
+  readonly startable: readonly Task[];
+  /** Why its tasks wait, apart from the budget. */
+  readonly waits: readonly TaskWait[];
+}
+
+export type Slot = VacantSlot | OccupiedSlot;
+
+export const isOccupied = (slot: Slot): slot is OccupiedSlot => "current" in slot;

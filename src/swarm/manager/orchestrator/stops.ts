@@ -1,0 +1,97 @@
+/**
+ * Decides that a task stops. Pure. No other module makes a `TaskStop`, or writes a desired state that ends a task.
+ *
+ * A task stops for a reason of its own (`ownStop`), because its slot has no place for it (`placelessStops`), in its slot's
+ * turn (`turnStops`, `handoverStop`), on request (`requestedStop`), or with its slot (`removalStops`).
+ */
+import { timestampFromMs } from "@bufbuild/protobuf/wkt";
+import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
+import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
+import type { Transaction } from "../../store/transaction.ts";
+import { hasBegunMove, isGlobal, isInvalid, isOver, stateOf } from "../tasks.ts";
+import { handoverOf, hasReached, isLeavingWriter, isOutdated, updateCause, updatesStartFirst } from "./causes.ts";
+import { standingInDrain } from "./drain.ts";
+import { isEligible } from "./eligibility.ts";
+import { awaitsNode } from "./failover.ts";
+import type { OrchestratorInputs } from "./inputs.ts";
+import type { EvictionCause, OccupiedSlot, TaskStop, UrgentCause } from "./slot.ts";
+
+export interface OwnStop extends TaskStop {
+  readonly reason: UrgentCause | "removed";
+}
+
+const hasInvalidNode = ({ nodeId }: Task, world: OrchestratorInputs): boolean =>
+  nodeId !== "" && isInvalid(world.node(nodeId));
+
+/** Whether a service's task must stop, whatever else is in its slot. */
+export function ownStop(task: Task, world: OrchestratorInputs): OwnStop | undefined {
+  const { service } = world;
+  if (service.startHold !== "" && stateOf(task) < TaskState.ASSIGNED && isOutdated(task, world)) {
+    return { task, reason: "removed" };
+  }
+  if (hasInvalidNode(task, world)) {
+    const mayStay = awaitsNode(task, world) || standingInDrain(task, world) !== undefined;
+    return mayStay ? undefined : { task, reason: "failover" };
+  }
+  if (isGlobal(service) && !isEligible(world.node(task.nodeId), service)) return { task, reason: "eviction" };
+  // A task that fails in READY keeps waiting, so that its replacement starts no sooner than it would have.
+  return isOver(task) && task.desiredState !== TaskState.READY ? { task, reason: "restart" } : undefined;
+}
+
+/** The same for a task of a job's current run. One that has completed keeps its place. */
+export function jobStop(task: Task, world: OrchestratorInputs): OwnStop | undefined {
+  if (stateOf(task) === TaskState.COMPLETE) return undefined;
+  if (isOver(task)) return { task, reason: "restart" };
+  return hasInvalidNode(task, world) && !awaitsNode(task, world) ? { task, reason: "failover" } : undefined;
+}
+
+export const requestedStop = (task: Task, reason: EvictionCause): OwnStop => ({ task, reason });
+
+export const removalStops = (tasks: readonly Task[]): TaskStop[] => tasks.map((task) => ({ task, reason: "removed" }));
+
+/** A slot has a place only for its current task and one successor. */
+export function placelessStops(live: readonly Task[], current: Task, successor: Task | undefined): TaskStop[] {
+  const reason = hasBegunMove(current) ? "move cancelled" : "superseded";
+  return live.filter((task) => task !== current && task !== successor).map((task) => ({ task, reason }));
+}
+
+/** Stops the current task if its successor has come far enough. */
+export function handoverStop(slot: OccupiedSlot, world: OrchestratorInputs): TaskStop | undefined {
+  const { current, successor, cause } = slot;
+  if (!successor || !hasReached(successor, handoverOf(cause, current, world.service).state, world)) return undefined;
+  return { task: current, reason: cause ?? "superseded" };
+}
+
+/** When an update's turn comes, the outdated tasks stop. With start-first, one of them serves until the handover. */
+export function turnStops(slot: OccupiedSlot, world: OrchestratorInputs): TaskStop[] {
+  const { current, successor } = slot;
+  const outdated = successor && isOutdated(successor, world) ? [current, successor] : [current];
+  let serving: Task | undefined;
+  if (updatesStartFirst(world.service)) {
+    const writers = slot.tasks.filter((task) => isLeavingWriter(task, world));
+    if (stateOf(current) === TaskState.RUNNING && !writers.includes(current)) serving = current;
+    else if (writers.length === 0) serving = outdated.at(-1);
+  }
+  return outdated.filter((task) => task !== serving).map((task) => ({ task, reason: updateCause(world.service) }));
+}
+
+/** A task that is shut down stays in the history, and one that is removed does not. */
+export function desiredStateAfter({ task, reason }: TaskStop): TaskState {
+  const isUnused = reason === "move cancelled" && stateOf(task) < TaskState.STARTING;
+  return reason === "removed" || isUnused ? TaskState.REMOVE : TaskState.SHUTDOWN;
+}
+
+/**
+ * Ends a task without waiting for its node, which stops the container when it learns of this. The task counts as stopped at
+ * once, so one that may be writing data must be evicted instead.
+ */
+export function endTask(
+  tx: Transaction,
+  task: Task,
+  end: { readonly state: TaskState; readonly message?: string; readonly err?: string },
+  wall: number,
+): void {
+  if (!task.status) return;
+  const timestamp = timestampFromMs(wall);
+  tx.update("task", { ...task, status: { ...task.status, ...end, timestamp, appliedAt: timestamp } });
+}

@@ -1,0 +1,166 @@
+/**
+ * Follows one update or rollback: the slots that have had their turn, the new tasks that have failed, and what that means for
+ * the service's status. It replaces no task itself. Only the leader's memory has it; a new leader rebuilds it from the tasks.
+ */
+import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
+import { TaskState, UpdateConfig_FailureAction } from "#proto/docker/swarmkit/types_pb.js";
+import { durationMs, timestampMs, UPDATE_MONITOR_MS } from "../defaults.ts";
+import { isDesiredRunning, isOver, slotOf, stateOf } from "../tasks.ts";
+import { isOutdated, updateObstacle } from "./causes.ts";
+import { hasPassed, type OrchestratorInputs, stateSince } from "./inputs.ts";
+import { hasCompletedAsExpected } from "./one-shot.ts";
+import { hasExitedByItself } from "./restarts.ts";
+import { isOccupied, type Slot } from "./slot.ts";
+import { createdAt, isOfVersion } from "./task.ts";
+import {
+  completed,
+  inProgress,
+  isRollingBack,
+  isUpdatePaused,
+  isUpdateUnderWay,
+  paused,
+  rolledBack,
+  type ServiceEdit,
+  updateConfigOf,
+} from "./update-status.ts";
+
+/** A turn ends when its task runs or fails. The delay and the monitor period begin then. */
+type UpdateTurn =
+  | { readonly state: "starting"; readonly taskId: string }
+  | { readonly state: "monitored"; readonly taskId: string; readonly endedAt: number }
+  | { readonly state: "over"; readonly endedAt: number };
+
+const isPending = ({ update }: Slot): boolean => update === "due" || update === "waiting";
+
+const dueTo = ({ id }: Task): string => `due to failure or early termination of task ${id}`;
+
+const versionOf = ({ specVersion }: Service): bigint => specVersion?.index ?? 0n;
+
+export class UpdateRun {
+  readonly #version: bigint;
+  readonly #isRollback: boolean;
+  /** The number of slots that had to be updated when the run began. */
+  readonly #total: number;
+  /** Each slot's latest turn, by its key. */
+  readonly #turns = new Map<string, UpdateTurn>();
+  readonly #failedTasks = new Set<string>();
+
+  /** Continues `previous`, or begins a run. Undefined if the service is not being updated. */
+  static of(previous: UpdateRun | undefined, slots: readonly Slot[], world: OrchestratorInputs): UpdateRun | undefined {
+    const { service } = world;
+    if (service.startHold !== "" || isUpdatePaused(service)) return undefined;
+    if (previous && previous.#version === versionOf(service) && previous.#isRollback === isRollingBack(service)) {
+      return previous;
+    }
+    return isUpdateUnderWay(service) || slots.some(isPending) ? new UpdateRun(slots, world) : undefined;
+  }
+
+  private constructor(slots: readonly Slot[], world: OrchestratorInputs) {
+    this.#version = versionOf(world.service);
+    this.#isRollback = isRollingBack(world.service);
+    for (const slot of isUpdateUnderWay(world.service) ? slots : []) {
+      const task = begunTask(slot, world.service);
+      if (!task) continue;
+      if (stateOf(task) !== TaskState.RUNNING) this.beginTurn(task);
+      else this.#turns.set(slot.key, { state: "monitored", taskId: task.id, endedAt: stateSince(task, world) });
+    }
+    this.#total = slots.filter((slot) => isPending(slot) || this.hasHadTurn(slot)).length;
+  }
+
+  beginTurn(task: Task): void {
+    this.#turns.set(slotOf(task), { state: "starting", taskId: task.id });
+  }
+
+  hasHadTurn({ key }: Slot): boolean {
+    return this.#turns.has(key);
+  }
+
+  /** How the slot's turn still counts against the parallelism, if it does. */
+  turnOf({ key }: Slot, world: OrchestratorInputs): "starting" | "delay" | undefined {
+    const turn = this.#turns.get(key);
+    if (!turn) return undefined;
+    if (turn.state === "starting") return "starting";
+    return hasPassed(turn.endedAt + durationMs(updateConfigOf(world.service)?.delay, 0), world) ? undefined : "delay";
+  }
+
+  /** Takes note of what the new tasks did since the last plan. Returns the failure action, if that ends the run. */
+  observe(slots: readonly Slot[], world: OrchestratorInputs): ServiceEdit | undefined {
+    const byKey = new Map(slots.map((slot) => [slot.key, slot]));
+    let failed: Task | undefined;
+    for (const [key, turn] of this.#turns) {
+      if (turn.state === "over") continue;
+      const { next, exited } = advance(turn, byKey.get(key), world);
+      this.#turns.set(key, next);
+      if (!exited || isSuccessfulMigration(exited, slots, world)) continue;
+      this.#failedTasks.add(exited.id);
+      failed = exited;
+    }
+    // The limit is a 32-bit float, in which 0.7 is slightly less than 7/10.
+    const ratio = Math.fround(this.#failedTasks.size / this.#total);
+    if (!failed || ratio <= (updateConfigOf(world.service)?.maxFailureRatio ?? 0)) return undefined;
+    return failureAction(failed, world);
+  }
+
+  /** The update's status at the end of a plan. It is over once every slot is replaced and has been monitored. */
+  status(slots: readonly Slot[], world: OrchestratorInputs): { isOver: boolean; edit: ServiceEdit | undefined } {
+    const { service, wall } = world;
+    if (slots.some(isPending) || this.#turns.values().some(({ state }) => state !== "over")) {
+      const waitingFor = slots.some(({ update }) => update === "waiting") ? updateObstacle(world) : undefined;
+      return { isOver: false, edit: inProgress(service, waitingFor, wall) };
+    }
+    const failed = slots.find(({ update }) => update === "failed")?.tasks.at(-1);
+    return { isOver: true, edit: failed ? paused(service, dueTo(failed), wall) : completed(service, wall) };
+  }
+}
+
+/** The task that a previous leader created for this update. Failures that it handled are left to the restart policy. */
+function begunTask({ tasks }: Slot, service: Service): Task | undefined {
+  const startedAt = timestampMs(service.updateStatus?.startedAt);
+  const own = tasks.filter((task) => isOfVersion(service, task) && createdAt(task) >= startedAt);
+  if (own.some((task) => hasExitedByItself(task) && !isDesiredRunning(task))) return undefined;
+  const task = own.findLast(isDesiredRunning);
+  // An additional replica that cannot be scheduled does not block the update.
+  return task && (tasks.length > 1 || stateOf(task) >= TaskState.ASSIGNED) ? task : undefined;
+}
+
+/** A turn's next state, and its task if that has exited too early. */
+function advance(
+  turn: Exclude<UpdateTurn, { state: "over" }>,
+  slot: Slot | undefined,
+  world: OrchestratorInputs,
+): { next: UpdateTurn; exited?: Task } {
+  const task = slot?.tasks.find(({ id }) => id === turn.taskId);
+  const over: UpdateTurn = { state: "over", endedAt: turn.state === "monitored" ? turn.endedAt : world.now };
+  const monitorMs = durationMs(updateConfigOf(world.service)?.monitor, UPDATE_MONITOR_MS);
+  if (!slot || (turn.state === "monitored" && hasPassed(turn.endedAt + monitorMs, world))) return { next: over };
+  if (task && hasExitedByItself(task)) return { next: over, exited: task };
+  if (turn.state === "monitored") return { next: task && !isOver(task) ? turn : over };
+
+  if (task && isDesiredRunning(task)) {
+    const runs = stateOf(task) === TaskState.RUNNING && !slot.stops.some((stop) => stop.task === task);
+    return runs ? advance({ state: "monitored", taskId: task.id, endedAt: world.now }, slot, world) : { next: turn };
+  }
+  // The task was stopped before it ran, as in a failover. The turn passes to its replacement.
+  const replacement = slot.tasks.findLast(isDesiredRunning);
+  if (!replacement || isOutdated(replacement, world)) return { next: over };
+  return advance({ state: "starting", taskId: replacement.id }, slot, world);
+}
+
+/** Docker counts every early exit as a failure, which would pause or roll back a migration that others wait for. */
+function isSuccessfulMigration(task: Task, slots: readonly Slot[], world: OrchestratorInputs): boolean {
+  if (!hasCompletedAsExpected(task)) return false;
+  const endangersOthers = slots.some((slot) => isPending(slot) && isOccupied(slot));
+  return !endangersOthers && world.isPrerequisite();
+}
+
+function failureAction(failed: Task, world: OrchestratorInputs): ServiceEdit | undefined {
+  const { service, wall } = world;
+  const action = updateConfigOf(service)?.failureAction;
+  if (action === UpdateConfig_FailureAction.CONTINUE) return undefined;
+  if (action !== UpdateConfig_FailureAction.ROLLBACK || isRollingBack(service) || !service.previousSpec) {
+    return paused(service, dueTo(failed), wall);
+  }
+  const obstacle = world.rollbackObstacle();
+  if (obstacle !== undefined) return paused(service, `${dueTo(failed)}; it cannot be rolled back: ${obstacle}`, wall);
+  return (current) => rolledBack(current, `update rolled back ${dueTo(failed)}`, wall);
+}

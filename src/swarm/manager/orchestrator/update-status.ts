@@ -1,0 +1,64 @@
+/** Reads and writes a service's `UpdateStatus`. Pure. */
+import { create } from "@bufbuild/protobuf";
+import { timestampFromMs } from "@bufbuild/protobuf/wkt";
+import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
+import { type UpdateConfig, UpdateStatus_UpdateState, UpdateStatusSchema } from "#proto/docker/swarmkit/types_pb.js";
+
+const { UPDATING, PAUSED, COMPLETED, ROLLBACK_STARTED, ROLLBACK_PAUSED, ROLLBACK_COMPLETED } = UpdateStatus_UpdateState;
+
+export type ServiceEdit = (service: Service) => Service;
+
+export const isRollingBack = ({ updateStatus }: Service): boolean => updateStatus?.state === ROLLBACK_STARTED;
+
+export const isUpdateUnderWay = (service: Service): boolean =>
+  service.updateStatus?.state === UPDATING || isRollingBack(service);
+
+export const isUpdatePaused = ({ updateStatus }: Service): boolean =>
+  updateStatus?.state === PAUSED || updateStatus?.state === ROLLBACK_PAUSED;
+
+/** Whether the update waits for a prerequisite. Managers before 0.4.0 stored that only in the message. */
+export const isUpdateWaiting = ({ updateStatus }: Service): boolean =>
+  updateStatus?.state === UPDATING && (updateStatus.waiting ?? updateStatus.message.startsWith("update waiting"));
+
+export const updateConfigOf = (service: Service): UpdateConfig | undefined =>
+  isRollingBack(service) ? service.spec?.rollback : service.spec?.update;
+
+function withStatus(state: UpdateStatus_UpdateState, message: string, wall: number, waiting = false): ServiceEdit {
+  return (service) => {
+    const time = timestampFromMs(wall);
+    const startedAt = service.updateStatus?.startedAt ?? time;
+    const updateStatus = create(UpdateStatusSchema, { state, message, startedAt });
+    if (state === UPDATING) updateStatus.waiting = waiting;
+    if (state === COMPLETED || state === ROLLBACK_COMPLETED) updateStatus.completedAt = time;
+    return { ...service, updateStatus };
+  };
+}
+
+/** Undefined if the status says so already. A rollback keeps the message that gives its reason. */
+export function inProgress(service: Service, waitingFor: string | undefined, wall: number): ServiceEdit | undefined {
+  const message = `update ${waitingFor ?? "in progress"}`;
+  if (isRollingBack(service) || service.updateStatus?.message === message) return undefined;
+  return withStatus(UPDATING, message, wall, waitingFor !== undefined);
+}
+
+export const completed = (service: Service, wall: number): ServiceEdit =>
+  isRollingBack(service)
+    ? withStatus(ROLLBACK_COMPLETED, "rollback completed", wall)
+    : withStatus(COMPLETED, "update completed", wall);
+
+export const paused = (service: Service, why: string, wall: number): ServiceEdit =>
+  isRollingBack(service)
+    ? withStatus(ROLLBACK_PAUSED, `rollback paused ${why}`, wall)
+    : withStatus(PAUSED, `update paused ${why}`, wall);
+
+/** The service as it was before its last update. */
+export function rolledBack(service: Service, message: string, wall: number): Service {
+  return {
+    ...service,
+    spec: service.previousSpec,
+    specVersion: service.previousSpecVersion,
+    previousSpec: undefined,
+    previousSpecVersion: undefined,
+    updateStatus: create(UpdateStatusSchema, { state: ROLLBACK_STARTED, message, startedAt: timestampFromMs(wall) }),
+  };
+}

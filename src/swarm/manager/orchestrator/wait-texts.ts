@@ -1,0 +1,20 @@
+/** What `service ps` shows for a task that waits. */
+import { taskContainerName } from "../../templates.ts";
+import type { WaitReason } from "./slot.ts";
+
+const texts = {
+  turn: "waiting for its turn to move: another replica is moving or not running",
+  delay: "waiting for its turn to move: the update delay or monitor period has not passed",
+  update: "waiting for the service's update before it moves",
+  "rest of the drain": "waiting for the other tasks of its drained node to move; it cannot move, and stops last",
+  "drain deadline": "waiting for the drain's deadline: its replacement exited and is not restarted",
+  "successor to run": "waiting for its replacement to run",
+  "successor's node": "waiting for its replacement to get a node",
+  "successor's image": "waiting for its replacement's node to get the image",
+  "own stop": "its replacement is waiting for it to stop",
+};
+
+export function waitText(reason: WaitReason): string {
+  if (reason.for === "predecessor") return `waiting for task ${taskContainerName(reason.predecessor)} to stop`;
+  return reason.for === "prerequisite" ? `update ${reason.text}` : texts[reason.for];
+}
