@@ -349,8 +349,9 @@ export function duplicateTo(fd: number, to: number): void {
   check("dup3", () => raw.dup3(fd, to, SOCK_CLOEXEC));
 }
 
-export function getsockoptBytes(fd: number, level: number, name: number, bytes: number): Buffer {
+export function getsockoptBytes(fd: number, level: number, name: number, bytes: number, request?: Buffer): Buffer {
   const [value, length] = [Buffer.alloc(bytes), Buffer.alloc(4)];
+  request?.copy(value);
   length.writeUInt32LE(value.length);
   check("getsockopt", () => raw.getsockopt(fd, level, name, value, length));
   return value;

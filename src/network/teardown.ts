@@ -3,7 +3,7 @@ import { existsSync, readdirSync } from "node:fs";
 import { join } from "node:path";
 import { openXfrm } from "../kernel/encryption/xfrm.ts";
 import { KernelError } from "../kernel/error.ts";
-import { deleteForwardRule, forwardPolicies } from "../kernel/netfilter/forward-policy.ts";
+import { deleteAcceptRule, hostForwardPolicies } from "../kernel/netfilter/forward-chains.ts";
 import { openNft } from "../kernel/netfilter/nft.ts";
 import { destroyNetNs, isNetNs, openNetNs } from "../kernel/netns.ts";
 import { openRtnl } from "../kernel/rtnl.ts";
@@ -32,7 +32,7 @@ export async function destroyNamespaces(netnsDir: string): Promise<void> {
   }
 }
 
-/** The operator's own table stays. */
+/** The operator's own table stays, and so does `DOCKER-USER` with the jump to it. */
 export async function tearDownHost(netnsDir: string, routing: MeshRouting | false = defaultRouting): Promise<void> {
   await destroyNamespaces(netnsDir);
   using rtnl = openRtnl();
@@ -41,13 +41,11 @@ export async function tearDownHost(netnsDir: string, routing: MeshRouting | fals
     if (routing && rule.table === routing.table && rule.mark === routing.mark) rtnl.delRule(rule);
   }
   using nft = openNft();
-  const script = [
-    ...nft
-      .tables()
-      .flatMap(({ family, name }) => (name.startsWith(TABLE_PREFIX) ? `delete table ${family} ${name}\n` : [])),
-    ...forwardPolicies(nft, RULE_MARK).flatMap(({ acceptRules }) => acceptRules.map(deleteForwardRule)),
-  ];
-  if (script.length > 0) nft.run(script.join(""));
+  for (const { acceptRules } of hostForwardPolicies(nft, RULE_MARK)) {
+    for (const rule of acceptRules) deleteAcceptRule(nft, rule, RULE_MARK);
+  }
+  const tables = nft.tables().filter(({ name }) => name.startsWith(TABLE_PREFIX));
+  if (tables.length > 0) nft.run(tables.map(({ family, name }) => `delete table ${family} ${name}\n`).join(""));
   try {
     using xfrm = openXfrm();
     for (const policy of xfrm.policies()) if (isOurPolicy(policy)) xfrm.delPolicy(policy);

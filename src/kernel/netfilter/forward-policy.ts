@@ -1,7 +1,7 @@
 /**
  * Accept rules in iptables' FORWARD chain (`ip filter`, `ip6 filter`), whose policy ufw and Docker set to DROP. A drop
  * in any table is final, so each device that Skein filters in its own table gets two accept rules at the end of this
- * chain. The operator's rules still apply, but the policy does not.
+ * chain. The operator's rules still apply, but the policy does not. The chain's first rule jumps to `DOCKER-USER`.
  *
  * The rules have a form that `iptables` can list (`-i DEVICE -j ACCEPT`), one device each. iptables lists a set of
  * devices as if it matched everything, and a `ct` expression makes the table "incompatible" for every later iptables
@@ -9,23 +9,42 @@
  */
 import { KernelError } from "../error.ts";
 import type { Nft } from "../types.ts";
+import type { PolicyFamily } from "./iptables.ts";
 
-export type PolicyFamily = "ip" | "ip6";
+/** The chain in which Docker's documentation tells operators to put their rules. */
+export const USER_CHAIN = "DOCKER-USER";
+
+export interface ForwardChain {
+  readonly family: PolicyFamily;
+  /** The chain of iptables-legacy, rather than that of iptables-nft. */
+  readonly isLegacy?: true;
+}
+
+export const chainOf = ({ family, isLegacy }: ForwardChain): ForwardChain => ({
+  family,
+  ...(isLegacy && { isLegacy }),
+});
+
 export type Direction = "iifname" | "oifname";
 
 /** A rule that accepts a device's packets. */
-export interface ForwardRule {
-  readonly family: PolicyFamily;
+export interface ForwardRule extends ForwardChain {
   readonly direction: Direction;
   readonly device: string;
 }
 
-export interface ForwardPolicy {
-  readonly family: PolicyFamily;
+export interface ForwardPolicy extends ForwardChain {
+  /** The position of the jump to the user chain; undefined if there is none ahead of `acceptRules`. */
+  readonly jump?: number | undefined;
   /** Whether the chain's policy is DROP. */
   readonly drops: boolean;
   /** The rules with the given mark, and their handles. */
   readonly acceptRules: readonly (ForwardRule & { readonly handle: number })[];
+  /**
+   * Rules of the same form whose comment nft cannot read, as after `iptables-save` and `iptables-restore`. They may be
+   * the operator's, so they are neither repeated nor deleted.
+   */
+  readonly restored?: readonly Omit<ForwardRule, "family">[];
 }
 
 interface Item {
@@ -43,8 +62,37 @@ export function forwardPolicies(nft: Pick<Nft, "list">, mark: string): ForwardPo
       const accept = rule?.comment === mark ? parseAcceptRule(rule.expr) : undefined;
       return rule && accept ? [{ family, ...accept, handle: rule.handle }] : [];
     });
-    return [{ family, drops, acceptRules }];
+    const rules = listed.flatMap(({ rule }) => rule ?? []);
+    const firstAccept = rules.findIndex(({ comment }) => comment === mark);
+    const restored = rules.flatMap(({ expr }) => (isRestored(expr) && parseAcceptRule(expr)) || []);
+    return [{ family, drops, acceptRules, restored, jump: jumpPosition(rules.findIndex(isUserJump), firstAccept) }];
   });
+}
+
+/** Takes the results of `findIndex`. */
+export const jumpPosition = (jump: number, firstAccept: number): number | undefined =>
+  jump >= 0 && (firstAccept < 0 || jump < firstAccept) ? jump : undefined;
+
+const withoutCounter = (expressions: readonly unknown[]): string =>
+  JSON.stringify(expressions.filter((one) => !Object.hasOwn(Object(one), "counter")));
+
+const isUserJump = ({ expr }: NonNullable<Item["rule"]>): boolean =>
+  withoutCounter(expr) === `[{"jump":{"target":"${USER_CHAIN}"}}]`;
+
+const isRestored = (expressions: readonly unknown[]): boolean =>
+  withoutCounter(expressions.slice(1)) === '[{"xt":{"type":"match","name":"comment"}},{"accept":null}]';
+
+/** The jump has no comment, so that `iptables -C FORWARD -j DOCKER-USER` finds it, in scripts and in Docker. */
+export function userJumpScript(nft: Pick<Nft, "list">, family: PolicyFamily): string {
+  const listed = listOf(nft, `chain ${family} filter FORWARD`);
+  const old = listed?.flatMap(({ rule }) => (rule && isUserJump(rule) ? rule : [])) ?? [];
+  return [
+    `add table ${family} filter\n`,
+    listed ? "" : `add chain ${family} filter FORWARD { type filter hook forward priority filter; }\n`,
+    `add chain ${family} filter ${USER_CHAIN}\n`,
+    ...old.map(({ handle }) => deleteForwardRule({ family, handle })),
+    `insert rule ${family} filter FORWARD counter jump ${USER_CHAIN}\n`,
+  ].join("");
 }
 
 /** The chain belongs to other software, so an unreadable one is skipped instead of causing a failure. */
@@ -58,9 +106,12 @@ function listOf(nft: Pick<Nft, "list">, what: string): Item[] | undefined {
 }
 
 function parseAcceptRule(expressions: readonly unknown[]): Omit<ForwardRule, "family"> | undefined {
-  const { match } = (expressions[0] ?? {}) as { match?: { left?: { meta?: { key?: string } }; right?: unknown } };
+  const { match } = (expressions[0] ?? {}) as {
+    match?: { op?: string; left?: { meta?: { key?: string } }; right?: unknown };
+  };
   const key = match?.left?.meta?.key;
-  if ((key !== "iifname" && key !== "oifname") || typeof match?.right !== "string") return undefined;
+  if ((key !== "iifname" && key !== "oifname") || match?.op !== "==" || typeof match.right !== "string")
+    return undefined;
   return { direction: key, device: match.right };
 }
 
@@ -84,17 +135,18 @@ export function forwardRuleChanges(
 ): { add: ForwardRule[]; remove: ForwardPolicy["acceptRules"][number][] } {
   const add: ForwardRule[] = [];
   const remove: ForwardPolicy["acceptRules"][number][] = [];
-  for (const { family, drops, acceptRules } of policies) {
+  for (const { drops, acceptRules, restored = [], ...chain } of policies) {
     const missing = new Map<string, ForwardRule>();
     for (const device of drops ? devices : []) {
       for (const direction of ["iifname", "oifname"] as const) {
-        missing.set(`${direction} ${device}`, { family, direction, device });
+        missing.set(`${direction} ${device}`, { ...chainOf(chain), direction, device });
       }
     }
     // Duplicates are removed too.
     for (const accept of acceptRules) {
       if (!missing.delete(`${accept.direction} ${accept.device}`)) remove.push(accept);
     }
+    for (const { direction, device } of restored) missing.delete(`${direction} ${device}`);
     add.push(...missing.values());
   }
   return { add, remove };

@@ -2,7 +2,12 @@
 import { randomBytes } from "node:crypto";
 import { createYielder } from "../../base/yield.ts";
 import { errnoOf } from "../../base/errors.ts";
-import { deleteForwardRule, forwardAcceptRule, policyScript } from "../../kernel/netfilter/forward-policy.ts";
+import {
+  addAcceptRule,
+  deleteAcceptRule,
+  jumpToUserChain,
+  setForwardPolicy,
+} from "../../kernel/netfilter/forward-chains.ts";
 import { currentNetNs } from "../../kernel/netns.ts";
 import { readSysctl, writeSysctl } from "../../kernel/sysctl.ts";
 import { tableId } from "../plan/nft-table.ts";
@@ -114,7 +119,10 @@ function perform(
     case "set forward policy":
       // Write the marker first: after a crash in between, the next daemon finds the chain missing and creates it.
       open.closed?.write(step.family, step.policy === "drop");
-      open.nft.run(policyScript(step.family, step.policy));
+      setForwardPolicy(open.nft, step, step.policy);
+      return undefined;
+    case "add user jump":
+      jumpToUserChain(open.nft, step);
       return undefined;
     case "set sysctl":
       if (open.key === "host" && step.path === forwardingSysctls.ip6) keepDefaultRoutes(open);
@@ -168,10 +176,10 @@ function perform(
       return undefined;
     }
     case "add passage":
-      open.nft.run(forwardAcceptRule(step, RULE_MARK));
+      addAcceptRule(open.nft, step, RULE_MARK);
       return undefined;
     case "delete passage":
-      open.nft.run(deleteForwardRule(step));
+      deleteAcceptRule(open.nft, step, RULE_MARK);
       return undefined;
     case "set wireguard key":
     case "delete wireguard peers":

@@ -4,7 +4,13 @@
  * The order matters: sysctls and filters before any traffic can flow, old links before new ones take their names, a
  * bridge before its ports, and addresses before the routes that need them.
  */
-import { type ForwardPolicy, type ForwardRule, forwardRuleChanges } from "../../kernel/netfilter/forward-policy.ts";
+import {
+  type ForwardChain,
+  type ForwardPolicy,
+  type ForwardRule,
+  forwardRuleChanges,
+  USER_CHAIN,
+} from "../../kernel/netfilter/forward-policy.ts";
 import {
   type Addr,
   type FdbEntry,
@@ -84,6 +90,7 @@ export type RepairStep =
   | ({ readonly do: "set fdb" } & PlannedFdb)
   | ({ readonly do: "add passage" } & ForwardRule)
   | ({ readonly do: "delete passage"; readonly handle: number } & ForwardRule)
+  | ({ readonly do: "add user jump" } & ForwardChain)
   | ForwardPolicyStep
   | IpsecStep
   | WireguardStep
@@ -109,6 +116,7 @@ export function diff(plan: NamespacePlan, actual: Actual): RepairStep[] {
   const policies = diffForwarding(plan, actual);
   return [
     ...policies,
+    ...(actual.withoutJump ?? []).map((chain) => ({ do: "add user jump", ...chain }) as const),
     ...sysctls.filter((step) => !perLink(step.path)),
     ...diffTables(plan, actual),
     ...diffIpsec(plan.ipsec, actual.ipsec),
@@ -448,10 +456,12 @@ export function describe(step: RepairStep): string {
     case "delete fdb":
       return `${step.do} ${step.mac} to ${step.dst} on ${step.link}`;
     case "set forward policy":
-      return `set table ${step.family} filter FORWARD policy to ${step.policy}`;
+      return `set table ${chainName(step)} policy to ${step.policy}`;
+    case "add user jump":
+      return `add rule for ${USER_CHAIN} in ${chainName(step)}`;
     case "add passage":
     case "delete passage":
-      return `${step.do.replace("passage", "rule")} for ${step.direction} ${step.device} in ${step.family} filter FORWARD`;
+      return `${step.do.replace("passage", "rule")} for ${step.direction} ${step.device} in ${chainName(step)}`;
     case "add ipsec state":
     case "delete ipsec state":
     case "set ipsec policy":
@@ -465,3 +475,6 @@ export function describe(step: RepairStep): string {
       return `link ${step.name} is missing`;
   }
 }
+
+const chainName = ({ family, isLegacy }: ForwardChain): string =>
+  `${isLegacy ? "legacy " : ""}${family} filter FORWARD`;

@@ -9,14 +9,14 @@
  * boot.
  */
 import { readFileIfAny, writeFileAtomic } from "../../base/storage/file.ts";
-import type { ForwardPolicy, PolicyFamily } from "../../kernel/netfilter/forward-policy.ts";
+import { chainOf, type ForwardChain, type ForwardPolicy } from "../../kernel/netfilter/forward-policy.ts";
+import { type PolicyFamily, policyFamilies as families } from "../../kernel/netfilter/iptables.ts";
 import type { NamespacePlan } from "../plan/types.ts";
 
 export const forwardingSysctls: Readonly<Record<PolicyFamily, string>> = {
   ip: "net.ipv4.ip_forward",
   ip6: "net.ipv6.conf.all.forwarding",
 };
-const families = ["ip", "ip6"] as const;
 
 /** The host's forwarding state. */
 export interface HostForwarding {
@@ -25,11 +25,27 @@ export interface HostForwarding {
   readonly forwarding?: readonly ForwardPolicy[] | undefined;
   /** The families for which Skein set the DROP policy when it enabled forwarding. */
   readonly closed?: ReadonlySet<PolicyFamily>;
+  /** The chains that need a jump to the user chain at their top. */
+  readonly withoutJump?: readonly ForwardChain[];
 }
 
-export interface ForwardPolicyStep {
+/** The chain in which other programs put their rules: the legacy one where it is in use. */
+const mainChain = (forwarding: readonly ForwardPolicy[], family: PolicyFamily): ForwardPolicy | undefined =>
+  forwarding.find((one) => one.family === family && one.isLegacy) ?? forwarding.find((one) => one.family === family);
+
+const isSameChain = (a: ForwardChain, b: ForwardChain): boolean => a.family === b.family && a.isLegacy === b.isLegacy;
+
+/**
+ * Like Docker, Skein moves the jump to the top when it starts. Rules that are inserted later stay ahead of it, because
+ * some programs would put theirs back each time.
+ */
+export function chainsWithoutJump(forwarding: readonly ForwardPolicy[], isStarting: boolean): ForwardChain[] {
+  const absent = families.flatMap((family) => (mainChain(forwarding, family) ? [] : { family }));
+  return [...absent, ...forwarding.filter(({ jump }) => (isStarting ? jump !== 0 : jump === undefined)).map(chainOf)];
+}
+
+export interface ForwardPolicyStep extends ForwardChain {
   readonly do: "set forward policy";
-  readonly family: PolicyFamily;
   readonly policy: "drop" | "accept";
 }
 
@@ -49,13 +65,14 @@ export function diffForwarding(
 ): ForwardPolicyStep[] {
   if (!plan.forwardPolicy || !forwarding) return [];
   return families.flatMap((family): ForwardPolicyStep[] => {
-    const there = forwarding.find((one) => one.family === family);
+    const there = mainChain(forwarding, family);
+    const chain = chainOf(there ?? { family });
     const ours = closed?.has(family) ?? false;
     if (plan.forwardPolicy === "accept") {
-      return ours && there?.drops ? [{ do: "set forward policy", family, policy: "accept" }] : [];
+      return ours && there?.drops ? [{ do: "set forward policy", ...chain, policy: "accept" }] : [];
     }
     const due = beginsToForward(plan, sysctls, family) || (ours && !there);
-    return due && !there?.drops ? [{ do: "set forward policy", family, policy: "drop" }] : [];
+    return due && !there?.drops ? [{ do: "set forward policy", ...chain, policy: "drop" }] : [];
   });
 }
 
@@ -64,12 +81,12 @@ export function afterwards(
   forwarding: readonly ForwardPolicy[],
   steps: readonly ForwardPolicyStep[],
 ): readonly ForwardPolicy[] {
-  const changed = steps.map(({ family, policy }) => ({
-    family,
-    drops: policy === "drop",
-    acceptRules: forwarding.find((one) => one.family === family)?.acceptRules ?? [],
+  const changed = steps.map((step) => ({
+    ...chainOf(step),
+    drops: step.policy === "drop",
+    acceptRules: forwarding.find((one) => isSameChain(one, step))?.acceptRules ?? [],
   }));
-  return [...forwarding.filter(({ family }) => !changed.some((one) => one.family === family)), ...changed];
+  return [...forwarding.filter((chain) => !changed.some((one) => isSameChain(one, chain))), ...changed];
 }
 
 /** Records the families for which Skein set the DROP policy, in a file that disappears at reboot, like the sysctls. */

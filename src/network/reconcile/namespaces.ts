@@ -5,6 +5,7 @@ import { errnoOf } from "../../base/errors.ts";
 import { bindMount, touch } from "../../kernel/mounts/mount.ts";
 import { createNetNs, destroyNetNs, isNetNs, openNetNs } from "../../kernel/netns.ts";
 import { ConnectionCounters } from "../../kernel/netns-counters.ts";
+import { legacyDigest, policyFamilies } from "../../kernel/netfilter/iptables.ts";
 import { openNft } from "../../kernel/netfilter/nft.ts";
 import { openRtnl } from "../../kernel/rtnl.ts";
 import { Epoll, EPOLLIN } from "../../kernel/sockets/epoll.ts";
@@ -41,6 +42,7 @@ export class OpenNamespace implements Disposable {
   /** Host only. */
   readonly ipsec = new HostIpsec();
   #noticed: Touched = untouched;
+  #legacyRules = "";
   readonly #watch: KernelWatch;
 
   constructor(key: NamespaceKey, ns: NetNs | undefined, closed?: DropPolicyMarker) {
@@ -68,7 +70,13 @@ export class OpenNamespace implements Disposable {
     this.aboutToChange();
     const { routing, tables } = this.#noticed;
     this.#noticed = untouched;
-    return { routing: routing || this.ipsec.touched(), tables };
+    return { routing: routing || this.ipsec.touched(), tables: this.#hasLegacyChanges() || tables };
+  }
+
+  #hasLegacyChanges(): boolean {
+    const before = this.#legacyRules;
+    if (this.key === "host") this.#legacyRules = policyFamilies.map(legacyDigest).join("");
+    return this.#legacyRules !== before;
   }
 
   #suspect(): void {

@@ -66,6 +66,8 @@ export class Reconciler {
         open.aboutToChange();
         const problems = await apply(open, steps, this.#namespaces).catch((error) => {
           open.entries = undefined;
+          // No port may open until the FORWARD chains are right.
+          open.forwardAccepts &&= [];
           throw error;
         });
         if (problems.length > 0) {

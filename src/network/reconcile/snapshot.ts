@@ -1,12 +1,12 @@
 /** Dumps the kernel state that a plan is compared with, limited to the kinds of object that the plan covers. */
 import { errnoOf } from "../../base/errors.ts";
 import { sameList } from "../../base/collections/list.ts";
-import { forwardPolicies } from "../../kernel/netfilter/forward-policy.ts";
+import { hostForwardPolicies } from "../../kernel/netfilter/forward-chains.ts";
 import { readSysctl } from "../../kernel/sysctl.ts";
 import { TABLE_PREFIX } from "../plan/nft-table.ts";
 import { type NamespacePlan, RULE_MARK } from "../plan/types.ts";
 import type { Actual } from "./diff.ts";
-import { beginsToForward } from "./forwarding.ts";
+import { beginsToForward, chainsWithoutJump } from "./forwarding.ts";
 import { intact } from "./nft-verify.ts";
 import type { OpenNamespace } from "./namespaces.ts";
 import { readWireguard } from "./wireguard.ts";
@@ -73,14 +73,16 @@ function switches(
   open: OpenNamespace,
   plan: NamespacePlan,
   depth: Depth,
-): Pick<Actual, "sysctls" | "forwarding" | "closed"> {
+): Pick<Actual, "sysctls" | "forwarding" | "closed" | "withoutJump"> {
   const now = sysctls(open, plan);
   if (plan.forwardAccepts === undefined || depth === "tables") return { sysctls: now };
   const begins = beginsToForward(plan, now, "ip") || beginsToForward(plan, now, "ip6");
   if (depth === "quick" && !begins && open.forwardAccepts && sameList(open.forwardAccepts, plan.forwardAccepts))
     return { sysctls: now };
   const closed = open.closed?.read();
-  return { sysctls: now, forwarding: forwardPolicies(open.nft, RULE_MARK), ...(closed && { closed }) };
+  const forwarding = hostForwardPolicies(open.nft, RULE_MARK);
+  const withoutJump = chainsWithoutJump(forwarding, open.forwardAccepts === undefined);
+  return { sysctls: now, forwarding, withoutJump, ...(closed && { closed }) };
 }
 
 function sysctls(open: OpenNamespace, plan: NamespacePlan): Record<string, string | undefined> {

@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { NetworkSpec, PortBinding } from "../../../src/network/types.ts";
+import { useIptables } from "../../support/iptables.ts";
 import { eventually } from "../../support/wait.ts";
 import { spec } from "../../unit/network/fixtures.ts";
 import { type TestHost, testLab } from "./lab.ts";
@@ -135,3 +136,55 @@ test("a host with forwarding off forwards only for Skein's networks, and keeps i
   await host.call("restore", [id("d")]);
   assert.equal(await passes(), false, "nor while no daemon ran");
 });
+
+for (const variant of ["nft", "legacy"] as const) {
+  test(`DOCKER-USER of iptables-${variant} comes first from the start and after a restore, and keeps its rules`, async () => {
+    using _ = useIptables(variant);
+    await using lab = await testLab(["h1"], variant);
+    const [host] = lab.hosts;
+    assert.ok(host);
+    const sh = async (command: string) => {
+      const { code, out } = await host.run(command);
+      assert.equal(code, 0, out);
+      return out;
+    };
+    const isOpen = async (port: number) => (await lab.client(ask(host.address, port))).out === "hello\n";
+    const jumpsFirst = /^-P FORWARD \w+\n-A FORWARD -j DOCKER-USER\n(?!.*DOCKER-USER)/s;
+    const rule = "-A DOCKER-USER -i eth0 -p tcp -m conntrack --ctorigdstport 8081 -j REJECT --reject-with tcp-reset";
+
+    await sh(`iptables -N DOCKER-USER && iptables ${rule} && iptables -A FORWARD -j DOCKER-USER`);
+    await sh("iptables -I FORWARD -j ACCEPT && sysctl net.ipv4.ip_forward=0");
+    await host.call("restore", []);
+    for (const program of ["iptables", "ip6tables"]) assert.match(await sh(`${program} -S FORWARD`), jumpsFirst);
+    assert.match(await sh("iptables -S FORWARD"), /^-P FORWARD DROP/);
+    if (variant === "legacy") assert.doesNotMatch(await sh("nft list tables"), /filter/);
+
+    const network = spec({ id: id("4"), name: "walled", driver: "bridge" });
+    await host.call("create", network);
+    await container(host, "e", network.id, [published(8080), published(8081)]);
+    await using servers = new AsyncDisposableStack();
+    servers.defer(async () => void (await stopServing(host)));
+    await serve(host, "e");
+    await eventually("the other port is open", () => isOpen(8080));
+    assert.equal(await isOpen(8081), false);
+
+    const saved = ["*filter", ":FORWARD DROP [0:0]", ":DOCKER-USER - [0:0]", rule, "COMMIT"];
+    await sh(`echo '${saved.join("\n")}' | iptables-restore -w`);
+    await eventually("the other port is open again", () => isOpen(8080));
+    assert.equal(await isOpen(8081), false);
+    assert.equal(await sh("iptables -w -S DOCKER-USER"), `-N DOCKER-USER\n${rule}\n`);
+
+    await host.call("removeSandbox", id("e"));
+    await host.call("remove", network.id);
+    assert.doesNotMatch(await sh("iptables -S FORWARD"), /br-/);
+
+    await sh("iptables -w -I FORWARD -i wg0 -j ACCEPT");
+    await host.call("reconcile");
+    const before = await sh("iptables -S FORWARD");
+    assert.match(before, /^-P .*\n-A FORWARD -i wg0/, "a rule that is inserted later stays ahead");
+    // As netfilter-persistent does.
+    await sh('saved=$(iptables-save); echo "$saved" | iptables-restore');
+    await host.call("reconcile");
+    assert.equal(await sh("iptables -S FORWARD"), before);
+  });
+}

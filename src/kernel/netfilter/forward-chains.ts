@@ -1,0 +1,98 @@
+/** Reads and changes the host's FORWARD chains (`forward-policy.ts`), in iptables-nft and in iptables-legacy. */
+import { KernelError } from "../error.ts";
+import type { Nft } from "../types.ts";
+import {
+  deleteForwardRule,
+  forwardAcceptRule,
+  type ForwardChain,
+  forwardPolicies,
+  type ForwardPolicy,
+  type ForwardRule,
+  jumpPosition,
+  policyScript,
+  USER_CHAIN,
+  userJumpScript,
+} from "./forward-policy.ts";
+import {
+  isLegacyDefault,
+  type PolicyFamily,
+  policyFamilies,
+  changeLegacyFilter,
+  saveLegacyFilter,
+} from "./iptables.ts";
+
+const JUMP = `-j ${USER_CHAIN}`;
+const MAX_ATTEMPTS = 3;
+
+const hasUserChain = (saved: string): boolean => saved.includes(`\n:${USER_CHAIN} `);
+const forwardRulesOf = (saved: string): string[] => saved.match(/(?<=^-A FORWARD ).*/gm) ?? [];
+
+/** The legacy filter table, if Docker would use it or the operator has put the user chain there. */
+export function usedLegacyFilter(family: PolicyFamily): string | undefined {
+  const saved = saveLegacyFilter(family);
+  return saved !== undefined && (hasUserChain(saved) || isLegacyDefault()) ? saved : undefined;
+}
+
+function legacyPolicy(family: PolicyFamily, mark: string): ForwardPolicy[] {
+  const saved = usedLegacyFilter(family);
+  if (saved === undefined) return [];
+  const rules = forwardRulesOf(saved);
+  const acceptRules = rules.flatMap((rule, handle): ForwardPolicy["acceptRules"] => {
+    const [, flag, device = "", comment] = /^-([io]) (\S+) -m comment --comment (\S+) -j ACCEPT$/.exec(rule) ?? [];
+    const direction = flag === "i" ? "iifname" : "oifname";
+    return comment === mark ? [{ family, isLegacy: true, direction, device, handle }] : [];
+  });
+  const jump = jumpPosition(rules.indexOf(JUMP), acceptRules[0]?.handle ?? -1);
+  return [{ family, isLegacy: true, drops: /^:FORWARD DROP/m.test(saved), acceptRules, jump }];
+}
+
+export const hostForwardPolicies = (nft: Nft, mark: string): ForwardPolicy[] => [
+  ...forwardPolicies(nft, mark),
+  ...policyFamilies.flatMap((family) => legacyPolicy(family, mark)),
+];
+
+const legacyRule = ({ direction, device }: ForwardRule, mark: string): string =>
+  `FORWARD ${direction === "iifname" ? "-i" : "-o"} "${device}" -m comment --comment ${mark} -j ACCEPT`;
+
+export function addAcceptRule(nft: Nft, rule: ForwardRule, mark: string): void {
+  if (rule.isLegacy) changeLegacyFilter(rule.family, [`-A ${legacyRule(rule, mark)}`]);
+  else nft.run(forwardAcceptRule(rule, mark));
+}
+
+export function deleteAcceptRule(nft: Nft, rule: ForwardPolicy["acceptRules"][number], mark: string): void {
+  if (rule.isLegacy) changeLegacyFilter(rule.family, [`-D ${legacyRule(rule, mark)}`]);
+  else nft.run(deleteForwardRule(rule));
+}
+
+export function setForwardPolicy(nft: Nft, { family, isLegacy }: ForwardChain, policy: "drop" | "accept"): void {
+  if (isLegacy) changeLegacyFilter(family, [`-P FORWARD ${policy.toUpperCase()}`]);
+  else nft.run(policyScript(family, policy));
+}
+
+/**
+ * Creates the user chain if it is missing, and makes the jump to it the first rule of FORWARD. A failure is retried,
+ * because a firewall may be loading its rules at the same moment.
+ */
+export function jumpToUserChain(nft: Nft, { family, isLegacy }: ForwardChain): void {
+  for (let attempt = 1; ; attempt++) {
+    try {
+      if (isLegacy) jumpInLegacy(family);
+      else nft.run(userJumpScript(nft, family));
+      return;
+    } catch (error) {
+      // iptables cannot put rules there either: the kernel lacks the family, or another program owns the table.
+      if (error instanceof KernelError && (error.code === "EOPNOTSUPP" || error.code === "EPERM")) return;
+      if (attempt === MAX_ATTEMPTS) throw error;
+    }
+  }
+}
+
+function jumpInLegacy(family: PolicyFamily): void {
+  const saved = saveLegacyFilter(family) ?? "";
+  const old = forwardRulesOf(saved).filter((rule) => rule === JUMP);
+  changeLegacyFilter(family, [
+    ...(hasUserChain(saved) ? [] : [`-N ${USER_CHAIN}`]),
+    ...old.map((rule) => `-D FORWARD ${rule}`),
+    `-I FORWARD ${JUMP}`,
+  ]);
+}
