@@ -13,6 +13,8 @@ import type { StoreMemberOptions } from "../../../src/swarm/manager/store-member
 
 /** Its etcd never finds a quorum. */
 async function restarted(t: TestContext) {
+  const opening = Promise.withResolvers<never>();
+  const steps: string[] = [];
   const stateDir = mkdtempSync(join(tmpdir(), "skein-host-manager-"));
   t.after(() => rmSync(stateDir, { recursive: true }));
   await bootstrapCluster(stateDir);
@@ -20,16 +22,21 @@ async function restarted(t: TestContext) {
   const seen = { changes: 0, member: undefined as unknown as StoreMemberOptions };
   const createMember = (options: StoreMemberOptions) => {
     seen.member = options;
-    return { open: () => new Promise(() => {}), close: async () => {} };
+    steps.push("start etcd");
+    return { open: () => opening.promise, close: async () => steps.push("stop etcd") };
+  };
+  const openPort = async () => {
+    steps.push("open port");
+    return { server: { close: async () => steps.push("close port") } };
   };
   const manager = new HostManager(
     { stateDir, clock, log: nullLogger, listenAddr: "192.0.2.1:2377", advertiseAddr: "192.0.2.1:2377" },
     readCredentials(stateDir) as never,
-    { openPort: async () => ({ server: { close: async () => {} } }), etcd: { hadData: true, createMember } } as never,
+    { openPort, etcd: { hadData: true, createMember } } as never,
   );
   manager.onChange(() => seen.changes++);
   await Promise.all([manager.start(), clock.advanceAsync(4_001)]);
-  return { manager, seen };
+  return { clock, manager, opening, seen, steps };
 }
 
 test("a manager without a quorum starts, and refuses requests", async (t) => {
@@ -45,4 +52,22 @@ test("a member that is outdated or removed changes the manager's state, and its 
   assert.deepEqual([seen.changes, manager.removed()], [1, false]);
   seen.member.onRemoved();
   assert.deepEqual([seen.changes, manager.removed()], [2, true]);
+});
+
+test("a store that fails after startup is reported, and the manager stops once, in reverse order", async (t) => {
+  const { clock, manager, opening, steps } = await restarted(t);
+  opening.reject(new Error("unreadable"));
+  await assert.rejects(manager.failed, /unreadable/);
+  await Promise.all([manager.close(), manager.close(), clock.advanceAsync(1_000)]);
+  assert.deepEqual(steps, ["open port", "start etcd", "stop etcd", "close port"]);
+});
+
+test("a store that fails because the manager stops is not reported", async (t) => {
+  const { clock, manager, opening } = await restarted(t);
+  const failures: unknown[] = [];
+  manager.failed.catch((error) => failures.push(error));
+  const closed = manager.close();
+  opening.reject(new Error("aborted"));
+  await Promise.all([closed, clock.advanceAsync(1_000)]);
+  assert.deepEqual(failures, []);
 });

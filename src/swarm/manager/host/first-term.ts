@@ -1,0 +1,60 @@
+/** The writes that a new, restored or force-recreated swarm needs before its first leadership term. */
+import { existsSync, rmSync } from "node:fs";
+import type { ObjectStore } from "../../store/store.ts";
+import { markRestored } from "../allocator/holdings.ts";
+import { createFirstObjects } from "../bootstrap.ts";
+import { forgetOtherManagers } from "../leadership/force-new.ts";
+import type { ForkRecord } from "../split-brain/fork-record.ts";
+import { type ManagerOptions, restoreMarker } from "../types.ts";
+import type { ManagerPeers } from "./peers.ts";
+import type { ManagerTransport } from "./transport.ts";
+
+type Options = Pick<ManagerOptions, "stateDir" | "bootstrap" | "log">;
+
+interface Dependencies {
+  readonly nodeId: string;
+  readonly clusterId: string;
+  readonly transport: Pick<ManagerTransport, "credentials" | "advertisedAddr">;
+  readonly peers: Pick<ManagerPeers, "follow">;
+  readonly forks: Pick<ForkRecord, "isPending" | "setPending">;
+}
+
+export class FirstTerm {
+  readonly #options: Options;
+  readonly #dependencies: Dependencies;
+  #hasBegun = false;
+
+  constructor(options: Options, dependencies: Dependencies) {
+    this.#options = options;
+    this.#dependencies = dependencies;
+  }
+
+  /** Call before every term. Writes only what is still missing. */
+  async prepare(store: ObjectStore): Promise<void> {
+    const { bootstrap, stateDir } = this.#options;
+    const { clusterId, forks, nodeId, peers, transport } = this.#dependencies;
+    if (bootstrap && !this.#hasBegun && !store.view.get("cluster", clusterId)) {
+      await createFirstObjects(store, stateDir, transport.credentials, bootstrap, transport.advertisedAddr);
+    }
+    if (forks.isPending) {
+      await forgetOtherManagers(store, nodeId);
+      peers.follow(store.view);
+      forks.setPending(false);
+    }
+    if (!existsSync(restoreMarker(stateDir))) return;
+    await store.update((tx) => markRestored(tx, Math.random()));
+    this.forgetRestore();
+  }
+
+  onBegun(): void {
+    this.#hasBegun = true;
+  }
+
+  forgetRestore(): void {
+    try {
+      rmSync(restoreMarker(this.#options.stateDir), { force: true });
+    } catch (error) {
+      this.#options.log.warn("failed to remove the marker of a restore", { error });
+    }
+  }
+}

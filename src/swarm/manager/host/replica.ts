@@ -1,0 +1,206 @@
+/** A manager's replica of the store: how its etcd member is created, joined, forced into a new cluster or rebuilt. */
+import type { Cluster } from "#proto/docker/swarmkit/objects_pb.js";
+import { unavailable } from "../../../base/errors.ts";
+import type { NodeCredentials } from "../../ca/files.ts";
+import type { EtcdClient } from "../../store/etcd/client.ts";
+import { etcdDir } from "../../store/etcd/supervisor.ts";
+import type { Reader } from "../../store/memory.ts";
+import { requestJoin } from "../leadership/join.ts";
+import { MemberRebuild } from "../rebuild.ts";
+import type { ForkRecord } from "../split-brain/fork-record.ts";
+import type { OpenStore, StoreMember, StoreMemberOptions } from "../store-member.ts";
+import type { ManagerOptions } from "../types.ts";
+import type { ManagerKeys } from "./keys.ts";
+import type { ManagerPeers } from "./peers.ts";
+import type { ManagerTransport } from "./transport.ts";
+
+type Member = Pick<StoreMember, keyof StoreMember>;
+
+export interface EtcdDependencies {
+  /** Whether its data existed at startup. */
+  readonly hadData: boolean;
+  checkVersion(): Promise<unknown>;
+  stopOrphan(): Promise<void>;
+  createMember(options: Omit<StoreMemberOptions, "etcdBinary">): Member;
+}
+
+type Options = Pick<ManagerOptions, "stateDir" | "bootstrap" | "remotes" | "clock" | "log">;
+type Callbacks = Pick<StoreMemberOptions, "fence" | "onLead" | "onRemoved" | "onOutdated" | "onStanding">;
+
+interface Dependencies {
+  readonly nodeId: string;
+  readonly clusterId: string;
+  readonly etcd: EtcdDependencies;
+  readonly transport: Pick<ManagerTransport, "credentials" | "connect" | "advertisedAddr">;
+  readonly keys: Pick<ManagerKeys, "dataKeys" | "onJoined">;
+  readonly peers: ManagerPeers;
+  readonly forks: ForkRecord;
+  /** Called when `awaitsRebuild` becomes true. */
+  readonly onChange: () => void;
+  readonly closing: AbortSignal;
+}
+
+export class StoreReplica {
+  readonly #options: Options;
+  readonly #dependencies: Dependencies;
+  readonly #rebuild: MemberRebuild;
+  #member: Member | undefined;
+  #opened: OpenStore | undefined;
+
+  constructor(options: Options, dependencies: Dependencies) {
+    const { closing, onChange, peers } = dependencies;
+    this.#options = options;
+    this.#dependencies = dependencies;
+    this.#rebuild = new MemberRebuild({
+      dir: etcdDir(options.stateDir),
+      closing,
+      clock: options.clock,
+      log: options.log,
+      replaceMember: (signal) => this.#requestJoin(() => peers.others().map(({ addr }) => addr), signal),
+      stopEtcd: () => this.close(),
+      onReady: onChange,
+    });
+  }
+
+  /** Undefined until `publish`. */
+  get opened(): OpenStore | undefined {
+    return this.#opened;
+  }
+
+  get cluster(): Cluster | undefined {
+    return this.#opened?.store.view.get("cluster", this.#dependencies.clusterId);
+  }
+
+  /** Undefined until etcd is being started. */
+  get member(): Pick<Member, "peerPort" | "hasLeader" | "prepareForPeers"> | undefined {
+    return this.#member;
+  }
+
+  get client(): EtcdClient {
+    if (!this.#member) throw unavailable("the swarm store is not open");
+    return this.#member.client;
+  }
+
+  /** Whether it continues with the data that it has, as opposed to `swarm init` or a join. */
+  get isRestart(): boolean {
+    return this.#dependencies.etcd.hadData && !this.#options.bootstrap;
+  }
+
+  /** Whether it is a new member that has not loaded the store yet. */
+  get isCatchingUp(): boolean {
+    return this.#member !== undefined && !this.#dependencies.etcd.hadData && !this.#opened;
+  }
+
+  /** Whether damaged data has been moved aside, so that a new manager must join in place of this one. */
+  get awaitsRebuild(): boolean {
+    return this.#rebuild.isReady;
+  }
+
+  get fault(): string | undefined {
+    return this.awaitsRebuild ? "etcd's damaged data is being rebuilt from the other managers" : this.#member?.fault;
+  }
+
+  /** Starts etcd and loads the store, which needs a quorum. `close` must be called even if it fails. */
+  async load(callbacks: Callbacks): Promise<OpenStore> {
+    const { bootstrap } = this.#options;
+    const { closing, clusterId, etcd, forks, nodeId, peers } = this.#dependencies;
+    if (bootstrap?.forceNewCluster) forks.setPending(true);
+    const join = !bootstrap && !etcd.hadData ? await this.#join() : undefined;
+    closing.throwIfAborted();
+    const forces = forks.isPending;
+    this.#member = this.#createMember(callbacks, forces, join);
+    // While etcd replays its log it would contact the former members under its old ID, even as a copy of a live manager.
+    const opened = await this.#member.open(forces ? [] : peers.nodes, closing).catch((error) => {
+      // A failure that the user has seen must not turn into a new cluster at some later start.
+      if (bootstrap) forks.setPending(false);
+      throw error;
+    });
+    if (forces) forks.record(opened.store, nodeId);
+    if (!bootstrap && !opened.store.view.get("cluster", clusterId)) {
+      throw unavailable(`the swarm store holds no cluster ${clusterId}`);
+    }
+    return opened;
+  }
+
+  /** Shows the loaded store to the other parts. The manager then accepts requests, so its control API must exist. */
+  publish(opened: OpenStore): void {
+    this.#opened = opened;
+  }
+
+  /** The local etcd would notify such a node's member of its removal, which stops that member permanently. */
+  isForcedOut(nodeId: string): boolean {
+    const { forks, peers } = this.#dependencies;
+    if (forks.isPending) return true;
+    // With other managers, this one may have been away when the node joined again.
+    return peers.alone && forks.forkOf(nodeId) !== undefined;
+  }
+
+  followManagers(view: Reader): void {
+    const { forks, peers } = this.#dependencies;
+    if (forks.isPending) return;
+    if (peers.follow(view)) this.#member?.setPeers(peers.nodes);
+    try {
+      forks.prune(view);
+    } catch (error) {
+      this.#options.log.warn("failed to update the list of former managers; retrying on the next change", { error });
+    }
+  }
+
+  onLeaderChange(): void {
+    if (this.#opened?.standing.leaderlessMs === 0 && !this.#member?.fault) this.#rebuild.onRecovered();
+  }
+
+  setCredentials(credentials: NodeCredentials): void {
+    if (this.#opened) this.#member?.setCredentials(credentials, this.#dependencies.peers.staggerIndex);
+  }
+
+  /** In place of `load`: stops an etcd that an earlier daemon left running. */
+  stopOrphan(): Promise<void> {
+    return this.#dependencies.etcd.stopOrphan();
+  }
+
+  async close(): Promise<void> {
+    await this.#member?.close();
+  }
+
+  /** Returns the node ids of the members, including this one. */
+  async #join(): Promise<string[]> {
+    const { closing, etcd, keys, peers } = this.#dependencies;
+    // Check the etcd version first, so that the others do not add a member that can never start.
+    await etcd.checkVersion();
+    const join = await this.#requestJoin(() => this.#options.remotes?.() ?? [], closing);
+    keys.onJoined(join);
+    peers.onJoined(join.members);
+    return join.members.map(({ nodeId }) => nodeId);
+  }
+
+  #requestJoin(remotes: () => readonly string[], signal: AbortSignal) {
+    const { clock, log } = this.#options;
+    const { advertisedAddr, connect } = this.#dependencies.transport;
+    return requestJoin({ addr: advertisedAddr, remotes, connect, clock, log, signal });
+  }
+
+  #createMember(callbacks: Callbacks, forceNewCluster: boolean, join: string[] | undefined): Member {
+    const { clock, log, stateDir } = this.#options;
+    const { etcd, keys, nodeId, peers, transport } = this.#dependencies;
+    return etcd.createMember({
+      ...callbacks,
+      stateDir,
+      nodeId,
+      clock,
+      log,
+      forceNewCluster,
+      join,
+      addrOf: (id) => peers.addrOf(id),
+      credentials: () => transport.credentials,
+      dataKeys: keys.dataKeys,
+      alone: () => peers.alone,
+      onDamaged: () => {
+        if (!peers.alone && (this.#opened || (this.isRestart && !forceNewCluster))) void this.#rebuild.onDamaged();
+      },
+      onRemoved: () => {
+        if (!this.#rebuild.onRemoved()) callbacks.onRemoved();
+      },
+    });
+  }
+}
