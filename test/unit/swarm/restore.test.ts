@@ -1,8 +1,8 @@
 /** Allocation after a restore: the wait for the nodes' holdings, and conflicts with those that arrive late. */
 import assert from "node:assert/strict";
 import { type TestContext, test } from "node:test";
-import { create, type MessageInitShape } from "@bufbuild/protobuf";
-import { HeldNetworkSchema, HoldingsSchema, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
+import { create, fromBinary, type MessageInitShape, toBinary } from "@bufbuild/protobuf";
+import { ClusterSchema, HeldNetworkSchema, HoldingsSchema, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { NetworkSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
 import { EngineDescriptionSchema, RestartPolicy_RestartCondition, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { nullLogger } from "../../../src/base/log.ts";
@@ -10,7 +10,7 @@ import { heldNetworks } from "../../../src/engine/swarm/held-networks.ts";
 import { HoldingsReporter } from "../../../src/swarm/agent/holdings.ts";
 import { conflictWarnings } from "../../../src/swarm/manager/allocator/conflicts.ts";
 import { VNI_OPTION, vnisOf } from "../../../src/swarm/manager/allocator/drivers.ts";
-import { markRestored } from "../../../src/swarm/manager/allocator/holdings.ts";
+import { markRestored, wasRestored } from "../../../src/swarm/manager/allocator/holdings.ts";
 import { managerPlugin } from "../../../src/swarm/manager/control/roles.ts";
 import { NodeRecords } from "../../../src/swarm/manager/dispatcher/node-records.ts";
 import { taskError } from "../../../src/swarm/service-status.ts";
@@ -274,4 +274,21 @@ test("an agent reports only on request, and repeats a failed reattachment with t
   attempt = Promise.withResolvers<void>();
   reporter.report(holdings);
   assert.equal(calls, 2);
+});
+
+test("a restore is recorded even if the first VNI wraps around to 0", async (t) => {
+  const { restore, world } = await setUp(t);
+  const stored = () =>
+    fromBinary(ClusterSchema, toBinary(ClusterSchema, world.store.view.all("cluster")[0] ?? assert.fail()));
+  assert.equal(wasRestored(stored()), false);
+  await world.store.update((tx) => tx.update("cluster", { ...stored(), firstVni: 2 ** 24 - 10_000 }));
+  await restore();
+  assert.deepEqual([stored().firstVni, wasRestored(stored())], [0, true]);
+});
+
+test("a cluster that an earlier version stored shows whether it was restored", () => {
+  const read = (hex: string) => fromBinary(ClusterSchema, Buffer.from(hex, "hex"));
+  assert.equal(wasRestored(read("0a0163")), false);
+  const restored = read("0a01639044906e");
+  assert.deepEqual([restored.firstVni, wasRestored(restored)], [14_096, true]);
 });

@@ -4,6 +4,7 @@
  */
 import { create, equals } from "@bufbuild/protobuf";
 import {
+  type Cluster,
   type HeldAddress,
   type HeldNetwork,
   HoldingsSchema,
@@ -41,9 +42,12 @@ export function markRestored(tx: Transaction, random: number): void {
   const dynamic = tx.all("network").filter(({ spec }) => !hasRequestedVni(spec));
   const last = dynamic.flatMap(vnisOf).reduce((a, b) => Math.max(a, b), 0);
   for (const cluster of tx.all("cluster")) {
-    tx.update("cluster", { ...cluster, firstVni: (Math.max(last, cluster.firstVni) + skipped) % 2 ** 24 });
+    tx.update("cluster", { ...cluster, firstVni: (Math.max(last, cluster.firstVni ?? 0) + skipped) % 2 ** 24 });
   }
 }
+
+/** Whether `markRestored` has ever run on this swarm. */
+export const wasRestored = (cluster: Cluster): boolean => cluster.firstVni !== undefined;
 
 /** The ID of the standalone container that an attachment task represents; otherwise "". */
 export const containerOf = ({ spec }: Task): string =>

@@ -132,7 +132,7 @@ export class AllocatorState {
   /** Applies a store change. Returns true if a resource was released. */
   apply(change: StoreChange, now: number): boolean {
     if (change.kind === "network") return this.#applyNetwork(change.object, change.action === "remove");
-    if (change.kind === "cluster") this.#nextVni = Math.max(this.#nextVni, change.object.firstVni);
+    if (change.kind === "cluster") this.#nextVni = Math.max(this.#nextVni, change.object.firstVni ?? FIRST_VNI);
     const before = change.old ? claimsOf({ kind: change.kind, object: change.old } as StoreChange) : [];
     const after = change.action === "remove" ? [] : claimsOf(change);
     let freed = false;

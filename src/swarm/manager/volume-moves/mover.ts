@@ -13,6 +13,7 @@ import type { ObjectStore, StoreChange } from "../../store/store.ts";
 import type { Transaction } from "../../store/transaction.ts";
 import type { MoveNodes } from "../../volume-move-status.ts";
 import { VOLUME_MOVE_FEATURE } from "../../volume-transfers.ts";
+import { wasRestored } from "../allocator/holdings.ts";
 import { ReconcileLoop } from "../loop.ts";
 import { surveyObstacle, unmanagedUser } from "./access.ts";
 import { tasksToPrepare } from "./plan.ts";
@@ -84,7 +85,7 @@ export class VolumeMover {
   /** Only a swarm that pins volumes, or that was restored, can have forgotten a move. */
   #consider(node: Node): void {
     const [cluster] = this.#store.view.all("cluster");
-    const mayHaveMoved = cluster && (cluster.volumePins.length > 0 || cluster.firstVni > 0);
+    const mayHaveMoved = cluster && (cluster.volumePins.length > 0 || wasRestored(cluster));
     if (mayHaveMoved && isReady(node) && hasFeature(node, VOLUME_MOVE_FEATURE)) this.#unasked.set(node.id, 0);
   }
 
