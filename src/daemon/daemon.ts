@@ -26,6 +26,7 @@ import { findRsync } from "../engine/volumes/transfer/rsync.ts";
 import { hostInterfaces } from "../engine/swarm/interfaces.ts";
 import type { Engine } from "../engine/types.ts";
 import { VERSION_TEXT } from "../engine/version.ts";
+import { disableCoreDumps } from "../kernel/process/core-dump.ts";
 import { releaseStartup } from "../kernel/process/heap-tuning.ts";
 import { openRtnl } from "../kernel/rtnl.ts";
 import { createNetworkController } from "../network/controller.ts";
@@ -88,6 +89,7 @@ export async function runDaemon(argv: readonly string[], keepCode: () => void): 
   } catch (error) {
     return fail(error, EX_CONFIG);
   }
+  disableCoreDumps();
   // Like dockerd, ignore the inherited umask: a stricter one would lock container users out of an image's root
   // directory.
   process.umask(0o022);

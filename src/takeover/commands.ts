@@ -5,6 +5,7 @@ import { join } from "node:path";
 import { conflict, forbidden, invalid, SkeinError } from "../base/errors.ts";
 import { removeTree } from "../base/storage/remove-tree.ts";
 import { hideFromDockerPaths, isInSharedDirectory, showAtDockerPaths } from "../engine/former-docker-root.ts";
+import { disableCoreDumps } from "../kernel/process/core-dump.ts";
 import { layerSize } from "../runtime/layer-size.ts";
 import { swarmDir } from "./common-steps.ts";
 import { dockerControl, type EngineControl, skeinControl } from "./engines/control.ts";
@@ -53,6 +54,7 @@ export interface TakeoverRequest {
 function skeinOf({ skeindFlags }: TakeoverRequest): SkeinInstallation {
   if (process.getuid?.() !== 0)
     throw new SkeinError("forbidden", "skein takeover must run as root", { hint: "use sudo" });
+  disableCoreDumps();
   // As in skeind: directories that containers enter must not depend on the caller.
   process.umask(0o022);
   process.env.PATH = `${process.env.PATH}:/usr/sbin:/sbin`;

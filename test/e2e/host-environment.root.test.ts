@@ -106,6 +106,17 @@ test("containers work normally on a hardened host with umask 077 and a noexec da
   assert.deepEqual(seen.split("\n"), ["755", "644", "644", "755"]);
 });
 
+test("a daemon that crashes dumps no core, and containers keep the limit for theirs", async () => {
+  const { stateDir, runDir } = lab.host("host");
+  {
+    await using _ = await daemonBy(`cd ${stateDir}; ulimit -c 2048; exec 2>crash; "$@"; true`);
+    assert.match(await lab.ok("host", "run", "--rm", "alpine", "cat", "/proc/self/limits"), /core file size +[1-9]/);
+    await lab.in("host", "pkill", "-ABRT", "--pidfile", `${runDir}/skeind.pid`);
+  }
+  // The shell would add "(core dumped)".
+  assert.match(readFileSync(`${stateDir}/crash`, "utf8"), /^Aborted$/m);
+});
+
 test("builds, images and volumes work under a non-ASCII data root", async () => {
   const { stateDir } = lab.host("host");
   const [archive, context] = [`${stateDir}/alpine.tar`, `${stateDir}/context`];
