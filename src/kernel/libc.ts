@@ -129,6 +129,13 @@ export function pivotRoot(newRoot: string, putOld: string): void {
   check("pivot_root", () => call(SYS_PIVOT_ROOT, newRoot, putOld));
 }
 
+export const memcpy: (to: Buffer, from: unknown, length: number) => void = lib.func(
+  "void memcpy(void *to, void *from, size_t length)",
+);
+
+/** Ends the process without waiting for its other threads. */
+export const exitNow = (status: number): void => lib.func("void _exit(int status)")(status);
+
 export function prctl(option: number, argument: number): void {
   const call = lib.func("int prctl(int, long, long, long, long)") as Call<[number, number, number, number, number]>;
   check("prctl", () => call(option, argument, 0, 0, 0));

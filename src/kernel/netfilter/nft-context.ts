@@ -105,7 +105,9 @@ export class NftContext {
     this.#lib.setFlags(this.#context, flags);
     const { promise, resolve, reject } = Promise.withResolvers<number>();
     this.#lib.run.async(this.#context, script, (error, status) => (error ? reject(error) : resolve(status)));
-    return this.#result(await promise);
+    // The pool thread calls back into this one (`nft-newer-sets.ts`), so an exit that waited for it would never end.
+    process.on("exit", libc.exitNow);
+    return this.#result(await promise.finally(() => process.off("exit", libc.exitNow)));
   }
 
   /** Dry-runs the script in a file. */

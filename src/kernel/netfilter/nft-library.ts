@@ -3,11 +3,15 @@ import { existsSync, readFileSync } from "node:fs";
 import { machine } from "node:os";
 import { join } from "node:path";
 import koffi from "koffi";
+import { messageOf } from "../../base/errors.ts";
 import { bundledDir } from "../../base/process/programs.ts";
+import type { SharedLibrary } from "../interpose.ts";
+import { filterNewerSets } from "./nft-newer-sets.ts";
 
 const SONAME = "libnftables.so.1";
+const NFTNL = "libnftnl.so.11";
 /** In the order of their dependencies. The loader does not search for a library that is loaded already. */
-const dependencies = ["libgmp.so.10", "libjansson.so.4", "libmnl.so.0", "libnftnl.so.11", "libxtables.so.12"];
+const dependencies = ["libgmp.so.10", "libjansson.so.4", "libmnl.so.0", NFTNL, "libxtables.so.12"];
 const hostDirs = [`/usr/lib/${machine()}-linux-gnu`, "/usr/lib64", "/usr/lib"];
 /** The library does not report its version. This function came with 1.0.9, which is newer than the release's. */
 const NEWER_SYMBOL = "nft_ctx_input_get_flags";
@@ -23,11 +27,26 @@ export function nftLibraryFiles(bundled = join(bundledDir(), "lib/nftables"), di
   return [...dependencies, SONAME].map((name) => join(bundled, name));
 }
 
-type Library = ReturnType<typeof koffi.load>;
 /** koffi unloads a library that is no longer referenced. */
-let loaded: Library[] | undefined;
+let loaded: SharedLibrary[] | undefined;
 
-export function openNftLibrary(): Library {
-  loaded ??= nftLibraryFiles().map((file) => koffi.load(file));
-  return loaded.at(-1) as Library;
+/** A security policy may forbid loading a library from memory, and most hosts work without the filters. */
+function loadFilters(): SharedLibrary[] {
+  try {
+    return filterNewerSets(koffi.load(NFTNL));
+  } catch (error) {
+    process.emitWarning(
+      `failed to wrap libnftnl (${messageOf(error)}); a set that a newer nft writes may cause a crash`,
+    );
+    return [];
+  }
+}
+
+export function openNftLibrary(): SharedLibrary {
+  if (!loaded) {
+    const files = nftLibraryFiles();
+    const needed = files.slice(0, -1).map((file) => koffi.load(file));
+    loaded = [...needed, ...loadFilters(), koffi.load(files.at(-1) ?? SONAME)];
+  }
+  return loaded.at(-1) as SharedLibrary;
 }

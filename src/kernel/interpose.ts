@@ -1,0 +1,64 @@
+/**
+ * Symbol interposition, as with LD_PRELOAD, for a function that is written in TypeScript. The dynamic linker takes
+ * symbols only from shared objects, so this builds one in memory. It has no code, only one absolute symbol.
+ */
+import { writeSync } from "node:fs";
+import koffi from "koffi";
+import * as libc from "./libc.ts";
+
+export type SharedLibrary = ReturnType<typeof koffi.load>;
+
+const [ET_DYN, EV_CURRENT, EM_X86_64, EM_AARCH64] = [3, 1, 62, 183];
+const [PT_LOAD, PT_DYNAMIC, PT_GNU_STACK, PF_READ_WRITE] = [1, 2, 0x6474e551, 6];
+const [DT_NULL, DT_HASH, DT_STRTAB, DT_SYMTAB, DT_STRSZ, DT_SYMENT] = [0, 4, 5, 6, 10, 11];
+const [GLOBAL_FUNCTION, SHN_ABS] = [0x12, 0xfff1];
+const [HEADER_SIZE, SEGMENT_SIZE, DYNAMIC_SIZE, SYMBOL_SIZE] = [64, 56, 16, 24];
+const MAX_PAGE_SIZE = 0x10000;
+
+const u16 = (...values: number[]) => Buffer.from(Uint16Array.from(values).buffer);
+const u32 = (...values: number[]) => Buffer.from(Uint32Array.from(values).buffer);
+const u64 = (...values: (number | bigint)[]) => Buffer.from(BigUint64Array.from(values.map(BigInt)).buffer);
+
+/** A 64-bit little-endian ELF file, as elf(5) describes it. */
+function sharedObject(name: string, address: bigint): Buffer {
+  const symbols = Buffer.concat([Buffer.alloc(SYMBOL_SIZE), u32(1), u16(GLOBAL_FUNCTION, SHN_ABS), u64(address, 0)]);
+  // One bucket, which leads to the second of two symbols.
+  const hash = u32(1, 2, 1, 0, 0);
+  const strings = Buffer.from(`\0${name}\0`);
+  const dynamicAt = HEADER_SIZE + 3 * SEGMENT_SIZE;
+  const symbolsAt = dynamicAt + 6 * DYNAMIC_SIZE;
+  const hashAt = symbolsAt + symbols.length;
+  const stringsAt = hashAt + hash.length;
+  const header = Buffer.concat([
+    Buffer.from("\x7fELF\x02\x01\x01".padEnd(16, "\0")),
+    u16(ET_DYN, process.arch === "arm64" ? EM_AARCH64 : EM_X86_64),
+    u32(EV_CURRENT),
+    u64(0, HEADER_SIZE, 0),
+    u32(0),
+    u16(HEADER_SIZE, SEGMENT_SIZE, 3, 0, 0, 0),
+  ]);
+  const segment = (type: number, start: number, end: number, alignment: number) =>
+    Buffer.concat([u32(type, PF_READ_WRITE), u64(start, start, start, end - start, end - start, alignment)]);
+  return Buffer.concat([
+    header,
+    segment(PT_LOAD, 0, stringsAt + strings.length, MAX_PAGE_SIZE),
+    segment(PT_DYNAMIC, dynamicAt, symbolsAt, 8),
+    // Without it, the linker would make the stacks executable.
+    segment(PT_GNU_STACK, 0, 0, 16),
+    u64(DT_SYMTAB, symbolsAt, DT_SYMENT, SYMBOL_SIZE, DT_HASH, hashAt),
+    u64(DT_STRTAB, stringsAt, DT_STRSZ, strings.length, DT_NULL, 0),
+    symbols,
+    hash,
+    strings,
+  ]);
+}
+
+/**
+ * Libraries that are loaded from now on call `address` for the function `name`. Keep a reference to the result.
+ * The descriptor stays open, because the linker identifies the object by its path.
+ */
+export function interpose(name: string, address: bigint): SharedLibrary {
+  const fd = libc.memfd(name);
+  writeSync(fd, sharedObject(name, address));
+  return koffi.load(`/proc/self/fd/${fd}`, { global: true });
+}
