@@ -30,6 +30,17 @@ export function processRef(pid: number): ProcessRef | undefined {
   return fields && fields[0] !== "Z" && fields[0] !== "X" ? { pid, startTime: fields[19] ?? "" } : undefined;
 }
 
+/** `dir` is a process's directory in /proc. One that exits while it is examined does not match. */
+export function processesWhere(matches: (dir: string) => boolean): ProcessRef[] {
+  return readdirSync("/proc").flatMap((name) => {
+    try {
+      return (/^\d+$/.test(name) && matches(`/proc/${name}`) && processRef(Number(name))) || [];
+    } catch {
+      return [];
+    }
+  });
+}
+
 export function isAlive(ref: ProcessRef | undefined): boolean {
   return ref !== undefined && processRef(ref.pid)?.startTime === ref.startTime;
 }

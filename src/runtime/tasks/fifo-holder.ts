@@ -3,19 +3,21 @@
  * last descriptor, and the shim closes its own when the container exits. So one idle process holds a descriptor of every
  * container's output FIFOs. It never reads them.
  *
- * The process is `tail`, which follows an empty marker file and exits when that is deleted. When there are new FIFOs, a
- * new holder starts and the other markers are deleted, including those of an earlier daemon.
+ * The process is `tail`, which follows an empty marker file by whose path it is recognized. When there are new FIFOs,
+ * a new holder starts and the others are killed, including those of an earlier daemon.
  */
 import { spawn } from "node:child_process";
 import { closeSync, constants, fstatSync, mkdirSync, openSync, rmSync, writeFileSync } from "node:fs";
 import { errnoOf, messageOf } from "../../base/errors.ts";
 import { hexId } from "../../base/id.ts";
 import type { Logger } from "../../base/log.ts";
+import { type ProcessRef, processesWhere, processRef, signal } from "../../base/process/process.ts";
 import type { Clock } from "../../base/time/clock.ts";
-import { namesIn } from "../../base/storage/file.ts";
+import { namesIn, readText } from "../../base/storage/file.ts";
 
 /** Batches changes. Each FIFO adds a millisecond, because an update opens them all. */
 const DELAY_MS = 100;
+const FOLLOW = "--follow=name";
 
 export interface FifoHolderOptions {
   /** Has a directory with the FIFOs of each container. */
@@ -30,6 +32,8 @@ export class FifoHolder implements Disposable {
   readonly #options: FifoHolderOptions;
   /** The inodes that the current holder has open. */
   #held = new Set<number>();
+  /** Undefined until those of earlier daemons have been looked for. */
+  #holders: ProcessRef[] | undefined;
   #cancel: (() => void) | undefined;
   #isDisposed = false;
 
@@ -60,7 +64,11 @@ export class FifoHolder implements Disposable {
       const inodes = new Set(fds.map((fd) => fstatSync(fd).ino));
       if (inodes.size > 0 && [...inodes].every((inode) => this.#held.has(inode))) return;
       const earlier = namesIn(markers);
-      if (inodes.size > 0 && !this.#start(fds, inodes)) return;
+      this.#holders ??= processesWhere((dir) => readText(`${dir}/cmdline`).includes(`\0${FOLLOW}\0${markers}/`));
+      const started = inodes.size > 0 ? this.#start(fds, inodes) : undefined;
+      if (inodes.size > 0 && !started) return;
+      for (const holder of this.#holders) signal(holder, "SIGKILL");
+      this.#holders = started ? [started] : [];
       this.#held = inodes;
       for (const name of earlier) rmSync(`${markers}/${name}`, { force: true });
     } catch (error) {
@@ -70,13 +78,13 @@ export class FifoHolder implements Disposable {
     }
   }
 
-  /** Returns whether the process has started. */
-  #start(fds: readonly number[], inodes: Set<number>): boolean {
+  /** Returns the process if it has started. */
+  #start(fds: readonly number[], inodes: Set<number>): ProcessRef | undefined {
     const { markers } = this.#options;
     const marker = `${markers}/${hexId()}`;
     mkdirSync(markers, { recursive: true, mode: 0o700 });
     writeFileSync(marker, "");
-    const child = spawn("tail", ["--follow=name", marker], {
+    const child = spawn("tail", [FOLLOW, marker], {
       cwd: "/",
       detached: true,
       stdio: ["ignore", "ignore", "ignore", ...fds],
@@ -86,13 +94,13 @@ export class FifoHolder implements Disposable {
       rmSync(marker, { force: true });
       this.#warn(error);
     });
-    child.on("exit", (code, signal) => {
+    child.on("exit", (code, killedBy) => {
       if (this.#held !== inodes) return;
       this.#held = new Set();
-      if (signal) this.changed();
+      if (killedBy) this.changed();
       else if (!this.#isDisposed) this.#warn(new Error(`tail exited with code ${code}`));
     });
-    return child.pid !== undefined;
+    return child.pid === undefined ? undefined : processRef(child.pid);
   }
 
   #warn(error: unknown): void {

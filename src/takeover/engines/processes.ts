@@ -3,7 +3,7 @@ import { spawnSync } from "node:child_process";
 import { readdirSync, readFileSync, readlinkSync } from "node:fs";
 import { basename } from "node:path";
 import { SkeinError } from "../../base/errors.ts";
-import { type ProcessRef, processRef } from "../../base/process/process.ts";
+import { type ProcessRef, processesWhere } from "../../base/process/process.ts";
 
 /**
  * Runs a program and returns its output. Throws with its error output. The program survives a closed terminal, but not
@@ -14,17 +14,6 @@ export function execute(command: readonly [string, ...string[]], input?: string)
   const { status, stdout, stderr, error } = spawnSync("setsid", args, { encoding: "utf8", maxBuffer: 2 ** 28, input });
   if (status === 0) return stdout;
   throw new SkeinError("internal", `${command.join(" ")}: ${stderr?.trim() || error?.message || "failed"}`);
-}
-
-/** A process that exits while it is examined does not match. */
-function processesWhere(matches: (dir: string) => boolean): ProcessRef[] {
-  return readdirSync("/proc").flatMap((name) => {
-    try {
-      return (/^\d+$/.test(name) && matches(`/proc/${name}`) && processRef(Number(name))) || [];
-    } catch {
-      return [];
-    }
-  });
 }
 
 /** Reads a NUL-separated list such as `cmdline`. */

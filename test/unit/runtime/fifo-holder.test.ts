@@ -82,6 +82,30 @@ test("unread output outlives its container and any number of daemons, and the ho
   assert.equal(it.warn.mock.callCount(), 0);
 });
 
+test("holders that would not exit by themselves are ended, also those of an earlier daemon", async (t) => {
+  const it = setUp(t);
+  const exit = it.start("one");
+  const update = async (holder: FifoHolder) => {
+    holder.changed();
+    await it.clock.advance(1000);
+  };
+  using first = it.daemon();
+  await update(first);
+  const earlier = await it.theHolder();
+  process.kill(earlier, "SIGSTOP");
+  using second = it.daemon();
+  first[Symbol.dispose]();
+  await update(second);
+  process.kill(await it.theHolder(earlier), "SIGSTOP");
+  exit();
+  rmSync(it.fifos, { recursive: true });
+  await update(second);
+  await eventually(
+    "no holder is left",
+    despiteErrors(() => it.pids().length === 0),
+  );
+});
+
 test("a killed holder is replaced", async (t) => {
   const it = setUp(t);
   using holder = it.daemon();
