@@ -10,6 +10,7 @@ import { childrenOf, isAlive, processRef, signal } from "../../../src/base/proce
 import { readText, TIME_MARGIN_MS } from "../../../src/base/storage/file.ts";
 import { sandboxedJobs } from "../../../src/engine/volumes/transfer/jobs.ts";
 import { mountWith, unmount } from "../../../src/kernel/mounts/mount.ts";
+import { debianLatest } from "../../support/debian-latest.ts";
 import { seedRange } from "../../support/long-form.ts";
 import { random } from "../../support/random.ts";
 import { TransferNode } from "../../support/transfer-node.ts";
@@ -21,7 +22,16 @@ const ref = { id: "move1", volumes: ["data"] };
 const pass = (number: number, isFinal = false, verify: "quick" | "full" = "quick") =>
   ({ ...ref, pass: number, targetNodeId: "b", isFinal, verify }) as const;
 
-function disk(t: TestContext, type: "ext4" | "tmpfs", megabytes: number): string {
+type FileSystem = "ext4" | "tmpfs" | "xfs";
+
+/** The file is sparse, and has XFS's minimum size. */
+function makeXfs(image: string): void {
+  const tree = debianLatest("xfsprogs", ["xfsprogs", "libinih1", "liburcu8"], "bookworm");
+  const env = { LD_LIBRARY_PATH: fs.globSync(`${tree}/usr/lib/*-linux-gnu`).join(":") };
+  execFileSync(`${tree}/sbin/mkfs.xfs`, ["-q", "-d", `file,name=${image},size=300m`], { env });
+}
+
+function disk(t: TestContext, type: FileSystem, megabytes: number): string {
   const dir = fs.mkdtempSync(join(tmpdir(), "skein-volumes-"));
   const [image, at] = [join(dir, "image"), join(dir, "mount")];
   fs.mkdirSync(at);
@@ -31,13 +41,14 @@ function disk(t: TestContext, type: "ext4" | "tmpfs", megabytes: number): string
   });
   if (type === "tmpfs") mountWith("tmpfs", "tmpfs", at, [`size=${megabytes}m`]);
   else {
-    execFileSync("mkfs.ext4", ["-q", "-I", "256", "-b", "4096", image, `${megabytes}M`]);
+    if (type === "xfs") makeXfs(image);
+    else execFileSync("mkfs.ext4", ["-q", "-I", "256", "-b", "4096", image, `${megabytes}M`]);
     execFileSync("mount", ["-o", "loop", image, at]);
   }
   return join(at, "volumes");
 }
 
-async function twoNodes(t: TestContext, type: "ext4" | "tmpfs", targetMegabytes = 64) {
+async function twoNodes(t: TestContext, type: FileSystem, targetMegabytes = 64) {
   // Before the disks are unmounted. A pass that a failed test leaves running would keep this process alive.
   t.after(() => end("aborted"));
   const source = new TransferNode("a", disk(t, type, 64), sandboxedJobs);
@@ -62,8 +73,9 @@ const descendants = (pid: number): number[] => childrenOf(pid).flatMap((child) =
 const rsyncs = (ancestor = process.pid) =>
   descendants(ancestor).filter((pid) => readText(`/proc/${pid}/comm`) === "rsync\n");
 
-for (const type of ["ext4", "tmpfs"] as const) {
+for (const type of ["ext4", "tmpfs", "xfs"] as const) {
   test(`every trap arrives intact on ${type}, and unchanged files are not sent again`, async (t) => {
+    if (!readText("/proc/filesystems").includes(`\t${type}\n`)) return t.skip(`the kernel has no ${type}`);
     const { source, target, path, staged, end } = await twoNodes(t, type);
     const spring = setTraps(path);
     fs.writeFileSync(join(path, "large"), randomBytes(8 * MIB));

@@ -78,10 +78,13 @@ function stampsIn(list: number | undefined): (path: string) => string | undefine
   };
 }
 
+/** XFS lists a file's ACLs to root under these names too. rsync copies them as ACLs. */
+const xfsAclAliases = new Set(["trusted.SGI_ACL_FILE", "trusted.SGI_ACL_DEFAULT"]);
+
 /** Copying these attributes takes CAP_SYS_ADMIN, and rsync would drop some of them silently. */
 function obstacleAt(root: string, path: string): string | undefined {
-  const name = attributeNames(bytes(root + path)).find((one) =>
-    /^(trusted\.|security\.(?!capability$|selinux$))/.test(one),
+  const name = attributeNames(bytes(root + path)).find(
+    (one) => !xfsAclAliases.has(one) && /^(trusted\.|security\.(?!capability$|selinux$))/.test(one),
   );
   if (name === undefined) return undefined;
   const file = JSON.stringify(bytes(path).toString());
