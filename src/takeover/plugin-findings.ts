@@ -3,11 +3,22 @@ import { join } from "node:path";
 import { namesIn } from "../base/storage/file.ts";
 import { DOCKER_ROOT } from "../engine/containers/files/docker-root.ts";
 import { isInSharedDirectory } from "../engine/former-docker-root.ts";
+import type { PluginDocument } from "../engine/plugins/config.ts";
+import { mountSource } from "../engine/plugins/mount-source.ts";
+import { pluginSpec } from "../engine/plugins/spec.ts";
+import { ociDevices } from "../runtime/spec/devices.ts";
 import { type InstalledPlugin, installedPlugins, pluginsOf } from "./host/plugins.ts";
 import type { EngineRoot } from "./host/volumes.ts";
 import { type InspectedContainer, type Inventory, objectOf } from "./inventory.ts";
-import { confirm, refuse, warn } from "./swarm/findings.ts";
+import { confirm, refuse, rejection, warn } from "./swarm/findings.ts";
 import type { TakeoverFinding } from "./swarm/types.ts";
+
+/** Builds the plugin's container as enabling it does. */
+function startObstacle(plugin: PluginDocument, skein: EngineRoot): string | undefined {
+  const dir = pluginsOf(skein);
+  const sourceOf = (source: string) => mountSource(source, { dockerRoot: DOCKER_ROOT, dir });
+  return rejection(() => ociDevices(pluginSpec(plugin, { dir, socketDir: dir, hostname: "", sourceOf })));
+}
 
 function managedFindings(
   { id, record, obstacle }: InstalledPlugin,
@@ -25,6 +36,8 @@ function managedFindings(
   }
   if (installedPlugins(target).some((one) => one.id === id || one.record?.plugin.Name === name))
     return [refuse(object, `${pluginsOf(target)} has a plugin of this name`, "remove one")];
+  const problem = record?.plugin.Enabled && startObstacle(record.plugin, target.name === "Skein" ? target : source);
+  if (problem) return [refuse(object, `it would not start again: ${problem}`, "provide what it needs, or disable it")];
   return (record?.plugin.Config.Mounts ?? []).flatMap(({ Source }) =>
     Source && isInSharedDirectory(Source, source.root)
       ? refuse(object, `it mounts ${Source}, which moves`, "keep its files outside the data root")

@@ -39,7 +39,9 @@ export function pluginSpec({ Id, Config, Settings }: PluginDocument, place: Plug
   const declared = Config.Mounts.map((one): Mount => {
     const { Name, Source, Destination, Options } = one;
     if (mountTypeOf(one) === "tmpfs") return { ...bind("", Destination, ...Options), type: "tmpfs" };
-    if (!Source) throw invalid(`the source of the mount ${Name || Destination} is not specified`);
+    if (Source === undefined) throw invalid(`the source of the mount ${Name || Destination} is not specified`);
+    // Such as sshfs's optional key directory. Docker's runtime binds its own temporary directory there.
+    if (Source === "") return { ...bind("", Destination, "mode=711"), type: "tmpfs" };
     // A plugin that binds /dev or a directory of disks expects to see what the host mounts there later.
     const propagation = Options.some((option) => /^r?(shared|slave|private)$/.test(option)) ? [] : ["rslave"];
     return bind(place.sourceOf(Source), Destination, ...Options, ...propagation);

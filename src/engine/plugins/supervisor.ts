@@ -1,6 +1,6 @@
 /** Keeps one managed plugin running while it is enabled. Like any container, its process outlives the daemon. */
-import { existsSync, mkdirSync, readFileSync } from "node:fs";
-import { join, posix } from "node:path";
+import { mkdirSync, readFileSync } from "node:fs";
+import { join } from "node:path";
 import { Mutex, orAbort } from "../../base/async.ts";
 import { messageOf, SkeinError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
@@ -8,10 +8,11 @@ import { removeTree } from "../../base/storage/remove-tree.ts";
 import { Backoff } from "../../base/time/backoff.ts";
 import { type Clock, timeLimit } from "../../base/time/clock.ts";
 import { bindMount, makeShared, mountPointsIn, unmount } from "../../kernel/mounts/mount.ts";
-import { isWithin, mountHolding } from "../../kernel/mounts/mount-table.ts";
+import { mountHolding } from "../../kernel/mounts/mount-table.ts";
 import type { Runtime, StartedProcess } from "../../runtime/types.ts";
 import { connectBackoff, dial } from "./client.ts";
 import type { ManagedDriver } from "./drivers.ts";
+import { mountSource } from "./mount-source.ts";
 import { isDeadPath } from "./plugin-mounts.ts";
 import { hostPathOf, pluginContainerId, pluginSpec } from "./spec.ts";
 import type { PluginRecord } from "./store.ts";
@@ -78,19 +79,10 @@ export class ManagedPlugin implements ManagedDriver {
     return hostPathOf(this.record.plugin, this.dir, path);
   }
 
-  /**
-   * Some plugins keep their state in Docker's `plugins` directory. Where the host has none, they share one of this
-   * engine's, and keep it if Docker is installed later.
-   */
   #sourceOf(source: string): string {
-    const [theirs, ours] = [join(this.#host.dockerRoot, "plugins"), join(this.#host.dir, "shared")];
-    const path = posix.resolve("/", source);
-    if (isWithin(path, theirs) && (existsSync(ours) || !existsSync(theirs))) {
-      mkdirSync(ours + path.slice(theirs.length), { recursive: true, mode: 0o700 });
-      return ours + path.slice(theirs.length);
-    }
-    if (!existsSync(source)) throw new Error(`the source of its mount does not exist: ${source}`);
-    return source;
+    const path = mountSource(source, this.#host);
+    if (path !== source) mkdirSync(path, { recursive: true, mode: 0o700 });
+    return path;
   }
 
   /** A restarted plugin could not mount its volumes over dead FUSE mounts, and may then forget them. */

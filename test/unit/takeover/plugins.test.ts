@@ -104,3 +104,22 @@ test("the records of plugins' volumes are not the user's files, and only they ar
   forgetPluginVolumes(skein);
   assert.equal(sh("ls s/volumes"), "notes\n");
 });
+
+test("an enabled plugin that could not be enabled again is refused; an empty mount source is no obstacle", (t) => {
+  const { sh, docker, skein } = hostWithPlugins(t);
+  const problems = (Source: string | null, { Enabled = true, Path = "/dev/null" } = {}) => {
+    const Mounts = [{ Name: "sshkey", Source, Destination: "/root/.ssh", Type: "bind" }];
+    const Config = { Interface: { Socket: "s.sock", Types: ["docker.volumedriver/1.0"] }, Mounts };
+    const plugin = { Id: DISK, Name: "disk:latest", Enabled, Config, Settings: { Devices: [{ Path }] } };
+    sh(`printf %s "$1" >d/plugins/${DISK}/config.json`, JSON.stringify({ plugin }));
+    return pluginFindings(docker, skein, { info, containers: [], tasks: [], others: [], networks: [], volumes: [] })
+      .flatMap(({ verdict, problem }) => (verdict === "refuse" ? problem : []))
+      .join();
+  };
+  for (const source of ["", "/etc", "/var/lib/docker/plugins/"]) assert.equal(problems(source), "");
+  assert.match(problems(null), /mount sshkey is not specified/);
+  assert.match(problems("/no/such/keys"), /does not exist: \/no\/such\/keys/);
+  assert.match(problems("", { Path: "/dev/no-such" }), /would not start again: .*\/dev\/no-such/);
+  assert.equal(problems(null, { Enabled: false }), "");
+  assert.equal(sh("ls s"), "");
+});
