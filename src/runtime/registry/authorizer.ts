@@ -52,6 +52,12 @@ export class RegistryAuthorizer {
     if (this.#token?.header === rejected) this.#token = undefined;
   }
 
+  /** Records the 401 of the API root. Its scope is about no repository: GHCR's is a placeholder. */
+  pinged(response: Pick<Response, "headers">): void {
+    this.challenged(response);
+    this.#challenge &&= { ...this.#challenge, parameters: { ...this.#challenge.parameters, scope: "" } };
+  }
+
   /** False before the first challenge, and for a Basic challenge without credentials. */
   get canAuthorize(): boolean {
     return this.#challenge?.scheme === "bearer" || (this.#challenge !== undefined && !!this.#options.auth?.username);

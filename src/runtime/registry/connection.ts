@@ -3,6 +3,7 @@ import type { LookupAddress } from "node:dns";
 import { type Clock, systemClock } from "../../base/time/clock.ts";
 import { errnoOf, messageOf, SkeinError } from "../../base/errors.ts";
 import type { RegistryAuth } from "../types.ts";
+import { parseChallenge } from "./auth-challenge.ts";
 import { RegistryAuthorizer } from "./authorizer.ts";
 import { type RequestOptions, type Response, send } from "./http.ts";
 import { resolveHost } from "./resolver.ts";
@@ -10,6 +11,8 @@ import { noRetries, type RetryOptions, requestRetries, retry, retryRequest } fro
 import { isInsecure, isInsecureAddress, noRules, type RegistryRules } from "./registry-config.ts";
 
 const DOCKER_HUB = "registry-1.docker.io";
+/** For one request: the registry's own, and those of the hosts that it redirects to. */
+const MAX_CHALLENGES = 4;
 
 export interface ConnectionOptions {
   readonly auth?: RegistryAuth;
@@ -41,6 +44,9 @@ export class RegistryConnection {
   readonly #retries: RetryOptions;
   readonly #denied: (reason: string) => SkeinError;
   readonly #authorizer: RegistryAuthorizer;
+  /** For the registries that this one redirects to, by origin. They have no credentials. */
+  readonly #anonymous = new Map<string, RegistryAuthorizer>();
+  readonly #scopes: readonly string[];
   #root: URL;
   #security: Security;
 
@@ -58,12 +64,18 @@ export class RegistryConnection {
     this.#denied = denied;
     this.#root = root;
     this.#security = { insecure: isInsecure(root.host, this.#rules) };
-    this.#authorizer = new RegistryAuthorizer({
+    this.#scopes = scopes;
+    this.#authorizer = this.#newAuthorizer(auth, scopes);
+  }
+
+  #newAuthorizer(auth: RegistryAuth | undefined, scopes: readonly string[]): RegistryAuthorizer {
+    const { signal, clock = systemClock } = this.#options;
+    return new RegistryAuthorizer({
       auth,
       scopes,
       clock,
       signal,
-      denied,
+      denied: this.#denied,
       send: (url, request) => this.#sendToTokenServer(url, request),
     });
   }
@@ -90,7 +102,7 @@ export class RegistryConnection {
     try {
       const response = await this.retry(() => this.#ping(preferred));
       response.body.resume();
-      if (this.#isChallenge(response)) this.#authorizer.challenged(response);
+      if (this.#isChallenge(response)) this.#authorizer.pinged(response);
     } catch (error) {
       throw new SkeinError("internal", `Get "${this.#root.href}": ${messageOf(error)}`, { cause: error });
     }
@@ -131,22 +143,42 @@ export class RegistryConnection {
 
   /** One request with the authorization that the registry requires. */
   async request(url: URL, request: RegistryRequest = {}): Promise<Response> {
-    let authorization: string | undefined;
+    /** The header of the last hop. */
+    let sent: string | undefined;
+    const authorizeRedirect = async ({ host, origin }: URL) => {
+      if (host === this.#root.host) return undefined;
+      sent = await this.#anonymous.get(origin)?.header();
+      return sent;
+    };
     const attempt = async () => {
       // An upload may go to another host, which does not get the registry's credentials.
-      authorization = url.host === this.#root.host ? await this.#authorizer.header() : undefined;
-      return await this.#send(url, request, authorization);
+      sent = await (url.host === this.#root.host ? this.#authorizer.header() : authorizeRedirect(url));
+      return await this.#send(url, { ...request, authorizeRedirect }, sent);
     };
     const retries = { ...this.#retries, ...request.retries, ...(request.signal && { signal: request.signal }) };
-    const first = await retryRequest(attempt, retries);
-    if (!this.#isChallenge(first)) return first;
-    this.#authorizer.challenged(first, authorization);
-    if (!this.#authorizer.canAuthorize) return first;
-    first.body.resume();
-    return await retryRequest(attempt, retries);
+    for (const answered = new Set<RegistryAuthorizer>(); ; ) {
+      const response = await retryRequest(attempt, retries);
+      const authorizer = this.#isChallenge(response) ? this.#authorizer : this.#anonymousFor(request, response);
+      if (!authorizer || answered.has(authorizer) || answered.size === MAX_CHALLENGES) return response;
+      answered.add(authorizer);
+      authorizer.challenged(response, sent);
+      if (!authorizer.canAuthorize) return response;
+      response.body.resume();
+    }
   }
 
-  /** The target of a redirect cannot name a token server, which would receive the credentials. */
+  /** Answers another host's challenge to a read. A login has no scopes, and must not succeed with an anonymous token. */
+  #anonymousFor({ method = "GET" }: RegistryRequest, { status, url, headers }: Response) {
+    const isRead = ["GET", "HEAD"].includes(method) && this.#scopes.length > 0;
+    if (status !== 401 || url.host === this.#root.host || !isRead) return undefined;
+    // The repository may have another name there.
+    const scope = parseChallenge(headers["www-authenticate"] ?? "")?.parameters.scope;
+    if (!this.#anonymous.has(url.origin))
+      this.#anonymous.set(url.origin, this.#newAuthorizer(undefined, scope ? scope.split(" ") : this.#scopes));
+    return this.#anonymous.get(url.origin);
+  }
+
+  /** The target of a redirect cannot name the token server that receives the credentials. */
   #isChallenge({ status, url }: Response): boolean {
     return status === 401 && url.host === this.#root.host && (url.protocol === "https:" || this.#allowsPlainHttp);
   }
@@ -155,7 +187,11 @@ export class RegistryConnection {
     return this.insecure || this.#root.protocol === "http:";
   }
 
-  #send(url: URL, { headers, verified, retries: _, ...rest }: RegistryRequest, authorization?: string) {
+  #send(
+    url: URL,
+    { headers, verified, retries: _, ...rest }: RegistryRequest & Pick<RequestOptions, "authorizeRedirect">,
+    authorization?: string,
+  ) {
     const { signal } = this.#options;
     return send(url, {
       ...(signal && { signal }),

@@ -37,6 +37,8 @@ export interface RequestOptions {
   readonly addresses?: readonly LookupAddress[];
   /** Follow redirects from HTTPS to plain HTTP. */
   readonly allowsDowngrade?: boolean;
+  /** The Authorization header for the target of a redirect to another host. */
+  readonly authorizeRedirect?: (url: URL) => Promise<string | undefined>;
   readonly connectTimeoutMs?: number;
 }
 
@@ -55,6 +57,8 @@ export async function send(url: URL, options: RequestOptions = {}, redirects = 0
   const headers = { ...options.headers };
   // The credentials are for the registry only, not for redirect targets.
   if (next.host !== url.host || isDowngrade) delete headers.authorization;
+  const authorization = await options.authorizeRedirect?.(next);
+  if (authorization) headers.authorization = authorization;
   const pinned = addresses && next.hostname === url.hostname && { addresses };
   return await send(next, { ...rest, ...pinned, headers }, redirects + 1);
 }

@@ -212,9 +212,46 @@ describe("authentication", () => {
     await assert.rejects(download(await clientOf(registry, { auth: account })), /pull access denied/);
     const side = registry.requests.filter(({ url }) => url.origin === registry.sideUrl);
     assert.deepEqual(
-      side.map(({ authorization }) => authorization),
-      [undefined],
+      side.map(({ authorization, url }) => [authorization?.split(" ")[0], url.searchParams.get("account")]),
+      [
+        [undefined, null],
+        [undefined, null],
+        ["Bearer", null],
+      ],
     );
+    const own = registry.requests.find(({ url }) => url.pathname.includes("/blobs/"));
+    assert.notEqual(side.at(-1)?.authorization, own?.authorization);
+  });
+
+  test("a name that redirects to another registry pulls its public images, with an anonymous token", async () => {
+    for (const isPublic of [true, false]) {
+      await using registry = await stocked({ public: isPublic, objectStore: true, google: true });
+      await using front = await MockRegistry.start();
+      front.intercept = ({ url }) => ({
+        status: 307,
+        headers: { location: `http://${registry.host}${url.pathname.replace("/alias/", "/app/")}` },
+      });
+      const client = new RegistryClient(parseReference(`${front.host}/alias`), { auth: account });
+      await client.connect();
+      if (isPublic) {
+        assert.deepEqual((await client.manifest("1")).bytes, manifest);
+        assert.deepEqual(await download(client), layer);
+        assert.deepEqual(registry.tokenScopes, [["repository:app:pull"]]);
+        registry.revokeTokens();
+        assert.deepEqual(await download(client), layer);
+      } else await assert.rejects(client.manifest("1"), /pull access denied/);
+      await assert.rejects(login({ ...account, serveraddress: front.host }), { code: "unauthorized" });
+      for (const { authorization, url } of [...front.requests, ...registry.requests])
+        if (authorization) assert.match(`${authorization} ${url.pathname}`, /^Bearer \S+ \/v2\/app\//);
+    }
+  });
+
+  test("the scope of the API root's challenge is not requested", async () => {
+    await using registry = await stocked({ public: true });
+    const challenge = `Bearer realm="http://${registry.host}/token",scope="repository:user/image:pull"`;
+    failing(registry, /\/v2\/$/, 1, { status: 401, headers: { "www-authenticate": challenge } });
+    assert.deepEqual(await download(await clientOf(registry)), layer);
+    assert.deepEqual(registry.tokenScopes, [["repository:app:pull"]]);
   });
 
   test("a secure registry's token server must use TLS; an insecure registry's need not", async () => {
