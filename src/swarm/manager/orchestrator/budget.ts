@@ -131,7 +131,9 @@ function hasJustMoved(task: Task, world: OrchestratorInputs): boolean {
 }
 
 /** Whether a slot keeps failing, and no drain made it so. */
-function keepsFailing({ tasks }: Slot, world: OrchestratorInputs): boolean {
+function keepsFailing(slot: Slot, world: OrchestratorInputs): boolean {
+  if (slot.phase === "interrupted" && isDrained(world.node(slot.last.nodeId))) return false;
+  const { tasks } = slot;
   const latest = tasks.filter(isOver).slice(-FAILURES_OF_BROKEN_SLOT);
   if (latest.filter(exitReason).length < FAILURES_OF_BROKEN_SLOT) return false;
   return !tasks.some(

@@ -12,7 +12,7 @@ import type { OccupiedSlot, PacedCause, Slot, SlotHistory, TaskWait, VacantSlot 
 import { decideStart } from "./starts.ts";
 import { type OwnStop, ownStop, placelessStops } from "./stops.ts";
 import { isOfVersion } from "./task.ts";
-import { isUpdatePaused, isUpdateUnderWay } from "./update-status.ts";
+import { isRollingBack, isUpdatePaused } from "./update-status.ts";
 
 /** `stopOf` says which of the tasks that should run cannot go on. */
 export function readSlot(history: SlotHistory, world: OrchestratorInputs, stopOf = ownStop): Slot {
@@ -45,8 +45,8 @@ function readVacant({ history, stops, ended }: SortedTasks, world: OrchestratorI
   if (ended && isReplaced(ended, world)) {
     const { task: last, reason: cause } = ended;
     const update = updateOf(last, world);
-    // No update begins because of an exit. Nor does one wait for a failover, which may find no node.
-    const isTurn = cause === "restart" && isUpdateUnderWay(world.service);
+    // A rollback begins with the task that has failed. Any other slot just gets the new version without a turn.
+    const isTurn = cause === "restart" && isRollingBack(world.service);
     return {
       ...history,
       phase: "interrupted",

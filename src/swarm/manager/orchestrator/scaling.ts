@@ -21,22 +21,23 @@ export function readSlots(world: OrchestratorInputs): Slot[] {
   }
 
   const filled = [...slots.values()].filter(({ phase }) => phase !== "empty");
+  const isEmpty = (key: string) => (slots.get(key)?.phase ?? "empty") === "empty";
   const toFill = new Set<string>();
   if (mode?.case === "replicated") {
     const replicas = Number(mode.value.replicas);
     for (let number = 1; filled.length + toFill.size < replicas; number++) {
-      const slot = slots.get(String(number));
-      if (!slot || slot.phase === "empty") toFill.add(String(number));
+      if (isEmpty(String(number))) toFill.add(String(number));
     }
     for (const slot of surplus(filled, replicas, world)) slots.set(slot.key, removed(slot, removalStops(slot.tasks)));
   } else {
-    for (const node of view.all("node")) if (getsNewTask(node, service)) toFill.add(node.id);
+    for (const node of view.all("node")) if (isEmpty(node.id) && getsNewTask(node, service)) toFill.add(node.id);
   }
 
-  for (const key of toFill) if (!slots.has(key)) slots.set(key, readSlot(slotHistory(placeOf(key), [], wall), world));
-  return [...slots.values()].map((slot) =>
-    slot.phase === "empty" && !toFill.has(slot.key) ? removed(slot, slot.stops) : slot,
-  );
+  const others = [...slots.values()].filter(({ key }) => !toFill.has(key));
+  return [
+    ...others.map((slot) => (slot.phase === "empty" ? removed(slot, slot.stops) : slot)),
+    ...[...toFill].map((key) => slots.get(key) ?? readSlot(slotHistory(placeOf(key), [], wall), world)),
+  ];
 }
 
 function removed({ key, place, tasks, data }: SlotHistory, stops: readonly TaskStop[]): Slot {

@@ -52,7 +52,10 @@ export class UpdateRun {
     if (previous && previous.#version === versionOf(service) && previous.#isRollback === isRollingBack(service)) {
       return previous;
     }
-    return isUpdateUnderWay(service) || slots.some(isPending) ? new UpdateRun(slots, world) : undefined;
+    // A spec that only cancels an earlier update's successors is reported as an update too, as on Docker.
+    const cancelsSuccessor = ({ stops }: Slot) => stops.some(({ task, reason }) => reason === "superseded" && isOutdated(task, world));
+    const isNeeded = slots.some(isPending) || (!service.updateStatus && slots.some(cancelsSuccessor));
+    return isNeeded || isUpdateUnderWay(service) ? new UpdateRun(slots, world) : undefined;
   }
 
   private constructor(slots: readonly Slot[], world: OrchestratorInputs) {
