@@ -4,7 +4,7 @@
  */
 
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
-import { conflict, notFound } from "../../base/errors.ts";
+import { conflict, notFound, SkeinError } from "../../base/errors.ts";
 import type { Reader, ObjectTables } from "./memory.ts";
 import { type AnyObject, objectKinds, type ObjectKind, nameOf, type ObjectOf, stamped, versionOf } from "./objects.ts";
 
@@ -14,6 +14,12 @@ export interface Transaction extends Reader {
   /** Replaces an object; throws `update out of sequence` when it changed since it was read. */
   update<K extends ObjectKind>(kind: K, object: ObjectOf<K>): ObjectOf<K>;
   remove(kind: ObjectKind, id: string): void;
+}
+
+export class NameConflict extends SkeinError {
+  constructor() {
+    super("conflict", "name conflicts with an existing object");
+  }
 }
 
 /** One write of a finished overlay. `base` is the version the store had, 0 = no such object. */
@@ -75,7 +81,7 @@ export class Overlay implements Transaction {
   create<K extends ObjectKind>(kind: K, object: ObjectOf<K>): ObjectOf<K> {
     if (this.get(kind, object.id)) throw conflict("object already exists");
     const name = nameOf(kind, object);
-    if (name !== undefined && this.byName(kind, name)) throw conflict("name conflicts with an existing object");
+    if (name !== undefined && this.byName(kind, name)) throw new NameConflict();
     return this.#write(kind, stamped(object, this.#now, this.#version, true));
   }
 
@@ -85,7 +91,7 @@ export class Overlay implements Transaction {
     if (versionOf(current) !== versionOf(object)) throw conflict("update out of sequence");
     const name = nameOf(kind, object);
     if (name !== undefined && name !== nameOf(kind, current) && this.byName(kind, name)) {
-      throw conflict("name conflicts with an existing object");
+      throw new NameConflict();
     }
     return this.#write(kind, stamped(object, this.#now, this.#version, false));
   }

@@ -2,9 +2,8 @@
 import { type DescMessage, fromBinary, type MessageShape, toBinary } from "@bufbuild/protobuf";
 import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
 import { UpdateStatus_UpdateState } from "#proto/docker/swarmkit/types_pb.js";
-import { SkeinError } from "../../../base/errors.ts";
 import { type ObjectKind, type ObjectOf, versionOf } from "../../store/objects.ts";
-import type { Transaction } from "../../store/transaction.ts";
+import { NameConflict, type Transaction } from "../../store/transaction.ts";
 import { outOfSequence, rpcError } from "./errors.ts";
 
 /**
@@ -59,7 +58,7 @@ export async function creating<T>(kind: string, name: string, work: Promise<T>):
   try {
     return await work;
   } catch (error) {
-    if (error instanceof SkeinError && error.message.startsWith("name conflicts")) {
+    if (error instanceof NameConflict) {
       const prefix = kind === "service" ? "name conflicts with an existing object: " : "";
       throw rpcError("AlreadyExists", `${prefix}${kind} ${name} already exists`);
     }

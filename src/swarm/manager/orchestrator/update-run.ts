@@ -53,7 +53,8 @@ export class UpdateRun {
       return previous;
     }
     // A spec that only cancels an earlier update's successors is reported as an update too, as on Docker.
-    const cancelsSuccessor = ({ stops }: Slot) => stops.some(({ task, reason }) => reason === "superseded" && isOutdated(task, world));
+    const cancelsSuccessor = ({ stops }: Slot) =>
+      stops.some(({ task, reason }) => reason === "superseded" && isOutdated(task, world));
     const isNeeded = slots.some(isPending) || (!service.updateStatus && slots.some(cancelsSuccessor));
     return isNeeded || isUpdateUnderWay(service) ? new UpdateRun(slots, world) : undefined;
   }

@@ -27,6 +27,7 @@ export function hasStarted(task: Task): boolean {
   const { status } = task;
   if (!status || status.state < TaskState.STARTING || status.state === TaskState.REJECTED) return false;
   if (status.state <= TaskState.COMPLETE) return true;
+  // Docker's wording, which is all that its nodes report of this.
   if (status.err.startsWith("starting container failed")) return false;
   if (status.startedAt || status.state === TaskState.FAILED) return true;
   // Docker's nodes and older ones report only that there was a container.

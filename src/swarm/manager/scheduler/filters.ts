@@ -207,17 +207,22 @@ export class FilterPipeline {
   }
 
   /** "no suitable node (insufficient resources on 2 nodes; …)". */
-  explain(): string {
+  cause(): string {
     const reasons = this.#filters
       .map((filter, at) => ({ filter, count: this.#refused[at]?.length ?? 0 }))
       .filter(({ count }) => count > 0)
       .sort((a, b) => b.count - a.count)
       .map(({ filter, count }) => filter.explain(count));
+    return reasons.length === 0 ? "no suitable node" : `no suitable node (${reasons.join("; ")})`;
+  }
+
+  /** The cause, with the amounts that are missing. */
+  explain(): string {
     const details = this.#filters.map((filter, at) =>
       filter.detail?.(
         this.#refused[at]?.filter((info) => this.#filters.slice(at + 1).every((later) => later.check(info))) ?? [],
       ),
     );
-    return reasons.length === 0 ? "no suitable node" : `no suitable node (${reasons.join("; ")})${details.join("")}`;
+    return this.cause() + details.join("");
   }
 }

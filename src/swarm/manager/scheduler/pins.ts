@@ -160,7 +160,7 @@ export class PinnedPlacer {
     const home = holds.find(({ nodeId }) => nodeId === task.dataLocation?.nodeId);
     const placed = this.#placeByPreference([task], all, now, home ? [] : free);
     const hold = home ?? holds[0];
-    return hold ? { ...placed, explanation: hold.reason } : placed;
+    return hold ? { ...placed, explanation: hold.reason, cause: hold.reason } : placed;
   }
 
   #placeByPreference(tasks: readonly Task[], all: NodeInfo[], now: number, allowed: NodeInfo[]): Placed {
@@ -186,7 +186,11 @@ export class PinnedPlacer {
     const placed = this.#placeByPreference([task], all, now, allowed);
     const info = allowed.find(({ node }) => node.id === placed.placements[0]?.nodeId);
     if (!info && hold) return refuse(hold.reason);
-    if (!info) return bound.length === 0 ? placed : refuse(this.#explain(bound, allowed, placed));
+    if (!info && bound.length === 0) return placed;
+    if (!info) {
+      const { explanation, cause = explanation } = placed;
+      return { ...refuse(this.#explain(bound, allowed, explanation)), cause: this.#explain(bound, allowed, cause) };
+    }
     const pins = withinLimit(withPins(this.#pins, name, task, info.node), this.#view);
     if (!pins) {
       info.remove(task.id);
@@ -196,7 +200,7 @@ export class PinnedPlacer {
     return placed;
   }
 
-  #explain(bound: readonly VolumePin[][], allowed: readonly NodeInfo[], { explanation }: Placed): string {
+  #explain(bound: readonly VolumePin[][], allowed: readonly NodeInfo[], explanation: string): string {
     const held = new Set(
       bound
         .flat()

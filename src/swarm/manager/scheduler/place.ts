@@ -33,6 +33,8 @@ export interface Placed {
   readonly unplaced: Task[];
   /** Why the unplaced tasks could not be scheduled. */
   readonly explanation: string;
+  /** The same without the amounts that are missing, which change often. */
+  readonly cause?: string;
 }
 
 export const spreadDescriptors = (spec: Task["spec"]): string[] =>
@@ -176,5 +178,6 @@ export function place(tasks: readonly Task[], all: NodeInfo[], now: number, allo
     // A node that is full now leaves the tree, and is counted in the explanation.
     give(pipeline.check(node));
   }
-  return { placements, unplaced, explanation: unplaced.length > 0 ? pipeline.explain() : "" };
+  if (unplaced.length === 0) return { placements, unplaced, explanation: "" };
+  return { placements, unplaced, explanation: pipeline.explain(), cause: pipeline.cause() };
 }

@@ -30,7 +30,6 @@ import {
   withPins,
 } from "./pins.ts";
 import { book, type Placement } from "./place.ts";
-import { withoutShortage } from "./shortage.ts";
 
 /**
  * Free resources change with every task that starts or stops. Each pass updates the amounts in the errors of this many
@@ -48,7 +47,8 @@ export class Scheduler {
   readonly #log: Logger;
   readonly #loop: ReconcileLoop;
   readonly #stopWatching: () => void;
-  readonly #waiting = new Set<string>();
+  /** The pending tasks, and why each was last refused. */
+  readonly #waiting = new Map<string, { cause?: string }>();
   readonly #untried = new Set<string>();
   /** Set when a node or its tasks have changed since all pending tasks were last tried. */
   #retryAll = true;
@@ -67,10 +67,11 @@ export class Scheduler {
       work: () =>
         this.#tick().catch((error) => {
           this.#rebuildNodes();
+          for (const id of this.#waiting.keys()) this.#waiting.set(id, {});
           throw error;
         }),
     });
-    for (const task of store.view.all("task")) if (isWaiting(task)) this.#waiting.add(task.id);
+    for (const task of store.view.all("task")) if (isWaiting(task)) this.#waiting.set(task.id, {});
     this.#stopWatching = store.onCommit((changes) => this.#onCommit(changes));
     this.#loop.mark();
   }
@@ -91,7 +92,7 @@ export class Scheduler {
       const { id } = change.object;
       if (change.action === "remove" || !isWaiting(change.object)) this.#waiting.delete(id);
       else if (!this.#waiting.has(id)) {
-        this.#waiting.add(id);
+        this.#waiting.set(id, {});
         this.#untried.add(id);
       }
     }
@@ -100,7 +101,7 @@ export class Scheduler {
 
   /** They wait for the pins of other services. */
   #retryAccessJobs(): void {
-    for (const id of this.#waiting) {
+    for (const id of this.#waiting.keys()) {
       const task = this.#store.view.get("task", id);
       if (task && isAccessTask(task)) this.#untried.add(id);
     }
@@ -108,7 +109,7 @@ export class Scheduler {
 
   /** The tasks to try now. An unschedulable task is retried only after a change that could help it. */
   #due(): Task[] {
-    const ids = [...(this.#retryAll ? this.#waiting : this.#untried)];
+    const ids = [...(this.#retryAll ? this.#waiting.keys() : this.#untried)];
     this.#retryAll = false;
     this.#untried.clear();
     const slotOf = slotReader(this.#store.view);
@@ -129,9 +130,10 @@ export class Scheduler {
     const placements: (Placement & { message: string })[] = [];
     const reasons = new Map<string, string>();
     let newAmounts = 0;
-    const refuse = ({ id, status }: Task, reason: string) => {
+    const refuse = ({ id, status }: Task, reason: string, cause = reason) => {
+      const isSameCause = this.#waiting.get(id)?.cause === cause;
+      this.#waiting.set(id, { cause });
       if (status?.err === reason) return;
-      const isSameCause = withoutShortage(status?.err ?? "") === withoutShortage(reason);
       if (!isSameCause || newAmounts++ < MAX_NEW_AMOUNTS) reasons.set(id, reason);
     };
     const holdOf = (task: Task) => this.#store.view.get("service", task.serviceId)?.startHold ?? "";
@@ -147,7 +149,8 @@ export class Scheduler {
         const message = "scheduler confirmed task can run on preassigned node";
         placements.push({ ...book(task, info), message });
       } else if (task.nodeId === "") free.push(task);
-      else refuse(task, hold?.reason ?? pipeline.explain());
+      else if (hold) refuse(task, hold.reason);
+      else refuse(task, pipeline.explain(), pipeline.cause());
     }
     const groups = Map.groupBy(free, (task) =>
       task.serviceId ? `${task.serviceId}@${task.specVersion?.index ?? 0n}` : task.id,
@@ -165,7 +168,7 @@ export class Scheduler {
           placements,
           placed.placements.map((placement) => ({ ...placement, message })),
         );
-        for (const task of placed.unplaced) refuse(task, placed.explanation);
+        for (const task of placed.unplaced) refuse(task, placed.explanation, placed.cause);
       }
     }
     await this.#write(placements, reasons);

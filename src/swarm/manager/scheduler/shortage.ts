@@ -43,5 +43,3 @@ export function explainShortage(task: Task, rejected: readonly NodeInfo[]): stri
   );
   return `${SEPARATOR}${best.name}: ${parts.join(", ")}`;
 }
-
-export const withoutShortage = (explanation: string): string => explanation.split(SEPARATOR, 1)[0] ?? "";
