@@ -1,0 +1,17 @@
+/** A rule of the manager's layering: one file decides that a task stops. */
+import assert from "node:assert/strict";
+import { globSync, readFileSync } from "node:fs";
+import { join } from "node:path";
+import { test } from "node:test";
+
+const manager = join(import.meta.dirname, "../../../src/swarm/manager");
+const filesWith = (pattern: RegExp) =>
+  globSync("**/*.ts", { cwd: manager }).filter((file) => pattern.test(readFileSync(join(manager, file), "utf8")));
+
+test("other files than stops.ts only compare with the desired states that end a task", () => {
+  assert.deepEqual(filesWith(/(?<!(?:[<>]=?|[!=]==)\s+)TaskState\.(SHUTDOWN|REMOVE)\b/), ["orchestrator/stops.ts"]);
+});
+
+test("only stops.ts gives a task a reason to stop", () => {
+  assert.deepEqual(filesWith(/\{ task(: [\w.]+)?, reason: "/), ["orchestrator/stops.ts"]);
+});
