@@ -2,23 +2,26 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { durationFromMs } from "@bufbuild/protobuf/wkt";
-import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
+import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
+import { NodeSpec_Availability, type ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import { UpdateConfig_FailureAction, UpdateStatus_UpdateState } from "#proto/docker/swarmkit/types_pb.js";
 import { storedInputs } from "../../../src/swarm/manager/orchestrator/inputs.ts";
 import { readSlots } from "../../../src/swarm/manager/orchestrator/scaling.ts";
 import { isUpdateWaiting } from "../../../src/swarm/manager/orchestrator/update-status.ts";
 import { containerOf } from "./support/changes.ts";
 import { startFirst, swarm } from "./support/moves.ts";
+import type { World } from "./support/world.ts";
 
 const { DRAIN } = NodeSpec_Availability;
 const { UPDATING, COMPLETED, ROLLBACK_STARTED, ROLLBACK_COMPLETED } = UpdateStatus_UpdateState;
 
-const to = (image: string) => (spec) => Object.assign(containerOf(spec), { image });
-const imageOf = (task) => task.spec.runtime.value.image;
-const statusOf = (world, { id }) => world.control.service(id).updateStatus;
-const slotsOf = (world, { id }) =>
-  readSlots(storedInputs(world.control.service(id), world.store.view, world.clock.now())).map(({ phase, cause }) =>
-    [phase, cause].join(" ").trim(),
+const to = (image: string) => (spec: ServiceSpec) => Object.assign(containerOf(spec), { image });
+const imageOf = ({ spec }: Task) => spec?.runtime.case === "container" && spec.runtime.value.image;
+const stored = (world: World, { id }: Service) => world.control.service(id) ?? assert.fail("no such service");
+const statusOf = (world: World, service: Service) => stored(world, service).updateStatus ?? assert.fail("no update");
+const slotsOf = (world: World, service: Service) =>
+  readSlots(storedInputs(stored(world, service), world.store.view, world.clock.now())).map((slot) =>
+    "cause" in slot && slot.cause ? `${slot.phase} ${slot.cause}` : slot.phase,
   );
 
 test("a slot passes through the phases of the diagram", async (t) => {
@@ -29,7 +32,7 @@ test("a slot passes through the phases of the diagram", async (t) => {
   world.store.onCommit(() => seen.push(...slotsOf(world, web).filter((slot) => slot !== seen.at(-1))));
   await world.setAvailability("n1", DRAIN);
   await world.run(2_000);
-  await world.end(world.running(web.id)[0].id);
+  await world.end(world.running(web.id)[0]?.id ?? "");
   await world.run(6_000);
   const start = ["waiting", "starting", "running"];
   assert.deepEqual(seen, ["running", "running drain", "replacing drain", ...start, "interrupted restart", ...start]);
@@ -60,7 +63,7 @@ test("an update does not take a second slot down while a drain has taken one", a
   await world.run(10_000);
   const seen = world.watch(web);
   world.startMs = 5_000;
-  await world.setAvailability(world.running(web.id).find((task) => imageOf(task) !== "v2").nodeId, DRAIN);
+  await world.setAvailability(world.running(web.id).find((task) => imageOf(task) !== "v2")?.nodeId ?? "", DRAIN);
   await world.run(1_000);
   await world.update(web, () => {});
   await world.run(30_000);
@@ -74,7 +77,7 @@ test("a rollback does not restart the failed version, and ends only once the slo
   await world.update(web, to("v2"));
   await world.run(1_000);
   world.startMs = 20_000;
-  await world.end(world.running(web.id)[0].id);
+  await world.end(world.running(web.id)[0]?.id ?? "");
   await world.run(10_000);
   assert.equal(statusOf(world, web).state, ROLLBACK_STARTED);
   await world.run(20_000);
@@ -91,7 +94,8 @@ test("deploying the old spec again cancels all successors at once, as a complete
   await world.run(1_000);
   await world.update(
     web,
-    (spec) => to("busybox")(spec) && Object.assign(spec.update, { parallelism: 1n, delay: durationFromMs(60_000) }),
+    (spec) =>
+      to("busybox")(spec) && Object.assign(spec.update ?? {}, { parallelism: 1n, delay: durationFromMs(60_000) }),
   );
   await world.run(100);
   assert.deepEqual([world.wanted(web.id).map(({ id }) => id), statusOf(world, web).state], [before, COMPLETED]);
@@ -100,10 +104,13 @@ test("deploying the old spec again cancels all successors at once, as a complete
 test("an update's message counts only if an older manager wrote it", async (t) => {
   const world = await swarm(t);
   const web = await world.deploy("web", 1);
-  await world.update(web, (spec) => to("v2")(spec) && Object.assign(spec.annotations.labels, { "skein.after": "db" }));
+  await world.update(
+    web,
+    (spec) => to("v2")(spec) && Object.assign(spec.annotations?.labels ?? {}, { "skein.after": "db" }),
+  );
   await world.run(100);
   const { message, waiting } = statusOf(world, web);
-  const waits = (status) => isUpdateWaiting({ updateStatus: { state: UPDATING, ...status } });
+  const waits = (status: object) => isUpdateWaiting({ updateStatus: { state: UPDATING, ...status } } as Service);
   assert.equal(waits({ waiting, message: "reworded" }), true);
   assert.equal(waits({ waiting: false, message }), false);
   assert.equal(waits({ message }), true);
