@@ -12,11 +12,13 @@ export interface RegistryRules {
 
 export const noRules: RegistryRules = { insecure: [], mirrors: [] };
 
-/** Validates both lists, and normalizes mirrors to end with a slash. */
-export function parseRules(insecure: readonly string[], mirrors: readonly string[]): RegistryRules {
+/** Validates both lists. As in Docker, insecure registries lose their scheme, and mirrors end with a slash. */
+export function parseRules(given: readonly string[], mirrors: readonly string[]): RegistryRules {
+  const insecure = given.map((entry) => entry.replace(/^https?:\/\//i, ""));
   for (const entry of insecure) {
+    if (entry.includes("://")) throw invalid(`insecure registry ${entry} should not contain '://'`);
     const hostAndPort = /^(?:[A-Za-z0-9](?:[A-Za-z0-9.-]*[A-Za-z0-9])?|\[[0-9a-fA-F:]+\])(?::\d{1,5})?$/;
-    if (!parseCidr(entry) && !hostAndPort.test(entry)) {
+    if (!parseCidr(entry) && !parseIp(entry) && !hostAndPort.test(entry)) {
       throw invalid(`insecure registry ${entry} is not valid: expected host, host:port or a CIDR`);
     }
   }

@@ -33,8 +33,14 @@ test("insecure registries: loopback, named hosts, and hosts in a CIDR", () => {
   }
 });
 
+test("an insecure registry may have an HTTP scheme, but no other", () => {
+  const { insecure } = parseRules(["http://reg:5000", "HTTPS://other", "http://10.0.0.0/8", "2001:db8::1"], []);
+  assert.deepEqual(insecure, ["reg:5000", "other", "10.0.0.0/8", "2001:db8::1"]);
+  assert.throws(() => parseRules(["svn://reg"], []), /insecure registry svn:\/\/reg should not contain ':\/\/'/);
+});
+
 test("invalid settings are refused with Docker's messages", () => {
-  for (const bad of ["http://reg:5000", "reg:5000/path", "", "a b"]) {
+  for (const bad of ["http://reg:5000/", "http://", "reg:5000/path", "", "a b"]) {
     assert.throws(() => parseRules([bad], []), /insecure registry .* is not valid/, bad);
   }
   assert.throws(() => parseRules([], ["ftp://m"]), /invalid mirror: unsupported scheme "ftp" in "ftp:\/\/m"/);
