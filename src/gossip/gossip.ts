@@ -25,6 +25,9 @@ import type {
 
 const DEFAULT_PORT = 7946;
 
+/** Docker's allowance for the headers of a packet. */
+const HEADER_BYTES = 100;
+
 /**
  * Starts a node, which binds the port and responds to peers immediately. It joins a cluster once `setBootstrap`
  * provides addresses. Rejects if the port is in use or the keys are invalid. Only tests override `config`.
@@ -34,7 +37,8 @@ export async function createGossip(options: GossipOptions, config: MemberlistCon
   const transport =
     options.transport ?? (await openTransport(options.bindAddress, options.port ?? DEFAULT_PORT, options.clock));
   try {
-    return new Node(options, config, keyring, transport);
+    const packetBytes = options.mtu ? Math.min(config.packetBytes, options.mtu - HEADER_BYTES) : config.packetBytes;
+    return new Node(options, { ...config, packetBytes }, keyring, transport);
   } catch (error) {
     if (!options.transport) await transport[Symbol.asyncDispose]();
     throw error;

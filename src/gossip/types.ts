@@ -153,6 +153,8 @@ export interface GossipOptions {
   readonly advertiseAddress: string;
   /** Default 7946. */
   readonly port?: number;
+  /** Makes packets smaller than usual, to fit this MTU. */
+  readonly mtu?: number | undefined;
   readonly keys: GossipKey[];
   readonly log: Logger;
   readonly clock?: Clock;

@@ -436,6 +436,8 @@ export interface NetworkControllerOptions {
    * support.
    */
   readonly vipAtConnect?: boolean;
+  /** The MTU that gossip packets must fit. */
+  readonly controlPlaneMtu?: number;
   /** Replaces the trials of `support/capabilities.ts`, for tests. */
   readonly missing?: (capability: Capability) => MissingCapability | undefined;
   readonly log: import("../base/log.ts").Logger;

@@ -182,6 +182,7 @@ export class GossipCluster {
     const gossip = await createGossip({
       bindAddress: cluster.bindAddress,
       advertiseAddress: cluster.advertiseAddress,
+      mtu: core.options.controlPlaneMtu,
       keys: this.#keys,
       log: core.log,
       clock: core.clock,

@@ -271,3 +271,20 @@ test("100 nodes: membership converges, a change spreads in two seconds, and all 
   await cluster.crash(dead);
   console.log("a dead node is known dead by all after", await cluster.until(know(99), 60, "the death"), "s");
 });
+
+test("packets fit a smaller MTU, and an entry that no longer fits one still arrives", async (t) => {
+  await using cluster = new Cluster(1);
+  cluster.mtu = 600;
+  const deliver = t.mock.method(cluster.network, "deliver");
+  const [a, b] = [await cluster.start(1), await cluster.start(2, [1])];
+  await cluster.until(() => a.gossip.peers().length === 2, 5, "both know both");
+  for (const { gossip } of [a, b]) await cluster.run(gossip.joinNetwork("n1"));
+  const valueOfSize = (length: number) => Buffer.from(Array.from({ length }, () => cluster.random() * 256));
+  for (let key = 0; key < 10; key++) a.gossip.createEntry("t", "n1", `k${key}`, valueOfSize(60));
+  await cluster.pass(2);
+  a.gossip.createEntry("t", "n1", "large", valueOfSize(900));
+  await cluster.until(() => b.gossip.entries("t", "n1").length === 11, 2, "the entries");
+  const largest = Math.max(...deliver.mock.calls.map((call) => call.arguments[2].length));
+  const ipv6AndUdpHeaders = 48;
+  assert.ok(largest > 300 && largest + ipv6AndUdpHeaders <= 600, `${largest} bytes`);
+});

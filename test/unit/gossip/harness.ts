@@ -37,6 +37,8 @@ export class Cluster {
   readonly #config: MemberlistConfig;
   /** The keys that new nodes start with. */
   keys = testKeys;
+  /** The MTU that new nodes start with. */
+  mtu: number | undefined;
   #serial = 0;
 
   constructor(seed: number, config: MemberlistConfig = skeinConfig) {
@@ -53,6 +55,7 @@ export class Cluster {
         bindAddress: address,
         advertiseAddress: address,
         keys: this.keys,
+        mtu: this.mtu,
         log: nullLogger,
         clock: this.clock,
         random: this.random,
