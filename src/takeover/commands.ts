@@ -167,6 +167,8 @@ async function agree(
     held: [],
     strays: [],
     fromDisk: false,
+    units: [],
+    hasDockerUnits: false,
     fingerprints: {},
     images: {},
     summary: { readyNodes: [], tasks: [] },

@@ -29,6 +29,19 @@ const movedContainer = struct({
 });
 export type MovedContainer = Decoded<typeof movedContainer>;
 
+const dependentUnit = struct({
+  name: str,
+  /** It is stopped before the containers are recorded. */
+  stops: bool,
+  /** It cannot start during the conversion. */
+  isHeld: bool,
+  /** It is started afterwards. */
+  starts: bool,
+  /** Its start had not finished, and may never. */
+  wasActivating: bool,
+});
+export type DependentUnit = Decoded<typeof dependentUnit>;
+
 const conversion = struct({
   /** Names the directories in which the source engine's files are kept. */
   stamp: str,
@@ -54,6 +67,10 @@ const conversion = struct({
   strays: list(str),
   /** The source is a skeind that does not run, so its objects are read from its files. */
   fromDisk: bool,
+  /** The systemd units that depend on the engine. */
+  units: list(dependentUnit),
+  /** Skein provides docker.service whenever this conversion starts it. */
+  hasDockerUnits: bool,
   /** For the comparison afterwards: the fields of images and of the swarm's objects, as hashes. */
   fingerprints: dict(dict(str)),
   /** On the way back: Skein's images under the ids that Docker has for them, by Skein's id. */

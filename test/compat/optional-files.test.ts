@@ -1,7 +1,7 @@
 /** The files that make-optional-files.ts stored are read whole by this version. */
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
-import { mkdtempSync, readdirSync, readFileSync } from "node:fs";
+import { cpSync, mkdtempSync, readdirSync, readFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, describe, test } from "node:test";
@@ -10,7 +10,7 @@ import { removeTree } from "../../src/base/storage/remove-tree.ts";
 import { FlowStore } from "../../src/diagnostics/flows/store.ts";
 import { formerDockerRoot } from "../../src/engine/former-docker-root.ts";
 import { NetworkStore } from "../../src/network/store.ts";
-import { readImageIds, readJournal } from "../../src/takeover/journal.ts";
+import { journalPath, readImageIds, readJournal } from "../../src/takeover/journal.ts";
 import { VirtualClock } from "../support/virtual-clock.ts";
 import { FIXTURES } from "./fixture.ts";
 
@@ -41,3 +41,10 @@ for (const archive of readdirSync(FIXTURES).filter((name) => name.endsWith(".tar
     });
   });
 }
+
+test("the journal of a takeover on a systemd host, with its dependent units", (t) => {
+  const root = mkdtempSync(join(tmpdir(), "optional-files-"));
+  t.after(() => removeTree(root));
+  cpSync(join(FIXTURES, "journal-with-units.json"), journalPath(root));
+  assert.partialDeepStrictEqual(readJournal(root), JSON.parse(readFileSync(journalPath(root), "utf8")));
+});
