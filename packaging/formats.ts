@@ -21,10 +21,11 @@ export const fileNames = (architecture: Architecture) => ({
 });
 
 const source = (name: string): string => readFileSync(join(import.meta.dirname, name), "utf8");
+const lifecycle = (): string => ["lifecycle.sh", "units.sh"].map(source).join("\n");
 
 /** Replaces each @NAME@ in a file of this directory. */
 function filled(name: string, values: Readonly<Record<string, string>> = {}): string {
-  const all: Record<string, string> = { VERSION: version, LIFECYCLE: source("lifecycle.sh"), ...values };
+  const all: Record<string, string> = { VERSION: version, LIFECYCLE: lifecycle(), ...values };
   return source(name).replace(/@([A-Z]+)@/g, (whole, key: string) => all[key] ?? whole);
 }
 
@@ -51,7 +52,8 @@ function deb({ tree, architecture, work, out }: Packing): string {
     join(control, "conffiles"),
     "/etc/skein/skeind.json\n/etc/logrotate.d/skein\n/etc/needrestart/conf.d/skein.conf\n",
   );
-  for (const name of ["postinst", "postrm", "prerm"]) write(join(control, name), filled(`debian/${name}`), 0o755);
+  for (const name of ["preinst", "postinst", "postrm", "prerm"])
+    write(join(control, name), filled(`debian/${name}`), 0o755);
   for (const name of ["templates", "triggers"]) write(join(control, name), source(`debian/${name}`));
   const file = fileNames(architecture).deb;
   outputOf("dpkg-deb", ["--build", "--root-owner-group", "-Zzstd", "-z3", copy, join(out, file)]);
@@ -61,7 +63,7 @@ function deb({ tree, architecture, work, out }: Packing): string {
 function rpm({ tree, architecture, work, out }: Packing): string {
   const cpu = rpmCpus[architecture];
   const spec = join(work, "skein.spec");
-  write(spec, filled("rpm/skein.spec", { LIFECYCLE: source("lifecycle.sh").replaceAll("%", "%%") }));
+  write(spec, filled("rpm/skein.spec", { LIFECYCLE: lifecycle().replaceAll("%", "%%") }));
   const macros = [`_topdir ${work}`, `_tmppath ${work}`, `_dbpath ${work}/db`, `tree ${tree}`];
   outputOf("rpmbuild", [
     "-bb",

@@ -8,6 +8,7 @@ say() { printf 'skein: %s\n' "$*" >&2; }
 
 lib=/usr/lib/skein
 engine_socket=/run/skein/docker.sock
+# Earlier versions left this file after a failed upgrade.
 rollback=/usr/lib/systemd/system/skeind.service.d/rollback.conf
 # The last place where the docker CLI looks for plugins.
 plugins=/usr/libexec/docker/cli-plugins
@@ -70,7 +71,7 @@ offer_context() {
 
 # Prints the command that stops the running Docker, whether package or snap. Fails if Docker is not running.
 docker_stop_command() {
-  has_systemd || return 1
+  has_systemd && ! has_docker_units || return 1
   if is_active docker.service docker.socket; then
     echo "systemctl disable --now docker.service docker.socket"
   elif is_active snap.docker.dockerd.service; then
@@ -87,6 +88,7 @@ switch_release() {
   new_release
   use "$release"
   offer_docker
+  update_units
   rm -f $rollback
   if has_systemd; then systemctl daemon-reload; fi
 }
@@ -97,9 +99,7 @@ finish_upgrade() {
     use "$before"
     rm -rf "${lib:?}/$release"
     reason=$(systemctl show --property=StatusText --value skeind.service)
-    # The unit is the new version's, and the restored daemon may be too old to ping its watchdog.
-    mkdir -p "${rollback%/*}"
-    printf '[Service]\nWatchdogSec=0\n' >$rollback
+    restore_units
     systemctl daemon-reload
     systemctl reset-failed skeind.service || true
     control restart || true
@@ -118,6 +118,7 @@ finish_installation() {
     say "$stop && systemctl enable --now skeind"
   else
     enable_unit
+    offer_docker_units
     if has_systemd; then
       control start
       offer_context
@@ -130,6 +131,7 @@ has_containers() { grep -qsazx -e '/run/skein/containerd/containerd/containerd\.
 
 # Stops the containers, as a host shutdown does, because no daemon would manage them after a removal.
 stop_everything() {
+  withdraw_docker_units
   if has_systemd; then
     # Containers outlive the daemon, so start it to stop them. Skip this if Docker is running: starting skeind would stop Docker.
     if has_containers && ! is_active skeind.service && ! is_active docker.service docker.socket snap.docker.dockerd.service; then
@@ -152,6 +154,7 @@ stop_everything() {
 
 remove_releases() {
   rm -rf --one-file-system $lib /var/cache/skein
+  drop_restored_unit
   rm -f $rollback
   rmdir "${rollback%/*}" 2>/dev/null || true
   if has_systemd; then systemctl daemon-reload; fi

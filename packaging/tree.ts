@@ -40,7 +40,8 @@ export function write(path: string, text: string | Buffer, mode = 0o644): void {
 
 /** Copies Skein's own files in the layout of a checkout, with bundles instead of sources. */
 export function bundles(to: string): void {
-  for (const name of ["node", "skein", "skeind"]) put(join(root, "bin", name), join(to, "bin", name), 0o755);
+  for (const name of ["docker-unit-hooks", "docker-units", "node", "skein", "skeind"])
+    put(join(root, "bin", name), join(to, "bin", name), 0o755);
   put(join(root, "package.json"), join(to, "package.json"), 0o644);
   write(join(to, "packaging/COMMIT"), `${commitOf(root)}\n`);
   for (const name of ["console", "skein", "skeind"]) {
@@ -129,6 +130,9 @@ stops all containers, as on a host shutdown, and then the daemon
 .TP
 .B SIGUSR1
 writes a report of memory, limits and open sockets to the run directory
+.TP
+.B SIGUSR2
+like SIGPWR, or like SIGTERM if live-restore is set; systemctl stop docker sends it
 .SH FILES
 .TP
 .I /etc/skein/skeind.json
@@ -162,7 +166,10 @@ export function releaseTree(tree: string, architecture: Architecture, programs: 
   symlinkSync("current/programs/docker", join(tree, "usr/lib/skein/docker"));
   mkdirSync(join(tree, "usr/bin"), { recursive: true });
   for (const name of ["skein", "skeind"]) symlinkSync(`../lib/skein/current/bin/${name}`, join(tree, "usr/bin", name));
-  put(join(root, "etc/skeind.service"), join(tree, "usr/lib/systemd/system/skeind.service"), 0o644);
+  for (const name of ["skeind.service", "skeind.service.d/docker-service.conf"])
+    put(join(root, "etc", name), join(tree, "usr/lib/systemd/system", name), 0o644);
+  // For bin/docker-unit-hooks.
+  put(join(import.meta.dirname, "lifecycle.sh"), join(files, "packaging/lifecycle.sh"), 0o644);
   put(join(root, "etc/skeind.json"), join(tree, "etc/skein/skeind.json"), 0o644);
   put(join(root, "etc/logrotate"), join(tree, "etc/logrotate.d/skein"), 0o644);
   put(join(root, "etc/needrestart.conf"), join(tree, "etc/needrestart/conf.d/skein.conf"), 0o644);

@@ -22,6 +22,10 @@ state of the network.
 %install
 cp -al %{tree}/. %{buildroot}
 
+%pre
+@LIFECYCLE@
+keep_unit
+
 %post
 set -e
 @LIFECYCLE@
@@ -42,9 +46,15 @@ set -e
 @LIFECYCLE@
 remove_releases
 
-%triggerpostun -- docker-ce-cli, docker, moby-cli, podman-docker
+%triggerun -- docker-ce, docker, moby-engine
+# $2 is the number of that package's versions that remain.
+[ "$2" != 0 ] || /usr/lib/skein/current/bin/docker-unit-hooks before-packages --removal || true
+
+%triggerpostun -- docker-ce, docker-ce-cli, docker, moby-engine, moby-cli, podman-docker
 @LIFECYCLE@
-[ ! -e $lib/current ] || offer_docker
+[ -e $lib/current ] || exit 0
+offer_docker
+$lib/current/bin/docker-unit-hooks after-packages || true
 
 %files
 %defattr(-,root,root,-)
@@ -52,6 +62,7 @@ remove_releases
 /usr/bin/skeind
 /usr/lib/skein
 /usr/lib/systemd/system/skeind.service
+/usr/lib/systemd/system/skeind.service.d
 /usr/share/bash-completion/completions/skein
 /usr/share/doc/skein
 /usr/share/man/man1/skein.1.gz

@@ -81,6 +81,7 @@ export const examples: Readonly<Record<string, readonly string[]>> = {
   ],
   "skein takeover back": ["sudo skein takeover back"],
   "skein takeover finish": ["sudo skein takeover finish"],
+  "skein takeover units": ["sudo skein takeover units"],
   "skein completion": ['eval "$(skein completion bash)"'],
   "skein man": ["skein man | man -l -"],
 };

@@ -1,7 +1,7 @@
 /** The terminal's side of `skein takeover`: questions, progress and the report. */
 import { createInterface } from "node:readline/promises";
 import { invalid, SkeinError } from "../base/errors.ts";
-import { back, check, finish, prepare, run, type TakeoverUser } from "../takeover/commands.ts";
+import { back, check, finish, prepare, run, type TakeoverUser, units } from "../takeover/commands.ts";
 import { bytes } from "../takeover/output.ts";
 import type { TakeoverReport } from "../takeover/preflight.ts";
 import { reportError } from "./errors.ts";
@@ -9,12 +9,13 @@ import { readSecret } from "./secret-input.ts";
 import { fields } from "./show/table.ts";
 import { count } from "../base/text.ts";
 
-export type TakeoverVerb = "check" | "prepare" | "run" | "back" | "finish";
+export type TakeoverVerb = "check" | "prepare" | "run" | "back" | "finish" | "units";
 export interface TakeoverOptions {
   readonly host: string;
   readonly json?: boolean;
   readonly yes?: boolean;
   readonly accept?: boolean;
+  readonly remove?: boolean;
 }
 
 const say = (line: string) => void process.stdout.write(`${line}\n`);
@@ -74,12 +75,13 @@ export async function act(verb: TakeoverVerb, skeindFlags: readonly string[], op
   try {
     const socket = /^(?:unix:\/\/)?(\/.+)$/.exec(options.host)?.[1];
     if (socket === undefined) throw invalid(`--host ${options.host}: expected this host's own socket, as unix:///PATH`);
-    const request = { socket, skeindFlags, accept: options.accept ?? false, user: terminal(options) };
+    const { accept = false, remove = false } = options;
+    const request = { socket, skeindFlags, accept, remove, user: terminal(options) };
     if (verb !== "check") {
       // A dropped SSH session must not end a conversion.
       process.on("SIGHUP", () => {});
       for (const stream of [process.stdout, process.stderr]) stream.on("error", () => {});
-      return await { prepare, run, back, finish }[verb](request);
+      return await { prepare, run, back, finish, units }[verb](request);
     }
     const report = await check(request);
     process.stdout.write(options.json ? `${JSON.stringify(report, null, 2)}\n` : reportText(report));

@@ -33,5 +33,8 @@ export function takeoverCommand(): Command {
     "-y, --yes",
     "do not ask for confirmation",
   );
+  add("units", "on a Skein host, provide docker.service and read Docker's daemon.json; shows the changes first")
+    .option("-y, --yes", "do not ask for confirmation")
+    .option("--remove", "stop providing docker.service");
   return command;
 }

@@ -34,8 +34,11 @@ export function decode(bytes: Uint8Array, path: string): string {
   return text;
 }
 
-/** Parses a configuration file. All invalid keys are reported in one error. */
-export function fromFile(text: string, path: string): Values {
+/**
+ * Parses a configuration file. All invalid keys are reported in one error, except that an invalid setting for which
+ * `isUnused` holds is returned without a value.
+ */
+export function fromFile(text: string, path: string, isUnused?: (name: string) => boolean): Values {
   if (text.trim() === "") return new Map();
   let parsed: unknown;
   try {
@@ -61,7 +64,8 @@ export function fromFile(text: string, path: string): Values {
       const isMany = setting.kind === "list" || setting.kind === "map";
       values.set(setting.name, isMany ? [...(values.get(setting.name) ?? []), ...texts] : texts);
     } catch (error) {
-      wrong.push(`${key} ${messageOf(error)}`);
+      if (isUnused?.(setting.name)) values.set(setting.name, []);
+      else wrong.push(`${key} ${messageOf(error)}`);
     }
   }
   if (wrong.length > 0) throw invalid(wrong.map((words) => `${path}: ${words}`).join("\n"));

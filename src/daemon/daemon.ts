@@ -36,6 +36,7 @@ import { createSwarmNode } from "../swarm/node/node.ts";
 import { claim } from "./directory-locks.ts";
 import { publishLayerIds } from "../engine/layer-ids.ts";
 import { refuseDockersData, refuseIncompleteTakeover, logDockerConfigHint } from "./docker-install.ts";
+import { dockerSetupProblems } from "./docker-setup-problems.ts";
 import { errorOutput } from "./journal.ts";
 import { isHostShuttingDown } from "./shutdown-detect.ts";
 import { serveMetrics } from "./metrics.ts";
@@ -60,7 +61,7 @@ const RESTORE_TIMEOUT_MS = 3_000;
 const SETTLED_MS = 2_000;
 
 /**
- * Runs until SIGTERM, SIGINT or SIGPWR and returns the exit code. `keepCode` saves the code cache for the next start.
+ * Runs until SIGTERM, SIGINT, SIGPWR or SIGUSR2 and returns the exit code. `keepCode` saves the code cache for the next start.
  */
 export async function runDaemon(argv: readonly string[], keepCode: () => void): Promise<number> {
   const supervisor = systemdSupervisor();
@@ -96,7 +97,7 @@ export async function runDaemon(argv: readonly string[], keepCode: () => void): 
   const log = createLogger(print, () => config.live.logLevel);
   const stop = new AbortController();
   const asked = new Promise<string>((resolve) => {
-    for (const signal of ["SIGTERM", "SIGINT", "SIGPWR"] as const) {
+    for (const signal of ["SIGTERM", "SIGINT", "SIGPWR", "SIGUSR2"] as const) {
       process.on(signal, () => {
         resolve(signal);
         stop.abort(new Error(`got ${signal}`));
@@ -133,7 +134,8 @@ export async function runDaemon(argv: readonly string[], keepCode: () => void): 
   }
   const reason = await asked;
   supervisor.stopping();
-  const all = reason === "SIGPWR" || (await isHostShuttingDown());
+  const stopsLikeDocker = reason === "SIGUSR2" && !config.live.liveRestore;
+  const all = reason === "SIGPWR" || stopsLikeDocker || (await isHostShuttingDown());
   log.info(all ? "stopping, including all containers" : "stopping", { reason });
   if (all) {
     using _ = supervisor.extendTimeout();
@@ -209,6 +211,7 @@ async function start(
         ...(config.meshRouting !== undefined && { meshRouting: config.meshRouting }),
         forwardsAll: config.forwardsAll,
         vipAtConnect: config.vipAtConnect,
+        controlPlaneMtu: config.controlPlaneMtu,
         log: log.with({ room: "network" }),
       }),
       log,
@@ -237,7 +240,7 @@ async function start(
       swarmRestored: swarmRestored.promise,
     }),
   );
-  const diagnostics = parts.use(createDiagnostics(engine.context));
+  const diagnostics = parts.use(createDiagnostics(engine.context, () => dockerSetupProblems(asked)));
   const { dataRoot: root, runDir: run } = config;
   const buildLog = log.with({ room: "build" });
   const builder = parts.use(await createBuilder({ engine, root, run, log: buildLog, cacheLimits: config.buildCache }));

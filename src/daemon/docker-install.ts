@@ -6,9 +6,8 @@ import { existsSync } from "node:fs";
 import { conflict } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
 import { hasLayerIdLink } from "../engine/layer-ids.ts";
+import { DOCKER_CONFIG } from "./docker-units.ts";
 import type { DaemonConfig } from "./settings.ts";
-
-const DOCKER_CONFIG = "/etc/docker/daemon.json";
 
 /** In a shared data root, each engine would mistake the other's containers, volumes and networks for its own. */
 export function refuseDockersData(dataRoot: string): void {

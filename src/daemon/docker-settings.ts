@@ -38,12 +38,6 @@ export const fixedSettings: readonly FixedSetting[] = [
     why: "published ports are reachable on loopback addresses either way",
   },
   {
-    name: "live-restore",
-    kind: "switch",
-    accepted: either,
-    why: "containers always keep running while skeind is down",
-  },
-  {
     name: "shutdown-timeout",
     kind: "number",
     accepted: ["*"],
@@ -144,12 +138,6 @@ export const fixedSettings: readonly FixedSetting[] = [
   },
   { name: "swarm-raft-heartbeat-tick", kind: "number", accepted: ["*"], why: "the managers' store is etcd" },
   { name: "swarm-raft-election-tick", kind: "number", accepted: ["*"], why: "the managers' store is etcd" },
-  {
-    name: "network-control-plane-mtu",
-    kind: "number",
-    accepted: ["1500"],
-    why: "gossip uses a fixed, conservative packet size",
-  },
   { name: "network-diagnostic-port", kind: "number", accepted: ["0"], why: "use skein show instead" },
   { name: "experimental", kind: "switch", accepted: either, why: "no feature depends on it" },
   { name: "log-format", kind: "text", accepted: ["", "text"], why: "each line of the log is key=value" },

@@ -25,6 +25,7 @@ function replace(target: object, source: object): void {
 export function reload(running: DaemonConfig, next: DaemonConfig): void {
   for (const part of parts) replace(running[part], next[part]);
   replace(running.live, next.live);
+  running.fromDocker = next.fromDocker;
   useProxies(next.live.proxies);
 }
 
@@ -37,6 +38,7 @@ const attributesOf = ({ containers, labels, live, ociRuntimes, registries, trans
   "default-shm-size": String(containers.shmSize),
   "insecure-registries": JSON.stringify(registries.insecure),
   labels: JSON.stringify(labels),
+  "live-restore": String(live.liveRestore),
   "max-concurrent-downloads": String(transfers.downloads),
   "max-concurrent-uploads": String(transfers.uploads),
   "max-download-attempts": String(transfers.attempts),

@@ -457,6 +457,20 @@ export const settings: readonly Setting[] = [
     help: "address that docker swarm init advertises without --advertise-addr (default: the host's only address)",
   },
   {
+    name: "network-control-plane-mtu",
+    kind: "number",
+    value: "BYTES",
+    fallback: "1500",
+    help: "MTU for gossip between nodes; a value outside 500 to 1500 selects the nearer limit",
+  },
+  {
+    name: "live-restore",
+    kind: "switch",
+    value: "",
+    help: "keep containers running after systemctl stop docker; they always outlive a restart, and a stop of skeind",
+    reloads: true,
+  },
+  {
     name: "metrics-addr",
     kind: "text",
     value: "[ADDRESS]:PORT",
@@ -484,7 +498,7 @@ export const settings: readonly Setting[] = [
     name: "docker-config",
     kind: "text",
     value: "FILE",
-    help: "import settings from a Docker file such as /etc/docker/daemon.json, except sockets and directories; flags and --config-file take precedence",
+    help: "import settings from a Docker file such as /etc/docker/daemon.json, except sockets and directories; flags and --config-file take precedence (default: that file if Skein provides docker.service)",
   },
   {
     name: "validate",

@@ -1,7 +1,6 @@
 /** Builds the daemon's configuration from flags and configuration files. Throws for invalid settings. */
-import { readFileSync } from "node:fs";
 import { type ApiEndpoint, type ApiTlsFiles, parseEndpoint } from "../api/http/endpoint.ts";
-import { errnoOf, invalid, SkeinError } from "../base/errors.ts";
+import { invalid } from "../base/errors.ts";
 import type { Level } from "../base/log.ts";
 import type { CacheLimits } from "../builder/types.ts";
 import type { ContainerDefaults } from "../engine/defaults.ts";
@@ -14,11 +13,13 @@ import { type ProxySettings, proxiesFrom } from "../runtime/registry/proxy.ts";
 import { parseRules, type RegistryRules } from "../runtime/registry/registry-config.ts";
 import type { Transfers } from "../runtime/types.ts";
 import { cgroupsFrom } from "./cgroups.ts";
-import { decode, fromFile, refused, settingNamed, type Values } from "./config-file.ts";
+import { refused } from "./config-file.ts";
 import { defaultsFrom } from "./container-defaults.ts";
 import { isTexts } from "./daemon-json-values.ts";
 import { bridgeFrom } from "./default-bridge.ts";
 import { fromFlags } from "./flags.ts";
+import { type DockerImport, mergeSources } from "./setting-sources.ts";
+import { DOCKER_SOCKET } from "./socket-guard.ts";
 import { settings } from "./settings-table.ts";
 import {
   absolute,
@@ -51,6 +52,7 @@ export interface DaemonConfig {
   /** True if the host may forward any traffic, not only that of containers. */
   readonly forwardsAll: boolean;
   readonly vipAtConnect: boolean;
+  readonly controlPlaneMtu: number;
   readonly registries: RegistryRules;
   /** True if exec requests may be relayed through the managers. */
   readonly remoteExec: boolean;
@@ -65,9 +67,9 @@ export interface DaemonConfig {
   /** The default advertise address for `swarm init`. */
   readonly advertise: string | undefined;
   readonly metrics: ListenAddress | undefined;
-  readonly live: { readonly logLevel: Level; readonly proxies: ProxySettings };
-  /** Set if Docker's file is imported: its path, the imported settings (`taken`) and the skipped ones (`left`). */
-  readonly fromDocker: { readonly path: string; readonly taken: string[]; readonly left: string[] } | undefined;
+  readonly live: { readonly logLevel: Level; readonly proxies: ProxySettings; readonly liveRestore: boolean };
+  /** Set if Docker's file is imported. A reload replaces it. */
+  fromDocker: DockerImport | undefined;
 }
 
 export function helpText(): string {
@@ -95,44 +97,6 @@ export function helpText(): string {
   ].join("\n");
 }
 
-const unreadable: Readonly<Record<string, string>> = {
-  ENOENT: "no such file",
-  EISDIR: "a directory, not a file",
-  EACCES: "permission denied",
-};
-
-/**
- * Reads a configuration file. Returns undefined if the default file does not exist; a file given by name must exist.
- */
-function readFile(path: string, named: boolean): Values | undefined {
-  try {
-    return fromFile(decode(readFileSync(path), path), path);
-  } catch (error) {
-    const reason = unreadable[errnoOf(error) ?? ""];
-    if (!reason) throw error;
-    if (!named && errnoOf(error) === "ENOENT") return undefined;
-    const hint =
-      errnoOf(error) === "EACCES" ? "run it with sudo" : "check the path; a file that contains {} selects the defaults";
-    throw new SkeinError("invalid", `${path}: ${reason}`, { hint });
-  }
-}
-
-/** Merges the sources. Flags take precedence over the configuration file, and both over Docker's file. */
-function mergeSources(flags: Values): { values: Values; fromDocker: DaemonConfig["fromDocker"] } {
-  const named = flags.get("config-file")?.at(-1);
-  const own: Values = new Map([...(readFile(named ?? "/etc/skein/skeind.json", named !== undefined) ?? []), ...flags]);
-  const path = own.get("docker-config")?.at(-1);
-  if (!path) return { values: own, fromDocker: undefined };
-  const dockerValues = readFile(path, true) ?? new Map<string, string[]>();
-  const isPlace = (name: string) => {
-    const setting = settingNamed(name);
-    return setting?.place === true;
-  };
-  const left = [...dockerValues.keys()].filter(isPlace);
-  const taken = [...dockerValues].filter(([name]) => !isPlace(name) && !own.has(name));
-  return { values: new Map([...taken, ...own]), fromDocker: { path, taken: taken.map(([name]) => name), left } };
-}
-
 /** Parses the command line. Returns either the text to print, or a configuration to validate or run with. */
 export function readSettings(
   argv: readonly string[],
@@ -156,9 +120,7 @@ export function readSettings(
   return {
     validate: one("validate") === "true",
     config: {
-      endpoints: (many("host").length > 0 ? many("host") : ["unix:///run/skein/docker.sock"]).map((host) =>
-        parseEndpoint(host, tls),
-      ),
+      endpoints: hostsOf(many("host")).map((host) => parseEndpoint(host, tls)),
       group: one("group") ?? "docker",
       dataRoot: absolute("data-root", one("data-root") || "/var/lib/skein"),
       runDir,
@@ -178,6 +140,7 @@ export function readSettings(
       meshRouting: meshRouting(one("mesh-routing")),
       forwardsAll: one("ip-forward-no-drop") === "true",
       vipAtConnect: one("vip-at-connect") === "true",
+      controlPlaneMtu: controlPlaneMtu(one("network-control-plane-mtu")),
       remoteExec: one("no-remote-exec") !== "true",
       registries: parseRules(many("insecure-registry"), many("registry-mirror")),
       transfers: {
@@ -195,12 +158,27 @@ export function readSettings(
       metrics: metrics ? hostAndPort("metrics-addr", metrics) : undefined,
       live: {
         logLevel: one("debug") === "true" ? "debug" : logLevel(one("log-level") || "info"),
+        liveRestore: one("live-restore") === "true",
         proxies: proxiesFrom({ http: one("http-proxy"), https: one("https-proxy"), none: one("no-proxy") }, env),
       },
       fromDocker,
     },
   };
 }
+
+export const SKEIN_HOST = "unix:///run/skein/docker.sock";
+
+/** A bare `unix://` is where clients look by default, which differs between `docker` and `skein`. */
+function hostsOf(given: readonly string[]): string[] {
+  const hosts = given.flatMap((host) => (host === "unix://" ? [SKEIN_HOST, `unix://${DOCKER_SOCKET}`] : host));
+  return hosts.length > 0 ? [...new Set(hosts)] : [SKEIN_HOST];
+}
+
+/** Docker raises a lower value to this one too. */
+const MIN_CONTROL_PLANE_MTU = 500;
+
+const controlPlaneMtu = (text: string | undefined): number =>
+  Math.max(MIN_CONTROL_PLANE_MTU, numberOf("network-control-plane-mtu", text, { min: 1, otherwise: 1500 }));
 
 function addedRuntime([name, text]: [string, string]): OciRuntime {
   if (!text.startsWith("[")) return { name, path: text };

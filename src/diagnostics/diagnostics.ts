@@ -4,6 +4,7 @@ import { createDoctor } from "./doctor/doctor.ts";
 import { SwarmFlowLog } from "./flows/flow-log.ts";
 import { currentFindings } from "./health/health.ts";
 import { hostProblems } from "./health/host-problems.ts";
+import type { HostProblem } from "./health/types.ts";
 import { createViews } from "./inspect/view.ts";
 import { metricsOf } from "./metrics/metrics.ts";
 import { exposition } from "./metrics/text.ts";
@@ -14,7 +15,8 @@ import { WatchHub } from "./watch/watch.ts";
 
 export type Diagnostics = ReturnType<typeof createDiagnostics>;
 
-export function createDiagnostics(ctx: EngineContext) {
+/** `setupProblems` are those of the daemon's settings and units, which only the doctor lists. */
+export function createDiagnostics(ctx: EngineContext, setupProblems: () => HostProblem[] = () => []) {
   const flows = new SwarmFlowLog(ctx);
   const usageHistory = new UsageHistory(ctx.clock, readHost);
   const findings = async () => currentFindings(ctx, await hostProblems(ctx));
@@ -24,7 +26,7 @@ export function createDiagnostics(ctx: EngineContext) {
     flows,
     usageHistory,
     views: createViews(ctx),
-    doctor: createDoctor(ctx),
+    doctor: createDoctor(ctx, setupProblems),
     watch: new WatchHub(ctx, flows),
     /** In the Prometheus text format. */
     metrics: async () => exposition(metricsOf(ctx, await findings())),

@@ -4,12 +4,19 @@ import { statSync } from "node:fs";
 import { join } from "node:path";
 import { conflict, forbidden, invalid, SkeinError } from "../base/errors.ts";
 import { removeTree } from "../base/storage/remove-tree.ts";
+import { providesDockerUnits } from "../daemon/docker-units.ts";
 import { hideFromDockerPaths, isInSharedDirectory, showAtDockerPaths } from "../engine/former-docker-root.ts";
 import { disableCoreDumps } from "../kernel/process/core-dump.ts";
 import { layerSize } from "../runtime/layer-size.ts";
 import { swarmDir } from "./common-steps.ts";
 import { dockerControl, type EngineControl, skeinControl } from "./engines/control.ts";
-import { type DockerInstallation, findDocker, findSkein, type SkeinInstallation } from "./engines/discovery.ts";
+import {
+  type DockerInstallation,
+  findDocker,
+  findSkein,
+  hasSystemd,
+  type SkeinInstallation,
+} from "./engines/discovery.ts";
 import { planFinish } from "./finish.ts";
 import { layerStore } from "./host/docker-root.ts";
 import { copyImagesToSkein } from "./host/images.ts";
@@ -34,6 +41,7 @@ import { convert, type TakeoverContext, undoConversion } from "./steps.ts";
 import { swarmTakeover } from "./swarm/index.ts";
 import { archiveJournal, toDocker } from "./to-docker.ts";
 import { toSkein } from "./to-skein.ts";
+import { provideUnits, withdrawUnits } from "./units.ts";
 
 export interface TakeoverUser extends TakeoverOutput {
   show(report: TakeoverReport): void;
@@ -48,6 +56,8 @@ export interface TakeoverRequest {
   readonly skeindFlags: readonly string[];
   /** The user accepts the findings that need it. */
   readonly accept: boolean;
+  /** For `units`. */
+  readonly remove?: boolean;
   readonly user: TakeoverUser;
 }
 
@@ -61,8 +71,8 @@ function skeinOf({ skeindFlags }: TakeoverRequest): SkeinInstallation {
   return findSkein(skeindFlags);
 }
 
-const enginesOf = (skein: SkeinInstallation, docker: DockerInstallation) => ({
-  skein: skeinControl(skein),
+const enginesOf = (skein: SkeinInstallation, docker: DockerInstallation, conversion?: Conversion) => ({
+  skein: skeinControl(skein, conversion?.hasDockerUnits),
   docker: dockerControl(docker, join(takeoverDir(skein.dataRoot), "dockerd.log")),
 });
 
@@ -168,7 +178,7 @@ async function agree(
     strays: [],
     fromDisk: false,
     units: [],
-    hasDockerUnits: false,
+    hasDockerUnits: hasSystemd() && (report.to === "Skein" || providesDockerUnits()),
     fingerprints: {},
     images: {},
     summary: { readyNodes: [], tasks: [] },
@@ -185,7 +195,7 @@ async function proceed(
 ): Promise<void> {
   const save = () => writeJournal(skein.dataRoot, journal);
   const conversion = journal.back ?? journal.run;
-  const engines = enginesOf(skein, journal.docker);
+  const engines = enginesOf(skein, journal.docker, conversion);
   const ctx: TakeoverContext = { installation: skein, ...engines, journal, conversion, unlockKey, out: user, save };
   const plan = journal.back ? toDocker(ctx) : toSkein(ctx);
   if (conversion.undoing || (command === "back") !== (journal.back !== undefined)) {
@@ -245,6 +255,16 @@ export async function back(request: TakeoverRequest): Promise<void> {
   await proceed("back", skein, journal, survey.unlockKey, request.user);
 }
 
+/** Makes Docker's units and daemon.json stand for Skein on a host that runs it without them, or ends that. */
+export async function units(request: TakeoverRequest): Promise<void> {
+  if (!hasSystemd()) throw invalid("this host does not run systemd");
+  const skein = skeinOf(request);
+  using _lock = lockTakeover(skein.dataRoot);
+  const journal = journalOf(skein);
+  refuseUnfinished(journal);
+  await (request.remove ? withdrawUnits(skein, request.user) : provideUnits(skein, journal, request.user));
+}
+
 /** Removes Docker's files that the takeover has made obsolete. */
 export async function finish(request: TakeoverRequest): Promise<void> {
   const { user } = request;
@@ -279,6 +299,12 @@ export async function finish(request: TakeoverRequest): Promise<void> {
   await list(others);
   for (const { path, reason } of kept) user.say(`keep    ${path}: ${reason}`);
   for (const { object, problem, remedy } of olderClient()) user.say(`${object}: ${problem}; ${remedy}`);
+  const imported = skein.config().fromDocker;
+  if (imported?.taken.length) user.say(`keep    ${imported.path}: Skein reads its settings`);
+  if (skein.isUnit && !providesDockerUnits())
+    user.say(
+      "Removing Docker's packages would stop the units that require docker.service: run skein takeover units first.",
+    );
   if (obsolete.length === 0) return user.say("Nothing is left to remove.");
   await user.confirm("Going back would then have to copy all images and create all containers. Remove these files?");
   // Docker will have none of the images.

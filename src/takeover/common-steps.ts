@@ -5,6 +5,8 @@ import { conflict, messageOf } from "../base/errors.ts";
 import { differences, fingerprintsOf, hostSnapshot } from "./comparison.ts";
 import { waitUntil } from "./engines/client.ts";
 import { type EngineControl, stopSurvivors } from "./engines/control.ts";
+import { startDependents, stopDependents } from "./engines/dependent-control.ts";
+import { planDependents, readDependents } from "./engines/dependents.ts";
 import { isEmpty, isThere, keptDir, move } from "./host/files.ts";
 import { namesIn } from "../base/storage/file.ts";
 import type { LayerLocator } from "./host/layers.ts";
@@ -34,6 +36,9 @@ export function stopSource(
   parts: { volumes: VolumeMove; layers: LayerLocator; lastCall?: () => Promise<unknown> },
 ): TakeoverStep[] {
   const { conversion } = ctx;
+  // The engine may have been in use since the interruption.
+  const isStillUp = async () =>
+    !conversion.done.includes(STOP_ENGINE) && source.isRunning() && (await source.client.ping()) !== undefined;
   return [
     {
       name: "precopy volumes",
@@ -49,11 +54,21 @@ export function stopSource(
       },
     },
     {
+      // Before the containers are recorded, because a unit may remove its own.
+      name: "stop units",
+      title: `Stopping the units that depend on ${source.name}`,
+      isNeeded: ctx.installation.isUnit && !conversion.done.includes(STOP_ENGINE),
+      repeats: isStillUp,
+      run() {
+        conversion.units = planDependents(readDependents(source.name), conversion.units);
+        ctx.save();
+        stopDependents(conversion.units, ctx.out);
+      },
+    },
+    {
       name: STOP_CONTAINERS,
       title: "Stopping containers",
-      // The engine may have been in use since the interruption.
-      repeats: async () =>
-        !conversion.done.includes(STOP_ENGINE) && source.isRunning() && (await source.client.ping()) !== undefined,
+      repeats: isStillUp,
       async run() {
         if (conversion.fromDisk) {
           await source.stop();
@@ -151,6 +166,17 @@ export function bringUp(
     },
   ];
 }
+
+/** Follows the comparison, because a unit may create or replace containers. */
+export const startUnits = (
+  { conversion, installation, out }: TakeoverContext,
+  engine: EngineControl,
+): TakeoverStep => ({
+  name: `${conversion.undoing ? "undo: " : ""}start units`,
+  title: `Starting the units that depend on ${engine.name}`,
+  isNeeded: installation.isUnit,
+  run: () => startDependents(conversion.units, engine.name, out),
+});
 
 /** Reports every difference between the objects before the conversion and now. */
 export function compareObjects(

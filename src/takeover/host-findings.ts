@@ -8,8 +8,9 @@ import { bundledProgram, findProgram } from "../base/process/programs.ts";
 import { spiFixOf } from "../swarm/manager/overlay/encryption.ts";
 import { isBindPath } from "../swarm/storage.ts";
 import type { EngineClient } from "./engines/client.ts";
-import { isMaskable } from "./engines/control.ts";
-import { type DockerInstallation, unitProperty } from "./engines/discovery.ts";
+import { dependentFindings, readDependents } from "./engines/dependents.ts";
+import type { DockerInstallation } from "./engines/discovery.ts";
+import { outdatedUnit } from "./engines/docker-units.ts";
 import { execute } from "./engines/processes.ts";
 import { DROP_IN } from "./engines/unit.ts";
 import { savedRules } from "./host/docker-remains.ts";
@@ -81,20 +82,8 @@ export function hostFindings(
     findings.push(warn("build cache", "it stays behind", "expect the first builds to take longer"));
   }
   if (!docker.isUnit) return findings;
-  const dependents = ["RequiredBy", "BoundBy"].flatMap((name) => unitProperty("docker.service", name).split(" "));
-  for (const unit of dependents.filter((name) => name !== "" && name !== "docker.socket")) {
-    findings.push(warn(unit, "it requires docker.service, and stops with it", "make it require skeind.service"));
-  }
+  findings.push(...dependentFindings(readDependents("Docker"), "Skein"), ...outdatedUnit());
   if (isThere(DROP_IN)) findings.push(refuse(DROP_IN, "the takeover would overwrite it", "rename it"));
-  if (!isMaskable("docker.service")) {
-    findings.push(
-      warn(
-        "docker.service",
-        "it cannot be masked, and starting it would stop Skein",
-        "move its file to /usr/local/lib/systemd/system",
-      ),
-    );
-  }
   return findings;
 }
 

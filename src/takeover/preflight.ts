@@ -8,6 +8,7 @@ import { accountForDocker, accountForObjects, accountForSkein, bindsOf } from ".
 import { copyRemedy, dataRootFindings } from "./data-root.ts";
 import type { EngineClient } from "./engines/client.ts";
 import type { EngineControl } from "./engines/control.ts";
+import { dependentFindings, readDependents } from "./engines/dependents.ts";
 import type { DockerInstallation, SkeinInstallation } from "./engines/discovery.ts";
 import { planUnit, readUnitFacts } from "./engines/unit.ts";
 import { commonFindings, returnFindings, takeoverFindings } from "./findings.ts";
@@ -44,7 +45,7 @@ export interface TakeoverReport {
   /** Bytes, on the file system of `path`. */
   readonly space: { readonly path: string; readonly needed: number; readonly available: number };
   readonly volumes: "moved" | "copied";
-  /** The keys that are added to Skein's configuration file. */
+  /** The keys of Docker's settings that carry over. */
   readonly settings: readonly string[];
   readonly restarts: { readonly containers: readonly string[]; readonly tasks: readonly string[] };
   readonly findings: readonly TakeoverFinding[];
@@ -226,6 +227,7 @@ export async function checkReturn(
     ...stateFindings(inventory),
     ...returnFindings(inventory, journal.run.info),
     ...accountForSkein(engines.skein, docker.root, inventory, mounts),
+    ...(skein.isUnit ? dependentFindings(readDependents("Skein"), "Docker") : []),
   ];
   for (const path of [docker.command[0] ?? "", join(docker.root, "containers")]) {
     if (!existsSync(path))

@@ -1,12 +1,16 @@
-/** Carries Docker's settings, from `daemon.json` and dockerd's flags, over into Skein's configuration file. */
+/** Carries Docker's settings over: Skein's configuration file names `daemon.json`, and gets dockerd's flags and sockets. */
 import { existsSync, readFileSync } from "node:fs";
+import { isAbsolute } from "node:path";
+import { isDeepStrictEqual } from "node:util";
 import { isObject } from "../base/collections/object.ts";
 import { messageOf } from "../base/errors.ts";
 import { isSameFile, readFileIfAny, writeFileAtomic } from "../base/storage/file.ts";
 import { removeTree } from "../base/storage/remove-tree.ts";
 import { decode, fromFile, isFixed, settingNamed, type Values } from "../daemon/config-file.ts";
+import { DOCKER_CONFIG } from "../daemon/docker-units.ts";
 import { fromFlags } from "../daemon/flags.ts";
-import type { DaemonConfig } from "../daemon/settings.ts";
+import { SKEIN_CONFIG } from "../daemon/setting-sources.ts";
+import { type DaemonConfig, SKEIN_HOST } from "../daemon/settings.ts";
 import { DOCKER_SOCKET } from "../daemon/socket-guard.ts";
 import { configOf, type DockerInstallation, type SkeinInstallation } from "./engines/discovery.ts";
 import type { TakeoverJournal } from "./journal.ts";
@@ -15,9 +19,9 @@ import type { TakeoverFinding } from "./swarm/types.ts";
 
 /** Clients depend on these. Docker's other paths stay its own. */
 const sharedPlaces = /^(group|tls.*)$/;
-const SKEIN_HOST = "unix:///run/skein/docker.sock";
 
-const objectOf = (text: string | undefined): Record<string, unknown> => {
+export const textOf = (settings: object): string => `${JSON.stringify(settings, null, 2)}\n`;
+export const objectOf = (text: string | undefined): Record<string, unknown> => {
   const parsed: unknown = JSON.parse(text?.trim() || "{}");
   return isObject(parsed) ? parsed : {};
 };
@@ -50,7 +54,7 @@ export function dockerSettings({
     });
     if (problem) findings.push(refuse("settings", problem.split("\n")[0] ?? "", "restart dockerd without this flag"));
   }
-  const path = flags.get("config-file")?.at(-1) ?? "/etc/docker/daemon.json";
+  const path = flags.get("config-file")?.at(-1) ?? DOCKER_CONFIG;
   let file: Record<string, unknown> = {};
   try {
     const { proxies, ...rest } = objectOf(existsSync(path) ? decode(readFileSync(path), path) : "");
@@ -73,7 +77,7 @@ export const dockerSetting = ({ flags, file }: DockerSettings, name: string): st
 export interface SettingsPlan {
   /** What skeind will run with, without the settings that are refused. */
   readonly config: DaemonConfig;
-  /** The keys that are added to Skein's file. */
+  /** The keys that carry over. */
   readonly added: readonly string[];
   readonly change: TakeoverJournal["settings"];
   readonly findings: readonly TakeoverFinding[];
@@ -145,11 +149,37 @@ export function planSettings(docker: DockerSettings, skein: Skein): SettingsPlan
       warn("settings", `Skein uses its own init instead of ${init}`, `set init-path in ${skein.configFile}`),
     );
   const config = configWith(added);
-  if (added.length === 0) return { config, added, change: undefined, findings };
-  if (isSameFile(docker.path, skein.configFile))
-    findings.push(refuse("settings", `${docker.path} is Docker's`, "give skeind its own file"));
-  const after = `${JSON.stringify({ ...additions, ...objectOf(before) }, null, 2)}\n`;
-  return { config, added, change: { before, after }, findings };
+  const isShared = isSameFile(docker.path, skein.configFile);
+  const imports =
+    !isShared && isAbsolute(docker.path) && (own.get("docker-config")?.at(-1) ?? docker.path) === docker.path;
+  // A copy would outrank later edits of Docker's file.
+  const written = Object.fromEntries(Object.entries(additions).filter(([key]) => !imports || !isImported(key, docker)));
+  if (imports && !own.has("docker-config")) Object.assign(written, importOf(docker.path, skein));
+  if (Object.keys(written).length === 0) return { config, added, change: undefined, findings };
+  if (isShared) findings.push(refuse("settings", `${docker.path} is Docker's`, "give skeind its own file"));
+  return { config, added, change: { before, after: textOf({ ...written, ...objectOf(before) }) }, findings };
+}
+
+/** Whether `docker-config` provides this key, so that Skein's file needs no copy of it. */
+function isImported(key: string, { flags }: Pick<DockerSettings, "flags">): boolean {
+  const setting = settingNamed(key);
+  return setting !== undefined && !setting.place && !flags.has(setting.name);
+}
+
+/** Docker's units imply the usual file. It is named anyway if it exists, so that its settings outlast the units. */
+export const importOf = (path: string, { isUnit, configFile }: Pick<Skein, "isUnit" | "configFile">): object =>
+  isUnit && path === DOCKER_CONFIG && configFile === SKEIN_CONFIG && !existsSync(path) ? {} : { "docker-config": path };
+
+/** The keys of Skein's file, without those that a takeover has copied from `daemon.json` and the user has not changed. */
+export function withoutCopies(
+  text: string | undefined,
+  change: TakeoverJournal["settings"],
+  docker: Pick<DockerSettings, "flags">,
+): Record<string, unknown> {
+  const [before, after] = [objectOf(change?.before), objectOf(change?.after)];
+  const isCopy = (key: string, value: unknown) =>
+    key !== "docker-config" && !(key in before) && isDeepStrictEqual(after[key], value) && isImported(key, docker);
+  return Object.fromEntries(Object.entries(objectOf(text)).filter(([key, value]) => !isCopy(key, value)));
 }
 
 export function applySettings(configFile: string, change: TakeoverJournal["settings"]): void {

@@ -19,6 +19,7 @@ import {
   compareSwarm,
   keptSwarmDir,
   STOP_ENGINE,
+  startUnits,
   stopSource,
   summaryOf,
   swarmDir,
@@ -181,6 +182,7 @@ export function toDocker(ctx: TakeoverContext): ConversionPlan {
       }),
       compareSwarm(ctx, docker),
       compareObjects(ctx, docker),
+      startUnits(ctx, docker),
       {
         name: "clear",
         title: "Removing Skein's copies of the containers and volumes",
@@ -251,6 +253,7 @@ export function toDocker(ctx: TakeoverContext): ConversionPlan {
         },
       },
       ...bringUp(ctx, skein, { idOf: ({ before }) => before.Id }),
+      startUnits(ctx, skein),
     ],
     undone() {
       volumes.removeIncoming();

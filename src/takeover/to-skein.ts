@@ -12,6 +12,7 @@ import {
   compareSwarm,
   keptSwarmDir,
   STOP_ENGINE,
+  startUnits,
   stopSource,
   summaryOf,
   swarmDir,
@@ -124,6 +125,7 @@ export function toSkein(ctx: TakeoverContext): ConversionPlan {
       ...bringUp(ctx, skein, { idOf: ({ before }) => before.Id }),
       compareSwarm(ctx, skein),
       compareObjects(ctx, skein),
+      startUnits(ctx, skein),
       {
         name: "finish",
         title: `This host now runs Skein. Docker's files stay in ${docker.root} until skein takeover finish.`,
@@ -173,6 +175,7 @@ export function toSkein(ctx: TakeoverContext): ConversionPlan {
           );
         },
       }),
+      startUnits(ctx, docker),
     ],
     undone() {
       volumes.removeIncoming();

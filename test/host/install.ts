@@ -134,7 +134,7 @@ test("an upgrade keeps containers running, and a failed one restores the old ver
   assert.match(await one.run("docker version"), /9\.0\.0/);
   assert.equal(await one.run(pid), before);
   const watchdog = "systemctl show --value -p WatchdogUSec skeind";
-  assert.match(await one.run(watchdog), /^(0|infinity)$/, "the restored version may not ping a watchdog");
+  assert.equal(await one.run(watchdog), "5min", "the unit is the restored version's");
   repacked("9.0.2");
   assert.equal((await install(one, "9.0.2")).code, 0);
   assert.match(await one.run("docker version"), /9\.0\.2/);

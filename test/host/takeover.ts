@@ -57,7 +57,7 @@ test("one host: units, sockets and daemon.json, across a power failure and reboo
     `printf '[Unit]\\nRequires=docker.service\\n[Service]\\nExecStart=sleep 1d\\n' >/etc/systemd/system/panel.service; systemctl start panel`,
   );
   const checked = await sh("skein takeover check");
-  assert.match(checked, /warn +panel\.service: it requires docker\.service/);
+  assert.match(checked, /warn +panel\.service: it is stopped first/);
   assert.match(checked, /warn +\S+site\.conf: its setting UMask does not apply/);
   await sh("skein takeover prepare");
 
@@ -68,8 +68,12 @@ test("one host: units, sockets and daemon.json, across a power failure and reboo
   await machine.boot();
   assert.deepEqual(await units(), ["masked", "masked", "disabled"]);
   assert.match(await sh("skein takeover run --yes"), /Continue it\?.*now runs Skein/s);
-  assert.deepEqual(await units(), ["masked", "masked", "enabled"]);
-  assert.deepEqual(JSON.parse(machine.read("etc/skein/skeind.json")), { ...settings, "no-proxy": "one" });
+  assert.deepEqual(await units(), ["enabled", "enabled", "enabled"]);
+  assert.deepEqual(JSON.parse(machine.read("etc/skein/skeind.json")), {
+    "docker-config": "/etc/docker/daemon.json",
+    "no-proxy": "one",
+  });
+  await sh("systemctl is-active panel");
   await assertServes(/skein/i);
   await reboot();
   await assertServes(/skein/i);
@@ -81,7 +85,7 @@ test("one host: units, sockets and daemon.json, across a power failure and reboo
   await assertServes(/skein/i);
 
   await sh("skein takeover back --yes");
-  assert.equal(await sh("systemctl show -P DropInPaths skeind"), "");
+  assert.doesNotMatch(await sh("systemctl show -P DropInPaths skeind"), /\/etc\//);
   assert.deepEqual(await units(), ["enabled", "enabled", "disabled"]);
   await assertServes(/^(?!.*skein)/i);
   await reboot();

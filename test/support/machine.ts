@@ -271,6 +271,12 @@ export class Machine {
     host("cp", from, join(this.root, to));
   }
 
+  /** Adds packages to apt's cache, using this machine's network. */
+  download(...packages: string[]): void {
+    const script = 'mount --bind /etc/resolv.conf "$0/etc/resolv.conf" && chroot "$0" apt-get install -yq -d "$@"';
+    host("unshare", "--mount", "sh", "-c", script, this.root, ...packages);
+  }
+
   read(path: string): string {
     return readFileSync(join(this.root, path), "utf8");
   }

@@ -23,7 +23,16 @@ function run(command: string, ...args: string[]): void {
   if (status !== 0) throw new Error(`${command} ${args.join(" ")}: ${error ?? stderr}`);
 }
 
-const parts = ["bin/node", "bin/skein", "bin/skeind", "dist", "etc", "packaging"];
+const parts = [
+  "bin/docker-unit-hooks",
+  "bin/docker-units",
+  "bin/node",
+  "bin/skein",
+  "bin/skeind",
+  "dist",
+  "etc",
+  "packaging",
+];
 
 type Format = keyof typeof formats | "npm";
 

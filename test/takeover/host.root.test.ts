@@ -170,7 +170,9 @@ for (const variant of dockerVariants.toReversed()) {
       assert.equal(await stat(), files);
       assert.deepEqual(host.holdersOf("data", dataRoot), []);
       assert.equal(await sh(`cat ${stateDir}/docker/skein-takeover/*/volumes/data/_data.copied/table`), "rows\n");
-      assert.deepEqual(JSON.parse(readFileSync(configFile, "utf8")), variant.settings);
+      assert.deepEqual(JSON.parse(readFileSync(configFile, "utf8")), {
+        "docker-config": join(stateDir, "engine.json"),
+      });
       await convert(lab, "host", "back", { skeind });
       await host.assertWeb(5);
       assert.equal(await stat(), files);

@@ -12,11 +12,12 @@ import { oldCopyTotals } from "../../engine/volumes/transfer/old-copies.ts";
 import type { NodeFacts } from "./facts.ts";
 import { hostRequirements } from "./requirements.ts";
 import { hostProblems } from "../health/host-problems.ts";
+import type { HostProblem } from "../health/types.ts";
 
 const DISK_TIMEOUT_MS = 5_000;
 const MAX_LISTED = 16;
 
-export async function collectNodeFacts(ctx: EngineContext): Promise<NodeFacts> {
+export async function collectNodeFacts(ctx: EngineContext, setupProblems: () => HostProblem[]): Promise<NodeFacts> {
   const receivedAt = ctx.clock.now();
   const member = ctx.swarm()?.node.local();
   const local = member?.state === "inactive" ? undefined : member;
@@ -35,7 +36,7 @@ export async function collectNodeFacts(ctx: EngineContext): Promise<NodeFacts> {
     version: VERSION,
     receivedAt,
     host,
-    problems,
+    problems: [...problems, ...setupProblems()],
     disks,
     oldCopies: oldCopyTotals(ctx.paths.volumes),
     managers,

@@ -1,6 +1,7 @@
 /** Makes the report from the facts. Pure. */
 import { shown } from "../../base/text.ts";
 import { hostFindings, distinctFindings } from "../health/findings.ts";
+import { doctorKinds } from "../health/kinds.ts";
 import type { CheckName, Finding } from "../health/types.ts";
 import { checkNames, checkTitles, type DoctorFacts, type UncheckedNode } from "./facts.ts";
 import { checkDisks, checkKernel, checkPackages } from "./host-checks.ts";
@@ -73,7 +74,19 @@ export function reportOf(facts: DoctorFacts): DoctorReport {
     return note ? `${note}: ${shown(nodes.map(({ subject }) => subject.name))}.` : [];
   });
   if (facts.scope === "node") notes.push("Only this node was checked. A manager with quorum checks the whole swarm.");
-  return assemble(facts, outcomes, notes);
+  return assemble(facts, outcomes, [...notes, ...hostAdvice(facts)]);
+}
+
+/** Hosts are usually set up alike, so each note lists all that it concerns. */
+function hostAdvice({ checked }: DoctorFacts): string[] {
+  const advice = checked.flatMap(({ subject, facts: { problems } }) =>
+    problems
+      .filter(({ check, level, code }) => check === "host" && level === "info" && code in doctorKinds)
+      .map(({ text, remedy }) => ({ name: subject.name, note: `${text}. ${remedy}` })),
+  );
+  return [...Map.groupBy(advice, ({ note }) => note)].map(
+    ([note, hosts]) => `${shown(hosts.map(({ name }) => name))}: ${note}`,
+  );
 }
 
 export function assemble(

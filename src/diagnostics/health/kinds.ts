@@ -115,6 +115,18 @@ export const trackedKinds = {
 /** What only `skein doctor` looks for, because it needs probes or is advice. */
 export const doctorKinds = {
   "daemon-down": kind("host", "bad", `Run \`systemctl start skeind\`; if it fails, see ${DAEMON_LOG}.`),
+  "docker-units-missing": kind("host", "info", "Run `skein takeover units`, which first shows what would change."),
+  "docker-setting-excluded": kind("host", "info", "Set them in `/etc/skein/skeind.json` if Skein needs them."),
+  "docker-setting-overridden": kind(
+    "host",
+    "info",
+    "Remove them from `/etc/skein/skeind.json` to use Docker's values.",
+  ),
+  "docker-unit-ignored": kind(
+    "host",
+    "info",
+    "Put flags and proxies in `/etc/skein/skeind.json`, and the rest in `systemctl edit skeind`.",
+  ),
   "node-unchecked": kind("nodes", "warn", "Run `skein doctor` on it."),
   "quorum-lost": kind(
     "quorum",

@@ -11,7 +11,8 @@ import { LOCK, lockDataRoot } from "../../engine/data-root.ts";
 import { holderOf } from "../../kernel/lock.ts";
 import { EngineClient, waitUntil } from "./client.ts";
 import { type DockerInstallation, dockerUnits, SKEIN_UNIT, type SkeinInstallation, unitProperty } from "./discovery.ts";
-import { dockerdOf, execute, processesOf } from "./processes.ts";
+import { installDockerUnits, removeDockerUnits } from "./docker-units.ts";
+import { dockerdOf, processesOf, systemctl } from "./processes.ts";
 
 const START_TIMEOUT_MS = 180_000;
 /** How long a container that outlived its engine may take to exit. */
@@ -31,10 +32,8 @@ export interface EngineControl {
   enable(): void;
 }
 
-const systemctl = (...args: string[]) => execute(["systemctl", "--quiet", ...args]);
 /** systemd cannot mask a unit whose file is where the mask would go. */
-export const isMaskable = (unit: string): boolean =>
-  unitProperty(unit, "FragmentPath") !== `/etc/systemd/system/${unit}`;
+const isMaskable = (unit: string): boolean => unitProperty(unit, "FragmentPath") !== `/etc/systemd/system/${unit}`;
 const loadedUnits = () => dockerUnits.filter((unit) => unitProperty(unit, "LoadState") === "loaded");
 
 export function dockerControl(docker: DockerInstallation, fallbackLog: string): EngineControl {
@@ -80,7 +79,8 @@ export function dockerControl(docker: DockerInstallation, fallbackLog: string): 
   };
 }
 
-export function skeinControl(skein: SkeinInstallation): EngineControl {
+/** With `hasDockerUnits`, Docker's units stand for Skein from its start to its stop. */
+export function skeinControl(skein: SkeinInstallation, hasDockerUnits = false): EngineControl {
   const { dataRoot } = skein;
   const marker = takeoverMarker(dataRoot);
   return {
@@ -96,6 +96,7 @@ export function skeinControl(skein: SkeinInstallation): EngineControl {
     async start() {
       if (existsSync(marker)) await this.stop();
       allowSkein(dataRoot);
+      if (hasDockerUnits) installDockerUnits();
       if (skein.isUnit) return startUnit(SKEIN_UNIT);
       const { runDir } = skein.config();
       makeDirectory(runDir, 0o711);
@@ -105,7 +106,10 @@ export function skeinControl(skein: SkeinInstallation): EngineControl {
     },
     async stop() {
       writeFileAtomic(marker, "");
-      if (skein.isUnit) systemctl("disable", SKEIN_UNIT);
+      if (skein.isUnit) {
+        systemctl("disable", SKEIN_UNIT);
+        removeDockerUnits();
+      }
       const daemon = skeindOf(dataRoot);
       // SIGPWR stops the containers too.
       if (daemon) signal(daemon, "SIGPWR");

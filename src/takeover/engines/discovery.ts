@@ -4,6 +4,7 @@ import { invalid, SkeinError } from "../../base/errors.ts";
 import { bool, type Decoded, list, str, struct } from "../../base/go-json.ts";
 import { realPath } from "../../base/storage/file.ts";
 import { fromFlags } from "../../daemon/flags.ts";
+import { SKEIN_CONFIG } from "../../daemon/setting-sources.ts";
 import { type DaemonConfig, readSettings } from "../../daemon/settings.ts";
 import { engineInfo } from "../inventory.ts";
 import { EngineClient } from "./client.ts";
@@ -14,7 +15,7 @@ export const dockerUnits = ["docker.socket", "docker.service"] as const;
 
 export const hasSystemd = (): boolean => existsSync("/run/systemd/system");
 export const unitProperty = (unit: string, name: string): string =>
-  execute(["systemctl", "show", `--property=${name}`, "--value", unit]).trim();
+  execute(["systemctl", "show", `--property=${name}`, "--value", "--", unit]).trim();
 
 export interface SkeinInstallation {
   /** The arguments of skeind. */
@@ -42,7 +43,7 @@ export function findSkein(given: readonly string[]): SkeinInstallation {
       hint: "append them: -- --data-root /var/lib/skein --config-file /etc/skein/skeind.json",
     });
   }
-  const configFile = values.get("config-file")?.at(-1) ?? "/etc/skein/skeind.json";
+  const configFile = values.get("config-file")?.at(-1) ?? SKEIN_CONFIG;
   const dataRoot = realPath(configOf(flags).dataRoot);
   return { flags, configFile, dataRoot, isUnit, config: () => ({ ...configOf(flags), dataRoot }) };
 }

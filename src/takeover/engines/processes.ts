@@ -16,6 +16,8 @@ export function execute(command: readonly [string, ...string[]], input?: string)
   throw new SkeinError("internal", `${command.join(" ")}: ${stderr?.trim() || error?.message || "failed"}`);
 }
 
+export const systemctl = (...args: string[]): string => execute(["systemctl", "--quiet", ...args]);
+
 /** Reads a NUL-separated list such as `cmdline`. */
 export const wordsOf = (path: string): string[] => readFileSync(path, "utf8").split("\0").slice(0, -1);
 

@@ -2,6 +2,7 @@
 import { basename, dirname } from "node:path";
 import { readFileIfAny, writeFileAtomic } from "../../base/storage/file.ts";
 import { removeTree } from "../../base/storage/remove-tree.ts";
+import { assignmentsIn, unquoted } from "../../daemon/unit-syntax.ts";
 import { confirm, warn } from "../swarm/findings.ts";
 import type { TakeoverFinding } from "../swarm/types.ts";
 import { dockerUnits, SKEIN_UNIT, unitProperty } from "./discovery.ts";
@@ -21,10 +22,10 @@ const isCarried = (key: string): boolean =>
   /^(Condition|Assert|Limit|Memory|CPU|IO|Allowed|Startup)|^(WantsMountsFor|TasksMax|Nice|OOMScoreAdjust|Slice)$/.test(
     key,
   );
-/** The command line and the proxies are converted with the settings. Skein's unit has its own value of the others. */
+/** The command line and the proxies are converted with the settings. ExecStartPost still runs. Skein has its own value of the others. */
 const isCovered = (key: string): boolean =>
   dependencies.includes(key) ||
-  /^(Description|Documentation|ExecStart|ExecReload|Type|Restart|RestartSec|StartLimit.*|Timeout.*|KillMode|Delegate|WantedBy)$/.test(
+  /^(Description|Documentation|ExecStart|ExecStartPost|ExecReload|Type|Restart|RestartSec|StartLimit.*|Timeout.*|KillMode|Delegate|WantedBy)$/.test(
     key,
   );
 const setsOnlyProxies = (value: string): boolean =>
@@ -49,27 +50,16 @@ export function readUnitFacts(): UnitFacts {
   return { docker: wordsOf("docker.service"), skein: wordsOf(SKEIN_UNIT), files };
 }
 
-function* assignmentsIn(text: string): Iterable<{ section: string; key: string; value: string }> {
-  let section = "";
-  for (const line of text
-    .replace(/^\s*[#;].*\n?/gm, "")
-    .replace(/\\\n/g, " ")
-    .split("\n")) {
-    section = /^\s*\[(.*)\]\s*$/.exec(line)?.[1] ?? section;
-    const [, key, value = ""] = /^\s*([\w-]+)\s*=\s*(.*?)\s*$/.exec(line) ?? [];
-    if (key) yield { section, key, value };
-  }
-}
-
-/** systemctl quotes a name that has special characters, such as the `\x2d` of a mount unit. */
-const unquoted = (word: string): string => (word.startsWith('"') ? word.slice(1, -1).replace(/\\(.)/g, "$1") : word);
-
 /** Returns the text of `DROP_IN`, or "" if none is needed, and a finding for each setting that stays behind. Pure. */
 export function planUnit({ docker, skein, files }: UnitFacts): { text: string; findings: TakeoverFinding[] } {
   const lines: Record<string, string[]> = { Unit: [], Service: [] };
   const findings: TakeoverFinding[] = [];
   for (const property of dependencies) {
-    const added = docker(property).filter((name) => !isImplied(name) && !skein(property).includes(name));
+    // docker.service keeps starting the units that follow it.
+    const isFollower = (name: string) => /^(Wants|Requires)$/.test(property) && docker("Before").includes(name);
+    const added = docker(property).filter(
+      (name) => !isImplied(name) && !isFollower(name) && !skein(property).includes(name),
+    );
     const words = property === "RequiresMountsFor" ? added : added.map(unquoted).sort();
     if (words.length > 0) lines.Unit?.push(`${property}=${words.join(" ")}`);
   }

@@ -9,6 +9,7 @@ import { fileURLToPath } from "node:url";
 import { cgroupsFrom } from "../../../src/daemon/cgroups.ts";
 import { decode, fromFile } from "../../../src/daemon/config-file.ts";
 import { fixedSettings } from "../../../src/daemon/docker-settings.ts";
+import { dockerSetupProblems, ignoredKeys } from "../../../src/daemon/docker-setup-problems.ts";
 import { reload } from "../../../src/daemon/reload.ts";
 import { type DaemonConfig, helpText, readSettings } from "../../../src/daemon/settings.ts";
 import { type Setting, settings } from "../../../src/daemon/settings-table.ts";
@@ -227,9 +228,36 @@ test("Docker's file has lower precedence, and its sockets and directories are ig
     path: theirs,
     taken: ["log-opt"],
     left: ["data-root", "host", "tls", "containerd-namespace"],
+    overridden: ["storage-driver", "dns"],
   });
+  assert.deepEqual(
+    dockerSetupProblems(config).map(({ code, text }) => `${code}:${text.split(":")[1]}`),
+    [
+      "docker-setting-excluded: data-root, host, tls, containerd-namespace",
+      "docker-setting-overridden: storage-driver, dns",
+    ],
+  );
   assert.throws(() => configOf("--docker-config", theirs), /zfs.*\nSet it in skeind.json to override/);
   assert.throws(() => configOf("--docker-config", join(dir, "none.json")), /no such file/);
+});
+
+test("a drop-in's settings for dockerd are ignored, unless Skein's unit repeats them", () => {
+  const text = "[Service]\nEnvironment=A=b\nExecStart=\nExecStartPost=true\nLimitNOFILE=9\nLimitCORE=0\n";
+  assert.deepEqual(ignoredKeys(text, "[Service]\nLimitNOFILE=9\nLimitCORE=1\n"), ["Environment", "LimitCORE"]);
+});
+
+test("a bare unix:// is the default socket of both clients", () => {
+  const paths = ["/run/skein/docker.sock", "/run/docker.sock"];
+  assert.deepEqual(
+    configOf("-H", "unix://", "-H", "unix:///run/docker.sock").endpoints,
+    paths.map((path) => ({ kind: "unix", path })),
+  );
+});
+
+test("network-control-plane-mtu has Docker's default and minimum", () => {
+  const mtuOf = (given: unknown) => withFile({ "network-control-plane-mtu": given }).controlPlaneMtu;
+  assert.deepEqual([0, 100, 1350].map(mtuOf), [1500, 500, 1350]);
+  assert.throws(() => mtuOf("big"), /network-control-plane-mtu must be a whole number/);
 });
 
 test("the cgroup driver is cgroupfs, or systemd if that is the init system", () => {

@@ -4,8 +4,10 @@ import { mkdtempDisposableSync, readFileSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { type TestContext, test } from "node:test";
+import { configOf, dockerInstallation } from "../../../src/takeover/engines/discovery.ts";
 import { planUnit } from "../../../src/takeover/engines/unit.ts";
 import { dockerSettings, planSettings } from "../../../src/takeover/settings.ts";
+import { planImport } from "../../../src/takeover/units.ts";
 
 function host(t: TestContext, own = "{}") {
   const dir = mkdtempDisposableSync(join(tmpdir(), "skein-takeover-"));
@@ -21,18 +23,17 @@ function host(t: TestContext, own = "{}") {
     });
     return planSettings(docker, { flags: ["--config-file", configFile], configFile, dataRoot: dir.path, isUnit: true });
   };
-  return { configFile, plan };
+  return { configFile, daemonJson, plan };
 }
 
-test("Docker's settings are added to Skein's, without its directories", (t) => {
-  const { configFile, plan } = host(t, '{"mtu":1400}');
+test("Skein's file names daemon.json, and gets dockerd's flags and sockets, but not its directories", (t) => {
+  const { configFile, daemonJson, plan } = host(t, '{"mtu":1400}');
   const file = { "data-root": "/docker", mtu: 9000, "log-opts": { "max-size": "1m" }, proxies: { "no-proxy": "a" } };
   const flags = ["-H", "fd://", "-H", "tcp://127.0.0.1:2376", "--tlsverify", "--containerd=/c.sock", "--label=a=b"];
   const { change, config, findings } = plan(file, ...flags);
   assert.deepEqual(JSON.parse(change?.after ?? ""), {
     mtu: 1400,
-    "log-opts": { "max-size": "1m" },
-    "no-proxy": "a",
+    "docker-config": daemonJson,
     tlsverify: true,
     label: ["a=b"],
     hosts: ["unix:///run/skein/docker.sock", "tcp://127.0.0.1:2376"],
@@ -40,7 +41,32 @@ test("Docker's settings are added to Skein's, without its directories", (t) => {
   assert.deepEqual([config.labels, config.containerd, findings], [["a=b"], undefined, []]);
   assert.equal(readFileSync(configFile, "utf8"), '{"mtu":1400}');
   assert.deepEqual(plan({ features: { "containerd-snapshotter": true } }).added, ["features"]);
-  assert.equal(plan({}, "-H", "fd://").change, undefined);
+  assert.deepEqual(JSON.parse(plan({}, "-H", "fd://").change?.after ?? ""), { "docker-config": daemonJson, mtu: 1400 });
+});
+
+test("daemon.json is copied if Skein's file declines to import it", (t) => {
+  const { change } = host(t, '{"docker-config":""}').plan({ mtu: 1400 });
+  assert.deepEqual(JSON.parse(change?.after ?? ""), { "docker-config": "", mtu: 1400 });
+});
+
+test("a host whose takeover copied daemon.json loses only the unchanged copies, and sees what that changes", (t) => {
+  const copied = { labels: ["a=1"], mtu: 1400, icc: false, dns: ["192.0.2.1"], group: "staff", debug: true };
+  const { configFile, daemonJson } = host(t, JSON.stringify({ ...copied, mtu: 1300 }));
+  const docker = dockerInstallation({ command: ["dockerd", "--config-file", daemonJson, "--dns=192.0.2.1"] }, "");
+  const journal = { docker, settings: { before: '{"debug":true}', after: JSON.stringify(copied) } };
+  const plan = (file: object) => {
+    writeFileSync(daemonJson, JSON.stringify(file));
+    return planImport({ flags: ["--config-file", configFile], configFile, isUnit: true }, journal);
+  };
+  const { change, removed, differences } = plan({ labels: ["a=2"], mtu: 1400, "http-proxy": "http://me:secret@proxy" });
+  assert.deepEqual(removed, ["labels", "icc"]);
+  assert.deepEqual(Object.keys(JSON.parse(change?.after ?? "")), ["docker-config", "mtu", "dns", "group", "debug"]);
+  assert.deepEqual(differences, [
+    "label: a=1 -> a=2",
+    "icc: false -> (not set)",
+    "http-proxy: (not set) -> http://xxxxx:xxxxx@proxy",
+  ]);
+  assert.throws(() => plan({ iptables: false }), /iptables "false" is not supported/);
 });
 
 test("the defaults of Docker 20.10 to 29 are no obstacle, and its newer settings are honoured", (t) => {
@@ -75,7 +101,7 @@ test("all refused settings are reported at once, and following their remedies en
     hosts: ["tcp://127.0.0.1:2375"],
     runtimes: { kata: { runtimeType: "io.containerd.kata.v2" } },
     builder: { gc: { policy: [{ all: true }] } },
-    "network-control-plane-mtu": 1200,
+    "network-diagnostic-port": 2000,
     "default-runtime": "missing",
   };
   const { findings, added } = plan({ ...file, mtu: 1400 });
@@ -83,7 +109,12 @@ test("all refused settings are reported at once, and following their remedies en
   const lines = findings.map(({ remedy }) => /set (".*) in /.exec(remedy)?.[1]);
   writeFileSync(configFile, `{${lines.join()}}`);
   assert.deepEqual(Object.keys(JSON.parse(readFileSync(configFile, "utf8"))).sort(), Object.keys(file).sort());
-  assert.deepEqual(plan(file).findings, []);
+  const { findings: left, change } = plan(file);
+  assert.deepEqual(left, []);
+  const remedied = readFileSync(configFile);
+  writeFileSync(configFile, change?.after ?? "");
+  assert.ok(configOf(["--config-file", configFile]).fromDocker, "skeind starts with both files");
+  writeFileSync(configFile, remedied);
   const unknown = plan({ "of-docker-30": 1 }, "--first", "--second=1").findings;
   assert.deepEqual(
     unknown.map(({ problem, remedy }) => `${/--\w+|of-docker-30/.exec(problem)}: ${remedy.split(" /")[0]}`),

@@ -1,0 +1,17 @@
+/** The syntax of systemd's unit files, and of the values that `systemctl show` prints. Pure. */
+
+export function* assignmentsIn(text: string): Iterable<{ section: string; key: string; value: string }> {
+  let section = "";
+  for (const line of text
+    .replace(/^\s*[#;].*\n?/gm, "")
+    .replace(/\\\n/g, " ")
+    .split("\n")) {
+    section = /^\s*\[(.*)\]\s*$/.exec(line)?.[1] ?? section;
+    const [, key, value = ""] = /^\s*([\w-]+)\s*=\s*(.*?)\s*$/.exec(line) ?? [];
+    if (key) yield { section, key, value };
+  }
+}
+
+/** systemctl quotes a name that has special characters, such as the `\x2d` of a mount unit. */
+export const unquoted = (word: string): string =>
+  word.startsWith('"') ? word.slice(1, -1).replace(/\\(.)/g, "$1") : word;

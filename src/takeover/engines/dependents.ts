@@ -1,0 +1,102 @@
+/** Finds the systemd units that depend on the engine, and decides what a conversion does with each. Changes nothing. */
+import { join } from "node:path";
+import { packageRoot } from "../../base/installation.ts";
+import { readText } from "../../base/storage/file.ts";
+import { assignmentsIn, unquoted } from "../../daemon/unit-syntax.ts";
+import type { DependentUnit } from "../journal.ts";
+import { confirm, refuse, warn } from "../swarm/findings.ts";
+import type { TakeoverFinding } from "../swarm/types.ts";
+import type { EngineControl } from "./control.ts";
+import { dockerUnits, SKEIN_UNIT } from "./discovery.ts";
+import { execute, systemctl } from "./processes.ts";
+
+const engineUnits: readonly string[] = [...dockerUnits, SKEIN_UNIT];
+
+/** Returns the words in some of a unit's properties. */
+type UnitProperties = (...names: string[]) => string[];
+
+export interface DependentFacts {
+  readonly name: string;
+  /** systemd stops it with the engine. */
+  readonly isBound: boolean;
+  readonly runsThisCommand: boolean;
+  readonly properties: UnitProperties;
+}
+
+/** Parses the output of `systemctl show`. */
+export function propertiesIn(shown: string): UnitProperties {
+  const all = [...assignmentsIn(shown)];
+  return (...names) =>
+    all.flatMap(({ key, value }) => (names.includes(key) ? value.split(" ").filter(Boolean).map(unquoted) : []));
+}
+
+export const propertiesOf = (...units: string[]): UnitProperties => propertiesIn(systemctl("show", "--", ...units));
+
+export function readDependents(engine: EngineControl["name"]): DependentFacts[] {
+  const own = engine === "Docker" ? dockerUnits : engineUnits;
+  const bound = execute([join(packageRoot, "bin/docker-unit-hooks"), "dependents", ...own]).split("\n");
+  const loose = propertiesOf(...own)("Wants", "WantedBy", "Before").filter((name) => name.endsWith(".service"));
+  const cgroups = readText("/proc/self/cgroup").split(/[/\n]/);
+  return [...new Set([...bound, ...loose])]
+    .filter((name) => name !== "" && !engineUnits.includes(name) && !name.endsWith(".scope"))
+    .sort()
+    .map((name) => ({
+      name,
+      isBound: bound.includes(name),
+      runsThisCommand: cgroups.includes(name),
+      properties: propertiesOf(name),
+    }));
+}
+
+export const pullsIn = (properties: UnitProperties, units: readonly string[]): boolean =>
+  properties("Requires", "Requisite", "BindsTo", "Wants").some((unit) => units.includes(unit));
+
+function planOne({ name, isBound, properties }: DependentFacts): DependentUnit {
+  const is = (property: string, ...values: readonly string[]) =>
+    properties(property).some((one) => values.includes(one));
+  const wasActivating = is("ActiveState", "activating");
+  const isActive = is("ActiveState", "active", "reloading");
+  // The engine needs it, as it does containerd or a firewall.
+  if (is("Before", ...engineUnits))
+    return { name, stops: false, isHeld: false, starts: isBound && (isActive || wasActivating), wasActivating };
+  const usesDocker = properties("ExecStart").some((word) => /(^|[/=])docker(-compose)?$/.test(word));
+  // A client in the foreground exits with its containers, and its unit may then remove or restart them.
+  const stops = isBound || (usesDocker && (wasActivating || is("SubState", "running")));
+  const startsWithEngine = is("WantedBy", ...engineUnits);
+  // It runs after each start of the engine, and is inactive in between.
+  const isHook = startsWithEngine && is("Type", "oneshot") && is("RemainAfterExit", "no");
+  const isHeld = name.endsWith(".service") && (stops || startsWithEngine || usesDocker);
+  return { name, stops, isHeld, starts: isActive || isHook || (stops && wasActivating), wasActivating };
+}
+
+/** `earlier` is the plan of an interrupted attempt, which may have stopped the units. Pure. */
+export function planDependents(
+  facts: readonly DependentFacts[],
+  earlier: readonly DependentUnit[] = [],
+): DependentUnit[] {
+  const planned = new Map(earlier.map((unit) => [unit.name, unit]));
+  for (const unit of facts.filter(({ properties }) => properties("LoadState")[0] === "loaded").map(planOne)) {
+    if (!planned.get(unit.name)?.starts && (unit.stops || unit.isHeld || unit.starts)) planned.set(unit.name, unit);
+  }
+  return [...planned.values()];
+}
+
+/** Pure. */
+export function dependentFindings(facts: readonly DependentFacts[], target: EngineControl["name"]): TakeoverFinding[] {
+  return facts.flatMap((one) => {
+    const { name, properties } = one;
+    const { stops, starts } = planOne(one);
+    const useService = "make it depend on docker.service instead";
+    if (stops && one.runsThisCommand)
+      return refuse(name, "it stops with the engine, and would end this command", "run the command from a login shell");
+    if (target === "Docker" && pullsIn(properties, [SKEIN_UNIT]))
+      return confirm(name, `it depends on ${SKEIN_UNIT}, so its next start would stop Docker`, useService);
+    if (target === "Skein" && properties("BindsTo", "Requisite").includes("docker.socket"))
+      return confirm(name, "it cannot run unless docker.socket is active, which it never is with Skein", useService);
+    if (!stops || !starts) return [];
+    if (properties("Transient")[0] === "yes")
+      return confirm(name, "it stops with the engine, and systemd then forgets it", "run it again afterwards");
+    const problem = "it is stopped first and started again afterwards; containers that it removes do not carry over";
+    return warn(name, problem, "none is needed");
+  });
+}
