@@ -20,6 +20,8 @@ export interface RequestedChange {
   readonly loses?: readonly string[];
   /** Text that the user must type to confirm a removal. */
   readonly confirm?: string;
+  /** The edits come from a form that has been closed, so only this dialog has them. */
+  readonly isFromForm?: boolean;
   /** Called after the change was applied. */
   readonly done?: () => void;
 }
@@ -72,7 +74,7 @@ export function Change({ wish, close }: { readonly wish: RequestedChange; readon
   };
   const isReady = isRemoval ? !confirm || typed === confirm : plan !== undefined;
   return (
-    <Dialog label={title} className="change" close={close}>
+    <Dialog label={title} className="change" hasEdits={wish.isFromForm ?? false} close={close}>
       <form
         onSubmit={(event) => {
           event.preventDefault();

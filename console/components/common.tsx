@@ -169,15 +169,25 @@ function Rows<T>({ rows, row }: { readonly rows: readonly T[]; readonly row: (on
   );
 }
 
-/** A native modal dialog that is open while it is mounted. */
+/** The dialog element is also the target of events on its own padding and scroll bar. */
+function isOnBackdrop({ target, clientX: x, clientY: y }: MouseEvent): boolean {
+  if (!(target instanceof HTMLDialogElement)) return false;
+  const { left, right, top, bottom } = target.getBoundingClientRect();
+  return x < left || x > right || y < top || y > bottom;
+}
+
+/** A native modal dialog that is open while it is mounted. Escape and a click outside ask before they discard input. */
 export function Dialog({
   label,
   className = "",
+  hasEdits,
   close,
   children,
 }: {
   readonly label: string;
   readonly className?: string;
+  /** Whether closing would lose the user's work. By default it would once a field has changed. */
+  readonly hasEdits?: boolean;
   readonly close: () => void;
   readonly children: ComponentChildren;
 }) {
@@ -193,13 +203,34 @@ export function Dialog({
       dialog?.close();
     };
   }, []);
+  const hasInput = useRef(false);
+  const noteInput = () => {
+    hasInput.current = true;
+  };
+  // A selection that is dragged out of the dialog ends with a click on the backdrop too.
+  const beganOnBackdrop = useRef(false);
+  const dismiss = () => {
+    if (!(hasEdits ?? hasInput.current) || confirm("Discard your changes?")) close();
+    else if (!ref.current?.open) ref.current?.showModal();
+  };
   return (
     <dialog
       ref={ref}
       class={className}
       aria-label={label}
-      onClose={() => isMounted.current && close()}
-      onClick={(event) => event.target === ref.current && close()}
+      onInput={noteInput}
+      onDrop={noteInput}
+      onCancel={(event) => {
+        // A repeated Escape is not cancelable and closes the element. Nor is the event of a file picker.
+        if (!event.cancelable) return;
+        event.preventDefault();
+        dismiss();
+      }}
+      onClose={() => isMounted.current && dismiss()}
+      onPointerDown={(event) => {
+        beganOnBackdrop.current = isOnBackdrop(event);
+      }}
+      onClick={(event) => beganOnBackdrop.current && isOnBackdrop(event) && dismiss()}
       onKeyDown={(event) => event.stopPropagation()}
     >
       {children}

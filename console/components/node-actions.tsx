@@ -26,7 +26,7 @@ export function NodeLabels({
   const run = async () => {
     const edits = editsBetween(before, parseLabels(text, before), ["Labels"]);
     if (edits.length === 0) throw new Error("No changes to apply.");
-    next({ kind: "nodes", id: node.id, act: "edit", title, edits, command: "" });
+    next({ kind: "nodes", id: node.id, act: "edit", title, edits, command: "", isFromForm: true });
   };
   return (
     <Action title={title} verb="Preview changes" run={run} close={close}>

@@ -97,6 +97,7 @@ export function ServiceButtons({ service }: { readonly service: ServiceRow }) {
               title: `Change ${name}`,
               command: "",
               edits: editsBetween(spec, after),
+              isFromForm: true,
             });
           }}
         />

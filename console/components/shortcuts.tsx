@@ -130,7 +130,7 @@ function Finder({ close }: { readonly close: () => void }) {
     navigate(at);
   };
   return (
-    <Dialog label="Jump" className="jump" close={close}>
+    <Dialog label="Jump" className="jump" hasEdits={false} close={close}>
       <input
         aria-label="Name of a service, node or network"
         placeholder="Search services, nodes and networks"

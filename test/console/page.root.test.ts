@@ -373,6 +373,37 @@ test("a Compose file is previewed before it is deployed; removing a published se
   await eventually("it is gone", async () => (await lab.try("manager", "service", "inspect", "shop_door")).code !== 0);
 });
 
+test("an edit survives a selection that ends outside its dialog; Escape and a click outside ask first", async () => {
+  await using tab = await browser.context.newPage();
+  let [questions, discards] = [0, false];
+  tab.on("dialog", (question) => void (discards ? question.accept() : question.dismiss()).then(() => questions++));
+  await tab.goto(at(changing, "/stacks"));
+  const open = tab.getByRole("button", { name: "Deploy a Compose file …" });
+  const file = tab.getByRole("dialog").getByLabel("Compose file", { exact: true });
+  await open.click();
+  await file.waitFor();
+  await tab.mouse.click(2, 2);
+  await file.waitFor({ state: "detached" });
+
+  await open.click();
+  await file.fill("an hour of work");
+  await file.hover();
+  await tab.mouse.down();
+  await tab.mouse.move(2, 2);
+  await tab.mouse.up();
+  assert.equal(await file.inputValue(), "an hour of work");
+  assert.equal(questions, 0);
+  // The browser lets a page cancel only some of a series of Escapes.
+  for (let n = 1; n <= 4; n++) {
+    await (n === 1 ? tab.mouse.click(2, 2) : tab.keyboard.press("Escape"));
+    await eventually("the page asks", () => questions === n);
+    assert.equal(await file.inputValue(), "an hour of work");
+  }
+  discards = true;
+  await tab.keyboard.press("Escape");
+  await file.waitFor({ state: "detached" });
+});
+
 test("a read-only console offers no changes and rejects them", async () => {
   const other = await browser.context.newPage();
   await other.goto(readOnly.link());
