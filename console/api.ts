@@ -47,13 +47,24 @@ async function fetchJson(path: string, body: unknown) {
   return { ok, status, answer: (await response.json()) as unknown };
 }
 
+/** Calls `retry` when a request that failed with this error may succeed. Returns a function that cancels that. */
+export function whenWorthRetrying(error: unknown, retry: () => void): () => void {
+  // Browsers abort requests when a network interface changes, even though the WebSocket stays open.
+  const timer = setTimeout(() => error instanceof ConnectionLost && connection.state === "open" && retry(), RETRY_MS);
+  const stopListening = onOpen(retry);
+  return () => {
+    clearTimeout(timer);
+    stopListening();
+  };
+}
+
 export interface Loadable<T> {
   readonly value: T | undefined;
   readonly error: string;
 }
 
 /**
- * Fetches `path`, and refetches when `when` changes or if the request was lost. The previous value is
+ * Fetches `path`, and refetches when `when` changes or after an outage that made it fail. The previous value is
  * retained meanwhile. An empty path fetches nothing.
  */
 export function useApi<T>(path: string, when: unknown = 0): Loadable<T> {
@@ -68,14 +79,7 @@ export function useApi<T>(path: string, when: unknown = 0): Loadable<T> {
       (error: Error) => {
         if (!current) return;
         set((known) => ({ ...known, error: error.message }));
-        if (!(error instanceof ConnectionLost)) return;
-        // Browsers abort requests when a network interface changes, even though the WebSocket stays open.
-        const timer = setTimeout(() => connection.state === "open" && refetch(), RETRY_MS);
-        const stopListening = onOpen(() => refetch());
-        forget = () => {
-          clearTimeout(timer);
-          stopListening();
-        };
+        forget = whenWorthRetrying(error, () => refetch());
       },
     );
     return () => {

@@ -15,6 +15,9 @@ export function ago(ms: number): string {
   return seconds < 48 * 3600 ? `${Math.floor(seconds / 3600)} h` : `${Math.floor(seconds / 86_400)} d`;
 }
 
+/** Formats the local time as "14:05:09". */
+export const clock = (time: number): string => new Date(time).toTimeString().slice(0, 8);
+
 export function bytes(n: number): string {
   const units = ["B", "KiB", "MiB", "GiB", "TiB"];
   let at = 0;

@@ -13,3 +13,19 @@ export function add(lines: LogRow[], fresh: readonly LogRow[], max = MAX_LINES):
   }
   if (lines.length > max) lines.splice(0, lines.length - max);
 }
+
+/** A resumed stream starts this long before the newest line, because the nodes' clocks and delays differ. */
+const OVERLAP_MS = 30_000;
+
+/** Where an interrupted stream continues, as a Unix time, and a filter that drops the lines that it repeats. */
+export function resumption(lines: readonly LogRow[]): { since: number | undefined; isNew: (row: LogRow) => boolean } {
+  const newest = lines.at(-1);
+  if (!newest) return { since: undefined, isNew: () => true };
+  const since = Math.floor((newest.time - OVERLAP_MS) / 1000);
+  const keyOf = ({ time, task, stream, line }: LogRow) => `${time} ${task} ${stream} ${line}`;
+  const known = Map.groupBy(
+    lines.filter(({ time }) => time >= since * 1000),
+    keyOf,
+  );
+  return { since, isNew: (row) => known.get(keyOf(row))?.pop() === undefined };
+}

@@ -19,7 +19,7 @@ import { StackPage, StacksPage } from "./pages/stacks.tsx";
 import { ImagesPage, VolumesPage } from "./pages/storage.tsx";
 import { Help, Jump } from "./components/shortcuts.tsx";
 import { SignIn } from "./components/sign-in.tsx";
-import { Ago } from "./components/common.tsx";
+import { clock } from "./format.ts";
 import { Drawer } from "./components/terminals.tsx";
 import { navigate, type PageLocation, useLocation } from "./router.ts";
 import { useAbout, usePermission } from "./capabilities.ts";
@@ -103,7 +103,7 @@ function Frame() {
           {link.state === "lost" && "No connection: "}
           {link.state === "lost" && (
             <>
-              {link.why}. Showing data from <Ago at={link.since} /> ago.
+              {link.why}. Showing data from {clock(link.since)}.
             </>
           )}
         </div>

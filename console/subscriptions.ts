@@ -51,7 +51,7 @@ let hasReceived = false;
 let hasHeartbeat = false;
 
 const opened = new Set<() => void>();
-/** Calls the listener on every reconnect. Returns a function that unregisters it. */
+/** Calls the listener on every reconnect, to the console or to its engine. Returns a function that unregisters it. */
 export function onOpen(listener: () => void): () => void {
   opened.add(listener);
   return () => void opened.delete(listener);
@@ -130,6 +130,8 @@ export interface ChannelMessage {
   readonly output?: string;
   /** Set when the channel has closed: the reason, or "" for a normal end. */
   readonly end?: string;
+  /** Set with `end` if the engine was unavailable, so that opening the channel again may succeed. */
+  readonly lost?: true;
 }
 
 interface OpenChannel {
@@ -147,6 +149,7 @@ export function openChannel(channel: string, open: OpenChannel["open"], onMessag
   send({ channel, ...open() });
   return {
     say: (message: Readonly<Record<string, unknown>>) => send({ channel, ...message }),
+    reopen: () => send({ channel, ...open() }),
     close: () => {
       if (channels.get(channel) !== mine) return;
       channels.delete(channel);
@@ -166,7 +169,10 @@ function onMessage(line: WatchLine & { readonly lost?: string; readonly refused?
     setStatus("lost", line.lost);
     return;
   }
-  setStatus("open");
+  if (connection.state === "lost" && line.all) {
+    setStatus("open");
+    for (const listener of opened) listener();
+  }
   if (line.refused !== undefined) Object.assign(table, { refused: line.refused, ready: true });
   if (line.all) {
     const known = table.rows;

@@ -2,8 +2,8 @@
 import { useEffect, useState } from "preact/hooks";
 import type { DoctorReport } from "../../src/diagnostics/doctor/types.ts";
 import type { Finding } from "../../src/diagnostics/health/types.ts";
-import { apiRequest } from "../api.ts";
-import { byName, count, reasonIn } from "../format.ts";
+import { apiRequest, whenWorthRetrying } from "../api.ts";
+import { byName, count } from "../format.ts";
 import { nodeAt, serviceAt } from "../router.ts";
 import { Ago, Reason } from "./common.tsx";
 import { WithCode } from "./with-code.tsx";
@@ -15,7 +15,7 @@ const RERUN_MS = 300_000;
 interface DoctorRun {
   readonly at: number;
   readonly report?: DoctorReport;
-  readonly error?: string;
+  readonly error?: Error;
 }
 
 let latest: DoctorRun | undefined;
@@ -31,13 +31,13 @@ export function mergeFindings(live: readonly Finding[], report: DoctorReport | u
 }
 
 export function useDoctor() {
-  const [result, setResult] = useState(latest && Date.now() - latest.at < FRESH_MS ? latest : undefined);
+  const [result, setResult] = useState(latest?.report && Date.now() - latest.at < FRESH_MS ? latest : undefined);
   const [busy, setBusy] = useState(false);
   const run = async () => {
     setBusy(true);
     latest = await apiRequest<DoctorReport>("/api/doctor").then(
       (report) => ({ at: Date.now(), report }),
-      (reason) => ({ at: Date.now(), error: reasonIn(reason) }),
+      (error: Error) => ({ at: Date.now(), error }),
     );
     setResult(latest);
     setBusy(false);
@@ -47,6 +47,7 @@ export function useDoctor() {
     const timer = setInterval(() => document.hidden || void run(), RERUN_MS);
     return () => clearInterval(timer);
   }, []);
+  useEffect(() => result?.error && whenWorthRetrying(result.error, () => void run()), [result]);
   return { result, busy, run };
 }
 
@@ -111,7 +112,7 @@ export function DoctorChecks({ doctor: { result, busy, run } }: { readonly docto
           {busy ? "Checking …" : "Check again"}
         </button>
       </div>
-      {result?.error && <p class="warn">The checks did not run: {result.error}</p>}
+      {result?.error && <p class="warn">The checks did not run: {result.error.message}</p>}
       <ul class="lines checks">
         {checks.map(({ check, title, status, detail }) => (
           <li key={check}>

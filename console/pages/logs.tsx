@@ -3,10 +3,10 @@
  */
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import type { LogRow } from "../../src/diagnostics/inspect/types.ts";
-import { openChannel, useTopic } from "../subscriptions.ts";
+import { useTopic } from "../subscriptions.ts";
 import { choose, useLocation } from "../router.ts";
-import { add } from "../log-buffer.ts";
-import { count } from "../format.ts";
+import { followLogs } from "../log-stream.ts";
+import { clock, count } from "../format.ts";
 
 const LINE = 18;
 /** The number of lines rendered above and below the viewport. */
@@ -108,8 +108,6 @@ export function LogsPage() {
   );
 }
 
-let opened = 0;
-
 function Lines({
   services,
   nodes,
@@ -138,31 +136,18 @@ function Lines({
   };
   useEffect(() => {
     let drawing = false;
-    const channel = openChannel(
-      `logs-${++opened}`,
-      () => {
-        // After a reconnect the server sends all lines again.
-        lines.current.all = [];
-        return { open: "logs", service: services, node: nodes, ...container, search, tail: search ? "all" : TAIL };
-      },
-      ({ end, lines: given }) => {
-        if (end) setNotes((known) => [...known, end]);
-        const rows = (given ?? []) as readonly (LogRow | { readonly warning: string })[];
-        const warnings = rows.flatMap((row) => ("warning" in row ? [row.warning] : []));
-        if (warnings.length > 0) setNotes((known) => [...known, ...warnings]);
-        const fresh = rows.filter((row): row is LogRow => "line" in row);
-        add(lines.current.all, fresh);
-        lines.current.fresh += fresh.length;
-        if (drawing) return;
-        drawing = true;
-        requestAnimationFrame(() => {
-          drawing = false;
-          if (follows.current) catchUp();
-          else draw((n) => n + 1);
-        });
-      },
-    );
-    return () => channel.close();
+    const request = { service: services, node: nodes, ...container, search, tail: search ? "all" : TAIL };
+    return followLogs(request, lines.current.all, (added, warnings) => {
+      setNotes(warnings);
+      lines.current.fresh += added;
+      if (drawing) return;
+      drawing = true;
+      requestAnimationFrame(() => {
+        drawing = false;
+        if (follows.current) catchUp();
+        else draw((n) => n + 1);
+      });
+    });
   }, []);
   useLayoutEffect(() => {
     const { current } = box;
@@ -244,9 +229,6 @@ function Lines({
     </>
   );
 }
-
-/** Formats the local time as "14:05:09". */
-const clock = (time: number) => new Date(time).toTimeString().slice(0, 8);
 
 /** Strips ANSI escape sequences. */
 // biome-ignore lint/suspicious/noControlCharactersInRegex: the pattern must match ESC

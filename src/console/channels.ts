@@ -1,6 +1,6 @@
 /** Multiplexes log streams and terminals over a tab's WebSocket. The page chooses each channel's name. */
 import type { Clock } from "../base/time/clock.ts";
-import { invalid, messageOf } from "../base/errors.ts";
+import { invalid, messageOf, SkeinError } from "../base/errors.ts";
 import { lines, type EngineAddress } from "../base/engine-client.ts";
 import { containerLines } from "./container-logs.ts";
 import type { ConsoleUser, Role } from "./roles.ts";
@@ -89,7 +89,8 @@ export class Channels {
       } else throw invalid("open: expected logs or terminal");
       if (!stop.signal.aborted) send({ channel, end: "" });
     } catch (error) {
-      if (!stop.signal.aborted) send({ channel, end: messageOf(error) });
+      const isRefused = error instanceof SkeinError && !["unavailable", "internal"].includes(error.code);
+      if (!stop.signal.aborted) send({ channel, end: messageOf(error), ...(!isRefused && { lost: true }) });
     } finally {
       if (this.#open.get(channel) === stop) {
         this.#open.delete(channel);
@@ -132,6 +133,7 @@ export class Channels {
         node: text(message.host),
         search,
         tail,
+        since: text(message.since),
         follow,
       };
       return containerLines(address, request, signal);

@@ -45,12 +45,15 @@ interface LogRequest {
   readonly node: string;
   readonly search: string;
   readonly tail: string;
+  /** A Unix time, or "". */
+  readonly since: string;
   readonly follow: boolean;
 }
 
 export async function* containerLines(target: EngineAddress, request: LogRequest, signal: AbortSignal) {
   const { container, follow, name, node, search, tail } = request;
   const query = new URLSearchParams({ stdout: "1", stderr: "1", timestamps: "1", follow: follow ? "1" : "0", tail });
+  if (request.since) query.set("since", request.since);
   const path = `/containers/${encodeURIComponent(container)}/logs?${query}`;
   const response = await send(target, { path, signal });
   const cutter = new OutputCutter(String(response.headers["content-type"]).includes("multiplexed"));

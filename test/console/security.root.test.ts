@@ -192,3 +192,28 @@ test("tabs share a session, and reconnect with the next link after a restart wit
   await one.close();
   await two.close();
 });
+
+test("logs of a service and of a container resume after a daemon's restart, with every line once", async () => {
+  const service = ["--detach", "--name", "diary", "--constraint", "node.hostname==worker-1", "skein/box"];
+  await lab.ok("manager", "service", "create", ...service, "sleep", "1000");
+  const container = await eventually("it runs", () => lab.ok("worker-1", "ps", "--quiet", "--filter", "name=diary"));
+  await using console = await consoleFor(lab.host("manager").socket, false);
+  await using ofService = await browser.context.newPage();
+  await using ofContainer = await browser.context.newPage();
+  await ofService.goto(console.link());
+  await ofService.getByText("Read-only").waitFor();
+  await ofService.goto(`http://127.0.0.1:${console.port}/logs?service=diary`);
+  await ofContainer.goto(console.link().replace("/#", `/logs?container=${container}&on=worker-1#`));
+  const written: string[] = [];
+  for (const host of ["", "manager", "worker-1"]) {
+    if (host) assert.equal((await run([skein, "lab", "restart", "--name", LAB, host])).code, 0);
+    const entry = `entry-${written.length}.`;
+    written.push(entry);
+    await lab.ok("worker-1", "exec", container, "sh", "-c", `echo ${entry} >/proc/1/fd/1`);
+    for (const page of [ofService, ofContainer]) {
+      await page.getByText(entry).waitFor();
+      assert.deepEqual((await page.getByRole("log").innerText()).match(/entry-\d\./g), written, page.url());
+      await eventually("no warning remains", async () => (await page.locator(".logs .warn, .bar").count()) === 0);
+    }
+  }
+});

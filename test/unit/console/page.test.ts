@@ -7,7 +7,7 @@ import { matches, parseFilter } from "../../../console/filter.ts";
 import { fields, specFrom } from "../../../console/form.ts";
 import { planSentence } from "../../../console/plan.ts";
 import { folded } from "../../../console/event-format.ts";
-import { add } from "../../../console/log-buffer.ts";
+import { add, resumption } from "../../../console/log-buffer.ts";
 import { ago, byName, bytes, count, list, number, rate } from "../../../console/format.ts";
 import type { StoredEvent } from "../../../src/engine/event-types.ts";
 
@@ -149,4 +149,14 @@ test("a node's tasks are summarized by service", () => {
   assert.equal(describeTasks([1], nameOf), "api");
   assert.equal(describeTasks([0, 1, 1, 1], nameOf), "3 api and web");
   assert.equal(describeTasks([0, 1, 2, 3, 4, 5, 6], nameOf), "web, api, db, cache, mail and 2 others");
+});
+
+test("a resumed log drops exactly the lines that it already has", () => {
+  const row = (time: number, task = "a") =>
+    ({ time, task, stream: "stdout", service: "web", slot: 1, node: "n", line: "same" }) as const;
+  assert.equal(resumption([]).since, undefined);
+  const { since, isNew } = resumption([row(1_000), row(70_000), row(100_500), row(100_500)]);
+  assert.equal(since, 70);
+  const sent = [row(70_000), row(70_000, "b"), row(100_500), row(100_500), row(100_500), row(101_000)];
+  assert.deepEqual(sent.map(isNew), [false, true, false, false, true, true]);
 });
