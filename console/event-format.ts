@@ -15,8 +15,9 @@ export function folded(events: readonly StoredEvent[]): readonly (readonly Store
   return groups.flatMap((group) => (group.length < FOLDED ? group.map((event) => [event]) : [group]));
 }
 
-/** Returns the object's name without the task ID. */
-export const nameOf = ({ attributes, id }: StoredEvent) => (attributes.name || id).replace(/\.[a-z0-9]{25}$/, "");
+/** Returns the object's name without the task ID, and with long IDs abbreviated as `docker` does. */
+export const nameOf = ({ attributes, id }: StoredEvent) =>
+  (attributes.name || id).replace(/\.[a-z0-9]{25}$/, "").replace(/\b([0-9a-f]{12})[0-9a-f]{52}$/, "$1");
 
 /** An engine event and the audit event of the same action are at most this far apart. */
 const SAME_ACTION_MS = 5_000;
@@ -52,6 +53,15 @@ const pastTense = new Map(
     die: "exited",
     show: "shown",
     rotate: "rotated",
+    prune: "pruned",
+    reload: "reloaded",
+    oom: "ran out of memory",
+    drift: "repaired after an outside change",
+    path: "path MTU changed",
+    move_stopping: "stopping for its move",
+    move_committed: "volumes moved",
+    volume_left: "left a volume behind",
+    volume_users_stopping: "stopping for a job that uses its volumes",
   }),
 );
 
@@ -69,5 +79,5 @@ export function changeOf({ action, attributes }: StoredEvent): string {
     const name = what === "state" ? "" : `${what} `;
     return [before === undefined ? name + value : `${name}${before} → ${value}`];
   });
-  return changes.join(", ") || (pastTense.get(action) ?? action);
+  return changes.join(", ") || (pastTense.get(action) ?? action.replaceAll("_", " "));
 }

@@ -24,10 +24,19 @@ const states = new Set(["running", "complete", "failed", "rejected", "shutdown",
 const containers = new Set(["start", "die", "oom", "destroy"]);
 
 /**
+ * A node sets up a swarm network for its first task and takes it down after the last, which neither creates nor removes
+ * the network. Only a node's own events name the driver, and only the swarm's IDs have 25 characters.
+ */
+const isLocalSetupOfSwarmNetwork = ({ type, action, id, attributes }: StoredEvent): boolean =>
+  type === "network" && ["create", "destroy"].includes(action) && id.length === 25 && "type" in attributes;
+
+/**
  * Selects the events worth storing. A task passes through a dozen states a second, and its container's events repeat
  * them.
  */
-export function isPersisted({ type, action, attributes }: EngineEvent): boolean {
+export function isPersisted(event: EngineEvent): boolean {
+  const { type, action, attributes } = event;
+  if (isLocalSetupOfSwarmNetwork(event)) return false;
   if (type === "task") return states.has(attributes["state.new"] ?? "");
   if (type === "container") return containers.has(action) && !attributes["com.docker.swarm.task.id"];
   if (action === "connect" || action === "disconnect") return false;
@@ -91,6 +100,8 @@ export class EventStore implements AsyncDisposable {
         if (line === "" || !terms.every((word) => lower.includes(word))) continue;
         const event = parse(line);
         if (!event || (before > 0 && event.at >= before) || exclude.includes(event.type)) continue;
+        // Earlier versions stored these.
+        if (isLocalSetupOfSwarmNetwork(event)) continue;
         found.push(event);
         if (found.length >= Math.min(limit, MAX_EVENTS_RETURNED)) return found;
       }

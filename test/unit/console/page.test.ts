@@ -6,7 +6,7 @@ import { editsBetween } from "../../../console/edits.ts";
 import { matches, parseFilter } from "../../../console/filter.ts";
 import { fields, specFrom } from "../../../console/form.ts";
 import { planSentence } from "../../../console/plan.ts";
-import { folded } from "../../../console/event-format.ts";
+import { changeOf, folded, nameOf } from "../../../console/event-format.ts";
 import { add, resumption } from "../../../console/log-buffer.ts";
 import { ago, byName, bytes, count, list, number, rate } from "../../../console/format.ts";
 import type { StoredEvent } from "../../../src/engine/event-types.ts";
@@ -159,4 +159,20 @@ test("a resumed log drops exactly the lines that it already has", () => {
   assert.equal(since, 70);
   const sent = [row(70_000), row(70_000, "b"), row(100_500), row(100_500), row(100_500), row(101_000)];
   assert.deepEqual(sent.map(isNew), [false, true, false, false, true, true]);
+});
+
+test("events are shown in words, without long IDs", () => {
+  const event = (action: string) => ({
+    at: 1,
+    type: "network",
+    action,
+    id: `sandbox/${"a".repeat(64)}`,
+    attributes: {},
+  });
+  assert.equal(nameOf(event("drift")), "sandbox/aaaaaaaaaaaa");
+  assert.deepEqual(["drift", "move_committed", "path_blocked"].map(event).map(changeOf), [
+    "repaired after an outside change",
+    "volumes moved",
+    "path blocked",
+  ]);
 });

@@ -79,3 +79,21 @@ test("a file that spans months stays while it has recent events, and the files t
   assert.deepEqual(await remaining(ages, 4 << 20), [...ages.slice(-15), 0].map(fileOf));
   assert.equal((await remaining(ages, 1)).length, 20);
 });
+
+test("a swarm network that leaves this node is not recorded as removed", async () => {
+  const clock = new VirtualClock(1_800_000_000_000);
+  const events = createEvents(clock);
+  await using store = new EventStore(join(dir, "networks"), events, clock, nullLogger);
+  const ofSwarm = { type: "network", id: "n".repeat(25), attributes: { name: "shop" } } as const;
+  const ofNode = { ...ofSwarm, attributes: { name: "shop", type: "overlay" } };
+  events.emit({ ...ofSwarm, action: "create" });
+  events.emit({ ...ofNode, action: "create" });
+  events.emit({ ...ofNode, action: "destroy" });
+  store.add({ ...ofNode, action: "destroy" });
+  events.emit({ ...ofSwarm, action: "remove" });
+  events.emit({ type: "network", action: "destroy", id: "b".repeat(64), attributes: { name: "own", type: "bridge" } });
+  assert.deepEqual(
+    (await store.read(all)).map(({ action, attributes }) => `${attributes.name} ${action}`),
+    ["own destroy", "shop remove", "shop create"],
+  );
+});
