@@ -1,4 +1,4 @@
-/** The page of one service: a row per slot, with the slot's task history collapsed. */
+/** The page of one service: a row per slot and per replacement, with the slot's task history collapsed. */
 
 import type { ServiceView } from "../../src/diagnostics/inspect/types.ts";
 import type { UsageRow } from "../../src/diagnostics/watch/types.ts";
@@ -17,28 +17,7 @@ import { PinnedVolumes } from "../components/volume-moves.tsx";
 import { networkAt, nodeAt, stackAt, useLocation } from "../router.ts";
 import { usePermission, usePortHost } from "../capabilities.ts";
 import { count } from "../format.ts";
-
-export interface Slot {
-  readonly key: string;
-  /** The slot's current task, or else its most recent one. */
-  readonly task: TaskRow;
-  readonly past: readonly TaskRow[];
-}
-
-const isDesired = ({ desired }: TaskRow) => desired === "running" || desired === "ready" || desired === "complete";
-
-/** Groups tasks by slot, or by node in global mode. The newest task that should be running represents the slot. */
-export function slotsOf(tasks: readonly TaskRow[]): Slot[] {
-  const places = Map.groupBy(tasks, ({ slot, node }) => (slot > 0 ? String(slot) : node));
-  return [...places]
-    .flatMap(([key, all]): Slot[] => {
-      const sorted = [...all].sort((a, b) => b.created - a.created);
-      const task =
-        sorted.find((one) => isDesired(one) && one.state === "running") ?? sorted.find(isDesired) ?? sorted[0];
-      return task ? [{ key, task, past: sorted.filter((one) => one !== task) }] : [];
-    })
-    .sort((a, b) => a.task.slot - b.task.slot || (a.task.nodeName < b.task.nodeName ? -1 : 1));
-}
+import { hasFailed, type SlotRow, slotRows } from "../slots.ts";
 
 /** Reports whether a task is running, has completed or was shut down on request. */
 const isNormal = ({ state }: TaskRow) => ["running", "complete", "shutdown"].includes(state);
@@ -46,7 +25,7 @@ const isNormal = ({ state }: TaskRow) => ["running", "complete", "shutdown"].inc
 /** A task that waits is a warning; only one that has failed is an error. */
 export function taskTone(task: TaskRow): string {
   if (task.state === "running") return "good";
-  return isNormal(task) ? "" : ["failed", "rejected", "orphaned"].includes(task.state) ? "bad" : "warn";
+  return isNormal(task) ? "" : hasFailed(task) ? "bad" : "warn";
 }
 
 /** Shows why a task failed, or what it is waiting for. */
@@ -88,7 +67,7 @@ function Known({ service }: { readonly service: ServiceRow }) {
   const owns = usePermission("own");
   const nodes = useTopic("nodes").rows;
   const terms = parseFilter(query, ["node", "state", "slot", "error", "container"]);
-  const slots = slotsOf([...rows.values()]);
+  const slots = slotRows([...rows.values()]);
   const shown = slots.filter(({ task, key }) =>
     matches(
       { node: task.nodeName, state: task.state, slot: key, error: task.error, container: task.container, id: task.id },
@@ -173,7 +152,14 @@ function Known({ service }: { readonly service: ServiceRow }) {
           "History",
         ]}
         rows={shown}
-        row={(slot) => <SlotLine key={slot.key} slot={slot} change={owns} usage={usage.get(slot.task.container)} />}
+        row={(slot) => (
+          <SlotLine
+            key={slot.isReplacement ? slot.task.id : slot.key}
+            slot={slot}
+            change={owns}
+            usage={usage.get(slot.task.container)}
+          />
+        )}
       />
       <PinnedVolumes service={service} />
       <Configuration id={service.id} />
@@ -185,15 +171,15 @@ function Known({ service }: { readonly service: ServiceRow }) {
 }
 
 function SlotLine({
-  slot: { task, past },
+  slot: { task, past, isReplacement },
   change,
   usage,
 }: {
-  readonly slot: Slot;
+  readonly slot: SlotRow;
   readonly change: boolean;
   readonly usage: UsageRow | undefined;
 }) {
-  const failures = past.filter((one) => !isNormal(one));
+  const failures = past.filter(hasFailed);
   const last = failures[0];
   return (
     <tr>
@@ -201,6 +187,7 @@ function SlotLine({
       <td>
         <State text={task.state} tone={taskTone(task)} at={task.since} />
         {!task.current && task.state === "running" && <span class="soft">, previous version</span>}
+        {isReplacement && <span class="soft">, replacement</span>}
         <TaskReason task={task} />
       </td>
       <td class="tight">{task.node && <a href={nodeAt(task.nodeName)}>{task.nodeName}</a>}</td>

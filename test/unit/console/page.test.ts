@@ -9,6 +9,8 @@ import { planSentence } from "../../../console/plan.ts";
 import { changeOf, folded, nameOf } from "../../../console/event-format.ts";
 import { add, resumption } from "../../../console/log-buffer.ts";
 import { ago, byName, bytes, count, list, number, rate } from "../../../console/format.ts";
+import { hasFailed, slotRows } from "../../../console/slots.ts";
+import type { TaskRow } from "../../../src/diagnostics/rows/types.ts";
 import type { StoredEvent } from "../../../src/engine/event-types.ts";
 
 test("the filter syntax", () => {
@@ -175,4 +177,22 @@ test("events are shown in words, without long IDs", () => {
     "volumes moved",
     "path blocked",
   ]);
+});
+
+test("a replacement has its own row, and only failed tasks count as failures", () => {
+  /** Each task is "STATE/DESIRED", oldest first. */
+  const rowsOf = (...tasks: string[]) =>
+    slotRows(
+      tasks.map((text, created) => {
+        const [state, desired] = text.split("/");
+        return { slot: 1, nodeName: `node-${9 - created}`, created, state, desired } as TaskRow;
+      }),
+    ).map(
+      ({ task, isReplacement, past }) => `${isReplacement ? "+" : ""}${task.state} ${past.filter(hasFailed).length}`,
+    );
+  for (const state of ["pending", "preparing", "starting", "running"])
+    assert.deepEqual(rowsOf("running/running", `${state}/running`), ["running 0", `+${state} 0`]);
+  assert.deepEqual(rowsOf("running/running", "failed/shutdown", "ready/ready"), ["running 1", "+ready 0"]);
+  assert.deepEqual(rowsOf("pending/shutdown", "running/running"), ["running 0"]);
+  assert.deepEqual(rowsOf("rejected/shutdown", "failed/shutdown"), ["failed 1"]);
 });
