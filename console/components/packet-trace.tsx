@@ -1,5 +1,5 @@
 /** Runs `skein trace` between two tasks in both directions, and shows the engine's verdicts. */
-import { useState } from "preact/hooks";
+import { useLayoutEffect, useState } from "preact/hooks";
 import type { Trace } from "../../src/diagnostics/trace/types.ts";
 import type { ServiceRow, TaskRow } from "../../src/diagnostics/rows/types.ts";
 import { apiRequest } from "../api.ts";
@@ -73,7 +73,10 @@ export function PacketTrace({ services, first }: { readonly services: readonly S
       {found && (
         <div class="columns" role="status">
           <Steps title={`Forward: from ${nameOf(found.from)}`} direction={found.there} />
-          <Steps title={`Return: from ${nameOf(found.to)}`} direction={found.back} />
+          {/* Without a common network, the return would only advise exposing the target to the source's network. */}
+          {found.there.trace?.verdict.cause !== "other-network" && (
+            <Steps title={`Return: from ${nameOf(found.to)}`} direction={found.back} />
+          )}
         </div>
       )}
     </section>
@@ -97,10 +100,8 @@ function Choice({
   const service = services.find(({ name }) => name === (picked || first));
   const { rows } = useTopic(service ? `tasks:${service.id}` : "");
   const tasks = [...rows.values()].filter(({ state }) => state === "running").sort((a, b) => a.slot - b.slot);
-  const pick = (next: string) => {
-    setId(next);
-    choose(rows.get(next));
-  };
+  const chosen = tasks.length === 1 ? tasks[0] : tasks.find((task) => task.id === id);
+  useLayoutEffect(() => choose(chosen), [chosen]);
   return (
     <span class="choice">
       <span class="field">
@@ -108,10 +109,7 @@ function Choice({
         <select
           id={`way-${label}`}
           value={service?.name ?? ""}
-          onChange={(event) => {
-            setPicked(event.currentTarget.value);
-            pick("");
-          }}
+          onChange={(event) => setPicked(event.currentTarget.value)}
         >
           <option value="">a service …</option>
           {services.map(({ name }) => (
@@ -123,9 +121,9 @@ function Choice({
       </span>
       <select
         aria-label={`${label}: task`}
-        value={id}
+        value={chosen?.id ?? ""}
         disabled={!service}
-        onChange={(event) => pick(event.currentTarget.value)}
+        onChange={(event) => setId(event.currentTarget.value)}
       >
         <option value="">{service && tasks.length === 0 ? "no running tasks" : "a task …"}</option>
         {tasks.slice(0, 500).map((task) => (

@@ -173,6 +173,7 @@ test("a trace between two tasks shows both directions", async () => {
   await choose("To", "worker-2");
   await page.getByRole("button", { name: "Trace both directions" }).click();
   await eventually("both directions are shown", async () => (await page.getByText("No faults found.").count()) === 2);
+  assert.doesNotMatch(await page.getByRole("status").last().innerText(), /\b[a-z0-9]{25}\b/, "names, not IDs");
   await page.getByLabel("Port", { exact: true }).fill("1");
   await page.getByRole("button", { name: "Trace both directions" }).click();
   await page.getByText(/The path is broken\. pets\.\d+ on worker-2 listens on port \d+, not on 1\/tcp/).waitFor();
@@ -181,6 +182,18 @@ test("a trace between two tasks shows both directions", async () => {
   await page.getByRole("button", { name: "Trace both directions" }).click();
   await page.locator(".hops code", { hasText: "udp dport 4789 drop" }).first().waitFor();
   assert.doesNotMatch(await page.getByRole("status").last().innerText(), /`/);
+});
+
+test("a trace selects a service's only task, and does not take isolation for a mistake", async () => {
+  await lab.ok("manager", "service", "create", "--detach", "--name", "vault", "skein/hello");
+  await page.goto(at(changing, "/networks?service=talker"));
+  await page.getByLabel("To", { exact: true }).selectOption("vault");
+  await page.getByRole("button", { name: "Trace both directions" }).click();
+  assert.match(
+    await page.locator("p", { hasText: "The path is broken." }).innerText(),
+    /vault\.1 is on no network .*, but talker\.1 is on network pets-net; if they are meant to communicate, run/,
+  );
+  await lab.ok("manager", "service", "rm", "vault");
 });
 
 test("traffic between services is on the map, and is measured only while it is displayed", async () => {

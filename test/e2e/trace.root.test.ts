@@ -352,7 +352,7 @@ test("names that lead nowhere", async () => {
   assertTrace(
     await trace("web", "vault:80"),
     1,
-    /^vault is on network backend, but web\.\d is on network net; run `docker service update --network-add backend web`\.$/,
+    /^vault is on network backend, but web\.\d is on network net; if they are meant to communicate, run `docker service update --network-add backend web`\.$/,
   );
   assertTrace(
     await trace("box", "dbx:80"),

@@ -20,6 +20,7 @@ import {
   type SwarmDirectory,
   servicesCalled,
   shortName,
+  taskLabel,
   tasksNamed,
 } from "./directory.ts";
 import { listOf } from "./listeners.ts";
@@ -89,14 +90,16 @@ export async function planTo(
   const named = swarm && tasksNamed(swarm, host);
   if (!swarm || !named) return await planFrom(scope, source, to);
   const { networks } = await planFrom(scope, source, { ...to, host: "" });
-  const apart = otherNetwork(swarm, source, networks, named.service, host);
+  const byId = swarm.task(host);
+  const label = byId ? taskLabel(swarm, byId) : host;
+  const apart = otherNetwork(swarm, source, networks, named.service, label);
   const task = named.tasks.find(isRunning);
   const address = task && networks.flatMap(({ id }) => addressOn(task, id) ?? [])[0];
-  if (apart || !address) return { steps: [], verdict: apart ?? noTask(swarm, named.service, host, named.tasks) };
+  if (apart || !address) return { steps: [], verdict: apart ?? noTask(swarm, named.service, label, named.tasks) };
   const plan = await planFrom(scope, source, { ...to, host: address });
   return {
     ...plan,
-    steps: [{ where: scope.nodes.self.name, what: `task ${host} has ${address}`, ok: true }, ...plan.steps],
+    steps: [{ where: scope.nodes.self.name, what: `task ${label} has ${address}`, ok: true }, ...plan.steps],
   };
 }
 
@@ -132,7 +135,9 @@ export function apartVerdict(
       ? "no network with service discovery"
       : `${names.length > 1 ? "networks" : "network"} ${listOf(names)}`;
   const here = source.place === HOST_PLACE ? "the host's network" : on(own);
-  return broken("other-network", `${target} is on ${on(theirs)}, but ${source.name} is on ${here}`, remedy);
+  const problem = `${target} is on ${on(theirs)}, but ${source.name} is on ${here}`;
+  // Separate networks are how a stack isolates its services on purpose.
+  return broken("other-network", problem, `if they are meant to communicate, ${remedy}`);
 }
 
 function otherNetwork(
