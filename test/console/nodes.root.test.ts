@@ -1,6 +1,6 @@
 /** Browser tests of nodes: the placement grid, its keyboard and screen reader support, draining and promotion. */
 import assert from "node:assert/strict";
-import { after, before, test } from "node:test";
+import { after, afterEach, before, test } from "node:test";
 import type { Locator, Page } from "playwright-core";
 import type { Console } from "../../src/console/single-user.ts";
 import { accessibilityViolations, Browser, consoleFor, tabTo } from "../support/browser.ts";
@@ -24,6 +24,8 @@ before(async () => {
   await page.goto(server.link());
   await page.getByRole("heading", { level: 1 }).waitFor();
 });
+
+afterEach(() => browser.checkRequests());
 
 after(async () => {
   await browser?.[Symbol.asyncDispose]();
@@ -211,6 +213,7 @@ test("a slot's move is previewed, refused with its remedy, cancelled, and made w
   await dialog.getByText(/^From worker-1 to worker-2, which has .* free/).waitFor();
   await dialog.getByText("Down during the last pass: db.1.").waitFor();
   assert.deepEqual(await accessibilityViolations(page), []);
+  browser.expectFailures(/POST \S+\/move 400/);
   await dialog.getByLabel("Longest downtime").fill("soon");
   await dialog.getByRole("button", { name: "Move" }).click();
   await dialog.getByText(/invalid maximum downtime 'soon'/).waitFor();

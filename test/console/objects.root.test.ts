@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { after, before, test } from "node:test";
+import { after, afterEach, before, test } from "node:test";
 import type { Locator, Page } from "playwright-core";
 import { call } from "../../src/base/engine-client.ts";
 import type { Console } from "../../src/console/single-user.ts";
@@ -42,6 +42,8 @@ before(async () => {
   await page.getByRole("heading", { level: 1 }).waitFor();
 });
 
+afterEach(() => browser.checkRequests());
+
 after(async () => {
   await browser?.[Symbol.asyncDispose]();
   await server?.[Symbol.asyncDispose]();
@@ -76,6 +78,7 @@ async function checkOnPhone(): Promise<void> {
 test("a network, a secret, a config and a service that uses them are created in forms", async () => {
   await open("/networks");
   await click("Create a network …");
+  browser.expectFailures(/POST \/api\/networks\/create [45]00/);
   await fill({ Name: "back", Subnet: "nonsense" });
   await dialog.getByRole("button", { name: "Create" }).click();
   await dialog

@@ -1,6 +1,6 @@
 /** Tests the console's page in a real browser against a real swarm. */
 import assert from "node:assert/strict";
-import { after, before, test } from "node:test";
+import { after, afterEach, before, test } from "node:test";
 import type { Page } from "playwright-core";
 import type { Console } from "../../src/console/single-user.ts";
 import { Browser, consoleFor, accessibilityViolations, tabTo } from "../support/browser.ts";
@@ -58,6 +58,8 @@ before(async () => {
   await page.goto(changing.link());
   await page.getByRole("heading", { level: 1 }).waitFor();
 });
+
+afterEach(() => browser.checkRequests());
 
 after(async () => {
   await browser?.[Symbol.asyncDispose]();
@@ -297,6 +299,7 @@ test("a terminal in a container of another node survives a reload", async () => 
 test("the page retries lost session requests, including the one that redeems the key", async () => {
   await using own = await Browser.launch();
   const tab = await own.context.newPage();
+  own.expectFailures(/ \/session net::ERR_FAILED/);
   let requests = 0;
   await tab.route("**/session", (route) => (requests++ === 0 ? route.abort() : route.continue()));
   await tab.goto(at(changing, "/"));
@@ -424,6 +427,7 @@ test("a read-only console offers no changes and rejects them", async () => {
   await other.goto(at(readOnly, "/services/pets"));
   await other.getByRole("link", { name: "Logs", exact: true }).first().waitFor();
   assert.equal(await other.getByRole("button", { name: /Edit|Remove|Terminal|Roll back/ }).count(), 0);
+  browser.expectFailures(/POST \/api\/services\/pets\/apply 403/);
   const status = await other.evaluate(
     "fetch('/api/services/pets/apply', { method: 'POST', headers: { 'content-type': 'application/json', authorization: 'Bearer ' + sessionStorage.getItem('skein-session') }, body: '{\"act\":\"force\"}' }).then(({ status }) => status)",
   );
@@ -503,6 +507,7 @@ test("team users are limited by their roles, and their changes are audited", asy
   }
   // Simulate a network change: one request is lost, and the page cannot be reloaded.
   let requests = 0;
+  browser.expectFailures(/POST \/sign-out net::ERR_FAILED/);
   await own.route("**/sign-out", (route) => (requests++ === 0 ? route.abort() : route.continue()));
   await own.route("**/page.js", (route) => route.abort());
   await own.getByRole("button", { name: "Sign out" }).click();

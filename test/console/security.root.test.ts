@@ -7,7 +7,7 @@ import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
-import { after, before, test } from "node:test";
+import { after, afterEach, before, test } from "node:test";
 import { inside } from "../../src/lab/host.ts";
 import { hostOf } from "../../src/lab/lab.ts";
 import { run } from "../../src/lab/process.ts";
@@ -25,6 +25,8 @@ before(async () => {
   await lab.swarm();
   browser = await Browser.launch();
 });
+
+afterEach(() => browser.checkRequests());
 
 after(async () => {
   await browser?.[Symbol.asyncDispose]();
@@ -47,6 +49,7 @@ test("other origins cannot read, post to, frame or control the console, and othe
   const { port } = elsewhere.address() as AddressInfo;
   // The key works only once, so using it at the end proves that no cross-origin request redeemed it.
   const key = new URL(console.link()).hash.slice(1);
+  browser.expectFailures(/ \/(?:session|icon\.svg|page\.js)? (?:4\d\d|net::)/);
   // Another port is same-site to a browser; another host name is cross-site.
   for (const origin of [`http://127.0.0.1:${port}`, `http://localhost:${port}`]) {
     const page = await browser.context.newPage();
@@ -180,6 +183,7 @@ test("tabs share a session, and reconnect with the next link after a restart wit
   await one.getByText("Read-only").waitFor();
   await two.goto(`http://127.0.0.1:${port}/logs`);
   await two.getByLabel("Search").fill("half a thou");
+  browser.expectFailures(/ net::ERR_(?:CONNECTION_|EMPTY_RESPONSE)/);
   await first[Symbol.asyncDispose]();
   await two.getByText("No connection: the console is not responding").waitFor();
   await using second = await consoleFor(socket, false, port);
@@ -196,7 +200,10 @@ test("tabs share a session, and reconnect with the next link after a restart wit
 test("logs of a service and of a container resume after a daemon's restart, with every line once", async () => {
   const service = ["--detach", "--name", "diary", "--constraint", "node.hostname==worker-1", "skein/box"];
   await lab.ok("manager", "service", "create", ...service, "sleep", "1000");
-  const container = await eventually("it runs", () => lab.ok("worker-1", "ps", "--quiet", "--filter", "name=diary"));
+  const container = await eventually(
+    "it runs",
+    async () => (await lab.ok("worker-1", "ps", "--quiet", "--filter", "name=diary")) || undefined,
+  );
   await using console = await consoleFor(lab.host("manager").socket, false);
   await using ofService = await browser.context.newPage();
   await using ofContainer = await browser.context.newPage();

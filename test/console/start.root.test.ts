@@ -35,6 +35,8 @@ test("npm start ends with a link: the demo's service is listed, responds, and ca
   assert.match(await doctor.innerText(), /^\d+ of \d+ checks passed/);
   assert.match(await page.getByRole("heading", { level: 1 }).innerText(), /healthy/);
   await page.getByText("Changes enabled").waitFor();
+  await page.getByRole("listitem").filter({ hasText: "service hello created" }).waitFor();
+  assert.doesNotMatch(await page.locator("body").innerText(), /removed|session|undefined|NaN|\b[a-z0-9]{25,}/);
   await page.getByRole("link", { name: "Services", exact: true }).click();
   const row = page.getByRole("row", { name: /hello/ });
   await row.getByText("3 of 3").waitFor();
@@ -42,6 +44,7 @@ test("npm start ends with a link: the demo's service is listed, responds, and ca
   const [app] = await Promise.all([page.waitForEvent("popup"), row.getByRole("link", { name: /:8080/ }).click()]);
   await app.getByText("Hello from").waitFor();
 
+  browser.expectFailures(/GET \/session net::ERR_/);
   await down(NAME);
   await page.getByText(/^No connection/).waitFor();
 });

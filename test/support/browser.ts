@@ -1,9 +1,10 @@
 /** Drives Debian's Chromium for the console's browser tests and screenshots. */
+import assert from "node:assert/strict";
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { createRequire } from "node:module";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { type BrowserContext, chromium, type Locator, type Page } from "playwright-core";
+import { type BrowserContext, chromium, type Locator, type Page, type Request } from "playwright-core";
 import { startConsole } from "../../src/console/single-user.ts";
 import { HANG_TIMEOUT_MS } from "./wait.ts";
 
@@ -26,13 +27,39 @@ export interface Look {
   readonly proxy?: string;
 }
 
+/** A page cancels its requests when it navigates, and other labs change the machine's network interfaces. */
+const harmless = ["net::ERR_ABORTED", "net::ERR_NETWORK_CHANGED"];
+
+/** Fails its test if a request fails unexpectedly. A file whose tests share one calls `checkRequests` after each. */
 export class Browser implements AsyncDisposable {
   readonly context: BrowserContext;
   readonly #profile: string;
+  readonly #failures: string[] = [];
+  #expected: RegExp[] = [];
 
   constructor(context: BrowserContext, profile: string) {
     this.context = context;
     this.#profile = profile;
+    context.on("response", (response) => {
+      if (response.status() >= 400) this.#record(response.request(), String(response.status()));
+    });
+    context.on("requestfailed", (request) => this.#record(request, request.failure()?.errorText ?? ""));
+  }
+
+  #record(request: Request, result: string): void {
+    const line = `${request.method()} ${new URL(request.url()).pathname} ${result}`;
+    if (!harmless.includes(result) && !this.#expected.some((pattern) => pattern.test(line))) this.#failures.push(line);
+  }
+
+  /** Allows failures such as "POST /session 403" or "GET / net::ERR_FAILED", from now until the next check. */
+  expectFailures(...patterns: RegExp[]): void {
+    this.#expected.push(...patterns);
+  }
+
+  checkRequests(): void {
+    this.#expected = [];
+    const failures = this.#failures.splice(0);
+    assert.ok(failures.length === 0, `requests failed unexpectedly:\n${failures.join("\n")}`);
   }
 
   static async launch({ dark = false, width = 1280, height = 800, proxy }: Look = {}): Promise<Browser> {
@@ -57,6 +84,7 @@ export class Browser implements AsyncDisposable {
   async [Symbol.asyncDispose](): Promise<void> {
     await this.context.close();
     rmSync(this.#profile, { recursive: true, force: true, maxRetries: 5 });
+    this.checkRequests();
   }
 }
 
