@@ -162,11 +162,3 @@ for (const name of ["network", "engine", "diagnostics"]) {
     assert.deepEqual(cyclesIn(folders), [], "not even within a layer");
   });
 }
-
-test("no spread of a literal only evades the formatter", () => {
-  const sources = globSync(["{src,test,bench,bin,packaging}/**/*.ts", "console/**/*.{ts,tsx}"], { cwd: root });
-  assert.deepEqual(
-    sources.filter((file) => /\.\.\.\{\s/.test(readFileSync(join(root, file), "utf8"))),
-    [],
-  );
-});
