@@ -5,7 +5,7 @@ import { dirname, join, relative, resolve } from "node:path";
 import { test } from "node:test";
 
 const root = resolve(import.meta.dirname, "../../..");
-const pages = globSync(["*.md", "docs/**/*.md", "{src,test,bench}/**/*.md"], { cwd: root });
+const pages = globSync(["*.md", "docs/**/*.md", "{src,console,test,bench}/**/*.md"], { cwd: root });
 
 const withoutBlocks = (text: string): string => text.replace(/^```[\s\S]*?^```/gm, "");
 
@@ -54,4 +54,30 @@ test("a broken link is detected", () => {
   const text =
     "[a](docs/nosuch.md) [b](docs/lab.md#nosuch) [c](#nosuch) `src/nosuch.ts` [d](docs/lab.md#images) `src/base/`";
   assert.equal(brokenIn("README.md", text).length, 4);
+});
+
+/** Returns the source files and folders that a README names, but that are neither below it nor below a parent by that path. */
+function missingFiles(page: string, text: string): string[] {
+  const dir = dirname(page);
+  const below = globSync(`${dir}/**`, { cwd: root });
+  const parents = dir.split("/").map((_, at, parts) => join(root, ...parts.slice(0, at)));
+  const exists = (name: string) =>
+    below.some((path) => path.endsWith(`/${name.replace(/\/$/, "")}`)) ||
+    [join(root, dir), ...(name.includes("/") ? parents : [])].some((cwd) => globSync(name, { cwd }).length > 0);
+  return [...withoutBlocks(text).matchAll(/`([\w.][\w./*-]*(?:\.(?:tsx?|css|html)|\/))`/g)].flatMap(([, name = ""]) =>
+    exists(name) ? [] : [`${page}: there is no ${name}`],
+  );
+}
+
+test("every file that a source README names exists", () => {
+  const readmes = pages.filter((page) => /^(?:src|console)\//.test(page));
+  assert.ok(readmes.length > 10, "the READMEs are found");
+  assert.deepEqual(
+    readmes.flatMap((page) => missingFiles(page, readFileSync(join(root, page), "utf8"))),
+    [],
+  );
+  assert.equal(
+    missingFiles("src/cli/README.md", "`main.ts` `show/` `base/errors.ts` `ain.ts` `nosuch/` `async.ts`").length,
+    3,
+  );
 });
