@@ -67,6 +67,16 @@ const withoutFacades: Plugin = {
     });
   },
 };
+/** esbuild hoists the `import` of an external package, which would load koffi for commands that never use it. */
+const lazyKoffi: Plugin = {
+  name: "lazy koffi",
+  setup({ onResolve, onLoad }) {
+    onResolve({ filter: /^koffi$/ }, ({ path, kind }) =>
+      kind === "import-statement" ? { path, namespace: "lazy" } : undefined,
+    );
+    onLoad({ filter: /./, namespace: "lazy" }, () => ({ contents: 'export default require("koffi");' }));
+  },
+};
 const freshOf = (name: string) => join(out, `${name}.${process.pid}.js`);
 const nodeBundle = {
   absWorkingDir: root,
@@ -81,7 +91,7 @@ const nodeBundle = {
   minifySyntax: true,
   legalComments: "none",
   logLevel: "warning",
-  plugins: [withoutFacades],
+  plugins: [withoutFacades, lazyKoffi],
   // CommonJS packages need `require`.
   banner: { js: 'const require=process.getBuiltinModule("module").createRequire(import.meta.url);' },
 } satisfies BuildOptions;

@@ -1,7 +1,5 @@
 import { Command } from "commander";
 import { skeinCommand } from "../base/installation.ts";
-import { startLabConsole } from "../lab/console.ts";
-import { runDemo, suggestedCommands } from "../lab/demo.ts";
 import { mirrorOption, parseCount } from "./args.ts";
 
 /** `skein start`: the demo that `npm start` runs after setting up the machine. */
@@ -13,6 +11,9 @@ export function startCommand(): Command {
     .option("--hosts <n>", "number of hosts", parseCount, 3)
     .option(...mirrorOption)
     .action(async (options: { name: string; subnet?: string; hosts: number; registryMirror?: string }) => {
+      // The lab needs Linux, so it is loaded on demand.
+      const { startLabConsole } = await import("../lab/console.ts");
+      const { runDemo, suggestedCommands } = await import("../lab/demo.ts");
       const say = (line: string) => process.stdout.write(`${line}\n`);
       const { registryMirror: mirror = "", ...rest } = options;
       const { lab, steps } = await runDemo({ ...rest, mirror, say });

@@ -25,7 +25,7 @@ export function doctorCommand(): Command {
       const { report, isRunning } = await fetchReport(target, !options.host && !process.env.DOCKER_HOST);
       process.stdout.write(options.json ? `${JSON.stringify(report, null, 2)}\n` : doctorText(report));
       if (options.bundle !== undefined) {
-        const { writeBundle } = await loadActions();
+        const { writeBundle } = await import("./bundle.ts");
         const stamp = new Date().toISOString().replace(/[-:]|\..*/g, "");
         const file = options.bundle === true ? `skein-doctor-${stamp}.tar.gz` : options.bundle;
         await writeBundle(file, report, isRunning ? target : undefined);

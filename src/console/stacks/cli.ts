@@ -52,6 +52,8 @@ function program(name: string): string {
 }
 
 export async function findDockerCli(): Promise<DockerCli> {
+  if (process.platform !== "linux")
+    throw new SkeinError("notImplemented", "stack files need a console that runs on Linux; use docker stack deploy");
   const path = await realpath(program("docker"));
   // ldd fails for a static program, which has no libraries.
   const [linked, version] = await Promise.all([execute([program("ldd"), path]), execute([path, "--version"])]);

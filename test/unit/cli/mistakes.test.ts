@@ -39,6 +39,9 @@ const scripts = {
   skein: `const { createProgram } = await import(${source("cli/program.ts")});
     const { reportError } = await import(${source("cli/errors.ts")});
     await import(${source("console/team/team.ts")});
+    await import(${source("cli/lab-actions.ts")});
+    await import(${source("lab/preflight.ts")});
+    await import(${source("cli/swarm-actions.ts")});
     ${dropRoot}
     await createProgram().parseAsync(process.argv.slice(1), { from: "user" }).catch(reportError);`,
   skeind: `const { runDaemon } = await import(${source("daemon/daemon.ts")});

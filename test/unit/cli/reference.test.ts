@@ -29,9 +29,7 @@ test("every --help page ends with its examples", () => {
   }
 });
 
-test("the parser accepts every example", (t) => {
-  // The actions are replaced below, but the lab commands check for root before theirs.
-  t.mock.method(process as { getuid(): number }, "getuid", () => 0);
+test("the parser accepts every example", () => {
   for (const example of Object.values(examples).flat()) {
     const program = createProgram();
     let ran = "";
