@@ -5,12 +5,14 @@ import { request as tlsRequest } from "node:https";
 import { join } from "node:path";
 import { type Duplex, Readable } from "node:stream";
 import { pipeline } from "node:stream/promises";
+import type { ConnectionOptions } from "node:tls";
 import { orAbort } from "./async.ts";
 import { isObject, parseJsonIfValid } from "./collections/object.ts";
 import { codeOfStatus, errnoOf, invalid, messageOf, SkeinError, unavailable } from "./errors.ts";
 import { splitHostPort } from "./net/host-port.ts";
+import { SshAgent } from "./net/ssh.ts";
 
-const DEFAULT_SOCKET = "unix:///run/skein/docker.sock";
+export const LOCAL_SOCKET = "/run/skein/docker.sock";
 /** Generous, because an engine with a thousand containers may respond slowly. */
 const RESPONSE_TIMEOUT_MS = 30_000;
 /** A manager does not trust a node with its memory. */
@@ -18,7 +20,15 @@ const MAX_TUNNEL_BYTES = 16 << 20;
 
 export type EngineAddress =
   | { readonly kind: "unix"; readonly path: string }
-  | { readonly kind: "tcp"; readonly host: string; readonly port: number; readonly certs: string | undefined }
+  | {
+      readonly kind: "tcp";
+      readonly host: string;
+      readonly port: number;
+      readonly certs: string | undefined;
+      /** A Docker context's settings, instead of the directory `certs`. */
+      readonly tls?: Pick<ConnectionOptions, "ca" | "cert" | "key" | "rejectUnauthorized">;
+    }
+  | { readonly kind: "ssh"; readonly address: string; readonly agent: SshAgent }
   /** Another node's engine, reached through a manager. It serves only the routes that are allowed remotely. */
   | { readonly kind: "node"; readonly via: EngineAddress; readonly node: string }
   /** The same from inside a manager, which has the node's reverse tunnel. */
@@ -26,20 +36,24 @@ export type EngineAddress =
 
 /** Resolves the engine's address. `host` is the value of `--host`, if given. */
 export function targetOf(host: string | undefined, env: Readonly<Record<string, string | undefined>>): EngineAddress {
-  const address = host || env.DOCKER_HOST || DEFAULT_SOCKET;
+  const address = host || env.DOCKER_HOST || `unix://${LOCAL_SOCKET}`;
+  if (address.startsWith("ssh://")) return { kind: "ssh", address, agent: new SshAgent(address) };
   const unix = /^unix:\/\/(\/.+)$/.exec(address);
   if (unix?.[1]) return { kind: "unix", path: unix[1] };
   const tcp = splitHostPort(/^(?:tcp|https?):\/\/([^/]+)\/?$/.exec(address)?.[1] ?? "");
   if (!tcp?.host) {
-    throw invalid(`invalid engine address ${address}: expected unix:///path/of/docker.sock or tcp://host:port`);
+    throw invalid(
+      `invalid engine address ${address}: expected unix:///path/of/docker.sock, tcp://host:port or ssh://user@host`,
+    );
   }
   const verify = Boolean(env.DOCKER_TLS_VERIFY) || address.startsWith("https:");
   const certs = verify ? env.DOCKER_CERT_PATH || join(env.HOME ?? "/root", ".docker") : undefined;
   return { kind: "tcp", host: tcp.host, port: tcp.port ?? (verify ? 2376 : 2375), certs };
 }
 
-function formatAddress(target: EngineAddress): string {
+export function formatAddress(target: EngineAddress): string {
   if ("node" in target) return `node ${target.node}`;
+  if (target.kind === "ssh") return target.address;
   return target.kind === "unix" ? `unix://${target.path}` : `tcp://${target.host}:${target.port}`;
 }
 
@@ -73,6 +87,7 @@ async function transportOf(target: EngineAddress, signal = new AbortController()
   // No connection is reused, because another engine may have taken over the socket.
   if (target.kind === "unix") return { socketPath: target.path, agent: false };
   if (target.kind === "tcp") return { host: target.host, port: target.port };
+  if (target.kind === "ssh") return { agent: target.agent };
   const path = `/skein/v1/nodes/${encodeURIComponent(target.node)}/connect`;
   const connecting = target.kind === "node" ? hijack(target.via, { method: "POST", path }) : target.connect(signal);
   const connection = await orAbort(connecting, signal).catch((error) => {
@@ -96,12 +111,14 @@ export async function exchange(
   };
   const certs = target.kind === "tcp" ? target.certs : undefined;
   const file = (name: string) => readFileSync(join(certs ?? "", name));
-  const tls = certs && { ca: file("ca.pem"), cert: file("cert.pem"), key: file("key.pem"), servername: "" };
+  const tls = certs
+    ? { ca: file("ca.pem"), cert: file("cert.pem"), key: file("key.pem") }
+    : target.kind === "tcp" && target.tls;
   let timer: NodeJS.Timeout | undefined;
   try {
     const options = { ...(await transportOf(target, signal)), method, path, headers, signal };
     return await new Promise((resolve, reject) => {
-      const sent = tls ? tlsRequest({ ...options, ...tls }) : plainRequest(options);
+      const sent = tls ? tlsRequest({ ...options, ...tls, servername: "" }) : plainRequest(options);
       if (timeoutMs > 0) timer = setTimeout(() => sent.destroy(new Error("request timed out")), timeoutMs);
       sent.on("error", reject).on("response", (response) => resolve({ response }));
       sent.on("upgrade", (response, socket, head) => {
@@ -190,6 +207,11 @@ export async function textOf(target: EngineAddress, response: IncomingMessage): 
 function unreachable(target: EngineAddress, error: unknown): SkeinError {
   if (target.kind === "tunnel") return unavailable(`failed to reach node ${target.node}: ${messageOf(error)}`);
   if (error instanceof SkeinError) return error;
+  if (target.kind === "ssh") {
+    return new SkeinError("unavailable", `cannot connect to the engine at ${target.address}: ${messageOf(error)}`, {
+      hint: "check that ssh can log in to the host, and that docker version works there for that user",
+    });
+  }
   const code = errnoOf(error) ?? "";
   const isDown = code === "ENOENT" || code === "ECONNREFUSED";
   const isDenied = code === "EACCES" && target.kind === "unix";

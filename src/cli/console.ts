@@ -10,12 +10,12 @@ import { Command, InvalidArgumentError } from "commander";
 import { invalid } from "../base/errors.ts";
 import { splitHostPort } from "../base/net/host-port.ts";
 import { startConsole } from "../console/single-user.ts";
-import { call, type EngineAddress, targetOf } from "../base/engine-client.ts";
+import { call, type EngineAddress } from "../base/engine-client.ts";
 import { hashPassword } from "../console/team/passwords.ts";
+import { contextOption, type EngineFlags, engineOf, hostOption } from "./engine-selection.ts";
 import { readSecret } from "./secret-input.ts";
 
-interface ConsoleFlags {
-  readonly host?: string;
+interface ConsoleFlags extends EngineFlags {
   readonly port?: number;
   readonly change?: boolean;
   readonly nodeAddress?: string;
@@ -63,7 +63,8 @@ export function consoleCommand(): Command {
     .option("--change", "allow changes and terminals; otherwise the console is read-only")
     .option("--port <port>", `port on 127.0.0.1, default ${PORT}`, parsePort)
     .option("--node-address <address>", "address for links to published ports (default: the node's address)")
-    .option("-H, --host <socket>", "engine to connect to (default: DOCKER_HOST, or the local engine)")
+    .option(...hostOption)
+    .option(...contextOption)
     .option(
       "--listen <address:port>",
       "serve a team on this address; users must sign in (requires --users)",
@@ -80,7 +81,7 @@ export function consoleCommand(): Command {
         .action(async () => print(await hashPassword(await readSecret("Password: ")))),
     )
     .action(async (options: ConsoleFlags) => {
-      const target = targetOf(options.host, process.env);
+      const target = engineOf(options);
       const { listen } = options;
       rejectUnusedOptions(options);
       await call(target, { path: "/version" });

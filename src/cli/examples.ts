@@ -2,7 +2,7 @@
 import type { Command } from "commander";
 
 export const examples: Readonly<Record<string, readonly string[]>> = {
-  skein: ["sudo skein start", "skein show", "skein console"],
+  skein: ["sudo skein start", "skein status", "skein console --host ssh://admin@manager-1"],
   "skein start": ["sudo skein start", "sudo skein start --name demo --subnet 10.99.0.0/24 --hosts 5"],
   "skein lab": ["sudo skein lab up", "sudo skein lab ssh worker-1", "sudo skein lab down"],
   "skein lab up": [
@@ -28,6 +28,7 @@ export const examples: Readonly<Record<string, readonly string[]>> = {
     "skein console --listen 127.0.0.1:8443 --address https://console.example.org --users users.yaml",
   ],
   "skein console password": ["skein console password"],
+  "skein status": ["skein status", "skein status --host ssh://admin@manager-1", "skein status --context prod"],
   "skein show": ["skein show", "skein show --host unix:///run/skein/lab/worker-1/docker.sock"],
   "skein show networks": ["skein show networks"],
   "skein show network": ["skein show network ingress"],
@@ -82,6 +83,7 @@ export const examples: Readonly<Record<string, readonly string[]>> = {
   "skein takeover back": ["sudo skein takeover back"],
   "skein takeover finish": ["sudo skein takeover finish"],
   "skein takeover units": ["sudo skein takeover units"],
+  "skein version": ["skein version", "skein version --json"],
   "skein completion": ['eval "$(skein completion bash)"'],
   "skein man": ["skein man | man -l -"],
 };

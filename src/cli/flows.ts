@@ -1,12 +1,12 @@
 /** `skein flows`: prints the flow log. */
 import { Command, Option } from "commander";
 import { type Flow, flowId, type FlowReport, isRefusal, partyName, portName } from "../base/policy/flows.ts";
-import { type EngineAddress, engineRequest, lines, targetOf } from "../base/engine-client.ts";
+import { type EngineAddress, engineRequest, lines } from "../base/engine-client.ts";
 import type { FlowRow, WatchLine } from "../diagnostics/watch/types.ts";
+import { contextOption, type EngineFlags, engineOf, hostOption } from "./engine-selection.ts";
 import { ago, table } from "./show/table.ts";
 
-interface FlowsOptions {
-  readonly host?: string;
+interface FlowsOptions extends EngineFlags {
   readonly json?: boolean;
   readonly refused?: boolean;
   readonly follow?: boolean;
@@ -22,10 +22,11 @@ export function flowsCommand(): Command {
     .addOption(
       new Option("--since <duration>", "only flows last seen within this time, such as 10m").conflicts("follow"),
     )
-    .option("-H, --host <socket>", "engine to connect to (default: DOCKER_HOST, or the local engine)")
+    .option(...hostOption)
+    .option(...contextOption)
     .option("--json", "print JSON; with --follow, one document per line")
     .action(async (service: string = "", options: FlowsOptions) => {
-      const target = targetOf(options.host, process.env);
+      const target = engineOf(options);
       const query = new URLSearchParams({
         service,
         refused: `${options.refused ?? false}`,

@@ -7,12 +7,8 @@ const POLL_MS = 500;
 /** Moves continue through an election or a restart of the manager, so the command outlasts them too. */
 const OUTAGE_MS = 120_000;
 
-export const hostOption = [
-  "-H, --host <socket>",
-  "manager to connect to (default: DOCKER_HOST, or the local engine)",
-] as const;
-
 export const print = (line: string) => process.stdout.write(`${line}\n`);
+export const printJson = (value: unknown) => print(JSON.stringify(value, null, 2));
 
 /** Prints each line of `linesOf` that has changed under its key, until the document says that it is finished. */
 export async function follow<T extends { readonly finished: boolean }>(

@@ -36,7 +36,7 @@ function manPage(commands: readonly CommandDescription[]): string {
     "the log of that engine",
     ".SH ENVIRONMENT",
     ".TP",
-    ".B DOCKER_HOST, DOCKER_TLS_VERIFY, DOCKER_CERT_PATH",
+    ".B DOCKER_HOST, DOCKER_CONTEXT, DOCKER_CONFIG, DOCKER_TLS_VERIFY, DOCKER_CERT_PATH",
     "the engine to connect to, as with docker(1)",
     ".TP",
     ".B SKEIN_LAB_MIRROR",

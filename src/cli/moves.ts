@@ -1,6 +1,6 @@
 /** `skein node drain` and `skein rebalance`: start moving tasks, and show the progress until they have moved. */
 import { Command } from "commander";
-import { call, type EngineAddress, engineRequest, targetOf } from "../base/engine-client.ts";
+import { call, type EngineAddress, engineRequest } from "../base/engine-client.ts";
 import { conflict, invalid } from "../base/errors.ts";
 import { count } from "../base/text.ts";
 import { parseDuration } from "../base/time/duration.ts";
@@ -11,7 +11,8 @@ import {
   outcomeOf,
   type RebalanceView,
 } from "../swarm/move-status.ts";
-import { follow, hostOption, print } from "./follow.ts";
+import { contextOption, type EngineFlags, engineOf, hostOption } from "./engine-selection.ts";
+import { follow, print } from "./follow.ts";
 import { section, table } from "./show/table.ts";
 import { maxDowntimeOption, moveAllSlots, type VolumeMoveFlags, verifyOption } from "./volume-moves.ts";
 
@@ -57,7 +58,7 @@ async function setDrained(target: EngineAddress, path: string, deadline: string 
   }
 }
 
-type DrainFlags = VolumeMoveFlags & { deadline?: string; host?: string; moveVolumes?: boolean };
+type DrainFlags = VolumeMoveFlags & EngineFlags & { deadline?: string; moveVolumes?: boolean };
 
 export function nodeCommand(): Command {
   const command = new Command("node").description("manage the nodes of a swarm");
@@ -75,14 +76,15 @@ export function nodeCommand(): Command {
     .option(...maxDowntimeOption)
     .option(...verifyOption)
     .option(...hostOption)
-    .action(async (node: string, { deadline, host, moveVolumes, ...flags }: DrainFlags) => {
+    .option(...contextOption)
+    .action(async (node: string, { deadline, moveVolumes, ...flags }: DrainFlags) => {
       if (!moveVolumes && (flags.maxDowntime ?? flags.verify) !== undefined) {
         throw invalid("--max-downtime and --verify need --move-volumes");
       }
       if (deadline !== undefined && parseDuration(deadline) === undefined) {
         throw invalid(`invalid deadline '${deadline}': must be a duration such as 30s or 5m`);
       }
-      const target = targetOf(host, process.env);
+      const target = engineOf(flags);
       const nodePath = `/nodes/${encodeURIComponent(node)}`;
       const path = `/skein/v1${nodePath}/drain`;
       // Fails before anything changes if the manager runs Docker.
@@ -116,8 +118,9 @@ export function rebalanceCommand(): Command {
     .description("move the fewest tasks that even out the spread over the nodes, and wait until they have moved")
     .option("--dry-run", "only list the moves")
     .option(...hostOption)
-    .action(async ({ dryRun, host }: { dryRun?: boolean; host?: string }) => {
-      const target = targetOf(host, process.env);
+    .option(...contextOption)
+    .action(async ({ dryRun, ...flags }: EngineFlags & { dryRun?: boolean }) => {
+      const target = engineOf(flags);
       const path = "/skein/v1/rebalance";
       let plan = (await engineRequest(target, `${path}/plan`)) as RebalanceView;
       if (!dryRun) plan = (await call(target, { method: "POST", path })) as RebalanceView;

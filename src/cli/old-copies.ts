@@ -1,11 +1,12 @@
 /** `skein old-copy`: the files that volumes had before they were moved or restored. */
 import { Command } from "commander";
-import { call, type EngineAddress, engineRequest, targetOf } from "../base/engine-client.ts";
+import { call, type EngineAddress, engineRequest } from "../base/engine-client.ts";
 import { invalid, notFound } from "../base/errors.ts";
 import { shortId } from "../base/id.ts";
 import { formatSize } from "../base/size.ts";
 import type { OldCopyList } from "../swarm/volume-transfers.ts";
-import { hostOption, print } from "./follow.ts";
+import { contextOption, type EngineFlags, engineOf, hostOption } from "./engine-selection.ts";
+import { print } from "./follow.ts";
 import { table } from "./show/table.ts";
 
 const PATH = "/skein/v1/old-copies";
@@ -55,8 +56,9 @@ export function oldCopyCommand(): Command {
     .description("list the old copies on all nodes; exits with 1 if a node could not be asked")
     .option("--json", "print JSON")
     .option(...hostOption)
-    .action(async (flags: { host?: string; json?: boolean }) => {
-      const list = await listOf(targetOf(flags.host, process.env));
+    .option(...contextOption)
+    .action(async (flags: EngineFlags & { json?: boolean }) => {
+      const list = await listOf(engineOf(flags));
       process.stdout.write(flags.json ? `${JSON.stringify(list, undefined, 2)}\n` : oldCopyTable(list));
       for (const gap of gapsOf(list)) process.stderr.write(`skein: ${gap}\n`);
       if (list.unreachable.length > 0) process.exitCode = 1;
@@ -65,8 +67,9 @@ export function oldCopyCommand(): Command {
     .command("rm <id...>")
     .description("permanently delete the old copies of all volumes of these moves or restores")
     .option(...hostOption)
-    .action(async (ids: string[], flags: { host?: string }) => {
-      const target = targetOf(flags.host, process.env);
+    .option(...contextOption)
+    .action(async (ids: string[], flags: EngineFlags) => {
+      const target = engineOf(flags);
       for (const { id, volume, node, nodeId, bytes } of selectOldCopies(await listOf(target), ids)) {
         const path = `${PATH}/${encodeURIComponent(id)}/${encodeURIComponent(volume)}?node=${nodeId}`;
         await call(target, { method: "DELETE", path, timeoutMs: 0 });

@@ -4,14 +4,14 @@ import { Command } from "commander";
 import { isObject } from "../base/collections/object.ts";
 import { invalid, messageOf } from "../base/errors.ts";
 import { POLICY_MODE_LABEL } from "../base/policy/labels.ts";
-import { engineRequest, targetOf } from "../base/engine-client.ts";
+import { engineRequest } from "../base/engine-client.ts";
 import type { PolicySuggestion, SuggestedService } from "../diagnostics/flows/types.ts";
+import { contextOption, type EngineFlags, engineOf, hostOption } from "./engine-selection.ts";
 import { ago } from "./show/table.ts";
 
 const MAX_STACK_FILE_BYTES = 1 << 20;
 
-interface SuggestOptions {
-  readonly host?: string;
+interface SuggestOptions extends EngineFlags {
   readonly json?: boolean;
   readonly audit?: boolean;
   readonly since?: string;
@@ -28,14 +28,15 @@ export function suggestCommand(): Command {
     )
     .option("--since <duration>", "only use flows last seen within this time, such as 48h")
     .option("--audit", "keep the services in audit mode instead of enforcing the labels")
-    .option("-H, --host <socket>", "manager to connect to (default: DOCKER_HOST, or the local engine)")
+    .option(...hostOption)
+    .option(...contextOption)
     .option("--json", "print JSON")
     .action(suggest);
 }
 
 async function suggest(stack: string, options: SuggestOptions): Promise<void> {
   const path = `/skein/v1/policy/suggest?${new URLSearchParams({ stack, since: options.since ?? "" })}`;
-  const suggestion = (await engineRequest(targetOf(options.host, process.env), path)) as PolicySuggestion;
+  const suggestion = (await engineRequest(engineOf(options), path)) as PolicySuggestion;
   if (suggestion.services.every(({ period }) => !period)) {
     const advice = `give its services the label ${POLICY_MODE_LABEL}=audit, then use the stack`;
     throw invalid([`no service of stack ${stack} was recorded: ${advice}`, ...suggestion.warnings].join("; "));

@@ -2,14 +2,14 @@
 import { Command, Option } from "commander";
 import { invalid } from "../base/errors.ts";
 import type { PolicyCheck } from "../base/policy/verdict.ts";
-import { call, targetOf } from "../base/engine-client.ts";
+import { call } from "../base/engine-client.ts";
+import { contextOption, type EngineFlags, engineOf, hostOption } from "./engine-selection.ts";
 import { suggestCommand } from "./policy-suggest.ts";
 
 /** Distinct from 1, so that a script can distinguish an unexpected verdict from a failed check. */
 const UNEXPECTED_EXIT_CODE = 2;
 
-interface CheckOptions {
-  readonly host?: string;
+interface CheckOptions extends EngineFlags {
   readonly json?: boolean;
   readonly expect: "allowed" | "refused";
 }
@@ -28,7 +28,8 @@ export function policyCommand(): Command {
         .choices(["allowed", "refused"])
         .default("allowed"),
     )
-    .option("-H, --host <socket>", "manager to connect to (default: DOCKER_HOST, or the local engine)")
+    .option(...hostOption)
+    .option(...contextOption)
     .option("--json", "print JSON")
     .action(check);
   return command.addCommand(suggestCommand());
@@ -40,7 +41,7 @@ async function check(from: string, destination: string, options: CheckOptions): 
     throw invalid(`expected a destination and port such as db:5432 or [fd00::5]:53/udp, not '${destination}'`);
   }
   const path = `/skein/v1/policy/check?${new URLSearchParams({ from, to, port })}`;
-  const result = (await call(targetOf(options.host, process.env), { path })) as PolicyCheck;
+  const result = (await call(engineOf(options), { path })) as PolicyCheck;
   process.stdout.write(options.json ? `${JSON.stringify(result, null, 2)}\n` : checkText(result));
   if ((result.verdict === "refused") !== (options.expect === "refused")) process.exitCode = UNEXPECTED_EXIT_CODE;
 }

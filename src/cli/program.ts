@@ -1,10 +1,12 @@
 /** Assembles the command tree of `skein`. */
 import { Command } from "commander";
+import { invalid } from "../base/errors.ts";
 import { VERSION_TEXT } from "../engine/version.ts";
 import { addUsageHints } from "./args.ts";
 import { completionCommand } from "./completion.ts";
 import { consoleCommand } from "./console.ts";
 import { doctorCommand } from "./doctor/command.ts";
+import { contextOption, type EngineFlags, hostOption } from "./engine-selection.ts";
 import { addExamples } from "./examples.ts";
 import { flowsCommand } from "./flows.ts";
 import { labCommand } from "./lab.ts";
@@ -13,20 +15,46 @@ import { policyCommand } from "./policy.ts";
 import { nodeCommand, rebalanceCommand } from "./moves.ts";
 import { oldCopyCommand } from "./old-copies.ts";
 import { serviceCommand } from "./service.ts";
-import { showCommand } from "./show/command.ts";
+import { showCommand, statusCommand } from "./show/command.ts";
 import { startCommand } from "./start.ts";
 import { swarmCommand } from "./swarm.ts";
 import { takeoverCommand } from "./takeover.ts";
 import { traceCommand } from "./trace.ts";
+import { versionCommand } from "./version.ts";
 import { watchCommand } from "./watch.ts";
+
+/** These work on the host where they run, whichever engine is selected. */
+const localCommands = ["start", "lab", "swarm", "takeover"];
+
+/** Passes `--host` and `--context` from before the subcommand on to it. */
+function applyGlobalOptions(program: Command, command: Command): void {
+  const [name = ""] = program.args;
+  const isLocal = localCommands.includes(name);
+  if (isLocal && process.platform !== "linux")
+    throw invalid(`skein ${name} works on the host where it runs, and needs Linux`);
+  for (const key of ["host", "context"] as const) {
+    const value = program.opts<EngineFlags>()[key];
+    if (value === undefined) continue;
+    if (isLocal && !command.options.some((option) => option.name() === key))
+      throw invalid(`skein ${name} works on the host where it runs, and does not accept --${key}`);
+    const differs = (one: Command | null) =>
+      one?.getOptionValueSource(key) === "cli" && one.getOptionValue(key) !== value;
+    if (differs(command) || differs(command.parent)) throw invalid(`--${key} is given twice, with different values`);
+    command.setOptionValue(key, value);
+  }
+}
 
 export function createProgram(): Command {
   const program = new Command("skein")
     .enablePositionalOptions()
     .description("Inspect and manage Skein engines, and run a multi-host lab on one machine")
+    .option(...hostOption)
+    .option(`-c, ${contextOption[0]}`, contextOption[1])
+    .hook("preAction", applyGlobalOptions)
     .addCommand(startCommand())
     .addCommand(labCommand())
     .addCommand(consoleCommand())
+    .addCommand(statusCommand())
     .addCommand(showCommand())
     .addCommand(traceCommand())
     .addCommand(doctorCommand())
@@ -39,6 +67,7 @@ export function createProgram(): Command {
     .addCommand(rebalanceCommand())
     .addCommand(swarmCommand())
     .addCommand(takeoverCommand())
+    .addCommand(versionCommand())
     .addCommand(completionCommand())
     .addCommand(manCommand())
     .version(VERSION_TEXT);

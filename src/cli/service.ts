@@ -1,10 +1,11 @@
 /** `skein service`: service operations that the Docker CLI has no command for. */
 import { Command, Option } from "commander";
-import { call, targetOf } from "../base/engine-client.ts";
+import { call } from "../base/engine-client.ts";
 import { invalid } from "../base/errors.ts";
 import type { ReleaseView } from "../diagnostics/inspect/types.ts";
 import { storageName } from "../swarm/storage.ts";
-import { hostOption, print } from "./follow.ts";
+import { contextOption, type EngineFlags, engineOf, hostOption } from "./engine-selection.ts";
+import { print } from "./follow.ts";
 import {
   cancelSlot,
   maxDowntimeOption,
@@ -21,7 +22,7 @@ function slotNameOf(task: string): SlotName {
   return { service, slot: Number(slot) };
 }
 
-type MoveCommandFlags = VolumeMoveFlags & { host?: string; dryRun?: boolean; cancel?: boolean };
+type MoveCommandFlags = VolumeMoveFlags & EngineFlags & { dryRun?: boolean; cancel?: boolean };
 
 export function serviceCommand(): Command {
   const command = new Command("service").description("manage services that are pinned to the nodes of their volumes");
@@ -36,8 +37,9 @@ export function serviceCommand(): Command {
     .option(...maxDowntimeOption)
     .option(...verifyOption)
     .option(...hostOption)
+    .option(...contextOption)
     .action(async (task: string, node: string | undefined, flags: MoveCommandFlags) => {
-      const [target, slot] = [targetOf(flags.host, process.env), slotNameOf(task)];
+      const [target, slot] = [engineOf(flags), slotNameOf(task)];
       if (node === "") throw invalid("the node's name is empty");
       if (flags.cancel) await cancelSlot(target, slot);
       else if (flags.dryRun) await previewSlot(target, slot, node, flags);
@@ -48,10 +50,11 @@ export function serviceCommand(): Command {
     .description("let SERVICE.SLOT start on another node, without the data in its volumes (label skein.placement.stay)")
     .option("--hold", "keep it from starting until a job with skein.volume.access=replace has restored its volumes")
     .option(...hostOption)
-    .action(async (task: string, options: { host?: string; hold?: boolean }) => {
+    .option(...contextOption)
+    .action(async (task: string, options: EngineFlags & { hold?: boolean }) => {
       const { service, slot } = slotNameOf(task);
       const path = `/skein/v1/services/${encodeURIComponent(service)}/release?slot=${slot}${options.hold ? "&hold=1" : ""}`;
-      const target = targetOf(options.host, process.env);
+      const target = engineOf(options);
       // An older manager would ignore `hold`. It lacks this route too.
       if (options.hold) await call(target, { path: "/skein/v1/pins" });
       const { released } = (await call(target, { method: "POST", path })) as ReleaseView;

@@ -1,8 +1,9 @@
 /** `skein trace`: sends probes along a path and says why it is broken. */
 import { Command } from "commander";
 import { SkeinError } from "../base/errors.ts";
-import { engineRequest, targetOf } from "../base/engine-client.ts";
+import { engineRequest } from "../base/engine-client.ts";
 import type { Trace, TraceStep } from "../diagnostics/trace/types.ts";
+import { contextOption, type EngineFlags, engineOf, hostOption } from "./engine-selection.ts";
 
 const exitCodes = { ok: 0, broken: 1, unknown: 2 };
 const outcomes = { ok: "no faults found", broken: "unreachable", unknown: "not verified" };
@@ -12,11 +13,12 @@ export function traceCommand(): Command {
     .description("send a probe along a network path, and show where and why it fails")
     .argument("<from>", 'source: a service, task, container or node, or "outside" for a client of a published port')
     .argument("<to>", "destination: NAME or ADDRESS, with an optional :PORT or :PORT/udp")
-    .option("-H, --host <socket>", "engine to connect to (default: DOCKER_HOST, or the local engine)")
+    .option(...hostOption)
+    .option(...contextOption)
     .option("--json", "print JSON")
-    .action(async (from: string, to: string, options: { host?: string; json?: boolean }) => {
+    .action(async (from: string, to: string, options: EngineFlags & { json?: boolean }) => {
       const path = `/skein/v1/trace?${new URLSearchParams({ from, to })}`;
-      const trace = (await engineRequest(targetOf(options.host, process.env), path)) as Trace;
+      const trace = (await engineRequest(engineOf(options), path)) as Trace;
       if (!trace.verdict) {
         throw new SkeinError("notImplemented", "the engine is older than this command and sends no probes", {
           hint: "upgrade and restart the daemon",

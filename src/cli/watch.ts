@@ -1,6 +1,7 @@
 /** `skein watch`: streams state changes as newline-delimited JSON. */
 import { Command } from "commander";
-import { lines, targetOf } from "../base/engine-client.ts";
+import { lines } from "../base/engine-client.ts";
+import { contextOption, type EngineFlags, engineOf, hostOption } from "./engine-selection.ts";
 
 /** Older engines know only `look=` and call the topic `summary` "now". Newer ones accept both. */
 const legacyNames = (topics: readonly string[]): string[] =>
@@ -13,13 +14,14 @@ export function watchCommand(): Command {
       "[topics...]",
       "summary (default), services, nodes, networks, placement, containers, load, usage, flows, flows:SERVICE, traffic:SERVICE, tasks:SERVICE, node:NODE",
     )
-    .option("-H, --host <socket>", "engine to connect to (default: DOCKER_HOST, or the local engine)")
-    .action(async (topics: string[], options: { readonly host?: string }) => {
+    .option(...hostOption)
+    .option(...contextOption)
+    .action(async (topics: string[], options: EngineFlags) => {
       const stop = new AbortController();
       // Stop when the reader closes the pipe (EPIPE), as `head` does.
       process.stdout.on("error", () => stop.abort());
       const query = new URLSearchParams({ look: legacyNames(topics).join(",") });
-      for await (const line of lines(targetOf(options.host, process.env), `/skein/v1/watch?${query}`, stop.signal)) {
+      for await (const line of lines(engineOf(options), `/skein/v1/watch?${query}`, stop.signal)) {
         process.stdout.write(`${JSON.stringify(line)}\n`);
       }
     });

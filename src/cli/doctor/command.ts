@@ -2,12 +2,12 @@
 import { hostname } from "node:os";
 import { Command } from "commander";
 import { errnoOf, messageOf, SkeinError } from "../../base/errors.ts";
-import { type EngineAddress, engineRequest, targetOf } from "../../base/engine-client.ts";
+import { type EngineAddress, engineRequest } from "../../base/engine-client.ts";
 import type { DoctorReport } from "../../diagnostics/doctor/types.ts";
+import { contextOption, type EngineFlags, hostOption, selectEngine } from "../engine-selection.ts";
 import { doctorText, exitStatusOf } from "./text.ts";
 
-interface DoctorOptions {
-  readonly host?: string;
+interface DoctorOptions extends EngineFlags {
   readonly json?: boolean;
   readonly bundle?: string | true;
 }
@@ -17,12 +17,13 @@ export function doctorCommand(): Command {
     .description(
       "check the swarm, or a host outside one, and give a remedy for each finding; exits with 2 for warnings and 3 for errors",
     )
-    .option("-H, --host <socket>", "engine to connect to (default: DOCKER_HOST, or the local engine)")
+    .option(...hostOption)
+    .option(...contextOption)
     .option("--json", "print JSON")
     .option("--bundle [file]", "also write a support archive without secrets, keys or environment values")
     .action(async (options: DoctorOptions) => {
-      const target = targetOf(options.host, process.env);
-      const { report, isRunning } = await fetchReport(target, !options.host && !process.env.DOCKER_HOST);
+      const { target, isDefault } = selectEngine(options);
+      const { report, isRunning } = await fetchReport(target, isDefault && process.platform === "linux");
       process.stdout.write(options.json ? `${JSON.stringify(report, null, 2)}\n` : doctorText(report));
       if (options.bundle !== undefined) {
         const { writeBundle } = await import("./bundle.ts");

@@ -1,9 +1,10 @@
 /** `skein show`: read-only inspection of an engine. */
 import { Command } from "commander";
 import { notFound } from "../../base/errors.ts";
-import { engineRequest, targetOf } from "../../base/engine-client.ts";
+import { engineRequest } from "../../base/engine-client.ts";
 import type { NamedGossip, ShownNetwork, PortView, ServiceView, StatusView } from "../../diagnostics/inspect/types.ts";
 import type { NetworkInfo } from "../../network/inspect/types.ts";
+import { contextOption, type EngineFlags, engineOf, hostOption } from "../engine-selection.ts";
 import {
   gossipText,
   networksText,
@@ -15,24 +16,41 @@ import {
   statusText,
 } from "./text.ts";
 
-interface ShowOptions {
-  readonly host?: string;
+interface ShowOptions extends EngineFlags {
   readonly json?: boolean;
+}
+
+const printStatus = (options: ShowOptions) =>
+  print<StatusView>(options, "status", (view) => statusText(view, Date.now()));
+
+export function statusCommand(): Command {
+  return new Command("status")
+    .description("summarize an engine and its swarm; the same as skein show")
+    .option(...hostOption)
+    .option(...contextOption)
+    .option("--json", "print JSON")
+    .action(printStatus);
 }
 
 export function showCommand(): Command {
   const show = new Command("show")
     .description("inspect an engine: desired state, kernel state and gossip")
-    .option("-H, --host <socket>", "engine to connect to (default: DOCKER_HOST, or the local engine)")
+    .option(...hostOption)
+    .option(...contextOption)
     .option("--json", "print JSON")
     .allowExcessArguments()
     .action((options: ShowOptions, command: Command) => {
       const [word] = command.args;
       if (word !== undefined) command.error(`error: unknown command '${word}'`);
-      return print<StatusView>(options, "status", (view) => statusText(view, Date.now()));
+      return printStatus(options);
     });
   const add = (usage: string, description: string) =>
-    show.command(usage).description(description).option("--json", "print JSON");
+    show
+      .command(usage)
+      .description(description)
+      .option(...hostOption)
+      .option(...contextOption)
+      .option("--json", "print JSON");
   /** Merges in the options of `show`, which also apply to its subcommands. */
   const mergedOptions = (options: ShowOptions, command: Command): ShowOptions => ({
     ...(command.parent?.opts<ShowOptions>() ?? {}),
@@ -75,6 +93,6 @@ export function showCommand(): Command {
 
 /** Fetches and prints a view. The response is not validated, because the engine and the CLI share its type. */
 async function print<T>(options: ShowOptions, path: string, text: (view: T) => string): Promise<void> {
-  const view = await engineRequest(targetOf(options.host, process.env), `/skein/v1/${path}`);
+  const view = await engineRequest(engineOf(options), `/skein/v1/${path}`);
   process.stdout.write(options.json ? `${JSON.stringify(view, null, 2)}\n` : text(view as T));
 }

@@ -28,7 +28,7 @@ test("the engine's address is resolved as by docker", () => {
     port: 2376,
     certs: "/k",
   });
-  for (const bad of ["ssh://host", "npipe:////./pipe", "/run/docker.sock", "unix://relative"]) {
+  for (const bad of ["npipe:////./pipe", "/run/docker.sock", "unix://relative"]) {
     assert.throws(() => targetOf(bad, {}), /expected unix:/, bad);
   }
 });

@@ -1,0 +1,131 @@
+/** Reaches an engine as the Docker CLI does for `ssh://`: the user's `ssh` runs `docker system dial-stdio` on its host. */
+import { type ChildProcessWithoutNullStreams, spawn } from "node:child_process";
+import { Agent } from "node:http";
+import { Socket } from "node:net";
+import { Duplex } from "node:stream";
+import { Semaphore } from "../async.ts";
+import { errnoOf, invalid } from "../errors.ts";
+
+/** sshd drops connections while ten are not yet authenticated, and a page of the console opens more. */
+const MAX_LOGINS = 4;
+/** Only a response shows that a login is over, and a slow request must not block the others. */
+const LOGIN_MS = 5_000;
+/** Below the engine's keep-alive timeout, so that no request meets a closing connection. */
+const IDLE_MS = 60_000;
+const MAX_STDERR = 2_000;
+
+/** Returns the arguments of `ssh` for `ssh://[USER@]HOST[:PORT][/SOCKET]`. */
+export function sshArguments(address: string): string[] {
+  // The address is not repeated, because it may contain a password.
+  const refusal = (why = "expected ssh://[USER@]HOST[:PORT][/SOCKET]") => invalid(`invalid SSH address: ${why}`);
+  const url = URL.parse(address);
+  if (url?.password) throw refusal("a password is not supported; use a key");
+  if (!url || url.search || url.hash || !/^(?:\w[\w.+-]*|\[.+\])$/.test(url.hostname)) throw refusal();
+  const [user = "", path = ""] = [url.username, url.pathname].map((part) => {
+    try {
+      return decodeURIComponent(part);
+    } catch {
+      throw refusal();
+    }
+  });
+  // The remote shell parses the command.
+  const socket = path.length > 1 ? ` --host 'unix://${path.replaceAll("'", "'\\''")}'` : "";
+  return [
+    "-T",
+    "-oConnectTimeout=20",
+    "-oServerAliveInterval=15",
+    ...(user ? ["-l", user] : []),
+    ...(url.port ? ["-p", url.port] : []),
+    "--",
+    url.hostname.replace(/^\[|\]$/g, ""),
+    `docker${socket} system dial-stdio`,
+  ];
+}
+
+type Done = (error?: Error | null) => void;
+
+/** The input and output of one `ssh`. If it fails, the stream fails with its message. */
+class SshConnection extends Duplex {
+  readonly #started = Promise.withResolvers<ChildProcessWithoutNullStreams>();
+  #child: ChildProcessWithoutNullStreams | undefined;
+  #idle: NodeJS.Timeout | undefined;
+
+  /** Resolves when the login is over. */
+  async logIn(args: readonly string[]): Promise<void> {
+    if (this.destroyed) return;
+    const child = spawn("ssh", args);
+    this.#child = child;
+    this.#started.resolve(child);
+    let stderr = "";
+    child.on("error", (error) => this.destroy(errnoOf(error) === "ENOENT" ? new Error("ssh is not installed") : error));
+    child.stderr.on("data", (data) => {
+      stderr = (stderr + data).slice(-MAX_STDERR);
+    });
+    child.stdout.on("data", (data) => this.push(data) || child.stdout.pause());
+    // The exit explains a broken pipe.
+    child.stdin.on("error", () => {});
+    child.on("close", (code, signal) => {
+      if (this.#idle) this.destroy();
+      else if (code === 0) this.push(null);
+      else this.destroy(new Error(stderr.trim() || `ssh exited with ${signal ?? `status ${code}`}`));
+    });
+    await new Promise((resolve) => {
+      child.once("close", resolve).stdout.once("data", resolve);
+      setTimeout(resolve, LOGIN_MS).unref();
+    });
+  }
+
+  /** An idle connection expires, and does not keep the process alive. */
+  setIdle(isIdle: boolean): void {
+    clearTimeout(this.#idle);
+    this.#idle = isIdle ? setTimeout(() => this.destroy(), IDLE_MS).unref() : undefined;
+    const pipes = this.#child?.stdio.filter((pipe) => pipe instanceof Socket) ?? [];
+    for (const handle of [this.#child, ...pipes]) handle?.[isIdle ? "unref" : "ref"]();
+  }
+
+  /** The agent calls this when it reuses the connection. */
+  ref(): void {
+    this.setIdle(false);
+  }
+
+  override _read(): void {
+    this.#child?.stdout.resume();
+  }
+
+  override _write(data: Buffer, _encoding: string, done: Done): void {
+    void this.#started.promise.then(({ stdin }) => stdin.write(data, () => done()));
+  }
+
+  override _final(done: Done): void {
+    void this.#started.promise.then(({ stdin }) => stdin.end(() => done()));
+  }
+
+  override _destroy(error: Error | null, done: Done): void {
+    clearTimeout(this.#idle);
+    for (const pipe of this.#child?.stdio ?? []) pipe?.destroy();
+    if (this.#child?.pid) this.#child.kill();
+    done(error);
+  }
+}
+
+/** Reuses connections, so that a command that polls logs in only once. */
+export class SshAgent extends Agent {
+  readonly #args: readonly string[];
+  readonly #logins = new Semaphore(() => MAX_LOGINS);
+
+  constructor(address: string) {
+    super({ keepAlive: true });
+    this.#args = sshArguments(address);
+  }
+
+  override createConnection(): Duplex {
+    const connection = new SshConnection({ allowHalfOpen: false });
+    this.#logins.run(() => connection.logIn(this.#args)).catch((error) => connection.destroy(error));
+    return connection;
+  }
+
+  override keepSocketAlive(connection: SshConnection): boolean {
+    connection.setIdle(true);
+    return true;
+  }
+}

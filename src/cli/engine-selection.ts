@@ -1,0 +1,72 @@
+/** Decides which engine a command talks to. It never depends on whether an engine responds. */
+import { existsSync, realpathSync } from "node:fs";
+import { type EngineAddress, formatAddress, LOCAL_SOCKET, targetOf } from "../base/engine-client.ts";
+import { invalid } from "../base/errors.ts";
+import { contextTarget, currentContext } from "./docker-context.ts";
+
+export const hostOption = [
+  "-H, --host <socket>",
+  "engine to connect to: unix://PATH, tcp://HOST:PORT or ssh://USER@HOST",
+] as const;
+export const contextOption = ["--context <name>", "Docker context of the engine to connect to"] as const;
+
+export interface EngineFlags {
+  readonly host?: string;
+  readonly context?: string;
+}
+
+interface SelectedEngine {
+  readonly target: EngineAddress;
+  /** Nothing selected an engine, so it is this host's. */
+  readonly isDefault: boolean;
+  /** Set if the user may expect another engine. */
+  readonly notice?: string;
+}
+
+/** Any of these shows that an engine is installed, even while it is stopped. The npm package alone creates none. */
+const engineFiles = [
+  LOCAL_SOCKET,
+  "/var/lib/skein/engine-id",
+  "/etc/skein/skeind.json",
+  "/etc/systemd/system/skeind.service",
+  "/usr/lib/skein/current",
+];
+
+/** False also for a context that cannot be read, which must not keep anyone from the local engine. */
+function isLocalContext(name: string, env: NodeJS.ProcessEnv): boolean {
+  try {
+    const target = contextTarget(name, env);
+    return target.kind === "unix" && (target.path === LOCAL_SOCKET || realpathSync(target.path) === LOCAL_SOCKET);
+  } catch {
+    return false;
+  }
+}
+
+export function chooseEngine(
+  { host, context }: EngineFlags,
+  env: NodeJS.ProcessEnv,
+  isInstalled: boolean,
+): SelectedEngine {
+  if (host && context !== undefined) throw invalid("--host and --context cannot be used together");
+  // Most likely a variable that is not set, so any other engine would be the wrong one.
+  if (context === "") throw invalid("the context's name is empty");
+  const named = context ?? (host || env.DOCKER_HOST ? "default" : env.DOCKER_CONTEXT);
+  const name = named || currentContext(env);
+  if (name === "default") return { target: targetOf(host, env), isDefault: !host && !env.DOCKER_HOST };
+  if (!named && isInstalled) {
+    const notice = `using the local engine, not the current Docker context; for that, add --context ${name}`;
+    return { target: targetOf(undefined, env), isDefault: true, ...(!isLocalContext(name, env) && { notice }) };
+  }
+  const target = contextTarget(name, env);
+  const notice = `using the Docker context "${name}" (${formatAddress(target)})`;
+  return { target, isDefault: false, ...(context === undefined && { notice }) };
+}
+
+/** Chooses for this process, and prints the notice. */
+export function selectEngine(flags: EngineFlags): SelectedEngine {
+  const selected = chooseEngine(flags, process.env, engineFiles.some(existsSync));
+  if (selected.notice) process.stderr.write(`skein: ${selected.notice}\n`);
+  return selected;
+}
+
+export const engineOf = (flags: EngineFlags): EngineAddress => selectEngine(flags).target;
