@@ -55,6 +55,7 @@ export const examples: Readonly<Record<string, readonly string[]>> = {
   "skein policy suggest": ["skein policy suggest shop -c stack.yml", "skein policy suggest shop --since 48h --audit"],
   "skein service": ["skein service move db.1 worker-2", "skein service release db.1"],
   "skein service move": [
+    "skein service move db worker-2",
     "skein service move --dry-run db.1 worker-2",
     "skein service move --max-downtime 30s db.1 worker-2",
     "skein service move --cancel db.1",
@@ -63,6 +64,7 @@ export const examples: Readonly<Record<string, readonly string[]>> = {
   "skein node": ["skein node drain worker-1"],
   "skein node drain": [
     "skein node drain worker-1",
+    "skein node drain --dry-run worker-1",
     "skein node drain --deadline 30m worker-1",
     "skein node drain --move-volumes worker-1",
   ],

@@ -10,10 +10,19 @@ const OUTAGE_MS = 120_000;
 export const print = (line: string) => process.stdout.write(`${line}\n`);
 export const printJson = (value: unknown) => print(JSON.stringify(value, null, 2));
 
+export interface OutputFlags {
+  readonly json?: boolean;
+}
+
+/** Prints text for people. With `--json` it goes to standard error, which leaves standard output to the document. */
+export const report = ({ json }: OutputFlags, text: string) =>
+  (json ? process.stderr : process.stdout).write(`${text.trimEnd()}\n`);
+
 /** Prints each line of `linesOf` that has changed under its key, until the document says that it is finished. */
 export async function follow<T extends { readonly finished: boolean }>(
   target: EngineAddress,
   path: string,
+  flags: OutputFlags,
   linesOf: (progress: T) => [key: string, line: string][],
 ): Promise<T> {
   const shown = new Map<string, string>();
@@ -28,7 +37,7 @@ export async function follow<T extends { readonly finished: boolean }>(
     }
     lastResponse = systemClock.steady();
     for (const [key, line] of linesOf(progress)) {
-      if (shown.get(key) !== line) print(line);
+      if (shown.get(key) !== line) report(flags, line);
       shown.set(key, line);
     }
     if (progress.finished) return progress;

@@ -4,6 +4,7 @@ import { call, type EngineAddress, engineRequest } from "../base/engine-client.t
 import { conflict, invalid } from "../base/errors.ts";
 import { count } from "../base/text.ts";
 import { parseDuration } from "../base/time/duration.ts";
+import type { PlanView } from "../diagnostics/inspect/types.ts";
 import {
   type DrainView,
   type MoveProgress,
@@ -12,9 +13,18 @@ import {
   type RebalanceView,
 } from "../swarm/move-status.ts";
 import { contextOption, type EngineFlags, engineOf, hostOption } from "./engine-selection.ts";
-import { follow, print } from "./follow.ts";
+import { type DrainPreview, drainPreview, drainPreviewText } from "./drain-preview.ts";
+import { follow, type OutputFlags, printJson, report } from "./follow.ts";
 import { section, table } from "./show/table.ts";
-import { maxDowntimeOption, moveAllSlots, type VolumeMoveFlags, verifyOption } from "./volume-moves.ts";
+import {
+  maxDowntimeOption,
+  moveAllSlots,
+  planAllSlots,
+  printPlan,
+  requireMovable,
+  type VolumeMoveFlags,
+  verifyOption,
+} from "./volume-moves.ts";
 
 function describe({ task, from, to, state, detail }: MoveView): string {
   const texts: Record<MoveView["state"], string> = {
@@ -33,24 +43,29 @@ function describe({ task, from, to, state, detail }: MoveView): string {
 const linesOf = ({ moves }: MoveProgress): [string, string][] => moves.map((move) => [move.task, describe(move)]);
 
 /** Prints the last line, and sets the exit status. An older manager reports no outcome, so it is derived here. */
-function conclude(moves: readonly MoveView[], success: string, failure: string): void {
+function conclude(flags: OutputFlags, moves: readonly MoveView[], success: string, failure: string): void {
   const counts = [...Map.groupBy(moves, ({ state }) => state)].map(
     ([state, { length }]) => `${count(length, "task")} ${state}`,
   );
   const hasSucceeded = outcomeOf(moves) === "succeeded";
-  print(`${hasSucceeded ? success : failure}: ${counts.join(", ") || "no tasks"}`);
+  report(flags, `${hasSucceeded ? success : failure}: ${counts.join(", ") || "no tasks"}`);
   if (!hasSucceeded) process.exitCode = 1;
 }
 
-async function setDrained(target: EngineAddress, path: string, deadline: string | undefined): Promise<void> {
+/** Sends the spec of the node at `path`, changed to drained, to `route`: that of an update, or of its plan. */
+async function postDrained(
+  target: EngineAddress,
+  path: string,
+  route: string,
+  deadline: string | undefined,
+): Promise<unknown> {
   type NodeJson = { Version: { Index: number }; Spec: { Labels?: Record<string, string> } };
   for (let attempt = 1; ; attempt++) {
     const { Version, Spec } = (await call(target, { path })) as NodeJson;
     const Labels = { ...Spec.Labels, ...(deadline !== undefined && { "skein.drain.deadline": deadline }) };
     try {
       const body = { ...Spec, Labels, Availability: "drain" };
-      await call(target, { method: "POST", path: `${path}/update?version=${Version.Index}`, body });
-      return;
+      return await call(target, { method: "POST", path: `${route}?version=${Version.Index}`, body });
     } catch (error) {
       // The managers write to a node too, for example when its tasks change.
       if (attempt === 5 || !String(error).includes("out of sequence")) throw error;
@@ -58,7 +73,19 @@ async function setDrained(target: EngineAddress, path: string, deadline: string 
   }
 }
 
-type DrainFlags = VolumeMoveFlags & EngineFlags & { deadline?: string; moveVolumes?: boolean };
+function printPreview(preview: DrainPreview, flags: OutputFlags): void {
+  if (flags.json) {
+    printJson(preview);
+    return;
+  }
+  report(flags, drainPreviewText(preview));
+  for (const plan of preview.volumeMoves) {
+    report(flags, "");
+    printPlan(plan, flags);
+  }
+}
+
+type DrainFlags = VolumeMoveFlags & EngineFlags & { deadline?: string; dryRun?: boolean; moveVolumes?: boolean };
 
 export function nodeCommand(): Command {
   const command = new Command("node").description("manage the nodes of a swarm");
@@ -75,6 +102,8 @@ export function nodeCommand(): Command {
     )
     .option(...maxDowntimeOption)
     .option(...verifyOption)
+    .option("--dry-run", "only show what would happen to each task; exits with 1 if a move of volumes would be refused")
+    .option("--json", "print the result as JSON, and the progress on standard error")
     .option(...hostOption)
     .option(...contextOption)
     .action(async (node: string, { deadline, moveVolumes, ...flags }: DrainFlags) => {
@@ -88,13 +117,21 @@ export function nodeCommand(): Command {
       const nodePath = `/nodes/${encodeURIComponent(node)}`;
       const path = `/skein/v1${nodePath}/drain`;
       // Fails before anything changes if the manager runs Docker.
-      await engineRequest(target, path);
-      if (moveVolumes)
-        await moveAllSlots(target, ((await call(target, { path: nodePath })) as { ID: string }).ID, flags);
-      await setDrained(target, nodePath, deadline);
-      const result = await follow<DrainView>(target, path, linesOf);
+      const { node: name } = (await engineRequest(target, path)) as DrainView;
+      const { ID } = (await call(target, { path: nodePath })) as { ID: string };
+      if (flags.dryRun) {
+        const plans = moveVolumes ? await planAllSlots(target, ID, flags) : [];
+        const plan = (await postDrained(target, nodePath, `/skein/v1${nodePath}/plan`, deadline)) as PlanView;
+        printPreview(drainPreview(name, plan, plans), flags);
+        return requireMovable(plans);
+      }
+      const volumeMoves = moveVolumes ? await moveAllSlots(target, ID, flags) : [];
+      await postDrained(target, nodePath, `${nodePath}/update`, deadline);
+      const result = await follow<DrainView>(target, path, flags, linesOf);
+      if (flags.json)
+        printJson({ ...result, outcome: result.drained ? outcomeOf(result.moves) : "failed", volumeMoves });
       if (!result.drained) throw conflict(`the drain was cancelled: the availability of ${result.node} has changed`);
-      conclude(result.moves, `${result.node} is drained`, `the drain of ${result.node} failed`);
+      conclude(flags, result.moves, `${result.node} is drained`, `the drain of ${result.node} failed`);
     });
   return command;
 }
@@ -117,23 +154,25 @@ export function rebalanceCommand(): Command {
   return new Command("rebalance")
     .description("move the fewest tasks that even out the spread over the nodes, and wait until they have moved")
     .option("--dry-run", "only list the moves")
+    .option("--json", "print the result as JSON, and the progress on standard error")
     .option(...hostOption)
     .option(...contextOption)
-    .action(async ({ dryRun, ...flags }: EngineFlags & { dryRun?: boolean }) => {
+    .action(async ({ dryRun, ...flags }: EngineFlags & OutputFlags & { dryRun?: boolean }) => {
       const target = engineOf(flags);
       const path = "/skein/v1/rebalance";
       let plan = (await engineRequest(target, `${path}/plan`)) as RebalanceView;
       if (!dryRun) plan = (await call(target, { method: "POST", path })) as RebalanceView;
-      process.stdout.write(planText(plan));
-      if (dryRun || plan.moves.length === 0) return;
-      print("");
-      const { moves } = await follow<MoveProgress>(target, path, linesOf);
+      if (dryRun) return void (flags.json ? printJson(plan) : report(flags, planText(plan)));
+      report(flags, planText(plan));
+      if (plan.moves.length > 0) report(flags, "");
+      const moves = plan.moves.length > 0 ? (await follow<MoveProgress>(target, path, flags, linesOf)).moves : [];
       const reported = new Set(moves.map(({ task }) => task));
       const missing = plan.moves.map(({ task }) => task).filter((task) => !reported.has(task));
       if (missing.length > 0)
         throw conflict(
           `failed to confirm the move of ${missing.join(", ")}; a service changed, or another rebalance began`,
         );
-      conclude(moves, "rebalanced", "the rebalance failed");
+      if (flags.json) printJson({ moves, outcome: outcomeOf(moves), kept: plan.kept });
+      if (moves.length > 0) conclude(flags, moves, "rebalanced", "the rebalance failed");
     });
 }

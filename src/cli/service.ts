@@ -1,6 +1,6 @@
 /** `skein service`: service operations that the Docker CLI has no command for. */
 import { Command, Option } from "commander";
-import { call } from "../base/engine-client.ts";
+import { call, type EngineAddress } from "../base/engine-client.ts";
 import { invalid } from "../base/errors.ts";
 import type { ReleaseView } from "../diagnostics/inspect/types.ts";
 import { storageName } from "../swarm/storage.ts";
@@ -10,24 +10,45 @@ import {
   cancelSlot,
   maxDowntimeOption,
   moveSlot,
+  pinnedSlots,
   previewSlot,
   type SlotName,
   type VolumeMoveFlags,
   verifyOption,
 } from "./volume-moves.ts";
 
-function slotNameOf(task: string): SlotName {
-  const [, service, slot] = /^([^.]+)\.(\d{1,15})(?:\.[a-z0-9]+)?$/.exec(task) ?? [];
+/** Resolves SERVICE.SLOT, or a service with one replica. After scaling down, that need not be in slot 1. */
+async function resolveSlot(target: EngineAddress, task: string): Promise<SlotName> {
+  const [, service, slot] = /^([^.]+)(?:\.(\d{1,15})(?:\.[a-z0-9]+)?)?$/.exec(task) ?? [];
   if (service === undefined) throw invalid(`expected SERVICE.SLOT as docker service ps shows it, not '${task}'`);
-  return { service, slot: Number(slot) };
+  if (slot !== undefined) return { service, slot: Number(slot) };
+  type ServiceJson = { ID: string; Spec: { Name: string; Mode: { Replicated?: { Replicas: number } } } };
+  const { ID, Spec } = (await call(target, { path: `/services/${encodeURIComponent(service)}` })) as ServiceJson;
+  const replicas = Spec.Mode.Replicated?.Replicas;
+  if (replicas === undefined) throw invalid(`${Spec.Name} is not a replicated service, so it has no pinned slots`);
+  const query = new URLSearchParams({ filters: JSON.stringify({ service: { [ID]: true } }) });
+  const tasks = (await call(target, { path: `/tasks?${query}` })) as { Slot: number; DesiredState: string }[];
+  const live = tasks.filter(({ DesiredState }) => ["ready", "running"].includes(DesiredState)).map(({ Slot }) => Slot);
+  const pinned = async () => (await pinnedSlots(target)).filter((pin) => pin.serviceId === ID).map((pin) => pin.slot);
+  const slots = [...new Set(live.length > 0 ? live : await pinned())].sort((a, b) => a - b);
+  const [first = 1] = slots;
+  if (replicas > 1 || slots.length > 1)
+    throw invalid(
+      `${Spec.Name} has ${Math.max(replicas, slots.length)} slots; name one, such as ${Spec.Name}.${first}`,
+    );
+  return { service: Spec.Name, slot: first };
 }
+
+const slotArgument = ["<task>", "SERVICE.SLOT, or only SERVICE if it has one replica"] as const;
 
 type MoveCommandFlags = VolumeMoveFlags & EngineFlags & { dryRun?: boolean; cancel?: boolean };
 
 export function serviceCommand(): Command {
   const command = new Command("service").description("manage services that are pinned to the nodes of their volumes");
   command
-    .command("move <task> [node]")
+    .command("move")
+    .argument(...slotArgument)
+    .argument("[node]")
     .description("move SERVICE.SLOT with its volumes to another node; without a node, to the least busy one that fits")
     .option(
       "--dry-run",
@@ -36,25 +57,28 @@ export function serviceCommand(): Command {
     .addOption(new Option("--cancel", "cancel the slot's move unless it is committed").conflicts("dryRun"))
     .option(...maxDowntimeOption)
     .option(...verifyOption)
+    .option("--json", "print the result as JSON, and the progress on standard error")
     .option(...hostOption)
     .option(...contextOption)
     .action(async (task: string, node: string | undefined, flags: MoveCommandFlags) => {
-      const [target, slot] = [engineOf(flags), slotNameOf(task)];
       if (node === "") throw invalid("the node's name is empty");
-      if (flags.cancel) await cancelSlot(target, slot);
+      const target = engineOf(flags);
+      const slot = await resolveSlot(target, task);
+      if (flags.cancel) await cancelSlot(target, slot, flags);
       else if (flags.dryRun) await previewSlot(target, slot, node, flags);
       else await moveSlot(target, slot, node, flags);
     });
   command
-    .command("release <task>")
+    .command("release")
+    .argument(...slotArgument)
     .description("let SERVICE.SLOT start on another node, without the data in its volumes (label skein.placement.stay)")
     .option("--hold", "keep it from starting until a job with skein.volume.access=replace has restored its volumes")
     .option(...hostOption)
     .option(...contextOption)
     .action(async (task: string, options: EngineFlags & { hold?: boolean }) => {
-      const { service, slot } = slotNameOf(task);
-      const path = `/skein/v1/services/${encodeURIComponent(service)}/release?slot=${slot}${options.hold ? "&hold=1" : ""}`;
       const target = engineOf(options);
+      const { service, slot } = await resolveSlot(target, task);
+      const path = `/skein/v1/services/${encodeURIComponent(service)}/release?slot=${slot}${options.hold ? "&hold=1" : ""}`;
       // An older manager would ignore `hold`. It lacks this route too.
       if (options.hold) await call(target, { path: "/skein/v1/pins" });
       const { released } = (await call(target, { method: "POST", path })) as ReleaseView;

@@ -6,7 +6,7 @@ import { count } from "../base/text.ts";
 import { formatSeconds } from "../base/time/duration.ts";
 import { refusalText } from "../swarm/volume-move-status.ts";
 import type { PinnedSlotView, VolumeMovePlan, VolumeMoveView } from "../swarm/volume-move-views.ts";
-import { follow, print } from "./follow.ts";
+import { follow, type OutputFlags, printJson, report } from "./follow.ts";
 import { table } from "./show/table.ts";
 
 export interface SlotName {
@@ -14,7 +14,7 @@ export interface SlotName {
   readonly slot: number;
 }
 
-export interface VolumeMoveFlags {
+export interface VolumeMoveFlags extends OutputFlags {
   readonly maxDowntime?: string;
   readonly verify?: string;
 }
@@ -51,18 +51,18 @@ const isOfSlot = (move: VolumeMoveView, slot: SlotName) => nameOfSlot(move) === 
 
 const refusalOf = (plan: VolumeMovePlan) => `${nameOfSlot(plan)} cannot be moved:\n${refusalText(plan.refusals)}`;
 
-function printPlan(plan: VolumeMovePlan): void {
+export function printPlan(plan: VolumeMovePlan, flags: OutputFlags): void {
   if (plan.volumes.length === 0) return;
   const free = plan.freeBytes === undefined ? "" : `, which has ${formatSize(plan.freeBytes)} free`;
-  print(`${nameOfSlot(plan)}: from ${plan.from}${plan.to && ` to ${plan.to}${free}`}`);
+  report(flags, `${nameOfSlot(plan)}: from ${plan.from}${plan.to && ` to ${plan.to}${free}`}`);
   const rows = plan.volumes.map(({ name, bytes, files }) => [
     name,
     bytes === undefined ? "?" : formatSize(bytes),
     String(files ?? "?"),
   ]);
-  process.stdout.write(table(["VOLUME", "SIZE", "FILES"], rows));
-  print(`restarts: ${plan.restarts.join(", ") || "no task"}`);
-  for (const warning of plan.warnings) print(`warning: ${warning}`);
+  report(flags, table(["VOLUME", "SIZE", "FILES"], rows));
+  report(flags, `restarts: ${plan.restarts.join(", ") || "no task"}`);
+  for (const warning of plan.warnings) report(flags, `warning: ${warning}`);
 }
 
 function progressLine(move: VolumeMoveView): string | undefined {
@@ -82,8 +82,8 @@ function progressLine(move: VolumeMoveView): string | undefined {
   return lines[move.state];
 }
 
-async function awaitMove(target: EngineAddress, { id }: VolumeMoveView): Promise<VolumeMoveView> {
-  return await follow<VolumeMoveView>(target, `${MOVES}/${id}`, (move) => {
+async function awaitMove(target: EngineAddress, { id }: VolumeMoveView, flags: OutputFlags): Promise<VolumeMoveView> {
+  return await follow<VolumeMoveView>(target, `${MOVES}/${id}`, flags, (move) => {
     const line = progressLine(move);
     return line === undefined ? [] : [["", `${nameOfSlot(move)}: ${line}`]];
   });
@@ -96,26 +96,30 @@ const notRunning = ({ startError }: VolumeMoveView) =>
   startError ? `, but a task has not started: ${startError}` : "";
 
 /** Throws unless the volumes have moved and their tasks run. */
-function conclude(move: VolumeMoveView): void {
+function conclude(move: VolumeMoveView, flags: OutputFlags): void {
   const { from, to } = move;
   if (move.state === "aborted") {
     const remains = `The data remains on ${from}${notRunning(move)}`;
     throw conflict(`the move of ${nameOfSlot(move)} was aborted: ${move.error}\n${remains}`);
   }
   if (move.startError) throw conflict(`the volumes of ${nameOfSlot(move)} moved to ${to}${notRunning(move)}`);
-  print(`${nameOfSlot(move)} moved to ${to}${downtimeOf(move)}`);
-  print(
+  report(flags, `${nameOfSlot(move)} moved to ${to}${downtimeOf(move)}`);
+  report(
+    flags,
     `${from} keeps ${count(move.volumes.length, "old copy", "old copies")} until you delete ${move.volumes.length === 1 ? "it" : "them"}`,
   );
 }
 
-async function run(target: EngineAddress, plan: VolumeMovePlan, flags: VolumeMoveFlags): Promise<void> {
-  printPlan(plan);
+async function start(target: EngineAddress, plan: VolumeMovePlan, flags: VolumeMoveFlags): Promise<VolumeMoveView> {
+  printPlan(plan, flags);
   if (plan.refusals.length > 0) throw conflict(refusalOf(plan));
   const path = pathOf(plan, "", { node: plan.toId, maxDowntime: flags.maxDowntime, verify: flags.verify });
   const started = (await call(target, { method: "POST", path, timeoutMs: 0 })) as VolumeMoveView;
-  print(`the move continues without this command; to cancel it: skein service move --cancel ${nameOfSlot(plan)}`);
-  conclude(await awaitMove(target, started));
+  report(
+    flags,
+    `the move continues without this command; to cancel it: skein service move --cancel ${nameOfSlot(plan)}`,
+  );
+  return started;
 }
 
 /** If that move is under way already, only shows it. */
@@ -126,8 +130,11 @@ export async function moveSlot(
   flags: VolumeMoveFlags,
 ) {
   const begun = (await unfinishedMoves(target)).findLast((move) => isOfSlot(move, slot) && move.state !== "aborting");
-  if (begun && (node === undefined || node === begun.to)) conclude(await awaitMove(target, begun));
-  else await run(target, await planOf(target, slot, node, flags), flags);
+  const isUnderWay = begun && (node === undefined || node === begun.to);
+  const started = isUnderWay ? begun : await start(target, await planOf(target, slot, node, flags), flags);
+  const move = await awaitMove(target, started, flags);
+  if (flags.json) printJson(move);
+  conclude(move, flags);
 }
 
 export async function previewSlot(
@@ -138,35 +145,52 @@ export async function previewSlot(
 ): Promise<void> {
   await unfinishedMoves(target);
   const plan = await planOf(target, slot, node, flags);
-  printPlan(plan);
+  if (flags.json) printJson(plan);
+  else printPlan(plan, flags);
   if (plan.refusals.length > 0) throw conflict(refusalOf(plan));
 }
 
-export async function cancelSlot(target: EngineAddress, slot: SlotName): Promise<void> {
+export async function cancelSlot(target: EngineAddress, slot: SlotName, flags: OutputFlags): Promise<void> {
   const begun = (await unfinishedMoves(target)).findLast((move) => isOfSlot(move, slot));
   if (!begun) throw notFound(`${nameOfSlot(slot)} is not being moved`);
   await call(target, { method: "POST", path: `${MOVES}/${begun.id}/cancel` });
-  const move = await awaitMove(target, begun);
+  const move = await awaitMove(target, begun, flags);
+  if (flags.json) printJson(move);
   const text = `cancelled; the data of ${nameOfSlot(move)} remains on ${move.from}${notRunning(move)}${downtimeOf(move)}`;
   if (move.startError) throw conflict(text);
-  print(text);
+  report(flags, text);
+}
+
+export const pinnedSlots = async (target: EngineAddress): Promise<PinnedSlotView[]> =>
+  ((await engineRequest(target, "/skein/v1/pins")) as { slots: PinnedSlotView[] }).slots;
+
+const slotsOn = async (target: EngineAddress, nodeId: string) =>
+  (await pinnedSlots(target)).filter((slot) => slot.nodeId === nodeId);
+
+export async function planAllSlots(target: EngineAddress, nodeId: string, flags: VolumeMoveFlags) {
+  const plans: VolumeMovePlan[] = [];
+  for (const slot of await slotsOn(target, nodeId)) plans.push(await planOf(target, slot, undefined, flags));
+  return plans;
+}
+
+export function requireMovable(plans: readonly VolumeMovePlan[]): void {
+  const refused = plans.filter(({ refusals }) => refusals.length > 0).map(refusalOf);
+  if (refused.length > 0) throw conflict(`nothing was moved or drained\n${refused.join("\n")}`);
 }
 
 /** Moves a node's pinned slots one at a time. Nothing moves unless all of them could. */
-export async function moveAllSlots(target: EngineAddress, nodeId: string, flags: VolumeMoveFlags): Promise<void> {
-  const remaining = async () =>
-    ((await call(target, { path: "/skein/v1/pins" })) as { slots: PinnedSlotView[] }).slots.filter(
-      (slot) => slot.nodeId === nodeId,
-    );
-  for (const begun of await unfinishedMoves(target)) if (begun.cancellable) conclude(await awaitMove(target, begun));
-  const refused: string[] = [];
-  for (const slot of await remaining()) {
-    const plan = await planOf(target, slot, undefined, flags);
-    if (plan.refusals.length > 0) refused.push(refusalOf(plan));
+export async function moveAllSlots(target: EngineAddress, nodeId: string, flags: VolumeMoveFlags) {
+  const moves: VolumeMoveView[] = [];
+  const finish = async (started: VolumeMoveView) => {
+    const move = await awaitMove(target, started, flags);
+    conclude(move, flags);
+    moves.push(move);
+  };
+  for (const begun of await unfinishedMoves(target)) if (begun.cancellable) await finish(begun);
+  requireMovable(await planAllSlots(target, nodeId, flags));
+  for (let [slot] = await slotsOn(target, nodeId); slot; [slot] = await slotsOn(target, nodeId)) {
+    await finish(await start(target, await planOf(target, slot, undefined, flags), flags));
+    report(flags, "");
   }
-  if (refused.length > 0) throw conflict(`nothing was moved or drained\n${refused.join("\n")}`);
-  for (let [slot] = await remaining(); slot; [slot] = await remaining()) {
-    await run(target, await planOf(target, slot, undefined, flags), flags);
-    print("");
-  }
+  return moves;
 }

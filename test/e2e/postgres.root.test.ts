@@ -266,7 +266,7 @@ test("skein service release lets a drained node's task go, and the move is repor
   for (const [task, error] of [
     ["staying.1", /is running with volume staying on worker-1/],
     ["staying.2", /has no slot 2/],
-    ["staying", /expected SERVICE\.SLOT/],
+    ["staying.one", /expected SERVICE\.SLOT/],
     ["missing.1", /not found/],
     ["constrained.1", /skein\.placement\.stay=true/],
   ] as const) {
