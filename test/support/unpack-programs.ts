@@ -44,6 +44,7 @@ const packages: Record<string, Package> = {
   tcpdump: { programs: ["tcpdump"], command: '"$root/usr/bin/tcpdump" -Z root' },
   conntrack: { programs: ["conntrack"] },
   serf: { programs: ["serf"] },
+  "openssh-server": { programs: ["sshd"], exact: true },
   socat: { programs: ["socat"] },
 };
 

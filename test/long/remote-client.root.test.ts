@@ -1,0 +1,161 @@
+/** `skein` on a laptop: an unprivileged user runs the package's files, and reaches a swarm through OpenSSH's server. */
+import assert from "node:assert/strict";
+import { execFileSync, spawn } from "node:child_process";
+import { once } from "node:events";
+import { chownSync, globSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { type AddressInfo, createServer } from "node:net";
+import { tmpdir } from "node:os";
+import { basename, dirname, join } from "node:path";
+import { createInterface } from "node:readline";
+import { after, before, test } from "node:test";
+import { bundles } from "../../packaging/tree.ts";
+import { run } from "../../src/lab/process.ts";
+import { TestLab } from "../support/lab.ts";
+import { programsDir } from "../support/programs.ts";
+import { eventually } from "../support/wait.ts";
+
+const UID = 61234;
+/** The user's home. It is /mnt in the user's mount namespace, since the checkout and TMPDIR may be private. */
+const home = mkdtempSync(join(tmpdir(), "skein-laptop-"));
+let lab: TestLab;
+let address = "";
+let logins = 0;
+
+function asUser(...command: string[]): [string, ...string[]] {
+  const script = `set -e; cd "$1"; mount --bind "$2" bin/node; mount --bind "$3" programs; mount --bind "$4" "it's here"
+    mount --bind passwd /etc/passwd; mount --rbind . /mnt; cd /mnt; shift 4
+    exec setpriv --reuid ${UID} --regid ${UID} --clear-groups env -i HOME=/mnt PATH=/mnt/bin:/usr/local/bin:/usr/bin:/bin "$@"`;
+  const mounts = [home, process.execPath, programsDir, dirname(lab.host("manager").socket)];
+  return ["unshare", "--mount", "sh", "-c", script, "sh", ...mounts, ...command];
+}
+
+/** Starts sshd for each connection, as inetd does. */
+const sshd = createServer({ pauseOnConnect: true }, (socket) => {
+  logins++;
+  const [program, ...args] = asUser("/mnt/programs/bin/sshd", "-i", "-e", "-f", "/mnt/sshd_config");
+  spawn(program, args, { stdio: [socket, socket, "inherit"] });
+  socket.destroy();
+});
+
+const skein = (...args: string[]) => run(asUser("/mnt/skein/bin/skein", ...args), { timeoutMs: 300_000 });
+
+async function ok(line: string): Promise<string> {
+  const { code, stdout, stderr } = await skein("--context", "prod", ...line.split(" "));
+  assert.equal(code, 0, stderr);
+  return stdout;
+}
+
+const json = async (line: string) => JSON.parse(await ok(`${line} --json`));
+const docker = (line: string) => lab.ok("manager", ...line.split(" "));
+
+before(async () => {
+  lab = await TestLab.up("laptop", "10.236.0.0/24", { hosts: 2 });
+  await lab.swarm();
+  await once(sshd.listen(0, "127.0.0.1"), "listening");
+  const { port } = sshd.address() as AddressInfo;
+  const { socket } = lab.host("manager");
+  address = `ssh://user@127.0.0.1:${port}/mnt/it's%20here/${basename(socket)}`;
+  bundles(join(home, "skein"));
+  for (const dir of ["bin", "programs", ".ssh", "it's here"]) mkdirSync(join(home, dir));
+  execFileSync("ssh-keygen", ["-q", "-t", "ed25519", "-N", "", "-f", join(home, ".ssh/id_ed25519")]);
+  const key = readFileSync(join(home, ".ssh/id_ed25519.pub"), "utf8");
+  // Since OpenSSH 9.8, sshd consists of several programs.
+  const parts = globSync("openssh-server/usr/lib/openssh/sshd-{session,auth}", { cwd: programsDir }).map(
+    (path) => `${basename(path).replace("-", "")}Path /mnt/programs/${path}\n`,
+  );
+  const files = {
+    "bin/node": "",
+    passwd: `user:x:${UID}:${UID}::/mnt:/bin/sh\n`,
+    sshd_config: `HostKey /mnt/.ssh/id_ed25519\nAuthenticationMethods publickey\nLogLevel ERROR\n${parts.join("")}`,
+    ".ssh/authorized_keys": key,
+    ".ssh/known_hosts": `[127.0.0.1]:${port} ${key}`,
+  };
+  for (const [name, text] of Object.entries(files)) writeFileSync(join(home, name), text);
+  execFileSync("chown", ["-R", String(UID), home]);
+  chownSync(socket, UID, 0);
+  const created = await run(asUser("docker", "context", "create", "prod", "--docker", `host=${address}`));
+  assert.equal(created.code, 0, created.stderr);
+});
+
+after(async () => {
+  sshd.close();
+  await lab?.[Symbol.asyncDispose]();
+  rmSync(home, { recursive: true });
+});
+
+test("an address and a context both reach the swarm", async () => {
+  const { stdout, stderr } = await skein("-H", address, "version");
+  assert.match(stdout, /^client {2}Skein \d.*\nengine {2}Skein \d.* at ssh:/, stderr);
+  assert.match(await ok("status"), /^host +manager,/);
+  assert.match(await ok("show networks"), /ingress/);
+});
+
+test("a refused login and a missing engine are reported with their reasons", async () => {
+  for (const [host, reason] of [
+    [address.replace("user@", "other@"), /Permission denied \(publickey\)/],
+    [`${address}.missing`, /docker\.sock\.missing.*docker\.sock\.missing/],
+  ] as const) {
+    const { code, stderr } = await skein("-H", host, "doctor");
+    assert.equal(code, 1);
+    assert.match(stderr, reason);
+  }
+});
+
+test("a support bundle reaches the other nodes through the manager", async () => {
+  await skein("-c", "prod", "doctor", "--bundle", "support.tar.gz");
+  assert.match(String(execFileSync("tar", ["-tf", join(home, "support.tar.gz")])), /hosts\/worker-1-\w+\/status\.json/);
+});
+
+test("the console serves its page, queries and live data, and exits on a signal", async () => {
+  const [program, ...args] = asUser("/mnt/skein/bin/skein", "-c", "prod", "console", "--port", "0");
+  using child = spawn(program, args, { stdio: ["pipe", "pipe", "inherit"] });
+  const { origin, hash } = new URL((await once(createInterface({ input: child.stdout }), "line"))[0]);
+  assert.match(await (await fetch(origin)).text(), /page\.js/);
+  const login = { method: "POST", headers: { origin, "content-type": "application/json" } };
+  const response = await fetch(`${origin}/session`, { ...login, body: JSON.stringify({ key: hash.slice(1) }) });
+  const { session } = (await response.json()) as { session: string };
+  const query = async () =>
+    (await fetch(`${origin}/api/nodes/worker-1/status`, { headers: { authorization: `Bearer ${session}` } })).text();
+  for (const text of await Promise.all(Array.from({ length: 6 }, query))) assert.match(text, /"name":"worker-1"/);
+  const live = new WebSocket(`${origin.replace("http", "ws")}/live`, { headers: { origin } });
+  const received: string[] = [];
+  live.addEventListener("message", ({ data }) => received.push(data));
+  await once(live, "open");
+  for (const message of [{ session }, { looks: ["nodes"] }]) live.send(JSON.stringify(message));
+  await eventually("the nodes arrive", () => received.join().includes("worker-1"));
+  child.kill();
+  assert.deepEqual(await once(child, "exit"), [0, null]);
+});
+
+test("a drain is previewed, and a drain, a rebalance and a move each print one JSON document", async () => {
+  const create = "service create --detach --stop-signal KILL --update-monitor 1s";
+  await docker("node update --availability pause manager");
+  await docker(`${create} --name db --label skein.placement.stay=true --mount src=rows,dst=/data skein/box sleep 1d`);
+  await docker(`${create} --name web --replicas 2 skein/box sleep 1d`);
+  await eventually("they run", async () => /1\/1.*2\/2/s.test(await docker("service ls")));
+  await docker("node update --availability active manager");
+
+  const preview = await ok("node drain --dry-run worker-1");
+  assert.match(preview, /^db\.1 +stops and stays down +- +.*rows/m);
+  assert.match(preview, /^web\.2 +moves +manager/m);
+  assert.deepEqual((await json("node drain --dry-run --move-volumes worker-1")).moves[0], {
+    task: "db.1",
+    from: "worker-1",
+    to: "manager",
+    effect: "moves",
+    detail: "with its volumes",
+  });
+  assert.equal(await docker("node inspect --format {{.Spec.Availability}} worker-1"), "active");
+  assert.equal((await json("service move --dry-run db")).from, "worker-1");
+
+  logins = 0;
+  const drain = await json("node drain --move-volumes worker-1");
+  assert.deepEqual([drain.outcome, drain.moves.length, drain.volumeMoves[0].to], ["succeeded", 2, "manager"]);
+  assert.equal(logins, 1);
+  assert.deepEqual((await json("rebalance")).moves, []);
+  await docker("node update --availability active worker-1");
+  assert.equal((await json("rebalance --dry-run")).moves[0].to, "worker-1");
+  assert.equal((await json("rebalance")).moves[0].state, "moved");
+  const move = await json("service move db worker-1");
+  assert.deepEqual([move.slot, move.to, move.finished], [1, "worker-1", true]);
+});
