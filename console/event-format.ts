@@ -19,13 +19,24 @@ export function folded(events: readonly StoredEvent[]): readonly (readonly Store
 export const nameOf = ({ attributes, id }: StoredEvent) =>
   (attributes.name || id).replace(/\.[a-z0-9]{25}$/, "").replace(/\b([0-9a-f]{12})[0-9a-f]{52}$/, "$1");
 
+/** A node is created before it reports its host name, so its first events take the name from a later one. */
+export function withNames(events: readonly StoredEvent[]): StoredEvent[] {
+  const names = new Map<string, string>();
+  return events.map((event) => {
+    if (event.type !== "node") return event;
+    const name = event.attributes.name || (names.get(event.id) ?? "");
+    names.set(event.id, name);
+    return { ...event, attributes: { ...event.attributes, name } };
+  });
+}
+
 /** An engine event and the audit event of the same action are at most this far apart. */
 const SAME_ACTION_MS = 5_000;
 
 /** Keeps one event of each burst about an object, and prefers one that names the user, or else the creation. Newest first. */
 export function recentChanges(events: readonly StoredEvent[]): StoredEvent[] {
   const changes: StoredEvent[] = [];
-  for (const event of events) {
+  for (const event of withNames(events)) {
     const at = changes.findIndex(
       (known) => known.type === event.type && known.id === event.id && known.at - event.at < SAME_ACTION_MS,
     );

@@ -3,7 +3,7 @@ import { useEffect, useState } from "preact/hooks";
 import type { StoredEvent } from "../../src/engine/event-types.ts";
 import { apiRequest } from "../api.ts";
 import { Reason } from "../components/common.tsx";
-import { changeOf, folded, nameOf } from "../event-format.ts";
+import { changeOf, folded, nameOf, withNames } from "../event-format.ts";
 import { useTopic } from "../subscriptions.ts";
 import { choose, nodeAt, serviceAt, stackAt, useLocation } from "../router.ts";
 import { count } from "../format.ts";
@@ -61,7 +61,7 @@ export function EventsPage() {
       {error && <p class="bad">{error}</p>}
       {events?.length === 0 && <p class="none">{about ? "No event matches the filter." : "No events yet."}</p>}
       <ol class="events">
-        {folded(events ?? []).map(
+        {folded(withNames(events ?? [])).map(
           ([event, ...more]) => event && <Line key={event.at + event.id} event={event} more={more} />,
         )}
       </ol>
