@@ -54,10 +54,23 @@ new_release() {
   done
 }
 
+# Whether a daemon, resolver or command of this release still runs, and may load more of its files. The bundled programs do not
+# count: they are called through `current`.
+is_in_use() {
+  real=$(readlink -f "$1")
+  find /proc/[0-9]*/exe -maxdepth 0 -lname "$real/*" ! -lname "$real/programs/*" 2>/dev/null | grep -q .
+}
+
 drop_releases_but() {
   for each in $lib/releases/*; do
-    [ "$each" = "$lib/$1" ] || rm -rf "$each"
+    [ "$each" = "$lib/$1" ] || is_in_use "$each" || rm -rf "$each"
   done
+}
+
+# Prints the release that the service runs, if any. After a deferred restart, that is not the current one.
+running_release() {
+  has_systemd || return 0
+  readlink "/proc/$(systemctl show --property=MainPID --value skeind.service)/exe" | sed -n '/ (deleted)$/d; s|.*/\(releases/[^/]*\)/.*|\1|p'
 }
 
 # Creates a docker context if /run/docker.sock belongs to another engine. Contexts are per user, and only root gets one.
@@ -95,17 +108,21 @@ switch_release() {
 
 # $1 says how to try again.
 finish_upgrade() {
+  running=$(running_release)
   if has_systemd && is_active skeind.service && ! control restart; then
-    use "$before"
-    rm -rf "${lib:?}/$release"
+    use "${running:-$before}"
     reason=$(systemctl show --property=StatusText --value skeind.service)
     restore_units
     systemctl daemon-reload
     systemctl reset-failed skeind.service || true
     control restart || true
+    drop_releases_but "${running:-$before}"
     say "failed to start this version${reason:+: $reason}"
     say "the previous version was restored. After fixing the cause, $1"
     exit 1
+  fi
+  if [ -n "$running" ] && [ "$(running_release)" = "$running" ]; then
+    say "the previous version keeps running until: systemctl restart skeind"
   fi
   drop_releases_but "$release"
 }

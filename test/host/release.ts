@@ -79,10 +79,21 @@ test("the .deb on Debian 12 and the tarball on Debian 13 form a swarm that enfor
   }
 
   const pid = await pidOf(thirteen);
+  const first = await thirteen.run("readlink -f /usr/lib/skein/current");
   await thirteen.run(`echo '{"debug": true}' >/etc/skein/skeind.json; ${fromTarball}`);
   assert.equal(await pidOf(thirteen), pid, "an upgrade keeps containers running");
   assert.match(thirteen.read("etc/skein/skeind.json"), /debug/);
-  assert.equal(await thirteen.run("ls /usr/lib/skein/releases | wc -l"), "1");
+  await eventually("the old resolver has exited", async () => (await thirteen.run("pgrep -cx skein-resolver")) === "1");
+  // No test kernel enforces SELinux, so a script records which files would be labelled.
+  const restorecon = "/usr/sbin/restorecon";
+  await thirteen.run(
+    `printf '#!/bin/sh\\n[ $1 = -R ] && shift && find "$@" >>/root/labelled' >${restorecon}; chmod +x ${restorecon}`,
+  );
+  await thirteen.run(fromTarball);
+  for (const file of ["/usr/lib/skein/files/bin/skeind", "/usr/lib/systemd/system/skeind.service", "/usr/bin/skeind"]) {
+    assert.ok(thirteen.read("root/labelled").split("\n").includes(file), file);
+  }
+  assert.ok(!existsSync(join(thirteen.root, first)), "an unused release is removed");
   await assertGuarded(thirteen);
 
   upload(twelve, builtPackage("tar"));
