@@ -3,27 +3,29 @@
  *
  * - skein-VERSION-linux-ARCH.tar.gz, skein_VERSION_ARCH.deb and skein-VERSION-1.CPU.rpm, which contain every program that Skein runs
  * - skein-VERSION.tgz, for npm install -g
+ * - on request, skein-VERSION-sources.tar with the sources of the bundled programs
  */
 import { cpSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, statSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { Command, Option } from "commander";
+import { messageOf } from "../src/base/errors.ts";
 import { type Architecture, architectures, outputOf } from "./debian-archive.ts";
 import { formats } from "./formats.ts";
+import { readLock } from "./lock.ts";
 import { bundledFiles, NOTICES_FILE, npmNotices, renderNotices } from "./notices.ts";
-import { releasePrograms } from "./programs.ts";
+import { renewLock } from "./renew-lock.ts";
+import { writeSourceArchive } from "./source-archive.ts";
 import { bundles, releaseTree, root, version, write } from "./tree.ts";
 
 const out = join(root, "packages");
-const formatNames = ["tar", "deb", "rpm", "npm"] as const;
+const defaultFormats = ["tar", "deb", "rpm", "npm"] as const;
+const formatNames = [...defaultFormats, "sources"] as const;
 
 const options = new Command("npm run package --")
   .addOption(new Option("--arch <name...>", "architectures").choices(architectures).default(architectures))
-  .addOption(new Option("--format <name...>", "package formats").choices(formatNames).default(formatNames))
-  .option(
-    "--refresh",
-    "fetch Debian's current versions of the bundled programs, instead of those that the tests last used",
-  )
+  .addOption(new Option("--format <name...>", "package formats").choices(formatNames).default(defaultFormats))
+  .option("--refresh", "renew the lock of the bundled programs first")
   .parse()
   .opts<{ arch: Architecture[]; format: (typeof formatNames)[number][]; refresh?: boolean }>();
 
@@ -59,7 +61,7 @@ function hostPackages(architecture: Architecture, wanted: readonly (keyof typeof
   const dir = mkdtempSync(join(tmpdir(), "skein-package-"));
   try {
     const tree = join(dir, "tree");
-    releaseTree(tree, architecture, releasePrograms(architecture, options.refresh));
+    releaseTree(tree, architecture);
     for (const format of wanted)
       report(formats[format]({ tree, architecture, work: mkdtempSync(join(dir, "work-")), out }));
   } finally {
@@ -67,10 +69,25 @@ function hostPackages(architecture: Architecture, wanted: readonly (keyof typeof
   }
 }
 
+function build(): void {
+  if (options.refresh) renewLock();
+  mkdirSync(out, { recursive: true });
+  const forHosts = options.format.filter((format) => format !== "npm" && format !== "sources");
+  if (forHosts.length > 0) for (const architecture of options.arch) hostPackages(architecture, forHosts);
+  if (options.format.includes("npm")) report(npmPackage());
+  if (options.format.includes("sources")) {
+    const file = `skein-${version}-sources.tar`;
+    writeSourceArchive(join(out, file), readLock());
+    report(file);
+  }
+  const ofThisVersion = readdirSync(out).filter((name) => /^skein[-_](\d+(?:\.\d+)+)/.exec(name)?.[1] === version);
+  write(join(out, "SHA256SUMS"), outputOf("sha256sum", ofThisVersion.sort(), out));
+}
+
 process.umask(0o022);
-mkdirSync(out, { recursive: true });
-const forHosts = options.format.filter((format) => format !== "npm");
-if (forHosts.length > 0) for (const architecture of options.arch) hostPackages(architecture, forHosts);
-if (options.format.includes("npm")) report(npmPackage());
-const ofThisVersion = readdirSync(out).filter((name) => /^skein[-_](\d+(?:\.\d+)+)/.exec(name)?.[1] === version);
-write(join(out, "SHA256SUMS"), outputOf("sha256sum", ofThisVersion.sort(), out));
+try {
+  build();
+} catch (error) {
+  console.error(`package: ${messageOf(error).trim()}`);
+  process.exitCode = 1;
+}

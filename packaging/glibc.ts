@@ -1,11 +1,13 @@
-/** Reads and lowers the glibc version that a 64-bit little-endian ELF file needs (the LSB's "Symbol Versioning"). */
+/** Reads which libraries a 64-bit little-endian ELF file needs, and lowers its glibc version (the LSB's "Symbol Versioning"). */
 import { compareVersions } from "../src/base/process/programs.ts";
 
 /** Rocky Linux 9 and Amazon Linux 2023 have it; Ubuntu 22.04 has 2.35. */
 export const OLDEST_GLIBC = "2.34";
 
-const [SHT_DYNSYM, SHT_GNU_VERNEED, SHT_GNU_VERSYM] = [11, 0x6ffffffe, 0x6fffffff];
+const [SHT_DYNAMIC, SHT_DYNSYM, SHT_GNU_VERNEED, SHT_GNU_VERSYM] = [6, 11, 0x6ffffffe, 0x6fffffff];
 const SYMBOL_BYTES = 24;
+const DYNAMIC_ENTRY_BYTES = 16;
+const DT_NEEDED = 1n;
 /** The version index that accepts any definition. */
 const VER_NDX_GLOBAL = 1;
 /**
@@ -30,6 +32,23 @@ function sectionsOf(elf: Buffer) {
 }
 
 const textAt = (elf: Buffer, at: number): string => elf.toString("latin1", at, elf.indexOf(0, at));
+
+const partOfGlibc = /^(?:lib(?:c|m|dl|pthread|resolv|rt)|ld-linux-[\w-]+)\.so\./;
+
+/** The sonames of the libraries that the file needs besides glibc. */
+export function neededLibraries(elf: Buffer): string[] {
+  const sections = sectionsOf(elf);
+  const table = sections.find(({ type }) => type === SHT_DYNAMIC);
+  if (!table) return [];
+  const strings = sections[table.link]?.offset ?? 0;
+  return Array.from(
+    { length: table.size / DYNAMIC_ENTRY_BYTES },
+    (_, index) => table.offset + index * DYNAMIC_ENTRY_BYTES,
+  )
+    .filter((at) => elf.readBigUInt64LE(at) === DT_NEEDED)
+    .map((at) => textAt(elf, strings + Number(elf.readBigUInt64LE(at + 8))))
+    .filter((soname) => !partOfGlibc.test(soname));
+}
 
 /** The Elf64_Vernaux entries that name a glibc version. `library` and `at` are the offsets of their Elf64_Verneed and of themselves. */
 function glibcNeeds(elf: Buffer) {

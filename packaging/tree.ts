@@ -20,8 +20,9 @@ import { gzipSync } from "node:zlib";
 import { commitOf } from "../src/base/installation.ts";
 import { type Architecture, outputOf } from "./debian-archive.ts";
 import { isElf, isTooNew, neededGlibc, OLDEST_GLIBC } from "./glibc.ts";
+import { readLock } from "./lock.ts";
 import { bundledFiles, NOTICES_FILE, type Notice, npmNotices, renderNotices } from "./notices.ts";
-import { noticesIn } from "./programs.ts";
+import { releasePrograms } from "./release-programs.ts";
 
 export const root = dirname(import.meta.dirname);
 export const { version } = JSON.parse(readFileSync(join(root, "package.json"), "utf8")) as { version: string };
@@ -158,11 +159,12 @@ function finish(tree: string): void {
   }
 }
 
-/** `programs` is the directory with the bundled programs for this architecture. */
-export function releaseTree(tree: string, architecture: Architecture, programs: string): void {
+export function releaseTree(tree: string, architecture: Architecture): void {
   const files = join(tree, "usr/lib/skein/files");
-  const notices = [...nodePrograms(files, architecture), ...noticesIn(programs)];
-  cpSync(programs, join(files, "programs"), { recursive: true, filter: (path) => !path.endsWith("/notices.json") });
+  const notices = [
+    ...releasePrograms(join(files, "programs"), readLock(), architecture),
+    ...nodePrograms(files, architecture),
+  ];
   symlinkSync("current/programs/docker", join(tree, "usr/lib/skein/docker"));
   mkdirSync(join(tree, "usr/bin"), { recursive: true });
   for (const name of ["skein", "skeind"]) symlinkSync(`../lib/skein/current/bin/${name}`, join(tree, "usr/bin", name));

@@ -5,7 +5,7 @@ import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { basename, dirname, join } from "node:path";
 import { after, test } from "node:test";
-import { components, isInRange } from "../../../packaging/programs.ts";
+import { components, isInRange } from "../../../packaging/components.ts";
 import { locateProgram, newestProgram } from "../../../src/base/process/programs.ts";
 import { nftLibraryFiles } from "../../../src/kernel/netfilter/nft-library.ts";
 import { containerdEnvironment } from "../../../src/runtime/containerd/config.ts";
