@@ -1,7 +1,7 @@
 /** Finds the OCI runtimes installed on this host. */
 import { join } from "node:path";
 import { invalid } from "../base/errors.ts";
-import { findProgram, newestProgram } from "../base/process/programs.ts";
+import { bundledProgram, findProgram } from "../base/process/programs.ts";
 import { writeFileAtomicNoSync } from "../base/storage/file.ts";
 
 export interface OciRuntime {
@@ -10,6 +10,8 @@ export interface OciRuntime {
   readonly path: string;
   /** They precede the arguments of each call. */
   readonly args?: readonly string[];
+  /** `path` is the release's program, which a newer one of the host supersedes (`private-copy.ts`). */
+  readonly isBundled?: boolean;
 }
 
 /** In order of preference. crun is faster, but treats some mounts and execs differently (docs/differences.md). */
@@ -31,8 +33,10 @@ export function findRuntimes(preferred?: string, path?: string, more: readonly O
     return { name, path: there, ...(args && { args }) };
   });
   const own = known.filter((name) => !more.some((one) => one.name === name));
-  const found = own.flatMap((name) => {
-    const program = path === undefined ? newestProgram(name) : findProgram(name, path);
+  const found = own.flatMap((name): OciRuntime[] => {
+    const bundled = path === undefined ? bundledProgram(name) : undefined;
+    if (bundled) return [{ name, path: bundled, isBundled: true }];
+    const program = findProgram(name, path);
     return program ? [{ name, path: program }] : [];
   });
   found.push(...added);
@@ -48,7 +52,7 @@ export function findRuntimes(preferred?: string, path?: string, more: readonly O
 /** The mount is made private first, or the unmount would propagate to the host. */
 const VIEW = 'mount -n --make-private /sys/fs/cgroup; umount -n -l /sys/fs/cgroup/unified; exec "$0" "$@"';
 
-const quoted = (word: string): string => `'${word.replaceAll("'", "'\\''")}'`;
+export const quoted = (word: string): string => `'${word.replaceAll("'", "'\\''")}'`;
 
 /**
  * Returns a function that gives a runtime the path that shims must call. A shim passes no arguments of ours, so a runtime

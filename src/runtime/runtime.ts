@@ -8,6 +8,7 @@ import { conflict, messageOf } from "../base/errors.ts";
 import { makeDirectory } from "../base/storage/file.ts";
 import { grpcCodeOf, status } from "../base/grpc/grpc.ts";
 import type { Logger } from "../base/log.ts";
+import { fileIdentity } from "../base/process/programs.ts";
 import {
   cgroupTrees,
   hasMixedControllers,
@@ -33,6 +34,7 @@ import { updateIoRules } from "./io-rules.ts";
 import { mountReadOnly, mountSnapshot } from "./layer-mount.ts";
 import { layerSize } from "./layer-size.ts";
 import { findRuntimes, type OciRuntime, runtimeWrapper } from "./oci.ts";
+import { PrivateCopy } from "./private-copy.ts";
 import { ociResources } from "./spec/resources.ts";
 import { scopeAssignments, scopeCpus } from "./spec/systemd-scope.ts";
 import { readStats } from "./stats.ts";
@@ -40,6 +42,7 @@ import { TaskContainers } from "./tasks/containers.ts";
 import { resourcesAny } from "./tasks/encode.ts";
 import { Exits } from "./tasks/exits.ts";
 import { holdFifos, unmountRootfs } from "./tasks/crash-cleanup.ts";
+import { isRuntimeMissing } from "./tasks/orphans.ts";
 import { ShimLimiter } from "./tasks/shim-limiter.ts";
 import { StoredContainers } from "./tasks/stored.ts";
 import type {
@@ -69,6 +72,8 @@ const SWEEP_RETRY_MS = 30_000;
 const FIFO_HOLD_MS = 60_000;
 /** Timeout of a user's operation on a running task. */
 const CALL_TIMEOUT_MS = 30_000;
+/** The runtimes' copies are updated at this interval, for the shims of running containers, and before each start. */
+const RUNTIME_POLL_MS = 10_000;
 
 /**
  * Starts or connects to containerd and returns the runtime. Throws `unavailable` if that fails. Disposing stops a
@@ -114,6 +119,8 @@ class ContainerdRuntime implements Runtime {
   readonly appArmor: AppArmor;
   readonly #options: RuntimeOptions;
   readonly #found: readonly OciRuntime[];
+  readonly #copies = new Map<string, PrivateCopy>();
+  readonly #poll: NodeJS.Timeout;
   readonly #wrap: (runtime: OciRuntime) => OciRuntime;
   readonly #containerd: Containerd;
   readonly #supervisor: Supervisor | undefined;
@@ -129,6 +136,8 @@ class ContainerdRuntime implements Runtime {
   readonly #signals = new ShimLimiter();
   #disposed = false;
   #version: Promise<RuntimeVersion> | undefined;
+  /** The identity of the runtime's file that `#version` describes. */
+  #versionOf: string | undefined;
 
   constructor(options: RuntimeOptions, containerd: Containerd, supervisor: Supervisor | undefined, log: Logger) {
     this.#options = options;
@@ -150,6 +159,7 @@ class ContainerdRuntime implements Runtime {
       this.#exits,
       {
         run: options.run,
+        socket: options.address ?? containerdPaths(options).socket,
         cgroups: this.#cgroups,
         ociRuntimes: () => this.#called(),
         initPath: options.initPath,
@@ -160,6 +170,8 @@ class ContainerdRuntime implements Runtime {
       log,
     );
     this.#log = log;
+    this.#poll = setInterval(() => this.#updateRuntimes(), RUNTIME_POLL_MS).unref();
+    this.#updateRuntimes();
     if (!supervisor) return;
     supervisor.onRestart = () => {
       this.#version = undefined;
@@ -172,12 +184,23 @@ class ContainerdRuntime implements Runtime {
   }
 
   get ociRuntimes(): readonly OciRuntime[] {
-    return this.#found;
+    return this.#updateRuntimes();
+  }
+
+  #updateRuntimes(): OciRuntime[] {
+    return this.#found.map((runtime) => {
+      const { name, path, isBundled } = runtime;
+      if (!isBundled) return runtime;
+      const copy =
+        this.#copies.get(name) ?? new PrivateCopy(containerdPaths(this.#options).programs, [name], this.#log);
+      this.#copies.set(name, copy);
+      return { name, path: copy.path() ?? path };
+    });
   }
 
   /** The runtimes with the paths that shims must call. */
   #called(): readonly OciRuntime[] {
-    return this.#found.map(this.#wrap);
+    return this.ociRuntimes.map(this.#wrap);
   }
 
   /** Also called whenever containerd may have exited during the start or deletion of a task. */
@@ -188,8 +211,7 @@ class ContainerdRuntime implements Runtime {
   #sweepAfter(delays: readonly number[]): void {
     if (this.#disposed) return;
     const sweep = async (isLast: boolean) => {
-      const socket = this.#options.address ?? containerdPaths(this.#options).socket;
-      const done = await this.#containers.sweepShims(socket).catch((error) => {
+      const done = await this.#containers.sweepShims().catch((error) => {
         this.#log.warn("failed to clean up orphaned shims", { error: messageOf(error) });
         return false;
       });
@@ -201,6 +223,9 @@ class ContainerdRuntime implements Runtime {
   }
 
   version(): Promise<RuntimeVersion> {
+    const runtime = fileIdentity(this.ociRuntimes[0]?.path);
+    if (runtime !== this.#versionOf) this.#version = undefined;
+    this.#versionOf = runtime;
     this.#version ??= this.#readVersion().catch((error: unknown) => {
       this.#version = undefined;
       throw translate(error);
@@ -304,6 +329,7 @@ class ContainerdRuntime implements Runtime {
             this.#containerd.tasks.kill({ containerId: id, execId, signal, all }, call),
           );
         } catch (error) {
+          if (execId === "" && isRuntimeMissing(error)) return await this.#containers.signalDirectly(id, signal, all);
           if (grpcCodeOf(error) !== status.UNAVAILABLE || this.#disposed || systemClock.steady() > deadline)
             throw error;
           await sleep(systemClock, 50);
@@ -432,6 +458,7 @@ class ContainerdRuntime implements Runtime {
 
   async [Symbol.asyncDispose](): Promise<void> {
     this.#disposed = true;
+    clearInterval(this.#poll);
     for (const timer of this.#sweeps) clearTimeout(timer);
     await this.#containers.cleared();
     this.#exits.dispose();

@@ -2,6 +2,7 @@
 import { spawnSync } from "node:child_process";
 import { accessSync, constants, existsSync, statSync } from "node:fs";
 import { basename, delimiter, dirname, join } from "node:path";
+import { errnoOf } from "../errors.ts";
 import { isCheckout, packageRoot } from "../installation.ts";
 
 const VERSION_TIMEOUT_MS = 30_000;
@@ -17,7 +18,7 @@ function ownPrograms(): string {
 const own = ownPrograms();
 
 /**
- * The directory of the release's programs (`packaging/programs.ts`). `bin/setup` fetches them for a checkout; an npm package has
+ * The directory of the release's programs (`packaging/layout.ts`). `bin/setup` fetches them for a checkout; an npm package has
  * none. SKEIN_PROGRAMS names another directory.
  */
 export const bundledDir = (): string => process.env.SKEIN_PROGRAMS || own;
@@ -33,26 +34,14 @@ export function locateProgram(name: string, configured?: string): string | undef
   return bundledProgram(name) ?? findProgram(name);
 }
 
-/**
- * The newer of the release's program and the one in PATH, so that Skein downgrades nothing. The host's wins a tie, because its
- * distribution patches it without changing the version.
- */
-export function newestProgram(name: string): string | undefined {
-  const [bundled, hosts] = [bundledProgram(name), findProgram(name)];
-  if (!bundled || !hosts || bundled === hosts) return bundled ?? hosts;
-  return compareVersions(versionOf(hosts), versionOf(bundled)) >= 0 ? hosts : bundled;
-}
+/** Errors of execve(2) that are the file's fault, and not that of a busy host. */
+const notRunnable = ["ENOENT", "EACCES", "ENOEXEC", "ETXTBSY"];
 
-const versions = new Map<string, { readonly identity: string | undefined; readonly version: string }>();
-
-/** The first version number that `--version` prints; "" if the program does not run. It is asked again when its file changes. */
-function versionOf(path: string): string {
-  const [known, identity] = [versions.get(path), fileIdentity(path)];
-  if (known && known.identity === identity) return known.version;
-  const { stdout, error } = spawnSync(path, ["--version"], { encoding: "utf8", timeout: VERSION_TIMEOUT_MS });
-  const version = /(?<=\sv?)\d+(?:\.\d+)+/.exec(stdout ?? "")?.[0] ?? "";
-  if (!error) versions.set(path, { identity, version });
-  return version;
+/** The first version number that the program prints; "" if it does not run. Throws if that cannot be found out. */
+export function programVersion(path: string, flag = "--version"): string {
+  const { stdout, error } = spawnSync(path, [flag], { encoding: "utf8", timeout: VERSION_TIMEOUT_MS });
+  if (error && !notRunnable.includes(errnoOf(error) ?? "")) throw error;
+  return /(?<=\sv?)\d+(?:\.\d+)+/.exec(stdout ?? "")?.[0] ?? "";
 }
 
 /** Compares the dotted numbers at the start of two versions. */

@@ -81,6 +81,35 @@ export function oomKills(path: string): number {
   }
 }
 
+/** The processes in a cgroup and its descendants; none if it does not exist. */
+export function cgroupProcesses(path: string): number[] {
+  const dirs = [cgroupDir(path, "pids"), ...cgroupTrees().roots.map((root) => `${root}${path}`)];
+  const dir = dirs.find((each) => each !== undefined && existsSync(each));
+  return dir === undefined ? [] : processesBelow(dir);
+}
+
+function processesBelow(dir: string): number[] {
+  try {
+    // A process of another PID namespace is listed as 0.
+    const own = readFileSync(`${dir}/cgroup.procs`, "utf8")
+      .split("\n")
+      .map(Number)
+      .filter((pid) => pid > 0);
+    const children = readdirSync(dir, { withFileTypes: true }).filter((entry) => entry.isDirectory());
+    return [...own, ...children.flatMap(({ name }) => processesBelow(`${dir}/${name}`))];
+  } catch (error) {
+    // It was just removed, or it is a threaded cgroup, whose processes an ancestor lists.
+    if (["ENOENT", "ENODEV", "ENOTSUP"].includes(errnoOf(error) ?? "")) return [];
+    throw error;
+  }
+}
+
+export function thawCgroup(path: string): void {
+  const dir = cgroupDir(path, "freezer");
+  const [file, value] = cgroupTrees().unified ? ["cgroup.freeze", "0"] : ["freezer.state", "THAWED"];
+  if (dir && existsSync(`${dir}/${file}`)) writeFileSync(`${dir}/${file}`, value);
+}
+
 export function liftPidsLimit(path: string): void {
   const dir = cgroupDir(path, "pids");
   // With cgroup v2, the directory exists even if the pids controller is not delegated to this host.

@@ -1,6 +1,6 @@
 /** Paths, configuration file and environment of the containerd that Skein manages. */
 import { dirname } from "node:path";
-import { bundledDir } from "../../base/process/programs.ts";
+import { findProgram } from "../../base/process/programs.ts";
 
 export interface ContainerdPaths {
   /** Images, snapshots, metadata: survives a reboot. */
@@ -16,6 +16,8 @@ export interface ContainerdPaths {
   /** The content store's blob directory, and the staging directory for new blobs. */
   readonly blobs: string;
   readonly incoming: string;
+  /** Private copies of the host's containerd and runtimes. */
+  readonly programs: string;
 }
 
 /** The managed containerd's paths below the runtime's `root` and `run`. */
@@ -30,6 +32,7 @@ export function containerdPaths(options: { root: string; run: string }): Contain
     temp: `${options.run}/containerd/tmp`,
     blobs: `${options.root}/containerd/io.containerd.content.v1.content/blobs/sha256`,
     incoming: `${options.root}/containerd/incoming`,
+    programs: `${options.root}/programs`,
   };
 }
 
@@ -69,7 +72,8 @@ const OOM_SCORE = -500;
 export const containerdEnvironment = (binary: string): NodeJS.ProcessEnv => ({
   ...process.env,
   // containerd looks for its shim in PATH first, where the host may have another version's.
-  ...(dirname(binary) === bundledDir() && { PATH: `${bundledDir()}:${process.env.PATH ?? ""}` }),
+  ...(binary.startsWith("/") &&
+    binary !== findProgram("containerd") && { PATH: `${dirname(binary)}:${process.env.PATH ?? ""}` }),
   XDG_RUNTIME_DIR: undefined,
 });
 

@@ -13,11 +13,13 @@ import { isSameFile, readFileIfAny } from "../../base/storage/file.ts";
 import { grpcMessageOf } from "../../base/grpc/grpc.ts";
 import type { Logger } from "../../base/log.ts";
 import { type ProcessRef, processRef } from "../../base/process/process.ts";
-import { fileIdentity, newestProgram } from "../../base/process/programs.ts";
+import { bundledProgram, fileIdentity } from "../../base/process/programs.ts";
+import { PrivateCopy } from "../private-copy.ts";
+import { SHIM_PROGRAM, shims } from "../tasks/shims.ts";
 import { type Containerd, SNAPSHOTTER } from "./client.ts";
 import { containerdConfig, containerdEnvironment, type ContainerdPaths } from "./config.ts";
 import { stoppedTasks } from "./stopped-tasks.ts";
-import { containerdBinary, installedVersion, Upgrades } from "./upgrades.ts";
+import { checkShims, installedVersion, Upgrades } from "./upgrades.ts";
 
 /**
  * On a busy host right after boot, startup can take half a minute. A shorter timeout would kill containerd on every
@@ -28,14 +30,13 @@ const STOP_TIMEOUT = 10_000;
 /** The longest that a container's start waits for containerd's restart after an upgrade. */
 const UPGRADE_WAIT_MS = 60_000;
 
-const installedBinary = () => fileIdentity(newestProgram("containerd"));
-
 export class Supervisor implements AsyncDisposable {
   #paths: ContainerdPaths;
   #client: Containerd;
   #log: Logger;
   #clock: Clock;
   #daemon: ProcessSupervisor;
+  #program: PrivateCopy;
   #upgrades: Upgrades | undefined;
   /** The identity of the file that containerd was started from. */
   #binary: string | undefined;
@@ -50,6 +51,7 @@ export class Supervisor implements AsyncDisposable {
     this.#client = client;
     this.#log = log;
     this.#clock = clock;
+    this.#program = new PrivateCopy(paths.programs, ["containerd", SHIM_PROGRAM], log, clock);
     this.#daemon = new ProcessSupervisor({
       name: "containerd",
       stopTimeoutMs: STOP_TIMEOUT,
@@ -69,8 +71,8 @@ export class Supervisor implements AsyncDisposable {
     await this.#adoptOrStart(signal);
     this.#upgrades = new Upgrades({
       running: () => (this.#daemon.pid === undefined ? undefined : { binary: this.#binary, version: this.#version }),
-      installed: installedBinary,
-      installedVersion,
+      installed: () => fileIdentity(this.#program.path()),
+      installedVersion: () => installedVersion(this.#program.path() ?? "containerd"),
       restart: () => this.#daemon.restart(),
       clock: this.#clock,
       log: this.#log,
@@ -109,8 +111,10 @@ export class Supervisor implements AsyncDisposable {
     signal.throwIfAborted();
     rmSync(paths.socket, { force: true });
     writeFileSync(paths.config, containerdConfig(paths), { mode: 0o600 });
-    this.#binary = installedBinary();
-    const binary = containerdBinary();
+    const binary = this.#program.path() ?? "containerd";
+    // In a checkout, it may be an older substitute that nobody has chosen.
+    if (binary === bundledProgram("containerd")) checkShims(binary, shims(paths.socket, this.#client.namespace));
+    this.#binary = fileIdentity(binary);
     const command = [binary, "--config", paths.config];
     const options = { logFile: paths.log, env: containerdEnvironment(binary) };
     const launched = this.#daemon.launch(command, options, ({ pid }) =>

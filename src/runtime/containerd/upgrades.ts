@@ -3,11 +3,13 @@
  * protocol it may not know, and would miss security fixes. Containers keep running under their shims.
  */
 import { execFile } from "node:child_process";
+import { dirname, join } from "node:path";
 import { promisify } from "node:util";
 import { type Clock, sleep } from "../../base/time/clock.ts";
-import { messageOf } from "../../base/errors.ts";
+import { messageOf, unavailable } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
-import { newestProgram } from "../../base/process/programs.ts";
+import { fileIdentity, programVersion } from "../../base/process/programs.ts";
+import { SHIM_PROGRAM, type Shim } from "../tasks/shims.ts";
 
 const POLL_MS = 2_000;
 /** The binary must be unchanged for this long: it may still be written, and its shim may follow. */
@@ -16,13 +18,25 @@ const VERSION_TIMEOUT_MS = 30_000;
 /** A binary that does not run is retried at this interval: a library that it needs may be installed later. */
 const RETRY_MS = 30_000;
 
-export const containerdBinary = (): string => newestProgram("containerd") ?? "containerd";
-
 /** What `containerd --version` prints. */
-export const installedVersion = async (): Promise<string> =>
-  (await promisify(execFile)(containerdBinary(), ["--version"], { timeout: VERSION_TIMEOUT_MS })).stdout.trim();
+export const installedVersion = async (binary: string): Promise<string> =>
+  (await promisify(execFile)(binary, ["--version"], { timeout: VERSION_TIMEOUT_MS })).stdout.trim();
 
 const majorOf = (version: string): number => Number(/(?:^|\s)v?(\d+)\.\d/.exec(version)?.[1]);
+
+/** Throws if this containerd would kill the containers of running shims, because they are of a newer major version. */
+export function checkShims(binary: string, running: readonly Shim[]): void {
+  const programs = new Map(running.map(({ pid }) => [fileIdentity(`/proc/${pid}/exe`), `/proc/${pid}/exe`]));
+  programs.delete(fileIdentity(join(dirname(binary), SHIM_PROGRAM)));
+  for (const program of programs.values()) {
+    const [own, theirs] = [programVersion(binary), programVersion(program, "-v")];
+    if (majorOf(own) < majorOf(theirs)) {
+      throw unavailable(
+        `containerd ${own} would kill the containers that containerd ${theirs} started: install that version again, or reboot`,
+      );
+    }
+  }
+}
 
 export interface UpgradeOptions {
   /** The running containerd, by the identity of its binary; undefined while there is none. */

@@ -3,12 +3,10 @@
  *
  * - create: writes the container record and snapshot (`stored.ts`) in the background.
  * - start: prepares FIFOs and the spec, then updates the record, creates the task and starts it.
- * - exit: the exit event settles `exit` immediately; the task and FIFOs are deleted in the background (`reaped`).
+ * - exit: the exit event settles `exit` once the cgroup is empty; the task and FIFOs are deleted in the background (`reaped`).
  */
-import { execFile } from "node:child_process";
 import { existsSync, mkdirSync } from "node:fs";
 import { setImmediate as turn } from "node:timers/promises";
-import { promisify } from "node:util";
 import { bundledDir } from "../../base/process/programs.ts";
 import { Status } from "#proto/containerd/v1/types/task_pb.js";
 import { KeyedMutex } from "../../base/async.ts";
@@ -17,7 +15,7 @@ import { conflict, messageOf, unavailable } from "../../base/errors.ts";
 import { grpcMessageOf } from "../../base/grpc/grpc.ts";
 import type { Logger } from "../../base/log.ts";
 import { removeTree } from "../../base/storage/remove-tree.ts";
-import { cgroupTrees, oomKills } from "../../kernel/process/cgroup.ts";
+import { cgroupProcesses, cgroupTrees, oomKills } from "../../kernel/process/cgroup.ts";
 import { withCgroupWarmup } from "../../kernel/process/cgroup-migration-warmup.ts";
 import type { AppArmor } from "../apparmor.ts";
 import { type CgroupLocation, cgroupOf, cgroupsPath } from "../cgroups.ts";
@@ -34,6 +32,7 @@ import { runcOptions } from "./encode.ts";
 import { Execs } from "./execs.ts";
 import { type Exits, exitStatus, isoOf } from "./exits.ts";
 import { FifoHolder } from "./fifo-holder.ts";
+import { isRuntimeMissing, Orphans, signalAll } from "./orphans.ts";
 import { enlargePipe } from "./pipe-size.ts";
 import { ShimLimiter } from "./shim-limiter.ts";
 import { type Shim, shimAt, shims } from "./shims.ts";
@@ -47,6 +46,8 @@ import { layersOf } from "../rootfs.ts";
 
 export interface ContainersOptions {
   readonly run: string;
+  /** containerd's. */
+  readonly socket: string;
   readonly cgroups: CgroupLocation;
   readonly ociRuntimes: () => readonly OciRuntime[];
   readonly initPath: string | undefined;
@@ -81,7 +82,6 @@ const LIST_TIMEOUT_MS = 300_000;
 const MAX_QUERY_ATTEMPTS = 3;
 /** How long the FIFOs stay open after a start with an unknown outcome. */
 const UNCERTAIN_MS = 60_000;
-const run = promisify(execFile);
 export const initBinaries = [
   `${bundledDir()}/tini-static`,
   "/usr/bin/docker-init",
@@ -104,6 +104,7 @@ export class TaskContainers {
   readonly #kept = new Set<Stdio>();
   readonly #shm: SharedMemory;
   readonly #execs: Execs;
+  readonly #orphans: Orphans;
   readonly #holder: FifoHolder;
   readonly #deletions = new ShimLimiter();
   readonly #seccomp = new CompiledSeccomp();
@@ -115,6 +116,7 @@ export class TaskContainers {
     this.#stored = stored;
     this.#shm = new SharedMemory(options.run);
     this.#log = log;
+    this.#orphans = new Orphans({ ...options, namespace: containerd.namespace }, log);
     const [fifos, markers] = [`${options.run}/io`, `${options.run}/io-holder`];
     this.#holder = new FifoHolder({ fifos, markers, clock: systemClock, log });
     this.#execs = new Execs({
@@ -261,7 +263,10 @@ export class TaskContainers {
     raw: Promise<{ exitCode: number; exitedAt: string }>,
     cgroup: string,
   ): StartedProcess {
-    const exit = raw.then((end) => exitStatus(end, this.#exits.wasOomKilled(id) || oomKills(cgroupOf(cgroup)) > 0));
+    const exit = raw.then((end) => {
+      const status = exitStatus(end, this.#exits.wasOomKilled(id) || oomKills(cgroupOf(cgroup)) > 0);
+      return this.#orphans.endProcesses(id, cgroupOf(cgroup)).then(() => status);
+    });
     const reaped = exit.then(async () => {
       // Drain before deleting: the shim drops pending output two seconds after the delete.
       await io.finish(DRAIN_MS);
@@ -298,12 +303,15 @@ export class TaskContainers {
   async #delete(id: string): Promise<void> {
     const call = this.#containerd.call({ timeoutMs: DELETE_TIMEOUT_MS });
     const remove = async () => {
+      if (await ifFound(this.#containerd.tasks.delete({ containerId: id }, call))) return;
       // If containerd has lost the task, its shim may still be running.
-      if (!(await ifFound(this.#containerd.tasks.delete({ containerId: id }, call)))) this.#options.leftBehind();
+      this.#options.leftBehind();
+      await this.#endOrphan(id);
     };
     try {
       await remove();
     } catch (error) {
+      if (isRuntimeMissing(error)) return await this.#deleteWithoutRuntime(id);
       // The runtime already deleted the container, but the response was lost. The shim tolerates runc's error for this
       // case but not crun's, so give crun an empty state directory to remove.
       const state = this.#crunState(id);
@@ -311,6 +319,32 @@ export class TaskContainers {
       mkdirSync(state, { recursive: true, mode: 0o700 });
       await remove();
     }
+  }
+
+  /** Ends the processes and the shim of a container without containerd's help. */
+  async #endOrphan(id: string): Promise<void> {
+    const spec = await this.#stored.findSpec(id);
+    if (spec) await this.#orphans.endProcesses(id, cgroupOf(spec.linux.cgroupsPath));
+    await this.#orphans.removeShim(id).catch((error) => {
+      this.#log.warn("failed to delete a container's runtime state", { container: id, error: messageOf(error) });
+    });
+  }
+
+  /** containerd drops a task shortly after its shim has died. */
+  async #deleteWithoutRuntime(id: string): Promise<void> {
+    await this.#endOrphan(id);
+    const deadline = systemClock.steady() + CALL_TIMEOUT_MS;
+    const isListed = () => this.#queryTask(id).then(Boolean, () => true);
+    while ((await isListed()) && systemClock.steady() < deadline) await sleep(systemClock, 50);
+  }
+
+  /** For a container whose shim cannot call its runtime. */
+  async signalDirectly(id: string, signal: number, all: boolean): Promise<void> {
+    const [spec, task] = await Promise.all([this.#stored.specOf(id), this.#queryTask(id)]);
+    signalAll(
+      cgroupProcesses(cgroupOf(spec.linux.cgroupsPath)).filter((pid) => all || pid === task?.pid),
+      signal,
+    );
   }
 
   #crunState(id: string): string {
@@ -345,6 +379,8 @@ export class TaskContainers {
         this.#exits.forget(id);
         // The task was never started, or its FIFOs were lost in a reboot, so it cannot be adopted.
         if (process) await this.#end(id, process.status !== Status.STOPPED);
+        // Its FIFOs show that this engine started it since the last boot, and never saw it exit.
+        else if (existsSync(this.#fifoDir(id))) await this.#endOrphan(id);
         return undefined;
       }
       const record = await this.#stored.specOf(id);
@@ -416,14 +452,17 @@ export class TaskContainers {
     if (process) this.#exits.started(id, "", process.pid);
     // A paused process cannot be killed on cgroup v1. Resuming fails harmlessly if it is not paused.
     await tasks.resume({ containerId: id }, call).catch(() => {});
-    await ignoreNotFound(tasks.kill({ containerId: id, signal: 9, all: true }, call)).catch(() => {});
+    await ignoreNotFound(tasks.kill({ containerId: id, signal: 9, all: true }, call)).catch(async (error) => {
+      if (isRuntimeMissing(error)) await this.signalDirectly(id, 9, true);
+    });
     const timer = AbortSignal.timeout(KILL_GRACE);
     await Promise.race([exit, new Promise((resolve) => timer.addEventListener("abort", resolve, { once: true }))]);
     if (!this.#live.has(id)) await this.#deleteTask(id);
   }
 
   /** Kills orphaned shims (`shims.ts`) and their containers. Returns whether all were handled. */
-  async sweepShims(socket: string): Promise<boolean> {
+  async sweepShims(): Promise<boolean> {
+    const { socket } = this.#options;
     const found = shims(socket, this.#containerd.namespace);
     let all = true;
     for (const shim of found) {
@@ -454,12 +493,7 @@ export class TaskContainers {
       // The deletion failed and has scheduled another sweep.
       if (await this.#queryTask(id)) return;
     } else if (shimAt(pid, socket, namespace) === id) {
-      this.#log.warn("killing an orphaned shim", { container: id, pid });
-      process.kill(pid, "SIGKILL");
-      for (const { name, path } of this.#options.ociRuntimes()) {
-        const root = `${this.#options.run}/${name}/${namespace}`;
-        if (existsSync(`${root}/${id}`)) await run(path, ["--root", root, "delete", "--force", id]);
-      }
+      await this.#endOrphan(id);
     }
     this.#uncertain.delete(id);
   }

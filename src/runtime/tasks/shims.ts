@@ -4,6 +4,8 @@
  */
 import { readdirSync, readFileSync } from "node:fs";
 
+export const SHIM_PROGRAM = "containerd-shim-runc-v2";
+
 export interface Shim {
   readonly pid: number;
   /** The container's id. */
@@ -14,7 +16,7 @@ export interface Shim {
  * Returns the container id from a shim's command line; undefined unless it is a shim of this containerd and namespace.
  */
 export function shimOf(argv: readonly string[], socket: string, namespace: string): string | undefined {
-  if (!argv[0]?.endsWith("containerd-shim-runc-v2")) return undefined;
+  if (!argv[0]?.endsWith(SHIM_PROGRAM)) return undefined;
   const after = (flag: string) => argv[argv.indexOf(flag) + 1];
   if (!["-namespace", "-address", "-id"].every((flag) => argv.includes(flag))) return undefined;
   return after("-namespace") === namespace && after("-address") === socket ? after("-id") : undefined;

@@ -163,12 +163,18 @@ export class StoredContainers {
 
   /** The OCI spec of the last start. */
   async specOf(id: string): Promise<OciSpec> {
+    const spec = await this.findSpec(id);
+    if (!spec) throw notFound(`No such container: ${id}`);
+    return spec;
+  }
+
+  /** Undefined if the container does not exist or was never started. */
+  async findSpec(id: string): Promise<OciSpec | undefined> {
     const known = this.#specs.get(id);
     if (known) return known;
     const found = await ifFound(this.#containerd.containers.get({ id }, this.#containerd.call()));
     const spec = readRecord(found?.container?.spec);
-    if (!spec) throw notFound(`No such container: ${id}`);
-    this.#specs.set(id, spec);
+    if (spec) this.#specs.set(id, spec);
     return spec;
   }
 

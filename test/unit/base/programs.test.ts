@@ -6,10 +6,12 @@ import { tmpdir } from "node:os";
 import { basename, dirname, join } from "node:path";
 import { after, test } from "node:test";
 import { components, isInRange } from "../../../packaging/components.ts";
-import { locateProgram, newestProgram } from "../../../src/base/process/programs.ts";
+import { nullLogger } from "../../../src/base/log.ts";
+import { fileIdentity, locateProgram, programVersion } from "../../../src/base/process/programs.ts";
 import { nftLibraryFiles } from "../../../src/kernel/netfilter/nft-library.ts";
 import { containerdEnvironment } from "../../../src/runtime/containerd/config.ts";
 import { findRuntimes } from "../../../src/runtime/oci.ts";
+import { PrivateCopy } from "../../../src/runtime/private-copy.ts";
 import { chooseEtcd, parseEtcdVersion } from "../../../src/swarm/store/etcd/version.ts";
 
 const base = mkdtempSync(join(tmpdir(), "skein-programs-"));
@@ -43,45 +45,77 @@ test("a setting comes first, then the release, then PATH", () => {
   );
 });
 
-test("the host's containerd is used unless the release's is newer", () => {
+const copyIn = (host: string, ...names: [string, ...string[]]) =>
+  new PrivateCopy(join(host, "../copies"), names, nullLogger);
+const script = (path: string, text: string) => writeFileSync(path, `#!/bin/sh\n${text}\n`, { mode: 0o755 });
+
+test("the host's containerd is copied with its shim, if it is newer than the release's", () => {
   const containerd = "containerd github.com/containerd/containerd/v2 2.1.9+unknown";
   for (const [text, expected] of [
     ["containerd github.com/containerd/containerd 1.6.20~ds1 1.6.20~ds1-1+deb12u3", "release"],
-    ["containerd containerd.io v2.1.10 1c4457e0", "host"],
-    ["containerd containerd.io v2.2.0 1c4457e0", "host"],
-    [containerd, "host"],
+    ["containerd containerd.io v2.1.10 1c4457e0", "containerd"],
+    ["containerd containerd.io v2.2.0 1c4457e0", "containerd"],
+    [containerd, "release"],
     ["error while loading shared libraries", "release"],
   ] as const) {
-    given({ containerd }, { containerd: text });
-    assert.equal(whose(newestProgram("containerd")), expected, text);
+    const { host } = given({ containerd, shim: "v 1.0" }, { containerd: text, shim: "v 2.0" });
+    const path = copyIn(host, "containerd", "shim").path() ?? "";
+    assert.equal(whose(path), expected, text);
+    assert.equal(programVersion(join(path, "../shim")), expected === "release" ? "1.0" : "2.0");
   }
+  const { host } = given({ containerd }, { containerd: "containerd v9.0" });
+  assert.equal(whose(copyIn(host, "containerd", "shim").path()), "release", "it has no shim");
 });
 
-test("a program that the host upgrades is noticed", () => {
-  const { host } = given({ runc: "runc version 1.3.6" }, { runc: "runc version 1.1.5" });
-  assert.equal(whose(newestProgram("runc")), "release");
-  writeFileSync(join(host, "runc"), "#!/bin/sh\necho runc version 1.14.0\n");
-  assert.equal(whose(newestProgram("runc")), "host");
+test("a copy follows the host's upgrades and downgrades at one path, and outlasts the host's program", () => {
+  const { host, release } = given({ runc: "runc version 1.3.6" }, { runc: "runc version 1.1.5" });
+  const copy = copyIn(host, "runc");
+  assert.equal(whose(copy.path()), "release");
+  const path = join(host, "../copies/runc/runc");
+  for (const version of ["1.14.0", "1.14.10", "1.4.0"]) {
+    script(join(host, "runc"), `echo runc version ${version}`);
+    assert.deepEqual([copy.path(), programVersion(path)], [path, version]);
+  }
+  const file = fileIdentity(path);
+  assert.equal(fileIdentity(copyIn(host, "runc").path()), file, "the next daemon copies nothing");
+  rmSync(join(host, "runc"));
+  assert.deepEqual([copy.path(), copyIn(host, "runc").path()].map(fileIdentity), [file, file]);
+
+  script(join(release, "runc"), "echo runc version 1.20.0");
+  assert.equal(whose(copy.path()), "release");
+  assert.equal(programVersion(path), "1.20.0", "running shims get the release's");
+});
+
+test("a copy that needs a removed file, or that cannot be made, gives way to the release's program", () => {
+  const { host } = given({ runc: "runc version 1.3.6" }, { real: "runc version 1.4.0" });
+  const copy = copyIn(host, "runc");
+  script(join(host, "runc"), `exec "\${0%/*}/real"`);
+  assert.equal(whose(copy.path()), "release");
+  script(join(host, "runc"), `exec ${host}/real`);
+  const path = copy.path() ?? "";
+  assert.equal(programVersion(path), "1.4.0");
+  assert.equal(whose(new PrivateCopy("/dev/null", ["runc"], nullLogger).path()), "release");
+  rmSync(host, { recursive: true });
+  assert.deepEqual([whose(copy.path()), programVersion(path)], ["release", "1.3.6"]);
+});
+
+test("a program that is not bundled, or that a setting names, runs in place", () => {
+  const { host } = given({ runc: "", crun: "" }, { containerd: "containerd v2.2.0", crun: "" });
+  assert.equal(whose(copyIn(host, "containerd").path()), "host");
+  const runtimes = findRuntimes(undefined, undefined, [{ name: "crun", path: "crun" }]);
+  assert.deepEqual(
+    runtimes.map(({ path, isBundled }) => [whose(path), isBundled]),
+    [
+      ["release", true],
+      ["host", undefined],
+    ],
+  );
 });
 
 test("each containerd finds its own shim first", () => {
-  const { release, host } = given({}, {});
+  const { release, host } = given({}, { containerd: "" });
   assert.equal(containerdEnvironment(join(release, "containerd")).PATH, `${release}:${host}`);
   assert.equal(containerdEnvironment(join(host, "containerd")).PATH, host);
-});
-
-test("a host with an up-to-date runc keeps it as its default runtime", () => {
-  const release = { crun: "crun version 1.8.1", runc: "runc version 1.3.6" };
-  given(release, { runc: "runc version 1.4.0" });
-  assert.deepEqual(
-    findRuntimes().map(({ name, path }) => `${whose(path)} ${name}`),
-    ["host runc", "release crun"],
-  );
-  given(release, { runc: "runc version 1.1.5", crun: "crun version 0.17" });
-  assert.deepEqual(
-    findRuntimes().map(({ path }) => whose(path)),
-    ["release", "release"],
-  );
 });
 
 test("etcd is the release's, unless that would downgrade the data or skip a minor version", async () => {

@@ -53,7 +53,9 @@ export function slowOci(commands: readonly string[], seconds: number): Disposabl
   const late = commands.map((command) => `*" ${command} "*`).join("|");
   for (const { name, path } of findRuntimes()) {
     const script = `"${path}" "$@"; code=$?; case " $* " in ${late}) sleep ${seconds};; esac; exit $code`;
-    writeFileSync(join(bin, name), `#!/bin/sh\n${script}\n`, { mode: 0o755 });
+    // Only a newer one is preferred to the bundled one.
+    const version = `[ "$1" != --version ] || exec echo ${name} version 99.0`;
+    writeFileSync(join(bin, name), `#!/bin/sh\n${version}\n${script}\n`, { mode: 0o755 });
   }
   process.env.PATH = `${bin}:${path}`;
   return {

@@ -1,0 +1,90 @@
+/**
+ * Ends what remains of a container that containerd has lost, or whose runtime is gone. Its processes are found by their cgroup, which
+ * needs neither program.
+ */
+import { execFile } from "node:child_process";
+import { existsSync } from "node:fs";
+import { promisify } from "node:util";
+import { errnoOf, messageOf } from "../../base/errors.ts";
+import type { Logger } from "../../base/log.ts";
+import { processRef, terminate } from "../../base/process/process.ts";
+import { sleep, systemClock } from "../../base/time/clock.ts";
+import { cgroupProcesses, thawCgroup } from "../../kernel/process/cgroup.ts";
+import type { OciRuntime } from "../oci.ts";
+import { shims } from "./shims.ts";
+
+/** Docker's default stop timeout. */
+const GRACE_MS = 10_000;
+const POLL_MS = 100;
+const run = promisify(execFile);
+
+export interface OrphanOptions {
+  readonly run: string;
+  /** containerd's. */
+  readonly socket: string;
+  readonly namespace: string;
+  readonly ociRuntimes: () => readonly OciRuntime[];
+}
+
+/** Whether a shim failed because the runtime that it was started with no longer exists. These are the words of Go's os/exec. */
+export const isRuntimeMissing = (error: unknown): boolean =>
+  /fork\/exec [^:]+: no such file or directory/.test(messageOf(error));
+
+export function signalAll(pids: readonly number[], signal: NodeJS.Signals | number): void {
+  for (const pid of pids) {
+    try {
+      process.kill(pid, signal);
+    } catch (error) {
+      if (errnoOf(error) !== "ESRCH") throw error;
+    }
+  }
+}
+
+export class Orphans {
+  readonly #options: OrphanOptions;
+  readonly #log: Logger;
+
+  constructor(options: OrphanOptions, log: Logger) {
+    this.#options = options;
+    this.#log = log;
+  }
+
+  /** Resolves when the cgroup is empty, however long that takes: until then, its processes may write to their volumes. */
+  async endProcesses(id: string, cgroup: string): Promise<void> {
+    const deadline = systemClock.steady() + GRACE_MS;
+    let hasFailed = false;
+    for (let isFirst = true; ; isFirst = false) {
+      try {
+        const pids = cgroupProcesses(cgroup);
+        if (pids.length === 0) return;
+        if (isFirst) this.#log.info("stopping the processes that outlived a container's task", { container: id });
+        if (isFirst || systemClock.steady() > deadline) {
+          signalAll(pids, isFirst ? "SIGTERM" : "SIGKILL");
+          thawCgroup(cgroup);
+        }
+      } catch (error) {
+        if (!hasFailed)
+          this.#log.warn("failed to stop a container's processes; retrying", {
+            container: id,
+            error: messageOf(error),
+          });
+        hasFailed = true;
+      }
+      await sleep(systemClock, POLL_MS);
+    }
+  }
+
+  /** Kills the container's shim and deletes the runtime's state. Either would fail its next start. */
+  async removeShim(id: string): Promise<void> {
+    const { socket, namespace, ociRuntimes } = this.#options;
+    for (const { pid } of shims(socket, namespace).filter((shim) => shim.id === id)) {
+      this.#log.warn("killing an orphaned shim", { container: id, pid });
+      const shim = processRef(pid);
+      if (shim) await terminate(shim, "SIGKILL", GRACE_MS);
+    }
+    for (const { name, path } of ociRuntimes()) {
+      const root = `${this.#options.run}/${name}/${namespace}`;
+      if (existsSync(`${root}/${id}`)) await run(path, ["--root", root, "delete", "--force", id]);
+    }
+  }
+}
