@@ -40,7 +40,7 @@ function run(command: readonly string[], env: NodeJS.ProcessEnv, take: (line: st
   });
 }
 
-const env = { ...process.env, SKEIN_LAB_DOCKERD: newerDocker(), SKEIN_LAB_OFFLINE: "1", SKEIN_LAB_RUNTIME: "crun" };
+const env = { ...process.env, SKEIN_LAB_DOCKERD: newerDocker(), SKEIN_LAB_OFFLINE: "1" };
 
 async function here(script: string, args: readonly string[]) {
   const scratch = mkdtempSync(join(tmpdir(), "skein-bench-"));
