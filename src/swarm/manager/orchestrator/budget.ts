@@ -9,7 +9,7 @@ import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState, type UpdateConfig } from "#proto/docker/swarmkit/types_pb.js";
 import { durationMs } from "../defaults.ts";
 import { exitReason, isDrained, isOver, isRefused, stateOf } from "../tasks.ts";
-import { handoverOf, isToLeaveNode, isUp, updatesStartFirst } from "./causes.ts";
+import { handoverOf, isOutdated, isToLeaveNode, isUp, updatesStartFirst } from "./causes.ts";
 import { leftInDrain } from "./drain.ts";
 import { hasPassed, type OrchestratorInputs, stateSince } from "./inputs.ts";
 import { isMoveCause, isOccupied, type OccupiedSlot, type Slot } from "./slot.ts";
@@ -145,15 +145,22 @@ function keepsFailing(slot: Slot, world: OrchestratorInputs): boolean {
 function updateQueue(slots: readonly Slot[], run: UpdateRun, world: OrchestratorInputs): Slot[] {
   const [downForMove, drained, others, repeated]: [Slot[], Slot[], Slot[], Slot[]] = [[], [], [], []];
   for (const slot of slots) {
-    if (slot.update !== "due" || slot.phase === "interrupted" || run.turnOf(slot, world)) continue;
-    if (isOccupied(slot) && (slot.retry || handoverStop(slot, world))) continue;
+    if (slot.update !== "due" || run.turnOf(slot, world)) continue;
+    if (slot.phase !== "finished" && !(isOccupied(slot) && canBeginUpdate(slot, world))) continue;
+    const task = slot.phase === "finished" ? slot.last : slot.current;
     if (run.hasHadTurn(slot)) repeated.push(slot);
-    else if (!isOccupied(slot)) others.push(slot);
-    else if (isInMove(slot)) downForMove.push(slot);
-    else if (isDrained(world.node(slot.current.nodeId))) drained.push(slot);
+    else if (isOccupied(slot) && isInMove(slot)) downForMove.push(slot);
+    else if (isDrained(world.node(task.nodeId))) drained.push(slot);
     else others.push(slot);
   }
   return [...downForMove, ...drained, ...others, ...repeated];
+}
+
+/** Not if its successor takes over now, or has the right version and awaits its restart. */
+function canBeginUpdate(slot: OccupiedSlot, world: OrchestratorInputs): boolean {
+  const { successor, retry } = slot;
+  if (retry || (successor && isOver(successor) && !isOutdated(successor, world))) return false;
+  return !handoverStop(slot, world);
 }
 
 /** Whether a move has created a task in this slot that is not running yet. */

@@ -62,11 +62,9 @@ function vacantSteps(slot: VacantSlot, admission: Admission | undefined, world: 
       const hasWriter = slot.tasks.some((task) => isOnNode(task) && isStateful(task));
       return [{ do: "create", task: nextTask(slot, slot.tasks.at(-1), hasWriter ? READY : RUNNING, world) }];
     }
-    case "interrupted": {
-      const task = nextTask(slot, slot.last, READY, world);
-      const steps = replaceEnded(slot.last, slot.cause, task);
-      return slot.update === "due" ? [...steps, { do: "monitor", task }] : steps;
-    }
+    case "interrupted":
+      if (slot.update === "due") return createForUpdate(slot, slot.last, world);
+      return replaceEnded(slot.last, slot.cause, nextTask(slot, slot.last, READY, world));
     case "finished":
       return admission === "admitted"
         ? createForUpdate(slot, slot.last, world)
