@@ -1,4 +1,5 @@
 /** Writes the changes of the store and of the containers to a run's log. */
+import { VolumeMove_Phase } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
 import { NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import type { StoreChange } from "../../src/swarm/store/store.ts";
@@ -11,6 +12,7 @@ export function describeChange({ kind, action, object }: StoreChange): string {
     return `task ${taskName(object)} v${object.specVersion?.index} on ${object.nodeId || "no node"}: ${state} ${reasonOf(object)}`;
   }
   if (kind === "node") {
+    if (action === "remove") return `node ${object.id}: deleted`;
     return `node ${object.id}: ${NodeStatus_State[object.status?.state ?? 0]} ${NodeSpec_Availability[object.spec?.availability ?? 0]}`;
   }
   const detail =
@@ -21,6 +23,17 @@ export function describeChange({ kind, action, object }: StoreChange): string {
 export function logEvents(swarm: Observer): void {
   const { cluster } = swarm;
   cluster.changes.on((change) => cluster.record(describeChange(change)));
+  cluster.points.on((point) => cluster.record(`POINT ${point}`));
+  const seen = new Map<string, string>();
+  cluster.changes.on(({ kind, object }) => {
+    for (const move of kind === "cluster" ? object.volumeMoves : []) {
+      const ended = `${move.targetEnded ? ", target ended" : ""}${move.sourceEnded ? ", source ended" : ""}`;
+      const state = `stored ${VolumeMove_Phase[move.phase]}, pass ${move.pass}${ended} ${move.error}`.trim();
+      if (seen.get(move.id) === state) continue;
+      seen.set(move.id, state);
+      cluster.points.emit(state);
+    }
+  });
   cluster.containerEvents.on(({ action, container }) => {
     const { host, image, health, exitCode } = container;
     const details: Record<string, unknown> = { start: `build ${image.build}`, health_status: health, die: exitCode };

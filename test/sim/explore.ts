@@ -5,7 +5,8 @@ import { flags } from "../support/flags.ts";
 import { expectedFailures } from "./expected-failures.ts";
 import { scenarios } from "./scenario/generate.ts";
 import type { Scenario } from "./scenario/types.ts";
-import { simulate, type Violation } from "./simulate.ts";
+import { simulate } from "./simulate.ts";
+import type { Violation } from "./world.ts";
 
 const MAX_SHRINK_RUNS = 300;
 const LOG_LINES = 60;

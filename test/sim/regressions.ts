@@ -30,7 +30,7 @@ export const regressions: Record<string, Scenario> = {
   },
   "a drain does not wait for a replacement beyond the replicas per node": {
     seed: 168,
-    stack: { a: { replicas: 4, startFirst: true, onePerNode: true } },
+    stack: { a: { replicas: 4, startFirst: true, maxPerNode: 1 } },
     steps: [{ do: "drain", host: "w1" }],
   },
   "a reader does not wait for a writer that is stopping": {

@@ -1,25 +1,16 @@
 /** Runs one scenario, and returns the invariants that it violated. Only one may run at a time in a process. */
 import { inspect } from "node:util";
-import { hostNames, SimCluster } from "./cluster/cluster.ts";
-import { describeChange, logEvents } from "./event-log.ts";
-import { replaceAmbient } from "./fakes/ambient.ts";
+import { describeChange } from "./event-log.ts";
 import { isLooping, remainingProblems } from "./invariants/convergence.ts";
-import { invariants } from "./invariants/index.ts";
-import { Observer } from "./invariants/observer.ts";
+import type { Observer } from "./invariants/observer.ts";
 import { inject } from "./scenario/faults.ts";
-import { Operator } from "./scenario/operator.ts";
 import { DEFAULT_WAIT_S, type Scenario, type Step } from "./scenario/types.ts";
-import { programOf, special } from "./scenario/workload.ts";
+import { SimWorld, type Violation } from "./world.ts";
 
 /** A drain's deadline, the time for its last replacement to start, and a margin. */
 const CONVERGE_MS = 25 * 60_000;
 const QUIET_MS = 30_000;
 const CHECK_MS = 5_300;
-
-export interface Violation {
-  readonly invariant: string;
-  readonly message: string;
-}
 
 export interface SimResult {
   /** The first violation of each invariant. */
@@ -28,42 +19,30 @@ export interface SimResult {
 }
 
 export async function simulate(scenario: Scenario): Promise<SimResult> {
-  const cluster = new SimCluster(scenario.seed, [...hostNames, ...(scenario.secondWorker ? ["w2"] : [])], programOf);
-  using _ = replaceAmbient(cluster.random, () => Math.floor(cluster.now));
-  for (const { name, machine, timing } of cluster.hosts) {
-    if (name !== special.host) machine.missingPaths.add(special.path);
-    if (name === scenario.fastClock) timing.skewMs = 120_000;
-  }
-  await cluster.start();
-  const swarm = new Observer(cluster, new Operator(cluster, scenario.stack));
-  const violations: Violation[] = [];
-  const failure = (invariant: string) => (message: string) => {
-    if (violations.some((one) => one.invariant === invariant)) return;
-    violations.push({ invariant, message });
-    cluster.record(`VIOLATION of ${invariant}: ${message}`);
-  };
-  logEvents(swarm);
-  for (const [name, invariant] of Object.entries(invariants)) invariant(swarm, failure(name));
-
+  using world = new SimWorld(scenario);
+  const { cluster, swarm, violations } = world;
+  await world.start();
   const steps: Step[] = [{ do: "deploy" }, { do: "back up", wait: 0 }, ...scenario.steps];
-  for (const step of steps) await take(swarm, step);
+  for (const step of steps) await take(world, withHost(swarm, step));
   await cluster.time.advanceAsync(Math.max(0, cluster.faultyUntil - cluster.now));
   const problem = await settle(swarm, () => violations.length > 0);
-  if (problem) failure("converges")(problem);
-  for (const error of cluster.errors) failure("nothingThrows")(inspect(error));
+  if (problem) world.violate("slotsAreFilled", problem);
+  for (const error of cluster.errors) world.violate("nothingThrows", inspect(error));
   return { violations, log: cluster.log };
 }
 
-async function take({ cluster, operator }: Observer, step: Step): Promise<void> {
+/** Replaces a service's name, where a step expects a host, with a host on which that service runs. */
+function withHost(swarm: Observer, step: Step): Step {
+  if (!("host" in step) || swarm.cluster.hosts.some(({ name }) => name === step.host)) return step;
+  const container = swarm.running.find((one) => swarm.intentOf(swarm.taskOf(one)).name === step.host);
+  return { ...step, host: container?.host ?? "w1" };
+}
+
+async function take(world: SimWorld, step: Step): Promise<void> {
+  const { cluster, operator } = world;
   cluster.record(`STEP ${JSON.stringify(step)}`);
   if ("fault" in step) inject(cluster, step);
-  else {
-    let isDone = false;
-    void operator.perform(step).then(() => {
-      isDone = true;
-    });
-    while (!isDone) await cluster.time.advanceAsync(10);
-  }
+  else await world.finish(operator.perform(step));
   await cluster.time.advanceAsync((step.wait ?? DEFAULT_WAIT_S) * 1000);
 }
 

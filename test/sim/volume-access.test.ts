@@ -3,17 +3,18 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { isLong } from "../support/long-form.ts";
+import { RESTORED_ROWS } from "./fakes/disk.ts";
 import { reasonOf, stateOf } from "./invariants/observer.ts";
 import { inject } from "./scenario/faults.ts";
 import { imageName } from "./scenario/workload.ts";
 import { disturb, faults, operations } from "./volume-moves/disturbances.ts";
-import { DATABASE, database, MoveWorld, mountsVolume, RESTORED_ROWS, VOLUME } from "./volume-moves/world.ts";
+import { DATABASE, database, DatabaseWorld, VOLUME } from "./volume-moves/database.ts";
 
-const start = (world: MoveWorld, ...given: Parameters<MoveWorld["jobSpec"]>) =>
+const start = (world: DatabaseWorld, ...given: Parameters<DatabaseWorld["jobSpec"]>) =>
   world.call("POST", "/services/create", world.jobSpec(...given));
 
 /** Waits for the job's only task to end. */
-async function ended(world: MoveWorld) {
+async function ended(world: DatabaseWorld) {
   await world.until("the job has ended", () => world.tasksOf("job").some((task) => stateOf(task) > TaskState.RUNNING));
   await world.settle();
   const [task, ...more] = world.tasksOf("job");
@@ -21,18 +22,15 @@ async function ended(world: MoveWorld) {
   return task;
 }
 
-/** Nothing else uses the volume while the job runs. Each start and exit of a container is a point too. */
-function requireExclusive(world: MoveWorld): void {
-  world.cluster.containerEvents.on(({ action, container }) => {
-    const users = world.cluster.host(container.host).machine.running.filter(mountsVolume);
-    if (users.length > 1 && users.some(({ mounts }) => !mounts[0]?.writable))
-      world.violate("the job runs beside a writer");
-    if (action === "start" || action === "die") world.cluster.time.after(0, () => world.points.emit(action));
+/** Each start and exit of a container is a point too. */
+function addContainerPoints(world: DatabaseWorld): void {
+  world.cluster.containerEvents.on(({ action }) => {
+    if (action === "start" || action === "die") world.cluster.time.after(0, () => world.cluster.points.emit(action));
   });
 }
 
 test("live: the job runs on the volume's node, also after a move, and stops nothing", async () => {
-  await MoveWorld.run(1, { a: database }, async (world) => {
+  await DatabaseWorld.run(1, { a: database }, async (world) => {
     await start(world, "live", "slow one-shot");
     await world.until("it runs", () => world.isRunning("job"));
     const [source, target] = [world.pinnedTo, world.otherNode()];
@@ -46,10 +44,10 @@ test("live: the job runs on the volume's node, also after a move, and stops noth
   });
 });
 
-for (const access of ["live", "stopped", "replace"]) {
+for (const access of ["live", "stopped", "replace"] as const) {
   test(`${access}: the job gets an image that only a manager has`, async () => {
     const b = { image: "built on a manager", constraint: "node.role==manager" } as const;
-    await MoveWorld.run(1, { a: { ...database, constraint: "node.hostname==w1" }, b }, async (world) => {
+    await DatabaseWorld.run(1, { a: { ...database, constraint: "node.hostname==w1" }, b }, async (world) => {
       const spec = world.jobSpec(access, "quick one-shot");
       spec.TaskTemplate.ContainerSpec.Image = imageName("b", b);
       await world.call("POST", "/services/create", spec);
@@ -60,7 +58,7 @@ for (const access of ["live", "stopped", "replace"]) {
 }
 
 test("stopped: a job that waits for another one names it, and the service runs meanwhile", async () => {
-  await MoveWorld.run(1, { a: database }, async (world) => {
+  await DatabaseWorld.run(1, { a: database }, async (world) => {
     await world.call("POST", "/services/create", { ...world.jobSpec("live", "server"), Name: "dump" });
     await world.until("it runs", () => world.isRunning("dump"));
     await start(world, "stopped", "quick one-shot");
@@ -75,7 +73,7 @@ test("stopped: a job that waits for another one names it, and the service runs m
 });
 
 test("a job never creates a volume", async () => {
-  await MoveWorld.run(2, { a: database }, async (world) => {
+  await DatabaseWorld.run(2, { a: database }, async (world) => {
     await start(world, "live", "quick one-shot", {}, "misspelt");
     await world.until("it waits", () =>
       world.tasksOf("job").some((task) => /none of the job's volumes is pinned/.test(reasonOf(task))),
@@ -95,7 +93,7 @@ test("a job never creates a volume", async () => {
 });
 
 test("a spec that could not keep the label's promise is refused", async () => {
-  await MoveWorld.run(3, { a: database }, async (world) => {
+  await DatabaseWorld.run(3, { a: database }, async (world) => {
     const spec = world.jobSpec("stopped", "quick one-shot");
     const refuses = (change: object, message: RegExp) =>
       assert.rejects(world.call("POST", "/services/create", { ...spec, ...change }), message);
@@ -109,8 +107,7 @@ test("a spec that could not keep the label's promise is refused", async () => {
 });
 
 test("stopped: a job that hangs is killed at its deadline, once, and the service resumes", async () => {
-  await MoveWorld.run(4, { a: database }, async (world) => {
-    requireExclusive(world);
+  await DatabaseWorld.run(4, { a: database }, async (world) => {
     await start(world, "stopped", "server", { "skein.volume.timeout": "30s" });
     await world.until("it runs", () => world.isRunning("job"));
     assert.ok(
@@ -126,7 +123,7 @@ test("stopped: a job that hangs is killed at its deadline, once, and the service
 
 test("a user of the volume that would not be stopped fails the job before anything stops", async () => {
   const constraint = "node.hostname==w1";
-  await MoveWorld.run(
+  await DatabaseWorld.run(
     5,
     { a: { ...database, constraint }, b: { mount: "shared volume", constraint } },
     async (world) => {
@@ -139,7 +136,7 @@ test("a user of the volume that would not be stopped fails the job before anythi
 });
 
 test("replace: a failed restore changes nothing, and one that succeeds keeps the old content as an old copy", async () => {
-  await MoveWorld.run(6, { a: database }, async (world) => {
+  await DatabaseWorld.run(6, { a: database }, async (world) => {
     await start(world, "replace", "crashes while starting");
     assert.equal(stateOf(await ended(world)), TaskState.FAILED);
     assert.ok(world.tasksOf(DATABASE).length === 1 && world.acknowledged < RESTORED_ROWS);
@@ -152,7 +149,7 @@ test("replace: a failed restore changes nothing, and one that succeeds keeps the
 });
 
 test("after its node is lost, a slot that is released with a hold starts only on the restored volume", async () => {
-  await MoveWorld.run(7, { a: { ...database, constraint: "node.hostname==w1" } }, async (world) => {
+  await DatabaseWorld.run(7, { a: { ...database, constraint: "node.hostname==w1" } }, async (world) => {
     world.cluster.host("w1").suffer("power loss", 1e9);
     world.abandon("w1");
     await world.perform({ do: "edit and deploy", service: "a", change: { constraint: "node.role==manager" } });
@@ -176,7 +173,7 @@ test("after its node is lost, a slot that is released with a hold starts only on
 });
 
 test("a restore that completes while its node is cut off is not applied, and shows as failed", async () => {
-  await MoveWorld.run(8, { a: database }, async (world) => {
+  await DatabaseWorld.run(8, { a: database }, async (world) => {
     await start(world, "replace", "slow one-shot");
     await world.until("it runs", () => world.isRunning("job"));
     inject(world.cluster, { fault: "partition", host: world.pinnedTo, seconds: 40 });
@@ -196,13 +193,13 @@ const disturbances: typeof faults = {
   "removal of the job": ({ world }) => world.tryCall("DELETE", "/services/job"),
 };
 
-for (const access of ["stopped", "replace"]) {
+for (const access of ["stopped", "replace"] as const) {
   test(`${access}: after any disturbance at any point the service resumes, on a whole volume`, async () => {
     for (const [index, [name, apply]] of Object.entries(disturbances).entries()) {
       for (let at = index % STRIDE; at < POINTS; at += STRIDE) {
-        await MoveWorld.run(index * POINTS + at, { a: database }, async (world) => {
+        await DatabaseWorld.run(index * POINTS + at, { a: database }, async (world) => {
           world.cluster.record(`PLAN ${name} at ${at}`);
-          requireExclusive(world);
+          addContainerPoints(world);
           const passed = disturb(world, world.pinnedTo, [[at, apply]]);
           await start(world, access, "quick one-shot").catch((error) => assert.equal(error.code, "unavailable"));
           await world.until(

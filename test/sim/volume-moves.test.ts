@@ -1,4 +1,4 @@
-/** `skein service move`, with every disturbance at every point. `world.ts` has the invariants that hold throughout. */
+/** `skein service move`, with every disturbance at every point. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { SkeinError } from "../../src/base/errors.ts";
@@ -9,7 +9,7 @@ import { inject } from "./scenario/faults.ts";
 import type { Scenario } from "./scenario/types.ts";
 import { imageKinds } from "./scenario/workload.ts";
 import { disturb, faults, operations, restores } from "./volume-moves/disturbances.ts";
-import { DATABASE, database, MoveWorld, VOLUME } from "./volume-moves/world.ts";
+import { DATABASE, database, DatabaseWorld, VOLUME } from "./volume-moves/database.ts";
 
 const stacks: Scenario["stack"][] = [
   { a: database },
@@ -21,10 +21,10 @@ const disturbances = { ...faults, ...operations, ...restores };
 /** At least the number of points of a move. */
 const POINTS = 42;
 
-const viewOf = (world: MoveWorld, { id }: VolumeMoveView): Promise<VolumeMoveView> =>
+const viewOf = (world: DatabaseWorld, { id }: VolumeMoveView): Promise<VolumeMoveView> =>
   world.call("GET", `/skein/v1/volume-moves/${id}`);
 
-async function moved(world: MoveWorld, target: string, more = ""): Promise<VolumeMoveView> {
+async function moved(world: DatabaseWorld, target: string, more = ""): Promise<VolumeMoveView> {
   const started = await world.move(target, more);
   await world.settle();
   // The observer sees a write before the manager that serves the API does.
@@ -33,7 +33,7 @@ async function moved(world: MoveWorld, target: string, more = ""): Promise<Volum
 }
 
 function play(seed: number, plan: readonly (readonly [number, string])[]): Promise<string[]> {
-  return MoveWorld.run(seed, stacks[seed % stacks.length] ?? {}, async (world) => {
+  return DatabaseWorld.run(seed, stacks[seed % stacks.length] ?? {}, async (world) => {
     const [source, target] = [world.pinnedTo, world.otherNode()];
     world.cluster.record(`PLAN ${JSON.stringify(plan)}, from ${source} to ${target}`);
     const passed = disturb(
@@ -67,7 +67,7 @@ function play(seed: number, plan: readonly (readonly [number, string])[]): Promi
 }
 
 test("a database moves and moves back, and is down only for the final pass and its restart", async () => {
-  await MoveWorld.run(1, { a: { ...database, restart: "none" }, b: database }, async (world) => {
+  await DatabaseWorld.run(1, { a: { ...database, restart: "none" }, b: database }, async (world) => {
     const source = world.pinnedTo;
     await world.until("both run", () => world.isRunning("app_b"));
     for (const target of [world.otherNode(), source]) {
@@ -90,8 +90,8 @@ test("a database moves and moves back, and is down only for the final pass and i
 
 for (const image of imageKinds) {
   test(`a database whose image is ${image} moves to every node`, async () => {
-    await MoveWorld.run(3, { a: { ...database, image } }, async (world) => {
-      for (const target of world.disks.keys()) {
+    await DatabaseWorld.run(3, { a: { ...database, image } }, async (world) => {
+      for (const { name: target } of world.cluster.hosts) {
         if (target === world.pinnedTo) continue;
         const { state, error } = await moved(world, target);
         assert.deepEqual([state, error], ["moved", undefined]);
@@ -132,7 +132,7 @@ test("a backup that is restored after the commit starts nothing on the old copy,
 });
 
 test("a move whose downtime would be too long is aborted before anything stops", async () => {
-  await MoveWorld.run(2, { a: database }, async (world) => {
+  await DatabaseWorld.run(2, { a: database }, async (world) => {
     const { state, error, pass } = await moved(world, world.otherNode(), "&maxDowntime=1s");
     assert.deepEqual([state, pass, world.tasksOf(DATABASE).length], ["aborted", 3, 1]);
     assert.match(error ?? "", /^the expected downtime of 1\.\d s exceeds the maximum of 1 s$/);
@@ -141,9 +141,9 @@ test("a move whose downtime would be too long is aborted before anything stops",
 });
 
 test("a final pass that outlasts the maximum downtime is given up, and the task restarts on the source", async () => {
-  await MoveWorld.run(3, { a: database }, async (world) => {
+  await DatabaseWorld.run(3, { a: database }, async (world) => {
     const source = world.pinnedTo;
-    world.points.on((point) => {
+    world.cluster.points.on((point) => {
       if (point.startsWith("stored STOPPING")) world.disk(source).passMs = 600_000;
     });
     const { error, downtimeMs = Number.NaN } = await moved(world, world.otherNode(), "&maxDowntime=20s");
@@ -154,9 +154,9 @@ test("a final pass that outlasts the maximum downtime is given up, and the task 
 });
 
 test("a target that is permanently lost blocks neither the service nor a move to another node", async () => {
-  await MoveWorld.run(5, { a: { ...database, constraint: "node.role==manager" } }, async (world) => {
+  await DatabaseWorld.run(5, { a: { ...database, constraint: "node.role==manager" } }, async (world) => {
     await world.perform({ do: "edit and deploy", service: "a", change: { constraint: undefined as never } });
-    const off = world.points.on(
+    const off = world.cluster.points.on(
       (point) => point.startsWith("stored FINAL") && world.cluster.host("w1").suffer("power loss", 1e9),
     );
     const first = await world.move("w1");
@@ -174,7 +174,7 @@ test("a target that is permanently lost blocks neither the service nor a move to
 });
 
 test("a move is cancelled only before its commit, and excludes a second move and a release", async () => {
-  await MoveWorld.run(6, { a: database }, async (world) => {
+  await DatabaseWorld.run(6, { a: database }, async (world) => {
     const [source, target] = [world.pinnedTo, world.otherNode()];
     const first = await world.move(target);
     await assert.rejects(world.move(target), /app_a\.1 is being moved.*\n +skein service move --cancel app_a\.1/);
@@ -191,7 +191,7 @@ test("a move is cancelled only before its commit, and excludes a second move and
 });
 
 test("a stopped service moves, also off a drained node, and only the last ten moves are retained", async () => {
-  await MoveWorld.run(7, { a: database }, async (world) => {
+  await DatabaseWorld.run(7, { a: database }, async (world) => {
     await world.perform({ do: "drain", host: world.pinnedTo });
     await world.until("it has stopped", () => !world.isRunning());
     assert.equal((await moved(world, "")).state, "moved");
@@ -211,7 +211,7 @@ test("each refusal leaves the task running", async () => {
     b: { mount: "volume" },
     c: { stay: true, mount: "directory" },
   } as const;
-  await MoveWorld.run(8, stack, async (world) => {
+  await DatabaseWorld.run(8, stack, async (world) => {
     const refuses = (path: string, message: RegExp) =>
       assert.rejects(world.call("POST", `/skein/v1/services/${path}`), message);
     const toW2 = "app_a/move?slot=1&node=w2";

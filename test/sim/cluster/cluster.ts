@@ -8,18 +8,19 @@ import { awaitSessions } from "../../../src/swarm/manager/dispatcher/status.ts";
 import type { Reader } from "../../../src/swarm/store/memory.ts";
 import { ObjectStore, type StoreChange } from "../../../src/swarm/store/store.ts";
 import type { Write } from "../../../src/swarm/store/transaction.ts";
-import type { MoveNodes } from "../../../src/swarm/volume-move-status.ts";
 import { random } from "../../support/random.ts";
+import type { RowWrite } from "../fakes/disk.ts";
+import { hostNameOf } from "../fakes/hardware.ts";
 import { type ContainerEvent, type Program, type SimContainer, SimMachine } from "../fakes/machine.ts";
 import { SimNetwork } from "../fakes/network.ts";
-import type { SimProcess } from "../fakes/process.ts";
 import { SimRegistry } from "../fakes/registry.ts";
 import { SimHost } from "./host.ts";
 import { type SimLeader, startLeader } from "./leader.ts";
-import { createSwarm, LoggedBackend } from "./storage.ts";
+import { createNode, createSwarm, LoggedBackend } from "./storage.ts";
 
 export const hostNames = ["w1", "m1", "m2"] as const;
 export const COMMIT_MS = 6;
+const WRITE_MS = 250;
 const START_MS = 1_800_000_000_000;
 
 export class SimCluster {
@@ -32,17 +33,24 @@ export class SimCluster {
   readonly log: string[] = [];
   /** Exceptions that nothing should have thrown. */
   readonly errors: unknown[] = [];
+  /** Each commit as a whole, and then each of its `changes`. */
+  readonly commits = new Emitter<readonly StoreChange[]>((error) => this.errors.push(error));
   readonly changes = new Emitter<StoreChange>((error) => this.errors.push(error));
   readonly containerEvents = new Emitter<ContainerEvent>((error) => this.errors.push(error));
   readonly restored = new Emitter<void>((error) => this.errors.push(error));
+  readonly rowWrites = new Emitter<RowWrite>((error) => this.errors.push(error));
+  /** Each request to a node's disk before and after it takes effect, and each change of a stored volume move. */
+  readonly points = new Emitter<string>((error) => this.errors.push(error));
   backend = new LoggedBackend();
   leader: SimLeader | undefined;
-  /** Set where volumes can be moved: how a process reaches the nodes for that. */
-  moveNodesOf: ((caller: SimProcess) => MoveNodes) | undefined;
   /** The longest that a write to the store takes. */
   commitMs = COMMIT_MS;
   /** The end of the latest fault or election. It may lie in the future. */
   faultyUntil = 0;
+  /** Likewise, of those that may delay the leader's decisions. */
+  slowUntil = 0;
+  /** The end of the latest election. */
+  electedAt = 0;
   restoredAt = 0;
   #observer: ObjectStore | undefined;
   #cancelElection = () => {};
@@ -70,8 +78,9 @@ export class SimCluster {
     return this.hosts.filter(({ isManager }) => isManager);
   }
 
+  /** By its name, or by a node ID that it has had. */
   host(name: string): SimHost {
-    return this.hosts.find((host) => host.name === name) ?? assert.fail(`no host ${name}`);
+    return this.hosts.find((host) => host.name === hostNameOf(name)) ?? assert.fail(`no host ${name}`);
   }
 
   /** `address` may have a port. */
@@ -95,12 +104,16 @@ export class SimCluster {
     await (await this.#observe()).update((tx) => createSwarm(tx, this.hosts));
     this.leader = await startLeader(this, this.host("m1"));
     for (const host of this.hosts) host.reconcile();
+    this.time.every(WRITE_MS, () => {
+      for (const { disk } of this.hosts) disk.write();
+    });
     await this.time.advanceAsync(1_000);
   }
 
   async #observe(): Promise<ObjectStore> {
     this.#observer = await ObjectStore.open(this.backend, this.time, nullLogger);
     this.#observer.onCommit((changes) => {
+      this.commits.emit(changes);
       for (const change of changes) this.changes.emit(change);
     });
     return this.#observer;
@@ -113,6 +126,8 @@ export class SimCluster {
     this.#cancelElection();
     const ms = 300 + this.random() * 1_700;
     this.faultyUntil = Math.max(this.faultyUntil, this.now + ms);
+    this.electedAt = this.now + ms;
+    this.slowUntil = Math.max(this.slowUntil, this.electedAt);
     this.#cancelElection = this.time.after(ms, async () => {
       const candidates = this.managers.filter(({ daemon, isOnline }) => daemon && isOnline);
       const winner = candidates[Math.floor(this.random() * candidates.length)];
@@ -122,6 +137,11 @@ export class SimCluster {
       if (this.#observer) await awaitSessions(this.#observer);
       this.leader = await startLeader(this, winner);
     });
+  }
+
+  /** What the CA does for a host that joins. */
+  async admit(host: SimHost): Promise<void> {
+    await this.#observer?.update((tx) => createNode(tx, host));
   }
 
   async restore(backup: readonly Write[][]): Promise<void> {

@@ -19,11 +19,13 @@ import { Remotes } from "../../../src/swarm/agent/remotes.ts";
 import type { LocalNode, SwarmNode } from "../../../src/swarm/types.ts";
 import { createSimEngine } from "../fakes/engine.ts";
 import { grpcConnection } from "../fakes/grpc.ts";
+import { gpus, isArm } from "../fakes/hardware.ts";
 import { imageStoreOf } from "../fakes/image-store.ts";
 import { socketsOf } from "../fakes/network.ts";
 import type { SimProcess } from "../fakes/process.ts";
 import type { SimCluster } from "./cluster.ts";
 import type { SimHost } from "./host.ts";
+import { moveNodesOf } from "./move-nodes.ts";
 // The product loads these on first use, which would take real time in the middle of a run.
 import "../../../src/engine/swarm/images/collect.ts";
 import "../../../src/engine/swarm/images/deploy.ts";
@@ -35,6 +37,7 @@ const DIAL_TIMEOUT_MS = 5_000;
 
 export class SimDaemon {
   readonly process: SimProcess;
+  readonly agent: Agent;
   readonly images: ImageHost;
   readonly #executor: HostExecutor;
   readonly #cluster: SimCluster;
@@ -53,9 +56,22 @@ export class SimDaemon {
     const engine = createSimEngine({ machine, store, clock, swarm, isSilent: (at) => cluster.hostAt(at).isSuspected });
     const interfaces = () => [{ name: "eth0", addresses: [address] }] as never;
     const serve = (connection: unknown) => void this.#httpServer().emit("connection", connection);
-    const { moveNodesOf } = cluster;
-    const moving = host.canMoveVolumes && { canMoveVolumes: async () => true };
-    const { executor, attach } = createSwarmHost({ engine, log, clock, hostname: name, interfaces, serve, ...moving });
+    const { executor, attach } = createSwarmHost({
+      engine,
+      log,
+      clock,
+      hostname: name,
+      interfaces,
+      serve,
+      genericResources: (gpus[name] ?? []).map((value) => ({ kind: "gpu", value })),
+      canMoveVolumes: async () => host.canMoveVolumes,
+    });
+    const describe = executor.describe.bind(executor);
+    executor.describe = async () => {
+      const description = await describe();
+      if (description.platform) description.platform.architecture = isArm(name) ? "aarch64" : "x86_64";
+      return description;
+    };
     attach(swarm);
     this.#executor = executor;
     this.images = imageHostOf(engine, clock, log);
@@ -69,14 +85,14 @@ export class SimDaemon {
           node: () => swarm,
           interfaces,
           pinImage: (one) => pins.pin(one),
-          ...(moveNodesOf && { moveNodes: () => moveNodesOf(clock) }),
+          moveNodes: () => moveNodesOf(cluster, clock),
           localNetwork: () => undefined,
           tracer: async () => ({ check: async (control, query) => checkPolicy(control, query) }),
         }),
       ]);
     const managers = swarm.local().remoteManagers;
-    void new Agent({
-      nodeId: name,
+    this.agent = new Agent({
+      nodeId: host.nodeId,
       addr: `${address}:2377`,
       executor,
       remotes: new Remotes(managers),
@@ -86,7 +102,8 @@ export class SimDaemon {
       log,
       connect: (addr) => this.#connect(cluster.hostAt(addr)),
       tlsInfo: () => undefined as never,
-    }).start();
+    });
+    void this.agent.start();
   }
 
   /** Calls a route of the Engine API, and returns its JSON response. */
@@ -129,7 +146,8 @@ export class SimDaemon {
       throw unavailable(`no leader is reachable through ${manager.name}`);
     const link = network.connect(this.process, leader.process);
     link[1].closed.on(manager.daemon.process.killed.on(() => link[1].close()));
-    return grpcConnection(link, `${this.#host.address}:40000`, (method) => {
+    // The port stands for the certificate: it tells which of the host's node IDs is calling.
+    return grpcConnection(link, `${this.#host.address}:${this.#host.nodeIds.length - 1}`, (method) => {
       if (method.localName === "heartbeat") this.#host.lastHeartbeatAt = this.#cluster.now;
       return leader.handlerOf(method);
     });
@@ -139,7 +157,7 @@ export class SimDaemon {
     const [cluster, host] = [this.#cluster, this.#host];
     const local = {
       state: "active",
-      nodeId: host.name,
+      nodeId: host.nodeId,
       nodeAddr: host.address,
       isManager: host.isManager,
       remoteManagers: cluster.managers.map(({ name, address }) => ({ nodeId: name, addr: `${address}:2377` })),
@@ -157,7 +175,7 @@ export class SimDaemon {
         const { daemon } = cluster.host(managerId);
         if (!isReachable || !daemon) throw unavailable(`failed to connect to ${managerId}`);
         const [near, far] = socketsOf(cluster.network.connect(this.process, daemon.process));
-        daemon.#executor.acceptImages(far, host.name);
+        daemon.#executor.acceptImages(far, host.nodeId);
         return near;
       },
     };

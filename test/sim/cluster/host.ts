@@ -1,5 +1,7 @@
 /** A simulated host: its machine, its daemon, and the outages that are in effect. */
+import { sleep } from "../../../src/base/time/clock.ts";
 import { memoryTaskDb } from "../../support/memory-task-db.ts";
+import { SimDisk } from "../fakes/disk.ts";
 import type { SimMachine } from "../fakes/machine.ts";
 import { type HostTiming, SimProcess } from "../fakes/process.ts";
 import type { SimCluster } from "./cluster.ts";
@@ -9,16 +11,21 @@ export type Outage = "daemon restart" | "power loss" | "partition";
 
 /** About how long gossip takes to suspect a host. */
 const SUSPICION_MS = 900;
+const LEAVE_MS = 2_000;
+const JOIN_MS = 500;
 
 export class SimHost {
   readonly name: string;
   readonly address: string;
   readonly isManager: boolean;
   readonly machine: SimMachine;
-  readonly taskDb = memoryTaskDb();
+  readonly disk: SimDisk;
+  /** One for each time that it has joined. */
+  readonly nodeIds: string[];
+  taskDb = memoryTaskDb();
   readonly timing: HostTiming = { skewMs: 0, stalledUntil: 0, lateMs: 0 };
   daemon: SimDaemon | undefined;
-  canMoveVolumes = false;
+  canMoveVolumes = true;
   /** When a leader last received its heartbeat. */
   lastHeartbeatAt = 0;
   /** The end of its latest power loss or partition, and of its latest fault of any kind. They may lie in the future. */
@@ -34,6 +41,12 @@ export class SimHost {
     this.name = machine.name;
     this.isManager = machine.name.startsWith("m");
     this.address = address;
+    this.nodeIds = [machine.name];
+    this.disk = new SimDisk(cluster, this);
+  }
+
+  get nodeId(): string {
+    return this.nodeIds.at(-1) as string;
   }
 
   /** Whether its kernel responds to other hosts. */
@@ -62,6 +75,20 @@ export class SimHost {
       this.#outages[outage]--;
       this.reconcile();
     });
+  }
+
+  /** `docker swarm leave` and `join` on a worker. It keeps its volumes and images, and becomes another node. */
+  async rejoin(): Promise<void> {
+    const cluster = this.#cluster;
+    const until = cluster.now + LEAVE_MS + JOIN_MS;
+    for (const one of [this, cluster]) one.faultyUntil = Math.max(one.faultyUntil, until);
+    void this.daemon?.agent.removeTasks();
+    await sleep(cluster.time, LEAVE_MS);
+    this.suffer("daemon restart", JOIN_MS);
+    for (const container of this.machine.containers.values()) this.machine.remove(container, false);
+    this.taskDb = memoryTaskDb();
+    this.nodeIds.push(`${this.name}-${this.nodeIds.length + 1}`);
+    await cluster.admit(this);
   }
 
   reconcile(): void {

@@ -16,6 +16,7 @@ import type { ControlApi } from "../../../src/swarm/types.ts";
 import type { SimProcess } from "../fakes/process.ts";
 import type { SimCluster } from "./cluster.ts";
 import type { SimHost } from "./host.ts";
+import { moveNodesOf } from "./move-nodes.ts";
 import { CLUSTER } from "./storage.ts";
 
 const PROBE_TIMEOUT_MS = 300;
@@ -44,7 +45,7 @@ export async function startLeader(cluster: SimCluster, host: SimHost): Promise<S
   const store = await ObjectStore.open(slowBackend, clock, log);
   clock.killed.on(() => store.close());
   const authority = createAuthorizer(
-    ({ peer }) => ({ cn: cluster.hostAt(peer).name, ou: WORKER_OU, o: CLUSTER }),
+    ({ peer }) => ({ cn: cluster.hostAt(peer).nodeIds[Number(peer.split(":")[1])] ?? "", ou: WORKER_OU, o: CLUSTER }),
     CLUSTER,
     { blacklisted: () => false, demoted: () => false },
   );
@@ -69,7 +70,7 @@ export async function startLeader(cluster: SimCluster, host: SimHost): Promise<S
     for (const lost of changes.map(lostBy)) if (lost !== undefined) tunnels.disconnect(lost);
   });
   const { allocator } = startControlLoops(store, CLUSTER, clock, log);
-  if (cluster.moveNodesOf) new VolumeMover(store, cluster.moveNodesOf(clock), clock, log);
+  new VolumeMover(store, moveNodesOf(cluster, clock), clock, log);
   const control = createControl({
     store,
     clusterId: CLUSTER,

@@ -6,6 +6,7 @@ import { NodeRole } from "#proto/docker/swarmkit/types_pb.js";
 import { withDefaults } from "../../../src/swarm/manager/bootstrap.ts";
 import { MemoryBackend } from "../../../src/swarm/store/memory-backend.ts";
 import type { Transaction, Write } from "../../../src/swarm/store/transaction.ts";
+import { firstZoneOf } from "../fakes/hardware.ts";
 import type { SimHost } from "./host.ts";
 
 export const CLUSTER = "cluster";
@@ -28,15 +29,21 @@ export function createSwarm(tx: Transaction, hosts: readonly SimHost[]): void {
     const spec = { annotations: { name }, driverConfig: { name: "overlay" }, ingress: name === "ingress" };
     tx.create("network", create(NetworkSchema, { id: name, spec }));
   }
-  for (const { name, address, isManager } of hosts) {
-    const role = isManager ? NodeRole.MANAGER : NodeRole.WORKER;
-    const node = create(NodeSchema, {
-      id: name,
-      role,
-      spec: { annotations: {}, desiredRole: role, membership: NodeSpec_Membership.ACCEPTED },
-      status: { addr: address },
-      ...(isManager && { managerStatus: { addr: `${address}:2377` } }),
-    });
-    tx.create("node", node);
-  }
+  for (const host of hosts) createNode(tx, host);
+}
+
+export function createNode(tx: Transaction, { name, nodeId, address, isManager }: SimHost): void {
+  const role = isManager ? NodeRole.MANAGER : NodeRole.WORKER;
+  const node = create(NodeSchema, {
+    id: nodeId,
+    role,
+    spec: {
+      annotations: { labels: { zone: firstZoneOf(name) } },
+      desiredRole: role,
+      membership: NodeSpec_Membership.ACCEPTED,
+    },
+    status: { addr: address },
+    ...(isManager && { managerStatus: { addr: `${address}:2377` } }),
+  });
+  tx.create("node", node);
 }

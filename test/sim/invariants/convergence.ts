@@ -2,16 +2,20 @@
 import { isDeepStrictEqual } from "node:util";
 import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeStatus_State, TaskState, UpdateStatus_UpdateState } from "#proto/docker/swarmkit/types_pb.js";
+import { hostNameOf } from "../fakes/hardware.ts";
+import { fullName, isGlobal, isJob, JOB, prerequisiteOf, programOf, special } from "../scenario/workload.ts";
 import {
-  fullName,
-  isGlobal,
-  isJob,
-  meetsConstraint,
-  prerequisiteOf,
-  programOf,
-  special,
-} from "../scenario/workload.ts";
-import { isLive, isUp, type Observer, reasonOf, replicasOf, stateOf, taskName } from "./observer.ts";
+  isActive,
+  isLive,
+  isPlaced,
+  isUp,
+  type Observer,
+  reasonOf,
+  replicasOf,
+  stateOf,
+  taskName,
+} from "./observer.ts";
+import { fits, isFinal, meetsConstraints, mountSourceOf } from "./specs.ts";
 
 const { UPDATING, PAUSED, ROLLBACK_STARTED, ROLLBACK_PAUSED, ROLLBACK_COMPLETED } = UpdateStatus_UpdateState;
 /** Longer than one round of any restart loop. */
@@ -21,8 +25,8 @@ const LOOP_MS = 120_000;
 function wasDoomed(swarm: Observer, task: Task): boolean {
   if (![TaskState.COMPLETE, TaskState.FAILED, TaskState.REJECTED].includes(stateOf(task))) return false;
   const { image, label, stay } = swarm.intentOf(task).definition;
-  const [reason, wasPruned] = [reasonOf(task), swarm.didSince(0, "prune")];
-  if (reason.includes(special.path)) return task.nodeId !== special.host;
+  const [reason, wasPruned] = [reasonOf(task), swarm.didSince(0, "prune", "keep pruning")];
+  if (reason.includes(special.path)) return hostNameOf(task.nodeId) !== special.host;
   if (reason.includes("No such image")) {
     const needsNoManager = image !== "built on a manager" && image !== "pulled on a manager";
     return (
@@ -30,6 +34,9 @@ function wasDoomed(swarm: Observer, task: Task): boolean {
     );
   }
   const container = swarm.containers.get(task.id);
+  // After a move, a slot without a pin, or with one from a backup, can still be sent to the old copy.
+  const isOldCopy = task.nodeId !== "" && swarm.cluster.host(task.nodeId).disk.tombstones.has(mountSourceOf(task));
+  if (isOldCopy && (!stay || swarm.didSince(0, "restore", "release"))) return true;
   if (!container) return stay === true && wasPruned && reason.includes("volume");
   const { exit, failsAt, health } = programOf(container);
   return (
@@ -43,7 +50,8 @@ function shouldFindItsNode(swarm: Observer, task: Task): boolean {
   const needsThatNode =
     reasonOf(task).includes(special.path) ||
     (definition.program === "works on one node" && !definition.stay && swarm.containers.has(task.id));
-  return needsThatNode && task.nodeId !== special.host && !isGlobal(definition) && swarm.fits(task, special.host);
+  const { nodeId } = swarm.cluster.host(special.host);
+  return needsThatNode && task.nodeId !== nodeId && !isGlobal(definition) && fits(swarm, task, nodeId);
 }
 
 /** Whether the service keeps restarting tasks that cannot last. It never stops writing, as on Docker. */
@@ -51,7 +59,7 @@ export function isLooping(swarm: Observer, serviceId: string): boolean {
   return swarm.tasks.values().some((task) => {
     if (task.serviceId !== serviceId) return false;
     // It may have waited for a node, and then for its grace period.
-    const age = swarm.now - (swarm.containers.get(task.id)?.exitedAt ?? swarm.createdAt.get(task.id) ?? 0);
+    const age = swarm.now - (swarm.containers.get(task.id)?.exitedAt ?? swarm.timesOf(task).created);
     if (age > LOOP_MS) return false;
     if (!wasDoomed(swarm, task) || isFinal(swarm, task) || shouldFindItsNode(swarm, task)) return false;
     const last = swarm.neighboursOf(task).after.at(-1) ?? task;
@@ -61,35 +69,16 @@ export function isLooping(swarm: Observer, serviceId: string): boolean {
   });
 }
 
-/** Whether the restart policy leaves this task's slot empty. */
-function isFinal(swarm: Observer, task: Task): boolean {
-  const { definition } = swarm.intentOf(task);
-  if (definition.restart === "none") return !isLive(task);
-  return stateOf(task) === TaskState.COMPLETE && (definition.restart === "on-failure" || isJob(definition));
-}
-
-/** The tasks of each slot that the user still wants, oldest first. */
-function slotsOf(swarm: Observer, service: Service): Task[][] {
-  const tasks = swarm.view
-    .tasksOfService(service.id)
-    .filter(
-      (task) =>
-        task.desiredState < TaskState.REMOVE && task.jobIteration?.index === service.jobStatus?.jobIteration?.index,
-    )
-    .sort((a, b) => (swarm.createdAt.get(a.id) ?? 0) - (swarm.createdAt.get(b.id) ?? 0));
-  return [...Map.groupBy(tasks, (task) => swarm.slotOf(task)).values()];
-}
-
 function hasUnreadyPrerequisite(swarm: Observer, service: Service): boolean {
   const { name, definition } = swarm.intentOf(service);
   const wanted = prerequisiteOf(name, definition);
   if (!wanted) return false;
   const other = swarm.view.byName("service", fullName(wanted));
   if (!other || isLooping(swarm, other.id) || hasUnreadyPrerequisite(swarm, other)) return true;
-  const slots = slotsOf(swarm, other);
-  const isPaused = [PAUSED, ROLLBACK_PAUSED].includes(other.updateStatus?.state ?? 0);
+  const slots = swarm.slotsOf(other);
+  const hasPaused = [PAUSED, ROLLBACK_PAUSED].includes(other.updateStatus?.state ?? 0);
   const wasSkipped = (task: Task | undefined) =>
-    isPaused &&
+    hasPaused &&
     (!isDeepStrictEqual(task?.spec?.runtime, other.spec?.task?.runtime) ||
       task?.spec?.forceUpdate !== other.spec?.task?.forceUpdate);
   const hasSucceeded = (slot: Task[]) =>
@@ -102,10 +91,26 @@ function hasUnreadyPrerequisite(swarm: Observer, service: Service): boolean {
   return isUpdating || !slots.every((slot) => slot.some(isUp));
 }
 
+/** A backup job needs its volume pinned to exactly one node, which can take it. */
+function hasNoSite(swarm: Observer, task: Task): boolean {
+  const pins = swarm.view
+    .all("cluster")[0]
+    ?.volumePins.filter(({ source, provisional }) => source === mountSourceOf(task) && !provisional);
+  const [nodeId, another] = new Set(pins?.map((pin) => pin.nodeId));
+  return (
+    !nodeId || another !== undefined || !fits(swarm, task, nodeId) || isUsedByJob(swarm, nodeId, mountSourceOf(task))
+  );
+}
+
+const isUsedByJob = (swarm: Observer, nodeId: string, volume: string | undefined): boolean =>
+  swarm.view.tasksOfNode(nodeId).some((task) => task.jobIteration && isPlaced(task) && mountSourceOf(task) === volume);
+
 function hasTrueReason(swarm: Observer, service: Service, task: Task): boolean {
   const reason = reasonOf(task);
   if (reason.includes("skein.after")) return hasUnreadyPrerequisite(swarm, service);
   if (stateOf(task) !== TaskState.PENDING || reason === "") return false;
+  if (swarm.intentOf(task).name === JOB) return hasNoSite(swarm, task);
+  if (reason.includes("removed node")) return swarm.didSince(0, "rejoin");
   const [, host, source] = /waiting for node (\w+), which has (?:volume|bind mount) ([\w/.]+)/.exec(reason) ?? [];
   if (host) {
     // As in Docker, a job's slot 0 expands to the node's id, which a pin leaves out.
@@ -113,14 +118,15 @@ function hasTrueReason(swarm: Observer, service: Service, task: Task): boolean {
     const hasData = swarm.containers
       .values()
       .some((one) => one.host === host && one.startedAt && one.mounts.some(isNamed));
-    return hasData && !swarm.fits(task, host);
+    const { nodeId, machine } = swarm.cluster.host(host);
+    return (hasData || machine.volumes.has(source ?? "")) && !fits(swarm, task, nodeId);
   }
-  return !swarm.cluster.hosts.some(({ name }) => (task.nodeId || name) === name && swarm.fits(task, name));
+  return !swarm.cluster.hosts.some(({ nodeId }) => (task.nodeId || nodeId) === nodeId && fits(swarm, task, nodeId));
 }
 
 function* problemsOfService(swarm: Observer, service: Service): Iterable<string> {
   const { name, definition } = swarm.intentOf(service);
-  const slots = slotsOf(swarm, service);
+  const slots = swarm.slotsOf(service);
   const waiting = slots.flat().filter((task) => isLive(task) && !isUp(task));
   for (const task of waiting) {
     if (!hasTrueReason(swarm, service, task))
@@ -134,14 +140,21 @@ function* problemsOfService(swarm: Observer, service: Service): Iterable<string>
   }
   const filled = slots.filter((slot) => slot.some(isLive) || isFinal(swarm, slot.at(-1) as Task));
   const isHeld = hasUnreadyPrerequisite(swarm, service);
-  if (definition.mode === "global") {
-    for (const { name: host } of swarm.cluster.hosts) {
-      const isDue = swarm.isAvailable(host, 0) && meetsConstraint(definition, host);
-      if (isDue && !filled.some(([task]) => task?.nodeId === host)) yield `${name} has no task on ${host}`;
+  if (definition.mode === "global job" && !isHeld) {
+    for (const node of swarm.view.all("node")) {
+      const isDue = isActive(node) && meetsConstraints(service.spec?.task, node);
+      if (isDue && !filled.some(([task]) => task?.nodeId === node.id)) yield `${name} has not run on ${node.id}`;
     }
-  } else if (!isGlobal(definition) && filled.length !== replicasOf(service) && !(isJob(definition) && isHeld)) {
-    yield `${name} has ${filled.length} of ${replicasOf(service)} slots`;
   }
+  // A task that waits, or has failed for good, keeps its share of the job's concurrency.
+  const unfinished = filled.filter((slot) => stateOf(slot.at(-1)) !== TaskState.COMPLETE).length;
+  if (
+    definition.mode === "job" &&
+    !isHeld &&
+    filled.length !== replicasOf(service) &&
+    unfinished < (definition.maxConcurrent ?? Infinity)
+  )
+    yield `${name} has ${filled.length} of ${replicasOf(service)} slots`;
   const { state, message = "" } = service.updateStatus ?? {};
   const isExplained = message.includes("skein.after") ? isHeld : waiting.length > 0;
   if ((state === UPDATING || state === ROLLBACK_STARTED) && !isExplained) yield `${name} stays at "${message}"`;
@@ -153,10 +166,18 @@ export function* remainingProblems(swarm: Observer): Iterable<string> {
     if (status?.state !== NodeStatus_State.READY) yield `${id} is not Ready`;
   for (const container of swarm.running) {
     const task = swarm.view.get("task", container.taskId);
-    if (!task || !isLive(task) || swarm.isDrained(container.host))
+    if (!task || !isLive(task) || swarm.isDrained(task.nodeId))
       yield `${taskName(swarm.taskOf(container))} still runs on ${container.host}`;
   }
   for (const service of swarm.view.all("service"))
     if (!isLooping(swarm, service.id)) yield* problemsOfService(swarm, service);
+  const moves =
+    swarm.view
+      .all("cluster")[0]
+      ?.volumeMoves.filter((move) => !(move.sourceEnded && move.targetEnded && move.resumedAt)) ?? [];
+  for (const { sourceNodeId, volumes } of moves)
+    if (!isUsedByJob(swarm, sourceNodeId, volumes[0])) yield `the transfer of ${volumes} never ends`;
+  for (const { name, disk } of swarm.cluster.hosts)
+    if (moves.length === 0 && disk.open.size > 0) yield `${name} is left with an open transfer`;
   for (const { path } of swarm.operator.waiting) yield `${path} never finishes`;
 }

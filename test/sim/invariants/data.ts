@@ -2,9 +2,10 @@
 import { isDeepStrictEqual } from "node:util";
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { hasPlugin, type SimContainer, type SimMount } from "../fakes/machine.ts";
-import { programOf } from "../scenario/workload.ts";
-import { type Invariant, type Observer, stateOf, taskName } from "./observer.ts";
+import { RESTORED } from "../fakes/disk.ts";
+import type { SimContainer, SimMount } from "../fakes/machine.ts";
+import { allOf, hasFailed, type Invariant, isWanted, type Observer, stateOf, taskName } from "./observer.ts";
+import { fits, isStateful, mountSourceOf, recentTasksOn, taskLabelsIn, wasJustWanted } from "./specs.ts";
 
 const isRemote = (kind: SimMount["kind"]): boolean => kind === "nfs" || kind === "plugin";
 
@@ -13,19 +14,22 @@ const writtenBy = ({ mounts, host }: SimContainer): string[] =>
     writable && kind !== "socket" ? `${source} on ${isRemote(kind) ? "the file server" : host}` : [],
   );
 
+function asksForStartFirst(swarm: Observer, task: Task): boolean {
+  const { definition } = swarm.intentOf(task);
+  return Boolean(definition.startFirst || definition.rollback?.startFirst);
+}
+
 /** The order `start-first` asks for an overlap of two versions, and of nothing else. */
 function isRequestedOverlap(swarm: Observer, task: Task, other: Task): boolean {
   const versionOf = ({ spec, endpoint, serviceAnnotations }: Task) => [
     spec,
     endpoint,
-    Object.entries(serviceAnnotations?.labels ?? {})
-      .filter(([label]) => /^skein\.(?:publish|balance|devices|mesh)/.test(label))
-      .sort(),
+    taskLabelsIn(serviceAnnotations?.labels),
   ];
   // As on Docker, a rollback can follow an update whose old task is still stopping, and has the version of that task.
   const between = swarm.neighboursOf(other).after.filter((one) => swarm.neighboursOf(task).before.includes(one));
   const isUpdate = [other, ...between].some((one) => !isDeepStrictEqual(versionOf(task), versionOf(one)));
-  const isStartFirst = [task, other].some((one) => swarm.intentOf(one).definition.startFirst);
+  const isStartFirst = [task, other].some((one) => asksForStartFirst(swarm, one));
   return task.serviceId === other.serviceId && isUpdate && isStartFirst;
 }
 
@@ -38,98 +42,92 @@ export const oneWriter: Invariant = (swarm, fail) =>
       if (!data || isRequestedOverlap(swarm, task, earlier)) continue;
       if (other.host !== container.host) {
         // As on Docker, nothing fences a node that was given up, or a task that the managers no longer know.
-        const since = Math.min(...[task, earlier].map(({ id }) => swarm.createdAt.get(id) ?? 0));
-        const wasLost = [other, container].some(({ host }) => (swarm.downAt.get(host) ?? 0) > since);
+        const since = Math.min(...[task, earlier].map((one) => swarm.timesOf(one).created));
+        const wasLost = [earlier, task].some(({ nodeId }) => swarm.wasLost(nodeId, since));
         if (wasLost || earlier.serviceId !== task.serviceId || swarm.cluster.restoredAt > since) continue;
       }
       fail(`${taskName(task)} and ${taskName(earlier)} both write ${data}`);
     }
   });
 
-interface Home {
+const volumeOf = (container: SimContainer | undefined, ...kinds: SimMount["kind"][]) =>
+  container?.mounts.find(({ kind, writable }) => kinds.includes(kind) && writable)?.source;
+
+/** A slot gives up its node after this many failures. */
+const MAX_FAILURES = 5;
+
+/**
+ * The nodes of which one has the data of the task's slot; none if it has no data yet. The data is where the slot last ran.
+ * By the model's limits, that is in doubt after a start that was not confirmed, or that may have been a failing release's.
+ */
+function homesOf(swarm: Observer, task: Task): string[] {
+  const homes = new Set<string>();
+  let [hasData, failures] = [false, 0];
+  for (const one of swarm.neighboursOf(task).before) {
+    const container = swarm.containers.get(one.id);
+    const hasRun = swarm.timesOf(one).running < swarm.decidedSince && volumeOf(container, "volume") !== undefined;
+    const isSameSlot =
+      one.desiredState !== TaskState.REMOVE &&
+      mountSourceOf(one) === mountSourceOf(task) &&
+      !swarm.predatesRestore(one);
+    const isCertain =
+      hasRun && (homes.size === 0 || (failures < MAX_FAILURES && !(asksForStartFirst(swarm, one) && hasFailed(one))));
+    if (isCertain && isSameSlot) homes.clear();
+    if (container) homes.add(one.nodeId);
+    hasData = isSameSlot && (hasData || isCertain);
+    failures += Number(hasFailed(one));
+  }
+  return hasData ? [...homes] : [];
+}
+
+/** The list under "Staying with a volume" in `docs/stateful.md`. */
+function mayLeave(swarm: Observer, task: Task, home: string): boolean {
+  const { before } = swarm.neighboursOf(task);
+  const isStartFirst = asksForStartFirst(swarm, task);
+  if (!fits(swarm, task, home, (other) => isStartFirst || !before.includes(other))) return true;
+  if (before.filter((one) => one.nodeId === home && hasFailed(one)).length >= MAX_FAILURES) return true;
+  if (
+    before.some(
+      (one) =>
+        one.nodeId === home && swarm.timesOf(one).givenUp > swarm.timesOf(task).created && wasJustWanted(swarm, one),
+    )
+  )
+    return true;
+  const isForced = (task.spec?.forceUpdate ?? 0n) > (before.at(-1)?.spec?.forceUpdate ?? 0n);
+  const keepsVolume = (other: Task) =>
+    other.serviceId === task.serviceId &&
+    other.slot !== task.slot &&
+    mountSourceOf(other) === mountSourceOf(task) &&
+    wasJustWanted(swarm, other);
+  return isForced && recentTasksOn(swarm, home).some(keepsVolume);
+}
+
+const slotsPreferTheirData: Invariant = (swarm, fail) =>
+  swarm.onAssignment((task) => {
+    const homes = isStateful(task) && !swarm.intentOf(task).definition.mode ? homesOf(swarm, task) : [];
+    const wasMovedHere = swarm.view
+      .all("cluster")[0]
+      ?.volumeMoves.some(({ targetNodeId }) => targetNodeId === task.nodeId);
+    if (homes.length === 0 || wasMovedHere) return;
+    const what = `${taskName(task)} is placed on ${task.nodeId}, and volume ${mountSourceOf(task)} is on ${homes.join(" or ")}`;
+    if (homes.includes(task.nodeId))
+      return homes.length === 1 && task.volumeWarning !== "" && fail(`${what}, but it reports: ${task.volumeWarning}`);
+    if (task.volumeWarning === "") return fail(`${what}, but nothing reports that`);
+    const isPinned = swarm.recentServices(task.serviceId).some((service) => swarm.intentOf(service).definition.stay);
+    if (!isPinned && !homes.some((home) => mayLeave(swarm, task, home))) fail(`${what}, which could take it`);
+  });
+
+/** What a slot has written. A move keeps the identity. */
+interface Written {
   readonly task: Task;
   readonly volume: string;
   readonly identity: symbol | undefined;
-  readonly since: number;
+  rows: number;
 }
 
-type Kinds = readonly SimMount["kind"][];
-
-const volumeOf = (container: SimContainer | undefined, kinds: Kinds) =>
-  container?.mounts.find(({ kind, writable }) => kinds.includes(kind) && writable)?.source;
-
-const crashes = (swarm: Observer, { id }: Task): boolean =>
-  Boolean(programOf(swarm.containers.get(id) as SimContainer).exit?.code);
-
-function hasWorked(swarm: Observer, { id }: Task): boolean {
-  const container = swarm.containers.get(id);
-  if (container?.status === "exited" && container.exitCode === 0) return true;
-  return container?.servingAt !== undefined && container.exitCode !== 1;
-}
-
-/** Where each slot of a replicated service was last reported to run with a volume of these kinds. */
-function trackHomes(swarm: Observer, kinds: Kinds): Map<string, Home> {
-  const homes = new Map<string, Home>();
-  swarm.cluster.restored.on(() => homes.clear());
-  swarm.onTask((task, old) => {
-    if (stateOf(task) !== TaskState.RUNNING || stateOf(old) === TaskState.RUNNING) return;
-    const volume = volumeOf(swarm.containers.get(task.id), kinds);
-    const isElsewhere = (homes.get(swarm.slotOf(task))?.task ?? task).nodeId !== task.nodeId;
-    // A release that crashes on another node has stored nothing there.
-    if (isElsewhere && crashes(swarm, task)) return;
-    homes.delete(swarm.slotOf(task));
-    if (!volume || swarm.intentOf(task).definition.mode) return;
-    const identity = swarm.cluster.host(task.nodeId).machine.volumes.get(volume);
-    homes.set(swarm.slotOf(task), { task, volume, identity, since: swarm.createdAt.get(task.id) ?? 0 });
-  });
-  return homes;
-}
-
-const mountsIn = ({ spec }: Task) => spec?.runtime.case === "container" && spec.runtime.value.mounts;
-
-export const slotsFollowTheirData: Invariant = (swarm, fail) => {
-  const homes = trackHomes(swarm, ["volume"]);
-  swarm.onTask((task, old) => {
-    const home = homes.get(swarm.slotOf(task));
-    if (!home || old?.nodeId !== "" || task.nodeId === "" || task.nodeId === home.task.nodeId) return;
-    // A slot that was scaled away or removed is a new one.
-    const last = swarm.tasks.get(home.task.id) as Task;
-    if (last.serviceId !== task.serviceId || last.desiredState === TaskState.REMOVE) return;
-    const between = swarm.neighboursOf(last).after.filter(({ id }) => id !== task.id);
-    if (between.some((one) => one.nodeId !== "" && one.nodeId !== last.nodeId)) return;
-    if (between.some(({ desiredState }) => desiredState === TaskState.REMOVE)) return;
-    if (![...between, task].every((one) => isDeepStrictEqual(mountsIn(one), mountsIn(last)))) return;
-    const what = `${taskName(task)} is placed on ${task.nodeId}, but volume ${home.volume} is on ${last.nodeId}`;
-    const hasRunThere = swarm.neighboursOf(last).before.some(({ nodeId }) => nodeId === task.nodeId);
-    if (hasRunThere && (crashes(swarm, last) || swarm.intentOf(task).definition.startFirst)) return;
-    // A task that has only just started, or fails within a minute, may be a failing release: the slot returns to its data.
-    const hasWorkedThere = swarm
-      .neighboursOf(last)
-      .before.some((one) => one.nodeId === task.nodeId && hasWorked(swarm, one));
-    const { startedAt = 0, exitedAt = swarm.now } = swarm.containers.get(last.id) ?? {};
-    if (hasWorkedThere && exitedAt - startedAt < (stateOf(last) === TaskState.FAILED ? 60_000 : 11_000)) return;
-    if (task.volumeWarning === "") return fail(`${what}, and nothing reports that`);
-    const failures = [...swarm.tasks.values()].filter(
-      (one) =>
-        one.serviceId === task.serviceId &&
-        one.nodeId === last.nodeId &&
-        [TaskState.FAILED, TaskState.REJECTED].includes(stateOf(one)),
-    );
-    const { startFirst, stay } = swarm.intentOf(task).definition;
-    if (startFirst || stay || failures.length > 1 || swarm.didSince(home.since, "release")) return;
-    // As on Docker, a forced update spreads replicas, as long as one of them stays with the volume.
-    const isForced = (task.spec?.forceUpdate ?? 0n) > (last.spec?.forceUpdate ?? 0n);
-    const keepsVolume = (other: Task) =>
-      other.nodeId === last.nodeId && other.slot !== task.slot && other.desiredState <= TaskState.RUNNING;
-    const isShared = swarm.intentOf(task).definition.mount !== "volume per slot";
-    if (isForced && isShared && swarm.view.tasksOfService(task.serviceId).some(keepsVolume)) return;
-    if (swarm.fits(task, last.nodeId)) fail(`${what}, which could take it`);
-  });
-};
-
-export const pinnedSlotsKeepTheirData: Invariant = (swarm, fail) => {
-  const kinds = ["volume", "plugin"] as const;
-  const homes = trackHomes(swarm, kinds);
+const pinnedSlotsKeepTheirData: Invariant = (swarm, fail) => {
+  const { cluster } = swarm;
+  const bySlot = new Map<string, Written>();
   /** When each service last had a spec without the label, or changed its mounts. */
   const unpinnedAt = new Map<string, number>();
   swarm.onService((service, old) => {
@@ -137,25 +135,60 @@ export const pinnedSlotsKeepTheirData: Invariant = (swarm, fail) => {
     const isPinned = now.definition.stay && before.definition.stay && now.definition.mount === before.definition.mount;
     if (!isPinned) unpinnedAt.set(now.name, swarm.now);
   });
+  swarm.onTask((task, old) => {
+    if (stateOf(task) !== TaskState.RUNNING || stateOf(old) === TaskState.RUNNING || !isWanted(task)) return;
+    const volume = volumeOf(swarm.containers.get(task.id), "volume", "plugin");
+    if (!volume || swarm.intentOf(task).definition.mode) return;
+    bySlot.set(swarm.slotOf(task), {
+      task,
+      volume,
+      identity: cluster.host(task.nodeId).machine.volumes.get(volume),
+      rows: 0,
+    });
+  });
+  cluster.rowWrites.on(({ container, rows }) => {
+    const written = bySlot.get(swarm.slotOf(swarm.taskOf(container)));
+    if (written?.task.id === container.taskId) written.rows = rows;
+  });
   swarm.onContainer("start", (container, task) => {
-    const home = homes.get(swarm.slotOf(task));
+    const written = bySlot.get(swarm.slotOf(task));
     const { name, definition } = swarm.intentOf(task);
-    if (!home || !definition.stay || volumeOf(container, kinds) !== home.volume) return;
-    if ((unpinnedAt.get(name) ?? 0) >= home.since - 5_000 || swarm.didSince(home.since, "release")) return;
-    if (container.host !== home.task.nodeId) {
-      fail(`${taskName(task)} starts on ${container.host}, but is pinned to ${home.volume} on ${home.task.nodeId}`);
-    } else if (swarm.cluster.host(container.host).machine.volumes.get(home.volume) !== home.identity) {
-      // Another service may have created the volume again.
-      if (definition.mount !== "shared volume") fail(`${taskName(task)} starts on a new, empty volume ${home.volume}`);
-    }
+    if (!written || !definition.stay || volumeOf(container, "volume", "plugin") !== written.volume) return;
+    const since = Math.min(swarm.timesOf(written.task).created, swarm.timesOf(task).created);
+    if ((unpinnedAt.get(name) ?? 0) >= since - 5_000 || swarm.didSince(since, "release", "restore")) return;
+    const { machine, disk } = cluster.host(container.host);
+    const identity = machine.volumes.get(written.volume);
+    const what = `${taskName(task)} starts on ${container.host}`;
+    if (identity === written.identity)
+      return disk.rowsOf(written.volume) < written.rows && fail(`${what} with a stale copy of ${written.volume}`);
+    // A pin knows a volume only by its name, which another service may have used again after a prune.
+    const mayBeRecreated = definition.mount === "shared volume" && swarm.didSince(0, "prune", "keep pruning");
+    if (identity?.description !== RESTORED && !mayBeRecreated)
+      fail(`${what} without what it wrote to ${written.volume} on ${written.task.nodeId}`);
   });
 };
 
-export const tasksHaveTheirPlugin: Invariant = (swarm, fail) =>
-  swarm.onTask((task) => {
-    const needsIt = swarm.intentOf(task).definition.mount === "plugin";
-    if (needsIt && stateOf(task) === TaskState.ASSIGNED && !hasPlugin(task.nodeId))
-      fail(`${taskName(task)} is assigned to ${task.nodeId}, which lacks its volume plugin`);
+export const slotsFollowTheirData = allOf(pinnedSlotsKeepTheirData, slotsPreferTheirData);
+
+export const oneCopyCanBeMounted: Invariant = ({ cluster }, fail) =>
+  void cluster.points.on(() => {
+    const copies = cluster.hosts.flatMap(({ machine }) =>
+      [...machine.volumes].filter(([name]) => !machine.isSealed(name)),
+    );
+    const [name] = copies.find(([, identity], at) => copies.slice(0, at).some(([, other]) => other === identity)) ?? [];
+    if (name) fail(`two copies of volume ${name} can be mounted`);
+  });
+
+export const stoppedBackupsRunAlone: Invariant = (swarm, fail) =>
+  swarm.onContainer("start", ({ host, mounts: [mount] }) => {
+    const users = swarm.cluster
+      .host(host)
+      .machine.running.filter(({ mounts }) => mount && mounts[0]?.source === mount.source)
+      .map((one) => swarm.taskOf(one));
+    const job = users.find((task) => task.serviceAnnotations?.labels["skein.volume.access"] === "stopped");
+    const writer = users.find(isStateful);
+    if (job && writer && !users.some((task) => swarm.predatesRestore(task)))
+      fail(`${taskName(job)} runs beside ${taskName(writer)}`);
   });
 
 export const rebalanceLeavesNoData: Invariant = (swarm, fail) =>

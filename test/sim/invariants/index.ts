@@ -3,8 +3,23 @@ import * as data from "./data.ts";
 import * as health from "./health.ts";
 import * as nodes from "./nodes.ts";
 import type { Invariant } from "./observer.ts";
+import * as placement from "./placement.ts";
 import * as reports from "./reports.ts";
+import * as restarts from "./restarts.ts";
+import * as scaling from "./scaling.ts";
+import * as stops from "./stops.ts";
 import * as updates from "./updates.ts";
 import * as waits from "./waits.ts";
 
-export const invariants: Record<string, Invariant> = { ...data, ...health, ...nodes, ...reports, ...updates, ...waits };
+export const invariants: Record<string, Invariant> = {
+  ...data,
+  ...health,
+  ...nodes,
+  ...placement,
+  ...reports,
+  ...restarts,
+  ...scaling,
+  ...stops,
+  ...updates,
+  ...waits,
+};

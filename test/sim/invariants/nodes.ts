@@ -21,16 +21,22 @@ export const respondingNodesAreNotDown: Invariant = ({ cluster }, fail) =>
       old?.status?.state === NodeStatus_State.DOWN
     )
       return;
-    const { offlineUntil, lastHeartbeatAt } = cluster.host(object.id);
+    const { offlineUntil, lastHeartbeatAt, nodeId } = cluster.host(object.id);
     const silentMs = Math.round(cluster.now - lastHeartbeatAt);
-    if (cluster.now < offlineUntil + AFTERMATH_MS) return;
+    if (nodeId !== object.id || cluster.now < offlineUntil + AFTERMATH_MS) return;
     if (silentMs >= SILENCE_MS && cluster.now < cluster.faultyUntil + AFTERMATH_MS) return;
     fail(`${object.id} is Down although its host responds; its last heartbeat arrived ${silentMs} ms ago`);
   });
 
 export const allocationsAreUnique: Invariant = (swarm, fail) =>
-  void swarm.cluster.changes.on(({ kind, object, old }) => {
-    if (kind === "task" && stateOf(old) >= TaskState.ASSIGNED && object.networks === old?.networks) return;
+  void swarm.cluster.commits.on((changes) => {
+    if (
+      changes.every(
+        ({ kind, object, old }) =>
+          kind === "task" && stateOf(old) >= TaskState.ASSIGNED && object.networks === old?.networks,
+      )
+    )
+      return;
     const owners = new Map<string, string>();
     const claim = (owner: string, resources: string[]) => {
       for (const resource of resources.filter(Boolean)) {
@@ -76,7 +82,7 @@ export const containersHaveUniqueAddresses: Invariant = (swarm, fail) => {
   let [earlier, away] = [new Set<string>(), [] as string[]];
   cluster.restored.on(() => {
     overdueAt.clear();
-    [earlier, away] = [new Set(swarm.tasks.keys()), cluster.hosts.map(({ name }) => name)];
+    [earlier, away] = [new Set(swarm.tasks.keys()), cluster.hosts.map(({ nodeId }) => nodeId)];
   });
   cluster.changes.on(({ kind, object }) => {
     if (kind !== "node" || object.status?.state !== NodeStatus_State.READY) return;
@@ -92,7 +98,7 @@ export const containersHaveUniqueAddresses: Invariant = (swarm, fail) => {
     overdueAt.set(task.id, cluster.now >= cluster.restoredAt + RESTORE_WAIT_MS ? away : []);
   });
   const isExcused = (forgotten: SimContainer, other: SimContainer) =>
-    earlier.has(forgotten.taskId) && (overdueAt.get(other.taskId)?.includes(forgotten.host) ?? true);
+    earlier.has(forgotten.taskId) && (overdueAt.get(other.taskId)?.includes(swarm.taskOf(forgotten).nodeId) ?? true);
   const twinsOf = (one: SimContainer) =>
     swarm.running.filter(
       ({ id }) => id !== one.id && addresses.get(id)?.some((address) => addresses.get(one.id)?.includes(address)),

@@ -2,21 +2,41 @@
  * What invariants may look at: the containers, the objects as a client could list them, and what the operator asked for.
  * Nothing in this folder imports code from `src/`, or a wrong predicate there would vouch for itself.
  */
-import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
+import type { Node, Service, Task, VolumeMove } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
 import { NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import type { SimCluster } from "../cluster/cluster.ts";
-import { type ContainerEvent, hasPlugin, type SimContainer } from "../fakes/machine.ts";
+import type { ContainerEvent, SimContainer } from "../fakes/machine.ts";
 import type { Intent, Operator } from "../scenario/operator.ts";
-import { isGlobal, meetsConstraint } from "../scenario/workload.ts";
+import { isGlobal } from "../scenario/workload.ts";
+import { Versions } from "./versions.ts";
 
 /** Subscribes to what it needs, and calls `fail` with a description of each violation. */
 export type Invariant = (swarm: Observer, fail: (message: string) => void) => void;
+
+export const allOf =
+  (...parts: Invariant[]): Invariant =>
+  (swarm, fail) => {
+    for (const part of parts) part(swarm, fail);
+  };
+
+/** From a change until a prompt leader has written its response. */
+export const REACTION_MS = 300;
 
 export const stateOf = (task: Task | undefined): TaskState => task?.status?.state ?? TaskState.NEW;
 export const isWanted = (task: Task): boolean => task.desiredState < TaskState.SHUTDOWN;
 export const isLive = (task: Task): boolean => isWanted(task) && stateOf(task) <= TaskState.RUNNING;
 export const isUp = (task: Task): boolean => isWanted(task) && stateOf(task) === TaskState.RUNNING;
+export const isPlaced = (task: Task | undefined): boolean =>
+  stateOf(task) >= TaskState.ASSIGNED && stateOf(task) <= TaskState.RUNNING;
+export const hasFailed = (task: Task): boolean => [TaskState.FAILED, TaskState.REJECTED].includes(stateOf(task));
+export const hasExited = (task: Task): boolean => hasFailed(task) || stateOf(task) === TaskState.COMPLETE;
+export const isSameVersion = (a: Task | Service, b: Task | Service | undefined): boolean =>
+  a.specVersion?.index === b?.specVersion?.index;
+export const isDown = (node: Node | undefined): boolean => !node || node.status?.state === NodeStatus_State.DOWN;
+export const isDraining = (node: Node | undefined): boolean => node?.spec?.availability === NodeSpec_Availability.DRAIN;
+export const isActive = (node: Node | undefined): boolean =>
+  node?.status?.state === NodeStatus_State.READY && node.spec?.availability === NodeSpec_Availability.ACTIVE;
 /** The error column of `docker service ps`. */
 export const reasonOf = (task: Task): string => task.status?.err || task.waitReason;
 export const taskName = (task: Task): string => `${task.serviceAnnotations?.name}.${task.slot}.${task.id.slice(0, 4)}`;
@@ -26,37 +46,115 @@ export function replicasOf({ spec }: Service): number {
   return spec?.mode.case === "replicated" ? Number(spec.mode.value.replicas) : 0;
 }
 
+/** When a task was first stored as such; infinite until then. */
+type TaskTimes = Record<"created" | "running" | "ended" | "givenUp", number>;
+
 export class Observer {
   readonly cluster: SimCluster;
   readonly operator: Operator;
   /** The last version of every task that has existed, oldest task first. */
   readonly tasks = new Map<string, Task>();
-  readonly createdAt = new Map<string, number>();
   /** The latest container of every task, by the task's id. After a restore, a task can be placed a second time. */
   readonly containers = new Map<string, SimContainer>();
-  /** When each node was last seen down. */
-  readonly downAt = new Map<string, number>();
-  /** When each node was last seen down, unknown, paused or drained. */
-  readonly #unavailableAt = new Map<string, number>();
+  readonly nodes = new Versions<Node>();
+  readonly services = new Versions<Service>();
+  /** The records of volume moves and backup jobs, under the ID "". */
+  readonly volumeMoves = new Versions<readonly VolumeMove[]>();
+  readonly #refusedUntil = new Map<string, number>();
+  readonly #times = new Map<string, TaskTimes>();
+  readonly #everySecond: (() => void)[] = [];
+  #promptAt = 0;
 
   constructor(cluster: SimCluster, operator: Operator) {
     this.cluster = cluster;
     this.operator = operator;
-    this.onTask((task, old) => {
-      this.tasks.set(task.id, task);
-      if (!old) this.createdAt.set(task.id, cluster.now);
+  }
+
+  start(): void {
+    const { cluster } = this;
+    const load = (at: number) => {
+      for (const node of this.view.all("node")) this.nodes.add(node.id, node, at);
+      for (const service of this.view.all("service")) this.services.add(service.id, service, at);
+    };
+    load(0);
+    cluster.restored.on(() => load(this.now));
+    cluster.commits.on((changes) => {
+      for (const { kind, action, object } of changes) {
+        const exists = action !== "remove";
+        if (kind === "node") this.nodes.add(object.id, exists ? object : undefined, this.now);
+        if (kind === "service") this.services.add(object.id, exists ? object : undefined, this.now);
+        if (kind === "cluster") this.volumeMoves.add("", object.volumeMoves, this.now);
+        if (kind === "task" && exists) this.#record(object);
+      }
     });
     cluster.containerEvents.on(
       ({ action, container }) => action === "create" && this.containers.set(container.taskId, container),
     );
-    cluster.changes.on(({ kind, object, old }) => {
-      if (kind !== "node") return;
-      if ([object, old].some((node) => node?.status?.state === NodeStatus_State.DOWN))
-        this.downAt.set(object.id, cluster.now);
-      const hasChanged =
-        object.status?.state !== old?.status?.state || object.spec?.availability !== old?.spec?.availability;
-      if (hasChanged) this.#unavailableAt.set(object.id, cluster.now);
+    cluster.time.every(1_000, () => {
+      if (this.isPrompt()) this.#promptAt = this.now;
+      for (const check of this.#everySecond) check();
     });
+  }
+
+  #record(task: Task): void {
+    const times = this.#times.get(task.id) ?? {
+      created: this.now,
+      running: Infinity,
+      ended: Infinity,
+      givenUp: Infinity,
+    };
+    if (stateOf(task) === TaskState.RUNNING) times.running = Math.min(times.running, this.now);
+    if (stateOf(task) > TaskState.RUNNING) times.ended = Math.min(times.ended, this.now);
+    if (!isWanted(task)) times.givenUp = Math.min(times.givenUp, this.now);
+    if (isWanted(task) && stateOf(task) === TaskState.PENDING && task.status?.err)
+      this.#refusedUntil.set(task.id, Infinity);
+    else if (this.#refusedUntil.get(task.id) === Infinity) this.#refusedUntil.set(task.id, this.now);
+    this.#times.set(task.id, times);
+    this.tasks.set(task.id, task);
+  }
+
+  timesOf({ id }: Task): Readonly<TaskTimes> {
+    return this.#times.get(id) as TaskTimes;
+  }
+
+  /** Whether the scheduler had no node for the task when the leader decided. */
+  wasJustRefused({ id }: Task): boolean {
+    return (this.#refusedUntil.get(id) ?? 0) >= this.decidedSince;
+  }
+
+  /** Whether the managers were restored since the task was created, so that they may not know what became of it. */
+  predatesRestore(task: Task): boolean {
+    return this.timesOf(task).created <= this.cluster.restoredAt;
+  }
+
+  /** Whether there has been one leader since then, and nothing has slowed it down. */
+  isPrompt(since = this.now): boolean {
+    return since > this.cluster.slowUntil + 4_000;
+  }
+
+  /** A decision that is written now was taken since then. It is right if it was right at any moment in between. */
+  get decidedSince(): number {
+    return (this.isPrompt() ? this.now : this.#promptAt) - REACTION_MS;
+  }
+
+  recentNodes(id: string): (Node | undefined)[] {
+    return this.nodes.since(id, this.decidedSince);
+  }
+
+  recentServices(id: string): Service[] {
+    return this.services.since(id, this.decidedSince).filter((service) => service !== undefined);
+  }
+
+  /** Whether a delay of `ms` that began then is still running. A new leader with another clock cannot tell. */
+  isWithin(ms: number, since: number): boolean {
+    const { electedAt, managers } = this.cluster;
+    if (electedAt > since && managers.some(({ timing }) => timing.skewMs !== 0)) return false;
+    return this.now < since + ms - (this.isPrompt(since) ? REACTION_MS : 5_000);
+  }
+
+  /** Whether the node has been down or removed since then. */
+  wasLost(nodeId: string, since: number): boolean {
+    return this.nodes.since(nodeId, since).some(isDown);
   }
 
   get now(): number {
@@ -77,6 +175,12 @@ export class Observer {
     );
   }
 
+  onAssignment(listener: (task: Task) => void): void {
+    this.onTask(
+      (task, old) => stateOf(task) === TaskState.ASSIGNED && stateOf(old) < TaskState.ASSIGNED && listener(task),
+    );
+  }
+
   onService(listener: (service: Service, old: Service | undefined) => void): void {
     this.cluster.changes.on(
       ({ kind, action, object, old }) => kind === "service" && action !== "remove" && listener(object, old),
@@ -90,12 +194,27 @@ export class Observer {
   }
 
   /** Reports each description that `find` keeps returning for `ms` without a fault. */
-  onLasting(ms: number, find: () => string[], report: (description: string) => void): void {
+  onLasting(
+    ms: number,
+    find: () => string[],
+    report: (description: string) => void,
+    applies = () => this.isCalm(),
+  ): void {
     let since = new Map<string, number>();
-    this.cluster.time.every(1_000, () => {
-      since = new Map((this.isCalm() ? find() : []).map((found) => [found, since.get(found) ?? this.now]));
+    this.#everySecond.push(() => {
+      since = new Map((applies() ? find() : []).map((found) => [found, since.get(found) ?? this.now]));
       for (const [found, at] of since) if (this.now - at >= ms) report(`for ${ms / 1000} s: ${found}`);
     });
+  }
+
+  /** Like `onLasting`, for what a prompt leader does for a service by itself, whatever happens to the nodes. */
+  onOverdue(find: (service: Service) => string[], report: (description: string) => void): void {
+    this.onLasting(
+      2_000,
+      () => this.view.all("service").flatMap(find),
+      report,
+      () => this.isPrompt(),
+    );
   }
 
   /** Whether the last fault ended so long ago that all nodes have reconnected. */
@@ -118,35 +237,36 @@ export class Observer {
 
   /** The tasks that came before and after this one in its slot. */
   neighboursOf(task: Task): { before: Task[]; after: Task[] } {
-    const slot = [...this.tasks.values()].filter(
-      (one) => one.serviceId === task.serviceId && this.slotOf(one) === this.slotOf(task),
-    );
+    const key = this.slotOf(task);
+    const slot = this.historyOf(task.serviceId).filter((one) => one.slot === task.slot && this.slotOf(one) === key);
     const at = slot.findIndex(({ id }) => id === task.id);
     return { before: slot.slice(0, at), after: slot.slice(at + 1) };
   }
 
   /** Whether the node has been ready and active for `ms`. Decisions take a moment to be written. */
-  isAvailable(host: string, ms = 5_000): boolean {
-    const node = this.view.get("node", host);
-    const isNow =
-      node?.status?.state === NodeStatus_State.READY && node.spec?.availability === NodeSpec_Availability.ACTIVE;
-    return isNow && this.now - (this.#unavailableAt.get(host) ?? 0) >= ms;
+  isAvailable(nodeId: string, ms = 5_000): boolean {
+    return this.nodes.since(nodeId, Math.min(this.now - ms, this.decidedSince)).every(isActive);
   }
 
-  isDrained(host: string): boolean {
-    return this.view.get("node", host)?.spec?.availability === NodeSpec_Availability.DRAIN;
+  isDrained(nodeId: string): boolean {
+    return isDraining(this.view.get("node", nodeId));
   }
 
-  /** Whether Docker's scheduler could put the task there. */
-  fits(task: Task, host: string): boolean {
-    const { definition } = this.intentOf(task);
-    const others = this.view.tasksOfNode(host).filter((one) => one.id !== task.id && stateOf(one) <= TaskState.RUNNING);
-    const hasHostPort = (one: Task) => one.endpoint?.ports.some(({ publishedPort }) => publishedPort === 8080);
-    if (hasHostPort(task) && others.some(hasHostPort)) return false;
-    if (definition.onePerNode && others.some((one) => one.serviceId === task.serviceId && isWanted(one))) return false;
-    if (definition.mount === "plugin" && !hasPlugin(host)) return false;
-    const [constraint] = task.spec?.placement?.constraints ?? [];
-    return this.isAvailable(host) && meetsConstraint({ constraint: constraint as never }, host);
+  /** All tasks that the service has had, oldest first. */
+  historyOf(serviceId: string): Task[] {
+    return [...this.tasks.values()].filter((task) => task.serviceId === serviceId);
+  }
+
+  /** The stored tasks of each slot that the user still wants, oldest first. */
+  slotsOf(service: Service): Task[][] {
+    const tasks = this.view
+      .tasksOfService(service.id)
+      .filter(
+        (task) =>
+          task.desiredState < TaskState.REMOVE && task.jobIteration?.index === service.jobStatus?.jobIteration?.index,
+      )
+      .sort((a, b) => this.timesOf(a).created - this.timesOf(b).created);
+    return [...Map.groupBy(tasks, (task) => this.slotOf(task)).values()];
   }
 
   /** Whether the operator has begun such an operation since then. */

@@ -6,12 +6,12 @@ import { type Invariant, isUp, stateOf, taskName } from "./observer.ts";
 const RECONNECT_MS = 10_000;
 
 export const reportedSuccessIsTrue: Invariant = (swarm, fail) =>
-  void swarm.operator.reports.on(({ host, plan, progress: { moves, drained }, startedAt }) => {
+  void swarm.operator.reports.on(({ nodeId, plan, progress: { moves, drained }, startedAt }) => {
     if (drained === false || moves.some(({ state }) => state === "failed" || state === "cancelled")) return;
     const left = swarm.running.find(
-      (one) => one.host === host && (swarm.createdAt.get(one.taskId) ?? 0) > swarm.cluster.restoredAt,
+      (one) => swarm.taskOf(one).nodeId === nodeId && !swarm.predatesRestore(swarm.taskOf(one)),
     );
-    if (left) fail(`${host} is reported as drained, but ${taskName(swarm.taskOf(left))} runs there`);
+    if (left) fail(`${nodeId} is reported as drained, but ${taskName(swarm.taskOf(left))} runs there`);
     const isUndisturbed = swarm.operator.history.every(({ at }) => at < startedAt);
     const missing = plan?.moves.find(({ task }) => !moves.some((move) => move.task === task));
     if (missing && isUndisturbed) fail(`the report of a rebalance omits ${missing.task}`);
@@ -24,7 +24,7 @@ export const reportedSuccessIsTrue: Invariant = (swarm, fail) =>
         // It may have been hit by a fault that the managers have not heard of yet.
         const isUnreported =
           stateOf(task) === TaskState.RUNNING &&
-          swarm.isAvailable(to, 0) &&
+          swarm.isAvailable(task.nodeId, 0) &&
           swarm.cluster.host(container.host).faultyUntil > (container.exitedAt ?? 0) - RECONNECT_MS;
         const serves = container.servingAt !== undefined && (container.exitCode !== 1 || isUnreported);
         return container.host === to && isOfSlot && (serves || hasFinished);

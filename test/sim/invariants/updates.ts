@@ -1,49 +1,157 @@
-/** Rolling updates keep their pace, deliver what was asked for, and can be undone. */
-import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
-import type { TaskSpec } from "#proto/docker/swarmkit/specs_pb.js";
+/** Rolling updates act on failures, deliver what was asked for, and can be undone. */
+import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState, UpdateStatus_UpdateState } from "#proto/docker/swarmkit/types_pb.js";
-import { isGlobal, isJob, meetsConstraint } from "../scenario/workload.ts";
-import { type Invariant, isLive, isUp, isWanted, stateOf, taskName } from "./observer.ts";
+import { fullName, isGlobal, prerequisiteOf } from "../scenario/workload.ts";
+import { mustStopAtOnce, onReplacement, wasWorking } from "./causes.ts";
+import {
+  allOf,
+  hasExited,
+  hasFailed,
+  type Invariant,
+  isLive,
+  isSameVersion,
+  isUp,
+  isWanted,
+  type Observer,
+  REACTION_MS,
+  replicasOf,
+  stateOf,
+  taskName,
+} from "./observer.ts";
+import {
+  isFinal,
+  isOutdated,
+  isPaused,
+  isRollingBack,
+  isRollingOut,
+  meetsConstraints,
+  releaseIn,
+  rolloutOf,
+  wasJustWanted,
+} from "./specs.ts";
 
 const { COMPLETED, ROLLBACK_COMPLETED, ROLLBACK_STARTED } = UpdateStatus_UpdateState;
 
-const releaseIn = (spec: TaskSpec | undefined) => (spec?.runtime.case === "container" ? spec.runtime.value.env[0] : "");
+/** When the service got the version that it has. */
+const changedAt = (swarm: Observer, service: Service): number =>
+  swarm.services.lastBecame(service.id, (one) => isSameVersion(service, one));
 
-export const parallelismHolds: Invariant = (swarm, fail) => {
-  /** By service: the tasks that replaced a working one since the operator's last change. */
-  const replacements = new Map<string, Task[]>();
-  const givenUpAt = new Map<string, number>();
-  swarm.cluster.restored.on(() => replacements.clear());
-  swarm.onTask((task) => isWanted(task) || givenUpAt.has(task.id) || givenUpAt.set(task.id, swarm.now));
-  swarm.onService(
-    (service, old) => service.specVersion?.index === old?.specVersion?.index || replacements.delete(service.id),
-  );
-  swarm.onTask((task, old) => {
-    const service = swarm.view.get("service", task.serviceId);
-    const { definition } = swarm.intentOf(task);
-    if (old || isJob(definition) || task.specVersion?.index !== service?.specVersion?.index) return;
-    // A task that was given up earlier may still be stopping, but is not the one that is replaced.
-    const replaced = swarm
-      .neighboursOf(task)
-      .before.findLast(({ id }) => (givenUpAt.get(id) ?? swarm.now) === swarm.now);
-    // A restore forgets the tasks that were created since the backup.
-    const last = swarm.view.get("task", replaced?.id ?? "");
-    if (!last || stateOf(last) !== TaskState.RUNNING || last.desiredState === TaskState.REMOVE) return;
-    if (swarm.containers.get(last.id)?.status !== "running" || last.specVersion?.index === task.specVersion?.index)
-      return;
-    if (!swarm.isAvailable(last.nodeId) || !meetsConstraint(definition, last.nodeId)) return;
-    const starting = [...(replacements.get(task.serviceId) ?? []), task]
-      .flatMap(({ id }) => swarm.view.get("task", id) ?? [])
-      .filter((one) => isLive(one) && !isUp(one));
-    replacements.set(task.serviceId, starting);
-    const { parallelism = 1 } = definition;
-    if (parallelism > 0 && starting.length > parallelism) {
-      fail(`${starting.map(taskName).join(", ")} replace working tasks at once; the parallelism is ${parallelism}`);
-    }
+/** Reports the new tasks that an update has put in the place of working ones, and that it must therefore monitor. */
+function trackMonitored(swarm: Observer): (service: Service) => Task[] {
+  const ids = new Set<string>();
+  onReplacement(swarm, (task, replaced, service) => {
+    const isTurn = isRollingOut(service) && isOutdated(replaced, service) && wasWorking(swarm, replaced);
+    if (isTurn && !mustStopAtOnce(swarm, replaced)) ids.add(task.id);
   });
+  return (service) =>
+    swarm
+      .historyOf(service.id)
+      .filter(
+        (task) =>
+          ids.has(task.id) && swarm.timesOf(task).created >= changedAt(swarm, service) && !swarm.predatesRestore(task),
+      );
+}
+
+export const updatesEndAfterTheMonitorPeriod: Invariant = (swarm, fail) => {
+  const monitoredOf = trackMonitored(swarm);
+  swarm.onService((service, old) => {
+    if (!old || !isRollingOut(old) || ![COMPLETED, ROLLBACK_COMPLETED].includes(service.updateStatus?.state ?? 0))
+      return;
+    const early = monitoredOf(service).find(
+      (task) => isLive(task) && swarm.isWithin(rolloutOf(swarm, old).monitorMs, swarm.timesOf(task).running),
+    );
+    if (early) fail(`the update completes within the monitor period of ${taskName(early)}`);
+  });
+  swarm.onOverdue((service) => {
+    const { name } = swarm.intentOf(service);
+    const tasks = swarm.view.tasksOfService(service.id);
+    if (
+      !service.updateStatus &&
+      !service.jobStatus &&
+      tasks.some((task) => isUp(task) && isOutdated(task, service) && swarm.isAvailable(task.nodeId))
+    )
+      return [`the update of ${name} does not begin`];
+    if (!isRollingOut(service)) return [];
+    const { monitorMs, delayMs } = rolloutOf(swarm, service);
+    const events = swarm
+      .historyOf(service.id)
+      .flatMap((task) => Object.values(swarm.timesOf(task)).filter(Number.isFinite));
+    const isQuiet =
+      swarm.now >
+      Math.max(swarm.cluster.slowUntil, changedAt(swarm, service), ...events) + Math.max(monitorMs, delayMs);
+    return isQuiet && tasks.filter(isWanted).every(isUp) ? [`the update of ${name} does not end`] : [];
+  }, fail);
 };
 
-export const completedUpdatesRunTheRequestedImage: Invariant = (swarm, fail) =>
+const failuresHaveTheirAction: Invariant = (swarm, fail) => {
+  const monitoredOf = trackMonitored(swarm);
+  swarm.onOverdue((service) => {
+    const since = changedAt(swarm, service);
+    const start = swarm.services.since(service.id, since).find((one) => isSameVersion(service, one));
+    if (!start || !service.updateStatus || isPaused(service)) return [];
+    const { monitorMs, onFailure, failureRatio } = rolloutOf(swarm, start);
+    const failed = monitoredOf(service).filter((task) => {
+      const { created, running, ended, givenUp } = swarm.timesOf(task);
+      // An exit with status 0 is the success of a migration.
+      const isFailure = swarm.intentOf(task).definition.restart ? hasFailed(task) : hasExited(task);
+      return isFailure && swarm.isPrompt(created) && ended < Math.min(givenUp, running + monitorMs - REACTION_MS);
+    });
+    const slots = replicasOf(service) || swarm.view.all("node").length + Number(swarm.didSince(since, "rejoin"));
+    const count = new Set(failed.map((task) => swarm.slotOf(task))).size;
+    return onFailure !== "continue" && count / slots > failureRatio
+      ? [`the update goes on after the failure of ${failed.map(taskName).join(", ")}`]
+      : [];
+  }, fail);
+};
+
+const actionsHaveTheirFailures: Invariant = (swarm, fail) =>
+  swarm.onService((service, old) => {
+    const message = service.updateStatus?.message ?? "";
+    const culprit = swarm.tasks.get(/termination of task (\w+)/.exec(message)?.[1] ?? "");
+    if (!old || !culprit || message === old.updateStatus?.message || swarm.predatesRestore(culprit)) return;
+    const { monitorMs, onFailure, failureRatio } = rolloutOf(swarm, old);
+    const refuse = (why: string) => fail(`"${message}", although ${why}`);
+    if (!hasExited(culprit)) return refuse("that task has not exited by itself");
+    // A replica that keeps its old task, because the new one is not restarted, ends the update as paused.
+    if (
+      isPaused(service) &&
+      isFinal(swarm, culprit) &&
+      swarm.neighboursOf(culprit).before.some((one) => wasJustWanted(swarm, one))
+    )
+      return;
+    const expected =
+      onFailure === "rollback" && (!old.previousSpec || message.includes("cannot be rolled back"))
+        ? "pause"
+        : onFailure;
+    if (expected !== (isPaused(service) ? "pause" : "rollback")) return refuse(`the failure action is ${onFailure}`);
+    const since = changedAt(swarm, old);
+    if (!swarm.isPrompt(since)) return;
+    const { running, ended } = swarm.timesOf(culprit);
+    if (ended > running + monitorMs + REACTION_MS) return refuse("that task outlasted the monitor period");
+    const tasks = swarm.historyOf(service.id).filter((task) => !swarm.predatesRestore(task));
+    const failed = tasks.filter(
+      (task) => hasExited(task) && swarm.timesOf(task).givenUp >= since && !isOutdated(task, old),
+    );
+    const outdated = tasks.filter((task) => {
+      const times = swarm.timesOf(task);
+      return (
+        isOutdated(task, old) &&
+        times.running < since &&
+        times.ended > since + REACTION_MS &&
+        times.givenUp > since &&
+        task.desiredState < TaskState.REMOVE &&
+        swarm.isAvailable(task.nodeId, swarm.now - since) &&
+        !task.move &&
+        meetsConstraints(old.spec?.task, swarm.view.get("node", task.nodeId))
+      );
+    });
+    const slots = new Set(outdated.map((task) => swarm.slotOf(task))).size;
+    if (failed.length / slots <= failureRatio) refuse(`only ${failed.length} of ${slots} tasks have failed`);
+  });
+
+export const failureActionHolds = allOf(failuresHaveTheirAction, actionsHaveTheirFailures);
+
+const completedUpdatesRunTheRequestedImage: Invariant = (swarm, fail) =>
   swarm.onService((service, old) => {
     const state = service.updateStatus?.state;
     if ((state !== COMPLETED && state !== ROLLBACK_COMPLETED) || old?.updateStatus?.state === state) return;
@@ -58,7 +166,7 @@ export const completedUpdatesRunTheRequestedImage: Invariant = (swarm, fail) =>
     }
   });
 
-export const rollbacksSkipHeldVersions: Invariant = (swarm, fail) => {
+const rollbacksSkipHeldVersions: Invariant = (swarm, fail) => {
   const held = new Set<string>();
   swarm.onService((service, old) => {
     const release = releaseIn(service.spec?.task);
@@ -72,6 +180,59 @@ export const rollbacksSkipHeldVersions: Invariant = (swarm, fail) => {
       fail(`${service.spec?.annotations?.name} is rolled back to ${release}, which was held back`);
   });
 };
+
+/** Whether no reading of the table in `docs/operations.md` makes the prerequisite ready. */
+function isUnready(swarm: Observer, other: Service): boolean {
+  const tasks = swarm.historyOf(other.id);
+  const recent = swarm.services.since(other.id, swarm.decidedSince);
+  if (!recent.every((one) => isSameVersion(other, one)) || tasks.some((task) => swarm.predatesRestore(task)))
+    return false;
+  const completed = tasks.filter((task) => stateOf(task) === TaskState.COMPLETE);
+  if (other.jobStatus) return completed.filter((task) => isSameVersion(task, other)).length < replicasOf(other);
+  if (completed.length > 0 || replicasOf(other) === 0) return false;
+  const mayRun = (task: Task) => swarm.timesOf(task).running <= swarm.now && wasJustWanted(swarm, task);
+  const isStarting = (slot: Task[]) =>
+    !slot.some(mayRun) &&
+    slot.some((task) => isLive(task) && (swarm.containers.get(task.id)?.startedAt ?? Infinity) < swarm.decidedSince);
+  return (
+    recent.every((one) => one && (isRollingOut(one) || isPaused(one))) ||
+    !tasks.some(mayRun) ||
+    swarm.slotsOf(other).some(isStarting)
+  );
+}
+
+const versionsWaitForPrerequisites: Invariant = (swarm, fail) => {
+  const check = (service: Service) => {
+    const { name, definition } = swarm.intentOf(service);
+    const wanted = prerequisiteOf(name, definition);
+    const other = wanted && swarm.view.byName("service", fullName(wanted));
+    if (other && isUnready(swarm, other)) fail(`${name} goes ahead, although ${wanted} is not ready`);
+  };
+  swarm.onService((service, old) => old?.startHold && service.startHold === "" && check(service));
+  swarm.onAssignment((task) => {
+    if (
+      swarm.recentServices(task.serviceId).every(({ startHold }) => startHold !== "") &&
+      swarm.view.get("service", task.serviceId)
+    )
+      fail(`${taskName(task)} is assigned while its service waits`);
+  });
+  onReplacement(swarm, (_, replaced, service) => {
+    if (!isOutdated(replaced, service) || service.startHold !== "") return;
+    if (
+      swarm.services
+        .since(service.id, changedAt(swarm, service))
+        .some((one) => one && isSameVersion(one, service) && (isRollingBack(one) || isPaused(one)))
+    )
+      return;
+    check(service);
+  });
+};
+
+export const versionsAreInOrder = allOf(
+  completedUpdatesRunTheRequestedImage,
+  rollbacksSkipHeldVersions,
+  versionsWaitForPrerequisites,
+);
 
 /** The operator never removes one, and no scenario lasts 30 days. */
 export const secretsAreKept: Invariant = (swarm, fail) =>

@@ -2,7 +2,7 @@
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import type { SimContainer } from "../fakes/machine.ts";
-import { type Invariant, isLive, isUp, reasonOf, stateOf, taskName } from "./observer.ts";
+import { hasFailed, type Invariant, isLive, isUp, reasonOf, stateOf, taskName } from "./observer.ts";
 
 const written = (container: SimContainer | undefined): string[] =>
   container?.mounts.flatMap(({ kind, source, writable }) => (writable && kind !== "socket" ? source : [])) ?? [];
@@ -29,7 +29,6 @@ export const servicesDoNotBlockEachOther: Invariant = (swarm, fail) => {
 };
 
 const isQueued = (task: Task): boolean => isUp(task) && reasonOf(task).startsWith("waiting for its turn");
-const hasFailed = (task: Task): boolean => [TaskState.FAILED, TaskState.REJECTED].includes(stateOf(task));
 
 export const drainsDoNotWaitForBrokenReplicas: Invariant = (swarm, fail) => {
   const find = () =>
@@ -61,8 +60,8 @@ export const drainsAddNoDowntime: Invariant = (swarm, fail) => {
       if (next.nodeId !== "")
         return next.desiredState < TaskState.RUNNING ? `${taskName(next)} is held although its slot is down` : [];
       // The service stays down until the node is active again, which the operator delays until the node is empty.
-      const isDown = !swarm.view.tasksOfService(service.id).some(hasContainer);
-      const left = isDown && swarm.view.tasksOfNode(task.nodeId).find((one) => isUp(one) && isQueued(one));
+      const isOut = !swarm.view.tasksOfService(service.id).some(hasContainer);
+      const left = isOut && swarm.view.tasksOfNode(task.nodeId).find((one) => isUp(one) && isQueued(one));
       return left ? `${taskName(next)} has no node, and the drain still waits for ${taskName(left)}` : [];
     });
   swarm.onLasting(10_000, find, fail);
@@ -89,7 +88,7 @@ export const drainsDoNotWaitInVain: Invariant = (swarm, fail) => {
   swarm.onLasting(10_000, find, fail);
 };
 
-export const waitsShowAReason: Invariant = (swarm, fail) => {
+export const waitsAreShown: Invariant = (swarm, fail) => {
   const isWaiting = (task: Task) =>
     isUp(task)
       ? swarm.isDrained(task.nodeId)

@@ -10,6 +10,8 @@ export function inject(cluster: SimCluster, step: Fault): void {
     cluster.time.after(ms, () => Object.assign(object, after));
   };
   cluster.faultyUntil = Math.max(cluster.faultyUntil, until);
+  if (["slow store", "stall", "late timers"].includes(step.fault))
+    cluster.slowUntil = Math.max(cluster.slowUntil, until);
   if (!("host" in step)) {
     if (step.fault === "leader change") cluster.elect();
     else if (step.fault === "slow store") meanwhile(cluster, { commitMs: 1_500 }, { commitMs: COMMIT_MS });

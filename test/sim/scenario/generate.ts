@@ -2,7 +2,16 @@
 import fc from "fast-check";
 import { hostNames } from "../cluster/cluster.ts";
 import type { Scenario, Step } from "./types.ts";
-import { type Definition, imageKinds, mounts, otherLabels, programs, serviceNames } from "./workload.ts";
+import {
+  constraints,
+  type Definition,
+  imageKinds,
+  mounts,
+  otherLabels,
+  programs,
+  reservations,
+  serviceNames,
+} from "./workload.ts";
 
 const oneOf = fc.constantFrom;
 const yes = fc.constant(true);
@@ -21,9 +30,20 @@ const host = oneOf(...hostNames);
 const service = oneOf(...serviceNames);
 const program = oneOf(...Object.keys(programs));
 const mount = weighted([1, oneOf("volume", "shared volume", "nfs", "plugin")], [1, oneOf(...Object.keys(mounts))]);
-const constraint = oneOf("node.role==manager", "node.hostname==w1", "node.hostname!=m1");
+const constraint = oneOf(...Object.keys(constraints));
 const port = oneOf("host", "ingress");
 const label = oneOf(...otherLabels);
+
+const reserve = oneOf(...Object.keys(reservations));
+
+const rollout = {
+  startFirst: sometimes(40, yes),
+  parallelism: sometimes(25, oneOf(2, 0)),
+  delay: sometimes(25, oneOf(3, 8)),
+  monitor: sometimes(20, oneOf(1, 20)),
+  failureRatio: sometimes(20, oneOf(0.25, 0.5)),
+};
+const rollback = sometimes(30, fc.record({ ...rollout, onFailure: sometimes(30, oneOf("continue")) }));
 
 const traits = fc.record({
   mode: sometimes(22, oneOf("global", "job", "global job")),
@@ -33,12 +53,19 @@ const traits = fc.record({
   healthCheck: sometimes(50, yes),
   grace: sometimes(20, oneOf(10, 70)),
   mount: sometimes(65, mount),
-  startFirst: sometimes(40, yes),
-  parallelism: sometimes(20, oneOf(2, 0)),
+  ...rollout,
   onFailure: sometimes(30, oneOf("rollback", "continue")),
+  rollback,
   restart: sometimes(20, oneOf("on-failure", "none")),
+  restartDelay: sometimes(20, oneOf(2, 12)),
+  attempts: sometimes(20, oneOf(1, 2)),
+  window: sometimes(30, oneOf(12, 60)),
+  maxConcurrent: sometimes(40, oneOf(1, 2)),
   constraint: sometimes(20, constraint),
-  onePerNode: sometimes(12, yes),
+  spreadOverZones: sometimes(20, yes),
+  maxPerNode: sometimes(12, oneOf(1, 2)),
+  reserve: sometimes(15, reserve),
+  platform: sometimes(10, oneOf("amd64", "arm64")),
   port: sometimes(25, port),
   network: sometimes(40, yes),
   secret: sometimes(20, yes),
@@ -81,6 +108,10 @@ const wait = sometimes(55, oneOf(0, 0.05, 1, 4));
 const seconds = oneOf(1, 4, 10, 45);
 const step = (fields: Record<string, fc.Arbitrary<unknown>>) => fc.record({ ...fields, wait });
 
+const access = oneOf("live", "stopped", "replace");
+const jobProgram = sometimes(40, oneOf("slow one-shot", "crashes while starting"));
+const deadline = sometimes(20, oneOf(0, 8));
+
 const operation = weighted(
   [5, step({ do: oneOf("edit and deploy"), service, change })],
   [3, step({ do: oneOf("scale"), service, replicas: oneOf(0, 1, 2, 4) })],
@@ -88,7 +119,11 @@ const operation = weighted(
   [3, step({ do: oneOf("update --force", "rollback"), service })],
   [1, step({ do: oneOf("remove", "release"), service })],
   [6, step({ do: oneOf("drain", "activate"), host })],
-  [2, step({ do: oneOf("prune", "pause"), host })],
+  [3, step({ do: oneOf("prune", "keep pruning", "pause", "change zone"), host })],
+  [1, step({ do: oneOf("rejoin"), host: oneOf("w1") })],
+  [1, step({ do: oneOf("move"), service })],
+  [1, step({ do: oneOf("run a job"), service, access, program: jobProgram })],
+  [1, step({ do: oneOf("deploy the first file") })],
   [6, step({ do: oneOf("deploy", "edit all and deploy", "rebalance") })],
   [2, step({ do: oneOf("change the secret and deploy", "switch manager", "back up", "restore") })],
 );
@@ -124,13 +159,130 @@ const routine = fc.oneof(
 const stepsOf = (one: fc.Arbitrary<unknown>) =>
   fc.array(weighted([14, one], [1, routine]), { maxLength: 18, size: "max" }).map((steps) => steps.flat());
 
+const anyStep = weighted([3, operation], [2, fault]);
+const swarm = { secondWorker: sometimes(20, yes), fastClock: sometimes(20, host) };
+
 /** Some have no faults, because a fault excuses much that is wrong in a healthy swarm. */
+const mixed = fc.record({
+  stack: fc.record({ a: sometimes(99, definition), b: sometimes(90, definition), c: sometimes(60, definition) }),
+  ...swarm,
+  steps: weighted([1, stepsOf(operation)], [3, stepsOf(anyStep)]),
+});
+
+/** Service `a` has the options of one subject, and most steps exercise them. Independent choices rarely get that far. */
+const focused = (options: Record<string, fc.Arbitrary<unknown>>, ...steps: [number, fc.Arbitrary<unknown>][]) =>
+  fc.record({
+    stack: fc.record({ a: fc.record(options), b: sometimes(35, weighted([1, definition], [1, fc.record(options)])) }),
+    ...swarm,
+    steps: fc
+      .array(sometimes(85, weighted([4, weighted(...steps)], [1, anyStep])), { minLength: 8, maxLength: 8 })
+      .map((chosen) => chosen.flat().filter(Boolean)),
+  });
+
+const a = oneOf("a");
+const edit = (fields: Record<string, fc.Arbitrary<unknown>>) =>
+  fc.record({ do: oneOf("edit and deploy"), service: a, change: fc.record(fields), wait: oneOf(40, 15, 4) });
+const scale = step({ do: oneOf("scale"), service: a, replicas: oneOf(1, 2, 3, 5) });
+const election = step({ fault: oneOf("leader change") });
+const outage = step({ fault: oneOf("partition", "power loss"), host: a, seconds: oneOf(10, 45) });
+const maintenance = fc
+  .tuple(step({ do: oneOf("drain"), host, deadline }), sometimes(40, anyStep), step({ do: oneOf("rebalance") }))
+  .map(([drain, other, rebalance]) => [
+    drain,
+    other,
+    { do: "activate", host: Reflect.get(drain, "host"), wait: 1 },
+    rebalance,
+  ]);
+
+const updates = focused(
+  {
+    mode: sometimes(15, oneOf("global")),
+    replicas: oneOf(2, 4),
+    healthCheck: sometimes(60, yes),
+    ...rollout,
+    onFailure: sometimes(60, oneOf("rollback", "continue")),
+    rollback,
+    restart: sometimes(15, oneOf("none")),
+    after: sometimes(60, yes),
+  },
+  [5, edit({ program: weighted([1, oneOf("server")], [1, program]) })],
+  [2, step({ do: oneOf("rollback", "update --force"), service: a })],
+  [1, step({ do: oneOf("edit all and deploy") })],
+  [1, election],
+);
+
+const drains = focused(
+  {
+    replicas: oneOf(4, 6),
+    healthCheck: sometimes(70, yes),
+    mount: sometimes(25, oneOf("nfs")),
+    spreadOverZones: sometimes(30, yes),
+    ...rollout,
+  },
+  [3, maintenance],
+  [1, step({ do: oneOf("drain"), host: a, deadline })],
+  [1, scale],
+);
+
+const restarts = focused(
+  {
+    mode: sometimes(40, oneOf("global", "job", "global job")),
+    replicas: sometimes(50, oneOf(2, 3)),
+    maxConcurrent: sometimes(50, oneOf(1, 2)),
+    program: sometimes(60, program),
+    mount: sometimes(50, oneOf("volume", "nfs")),
+    restart: sometimes(40, oneOf("on-failure", "none")),
+    restartDelay: sometimes(50, oneOf(2, 12)),
+    attempts: sometimes(60, oneOf(1, 2)),
+    window: sometimes(40, oneOf(12, 60)),
+    label: sometimes(20, oneOf("skein.failover.delay=0s", "skein.failover.delay=1m")),
+  },
+  [3, outage],
+  [2, step({ fault: oneOf("container crash"), host: a })],
+  [1, edit({ program })],
+  [1, election],
+);
+
+const placement = focused(
+  {
+    replicas: oneOf(2, 3, 5),
+    constraint: sometimes(50, weighted([1, oneOf("node.labels.zone==east")], [1, constraint])),
+    spreadOverZones: sometimes(40, yes),
+    maxPerNode: sometimes(25, oneOf(1, 2)),
+    reserve: sometimes(50, reserve),
+    platform: sometimes(20, oneOf("amd64", "arm64")),
+    port: sometimes(15, oneOf("host")),
+    mount: sometimes(35, oneOf("volume", "volume per slot")),
+  },
+  [3, scale],
+  [3, step({ do: oneOf("change zone", "pause", "activate"), host })],
+  [1, step({ do: oneOf("update --force"), service: a })],
+  [1, edit({ constraint })],
+  [1, maintenance],
+);
+
+const databases = focused(
+  {
+    mount: oneOf("volume", "volume per slot", "shared volume"),
+    stay: sometimes(80, yes),
+    replicas: sometimes(25, oneOf(2)),
+    image: sometimes(30, oneOf(...imageKinds)),
+    healthCheck: sometimes(50, yes),
+    grace: sometimes(20, oneOf(10)),
+  },
+  [5, step({ do: oneOf("move"), service: a, to: sometimes(40, host) })],
+  [4, step({ do: oneOf("run a job"), service: a, access, program: jobProgram })],
+  [3, step({ do: oneOf("keep pruning", "rejoin", "drain"), host: a })],
+  [2, step({ do: oneOf("deploy the first file", "cancel the move") })],
+  [2, edit({ stay: sometimes(30, fc.boolean()), program: sometimes(30, program) })],
+  [1, step({ do: oneOf("release", "rollback"), service: a })],
+  [2, outage],
+);
+
+const kinds: fc.Arbitrary<object>[] = [updates, drains, restarts, placement, databases];
+
+/** Every other seed is a focused one. */
 export const scenarios = (seed: number): fc.Arbitrary<Scenario> =>
-  fc
-    .record({
-      stack: fc.record({ a: sometimes(99, definition), b: sometimes(90, definition), c: sometimes(60, definition) }),
-      secondWorker: sometimes(20, yes),
-      fastClock: sometimes(20, host),
-      steps: weighted([1, stepsOf(operation)], [3, stepsOf(weighted([3, operation], [2, fault]))]),
-    })
-    .map((fields) => JSON.parse(JSON.stringify({ seed, ...fields })));
+  ((seed % 2 === 0 && kinds[(seed / 2) % kinds.length]) || mixed).map((fields) =>
+    JSON.parse(JSON.stringify({ seed, ...fields })),
+  );

@@ -10,10 +10,23 @@ import type { SimHost } from "../cluster/host.ts";
 import { credentials, type SimImage } from "../fakes/registry.ts";
 import { Releases } from "./releases.ts";
 import type { Operation, Scenario, ServiceOperation } from "./types.ts";
-import { type Definition, fullName, imageName, type ServiceName, STACK, specOf, stackLabels } from "./workload.ts";
+import {
+  type Definition,
+  fullName,
+  imageName,
+  JOB,
+  jobSpecOf,
+  type ServiceName,
+  STACK,
+  specOf,
+  stackLabels,
+  type VolumeJob,
+} from "./workload.ts";
 
 const REQUEST_TIMEOUT_MS = 60_000;
 const POLL_MS = 500;
+const PRUNING_MS = 20_000;
+const PRUNE_EVERY_MS = 330;
 /** A service label with the index of its `Intent`. It is rolled back and restored with the spec. */
 const INTENT_LABEL = "intent";
 const SECRET = `${STACK}_key`;
@@ -21,14 +34,14 @@ const withAuth = { "x-registry-auth": Buffer.from(JSON.stringify(credentials)).t
 
 /** What one version of a service was meant to be. */
 export interface Intent {
-  readonly name: ServiceName;
+  readonly name: ServiceName | typeof JOB;
   readonly definition: Definition;
   readonly acceptsImage: (image: SimImage) => boolean;
 }
 
-/** The final report of a drain of `host`, or of a rebalance with this `plan`. */
+/** The final report of a drain of `nodeId`, or of a rebalance with this `plan`. */
 export interface MoveReport {
-  readonly host?: string;
+  readonly nodeId?: string;
   readonly plan?: RebalanceView;
   readonly progress: MoveProgress & { readonly drained?: boolean };
   readonly startedAt: number;
@@ -43,9 +56,11 @@ export class Operator {
   readonly #cluster: SimCluster;
   readonly #releases: Releases;
   readonly #stack: Map<ServiceName, Definition>;
+  readonly #firstStack: ReadonlyMap<ServiceName, Definition>;
   readonly #intents: Intent[] = [];
   readonly #managers: SimHost[];
   #secret = 0;
+  #moveId = "";
   #backup: Write[][] | undefined;
 
   constructor(cluster: SimCluster, stack: Scenario["stack"]) {
@@ -53,8 +68,9 @@ export class Operator {
     this.#managers = cluster.managers;
     this.#releases = new Releases(cluster);
     this.#stack = new Map(Object.entries(stack) as [ServiceName, Definition][]);
+    this.#firstStack = new Map(this.#stack);
     this.reports = new Emitter((error) => cluster.errors.push(error));
-    for (const [name, definition] of this.#stack) this.#releases.release(name, definition, this.#manager);
+    for (const [name, definition] of this.#stack) this.#releases.release(name, definition, cluster.host("m1"));
   }
 
   intentOf(labels: Record<string, string> = {}): Intent {
@@ -64,10 +80,10 @@ export class Operator {
   /** An operation that the swarm refuses is only logged. */
   async perform(operation: Operation): Promise<void> {
     this.history.push({ ...operation, at: this.#cluster.now });
-    await this.#tolerate("service" in operation ? this.#onService(operation) : this.#onSwarm(operation));
+    await this.tolerate("service" in operation ? this.#onService(operation) : this.#onSwarm(operation));
   }
 
-  #tolerate<T>(work: Promise<T>): Promise<T | undefined> {
+  tolerate<T>(work: Promise<T>): Promise<T | undefined> {
     return work.catch((error) => {
       if (error instanceof SkeinError) this.#cluster.record(`refused: ${error.message}`);
       else this.#cluster.errors.push(error);
@@ -81,7 +97,7 @@ export class Operator {
     return manager;
   }
 
-  async #call(method: string, url: string, body?: unknown, headers?: Record<string, string>) {
+  async call(method: string, url: string, body?: unknown, headers?: Record<string, string>) {
     using limit = timeLimit(this.#cluster.time, REQUEST_TIMEOUT_MS);
     const sent = Promise.resolve(this.#manager.daemon?.request(method, url, body, headers));
     const response = await orAbort(sent, limit.signal).catch((error) => {
@@ -92,7 +108,7 @@ export class Operator {
   }
 
   #find(url: string) {
-    return this.#call("GET", url).catch((error) => (error.code === "notFound" ? undefined : Promise.reject(error)));
+    return this.call("GET", url).catch((error) => (error.code === "notFound" ? undefined : Promise.reject(error)));
   }
 
   async #onSwarm(operation: Exclude<Operation, ServiceOperation>): Promise<unknown> {
@@ -116,19 +132,56 @@ export class Operator {
       case "prune":
         return this.#prune(cluster.host(operation.host));
       case "rebalance": {
-        const plan = await this.#call("POST", "/skein/v1/rebalance");
+        const plan = await this.call("POST", "/skein/v1/rebalance");
         if (plan.moves.length > 0) void this.#follow("/skein/v1/rebalance", { plan });
         return;
       }
+      case "keep pruning": {
+        const host = cluster.host(operation.host);
+        return cluster.time.after(
+          PRUNING_MS,
+          cluster.time.every(PRUNE_EVERY_MS, () => void this.tolerate(this.#prune(host))),
+        );
+      }
+      case "deploy the first file":
+        return this.#deploy(this.#firstStack);
+      case "cancel the move":
+        return this.#moveId && this.call("POST", `/skein/v1/volume-moves/${this.#moveId}/cancel`);
+      case "rejoin":
+        return this.#rejoin(cluster.host(operation.host));
       default: {
-        const { host } = operation;
-        const { Spec, Version } = await this.#call("GET", `/nodes/${host}`);
-        const Availability = operation.do === "activate" ? "active" : operation.do;
-        await this.#call("POST", `/nodes/${host}/update?version=${Version.Index}`, { ...Spec, Availability });
-        if (operation.do === "drain") void this.#follow(`/skein/v1/nodes/${host}/drain`, { host });
+        const { nodeId } = cluster.host(operation.host);
+        const { Spec, Version } = await this.call("GET", `/nodes/${nodeId}`);
+        if (operation.do === "change zone") Spec.Labels.zone = Spec.Labels.zone === "east" ? "west" : "east";
+        else Spec.Availability = operation.do === "activate" ? "active" : operation.do;
+        if ("deadline" in operation) Spec.Labels["skein.drain.deadline"] = `${operation.deadline}s`;
+        await this.call("POST", `/nodes/${nodeId}/update?version=${Version.Index}`, Spec);
+        if (operation.do === "drain") void this.#follow(`/skein/v1/nodes/${nodeId}/drain`, { nodeId });
         return;
       }
     }
+  }
+
+  /** Ends when the old node is removed. An earlier backup would not know the new one, and is discarded. */
+  async #rejoin(host: SimHost): Promise<void> {
+    const { nodeId } = host;
+    if (host.isManager || !host.daemon || !host.isOnline) return;
+    this.#backup = undefined;
+    await host.rejoin();
+    while (this.#cluster.view.get("node", nodeId)) {
+      await sleep(this.#cluster.time, 2 * POLL_MS);
+      await this.tolerate(this.call("DELETE", `/nodes/${nodeId}?force=1`));
+    }
+  }
+
+  jobSpec(job: VolumeJob) {
+    const definition = { mode: "job", restart: "none", program: job.program } as const;
+    const label = this.#labelOf({ name: JOB, definition, acceptsImage: () => true });
+    return jobSpecOf({ ...job, labels: { ...job.labels, ...label } });
+  }
+
+  #labelOf(intent: Intent): Record<string, string> {
+    return { [INTENT_LABEL]: String(this.#intents.push(intent) - 1) };
   }
 
   async #onService(operation: ServiceOperation): Promise<unknown> {
@@ -145,11 +198,27 @@ export class Operator {
       case "build without pushing":
         return this.#releases.buildWithoutPushing(name, inFile, this.#manager);
       case "remove":
-        return this.#call("DELETE", path);
+        return this.call("DELETE", path);
+      case "move": {
+        const node = operation.to ? this.#cluster.host(operation.to).nodeId : "";
+        this.#moveId = (await this.call("POST", `/skein/v1${path}/move?slot=1&node=${node}`)).id;
+        return;
+      }
       case "release":
-        return this.#call("POST", `/skein/v1${path}/release?slot=1`);
+        return this.call("POST", `/skein/v1${path}/release?slot=1`);
     }
-    const { Spec, Version } = await this.#call("GET", path);
+    const { Spec, Version } = await this.call("GET", path);
+    if (operation.do === "run a job") {
+      const { access, program = "quick one-shot" } = operation;
+      const [{ Type = "", Source = "", VolumeOptions = undefined } = {}] = Spec.TaskTemplate.ContainerSpec.Mounts ?? [];
+      if (Type !== "volume" || Source === "" || VolumeOptions) return;
+      if (await this.#find(`/services/${JOB}`)) await this.call("DELETE", `/services/${JOB}`);
+      return this.call(
+        "POST",
+        "/services/create",
+        this.jobSpec({ access, program, volume: Source.replace("{{.Task.Slot}}", "1") }),
+      );
+    }
     const intent = this.intentOf(Spec.Labels);
     if (operation.do === "update --force") Spec.TaskTemplate.ForceUpdate++;
     if (operation.do === "scale") {
@@ -162,28 +231,24 @@ export class Operator {
       Object.assign(Spec.Labels, label);
     }
     const rollback = operation.do === "rollback" ? "&rollback=previous" : "";
-    return this.#call("POST", `${path}/update?version=${Version.Index}${rollback}`, Spec);
+    return this.call("POST", `${path}/update?version=${Version.Index}${rollback}`, Spec);
   }
 
   /** As the CLI does: pins the tag to its digest if the registry tells it. */
   async #resolve(name: ServiceName, definition: Definition, headers: Record<string, string>) {
     const tag = imageName(name, definition);
-    const found = await this.#tolerate(this.#call("GET", `/distribution/${tag}/json`, undefined, headers));
+    const found = await this.tolerate(this.call("GET", `/distribution/${tag}/json`, undefined, headers));
     const image = found ? `${tag}@${found.Descriptor.digest}` : tag;
     const acceptsImage = this.#releases.expectation(name, definition, image, this.#manager);
-    return { image, label: { [INTENT_LABEL]: String(this.#intents.push({ name, definition, acceptsImage }) - 1) } };
+    return { image, label: this.#labelOf({ name, definition, acceptsImage }) };
   }
 
-  async #deploy(): Promise<void> {
+  async #deploy(stack: ReadonlyMap<ServiceName, Definition> = this.#stack): Promise<void> {
     const secret = { Name: SECRET, Labels: stackLabels, Data: btoa(`content ${this.#secret}`) };
     const old = await this.#find(`/secrets/${SECRET}`);
-    await this.#call(
-      "POST",
-      old ? `/secrets/${old.ID}/update?version=${old.Version.Index}` : "/secrets/create",
-      secret,
-    );
-    const { ID } = await this.#call("GET", `/secrets/${SECRET}`);
-    const services = [...this.#stack];
+    await this.call("POST", old ? `/secrets/${old.ID}/update?version=${old.Version.Index}` : "/secrets/create", secret);
+    const { ID } = await this.call("GET", `/secrets/${SECRET}`);
+    const services = [...stack];
     for (const [name, definition] of this.#cluster.random() < 0.5 ? services : services.reverse()) {
       const headers = definition.image === "private" ? withAuth : {};
       const { image, label } = await this.#resolve(name, definition, headers);
@@ -192,7 +257,7 @@ export class Operator {
       Object.assign(spec.Labels, label);
       Object.assign(spec.TaskTemplate, { ForceUpdate: current?.Spec.TaskTemplate.ForceUpdate });
       const url = current ? `/services/${current.ID}/update?version=${current.Version.Index}` : "/services/create";
-      await this.#tolerate(this.#call("POST", url, spec, headers));
+      await this.tolerate(this.call("POST", url, spec, headers));
     }
   }
 
@@ -205,16 +270,18 @@ export class Operator {
     const left = [...machine.containers.values()];
     machine.images.removeAllBut(new Set([...pinned, ...left.map(({ image }) => image.id)]));
     const used = left.flatMap(({ mounts }) => mounts.map(({ source }) => source));
-    for (const name of machine.volumes.keys()) if (!used.includes(name)) machine.volumes.delete(name);
+    for (const name of machine.volumes.keys())
+      if (!used.includes(name) && !machine.isSealed(name)) machine.volumes.delete(name);
   }
 
   /** Polls in the background, as `skein node drain` and `skein rebalance` do. */
-  async #follow(path: string, subject: Pick<MoveReport, "host" | "plan">): Promise<void> {
+  async #follow(path: string, subject: Pick<MoveReport, "nodeId" | "plan">): Promise<void> {
     const { time, now: startedAt } = this.#cluster;
     const command = { path };
     this.waiting.add(command);
     for (; ; await sleep(time, Math.max(POLL_MS, (time.steady() - startedAt) / 20))) {
-      const progress = await this.#tolerate(this.#call("GET", path));
+      if (subject.nodeId && !this.#cluster.view.get("node", subject.nodeId)) return void this.waiting.delete(command);
+      const progress = await this.tolerate(this.call("GET", path));
       if (!progress?.finished) continue;
       this.#cluster.record(`${path} reports ${JSON.stringify(progress)}`);
       this.waiting.delete(command);

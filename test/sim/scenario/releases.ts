@@ -2,7 +2,7 @@
 import type { SimCluster } from "../cluster/cluster.ts";
 import type { SimHost } from "../cluster/host.ts";
 import { imageOf, repositoryIn, type SimImage } from "../fakes/registry.ts";
-import { type Definition, imageName, type ServiceName } from "./workload.ts";
+import { type Definition, imageName, JOB_IMAGE, type ServiceName } from "./workload.ts";
 
 export class Releases {
   readonly #cluster: SimCluster;
@@ -11,6 +11,7 @@ export class Releases {
 
   constructor(cluster: SimCluster) {
     this.#cluster = cluster;
+    cluster.registry.push(JOB_IMAGE, imageOf({ build: 0, createdMs: 0, volumes: [] }));
   }
 
   #build({ mount }: Definition, createdMs: number): SimImage {

@@ -1,6 +1,6 @@
 /** A scenario is plain data, so that a shrunk one can be pasted into a test. */
 import type { Outage } from "../cluster/host.ts";
-import type { Definition, ServiceName } from "./workload.ts";
+import type { Definition, JobAccess, ProgramName, ServiceName } from "./workload.ts";
 
 export type ServiceOperation = { readonly service: ServiceName } & (
   | { readonly do: "edit and deploy"; readonly change: Definition }
@@ -8,11 +8,16 @@ export type ServiceOperation = { readonly service: ServiceName } & (
   /** `update --image` sends no credentials. */
   | { readonly do: "rebuild and deploy" | "rebuild and update --image" | "build without pushing" }
   | { readonly do: "update --force" | "rollback" | "remove" | "release" }
+  /** These concern the volume of slot 1. Without `to`, the swarm chooses the node. */
+  | { readonly do: "move"; readonly to?: string }
+  | { readonly do: "run a job"; readonly access: JobAccess; readonly program?: ProgramName }
 );
 
 export type Operation =
   | ServiceOperation
-  | { readonly do: "drain" | "pause" | "activate" | "prune"; readonly host: string }
+  | { readonly do: "drain"; readonly host: string; readonly deadline?: number }
+  | { readonly do: "pause" | "activate" | "change zone" | "rejoin" | "prune" | "keep pruning"; readonly host: string }
+  | { readonly do: "deploy the first file" | "cancel the move" }
   | { readonly do: "deploy" | "edit all and deploy" | "change the secret and deploy" }
   | { readonly do: "switch manager" | "rebalance" | "back up" | "restore" };
 
@@ -22,7 +27,10 @@ export type Fault =
   | { readonly fault: "registry refuses" | "registry hangs" | "slow store"; readonly seconds: number }
   | { readonly fault: "leader change" };
 
-/** `wait` is the number of seconds until the next step; `DEFAULT_WAIT_S` if absent. */
+/**
+ * `wait` is the number of seconds until the next step; `DEFAULT_WAIT_S` if absent. A service's name as the `host` means a
+ * host on which that service runs.
+ */
 export type Step = (Operation | Fault) & { readonly wait?: number };
 
 export const DEFAULT_WAIT_S = 15;

@@ -39,6 +39,7 @@ const crashing = { exit: { atMs: 3_000, code: 1 } };
 export const programs = {
   server: () => healthy,
   "crashes while starting": () => crashing,
+  "crashes later": () => ({ ...healthy, exit: { atMs: 14_000, code: 1 } }),
   "quick one-shot": () => ({ exit: { atMs: 300, code: 0 } }),
   "slow one-shot": () => ({ exit: { atMs: 20_000, code: 0 } }),
   "slow to start": () => ({ health: { atMs: 25_000, result: "healthy" } }),
@@ -70,22 +71,59 @@ export const otherLabels = [
   `skein.devices=${SHARED_DEVICE}`,
 ] as const;
 
-/** An absent field is Docker's default. */
-export interface Definition {
+/** Each constraint, with the nodes that meet it. */
+export const constraints = {
+  "node.role==manager": (host) => host.startsWith("m"),
+  "node.hostname==w1": (host) => host === "w1",
+  "node.hostname!=m1": (host) => host !== "m1",
+  "node.labels.zone==east": (_, zone) => zone === "east",
+} satisfies Record<string, (host: string, zone: string | undefined) => boolean>;
+
+/** Each is half of what a node has, if it has any. */
+export const reservations = {
+  cpu: { NanoCPUs: 2e9 },
+  memory: { MemoryBytes: 4 * 2 ** 30 },
+  gpu: { GenericResources: [{ DiscreteResourceSpec: { Kind: "gpu", Value: 1 } }] },
+};
+
+export const DEFAULT_MONITOR_S = 5;
+
+export type ProgramName = keyof typeof programs;
+export type JobAccess = "live" | "stopped" | "replace";
+
+/** The settings of an update or a rollback. */
+export interface Rollout {
+  readonly startFirst?: boolean;
+  readonly parallelism?: number;
+  readonly delay?: number;
+  readonly monitor?: number;
+  readonly onFailure?: "rollback" | "continue";
+  readonly failureRatio?: number;
+}
+
+/** An absent field is Docker's default. Times are in seconds. */
+export interface Definition extends Rollout {
   readonly mode?: "global" | "job" | "global job";
   readonly replicas?: number;
   readonly image?: (typeof imageKinds)[number];
-  readonly program?: keyof typeof programs;
+  readonly program?: ProgramName;
   readonly healthCheck?: boolean;
   /** It ignores SIGTERM, and has this many seconds of grace. */
   readonly grace?: number;
   readonly mount?: keyof typeof mounts;
-  readonly startFirst?: boolean;
-  readonly parallelism?: number;
-  readonly onFailure?: "rollback" | "continue";
+  /** By default, a rollback has the order and parallelism of an update. */
+  readonly rollback?: Rollout;
   readonly restart?: "on-failure" | "none";
-  readonly constraint?: "node.role==manager" | "node.hostname==w1" | "node.hostname!=m1";
-  readonly onePerNode?: boolean;
+  readonly restartDelay?: number;
+  readonly attempts?: number;
+  readonly window?: number;
+  /** Of a job's tasks. */
+  readonly maxConcurrent?: number;
+  readonly constraint?: keyof typeof constraints;
+  readonly spreadOverZones?: boolean;
+  readonly maxPerNode?: number;
+  readonly reserve?: keyof typeof reservations;
+  readonly platform?: "amd64" | "arm64";
   readonly port?: "host" | "ingress";
   readonly network?: boolean;
   readonly secret?: boolean;
@@ -101,18 +139,31 @@ export const fullName = (name: ServiceName): string => `${STACK}_${name}`;
 export const isJob = ({ mode }: Definition): boolean => mode === "job" || mode === "global job";
 export const isGlobal = ({ mode }: Definition): boolean => mode === "global" || mode === "global job";
 
-export const prerequisiteOf = (name: ServiceName, { after }: Definition): ServiceName | undefined =>
-  after ? serviceNames[serviceNames.indexOf(name) - 1] : undefined;
+export const prerequisiteOf = (name: string, { after }: Definition): ServiceName | undefined =>
+  after ? serviceNames[serviceNames.indexOf(name as ServiceName) - 1] : undefined;
 
 export function imageName(name: ServiceName, { image = "public" }: Definition): string {
   if (image === "built on a manager") return `${name}:latest`;
   return `${REGISTRY}/${image === "private" || image === "pulled on a manager" ? "private/" : ""}${name}:latest`;
 }
 
-export function meetsConstraint({ constraint }: Definition, host: string): boolean {
-  if (constraint === "node.role==manager") return host.startsWith("m");
-  if (constraint === "node.hostname==w1") return host === "w1";
-  return constraint === undefined || host !== "m1";
+const nanoseconds = (seconds: number | undefined) => seconds && seconds * SECOND_NS;
+
+const updateConfigOf = (rollout: Rollout) => ({
+  Parallelism: rollout.parallelism ?? 1,
+  Order: rollout.startFirst ? "start-first" : "stop-first",
+  Delay: nanoseconds(rollout.delay),
+  Monitor: nanoseconds(rollout.monitor ?? DEFAULT_MONITOR_S),
+  FailureAction: rollout.onFailure,
+  MaxFailureRatio: rollout.failureRatio,
+});
+
+export const rollbackOf = ({ rollback, startFirst = false, parallelism = 1 }: Definition): Rollout =>
+  rollback ?? { startFirst, parallelism };
+
+function restartPolicyOf({ restart, restartDelay, attempts, window }: Definition) {
+  if ((restart ?? restartDelay ?? attempts) === undefined) return undefined;
+  return { Condition: restart, Delay: nanoseconds(restartDelay), MaxAttempts: attempts, Window: nanoseconds(window) };
 }
 
 /** What `docker stack deploy` sends. */
@@ -121,15 +172,10 @@ export function specOf(name: ServiceName, definition: Definition, Image: string,
   const program = definition.program ?? (isJob(definition) ? "quick one-shot" : "server");
   const mount = definition.mount && mounts[definition.mount](name);
   const after = prerequisiteOf(name, definition);
-  const rollout = {
-    Parallelism: definition.parallelism ?? 1,
-    Order: definition.startFirst ? "start-first" : "stop-first",
-    Monitor: 5 * SECOND_NS,
-  };
   const modes = {
     replicated: { Replicated: { Replicas: replicas } },
     global: { Global: {} },
-    job: { ReplicatedJob: { MaxConcurrent: replicas, TotalCompletions: replicas } },
+    job: { ReplicatedJob: { MaxConcurrent: definition.maxConcurrent ?? replicas, TotalCompletions: replicas } },
     "global job": { GlobalJob: {} },
   };
   const file = { Name: "key", UID: "0", GID: "0", Mode: 0o444 };
@@ -148,22 +194,49 @@ export function specOf(name: ServiceName, definition: Definition, Image: string,
         Args: [program],
         Env: [`RELEASE=${definition.release ?? 0}`],
         Mounts: mount && [{ ...mount, Target: "/data" }],
-        StopGracePeriod: grace && grace * SECOND_NS,
+        StopGracePeriod: nanoseconds(grace),
         ...(definition.healthCheck && { Healthcheck: { Test: ["CMD", "check"] } }),
         ...(definition.secret && { Secrets: [{ SecretID: secret.ID, SecretName: secret.Name, File: file }] }),
       },
-      RestartPolicy: definition.restart && { Condition: definition.restart },
+      RestartPolicy: restartPolicyOf(definition),
+      Resources: definition.reserve && { Reservations: reservations[definition.reserve] },
       Placement: {
         Constraints: definition.constraint && [definition.constraint],
-        MaxReplicas: definition.onePerNode && !mode ? 1 : 0,
+        MaxReplicas: mode ? 0 : definition.maxPerNode,
+        ...(definition.spreadOverZones && { Preferences: [{ Spread: { SpreadDescriptor: "node.labels.zone" } }] }),
+        Platforms: definition.platform && [{ OS: "linux", Architecture: definition.platform }],
       },
       ...(definition.network && { Networks: [{ Target: "backend" }] }),
     },
     EndpointSpec: port && { Ports: [{ TargetPort: 80, PublishMode: port, PublishedPort: port === "host" ? 8080 : 0 }] },
     ...(!isJob(definition) && {
-      UpdateConfig: { ...rollout, FailureAction: definition.onFailure },
-      RollbackConfig: rollout,
+      UpdateConfig: updateConfigOf(definition),
+      RollbackConfig: updateConfigOf(rollbackOf(definition)),
     }),
+  };
+}
+
+/** A backup or a restore. */
+export interface VolumeJob {
+  readonly access: JobAccess;
+  readonly program: ProgramName;
+  readonly volume: string;
+  readonly labels?: Record<string, string>;
+}
+
+export const JOB = "job";
+export const JOB_IMAGE = `${REGISTRY}/backup:latest`;
+
+export function jobSpecOf({ access, program, volume, labels }: VolumeJob) {
+  const Mounts = [{ Type: "volume", Source: volume, Target: "/data", ReadOnly: access !== "replace" }];
+  return {
+    Name: JOB,
+    Labels: { "skein.volume.access": access, ...labels },
+    Mode: { ReplicatedJob: { MaxConcurrent: 1, TotalCompletions: 1 } },
+    TaskTemplate: {
+      ContainerSpec: { Image: JOB_IMAGE, Args: [program], Mounts },
+      RestartPolicy: { Condition: "none" },
+    },
   };
 }
 

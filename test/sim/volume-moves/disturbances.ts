@@ -1,10 +1,10 @@
 /** What can happen at any point of a move, or of a job that has a volume. */
 import type { Write } from "../../../src/swarm/store/transaction.ts";
 import { inject } from "../scenario/faults.ts";
-import type { MoveWorld } from "./world.ts";
+import type { DatabaseWorld } from "./database.ts";
 
 export interface Scene {
-  readonly world: MoveWorld;
+  readonly world: DatabaseWorld;
   readonly source: string;
   readonly target: string;
   /** The store's log before the move, and at the point before this one. */
@@ -35,12 +35,12 @@ const ofHosts = Object.entries(hosts).flatMap(([role, hostOf]) =>
 );
 
 /** After a while, the operator undoes it. */
-function meanwhile({ cluster }: MoveWorld, ms: number, undo: () => void): void {
+function meanwhile({ cluster }: DatabaseWorld, ms: number, undo: () => void): void {
   cluster.faultyUntil = Math.max(cluster.faultyUntil, cluster.now + ms);
   cluster.time.after(ms, undo);
 }
 
-function restore({ cluster }: MoveWorld, backup: Write[][]): void {
+function restore({ cluster }: DatabaseWorld, backup: Write[][]): void {
   cluster.faultyUntil = Math.max(cluster.faultyUntil, cluster.now + 10_000);
   cluster.time.after(0, () => void cluster.restore(backup));
 }
@@ -88,7 +88,7 @@ export const restores: Record<string, Disturbance> = {
   },
   "restore of this moment's backup later, with the source cut off": ({ world, source }) => {
     const backup = [...world.cluster.backend.log];
-    const off = world.points.on((point) => {
+    const off = world.cluster.points.on((point) => {
       if (!/^stored (COMMITTED|ABORTED)/.test(point)) return;
       off();
       inject(world.cluster, { fault: "partition", host: source, seconds: 40 });
@@ -98,11 +98,15 @@ export const restores: Record<string, Disturbance> = {
 };
 
 /** Applies each disturbance at the point with its number, from now on. Returns the points that were passed. */
-export function disturb(world: MoveWorld, target: string, plan: readonly (readonly [number, Disturbance])[]): string[] {
+export function disturb(
+  world: DatabaseWorld,
+  target: string,
+  plan: readonly (readonly [number, Disturbance])[],
+): string[] {
   const first = [...world.cluster.backend.log];
   const [source, passed] = [world.pinnedTo, [] as string[]];
   let previous = first;
-  world.points.on((point) => {
+  world.cluster.points.on((point) => {
     const at = passed.push(point) - 1;
     for (const [number, apply] of plan)
       if (number === at) apply({ world, source, target, backups: { first, previous } });

@@ -4,14 +4,26 @@ import { sleep } from "../../../src/base/time/clock.ts";
 import type * as contract from "../../../src/swarm/volume-transfers.ts";
 import type { SimCluster } from "../cluster/cluster.ts";
 import type { SimHost } from "../cluster/host.ts";
-import { stagingPath } from "../fakes/engine.ts";
+import { stagingPath } from "./engine.ts";
+import type { SimContainer } from "./machine.ts";
 
 const FIRST_PASS_MS = 2_500;
 const LATER_PASS_MS = 1_200;
 export const VOLUME_BYTES = 500 << 20;
+/** What the job of a restore writes. No database gets that far. */
+export const RESTORED_ROWS = 1_000_000;
+/** The description of a restored volume's identity. */
+export const RESTORED = "restored";
 
 type Outcome = "aborted" | "committed";
 type Request<Method extends "prepare" | "end"> = Parameters<contract.VolumeTransfers[Method]>[0];
+
+export interface RowWrite {
+  readonly container: SimContainer;
+  readonly volume: string;
+  /** With the new one. */
+  readonly rows: number;
+}
 
 interface Pass {
   readonly number: number;
@@ -22,8 +34,8 @@ interface Pass {
 export class SimDisk implements contract.VolumeTransfers {
   /** The rows of each volume, by its identity in `SimMachine.volumes`. */
   readonly rows = new Map<symbol | undefined, number>();
-  /** The rows of each staging directory, by its path. */
-  readonly staged = new Map<string, number>();
+  /** The content of each staging directory, by its path. A copy has the identity of its original. */
+  readonly staged = new Map<string, { readonly rows: number; readonly identity?: symbol | undefined }>();
   readonly tombstones = new Set<string>();
   readonly old: (contract.OldCopy & { readonly rows: number })[] = [];
   readonly open = new Map<string, contract.UnfinishedTransfer>();
@@ -32,18 +44,37 @@ export class SimDisk implements contract.VolumeTransfers {
   passMs = LATER_PASS_MS;
   readonly host: SimHost;
   readonly #cluster: SimCluster;
-  readonly #diskOf: (name: string) => SimDisk;
   readonly #ended = new Map<string, Outcome>();
   /** The transfer that has sealed or reserved each name. */
   readonly #sealedBy = new Map<string, string>();
   /** They end with the daemon. */
   readonly #passes = new WeakMap<object, Map<string, Pass>>();
 
-  constructor(cluster: SimCluster, host: SimHost, diskOf: (name: string) => SimDisk) {
+  constructor(cluster: SimCluster, host: SimHost) {
     this.#cluster = cluster;
     this.host = host;
-    this.#diskOf = diskOf;
     host.machine.isSealed = (name) => this.#sealedBy.has(name) || this.tombstones.has(name);
+    host.machine.events.on(({ action, container: { mounts, exitCode } }) => {
+      const staging = action === "die" && mounts.find(({ source }) => this.staged.has(source));
+      if (staging)
+        this.staged.set(
+          staging.source,
+          exitCode === 0 ? { rows: RESTORED_ROWS, identity: Symbol(RESTORED) } : { rows: 1 },
+        );
+    });
+  }
+
+  /** Each running container adds a row to its writable volumes. */
+  write(): void {
+    const { running, volumes } = this.host.machine;
+    for (const container of running) {
+      for (const { kind, source: volume, writable } of container.mounts) {
+        if (kind !== "volume" || !writable) continue;
+        const rows = this.rowsOf(volume) + 1;
+        this.rows.set(volumes.get(volume), rows);
+        this.#cluster.rowWrites.emit({ container, volume, rows });
+      }
+    }
   }
 
   rowsOf(volume: string): number {
@@ -81,10 +112,10 @@ export class SimDisk implements contract.VolumeTransfers {
     if (this.open.has(id)) return;
     const present = volumes.filter((name) => this.host.machine.volumes.has(name));
     if (volumes.some((name) => this.#sealedBy.has(name))) throw conflict("the volume is sealed");
-    if (present.length > 0 && sourceNodeId !== this.host.name) throw conflict(`volume ${present} already exists`);
+    if (present.length > 0 && sourceNodeId !== this.host.nodeId) throw conflict(`volume ${present} already exists`);
     this.open.set(id, { id, volumes, role: "target", peerNodeId: sourceNodeId });
     for (const name of volumes) {
-      this.staged.set(stagingPath(id, name), 0);
+      this.staged.set(stagingPath(id, name), { rows: 0 });
       if (!present.includes(name)) this.#sealedBy.set(name, id);
     }
   }
@@ -110,14 +141,19 @@ export class SimDisk implements contract.VolumeTransfers {
 
   /** A pass sends the rows that there were when it began. */
   async #send({ id, volumes, targetNodeId }: contract.PassRequest, pass: Pass, clock: Parameters<typeof sleep>[0]) {
-    const target = this.#diskOf(targetNodeId);
-    const [receiver, rows] = [target.host.daemon, volumes.map((name) => this.rowsOf(name))];
+    const target = this.#cluster.host(targetNodeId).disk;
+    const receiver = target.host.daemon;
+    const copies = volumes.map((name) => ({
+      name,
+      rows: this.rowsOf(name),
+      identity: this.host.machine.volumes.get(name),
+    }));
     await sleep(clock, pass.number === 1 ? FIRST_PASS_MS : this.passMs);
     const isConnected = receiver?.process.isAlive && this.#cluster.network.reaches(this.host.name, targetNodeId);
     const isExpected = target.open.has(id) && !this.#ended.has(id);
     const error =
       !isConnected || !isExpected ? "connection reset" : target.freeBytes === 0 && "no space left on device";
-    if (!error) for (const [at, name] of volumes.entries()) target.staged.set(stagingPath(id, name), rows[at] ?? 0);
+    if (!error) for (const copy of copies) target.staged.set(stagingPath(id, copy.name), copy);
     const progress = { bytes: VOLUME_BYTES, elapsedMs: this.#cluster.now - pass.startedAt };
     pass.status = error ? { ...progress, state: "failed", error } : { ...progress, state: "done" };
   }
@@ -146,7 +182,9 @@ export class SimDisk implements contract.VolumeTransfers {
         this.tombstones.add(volume);
       }
       if (outcome === "committed" && transfer?.role === "target") {
-        this.rows.set(volumes.set(volume, Symbol(volume)).get(volume), this.staged.get(path) ?? 0);
+        const { rows = 0, identity = Symbol(volume) } = this.staged.get(path) ?? {};
+        volumes.set(volume, identity);
+        this.rows.set(identity, rows);
         this.tombstones.delete(volume);
       }
       this.staged.delete(path);

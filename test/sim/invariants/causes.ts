@@ -1,0 +1,106 @@
+/** The table of causes in `docs/slots.md`: whether each may have applied to a task when the leader decided. */
+import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
+import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
+import { hasExited, isDown, isDraining, isSameVersion, isUp, type Observer } from "./observer.ts";
+import {
+  couldTakeOver,
+  differsFromSpec,
+  drainDeadlineOf,
+  failoverDelayOf,
+  isHeldBack,
+  isPaused,
+  isStateful,
+  meetsConstraints,
+  mountSourceOf,
+  neverRestarts,
+  rolloutOf,
+} from "./specs.ts";
+
+/** A volume move or a backup job has needed the task's volume since then. */
+export const isNeededForVolume = (swarm: Observer, task: Task, since = swarm.decidedSince): boolean =>
+  swarm.volumeMoves
+    .since("", since)
+    .flatMap((moves) => moves ?? [])
+    .some(
+      ({ sourceNodeId, stoppedAt, resumedAt, volumes }) =>
+        sourceNodeId === task.nodeId && stoppedAt && !resumedAt && volumes.includes(mountSourceOf(task)),
+    );
+
+function isEvicted(swarm: Observer, task: Task): boolean {
+  const specs = swarm.recentServices(task.serviceId).map((service) => service.spec?.task);
+  const isMisplaced = swarm
+    .recentNodes(task.nodeId)
+    .some((node) => specs.some((spec) => !meetsConstraints(spec, node)));
+  const isReleased = swarm.didSince(swarm.decidedSince, "release") && swarm.wasLost(task.nodeId, swarm.decidedSince);
+  return isMisplaced || isReleased || task.evictionReason !== "";
+}
+
+function failsOver(swarm: Observer, task: Task): boolean {
+  const nodes = swarm.recentNodes(task.nodeId);
+  if (nodes.some((node) => !node || (isDown(node) && isDraining(node)))) return true;
+  return (
+    nodes.some(isDown) &&
+    swarm.recentServices(task.serviceId).some((service) => {
+      const hasOtherNode = swarm.view
+        .all("node")
+        .some(({ id }) => id !== task.nodeId && swarm.recentNodes(id).some((node) => couldTakeOver(node, service)));
+      return !swarm.isWithin(
+        failoverDelayOf(swarm, task, service, hasOtherNode),
+        swarm.nodes.lastBecame(task.nodeId, isDown),
+      );
+    })
+  );
+}
+
+/** Whether the task has no way off its drained node, or its service's replacements fail. */
+function cannotMove(swarm: Observer, task: Task): boolean {
+  if (swarm.intentOf(task).definition.mode || neverRestarts(task)) return true;
+  const drainedAt = swarm.nodes.lastBecame(task.nodeId, isDraining);
+  return swarm
+    .historyOf(task.serviceId)
+    .some((one) => swarm.wasJustRefused(one) || (hasExited(one) && swarm.timesOf(one).ended >= drainedAt));
+}
+
+/** By the table in `docs/operations.md`. */
+function mayNotStay(swarm: Observer, task: Task): boolean {
+  const drained = swarm.recentNodes(task.nodeId).filter(isDraining);
+  if (drained.length === 0) return false;
+  const drainedAt = swarm.nodes.lastBecame(task.nodeId, isDraining);
+  if (task.jobIteration || drained.some((node) => !swarm.isWithin(drainDeadlineOf(node), drainedAt))) return true;
+  const mustLeaveFirst = (one: Task) => isUp(one) && swarm.timesOf(one).running < drainedAt && !cannotMove(swarm, one);
+  return cannotMove(swarm, task) && !swarm.view.tasksOfNode(task.nodeId).some(mustLeaveFirst);
+}
+
+/** Whether a cause applies that waits for no turn. */
+export const mustStopAtOnce = (swarm: Observer, task: Task): boolean =>
+  isNeededForVolume(swarm, task) || isEvicted(swarm, task) || failsOver(swarm, task) || mayNotStay(swarm, task);
+
+export const isUpdated = (swarm: Observer, task: Task): boolean =>
+  swarm
+    .recentServices(task.serviceId)
+    .some((service) => !isPaused(service) && !isHeldBack(service) && differsFromSpec(task, service));
+
+export const isOnDrainedNode = (swarm: Observer, task: Task): boolean =>
+  swarm.recentNodes(task.nodeId).some(isDraining);
+
+export const isRebalanced = ({ move }: Task): boolean => Boolean(move?.to) && !move?.cancelled;
+
+export const movesStartFirst = (swarm: Observer, task: Task, service: Service): boolean =>
+  rolloutOf(swarm, service, false).startFirst && !isStateful(task);
+
+/** Whether the task was running, and meant to, when the leader decided. */
+export function wasWorking(swarm: Observer, task: Task): boolean {
+  const { running, ended, givenUp } = swarm.timesOf(task);
+  return running < swarm.decidedSince && ended === Infinity && givenUp >= swarm.now && !swarm.predatesRestore(task);
+}
+
+/** Reports each new task of a service's current version, with the task that it replaces. */
+export function onReplacement(swarm: Observer, listener: (task: Task, replaced: Task, service: Service) => void): void {
+  swarm.onTask((task, old) => {
+    const service = !old && !task.jobIteration && swarm.view.get("service", task.serviceId);
+    if (!service || !isSameVersion(task, service)) return;
+    const replaced = swarm.neighboursOf(task).before.findLast((one) => swarm.timesOf(one).givenUp >= swarm.now);
+    if (replaced && replaced.desiredState !== TaskState.REMOVE && !swarm.predatesRestore(replaced))
+      listener(task, replaced, service);
+  });
+}

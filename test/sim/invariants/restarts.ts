@@ -1,0 +1,127 @@
+/** Tasks that exit or lose their node are replaced as the restart policy and the failover delay say. */
+import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
+import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
+import { isJob } from "../scenario/workload.ts";
+import { isNeededForVolume } from "./causes.ts";
+import {
+  hasExited,
+  hasFailed,
+  type Invariant,
+  isActive,
+  isDown,
+  isDraining,
+  isLive,
+  isPlaced,
+  isSameVersion,
+  isUp,
+  isWanted,
+  type Observer,
+  taskName,
+} from "./observer.ts";
+import {
+  couldTakeOver,
+  drainDeadlineOf,
+  failoverDelayOf,
+  isOutdated,
+  isStateful,
+  meetsConstraints,
+  restartDelayOf,
+  STOP_WAIT_MS,
+} from "./specs.ts";
+
+/** The task that this one restarts, if the restart policy alone has decided that. */
+function restartedBy(swarm: Observer, task: Task): Task | undefined {
+  const { before } = swarm.neighboursOf(task);
+  const last = before.at(-1);
+  if (!last || !hasExited(last) || swarm.predatesRestore(last) || last.nodeId === "") return undefined;
+  const [{ created, ended, givenUp }, replacedAt] = [swarm.timesOf(last), swarm.timesOf(task).created];
+  const wasSuccessor = before.some((one) => one !== last && swarm.timesOf(one).givenUp >= replacedAt);
+  if (ended >= givenUp || wasSuccessor || isNeededForVolume(swarm, last, created)) return undefined;
+  const isUnchanged = swarm.services.since(task.serviceId, created).every((service) => isSameVersion(last, service));
+  const isSuitable = swarm.nodes
+    .since(last.nodeId, created)
+    .every((node) => !isDown(node) && !isDraining(node) && meetsConstraints(last.spec, node));
+  return isUnchanged && isSuitable && !swarm.didSince(created, "release") ? last : undefined;
+}
+
+export const restartsFollowThePolicy: Invariant = (swarm, fail) =>
+  swarm.onTask((task, old) => {
+    const last = !old && restartedBy(swarm, task);
+    if (!last) return;
+    const { definition } = swarm.intentOf(last);
+    const { restart = isJob(definition) ? "on-failure" : "any", attempts = Infinity, window = Infinity } = definition;
+    if (restart === "none" || (restart === "on-failure" && !hasFailed(last)))
+      fail(`${taskName(last)} is restarted under the condition ${restart}`);
+    if (attempts === Infinity) return;
+    let used = 0;
+    for (let one: Task | undefined = last; one && swarm.isWithin(window * 1000, swarm.timesOf(one).created); ) {
+      one = restartedBy(swarm, one);
+      if (one) used++;
+    }
+    if (used >= attempts) fail(`${taskName(last)} is restarted after ${used} of ${attempts} attempts`);
+  });
+
+export const restartDelayHolds: Invariant = (swarm, fail) =>
+  swarm.onTask((task, old) => {
+    const isToldToStart = (one: Task | undefined) => one && isWanted(one) && one.desiredState >= TaskState.RUNNING;
+    const last = isToldToStart(task) && !isToldToStart(old) && restartedBy(swarm, task);
+    if (last && swarm.isWithin(restartDelayOf(last), swarm.timesOf(last).ended))
+      fail(`${taskName(task)} starts before the restart delay has passed`);
+  });
+
+/** A task waits for its predecessors, and after an exit for the restart delay, but for nothing else. */
+export const waitingTasksStart: Invariant = (swarm, fail) =>
+  swarm.onOverdue(
+    (service) =>
+      swarm.view.tasksOfService(service.id).flatMap((task) => {
+        if (task.desiredState !== TaskState.READY) return [];
+        const before = swarm.neighboursOf(task).before.flatMap(({ id }) => swarm.view.get("task", id) ?? []);
+        const isRecent = (at: number, ms: number) => swarm.now < Math.max(at, swarm.cluster.slowUntil) + ms;
+        const isAwaited = (one: Task) => {
+          if (!isPlaced(one)) return false;
+          if (isDown(swarm.view.get("node", one.nodeId)))
+            return isRecent(
+              Math.max(swarm.timesOf(task).created, swarm.nodes.lastBecame(one.nodeId, isDown)),
+              failoverDelayOf(swarm, one, service, false),
+            );
+          return (
+            isStateful(one) ||
+            !swarm.isAvailable(one.nodeId, STOP_WAIT_MS) ||
+            isRecent(Math.max(swarm.timesOf(task).created, swarm.timesOf(one).givenUp), STOP_WAIT_MS)
+          );
+        };
+        const isDelayed =
+          before.some((one) => hasExited(one) && (!isOutdated(one, service) || isSameVersion(one, task))) &&
+          isRecent(swarm.timesOf(task).created, restartDelayOf(task));
+        return isDelayed || before.some(isAwaited) ? [] : `${taskName(task)} is not told to start`;
+      }),
+    fail,
+  );
+
+/** `everyStopHasACause` has the lower bounds. */
+export const failoversAndDrainsEndInTime: Invariant = (swarm, fail) =>
+  swarm.onOverdue(
+    (service) =>
+      swarm.view.tasksOfService(service.id).flatMap((task) => {
+        const node = swarm.view.get("node", task.nodeId);
+        if (!isLive(task) || !isPlaced(task) || isActive(node)) return [];
+        const elapsed = (state: typeof isDown) =>
+          swarm.now - Math.max(swarm.nodes.lastBecame(task.nodeId, state), swarm.cluster.slowUntil);
+        if (
+          isDraining(node) &&
+          (isDown(node) || !isUp(task) || task.jobIteration || elapsed(isDraining) > drainDeadlineOf(node))
+        )
+          return `${taskName(task)} may not stay on the drained node ${task.nodeId}`;
+        const hasOtherNode = swarm.view
+          .all("node")
+          .some(({ id }) =>
+            swarm.nodes
+              .since(id, swarm.nodes.lastBecame(task.nodeId, isDown))
+              .every((one) => couldTakeOver(one, service)),
+          );
+        return isDown(node) && elapsed(isDown) > failoverDelayOf(swarm, task, service, hasOtherNode)
+          ? `${taskName(task)} is kept on ${task.nodeId} beyond its failover delay`
+          : [];
+      }),
+    fail,
+  );

@@ -1,0 +1,118 @@
+/** A service has the slots that its spec asks for. */
+import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
+import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
+import { isGlobal, isJob } from "../scenario/workload.ts";
+import {
+  type Invariant,
+  isActive,
+  isLive,
+  isPlaced,
+  isSameVersion,
+  isUp,
+  isWanted,
+  replicasOf,
+  stateOf,
+  taskName,
+} from "./observer.ts";
+import { isFinal, meetsConstraints } from "./specs.ts";
+
+/** The slots at any moment. `convergence.ts` checks at the end of a run that each runs, or has a true reason not to. */
+export const slotsAreFilled: Invariant = (swarm, fail) =>
+  swarm.onOverdue((service) => {
+    const { name, definition } = swarm.intentOf(service);
+    if (isJob(definition)) return [];
+    const slots = swarm.slotsOf(service);
+    const unreplaced = slots.flat().find((task) => task.desiredState === TaskState.RUNNING && !isLive(task));
+    if (unreplaced) return [`${taskName(unreplaced)} has ended, and nothing is done about it`];
+    const filled = slots.filter((slot) => slot.some(isWanted) || isFinal(swarm, slot.at(-1) as Task));
+    if (isGlobal(definition)) {
+      return swarm.view
+        .all("node")
+        .filter(
+          (node) =>
+            isActive(node) &&
+            meetsConstraints(service.spec?.task, node) &&
+            !filled.some(([task]) => task?.nodeId === node.id),
+        )
+        .map(({ id }) => `${name} has no task on ${id}`);
+    }
+    const isRight =
+      filled.length >= replicasOf(service) && slots.filter((slot) => slot.some(isWanted)).length <= replicasOf(service);
+    return isRight ? [] : [`${name} has ${filled.length} of ${replicasOf(service)} slots`];
+  }, fail);
+
+export const scalingDownKeepsTheBestSlots: Invariant = (swarm, fail) =>
+  swarm.onTask((task, old) => {
+    const service = swarm.view.get("service", task.serviceId);
+    if (!service || !old || !isUp(old) || task.desiredState !== TaskState.REMOVE || !swarm.isPrompt()) return;
+    const { mode, stay } = swarm.intentOf(service).definition;
+    const kept = swarm
+      .slotsOf(service)
+      .map((slot) => slot.filter(isWanted))
+      .filter((slot) => slot.length > 0);
+    const isChanging = (one: Task) =>
+      Object.values(swarm.timesOf(one)).some((at) => at >= swarm.decidedSince && at < swarm.now);
+    if (mode || swarm.historyOf(service.id).some(isChanging) || kept.flat().some(({ slot }) => slot === task.slot))
+      return;
+    const refuse = (why: string) => fail(`scaling down removes ${taskName(task)}, although ${why}`);
+    if (stay) return kept.flat().some(({ slot }) => slot > task.slot) && refuse("a higher slot remains");
+    const isReplacing = kept.some(
+      (slot) => slot.length > 1 || slot.some((one) => swarm.timesOf(one).created === swarm.now),
+    );
+    if (isReplacing || !swarm.isAvailable(task.nodeId) || stateOf(task) !== TaskState.RUNNING) return;
+    if (!kept.flat().every(isLive)) return;
+    if (!kept.flat().every(isUp)) return refuse("another slot is not running");
+    const countOn = (id: string) => kept.flat().filter(({ nodeId }) => nodeId === id).length;
+    const worse = kept
+      .flat()
+      .find(({ nodeId, slot }) => (countOn(nodeId) - countOn(task.nodeId) - 1 || slot - task.slot) > 0);
+    if (worse) refuse(`${taskName(worse)} is on a fuller node, or has a higher number`);
+  });
+
+export const jobsKeepToTheirCounts: Invariant = (swarm, fail) => {
+  const limitsOf = (service: Service) => {
+    const { mode, replicas = 1, maxConcurrent = replicas } = swarm.intentOf(service).definition;
+    if (mode !== "job") return undefined;
+    const tasks = swarm.slotsOf(service).flat();
+    const completed = tasks.filter((task) => isWanted(task) && stateOf(task) === TaskState.COMPLETE).length;
+    return { live: tasks.filter(isLive).length, due: Math.min(maxConcurrent, replicas - completed) };
+  };
+  swarm.onTask((task, old) => {
+    const service = !old && swarm.view.get("service", task.serviceId);
+    const { live = 0, due = 0 } = (service && limitsOf(service)) || {};
+    if (live > due) fail(`with ${taskName(task)}, the job has ${live} tasks instead of ${due}`);
+  });
+  swarm.onOverdue((service) => {
+    const { live = 0, due = 0 } = limitsOf(service) ?? {};
+    const mayDelay = (task: Task) => !isWanted(task) && (isPlaced(task) || isSameVersion(task, service));
+    return live < due && !swarm.view.tasksOfService(service.id).some(mayDelay)
+      ? [`job ${swarm.intentOf(service).name} has ${live} tasks instead of ${due}`]
+      : [];
+  }, fail);
+};
+
+/** Docker's default. */
+const TASK_HISTORY = 5;
+
+export const historyIsKeptAndBounded: Invariant = (swarm, fail) => {
+  swarm.cluster.changes.on(({ kind, action, object: task }) => {
+    if (kind !== "task" || action !== "remove" || !swarm.view.get("service", task.serviceId)) return;
+    if (isPlaced(task)) fail(`${taskName(task)} is deleted before it has stopped`);
+    if (task.desiredState === TaskState.REMOVE || stateOf(task) === TaskState.ORPHANED) return;
+    const { before, after } = swarm.neighboursOf(task);
+    if (
+      after.length + before.filter(({ id }) => swarm.view.get("task", id)).length < TASK_HISTORY - 1 &&
+      swarm.isPrompt()
+    )
+      fail(`${taskName(task)} is deleted from a short history`);
+  });
+  const find = () => {
+    const past = swarm.view.all("task").filter((task) => !isPlaced(task) && !isWanted(task));
+    const slots = [...Map.groupBy(past, (task) => swarm.slotOf(task)).values()];
+    return [
+      ...past.filter((task) => task.desiredState === TaskState.REMOVE),
+      ...slots.flatMap((slot) => (slot.length > TASK_HISTORY ? slot : [])),
+    ].map((task) => `${taskName(task)} is not deleted`);
+  };
+  swarm.onLasting(5_000, find, fail);
+};

@@ -1,0 +1,200 @@
+/** What the manual says that a spec means. A task's own spec counts where it may differ from its service's. */
+import { isDeepStrictEqual } from "node:util";
+import type { Duration } from "@bufbuild/protobuf/wkt";
+import type { Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
+import type { TaskSpec } from "#proto/docker/swarmkit/specs_pb.js";
+import {
+  RestartPolicy_RestartCondition,
+  TaskState,
+  UpdateStatus_UpdateState,
+} from "#proto/docker/swarmkit/types_pb.js";
+import { gpus, hostNameOf, isArm } from "../fakes/hardware.ts";
+import { hasPlugin, PLUGIN } from "../fakes/machine.ts";
+import { constraints, DEFAULT_MONITOR_S, isGlobal, rollbackOf } from "../scenario/workload.ts";
+import {
+  hasExited,
+  hasFailed,
+  isActive,
+  isDown,
+  isDraining,
+  isLive,
+  isPlaced,
+  isSameVersion,
+  isWanted,
+  type Observer,
+  REACTION_MS,
+  stateOf,
+} from "./observer.ts";
+
+const { UPDATING, PAUSED, ROLLBACK_STARTED, ROLLBACK_PAUSED } = UpdateStatus_UpdateState;
+
+/** A replacement waits this long for a stateless task to stop. */
+export const STOP_WAIT_MS = 60_000;
+/** Each reservation is half of a node. */
+const TASKS_PER_RESOURCE = 2;
+
+export const millisecondsOf = (duration: Duration | undefined, otherwise: number): number =>
+  duration ? Number(duration.seconds) * 1000 : otherwise;
+export const containerSpecOf = (spec: TaskSpec | undefined) =>
+  spec?.runtime.case === "container" ? spec.runtime.value : undefined;
+export const releaseIn = (spec: TaskSpec | undefined) => containerSpecOf(spec)?.env[0];
+export const mountSourceOf = ({ spec, slot }: Task): string =>
+  containerSpecOf(spec)?.mounts[0]?.source.replace("{{.Task.Slot}}", String(slot)) ?? "";
+export const zoneOf = (node: Node | undefined) => node?.spec?.annotations?.labels.zone;
+export const restartDelayOf = ({ spec }: Task): number => millisecondsOf(spec?.restart?.delay, 5_000);
+export const neverRestarts = ({ spec }: Task): boolean =>
+  spec?.restart?.condition === RestartPolicy_RestartCondition.NONE;
+
+export const isStateful = ({ spec }: Task): boolean =>
+  containerSpecOf(spec)?.mounts.some(
+    ({ source, readonly }) => source !== "" && !readonly && !source.endsWith(".sock"),
+  ) === true;
+
+export const isRollingBack = ({ updateStatus }: Service): boolean => updateStatus?.state === ROLLBACK_STARTED;
+export const isPaused = ({ updateStatus }: Service): boolean =>
+  [PAUSED, ROLLBACK_PAUSED].includes(updateStatus?.state ?? 0);
+export const isHeldBack = ({ updateStatus }: Service): boolean =>
+  updateStatus?.message.includes("skein.after") === true;
+export const isRollingOut = (service: Service): boolean =>
+  isRollingBack(service) || (service.updateStatus?.state === UPDATING && !isHeldBack(service));
+
+/** The settings of the service's updates and moves, or of its rollbacks. */
+export function rolloutOf(swarm: Observer, service: Service, isRollback = isRollingBack(service)) {
+  const { definition } = swarm.intentOf(service);
+  const {
+    startFirst = false,
+    parallelism = 1,
+    delay = 0,
+    monitor = DEFAULT_MONITOR_S,
+    onFailure = "pause",
+    failureRatio = 0,
+  } = isRollback ? rollbackOf(definition) : definition;
+  return {
+    startFirst,
+    turns: parallelism || Infinity,
+    delayMs: delay * 1000,
+    monitorMs: monitor * 1000,
+    onFailure,
+    failureRatio,
+  };
+}
+
+/** The labels whose change replaces tasks. */
+export const taskLabelsIn = (labels: Record<string, string> = {}) =>
+  Object.entries(labels)
+    .filter(([label]) => /^skein\.(?:publish|balance|devices|mesh|drain|flows|image)/.test(label))
+    .sort();
+
+/** Whether an update must replace the task. */
+export const isOutdated = ({ spec }: Task, service: Service): boolean =>
+  releaseIn(spec) !== releaseIn(service.spec?.task) || spec?.forceUpdate !== service.spec?.task?.forceUpdate;
+
+/** Whether an update may replace the task. */
+export const differsFromSpec = (task: Task, { spec, endpoint }: Service): boolean =>
+  !isDeepStrictEqual(
+    [
+      task.spec,
+      taskLabelsIn(task.serviceAnnotations?.labels),
+      task.endpoint?.ports ?? [],
+      task.endpoint?.virtualIps ?? [],
+    ],
+    [spec?.task, taskLabelsIn(spec?.annotations?.labels), endpoint?.ports ?? [], endpoint?.virtualIps ?? []],
+  );
+
+export const meetsConstraints = (spec: TaskSpec | undefined, node: Node | undefined): boolean =>
+  node !== undefined &&
+  (spec?.placement?.constraints ?? []).every((one) =>
+    constraints[one as keyof typeof constraints](hostNameOf(node.id), zoneOf(node)),
+  );
+
+function reservationOf({ spec }: Task): string | undefined {
+  const { nanoCpus, memoryBytes, generic = [] } = spec?.resources?.reservations ?? {};
+  if (generic.length > 0) return "gpu";
+  return nanoCpus ? "cpu" : memoryBytes ? "memory" : undefined;
+}
+
+const hasHostPort = ({ endpoint }: Task) => endpoint?.ports.some(({ publishedPort }) => publishedPort === 8080);
+
+/** Why the node cannot take the task beside these `others`. Those that `isStaying` rejects are stopping. */
+export function obstacleOn(
+  node: Node | undefined,
+  task: Task,
+  others: readonly Task[],
+  isStaying = isWanted,
+): string | undefined {
+  if (!node || !isActive(node)) return "is not ready and active";
+  if (!meetsConstraints(task.spec, node)) return "does not meet its constraints";
+  const host = hostNameOf(node.id);
+  const { platforms = [], maxReplicas = 0n } = task.spec?.placement ?? {};
+  if (platforms.some(({ architecture }) => (architecture === "arm64") !== isArm(host))) return "has another platform";
+  const needsPlugin = containerSpecOf(task.spec)?.mounts[0]?.volumeOptions?.driverConfig?.name === PLUGIN;
+  if (needsPlugin && !hasPlugin(host)) return "lacks its volume plugin";
+  if (hasHostPort(task) && others.some(hasHostPort)) return "has given its host port to another task";
+  const replicas = others.filter((one) => one.serviceId === task.serviceId && isStaying(one));
+  if (maxReplicas > 0 && replicas.length >= maxReplicas) return "has the maximum of its replicas";
+  const resource = reservationOf(task);
+  const room = resource === "gpu" && !gpus[host] ? 0 : TASKS_PER_RESOURCE;
+  if (resource && others.filter((one) => reservationOf(one) === resource).length >= room)
+    return `has no ${resource} left`;
+  return undefined;
+}
+
+/** The tasks that the scheduler may have counted on a node. */
+export const recentTasksOn = (swarm: Observer, nodeId: string): Task[] =>
+  [...swarm.tasks.values()].filter(
+    (task) =>
+      task.nodeId === nodeId &&
+      (isPlaced(swarm.view.get("task", task.id)) ||
+        (stateOf(task) > TaskState.RUNNING && swarm.timesOf(task).ended >= swarm.decidedSince)),
+  );
+
+export const wasJustWanted = (swarm: Observer, task: Task): boolean =>
+  swarm.timesOf(task).givenUp >= swarm.decidedSince || swarm.predatesRestore(task);
+
+/** Whether the scheduler could certainly have put the task there. */
+export function fits(
+  swarm: Observer,
+  task: Task,
+  nodeId: string,
+  counts = (other: Task) => other.id !== task.id,
+): boolean {
+  const others = recentTasksOn(swarm, nodeId).filter(counts);
+  return swarm.recentNodes(nodeId).every((node) => !obstacleOn(node, task, others, (one) => wasJustWanted(swarm, one)));
+}
+
+/** Whether the task's slot may stay empty: by its restart condition, or because its attempts are used up. */
+export function isFinal(swarm: Observer, task: Task): boolean {
+  if (neverRestarts(task)) return !isLive(task);
+  if (!hasExited(task)) return false;
+  const { condition, maxAttempts = 0n, window } = task.spec?.restart ?? {};
+  if (!hasFailed(task) && (condition === RestartPolicy_RestartCondition.ON_FAILURE || task.jobIteration)) return true;
+  if (maxAttempts === 0n) return false;
+  const { before } = swarm.neighboursOf(task);
+  const { created } = swarm.timesOf(before[0] ?? task);
+  const since = swarm.isPrompt(created)
+    ? swarm.timesOf(task).ended - millisecondsOf(window, Infinity) - REACTION_MS
+    : 0;
+  const restarted = before.filter(
+    (one, at) =>
+      hasExited(one) &&
+      isSameVersion(one, task) &&
+      Math.max(swarm.timesOf(one).givenUp, swarm.timesOf(before[at + 1] ?? task).created) >= since,
+  );
+  return restarted.length >= maxAttempts;
+}
+
+/** How long a task is kept once its node is down, by the table in `docs/stateful.md`. */
+export function failoverDelayOf(swarm: Observer, task: Task, service: Service, hasOtherNode: boolean): number {
+  const { definition } = swarm.intentOf(service);
+  const requested = millisecondsOf(task.spec?.restart?.delay, 0);
+  if (definition.label === "skein.failover.delay=0s") return requested;
+  if (definition.label === "skein.failover.delay=1m") return 60_000 + requested;
+  const waits = isStateful(task) || neverRestarts(task) || isGlobal(definition) || !hasOtherNode;
+  return waits ? 15_000 + restartDelayOf(task) : requested;
+}
+
+export const couldTakeOver = (node: Node | undefined, { spec }: Service): boolean =>
+  !isDown(node) && !isDraining(node) && meetsConstraints(spec?.task, node);
+
+export const drainDeadlineOf = (node: Node | undefined): number =>
+  Number.parseInt(node?.spec?.annotations?.labels["skein.drain.deadline"] ?? "600s", 10) * 1000;

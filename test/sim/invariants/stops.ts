@@ -1,0 +1,187 @@
+/** Working tasks are replaced only with a cause, in their turn, and in the requested order. */
+import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
+import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
+import {
+  isNeededForVolume,
+  isOnDrainedNode,
+  isRebalanced,
+  isUpdated,
+  movesStartFirst,
+  mustStopAtOnce,
+  onReplacement,
+  wasWorking,
+} from "./causes.ts";
+import {
+  type Invariant,
+  isLive,
+  isPlaced,
+  isSameVersion,
+  isUp,
+  isWanted,
+  type Observer,
+  REACTION_MS,
+  replicasOf,
+  stateOf,
+  taskName,
+} from "./observer.ts";
+import {
+  isOutdated,
+  isRollingBack,
+  isRollingOut,
+  isStateful,
+  neverRestarts,
+  rolloutOf,
+  STOP_WAIT_MS,
+  wasJustWanted,
+} from "./specs.ts";
+
+function isRemoved(swarm: Observer, task: Task): boolean {
+  if (!swarm.view.get("service", task.serviceId)) return true;
+  const services = swarm.recentServices(task.serviceId);
+  if (task.jobIteration) return services.some((service) => !isSameVersion(task, service));
+  const others = new Set(
+    swarm.view.tasksOfService(task.serviceId).flatMap((one) => (one.desiredState < TaskState.REMOVE ? one.slot : [])),
+  );
+  return task.desiredState === TaskState.REMOVE && services.some((service) => others.size >= replicasOf(service));
+}
+
+/** Whether the successor has come as far as the column "The old task stops" requires. */
+function isHandedOver(swarm: Observer, task: Task): boolean {
+  const { before, after } = swarm.neighboursOf(task);
+  const rivals = [...before, ...after].filter((one) => wasJustWanted(swarm, one));
+  // Of two running tasks one stops: the current one, or a successor that is cancelled.
+  if (rivals.some((one) => swarm.timesOf(one).running <= swarm.now)) return true;
+  const isDrained = isOnDrainedNode(swarm, task);
+  const hasReached = (state: TaskState) => rivals.some((one) => one.nodeId !== "" && stateOf(one) >= state);
+  return swarm.recentServices(task.serviceId).some((service) => {
+    if (isUpdated(swarm, task) && (!rolloutOf(swarm, service).startFirst || (isDrained && isStateful(task))))
+      return true;
+    if (movesStartFirst(swarm, task, service)) return false;
+    return isDrained ? hasReached(TaskState.ASSIGNED) : isRebalanced(task) && hasReached(TaskState.READY);
+  });
+}
+
+export const everyStopHasACause: Invariant = (swarm, fail) => {
+  swarm.onTask((task, old) => {
+    const isStopped =
+      old && isUp(old) && (stateOf(task) === TaskState.REJECTED || (!isWanted(task) && wasWorking(swarm, task)));
+    if (!isStopped || isRemoved(swarm, task) || mustStopAtOnce(swarm, task) || isHandedOver(swarm, task)) return;
+    fail(`${taskName(task)} is stopped without a cause, or too early`);
+  });
+  onReplacement(swarm, (_, replaced) => {
+    if (!wasWorking(swarm, replaced) || isUpdated(swarm, replaced) || isNeededForVolume(swarm, replaced)) return;
+    const isReleased = swarm.didSince(swarm.decidedSince, "release");
+    if (neverRestarts(replaced) && !isReleased)
+      fail(`${taskName(replaced)} is replaced under the restart condition none`);
+    if (!mustStopAtOnce(swarm, replaced) && !isOnDrainedNode(swarm, replaced) && !isRebalanced(replaced))
+      fail(`${taskName(replaced)} gets a successor without a cause`);
+  });
+};
+
+interface Turn {
+  readonly cause: "update" | "move";
+  readonly task: Task;
+  readonly replaced: Task;
+  /** How long it still counts once the new task runs. */
+  readonly restMs: number;
+}
+
+/** By the table "The budget". */
+function isCounted(swarm: Observer, turn: Turn, against: Turn, service: Service): boolean {
+  const task = swarm.view.get("task", turn.task.id);
+  if (!task || !isLive(task) || swarm.slotOf(task) === swarm.slotOf(against.task)) return false;
+  if (isUp(task)) {
+    const movesAgain = !swarm.isAvailable(task.nodeId) || task.move !== undefined;
+    return turn.cause === against.cause && !movesAgain && swarm.isWithin(turn.restMs, swarm.timesOf(task).running);
+  }
+  if (against.cause === "update") return turn.cause === "update";
+  const isSuccessor = isUp(swarm.tasks.get(turn.replaced.id) as Task);
+  return isSuccessor || (!movesStartFirst(swarm, against.replaced, service) && !swarm.wasJustRefused(task));
+}
+
+export const theBudgetHolds: Invariant = (swarm, fail) => {
+  /** By service, since the operator's last change. */
+  const taken = new Map<string, Turn[]>();
+  swarm.onService((service, old) => isSameVersion(service, old) || taken.delete(service.id));
+  onReplacement(swarm, (task, replaced, service) => {
+    const earlier = taken.get(service.id) ?? [];
+    const isRetry = swarm.neighboursOf(replaced).after.some((one) => one.id !== task.id && isSameVersion(one, task));
+    if (!wasWorking(swarm, replaced) || isRetry || (!isWanted(replaced) && mustStopAtOnce(swarm, replaced))) return;
+    const cause = isUpdated(swarm, replaced) && isRollingOut(service) ? "update" : "move";
+    const { turns, delayMs, monitorMs } = rolloutOf(swarm, service, cause === "update" && isRollingBack(service));
+    const isMonitored = cause === "move" && isRebalanced(replaced) && !isOnDrainedNode(swarm, replaced);
+    const turn: Turn = { cause, task, replaced, restMs: Math.max(delayMs, isMonitored ? monitorMs : 0) };
+    const busy = earlier.filter((one) => !swarm.predatesRestore(one.task) && isCounted(swarm, one, turn, service));
+    taken.set(service.id, [...earlier, turn]);
+    if (busy.length >= turns)
+      fail(
+        `the ${cause} of ${taskName(replaced)} begins during the turn of ${busy.map((one) => taskName(one.task)).join(", ")}; the parallelism is ${turns}`,
+      );
+  });
+};
+
+/** An update or a move waits only while its turns are taken. */
+export const theBudgetIsUsed: Invariant = (swarm, fail) =>
+  swarm.onOverdue((service) => {
+    const isUpdate = isRollingOut(service);
+    const isDue = (task: Task) =>
+      isUpdate
+        ? isOutdated(task, service) && swarm.isAvailable(task.nodeId, 0)
+        : task.slot > 0 &&
+          !neverRestarts(task) &&
+          (swarm.isDrained(task.nodeId) || isRebalanced(task)) &&
+          !swarm.wasLost(task.nodeId, swarm.now);
+    if (service.jobStatus || !swarm.view.tasksOfService(service.id).some((task) => isUp(task) && isDue(task)))
+      return [];
+    const { turns, delayMs, monitorMs } = rolloutOf(swarm, service);
+    const hasTurn = (task: Task) => {
+      const { running, ended, givenUp } = swarm.timesOf(task);
+      if (isWanted(task) && (!isUp(task) || swarm.wasLost(task.nodeId, swarm.now))) return true;
+      if (isUpdate && isOutdated(task, service)) return false;
+      const restMs = Math.max(delayMs, task.origin?.requestedAt ? monitorMs : 0);
+      const changedAt = swarm.services.lastBecame(service.id, (one) => isSameVersion(service, one));
+      return swarm.now < Math.max(Math.min(running, ended, givenUp), swarm.cluster.slowUntil, changedAt) + restMs;
+    };
+    const slots = [...Map.groupBy(swarm.historyOf(service.id), (task) => swarm.slotOf(task)).values()];
+    const [queued] = slots.flatMap((slot) =>
+      slot.slice(-1).filter((task) => isUp(task) && isDue(task) && !swarm.predatesRestore(task)),
+    );
+    const hasSuccessor = (slot: Task[]) => slot.slice(0, -1).some(isWanted);
+    const busy = slots.filter((slot) => slot.some(hasTurn) || hasSuccessor(slot)).length;
+    const isUncertain = slots.flat().some((task) => swarm.predatesRestore(task));
+    return queued && busy < Math.min(turns, slots.length) && !isUncertain
+      ? [`${taskName(queued)} waits, although ${busy} of ${turns} turns are taken`]
+      : [];
+  }, fail);
+
+/** `oneWriter` is stricter for tasks with state. */
+export const stopFirstTasksDoNotOverlap: Invariant = (swarm, fail) => {
+  const predecessors = new Map<string, Task>();
+  onReplacement(swarm, (task, replaced) => {
+    const orders = swarm
+      .recentServices(task.serviceId)
+      .flatMap((one) => [
+        rolloutOf(swarm, one),
+        ...(isWanted(replaced) && (isOnDrainedNode(swarm, replaced) || replaced.move)
+          ? [rolloutOf(swarm, one, false)]
+          : []),
+      ]);
+    if (wasWorking(swarm, replaced) && !orders.some(({ startFirst }) => startFirst))
+      predecessors.set(task.id, replaced);
+  });
+  swarm.onContainer("start", (_, task) => {
+    const old = swarm.view.get("task", predecessors.get(task.id)?.id ?? "");
+    if (
+      !old ||
+      !isPlaced(old) ||
+      swarm.predatesRestore(old) ||
+      swarm.wasLost(old.nodeId, swarm.timesOf(task).created - REACTION_MS)
+    )
+      return;
+    const isUnchanged = swarm.services
+      .since(task.serviceId, swarm.timesOf(task).created)
+      .every((one) => isSameVersion(task, one));
+    if (isUnchanged && swarm.isWithin(STOP_WAIT_MS, swarm.timesOf(old).givenUp))
+      fail(`${taskName(task)} starts before ${taskName(old)} has stopped`);
+  });
+};
