@@ -4,6 +4,7 @@ import { globSync, readFileSync } from "node:fs";
 import { test } from "node:test";
 import { expectedFailures } from "./expected-failures.ts";
 import { checkScenario, scenarioOf } from "./explore.ts";
+import { invariants } from "./invariants/index.ts";
 import { regressions } from "./regressions.ts";
 import { simulate } from "./simulate.ts";
 
@@ -41,4 +42,16 @@ test("invariants use none of the product's code", () => {
   const files = globSync(`${import.meta.dirname}/invariants/*.ts`);
   assert.ok(files.length > 0);
   for (const file of files) assert.doesNotMatch(readFileSync(file, "utf8"), /from ".*\/src\//, file);
+});
+
+test("each guarantee of the model has an invariant of its name", () => {
+  const page = readFileSync(`${import.meta.dirname}/../../docs/slots.md`, "utf8");
+  const section = page.split("\n## ").find((one) => one.startsWith("Guarantees")) ?? "";
+  const titles = [...section.matchAll(/^\d+\. (.*?)\./gm)].map(([, title = ""]) => title);
+  const names = Object.keys(invariants).map((name) => name.toLowerCase());
+  assert.ok(titles.length > 0);
+  assert.deepEqual(
+    titles.filter((title) => !names.includes(title.toLowerCase().replace(/\W/g, ""))),
+    [],
+  );
 });

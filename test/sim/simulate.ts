@@ -23,7 +23,7 @@ export async function simulate(scenario: Scenario): Promise<SimResult> {
   const { cluster, swarm, violations } = world;
   await world.start();
   const steps: Step[] = [{ do: "deploy" }, { do: "back up", wait: 0 }, ...scenario.steps];
-  for (const step of steps) await take(world, withHost(swarm, step));
+  for (const step of steps) if (violations.length === 0) await take(world, withHost(swarm, step));
   await cluster.time.advanceAsync(Math.max(0, cluster.faultyUntil - cluster.now));
   const problem = await settle(swarm, () => violations.length > 0);
   if (problem) world.violate("slotsAreFilled", problem);

@@ -105,9 +105,10 @@ function mayLeave(swarm: Observer, task: Task, home: string): boolean {
 const slotsPreferTheirData: Invariant = (swarm, fail) =>
   swarm.onAssignment((task) => {
     const homes = isStateful(task) && !swarm.intentOf(task).definition.mode ? homesOf(swarm, task) : [];
-    const wasMovedHere = swarm.view
-      .all("cluster")[0]
-      ?.volumeMoves.some(({ targetNodeId }) => targetNodeId === task.nodeId);
+    const wasMovedHere = swarm.volumeMoves
+      .since("", 0)
+      .flat()
+      .some((move) => move?.targetNodeId === task.nodeId);
     if (homes.length === 0 || wasMovedHere) return;
     const what = `${taskName(task)} is placed on ${task.nodeId}, and volume ${mountSourceOf(task)} is on ${homes.join(" or ")}`;
     if (homes.includes(task.nodeId))
