@@ -454,4 +454,16 @@ export const regressions: Record<string, Scenario> = {
       { do: "rollback", service: "c" },
     ],
   },
+  "a slot that has recovered from two failures counts against a drain": {
+    seed: 172,
+    stack: { a: { replicas: 2, healthCheck: true, constraint: "node.role==manager" } },
+    steps: [
+      { do: "drain", host: "m2" },
+      { fault: "power loss", host: "m1", seconds: 1 },
+      { fault: "power loss", host: "m1", seconds: 1 },
+      { do: "activate", host: "m2", wait: 1 },
+      { do: "rebalance", wait: 0.5 },
+      { do: "drain", host: "m1" },
+    ],
+  },
 };

@@ -134,7 +134,7 @@ function hasJustMoved(task: Task, world: OrchestratorInputs): boolean {
 function keepsFailing(slot: Slot, world: OrchestratorInputs): boolean {
   if (slot.phase === "interrupted" && isDrained(world.node(slot.last.nodeId))) return false;
   const { tasks } = slot;
-  const latest = tasks.filter(isOver).slice(-FAILURES_OF_BROKEN_SLOT);
+  const latest = tasks.filter((task) => stateOf(task) >= TaskState.RUNNING).slice(-FAILURES_OF_BROKEN_SLOT);
   if (latest.filter(exitReason).length < FAILURES_OF_BROKEN_SLOT) return false;
   return !tasks.some(
     (task) => task.origin && isDrained(world.node(task.origin.nodeId)) && leftInDrain(task, world, task.origin.nodeId),
