@@ -395,6 +395,8 @@ export interface Nft extends Disposable {
   textAsync(what: string): Promise<string | undefined>;
   /** A rule as `nft list` prints it. Undefined if it is gone or cannot be listed. */
   ruleText(table: TableName, chain: string, handle: number): string | undefined;
+  /** Lists a table's rules without decoding them. */
+  rules(table: TableName): RuleOutline[];
   /** Lists all tables without reading their contents. A recreated table has a different `handle`. */
   tables(): { family: string; name: string; handle: number }[];
   /** Reads the set at once and parses it in parts. A set that grows meanwhile can repeat elements. */
@@ -477,4 +479,9 @@ export interface TcpSocket {
   /** Segments that carried data. */
   readonly segmentsIn: number;
   readonly segmentsOut: number;
+}
+
+export interface RuleOutline {
+  readonly chain: string;
+  readonly comment: string;
 }

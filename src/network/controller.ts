@@ -78,6 +78,7 @@ class Controller implements NetworkController {
     this.#parts.wireguard.restore();
     await this.#parts.networks.ensureDefaults();
     ensureUserChain(this.#core, this.#parts.ports);
+    await this.#parts.datapath.hostRules.read();
   }
 
   drivers(): DriverName[] {
@@ -381,6 +382,10 @@ class Controller implements NetworkController {
   obstacles(): string[] {
     const { problem } = this.#parts.firewalld;
     return problem === undefined ? [] : [problem];
+  }
+
+  firewallDifferences() {
+    return this.#parts.datapath.firewallDifferences();
   }
 
   resolverProblem(): string | undefined {

@@ -379,6 +379,8 @@ export interface NetworkController extends AsyncDisposable {
   /** Warnings about other software on the host that blocks container traffic. */
   obstacles(): string[];
 
+  firewallDifferences(): FirewallDifference[];
+
   /** Why the DNS resolver process is not running although a container needs it. */
   resolverProblem(): string | undefined;
 
@@ -442,4 +444,10 @@ export interface NetworkControllerOptions {
   readonly missing?: (capability: Capability) => MissingCapability | undefined;
   readonly log: import("../base/log.ts").Logger;
   readonly clock?: import("../base/time/clock.ts").Clock;
+}
+
+/** A rule of the host's firewall that has another effect than under Docker, or that decides the path of the mesh. */
+export interface FirewallDifference {
+  readonly code: `firewall-${"bypassed" | "ipv6" | "mesh-path" | "overruled" | "stricter"}` | "check-failed";
+  readonly what: string;
 }

@@ -140,7 +140,14 @@ export function assemble(core: Core) {
     core,
     repairs,
     before: () => compareAll(),
-    look: () => names.followHost(),
+    look: () => {
+      names.followHost();
+      datapath.hostRules.poll().catch((error) =>
+        core.log.error("failed to adapt the routing mesh to the host's firewall; the periodic resync will retry", {
+          error: messageOf(error),
+        }),
+      );
+    },
     repin: (which) => overlays.repin(which),
     after: () => {
       for (const { spec } of core.networks.values()) if (spec.driver === "overlay") neighbours.follow(spec.id, true);
@@ -152,7 +159,11 @@ export function assemble(core: Core) {
     log: core.log,
   });
   core.sandboxSettled = (id) => datapath.sandboxSettled(id);
-  core.tablesRepaired = (key) => policy.repaired(key);
+  core.tablesRepaired = (key) => {
+    policy.repaired(key);
+    // After `nft flush ruleset` the ports are open again, so the operator's rules must apply again too.
+    if (key === "host") ensureUserChain(core, ports);
+  };
   core.hostSettled = async (touched) => {
     const devices = core.namespaces.host.plans.settled?.forwardAccepts;
     const joined = devices && firewalld.follow(devices, touched);

@@ -49,6 +49,9 @@ export function checkForwarding({ checked }: DoctorFacts): CheckOutcome {
     findings: checked.flatMap(forwardingFindings),
     observed: probes.length > 0 ? traced : "",
     skipped: "no probe reached a host's rules",
+    notes: checked.flatMap(({ subject, facts }) =>
+      facts.problems.flatMap(({ code, text }) => (code === "firewall-mesh-path" ? `${subject.name}: ${text}.` : [])),
+    ),
   };
 }
 

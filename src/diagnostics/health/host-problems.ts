@@ -69,6 +69,7 @@ function gossipProblems({ keys, members, health, counters, dropped }: GossipView
 
 function networkProblems(network: EngineContext["network"]): HostProblem[] {
   const found = network.obstacles().map((what) => problem("host-firewall", { what }));
+  for (const { code, what } of network.firewallDifferences()) found.push(problem(code, { what }));
   for (const { host, mtu, expected } of network.paths()) {
     const narrow = `packets of more than ${mtu} bytes do not reach ${host} (${expected} expected)`;
     const unknown = `${host} does not respond to echo requests; its path MTU is unknown`;

@@ -97,6 +97,19 @@ export const trackedKinds = {
   "conntrack-full": kind("host", "bad", "Raise the limit: `sysctl -w net.netfilter.nf_conntrack_max={limit}`."),
   "resolver-failed": kind("host", "bad", `It is restarted automatically; see ${DAEMON_LOG}.`),
   "host-firewall": kind("host", "bad", "Let the host's firewall pass container traffic."),
+  "firewall-stricter": kind(
+    "forwarding",
+    "warn",
+    "If the rule is meant for containers, move it to DOCKER-USER; otherwise accept their packets at the end of that chain.",
+  ),
+  "firewall-ipv6": kind("forwarding", "warn", "Restrict the port in the INPUT chain of ip6tables too."),
+  "firewall-bypassed": kind(
+    "forwarding",
+    "warn",
+    "Make either rule match the published port instead of a device or a container's address.",
+  ),
+  "firewall-overruled": kind("forwarding", "warn", "Connect the containers to a common network, or publish the ports."),
+  "firewall-mesh-path": kind("forwarding", "info", ""),
   "vxlan-stranger": kind(
     "host",
     "warn",

@@ -2,27 +2,23 @@
  * The host's iptables programs. iptables-nft stores its rules in nftables, but only its own programs can print all of
  * them. iptables-legacy has separate tables in the kernel, and a packet must pass both.
  */
-import { execFile, execFileSync, spawnSync } from "node:child_process";
+import { execFileSync, spawnSync } from "node:child_process";
 import { hash } from "node:crypto";
 import { realpathSync } from "node:fs";
-import { promisify } from "node:util";
-import { findProgram } from "../../base/process/programs.ts";
 import { readFileIfAny } from "../../base/storage/file.ts";
 import { KernelError } from "../error.ts";
 import * as libc from "../libc.ts";
+import { findFirewallProgram as find, firewallSpawning as spawning, listWith } from "./host-programs.ts";
 
 export type PolicyFamily = "ip" | "ip6";
 export const policyFamilies = ["ip", "ip6"] as const;
 
 const LOCK_TIMEOUT_S = 3;
-const spawning = { encoding: "utf8", timeout: 30_000, maxBuffer: 1 << 28 } as const;
 
-const find = (name: string) => findProgram(name, `${process.env.PATH}:/usr/sbin:/sbin`);
-
-/** The filter table of iptables-nft in the format of `iptables-save`; undefined if the host lacks the program. */
+/** The filter table of iptables-nft in the format of `iptables-save`; undefined if the program is missing or cannot print it. */
 export async function saveNftFilter(family: PolicyFamily): Promise<string | undefined> {
   const program = find(`${family}tables-nft-save`) ?? (isLegacyDefault() ? undefined : find(`${family}tables-save`));
-  return program && (await promisify(execFile)(program, ["-t", "filter"], spawning)).stdout;
+  return await listWith(program, ["-t", "filter"]);
 }
 
 /** Whether the command `iptables` is iptables-legacy. Each variant is one program, to which its commands are links. */

@@ -10,10 +10,10 @@ import * as libc from "../libc.ts";
 import { closeNetfilter, NETLINK_NETFILTER, NetlinkSocket } from "../netlink/socket.ts";
 import { changeTables } from "../netlink/nft-batch.ts";
 import { countedElements, deleteElements, takeCounter } from "../netlink/nft-counters.ts";
-import { listTables } from "../netlink/nft-list.ts";
+import { listRules, listTables } from "../netlink/nft-list.ts";
 import { loadNftLibrary, NftContext, nftSocket } from "./nft-context.ts";
 import { dropRepeats, isTorn, isTornText } from "./nft-listing.ts";
-import type { CountedElement, NetNs, Nft, TableChange, TableName } from "../types.ts";
+import type { CountedElement, NetNs, Nft, RuleOutline, TableChange, TableName } from "../types.ts";
 
 const FLAG_STATELESS = 1 << 2;
 const FLAG_HANDLE = 1 << 3;
@@ -140,6 +140,10 @@ class Tables implements Nft {
 
   tables(): { family: string; name: string; handle: number }[] {
     return listTables(this.#direct());
+  }
+
+  rules(table: TableName): RuleOutline[] {
+    return listRules(this.#direct(), table);
   }
 
   change(changes: readonly TableChange[]): void {

@@ -1,4 +1,5 @@
-/** Lists nftables tables over raw netlink. libnftables would read their entire contents just to list their names. */
+/** Lists nftables tables and rules over raw netlink. libnftables would read their entire contents just to list their names. */
+import type { RuleOutline, TableName } from "../types.ts";
 import { attributes, MessageBuilder, textOf } from "./codec.ts";
 import type { NetlinkSocket } from "./socket.ts";
 
@@ -27,5 +28,20 @@ export function listTables(socket: NetlinkSocket): { family: string; name: strin
       name: textOf(attrs, NAME) ?? "",
       handle: Number(attrs.get(HANDLE)?.readBigUInt64BE() ?? 0n),
     };
+  });
+}
+
+const GET_RULE = (10 << 8) | 7;
+const [RULE_TABLE, RULE_CHAIN, RULE_USERDATA] = [1, 2, 7];
+
+export function listRules(socket: NetlinkSocket, { family, name }: TableName): RuleOutline[] {
+  const number = familyNames.entries().find(([, one]) => one === family)?.[0] ?? 0;
+  const request = new MessageBuilder(Buffer.from([number, 0, 0, 0])).text(RULE_TABLE, name);
+  return socket.dump("list rules", GET_RULE, request).map(({ body }) => {
+    const attrs = attributes(body, 4);
+    // A type, which is 0 for a comment, a length, and a text that ends with NUL.
+    const data = attrs.get(RULE_USERDATA);
+    const comment = data?.[0] === 0 ? data.toString("utf8", 2, 1 + (data[1] ?? 0)) : "";
+    return { chain: textOf(attrs, RULE_CHAIN) ?? "", comment };
   });
 }

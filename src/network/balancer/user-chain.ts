@@ -10,7 +10,7 @@ import type { Protocol } from "./types.ts";
 
 /** Before `filter` (0), after conntrack and DNAT. */
 const PRIORITY = -10;
-const TABLE = "inet operator";
+export const OPERATOR_TABLE = "inet operator";
 const RELAYED_TYPE = "type inet_proto . inet_service;";
 
 export interface RelayedPort {
@@ -21,15 +21,15 @@ export interface RelayedPort {
 /** Builds one transaction that sets up the table and preserves the rules in `skein-user`. */
 export function userChainScript(relayed: readonly RelayedPort[] = []): string {
   return [
-    `add table ${TABLE}`,
-    `add set ${TABLE} relayed { ${RELAYED_TYPE} }`,
-    `add chain ${TABLE} skein-user`,
-    `add chain ${TABLE} forward { type filter hook forward priority ${PRIORITY}; policy accept; }`,
-    `add chain ${TABLE} input { type filter hook input priority ${PRIORITY}; policy accept; }`,
-    `flush chain ${TABLE} forward`,
-    `flush chain ${TABLE} input`,
-    `add rule ${TABLE} forward jump skein-user`,
-    `add rule ${TABLE} input ct state new meta l4proto . th dport @relayed jump skein-user`,
+    `add table ${OPERATOR_TABLE}`,
+    `add set ${OPERATOR_TABLE} relayed { ${RELAYED_TYPE} }`,
+    `add chain ${OPERATOR_TABLE} skein-user`,
+    `add chain ${OPERATOR_TABLE} forward { type filter hook forward priority ${PRIORITY}; policy accept; }`,
+    `add chain ${OPERATOR_TABLE} input { type filter hook input priority ${PRIORITY}; policy accept; }`,
+    `flush chain ${OPERATOR_TABLE} forward`,
+    `flush chain ${OPERATOR_TABLE} input`,
+    `add rule ${OPERATOR_TABLE} forward jump skein-user`,
+    `add rule ${OPERATOR_TABLE} input ct state new meta l4proto . th dport @relayed jump skein-user`,
     relayedScript(relayed, "all"),
   ].join("\n");
 }
@@ -38,10 +38,10 @@ export function userChainScript(relayed: readonly RelayedPort[] = []): string {
 export function relayedScript(relayed: readonly RelayedPort[], which: "all" | "more"): string {
   const elements = [...new Set(relayed.map(({ protocol, port }) => `${protocol} . ${port}`))];
   return [
-    ...(which === "all" ? [`flush set ${TABLE} relayed`] : []),
+    ...(which === "all" ? [`flush set ${OPERATOR_TABLE} relayed`] : []),
     // Avoid `add element`, for which libnftables reads other programs' sets (`confinedTo` in ../plan/nft-table.ts).
     ...(elements.length > 0
-      ? [`add set ${TABLE} relayed { ${RELAYED_TYPE} elements = { ${elements.join(", ")} }; }`]
+      ? [`add set ${OPERATOR_TABLE} relayed { ${RELAYED_TYPE} elements = { ${elements.join(", ")} }; }`]
       : []),
     "",
   ].join("\n");

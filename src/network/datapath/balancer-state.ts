@@ -305,11 +305,13 @@ export function hostState(world: PlanInputs): HostState | undefined {
       if (address && hostPort !== 0) ports.push({ protocol, hostIp, hostPort, address, containerPort });
     }
   }
-  if (ports.length === 0) return undefined;
+  return ports.length > 0 ? { bridges: hostBridges(world), ports } : undefined;
+}
+
+export function hostBridges(world: PlanInputs): HostState["bridges"] {
   const { networks, names } = bridgesOf(world);
-  const bridges = networks.map(({ spec }, n) => ({
+  return networks.map(({ spec }, n) => ({
     name: names[n] ?? "",
     subnets: spec.ipam.config.map((pool) => pool.subnet),
   }));
-  return { bridges, ports };
 }

@@ -9,10 +9,11 @@ import { meshHostSysctls, meshHostTable } from "../balancer/mesh-host.ts";
 import { meshSandboxTable } from "../balancer/mesh-sandbox.ts";
 import { planMeshTask } from "../balancer/mesh-task.ts";
 import { portsTable } from "../balancer/ports.ts";
-import type { MeshPort, MeshTask } from "../balancer/types.ts";
+import type { MeshHost, MeshPort, MeshTask } from "../balancer/types.ts";
 import type { Core } from "../core.ts";
 import type { GossipCluster } from "../discovery/cluster.ts";
 import type { SandboxDns } from "../dns/sandbox-dns.ts";
+import { HostRulesMonitor } from "../host-rules/monitor.ts";
 import { INGRESS_VETH_NAME, ingressVethOf } from "../plan/ingress-veth.ts";
 import { bridgesOf } from "../plan/bridges.ts";
 import { type PlannedTable, tableId } from "../plan/nft-table.ts";
@@ -21,10 +22,19 @@ import type { SandboxExtras } from "../plan/types.ts";
 import { attachedTo } from "../plan/inputs.ts";
 import { resolverTable, translatingTable } from "../dns/resolver/nft-redirect.ts";
 import { INGRESS_SANDBOX_ID, type NetworkState, type SandboxState, sandboxKey, type NamespaceKey } from "../state.ts";
-import type { PublishedPort } from "../types.ts";
+import type { FirewallDifference, PublishedPort } from "../types.ts";
 import { VipBpfMaps } from "./vip-bpf-maps.ts";
 import { stickyMeshTask } from "./balance.ts";
-import { hostState, ingressOf, meshEntries, meshHost, meshPorts, meshSandbox, meshTask } from "./balancer-state.ts";
+import {
+  hostBridges,
+  hostState,
+  ingressOf,
+  meshEntries,
+  meshHost,
+  meshPorts,
+  meshSandbox,
+  meshTask,
+} from "./balancer-state.ts";
 import { flushUntranslated } from "./udp-conntrack.ts";
 import { StaleConnectionReaper } from "./stale-connections.ts";
 import type { HostPorts } from "./host-ports.ts";
@@ -43,6 +53,7 @@ export class Datapath {
   /** Set only with `--vip-at-connect`. */
   readonly atConnect: VipBpfMaps | undefined;
   readonly gone: StaleConnectionReaper;
+  readonly hostRules: HostRulesMonitor;
   /** Networks whose service changes may not have reached their containers' tables yet. */
   readonly #outdated = new Set<string>();
   #mesh: readonly MeshPort[] | undefined;
@@ -62,6 +73,7 @@ export class Datapath {
     this.#cluster = cluster;
     this.#names = names;
     this.gone = new StaleConnectionReaper(core, cluster);
+    this.hostRules = new HostRulesMonitor(core);
     this.#vips = new VipTables(core, cluster);
     this.atConnect = core.options.vipAtConnect ? new VipBpfMaps(core.log) : undefined;
     this.#reservations = new MeshReservations(ports, core.log);
@@ -117,11 +129,23 @@ export class Datapath {
     const tables: PlannedTable[] = [];
     const host = hostState(world);
     if (host) tables.push(portsTable(host));
-    const mesh = meshHost(world, this.#meshPorts());
+    const mesh = this.meshHost();
     if (mesh) tables.push(meshHostTable(mesh));
     const tunnels = this.#tunnels();
     if (tunnels) tables.push(tunnels);
     return tables;
+  }
+
+  /** The host's part of the routing mesh, with each port on the path that the host's firewall needs. */
+  meshHost(): MeshHost | undefined {
+    const mesh = meshHost(this.#core.world, this.#meshPorts());
+    return mesh && this.hostRules.withPaths(mesh);
+  }
+
+  firewallDifferences(): FirewallDifference[] {
+    const { world } = this.#core;
+    const host = hostState(world) ?? { bridges: hostBridges(world), ports: [] };
+    return this.hostRules.differences(host, meshHost(world, this.#meshPorts()));
   }
 
   /** Returns the VXLAN filter, or undefined if there are no tunnels. */
@@ -234,6 +258,7 @@ export class Datapath {
 
   close(): void {
     this.gone.close();
+    this.hostRules.close();
     this.atConnect?.[Symbol.dispose]();
   }
 

@@ -2,7 +2,7 @@
 
 import { plainIp } from "../../base/net/address.ts";
 import type { Core } from "../core.ts";
-import { ingressOf, meshHost, meshSandboxOf, reachOf } from "../datapath/balancer-state.ts";
+import { ingressOf, meshSandboxOf, reachOf } from "../datapath/balancer-state.ts";
 import type { Datapath } from "../datapath/datapath.ts";
 import type { NetworkEncryption } from "../datapath/encryption.ts";
 import type { Acknowledgements } from "../discovery/acknowledgements.ts";
@@ -127,7 +127,7 @@ export class View implements NetworkView {
     const ingress = ingressOf(world)?.spec.id;
     const participants = this.#participants().find(({ networkId }) => networkId === ingress);
     const mesh = participants
-      ? meshInfos(datapath.mesh, participants, meshSandboxOf(world), meshHost(world, datapath.mesh)?.leg)
+      ? meshInfos(datapath.mesh, participants, meshSandboxOf(world), datapath.meshHost()?.leg)
       : [];
     const containers = containerPortInfos(core.world, (sandbox) => reachOf(core.world, sandbox));
     return [...mesh, ...containers].sort((a, b) => a.port - b.port || (a.protocol < b.protocol ? -1 : 1));

@@ -41,6 +41,8 @@ export class OpenNamespace implements Disposable {
   readonly closed: DropPolicyMarker | undefined;
   /** Host only. */
   readonly ipsec = new HostIpsec();
+  /** Counts the external changes to the firewall that were noticed. */
+  foreignChanges = 0;
   #noticed: Touched = untouched;
   #legacyRules = "";
   readonly #watch: KernelWatch;
@@ -76,10 +78,17 @@ export class OpenNamespace implements Disposable {
   #hasLegacyChanges(): boolean {
     const before = this.#legacyRules;
     if (this.key === "host") this.#legacyRules = policyFamilies.map(legacyDigest).join("");
+    if (this.#legacyRules !== before) this.foreignChanges++;
     return this.#legacyRules !== before;
   }
 
+  /** Makes the next poll report a change to the firewall that `forget` may have discarded. */
+  noteTableChange(): void {
+    this.#noticed = { ...this.#noticed, tables: true };
+  }
+
   #suspect(): void {
+    this.foreignChanges++;
     this.checkpointed = undefined;
     for (const [id, table] of this.loaded) {
       table.suspect = true;

@@ -42,7 +42,19 @@ test("the label skein.mesh replaces the tasks and selects what they see of a cli
   for (const host of ["manager", "worker-1"]) assert.match(await seenThrough(host), /^10\.0\.0\.\d+$/);
   await manager("service", "update", "--quiet", "--label-rm", "skein.mesh", "labelled");
   assert.equal(await seenThrough("worker-1"), client);
-  await manager("service", "rm", "labelled");
+});
+
+test("a DOCKER-USER rule for docker_gwbridge applies to the mesh, and tasks still see the client's address", async (t) => {
+  const iptables = (line: string) => lab.in("manager", "iptables", ...line.split(" "));
+  t.after(() => Promise.all([iptables("-F DOCKER-USER"), manager("service", "rm", "labelled")]));
+  const request = () => lab.in("worker-1", "curl", "-fsm2", `http://${lab.host("manager").address}:8080/cgi-bin/a`);
+  const client = lab.host("worker-1").address;
+  await iptables("-A DOCKER-USER -i eth0 -o docker_gwbridge -p tcp -j REJECT --reject-with tcp-reset");
+  await eventually("the connection is refused", async () => (await request()).code === 7);
+  await iptables(`-I DOCKER-USER -s ${client} -j RETURN`);
+  assert.equal(await eventually("a response", async () => (await request()).stdout.trim() || undefined), client);
+  const doctor = await lab.in("manager", new URL("../../../bin/skein", import.meta.url).pathname, "doctor", "--json");
+  assert.match(doctor.stdout, /manager: the routing mesh crosses docker_gwbridge for port 8080\/tcp, because .*REJECT/);
 });
 
 test("a new ingress network with the same subnet serves while the removed service's task is still stopping", async () => {

@@ -318,6 +318,7 @@ export function fakeNetwork(): NetworkController & { readonly sandboxes: Map<str
     paths: () => [],
     fullConnectionTables: () => [],
     obstacles: () => [],
+    firewallDifferences: () => [],
     missingCapabilities: () => [],
     resolverProblem: () => undefined,
     dataPaths: {

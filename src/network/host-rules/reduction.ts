@@ -1,0 +1,97 @@
+/**
+ * Reduces a chain to the rules that can apply to a packet, each with the conditions that remain open. If two packets
+ * leave equal reductions, the chain gives them the same verdict, whoever the client is. Pure.
+ */
+import { hash } from "node:crypto";
+import type { FilterTable, IptablesRule } from "./iptables-rules.ts";
+import { matchResult, type PartialPacket } from "./matches.ts";
+
+export interface ReducedRule {
+  readonly rule: IptablesRule;
+  /** Equal for rules with the same open conditions and the same effect. */
+  readonly key: string;
+  readonly isCertain: boolean;
+  /** The chain to which it jumps. */
+  readonly inner?: Reduction | undefined;
+}
+
+export interface Reduction {
+  readonly rules: readonly ReducedRule[];
+  readonly key: string;
+  /** Whether the packet always gets its verdict here. */
+  readonly isFinal: boolean;
+}
+
+const stops = (target: string) => target === "DROP" || target === "REJECT";
+const isVerdict = (target: string) => target === "ACCEPT" || stops(target);
+const remembers = ({ matches }: IptablesRule) => matches.some(({ module }) => module === "recent");
+const onlyLogs = (rule: IptablesRule) => /^(|LOG|NFLOG)$/.test(rule.target) && !remembers(rule);
+
+/** "" for a chain without any effect. */
+function keyOf(rules: readonly ReducedRule[]): string {
+  const effective = rules.filter(({ rule, inner }) => inner?.key !== "" || rule.isGoto || remembers(rule));
+  // A chain returns at its end anyway.
+  effective.length = effective.findLastIndex(({ rule }) => rule.target !== "RETURN" || remembers(rule)) + 1;
+  return effective.length > 0 ? hash("sha256", effective.map(({ key }) => key).join("\n")) : "";
+}
+
+export function reduce({ chains }: FilterTable, start: readonly IptablesRule[], packet: PartialPacket): Reduction {
+  const known = new Map<string, Reduction | undefined>();
+
+  function ofChain(name: string): Reduction | undefined {
+    const chain = chains.get(name);
+    if (chain && !known.has(name)) known.set(name, ofRules(chain));
+    return known.get(name);
+  }
+
+  function ofRule(rule: IptablesRule): ReducedRule | undefined {
+    const open: string[] = [];
+    for (const match of rule.matches) {
+      const result = matchResult(match, packet);
+      if (result === false) return undefined;
+      if (result !== true) open.push(JSON.stringify(match), result === "path" ? packet.device : "");
+    }
+    const inner = ofChain(rule.target);
+    // A program behind a queue can look at anything.
+    const effect = inner?.key ?? (rule.target.endsWith("QUEUE") ? packet.device : rule.target);
+    return { rule, inner, key: [...open, rule.isGoto, effect].join(" "), isCertain: open.length === 0 };
+  }
+
+  function ofRules(all: readonly IptablesRule[]): Reduction {
+    const rules: ReducedRule[] = [];
+    let [mayReturn, isFinal] = [false, false];
+    for (const rule of all) {
+      const one = ofRule(rule);
+      if (!one || onlyLogs(rule)) continue;
+      rules.push(one);
+      const decides = one.inner?.isFinal ?? isVerdict(rule.target);
+      const returns = !decides && (rule.target === "RETURN" || rule.isGoto);
+      mayReturn ||= returns;
+      if (!one.isCertain || !(decides || returns)) continue;
+      isFinal = !mayReturn;
+      break;
+    }
+    return { rules, isFinal, key: keyOf(rules) };
+  }
+
+  return ofRules(start);
+}
+
+/** The first rule that treats two packets differently, given their reductions of one chain. */
+export function firstDifference(a: Reduction, b: Reduction): IptablesRule | undefined {
+  if (a.key === b.key) return undefined;
+  let at = 0;
+  while (at < a.rules.length && a.rules[at]?.key === b.rules[at]?.key) at++;
+  const [left, right] = [a.rules[at], b.rules[at]];
+  if (left?.inner && right?.inner && left.rule === right.rule)
+    return firstDifference(left.inner, right.inner) ?? left.rule;
+  return (!right || (left && left.rule.index < right.rule.index) ? left : right)?.rule;
+}
+
+/** The rules that can drop or reject the packet, in order. */
+export function stoppingRules({ rules }: Reduction, seen = new Set<Reduction>()): IptablesRule[] {
+  return rules.flatMap(({ rule, inner }) => {
+    if (!inner) return stops(rule.target) ? rule : [];
+    return seen.has(inner) ? [] : stoppingRules(inner, seen.add(inner));
+  });
+}
