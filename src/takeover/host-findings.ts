@@ -13,7 +13,7 @@ import type { DockerInstallation } from "./engines/discovery.ts";
 import { outdatedUnit } from "./engines/docker-units.ts";
 import { execute } from "./engines/processes.ts";
 import { DROP_IN } from "./engines/unit.ts";
-import { savedRules } from "./host/docker-remains.ts";
+import { firewallFindings, readFirewallFacts } from "./firewall-findings.ts";
 import { isThere } from "./host/files.ts";
 import { type Inventory, TASK_LABEL } from "./inventory.ts";
 import { type DockerSettings, dockerSetting } from "./settings.ts";
@@ -59,15 +59,7 @@ export function hostFindings(
   { info, networks }: Inventory,
 ): TakeoverFinding[] {
   const findings = olderClient();
-  if (/^-A DOCKER-USER (?!-j RETURN$)/m.test(savedRules("iptables") + savedRules("ip6tables"))) {
-    findings.push(
-      warn(
-        "DOCKER-USER",
-        "Skein does not create this chain, so its rules end with the next reboot",
-        "add them to the chain skein-user",
-      ),
-    );
-  }
+  findings.push(...firewallFindings(readFirewallFacts(networks)));
   const filtersIpv6 =
     dockerSetting(settings, "ip6tables") || String(Number.parseInt(info.ServerVersion, 10) >= IP6TABLES_SINCE);
   for (const { Name, Driver, EnableIPv6, Internal } of filtersIpv6 === "false" ? networks : []) {

@@ -94,8 +94,7 @@ for (const variant of dockerVariants.toReversed()) {
       const { restarts, findings, space } = JSON.parse(stdout);
       assert.deepEqual(restarts.containers, ["web", "sidecar", "client", "hello", "linked", "paused", "temporary"]);
       const objects = findings.map(({ object }: { object: string }) => object);
-      for (const object of ["DOCKER-USER", "container unused", "container temporary"])
-        assert.ok(objects.includes(object));
+      for (const object of ["container unused", "container temporary"]) assert.ok(objects.includes(object));
       assert.ok(space.needed > 1_000_000);
       assert.equal(existsSync(join(lab.host("host").stateDir, "takeover")), false);
     });

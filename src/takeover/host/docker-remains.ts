@@ -13,7 +13,7 @@ import type { InspectedNetwork } from "../inventory.ts";
 /** libnetwork's firewall mark and IPsec reqid for encrypted networks. */
 const ENCRYPTION_MARK = 0xd0c4e3;
 
-const bridgeOf = ({ Id, Options }: InspectedNetwork): string =>
+export const bridgeOf = ({ Id, Options }: InspectedNetwork): string =>
   Options["com.docker.network.bridge.name"] || `br-${Id.slice(0, 12)}`;
 
 export async function removeDockerRemains(runDir: string, networks: readonly InspectedNetwork[]): Promise<void> {
@@ -62,7 +62,7 @@ export function savedRules(program: string): string {
   }
 }
 
-/** `DOCKER-USER` stays, so that the user's rules apply until they have been moved. */
+/** `DOCKER-USER` stays, because Skein evaluates it too. */
 const isDockersChain = (chain: string): boolean => /^DOCKER(-(?!USER$)[A-Z\d-]+)?$/.test(chain);
 
 /** The rules that Docker adds to built-in chains. `BRIDGE` stands for one of its bridges. */
@@ -76,18 +76,19 @@ const dockersRules = [
   /^OUTPUT -p udp .* -j MARK --set-xmark 0xd0c4e3\//,
 ];
 
+export function isDockersRule(rule: string, bridges: readonly string[]): boolean {
+  const general = rule.replace(/(?<=-[io] )\S+/g, (device) => (bridges.includes(device) ? "BRIDGE" : device));
+  return isDockersChain(/ -[jg] (\S+)$/.exec(rule)?.[1] ?? "") || dockersRules.some((one) => one.test(general));
+}
+
 /** Returns the input for `iptables-restore --noflush` that removes Docker's chains and rules from a saved ruleset. */
 export function undoRules(saved: string, bridges: readonly string[]): string {
-  const isDockers = (rule: string) => {
-    const general = rule.replace(/(?<=-[io] )\S+/g, (device) => (bridges.includes(device) ? "BRIDGE" : device));
-    return isDockersChain(/ -[jg] (\S+)$/.exec(rule)?.[1] ?? "") || dockersRules.some((one) => one.test(general));
-  };
   return [...saved.matchAll(/^(\*\w+)\n(.*?)^COMMIT$/gms)]
     .flatMap(([, table, body = ""]) => {
       const chains = [...body.matchAll(/^:(\S+)/gm)].map(([, name = ""]) => name).filter(isDockersChain);
       const rules = [...body.matchAll(/^-A (.*)$/gm)]
         .map(([, rule = ""]) => rule)
-        .filter((rule) => !isDockersChain(rule.split(" ", 1)[0] ?? "") && isDockers(rule));
+        .filter((rule) => !isDockersChain(rule.split(" ", 1)[0] ?? "") && isDockersRule(rule, bridges));
       const each = (flag: string, all: readonly string[]) => all.map((one) => `${flag} ${one}`);
       const lines = [...each("-D", rules), ...each("-F", chains), ...each("-X", chains)];
       return lines.length > 0 ? [table, ...lines, "COMMIT", ""] : [];

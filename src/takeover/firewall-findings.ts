@@ -1,0 +1,93 @@
+/** The rules of the host's firewall that would have another effect after a takeover. */
+import { isLoopback, plainIp } from "../base/net/address.ts";
+import { readFileIfAny } from "../base/storage/file.ts";
+import { trackedKinds } from "../diagnostics/health/kinds.ts";
+import { USER_CHAIN } from "../kernel/netfilter/forward-policy.ts";
+import { type PolicyFamily, policyFamilies } from "../kernel/netfilter/iptables.ts";
+import { openRtnl } from "../kernel/rtnl.ts";
+import {
+  firewallDifferences,
+  type ForwardedPort,
+  parseWithJump,
+  covers,
+  type InnerEnd,
+  hasIpv6Uplink,
+  noHostRules,
+} from "../network/controller.ts";
+import { bridgeOf, isDockersRule, savedRules } from "./host/docker-remains.ts";
+import type { InspectedNetwork } from "./inventory.ts";
+import { confirm } from "./swarm/findings.ts";
+import type { TakeoverFinding } from "./swarm/types.ts";
+
+/** What netfilter-persistent and iptables-services load at boot. */
+const bootFiles = [
+  "/etc/iptables/rules.v4",
+  "/etc/iptables/rules.v6",
+  "/etc/sysconfig/iptables",
+  "/etc/sysconfig/ip6tables",
+];
+
+export interface FirewallFacts {
+  /** The output of `iptables-save` and `ip6tables-save`. */
+  readonly saved: Readonly<Record<PolicyFamily, string>>;
+  /** The rules that are loaded at boot, by file. */
+  readonly atBoot: Readonly<Record<string, string>>;
+  readonly bridges: readonly InnerEnd[];
+  readonly hasIpv6: boolean;
+}
+
+export function readFirewallFacts(networks: readonly InspectedNetwork[]): FirewallFacts {
+  using rtnl = openRtnl();
+  const bridges = networks
+    .filter(({ Driver }) => Driver === "bridge")
+    .flatMap((one) => (one.IPAM?.Config ?? []).map(({ Subnet }) => ({ device: bridgeOf(one), address: Subnet })));
+  return {
+    saved: { ip: savedRules("iptables"), ip6: savedRules("ip6tables") },
+    atBoot: Object.fromEntries(bootFiles.map((path) => [path, readFileIfAny(path) ?? ""])),
+    bridges,
+    hasIpv6: hasIpv6Uplink(rtnl),
+  };
+}
+
+const dnatRule =
+  /^-A (DOCKER|DOCKER-INGRESS) (?:-d (\S+) )?.*-p (\w+) .*--dport (\d+) -j DNAT --to-destination \[?(\S+?)\]?:(\d+)$/gm;
+
+/** A worker's API does not list the ports of the routing mesh, so all are taken from Docker's DNAT rules. */
+const portsOf = ({ saved, bridges, hasIpv6 }: FirewallFacts): ForwardedPort[] =>
+  [...(saved.ip + saved.ip6).matchAll(dnatRule)].flatMap(
+    ([, chain, at = "", protocol = "", published, address = "", port]) => {
+      if (isLoopback(plainIp(at))) return [];
+      const device = bridges.find((bridge) => covers(bridge.address, address) === true)?.device ?? "";
+      const isRelayed = hasIpv6 && chain === "DOCKER-INGRESS";
+      return { protocol, publishedPort: Number(published), port: Number(port), address, device, isRelayed };
+    },
+  );
+
+export function firewallFindings(facts: FirewallFacts): TakeoverFinding[] {
+  const devices = facts.bridges.map(({ device }) => device);
+  const filters = policyFamilies.map((family) => {
+    const kept = facts.saved[family].replace(/^-A (.*)\n/gm, (line, rule) =>
+      isDockersRule(rule, devices) ? "" : line,
+    );
+    return { family, ...parseWithJump(kept) };
+  });
+  const findings = firewallDifferences({ ...noHostRules, filters }, portsOf(facts), facts.bridges).map(
+    ({ code, what }) => {
+      const remedy = trackedKinds[code].remedy.replace(/^./, (first) => first.toLowerCase()).replace(/\.$/, "");
+      return confirm("firewall", what, remedy);
+    },
+  );
+  for (const { family, chains } of filters) {
+    const rule = chains.get(USER_CHAIN)?.find(({ target }) => target !== "RETURN");
+    if (!rule || facts.saved[family].includes(` -j ${USER_CHAIN}\n`)) continue;
+    const problem = `nothing jumps to this chain of ${family}tables now, but Skein will, so \`${rule.text}\` takes effect for every port`;
+    findings.push(confirm(USER_CHAIN, problem, "remove the rules that should not apply"));
+  }
+  for (const [path, text] of Object.entries(facts.atBoot)) {
+    const rule = text.match(dnatRule)?.[0] ?? /^-A DOCKER .*-j DROP$/m.exec(text)?.[0];
+    if (!rule) continue;
+    const problem = `it loads Docker's own rules at boot, such as \`${rule}\`; Docker replaces them when it starts, but Skein does not`;
+    findings.push(confirm(path, problem, "save the rules again after the takeover"));
+  }
+  return findings;
+}

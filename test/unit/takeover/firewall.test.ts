@@ -1,0 +1,44 @@
+/** The firewall rules for which a takeover needs consent. */
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { type FirewallFacts, firewallFindings } from "../../../src/takeover/firewall-findings.ts";
+
+const JUMP = "-A FORWARD -j DOCKER-USER\n";
+const saved = (rule: string) => `*filter
+:FORWARD DROP [0:0]
+:DOCKER - [0:0]
+:DOCKER-USER - [0:0]
+${JUMP}-A FORWARD -o docker0 -j DOCKER
+-A DOCKER ! -i docker0 -o docker0 -j DROP
+${rule}
+COMMIT
+*nat
+-A DOCKER ! -i docker0 -p tcp -m tcp --dport 9000 -j DNAT --to-destination 172.17.0.2:80
+-A DOCKER -d 127.0.0.1/32 ! -i docker0 -p tcp -m tcp --dport 9001 -j DNAT --to-destination 172.17.0.2:80
+-A DOCKER-INGRESS -p udp -m udp --dport 53 -j DNAT --to-destination 172.18.0.2:53
+COMMIT
+`;
+const bridges = [
+  { device: "docker0", address: "172.17.0.0/16" },
+  { device: "docker_gwbridge", address: "172.18.0.0/16" },
+];
+const found = (ip: string, more: Partial<FirewallFacts> = {}) =>
+  firewallFindings({ saved: { ip, ip6: "" }, atBoot: {}, bridges, hasIpv6: false, ...more })
+    .map(({ verdict, object, problem }) => `${verdict} ${object}: ${problem}`)
+    .join("\n");
+const restricted = saved("-A DOCKER-USER -i eth0 -o docker_gwbridge -j DROP");
+
+test("rules that keep their effect need no consent", () => {
+  assert.equal(found(restricted, { atBoot: { "rules.v4": `${JUMP}-A DOCKER-USER -j DROP\n` } }), "");
+  assert.equal(found(""), "");
+});
+
+test("rules whose effect changes need consent, and are named with their ports", () => {
+  assert.match(
+    found(saved("-A FORWARD -i eth0 -j DROP")),
+    /^confirm firewall: .*-i eth0 -j DROP.* ports 9000\/tcp, 53\/udp;/,
+  );
+  assert.match(found(restricted, { hasIpv6: true }), /^confirm firewall: .*docker_gwbridge.* port 53\/udp .*IPv6$/);
+  assert.match(found(restricted.replace(JUMP, "")), /^confirm DOCKER-USER: .*docker_gwbridge -j DROP` takes effect/);
+  assert.match(found(restricted, { atBoot: { "rules.v4": restricted } }), /^confirm rules.v4: .*--dport 9000/);
+});
