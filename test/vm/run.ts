@@ -16,6 +16,7 @@ import { newerDocker } from "../support/newer-docker.ts";
 import { packageOf, version } from "../support/package.ts";
 import { postgresArchive } from "../support/postgres.ts";
 import { programsBin } from "../support/programs.ts";
+import { unpackedUfw } from "../support/ufw.ts";
 import { debianKernel } from "./kernel.ts";
 import { runInMachine } from "./machine.ts";
 import { userModeKernel } from "./user-mode.ts";
@@ -74,6 +75,7 @@ if (dashes < 0 && files.some((file) => basename(file) === "systemd.ts")) {
   applyFlags(["--with", `package=${packageOf(version)}`]);
 }
 if (dashes < 0 && files.some((file) => file.includes("newer"))) newerDocker();
+if (dashes < 0 && files.some((file) => file.includes("firewall"))) unpackedUfw();
 if (dashes < 0 && files.some((file) => basename(file) === "migration.ts")) await postgresArchive();
 for (const name of ["SKEIN_LAB_DOCKERD", FLAGS_VARIABLE]) {
   if (process.env[name]) made += `export ${name}='${process.env[name]}'\n`;

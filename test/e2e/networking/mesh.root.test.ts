@@ -1,6 +1,7 @@
 /** The routing mesh and service discovery through the stock CLI: the masquerade label, a replaced ingress network, shared names. */
 import assert from "node:assert/strict";
 import { before, test } from "node:test";
+import { skeinDoctor } from "../../support/doctor.ts";
 import { soonStable, type TestLab } from "../../support/lab.ts";
 import { eventually } from "../../support/wait.ts";
 import { useLab } from "./lab.ts";
@@ -53,7 +54,7 @@ test("a DOCKER-USER rule for docker_gwbridge applies to the mesh, and tasks stil
   await eventually("the connection is refused", async () => (await request()).code === 7);
   await iptables(`-I DOCKER-USER -s ${client} -j RETURN`);
   assert.equal(await eventually("a response", async () => (await request()).stdout.trim() || undefined), client);
-  const doctor = await lab.in("manager", new URL("../../../bin/skein", import.meta.url).pathname, "doctor", "--json");
+  const doctor = await skeinDoctor(lab, "manager", "--json");
   assert.match(doctor.stdout, /manager: the routing mesh crosses docker_gwbridge for port 8080\/tcp, because .*REJECT/);
 });
 
