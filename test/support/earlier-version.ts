@@ -6,11 +6,14 @@ import { madeOnce } from "./fixture-cache.ts";
 
 const root = join(import.meta.dirname, "../..");
 
-/** Returns the path of its `skeind`. The first call needs a network and the repository's history. */
-export function earlierDaemon(commit: string): string {
+/** Returns the path of its `skeind`. */
+export const earlierDaemon = (commit: string): string => join(earlierCheckout(commit), "bin/skeind");
+
+/** The first call needs a network and the repository's history. */
+export function earlierCheckout(commit: string): string {
   const dir = join(root, ".cache", `skein-${commit}`);
   if (!existsSync(dir)) madeOnce(() => existsSync(dir) || build(commit, dir));
-  return join(dir, "bin/skeind");
+  return dir;
 }
 
 function build(commit: string, dir: string): void {

@@ -21,6 +21,11 @@ import { CLUSTER } from "./storage.ts";
 
 const PROBE_TIMEOUT_MS = 300;
 
+const current = { ObjectStore, Dispatcher, VolumeMover, startControlLoops, createControl };
+
+/** The code that each new leader runs. A test of upgrades mocks this. */
+export const leaderCode = { next: () => current };
+
 export interface SimLeader {
   readonly host: SimHost;
   readonly process: SimProcess;
@@ -29,6 +34,7 @@ export interface SimLeader {
 }
 
 export async function startLeader(cluster: SimCluster, host: SimHost): Promise<SimLeader> {
+  const { ObjectStore, Dispatcher, VolumeMover, startControlLoops, createControl } = leaderCode.next();
   const clock = host.spawn();
   const log = cluster.loggerOf("leader");
   const { backend } = cluster;
