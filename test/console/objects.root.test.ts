@@ -354,6 +354,8 @@ test("a viewer sees the pages without actions, values or a container's output", 
     [],
   );
   await docker("service", "rm", "crash");
+  // The page would keep trying to reach the team console, which closes now.
+  await page.goto("about:blank");
 });
 
 test("the map names 60 services without scrolling sideways; their stack is removed after its name is typed", async () => {
