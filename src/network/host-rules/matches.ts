@@ -64,6 +64,9 @@ function evaluate({ module, option, value }: RuleMatch, packet: PartialPacket): 
       return value
         .split(",")
         .some((one) => one === "DNAT" || one === (packet.stage === "first" ? "NEW" : "ESTABLISHED"));
+    case "--rt-type":
+      // ufw drops packets with a deprecated routing header, which ordinary connections do not have.
+      return false;
     case "--mark":
       // The ingress veth has its own bits of the mark.
       return value.includes("/") ? "client" : "path";
