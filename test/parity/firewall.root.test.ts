@@ -1,4 +1,4 @@
-/** Firewall verdicts with iptables-legacy. `vm/suite/firewall-newer.ts` has iptables-nft, ufw and Docker's routing mesh. */
+/** Firewall verdicts with both variants of iptables. `vm/suite/firewall-newer.ts` adds those of Docker's routing mesh. */
 import { firewallSuite } from "./firewall/suite.ts";
 
-firewallSuite("fwl", "10.231.1.0/24", "legacy");
+for (const variant of ["nft", "legacy"] as const) firewallSuite("fwl", "10.231.1.0/24", variant);

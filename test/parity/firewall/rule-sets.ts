@@ -16,8 +16,10 @@ export interface RuleSet {
   readonly commands: readonly string[];
   /** Removes what flushing DOCKER-USER does not. */
   readonly undo?: string;
-  /** The ports that the public client reaches. */
+  /** The ports that IPv4 clients reach. */
   readonly open: readonly number[];
+  /** The clients that reach every port. */
+  readonly exempt?: readonly string[];
   /** The mesh ports that Skein sends over docker_gwbridge. */
   readonly bridged?: readonly number[];
 }
@@ -29,7 +31,12 @@ const mesh = [ports.mesh, ports.otherMesh];
 
 export const iptablesRuleSets: readonly RuleSet[] = [
   { name: "no rules", commands: [], open: all },
-  { name: "only one address", commands: user(`-i wan0 ! -s ${clients.trusted} -j DROP`), open: [] },
+  {
+    name: "only one address",
+    commands: user(`-i wan0 ! -s ${clients.trusted} -j DROP`),
+    open: [],
+    exempt: [clients.trusted],
+  },
   {
     name: "a list of published ports",
     commands: user(
@@ -45,6 +52,7 @@ export const iptablesRuleSets: readonly RuleSet[] = [
     commands: ["iptables -w -N f2b", `iptables -w -A f2b -s ${clients.public} -j REJECT`, ...user("-p tcp -j f2b")],
     undo: "iptables -w -F f2b; iptables -w -X f2b",
     open: [],
+    exempt: [clients.trusted, clients.private],
   },
   {
     name: "new connections to docker_gwbridge",
@@ -62,6 +70,7 @@ export const iptablesRuleSets: readonly RuleSet[] = [
     name: "Docker's subnets only from the LAN",
     commands: user("-i wan0 ! -s 192.168.0.0/16 -d 172.16.0.0/12 -j DROP"),
     open: [],
+    exempt: [clients.private],
     bridged: mesh,
   },
   {
@@ -125,12 +134,19 @@ export const ufwRuleSets: readonly RuleSet[] = [
     name: "ufw with DOCKER-USER in after.rules",
     commands: [`echo '${afterRules.join("\n")}' >>$UFW/etc/ufw/after.rules`, "ufw reload"],
     open: [],
+    exempt: [clients.private],
   },
-  { name: "ufw route allow for a port", commands: ["ufw route allow proto tcp to any port 80"], open: [9000, 9001] },
+  {
+    name: "ufw route allow for a port",
+    commands: ["ufw route allow proto tcp to any port 80"],
+    open: [9000, 9001],
+    exempt: [clients.private],
+  },
   {
     name: "ufw route allow for ingress_sbox, and a reload",
     commands: [`ufw route allow proto tcp to ${INGRESS_SBOX} port 9003`, "ufw reload"],
     open: [9000, 9001, 9003],
+    exempt: [clients.private],
     bridged: [9003],
   },
 ];

@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import { existsSync, readFileSync } from "node:fs";
 import { after, before, describe, it } from "node:test";
+import { hasFeature } from "../../../src/kernel/feature.ts";
 import { TIMEOUT_SCALE } from "../../../src/lab/host.ts";
 import { skeinDoctor } from "../../support/doctor.ts";
 import { useIptables } from "../../support/iptables.ts";
@@ -83,25 +84,30 @@ class Hosts {
     );
   }
 
-  async compare({ open, bridged = [] }: Pick<RuleSet, "open" | "bridged">): Promise<void> {
+  async compare({ open, bridged = [], exempt = [] }: Pick<RuleSet, "open" | "bridged" | "exempt">): Promise<void> {
     const all = Object.values(ports);
     // Docker's routing mesh needs IPVS.
     const compared = all.filter((port) => existsSync("/proc/net/ip_vs") || !meshPorts.includes(port));
+    // User-mode Linux has no conntrack zones, so Skein's mesh always takes Docker's path there, and masquerades.
+    const hasBothPaths = hasFeature("nftEgress");
+    const expected = [clients.public, clients.trusted, clients.private].map((one) =>
+      exempt.includes(one) ? all : open,
+    );
     await eventually("both engines give the expected verdicts", async () => {
       const direct = await this.sh("skein", "nft list set ip skein-ingress short || :");
       assert.deepEqual(
         meshPorts.filter((port) => !direct.includes(String(port))),
-        bridged,
+        hasBothPaths ? bridged : meshPorts,
       );
       const [theirs, ours] = await Promise.all([this.verdicts("docker", compared), this.verdicts("skein", all)]);
       assert.deepEqual(
         ours.map((reached) => reached.filter((port) => compared.includes(port))),
         theirs,
       );
-      assert.deepEqual(ours[0], open);
+      assert.deepEqual(ours.slice(0, expected.length), expected);
       return true;
     });
-    for (const port of bridged.filter((one) => open.includes(one))) {
+    for (const port of bridged.filter((one) => hasBothPaths && open.includes(one))) {
       const page = await this.sh(
         "skein",
         `nsenter --net=/run/netns/clients curl -s --noproxy '*' 198.51.100.1:${port}`,
