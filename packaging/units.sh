@@ -60,5 +60,5 @@ allow_downgrade() {
   drop_restored_unit
   has_docker_units || return 0
   docker_units remove
-  say "the version being installed does not provide docker.service, and stops the units that require it"
+  say "the version being installed does not provide docker.service, so units that require it can no longer be started"
 }

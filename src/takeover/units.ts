@@ -106,7 +106,7 @@ export async function provideUnits(
 
 export async function withdrawUnits(skein: SkeinInstallation, user: User): Promise<void> {
   if (providesDockerUnits()) {
-    await user.confirm("Units that require docker.service will stop when skeind restarts, or earlier. Remove it?");
+    await user.confirm("Units that require docker.service may stop, and can no longer be started. Remove it?");
     // The settings stay as they are.
     const { values, fromDocker } = mergeSources(fromFlags(skein.flags));
     if (fromDocker?.taken.length && !values.has("docker-config")) {
