@@ -2,6 +2,7 @@
  * One session with one manager: registration, heartbeats, assignments and log subscriptions. If any of them fails, all
  * are cancelled. (SwarmKit: agent/session.go)
  */
+import { once } from "node:events";
 import type { DescService } from "@bufbuild/protobuf";
 import { durationMs } from "@bufbuild/protobuf/wkt";
 import {
@@ -33,6 +34,8 @@ const RESPONSE_TIMEOUT_MS = 5_000;
  * manager sooner.
  */
 const REPORT_MS = 60_000;
+/** No session has this id. */
+const NO_SESSION = "registering";
 
 /** A connection that creates gRPC clients, such as the `Channel` of `base/grpc/grpc.ts`. */
 export interface Connection {
@@ -83,7 +86,7 @@ export async function runSession(options: SessionOptions): Promise<never> {
         { signal },
       )
       [Symbol.asyncIterator]();
-    const first = await within(clock, messages.next(), "timed out waiting for the manager to open the session");
+    const first = await whileRegistering(dispatcher, clock, messages.next());
     if (first.done) throw new Error("the manager closed the session immediately");
     const id = first.value.sessionId;
     options.onMessage(first.value, true);
@@ -223,12 +226,33 @@ async function sendUpdates(
   }
 }
 
-async function within<T>(clock: Clock, promise: Promise<T>, message: string): Promise<T> {
+/**
+ * Waits for a session's first message. A registration waits for the managers' disks, and a node that kept abandoning it
+ * would never send a heartbeat, so that Docker's managers would replace its tasks. The wait therefore continues while
+ * the leader's dispatcher responds, which it shows by rejecting a heartbeat.
+ */
+async function whileRegistering<T>(
+  dispatcher: GrpcClient<typeof Dispatcher>,
+  clock: Clock,
+  first: Promise<T>,
+): Promise<T> {
   const done = new AbortController();
-  const timeout = sleep(clock, RESPONSE_TIMEOUT_MS, done.signal).then(() => Promise.reject(new Error(message)));
-  timeout.catch(() => {});
+  const { signal } = done;
+  const timeout = async (): Promise<never> => {
+    for (let waited = 0; waited < REPORT_MS; waited += RESPONSE_TIMEOUT_MS) {
+      await sleep(clock, RESPONSE_TIMEOUT_MS / 2, signal);
+      let code: number | undefined;
+      dispatcher.heartbeat({ sessionId: NO_SESSION }, { signal }).catch((error) => {
+        code = grpcCodeOf(error);
+      });
+      using limit = responsiveLimit(clock, RESPONSE_TIMEOUT_MS / 2);
+      await once(limit.signal, "abort", { signal });
+      if (code !== status.NOT_FOUND && code !== status.INVALID_ARGUMENT) break;
+    }
+    throw new Error("timed out waiting for the manager to open the session");
+  };
   try {
-    return await Promise.race([promise, timeout]);
+    return await Promise.race([first, timeout()]);
   } finally {
     done.abort();
   }

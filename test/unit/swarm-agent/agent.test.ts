@@ -133,6 +133,31 @@ describe("the agent", () => {
     await agent.close();
   });
 
+  it("waits for a slow registration for as long as the leader responds, and up to a minute", async () => {
+    const rejecting = (code: number) => () => Promise.reject(new GrpcError(code, "rejected"));
+    for (const [answer, patienceMs] of [
+      [rejecting(status.INVALID_ARGUMENT), 60_000],
+      [rejecting(status.NOT_FOUND), 60_000],
+      [rejecting(status.UNAVAILABLE), 5_000],
+      [() => new Promise<void>(() => {}), 5_000],
+    ] as const) {
+      const { agent, manager, settle } = await start();
+      Object.assign(manager, { holdsRegistrations: true, beforeAnswer: answer });
+      agent.restartSession();
+      await settle();
+      await settle(patienceMs - 500);
+      assert.equal(manager.sessions.length, 2);
+      await settle(1_000);
+      assert.equal(manager.sessions.length, 3);
+      await settle(patienceMs - 1_500);
+      manager.beforeAnswer = undefined;
+      manager.last.messages.push(manager.message());
+      await settle();
+      assert.deepEqual([agent.connected, manager.heartbeats.at(-1)], [true, "session-3"]);
+      await agent.close();
+    }
+  });
+
   it("passes only changes on to the host", async () => {
     const { agent, executor, manager, settle } = await start();
     const key = (lamportTime: bigint) => ({ subsystem: "networking:gossip", lamportTime });

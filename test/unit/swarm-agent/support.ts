@@ -148,6 +148,7 @@ export class FakeManager {
   beforeAnswer: (() => Promise<void>) | undefined;
   beforeAttach: ((signal: AbortSignal) => Promise<void>) | undefined;
   readonly updates: string[] = [];
+  holdsRegistrations = false;
   connections = 0;
   closed = 0;
   /** Attachment ids in the order of their requests. */
@@ -182,7 +183,7 @@ export class FakeManager {
       session: (request: SessionRequest, { signal }: { signal: AbortSignal }) => {
         const session = { request, messages: new AsyncQueue<SessionMessage>(), assignments: [] };
         this.sessions.push(session);
-        session.messages.push(this.message());
+        if (!this.holdsRegistrations) session.messages.push(this.message());
         return end(session.messages, signal);
       },
       heartbeat: async ({ sessionId }: { sessionId: string }) => {
