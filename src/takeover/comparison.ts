@@ -5,11 +5,14 @@ import { isObject } from "../base/collections/object.ts";
 import { anything, list, str, struct } from "../base/go-json.ts";
 import { isInSharedDirectory } from "../engine/former-docker-root.ts";
 import { checkPluginConfig, pluginDocument } from "../engine/plugins/config.ts";
+import { isWithin } from "../kernel/mounts/mount-table.ts";
 import type { EngineClient } from "./engines/client.ts";
 import {
   type InspectedContainer,
   type InspectedNetwork,
   type InspectedVolume,
+  isStandardRuntime,
+  lacksIpv4,
   listImages,
   nameOf,
 } from "./inventory.ts";
@@ -38,23 +41,24 @@ function fieldsOf(document: unknown, path = "", fields: Fields = {}): Fields {
   return fields;
 }
 
-/** The fields that any restart changes, or that describe the engine rather than the object. */
+/** The fields that any restart changes, or that describe the engine. None may hold a user's choice that no other field shows. */
 const volatile: readonly RegExp[] = [
-  /^container .*: (Id|Created|Image|RestartCount|GraphDriver\..*|Config\.(Image|ArgsEscaped|OnBuild.*))$/,
-  /^container .*: State\.(?!Running$|Paused$)/,
-  /^container .*: HostConfig\.(Runtime|ConsoleSize.*|MaskedPaths.*|ReadonlyPaths.*|Isolation|ContainerIDFile)$/,
-  /^container .*: Mounts\..*\.(Mode|Propagation)$/,
-  /^container .*: NetworkSettings\.Networks\..*\.(IPAddress|MacAddress)$/,
-  /^network .*: (Id|Created|CheckDuplicate|EnableIPv4)$/,
-  // Its settings are the daemon's.
-  /^network bridge: /,
+  /^container \S*: (Id|Created|Image|RestartCount|GraphDriver\..*)$/,
+  /^container \S*: State\.(?!Running$|Paused$)/,
+  // The client's terminal, and two settings for Windows.
+  /^container \S*: (HostConfig\.(ConsoleSize.*|Isolation)|Config\.ArgsEscaped)$/,
+  // `RW` and `Propagation` have what lasts of it.
+  /^container \S*: Mounts\..*\.Mode$/,
+  /^network .*: (Id|Created|CheckDuplicate)$/,
+  // These follow from the daemon's settings, and the engines show the rest differently.
+  /^network bridge: (?!EnableIPv6$|Options\..*\.(enable_icc|enable_ip_masquerade|host_binding_ipv4|mtu)$)/,
   /^volume .*: (CreatedAt|Status\..*)$/,
   // Earlier versions of a stack's secrets and configs are renamed.
   /^service .*: Spec\.TaskTemplate\.ContainerSpec\.(Secrets|Configs)\[\d+\]\.(Secret|Config)Name$/,
 ];
 
-/** Docker shows a gateway only if the user has chosen it. */
-const mayBeUnset = /^IPAM\.Config\[\d+\]\.Gateway$/;
+/** Docker shows a gateway only if the user has chosen it, Skein's files have no default paths, and an image may have lost its name. */
+const mayBeUnset = /^(IPAM\.Config\[\d+\]\.Gateway|HostConfig\.(Masked|Readonly)Paths|Config\.Image)$/;
 
 export interface HostObjects {
   readonly containers: readonly InspectedContainer[];
@@ -79,23 +83,36 @@ function essenceOf(container: InspectedContainer, { containers, networks }: Host
     host.Binds.find((bind) => bind.split(":")[1] === target)?.split(":")[0];
   const mounts = Mounts.filter((one) => one.Type !== "tmpfs" && !isAdded(one)).map((one) => {
     const source = one.Type === "bind" ? join(requested(one.Destination) ?? one.Source, ".") : "";
-    return [one.Destination, { ...one, Source: source.slice(rootOf(source)?.length ?? 0) }];
+    // Docker chooses rslave for a path around or in its data root.
+    const isAtRoot = roots.some((root) => isWithin(root, one.Source) || isWithin(one.Source, root));
+    const isDefault = one.Propagation === "rprivate" || (isAtRoot && one.Propagation === "rslave");
+    const Propagation = isDefault ? "" : one.Propagation;
+    return [one.Destination, { ...one, Source: source.slice(rootOf(source)?.length ?? 0), Propagation }];
   });
-  const endpoints = Object.entries(NetworkSettings.Networks).map(([name, settings]) => [
+  const endpoints = Object.entries(NetworkSettings.Networks).map(([name, { FixedMacAddress, ...settings }]) => [
     name,
-    // Docker before release 25 lists the short id and the host name as aliases.
     {
       ...settings,
-      // Docker also shows the address that a swarm network has assigned here.
-      IPAMConfig: networks.some(({ Name }) => Name === name) ? settings.IPAMConfig : undefined,
+      // Only fixed addresses must stay, and a running container must really have them.
+      IPAddress: settings.IPAMConfig?.IPv4Address && (settings.IPAddress || settings.IPAMConfig.IPv4Address),
+      MacAddress: FixedMacAddress && (settings.MacAddress || FixedMacAddress).toLowerCase(),
+      // Docker before release 25 lists the short id and the host name as aliases.
       Aliases: settings.Aliases.filter((alias) => alias !== Id.slice(0, 12) && alias !== Config.Hostname).sort(),
     },
   ]);
   const mode = networks.find((one) => one.Id.startsWith(host.NetworkMode))?.Name ?? shared(host.NetworkMode);
-  const isHostNamed = mode.startsWith("container:") || mode === "host" || host.UTSMode === "host";
+  const isHostNamed = mode.startsWith("container:") || host.UTSMode === "host";
   return {
     ...container,
-    Config: { ...Config, Env: Config.Env.toSorted(), ...(isHostNamed && { Hostname: "", Domainname: "" }) },
+    Config: {
+      ...Config,
+      Env: Config.Env.toSorted(),
+      Image: /^(sha256:)?[0-9a-f]{12,64}$/.test(Config.Image) ? "" : Config.Image,
+      // The primary endpoint has it.
+      MacAddress: "",
+      StopTimeout: Config.StopTimeout?.toString(),
+      ...(isHostNamed && { Hostname: "", Domainname: "" }),
+    },
     HostConfig: {
       ...host,
       // `Mounts` has the result of these.
@@ -109,7 +126,14 @@ function essenceOf(container: InspectedContainer, { containers, networks }: Host
       RestartPolicy: { ...host.RestartPolicy, Name: host.RestartPolicy.Name || "no" },
       // -1 and 0 both mean that there is no limit.
       PidsLimit: Math.max(0, host.PidsLimit ?? 0),
-      MemorySwappiness: Math.max(0, host.MemorySwappiness ?? 0),
+      Runtime: isStandardRuntime(host.Runtime) ? "" : host.Runtime,
+      // Docker adds it to a container that is privileged or shares the host's processes. SELinux is not in use.
+      SecurityOpt: host.SecurityOpt.filter((option) => option !== "label=disable"),
+      // Here, 0, false and an empty list are choices.
+      MemorySwappiness: host.MemorySwappiness === -1 ? "" : host.MemorySwappiness?.toString(),
+      Init: host.Init?.toString(),
+      MaskedPaths: host.MaskedPaths && (host.MaskedPaths.join() || "none"),
+      ReadonlyPaths: host.ReadonlyPaths && (host.ReadonlyPaths.join() || "none"),
     },
     Mounts: Object.fromEntries(mounts),
     NetworkSettings: { Networks: Object.fromEntries(endpoints) },
@@ -119,7 +143,10 @@ function essenceOf(container: InspectedContainer, { containers, networks }: Host
 export const hostSnapshot = (objects: HostObjects, roots: readonly string[]): Snapshot =>
   Object.fromEntries([
     ...objects.containers.map((one) => [`container ${nameOf(one)}`, fieldsOf(essenceOf(one, objects, roots))]),
-    ...objects.networks.map((one) => [`network ${one.Name}`, fieldsOf(one)]),
+    ...objects.networks.map((one) => [
+      `network ${one.Name}`,
+      fieldsOf({ ...one, EnableIPv4: String(!lacksIpv4(one)) }),
+    ]),
     ...objects.volumes.map((one) => [`volume ${one.Name}`, fieldsOf(one)]),
   ]);
 

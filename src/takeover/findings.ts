@@ -5,6 +5,8 @@ import { checkSettings } from "../engine/containers/lifecycle/create.ts";
 import { verifyOptions } from "../engine/store/volume-options.ts";
 import { checkParent } from "../runtime/cgroups.ts";
 import { hostConfigOf, plannedMounts } from "./host/container-record.ts";
+import { ENDPOINT_MAC_SINCE } from "./host/docker-state.ts";
+import { isPrimaryNetwork } from "./host/fixed-addresses.ts";
 import { hasJsonLog, hasOverlayLayers } from "./host/layers.ts";
 import { namesInSkein, specOf } from "./host/skein-state.ts";
 import type { EngineRoot } from "./host/volumes.ts";
@@ -13,6 +15,7 @@ import {
   type HostEngineInfo,
   type InspectedContainer,
   type Inventory,
+  isStandardRuntime,
   nameOf,
   objectOf,
   serviceOf,
@@ -97,13 +100,32 @@ const mountFeatures = [
 type MountOf = InspectedContainer["HostConfig"]["Mounts"][number];
 
 /** What stands in the way of moving Skein's objects to this Docker. */
-export function returnFindings({ containers }: Inventory, docker: HostEngineInfo): TakeoverFinding[] {
+export function returnFindings({ containers, networks }: Inventory, docker: HostEngineInfo): TakeoverFinding[] {
   const version = docker.ServerVersion;
+  const idOf = (name: string) => networks.find(({ Name }) => Name === name)?.Id;
   const lostLayer = `its writable layer cannot be written to Docker's ${docker.Driver} storage, and is deleted`;
   return containers.flatMap((container) => [
     ...mountFeatures
       .filter(({ since, isUsed }) => Number.parseInt(version, 10) < since && container.HostConfig.Mounts.some(isUsed))
       .map(({ what }) => refuse(objectOf(container), `Docker ${version} lacks ${what}`, "remove the container")),
+    ...Object.entries(Number.parseInt(version, 10) < ENDPOINT_MAC_SINCE ? container.NetworkSettings.Networks : {})
+      .filter(([name, { FixedMacAddress }]) => FixedMacAddress && !isPrimaryNetwork(container, name, idOf(name)))
+      .map(([name]) =>
+        confirm(
+          objectOf(container),
+          `Docker ${version} cannot keep its MAC address on ${name}`,
+          "make that its first network",
+        ),
+      ),
+    ...[container.HostConfig.Runtime]
+      .filter((name) => !isStandardRuntime(name) && !(name in docker.Runtimes))
+      .map((name) =>
+        confirm(
+          objectOf(container),
+          `Docker had no runtime ${name}, and would use its default`,
+          "add it to daemon.json",
+        ),
+      ),
     ...(hasOverlayLayers(docker)
       ? []
       : [confirm(objectOf(container), lostLayer, "copy the files that it needs into a volume")]),

@@ -1,7 +1,7 @@
 /** Decides which of Docker's files are obsolete after a takeover. Whatever is not known to be so stays. */
 import { statSync } from "node:fs";
 import { dirname, join } from "node:path";
-import { dict, str, struct } from "../base/go-json.ts";
+import { bool, str, struct } from "../base/go-json.ts";
 import { namesIn, readFileIfAny, realPath } from "../base/storage/file.ts";
 import { isWithin } from "../kernel/mounts/mount-table.ts";
 import { disposable, holdsNoFile, layerStore, unknownEntries } from "./host/docker-root.ts";
@@ -9,7 +9,7 @@ import { isLink, isThere } from "./host/files.ts";
 import { hasJsonLog, hasOverlayLayers } from "./host/layers.ts";
 import { installedPlugins, movablePlugins, pluginsOf } from "./host/plugins.ts";
 import { extrasIn, isVolume, outdatedIn, straysOf, volumesOf } from "./host/volumes.ts";
-import { type Inventory, KEPT_NAME, TASK_LABEL } from "./inventory.ts";
+import { type Inventory, KEPT_NAME } from "./inventory.ts";
 import type { TakeoverJournal } from "./journal.ts";
 
 export interface FinishPlan {
@@ -17,7 +17,7 @@ export interface FinishPlan {
   readonly kept: readonly { readonly path: string; readonly reason: string }[];
 }
 
-const dockerRecord = struct({ State: struct({ StartedAt: str }), Config: struct({ Labels: dict(str) }) });
+const dockerRecord = struct({ State: struct({ StartedAt: str }), Managed: bool });
 
 /** Why the directory of one of Docker's containers is still needed, and whether its writable layer is. */
 function needOf(dir: string, id: string, { run }: TakeoverJournal): { reason: string; hasLayer: boolean } | undefined {
@@ -27,7 +27,8 @@ function needOf(dir: string, id: string, { run }: TakeoverJournal): { reason: st
   } catch {
     return holdsNoFile(dir) ? undefined : { reason: "it cannot be read", hasLayer: true };
   }
-  if (record.Config.Labels[TASK_LABEL]) return undefined;
+  // Docker's mark of a task.
+  if (record.Managed) return undefined;
   const moved = run.containers.find(({ before }) => before.Id === id)?.stopped;
   if (!moved) return { reason: "this container was not converted", hasLayer: true };
   if (Date.parse(record.State.StartedAt) > Date.parse(moved.State.StartedAt))

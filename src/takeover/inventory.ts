@@ -4,6 +4,7 @@ import { anything, bool, type Decoded, dict, int, list, optional, str, struct } 
 import { splitReference } from "../base/image-reference.ts";
 import { containerConfig, endpointSettings, hostConfig, networkCreate } from "../engine/request-schemas.ts";
 import type { EngineClient } from "./engines/client.ts";
+import { withFixedAddresses } from "./host/fixed-addresses.ts";
 
 export const engineInfo = struct({
   ServerVersion: str,
@@ -21,7 +22,11 @@ export type HostEngineInfo = Decoded<typeof engineInfo>;
 export const usesContainerdStore = ({ DriverStatus }: HostEngineInfo): boolean =>
   DriverStatus.some(([, value]) => value === "io.containerd.snapshotter.v1");
 
-const address = struct({ IPAddress: str });
+const address = struct({
+  IPAddress: str,
+  /** Not in the API: see `withFixedAddresses`. */
+  FixedMacAddress: optional(str),
+});
 export const inspectedContainer = struct({
   Id: str,
   Name: str,
@@ -48,7 +53,10 @@ export const inspectedContainer = struct({
     Networks: dict((value, path) => ({ ...endpointSettings(value, path), ...address(value, path) })),
   }),
 });
-export type InspectedContainer = Decoded<typeof inspectedContainer>;
+export type InspectedContainer = Decoded<typeof inspectedContainer> & {
+  /** The swarm has created it. Labels do not tell, because an image that was committed from a task has them too. */
+  readonly isTask?: true;
+};
 
 const identity = struct({ Id: str, Created: str });
 export const inspectedNetwork = (value: unknown, path: string) => ({
@@ -105,6 +113,12 @@ export const nameOf = ({ Name }: { readonly Name: string }): string => Name.repl
 export const isSameJson = (a: unknown, b: unknown): boolean =>
   isDeepStrictEqual(structuredClone(a), structuredClone(b));
 export const isGenerated = (volume: string): boolean => /^[0-9a-f]{64}$/.test(volume);
+/** These can take each other's place. */
+export const isStandardRuntime = (name: string): boolean =>
+  ["", "runc", "crun", "io.containerd.runc.v2"].includes(name);
+/** Docker before release 28 lacks the field. A network with `ConfigFrom` makes no choice of its own. */
+export const lacksIpv4 = ({ EnableIPv4, ConfigFrom }: InspectedNetwork): boolean =>
+  EnableIPv4 === false && !ConfigFrom?.Network;
 
 export const inspect = (client: EngineClient, ref: string): Promise<InspectedContainer | undefined> =>
   client.find(`/containers/${ref}/json`, inspectedContainer);
@@ -113,7 +127,6 @@ const listedContainer = struct({
   Id: str,
   Names: list(str),
   State: str,
-  Labels: dict(str),
   Mounts: list(struct({ Type: str, Name: str })),
 });
 
@@ -122,21 +135,28 @@ export async function takeInventory(client: EngineClient): Promise<Inventory> {
   const tasks: InspectedContainer[] = [];
   const others: OtherContainer[] = [];
   const listed = await client.get("/containers/json?all=1", list(listedContainer));
-  for (const { Id, Names, State, Labels, Mounts } of listed) {
-    const isTask = Boolean(Labels[TASK_LABEL]);
+  // Listed second, so that a task that starts in between is not taken for a standalone container.
+  const filters = encodeURIComponent(JSON.stringify({ "is-task": { true: true } }));
+  const ofTasks = await client.get(`/containers/json?all=1&filters=${filters}`, list(listedContainer));
+  const taskIds = new Set(ofTasks.map(({ Id }) => Id));
+  const info = await client.get("/info", engineInfo);
+  for (const { Id, Names, State, Mounts } of listed) {
+    const isTask = taskIds.has(Id);
     const isGone = State === "removing" || State === "dead";
     const volumes = Mounts.flatMap(({ Type, Name }) => (Type === "volume" ? Name : []));
     if (isTask || isGone) others.push({ id: Id, name: nameOf({ Name: Names[0] ?? Id }), isTask, volumes });
     if (isGone || (isTask && State !== "running")) continue;
     const container = await inspect(client, Id);
-    if (container && !nameOf(container).startsWith(TEMPORARY_PREFIX)) (isTask ? tasks : containers).push(container);
+    if (!container || nameOf(container).startsWith(TEMPORARY_PREFIX)) continue;
+    if (isTask) tasks.push({ ...container, isTask });
+    else containers.push(withFixedAddresses(container, info.DockerRootDir));
   }
   const { Volumes, Warnings } = await client.get(
     "/volumes",
     struct({ Volumes: list(inspectedVolume), Warnings: list(str) }),
   );
   return inOrder({
-    info: await client.get("/info", engineInfo),
+    info,
     containers,
     tasks,
     others,
@@ -157,8 +177,8 @@ export const inOrder = (all: Inventory): Inventory => ({
   volumes: all.volumes.filter(({ Name }) => Name !== KEPT_NAME),
 });
 
-export const serviceOf = ({ Config }: InspectedContainer): string =>
-  Config.Labels["com.docker.swarm.service.name"] ?? "";
+export const serviceOf = ({ Config, isTask }: InspectedContainer): string =>
+  (isTask && Config.Labels["com.docker.swarm.service.name"]) || "";
 
 /** What findings call a container. */
 export const objectOf = (container: InspectedContainer): string =>

@@ -5,6 +5,7 @@ import { int, struct } from "../base/go-json.ts";
 import { missingFeature } from "../kernel/feature.ts";
 import { layerSize } from "../runtime/layer-size.ts";
 import { accountForDocker, accountForObjects, accountForSkein, bindsOf } from "./accounting.ts";
+import { abandonedTasks } from "./abandoned-tasks.ts";
 import { copyRemedy, dataRootFindings } from "./data-root.ts";
 import type { EngineClient } from "./engines/client.ts";
 import type { EngineControl } from "./engines/control.ts";
@@ -179,6 +180,7 @@ export async function checkTakeover(
     ...(await rehearseDevices(inventory, settings.config)),
     ...rehearseServiceMounts(inventory, services),
     ...(await rehearseImages(client, inventory, services)),
+    ...(await abandonedTasks(client, inventory)),
     ...(await encryptionFindings(client, inventory)),
   ];
   if (engines.skein.isRunning()) findings.push(refuse("skeind", "it is running", "stop it with its containers"));
@@ -226,6 +228,7 @@ export async function checkReturn(
   const findings = [
     ...stateFindings(inventory),
     ...returnFindings(inventory, journal.run.info),
+    ...(fromDisk ? [] : await abandonedTasks(client, inventory)),
     ...accountForSkein(engines.skein, docker.root, inventory, mounts),
     ...(skein.isUnit ? dependentFindings(readDependents("Skein"), "Docker") : []),
   ];

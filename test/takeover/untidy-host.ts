@@ -8,6 +8,7 @@ import { random } from "../support/random.ts";
 import { eventually } from "../support/wait.ts";
 
 const BASE = "busybox:latest";
+const FIXED_MAC = "02:aa:00:00:00:";
 const SERVICE = ["--detach", "--no-resolve-image"];
 
 export class UntidyHost {
@@ -42,6 +43,7 @@ export class UntidyHost {
   #name = (prefix: string): string => `${prefix}${++this.#count}`;
   #container = (): string => this.#pick(this.#containers) ?? "none";
   #network = (): string => this.#pick(this.#networks) ?? "bridge";
+  #mac = (): string => `${FIXED_MAC}${(++this.#count % 256).toString(16).padStart(2, "0")}`;
   #path = (...names: string[]): string => join(this.#lab.host("host").stateDir, ...names);
 
   #directory(): string {
@@ -72,9 +74,11 @@ export class UntidyHost {
     () => ["--health-cmd", "true", "--health-interval", "5s", "--log-opt", "max-size=1m"],
     () => ["--device", "/dev/null:/dev/sink", "--security-opt", "no-new-privileges"],
     () => ["--rm"],
+    () => ["--mac-address", this.#mac()],
+    () => ["--security-opt", "systempaths=unconfined", "--stop-timeout", "0", "--init=false"],
   ];
 
-  async #run(): Promise<void> {
+  async #run(image = this.#pick(this.#images)): Promise<void> {
     const name = this.#name("c");
     const options = [...new Set(Array.from({ length: this.#below(5) }, () => this.#pick(this.#options)))];
     const write = `for dir in /data/* /etc; do [ -e $dir/${name} ] || echo ${name} >$dir/${name}; done`;
@@ -86,7 +90,7 @@ export class UntidyHost {
     const given = options.flatMap((option) => option()).filter((word) => word !== "--rm" || verb.length > 1);
     // A container that keeps exiting has no state to compare.
     const args = given.filter((word, at) => verb.length > 1 || ![word, given[at - 1]].includes("--restart"));
-    await this.#do(...verb, "--name", name, ...args, this.#pick(this.#images), "sh", "-c", script);
+    await this.#do(...verb, "--name", name, ...args, image, "sh", "-c", script);
     this.#containers.push(name);
   }
 
@@ -118,9 +122,27 @@ export class UntidyHost {
     );
   }
 
+  /** The image has the task's labels, and so has the container. */
+  async #runCommittedTask(): Promise<void> {
+    await this.#createService();
+    await this.settled();
+    const [task] = (await this.docker("ps", "-q", "-f", "is-task=true")).stdout.split("\n");
+    const tag = `${this.#name("snapshot")}:latest`;
+    if (task && (await this.#do("commit", task, tag))) await this.#run(tag);
+  }
+
+  async #runWithSecondMac(): Promise<void> {
+    const [name, first, second] = [this.#name("c"), this.#name("n"), this.#name("n")];
+    for (const network of [first, second]) await this.#add(this.#networks, network, "network", "create", network);
+    const networks = ["--network", first, "--network", `name=${second},mac-address=${this.#mac()}`];
+    await this.#add(this.#containers, name, "run", "-d", "--name", name, ...networks, BASE, "sh", "-c", IDLE);
+  }
+
   readonly #operations: (() => Promise<unknown>)[] = [
     ...Array.from({ length: 7 }, () => () => this.#run()),
     () => this.#do(this.#pick(["stop", "pause", "restart", "start"]), this.#container()),
+    () => this.#runCommittedTask(),
+    () => this.#runWithSecondMac(),
     () => this.#do("rm", "-f", this.#container()),
     () => this.#do("update", "--memory", "96m", "--memory-swap", "128m", this.#container()),
     () => {
@@ -208,7 +230,14 @@ export class UntidyHost {
         .map((line) => line.split(" "))) {
         if ((await this.docker("image", "inspect", image)).code !== 0) continue;
         const update = await this.docker("service", "inspect", "-f", "{{with .UpdateStatus}}{{.State}}{{end}}", name);
-        const running = await this.docker("ps", "-q", "-f", `label=com.docker.swarm.service.name=${name}`);
+        const running = await this.docker(
+          "ps",
+          "-q",
+          "-f",
+          "is-task=true",
+          "-f",
+          `label=com.docker.swarm.service.name=${name}`,
+        );
         const count = running.stdout.split("\n").filter(Boolean).length;
         if (replicas !== `${count}/${count}` || update.stdout === "updating")
           assert.fail(
@@ -233,6 +262,12 @@ export class UntidyHost {
     const names = await lines("ps", "-a", "--format", "{{.Names}}");
     for (const name of names.filter((one) => !one.includes("."))) {
       seen[name] = (await this.docker("inspect", "-f", format, name)).stdout.replace(/^(\w+ \w+) {2}/, "$1 no ");
+      const { stdout: macs } = await this.docker("exec", name, "sh", "-c", "cat /sys/class/net/*/address");
+      seen[`${name} MAC`] = macs
+        .split("\n")
+        .filter((mac) => mac.startsWith(FIXED_MAC))
+        .sort()
+        .join();
       for (const dir of ["/data", "/etc"]) {
         // The names of the files that containers have written are in the headers of the archive.
         const archive = (await this.docker("cp", `${name}:${dir}`, "-")).stdout;

@@ -18,7 +18,7 @@ async function isTrue(host: UntidyHost, { object, problem }: Finding): Promise<b
   const name = object.split(" ")[1] ?? "";
   const shown = async (...args: string[]) => (await host.docker(...args)).stdout;
   const tasks = async (format: string) => {
-    const ids = await shown("ps", "-q", "-f", `label=com.docker.swarm.service.name=${name}`);
+    const ids = await shown("ps", "-q", "-f", "is-task=true", "-f", `label=com.docker.swarm.service.name=${name}`);
     return (await shown("inspect", "-f", format, ...ids.split("\n"))).split("\n");
   };
   const imageOf = (service: string) =>
@@ -29,6 +29,11 @@ async function isTrue(host: UntidyHost, { object, problem }: Finding): Promise<b
     await host.docker("unpause", name);
     return (await host.docker("restart", name)).code !== 0;
   }
+  if (problem.includes("cannot keep its MAC address"))
+    return (
+      problem.includes("Docker 20.") &&
+      host.history.some((line) => RegExp(`name=${problem.split(" ").at(-1)},mac`).test(line))
+    );
   if (problem.includes("anonymous volume"))
     return (await tasks("{{range .Mounts}}{{len .Name}} {{end}}")).join().includes("64");
   if (problem.includes("is not on this host"))

@@ -18,12 +18,15 @@ import {
 import type { MovedContainer } from "../journal.ts";
 import type { TakeoverOutput } from "../output.ts";
 import { flush, mountOf, replaceTree } from "./files.ts";
+import { isPrimaryNetwork, withFixedAddresses } from "./fixed-addresses.ts";
 import { copyLogs, dockerLayers, hasJsonLog } from "./layers.ts";
 import { requestOf } from "./skein-state.ts";
 import { dependenciesOf, endpointsOf, inStartOrder, noRestart, referredTo } from "./workloads.ts";
 
 /** Appended to the name of a container of Docker's that was removed under Skein. */
 const RETIRED_SUFFIX = ".before-skein";
+/** The first Docker release in which each of a container's networks can have a fixed MAC address. */
+export const ENDPOINT_MAC_SINCE = 25;
 
 /** Docker's networks that Skein no longer has are removed, because new ones may need their names and subnets. */
 export async function syncNetworks({ client }: EngineControl, desired: readonly InspectedNetwork[]): Promise<void> {
@@ -133,11 +136,13 @@ async function create(sync: ContainerSync, one: MovedContainer): Promise<Inspect
     const imageId = sync.imageIdOf(Image);
     const named = await client.find(`/images/${Config.Image}/json`, listedImage);
     const HostConfig = hostConfigFor(sync, one.stopped);
-    // Docker before release 25 accepts one endpoint here.
-    const primary = endpointsOf(one).filter(([network]) => network === HostConfig.NetworkMode);
+    // Docker before release 25 accepts one endpoint here, and its MAC address only in the configuration.
+    const primary = endpointsOf(one).filter(([network]) => isPrimaryNetwork({ ...one.stopped, HostConfig }, network));
+    const isOlder = Number.parseInt(sync.info.ServerVersion, 10) < ENDPOINT_MAC_SINCE;
     const sharesNetwork = HostConfig.NetworkMode.startsWith("container:");
     const request = {
       ...Config,
+      MacAddress: isOlder ? primary[0]?.[1].MacAddress : undefined,
       ...(sharesNetwork && { Hostname: "", ExposedPorts: {} }),
       ...(HostConfig.UTSMode === "host" && { Hostname: "" }),
       Image: named?.Id === imageId ? Config.Image : imageId,
@@ -186,7 +191,10 @@ function hostConfigFor(
     VolumesFrom: [],
     Binds: [
       ...Binds,
-      ...implied.map((one) => `${one.Name || pathOf(one.Source)}:${one.Destination}${one.RW ? "" : ":ro"}`),
+      ...implied.map(({ Name, Source, Destination, RW, Propagation }) => {
+        const modes = [RW ? "" : "ro", Name || Propagation === "rprivate" ? "" : Propagation].filter(Boolean);
+        return [Name || pathOf(Source), Destination, modes.join()].filter(Boolean).join(":");
+      }),
     ],
     Mounts: host.Mounts.map((one) =>
       one.Type === "volume" ? { ...one, Source: one.Source || volumeAt(one.Target) } : one,
@@ -195,7 +203,7 @@ function hostConfigFor(
 }
 
 /** Applies what can change in a container's life: its limits and its networks. */
-async function update({ docker: { client } }: ContainerSync, one: MovedContainer, actual: InspectedContainer) {
+async function update({ docker: { client, root } }: ContainerSync, one: MovedContainer, actual: InspectedContainer) {
   const { HostConfig } = one.stopped;
   // The engines show an unset limit as null, 0 or -1.
   const limits = (Object.keys(resources) as (keyof HostConfig)[]).filter(
@@ -206,10 +214,17 @@ async function update({ docker: { client } }: ContainerSync, one: MovedContainer
     await client.call("POST", `/containers/${actual.Id}/update`, changed);
   }
   const desired = new Map(endpointsOf(one));
-  const connected = new Map(endpointsOf({ ...one, stopped: actual }));
+  const connected = new Map(endpointsOf({ ...one, stopped: withFixedAddresses(actual, root) }));
   const path = (network: string, verb: string) => `/networks/${encodeURIComponent(network)}/${verb}`;
   const essence = (settings: EndpointSettings | undefined) =>
-    settings && [settings.IPAMConfig?.IPv4Address ?? "", settings.IPAMConfig?.IPv6Address ?? "", ...settings.Aliases];
+    settings && [
+      settings.IPAMConfig?.IPv4Address ?? "",
+      settings.IPAMConfig?.IPv6Address ?? "",
+      settings.MacAddress,
+      settings.DriverOpts,
+      settings.GwPriority,
+      ...settings.Aliases,
+    ];
   const isCurrent = (network: string) => isSameJson(essence(desired.get(network)), essence(connected.get(network)));
   for (const network of connected.keys()) {
     if (!isCurrent(network))

@@ -104,7 +104,7 @@ export const specOf = (network: InspectedNetwork) => {
 /** The request that creates the network. Inspecting one also shows what it inherits, which a request must not repeat. */
 export function requestOf({ Id: _id, Created: _created, ...network }: InspectedNetwork) {
   const request = { ...network, Scope: "", CheckDuplicate: true };
-  if (network.ConfigOnly) return { ...request, Driver: "", EnableIPv4: undefined };
+  if (network.ConfigOnly) return { ...request, Driver: "" };
   if (!network.ConfigFrom?.Network) return request;
   return { ...request, IPAM: undefined, Options: {}, Labels: {}, EnableIPv4: undefined, EnableIPv6: undefined };
 }

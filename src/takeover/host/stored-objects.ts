@@ -36,6 +36,7 @@ import {
 } from "../inventory.ts";
 import type { Conversion } from "../journal.ts";
 import { isEmpty } from "./files.ts";
+import { withFixedAddresses } from "./fixed-addresses.ts";
 import { skeinLayers } from "./layers.ts";
 import { installedPlugins } from "./plugins.ts";
 import { withRuntime } from "./skein-state.ts";
@@ -94,7 +95,7 @@ function documentOf(record: ContainerRecord): InspectedContainer {
     Mounts: record.mounts.filter(({ type, fromMounts }) => type !== "tmpfs" || fromMounts).map(mountDocument),
     NetworkSettings: { Networks: Object.fromEntries(networks) },
   };
-  return inspectedContainer(document, "");
+  return { ...inspectedContainer(document, ""), ...(record.task && { isTask: true }) };
 }
 
 export function storedInventory(dataRoot: string): Inventory {
@@ -108,7 +109,7 @@ export function storedInventory(dataRoot: string): Inventory {
     .flatMap((name) => readVolume(join(dataRoot, "volumes", name), name) ?? []);
   return inOrder({
     info: engineInfo({ ServerVersion: VERSION, DockerRootDir: dataRoot, Driver: "overlay2", Swarm }, ""),
-    containers: records.filter(isMoved).map(documentOf),
+    containers: records.filter(isMoved).map((record) => withFixedAddresses(documentOf(record), dataRoot)),
     tasks: records.filter(({ task, state }) => task && state.status === "running").map(documentOf),
     others: records
       .filter((record) => !isMoved(record))

@@ -19,6 +19,7 @@ import {
 import type { Conversion, MovedContainer } from "../journal.ts";
 import type { TakeoverOutput } from "../output.ts";
 import { canLink, copyTree, keptDir } from "./files.ts";
+import { withFixedAddresses } from "./fixed-addresses.ts";
 import { copyLogs, type LayerLocator } from "./layers.ts";
 import { type EngineRoot, isVolume } from "./volumes.ts";
 
@@ -51,7 +52,7 @@ export async function stopWorkloads(
     if (HostConfig.AutoRemove && State.Running) await preserve(client, one, keptDir(engine, conversion.stamp));
   }
   save();
-  const results = await Promise.allSettled(current.map((one) => stop(client, one)));
+  const results = await Promise.allSettled(current.map((one) => stop(engine, one)));
   for (const result of results) if (result.status === "rejected") throw result.reason;
   await releaseVolumes(client, conversion);
   // Tasks may have created volumes meanwhile.
@@ -94,13 +95,13 @@ export async function releaseVolumes(client: EngineClient, { containers }: Conve
   }
 }
 
-async function stop(client: EngineClient, one: MovedContainer): Promise<void> {
+async function stop({ client, root }: EngineControl, one: MovedContainer): Promise<void> {
   const { Id, State } = one.stopped;
   if (hasPolicy(one.stopped)) await client.call("POST", `/containers/${Id}/update`, { RestartPolicy: noRestart });
   if (State.Paused) await client.call("POST", `/containers/${Id}/unpause`);
   await client.call("POST", `/containers/${Id}/stop`).catch(ignoreMissing);
   if (one.vanished) await waitUntil(REMOVAL_TIMEOUT_MS, async () => !(await inspect(client, Id)));
-  else one.stopped = (await inspect(client, Id)) ?? one.stopped;
+  else one.stopped = withFixedAddresses((await inspect(client, Id)) ?? one.stopped, root);
 }
 
 /** The containers that must be running before this one, by name or id. */
@@ -170,11 +171,13 @@ export async function startWorkloads(
 
 /** A container's endpoints without what the engine assigned to them while it ran. */
 export function endpointsOf({ stopped, vanished }: MovedContainer) {
-  const { NetworkSettings, Config, Id } = stopped;
-  return Object.entries(NetworkSettings.Networks).map(([name, { IPAddress: _, ...settings }]) => {
+  const { NetworkSettings, Id } = stopped;
+  return Object.entries(NetworkSettings.Networks).map(([name, { IPAddress: _, FixedMacAddress, ...settings }]) => {
     // Docker before release 25 lists the short id as an alias.
     const Aliases = settings.Aliases.filter((alias) => alias !== Id.slice(0, 12));
-    const isAssigned = vanished && settings.MacAddress !== Config.MacAddress;
-    return [name, { ...settings, Aliases, MacAddress: isAssigned ? "" : settings.MacAddress }] as const;
+    return [
+      name,
+      { ...settings, Aliases, MacAddress: FixedMacAddress ?? (vanished ? "" : settings.MacAddress) },
+    ] as const;
   });
 }

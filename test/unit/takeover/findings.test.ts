@@ -83,7 +83,10 @@ test("a task's files in an anonymous volume, and paths into Skein's volumes on t
       Mounts: [{ Type: "volume", Name }],
     });
   const tasks = [task("db", full), task("cache", empty)];
-  assert.deepEqual(verdicts(accountForObjects(docker, skein, inventoryOf({ tasks }))), ["confirm service db"]);
+  assert.deepEqual(
+    verdicts(accountForObjects(docker, skein, inventoryOf({ tasks: tasks.map((one) => ({ ...one, isTask: true })) }))),
+    ["confirm service db"],
+  );
   const path = join(skein.root, "volumes/db/_data");
   const inventory = inventoryOf({ volumes: [volume("inner", { Options: { type: "none", device: path } })] });
   const mounts = [{ object: "container backup", source: path, isWritable: false }];
@@ -185,8 +188,8 @@ test("finish removes only what is known to be obsolete", (t) => {
     t,
     `mkdir -p image/overlay2 overlay2 buildkit tmp/bound backups containers/id-web containers/task volumes/new/_data
      touch image/overlay2/repositories.json backups/a volumes/metadata.db
-     echo '{}' >containers/id-web/config.v2.json
-     echo '{"Config":{"Labels":{"com.docker.swarm.task.id":"t"}}}' >containers/task/config.v2.json
+     echo '{"Config":{"Labels":{"com.docker.swarm.task.id":"t"}}}' >containers/id-web/config.v2.json
+     echo '{"Managed":true}' >containers/task/config.v2.json
      mkdir -p skein-takeover/1/swarm; cd skein-takeover/1; mkdir -p volumes/db/_data.copied volumes/mysql
      touch volumes/db/opts.json volumes/mysql/rows`,
   );
