@@ -139,6 +139,8 @@ async function create(sync: ContainerSync, one: MovedContainer): Promise<Inspect
     // Docker before release 25 accepts one endpoint here, and its MAC address only in the configuration.
     const primary = endpointsOf(one).filter(([network]) => isPrimaryNetwork({ ...one.stopped, HostConfig }, network));
     const isOlder = Number.parseInt(sync.info.ServerVersion, 10) < ENDPOINT_MAC_SINCE;
+    // Docker 28 ignores the MAC address when it connects a stopped container.
+    const withMac = isOlder ? [] : endpointsOf(one).filter(([, { MacAddress }]) => MacAddress);
     const sharesNetwork = HostConfig.NetworkMode.startsWith("container:");
     const request = {
       ...Config,
@@ -149,7 +151,7 @@ async function create(sync: ContainerSync, one: MovedContainer): Promise<Inspect
       // Without this, Docker would use the image's.
       Entrypoint: Config.Entrypoint?.length ? Config.Entrypoint : [""],
       HostConfig,
-      NetworkingConfig: { EndpointsConfig: Object.fromEntries(primary) },
+      NetworkingConfig: { EndpointsConfig: Object.fromEntries([...primary, ...withMac]) },
     };
     await client.call("POST", `/containers/create?name=${name}`, request);
   }
