@@ -42,9 +42,10 @@ for (const archive of readdirSync(FIXTURES).filter((name) => name.endsWith(".tar
   });
 }
 
-test("the journal of a takeover on a systemd host, with its dependent units", (t) => {
-  const root = mkdtempSync(join(tmpdir(), "optional-files-"));
-  t.after(() => removeTree(root));
-  cpSync(join(FIXTURES, "journal-with-units.json"), journalPath(root));
-  assert.partialDeepStrictEqual(readJournal(root), JSON.parse(readFileSync(journalPath(root), "utf8")));
-});
+for (const part of ["units", "addresses"])
+  test(`the journal of a takeover with its ${part}`, (t) => {
+    const root = mkdtempSync(join(tmpdir(), "optional-files-"));
+    t.after(() => removeTree(root));
+    cpSync(join(FIXTURES, `journal-with-${part}.json`), journalPath(root));
+    assert.partialDeepStrictEqual(readJournal(root), JSON.parse(readFileSync(journalPath(root), "utf8")));
+  });
