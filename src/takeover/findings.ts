@@ -16,6 +16,7 @@ import {
   type InspectedContainer,
   type Inventory,
   isStandardRuntime,
+  lacksIpv4,
   nameOf,
   objectOf,
   serviceOf,
@@ -97,6 +98,7 @@ const mountFeatures = [
   { since: 26, what: "a volume subpath", isUsed: (one: MountOf) => Boolean(one.VolumeOptions?.Subpath) },
   { since: 28, what: "an image mount", isUsed: (one: MountOf) => one.Type === "image" },
 ];
+const IPV6_ONLY_SINCE = 28;
 type MountOf = InspectedContainer["HostConfig"]["Mounts"][number];
 
 /** What stands in the way of moving Skein's objects to this Docker. */
@@ -104,7 +106,7 @@ export function returnFindings({ containers, networks }: Inventory, docker: Host
   const version = docker.ServerVersion;
   const idOf = (name: string) => networks.find(({ Name }) => Name === name)?.Id;
   const lostLayer = `its writable layer cannot be written to Docker's ${docker.Driver} storage, and is deleted`;
-  return containers.flatMap((container) => [
+  const ofContainers = containers.flatMap((container) => [
     ...mountFeatures
       .filter(({ since, isUsed }) => Number.parseInt(version, 10) < since && container.HostConfig.Mounts.some(isUsed))
       .map(({ what }) => refuse(objectOf(container), `Docker ${version} lacks ${what}`, "remove the container")),
@@ -130,6 +132,10 @@ export function returnFindings({ containers, networks }: Inventory, docker: Host
       ? []
       : [confirm(objectOf(container), lostLayer, "copy the files that it needs into a volume")]),
   ]);
+  const ofNetworks = (Number.parseInt(version, 10) < IPV6_ONLY_SINCE ? networks.filter(lacksIpv4) : []).map(
+    ({ Name }) => confirm(`network ${Name}`, `Docker ${version} would give it IPv4 addresses too`, "remove it"),
+  );
+  return [...ofContainers, ...ofNetworks];
 }
 
 /** What applies in both directions. */

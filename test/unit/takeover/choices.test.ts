@@ -111,17 +111,21 @@ test("the comparison reports each lost choice, and nothing that an engine assign
   }
 });
 
-test("the way back needs consent for a MAC address or a runtime that Docker cannot keep", () => {
+test("the way back needs consent for a MAC address, a runtime or a network that Docker cannot keep", () => {
   const fixed = { FixedMacAddress: "a" };
   const containers = [
     container({ HostConfig: { NetworkMode: "one", Runtime: "runsc" }, ...on({ one: fixed, two: fixed }) }),
   ];
+  const networks = [inspectedNetwork({ EnableIPv4: false }, "")];
   const problems = (ServerVersion: string, Runtimes: object) => {
     const info = engineInfo({ ServerVersion, Runtimes, Driver: "overlay2" }, "");
-    return returnFindings({ info, containers, tasks: [], others: [], networks: [], volumes: [] }, info).map(
+    return returnFindings({ info, containers, tasks: [], others: [], networks, volumes: [] }, info).map(
       ({ problem }) => problem,
     );
   };
-  assert.match(problems("20.10.24", {}).join("\n"), /^.*MAC address on two\n.*no runtime runsc.*$/);
+  assert.match(
+    problems("20.10.24", {}).join("\n"),
+    /^.*MAC address on two\n.*no runtime runsc.*\n.*IPv4 addresses too$/,
+  );
   assert.deepEqual(problems("28.5.2", { runsc: {} }), []);
 });
