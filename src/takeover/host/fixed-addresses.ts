@@ -6,7 +6,13 @@ import { join } from "node:path";
 import { invalid, messageOf } from "../../base/errors.ts";
 import { bool, type Decoder, dict, str, struct } from "../../base/go-json.ts";
 import { readFileIfAny } from "../../base/storage/file.ts";
-import type { InspectedContainer } from "../inventory.ts";
+import type { EndpointSettings, HostConfig } from "../../engine/request-schemas.ts";
+
+interface Networked {
+  readonly Id: string;
+  readonly HostConfig: HostConfig;
+  readonly NetworkSettings: { readonly Networks: Readonly<Record<string, EndpointSettings>> };
+}
 
 const withMac = struct({ MacAddress: str });
 const dockerRecord = struct({
@@ -39,11 +45,11 @@ function readRecord(dir: string): ReturnType<typeof dockerRecord> | undefined {
 }
 
 /** Whether the container's network mode names this network. */
-export const isPrimaryNetwork = ({ HostConfig: { NetworkMode } }: InspectedContainer, name: string, id = ""): boolean =>
+export const isPrimaryNetwork = ({ HostConfig: { NetworkMode } }: Networked, name: string, id = ""): boolean =>
   name === NetworkMode.replace(/^(default)?$/, "bridge") || (NetworkMode !== "" && id.startsWith(NetworkMode));
 
 /** Sets `FixedMacAddress`, and drops an `IPAMConfig` that the swarm has filled in. `root` is the engine's data root. */
-export function withFixedAddresses(container: InspectedContainer, root: string): InspectedContainer {
+export function withFixedAddresses<T extends Networked>(container: T, root: string): T {
   const record = readRecord(join(root, "containers", container.Id));
   if (!record) return container;
   const endpoints = Object.entries(container.NetworkSettings.Networks).map(([name, shown]) => {
