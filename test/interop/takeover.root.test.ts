@@ -30,6 +30,8 @@ before(async () => {
   const options = `--no-resolve-image --constraint node.role==worker --secret password ${soonStable.join(" ")}`;
   const tmpfs = "--mount type=tmpfs,dst=/cache,tmpfs-size=1m";
   await manager.docker(`service create --name app ${options} ${tmpfs} ${BOX}`, IDLE);
+  // The label that an image has if it was committed from a task.
+  await manager.docker(`create --name committed --label com.docker.swarm.task.id=gone ${BOX}`, IDLE);
   original = await swarmState();
 });
 after(() => lab?.[Symbol.asyncDispose]());

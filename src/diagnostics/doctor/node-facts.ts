@@ -88,7 +88,7 @@ function listenersOf({ network, registry }: EngineContext): NodeFacts["listeners
       const isTarget = ({ port }: { port: number }) => Number(unserved.some(({ target }) => target === port));
       return {
         container: record.name.replace(/^\//, ""),
-        ...(id && name && { service: { id, name } }),
+        ...(record.task && id && name && { service: { id, name } }),
         protocol,
         isPartial: served.has(sandbox),
         unserved: unserved.slice(0, MAX_LISTED),

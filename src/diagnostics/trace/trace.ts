@@ -37,7 +37,7 @@ export async function createTracer(ctx: EngineContext): Promise<Tracer> {
   const agent = await localAgent(ctx);
   const localTask = (name: string) =>
     ctx.registry.all().find(({ record }) => {
-      const task = record.config.Labels["com.docker.swarm.task.name"];
+      const task = record.task && record.config.Labels["com.docker.swarm.task.name"];
       return record.state.status === "running" && task?.startsWith(`${name.replace(/\.any$/, "")}.`);
     })?.id;
   const scopeOf = (swarm: ControlApi | undefined, signal: AbortSignal): Scope => ({

@@ -3,7 +3,7 @@ import { invalid, notFound } from "../../base/errors.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 import type { EngineContext } from "../../engine/context.ts";
 import { blockedPathsByNode } from "../health/blocked-paths.ts";
-import { TASK_LABEL } from "../../engine/swarm/container.ts";
+import { taskIdOf } from "../../engine/swarm/container.ts";
 import { parseRfc3339 } from "../../engine/time.ts";
 import { type TaskIndex, type ControlChange, isTask } from "./task-index.ts";
 import { placementSource } from "./placement.ts";
@@ -145,7 +145,7 @@ function containers({ registry }: EngineContext): RowSource {
         exitCode: state.exitCode,
         // Docker represents "never" as the year 1.
         since: Math.floor(Math.max(parseRfc3339(time) ?? 0, parseRfc3339(record.created) ?? 0)),
-        task: config.Labels[TASK_LABEL] ?? "",
+        task: taskIdOf(record),
         networks: Object.keys(record.networks),
       };
     },

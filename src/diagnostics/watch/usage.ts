@@ -1,7 +1,7 @@
 import { readFile } from "node:fs/promises";
 import type { EngineContext } from "../../engine/context.ts";
 import { netCounters } from "../../engine/containers/stats.ts";
-import { TASK_LABEL } from "../../engine/swarm/container.ts";
+import { taskIdOf } from "../../engine/swarm/container.ts";
 import type { RowSource } from "./row-source.ts";
 import type { UsageRow } from "./types.ts";
 import { readText } from "../../base/storage/file.ts";
@@ -100,7 +100,7 @@ export function usageSource(ctx: EngineContext, withContainers: boolean): RowSou
       const sampled = [...now].flatMap(([id, reading]): UsageRow[] => {
         const former = before.get(id);
         if (!former) return [];
-        const task = ctx.registry.byId(id)?.record.config.Labels[TASK_LABEL] ?? "";
+        const task = taskIdOf(ctx.registry.byId(id)?.record);
         return [{ id, task, ...usageBetween(former, reading), memory: reading.memory, limit: reading.limit }];
       });
       const own = sampled.filter(({ id }) => id !== HOST);

@@ -23,6 +23,7 @@ import {
   type MountSpec,
   mountSpec,
 } from "../request-schemas.ts";
+import type { ContainerRecord } from "../store/container-record.ts";
 import type { ContainerCreate, TaskExtras } from "../types.ts";
 import { optionsOf, predefinedNetwork, protocolName } from "./attachments.ts";
 
@@ -31,6 +32,10 @@ export const TASK_LABEL = `${LABEL}.task.id`;
 export const NODE_LABEL = `${LABEL}.node.id`;
 export const SERVICE_ID_LABEL = `${LABEL}.service.id`;
 export const SERVICE_NAME_LABEL = `${LABEL}.service.name`;
+
+/** "" for a standalone container, which has a task's labels too if its image was committed from one. */
+export const taskIdOf = (record: ContainerRecord | undefined): string =>
+  (record?.task && record.config.Labels[TASK_LABEL]) ?? "";
 
 const nanoseconds = (duration: Duration | undefined): number =>
   duration ? Number(duration.seconds) * 1e9 + duration.nanos : 0;

@@ -190,12 +190,12 @@ export class HostExecutor implements Executor {
   }
 
   /**
-   * Removes, by label, the task containers that the agent failed to remove or does not know. Volumes are kept, because
+   * Removes the task containers that the agent failed to remove or does not know. Volumes are kept, because
    * the node may only have lost its state.
    */
   async keepOnly(taskIds: ReadonlySet<string>): Promise<void> {
     const { engine, log } = this.#options;
-    const filters = new Map([["label", [TASK_LABEL]]]);
+    const filters = new Map([["is-task", ["true"]]]);
     for (const { Id: id, Labels: labels } of await engine.containers.list({ all: true, size: false, filters })) {
       const task = (labels as Record<string, string> | undefined)?.[TASK_LABEL] ?? "";
       if (typeof id !== "string" || taskIds.has(task)) continue;

@@ -2,7 +2,6 @@
 import { messageOf } from "../../../base/errors.ts";
 import type { Image } from "../../../runtime/types.ts";
 import type { Engine } from "../../types.ts";
-import { TASK_LABEL } from "../container.ts";
 import { askUses } from "./managers.ts";
 import type { ImageHost } from "./types.ts";
 
@@ -23,7 +22,7 @@ export async function collectImages(
   if (unneeded.size === 0) return;
   // The task history would otherwise retain the last few versions of every service.
   const filters = new Map([
-    ["label", [TASK_LABEL]],
+    ["is-task", ["true"]],
     ["status", ["exited"]],
   ]);
   for (const { Id, ImageID } of await containers.list({ all: true, size: false, filters })) {

@@ -8,7 +8,7 @@ import type { Container } from "../../store/container.ts";
 import { volumeUsers } from "../../store/containers.ts";
 import { sandboxedJobs } from "../../volumes/transfer/jobs.ts";
 import { LocalTransfers } from "../../volumes/transfer/transfers.ts";
-import { TASK_LABEL } from "../container.ts";
+import { taskIdOf } from "../container.ts";
 import { connectToTarget } from "./connect.ts";
 
 const hasMounts = ({ up, holdsVolumes, copies }: Container): boolean => up || holdsVolumes || copies > 0;
@@ -29,7 +29,7 @@ export function createTransfers(ctx: EngineContext): NodeTransfers {
       const containers = new Map(registry.all().map((container) => [container.id, container]));
       return volumeUsers(ctx, volume).map((id) => {
         const container = containers.get(id);
-        const taskId = container?.record.config.Labels[TASK_LABEL] ?? "";
+        const taskId = taskIdOf(container?.record);
         // A container with an unreadable record may be running.
         return { container: id, taskId, isRunning: !container || hasMounts(container) };
       });
