@@ -3,14 +3,16 @@ import assert from "node:assert/strict";
 import { existsSync, readFileSync } from "node:fs";
 import { after, before, describe, it } from "node:test";
 import { hasFeature } from "../../../src/kernel/feature.ts";
-import { TIMEOUT_SCALE } from "../../../src/lab/host.ts";
+import { inside, TIMEOUT_SCALE } from "../../../src/lab/host.ts";
+import { hostOf } from "../../../src/lab/lab.ts";
+import { run } from "../../../src/lab/process.ts";
 import { skeinDoctor } from "../../support/doctor.ts";
 import { useIptables } from "../../support/iptables.ts";
 import { TestLab } from "../../support/lab.ts";
 import { newerDocker } from "../../support/newer-docker.ts";
 import { takeover } from "../../support/takeover.ts";
 import { copyUfw, DEFINE_UFW } from "../../support/ufw.ts";
-import { eventually } from "../../support/wait.ts";
+import { eventually, HANG_TIMEOUT_MS } from "../../support/wait.ts";
 import { clients, GATEWAY_SUBNET, iptablesRuleSets, ports, type RuleSet, ufwRuleSets } from "./rule-sets.ts";
 
 const engines = ["docker", "skein"] as const;
@@ -43,7 +45,9 @@ class Hosts {
   }
 
   async sh(host: string, ...commands: string[]): Promise<string> {
-    const { code, stdout, stderr } = await this.lab.in(host, "sh", "-ec", [DEFINE_UFW, ...commands].join("\n"));
+    const command = inside(hostOf(this.lab.lab, host).state, ["sh", "-ec", [DEFINE_UFW, ...commands].join("\n")]);
+    // A reload of ufw starts hundreds of processes, which is slow in a virtual machine.
+    const { code, stdout, stderr } = await run(command, { timeoutMs: HANG_TIMEOUT_MS * TIMEOUT_SCALE });
     assert.equal(code, 0, `${host}: ${stdout}${stderr}`);
     return stdout;
   }
