@@ -54,14 +54,15 @@ class ProgramCache implements Disposable {
       return `the locked ${name} could not open the data of the cached one`;
     }
     const versions = packagesOf(this.#lock, ownArchitecture, name, component);
+    const tree = join(this.#work, "tree");
     try {
-      unpackInto(this.#work, this.#downloads.fetchAll(Object.values(versions)));
+      unpackInto(tree, this.#downloads.fetchAll(Object.values(versions)));
     } catch (error) {
       if (!(error instanceof DownloadError)) throw error;
       if (!this.has(component)) this.#substitute(name, component, error.message);
       return error.message;
     }
-    this.#store(name, { files: portableFiles(component, this.#work).files, versions });
+    this.#store(name, { files: portableFiles(component, tree).files, versions });
     writeFileAtomic(this.#stampPath(name), this.#stamp(name, component), 0o644);
     return undefined;
   }

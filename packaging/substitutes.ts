@@ -13,11 +13,14 @@ export interface Substitute {
 
 export class Substitutes {
   readonly #work: string;
+  readonly #options: readonly string[];
   #isUpdated = false;
 
   /** `work` is a directory for temporary files. */
   constructor(work: string) {
-    this.#work = work;
+    this.#work = join(work, "substitute");
+    // Container images turn apt's cache off, and each call would then parse all indexes again.
+    this.#options = ["-o", "APT::Sandbox::User=root", "-o", `Dir::Cache::pkgcache=${join(work, "pkgcache.bin")}`];
   }
 
   /** Throws if the release has none. */
@@ -25,12 +28,14 @@ export class Substitutes {
     removeTree(this.#work);
     mkdirSync(this.#work, { recursive: true });
     this.#update();
-    const isKnown = outputOf("apt-cache", ["pkgnames", name]).split("\n").includes(name);
+    const isKnown = outputOf("apt-cache", [...this.#options, "pkgnames", name])
+      .split("\n")
+      .includes(name);
     const own = isKnown ? name : (component.formerly ?? name);
     this.#apt("download", own);
     const [control = {}] = parseStanzas(outputOf("dpkg-deb", ["--field", ...this.#debs()]));
     const libraries = control.Depends?.match(/(?<=^|, )z?lib[\w.+-]+/g) ?? [];
-    const missing = this.#apt("--simulate", "install", "--no-install-recommends", ...libraries).match(
+    const missing = this.#apt("--simulate", "install", "--no-install-recommends", "--no-upgrade", ...libraries).match(
       /(?<=^Inst )\S+/gm,
     );
     if (missing) this.#apt("download", ...missing);
@@ -58,6 +63,6 @@ export class Substitutes {
   }
 
   #apt(...args: string[]): string {
-    return outputOf("apt-get", ["-qq", "-o", "APT::Sandbox::User=root", ...args], this.#work);
+    return outputOf("apt-get", ["-qq", ...this.#options, ...args], this.#work);
   }
 }
