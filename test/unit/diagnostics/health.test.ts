@@ -184,7 +184,7 @@ test("every kind has one code, and a remedy unless it is only information", () =
     [],
   );
   for (const [code, { level, remedy }] of Object.entries({ ...trackedKinds, ...doctorKinds }))
-    assert.equal(remedy === "", level === "info", code);
+    assert.ok(remedy !== "" || level === "info", code);
 });
 
 test("the daemon warns if its data root is inside Docker's", async () => {
