@@ -273,6 +273,10 @@ export interface ControlApi {
   /** A dry run of `updateService`: returns its effect on tasks, and throws the same errors. */
   previewService(id: string, version: bigint, spec: ServiceSpec, rollback: boolean): Preview;
   removeService(id: string): RemoveResult;
+  /** Starts a run of a job. Throws while one is active. */
+  runJob(id: string): Promise<Service>;
+  /** Ends a job's active run. Its tasks stop afterwards. */
+  stopJob(id: string): Promise<Service>;
   /**
    * Lets a slot that stays with its volumes start on another node. Throws while a task runs with them.
    * With `hold`, it waits for a job to restore them.

@@ -16,6 +16,7 @@ import { stackPreviewRoutes } from "./stack-preview.ts";
 import { swarmRoutes } from "./swarm.ts";
 import { taskRoutes } from "./tasks.ts";
 import { volumeMoveRoutes } from "./volume-moves.ts";
+import { jobRoutes } from "./jobs.ts";
 
 export { swarmHeader } from "./info.ts";
 export type { SwarmApi } from "./lookup.ts";
@@ -38,6 +39,7 @@ export function allSwarmRoutes(api: SwarmApi): ApiRoute[] {
     ...planRoutes(api),
     ...stackPreviewRoutes(api),
     ...releaseRoutes(api),
+    ...jobRoutes(api),
     ...moveRoutes(api),
     ...volumeMoveRoutes(api),
     ...policyRoutes(api),

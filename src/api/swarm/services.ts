@@ -20,6 +20,7 @@ import { accept, byLabels, byPrefix, byValue } from "./filters.ts";
 import { logsReply } from "./logs.ts";
 import { controlOf, findNetwork, findService, parseBool, type SwarmApi, swarmRoute, versionOf } from "./lookup.ts";
 import { forVersion } from "./versions.ts";
+import { noRunWarnings } from "../../swarm/manager/jobs/check.ts";
 
 const modeNames = {
   replicated: "replicated",
@@ -136,6 +137,7 @@ export function serviceRoutes(api: SwarmApi): ApiRoute[] {
         ...imageWarnings,
         ...pinWarnings(request, container.image),
         ...missingCallers([{ spec }], control).flat(),
+        ...noRunWarnings(undefined, spec),
       ];
       const service = await control.createService(spec);
       return json({ ID: service.id, ...(warnings.length && { Warnings: warnings }) }, 201);
@@ -160,6 +162,7 @@ export function serviceRoutes(api: SwarmApi): ApiRoute[] {
         ...startFirstWarnings(service, spec, rollback === "previous", control),
         ...missingCallers([{ spec }], control).flat(),
         ...[liftedPolicy(service.spec, rollback === "previous" ? service.previousSpec : spec) ?? []].flat(),
+        ...noRunWarnings(service.spec, rollback === "previous" ? service.previousSpec : spec),
       ];
       await control.updateService(service.id, version, spec, rollback === "previous");
       return json({ Warnings: warnings.length ? warnings : null });

@@ -8,7 +8,15 @@ export type LabelScope = "service" | "network" | "node";
 export interface LabelDefinition {
   readonly scopes: readonly LabelScope[];
   /** The allowed values, of which the first is the default, or the name of a parser in `values.ts`. */
-  readonly value: readonly string[] | "duration" | "services" | "devices" | "addresses" | "callers" | "destinations";
+  readonly value:
+    | readonly string[]
+    | "duration"
+    | "schedule"
+    | "services"
+    | "devices"
+    | "addresses"
+    | "callers"
+    | "destinations";
   /** For a parser: the value that applies without the label. */
   readonly default?: string;
   /** What a change does. `live`: running tasks get it. `new tasks`: running tasks keep the old value. */
@@ -211,6 +219,18 @@ export const labelTable = {
     meanings: {
       none: "Connections to {port|its ports} have no PROXY protocol header.",
       v2: "Connections to {port|its ports} start with a PROXY protocol header.",
+    },
+  },
+  "skein.schedule": {
+    scopes: ["service"],
+    value: "schedule",
+    change: "at once",
+    underDocker: "would run the job at every update, and never on its schedule",
+    help: "When a job runs. Deploys and updates then neither start nor stop it.",
+    page: "jobs.md",
+    meanings: {
+      manual: "The job runs only on request.",
+      "*": "The job runs on the schedule {value}, and on request.",
     },
   },
   "skein.volume.access": {

@@ -10,6 +10,7 @@ import {
   labelGroup,
   labelTable,
 } from "./table.ts";
+import { parseCron } from "../time/cron.ts";
 
 export type Labels = Readonly<Record<string, string>>;
 
@@ -51,11 +52,15 @@ function parseMs(value: string): number | undefined {
   return ms !== undefined && ms <= MAX_DURATION_MS ? ms : undefined;
 }
 
+const parseSchedule = (value: string) => (value === "manual" ? ("manual" as const) : parseCron(value));
+
 /** The labels with ports have precedence rules, and are parsed together: `net/publish-labels.ts`, `policy/labels.ts`. */
-const parsers = { duration: parseMs, services: parseServices, devices: parseDevices };
+const parsers = { duration: parseMs, schedule: parseSchedule, services: parseServices, devices: parseDevices };
 
 const syntaxes: Record<LabelDefinition["value"] & string, string> = {
   duration: "a duration such as 30s or 5m, at most 576h",
+  schedule:
+    "manual, or a cron expression of five fields that matches some date, such as '0 3 * * *' or 'CRON_TZ=Europe/Berlin 30 2 * * MON-FRI'",
   services: "service names separated by commas, such as db,migrate",
   devices: "a list of /dev/PATH[:PATH][:rwm] or VENDOR/CLASS=NAME, separated by commas",
   addresses: "IP addresses and subnets, separated by commas",

@@ -15,6 +15,7 @@ import { taskContainerName } from "../../swarm/templates.ts";
 import type { ControlApi, StoreObject } from "../../swarm/types.ts";
 import type { EngineEvent, Events } from "../types.ts";
 import { nodePathEvents } from "./blocked-paths.ts";
+import { recordOf } from "../../swarm/manager/jobs/record.ts";
 
 type Change = Parameters<Parameters<ControlApi["onChange"]>[0]>[0];
 type Attributes = Record<string, string>;
@@ -102,7 +103,11 @@ export function eventOf(
     ({ type, action, id: object.id, attributes, scope: "swarm" }) as const;
   const name = (annotations: { name: string } | undefined) => ({ name: annotations?.name ?? "" });
   if (is(object, "docker.swarmkit.v1.Service")) {
-    return about("service", serviceAttributes(object, is(old, "docker.swarmkit.v1.Service") ? old : undefined));
+    const before = is(old, "docker.swarmkit.v1.Service") ? old : undefined;
+    // The start and the end of a run are no updates of the job. Its tasks have events.
+    const isSameSpec = action === "update" && before?.specVersion?.index === object.specVersion?.index;
+    if (isSameSpec && recordOf(object)) return undefined;
+    return about("service", serviceAttributes(object, before));
   }
   if (is(object, "docker.swarmkit.v1.Node")) {
     const attributes = nodeAttributes(object, is(old, "docker.swarmkit.v1.Node") ? old : undefined);
@@ -195,6 +200,17 @@ export function policyEventOf({ object, old }: Change): ReturnType<typeof eventO
   return { type: "service", action: "policy_removed", id: object.id, attributes, scope: "swarm" };
 }
 
+/** The event for ticks of a job's schedule that started no run. */
+export function skipEventOf({ object, old }: Change): ReturnType<typeof eventOf> {
+  if (!is(object, "docker.swarmkit.v1.Service") || !is(old, "docker.swarmkit.v1.Service")) return undefined;
+  const ticks = object.jobRuns?.ticks;
+  const count = (ticks?.skipped ?? 0) - (old.jobRuns?.ticks?.skipped ?? 0);
+  if (!ticks || count <= 0) return undefined;
+  const [name, tick] = [object.spec?.annotations?.name ?? "", new Date(ticks.skippedMs).toISOString()];
+  const attributes = { name, tick, count: String(count), warning: ticks.skipReason };
+  return { type: "service", action: "run_skipped", id: object.id, attributes, scope: "swarm" };
+}
+
 /** Forwards changes until the returned function is called. */
 export function forwardEvents(control: ControlApi, events: Pick<Events, "emit">): () => void {
   return control.onChange((change) => {
@@ -204,6 +220,7 @@ export function forwardEvents(control: ControlApi, events: Pick<Events, "emit">)
       moveEventOf(change),
       contentEventOf(change),
       policyEventOf(change),
+      skipEventOf(change),
       ...volumeMoveEventsOf(change),
     ])
       if (extra) events.emit(extra);

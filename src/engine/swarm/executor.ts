@@ -28,6 +28,7 @@ import type { SwarmNetworks } from "./networks.ts";
 import { deviceFeatures } from "./task-devices.ts";
 import { VolumeRelay } from "./volumes/relay.ts";
 import { labelFeatures } from "../../base/labels/values.ts";
+import { SCHEDULE_FEATURE } from "../../swarm/manager/jobs/record.ts";
 
 const GOSSIP = "networking:gossip";
 const IPSEC = "networking:ipsec";
@@ -106,6 +107,7 @@ export class HostExecutor implements Executor {
         IMAGE_TRANSFER,
         ...((await this.#options.canMoveVolumes?.()) ? [VOLUME_MOVE_FEATURE] : []),
         ...labelFeatures,
+        SCHEDULE_FEATURE,
       ],
       wireguard: wireguard && { ...wireguard, address },
     });

@@ -1,5 +1,5 @@
 /** Finds what only Skein has: Docker would accept these objects, and run them wrongly or unprotected. Pure. */
-import type { Network, Task } from "#proto/docker/swarmkit/objects_pb.js";
+import type { Network, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { isCdiDevice, isDevicePath } from "../../base/device-name.ts";
 import { requiredFeatures } from "../../swarm/features.ts";
 import { containerOf, IMAGE_TRANSFER } from "../../swarm/image-pin.ts";
@@ -10,6 +10,10 @@ import { confirm, nameIn, refuse, warn } from "./findings.ts";
 import type { TakeoverFinding } from "./types.ts";
 import { findLabel } from "../../base/labels/table.ts";
 import { labelFeatures } from "../../base/labels/values.ts";
+import { isOfCurrentRun, recordOf, scheduleOf } from "../../swarm/manager/jobs/record.ts";
+import { placesToFill } from "../../swarm/manager/jobs/outcome.ts";
+import { isDesiredRunning } from "../../swarm/manager/tasks.ts";
+import type { Reader } from "../../swarm/store/memory.ts";
 
 /** These have findings of their own. */
 const handledFeatures = new Set([...labelFeatures, IMAGE_TRANSFER]);
@@ -53,6 +57,17 @@ export function skeinOnlyInTask(task: Task, remedy?: string): TakeoverFinding[] 
     findings.push(refuse(object, problem, remedy ?? "update the service to do without it"));
   }
   return findings;
+}
+
+/** Docker completes a job's current iteration, also one that was stopped or, under `skein.schedule`, never started. */
+export function jobThatWouldStart(service: Service, objects: Reader): TakeoverFinding[] {
+  if (!recordOf(service) || scheduleOf(service.spec)) return [];
+  const live = objects
+    .tasksOfService(service.id)
+    .filter((task) => isOfCurrentRun(task, service) && isDesiredRunning(task));
+  if (placesToFill(service, live, objects.all("node")).length === 0) return [];
+  const problem = "Docker may run this job at once, because it has no completed run";
+  return [confirm(`service ${nameIn(service)}`, problem, "remove the service, or accept that")];
 }
 
 /** Not a refusal, because a swarm may have had such names under Docker, where they only set a variable. */

@@ -237,6 +237,8 @@ export class FakeSwarm {
     removeService: async (id) => void this.services.delete(id),
     tasks: () => [...this.tasks.values()],
     task: (id) => this.tasks.get(id),
+    runJob: () => Promise.reject(new Error("not a job")),
+    stopJob: () => Promise.reject(new Error("not a job")),
     releaseSlot: async () => {},
     incomingTasks: () => [],
     previewVolumeMove: () => ({ sourceNodeId: "", volumes: [], restarts: [], refusals: [], warnings: [] }),

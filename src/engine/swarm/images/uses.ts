@@ -9,6 +9,7 @@ import { containerOf, IMAGE_TRANSFER } from "../../../swarm/image-pin.ts";
 import { isOnNode, isOver, stateOf } from "../../../swarm/manager/tasks.ts";
 import type { ImageUses } from "./types.ts";
 import type { ControlApi } from "../../../swarm/types.ts";
+import { specsInUse } from "../../../swarm/manager/jobs/record.ts";
 
 /** An image id as it is, or the full name; undefined for an invalid reference. */
 export function referenceOf(image: string): string | undefined {
@@ -49,7 +50,7 @@ export function usesOf(
   tasks: readonly Task[],
 ): ImageUses {
   const current = [
-    ...services.flatMap(({ spec, previousSpec }) => [spec?.task, previousSpec?.task]),
+    ...services.flatMap((service) => [...specsInUse(service), service.previousSpec].map((spec) => spec?.task)),
     ...tasks.filter((task) => !isOver(task)).map(({ spec }) => spec),
   ];
   const matching = (specs: readonly (TaskSpec | undefined)[]) => {

@@ -20,6 +20,7 @@ import { isOver, stateOf } from "../tasks.ts";
 import { doubtMoves } from "../volume-moves/record.ts";
 import { hasRequestedVni, vnisOf } from "./drivers.ts";
 import { isDead } from "./state.ts";
+import { doubtRuns } from "../jobs/transitions.ts";
 
 /** How many VNIs a restore skips, at least and at most. Two restores of one backup must not choose the same. */
 const skippedVnis = { min: 10_000, max: 100_000 };
@@ -27,6 +28,7 @@ const skippedVnis = { min: 10_000, max: 100_000 };
 /** The first write to a restored store. `random` is from 0 to 1. */
 export function markRestored(tx: Transaction, random: number): void {
   doubtMoves(tx);
+  doubtRuns(tx);
   for (const node of tx.all("node")) {
     const holdings = create(HoldingsSchema, { awaited: isSkeinNode(node), networks: node.holdings?.networks ?? [] });
     tx.update("node", { ...node, holdings });

@@ -39,6 +39,7 @@ import { isLost } from "../tasks.ts";
 import { driverName, isAllocated, isIngress, isNodeLocal, VNI_OPTION } from "./drivers.ts";
 import { dualStack, ipv6Twin, isIpv6Config, planIpv6 } from "./ipv6.ts";
 import { type AllocatorState, nodeOwner, taskOwner, vipOwner } from "./state.ts";
+import { asRun } from "../jobs/record.ts";
 
 /** An allocation that is not possible at the moment. The message is shown to the user. */
 export class CannotAllocate extends Error {
@@ -229,7 +230,7 @@ export function planTask(task: Task, store: Reader, state: AllocatorState, now: 
   if (task.serviceId && !service) throw new CannotAllocate(`service ${task.serviceId} not found`);
   if (service && !service.endpoint) throw new CannotAllocate("the service is not allocated yet");
   const desired: { network: Network; config?: NetworkAttachmentConfig }[] = service
-    ? networksOf(service, store, state)
+    ? networksOf(asRun(service), store, state)
     : (task.spec?.networks ?? []).map((config) => {
         const network = store.get("network", config.target);
         if (!network || !isAllocated(network)) throw new CannotAllocate(`network ${config.target} is not allocated`);

@@ -21,7 +21,6 @@ import {
 } from "#proto/docker/swarmkit/specs_pb.js";
 import {
   BlacklistedCertificateSchema,
-  JobStatusSchema,
   NodeRole,
   NodeStatus_State,
   TaskState,
@@ -63,6 +62,8 @@ import { atSpecVersion, atVersion, canonical, creating } from "./preconditions.t
 import { checkDemotable, checkPromotable } from "./roles.ts";
 import { pinsAfterUpdate, releaseSlot, writePins } from "./stay.ts";
 import { checkNetwork, checkService, resolveNetworks, rollbackProblem, usersOfNetwork } from "./validate.ts";
+import { keepsRun } from "../jobs/record.ts";
+import { createdJob, runJob, stopJob, updatedJob } from "../jobs/transitions.ts";
 
 interface ControlOptions {
   readonly store: ObjectStore;
@@ -158,13 +159,7 @@ export function createControl(options: ControlOptions): ControlApi {
           specVersion: version,
           startHold: initialHold(spec),
         });
-        if (isJob({ spec })) {
-          service.jobStatus = create(JobStatusSchema, {
-            jobIteration: { index: 0n },
-            lastExecution: timestampFromMs(options.clock.now()),
-          });
-        }
-        tx.create("service", service);
+        tx.create("service", isJob(service) ? createdJob(service, options.clock.now()) : service);
       });
       await creating("service", spec.annotations?.name ?? "", work);
       return current("service", id);
@@ -195,6 +190,14 @@ export function createControl(options: ControlOptions): ControlApi {
         if (!tx.get("service", id)) throw rpcError("NotFound", `service ${id} not found`);
         tx.remove("service", id);
       }),
+    runJob: async (id) => {
+      await store.update((tx) => runJob(tx, id, options.clock.now()));
+      return current("service", id);
+    },
+    stopJob: async (id) => {
+      await store.update((tx) => stopJob(tx, id));
+      return current("service", id);
+    },
     releaseSlot: (id, slot, hold) => store.update((tx) => releaseSlot(tx, id, slot, options.clock.now(), hold)),
     previewVolumeMove: (serviceId, slot, targetNodeId) => planVolumeMove({ serviceId, slot, targetNodeId }, store.view),
     incomingTasks: (nodeId) => incomingTasks(nodeId, store.view),
@@ -238,7 +241,7 @@ export function createControl(options: ControlOptions): ControlApi {
 /** Returns the node with the new spec. Throws if the change is not allowed. */
 function changedNode(node: Node, spec: NodeSpec, view: Reader, working?: ReadonlySet<string>): Node {
   if (spec.desiredRole !== node.spec?.desiredRole) {
-    if (spec.desiredRole === NodeRole.MANAGER) checkPromotable(node);
+    if (spec.desiredRole === NodeRole.MANAGER) checkPromotable(node, view);
     else checkDemotable(node, view, working);
   }
   if (node.spec?.membership === NodeSpec_Membership.ACCEPTED && spec.membership !== NodeSpec_Membership.ACCEPTED) {
@@ -300,24 +303,18 @@ function updatedService(service: Service, spec: ServiceSpec, tx: Reader, options
     ...asRollbackTarget(service, tx),
     updateStatus: undefined,
   };
-  if (isJob({ spec })) {
-    next.startHold = initialHold(spec);
-    next.jobStatus = create(JobStatusSchema, {
-      jobIteration: { index: (service.jobStatus?.jobIteration?.index ?? 0n) + 1n },
-      lastExecution: timestampFromMs(options.clock.now()),
-    });
-  }
-  return next;
+  return isJob(next) ? updatedJob(service, next, tx, options.clock.now()) : next;
 }
 
 function rolled(service: Service, tx: Reader, options: ControlOptions): Service {
-  if (isJob(service)) {
+  if (isJob(service) && !keepsRun(service.spec, service.previousSpec)) {
     throw rpcError("FailedPrecondition", "service jobs cannot be rolled back");
   }
   if (!service.previousSpec)
     throw rpcError("FailedPrecondition", `service ${service.id} does not have a previous spec`);
   const obstacle = rollbackProblem(service.previousSpec, tx, service.id);
   if (obstacle) throw rpcError("FailedPrecondition", `service ${service.id} cannot be rolled back: ${obstacle}`);
+  if (isJob(service)) return updatedService(service, service.previousSpec, tx, options);
   // A second rollback undoes the first. An automatic rollback after a failed update cannot be undone.
   return {
     ...rolledBack(service, "manually requested rollback", options.clock.now()),

@@ -19,6 +19,7 @@ import { rpcError } from "./errors.ts";
 import { atVersion, canonical, creating } from "./preconditions.ts";
 import { checkFileName } from "./validate.ts";
 import { isFromOwnStack, type VersionedKind, versionName } from "./versions.ts";
+import { specsInUse } from "../jobs/record.ts";
 
 const MAX_SECRET_BYTES = 500 * 1024;
 const MAX_CONFIG_BYTES = 1000 * 1024;
@@ -165,9 +166,8 @@ function update<K extends VersionedKind>(
 
 /** Names of the services that use a secret or config. */
 function usersOf(kind: "secret" | "config", id: string, tx: Transaction): string[] {
-  const uses = tx.all("service").filter(({ spec }) => {
-    const { secrets, configs } = dependenciesOf(spec?.task);
-    return (kind === "secret" ? secrets : configs).includes(id);
-  });
+  const uses = tx
+    .all("service")
+    .filter((service) => specsInUse(service).some(({ task }) => dependenciesOf(task)[`${kind}s`].includes(id)));
   return uses.map((service) => service.spec?.annotations?.name ?? service.id);
 }

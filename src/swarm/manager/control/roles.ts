@@ -3,6 +3,7 @@ import type { Node } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeRole, RaftMemberStatus_Reachability } from "#proto/docker/swarmkit/types_pb.js";
 import type { Reader } from "../../store/memory.ts";
 import { rpcError } from "./errors.ts";
+import { scheduleObstacle } from "../jobs/check.ts";
 
 /** The plugin that an engine advertises to show that it can run a Skein manager. */
 export const managerPlugin = { type: "Manager", name: "skein" } as const;
@@ -13,7 +14,10 @@ export function isSkeinNode(node: Node | undefined): boolean {
   return node?.description?.engine?.plugins.some((plugin) => plugin.type === type && plugin.name === name) ?? false;
 }
 
-export function checkPromotable(node: Node): void {
+export function checkPromotable(node: Node, view: Reader): void {
+  const obstacle = isSkeinNode(node) && scheduleObstacle(node, view.all("service"));
+  if (obstacle)
+    throw rpcError("FailedPrecondition", `node ${node.id} cannot be promoted until it is upgraded: ${obstacle}`);
   if (isSkeinNode(node)) return;
   throw rpcError(
     "FailedPrecondition",

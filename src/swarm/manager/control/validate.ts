@@ -46,6 +46,8 @@ import { encryptionNames, encryptionOf, noCapableNode } from "../overlay/encrypt
 import { parseConstraints } from "../scheduler/constraints.ts";
 import { accessProblem } from "../volume-moves/access-check.ts";
 import { rpcError } from "./errors.ts";
+import { scheduleProblem } from "../jobs/check.ts";
+import { hasNoReplicas, keepsRun, specsInUse } from "../jobs/record.ts";
 
 const dnsName = /^[a-zA-Z0-9](?:[-_a-zA-Z0-9]*[a-zA-Z0-9])?$/;
 const fileName = /^[a-zA-Z0-9]+(?:[a-zA-Z0-9\-_.]*[a-zA-Z0-9])?$/;
@@ -240,10 +242,12 @@ function checkDependencies(spec: ServiceSpec, store: Reader): void {
   );
 }
 
-function checkMode(spec: ServiceSpec): void {
+function checkMode(spec: ServiceSpec, before: ServiceSpec | undefined): void {
   const { mode } = spec;
   if (mode.case === undefined) throw invalidArgument("Service mode must be set");
-  if (mode.case === "replicatedJob" && mode.value.totalCompletions === 0n && mode.value.maxConcurrent > 0n) {
+  // `service scale JOB=0`, which suspends a schedule, leaves the concurrency as it is.
+  const maySuspend = keepsRun(before, spec) || hasNoReplicas(before);
+  if (mode.case === "replicatedJob" && hasNoReplicas(spec) && mode.value.maxConcurrent > 0n && !maySuspend) {
     throw invalidArgument("Total completions must be set for a replicated job");
   }
   if ((mode.case === "replicatedJob" || mode.case === "globalJob") && (spec.update || spec.rollback)) {
@@ -310,12 +314,13 @@ function checkStartOrder(spec: ServiceSpec, store: Reader): void {
 /** Checks a new spec of a service (`serviceId` undefined = new). */
 export function checkService(spec: ServiceSpec, store: Reader, serviceId?: string): void {
   checkName(spec.annotations);
-  checkLabels(spec, serviceId === undefined ? undefined : store.get("service", serviceId));
+  const stored = serviceId === undefined ? undefined : store.get("service", serviceId);
+  checkLabels(spec, stored);
   const unenforceable = servicePolicyProblem(spec, store);
   if (unenforceable) throw invalidArgument(unenforceable);
   checkStartOrder(spec, store);
-  checkMode(spec);
-  const misused = accessProblem(spec, store, serviceId === undefined ? undefined : store.get("service", serviceId));
+  checkMode(spec, stored?.spec);
+  const misused = scheduleProblem(spec, store, stored) ?? accessProblem(spec, store, stored);
   if (misused) throw invalidArgument(misused);
   checkTask(spec.task, spec.annotations);
   checkUpdate("update", spec.update);
@@ -463,7 +468,7 @@ function isRequested(subnet: Subnet, store: Reader): boolean {
 /** The services that use a network. */
 export function usersOfNetwork(network: Network, store: Reader): Service[] {
   return store.all("service").filter((service) => {
-    const configs = [...(service.spec?.task?.networks ?? []), ...(service.spec?.networks ?? [])];
+    const configs = specsInUse(service).flatMap((spec) => [...(spec.task?.networks ?? []), ...spec.networks]);
     return configs.some(({ target }) => target === network.id || target === network.spec?.annotations?.name);
   });
 }

@@ -14,6 +14,7 @@ import type { ControlApi } from "../../types.ts";
 import { dependenciesOf } from "../dispatcher/assignments.ts";
 import { ReconcileLoop } from "../loop.ts";
 import { isOver } from "../tasks.ts";
+import { specsInUse } from "../jobs/record.ts";
 
 export type VersionedKind = "secret" | "config";
 
@@ -81,7 +82,9 @@ function unusedVersions(view: Reader): { kind: VersionedKind; id: string }[] {
   const versions = versionsIn(view);
   if (versions.length === 0) return [];
   const specs = new Set([
-    ...view.all("service").flatMap(({ spec, previousSpec }) => [spec?.task, previousSpec?.task]),
+    ...view
+      .all("service")
+      .flatMap((service) => [...specsInUse(service), service.previousSpec].map((spec) => spec?.task)),
     ...view.all("task").flatMap((task) => (isOver(task) ? [] : [task.spec])),
   ]);
   const used = new Set([...specs].map(dependenciesOf).flatMap(({ secrets, configs }) => [...secrets, ...configs]));

@@ -22,6 +22,8 @@ type Writes = Pick<
   | "createService"
   | "updateService"
   | "removeService"
+  | "runJob"
+  | "stopJob"
   | "releaseSlot"
   | "createVolumeMove"
   | "cancelVolumeMove"
@@ -60,6 +62,8 @@ const perform: Record<WriteMethod, (control: Writes, request: WriteRequest) => P
     return control.updateService(id, version, specOf(request, "service"), flags[0] ?? false);
   },
   removeService: (control, { id }) => control.removeService(id),
+  runJob: (control, { id }) => control.runJob(id),
+  stopJob: (control, { id }) => control.stopJob(id),
   releaseSlot: (control, { id, slot }) => control.releaseSlot(id, slot),
   // A method of its own, because an older leader would ignore a flag and start the slot without its data.
   holdSlot: (control, { id, slot }) => control.releaseSlot(id, slot, true),
@@ -138,6 +142,8 @@ export function forwardedWrites(send: (request: WriteRequest) => Promise<string>
       return object("service", sent, read.service);
     },
     removeService: (id) => remove("removeService", id),
+    runJob: (id) => object("service", request("runJob", { id }), read.service),
+    stopJob: (id) => object("service", request("stopJob", { id }), read.service),
     releaseSlot: async (id, slot, hold) => {
       await request(hold ? "holdSlot" : "releaseSlot", { id, slot });
     },

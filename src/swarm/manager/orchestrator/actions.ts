@@ -37,6 +37,7 @@ export class Actions {
         break;
       case "stop":
         this.#raiseDesiredState(task, desiredStateAfter(step));
+        if (step.note) this.#edit(task, (stored) => ({ ...stored, evictionReason: step.note ?? "" }));
         break;
       case "begin move": {
         const move = task.move && isToMove(task) ? task.move : create(TaskMoveSchema);

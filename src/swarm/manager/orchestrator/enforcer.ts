@@ -40,7 +40,9 @@ export function misplaced(node: Node, tasks: readonly Task[], service: (id: stri
       !has ||
       !wants ||
       (wants.nanoCpus <= cpus && wants.memoryBytes <= memory && stillHas(has.generic, generic, genericOf(task)));
-    if (!fits || !meets(node, constraintsOf(service(task.serviceId)?.spec?.task ?? task.spec) ?? [])) {
+    // A job's run keeps the spec that it began with.
+    const current = task.jobIteration ? undefined : service(task.serviceId);
+    if (!fits || !meets(node, constraintsOf(current?.spec?.task ?? task.spec) ?? [])) {
       result.push(task);
       continue;
     }

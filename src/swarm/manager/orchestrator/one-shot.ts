@@ -12,7 +12,7 @@ const MAX_ONE_SHOT_MS = 600_000;
 /** The same limit for a slot that has no history to judge by. */
 const MAX_FIRST_RUN_MS = 30_000;
 
-const mayComplete = ({ spec }: Task): boolean =>
+export const mayComplete = ({ spec }: Task): boolean =>
   (spec?.restart?.condition ?? RestartPolicy_RestartCondition.ANY) !== RestartPolicy_RestartCondition.ANY;
 
 const limitOf = ({ oneShot }: Task): number =>

@@ -1,5 +1,5 @@
 /** Decides whether the services named by a service's label `skein.after` are ready, and notices when that may change. */
-import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
+import { type JobRun, JobRun_State, type Service, type Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
 import { TaskState, UpdateStatus_UpdateState } from "#proto/docker/swarmkit/types_pb.js";
 import { prerequisitesOf, stackOf, waitingText } from "../../start-order.ts";
@@ -10,6 +10,8 @@ import { type OrchestratorInputs, stateSince } from "./inputs.ts";
 import { completionWindowMs } from "./one-shot.ts";
 import { isDirty, tasksBySlot } from "./task.ts";
 import { isUpdateWaiting } from "./update-status.ts";
+import { isOfCurrentRun, isRunActive, recordOf } from "../jobs/record.ts";
+import { nameOf } from "../../names.ts";
 
 /**
  * `docker stack deploy` sends a stack's services one by one in random order, and does not say when it is done. Until
@@ -69,9 +71,23 @@ function jobProblem({ spec, jobStatus }: Service, tasks: readonly Task[], view: 
   return hasFailed ? "has failed" : "has not completed";
 }
 
+/** No deploy starts such a job, so the reason says what does. */
+function recordedRunProblem(service: Service, run: JobRun, view: Reader): string | undefined {
+  const isCurrent = view
+    .tasksOfService(service.id)
+    .every((task) => !isOfCurrentRun(task, service) || !isDirty(service, task, undefined));
+  const remedy = `start it with skein job run ${nameOf(service)}`;
+  if (run.state === JobRun_State.NONE || !isCurrent) return `has not run with its current spec: ${remedy}`;
+  if (isRunActive(run)) return "has not completed";
+  if (run.state === JobRun_State.SUCCEEDED) return undefined;
+  return `${run.state === JobRun_State.FAILED ? "has failed" : "was stopped"}: ${remedy}`;
+}
+
 /** Why a service is not ready, as the rest of a sentence about it; undefined if it is ready. Pure. */
 function problemOf(service: Service | undefined, view: Reader, world: OrchestratorInputs): string | undefined {
   if (!service) return "does not exist";
+  const run = recordOf(service);
+  if (run) return recordedRunProblem(service, run, view);
   if (service.startHold !== "") return "has not started";
   if (isJob(service)) return jobProblem(service, view.tasksOfService(service.id), view);
   const tasks = currentTasks(service, view);

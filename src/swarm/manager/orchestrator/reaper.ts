@@ -14,6 +14,7 @@ import { ReconcileLoop } from "../loop.ts";
 import { isOver, slotOf, stateOf } from "../tasks.ts";
 import { historyLimit } from "./restarts.ts";
 import { byAge } from "./task.ts";
+import { asRun, isOfCurrentRun } from "../jobs/record.ts";
 
 const DEBOUNCE_MS = 100;
 
@@ -99,8 +100,11 @@ export class Reaper {
     const byService = Map.groupBy([...this.#slots], (key) => key.split(" ")[0] ?? "");
     this.#slots.clear();
     for (const [serviceId, keys] of byService) {
-      const slots = Map.groupBy(view.tasksOfService(serviceId), (task) => `${serviceId} ${slotOf(task)}`);
-      const kept = historyLimit(view.get("service", serviceId), limit);
+      const service = view.get("service", serviceId);
+      // A job's earlier runs must not displace the attempts of the current one. `jobs.ts` limits them.
+      const tasks = view.tasksOfService(serviceId).filter((task) => !service || isOfCurrentRun(task, service));
+      const slots = Map.groupBy(tasks, (task) => `${serviceId} ${slotOf(task)}`);
+      const kept = historyLimit(service && asRun(service), limit);
       for (const key of keys) {
         const slot = slots.get(key) ?? [];
         const surplus = surplusHistory(slot, kept);

@@ -14,7 +14,8 @@ const maxAttempts = ({ spec }: Pick<Task, "spec">) => Number(spec?.restart?.maxA
 const placeOf = (service: Service, task: Task) =>
   service.spec?.mode.case === "replicatedJob" ? String(task.slot) : slotOf(task);
 
-const versionOf = (task: Task) => task.specVersion?.index ?? 0n;
+/** Each run of a job has its own attempts, also if the spec is the same. */
+const versionOf = (task: Task) => (task.jobIteration ?? task.specVersion)?.index ?? 0n;
 
 export const hasExitedByItself = (task: Task) =>
   [TaskState.COMPLETE, TaskState.FAILED, TaskState.REJECTED].includes(stateOf(task));

@@ -13,6 +13,7 @@ import { isOccupied, type Slot } from "./slot.ts";
 import { slotSteps } from "./steps.ts";
 import { UpdateRun } from "./update-run.ts";
 import type { ServiceEdit } from "./update-status.ts";
+import { judgeJob } from "../jobs/plan.ts";
 
 export interface ServicePlan {
   readonly actions: Actions;
@@ -28,8 +29,8 @@ export function planService(previous: UpdateRun | undefined, world: Orchestrator
   const slots = isJob(service) ? [] : readSlots(world);
   const run = isJob(service) ? undefined : UpdateRun.of(previous, slots, world);
 
-  // A pause or a rollback changes the slots' causes. It is stored first, and the next plan acts on it.
-  actions.service = run?.observe(slots, world);
+  // A pause or a rollback changes the slots' causes, and a tick a job's run. It is stored first, and the next plan acts on it.
+  actions.service = isJob(service) ? judgeJob(world) : run?.observe(slots, world);
   if (actions.service) return { actions, followsProgress: true };
 
   const admissions = admit(slots, run, world);

@@ -20,13 +20,17 @@ export type StopReason =
   | "superseded"
   /** It is the successor in a move that was cancelled. */
   | "move cancelled"
-  /** Its slot, its job's run or its service is no longer needed, or its spec was replaced before the first start. */
+  /** Its job's run was stopped, or another has begun. */
+  | "run ended"
+  /** Its slot or its service is no longer needed, or its spec was replaced before the first start. */
   | "removed";
 
 /** Only `stops.ts` makes these. */
 export interface TaskStop {
   readonly task: Task;
   readonly reason: StopReason;
+  /** What `service ps` shows with the task from then on. */
+  readonly note?: string;
 }
 
 export type WaitReason =

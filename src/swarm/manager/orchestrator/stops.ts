@@ -5,16 +5,18 @@
  * turn (`turnStops`, `handoverStop`), on request (`requestedStop`), or with its slot (`removalStops`).
  */
 import { timestampFromMs } from "@bufbuild/protobuf/wkt";
-import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
+import { JobRun_State, type Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import type { Transaction } from "../../store/transaction.ts";
-import { hasBegunMove, isGlobal, isInvalid, isOver, stateOf } from "../tasks.ts";
+import { hasBegunMove, isGlobal, isInvalid, isOver, stateOf, isLost } from "../tasks.ts";
 import { handoverOf, hasReached, isLeavingWriter, isOutdated, updateCause, updatesStartFirst } from "./causes.ts";
 import { standingInDrain } from "./drain.ts";
 import { isEligible } from "./eligibility.ts";
 import { awaitsNode } from "./failover.ts";
 import type { OrchestratorInputs } from "./inputs.ts";
 import type { EvictionCause, OccupiedSlot, TaskStop, UrgentCause } from "./slot.ts";
+import { isOfCurrentRun, recordOf } from "../jobs/record.ts";
+import { isAccessTask } from "../../volume-access.ts";
 
 export interface OwnStop extends TaskStop {
   readonly reason: UrgentCause | "removed";
@@ -38,11 +40,21 @@ export function ownStop(task: Task, world: OrchestratorInputs): OwnStop | undefi
   return isOver(task) && task.desiredState !== TaskState.READY ? { task, reason: "restart" } : undefined;
 }
 
-/** The same for a task of a job's current run. One that has completed keeps its place. */
-export function jobStop(task: Task, world: OrchestratorInputs): OwnStop | undefined {
+export const INTERRUPTED_BY_UPDATE = "interrupted by an update of the job";
+
+/** The same for a job's task. One that has completed keeps its place. */
+export function jobStop(task: Task, world: OrchestratorInputs): TaskStop | undefined {
   if (stateOf(task) === TaskState.COMPLETE) return undefined;
   if (isOver(task)) return { task, reason: "restart" };
-  return hasInvalidNode(task, world) && !awaitsNode(task, world) ? { task, reason: "failover" } : undefined;
+  if (!isOfCurrentRun(task, world.service)) return { task, reason: "run ended", note: INTERRUPTED_BY_UPDATE };
+  const run = recordOf(world.service);
+  if (run && (run.state !== JobRun_State.ACTIVE || (run.restored && stateOf(task) < TaskState.RUNNING))) {
+    return { task, reason: "run ended", note: run.reason };
+  }
+  if (!hasInvalidNode(task, world) || awaitsNode(task, world)) return undefined;
+  const note = `interrupted: its node ${isLost(world.node(task.nodeId)) ? "is down" : "was drained"}`;
+  // For a job with access to a volume, a note counts as a failed attempt, which only a recorded run opts into.
+  return { task, reason: "failover", ...((run || !isAccessTask(task)) && { note }) };
 }
 
 export const requestedStop = (task: Task, reason: EvictionCause): OwnStop => ({ task, reason });

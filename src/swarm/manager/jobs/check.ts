@@ -1,0 +1,54 @@
+/** Refuses what would break the promises of the label `skein.schedule`, and says when a change runs nothing. Pure. */
+import type { Node, Service } from "#proto/docker/swarmkit/objects_pb.js";
+import type { ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
+import { NodeRole } from "#proto/docker/swarmkit/types_pb.js";
+import { hasFeature } from "../../features.ts";
+import { nameOf, nodeNameOf } from "../../names.ts";
+import type { Reader } from "../../store/memory.ts";
+import { accessOf } from "../../volume-access.ts";
+import { isJob } from "../tasks.ts";
+import { hasNoReplicas, keepsRun, SCHEDULE_FEATURE, SCHEDULE_LABEL, scheduleOf } from "./record.ts";
+
+export function isOlderManager(node: Node): boolean {
+  const isManager = node.role === NodeRole.MANAGER || node.spec?.desiredRole === NodeRole.MANAGER;
+  return isManager && node.description !== undefined && !hasFeature(node, SCHEDULE_FEATURE);
+}
+
+export function scheduleProblem(spec: ServiceSpec, view: Reader, before: Service | undefined): string | undefined {
+  const labels = spec.annotations?.labels ?? {};
+  const text = labels[SCHEDULE_LABEL];
+  if (text !== undefined && text !== before?.spec?.annotations?.labels[SCHEDULE_LABEL] && !isJob({ spec })) {
+    return `label ${SCHEDULE_LABEL} needs a job, such as --mode replicated-job --label ${SCHEDULE_LABEL}='0 3 * * *'`;
+  }
+  const schedule = scheduleOf(spec);
+  if (!schedule) return undefined;
+  const rival = Object.keys(labels).find((label) => label.startsWith("swarm.cronjob."));
+  if (rival) {
+    return `label ${SCHEDULE_LABEL} cannot be combined with ${rival}: remove swarm-cronjob's labels, as with --label-rm ${rival}`;
+  }
+  if (accessOf(spec.annotations) === "replace" && (schedule !== "manual" || !hasNoReplicas(spec))) {
+    return `skein.volume.access=replace overwrites data, so it needs ${SCHEDULE_LABEL}=manual and --replicas 0; start it with skein job run ${nameOf({ spec })}`;
+  }
+  const older = scheduleOf(before?.spec) ? undefined : view.all("node").find(isOlderManager);
+  return older && `label ${SCHEDULE_LABEL} is not supported by manager ${nodeNameOf(older)}: upgrade Skein there`;
+}
+
+/** Why a node must not be a manager of these services. */
+export function scheduleObstacle(node: Node, services: readonly Service[]): string | undefined {
+  const job = hasFeature(node, SCHEDULE_FEATURE) ? undefined : services.find(({ spec }) => scheduleOf(spec));
+  return (
+    job && `its version of Skein ignores the label ${SCHEDULE_LABEL}, and would run job ${nameOf(job)} at every update`
+  );
+}
+
+/** For a client that may expect its change to run the job. */
+export function noRunWarnings(before: ServiceSpec | undefined, spec: ServiceSpec | undefined): string[] {
+  if (!keepsRun(before, spec)) return [];
+  const [name, schedule] = [nameOf({ spec }), scheduleOf(spec)];
+  if (!schedule) return [`job ${name} was not run; without ${SCHEDULE_LABEL}, every further update runs it`];
+  // A restore is like this. Every deploy would advise running it.
+  if (schedule === "manual" && hasNoReplicas(spec) && (!before || hasNoReplicas(before))) return [];
+  const isSuspended = schedule !== "manual" && hasNoReplicas(spec);
+  const state = isSuspended ? "zero replicas suspend its schedule" : `it has the label ${SCHEDULE_LABEL}`;
+  return [`job ${name} was not run: ${state}. To run it now: skein job run ${name}`];
+}

@@ -1,0 +1,53 @@
+/** The orchestrator's stage that judges a job: it records the end of a run, and takes the schedule's ticks. Pure. */
+import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
+import { RECHECK_MS } from "../orchestrator/drain.ts";
+import { mayStillRun } from "../orchestrator/failover.ts";
+import { hasPassed, type OrchestratorInputs, stateSince } from "../orchestrator/inputs.ts";
+import { shouldRestart } from "../orchestrator/restarts.ts";
+import type { ServiceEdit } from "../orchestrator/update-status.ts";
+import { awaitsCommit, currentRun, endedRun, factsOf } from "./outcome.ts";
+import { cronOf, isOfCurrentRun, isRunActive, recordOf, withRuns } from "./record.ts";
+import { alignedTicks, takeTicks } from "./ticks.ts";
+import { withNewRun } from "./transitions.ts";
+
+/** Timers do not follow the wall clock when it is set. */
+const CLOCK_POLL_MS = 60_000;
+/** After an outage, nodes need time to report that a run has ended meanwhile. */
+const REPORT_WAIT_MS = 20_000;
+const ON_TIME_MS = 1_000;
+
+export function judgeJob(world: OrchestratorInputs): ServiceEdit | undefined {
+  const next = withEndedRun(world) ?? withTicks(world);
+  if (!next) return undefined;
+  const { jobRuns, jobStatus, startHold } = next;
+  // A `job run` or `job stop` that came first causes another plan.
+  return (stored) => (stored.jobRuns === world.service.jobRuns ? { ...stored, jobRuns, jobStatus, startHold } : stored);
+}
+
+function withEndedRun(world: OrchestratorInputs): Service | undefined {
+  const { service, view, history } = world;
+  const run = recordOf(service);
+  if (!run || !isRunActive(run)) return undefined;
+  const facts = factsOf(service, view);
+  if (facts.tasks.some((task) => isOfCurrentRun(task, service) && mayStillRun(task, world))) return undefined;
+  if (awaitsCommit(facts)) world.wake(world.now + RECHECK_MS);
+  const current = endedRun(run, service, facts, (task) =>
+    shouldRestart(service, task, history, stateSince(task, world)),
+  );
+  return current && withRuns({ ...service, startHold: "" }, { current });
+}
+
+function withTicks(world: OrchestratorInputs): Service | undefined {
+  const { service, view, now, wall } = world;
+  const cron = cronOf(service);
+  const aligned = alignedTicks(service.jobRuns?.ticks, cron, wall);
+  if (aligned !== service.jobRuns?.ticks) return withRuns(service, { ticks: aligned });
+  if (!cron || !aligned) return undefined;
+  const first = cron.next(aligned.cursorMs) ?? Number.POSITIVE_INFINITY;
+  if (!hasPassed(now + Math.min(first - wall, CLOCK_POLL_MS), world)) return undefined;
+  const isBusy = isRunActive(currentRun(service, factsOf(service, view)));
+  const isInDoubt = isBusy && wall - first > ON_TIME_MS;
+  if (isInDoubt && !hasPassed(world.since("late tick", wall) + REPORT_WAIT_MS, world)) return undefined;
+  const { ticks, due } = takeTicks(aligned, cron, wall, isBusy);
+  return withRuns(due === undefined ? service : withNewRun(service, view, wall, due), { ticks });
+}
