@@ -38,6 +38,18 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $value }} tasks should be running but are not"
+      - alert: SkeinJobFailed
+        expr: max by (service) (skein_job_failed) > 0
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "the latest run of job {{ $labels.service }} has failed or cannot be scheduled"
+      - alert: SkeinJobOverdue
+        expr: time() > max by (service) (skein_job_overdue_timestamp_seconds)
+        for: 15m
+        labels: { severity: critical }
+        annotations:
+          summary: "job {{ $labels.service }} has not succeeded for two ticks of its schedule"
       - alert: SkeinContainersFail
         expr: skein_containers_restarting > 0 or skein_containers_unhealthy > 0
         for: 10m

@@ -116,6 +116,7 @@ function swarmFacts(control: ControlApi): SwarmFacts {
     services: control.services(),
     tasks: control.tasks(),
     networks: control.networks(),
+    moves: control.cluster().volumeMoves,
     rootExpiresAt: validity(control.cluster().rootCa?.caCert)?.notAfter,
     certificates: new Map(issued),
   };

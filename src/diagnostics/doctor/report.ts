@@ -59,7 +59,7 @@ function trackedFindings({ checked, swarm, manager, at }: DoctorFacts): Finding[
     tasks: () => [...swarm.tasks],
     networks: () => [...swarm.networks],
   };
-  return [...own, ...swarmFindings(snapshot, serviceStates(snapshot, at)), ...ofStore];
+  return [...own, ...swarmFindings(snapshot, serviceStates(snapshot, swarm.moves ?? [], at)), ...ofStore];
 }
 
 export function reportOf(facts: DoctorFacts): DoctorReport {

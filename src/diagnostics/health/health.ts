@@ -17,7 +17,9 @@ export function currentFindings(
   return distinctFindings([
     ...hostFindings(ownSubject(ctx), own),
     ...blockedPathFindings(ctx),
-    ...(control ? swarmFindings(control, services ?? serviceStates(control, ctx.clock.now())) : []),
+    ...(control
+      ? swarmFindings(control, services ?? serviceStates(control, control.cluster().volumeMoves, ctx.clock.now()))
+      : []),
     ...storeFindings(control?.warnings() ?? []),
   ]);
 }

@@ -86,6 +86,15 @@ export const trackedKinds = {
   "service-placement": kind("services", "bad", "Change the service's placement, or add a node that fits it."),
   "service-memory": kind("services", "bad", "Raise the limit: `docker service update --limit-memory SIZE {name}`."),
   "service-tasks": kind("services", "bad", `See ${TASKS} and \`docker service logs {name}\`.`),
+  "job-failed": kind("services", "bad", `See ${TASKS} and \`docker service logs {name}\`.`),
+  "job-unschedulable": kind(
+    "services",
+    "bad",
+    "Provide a node that fits it, or end the run with `skein job stop {name}` and change the job.",
+  ),
+  "job-stopped": kind("services", "warn", "If its work is still needed, run `skein job run {name}`."),
+  "job-skipped": kind("services", "warn", "See `skein job ls`. `skein job run {name}` makes up for it."),
+  "job-manager-outdated": kind("versions", "bad", "Upgrade Skein on it, or run `docker node demote {name}`."),
   "policy-unenforced": kind(
     "services",
     "warn",

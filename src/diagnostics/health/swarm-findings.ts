@@ -1,5 +1,5 @@
 /** The problems that a manager sees in the swarm's state. Pure. */
-import type { Node } from "#proto/docker/swarmkit/objects_pb.js";
+import type { Node, VolumeMove } from "#proto/docker/swarmkit/objects_pb.js";
 import { count } from "../../base/text.ts";
 import { DISK_PRESSURE, nodesWithDiskPressure } from "../../swarm/conditions.ts";
 import { isDuplicateText } from "../../swarm/duplicates.ts";
@@ -11,6 +11,8 @@ import type { ControlApi } from "../../swarm/types.ts";
 import { nodeRow, type ServiceState, serviceState } from "../rows/rows.ts";
 import { aboutService, finding, subjectOf, theSwarm } from "./findings.ts";
 import type { Finding } from "./types.ts";
+import { jobFinding } from "./job-findings.ts";
+import { isOlderManager, scheduleObstacle } from "../../swarm/manager/jobs/check.ts";
 
 /** This many failures within an hour indicate a crash loop. */
 const CRASH_LOOP_FAILURES = 3;
@@ -23,7 +25,13 @@ function serviceCode({ why, update }: ServiceState) {
 }
 
 export function serviceFinding(service: ServiceState): Finding | undefined {
-  const { id, name, running, wanted, failures, update, why } = service;
+  const { id, name, running, completed, failures, update, why, job } = service;
+  if (job) {
+    const ofJob = jobFinding(job, aboutService(id, name));
+    return ofJob && { ...ofJob, id: `service/${id}` };
+  }
+  const wanted = service.wanted - completed;
+  if (completed > 0 && wanted === 0) return undefined;
   const found = (what: string, isMild: boolean, reason = why): Finding => ({
     ...finding(serviceCode(service), aboutService(id, name), { what, why: reason, isMild }),
     id: `service/${id}`,
@@ -31,7 +39,7 @@ export function serviceFinding(service: ServiceState): Finding | undefined {
   if (update.state.endsWith("paused"))
     return found(update.state === "paused" ? "update paused" : "rollback paused", false, update.message);
   const crashes = failures >= CRASH_LOOP_FAILURES ? `failed ${failures} times within the hour` : "";
-  if (running >= wanted || service.mode.endsWith("job")) return crashes ? found(crashes, true) : undefined;
+  if (running >= wanted) return crashes ? found(crashes, true) : undefined;
   const isStarting = failures === 0 && (why === "" || why.includes(`(${AFTER_LABEL})`));
   const lacking = running > 0 ? `${running} of ${wanted} tasks run` : isStarting ? "is starting" : "does not run";
   return found(crashes ? `${lacking}, ${crashes}` : lacking, failures === 0 && (running > 0 || isStarting));
@@ -64,9 +72,9 @@ export const storeFindings = (warnings: readonly string[]): Finding[] =>
 
 export type SwarmSnapshot = Pick<ControlApi, "nodes" | "node" | "services" | "tasks" | "networks">;
 
-export function serviceStates(swarm: SwarmSnapshot, now: number): ServiceState[] {
+export function serviceStates(swarm: SwarmSnapshot, moves: readonly VolumeMove[], now: number): ServiceState[] {
   const tasks = Map.groupBy(swarm.tasks(), ({ serviceId }) => serviceId);
-  const lookups = { node: (id: string) => swarm.node(id), now };
+  const lookups = { node: (id: string) => swarm.node(id), nodes: () => swarm.nodes(), moves: () => moves, now };
   return swarm.services().map((service) => serviceState(service, tasks.get(service.id) ?? [], lookups));
 }
 
@@ -88,6 +96,10 @@ export function swarmFindings(swarm: SwarmSnapshot, services: readonly ServiceSt
     ...Object.entries(unfit).flatMap(([key, what]) => (what ? finding("node-unfit", theSwarm, { what, key }) : [])),
     // A host's own report of the same condition has the same id.
     ...nodesWithDiskPressure(nodes).map((node) => finding("disk-full", subjectOf(node), { what: DISK_PRESSURE })),
+    ...nodes.filter(isOlderManager).flatMap((node) => {
+      const what = scheduleObstacle(node, swarm.services());
+      return what ? finding("job-manager-outdated", subjectOf(node), { what, key: "schedule" }) : [];
+    }),
     ...services.flatMap((service) => serviceFinding(service) ?? []),
     ...enforcementWarnings(swarm, swarm.services()).map((what) =>
       finding("policy-unenforced", theSwarm, { what, key: what }),

@@ -3,6 +3,8 @@ import { NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js"
 import type { SwarmNode } from "../../swarm/types.ts";
 import { controlIfAny } from "../../swarm/optional-control.ts";
 import { byLabel, gauge, type MetricFamily } from "./text.ts";
+import { jobMetrics } from "./jobs.ts";
+import { listJobs } from "../../swarm/manager/jobs/status.ts";
 
 /** Counts by state. Every state is exported even when it is zero, so that alert rules always have a value. */
 function byState(names: Readonly<Record<number, string>>, states: readonly number[]): Map<string, number> {
@@ -59,5 +61,6 @@ export function swarmMetrics(node: SwarmNode | undefined): MetricFamily[] {
     gauge("swarm_manager_networks_total", "Number of swarm networks.", control.networks().length),
     gauge("swarm_manager_secrets_total", "Number of secrets.", control.secrets().length),
     gauge("swarm_manager_configs_total", "Number of configs.", control.configs().length),
+    ...jobMetrics(listJobs(control)),
   ];
 }

@@ -1,5 +1,5 @@
 /** Converts swarm objects into watch rows. Pure. */
-import type { Network, Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
+import type { Network, Node, Service, Task, VolumeMove } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
 import {
   NodeRole,
@@ -15,12 +15,16 @@ import { familiar, splitReference } from "../../base/image-reference.ts";
 import { failuresOf } from "../../swarm/failures.ts";
 import { containerOf } from "../../swarm/image-pin.ts";
 import { isSkeinNode } from "../../swarm/manager/control/roles.ts";
-import { isDirty } from "../../swarm/manager/orchestrator/task.ts";
-import { isOver, isDesiredRunning, stateOf } from "../../swarm/manager/tasks.ts";
+import { isDirty, tasksBySlot } from "../../swarm/manager/orchestrator/task.ts";
+import { isOver, isDesiredRunning, stateOf, isJob } from "../../swarm/manager/tasks.ts";
 import { serviceStatuses, taskError } from "../../swarm/service-status.ts";
 import type { NetworkRow, NodeRow, PortRow, ServiceRow, TaskRow } from "./types.ts";
 import { STACK_LABEL } from "../../base/policy/identity.ts";
 import { nameOf, nodeNameOf } from "../../swarm/names.ts";
+import { mayComplete } from "../../swarm/manager/orchestrator/one-shot.ts";
+import { jobView } from "../../swarm/manager/jobs/status.ts";
+import { keepsRun } from "../../swarm/manager/jobs/record.ts";
+import type { JobView } from "../../swarm/manager/jobs/types.ts";
 
 const VNIS = "com.docker.network.driver.overlay.vxlanid_list";
 
@@ -28,6 +32,8 @@ const VNIS = "com.docker.network.driver.overlay.vxlanid_list";
 export interface SwarmRows {
   readonly node: (id: string) => Node | undefined;
   readonly network: (id: string) => Network | undefined;
+  readonly nodes: () => readonly Node[];
+  readonly moves: () => readonly VolumeMove[];
   readonly now: number;
 }
 
@@ -82,14 +88,27 @@ function pinnedImagesOf({ spec, previousSpec }: Service, lookups: SwarmRows): Pi
   return current.length + previous.length > 0 ? { pinnedImages: { current, previous } } : {};
 }
 
+/** The slots whose task exited with 0 and is not restarted. */
+function finishedSlots(tasks: readonly Task[]): number {
+  const isFinished = (task: Task | undefined) =>
+    task && stateOf(task) === TaskState.COMPLETE && task.desiredState < TaskState.REMOVE && mayComplete(task);
+  return [...tasksBySlot(tasks).values()].filter((slot) => isFinished(slot.at(-1))).length;
+}
+
+const jobReason = ({ active, last, skipped }: JobView): string =>
+  (active ?? last)?.reason || (skipped ? `a run was skipped: ${skipped.reason}` : "");
+
 export type ServiceState = ReturnType<typeof serviceState>;
 
 /** The part of a service's row that says whether it is healthy. */
 export function serviceState(service: Service, tasks: readonly Task[], lookups: Omit<SwarmRows, "network">) {
   const nodes = [...new Set(tasks.map(({ nodeId }) => nodeId))].flatMap((id) => lookups.node(id) ?? []);
   const counts = serviceStatuses([service], tasks, nodes).get(service.id);
-  const { RunningTasks: running = 0, DesiredTasks: wanted = 0, CompletedTasks: completed = 0 } = counts ?? {};
+  const { RunningTasks: running = 0, DesiredTasks: wanted = 0, CompletedTasks = 0 } = counts ?? {};
   const mode = modes[service.spec?.mode.case ?? "replicated"];
+  const job = isJob(service) ? jobView(service, { tasks, nodes: lookups.nodes(), moves: lookups.moves() }) : undefined;
+  const isShort = mode === "replicated" && running < wanted;
+  const completed = isShort ? Math.min(finishedSlots(tasks), wanted - running) : CompletedTasks;
   return {
     id: service.id,
     name: nameOf(service),
@@ -98,7 +117,8 @@ export function serviceState(service: Service, tasks: readonly Task[], lookups: 
     wanted,
     completed,
     failures: failuresOf(tasks, lookups.now),
-    why: running < wanted && !mode.endsWith("job") ? reasonOf(tasks) : "",
+    why: job ? jobReason(job) : running + completed < wanted ? reasonOf(tasks) : "",
+    ...(job && { job }),
     update: {
       state: service.updateStatus ? enumName(UpdateStatus_UpdateState, service.updateStatus.state) : "",
       message: service.updateStatus?.message ?? "",
@@ -119,7 +139,7 @@ export function serviceRow(service: Service, tasks: readonly Task[], lookups: Sw
     }),
     ports: (service.endpoint?.ports ?? []).map(portOf),
     version: Number(service.meta?.version?.index ?? 0n),
-    canRollBack: service.previousSpec !== undefined && !state.mode.endsWith("job"),
+    canRollBack: service.previousSpec !== undefined && (!state.job || keepsRun(service.spec, service.previousSpec)),
     updatedAt: msOf(service.meta?.updatedAt),
     ...pinnedImagesOf(service, lookups),
   };
@@ -150,6 +170,7 @@ export function taskRow(task: Task, service: Service | undefined, lookups: Swarm
     ),
     ports: (status?.portStatus?.ports ?? []).map(portOf),
     current: service !== undefined && !isDirty(service, task, node),
+    ...(task.jobIteration && { run: Number(task.jobIteration.index) }),
   };
 }
 

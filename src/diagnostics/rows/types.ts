@@ -1,4 +1,5 @@
 /** The swarm's objects as flat JSON rows, as `skein watch` sends them. Field names are a stable interface. */
+import type { JobView } from "../../swarm/manager/jobs/types.ts";
 
 export interface ServiceRow {
   readonly id: string;
@@ -8,8 +9,9 @@ export interface ServiceRow {
   readonly mode: "replicated" | "global" | "replicated job" | "global job";
   readonly running: number;
   readonly wanted: number;
-  /** For jobs only. */
+  /** The completed tasks of a job's current run, or the replicas that exited with 0 and are not restarted. */
   readonly completed: number;
+  readonly job?: JobView;
   readonly image: string;
   readonly networks: readonly { readonly id: string; readonly name: string; readonly vip: string }[];
   readonly ports: readonly PortRow[];
@@ -62,6 +64,8 @@ export interface TaskRow {
   readonly ports: readonly PortRow[];
   /** The task matches its service's current spec. */
   readonly current: boolean;
+  /** For a job's task: the number of its run. */
+  readonly run?: number;
 }
 
 export interface NodeRow {

@@ -35,7 +35,13 @@ function isRelevantNodeChange({ object, old, action }: ControlChange): boolean {
 const idsOf = (objects: readonly { readonly id: string }[]) => objects.map(({ id }) => id);
 
 function lookupsOf({ control }: Swarm, now: number): SwarmRows {
-  return { node: (id) => control.node(id), network: (id) => control.network(id), now };
+  return {
+    node: (id) => control.node(id),
+    network: (id) => control.network(id),
+    nodes: () => control.nodes(),
+    moves: () => control.cluster().volumeMoves,
+    now,
+  };
 }
 
 function services(swarm: Swarm, now: () => number): RowSource {
@@ -50,6 +56,8 @@ function services(swarm: Swarm, now: () => number): RowSource {
       const { object } = change;
       if (object.$typeName === `${TYPE}Service`) return [object.id];
       if (isTask(object)) return [object.serviceId];
+      // A job's run ends with the commit of its volumes.
+      if (change.old?.$typeName === `${TYPE}Cluster`) return change.old.volumeMoves.map(({ serviceId }) => serviceId);
       if (object.$typeName !== `${TYPE}Node` || !isRelevantNodeChange(change)) return [];
       return [...new Set(taskIndex.ofNode(object.id).map(({ serviceId }) => serviceId))];
     },

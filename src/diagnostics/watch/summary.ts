@@ -99,11 +99,12 @@ function summaryOf(
       tasks: {
         running: sum(({ running }) => running),
         // A job's desired count is its concurrency limit, even after it has completed.
-        wanted: sum(({ mode, running, wanted }) => (mode.endsWith("job") ? running : wanted)),
+        wanted: sum(({ job, running, wanted, completed }) => (job ? running : wanted - completed)),
       },
       nodes: { ready: swarm.nodes.filter(({ state }) => state === "ready").length, total: swarm.nodes.length },
     }),
   };
 }
 
-const hasAllTasks = ({ mode, running, wanted }: ServiceRow): boolean => mode.endsWith("job") || running >= wanted;
+const hasAllTasks = ({ job, running, wanted, completed }: ServiceRow): boolean =>
+  job !== undefined || running + completed >= wanted;

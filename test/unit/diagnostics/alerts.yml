@@ -138,3 +138,20 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, instance: one }
             exp_annotations: { summary: "skeind on one has a high event-loop delay" }
+  - interval: 1m
+    input_series:
+      - { series: 'skein_job_failed{instance="one",service="backup"}', values: "0x20 1x40" }
+      - { series: 'skein_job_overdue_timestamp_seconds{instance="one",service="backup"}', values: "1800x60" }
+    alert_rule_test:
+      - { eval_time: 20m, alertname: SkeinJobFailed }
+      - { eval_time: 40m, alertname: SkeinJobOverdue }
+      - eval_time: 25m
+        alertname: SkeinJobFailed
+        exp_alerts:
+          - exp_labels: { severity: critical, service: backup }
+            exp_annotations: { summary: "the latest run of job backup has failed or cannot be scheduled" }
+      - eval_time: 50m
+        alertname: SkeinJobOverdue
+        exp_alerts:
+          - exp_labels: { severity: critical, service: backup }
+            exp_annotations: { summary: "job backup has not succeeded for two ticks of its schedule" }
