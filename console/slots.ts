@@ -1,5 +1,5 @@
 /** Arranges a service's tasks as the rows of its page. Pure. */
-import type { TaskRow } from "../src/diagnostics/rows/types.ts";
+import type { ServiceRow, TaskRow } from "../src/diagnostics/rows/types.ts";
 
 export interface SlotRow {
   /** The slot, or the node in global mode. */
@@ -16,13 +16,15 @@ const hasEnded = (task: TaskRow) => hasFailed(task) || ["complete", "shutdown"].
 const isDesired = ({ desired }: TaskRow) => desired === "running" || desired === "ready" || desired === "complete";
 
 /** Every task that should run and has not ended gets a row. The others are the history of their slot's first row. */
-export function slotRows(tasks: readonly TaskRow[]): SlotRow[] {
-  const places = Map.groupBy(tasks, ({ slot, node }) => (slot > 0 ? String(slot) : node));
+export function slotRows(tasks: readonly TaskRow[], mode?: ServiceRow["mode"]): SlotRow[] {
+  // A job's slots count from 0.
+  const places = Map.groupBy(tasks, ({ slot, node }) => (slot > 0 || mode === "replicated job" ? String(slot) : node));
   return [...places]
     .flatMap(([key, all]) => {
-      const sorted = all.toSorted((a, b) => b.created - a.created);
+      const sorted = all.toSorted((a, b) => (b.run ?? 0) - (a.run ?? 0) || b.created - a.created);
       const live = sorted.filter((one) => isDesired(one) && !hasEnded(one)).reverse();
-      const shown = live.length > 0 ? live : [...sorted.filter(isDesired), ...sorted].slice(0, 1);
+      const latest = sorted.filter(({ run }) => run === sorted[0]?.run);
+      const shown = live.length > 0 ? live : [...latest.filter(isDesired), ...latest].slice(0, 1);
       const past = sorted.filter((one) => !shown.includes(one));
       return shown.map((task, at) => ({ key, task, isReplacement: at > 0, past: at > 0 ? [] : past }));
     })

@@ -4,6 +4,7 @@ import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import type { PortRow, ServiceRow } from "../../src/diagnostics/rows/types.ts";
 import { choose, serviceAt } from "../router.ts";
 import { ago, number, splitReason } from "../format.ts";
+import type { JobRunView } from "../../src/swarm/manager/jobs/types.ts";
 
 /** Shows a relative time, with the absolute time as a tooltip. */
 export function Ago({ at }: { readonly at: number }) {
@@ -41,14 +42,27 @@ export function State({ text, tone, at }: { readonly text: string; readonly tone
 /** Above this number of replicas, a continuous bar replaces the individual segments. */
 const MAX_SEGMENTS = 12;
 
-/** Shows running and desired replicas as a segmented bar. For a job it shows the counts only. */
+export function runTone(run: JobRunView | undefined): string {
+  if (run?.state === "stopped") return "warn";
+  return run && ["failed", "retrying", "unschedulable"].includes(run.state) ? "bad" : "";
+}
+
+/** Shows running and desired replicas as a segmented bar. For a job it shows the latest run. */
 export function ReplicaBar({ service }: { readonly service: ServiceRow }) {
-  const { completed, failures, mode, running, wanted } = service;
-  if (mode.endsWith("job")) {
+  const { completed, failures, job, mode, running, wanted } = service;
+  if (job) {
+    const run = job.active ?? job.last;
+    return run ? (
+      <State text={run.state} tone={runTone(run)} at={run.endedAt ?? run.startedAt} />
+    ) : (
+      <span>never run</span>
+    );
+  }
+  if (mode.endsWith("job") || (completed > 0 && running + completed >= wanted)) {
     return (
       <span class="tight">
         {running > 0 && `${running} running, `}
-        {completed} completed
+        {completed} finished
       </span>
     );
   }
@@ -81,7 +95,8 @@ function Part({ share }: { readonly share: number }) {
   return <i style={{ width: `${Math.round(100 * Math.min(1, share))}%` }} />;
 }
 
-export const isDegraded = ({ mode, running, wanted }: ServiceRow): boolean => !mode.endsWith("job") && running < wanted;
+export const isDegraded = ({ job, mode, running, completed, wanted }: ServiceRow): boolean =>
+  mode.endsWith("job") ? [job?.active, job?.last].some((run) => runTone(run) === "bad") : running + completed < wanted;
 
 const secure = new Set([443, 8443, 9443]);
 

@@ -7,6 +7,7 @@ import { navigate } from "../router.ts";
 import { usePermission } from "../capabilities.ts";
 import { Change, Scale, type RequestedChange } from "./change.tsx";
 import { EditService } from "./service-form.tsx";
+import { JobButton } from "./job.tsx";
 
 export function ServiceButtons({ service }: { readonly service: ServiceRow }) {
   const [reads, operates, owns] = [usePermission("logs"), usePermission("operate"), usePermission("own")];
@@ -48,19 +49,23 @@ export function ServiceButtons({ service }: { readonly service: ServiceRow }) {
               Roll back …
             </button>
           )}
-          <button
-            type="button"
-            onClick={() =>
-              setRequest({
-                ...base,
-                act: "force",
-                title: `Replace every task of ${name}`,
-                command: `docker service update --force ${name}`,
-              })
-            }
-          >
-            Restart …
-          </button>
+          {service.job ? (
+            <JobButton service={service} />
+          ) : (
+            <button
+              type="button"
+              onClick={() =>
+                setRequest({
+                  ...base,
+                  act: "force",
+                  title: `Replace every task of ${name}`,
+                  command: `docker service update --force ${name}`,
+                })
+              }
+            >
+              Restart …
+            </button>
+          )}
         </>
       )}
       {owns && (

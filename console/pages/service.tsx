@@ -18,6 +18,7 @@ import { networkAt, nodeAt, stackAt, useLocation } from "../router.ts";
 import { usePermission, usePortHost } from "../capabilities.ts";
 import { count } from "../format.ts";
 import { hasFailed, type SlotRow, slotRows } from "../slots.ts";
+import { JobFacts } from "../components/job.tsx";
 
 /** Reports whether a task is running, has completed or was shut down on request. */
 const isNormal = ({ state }: TaskRow) => ["running", "complete", "shutdown"].includes(state);
@@ -67,7 +68,7 @@ function Known({ service }: { readonly service: ServiceRow }) {
   const owns = usePermission("own");
   const nodes = useTopic("nodes").rows;
   const terms = parseFilter(query, ["node", "state", "slot", "error", "container"]);
-  const slots = slotRows([...rows.values()]);
+  const slots = slotRows([...rows.values()], service.mode);
   const shown = slots.filter(({ task, key }) =>
     matches(
       { node: task.nodeName, state: task.state, slot: key, error: task.error, container: task.container, id: task.id },
@@ -97,6 +98,7 @@ function Known({ service }: { readonly service: ServiceRow }) {
         </p>
       )}
       <dl class="facts">
+        {service.job && <JobFacts job={service.job} />}
         <dt>Image</dt>
         <dd class="mono">{service.image}</dd>
         {service.stack && (
@@ -171,7 +173,7 @@ function Known({ service }: { readonly service: ServiceRow }) {
 }
 
 function SlotLine({
-  slot: { task, past, isReplacement },
+  slot: { key, task, past, isReplacement },
   change,
   usage,
 }: {
@@ -183,7 +185,7 @@ function SlotLine({
   const last = failures[0];
   return (
     <tr>
-      <td class="tight">{task.slot > 0 ? task.slot : task.nodeName}</td>
+      <td class="tight">{key === task.node ? task.nodeName : key}</td>
       <td>
         <State text={task.state} tone={taskTone(task)} at={task.since} />
         {!task.current && task.state === "running" && <span class="soft">, previous version</span>}

@@ -109,6 +109,7 @@ const Line = memo(({ service, host, change }: LineOf) => (
         <Scale name={service.name} id={service.id} wanted={service.wanted} change={change} />
       )}
       {service.mode !== "replicated" && <span class="soft"> {service.mode}</span>}
+      {service.job?.schedule && <span class="soft mono"> {service.job.schedule}</span>}
     </td>
     <td class="ports">
       {service.ports.map((port) => (

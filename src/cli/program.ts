@@ -22,6 +22,7 @@ import { takeoverCommand } from "./takeover.ts";
 import { traceCommand } from "./trace.ts";
 import { versionCommand } from "./version.ts";
 import { watchCommand } from "./watch.ts";
+import { jobCommand } from "./jobs.ts";
 
 /** These work on the host where they run, whichever engine is selected. */
 const localCommands = ["start", "lab", "swarm", "takeover"];
@@ -63,6 +64,7 @@ export function createProgram(): Command {
     .addCommand(policyCommand())
     .addCommand(serviceCommand())
     .addCommand(nodeCommand())
+    .addCommand(jobCommand())
     .addCommand(oldCopyCommand())
     .addCommand(rebalanceCommand())
     .addCommand(swarmCommand())

@@ -5,6 +5,7 @@ import { edited, parseEdits, valueAt } from "./edit.ts";
 import { recordAudit } from "./audit.ts";
 import { type Kind, roleForSpec, describeChange } from "./permissions.ts";
 import { type PageRequest, type ConsoleRoute, json, route } from "./routes.ts";
+import { jobRunRoutes } from "./jobs.ts";
 
 const forceUpdatePath = ["TaskTemplate", "ForceUpdate"];
 /** Attempts per change. The managers also write to a service during an update, which causes version conflicts. */
@@ -84,5 +85,5 @@ export function changeRoutes(target: EngineAddress): ConsoleRoute[] {
       return json(result);
     }),
   ];
-  return [...both("services"), ...both("nodes")];
+  return [...both("services"), ...both("nodes"), ...jobRunRoutes(target)];
 }

@@ -14,9 +14,11 @@ interface Piece {
  */
 export class OutputCutter {
   readonly #framed: boolean;
+  readonly #keepsLineEnds: boolean;
   #pending = Buffer.alloc(0);
 
-  constructor(framed: boolean) {
+  constructor(framed: boolean, keepsLineEnds = false) {
+    this.#keepsLineEnds = keepsLineEnds;
     this.#framed = framed;
   }
 
@@ -28,7 +30,7 @@ export class OutputCutter {
       if (end <= 0 || end > this.#pending.length) return found;
       const stream = this.#framed && this.#pending[0] === STDERR ? "stderr" : "stdout";
       const text = this.#pending.toString("utf8", this.#framed ? HEADER : 0, end);
-      found.push({ stream, text: text.replace(/\r?\n$/, "") });
+      found.push({ stream, text: this.#keepsLineEnds ? text : text.replace(/\r?\n$/, "") });
       this.#pending = this.#pending.subarray(end);
     }
   }
