@@ -1,5 +1,5 @@
-# A database with a backup job and a restore job; docs/backups.md explains them.
-# Both jobs have 0 replicas, so that a deploy runs neither.
+# A database with a nightly backup, retention and a manual restore; docs/backups.md explains them.
+# Create the repository first. No job does, so that a backup fails if the share is not mounted.
 version: "3.9"
 
 x-restic: &restic
@@ -9,6 +9,8 @@ x-restic: &restic
     # Any restic backend will do. Pass its credentials as secrets.
     RESTIC_REPOSITORY: /repository
     RESTIC_PASSWORD_FILE: /run/secrets/restic_password
+    # The host of this stack's snapshots, which separates them from all others in the repository.
+    SERIES: 'stack-{{index .Service.Labels "com.docker.stack.namespace"}}'
   secrets: [restic_password]
 
 services:
@@ -25,30 +27,46 @@ services:
 
   backup:
     <<: *restic
-    # A fixed --host, because each task has another host name. The path, not ".", so that the root's mode is saved.
-    command: ["restic cat config >/dev/null 2>&1 || restic init; exec restic backup --host db /data"]
+    # The path, not ".", so that the root's mode is saved.
+    command: ["exec restic backup --host $$SERIES /data"]
     volumes:
       - data:/data:ro
       - ${BACKUP_DIR:-/mnt/backup}:/repository # a network share that every node mounts
     deploy:
       mode: replicated-job
-      replicas: 0
       restart_policy: { condition: none }
       labels:
+        skein.schedule: "0 3 * * *"
         skein.volume.access: stopped
         skein.volume.timeout: 30m
 
+  # A job of its own, so that the database is not stopped meanwhile.
+  retention:
+    <<: *restic
+    # `unlock` removes only stale locks, such as that of a backup whose node was lost.
+    command:
+      - restic unlock; exec restic forget --host $$SERIES --keep-daily 7 --keep-weekly 4 --keep-monthly 12 --prune
+    volumes:
+      - ${BACKUP_DIR:-/mnt/backup}:/repository
+    deploy:
+      mode: replicated-job
+      # Another stack may have locked the repository.
+      restart_policy: { condition: on-failure, delay: 10m, max_attempts: 5 }
+      labels:
+        skein.schedule: "0 5 * * *"
+
   restore:
     <<: *restic
-    command: ["exec restic restore $${SNAPSHOT:-latest} --host db --verify --target /"]
+    command: ["exec restic restore $${SNAPSHOT:-latest} --host $$SERIES --verify --target /"]
     volumes:
       - data:/data
       - ${BACKUP_DIR:-/mnt/backup}:/repository
     deploy:
       mode: replicated-job
-      replicas: 0
+      replicas: 0 # only `skein job run` starts it
       restart_policy: { condition: none }
       labels:
+        skein.schedule: manual
         skein.volume.access: replace
 
 volumes:

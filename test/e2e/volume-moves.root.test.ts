@@ -79,8 +79,11 @@ async function deploy(): Promise<void> {
     networks: ["net"],
     deploy: { placement: { constraints: ["node.role==worker"] }, restart_policy: { delay: "1s" } },
   };
+  // The result must not depend on the time of day.
+  const manual = { deploy: { labels: { "skein.schedule": "manual" } } };
+  const services = { db, backup: manual, retention: manual };
   const override = join(scratch, "override.json");
-  writeFileSync(override, JSON.stringify({ version: "3.9", services: { db }, networks: { net: { external: true } } }));
+  writeFileSync(override, JSON.stringify({ version: "3.9", services, networks: { net: { external: true } } }));
   await manager(`stack deploy --resolve-image never -c ${root}docs/examples/restic.yml -c ${override} shop`);
 }
 
@@ -146,18 +149,6 @@ async function removeOldCopies(host: string): Promise<void> {
   for (const { id, volume } of (await api("GET", "transfers/old-copies", host)) as OldCopy[]) {
     await api("DELETE", `transfers/old-copies/${id}/${volume}`, host);
   }
-}
-
-/** Starts a job of the example, as its page does, and waits for the state of its new task. */
-async function runJob(name: string, state: RegExp): Promise<void> {
-  const earlier = await tasks(name, "{{.ID}}");
-  await manager(`service scale -d ${name}=1`);
-  // The CLI sorts the first slot of a job by node ID, so the new task need not come first.
-  await eventually(`a new task of ${name} shows ${state}`, async () => {
-    const lines = (await tasks(name, "{{.ID}} {{.Node}} {{.CurrentState}} {{.Error}}")).split("\n");
-    const added = lines.find((line) => !earlier.includes(line.slice(0, 25)));
-    return assert.match(added?.slice(26) ?? "", state) ?? true;
-  });
 }
 
 const NODE_DOWN = /state.new=down/;
@@ -420,14 +411,15 @@ test("restic backs the database up, a failed restore changes nothing, and anothe
   const lost = await pinnedTo();
   const backedUp = await acknowledged();
   assert.equal(await tasks("shop_backup", "{{.ID}}"), "", "a deploy runs no job");
-  // The same command runs it again.
-  for (let round = 0; round < (isLong ? 2 : 1); round++) await runJob("shop_backup", new RegExp(`^${lost} Complete`));
+  await manager(
+    `run --rm -e RESTIC_PASSWORD=secret -v ${process.env.BACKUP_DIR}:/repository restic/restic restic -r /repository init`,
+  );
+  assert.match(await succeeds("job run shop_backup"), /snapshot \w+ saved\n$/);
   await served();
 
   const container = await containerOn(lost);
   await manager("service update -d --no-resolve-image --env-add SNAPSHOT=00000000 shop_restore");
-  await runJob("shop_restore", /Failed/);
-  await manager("service scale -d shop_restore=0");
+  await refused("job run shop_restore", /shop_restore, run 1: failed/);
   await manager("service update -d --no-resolve-image --env-rm SNAPSHOT shop_restore");
   assert.deepEqual([await served(), await containerOn(lost)], [lost, container]);
 
@@ -436,6 +428,6 @@ test("restic backs the database up, a failed restore changes nothing, and anothe
   assert.match(await swarmEvents(0), NODE_DOWN);
   await succeeds(`service release --hold ${DB}.1`);
   await shows(DB, /waiting for a job with skein.volume.access=replace to restore volume shop_data/);
-  await runJob("shop_restore", new RegExp(`^${otherThan(lost)} Complete`));
+  await succeeds("job run shop_restore");
   assert.equal(await served([otherThan(lost)], backedUp), otherThan(lost));
 });
