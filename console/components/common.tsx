@@ -1,10 +1,9 @@
 /** Small components shared by several pages. */
 import type { ComponentChildren } from "preact";
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
-import type { PortRow, ServiceRow } from "../../src/diagnostics/rows/types.ts";
+import type { JobRunView, PortRow, ServiceRow } from "../../src/diagnostics/rows/types.ts";
 import { choose, serviceAt } from "../router.ts";
 import { ago, number, splitReason } from "../format.ts";
-import type { JobRunView } from "../../src/swarm/manager/jobs/types.ts";
 
 /** Shows a relative time, with the absolute time as a tooltip. */
 export function Ago({ at }: { readonly at: number }) {

@@ -1,7 +1,6 @@
 /** A job's schedule and runs, and the button that starts or stops one. */
 import { useState } from "preact/hooks";
-import type { ServiceRow } from "../../src/diagnostics/rows/types.ts";
-import type { JobRunView, JobView } from "../../src/swarm/manager/jobs/types.ts";
+import type { JobRunView, JobView, ServiceRow } from "../../src/diagnostics/rows/types.ts";
 import { apiRequest } from "../api.ts";
 import { duration, reasonIn } from "../format.ts";
 import { Command, Dialog, Failure, runTone } from "./common.tsx";
