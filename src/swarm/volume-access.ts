@@ -12,3 +12,6 @@ export const isAccessTask = (task: Task): boolean => accessOf(task.serviceAnnota
 /** The named volumes with files on the node's own disks. Such a job never creates one. */
 export const accessedVolumes = (task: Task): TaskStorage[] =>
   nodeStorageOf(task).filter(({ isLocalVolume, mount }) => isLocalVolume && deviceOf(mount) === "");
+
+export const stopsVolumeUsers = (task: Task): boolean =>
+  isAccessTask(task) && accessOf(task.serviceAnnotations) !== "live";

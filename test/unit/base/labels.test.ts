@@ -17,6 +17,7 @@ const problem = (service: Record<string, string>, container = {}) =>
   labelProblem("service", service) ?? containerLabelProblem(container, {}, service) ?? "";
 
 const samples = {
+  schedule: "@daily",
   duration: "1m",
   services: "db",
   devices: "/dev/fuse",

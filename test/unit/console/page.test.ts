@@ -179,6 +179,17 @@ test("events are shown in words, without long IDs", () => {
   ]);
 });
 
+test("a job's row is its latest run, on whichever node", () => {
+  const tasks = [
+    { slot: 0, node: "a", run: 0, created: 2, state: "complete", desired: "complete" },
+    { slot: 0, node: "b", run: 1, created: 1, state: "failed", desired: "shutdown" },
+  ] as TaskRow[];
+  assert.deepEqual(
+    slotRows(tasks, "replicated job").map(({ key, task }) => `${key} ${task.state}`),
+    ["0 failed"],
+  );
+});
+
 test("a replacement has its own row, and only failed tasks count as failures", () => {
   /** Each task is "STATE/DESIRED", oldest first. */
   const rowsOf = (...tasks: string[]) =>

@@ -215,6 +215,21 @@ test("the required role depends on the resulting spec, for plans and changes ali
   );
 });
 
+test("an operator runs a job, unless it has zero replicas like a restore", async (t) => {
+  const request = { method: "POST", headers: { cookie: await signIn("operate") }, body: {} };
+  const { Mode } = spec;
+  t.after(() => Object.assign(spec, { Mode }));
+  done.length = 0;
+  for (const TotalCompletions of [0, 1]) {
+    Object.assign(spec, { Mode: { ReplicatedJob: { TotalCompletions } } });
+    assert.equal((await fetchPath("/api/services/web/run", request)).status, TotalCompletions ? 200 : 403);
+  }
+  assert.deepEqual(
+    done.map(({ what }) => what),
+    ["POST /skein/v1/jobs/s/run", "POST /skein/v1/events"],
+  );
+});
+
 test("the required role and the audit description of a change", () => {
   assert.equal(roleForSpec("services", spec, { ...spec, Mode: { Replicated: { Replicas: 9 } } }), "operate");
   assert.equal(roleForSpec("services", undefined, spec), "own");

@@ -107,7 +107,7 @@ for (const labels of [{}, on("manual")]) {
     const { world, job } = await started(t, jobSpec(1n, { placement: { constraints: ["node.id==none"] } }));
     assert.deepEqual(world.problems(), ["job-unschedulable"]);
     await world.stop(job);
-    assert.equal(world.view().last?.state, "stopped");
+    assert.deepEqual([world.view().last?.state, world.tasks(job)[0]?.status?.state], ["stopped", TaskState.SHUTDOWN]);
   });
 
   test(`${kind}: a restore's run lasts until its commit, which can fail`, async (t) => {
@@ -333,7 +333,7 @@ test("an older Skein is not promoted; as a manager it is reported, and the label
   await world.job(on("manual"));
   const node = world.control.node("n1") ?? assert.fail();
   const description = create(NodeDescriptionSchema, { engine: { plugins: [managerPlugin] } });
-  assert.throws(() => checkPromotable({ ...node, description }, world.store.view), /until it is upgraded/);
+  assert.throws(() => checkPromotable({ ...node, description }, world.control.services()), /until it is upgraded/);
   await world.store.update((tx) => tx.update("node", { ...node, role: NodeRole.MANAGER }));
   assert.deepEqual(world.problems(), ["job-manager-outdated"]);
   await assert.rejects(world.deploy("other", 1, jobSpec(), on("manual")), /not supported by manager n1/);

@@ -125,8 +125,8 @@ test("only a Skein engine is promoted; the last manager and the quorum stay", ()
     id: "x",
     description: { engine: { plugins: [{ type: "Network", name: "overlay" }] } },
   });
-  assert.throws(() => checkPromotable(docker), /runs another engine/);
-  checkPromotable(create(NodeSchema, { id: "x", description: { engine: { plugins: [{ type, name }] } } }));
+  assert.throws(() => checkPromotable(docker, []), /runs another engine/);
+  checkPromotable(create(NodeSchema, { id: "x", description: { engine: { plugins: [{ type, name }] } } }), []);
   const view = (nodes: Node[]) => ({
     all: () => nodes as never[],
     get: () => undefined,

@@ -1,5 +1,5 @@
 /** Checks for promoting and demoting nodes. */
-import type { Node } from "#proto/docker/swarmkit/objects_pb.js";
+import type { Node, Service } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeRole, RaftMemberStatus_Reachability } from "#proto/docker/swarmkit/types_pb.js";
 import type { Reader } from "../../store/memory.ts";
 import { rpcError } from "./errors.ts";
@@ -14,8 +14,8 @@ export function isSkeinNode(node: Node | undefined): boolean {
   return node?.description?.engine?.plugins.some((plugin) => plugin.type === type && plugin.name === name) ?? false;
 }
 
-export function checkPromotable(node: Node, view: Reader): void {
-  const obstacle = isSkeinNode(node) && scheduleObstacle(node, view.all("service"));
+export function checkPromotable(node: Node, services: readonly Service[]): void {
+  const obstacle = isSkeinNode(node) && scheduleObstacle(node, services);
   if (obstacle)
     throw rpcError("FailedPrecondition", `node ${node.id} cannot be promoted until it is upgraded: ${obstacle}`);
   if (isSkeinNode(node)) return;

@@ -12,7 +12,7 @@ import {
 } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import type { Reader } from "../../store/memory.ts";
-import { isAccessTask } from "../../volume-access.ts";
+import { stopsVolumeUsers } from "../../volume-access.ts";
 import { timestampMs } from "../defaults.ts";
 import { getsNewTask } from "../orchestrator/eligibility.ts";
 import { neverRestarts } from "../orchestrator/failover.ts";
@@ -50,9 +50,10 @@ const changedAt = (task: Task): number => Math.floor(timestampMs(task.status?.ap
 
 export function hasAttemptFailed(task: Task, service: Service): boolean {
   if (stateOf(task) === TaskState.FAILED || stateOf(task) === TaskState.REJECTED) return true;
-  if (recordOf(service) && neverRestarts(task) && !isDesiredRunning(task)) return true;
+  const wasInterrupted = !isDesiredRunning(task) || stateOf(task) > TaskState.COMPLETE;
+  if (wasInterrupted && neverRestarts(task) && recordOf(service)) return true;
   // Without counting as a failure, a job that is killed at its deadline would stop the volume's users again and again.
-  return task.evictionReason !== "" && isAccessTask(task);
+  return task.evictionReason !== "" && stopsVolumeUsers(task);
 }
 
 export const failureText = (task: Task): string => task.evictionReason || task.status?.err || "its task was stopped";

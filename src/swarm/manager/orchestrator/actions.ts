@@ -7,7 +7,7 @@ import { relabelled } from "../../policy/specs.ts";
 import type { Transaction } from "../../store/transaction.ts";
 import { isToMove, slotOf } from "../tasks.ts";
 import type { StoreStep } from "./steps.ts";
-import { desiredStateAfter } from "./stops.ts";
+import { desiredStateAfter, endIfUnassigned } from "./stops.ts";
 import { hasOutdatedPolicy } from "./task.ts";
 import type { ServiceEdit } from "./update-status.ts";
 import { waitText } from "./wait-texts.ts";
@@ -38,6 +38,7 @@ export class Actions {
       case "stop":
         this.#raiseDesiredState(task, desiredStateAfter(step));
         if (step.note) this.#edit(task, (stored) => ({ ...stored, evictionReason: step.note ?? "" }));
+        if (step.reason === "run ended") this.#write(task, (tx) => endIfUnassigned(tx, task.id, wall));
         break;
       case "begin move": {
         const move = task.move && isToMove(task) ? task.move : create(TaskMoveSchema);

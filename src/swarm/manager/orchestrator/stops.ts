@@ -16,7 +16,7 @@ import { awaitsNode } from "./failover.ts";
 import type { OrchestratorInputs } from "./inputs.ts";
 import type { EvictionCause, OccupiedSlot, TaskStop, UrgentCause } from "./slot.ts";
 import { isOfCurrentRun, recordOf } from "../jobs/record.ts";
-import { isAccessTask } from "../../volume-access.ts";
+import { stopsVolumeUsers } from "../../volume-access.ts";
 
 export interface OwnStop extends TaskStop {
   readonly reason: UrgentCause | "removed";
@@ -53,8 +53,8 @@ export function jobStop(task: Task, world: OrchestratorInputs): TaskStop | undef
   }
   if (!hasInvalidNode(task, world) || awaitsNode(task, world)) return undefined;
   const note = `interrupted: its node ${isLost(world.node(task.nodeId)) ? "is down" : "was drained"}`;
-  // For a job with access to a volume, a note counts as a failed attempt, which only a recorded run opts into.
-  return { task, reason: "failover", ...((run || !isAccessTask(task)) && { note }) };
+  // If a job stops a volume's users, a note counts as a failed attempt, which only a recorded run opts into.
+  return { task, reason: "failover", ...((run || !stopsVolumeUsers(task)) && { note }) };
 }
 
 export const requestedStop = (task: Task, reason: EvictionCause): OwnStop => ({ task, reason });
@@ -106,4 +106,11 @@ export function endTask(
   if (!task.status) return;
   const timestamp = timestampFromMs(wall);
   tx.update("task", { ...task, status: { ...task.status, ...end, timestamp, appliedAt: timestamp } });
+}
+
+/** No node reports the stop of such a task, so it would keep its addresses for as long as it is in the history. */
+export function endIfUnassigned(tx: Transaction, id: string, wall: number): void {
+  const task = tx.get("task", id);
+  if (!task || stateOf(task) >= TaskState.ASSIGNED) return;
+  endTask(tx, task, { state: TaskState.SHUTDOWN, message: "shutdown", err: "" }, wall);
 }
