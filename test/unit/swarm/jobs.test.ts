@@ -93,6 +93,15 @@ for (const labels of [{}, on("manual")]) {
     }
   });
 
+  test(`${kind}: a task with data that its node may no longer run shows why it stopped`, async (t) => {
+    const mounts = [{ type: Mount_Type.VOLUME, source: "data", target: "/data" }];
+    const placement = { constraints: ["node.labels.zone!=west"] };
+    const { world, job } = await started(t, jobSpec(1n, { runtime: runtime({ mounts }), placement }));
+    await world.setNode(world.running(job.id)[0]?.nodeId ?? "", { labels: { zone: "west" } });
+    await world.run(5_000);
+    assert.equal(world.tasks(job).map(taskError)[0], "assigned node no longer meets constraints");
+  });
+
   test(`${kind}: a stopped run stays stopped, with its reason`, async (t) => {
     const { world, job } = await started(t, jobSpec(2n, { restart: { condition: ON_FAILURE } }));
     await assert.rejects(world.start(job), /has an active run/);

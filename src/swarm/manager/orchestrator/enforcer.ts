@@ -108,12 +108,12 @@ export class Enforcer {
       if (!task || !isOnNode(task) || !isDesiredRunning(task)) return;
       // A rejected task counts as stopped, which a node that is not connected cannot make true.
       const mustConfirm = isStateful(task) || tx.get("node", task.nodeId)?.status?.state !== NodeStatus_State.READY;
-      if (mustConfirm && task.desiredState >= TaskState.RUNNING) return evict(tx, task, "eviction", this.#clock.now());
-      const end = {
-        state: TaskState.REJECTED,
-        message: "task rejected by constraint enforcer",
-        err: "assigned node no longer meets constraints",
-      };
+      const err = "assigned node no longer meets constraints";
+      if (mustConfirm && task.desiredState >= TaskState.RUNNING) {
+        // A job's run takes its reason from the task.
+        return evict(tx, task, "eviction", this.#clock.now(), task.jobIteration && err);
+      }
+      const end = { state: TaskState.REJECTED, message: "task rejected by constraint enforcer", err };
       endTask(tx, task, end, this.#clock.now());
     });
   }
