@@ -16,8 +16,8 @@ import ts from "@typescript/typescript6";
 import { integer } from "../support/flags.ts";
 
 const MANAGER = `${import.meta.dirname}/../../src/swarm/manager`;
-/** A mutation is switched off after this many uses in one run, since it may have made a loop endless. */
-const MAX_USES = 200_000;
+/** A mutation is switched off after this many uses in one virtual instant, since it may have made a loop endless. */
+const MAX_USES = 20_000;
 
 interface Mutation {
   /** It outlasts edits elsewhere in the file. */
@@ -89,10 +89,11 @@ const chosen =
     ? ids.map((id) => all.find((one) => one.id === id) ?? assert.fail(`no mutation has the ID ${id}`))
     : all.sort((a, b) => rank(a).localeCompare(rank(b))).slice(0, integer("count", values.count, 1));
 
-let run = { active: "", uses: 0, reached: new Set<string>() };
+let run = { active: "", at: 0, uses: 0, reached: new Set<string>() };
 Reflect.set(globalThis, "mutated", (id: string, value: boolean, actual: unknown) => {
   if (Boolean(actual) === value) return actual;
   run.reached.add(id);
+  if (run.at !== Date.now()) Object.assign(run, { at: Date.now(), uses: 0 });
   return id === run.active && ++run.uses < MAX_USES ? value : actual;
 });
 registerHooks({
@@ -105,7 +106,7 @@ const { scenarioOf } = await import("./explore.ts");
 const { simulate } = await import("./simulate.ts");
 
 async function play(seed: number, active: string) {
-  run = { active, uses: 0, reached: new Set() };
+  run = { active, at: 0, uses: 0, reached: new Set() };
   const { violations, log } = await simulate(scenarioOf(seed));
   return { invariant: violations[0]?.invariant, log: log.join("\n"), reached: run.reached };
 }

@@ -23,6 +23,7 @@ export class SimProcess implements Clock {
   readonly random: () => number;
   readonly killed = new Emitter<void>();
   isAlive = true;
+  timersSet = 0;
   readonly #time: Clock;
   readonly #timing: HostTiming;
   #lastRead = 0;
@@ -45,6 +46,7 @@ export class SimProcess implements Clock {
   }
 
   after(ms: number, fn: () => void): () => void {
+    this.timersSet++;
     const fire = () => {
       if (!this.isAlive) return;
       const stalledMs = this.#timing.stalledUntil - this.#time.steady();

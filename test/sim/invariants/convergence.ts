@@ -47,6 +47,8 @@ function wasDoomed(swarm: Observer, task: Task): boolean {
 /** Docker's scheduler avoids the nodes on which a service keeps failing, and so finds the one on which it works. */
 function shouldFindItsNode(swarm: Observer, task: Task): boolean {
   const { definition } = swarm.intentOf(task);
+  // It chooses the zone first, without regard to failures.
+  if (task.spec?.placement?.preferences.length) return false;
   const needsThatNode =
     reasonOf(task).includes(special.path) ||
     (definition.program === "works on one node" && !definition.stay && swarm.containers.has(task.id));

@@ -4,7 +4,7 @@ import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { RESTORED } from "../fakes/disk.ts";
 import type { SimContainer, SimMount } from "../fakes/machine.ts";
-import { allOf, hasFailed, type Invariant, isWanted, type Observer, stateOf, taskName } from "./observer.ts";
+import { allOf, hasFailed, type Invariant, isPlaced, isWanted, type Observer, stateOf, taskName } from "./observer.ts";
 import { fits, isStateful, mountSourceOf, recentTasksOn, taskLabelsIn, wasJustWanted } from "./specs.ts";
 
 const isRemote = (kind: SimMount["kind"]): boolean => kind === "nfs" || kind === "plugin";
@@ -33,7 +33,7 @@ function isRequestedOverlap(swarm: Observer, task: Task, other: Task): boolean {
   return task.serviceId === other.serviceId && isUpdate && isStartFirst;
 }
 
-export const oneWriter: Invariant = (swarm, fail) =>
+const writersDoNotOverlap: Invariant = (swarm, fail) =>
   swarm.onContainer("start", (container, task) => {
     for (const other of swarm.running) {
       const earlier = swarm.taskOf(other);
@@ -49,6 +49,31 @@ export const oneWriter: Invariant = (swarm, fail) =>
       fail(`${taskName(task)} and ${taskName(earlier)} both write ${data}`);
     }
   });
+
+/** A Docker node would start the task at once, so the managers must not rely on the node to wait. */
+const managersAwaitTheWriter: Invariant = (swarm, fail) =>
+  swarm.onAssignment((task) => {
+    if (
+      task.desiredState !== TaskState.RUNNING ||
+      task.slot === 0n ||
+      !isStateful(task) ||
+      asksForStartFirst(swarm, task)
+    )
+      return;
+    const writer = swarm.view
+      .tasksOfNode(task.nodeId)
+      .find(
+        (one) =>
+          one.serviceId === task.serviceId &&
+          one.slot === task.slot &&
+          isPlaced(one) &&
+          isStateful(one) &&
+          !wasJustWanted(swarm, one),
+      );
+    if (writer) fail(`${taskName(task)} is told to start beside ${taskName(writer)}`);
+  });
+
+export const oneWriter = allOf(writersDoNotOverlap, managersAwaitTheWriter);
 
 const volumeOf = (container: SimContainer | undefined, ...kinds: SimMount["kind"][]) =>
   container?.mounts.find(({ kind, writable }) => kinds.includes(kind) && writable)?.source;

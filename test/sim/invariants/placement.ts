@@ -1,6 +1,7 @@
 /** Tasks are where their specs allow, and spread as Docker spreads them. */
 import { isDeepStrictEqual } from "node:util";
-import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
+import type { Node, Task } from "#proto/docker/swarmkit/objects_pb.js";
+import { hostNameOf } from "../fakes/hardware.ts";
 import { JOB } from "../scenario/workload.ts";
 import {
   hasFailed,
@@ -15,7 +16,17 @@ import {
   reasonOf,
   taskName,
 } from "./observer.ts";
-import { containerSpecOf, fits, meetsConstraints, obstacleOn, recentTasksOn, wasJustWanted, zoneOf } from "./specs.ts";
+import {
+  fits,
+  isOutdated,
+  meetsConstraints,
+  mountSourceOf,
+  obstacleOn,
+  recentTasksOn,
+  reservationOf,
+  wasJustWanted,
+  zoneOf,
+} from "./specs.ts";
 
 /** The scheduler avoids a node after this many failures. */
 const MAX_FAILURES = 5;
@@ -39,6 +50,17 @@ export const placementHolds: Invariant = (swarm, fail) =>
     if (rival) fail(`${taskName(task)} gets the generic resource of ${taskName(rival)}`);
   });
 
+function mayFollowData(swarm: Observer, task: Task): boolean {
+  if (mountSourceOf(task) === "") return false;
+  const isRelated = (one: Task) =>
+    swarm.slotOf(one) === swarm.slotOf(task) ||
+    (one.serviceId !== task.serviceId && mountSourceOf(one) === mountSourceOf(task));
+  return (
+    swarm.didSince(0, "move", "run a job", "restore") ||
+    swarm.tasks.values().some((one) => one.id !== task.id && isRelated(one))
+  );
+}
+
 /** By zone if the spec asks for that, then by the service's tasks on the node, then by all of its tasks. */
 export const tasksAreSpread: Invariant = (swarm, fail) =>
   void swarm.cluster.commits.on((changes) => {
@@ -48,7 +70,7 @@ export const tasksAreSpread: Invariant = (swarm, fail) =>
     for (const task of assigned) {
       const history = swarm.historyOf(task.serviceId);
       const isFree = (one: Task) =>
-        isSameVersion(one, task) && !containerSpecOf(one.spec)?.mounts[0]?.source && one.preferredNodeId === "";
+        isSameVersion(one, task) && !mayFollowData(swarm, one) && one.preferredNodeId === "";
       if (!swarm.isPrompt() || !assigned.every((one) => one.serviceId !== task.serviceId || isFree(one))) continue;
       const better = swarm.view
         .all("node")
@@ -99,10 +121,63 @@ export const refusalsAreTrue: Invariant = (swarm, fail) =>
   swarm.onOverdue(
     (service) =>
       swarm.view.tasksOfService(service.id).flatMap((task) => {
-        if (!isLive(task) || !reasonOf(task).startsWith("no suitable node") || swarm.intentOf(task).name === JOB)
-          return [];
+        if (!isLive(task) || !reasonOf(task).startsWith("no suitable node")) return [];
+        if (swarm.intentOf(task).name === JOB)
+          return swarm.view.all("cluster")[0]?.volumeMoves.length
+            ? []
+            : `${taskName(task)} does not name the volume that it waits for`;
+        const lacking =
+          reasonOf(task)
+            .toLowerCase()
+            .match(/\b(?:cpu|memory|gpu)/g) ?? [];
+        if (lacking.some((one) => one !== reservationOf(task)))
+          return `${taskName(task)} has not reserved all of this: ${reasonOf(task)}`;
         const node = swarm.view.all("node").find(({ id }) => (task.nodeId || id) === id && fits(swarm, task, id));
         return node ? `${taskName(task)} has ${reasonOf(task)}, although ${node.id} could take it` : [];
       }),
     fail,
   );
+
+/** After the planned moves, no further one would improve a service's spread, or else the nodes' totals. */
+export const rebalancesEvenOutTheSpread: Invariant = (swarm, fail) =>
+  void swarm.operator.plans.on(({ moves, kept }) => {
+    const nodes = swarm.view.all("node");
+    const tasks = swarm.view.all("task").filter(isUp);
+    const isSettled = (task: Task) => {
+      const { running, ended, givenUp } = swarm.timesOf(task);
+      return [running, ended, givenUp].every((at) => at < swarm.decidedSince || at === Infinity);
+    };
+    const isQuiet =
+      swarm.isPrompt() &&
+      swarm.tasks.values().every(isSettled) &&
+      nodes.every(({ id }) => swarm.recentNodes(id).length === 1);
+    const isStarting = (task: Task) =>
+      isLive(task) && !isUp(task) && isPlaced(task) && !moves.some((move) => move.task === swarm.slotOf(task));
+    if (!isQuiet || swarm.view.all("task").some(isStarting)) return;
+    const hostOf = (task: Task) =>
+      moves.find((move) => move.task === swarm.slotOf(task))?.to ?? hostNameOf(task.nodeId);
+    const tasksOn = ({ id }: Node) => tasks.filter((task) => hostOf(task) === hostNameOf(id));
+    for (const from of nodes.filter(isActive)) {
+      for (const task of tasksOn(from)) {
+        const service = swarm.view.get("service", task.serviceId);
+        const isKept = kept.some((one) => one.service === task.serviceAnnotations?.name);
+        if (
+          !service ||
+          isKept ||
+          swarm.intentOf(task).definition.mode ||
+          reservationOf(task) ||
+          isOutdated(task, service)
+        )
+          continue;
+        const replicasOn = (...some: Node[]) =>
+          some.flatMap(tasksOn).filter(({ serviceId }) => serviceId === service.id).length;
+        const inZone = (node: Node) => replicasOn(...nodes.filter((one) => zoneOf(one) === zoneOf(node)));
+        const gainOn = (to: Node) =>
+          (task.spec?.placement?.preferences.length && zoneOf(to) !== zoneOf(from) && inZone(from) - 1 - inZone(to)) ||
+          replicasOn(from) - 1 - replicasOn(to) ||
+          tasksOn(from).length - 1 - tasksOn(to).length;
+        const better = nodes.find((to) => gainOn(to) > 0 && !obstacleOn(to, task, tasksOn(to)));
+        if (better) fail(`a rebalance leaves ${taskName(task)} on ${from.id}, although ${better.id} has fewer tasks`);
+      }
+    }
+  });

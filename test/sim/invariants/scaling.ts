@@ -108,7 +108,8 @@ export const historyIsKeptAndBounded: Invariant = (swarm, fail) => {
   });
   const find = () => {
     const past = swarm.view.all("task").filter((task) => !isPlaced(task) && !isWanted(task));
-    const slots = [...Map.groupBy(past, (task) => swarm.slotOf(task)).values()];
+    // As in Docker, slot 0 has a history on each node.
+    const slots = [...Map.groupBy(past, (task) => `${task.serviceId} ${task.slot || task.nodeId}`).values()];
     return [
       ...past.filter((task) => task.desiredState === TaskState.REMOVE),
       ...slots.flatMap((slot) => (slot.length > TASK_HISTORY ? slot : [])),

@@ -107,7 +107,7 @@ export const meetsConstraints = (spec: TaskSpec | undefined, node: Node | undefi
     constraints[one as keyof typeof constraints](hostNameOf(node.id), zoneOf(node)),
   );
 
-function reservationOf({ spec }: Task): string | undefined {
+export function reservationOf({ spec }: Task): string | undefined {
   const { nanoCpus, memoryBytes, generic = [] } = spec?.resources?.reservations ?? {};
   if (generic.length > 0) return "gpu";
   return nanoCpus ? "cpu" : memoryBytes ? "memory" : undefined;

@@ -154,6 +154,15 @@ export const theBudgetIsUsed: Invariant = (swarm, fail) =>
       : [];
   }, fail);
 
+/** `everyStopHasACause` keeps the old task until the new one runs. */
+export const startFirstTasksDoNotWait: Invariant = (swarm, fail) =>
+  onReplacement(swarm, (task, replaced, service) => {
+    const isUpdate = isRollingOut(service) && isOutdated(replaced, service) && isUp(replaced) && !replaced.move;
+    if (!isUpdate || !rolloutOf(swarm, service).startFirst || task.desiredState === TaskState.RUNNING) return;
+    if (!swarm.neighboursOf(task).before.some((one) => isStateful(one) || !isOutdated(one, service)))
+      fail(`${taskName(task)} is to start first, but waits`);
+  });
+
 /** `oneWriter` is stricter for tasks with state. */
 export const stopFirstTasksDoNotOverlap: Invariant = (swarm, fail) => {
   const predecessors = new Map<string, Task>();

@@ -103,3 +103,16 @@ export const waitsAreShown: Invariant = (swarm, fail) => {
       );
   swarm.onLasting(20_000, find, fail);
 };
+
+/** Far above what heartbeats and the busiest scenario need. */
+const MAX_TIMERS_PER_SECOND = 400;
+
+export const theLeaderDoesNotSpin: Invariant = (swarm, fail) => {
+  let seen = 0;
+  const find = () => {
+    const before = seen;
+    seen = swarm.cluster.leader?.process.timersSet ?? 0;
+    return seen - before > MAX_TIMERS_PER_SECOND ? ["the leader is in a busy loop"] : [];
+  };
+  swarm.onLasting(10_000, find, fail);
+};

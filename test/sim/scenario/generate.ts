@@ -202,12 +202,11 @@ const updates = focused(
     ...rollout,
     onFailure: sometimes(60, oneOf("rollback", "continue")),
     rollback,
-    restart: sometimes(15, oneOf("none")),
-    after: sometimes(60, yes),
+    restart: sometimes(30, oneOf("none")),
   },
   [5, edit({ program: weighted([1, oneOf("server")], [1, program]) })],
   [2, step({ do: oneOf("rollback", "update --force"), service: a })],
-  [1, step({ do: oneOf("edit all and deploy") })],
+  [2, maintenance.map((steps) => [{ do: "edit all and deploy", wait: 1 }, ...steps.slice(0, -1)])],
   [1, election],
 );
 
@@ -216,7 +215,7 @@ const drains = focused(
     replicas: oneOf(4, 6),
     healthCheck: sometimes(70, yes),
     mount: sometimes(25, oneOf("nfs")),
-    spreadOverZones: sometimes(30, yes),
+    spreadOverZones: sometimes(50, yes),
     ...rollout,
   },
   [3, maintenance],
@@ -245,6 +244,7 @@ const restarts = focused(
 
 const placement = focused(
   {
+    mode: sometimes(25, oneOf("global")),
     replicas: oneOf(2, 3, 5),
     constraint: sometimes(50, weighted([1, oneOf("node.labels.zone==east")], [1, constraint])),
     spreadOverZones: sometimes(40, yes),
@@ -272,6 +272,7 @@ const databases = focused(
   },
   [5, step({ do: oneOf("move"), service: a, to: sometimes(40, host) })],
   [4, step({ do: oneOf("run a job"), service: a, access, program: jobProgram })],
+  [1, fc.tuple(step({ do: oneOf("pause"), host: a }), step({ do: oneOf("run a job"), service: a, access }))],
   [3, step({ do: oneOf("keep pruning", "rejoin", "drain"), host: a })],
   [2, step({ do: oneOf("deploy the first file", "cancel the move") })],
   [2, edit({ stay: sometimes(30, fc.boolean()), program: sometimes(30, program) })],
@@ -279,7 +280,28 @@ const databases = focused(
   [2, outage],
 );
 
-const kinds: fc.Arbitrary<object>[] = [updates, drains, restarts, placement, databases];
+const prerequisites: Definition[] = [
+  { healthCheck: true, replicas: 2 },
+  { mode: "job", program: "slow one-shot" },
+  { program: "slow one-shot", restart: "on-failure" },
+  { restart: "on-failure" },
+];
+
+const startOrder = fc
+  .tuple(
+    oneOf(...prerequisites),
+    focused(
+      { replicas: oneOf(1, 3), ...rollout },
+      [4, step({ do: oneOf("edit all and deploy") })],
+      [2, edit({ program: oneOf("server", "quick one-shot", "crashes while starting") })],
+      [2, step({ do: oneOf("rollback", "update --force"), service: oneOf("a", "b") })],
+      [1, step({ do: oneOf("drain"), host: oneOf("b") })],
+      [1, step({ fault: oneOf("container crash"), host: oneOf("b") })],
+    ),
+  )
+  .map(([first, scenario]) => ({ ...scenario, stack: { a: first, b: { ...scenario.stack.a, after: true } } }));
+
+const kinds: fc.Arbitrary<object>[] = [updates, drains, restarts, placement, databases, startOrder];
 
 /** Every other seed is a focused one. */
 export const scenarios = (seed: number): fc.Arbitrary<Scenario> =>

@@ -49,6 +49,7 @@ export interface MoveReport {
 
 export class Operator {
   readonly reports: Emitter<MoveReport>;
+  readonly plans: Emitter<RebalanceView>;
   /** Each operation so far, with the time at which it began. */
   readonly history: (Operation & { readonly at: number })[] = [];
   /** The drains and rebalances whose commands have not returned. */
@@ -69,6 +70,7 @@ export class Operator {
     this.#releases = new Releases(cluster);
     this.#stack = new Map(Object.entries(stack) as [ServiceName, Definition][]);
     this.#firstStack = new Map(this.#stack);
+    this.plans = new Emitter((error) => cluster.errors.push(error));
     this.reports = new Emitter((error) => cluster.errors.push(error));
     for (const [name, definition] of this.#stack) this.#releases.release(name, definition, cluster.host("m1"));
   }
@@ -133,6 +135,7 @@ export class Operator {
         return this.#prune(cluster.host(operation.host));
       case "rebalance": {
         const plan = await this.call("POST", "/skein/v1/rebalance");
+        this.plans.emit(plan);
         if (plan.moves.length > 0) void this.#follow("/skein/v1/rebalance", { plan });
         return;
       }
