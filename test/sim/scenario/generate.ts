@@ -194,6 +194,12 @@ const maintenance = fc
     rebalance,
   ]);
 
+const drainDuringUpdate = fc.tuple(fc.boolean(), host).map(([startFirst, one]): Step[] => [
+  { do: "edit and deploy", service: "a", change: { program: "server", healthCheck: true, startFirst }, wait: 1 },
+  { do: "drain", host: one },
+  { do: "activate", host: one },
+]);
+
 const updates = focused(
   {
     mode: sometimes(15, oneOf("global")),
@@ -206,7 +212,7 @@ const updates = focused(
   },
   [5, edit({ program: weighted([1, oneOf("server")], [1, program]) })],
   [2, step({ do: oneOf("rollback", "update --force"), service: a })],
-  [2, maintenance.map((steps) => [{ do: "edit all and deploy", wait: 1 }, ...steps.slice(0, -1)])],
+  [2, drainDuringUpdate],
   [1, election],
 );
 
@@ -242,6 +248,13 @@ const restarts = focused(
   [1, election],
 );
 
+const deployWithoutOneNode = host.map((one): Step[] => [
+  { do: "remove", service: "a", wait: 0 },
+  { do: "pause", host: one, wait: 0 },
+  { do: "deploy", wait: 4 },
+  { do: "activate", host: one },
+]);
+
 const placement = focused(
   {
     mode: sometimes(25, oneOf("global")),
@@ -258,6 +271,7 @@ const placement = focused(
   [3, step({ do: oneOf("change zone", "pause", "activate"), host })],
   [1, step({ do: oneOf("update --force"), service: a })],
   [1, edit({ constraint })],
+  [2, deployWithoutOneNode],
   [1, maintenance],
 );
 
