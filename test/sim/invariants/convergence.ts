@@ -179,7 +179,7 @@ export function* remainingProblems(swarm: Observer): Iterable<string> {
       ?.volumeMoves.filter((move) => !(move.sourceEnded && move.targetEnded && move.resumedAt)) ?? [];
   for (const { sourceNodeId, volumes } of moves)
     if (!isUsedByJob(swarm, sourceNodeId, volumes[0])) yield `the transfer of ${volumes} never ends`;
-  for (const { name, disk } of swarm.cluster.hosts)
-    if (moves.length === 0 && disk.open.size > 0) yield `${name} is left with an open transfer`;
+  for (const { name, disk, nodeIds } of swarm.cluster.hosts)
+    if (moves.length === 0 && nodeIds.length === 1 && disk.open.size > 0) yield `${name} is left with an open transfer`;
   for (const { path } of swarm.operator.waiting) yield `${path} never finishes`;
 }

@@ -5,7 +5,7 @@ import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { RESTORED } from "../fakes/disk.ts";
 import type { SimContainer, SimMount } from "../fakes/machine.ts";
 import { allOf, hasFailed, type Invariant, isPlaced, isWanted, type Observer, stateOf, taskName } from "./observer.ts";
-import { fits, isStateful, mountSourceOf, recentTasksOn, taskLabelsIn, wasJustWanted } from "./specs.ts";
+import { fits, isStateful, mountSourceOf, neverRestarts, recentTasksOn, taskLabelsIn, wasJustWanted } from "./specs.ts";
 
 const isRemote = (kind: SimMount["kind"]): boolean => kind === "nfs" || kind === "plugin";
 
@@ -91,10 +91,9 @@ function homesOf(swarm: Observer, task: Task): string[] {
   for (const one of swarm.neighboursOf(task).before) {
     const container = swarm.containers.get(one.id);
     const hasRun = swarm.timesOf(one).running < swarm.decidedSince && volumeOf(container, "volume") !== undefined;
-    const isSameSlot =
-      one.desiredState !== TaskState.REMOVE &&
-      mountSourceOf(one) === mountSourceOf(task) &&
-      !swarm.predatesRestore(one);
+    const isRemoved =
+      one.desiredState === TaskState.REMOVE || (stateOf(one) === TaskState.ORPHANED && neverRestarts(one));
+    const isSameSlot = !isRemoved && mountSourceOf(one) === mountSourceOf(task) && !swarm.predatesRestore(one);
     const isCertain =
       hasRun && (homes.size === 0 || (failures < MAX_FAILURES && !(asksForStartFirst(swarm, one) && hasFailed(one))));
     if (isCertain && isSameSlot) homes.clear();

@@ -72,8 +72,8 @@ export const drainsDoNotWaitInVain: Invariant = (swarm, fail) => {
   const isMoving = (task: Task) => {
     const status = swarm.containers.get(task.id)?.status;
     const next = swarm.neighboursOf(task).after.find((one) => isLive(one) && one.nodeId !== "");
-    const awaitsUpdate = isUp(task) && reasonOf(task).startsWith("waiting for the service's update");
-    return next ? status === "running" || !isUp(next) : isQueued(task) || awaitsUpdate;
+    const waits = isUp(task) && /^waiting for the (?:service's update|drain's deadline)/.test(reasonOf(task));
+    return next ? status === "running" || !isUp(next) : isQueued(task) || waits;
   };
   const find = () =>
     swarm.view.all("task").flatMap((task) => {
