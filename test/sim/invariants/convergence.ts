@@ -63,8 +63,9 @@ export function isLooping(swarm: Observer, serviceId: string): boolean {
     // It may have waited for a node, and then for its grace period.
     const age = swarm.now - (swarm.containers.get(task.id)?.exitedAt ?? swarm.timesOf(task).created);
     if (age > LOOP_MS) return false;
-    if (!wasDoomed(swarm, task) || isFinal(swarm, task) || shouldFindItsNode(swarm, task)) return false;
+    if (!wasDoomed(swarm, task) || shouldFindItsNode(swarm, task)) return false;
     const last = swarm.neighboursOf(task).after.at(-1) ?? task;
+    if (last === task && isFinal(swarm, task)) return false;
     // A job's next attempt is created only after the restart delay.
     if (task.jobIteration && last === task) return age < LOOP_MS / 4;
     return last.desiredState < TaskState.SHUTDOWN && last.specVersion?.index === task.specVersion?.index;
