@@ -466,4 +466,15 @@ export const regressions: Record<string, Scenario> = {
       { do: "drain", host: "m1" },
     ],
   },
+  "a handover that overbooks a node's memory does not block a task that reserves none": {
+    seed: 4033,
+    stack: {
+      a: { replicas: 2, grace: 70, mount: "volume", reserve: "memory", constraint: "node.hostname==w1" },
+      b: { reserve: "cpu", constraint: "node.hostname==w1" },
+    },
+    steps: [
+      { do: "edit and deploy", service: "a", change: {}, wait: 1 },
+      { do: "scale", service: "b", replicas: 2 },
+    ],
+  },
 };

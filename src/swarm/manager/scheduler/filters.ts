@@ -31,6 +31,9 @@ const ready = (task: Task): Filter => ({
     nodes === 1 ? "1 node not available for new tasks" : `${nodes} nodes not available for new tasks`,
 });
 
+/** `free` can be negative while a task waits to take over its predecessor's reservation. */
+const isEnough = (free: bigint, requested: bigint): boolean => requested === 0n || requested <= free;
+
 function resources(task: Task): Filter | undefined {
   const requested = task.spec?.resources?.reservations;
   if (!requested || (requested.nanoCpus === 0n && requested.memoryBytes === 0n && requested.generic.length === 0))
@@ -40,8 +43,8 @@ function resources(task: Task): Filter | undefined {
       const has = info.node.description?.resources;
       if (!has) return false;
       return (
-        requested.nanoCpus <= has.nanoCpus - info.nanoCpus &&
-        requested.memoryBytes <= has.memoryBytes - info.memoryBytes &&
+        isEnough(has.nanoCpus - info.nanoCpus, requested.nanoCpus) &&
+        isEnough(has.memoryBytes - info.memoryBytes, requested.memoryBytes) &&
         info.claim(task) !== undefined
       );
     },
