@@ -90,9 +90,12 @@ export const waitingTasksStart: Invariant = (swarm, fail) =>
             isRecent(Math.max(swarm.timesOf(task).created, swarm.timesOf(one).givenUp), STOP_WAIT_MS)
           );
         };
-        const isDelayed =
-          before.some((one) => hasExited(one) && (!isOutdated(one, service) || isSameVersion(one, task))) &&
-          isRecent(swarm.timesOf(task).created, restartDelayOf(task));
+        const isDelayed = before.some(
+          (one) =>
+            hasExited(one) &&
+            (!isOutdated(one, service) || isSameVersion(one, task)) &&
+            isRecent(Math.max(swarm.timesOf(task).created, swarm.timesOf(one).ended), restartDelayOf(task)),
+        );
         return isDelayed || before.some(isAwaited) ? [] : `${taskName(task)} is not told to start`;
       }),
     fail,
