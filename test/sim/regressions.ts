@@ -477,4 +477,16 @@ export const regressions: Record<string, Scenario> = {
       { do: "scale", service: "b", replicas: 2 },
     ],
   },
+  "a task that exits while it waits for a rebalance gets the restart delay": {
+    seed: 5799,
+    stack: { a: { replicas: 4, delay: 8, constraint: "node.role==manager" } },
+    steps: [
+      { do: "drain", host: "m2", wait: 30 },
+      { do: "activate", host: "m2", wait: 1 },
+      { do: "rebalance", wait: 3 },
+      { fault: "container crash", host: "m1", wait: 0 },
+      { fault: "container crash", host: "m1", wait: 0 },
+      { fault: "container crash", host: "m1" },
+    ],
+  },
 };

@@ -2,7 +2,7 @@
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { isStateful } from "../../storage.ts";
 import { timestampMs } from "../defaults.ts";
-import { isDesiredRunning, isDrained, isInvalid, isLost } from "../tasks.ts";
+import { hasBegunMove, isDesiredRunning, isDrained, isInvalid, isLost, isToMove } from "../tasks.ts";
 import { isOutdated } from "./causes.ts";
 import { labelledFailoverDelayMs, mayStillRun } from "./failover.ts";
 import { hasPassed, type OrchestratorInputs } from "./inputs.ts";
@@ -50,6 +50,8 @@ export const isFirstOfMove = ({ origin }: Task): boolean => origin !== undefined
 
 /** Whether `task` repeats what `last` has exited from. An update, a failover and a move do not. */
 function isRestartOf(last: Task, task: Task, world: OrchestratorInputs): boolean {
-  if (!hasExitedByItself(last) || isInvalid(world.node(last.nodeId)) || isFirstOfMove(task)) return false;
+  if (!hasExitedByItself(last) || isInvalid(world.node(last.nodeId))) return false;
+  const awaitedItsTurn = isToMove(last) && !hasBegunMove(last);
+  if (isFirstOfMove(task) && !awaitedItsTurn) return false;
   return last.specVersion?.index === task.specVersion?.index || !isOutdated(last, world);
 }
