@@ -5,6 +5,7 @@
 import { createSocket, type Socket as UdpSocket } from "node:dgram";
 import { once } from "node:events";
 import { createConnection, createServer, isIPv6, type Server, type Socket } from "node:net";
+import { serveProof } from "../base/net/address-proof.ts";
 import type { Clock } from "../base/time/clock.ts";
 import { systemClock } from "../base/time/clock.ts";
 import type { GossipStream, Transport } from "./types.ts";
@@ -109,7 +110,7 @@ class Sockets implements SocketTransport {
         return;
       }
       this.#track(socket);
-      listener(new SocketStream(socket), socket.remoteAddress ?? "");
+      serveProof(socket, () => listener(new SocketStream(socket), socket.remoteAddress ?? ""));
     });
   }
 

@@ -52,6 +52,8 @@ export interface Executor {
   setManagers(hosts: string[]): void;
   /** Whether gossip suspects a host; undefined if gossip does not know it. */
   isSilent?(host: string): boolean | undefined;
+  /** The addresses of gossip's other members, live or failed. The one whose state changed last comes first. */
+  gossipHosts?(): string[];
   /** The data paths that this host finds blocked. Sent with each heartbeat. */
   blockedPaths?(): BlockedPath[];
   /** Throws `TaskRejected` when this host cannot run such a task. */
@@ -158,6 +160,12 @@ export interface JoinRequest {
   readonly availability: NodeSpec_Availability;
 }
 
+/** A manager cannot connect to the advertised address, and the node's connections come from another one. */
+export interface UnreachableAddress {
+  readonly seen: string;
+  readonly reachesSeen: boolean;
+}
+
 export interface LocalNode {
   readonly state: LocalNodeState;
   readonly nodeId: string;
@@ -177,6 +185,11 @@ export interface LocalNode {
   readonly error: string;
   /** For `docker info`: addresses of the node that the host has lost. */
   readonly warning?: string;
+  readonly unreachable?: UnreachableAddress;
+  /** `nodeAddr` was chosen at the join because NAT maps it to this host. */
+  readonly isNatDetected?: boolean;
+  /** On a worker with a session: the "host:port" at which it has reached its manager. */
+  readonly sessionAddr?: string;
   /** In a swarm, but possibly in a state that `join` repairs. */
   readonly mayRejoin?: boolean;
   readonly remoteManagers: { nodeId: string; addr: string }[];
@@ -193,10 +206,12 @@ export interface SwarmNode extends AsyncDisposable {
   init(request: InitRequest): Promise<string>;
   /**
    * Like `init`, resolves when the node is registered and its host has the swarm's built-in networks. After 20 s
-   * without a registration it throws Docker's timeout error and keeps trying. A member that cannot work rejoins with
-   * its ID and data (`node/rejoin.ts`).
+   * without a registration it throws Docker's timeout error and keeps trying. A member that cannot work, or that
+   * gets a new address, rejoins with its ID and data (`node/rejoin.ts`).
    */
   join(request: JoinRequest): Promise<void>;
+  /** Updates `LocalNode.unreachable`. */
+  testAddress?(): Promise<void>;
   leave(force: boolean): Promise<void>;
   /**
    * For host shutdown: accepts no more tasks, withdraws and gracefully stops the local ones, and notifies the managers

@@ -26,6 +26,18 @@ function refuseWhenIn(api: SwarmApi): void {
   if (state !== "inactive") throw alreadyInSwarm(error);
 }
 
+/** A working member may join again only to take a new address. */
+function joinAddresses(api: SwarmApi, body: Parameters<typeof resolveJoin>[1]) {
+  const { mayRejoin, state } = nodeOf(api).local();
+  if (!mayRejoin && (state !== "active" || body.AdvertiseAddr === "")) refuseWhenIn(api);
+  try {
+    return resolveJoin(api.interfaces(), body);
+  } catch (error) {
+    if (!mayRejoin) refuseWhenIn(api);
+    throw error;
+  }
+}
+
 export function swarmRoutes(api: SwarmApi): ApiRoute[] {
   return [
     swarmRoute("GET", "/swarm", () => json(swarmToJson(controlOf(api).cluster()))),
@@ -60,8 +72,7 @@ export function swarmRoutes(api: SwarmApi): ApiRoute[] {
 
     swarmRoute("POST", "/swarm/join", async (request) => {
       const body = await request.json(joinRequest);
-      if (!nodeOf(api).local().mayRejoin) refuseWhenIn(api);
-      const addresses = resolveJoin(api.interfaces(), body);
+      const addresses = joinAddresses(api, body);
       await nodeOf(api).join({
         ...addresses,
         joinToken: body.JoinToken,

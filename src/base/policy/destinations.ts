@@ -28,6 +28,11 @@ export const nonPublicSubnets: readonly Subnet[] = [
 
 export const isPublic = (ip: Ip): boolean => !nonPublicSubnets.some((subnet) => contains(subnet, ip));
 
+export function isPublicAddress(address: string): boolean {
+  const ip = parseIp(address);
+  return ip !== undefined && isPublic(ip);
+}
+
 export const canonicalName = (name: string): string => name.toLowerCase().replace(/\.$/, "");
 
 /** The last label starts with a letter, so that a mistyped address is not taken for a name. */

@@ -66,6 +66,8 @@ export const nodeFacts = z.object({
   /** Of moved and restored volumes. `bytes` is absent while they are being measured. */
   oldCopies: z.object({ count: z.number(), bytes: z.number().optional() }).optional(),
   managers: z.array(z.object({ nodeId: z.string(), addr: z.string(), tcp: tcpResult })),
+  /** Where a worker has reached the manager of its session. */
+  sessionAddr: z.string().optional(),
   gossip: z.object({
     members: z.number(),
     peers: z.array(z.object({ address: z.string(), tcp: tcpResult, udp: z.boolean().optional() })),

@@ -1,6 +1,7 @@
 /** The checks between nodes: the manager port, the gossip port, the data path and its MTU. Pure. */
 import { NodeStatus_State } from "#proto/docker/swarmkit/types_pb.js";
 import { hostOfAddress } from "../../base/net/host-port.ts";
+import { isPublicAddress } from "../../base/policy/destinations.ts";
 import { count, shown } from "../../base/text.ts";
 import { aboutHost, finding, type FindingSubject, subjectOf } from "../health/findings.ts";
 import { type BrokenLink, endsOf, groupLinks } from "../health/links.ts";
@@ -28,6 +29,23 @@ function hostFinder({
   return (address) => byAddress.get(address) ?? { subject: aboutHost(address), isDown: false };
 }
 
+/** The managers that a worker cannot reach where they advertise, although its session uses an address that none does. */
+const misadvertised = ({ checked }: DoctorFacts) =>
+  checked.flatMap(({ subject: worker, facts: { managers, sessionAddr } }) =>
+    sessionAddr && managers.every(({ addr, tcp }) => tcp !== "accepted" && addr !== sessionAddr)
+      ? managers.map(({ addr }) => ({ worker, host: hostOfAddress(addr), sessionAddr }))
+      : [],
+  );
+
+/** Advertised addresses with a finding of their own. Probes to them say nothing about ports. */
+const doubtfulAddresses = (facts: DoctorFacts): Set<string> =>
+  new Set([
+    ...misadvertised(facts).map(({ host }) => host),
+    ...facts.checked.flatMap(({ facts: { address, problems } }) =>
+      problems.some(({ code }) => code === "address-wrong" || code === "address-unreachable") ? address : [],
+    ),
+  ]);
+
 function closedPort(check: "manager" | "gossip", port: string, links: readonly BrokenLink[], why: string): Finding[] {
   return groupLinks(links).map((group) => {
     const [ends, key] = [endsOf(group), `${port}/${group.direction}`];
@@ -47,11 +65,20 @@ export function checkManagerPort(facts: DoctorFacts): CheckOutcome {
     managers.map(({ addr, tcp }) => ({
       from: subject,
       to: hostAt(hostOfAddress(addr)),
+      host: hostOfAddress(addr),
       tcp,
       port: addr.split(":").at(-1),
     })),
   );
-  const failed = probes.filter(({ tcp, to }) => tcp !== "accepted" && !to.isDown);
+  const doubtful = doubtfulAddresses(facts);
+  const failed = probes.filter(({ tcp, to, host }) => tcp !== "accepted" && !to.isDown && !doubtful.has(host));
+  const wrong = misadvertised(facts).map(({ worker, host, sessionAddr }) =>
+    finding("manager-address", hostAt(host).subject, {
+      what: `${worker.name} cannot reach it at its advertised address ${host}`,
+      why: `${worker.name} has reached a manager at ${sessionAddr}, which none advertises, as happens behind NAT`,
+      key: "address",
+    }),
+  );
   const closed = [...Map.groupBy(failed, ({ port }) => port)].flatMap(([port, same]) => {
     const links = same.map(({ from, to }) => ({ from, to: to.subject, isDirected: true }));
     return closedPort(
@@ -69,16 +96,26 @@ export function checkManagerPort(facts: DoctorFacts): CheckOutcome {
       finding("manager-session", subject, { what: "its daemon responds to gossip, but has no session with a manager" }),
     );
   const observed = probes.length > 0 ? `${count(probes.length, "TCP connection")} to managers tried` : "";
-  return { findings: [...closed, ...cutOff], observed, skipped: "no other node was asked" };
+  return { findings: [...wrong, ...closed, ...cutOff], observed, skipped: "no other node was asked" };
 }
 
 export function checkGossip(facts: DoctorFacts): CheckOutcome {
   const hostAt = hostFinder(facts);
-  const probes = facts.checked
-    .flatMap(({ subject, facts: { gossip } }) =>
-      gossip.peers.map((peer) => ({ ...peer, from: subject, host: hostAt(peer.address) })),
+  const doubtful = doubtfulAddresses(facts);
+  const all = facts.checked
+    .flatMap(({ subject, facts: { gossip, address } }) =>
+      // The response to a gossip ping goes to the sender's advertised address.
+      gossip.peers.map((peer) => ({
+        ...peer,
+        udp: doubtful.has(address) ? undefined : peer.udp,
+        from: subject,
+        host: hostAt(peer.address),
+      })),
     )
-    .filter(({ host }) => !host.isDown);
+    .filter(({ host, address }) => !host.isDown && !doubtful.has(address));
+  // Docker's nodes and older ones do not test their address.
+  const strays = all.filter(({ host, tcp, udp }) => facts.swarm && !host.subject.about && tcp !== "accepted" && !udp);
+  const probes = all.filter((one) => !strays.includes(one));
   const links = (failed: typeof probes, isDirected: boolean) =>
     failed.map(({ from, host }) => ({ from, to: host.subject, isDirected }));
   const effect = "nodes exchange the addresses and names of tasks on this port";
@@ -91,12 +128,18 @@ export function checkGossip(facts: DoctorFacts): CheckOutcome {
     false,
   );
   const closed = [
+    ...strays.map(({ host, from }) =>
+      finding("address-unknown", host.subject, {
+        what: `a node advertises this address, and ${from.name} cannot reach it`,
+        why: "no node's connections to the managers come from it",
+      }),
+    ),
     ...closedPort("gossip", "TCP port 7946", tcp, effect),
     ...closedPort("gossip", "UDP port 7946", udp, effect),
   ];
   const observed = probes.length > 0 ? `${count(probes.length, "peer")} probed on port 7946` : "";
   return {
-    findings: [...closed, ...(closed.length > 0 ? [] : incompleteGossip(facts))],
+    findings: [...closed, ...(closed.length + doubtful.size > 0 ? [] : incompleteGossip(facts))],
     observed,
     skipped: "no other node",
   };
@@ -159,6 +202,16 @@ function tcpFindings(paths: Surveyed): Finding[] {
   });
 }
 
+function plaintextNotes(paths: Surveyed): string[] {
+  const hosts = new Set(
+    paths.flatMap(({ encryption, host }) => (encryption === "none" && isPublicAddress(host) ? host : [])),
+  );
+  if (hosts.size === 0) return [];
+  return [
+    `Unencrypted overlay traffic goes to public addresses: ${shown([...hosts].sort())}. To encrypt it, create the networks, including ingress, with \`--opt encrypted=wireguard\` (or \`--opt encrypted\` without NAT), or run the swarm over a VPN.`,
+  ];
+}
+
 const NO_PATHS = "no overlay network spans two hosts";
 
 export function checkDataPath(facts: DoctorFacts): CheckOutcome {
@@ -180,6 +233,7 @@ export function checkDataPath(facts: DoctorFacts): CheckOutcome {
         : "",
     skipped: paths.length > 0 ? "no probe was conclusive" : NO_PATHS,
     notes: [
+      ...plaintextNotes(paths),
       ...(open.length > 0
         ? [`No verdict, as is usual while a node joins or restarts, on the data path from ${shown(open)}.`]
         : []),

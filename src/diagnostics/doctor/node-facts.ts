@@ -11,6 +11,7 @@ import { VERSION } from "../../engine/version.ts";
 import { oldCopyTotals } from "../../engine/volumes/transfer/old-copies.ts";
 import type { NodeFacts } from "./facts.ts";
 import { hostRequirements } from "./requirements.ts";
+import { problem } from "../health/findings.ts";
 import { hostProblems } from "../health/host-problems.ts";
 import type { HostProblem } from "../health/types.ts";
 
@@ -24,7 +25,7 @@ export async function collectNodeFacts(ctx: EngineContext, setupProblems: () => 
   const others = local?.remoteManagers.filter(({ nodeId }) => nodeId !== local.nodeId) ?? [];
   const [host, problems, disks, managers, gossip, dataPaths, forwarding, resolvers] = await Promise.all([
     hostRequirements(["containerd", "runc"]),
-    hostProblems(ctx),
+    Promise.resolve(ctx.swarm()?.node.testAddress?.()).then(() => hostProblems(ctx)),
     disksOf(ctx),
     probeManagers(others),
     ctx.network.view.gossipPorts(others.map(({ addr }) => addr)),
@@ -36,10 +37,11 @@ export async function collectNodeFacts(ctx: EngineContext, setupProblems: () => 
     version: VERSION,
     receivedAt,
     host,
-    problems: [...problems, ...setupProblems()],
+    problems: [...problems, ...setupProblems(), ...natNote(local)],
     disks,
     oldCopies: oldCopyTotals(ctx.paths.volumes),
     managers,
+    sessionAddr: local?.sessionAddr,
     gossip,
     dataPaths,
     forwarding,
@@ -50,6 +52,11 @@ export async function collectNodeFacts(ctx: EngineContext, setupProblems: () => 
     listeners: listenersOf(ctx),
     sentAt: ctx.clock.now(),
   };
+}
+
+function natNote(local: LocalNode | undefined): HostProblem[] {
+  const what = `it advertises ${local?.nodeAddr}, which NAT maps to it, because its own address was unreachable at the join`;
+  return local?.isNatDetected ? [problem("address-translated", { what })] : [];
 }
 
 function probeManagers(managers: LocalNode["remoteManagers"]): Promise<NodeFacts["managers"]> {

@@ -15,7 +15,7 @@ export async function hostProblems(ctx: EngineContext): Promise<HostProblem[]> {
   const { enabled, profile, missing } = ctx.runtime.appArmor;
   const unconfined = `containers run without an AppArmor profile: ${missing}`;
   return [
-    ...(local ? membershipProblems(local) : []),
+    ...(local ? [...membershipProblems(local), ...addressProblems(local)] : []),
     ...(gossip ? gossipProblems(gossip) : []),
     ...platformProblems(ctx),
     ...networkProblems(ctx.network),
@@ -33,6 +33,19 @@ function membershipProblems({ error, state, warning }: LocalNode): HostProblem[]
       ? []
       : [problem(code, { what: `this node's swarm state is ${state}` })]),
     ...(warning ? [problem("swarm-warning", { what: warning })] : []),
+  ];
+}
+
+function addressProblems({ nodeAddr, unreachable }: LocalNode): HostProblem[] {
+  if (!unreachable) return [];
+  const { seen, reachesSeen } = unreachable;
+  const fault = `a manager cannot reach this node at its advertised address ${nodeAddr}`;
+  return [
+    reachesSeen
+      ? problem("address-wrong", { what: `${fault}, but does at ${seen}`, seen })
+      : problem("address-unreachable", {
+          what: `${fault}, nor at ${seen}, from which its connections come (TCP port 7946 was tried)`,
+        }),
   ];
 }
 

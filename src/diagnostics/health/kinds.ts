@@ -10,6 +10,7 @@ const DAEMON_LOG = "`journalctl -u skeind`";
 const GOSSIP_PORT = "Allow TCP and UDP port 7946 between all nodes.";
 const FIREWALLS = "in the hosts' firewalls and in any firewall or security group between them";
 const START_NODE = `Start it and see ${DAEMON_LOG} there; it must reach the managers on TCP port 2377.` as const;
+const REJOIN = "run the command from `docker swarm join-token` on it again, without leaving,";
 const TASKS = "`docker service ps --no-trunc {name}`";
 const FREE_SPACE =
   "Free up space on it, or enlarge the disk. `docker system prune` deletes stopped containers, unused networks, dangling images and the build cache.";
@@ -25,6 +26,16 @@ export const trackedKinds = {
   "swarm-error": kind("nodes", "bad", `See ${DAEMON_LOG} on it.`),
   "swarm-locked": kind("nodes", "bad", "Run `docker swarm unlock` on it."),
   "swarm-warning": kind("nodes", "warn", `See ${DAEMON_LOG} on it.`),
+  "address-wrong": kind(
+    "nodes",
+    "bad",
+    `To use that address, ${REJOIN} with \`--advertise-addr {seen}\`. To stay on a private network, connect all nodes to it.`,
+  ),
+  "address-unreachable": kind(
+    "nodes",
+    "bad",
+    `If the advertised address is right, route it and allow the swarm's ports. Otherwise ${REJOIN} with an \`--advertise-addr\` that all nodes reach. Behind NAT, that takes a one-to-one mapping or a VPN.`,
+  ),
   "node-down": kind(
     "nodes",
     "bad",
@@ -57,7 +68,11 @@ export const trackedKinds = {
   ),
   "manager-store": kind("quorum", "warn", `See ${DAEMON_LOG} on the managers.`),
   "gossip-keys": kind("gossip", "warn", "Check that a manager is reachable."),
-  "gossip-dead": kind("gossip", "warn", `Start that host. ${GOSSIP_PORT}`),
+  "gossip-dead": kind(
+    "gossip",
+    "warn",
+    `Start that host, and check that this one can reach that address. ${GOSSIP_PORT}`,
+  ),
   "gossip-unsteady": kind("gossip", "info", ""),
   "path-blocked": kind(
     "data-path",
@@ -149,6 +164,17 @@ export const doctorKinds = {
     "info",
     "Put flags and proxies in `/etc/skein/skeind.json`, and the rest in `systemctl edit skeind`.",
   ),
+  "address-translated": kind("host", "info", "To use another address, join again with `--advertise-addr`."),
+  "address-unknown": kind(
+    "gossip",
+    "bad",
+    `If that node is behind NAT, join it with an \`--advertise-addr\` that all nodes reach. If the address is right, allow TCP and UDP port 7946, ${FIREWALLS}.`,
+  ),
+  "manager-address": kind(
+    "manager-port",
+    "bad",
+    `If the advertised address is right, route it and allow the swarm's ports. Otherwise ${REJOIN} with \`--advertise-addr\`. On the only manager, run \`docker swarm init --force-new-cluster --advertise-addr ADDRESS\` instead, which removes any other managers.`,
+  ),
   "node-unchecked": kind("nodes", "warn", "Run `skein doctor` on it."),
   "quorum-lost": kind(
     "quorum",
@@ -159,13 +185,13 @@ export const doctorKinds = {
   "manager-session": kind(
     "manager-port",
     "bad",
-    "Allow TCP port 2377 from {name} to the managers, and run `skein doctor` on it.",
+    "If `docker info` on it lists old manager addresses, run the command from `docker swarm join-token` there. Otherwise allow TCP port 2377 from {name} to the managers, and run `skein doctor` on it.",
   ),
   "gossip-port-closed": kind("gossip", "bad", `Allow {port} {ends}, ${FIREWALLS}. Check that the daemons run.`),
   "gossip-incomplete": kind(
     "gossip",
     "bad",
-    `${GOSSIP_PORT} Compare \`skein show gossip\` with \`docker node ls\`, and see ${DAEMON_LOG}.`,
+    `Check that the nodes reach each other's advertised addresses, also behind NAT. ${GOSSIP_PORT} Compare \`skein show gossip\` with \`docker node ls\`, and see ${DAEMON_LOG}.`,
   ),
   "packet-loss": kind(
     "data-path",

@@ -151,6 +151,12 @@ export class HostExecutor implements Executor {
     return this.#options.engine.network.isSilent(host);
   }
 
+  gossipHosts(): string[] {
+    const members = this.#options.engine.network.view.gossip()?.members ?? [];
+    const others = members.filter(({ self, state }) => !self && state !== "left");
+    return [...new Set(others.sort((a, b) => a.sinceMs - b.sinceMs).map(({ address }) => address))];
+  }
+
   blockedPaths(): BlockedPath[] {
     return localBlockedPaths(this.#options.engine.network);
   }

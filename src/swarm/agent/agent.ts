@@ -70,7 +70,7 @@ export class Agent implements AsyncDisposable {
   readonly #instanceId = swarmId();
   /** The monotonic time of the first registration. */
   #registeredAt: number | undefined;
-  #connected = false;
+  #managerAddr: string | undefined;
   #lastError: unknown;
   #loop: Promise<void> | undefined;
   /**
@@ -117,7 +117,12 @@ export class Agent implements AsyncDisposable {
 
   /** Whether the agent currently has a session. */
   get connected(): boolean {
-    return this.#connected;
+    return this.#managerAddr !== undefined;
+  }
+
+  /** The "host:port" of the current session's manager. */
+  get managerAddr(): string | undefined {
+    return this.#managerAddr;
   }
 
   /** See `HostUpdates.configured`. */
@@ -284,7 +289,7 @@ export class Agent implements AsyncDisposable {
       // This also stops the description watcher.
       this.#restart.abort(new Error("the session is closed"));
       this.#reporter.connect(undefined);
-      this.#connected = false;
+      this.#managerAddr = undefined;
       if (registered) this.#session = deferred();
     }
     return registered;
@@ -323,7 +328,7 @@ export class Agent implements AsyncDisposable {
     }
     this.#sessionId = session.id;
     this.#registeredAt ??= this.#options.clock.steady();
-    this.#connected = true;
+    this.#managerAddr = peer.addr;
     // Resend all statuses, since the managers may have lost or never received them.
     for (const task of this.worker.tasks()) {
       if (task.status) this.#reporter.report(task.id, task.status);

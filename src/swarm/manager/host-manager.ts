@@ -211,6 +211,7 @@ export class HostManager implements Manager {
       splits: this.#splits,
       acceptImages: this.#options.acceptImages,
       acceptVolumes: this.#options.acceptVolumes,
+      gossipHosts: this.#options.gossipHosts,
       checkStore: () => this.#health.checkStore(),
       dataKeys: this.#keys.dataKeys,
       view: () => this.#replica.opened?.store.view,

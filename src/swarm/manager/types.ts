@@ -55,6 +55,8 @@ export interface ManagerOptions {
   readonly signal?: AbortSignal;
   /** Whether gossip suspects a host; undefined if gossip does not know it. */
   readonly isSilent?: ((host: string) => boolean | undefined) | undefined;
+  /** See `Executor`. */
+  readonly gossipHosts?: (() => string[]) | undefined;
   /** Serves a member's connection for image transfers. */
   readonly acceptImages?: ((socket: Socket, nodeId: string) => void) | undefined;
   readonly acceptVolumes?: ((socket: Socket, nodeId: string) => void) | undefined;

@@ -99,8 +99,8 @@ export class NodeIdentity {
     return true;
   }
 
-  connect(addr: string): Channel {
-    return nodeConnection(addr, this.#credentials);
+  connect(addr: string, managerId?: string): Channel {
+    return nodeConnection(addr, this.#credentials, managerId);
   }
 
   dialTransfer(addr: string, alpn: TransferAlpn): Promise<Socket> {

@@ -20,10 +20,14 @@ import { type Manager, removeManagerData } from "../manager/types.ts";
 import type { Executor } from "../types.ts";
 import { requestCertificate } from "./certificate-client.ts";
 import type { NodeIdentity } from "./identity.ts";
+import { findManager, searchCandidates } from "./manager-search.ts";
+import type { HostAddresses } from "./own-address.ts";
 import { stopLeftoverEtcd } from "./own-manager.ts";
+import { Reachability } from "./reachability.ts";
 import { Renewer } from "./renewal.ts";
 
 const DEMOTION_RETRY_MS = 3_000;
+const SEARCH_INTERVAL_MS = 3_000;
 
 export interface MemberOptions {
   readonly stateDir: string;
@@ -31,6 +35,7 @@ export interface MemberOptions {
   readonly remotes: readonly ManagerPeer[];
   /** The advertised "host:port". */
   readonly addr: string;
+  readonly hostAddresses: HostAddresses | undefined;
   /** See `StoredNode`. */
   readonly selfSigned?: { readonly at: number; readonly notAfter: number } | undefined;
   /** Already started. */
@@ -51,6 +56,7 @@ export class SwarmMember implements AsyncDisposable {
   readonly agent: Agent;
   readonly identity: NodeIdentity;
   readonly remotes: Remotes;
+  readonly reachability: Reachability;
   #options: MemberOptions;
   #renewer: Renewer;
   #certificateState = IssuanceStatus_State.UNKNOWN;
@@ -72,6 +78,7 @@ export class SwarmMember implements AsyncDisposable {
     this.#options = options;
     this.identity = identity;
     this.remotes = new Remotes(remotes);
+    this.reachability = new Reachability(this, options, this.#closing.signal);
     this.agent = new Agent({
       nodeId: identity.nodeId,
       addr: options.addr,
@@ -111,6 +118,25 @@ export class SwarmMember implements AsyncDisposable {
     await this.agent.start();
     this.#renewer.start();
     this.#resumePromotion();
+    if (!this.#options.hostAddresses) return;
+    void this.agent.registered.then(() => this.agent.hostConfigured()).then(() => this.reachability.test());
+    this.#searchManagers().catch((error) => {
+      if (!this.#closing.signal.aborted) this.#options.log.error("failed to search for managers", { error });
+    });
+  }
+
+  async #searchManagers(): Promise<never> {
+    const { clock, executor, log, random } = this.#options;
+    const { signal } = this.#closing;
+    for (;;) {
+      await sleep(clock, SEARCH_INTERVAL_MS, signal);
+      if (this.agent.connected || this.#manager) continue;
+      const hosts = executor.gossipHosts?.() ?? [];
+      const found = await findManager(this.identity, searchCandidates(this.remotes.peers(), hosts, random), signal);
+      if (!found || this.agent.connected) continue;
+      log.info("found a manager at a new address", { manager: found.addr });
+      this.remotes.observe(found, SUCCESS_WEIGHT);
+    }
   }
 
   /** For a promotion that a crash or a brief demotion interrupted. The others may already need this node's vote. */

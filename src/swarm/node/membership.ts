@@ -313,6 +313,7 @@ export class Membership {
       identity,
       remotes: state.remotes,
       addr: state.advertiseAddr,
+      hostAddresses: this.#options.hostAddresses,
       selfSigned: state.selfSigned,
       manager,
       startManager: (known, given) => this.#startManager(this.state ?? state, { remotes: known, signal: given }),

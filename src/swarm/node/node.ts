@@ -14,6 +14,7 @@ import { parseToken } from "../ca/token.ts";
 import { readSuccessor, supersededData } from "../manager/split-brain/superseded.ts";
 import { hasManagerData } from "../manager/types.ts";
 import type { ControlApi, Executor, InitRequest, JoinRequest, LocalNode, SwarmNode } from "../types.ts";
+import { provenMove, withReachableAddress } from "./address-test.ts";
 import { sourceAddressTo } from "./addresses.ts";
 import { enrol } from "./enrol.ts";
 import { NodeIdentity } from "./identity.ts";
@@ -188,10 +189,11 @@ class HostNode implements SwarmNode {
       !member.manager &&
       !member.agent.connected &&
       namesNewManager(request, member.identity, membership.state);
-    const identity =
-      membership.needsRepair() || isLost() ? (member?.identity ?? NodeIdentity.read(stateDir)) : undefined;
+    const isBroken = membership.needsRepair() || isLost();
+    const moved = isBroken || !member ? undefined : await this.#provenMove(member, request).catch(() => undefined);
+    const identity = isBroken || moved ? (member?.identity ?? NodeIdentity.read(stateDir)) : undefined;
     if (!identity || !membership.state) throw this.#alreadyInSwarm();
-    const requested = await stateOfJoin(request, this.#options.sourceAddressTo);
+    const requested = moved ?? (await stateOfJoin(request, this.#options.sourceAddressTo));
     const timeout = new AbortController();
     const cancel = clock.after(REGISTRATION_MS, () => timeout.abort(unavailable("timed out waiting for the managers")));
     const manager = { addr: requested.join?.remoteAddrs[0] ?? "", token: request.joinToken };
@@ -205,6 +207,17 @@ class HostNode implements SwarmNode {
     if (phase.kind !== "member") throw unavailable(this.local().error);
     const { refused, registered } = phase.member.agent;
     return { joined: Promise.race([registered, refused.then((reason) => Promise.reject(messages.duplicate(reason)))]) };
+  }
+
+  async #provenMove({ identity }: SwarmMember, request: JoinRequest): Promise<StoredNode | undefined> {
+    const { state } = this.#membership;
+    if (!state || !request.advertiseAddr) return undefined;
+    return await provenMove(identity, state, await stateOfJoin(request, this.#options.sourceAddressTo), this.#options);
+  }
+
+  async testAddress(): Promise<void> {
+    const { phase } = this.#membership;
+    if (phase.kind === "member") await phase.member.reachability.test();
   }
 
   /**
@@ -390,8 +403,9 @@ class HostNode implements SwarmNode {
         },
       });
       this.#membership.state = enrolled.state;
-      const how = { restored: false, signal: abort.signal };
-      return this.#membership.startMember(enrolled.identity, enrolled.state, how);
+      const tested = await withReachableAddress(enrolled.identity, enrolled.state, this.#options);
+      if (tested !== enrolled.state) this.#membership.persist(tested);
+      return this.#membership.startMember(enrolled.identity, tested, { restored: false, signal: abort.signal });
     };
     const done = join().then(
       (member) => member.agent.registered,

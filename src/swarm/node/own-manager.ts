@@ -62,6 +62,7 @@ export function startOwnManager(
     ...(init ? { bootstrap: { ...init, clusterSpec: init.spec } } : {}),
     ...(signal ? { signal } : {}),
     isSilent: (host) => executor.isSilent?.(host),
+    gossipHosts: executor.gossipHosts?.bind(executor),
     acceptImages: executor.acceptImages?.bind(executor),
     acceptVolumes: executor.acceptVolumes?.bind(executor),
   });

@@ -38,6 +38,9 @@ export function localNode(phase: Phase, state: StoredNode | undefined, nowMs: nu
     preparing: state?.manager === true && phase.kind === "inactive" && phase.error === "",
     error: errorOf(phase, nowMs),
     remoteManagers: member?.remotes.peers() ?? [],
+    ...(member?.reachability.problem && { unreachable: member.reachability.problem }),
+    ...(state?.autoAddress && state.localAddrs?.includes(nodeAddr) === false && { isNatDetected: true }),
+    ...(member?.agent.managerAddr && !member.manager && { sessionAddr: member.agent.managerAddr }),
     ...(member && { certificate: member.identity.validity }),
   };
 }

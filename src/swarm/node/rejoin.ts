@@ -1,6 +1,7 @@
 /**
  * `docker swarm join` on a node that is already in the swarm and cannot work: its certificate has expired, its address or
- * its managers' have changed, or it was refused as a duplicate. The node keeps its ID and everything on its disk.
+ * its managers' have changed, or it was refused as a duplicate. A working node may also take a new address.
+ * The node keeps its ID and everything on its disk.
  */
 import { Nodes } from "#proto/skein/swarm/nodes_pb.js";
 import { grpcCodeOf, status } from "../../base/grpc/grpc.ts";

@@ -297,3 +297,26 @@ test("remedies fit each node's distribution, and a module that the node reports 
   const unused = report({ b: { problems: [{ ...own, level: "info" }] } });
   assert.deepEqual([unused.findings, unused.notes], [[], [`b: ${text}. Load it.`]]);
 });
+
+test("a wrong address is not called a closed port", () => {
+  const codes = (change: Change) => report(change).findings.map(({ code }) => code);
+  const problems = [{ code: "address-wrong", check: "nodes", level: "bad", text: "", remedy: "" } as const];
+  const unanswered = { members: 1, peers: [{ address: "ip-a", tcp: "accepted" as const, udp: false }] };
+  assert.deepEqual(codes({ a: { gossip: silent }, c: { problems, gossip: unanswered } }), ["address-wrong"]);
+  const managers = [{ nodeId: "a", addr: "ip-a:2377", tcp: "nothing" as const }];
+  assert.deepEqual(codes({ b: { managers, sessionAddr: "public:2377" } }), ["manager-address"]);
+  assert.deepEqual(codes({ b: { managers, sessionAddr: "ip-a:2377" } }), ["manager-port-closed"]);
+  assert.deepEqual(codes({ a: { gossip: { members: 3, peers: [{ address: "private", tcp: "nothing" }] } } }), [
+    "address-unknown",
+  ]);
+});
+
+test("plaintext to a public address is a note, and leaves the exit status alone", () => {
+  const outcome = (host: string, encryption: string) => {
+    const result = report({ a: { dataPaths: { total: 1, paths: [{ ...pathTo("b"), host, encryption }] } } });
+    return [result.notes.some((note) => note.includes("encrypted=wireguard")), exitStatusOf(result)];
+  };
+  assert.deepEqual(outcome("203.0.113.5", "none"), [true, 0]);
+  assert.deepEqual(outcome("203.0.113.5", "wireguard"), [false, 0]);
+  assert.deepEqual(outcome("100.64.0.5", "none"), [false, 0]);
+});

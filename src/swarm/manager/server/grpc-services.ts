@@ -17,7 +17,8 @@ import { IMAGES_ALPN, VOLUMES_ALPN } from "../../ca/transport.ts";
 import type { DataKeys } from "../../store/data-keys.ts";
 import { acceptTunnel, TUNNEL_ALPN } from "../../store/etcd/tunnel.ts";
 import type { Reader } from "../../store/memory.ts";
-import { type Authorizer, createAuthorizer, managersOnly, type Revocations } from "./auth.ts";
+import { dialBack } from "./dial-back.ts";
+import { anyNode, type Authorizer, createAuthorizer, managersOnly, type Revocations } from "./auth.ts";
 import { ipOf } from "../dispatcher/claims.ts";
 import { keyHandlers } from "../keys/key-exchange.ts";
 import { Callers, forwardingMetadata, isForwarded, refuseSecondHop } from "../leadership/forwarded-identity.ts";
@@ -54,6 +55,7 @@ export interface PortOptions {
   /** Whether this node's etcd may belong to the cluster from before a `--force-new-cluster` here. */
   readonly isForcedOut: (nodeId: string) => boolean;
   readonly splits: Pick<SplitDetector, "respond">;
+  readonly gossipHosts?: ManagerOptions["gossipHosts"];
   readonly acceptImages: ManagerOptions["acceptImages"];
   readonly acceptVolumes: ManagerOptions["acceptVolumes"];
   /** Throws unless this host's etcd works. */
@@ -177,6 +179,12 @@ function addServices(options: PortOptions, served: Served, grpc: Server): void {
       const view = options.view();
       if (!view) throw noLeaderNow();
       return { addr: view.get("node", cn)?.managerStatus?.addr ?? "" };
+    },
+    dialBack: (request, context) => {
+      served.direct.require(context, anyNode);
+      const { worker = "", manager = "" } = options.view()?.get("cluster", options.clusterId)?.rootCa?.joinTokens ?? {};
+      const hosts = [ipOf(options.addr()), ...(options.gossipHosts?.() ?? [])];
+      return dialBack(request, { seen: ipOf(context.peer), tokens: [worker, manager], hosts });
     },
   };
   addService(grpc, Directory, directory, refusals);

@@ -1,0 +1,53 @@
+/** Tracks whether the managers reach a running member at its advertised address. */
+import type { Logger } from "../../base/log.ts";
+import { hostOfAddress } from "../../base/net/host-port.ts";
+import type { Clock } from "../../base/time/clock.ts";
+import type { UnreachableAddress } from "../types.ts";
+import { testAddress } from "./address-test.ts";
+import type { SwarmMember } from "./member.ts";
+import type { HostAddresses } from "./own-address.ts";
+
+const RETEST_MS = 30_000;
+
+interface Options {
+  /** The advertised "host:port". */
+  readonly addr: string;
+  readonly hostAddresses: HostAddresses | undefined;
+  readonly clock: Clock;
+  readonly log: Logger;
+}
+
+export class Reachability {
+  readonly #member: SwarmMember;
+  readonly #options: Options;
+  readonly #closing: AbortSignal;
+  #cancel = () => {};
+  problem: UnreachableAddress | undefined;
+
+  constructor(member: SwarmMember, options: Options, closing: AbortSignal) {
+    this.#member = member;
+    this.#options = options;
+    this.#closing = closing;
+    closing.addEventListener("abort", () => this.#cancel());
+  }
+
+  /** A failed test is repeated, so that the problem clears once the network is repaired. */
+  async test(): Promise<void> {
+    const { addr, clock, hostAddresses, log } = this.#options;
+    const { agent, identity, manager: own, remotes } = this.#member;
+    const other = remotes.peers().find((peer) => peer.nodeId !== identity.nodeId && peer.addr !== addr);
+    const [manager, local] = [own ? other?.addr : agent.managerAddr, hostAddresses?.lastBound()];
+    const host = hostOfAddress(addr);
+    if (this.#closing.aborted) return;
+    const result = manager && local ? await testAddress(identity, { manager, host, local }, log) : undefined;
+    const problem = result && !result.reachesHost ? { seen: result.seen, reachesSeen: result.reachesSeen } : undefined;
+    if (problem && !this.problem)
+      log.error("a manager cannot reach this node at its advertised address; see docker info", {
+        address: host,
+        ...problem,
+      });
+    this.problem = problem;
+    this.#cancel();
+    if (problem && !this.#closing.aborted) this.#cancel = clock.after(RETEST_MS, () => void this.test());
+  }
+}
