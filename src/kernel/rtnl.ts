@@ -92,7 +92,7 @@ class Socket implements Rtnl {
   routesOverlapping = (subnets: readonly string[]) => routes.overlapping(this.#socket, subnets);
   setRoute = (route: NewRoute) => routes.set(this.#socket, route);
   delRoute = (route: NewRoute) => routes.del(this.#socket, route);
-  routeTo = (address: string) => routes.to(this.#socket, address);
+  routeTo: Rtnl["routeTo"] = (address, flow) => routes.to(this.#socket, address, flow);
 
   neighs = () => neighs.list(this.#socket);
   neigh = (link: number, address: string) => neighs.get(this.#socket, link, address);

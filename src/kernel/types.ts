@@ -227,7 +227,7 @@ export interface Rtnl extends Disposable {
   setRoute(route: NewRoute): void;
   delRoute(route: NewRoute): void;
   /** The route that the kernel selects for a destination. */
-  routeTo(address: string): Route | undefined;
+  routeTo(address: string, flow?: { protocol: number; port: number }): Route | undefined;
   neighs(): Neigh[];
   neigh(link: number, address: string): Neigh | undefined;
   setNeigh(link: number, address: string, mac: string): void;

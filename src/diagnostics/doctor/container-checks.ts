@@ -1,6 +1,6 @@
 /** The checks of what each host does for its containers: forwarding and DNS. Pure. */
 import { count, shown } from "../../base/text.ts";
-import { ruleOf } from "../health/evidence.ts";
+import { ruleOf, translationText } from "../health/evidence.ts";
 import { finding } from "../health/findings.ts";
 import type { Finding } from "../health/types.ts";
 import type { CheckedNode, DoctorFacts } from "./facts.ts";
@@ -11,11 +11,13 @@ function forwardingFindings({ subject, facts: { forwarding } }: CheckedNode): Fi
     const what = "it forwards no packets, so its published ports and its containers' outside connections fail";
     return [finding("forwarding-off", subject, { what, why: "net.ipv4.ip_forward is 0" })];
   }
-  const probes = forwarding?.probes ?? [];
+  const probes = (forwarding?.probes ?? []).filter(({ translation, detour }) => !translation && !detour);
   const inbound = probes.filter(({ port }) => port > 0);
   // A firewall that closes only some ports, or has a rule against the outbound probe's port, does so on purpose.
   const stopped = [
-    ...(inbound.some(({ passed }) => passed) ? [] : inbound),
+    ...(inbound.some(({ passed }) => passed)
+      ? inbound.filter(({ passed, drop, untraced }) => !passed && !drop && !untraced?.length)
+      : inbound),
     ...probes.filter(({ port, passed, drop }) => port === 0 && !passed && !drop?.rule),
   ];
   const [first] = stopped;
@@ -41,17 +43,54 @@ function forwardingFindings({ subject, facts: { forwarding } }: CheckedNode): Fi
   return [finding("forwarding-blocked", subject, { what, why, isMild: Boolean(drop?.rule) })];
 }
 
+function divertedPorts({ subject, facts: { forwarding } }: CheckedNode): Finding[] {
+  return (forwarding?.probes ?? []).flatMap(({ port, from, translation, detour }) => {
+    const observed = { what: `packets from ${from} to published port ${port} are sent elsewhere`, key: String(port) };
+    if (translation) {
+      const why = translationText({ ...translation, field: "destination" }, "packet");
+      return finding("port-translated", subject, { ...observed, why });
+    }
+    const why = detour && `the route to ${detour.address} leads through ${detour.device}`;
+    return why ? finding("port-misrouted", subject, { ...observed, why }) : [];
+  });
+}
+
+/** Restrictions that may well be intended. */
+function restrictedPorts({ subject: { name }, facts: { forwarding } }: CheckedNode): string[] {
+  const { probes = [], unseen = [] } = forwarding ?? {};
+  const inbound = probes.filter(({ port, translation, detour }) => port > 0 && !translation && !detour);
+  const dropped = inbound.some(({ passed }) => passed)
+    ? inbound.filter(({ drop, untraced }) => drop || untraced?.length)
+    : [];
+  const byRule = Map.groupBy(dropped, ({ drop, untraced = [] }) =>
+    drop ? `in table ${drop.table}, ${ruleOf(drop)}` : `the rules of ${shown(untraced)} are a possible cause`,
+  );
+  return [
+    ...[...byRule].map(
+      ([why, same]) =>
+        `${name} drops packets from ${same[0]?.from} to published port ${shown(same.map(({ port }) => String(port)))}: ${why}. If that client is meant to have access, change the rule.`,
+    ),
+    ...(unseen.length > 0
+      ? [
+          `Another node's packets to published port ${shown(unseen.map(String))} did not reach ${name}. If they are meant to, run \`skein trace outside ${name}:${unseen[0]}\`.`,
+        ]
+      : []),
+  ];
+}
+
 export function checkForwarding({ checked }: DoctorFacts): CheckOutcome {
   const probes = checked.flatMap(({ facts }) => facts.forwarding?.probes ?? []);
   const inbound = probes.filter(({ port }) => port > 0).length;
   const traced = `${count(inbound, "probe")} to published ports and ${probes.length - inbound} from containers traced`;
   return {
-    findings: checked.flatMap(forwardingFindings),
+    findings: [...checked.flatMap(forwardingFindings), ...checked.flatMap(divertedPorts)],
     observed: probes.length > 0 ? traced : "",
     skipped: "no probe reached a host's rules",
-    notes: checked.flatMap(({ subject, facts }) =>
-      facts.problems.flatMap(({ code, text }) => (code === "firewall-mesh-path" ? `${subject.name}: ${text}.` : [])),
-    ),
+    notes: checked
+      .flatMap(({ subject, facts }) =>
+        facts.problems.flatMap(({ code, text }) => (code === "firewall-mesh-path" ? `${subject.name}: ${text}.` : [])),
+      )
+      .concat(checked.flatMap(restrictedPorts)),
   };
 }
 

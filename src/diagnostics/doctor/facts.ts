@@ -92,12 +92,17 @@ export const nodeFacts = z.object({
   forwarding: z
     .object({
       isOff: z.boolean(),
+      unseen: z.array(z.number()).optional(),
       probes: z.array(
         z.object({
           port: z.number(),
           from: z.string(),
           passed: z.boolean(),
           drop: z.object({ table: z.string(), chain: z.string(), rule: z.string() }).optional(),
+          translation: z
+            .object({ table: z.string(), chain: z.string(), rule: z.string(), from: z.string(), to: z.string() })
+            .optional(),
+          detour: z.object({ address: z.string(), device: z.string() }).optional(),
           untraced: z.array(z.string()).optional(),
         }),
       ),

@@ -1,5 +1,5 @@
 /** Words what the kernel reported about dropped packets, for `skein trace` and `skein doctor`. Pure. */
-import type { RuleDrop } from "../../network/trace/protocol.ts";
+import type { ForeignTranslation, RuleDrop } from "../../network/trace/protocol.ts";
 
 type Counters = Readonly<Record<string, number>>;
 
@@ -9,6 +9,17 @@ const MIN_RISE = 2;
 
 export const ruleOf = ({ chain, rule }: Pick<RuleDrop, "chain" | "rule">): string =>
   rule === "" ? `chain ${chain} has the policy drop` : `chain ${chain} has the rule \`${rule}\``;
+
+export function translationText(
+  { table, chain, rule, field, from, to }: Omit<ForeignTranslation, "index" | "isReply">,
+  packet: string,
+): string {
+  const by =
+    rule === ""
+      ? `a rule that cannot be traced (see table ${table})`
+      : `the rule \`${rule}\` (table ${table}, chain ${chain})`;
+  return `${by} changes the ${packet}'s ${field} from ${from} to ${to}`;
+}
 
 /** "UdpInCsumErrors rose by 5"; "" if none rose. */
 export const countersText = (counters: Counters): string =>

@@ -213,7 +213,17 @@ export const doctorKinds = {
     "bad",
     "Run `sysctl -w net.ipv4.ip_forward=1` on it, and find what sets it, such as a file in /etc/sysctl.d.",
   ),
-  "forwarding-blocked": kind("forwarding", "bad", "Let its forward chains accept the packets of containers."),
+  "forwarding-blocked": kind(
+    "forwarding",
+    "bad",
+    "If those packets are meant to pass, let its forward chains and routes carry them.",
+  ),
+  "port-translated": kind("forwarding", "warn", "If that is not intended, remove the rule, or publish another port."),
+  "port-misrouted": kind(
+    "forwarding",
+    "bad",
+    "Correct `ip route` and `ip rule` on it, so that they leave the containers' subnets alone.",
+  ),
   "resolver-silent": kind(
     "dns",
     "bad",

@@ -3,13 +3,16 @@ import { HOST_PLACE, isSevere } from "../../network/trace/protocol.ts";
 import { portLabel } from "./destination.ts";
 import { listenerFault } from "./listeners.ts";
 import { explainLoss, keysVerdict } from "./losses.ts";
-import { hopsOf, labelOf, type ProbedPath, trailOf } from "./path.ts";
+import { interception, routeFault, translationFault } from "./detours.ts";
+import { segmentFault } from "./segments.ts";
+import { dropAt, type Hop, hopsOf, labelOf, type ProbedPath, trailOf } from "./path.ts";
 import { broken, notProbed, type TraceVerdict } from "./types.ts";
 import { countersText, exchangeEvidence, offloadRemedy, ruleOf } from "../health/evidence.ts";
 
 export function diagnose(path: ProbedPath): TraceVerdict {
-  const { lost } = trailOf(path);
-  const own = sourceFault(path, lost !== undefined);
+  const trail = trailOf(path);
+  const { lost } = trail;
+  const own = sourceFault(path, lost !== undefined) ?? translationFault(path, trail) ?? interception(path, trail);
   if (own) return own;
   if (!lost) {
     // A TCP server that accepts the probe itself is listening, whatever the socket table says.
@@ -19,10 +22,18 @@ export function diagnose(path: ProbedPath): TraceVerdict {
       lossy(path) ??
       blackHole(path) ??
       tcpFails(path) ??
+      segmentFault(path) ??
       success(path)
     );
   }
-  return listenerFault(path) ?? policyRefusal(path) ?? collision(path) ?? unroutable(path) ?? explainLoss(path, lost);
+  return (
+    listenerFault(path) ??
+    policyRefusal(path) ??
+    collision(path, lost) ??
+    unroutable(path) ??
+    routeFault(path, trail) ??
+    explainLoss(path, lost)
+  );
 }
 
 /** The state of the source's own namespace that keeps its packets from the target. */
@@ -39,6 +50,11 @@ function sourceFault(
     const problem = `The neighbour entry for ${address} in ${name} has ${staleMac}, which is not the MAC of ${labelOf(target)}`;
     return broken("container-state", problem, "delete the entry, or replace its container");
   }
+  if (result.isRoutedByPort)
+    return notProbed(
+      `A routing rule in ${name} selects connections by their port, which a probe cannot follow`,
+      "see `ip rule` there",
+    );
   if (result.reply !== "unsent" || !["EADDRINUSE", "EAGAIN"].includes(result.errno)) return undefined;
   const range = source.host.report?.accounts[source.place]?.settings["net.ipv4.ip_local_port_range"]?.replace(
     /\s+/,
@@ -113,32 +129,38 @@ export function policyRefusal({ policy }: Pick<ProbedPath, "policy">): TraceVerd
   return broken("policy", `Network policy refuses the connection: ${policy.reason}`, "change the labels to allow it");
 }
 
-function collision(path: ProbedPath): TraceVerdict | undefined {
+/** Counts only on the host that last had the packet, and for the addresses that the packet had there. */
+function collision(path: ProbedPath, lost: Hop): TraceVerdict | undefined {
   const { source, entry, target, network, result } = path;
   const isOverlay = network?.driver === "overlay" && !entry;
   const peers = hopsOf(path).flatMap(({ to }) => to.peer?.dataPath ?? []);
-  for (const host of new Set([source.host, entry, target.host])) {
-    for (const found of host?.report?.collisions ?? []) {
-      const isTarget = found.address === target.address && host === (entry ?? source.host);
-      // A known container's address belongs to its network, whatever the host routes.
-      const isStray = isTarget && (target.place === "" || target.place === HOST_PLACE) && path.otherNetwork === "";
-      // Any unused address of the source's own network is also covered by the default route.
-      const hidesTarget =
-        isStray && (network ? found.network === network.name && found.route !== "default" : !found.isOverlay);
-      const isRouted =
-        peers.includes(found.address) ||
-        (!isOverlay && found.address === result.source && (host === source.host) === (found.winner === "route"));
-      const isRelevant =
-        hidesTarget || (!found.isOverlay && (isRouted || (isTarget && !isOverlay && found.winner === "route")));
-      if (!isRelevant) continue;
-      const effect = found.winner === "network" ? `go into the network` : `leave through ${found.device}`;
-      const route = found.route === "default" ? "default route" : `route to ${found.route}`;
-      return broken(
-        "subnet-collision",
-        `Subnet ${found.subnet} of network ${found.network} collides with the ${route} (${found.device}) on ${host?.name}, so packets for ${found.address} ${effect}`,
-        "recreate the network with a --subnet that is not in use",
-      );
-    }
+  const { host } = lost.from;
+  if (dropAt(path, lost)?.table.includes(" skein") === false) return undefined;
+  const arrival = host?.report?.sightings.find(
+    (one) => one.index === path.index && one.kind === "request" && one.at === "wire" && !one.outgoing,
+  );
+  const hasLeft = lost.through === "link" && !lost.isReply;
+  const client = hasLeft ? undefined : host === source.host ? result.source : arrival?.source;
+  for (const found of host?.report?.collisions ?? []) {
+    const isTarget = found.address === target.address && host === (entry ?? source.host);
+    // A known container's address belongs to its network, whatever the host routes.
+    const isStray = isTarget && (target.place === "" || target.place === HOST_PLACE) && path.otherNetwork === "";
+    // Any unused address of the source's own network is also covered by the default route.
+    const hidesTarget =
+      isStray && (network ? found.network === network.name && found.route !== "default" : !found.isOverlay);
+    const isRouted =
+      peers.includes(found.address) ||
+      (!isOverlay && found.address === client && (host === source.host) === (found.winner === "route"));
+    const isRelevant =
+      hidesTarget || (!found.isOverlay && (isRouted || (isTarget && !isOverlay && found.winner === "route")));
+    if (!isRelevant) continue;
+    const effect = found.winner === "network" ? `go into the network` : `leave through ${found.device}`;
+    const route = found.route === "default" ? "default route" : `route to ${found.route}`;
+    return broken(
+      "subnet-collision",
+      `Subnet ${found.subnet} of network ${found.network} collides with the ${route} (${found.device}) on ${host?.name}, so packets for ${found.address} ${effect}`,
+      "recreate the network with a --subnet that is not in use",
+    );
   }
   return undefined;
 }
@@ -147,11 +169,17 @@ function unroutable(path: ProbedPath): TraceVerdict | undefined {
   const { source, target, network, otherNetwork, fault, result } = path;
   if (otherNetwork !== "") {
     const problem = `${target.address} is ${target.name} on network ${otherNetwork}, to which ${source.name} is not connected`;
-    return broken("other-network", problem, "connect them to a common network");
+    return broken("other-network", problem, "if they are meant to communicate, connect them to a common network");
   }
   if (result.source === "") {
     const problem = `${labelOf(source)} has no route to ${target.address}`;
-    return broken("no-route", problem, "connect it to a network that leads there and is not internal");
+    return broken(
+      "no-route",
+      problem,
+      network || source.place === HOST_PLACE
+        ? "see `ip route` and `ip rule` there"
+        : "connect it to a network that leads there and is not internal",
+    );
   }
   if (!network || target.place !== "" || fault === "") return undefined;
   if (fault.includes("WireGuard key")) {

@@ -1,10 +1,12 @@
 /** Explains a lost probe or reply. It names a cause only with the rule, counter or setting that shows it. Pure. */
 import { HOST_PLACE } from "../../network/trace/protocol.ts";
 import { portLabel } from "./destination.ts";
+import { nextHopText, routeAt } from "./detours.ts";
 import { listOf } from "./listeners.ts";
 import {
   carrierOf,
   cipherAt,
+  destinationAt,
   type Hop,
   isEncrypted,
   isOutgoing,
@@ -89,14 +91,17 @@ function droppedByRule(path: ProbedPath, hop: Hop, host: ObservedHost): TraceVer
     const what = hop.isReply
       ? `the replies to ${subjectOf(path)}`
       : `${end === target ? "incoming" : "outgoing"} ${subjectOf(path)}`;
-    const remedy = `change the container's own nftables or iptables rules ${evidence}`;
+    const remedy = `if they are meant to pass, change the container's own nftables or iptables rules ${evidence}`;
     return broken("container-filter", `A filter inside ${labelOf(end)} ${verbOf(path)} ${what}`, remedy);
   }
   const firewall = (what: string, remedy = `allow it on ${host.name} ${evidence}`) =>
     blocked(path, hop, "host-firewall", `a firewall on ${host.name} ${what}`, remedy);
   const direction = isOutgoing(hop) ? "outgoing" : "incoming";
   if (hop.through === "local")
-    return firewall(`${verbOf(path)} ${direction} ${hop.isReply ? "replies from " : ""}${carrierOf(path, hop)}`);
+    return firewall(
+      `${verbOf(path)} ${direction} ${hop.isReply ? "replies from " : ""}${carrierOf(path, hop)}`,
+      `if it is meant to pass, allow it on ${host.name} ${evidence}`,
+    );
   if (hop.through === "tunnel") {
     const wire = wireOf(hop);
     const isDecrypted = !isOutgoing(hop) && network?.encryption === "esp" && cipherAt(wire)?.decrypted;
@@ -109,7 +114,7 @@ function droppedByRule(path: ProbedPath, hop: Hop, host: ObservedHost): TraceVer
   const isOwn = / skein/.test(drop.table);
   const remedy = isOwn
     ? `Skein isolates networks that are internal, separate or have enable_icc=false ${evidence}`
-    : `allow them on ${host.name} ${evidence}`;
+    : `if this client is meant to have access, allow them on ${host.name} ${evidence}`;
   return firewall(`${verbOf(path)} ${packets}`, remedy);
 }
 
@@ -150,18 +155,35 @@ function discardedByKernel(path: ProbedPath, hop: Hop, host: ObservedHost): Trac
   return broken("rp-filter", problem, "correct that route, or set rp_filter to 2 for the interface");
 }
 
+/** " through eth0 via 192.0.2.1", for the start of a hop. */
+function exitOf(path: ProbedPath, hop: Hop): string {
+  const before = { ...hop, to: hop.from };
+  const [route, device] = [routeAt(path, before), sightingAfter(path, before)?.device];
+  return device ? ` through ${route?.device === device ? nextHopText(route) : device}` : "";
+}
+
 function betweenHosts(path: ProbedPath, hop: Hop, host: ObservedHost): TraceVerdict {
   const [sender, carrier] = [hop.from.host?.name ?? path.target.name, carrierOf(path, hop)];
-  const tried = hop.to.peer ? host.dataPath : hop.isReply ? path.result.source : path.address;
+  const tried = hop.to.peer ? host.dataPath : destinationAt(path, { ...hop, to: hop.from });
+  if (hop.from.host === host && !hop.isReply && hop.to.at === "wire") {
+    const problem = `The probe leaves ${host.name}${exitOf(path, hop)} for ${tried}, which NAT maps to that same host, and does not come back`;
+    return broken(
+      "lost",
+      problem,
+      "possible causes are a router without hairpin NAT and its firewall; use the service's name or the host's own address",
+    );
+  }
+  // The pings go to the far end of the tunnel.
+  const hostResponds = hop.to.peer ? path.hostResponds : undefined;
   const trail = `packets leave ${sender} and never reach ${host.name}`;
   const filters = "a firewall or security group between the hosts";
-  if (path.hostResponds) {
+  if (hostResponds) {
     const what = `${carrier} to ${tried} is lost between the hosts, although pings pass: ${trail}`;
     return blocked(path, hop, "network-firewall", what, `look for ${filters}, or a hypervisor that claims the port`);
   }
   const isForeign = hop.to.peer && host.report?.addresses.length && !host.report.addresses.includes(tried);
   const facts = [
-    ...(path.hostResponds === false ? ["pings between the hosts get no reply either"] : []),
+    ...(hostResponds === false ? ["pings between the hosts get no reply either"] : []),
     ...(isForeign ? [`${host.name} does not have that address`] : []),
   ];
   return broken(
@@ -180,9 +202,9 @@ function unexplained(path: ProbedPath, hop: Hop, host: ObservedHost): TraceVerdi
     if (path.fault !== "") return staleState(path, host);
     const problem = `The probe never leaves ${name}, and no rule there dropped it`;
     return broken(
-      "unknown-address",
+      path.target.place === "" ? "unknown-address" : "lost",
       problem,
-      `check that ${path.target.address} or its gateway responds to ARP or neighbour discovery`,
+      `check its routes, and that ${path.target.address} or its gateway responds to ARP or neighbour discovery`,
     );
   }
   const tables = host.report?.tables[place] ?? [];
@@ -241,7 +263,7 @@ function fullTable(path: ProbedPath, hop: Hop, host: ObservedHost): TraceVerdict
 
 function noNextHop(path: ProbedPath, hop: Hop, host: ObservedHost): TraceVerdict | undefined {
   if (hop.to.at !== "wire" || !isOutgoing(hop)) return undefined;
-  const address = hop.to.peer?.dataPath ?? (hop.isReply ? path.result.source : path.address);
+  const address = destinationAt(path, hop);
   const nextHop = host.report?.unreachable[address];
   if (nextHop === undefined) return undefined;
   const name = hop.to.peer ? `${hop.to.peer.name} (${address})` : address;
@@ -290,8 +312,8 @@ function unobserved(path: ProbedPath, hop: Hop): TraceVerdict {
     const problem = `${name} responds to pings but not on port ${port}${blind}`;
     return broken("no-reply", problem, "look for a filter or a network policy that covers this port");
   }
-  const exit = hop.from.peer ? undefined : sightingAfter(path, { ...hop, to: hop.from })?.device;
-  const left = hop.from.at === "socket" ? "was sent" : `leaves ${sender}${exit ? ` through ${exit}` : ""}`;
+  const exit = hop.from.peer ? undefined : exitOf(path, hop);
+  const left = hop.from.at === "socket" ? "was sent" : `leaves ${sender}${exit ?? ""}`;
   const problem = `The probe ${left} and no reply comes back from ${name}${blind}`;
   const open = `check ${exit ? "that this is the right interface, " : ""}that ${far?.name ?? target.address} is up and that ${carrierOf(path, hop)} is open`;
   return broken(

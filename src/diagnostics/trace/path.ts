@@ -1,4 +1,5 @@
 /** Everything that was observed about one probe, and the checkpoints that it should have passed. Pure. */
+import { isLoopback } from "../../base/net/address.ts";
 import type { PolicyVerdict } from "../../base/policy/verdict.ts";
 import {
   type CipherReport,
@@ -54,6 +55,8 @@ export interface ProbedPath {
   readonly result: ProbeOutcome;
   /** A ping was sent in place of a UDP probe, which could not have been kept from the application. */
   readonly isSubstitute: boolean;
+  /** An ACK and data followed the reply to a SYN. */
+  readonly hasSegments?: boolean;
   /** For a lost probe: whether a ping from the target reached the source's host, or a ping to the target got a reply. */
   readonly reversePasses?: boolean | undefined;
   readonly pingPasses?: boolean | undefined;
@@ -88,7 +91,14 @@ export interface Hop {
 }
 
 /** The probe's hops, in order. */
-export function hopsOf({ source, entry, target, network }: ProbedPath): Hop[] {
+export function hopsOf({ source, entry, target, network, address }: ProbedPath): Hop[] {
+  // A host behind NAT does not have its public address, so packets for it go out to the router.
+  const own = source.host.report?.addresses ?? [];
+  const isHairpin =
+    (entry !== undefined || target.place === HOST_PLACE) &&
+    own.length > 0 &&
+    !own.includes(address) &&
+    !isLoopback(address);
   const hops: Hop[] = [];
   let from: Checkpoint = { host: source.host, at: "socket", end: source, outgoing: true };
   const add = (through: Crossing, to: Checkpoint) => {
@@ -104,7 +114,7 @@ export function hopsOf({ source, entry, target, network }: ProbedPath): Hop[] {
     }
     return hops;
   };
-  if (!entry && source.host === target.host && source.place === target.place) {
+  if (!entry && !isHairpin && source.host === target.host && source.place === target.place) {
     add(source.place === HOST_PLACE ? "local" : "container", {
       host: source.host,
       at: "socket",
@@ -118,7 +128,7 @@ export function hopsOf({ source, entry, target, network }: ProbedPath): Hop[] {
   const isOverlay = network?.driver === "overlay";
   if (!entry && network && !isOverlay && network.driver !== "bridge") return arrive("link");
   const next = entry ?? (isOverlay ? source.host : target.host);
-  if (next !== source.host) {
+  if (next !== source.host || isHairpin) {
     add(isContainer ? "forward" : "local", { host: source.host, at: "wire", outgoing: true });
     add("link", { host: next, at: "wire", outgoing: false });
   }
@@ -146,9 +156,12 @@ export const cipherAt = ({ host, peer }: Checkpoint): CipherReport | undefined =
   host?.report?.ciphers.find((one) => one.peer === peer?.dataPath);
 
 /** The sighting of the probe, or of its reply, at the end of a hop. */
-export function sightingAfter(path: ProbedPath, hop: Hop): Sighting | undefined {
+export const sightingAfter = (path: ProbedPath, hop: Hop): Sighting | undefined => sightingsAfter(path, hop)[0];
+
+/** A packet is seen on each of several stacked devices. */
+export function sightingsAfter(path: ProbedPath, hop: Hop): Sighting[] {
   const { host, at, end, peer } = hop.to;
-  return host?.report?.sightings.find(
+  return (host?.report?.sightings ?? []).filter(
     (one) =>
       one.index === path.index &&
       one.at === at &&
@@ -156,6 +169,24 @@ export function sightingAfter(path: ProbedPath, hop: Hop): Sighting | undefined 
       one.outgoing === isOutgoing(hop) &&
       (end === undefined || one.place === end.place) &&
       (at !== "wire" || (one.tunnelSource !== "") === (peer !== undefined)),
+  );
+}
+
+/** The destination that the packet has at the end of a hop, whether or not it got there. */
+export function destinationAt(path: ProbedPath, hop: Hop): string {
+  const known = hop.to.peer?.dataPath ?? sightingAfter(path, hop)?.address;
+  if (known) return known;
+  if (hop.isReply) return sightingAfter(path, { ...hop, isReply: false })?.source || path.result.source;
+  return path.entry ? path.address : path.target.address;
+}
+
+/** The observed namespaces of the path's hosts. */
+export function placesOf({ source, entry, target }: ProbedPath) {
+  return [...new Set([source.host, entry ?? source.host, target.host ?? source.host])].flatMap((host) =>
+    Object.entries(host.report?.accounts ?? {}).map(([place, account]) => {
+      const end = [source, target].find((one) => one.host === host && one.place === place);
+      return { host, place, account, name: end ? labelOf(end) : host.name };
+    }),
   );
 }
 
@@ -190,7 +221,7 @@ export function trailOf(path: ProbedPath): Trail {
 export function dropAt({ index }: ProbedPath, hop: Hop): (RuleDrop & { readonly place: string }) | undefined {
   const peer = (hop.to.peer ?? hop.from.peer)?.dataPath;
   const isIt = (drop: RuleDrop) =>
-    drop.index === index ||
+    (drop.index === index && drop.segment === "") ||
     (drop.index < 0 && hop.through === "tunnel" && (isOutgoing(hop) ? drop.address : drop.source) === peer);
   const accounts = hop.through === "link" ? [] : Object.entries(hop.to.host?.report?.accounts ?? {});
   return accounts.flatMap(([place, { drops }]) => drops.filter(isIt).map((drop) => ({ ...drop, place })))[0];

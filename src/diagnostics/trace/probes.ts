@@ -19,6 +19,8 @@ export const MAX_WAYS = 32;
 const FOLLOW_UP = 64;
 /** The indexes of the pings to other hosts lie between. */
 const HOST_PINGS = MAX_WAYS + 1;
+/** The ways on which an ACK and data follow the SYN, besides the front. Each packet costs the hosts many trace events. */
+const MAX_CONTINUED = 8;
 const TIMEOUT_MS = 2_000;
 /** The daemon replies to UDP, and on a busy host it is slower than the kernel. */
 const UDP_TIMEOUT_MS = 4_000;
@@ -81,10 +83,17 @@ export async function probeRoute(
     );
   const reports = new Map<TraceNode, WatchReport>();
   const results = new Map<number, ProbeOutcome>();
+  const takers = new Set<TraceNode>();
+  const isContinued = ({ spec, way }: Probe) =>
+    spec.protocol === "tcp" &&
+    !entry?.port.proxied &&
+    (way ? spec.index < MAX_CONTINUED : ways.length === route.ways.length) &&
+    [source.node, hub, ...(way ? [way] : ways).map(({ node }) => node)].every((node) => node && takers.has(node));
   const send = (probes: readonly Probe[], timeoutMs: number) =>
     Promise.all(
       [...Map.groupBy(probes, (probe) => probe.source.node)].map(async ([{ agent }, some]) => {
-        const sent = await agent?.send({ token, timeoutMs, probes: some.map(({ spec }) => spec) }, signal);
+        const continued = some.filter(isContinued).map(({ spec }) => spec.index);
+        const sent = await agent?.send({ token, continued, timeoutMs, probes: some.map(({ spec }) => spec) }, signal);
         for (const result of sent ?? []) results.set(result.index, result);
       }),
     );
@@ -104,10 +113,11 @@ export async function probeRoute(
       peers: [...new Set(peers)],
       admitted: node === source.node ? admitted.slice(0, MAX_WAYS) : [],
     };
-    const { session, missing } = await agent.watch(request, signal);
+    const { session, missing, takesSegments } = await agent.watch(request, signal);
     sessions.set(node, session);
     const [reason] = Object.values(missing);
     if (reason !== undefined) blind.set(node, `${node.name} cannot watch the container: ${reason}`);
+    else if (takesSegments) takers.add(node);
   });
 
   // A UDP probe is sent only where it will be kept from the application.
@@ -195,6 +205,7 @@ export async function probeRoute(
       protocol: spec.protocol,
       address: spec.address,
       result,
+      hasSegments: isContinued(probe),
       isSubstitute: spec.protocol !== to.protocol,
       source: { name: from.name, place: from.place, host: hostOf(from.node) },
       entry: entry && isFront ? hostOf(entry.node) : undefined,

@@ -76,6 +76,23 @@ export async function findEntry(
   return await at(local?.ports[0]?.ways.length ? nodes.self : nodes.byId(running[0].nodeId), { port, protocol });
 }
 
+/** The other nodes on which a client may call a service's published port, those with its tasks first. */
+export function otherEntries(scope: TraceScope, name: string, first: TraceNode): TraceNode[] {
+  const { swarm, nodes } = scope;
+  const service = swarm && name !== "" && !nodeNamed(scope, name) ? serviceNamed(swarm, name) : undefined;
+  if (!swarm || !service) return [];
+  const running = swarm.tasks().filter((task) => task.serviceId === service.id && isRunning(task));
+  const ids = [...running.map(({ nodeId }) => nodeId), ...swarm.nodes().map(({ id }) => id)];
+  return [...new Set(ids.map((id) => nodes.byId(id)))].filter((node) => node !== first);
+}
+
+/** The destination at this node, if it serves the port on all its addresses. */
+export async function entryAt(scope: TraceScope, node: TraceNode, to: TraceDestination) {
+  const found = await node.agent?.ports({ name: "", port: to.port, protocol: to.protocol }, scope.signal);
+  const isServed = found?.ports.some(({ ways, addresses }) => ways.length > 0 && !addresses);
+  return isServed ? { ...to, host: await addressOf(scope, node) } : undefined;
+}
+
 /** Extends a route whose only way ends at `node`. */
 export async function throughNode(
   scope: TraceScope,

@@ -10,6 +10,7 @@ import {
   trailOf,
   dropAt,
 } from "./path.ts";
+import { interception, nextHopText, routeAt, translationsOf } from "./detours.ts";
 import type { TraceStep } from "./types.ts";
 import { ruleOf } from "../health/evidence.ts";
 import { isLossy } from "../../network/trace/protocol.ts";
@@ -33,7 +34,10 @@ export function observedSteps(path: ProbedPath): TraceStep[] {
     // The way back is of interest only if the reply is lost on it.
     if (what !== undefined && (!hop.isReply || lost)) step(whereOf(hop, path), what);
   }
-  if (!lost && !deliveryOf(path)) step(target.name, "arrives, as its reply shows");
+  const translations = translationsOf(path);
+  for (const { name, text } of translations) step(name, text);
+  const isDiverted = translations.some(({ field }) => field === "destination") || interception(path, { passed, lost });
+  if (!lost && !deliveryOf(path) && !isDiverted) step(target.name, "arrives, as its reply shows");
   if (result.reply !== "none") {
     const detail = result.errno === "" ? "" : ` (${result.errno})`;
     step(source.name, `receives ${replyNames[result.reply]}${detail}`, result.reply === "accept");
@@ -77,7 +81,8 @@ function describe(path: ProbedPath, hop: Hop): string | undefined {
   if (!seen || to.at === "tunnel") return undefined;
   if (to.at === "socket") return seen.port === 0 ? "arrives" : `arrives at port ${seen.port}`;
   const tunnel = to.peer ? `, in VXLAN ${isOutgoing(hop) ? "to" : "from"} ${to.peer.name}` : "";
-  return `${packet} ${verb} on ${seen.device}${tunnel}`;
+  const route = to.at === "wire" ? routeAt(path, hop) : undefined;
+  return `${packet} ${verb} on ${route?.device === seen.device ? nextHopText(route) : seen.device}${tunnel}`;
 }
 
 function describeLoss(hop: Hop): string {

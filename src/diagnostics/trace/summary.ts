@@ -1,5 +1,6 @@
 /** Combines the diagnoses of a route's probes into the result of a trace. Pure. */
 import type { PolicyVerdict } from "../../base/policy/verdict.ts";
+import { translationsOf } from "./detours.ts";
 import { diagnose } from "./diagnose.ts";
 import { labelOf, type ProbedPath } from "./path.ts";
 import { MAX_WAYS, type ProbedRoute } from "./probes.ts";
@@ -52,12 +53,15 @@ export function summarize(
       `${verdict.sentence.slice(0, -1)} (${failed} of ${probed.length} targets ${failed === 1 ? "is" : "are"} affected).`,
     );
   } else if (verdict.status === "ok") {
+    const redirect = [...paths.values(), ...(front ? [front] : [])]
+      .flatMap(translationsOf)
+      .find(({ field }) => field === "destination");
     const others =
       probed.length > 1
         ? `, and ${probed.length === 2 ? "the other target" : `the other ${probed.length - 1} targets`} too`
         : "";
     say(
-      `${verdict.sentence.slice(0, -1)}${others}${policyClause(policies.get((front ?? [...paths.values()][0])?.target.address ?? ""))}.`,
+      `${verdict.sentence.slice(0, -1)}${others}${redirect ? `, but in ${redirect.name}, ${redirect.text}` : ""}${policyClause(policies.get((front ?? [...paths.values()][0])?.target.address ?? ""))}.`,
     );
   }
   return {

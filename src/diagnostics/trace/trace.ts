@@ -16,7 +16,7 @@ import { parseDestination, portLabel, type TraceDestination } from "./destinatio
 import { policyRefusal } from "./diagnose.ts";
 import { listOf } from "./listeners.ts";
 import { probeRoute } from "./probes.ts";
-import { findEntry, throughNode } from "./published.ts";
+import { entryAt, findEntry, otherEntries, throughNode } from "./published.ts";
 import { type DeadEnd, directRoute, planTo, planFrom } from "./route.ts";
 import type { TraceScope, TraceSource } from "./scope.ts";
 import { findSources, nodeNamed } from "./sources.ts";
@@ -27,7 +27,7 @@ import { sharedName } from "./shared-name.ts";
 
 /** Below the timeout of Skein's own clients. */
 const TIMEOUT_MS = 28_000;
-/** A service is traced from this many of its nodes. */
+/** A service is traced from this many of its nodes, and a published port through as many. */
 const MAX_SOURCES = 4;
 
 type Outcome = Omit<Trace, "from" | "to">;
@@ -84,7 +84,8 @@ async function traceAll(scope: Scope, from: string, to: TraceDestination): Promi
   const isClient = sources.every(({ place }) => place === HOST_PLACE);
   const entry = isClient || to.host === "" ? await findEntry(scope, to) : undefined;
   if (entry && "verdict" in entry) return { from, ...ended(entry) };
-  if (sources.length === 0) return { from, ...(await traceFromOutside(scope, entry?.node, entry?.to ?? to)) };
+  if (sources.length === 0)
+    return { from, ...(await (entry ? traceEntries(scope, to.host, entry) : traceFromOutside(scope, undefined, to))) };
 
   const able = sources.filter(({ node }) => node.agent);
   const chosen = able.length > 0 ? able.slice(0, MAX_SOURCES) : sources.slice(0, 1);
@@ -98,6 +99,33 @@ async function traceAll(scope: Scope, from: string, to: TraceDestination): Promi
     ...worst,
     notes: [...worst.notes, ...others, ...(rest.length > 0 ? [`not traced from ${listOf(rest)}`] : [])],
   };
+}
+
+/** A service's port can be broken on one node only, so a success names the nodes that it does not cover. */
+async function traceEntries(
+  scope: Scope,
+  name: string,
+  first: { node: TraceNode; to: TraceDestination },
+): Promise<Outcome> {
+  const others = otherEntries(scope, name, first.node);
+  const chosen = others.filter(({ agent }) => agent).slice(0, MAX_SOURCES - 1);
+  const through = async (node: TraceNode) => {
+    const to = await entryAt(scope, node, first.to);
+    return to ? [{ node, ...(await traceFromOutside(scope, node, to)) }] : [];
+  };
+  const [outcome, ...more] = await Promise.all([
+    traceFromOutside(scope, first.node, first.to),
+    ...chosen.map((node) => through(node).catch(() => [])),
+  ]);
+  const all = [{ node: first.node, ...outcome }, ...more.flat()];
+  const { node, verdict, ...worst } = all.reduce((a, b) => (severityOf(b.verdict) > severityOf(a.verdict) ? b : a));
+  const notes = all.flatMap((one) => (one.node === node ? [] : `through ${one.node.name}: ${one.verdict.sentence}`));
+  const rest = listOf(others.flatMap((other) => (all.some((one) => one.node === other) ? [] : other.name)));
+  const sentence =
+    verdict.status === "ok" && rest !== ""
+      ? `${verdict.sentence.slice(0, -1)} (not traced through ${rest}).`
+      : verdict.sentence;
+  return { ...worst, notes: [...worst.notes, ...notes], verdict: { ...verdict, sentence } };
 }
 
 /** Another node plays the client, so that the probe comes in through the entry node's interface and firewall. */

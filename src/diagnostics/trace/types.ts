@@ -28,6 +28,8 @@ export type TraceCause =
   | "dns"
   | "no-task"
   | "no-route"
+  | "route"
+  | "translation"
   | "host-down"
   | "container-filter"
   | "backlog"

@@ -10,8 +10,19 @@ const NFT_MSG_TRACE = (10 << 8) | 17;
 /** The kernel drops the events that do not fit. The memory is not preallocated. */
 const RECEIVE_BUFFER = 1 << 23;
 const MAX_PER_READ = 20_000;
-const traceAttributes = { table: 1, chain: 2, handle: 3, verdict: 5, id: 6, network: 8, transport: 9, policy: 16 };
+const traceAttributes = {
+  table: 1,
+  chain: 2,
+  handle: 3,
+  verdict: 5,
+  id: 6,
+  network: 8,
+  transport: 9,
+  oif: 12,
+  policy: 16,
+};
 const NFTA_VERDICT_CODE = 1;
+const NFT_CONTINUE = -1;
 const families: Readonly<Record<number, string>> = {
   1: "inet",
   2: "ip",
@@ -23,6 +34,8 @@ const families: Readonly<Record<number, string>> = {
 
 /** A traced packet that matched a rule or reached the end of a chain. */
 export interface NftTraceEvent {
+  /** The same for all events of one packet. */
+  readonly id: number;
   readonly family: string;
   readonly table: string;
   readonly chain: string;
@@ -30,6 +43,10 @@ export interface NftTraceEvent {
   readonly handle: number;
   /** Also true for `reject`. */
   readonly isDrop: boolean;
+  /** A rule matched that has no verdict. */
+  readonly continues: boolean;
+  /** The index of the outgoing device, in a base chain's first event; otherwise 0. */
+  readonly oif: number;
   /** The IP header and up to 20 bytes after it. */
   readonly headers: Buffer;
 }
@@ -55,11 +72,15 @@ export function openNftTrace(ns: NetNs): NftTrace {
     const code = (
       attrs.get(traceAttributes.policy) ?? nested(attrs, traceAttributes.verdict).get(NFTA_VERDICT_CODE)
     )?.readInt32BE();
+    const handle = Number(attrs.get(traceAttributes.handle)?.readBigUInt64BE() ?? 0n);
     return {
+      id,
       family: families[family] ?? String(family),
       table: textOf(attrs, traceAttributes.table) ?? "",
       chain: textOf(attrs, traceAttributes.chain) ?? "",
-      handle: Number(attrs.get(traceAttributes.handle)?.readBigUInt64BE() ?? 0n),
+      handle,
+      continues: handle !== 0 && code === NFT_CONTINUE,
+      oif: attrs.get(traceAttributes.oif)?.readUInt32BE() ?? 0,
       isDrop: code === 0,
       headers: headers.get(id) ?? Buffer.alloc(0),
     };

@@ -24,10 +24,13 @@ const RTA_PRIORITY = 6;
 const RTA_PREFSRC = 7;
 const RTA_MULTIPATH = 9;
 const RTA_TABLE = 15;
+const RTA_IP_PROTO = 27;
+const RTA_DPORT = 29;
 const RT_TABLE_MAIN = 254;
 const RTPROT_STATIC = 4;
 const RTNH_F_ONLINK = 4;
 const RTM_F_CLONED = 0x200;
+const RTM_F_LOOKUP_TABLE = 0x1000;
 
 const protocols: Record<number, Exclude<Route["protocol"], number>> = {
   2: "kernel",
@@ -187,10 +190,16 @@ export function del(socket: NetlinkSocket, route: NewRoute): void {
   }
 }
 
-export function to(socket: NetlinkSocket, address: string): Route | undefined {
+export function to(
+  socket: NetlinkSocket,
+  address: string,
+  flow?: { protocol: number; port: number },
+): Route | undefined {
   const bytes = toBytes(address);
   const family = bytes.length === 4 ? AF_INET : AF_INET6;
-  const builder = new MessageBuilder(header({ family, prefix: bytes.length * 8 })).attr(RTA_DST, bytes);
+  const flags = flow && family === AF_INET ? RTM_F_LOOKUP_TABLE : 0;
+  const builder = new MessageBuilder(header({ family, prefix: bytes.length * 8, flags })).attr(RTA_DST, bytes);
+  if (flow) builder.u8(RTA_IP_PROTO, flow.protocol).be16(RTA_DPORT, flow.port);
   try {
     const [message] = socket.request(`route to ${address}`, RTM_GETROUTE, 0, builder);
     return message && parse(message);

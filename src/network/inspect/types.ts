@@ -3,7 +3,7 @@
  * unchanged, so field names and meanings must stay stable.
  */
 import type { Histogram } from "../../base/collections/histogram.ts";
-import type { TcpExchange } from "../trace/protocol.ts";
+import type { ForeignTranslation, TcpExchange } from "../trace/protocol.ts";
 import type { DriverName } from "../driver-names.ts";
 
 export interface NetworkView {
@@ -85,7 +85,13 @@ export interface ForwardingCheck {
     readonly drop?: { readonly table: string; readonly chain: string; readonly rule: string } | undefined;
     /** The tables whose drops cannot be seen. */
     readonly untraced?: string[];
+    /** Another program's rule sent it elsewhere. */
+    readonly translation?: ForeignTranslation | undefined;
+    /** It was routed to a device that leads to no container. */
+    readonly detour?: { readonly address: string; readonly device: string } | undefined;
   }[];
+  /** The published ports whose probes were sent and never arrived. */
+  readonly unseen?: number[];
 }
 
 /** Queries to the embedded DNS servers of some containers. */

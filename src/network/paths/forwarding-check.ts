@@ -4,19 +4,21 @@
  * it, so none reaches an application or leaves the host.
  */
 import { randomInt } from "node:crypto";
+import { plainIp } from "../../base/net/address.ts";
 import { sleep } from "../../base/time/clock.ts";
 import { GOSSIP_PORT } from "../../base/net/tcp-probe.ts";
 import type { Core } from "../core.ts";
 import type { ForwardingCheck, PortInfo } from "../inspect/types.ts";
+import { parseBridge } from "../drivers/bridge.ts";
 import { egressRoute } from "../plan/inputs.ts";
 import { TABLE_PREFIX } from "../plan/nft-table.ts";
 import { hasEgressRules } from "../policy/members.ts";
 import { forwardingSysctls } from "../reconcile/forwarding.ts";
 import { sandboxKey } from "../state.ts";
-import { dropSettings, foreignTables } from "../probes/host-facts.ts";
+import { dropSettings, legacyTables } from "../probes/host-facts.ts";
 import { openNamespace } from "../probes/places.ts";
 import { MAX_TOKEN } from "../trace/protocol.ts";
-import { traceRules } from "../probes/rule-trace.ts";
+import { type TracedRules, traceRules } from "../probes/rule-trace.ts";
 import { sendProbe } from "../probes/sender.ts";
 import { MAX_KNOCKS, type PeerProbes } from "./peer-probes.ts";
 
@@ -26,6 +28,7 @@ const NOWHERE = "192.0.2.1";
 /** The peer's response and its probes may take different ways. */
 const SETTLE_MS = 100;
 const MAX_HELPERS = 2;
+const MAX_PORTS = 8 * MAX_KNOCKS;
 
 const isServedEverywhere = (one: PortInfo): boolean =>
   one.protocol === "tcp" &&
@@ -39,7 +42,7 @@ export async function checkForwarding(
   published: readonly PortInfo[],
   peers: readonly { readonly node: string; readonly nodeAddress: string }[],
 ): Promise<ForwardingCheck> {
-  const ports = [...new Set(published.filter(isServedEverywhere).map(({ port }) => port))].slice(0, MAX_KNOCKS);
+  const ports = [...new Set(published.filter(isServedEverywhere).map(({ port }) => port))].slice(0, MAX_PORTS);
   const sender = core.sandboxes
     .values()
     .find(
@@ -53,32 +56,58 @@ export async function checkForwarding(
   using scope = new DisposableStack();
   const host = scope.use(openNamespace(core, "host"));
   const isOff = dropSettings(host)[forwardingSysctls.ip] === "0";
-  const token = randomInt(1, MAX_TOKEN);
-  const read = traceRules(scope, host, { token, isDryRun: true });
-  if (!read) return { probes: [], isOff };
-
-  if (sender) {
-    const address = peers.find(({ nodeAddress }) => !nodeAddress.includes(":"))?.nodeAddress ?? NOWHERE;
-    const options = { token, timeoutMs: 1, clock: core.clock, signal: new AbortController().signal };
-    const ns = scope.use(openNamespace(core, sandboxKey(sender.id)));
-    await sendProbe(ns, { index: OUTBOUND, place: "", protocol: "tcp", address, port: GOSSIP_PORT }, options);
+  const untraced = legacyTables(host);
+  const check = { isOff, probes: [] as ForwardingCheck["probes"], unseen: [] as number[] };
+  let helpers = ports.length > 0 ? peers.slice(0, MAX_HELPERS) : [];
+  for (let at = 0; at === 0 || (at < ports.length && helpers.length > 0); at += MAX_KNOCKS) {
+    const [batch, token] = [ports.slice(at, at + MAX_KNOCKS), randomInt(1, MAX_TOKEN)];
+    const read = traceRules(scope, host, { token, isDryRun: true });
+    if (!read) break;
+    if (sender && at === 0) {
+      const address = peers.find(({ nodeAddress }) => !nodeAddress.includes(":"))?.nodeAddress ?? NOWHERE;
+      const options = { token, timeoutMs: 1, clock: core.clock, signal: new AbortController().signal };
+      const ns = scope.use(openNamespace(core, sandboxKey(sender.id)));
+      await sendProbe(ns, { index: OUTBOUND, place: "", protocol: "tcp", address, port: GOSSIP_PORT }, options);
+    }
+    while (helpers[0] && !(await probes.knock(helpers[0].node, batch, token))) helpers = helpers.slice(1);
+    await sleep(core.clock, SETTLE_MS);
+    const traced = read();
+    if (helpers[0]) check.unseen.push(...batch.filter((_, index) => !traced.seen.has(index)));
+    for (const index of traced.seen) {
+      const port = batch[index] ?? 0;
+      const fate = fateOf(
+        core,
+        traced,
+        index,
+        published.filter((one) => one.port === port),
+      );
+      const from = (port > 0 && helpers[0]?.nodeAddress) || "";
+      if (fate) check.probes.push({ port, from, ...fate, ...(!fate.passed && { untraced }) });
+    }
   }
-  let from = "";
-  for (const { node, nodeAddress } of ports.length > 0 ? peers.slice(0, MAX_HELPERS) : []) {
-    if (from === "" && (await probes.knock(node, ports, token))) from = nodeAddress;
-  }
-  await sleep(core.clock, SETTLE_MS);
-  const { seen, passed, drops } = read();
-  const untraced = foreignTables(host, core.namespaces.host.nft).filter((name) => name.startsWith("iptables-legacy"));
-  const results = [...seen].flatMap((index): ForwardingCheck["probes"] => {
-    const probe = { port: ports[index] ?? 0, from: index === OUTBOUND ? "" : from };
-    const drop = drops.find((one) => one.index === index);
-    if (passed.has(index)) return [{ ...probe, passed: true }];
-    // Skein's own rules refuse a port whose last task has just stopped.
-    if (drop?.table.includes(` ${TABLE_PREFIX}`)) return [];
-    return [
-      { ...probe, passed: false, drop: drop && { table: drop.table, chain: drop.chain, rule: drop.rule }, untraced },
-    ];
-  });
-  return { probes: results, isOff };
+  return check;
 }
+
+function fateOf(core: Core, { passed, drops, translations }: TracedRules, index: number, owners: readonly PortInfo[]) {
+  // A rule that leads to the port's own container takes nothing away.
+  const targets = owners.flatMap((one) => (one.kind === "container" ? `${plainIp(one.address)}:${one.target}` : []));
+  const translation = translations.find(
+    (one) => one.index === index && one.field === "destination" && !targets.includes(one.to),
+  );
+  if (translation && index !== OUTBOUND) return { passed: false, translation };
+  const end = passed.get(index);
+  if (end) {
+    const device = index !== OUTBOUND && end.oif > 0 ? core.namespaces.host.rtnl.link(end.oif)?.name : undefined;
+    return device && !leadsToContainers(core, device)
+      ? { passed: false, detour: { address: end.address, device } }
+      : { passed: true };
+  }
+  const drop = drops.find((one) => one.index === index);
+  // Skein's own rules refuse a port whose last task has just stopped.
+  if (drop?.table.includes(` ${TABLE_PREFIX}`)) return undefined;
+  return { passed: false, drop: drop && { table: drop.table, chain: drop.chain, rule: drop.rule } };
+}
+
+const leadsToContainers = ({ namespaces, networks }: Core, device: string): boolean =>
+  namespaces.host.plans.applied?.links.some(({ name }) => name === device) ||
+  [...networks.values()].some(({ spec }) => spec.driver === "bridge" && parseBridge(spec).bridge === device);

@@ -74,7 +74,7 @@ export function unreachableAmong({ namespaces: { host } }: Core, addresses: read
   );
 }
 
-function unlessKernelRefuses<T>(read: () => T): T | undefined {
+export function unlessKernelRefuses<T>(read: () => T): T | undefined {
   try {
     return read();
   } catch (error) {
@@ -98,14 +98,15 @@ export function narrowUplink({ namespaces: { host } }: Core, ns: NetNs, address:
   return `the container's ${own.name} has MTU ${own.mtu}, but the host's ${uplink.name} has MTU ${uplink.mtu}: connections open and then hang wherever ICMP is blocked on the way; set the MTU of its bridge network (docker_gwbridge for tasks) to ${uplink.mtu}`;
 }
 
+export function legacyTables(ns: NetNs): string[] {
+  const names = ns.run(() => readFileIfAny("/proc/thread-self/net/ip_tables_names") ?? "").split("\n");
+  return names.filter(Boolean).map((name) => `iptables-legacy ${name}`);
+}
+
 export function foreignTables(ns: NetNs, nft: Nft): string[] {
   const isOurs = (name: string) =>
     [TABLE_PREFIX, RESPONDER_TABLE_PREFIX, "operator"].some((one) => name.startsWith(one));
-  const legacy = ns.run(() => readFileIfAny("/proc/thread-self/net/ip_tables_names") ?? "").split("\n");
-  return [
-    ...nft.tables().flatMap((table) => (isOurs(table.name) ? [] : [tableId(table)])),
-    ...legacy.filter(Boolean).map((name) => `iptables-legacy ${name}`),
-  ];
+  return [...nft.tables().flatMap((table) => (isOurs(table.name) ? [] : [tableId(table)])), ...legacyTables(ns)];
 }
 
 /** Returns a function that gives the table's size if it has refused a connection since, because it was full. */

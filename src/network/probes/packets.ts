@@ -9,7 +9,12 @@ import { fromBytes, toBytes } from "../../kernel/sockets/inet.ts";
 import type { ProbeProtocol, Sighting } from "../trace/protocol.ts";
 
 const [ICMP, TCP, UDP, ICMP6] = [1, 6, 17, 58];
-const [SYN, RST, ACK] = [0x02, 0x04, 0x10];
+const [SYN, RST, PSH, ACK] = [0x02, 0x04, 0x08, 0x10];
+/** Tells the segments that follow a SYN from an application's, whose sequence number may equal a tag. */
+export const SEGMENT_WINDOW = 0x534b;
+const DATA_BYTES = 512;
+/** Within what a stateful firewall allows, and beyond the values that a SYN cookie can encode. */
+const ACK_LAG = 1_000;
 /** The UDP, VXLAN and Ethernet headers before a tunnelled packet. */
 const TUNNEL_BYTES = 8 + 8 + 14;
 const echoTypes = { 4: { request: 8, reply: 0 }, 6: { request: 128, reply: 129 } } as const;
@@ -48,6 +53,19 @@ export function synOf(tag: number, ends: ProbeEnds): Buffer {
   return sealed(segment, TCP, 16, ends);
 }
 
+/**
+ * What the client sends after the SYN-ACK with the sequence number `theirs`. The acknowledgment is too old, so a server
+ * that did get the segment would not accept the connection (RFC 9293, 3.10.7.4).
+ */
+export function segmentOf(kind: "ack" | "data" | "reset", tag: number, theirs: number, ends: ProbeEnds): Buffer {
+  const segment = Buffer.alloc(kind === "data" ? 20 + DATA_BYTES : 20);
+  segment.writeUInt32BE(tag + 1, 4);
+  if (kind !== "reset") segment.writeUInt32BE((theirs - ACK_LAG) >>> 0, 8);
+  segment.writeUInt16BE(0x5000 | { ack: ACK, data: PSH | ACK, reset: RST }[kind], 12);
+  segment.writeUInt16BE(SEGMENT_WINDOW, 14);
+  return sealed(segment, TCP, 16, ends);
+}
+
 export function datagramOf(tag: number, ends: ProbeEnds): Buffer {
   const datagram = Buffer.concat([Buffer.alloc(8), payloadOf(tag)]);
   datagram.writeUInt16BE(datagram.length, 4);
@@ -67,7 +85,11 @@ export function echoOf(tag: number, family: 4 | 6): Buffer {
 function sealed(packet: Buffer, protocol: number, checksumAt: number, ends: ProbeEnds): Buffer {
   packet.writeUInt16BE(ends.sourcePort, 0);
   packet.writeUInt16BE(ends.port, 2);
-  const pseudo = [toBytes(ends.source), toBytes(ends.address), Buffer.from([0, protocol, 0, packet.length])];
+  const pseudo = [
+    toBytes(ends.source),
+    toBytes(ends.address),
+    Buffer.from([0, protocol, packet.length >> 8, packet.length & 0xff]),
+  ];
   packet.writeUInt16BE(checksum(Buffer.concat([...pseudo, packet])) || 0xffff, checksumAt);
   return packet;
 }
@@ -79,7 +101,7 @@ function checksum(bytes: Buffer): number {
   return ~sum & 0xffff;
 }
 
-export type RecognizedProbe = Pick<Sighting, "index" | "kind" | "address" | "port" | "tunnelSource">;
+export type RecognizedProbe = Pick<Sighting, "index" | "kind" | "source" | "address" | "port" | "tunnelSource">;
 
 interface IpPacket {
   readonly protocol: number;
@@ -119,16 +141,30 @@ export function recognizeRaw(data: Buffer, token: number, family: 4 | 6, protoco
 }
 
 /** Recognizes a probe or its reply by the tag alone, in a packet that was cut after its transport header. */
-export function recognizeHeader({ payload }: IpPacket, token: number): { index: number } | undefined {
+export function recognizeHeader({ protocol, payload }: IpPacket, token: number) {
   const tag = [4, 8]
     .map((at) => (payload.length >= at + 4 ? payload.readUInt32BE(at) : 0))
     .find((one) => one >>> 8 === token);
-  return tag === undefined ? undefined : { index: (tag & 0xff) >> 1 };
+  if (tag === undefined) return undefined;
+  const flags = payload[13] ?? 0;
+  const isLater = protocol === TCP && !(flags & SYN) && payload.readUInt32BE(4) === tag;
+  const segment = !isLater ? "" : flags & RST ? "reset" : flags & PSH ? "data" : "ack";
+  const isEcho = protocol === ICMP || protocol === ICMP6;
+  const isReply = isEcho ? payload[0] === echoTypes[protocol === ICMP ? 4 : 6].reply : !isLater && (tag & 1) === 1;
+  return { index: (tag & 0xff) >> 1, isReply, segment };
 }
 
-function recognizeTransport({ protocol, address, payload }: IpPacket, token: number): RecognizedProbe | undefined {
+export const portsOf = ({ protocol, payload }: IpPacket) =>
+  (protocol === TCP || protocol === UDP) && payload.length >= 4
+    ? { source: payload.readUInt16BE(0), destination: payload.readUInt16BE(2) }
+    : undefined;
+
+function recognizeTransport(
+  { protocol, source, address, payload }: IpPacket,
+  token: number,
+): RecognizedProbe | undefined {
   const found = (tag: number, kind: Sighting["kind"], port: number) =>
-    tag >>> 8 === token ? { index: (tag & 0xff) >> 1, kind, address, port, tunnelSource: "" } : undefined;
+    tag >>> 8 === token ? { index: (tag & 0xff) >> 1, kind, source, address, port, tunnelSource: "" } : undefined;
   if (payload.length < 20) return undefined;
   if (protocol === TCP) {
     const [flags, port] = [payload.readUInt8(13), payload.readUInt16BE(2)];

@@ -1,5 +1,5 @@
 /**
- * Finds the nftables rule that drops a probe, including the rules of iptables-nft. A temporary table turns tracing on for
+ * Finds the nftables rule that drops or translates a probe, including the rules of iptables-nft. A temporary table turns tracing on for
  * the packets that carry the token. Like the UDP responder's, it belongs to a socket.
  */
 import { KernelError } from "../../kernel/error.ts";
@@ -9,8 +9,10 @@ import { familyOf } from "../../kernel/sockets/inet.ts";
 import type { NetNs } from "../../kernel/types.ts";
 import { ADMITTED_PRIORITY, PROBE_PRIORITY } from "../plan/probe-priority.ts";
 import { WIREGUARD_PORT } from "../plan/wireguard.ts";
-import { parseIpPacket, recognizeHeader, UNTRACED_INDEX } from "./packets.ts";
-import type { RuleDrop } from "../trace/protocol.ts";
+import { parseIpPacket, recognizeHeader, SEGMENT_WINDOW, UNTRACED_INDEX } from "./packets.ts";
+import { legacyTables } from "./host-facts.ts";
+import { translationsIn } from "./translations.ts";
+import type { KernelAccount, RuleDrop } from "../trace/protocol.ts";
 import { RESPONDER_TABLE_PREFIX } from "./udp-responder.ts";
 
 /** Before and after every usual chain. */
@@ -34,11 +36,11 @@ export interface RuleTraceOptions {
   readonly isDryRun?: boolean;
 }
 
-export interface TracedRules {
-  /** The indexes of the probes that came to the namespace's rules, and of those that a dry run dropped itself. */
+export interface TracedRules extends Pick<KernelAccount, "drops" | "translations" | "segments"> {
+  /** The indexes of the probes that came to the namespace's rules. */
   readonly seen: ReadonlySet<number>;
-  readonly passed: ReadonlySet<number>;
-  readonly drops: RuleDrop[];
+  /** Those that a dry run dropped itself, with their last destination and outgoing device; 0 for the host itself. */
+  readonly passed: ReadonlyMap<number, { readonly address: string; readonly oif: number }>;
 }
 
 let tables = 0;
@@ -62,15 +64,26 @@ function scriptOf(name: string, { token, family = "inet", admitted = [], peers =
     ),
   ];
   const chain = (hook: string, priority: number, rules: readonly string[]) =>
-    `chain ${hook} { type filter hook ${hook} priority ${priority};\n${rules.join("\n")}\n}`;
-  const ending = isDryRun ? ["input", "postrouting"] : [];
+    `chain ${hook}${priority === LAST ? "-end" : ""} { type filter hook ${hook} priority ${priority};\n${rules.join("\n")}\n}`;
+  const tcp = `meta l4proto tcp ${tagged(4)}`;
+  // The kernel's reset of a SYN-ACK would close the connection in every firewall before the sender's segments.
+  const ownReset = `${tcp} tcp flags == rst tcp window 0 drop`;
+  const segments = `${tcp} tcp flags & ack == ack tcp window ${SEGMENT_WINDOW} drop`;
+  // An empty chain still reports the packet as NAT has left it.
+  const ending = {
+    prerouting: [],
+    output: [],
+    input: [isDryRun ? `${tcp} drop` : segments],
+    postrouting: isDryRun ? [`${tcp} drop`] : [],
+  };
   return `table ${family} ${name} { flags owner
-${["prerouting", "output"].map((hook) => chain(hook, FIRST, marking)).join("\n")}
-${ending.map((hook) => chain(hook, LAST, [`meta l4proto tcp ${tagged(4)} drop`])).join("\n")}
+${chain("prerouting", FIRST, marking)}
+${chain("output", FIRST, [ownReset, ...marking])}
+${(family === "inet" ? Object.entries(ending) : []).map(([hook, rules]) => chain(hook, LAST, rules)).join("\n")}
 }`;
 }
 
-/** Returns a function that gives all that was traced so far. Undefined if the kernel cannot trace (before Linux 5.12). */
+/** Returns a function that gives what was traced since its last call. Undefined if the kernel cannot trace (before Linux 5.12). */
 export function traceRules(scope: DisposableStack, ns: NetNs, options: RuleTraceOptions) {
   const name = `${RESPONDER_TABLE_PREFIX}${options.token.toString(16)}-rules${++tables}`;
   const [nft, trace] = [scope.use(openNft(ns)), scope.use(openNftTrace(ns))];
@@ -80,7 +93,6 @@ export function traceRules(scope: DisposableStack, ns: NetNs, options: RuleTrace
     if (error instanceof KernelError) return undefined;
     throw error;
   }
-  const [seen, passed, drops] = [new Set<number>(), new Set<number>(), new Map<string, RuleDrop>()];
   const texts = new Map<string, string>();
 
   function textOf({ family, table, chain, handle }: NftTraceEvent): string {
@@ -90,25 +102,37 @@ export function traceRules(scope: DisposableStack, ns: NetNs, options: RuleTrace
     return text.replace(/[^ -~]|`/g, "?").slice(0, MAX_RULE_LENGTH);
   }
 
+  const ruleOf = (event: NftTraceEvent) => ({
+    table: `${event.family} ${event.table}`.replace(/[^ -~]|`/g, "?"),
+    chain: event.chain.replace(/[^ -~]|`/g, "?"),
+    rule: event.handle === 0 ? "" : textOf(event),
+  });
+
   return (): TracedRules => {
-    for (const event of trace.read()) {
+    const [events, seen, drops] = [trace.read(), new Set<number>(), new Map<string, RuleDrop>()];
+    const passed = new Map<number, { address: string; oif: number }>();
+    const segments: KernelAccount["segments"] = [];
+    for (const event of events) {
       const packet = parseIpPacket(event.headers);
       if (!packet) continue;
-      const probe = recognizeHeader(packet, options.token);
-      if (probe) seen.add(probe.index);
+      const { source, address } = packet;
+      const { index = -1, segment = "" } = recognizeHeader(packet, options.token) ?? {};
+      if (index >= 0) seen.add(index);
       if (!event.isDrop) continue;
-      if (probe && event.table === name) passed.add(probe.index);
+      if (index >= 0 && event.table === name) {
+        if (segment === "") passed.set(index, { address, oif: event.oif });
+        else segments.push({ index, segment });
+      }
       if (event.table.startsWith(RESPONDER_TABLE_PREFIX) || drops.size >= MAX_DROPS) continue;
-      const drop = {
-        table: `${event.family} ${event.table}`.replace(/[^ -~]|`/g, "?"),
-        chain: event.chain.replace(/[^ -~]|`/g, "?"),
-        rule: event.handle === 0 ? "" : textOf(event),
-        index: probe?.index ?? -1,
-        source: packet.source,
-        address: packet.address,
-      };
+      const drop = { ...ruleOf(event), index, segment, source, address };
       drops.set(JSON.stringify(drop), drop);
     }
-    return { seen, passed, drops: [...drops.values()] };
+    const translations = translationsIn(events, {
+      token: options.token,
+      ruleOf,
+      isFirst: ({ table, continues }) => table === name && continues,
+      untraced: legacyTables(ns).find((table) => table.endsWith(" nat")),
+    });
+    return { seen, passed, segments, translations, drops: [...drops.values()] };
   };
 }

@@ -1,7 +1,7 @@
 /**
  * Sends probes from a namespace, through its own routes, filters and NAT.
  *
- * A TCP probe is a lone SYN. No socket owns it, so the kernel resets the SYN-ACK and the server never accepts a
+ * A TCP probe is a SYN whose reply is reset, so the server never accepts a
  * connection: a database logs nothing and counts no failed login.
  */
 import { errnoOf } from "../../base/errors.ts";
@@ -11,7 +11,18 @@ import * as libc from "../../kernel/libc.ts";
 import { familyOf, fromBytes, sockaddr } from "../../kernel/sockets/inet.ts";
 import type { NetNs } from "../../kernel/types.ts";
 import { attachFilter, matchWord } from "../../kernel/sockets/packet-tap.ts";
-import { echoOf, payloadOf, protocolNumber, recognizeRaw, synOf, TOKEN_MASK, tagOf, tagOffsets } from "./packets.ts";
+import {
+  echoOf,
+  parseIpPacket,
+  payloadOf,
+  segmentOf,
+  protocolNumber,
+  recognizeRaw,
+  synOf,
+  TOKEN_MASK,
+  tagOf,
+  tagOffsets,
+} from "./packets.ts";
 import type { ProbeOutcome, ProbeSpec } from "../trace/protocol.ts";
 
 const pollBackoff = { firstMs: 1, maxMs: 25 };
@@ -22,6 +33,8 @@ export interface SendOptions {
   readonly timeoutMs: number;
   readonly clock: Clock;
   readonly signal: AbortSignal;
+  /** Sends an ACK and data before the reset. */
+  readonly isContinued?: boolean;
 }
 
 /** Opens a socket that `scope` closes. */
@@ -38,6 +51,15 @@ export function localEnd(fd: number, family: 4 | 6): { address: string; port: nu
   return { address: fromBytes(family === 4 ? name.subarray(4, 8) : name.subarray(8, 24)), port: name.readUInt16BE(2) };
 }
 
+/** The rule that drops the segment is traced. */
+function sendUnlessFiltered(fd: number, segment: Buffer): void {
+  try {
+    libc.send(fd, segment);
+  } catch (error) {
+    if (errnoOf(error) === undefined) throw error;
+  }
+}
+
 /** Resends the probe until a reply comes or the time is up. */
 export async function sendProbe(ns: NetNs, probe: ProbeSpec, options: SendOptions): Promise<ProbeOutcome> {
   const { clock, token, timeoutMs, signal } = options;
@@ -47,7 +69,7 @@ export async function sendProbe(ns: NetNs, probe: ProbeSpec, options: SendOption
   let source = "";
   const result = (reply: ProbeOutcome["reply"], error?: unknown): ProbeOutcome => {
     if (error !== undefined && errnoOf(error) === undefined) throw error;
-    return { index, source, reply, errno: errnoOf(error) ?? "" };
+    return { index, source, reply, errno: errnoOf(error) ?? "", isRoutedByPort: false };
   };
   using scope = new DisposableStack();
   const isUdp = protocol === "udp";
@@ -59,6 +81,7 @@ export async function sendProbe(ns: NetNs, probe: ProbeSpec, options: SendOption
     return result("unsent", error);
   }
   source = localEnd(fd, family).address;
+  const ends = { source, sourcePort: 0, address, port };
   let packet = isUdp ? payloadOf(tag) : echoOf(tag, family);
   if (protocol === "tcp") {
     // Holding the source port keeps the probe apart from the container's own connections.
@@ -68,13 +91,23 @@ export async function sendProbe(ns: NetNs, probe: ProbeSpec, options: SendOption
     } catch (error) {
       return result("unsent", error);
     }
-    packet = synOf(tag, { source, sourcePort: localEnd(holder, family).port, address, port });
+    ends.sourcePort = localEnd(holder, family).port;
+    packet = synOf(tag, ends);
   }
   const buffer = Buffer.alloc(256);
   const replyIn = (data: Buffer) => {
     if (isUdp) return data.equals(payloadOf(tag + 1)) ? "accept" : undefined;
     const found = recognizeRaw(data, token, family, protocol);
-    return found?.index === index && found.kind !== "request" ? found.kind : undefined;
+    if (found?.index !== index || found.kind === "request") return undefined;
+    if (protocol !== "tcp") return found.kind;
+    const header = (family === 4 && parseIpPacket(data)?.payload) || data;
+    // A real socket would not get a reply with other ports.
+    if (header.readUInt16BE(0) !== port || found.port !== ends.sourcePort) return undefined;
+    if (found.kind === "accept") {
+      const kinds = options.isContinued ? (["ack", "data", "reset"] as const) : (["reset"] as const);
+      for (const kind of kinds) sendUnlessFiltered(fd, segmentOf(kind, tag, header.readUInt32BE(4), ends));
+    }
+    return found.kind;
   };
   const until = clock.steady() + timeoutMs;
   for (let polls = 0, sendAt = 0; ; polls++) {

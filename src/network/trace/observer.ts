@@ -28,11 +28,14 @@ import { HOST_PLACE, type WatchReport, type Sighting, type StepRequest } from ".
 import { isResponderPort, openUdpResponder } from "../probes/udp-responder.ts";
 import { readDropCounters, risenCounters } from "../../kernel/drop-counters.ts";
 import { hasFeature } from "../../kernel/feature.ts";
+import { routesTo } from "../probes/routes.ts";
 import { traceRules } from "../probes/rule-trace.ts";
 
 export interface ProbeObserver extends Disposable {
   /** The places that could not be watched, with the reason. */
   readonly missing: Record<string, string>;
+  /** Whether the rules of every watched namespace are traced. */
+  readonly isTraced: boolean;
   report(addresses: readonly string[]): WatchReport;
 }
 
@@ -46,9 +49,15 @@ export async function observe(
   const filter = matchWord(tagOffsets, tagOf(token, 0), TOKEN_MASK);
   using scope = new DisposableStack();
   /** Each fills in its part of the report. */
-  const readers: ((report: WatchReport) => void)[] = [];
+  const readers: ((report: WatchReport, addresses: readonly string[]) => void)[] = [];
+  let isTraced = true;
   const sightings = new Map<string, Sighting>();
   const saw = (sighting: Sighting) => sightings.set(JSON.stringify(sighting), sighting);
+  /** The addresses that packets had in a place, which NAT may have changed. */
+  const seenAt = (place: string) =>
+    [...sightings.values()]
+      .flatMap((one) => (one.place === place && one.tunnelSource === "" ? [one.source, one.address] : []))
+      .filter(Boolean);
 
   function watchDevices(ns: NetNs, place: string, pointOf: (device: string) => Sighting["at"] | undefined): void {
     const tap = scope.use(openDeviceTap(ns, filter));
@@ -61,7 +70,8 @@ export async function observe(
       admitted: isHost ? request.admitted : [],
       peers: isHost && encryption !== "none" ? request.peers : [],
     });
-    readers.push((report) => {
+    isTraced &&= rules !== undefined;
+    readers.push((report, addresses) => {
       using rtnl = openRtnl(ns);
       for (const { data, link, outgoing } of tap.read()) {
         const probe = recognize(data, token, core.cluster?.dataPathPort ?? 0);
@@ -71,9 +81,14 @@ export async function observe(
       }
       const size = refused();
       if (size !== undefined) report.fullTables[place] = size;
+      const { drops = [], translations = [], segments = [] } = rules?.() ?? {};
+      const routed = [...(isHost || request.places.includes(place) ? addresses : []), ...seenAt(place)];
       report.accounts[place] = {
         isTraced: rules !== undefined,
-        drops: rules?.().drops ?? [],
+        drops,
+        translations,
+        segments,
+        routes: routesTo(rtnl, core.networks.has(place) ? [] : routed),
         counters: risenCounters(counters, readDropCounters(ns)),
         settings: dropSettings(ns),
       };
@@ -85,7 +100,8 @@ export async function observe(
   async function watchTarget(ns: NetNs, place: string): Promise<void> {
     const delivery = { kind: "request", at: "socket", place, outgoing: false, tunnelSource: "", device: "" } as const;
     if (protocol === "udp") {
-      const delivered = (index: number, address: string, port: number) => saw({ ...delivery, index, address, port });
+      const delivered = (index: number, address: string, port: number) =>
+        saw({ ...delivery, index, source: "", address, port });
       scope.use(await openUdpResponder({ ns, family, token, delivered }));
     } else {
       const tap = scope.use(openSocketTap(ns, family, protocolNumber(protocol, family), filter));
@@ -133,6 +149,7 @@ export async function observe(
   const resources = scope.move();
   return {
     missing,
+    isTraced,
     report(addresses) {
       const report: WatchReport = {
         accounts: {},
@@ -142,14 +159,20 @@ export async function observe(
         tables: {},
         fullTables: {},
         ciphers: ciphers.map((read) => read()),
-        collisions: routeCollisions(core, addresses),
-        unreachable: unreachableAmong(core, addresses),
+        collisions: [],
+        unreachable: {},
         strangers: strangers().flatMap(({ host, packets }) =>
           packets > (strangersBefore.get(host) ?? 0) ? [host] : [],
         ),
       };
-      for (const read of readers) read(report);
-      return { ...report, sightings: [...sightings.values()] };
+      for (const read of readers) read(report, addresses);
+      const all = [...new Set([...addresses, ...seenAt(HOST_PLACE)])];
+      return {
+        ...report,
+        collisions: routeCollisions(core, all),
+        unreachable: unreachableAmong(core, all),
+        sightings: [...sightings.values()],
+      };
     },
     [Symbol.dispose]: () => resources.dispose(),
   };

@@ -28,6 +28,7 @@ import {
   type StepRequest,
   type ProberHost,
 } from "./protocol.ts";
+import { isRoutedByPort } from "../probes/routes.ts";
 import { sendProbe } from "../probes/sender.ts";
 import { tagOf, UNTRACED_INDEX } from "../probes/packets.ts";
 import { ownersOf, proxyNote } from "./program-notes.ts";
@@ -204,14 +205,15 @@ export function createProber(
       };
       const cancel = clock.after(SESSION_MS, end);
       sessions.set(session, { observer, end });
-      return { session, missing: observer.missing };
+      return { session, missing: observer.missing, takesSegments: observer.isTraced };
     },
 
-    send: ({ token, probes, timeoutMs }, signal) =>
+    send: ({ token, probes, timeoutMs, continued }, signal) =>
       Promise.all(
         probes.map(async (probe) => {
           using ns = open(probe.place);
-          return await sendProbe(ns, probe, { token, timeoutMs, clock, signal });
+          const options = { token, timeoutMs, clock, signal, isContinued: continued.includes(probe.index) };
+          return { ...(await sendProbe(ns, probe, options)), isRoutedByPort: isRoutedByPort(ns, probe) };
         }),
       ),
 

@@ -161,12 +161,18 @@ const watchRequest = struct({
 });
 /** The routes to `addresses` are checked. */
 const collectRequest = struct({ session: str, addresses: few(ip) });
-/** `missing`: the places that are not watched, with the reason. */
-const watchResponse = struct({ session: str, missing: dict(str) });
+/** `missing`: the places that are not watched, with the reason. `takesSegments`: see `sendRequest`. */
+const watchResponse = struct({ session: str, missing: dict(str), takesSegments: bool });
 
 const probe = struct({ index: upTo(MAX_PROBES - 1), place: str, protocol, address: ip, port: upTo(MAX_PORT) });
 export type ProbeSpec = Decoded<typeof probe>;
-const sendRequest = struct({ token: upTo(MAX_TOKEN), probes: few(probe), timeoutMs: upTo(MAX_TIMEOUT_MS) });
+/** `continued`: the TCP probes that an ACK and data follow. Every host must keep those from the applications. */
+const sendRequest = struct({
+  token: upTo(MAX_TOKEN),
+  continued: few(int),
+  probes: few(probe),
+  timeoutMs: upTo(MAX_TIMEOUT_MS),
+});
 const probeOutcome = struct({
   index: int,
   /** The source address; "" without a route. */
@@ -174,6 +180,8 @@ const probeOutcome = struct({
   /** "reset": a TCP RST. "error": an ICMP error. "unsent": the kernel refused to send the probe. */
   reply: oneOf("none", "accept", "reset", "error", "unsent"),
   errno: str,
+  /** A routing rule sends real connections another way. */
+  isRoutedByPort: bool,
 });
 export type ProbeOutcome = Decoded<typeof probeOutcome>;
 
@@ -188,6 +196,8 @@ const sighting = struct({
   place: str,
   outgoing: bool,
   device: str,
+  /** "" from older versions. */
+  source: str,
   /** The packet's destination. */
   address: str,
   port: int,
@@ -229,16 +239,49 @@ const ruleDrop = struct({
   rule: str,
   /** -1 for a tunnel's packet, which is known only by its addresses. */
   index: int,
+  /** "ack", "data" or "reset" for what a TCP client sends after its SYN; otherwise "". */
+  segment: str,
   source: str,
   address: str,
 });
 export type RuleDrop = Decoded<typeof ruleDrop>;
+
+/** A change of a packet's address or port by a rule that is not Skein's. */
+const translation = struct({
+  table: str,
+  /** Both "" if the table cannot be traced. */
+  chain: str,
+  rule: str,
+  /** -1 for a tunnel's packet. */
+  index: int,
+  isReply: bool,
+  field: oneOf("source", "destination"),
+  from: str,
+  to: str,
+});
+export type ForeignTranslation = Decoded<typeof translation>;
+
+const route = struct({
+  /** "" if there is no route. */
+  device: str,
+  gateway: str,
+  /** The devices whose subnet includes the address. */
+  attached: list(str),
+  /** The routes that other programs' routing rules can select instead. */
+  others: list(struct({ device: str, gateway: str, table: int })),
+});
+export type RouteReport = Decoded<typeof route>;
 
 /** What the kernel itself says about one namespace during a trace. */
 const account = struct({
   /** Whether `drops` is complete for nftables. */
   isTraced: bool,
   drops: list(ruleDrop),
+  translations: list(translation),
+  /** The segments after a SYN that passed all input filters. */
+  segments: list(struct({ index: int, segment: str })),
+  /** By destination. */
+  routes: dict(route),
   /** The counters of discarded packets that rose, and by how much. Other traffic counts too. */
   counters: dict(int),
   /** The sysctls that can stop a probe. */

@@ -46,7 +46,18 @@ function observed(
       .map(([stage, , at, place, outgoing]): Sighting => {
         const kind = !stage.startsWith("reply") ? "request" : reply === "reset" ? "reset" : "accept";
         const tunnelSource = at === "wire" ? "192.0.2.1" : "";
-        return { index: 0, kind, at, place, outgoing, tunnelSource, device: "eth0", address: "10.0.1.5", port: 5432 };
+        return {
+          index: 0,
+          kind,
+          at,
+          place,
+          outgoing,
+          tunnelSource,
+          source: "10.0.1.9",
+          device: "eth0",
+          address: "10.0.1.5",
+          port: 5432,
+        };
       });
     const listeners = { db: [{ address: "0.0.0.0", port: 5432 }] };
     const empty = {
@@ -88,7 +99,7 @@ function observed(
     tunnelPort: 4789,
     fault: "",
     isSubstitute: false,
-    result: { index: 0, source: "10.0.1.9", reply, errno: "" },
+    result: { index: 0, source: "10.0.1.9", reply, errno: "", isRoutedByPort: false },
     ...rest,
   };
 }
@@ -121,9 +132,20 @@ const collision = (more: Partial<RouteCollision>) => ({
 });
 const size = (more: Partial<SizeResult>) => ({ mtu: 1450, largest: 1450, sent: 40, lost: 0, tcp: undefined, ...more });
 const account = (place: string, more: Partial<KernelAccount>) => ({
-  accounts: { [place]: { isTraced: true, drops: [], counters: {}, settings: {}, ...more } },
+  accounts: {
+    [place]: {
+      isTraced: true,
+      drops: [],
+      translations: [],
+      segments: [],
+      routes: {},
+      counters: {},
+      settings: {},
+      ...more,
+    },
+  },
 });
-const rule = { table: "inet ufw", chain: "input", rule: "drop", source: "", address: "" };
+const rule = { table: "inet ufw", chain: "input", rule: "drop", segment: "", source: "", address: "" };
 /** A rule that dropped the probe itself, or the tunnel's packets in both directions. */
 const dropped = (place: string) => account(place, { drops: [{ ...rule, index: 0 }] });
 const tunnelDropped = (peer: string) =>
@@ -135,9 +157,72 @@ const refusal = {
   label: "skein.policy.5432.from",
   reason: "db allows 5432 from api (skein.policy.5432.from)",
 } as const;
+const nat = (field: "source" | "destination", to: string) => ({
+  translations: [
+    { table: "ip nat", chain: "out", rule: "nat", index: 0, isReply: false, field, from: "10.0.1.5:5432", to },
+  ],
+});
+const routed = (gateway: string, others: KernelAccount["routes"][string]["others"] = []) =>
+  account("host", { routes: { "192.0.2.2": { device: "eth0", gateway, attached: ["eth0"], others } } });
 const done = "reply reaches web";
 
 const cases: [what: string, last: Stage, scene: Scene, cause: string, sentence: RegExp][] = [
+  [
+    "foreign DNAT",
+    "leaves web",
+    { alpha: account("web", nat("destination", "10.9.9.9:81")) },
+    "translation",
+    /^In web\.1 on alpha, .*ip nat.* to 10\.9\.9\.9:81/,
+  ],
+  [
+    "ordinary masquerading",
+    "leaves alpha",
+    { hostResponds: true, alpha: account("host", nat("source", "192.0.2.1:5")) },
+    "network-firewall",
+    /between/,
+  ],
+  [
+    "a gateway to a neighbour",
+    "leaves alpha",
+    { alpha: routed("192.0.2.9") },
+    "route",
+    /through eth0 via 192\.0\.2\.9/,
+  ],
+  [
+    "the same, if it carries pings",
+    "leaves alpha",
+    { hostResponds: true, alpha: routed("192.0.2.9") },
+    "network-firewall",
+    /between/,
+  ],
+  [
+    "a routing rule that pings may escape",
+    "leaves alpha",
+    { hostResponds: true, alpha: routed("", [{ device: "eth0", gateway: "192.0.2.9", table: 7 }]) },
+    "lost",
+    /table 7/,
+  ],
+  [
+    "a collision on a host that was not reached",
+    "leaves web",
+    { isRouted: true, beta: collision({ address: "10.0.1.9", isOverlay: false }) },
+    "lost",
+    /last seen in alpha/,
+  ],
+  [
+    "a dropped ACK",
+    done,
+    { reply: "accept", hasSegments: true, beta: account("db", { drops: [{ ...rule, index: 0, segment: "ack" }] }) },
+    "container-filter",
+    /drops the ACK/,
+  ],
+  [
+    "data that disappears",
+    done,
+    { reply: "accept", hasSegments: true, beta: account("db", { segments: [{ index: 0, segment: "ack" }] }) },
+    "not-probed",
+    /first data was not seen/,
+  ],
   [
     "a host that is down",
     "enters the tunnel",

@@ -31,8 +31,14 @@ test("a WireGuard network is unreliable behind a masquerading router, and works 
   await lab.ok("b", ...join, "--advertise-addr", publicIp(12));
   await eventually("they reach each other", () => reaches(lab, flow));
 
-  assert.equal((await run(["curl", "-fsX", "DELETE", "--unix-socket", lab.host("a").socket, "http://localhost/networks/ingress"])).code, 0);
+  assert.equal(
+    (await run(["curl", "-fsX", "DELETE", "--unix-socket", lab.host("a").socket, "http://localhost/networks/ingress"]))
+      .code,
+    0,
+  );
   await lab.ok("a", "network", "create", "-d", "overlay", "--ingress", "--opt", "encrypted=wireguard", "ingress");
   await lab.ok("a", "service", "create", "-d", "--constraint", "node.hostname==b", "-p", "8080:80", "skein/hello");
-  await eventually("the mesh works over WireGuard", () => shellIn(net.core, `curl --noproxy '*' -fsm5 ${publicIp(11)}:8080`));
+  await eventually("the mesh works over WireGuard", () =>
+    shellIn(net.core, `curl --noproxy '*' -fsm5 ${publicIp(11)}:8080`),
+  );
 });

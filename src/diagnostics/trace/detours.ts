@@ -1,0 +1,125 @@
+/** Finds where a packet left its expected path: by another program's translation, or by a route. Pure. */
+import { hostOfAddress } from "../../base/net/host-port.ts";
+import { HOST_PLACE } from "../../network/trace/protocol.ts";
+import { translationText } from "../health/evidence.ts";
+import {
+  deliveryOf,
+  destinationAt,
+  dropAt,
+  type Hop,
+  hopsOf,
+  isOutgoing,
+  labelOf,
+  type ProbedPath,
+  placesOf,
+  sightingAfter,
+  sightingsAfter,
+  type Trail,
+} from "./path.ts";
+import { broken, type TraceVerdict } from "./types.ts";
+
+const RULE_REMEDY = "if that is not intended, remove the rule or exempt these packets from it";
+const ROUTE_REMEDY = "if that is not intended, correct `ip route` and `ip rule` there";
+
+/** The translations of the probe, its reply and their tunnel packets that are not Skein's. */
+export function translationsOf(path: ProbedPath) {
+  const tunnelEnds = hopsOf(path).flatMap(({ to }) => to.peer?.dataPath ?? []);
+  return placesOf(path).flatMap(({ account, ...place }) =>
+    account.translations
+      .filter(({ index, from }) => index === path.index || (index < 0 && tunnelEnds.includes(hostOfAddress(from))))
+      .map((one) => {
+        const packet = one.index < 0 ? "tunnel packet" : one.isReply ? "reply" : "probe";
+        return { ...one, ...place, text: translationText(one, packet) };
+      }),
+  );
+}
+
+export function translationFault(path: ProbedPath, { lost }: Trail): TraceVerdict | undefined {
+  const delivery = deliveryOf(path);
+  const isDropped = lost && dropAt(path, lost)?.table.includes(" skein") === false;
+  const found = translationsOf(path).find(({ field, to, host, place, index, isReply }) => {
+    if (index < 0 || isReply) return lost && !isDropped;
+    if (field === "source") {
+      const isMasquerade = place === HOST_PLACE && host.report?.addresses.includes(to.replace(/^\[|\]?:\d+$/g, ""));
+      return lost && !isDropped && !isMasquerade && path.result.reply !== "reset";
+    }
+    if (delivery) return path.result.reply === "reset" && !isDropped && delivery.port !== path.target.port;
+    return lost || path.target.host?.report;
+  });
+  if (!found) return undefined;
+  const outcome = lost ? "the connection fails" : `something other than ${labelOf(path.target)} replies`;
+  const verdict = broken("translation", `In ${found.name}, ${found.text}, and ${outcome}`, RULE_REMEDY);
+  // A transparent proxy may pass the connection on.
+  return lost || path.entry ? verdict : { ...verdict, status: "unknown" };
+}
+
+/** A device between the hosts changed the port, or replied in the target's place. */
+export function interception(path: ProbedPath, { lost }: Trail): TraceVerdict | undefined {
+  const link = hopsOf(path).find(({ through, to }) => through === "link" && to.at === "wire" && !to.peer);
+  const left = link && sightingAfter(path, { ...link, to: link.from });
+  if (!link?.to.host?.report || !left || deliveryOf(path)) return undefined;
+  const [came, { name }] = [sightingAfter(path, link), link.to.host];
+  const remedy = "if that is not intended, look for NAT or a proxy between the hosts";
+  if (came && came.port !== left.port)
+    return broken(
+      "translation",
+      `The probe leaves ${link.from.host?.name} for port ${left.port}, and reaches ${name} at port ${came.port}`,
+      remedy,
+    );
+  if (came || lost) return undefined;
+  return {
+    ...broken("translation", `The probe to ${left.address} gets a reply, but was not seen on ${name}`, remedy),
+    status: "unknown",
+  };
+}
+
+export const nextHopText = ({ device, gateway }: { device: string; gateway: string }): string =>
+  `${device}${gateway && ` via ${gateway}`}`;
+
+/** For a hop out of a container or a host: the route for the packet, and the devices by which it was seen to leave. */
+export function routeAt(path: ProbedPath, hop: Hop) {
+  const { host, at, end } = hop.to;
+  if (!host || !isOutgoing(hop) || (at !== "wire" && at !== "interface")) return undefined;
+  const address = destinationAt(path, hop);
+  const route = host.report?.accounts[end?.place ?? HOST_PLACE]?.routes[address];
+  const exits = sightingsAfter(path, hop).map(({ device }) => device);
+  return route && { ...route, address, exits, name: end ? labelOf(end) : host.name };
+}
+
+/** Judges the last routing decision before a loss. What lies beyond it is to blame only if that was the expected one. */
+export function routeFault(path: ProbedPath, { passed, lost }: Trail): TraceVerdict | undefined {
+  if (!lost) return undefined;
+  const hop = routeAt(path, lost) ? lost : passed.at(-1);
+  const route = hop && routeAt(path, hop);
+  if (!hop || !route || (hop === lost && dropAt(path, lost))) return undefined;
+  const { name, address, device, gateway, attached, exits, others } = route;
+  const packet = hop.isReply ? "reply" : "probe";
+  // A task's replies to the mesh's clients follow a rule of Skein's.
+  if (hop.to.end && hop.isReply && path.entry && path.published?.isMesh) return undefined;
+  if (device === "" && exits.length === 0)
+    return hop.to.end && hop.isReply
+      ? broken("no-route", `${name} has no route back to ${address}`, ROUTE_REMEDY)
+      : undefined;
+  const isUsual = exits.length === 0 || exits.includes(device);
+  const other = others.find((one) => exits.includes(one.device));
+  const taken = isUsual ? nextHopText(route) : other ? `${nextHopText(other)} (table ${other.table})` : exits[0];
+  const isDirect = isUsual ? attached.includes(device) && gateway === "" : exits.some((one) => attached.includes(one));
+  const carriesPings = isUsual && (hop.to.peer ? path.hostResponds : path.pingPasses);
+  const problem = `${name} routes the ${packet} for ${address} through ${taken}`;
+  if (attached.length > 0 && !isDirect && !carriesPings)
+    return broken(
+      "route",
+      `${problem}, although that address is on the subnet of ${attached[0]}, and it is lost`,
+      ROUTE_REMEDY,
+    );
+  if ((isUsual && !other) || dropAt(path, lost) || path.result.reply !== "none") return undefined;
+  const doubt =
+    isUsual && other
+      ? `or by a routing rule through ${nextHopText(other)} (table ${other.table})`
+      : `unlike its other packets for that address`;
+  return broken(
+    "lost",
+    `${problem}, ${doubt}, and it is not seen again`,
+    "possible causes are that route (`ip rule`) and a filter beyond it",
+  );
+}

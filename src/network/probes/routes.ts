@@ -1,0 +1,50 @@
+/** Reads how a namespace routes the addresses of a trace. */
+import { openRtnl } from "../../kernel/rtnl.ts";
+import { familyOf } from "../../kernel/sockets/inet.ts";
+import { NO_TABLE, type NetNs, type Route, type Rtnl } from "../../kernel/types.ts";
+import type { ProbeSpec, RouteReport } from "../trace/protocol.ts";
+import { covers } from "./collisions.ts";
+import { unlessKernelRefuses } from "./host-facts.ts";
+import { protocolNumber } from "./packets.ts";
+
+/** The tables default, main and local. */
+const usualTables = [253, 254, 255];
+
+const nextHopOf = (rtnl: Rtnl, route: Route | undefined) => ({
+  device: (route?.link && rtnl.link(route.link)?.name) || "",
+  gateway: route?.gateway ?? "",
+});
+
+export function routesTo(rtnl: Rtnl, addresses: readonly string[]): Record<string, RouteReport> {
+  if (addresses.length === 0) return {};
+  const own = rtnl.addrs();
+  // Skein's own rules are marked as the kernel's.
+  const tables = rtnl
+    .rules()
+    .flatMap(({ table, asKernel }) => (asKernel || table === NO_TABLE || usualTables.includes(table) ? [] : table));
+  const byPolicy = [...new Set(tables)].flatMap((table) => rtnl.routes(table));
+  const report = (address: string): RouteReport => {
+    const route = unlessKernelRefuses(() => rtnl.routeTo(address));
+    const attached =
+      route?.type === "local" ? [] : own.filter((one) => covers(`${one.address}/${one.prefix}`, address));
+    return {
+      ...nextHopOf(rtnl, route),
+      attached: attached.flatMap(({ link }) => rtnl.link(link)?.name ?? []),
+      others: byPolicy
+        .filter(({ dst, family }) => (dst === "default" ? family === familyOf(address) : covers(dst, address)))
+        .filter(({ link, gateway }) => link !== route?.link || gateway !== route.gateway)
+        .map((one) => ({ ...nextHopOf(rtnl, one), table: one.table })),
+    };
+  };
+  return Object.fromEntries([...new Set(addresses)].map((address) => [address, report(address)]));
+}
+
+/** The kernel routes a raw socket's SYN without its port, so a routing rule can treat a real connection differently. */
+export function isRoutedByPort(ns: NetNs, { protocol, address, port }: ProbeSpec): boolean {
+  if (protocol !== "tcp") return false;
+  using rtnl = openRtnl(ns);
+  const [raw, real] = [0, port].map((one) =>
+    unlessKernelRefuses(() => rtnl.routeTo(address, { protocol: protocolNumber(protocol, 4), port: one })),
+  );
+  return raw?.table !== real?.table && (raw?.link !== real?.link || raw?.gateway !== real?.gateway);
+}
