@@ -220,6 +220,7 @@ for (const seed of seedRange(40, 40)) {
       const { status, cause, sentence } = verdict;
       const report = `${from} to ${to} ${fails ? "fails" : "works"}; ${place}: ${script}\n[${cause}] ${sentence}`;
       t.diagnostic(report);
+      assert.equal(/last seen in ([a-z]+)/.exec(sentence)?.[1] ?? place, place, report);
       if (status === "ok") assert.ok(isWorking, report);
       else if (cause !== "lost" && cause !== "not-probed")
         assert.ok(

@@ -86,6 +86,27 @@ export function routeAt(path: ProbedPath, hop: Hop) {
   return route && { ...route, address, exits, name: end ? labelOf(end) : host.name };
 }
 
+/** A container's own device, such as a VPN's, leads past the next checkpoint. */
+function strayExit(
+  path: ProbedPath,
+  hop: Hop,
+  lost: Hop,
+  { name, address, exits }: NonNullable<ReturnType<typeof routeAt>>,
+) {
+  if (exits.length === 0) return undefined;
+  if (hop.isReply) {
+    const arrivals = sightingsAfter(path, { ...hop, isReply: false }).map(({ device }) => device);
+    if (arrivals.length === 0 || exits.some((one) => arrivals.includes(one))) return undefined;
+    const problem = `${name} routes the reply for ${address} through ${exits[0]}, although the probe came in on ${arrivals[0]}, and it is lost`;
+    return broken("route", problem, ROUTE_REMEDY);
+  }
+  const { host } = path.source;
+  const isOnHost = host.report?.sightings.some(({ index, place }) => index === path.index && place === HOST_PLACE);
+  if (lost.through !== "forward" || isOnHost) return undefined;
+  const problem = `${name} routes the probe for ${address} through ${exits[0]}, and it is not seen on ${host.name}`;
+  return broken("lost", problem, "possible causes are that route and whatever the device leads to");
+}
+
 /** Judges the last routing decision before a loss. What lies beyond it is to blame only if that was the expected one. */
 export function routeFault(path: ProbedPath, { passed, lost }: Trail): TraceVerdict | undefined {
   if (!lost) return undefined;
@@ -94,6 +115,8 @@ export function routeFault(path: ProbedPath, { passed, lost }: Trail): TraceVerd
   if (!hop || !route || (hop === lost && dropAt(path, lost))) return undefined;
   const { name, address, device, gateway, attached, exits, others } = route;
   const packet = hop.isReply ? "reply" : "probe";
+  const stray = hop.to.end && hop !== lost ? strayExit(path, hop, lost, route) : undefined;
+  if (stray) return stray;
   // A task's replies to the mesh's clients follow a rule of Skein's.
   if (hop.to.end && hop.isReply && path.entry && path.published?.isMesh) return undefined;
   if (device === "" && exits.length === 0)

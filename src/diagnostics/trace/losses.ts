@@ -218,13 +218,16 @@ function unexplained(path: ProbedPath, hop: Hop, host: ObservedHost): TraceVerdi
     ...(untraced.length > 0 ? [`the rules of ${untraced.length > 1 ? "tables" : "table"} ${listOf(untraced)}`] : []),
     ...(hop.isReply && end === path.source ? ["a reply that came after the timeout"] : []),
     ...(hop.through === "tunnel" && !isOutgoing(hop) ? [`another owner of UDP port ${path.tunnelPort}`] : []),
+    ...(routeAt(path, hop)?.others ?? []).map(
+      (one) => `a route in table ${one.table}${one.device && ` through ${nextHopText(one)}`}`,
+    ),
     "a route or policy rule",
     "a tc or BPF filter",
   ];
   const [packet, peer] = [hop.isReply ? "reply" : "probe", wireOf(hop).peer];
   const address = peer
     ? `${carrierOf(path, hop)} ${isOutgoing(hop) ? "to" : "from"} ${peer.dataPath}`
-    : `for ${path.address}`;
+    : `for ${hop.isReply ? destinationAt(path, hop) : path.address}`;
   const outcome = verbOf(path) === "rejects" ? "is rejected" : "goes no further";
   const problem = `The ${packet} (${address}) was last seen in ${name}, and ${outcome}: ${account ? facts.join(", and ") : "its kernel was not read"}`;
   return broken("lost", problem, `possible causes are ${listOf(possible)}`);

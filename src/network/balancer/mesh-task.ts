@@ -49,7 +49,7 @@ const MARK_MASK = 0xd0000000;
 const INGRESS_VETH_BIT = 0x20000000;
 const ADDRESS_MASK = 0x0fffffff;
 /** The routing table's ID, and the priority of the rule that selects it. */
-const TABLE = 5100;
+export const MESH_REPLY_TABLE = 5100;
 /** The dummy next hop. */
 const dummyNextHop = { address: "169.254.51.0", mac: "02:00:00:00:51:00" };
 
@@ -90,8 +90,12 @@ export function planMeshTask(state: MeshTask): SandboxExtras {
       // changes the second one's port.
       "net.ipv4.ip_early_demux": "0",
     },
-    rules: [{ family: 4, priority: TABLE, mark: MARK, mask: MARK_MASK, table: TABLE, first: true }],
-    routes: [{ family: 4, dst: "default", gateway: dummyNextHop.address, link: device, table: TABLE, onlink: true }],
+    rules: [
+      { family: 4, priority: MESH_REPLY_TABLE, mark: MARK, mask: MARK_MASK, table: MESH_REPLY_TABLE, first: true },
+    ],
+    routes: [
+      { family: 4, dst: "default", gateway: dummyNextHop.address, link: device, table: MESH_REPLY_TABLE, onlink: true },
+    ],
     neighs: [{ link: device, ...dummyNextHop }],
   };
 }

@@ -2,13 +2,14 @@
 import { openRtnl } from "../../kernel/rtnl.ts";
 import { familyOf } from "../../kernel/sockets/inet.ts";
 import { NO_TABLE, type NetNs, type Route, type Rtnl } from "../../kernel/types.ts";
+import { MESH_REPLY_TABLE } from "../balancer/mesh-task.ts";
 import type { ProbeSpec, RouteReport } from "../trace/protocol.ts";
 import { covers } from "./collisions.ts";
 import { unlessKernelRefuses } from "./host-facts.ts";
 import { protocolNumber } from "./packets.ts";
 
-/** The tables default, main and local. */
-const usualTables = [253, 254, 255];
+/** The tables default, main and local, and Skein's in a task. */
+const usualTables = [253, 254, 255, MESH_REPLY_TABLE];
 
 const nextHopOf = (rtnl: Rtnl, route: Route | undefined) => ({
   device: (route?.link && rtnl.link(route.link)?.name) || "",
@@ -18,7 +19,7 @@ const nextHopOf = (rtnl: Rtnl, route: Route | undefined) => ({
 export function routesTo(rtnl: Rtnl, addresses: readonly string[]): Record<string, RouteReport> {
   if (addresses.length === 0) return {};
   const own = rtnl.addrs();
-  // Skein's own rules are marked as the kernel's.
+  // Skein's rule on a host is marked as the kernel's.
   const tables = rtnl
     .rules()
     .flatMap(({ table, asKernel }) => (asKernel || table === NO_TABLE || usualTables.includes(table) ? [] : table));
