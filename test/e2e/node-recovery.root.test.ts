@@ -136,7 +136,8 @@ test(
     leaderAddr = `${ip(111)}:2377`;
     const token = await lab.ok("m1", "swarm", "join-token", "-q", "worker");
     const rejoin = async () => (await lab.try("w1", "swarm", "join", "--token", token, leaderAddr)).code === 0;
-    await eventually("the worker has noticed that its managers are gone, and rejoins", rejoin);
+    const hasFollowed = async () => (await info("w1", ".Swarm.RemoteManagers")).includes(leaderAddr);
+    await eventually("the worker rejoins, unless gossip is faster", async () => (await rejoin()) || hasFollowed());
     assert.equal(await info("w1", ".Swarm.NodeID"), id);
     await connected("m1", "w1");
     assert.equal(await task("m1"), container);

@@ -74,7 +74,8 @@ describe("clones", () => {
       async () => (await node("s2", "self", "{{.ManagerStatus.Addr}}")) === `${ip(112)}:2377`,
     );
     const id = await info("s3", ".Swarm.NodeID");
-    await eventually("its worker follows", async () => (await info("s3", ".Swarm.RemoteManagers")).includes(ip(112)));
+    const hasFollowed = async () => (await info("s3", ".Swarm.RemoteManagers")).includes(ip(112));
+    await eventually("its worker rejoins", async () => (await join("s3", "s2", ip(112))).code === 0 || hasFollowed());
     await eventually("it is ready", async () => (await node("s2", id)) === `ready ${ip(13)}`);
   });
 

@@ -2,12 +2,22 @@
 import type { Logger } from "../../base/log.ts";
 import { hostOfAddress } from "../../base/net/host-port.ts";
 import type { Clock } from "../../base/time/clock.ts";
+import type { Agent } from "../agent/agent.ts";
+import type { Remotes } from "../agent/remotes.ts";
+import type { Manager } from "../manager/types.ts";
 import type { UnreachableAddress } from "../types.ts";
 import { testAddress } from "./address-test.ts";
-import type { SwarmMember } from "./member.ts";
+import type { NodeIdentity } from "./identity.ts";
 import type { HostAddresses } from "./own-address.ts";
 
 const RETEST_MS = 30_000;
+
+interface Member {
+  readonly agent: Agent;
+  readonly identity: NodeIdentity;
+  readonly manager: Manager | undefined;
+  readonly remotes: Remotes;
+}
 
 interface Options {
   /** The advertised "host:port". */
@@ -18,13 +28,13 @@ interface Options {
 }
 
 export class Reachability {
-  readonly #member: SwarmMember;
+  readonly #member: Member;
   readonly #options: Options;
   readonly #closing: AbortSignal;
   #cancel = () => {};
   problem: UnreachableAddress | undefined;
 
-  constructor(member: SwarmMember, options: Options, closing: AbortSignal) {
+  constructor(member: Member, options: Options, closing: AbortSignal) {
     this.#member = member;
     this.#options = options;
     this.#closing = closing;
