@@ -16,7 +16,9 @@ test("a WireGuard network is unreliable behind a masquerading router, and works 
   await net.connect(net.host("b"), "10.239.21.2", router);
   await lab.ok("a", "swarm", "init");
   const join = ["swarm", "join", "--token", await lab.ok("a", "swarm", "join-token", "-q", "worker"), publicIp(11)];
-  await lab.ok("b", ...join);
+  // A join that times out on an emulated machine continues in the background.
+  await lab.try("b", ...join);
+  await lab.hasIngress("b");
   await lab.ok("a", "network", "create", "-d", "overlay", "--attachable", "--opt", "encrypted=wireguard", "wg");
   await boxes(lab, "wg", ["a", "b"]);
   const flow = { net: "wg", from: "b", to: "a" };
@@ -24,7 +26,7 @@ test("a WireGuard network is unreliable behind a masquerading router, and works 
     (await lab.ok("a", "info", "-f", "{{.Warnings}}")).includes("declared 10.239.21.2 dead"),
   );
   await eventually("the containers lose each other", async () => !(await reaches(lab, flow)));
-  for (let i = 0; i < 12; i++) t.diagnostic(`SAMPLE ${await reaches(lab, flow)}`);
+  for (let i = 0; i < 3; i++) t.diagnostic(`SAMPLE ${await reaches(lab, flow)}`);
   assert.match(await lab.ok("b", "info", "-f", "{{.Warnings}}"), /cannot reach this node at its advertised address/);
 
   await shellIn(router, "nft add rule ip site inbound iifname eth0 dnat to 10.239.21.2");
