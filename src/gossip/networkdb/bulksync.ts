@@ -43,6 +43,9 @@ const RESPONSE_TIMEOUT_MS = 30_000;
  */
 const PART_BYTES = 256 << 10;
 
+/** How long a request or a response may be under way if TCP has to repeat packets. */
+const IN_FLIGHT_MS = 4_000;
+
 const noDigests: ReadonlyMap<string, number> = new Map();
 
 interface Exchange {
@@ -66,6 +69,7 @@ export class BulkSyncer {
   readonly #syncedAt = new Map<string, number>();
   /** Peers that are known to support digests. */
   readonly #comparing = new Set<string>();
+  readonly #waitsUntil = new Map<string, number>();
 
   constructor(deps: BulkSyncDeps) {
     this.#deps = deps;
@@ -108,6 +112,19 @@ export class BulkSyncer {
     return this.push(peer, [], digests);
   }
 
+  /** Notes that a request of the peer, or the response to it, is under way. */
+  noteWaiting(peer: string): void {
+    if (this.#deps.isKnown(peer)) this.#waitsUntil.set(peer, this.#deps.clock.steady() + IN_FLIGHT_MS);
+  }
+
+  /**
+   * A Docker node that gets a request while it waits for a response misses that response. It then waits for 30 seconds,
+   * and the network that it is joining with it. Requests that are only a precaution should be put off.
+   */
+  mayBeWaiting(peer: string): boolean {
+    return !this.#comparing.has(peer) && this.#deps.clock.steady() < (this.#waitsUntil.get(peer) ?? 0);
+  }
+
   /** When this network was last exchanged with the peer. */
   syncedAt(peer: string, networkId: string): number | undefined {
     return this.#syncedAt.get(`${peer}/${networkId}`);
@@ -120,6 +137,7 @@ export class BulkSyncer {
   forget(peer: string): void {
     for (const key of this.#syncedAt.keys()) if (key.startsWith(`${peer}/`)) this.#syncedAt.delete(key);
     this.#comparing.delete(peer);
+    this.#waitsUntil.delete(peer);
     this.#running.get(peer)?.done(false);
   }
 
@@ -133,6 +151,7 @@ export class BulkSyncer {
     this.#deps.counters.add("bulkSyncs");
     const running = this.#running.get(sync.node);
     running?.heard();
+    if (sync.unsolicited) this.noteWaiting(sync.node);
     await this.#deps.apply(sync);
     if (sync.digests) this.#compare(sync.node, sync.digests);
     const isPart = sync.networks.length === 0;

@@ -161,6 +161,7 @@ export class InboundHandler {
     }
     if (verdict !== "fresh") return;
     if (passOn) this.#core.broadcast(`net/${event.node}/${event.networkId}`, encodeDb(event));
+    if (passOn && event.type === "join" && this.#core.own.has(event.networkId)) this.#core.bulk.noteWaiting(event.node);
     if (event.type === "leave") this.#core.notify(tables.bury(event.node, event.networkId, 0n, clock.now()));
     else this.#attached(event.node, event.networkId);
   }

@@ -77,12 +77,12 @@ export class SyncPlan {
   }
 
   /** Schedules a sync of own entries with a peer in a second or two, unless one happens first. */
-  soon(peer: string, networkId: string): void {
-    const asked = this.#clock.now();
+  soon(peer: string, networkId: string, asked = this.#clock.now()): void {
     this.#later.run(`sync/${peer}/${networkId}`, 1_000 + this.#random() * 1_000, () => {
       if (!this.#own.has(networkId) || !this.#peers.isMember(peer, networkId)) return;
       if ((this.#bulk.syncedAt(peer, networkId) ?? -1) > asked) return;
-      this.#bulk.sync(peer, [networkId], true);
+      if (this.#bulk.mayBeWaiting(peer)) this.soon(peer, networkId, asked);
+      else this.#bulk.sync(peer, [networkId], true);
     });
   }
 
@@ -104,7 +104,8 @@ export class SyncPlan {
       // That member rebroadcasts our entries by gossip, which may miss some nodes.
       const members = new Set([...this.#own.keys()].flatMap((networkId) => this.#peers.others(networkId)));
       for (const peer of sample([...members], this.#random, SETTLE_PEERS)) {
-        this.#bulk.sync(peer, this.#peers.common(peer), true);
+        if (!this.#bulk.mayBeWaiting(peer)) this.#bulk.sync(peer, this.#peers.common(peer), true);
+        else for (const networkId of this.#peers.common(peer)) this.soon(peer, networkId);
       }
     });
   }
@@ -114,7 +115,8 @@ export class SyncPlan {
     const covered = new Set<string>();
     for (const networkId of [...this.#own.keys()]) {
       if (covered.has(networkId)) continue;
-      for (const peer of sample(this.#peers.others(networkId), this.#random, 2)) {
+      const idle = this.#peers.others(networkId).filter((peer) => !this.#bulk.mayBeWaiting(peer));
+      for (const peer of sample(idle, this.#random, 2)) {
         const common = this.#peers.common(peer);
         if (!(await this.#bulk[how](peer, common))) continue;
         for (const id of common) covered.add(id);

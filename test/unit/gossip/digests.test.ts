@@ -3,11 +3,14 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { nullLogger } from "../../../src/base/log.ts";
 import { Counters } from "../../../src/gossip/memberlist/counters.ts";
+import { messageType } from "../../../src/gossip/memberlist/messages.ts";
+import { readStream, StreamBudget } from "../../../src/gossip/memberlist/stream-codec.ts";
 import { BulkSyncer } from "../../../src/gossip/networkdb/bulksync.ts";
 import { decodeDb, encodeDb } from "../../../src/gossip/networkdb/messages.ts";
 import { GossipTables } from "../../../src/gossip/networkdb/tables.ts";
 import { VirtualClock } from "../../support/virtual-clock.ts";
 import { random } from "../../support/random.ts";
+import { ring, setUp } from "./fake-peer.ts";
 import { Cluster, picture } from "./harness.ts";
 
 test("tables have the same digest exactly when they have the same entries, regardless of history", () => {
@@ -90,4 +93,28 @@ test("a peer without digest support, such as Docker, gets a full sync", async ()
   bulk.forget("ours");
   await bulk.verify("ours", ["n"]);
   assert.deepEqual(sent, ["requests n", "sends n,7", "requests n"]);
+});
+
+test("a precautionary sync waits while a Docker node may be waiting for a response", async () => {
+  const { cluster, alive, network, transport } = await setUp(1);
+  await using _ = cluster;
+  let requests = 0;
+  transport.onStream(async (stream) => {
+    const message = await readStream(stream, ring, new StreamBudget(1 << 20));
+    if (message[0] === messageType.user) requests++;
+    stream.close();
+  });
+  // The fake peer stays a member by refuting every suspicion.
+  const pass = async (from: number, to: number) => {
+    for (let tick = from * 4; tick < to * 4; tick++) {
+      alive(tick + 1);
+      await cluster.pass(0.25);
+    }
+  };
+  await pass(0, 0.25);
+  network(3n);
+  await pass(0.25, 4);
+  assert.equal(requests, 0);
+  await pass(4, 8);
+  assert.ok(requests > 0);
 });

@@ -55,5 +55,5 @@ export async function setUp(seed: number) {
   const packet = (bytes: Uint8Array) => transport.send("10.0.0.1", 7946, bytes);
   const stats = (name: string) => node.gossip.stats()[name] ?? 0;
   const values = () => node.gossip.entries("t", "n").map((entry) => Buffer.from(entry.value).toString());
-  return { cluster, node, alive, network, table, user, send, packet, stream, stats, values };
+  return { cluster, node, transport, alive, network, table, user, send, packet, stream, stats, values };
 }
