@@ -8,7 +8,7 @@ import { TestLab } from "../../support/lab.ts";
 import { eventually } from "../../support/wait.ts";
 import { boxes, reaches } from "../traffic.ts";
 
-test("a WireGuard network is unreliable behind a masquerading router, and works with one-to-one NAT", async (t) => {
+test("a WireGuard network is unreliable behind a masquerading router, and works with one-to-one NAT", async () => {
   await using lab = await TestLab.up("wgnat", "10.239.20.0/24", { names: ["a", "b"] });
   using net = new Internet(lab);
   const router = await net.site("10.239.21.1", publicIp(12));
@@ -26,7 +26,6 @@ test("a WireGuard network is unreliable behind a masquerading router, and works 
     (await lab.ok("a", "info", "-f", "{{.Warnings}}")).includes("declared 10.239.21.2 dead"),
   );
   await eventually("the containers lose each other", async () => !(await reaches(lab, flow)));
-  for (let i = 0; i < 3; i++) t.diagnostic(`SAMPLE ${await reaches(lab, flow)}`);
   assert.match(await lab.ok("b", "info", "-f", "{{.Warnings}}"), /cannot reach this node at its advertised address/);
 
   await shellIn(router, "nft add rule ip site inbound iifname eth0 dnat to 10.239.21.2");
