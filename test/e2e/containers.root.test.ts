@@ -867,8 +867,8 @@ test("stats: a stream of samples, each with the previous one; a single sample; a
 
 test("events: filters select the matching events", async () => {
   const since = String(Math.floor(Date.now() / 1000) - 1);
-  await host.docker("run", "--name", "e1", "-l", "k=v", "-v", "evol:/v", "alpine", "true");
-  await host.docker("rm", "e1");
+  await host.docker("run", "--name", "watched", "-l", "k=v", "-v", "evol:/v", "alpine", "true");
+  await host.docker("rm", "watched");
   await host.docker("volume", "rm", "evol");
   const until = String(Math.floor(Date.now() / 1000) + 1);
   const eventsFor = async (...filters: string[]) => {
@@ -876,7 +876,7 @@ test("events: filters select the matching events", async () => {
     const format = "{{.Type}} {{.Action}}";
     return lines(await host.docker("events", "--since", since, "--until", until, ...words, "--format", format));
   };
-  assert.deepEqual(await eventsFor("container=e1", "event=die"), ["container die"]);
+  assert.deepEqual(await eventsFor("container=watched", "event=die"), ["container die"]);
   assert.deepEqual(await eventsFor("type=volume", "volume=evol"), [
     "volume create",
     "volume mount",
@@ -887,8 +887,8 @@ test("events: filters select the matching events", async () => {
     "container create",
     "container destroy",
   ]);
-  assert.deepEqual(await eventsFor("container=e1", "event=start"), ["container start"]);
-  assert.deepEqual(await eventsFor("image=alpine", "container=e1", "event=die"), ["container die"]);
+  assert.deepEqual(await eventsFor("container=watched", "event=start"), ["container start"]);
+  assert.deepEqual(await eventsFor("image=alpine", "container=watched", "event=die"), ["container die"]);
   assert.deepEqual(await eventsFor("type=network", "event=connect").then((all) => all.slice(-1)), ["network connect"]);
   assert.deepEqual(await eventsFor("container=nosuch"), []);
   assert.deepEqual(await eventsFor("scope=swarm"), []);
