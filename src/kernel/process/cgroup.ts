@@ -32,6 +32,8 @@ export function parseTrees(mountinfo: string): CgroupTrees {
   return { unified: true, mounts: new Map([["", unified]]), roots };
 }
 
+const [CGROUP_MAGIC, CGROUP2_MAGIC] = [0x27e0eb, 0x63677270];
+
 let trees: CgroupTrees | undefined;
 
 export function cgroupTrees(): CgroupTrees {
@@ -49,7 +51,6 @@ export function hasMixedControllers(mountinfo = readFileSync("/proc/self/mountin
 
 /** The mount point of the cgroup v2 hierarchy, in unified or hybrid mode, unless another mount covers it. */
 export function unifiedRoot(): string | undefined {
-  const CGROUP2_MAGIC = 0x63677270;
   const places = [...readFileSync("/proc/self/mounts", "utf8").matchAll(/^\S+ (\S+) cgroup2 /gm)];
   return places
     .map(([, place = ""]) => place)
@@ -84,8 +85,18 @@ export function oomKills(path: string): number {
 /** The processes in a cgroup and its descendants; none if it does not exist. */
 export function cgroupProcesses(path: string): number[] {
   const dirs = [cgroupDir(path, "pids"), ...cgroupTrees().roots.map((root) => `${root}${path}`)];
-  const dir = dirs.find((each) => each !== undefined && existsSync(each));
+  const dir = dirs.find((each) => each !== undefined && isCgroup(each));
   return dir === undefined ? [] : processesBelow(dir);
+}
+
+/** Where a hierarchy is covered or unmounted, crun leaves an ordinary `cgroup.procs`, with a PID that may be reused. */
+function isCgroup(dir: string): boolean {
+  try {
+    return [CGROUP_MAGIC, CGROUP2_MAGIC].includes(statfsSync(dir).type);
+  } catch (error) {
+    if (errnoOf(error) === "ENOENT") return false;
+    throw error;
+  }
 }
 
 function processesBelow(dir: string): number[] {
