@@ -183,7 +183,8 @@ test("tabs share a session, and reconnect with the next link after a restart wit
   await one.getByText("Read-only").waitFor();
   await two.goto(`http://127.0.0.1:${port}/logs`);
   await two.getByLabel("Search").fill("half a thou");
-  browser.expectFailures(/ net::ERR_(?:CONNECTION_|EMPTY_RESPONSE)/);
+  // The new console does not know the session of a request that the page repeats.
+  browser.expectFailures(/ net::ERR_(?:CONNECTION_|EMPTY_RESPONSE)/, /^GET \/api\/\S+ 401$/);
   await first[Symbol.asyncDispose]();
   await two.getByText("No connection: the console is not responding").waitFor();
   await using second = await consoleFor(socket, false, port);

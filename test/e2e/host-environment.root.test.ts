@@ -47,8 +47,8 @@ test("containers that exit while the daemon is out of file descriptors are marke
   try {
     await lab.in("host", "pkill", "-KILL", "-f", "^sleep 7777");
     const isLogged = async () =>
-      /failed to save a container's state/.test(readFileSync(lab.host("host").logFile, "utf8"));
-    await eventually("the exit is handled", isLogged);
+      /failed to stop a container's processes; retrying/.test(readFileSync(lab.host("host").logFile, "utf8"));
+    await eventually("the daemon cannot tell whether the processes are gone", isLogged);
   } finally {
     limit(before);
   }

@@ -89,6 +89,12 @@ test("every route responds as described", async () => {
     await check(`POST ${kind}/{id}/plan`, `${kind}/one/plan`, { Name: "one", Data: "eQ==" });
   await check("POST rebalance");
   await check("POST images/fetch", "", { Spec: btoa("\n\x09skein/box") });
+  const job = "--name s_job --mode replicated-job --label skein.schedule=manual --constraint node.labels.a==b";
+  await docker(`service create -d --no-resolve-image ${job} alpine`);
+  await check("POST jobs/{id}/run", "jobs/s_job/run");
+  await check("GET jobs/{id}/runs/{number}", "jobs/s_job/runs/1");
+  await check("POST jobs/{id}/stop", "jobs/s_job/stop");
+  await check("GET jobs");
   await check("GET pins");
   await check("GET services/{id}/move/plan", "services/s_db/move/plan?slot=1&node=worker-1");
   await docker("service update -d --no-resolve-image --constraint-rm node.role==manager s_db");
