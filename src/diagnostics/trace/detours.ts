@@ -115,7 +115,10 @@ export function routeFault(path: ProbedPath, { passed, lost }: Trail): TraceVerd
   if (!hop || !route || (hop === lost && dropAt(path, lost))) return undefined;
   const { name, address, device, gateway, attached, exits, others } = route;
   const packet = hop.isReply ? "reply" : "probe";
-  const stray = hop.to.end && hop !== lost ? strayExit(path, hop, lost, route) : undefined;
+  // The host's route says nothing about a packet that may not have left its container for the host.
+  const last = passed.at(-1);
+  const lastRoute = last?.to.end && routeAt(path, last);
+  const stray = last && lastRoute && strayExit(path, last, lost, lastRoute);
   if (stray) return stray;
   // A task's replies to the mesh's clients follow a rule of Skein's.
   if (hop.to.end && hop.isReply && path.entry && path.published?.isMesh) return undefined;
