@@ -1,7 +1,7 @@
 /** The model of docs/slots.md: how a slot is read, and how causes combine. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { durationFromMs } from "@bufbuild/protobuf/wkt";
+import { durationFromMs, timestampFromMs } from "@bufbuild/protobuf/wkt";
 import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability, type ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import { UpdateConfig_FailureAction, UpdateStatus_UpdateState } from "#proto/docker/swarmkit/types_pb.js";
@@ -94,6 +94,20 @@ test("a start-first rollback does not wait for the task that the update is still
   await world.end(world.running(web.id)[0]?.id ?? "");
   await world.run(1_000);
   assert.deepEqual(world.running(web.id).map(imageOf), ["busybox"]);
+});
+
+test("a third leader waits for the task of an update that the first began with a faster clock", async (t) => {
+  const world = await swarm(t);
+  const web = await world.deploy("web", 2);
+  world.startMs = 20_000;
+  await world.update(web, to("v2"));
+  await world.run(1_000);
+  const updateStatus = { ...statusOf(world, web), startedAt: timestampFromMs(world.clock.now() + 120_000) };
+  await world.store.update((tx) => tx.update("service", { ...stored(world, web), updateStatus }));
+  await world.run(29_000);
+  world.elect();
+  await world.run(1_000);
+  assert.deepEqual([world.running(web.id).length, statusOf(world, web).state], [1, UPDATING]);
 });
 
 test("deploying the old spec again cancels all successors at once, as a completed update", async (t) => {

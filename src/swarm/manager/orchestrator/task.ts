@@ -29,7 +29,7 @@ import { constraintsOf, meets } from "../scheduler/constraints.ts";
 import { hasStarted } from "../scheduler/data-location.ts";
 import { isOver, slotOf, stateOf } from "../tasks.ts";
 import { canonicalTaskSpec } from "./canonical-spec.ts";
-import { updateConfigOf } from "./update-status.ts";
+import { isUpdateUnderWay, updateConfigOf } from "./update-status.ts";
 import { taskLabelsKey } from "../../../base/labels/values.ts";
 
 /** An operator waits for a move, and a node's pinned tasks are down meanwhile. */
@@ -60,6 +60,8 @@ export function newTask(
   const spec = service.spec;
   const logDriver = spec?.task?.logDriver ?? cluster?.spec?.taskDefaults?.logDriver;
   const endpointSpec = spec?.endpoint;
+  // The next leader recognizes an update's tasks by their age, and the one that began it may have had a faster clock.
+  const earliest = isUpdateUnderWay(service) ? Math.max(wall, timestampMs(service.updateStatus?.startedAt)) : wall;
   return create(TaskSchema, {
     id: swarmId(),
     serviceId: service.id,
@@ -72,7 +74,7 @@ export function newTask(
     annotations: {},
     serviceAnnotations: spec?.annotations ?? {},
     meta: {
-      createdAt: timestampFromMs(before.reduce((at, task) => Math.max(at, Math.floor(createdAt(task)) + 1), wall)),
+      createdAt: timestampFromMs(before.reduce((at, task) => Math.max(at, Math.floor(createdAt(task)) + 1), earliest)),
     },
     status: { state: TaskState.NEW, timestamp: timestampFromMs(wall), message: "created" },
     endpoint: create(EndpointSchema, endpointSpec ? { spec: endpointSpec } : {}),
