@@ -192,7 +192,7 @@ test("an overlay network across two hosts", async (t) => {
       (await h1.run("ip -o link", pin(ids.a))).out +
       (await h1.run("ip -o link; bridge fdb show dev vxlan0", "1-net1aaaaaa")).out;
     // What the bridge learned by itself comes and goes.
-    const index = async () => (await devices()).replaceAll(/^.* master br0 $/gm, "");
+    const index = async () => (await devices()).replaceAll(/^.* master br0 \n/gm, "");
     // Received records are cached within a second.
     await h1.call("runTimers", 1_200);
     const before = await index();
