@@ -28,7 +28,7 @@ function host(driver: "overlay" | "bridge") {
     options: {},
     world: here,
     networks: here.networks,
-    namespaces: { find: () => void state.swept++ },
+    namespaces: { host: {}, find: () => void state.swept++ },
     locks: { run: async (_key: string, job: () => Promise<void>) => await Promise.resolve().then(job) },
     async settle() {
       if (state.fails) throw new Error("refused");
