@@ -12,7 +12,7 @@
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { isStateful } from "../../storage.ts";
-import { isOnNode } from "../tasks.ts";
+import { isOnNode, isToMove } from "../tasks.ts";
 import type { Admission } from "./budget.ts";
 import { handoverOf, isLeavingWriter, isOutdated, isToLeaveNode, updateObstacle, updatesStartFirst } from "./causes.ts";
 import type { OrchestratorInputs } from "./inputs.ts";
@@ -130,7 +130,7 @@ function createForUpdate(slot: Slot, replaced: Task, world: OrchestratorInputs):
 function beginMove(slot: OccupiedSlot, world: OrchestratorInputs): SlotStep[] {
   const { current, cause } = slot;
   const task = nextTask(slot, current, handoverOf(cause, current, world.service).isStopFirst ? READY : RUNNING, world);
-  if (current.move && !current.move.cancelled) task.preferredNodeId = current.move.to;
+  if (current.move && isToMove(current)) task.preferredNodeId = current.move.to;
   return [
     { do: "create", task },
     { do: "begin move", task: current },
