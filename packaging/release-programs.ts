@@ -35,7 +35,7 @@ const aboutSources: Notice = {
   title: "About the sources",
   text: `Some of this software is licensed under the GNU GPL or LGPL. Its sources are in the archive
 skein-VERSION-sources.tar, which "npm run package -- --format sources" builds from the same commit.
-Whoever passes this package on must offer that archive with it.`,
+Anyone who redistributes this package must offer that archive with it.`,
 };
 
 /** Writes the programs into `to`, and returns their notices. Throws if one would not run on every supported host. */

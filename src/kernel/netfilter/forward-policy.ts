@@ -11,7 +11,7 @@ import { KernelError } from "../error.ts";
 import type { Nft } from "../types.ts";
 import type { PolicyFamily } from "./iptables.ts";
 
-/** The chain in which Docker's documentation tells operators to put their rules. */
+/** The chain that Docker documents for operators' rules. */
 export const USER_CHAIN = "DOCKER-USER";
 
 export interface ForwardChain {

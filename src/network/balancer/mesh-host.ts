@@ -23,7 +23,7 @@
  * 2. DNAT to the address of ingress_sbox on docker_gwbridge. This applies to clients whose address is meaningless or
  *    ambiguous beyond this host (`near`: loopback, containers, the ingress subnet) or is local to a task
  *    (`local-to-tasks`), to ports with tasks that need masquerading (on Docker nodes, or with `skein.mesh=masquerade`),
- *    to ports for which the host's firewall tells the paths apart (host-rules/mesh-path.ts), and to everything when
+ *    to ports for which the host's firewall distinguishes the paths (host-rules/mesh-path.ts), and to everything when
  *    there is no ingress veth.
  * 3. host -> docker_gwbridge -> ingress_sbox. Loopback clients, containers on docker_gwbridge and addresses in the
  *    ingress subnet are masqueraded.

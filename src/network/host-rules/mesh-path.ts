@@ -20,7 +20,7 @@ export interface MeshEnds {
 }
 
 export interface PathChoice {
-  /** The rule that tells the paths apart. */
+  /** The rule that distinguishes the paths. */
   readonly rule: string;
   /** A rule that was written for the ingress veth. It keeps the port there, because it would lose its meaning. */
   readonly keptBy?: string | undefined;
@@ -44,7 +44,7 @@ export function rulesUnderDocker({ chains }: FilterTable): readonly IptablesRule
   return rules.slice(0, jump + 1);
 }
 
-/** Returns a function that gives the same text for ports that no rule tells apart, so that they are evaluated once. */
+/** Returns a function that gives the same text for ports that no rule distinguishes, so that they are evaluated once. */
 export function portClasses({ filters }: HostRules): (port: number) => string {
   const matches = filters.flatMap(({ chains }) => [...chains.values()].flat()).flatMap((rule) => rule.matches);
   const lists = [...new Set(matches.filter(({ option }) => /ports?$/.test(option)).map(({ value }) => value))];
@@ -91,7 +91,7 @@ function ruleOnlyFor({ filters, native }: HostRules, device: string, other: stri
     .find(({ text }) => !texts.has(text.replaceAll(device, other)));
 }
 
-/** A rule in `skein-user` that tells the paths apart. A source address there is a client's. */
+/** A rule in `skein-user` that distinguishes the paths. A source address there is a client's. */
 const operatorRule = ({ native }: HostRules, { bridge, veth }: MeshEnds) =>
   native.find(
     ({ table, text }) =>

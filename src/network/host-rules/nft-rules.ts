@@ -1,4 +1,4 @@
-/** Finds the rules in nft's listings that tell the two paths of the routing mesh apart. Pure. */
+/** Finds the rules in nft's listings that distinguish the two paths of the routing mesh. Pure. */
 import { USER_CHAIN } from "../../kernel/netfilter/forward-policy.ts";
 import { RULE_MARK } from "../plan/types.ts";
 import { covers, type InnerEnd, namesDevice } from "./matches.ts";

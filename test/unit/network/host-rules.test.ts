@@ -44,7 +44,7 @@ test("a port keeps the short path if the rules treat both paths alike", () => {
   }
 });
 
-test("a port takes Docker's path for a rule that tells the paths apart, and the rule is named", () => {
+test("a port takes Docker's path for a rule that distinguishes the paths, and the rule is named", () => {
   for (const rules of [
     ["-i eth0 -o docker_gwbridge -j DROP"],
     ["! -o docker+ -j RETURN", "-j DROP"],

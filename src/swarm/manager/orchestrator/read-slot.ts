@@ -14,7 +14,7 @@ import { type OwnStop, ownStop, placelessStops } from "./stops.ts";
 import { isOfVersion } from "./task.ts";
 import { isRollingBack, isUpdatePaused } from "./update-status.ts";
 
-/** `stopOf` says which of the tasks that should run cannot go on. */
+/** `stopOf` says which of the tasks that should run cannot continue. */
 export function readSlot(history: SlotHistory, world: OrchestratorInputs, stopOf = ownStop): Slot {
   const live: Task[] = [];
   const stops: OwnStop[] = [];
@@ -33,7 +33,7 @@ export function readSlot(history: SlotHistory, world: OrchestratorInputs, stopOf
 
 interface SortedTasks {
   readonly history: SlotHistory;
-  /** The tasks that should run and can go on, oldest first. */
+  /** The tasks that should run and can continue, oldest first. */
   readonly live: readonly Task[];
   readonly stops: readonly OwnStop[];
   readonly ended: OwnStop | undefined;
@@ -63,7 +63,7 @@ function readVacant({ history, stops, ended }: SortedTasks, world: OrchestratorI
   return isFinished ? { ...history, phase: "finished", last, stops, update: updateOf(last, world) } : empty;
 }
 
-/** Whether a task that cannot go on gets a replacement. */
+/** Whether a task that cannot continue gets a replacement. */
 function isReplaced({ task, reason }: OwnStop, world: OrchestratorInputs): boolean {
   if (reason === "restart") return shouldRestart(world.service, task, world.history, world.now);
   if (reason === "removed" || isGlobal(world.service)) return false;

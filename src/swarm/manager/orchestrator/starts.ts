@@ -21,7 +21,7 @@ export interface StartDecision {
   readonly reason?: WaitReason;
 }
 
-/** `stopped` are the tasks of the slot that are told to stop, in this plan or before, oldest first. */
+/** `stopped` are the tasks of the slot that are shut down, in this plan or before, oldest first. */
 export function decideStart(task: Task, stopped: readonly Task[], world: OrchestratorInputs): StartDecision {
   const predecessors = stopped.filter((other) => byAge(other, task) < 0);
   const since = world.since(task.id, createdAt(task));
@@ -35,14 +35,14 @@ export function decideStart(task: Task, stopped: readonly Task[], world: Orchest
   return { mayStart: hasPassed(since + delayMs, world) };
 }
 
-/** Whether a task that is told to stop still delays its replacement. Only its data justifies a longer wait than Docker's. */
+/** Whether a task that is shut down still delays its replacement. Only its data justifies a longer wait than Docker's. */
 function isAwaited(task: Task, world: OrchestratorInputs): boolean {
   if (!mayStillRun(task, world)) return false;
   if (isStateful(task)) return true;
   const node = world.node(task.nodeId);
   if (isLost(node)) return !isDrained(node) || labelledFailoverDelayMs(world) !== undefined;
-  const toldAt = isDesiredRunning(task) ? world.wall : timestampMs(task.meta?.updatedAt);
-  return !hasPassed(world.since(`${task.id} stopping`, toldAt) + MAX_STOP_WAIT_MS, world);
+  const shutDownAt = isDesiredRunning(task) ? world.wall : timestampMs(task.meta?.updatedAt);
+  return !hasPassed(world.since(`${task.id} stopping`, shutDownAt) + MAX_STOP_WAIT_MS, world);
 }
 
 /** Whether a task is the first one that a move has created, and not a later attempt. */
