@@ -1,7 +1,7 @@
 /** A service's pinned slots, the dialog that previews the move of one, and the progress of its moves. */
 import { useEffect, useState } from "preact/hooks";
 import type { ServiceRow } from "../../src/diagnostics/rows/types.ts";
-import type { PinnedSlotView, VolumeMovePlan, VolumeMoveView } from "../../src/swarm/volume-move-views.ts";
+import type { PinnedSlotView, VolumeMovePlan, VolumeMoveView } from "../../src/swarm/volumes/move-views.ts";
 import { apiRequest, useApi } from "../api.ts";
 import { usePermission } from "../capabilities.ts";
 import { byName, bytes, count, duration, list, reasonIn } from "../format.ts";

@@ -1,7 +1,7 @@
 /** What `skein node drain --dry-run` prints. Pure. */
 import { count } from "../base/text.ts";
 import type { PlanView } from "../diagnostics/inspect/types.ts";
-import type { VolumeMovePlan } from "../swarm/volume-move-views.ts";
+import type { VolumeMovePlan } from "../swarm/volumes/move-views.ts";
 import { table } from "./show/table.ts";
 
 export interface DrainPreview {

@@ -11,7 +11,7 @@ import {
   type MoveView,
   outcomeOf,
   type RebalanceView,
-} from "../swarm/move-status.ts";
+} from "../swarm/status/move-status.ts";
 import { contextOption, type EngineFlags, engineOf, hostOption } from "./engine-selection.ts";
 import { type DrainPreview, drainPreview, drainPreviewText } from "./drain-preview.ts";
 import { follow, type OutputFlags, printJson, report } from "./follow.ts";

@@ -4,7 +4,7 @@ import { call, type EngineAddress, engineRequest } from "../base/engine-client.t
 import { invalid, notFound } from "../base/errors.ts";
 import { shortId } from "../base/id.ts";
 import { formatSize } from "../base/size.ts";
-import type { OldCopyList } from "../swarm/volume-transfers.ts";
+import type { OldCopyList } from "../swarm/volumes/transfers.ts";
 import { contextOption, type EngineFlags, engineOf, hostOption } from "./engine-selection.ts";
 import { print } from "./follow.ts";
 import { table } from "./show/table.ts";

@@ -3,7 +3,7 @@ import { Command, Option } from "commander";
 import { call, type EngineAddress } from "../base/engine-client.ts";
 import { invalid } from "../base/errors.ts";
 import type { ReleaseView } from "../diagnostics/inspect/types.ts";
-import { storageName } from "../swarm/storage.ts";
+import { storageName } from "../swarm/volumes/storage.ts";
 import { contextOption, type EngineFlags, engineOf, hostOption } from "./engine-selection.ts";
 import { print } from "./follow.ts";
 import {

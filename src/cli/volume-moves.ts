@@ -4,8 +4,8 @@ import { conflict, notFound } from "../base/errors.ts";
 import { formatSize } from "../base/size.ts";
 import { count } from "../base/text.ts";
 import { formatSeconds } from "../base/time/duration.ts";
-import { refusalText } from "../swarm/volume-move-status.ts";
-import type { PinnedSlotView, VolumeMovePlan, VolumeMoveView } from "../swarm/volume-move-views.ts";
+import { refusalText } from "../swarm/volumes/move-status.ts";
+import type { PinnedSlotView, VolumeMovePlan, VolumeMoveView } from "../swarm/volumes/move-views.ts";
 import { follow, type OutputFlags, printJson, report } from "./follow.ts";
 import { table } from "./show/table.ts";
 

@@ -10,7 +10,7 @@ import type { Platform } from "../base/platform.ts";
 import type { EndpointRequest, NetworkController, NetworkSpec } from "../network/types.ts";
 import type { Image, ImageConfig, OutputChunk, Progress, RegistryAuth, Runtime } from "../runtime/types.ts";
 import type { SwarmNode } from "../swarm/types.ts";
-import type { NodeTransfers } from "../swarm/volume-transfers.ts";
+import type { NodeTransfers } from "../swarm/volumes/transfers.ts";
 import type { ContainerDefaults } from "./defaults.ts";
 import type { DiskPressure } from "./disk-pressure.ts";
 import type {

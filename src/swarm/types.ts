@@ -29,7 +29,7 @@ import type {
   ServiceSpec,
 } from "#proto/docker/swarmkit/specs_pb.js";
 import type { EncryptionKey, MountStatus, NodeDescription, PortConfig } from "#proto/docker/swarmkit/types_pb.js";
-import type { StoredMovePlan } from "./volume-move-status.ts";
+import type { StoredMovePlan } from "./volumes/move-status.ts";
 
 /** Secrets and configs that were assigned to this node. */
 export interface Dependencies {

@@ -6,7 +6,7 @@ import { isCheckout } from "../base/installation.ts";
 import { isDirectory, namesIn } from "../base/storage/file.ts";
 import { bundledProgram, findProgram } from "../base/process/programs.ts";
 import { spiFixOf } from "../swarm/manager/overlay/encryption.ts";
-import { isBindPath } from "../swarm/storage.ts";
+import { isBindPath } from "../swarm/volumes/storage.ts";
 import type { EngineClient } from "./engines/client.ts";
 import { dependentFindings, readDependents } from "./engines/dependents.ts";
 import type { DockerInstallation } from "./engines/discovery.ts";

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
-import { containerOf } from "../../src/swarm/image-pin.ts";
+import { containerOf } from "../../src/swarm/specs/image-pin.ts";
 import { asRun } from "../../src/swarm/manager/jobs/record.ts";
 import { jobView } from "../../src/swarm/manager/jobs/status.ts";
 import { decode } from "../../src/swarm/store/objects.ts";

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { SkeinError } from "../../src/base/errors.ts";
-import type { VolumeMovePlan, VolumeMoveView } from "../../src/swarm/volume-move-views.ts";
+import type { VolumeMovePlan, VolumeMoveView } from "../../src/swarm/volumes/move-views.ts";
 import { isLong, seedRange } from "../support/long-form.ts";
 import { random } from "../support/random.ts";
 import { inject } from "./scenario/faults.ts";

@@ -8,7 +8,7 @@ import { systemClock } from "../../src/base/time/clock.ts";
 import { VolumeStore } from "../../src/engine/store/volumes.ts";
 import type { TransferJobs } from "../../src/engine/volumes/transfer/jobs.ts";
 import { LocalTransfers } from "../../src/engine/volumes/transfer/transfers.ts";
-import type { PassRequest, PassStatus, TransferStepRequest, VolumeSurvey } from "../../src/swarm/volume-transfers.ts";
+import type { PassRequest, PassStatus, TransferStepRequest, VolumeSurvey } from "../../src/swarm/volumes/transfers.ts";
 
 export async function socketPair(): Promise<[Socket, Socket]> {
   const path = `\0skein-test-${hexId()}`;

@@ -5,7 +5,7 @@ import { parsePlatform } from "../../base/platform.ts";
 import type { Deployment } from "../../engine/swarm/images/deploy.ts";
 import type { ImageHost } from "../../engine/swarm/images/types.ts";
 import { referenceOf } from "../../engine/swarm/images/uses.ts";
-import { containerOf } from "../../swarm/image-pin.ts";
+import { containerOf } from "../../swarm/specs/image-pin.ts";
 import { json } from "../http/reply.ts";
 import type { ApiRequest } from "../http/request.ts";
 import { type ApiRoute, remoteRoute } from "../http/router.ts";

@@ -5,7 +5,7 @@ import { iterationOf } from "../../swarm/manager/jobs/record.ts";
 import { listJobs, runProgress } from "../../swarm/manager/jobs/status.ts";
 import type { JobList, JobProgress } from "../../swarm/manager/jobs/types.ts";
 import { isJob } from "../../swarm/manager/tasks.ts";
-import { nameOf } from "../../swarm/names.ts";
+import { nameOf } from "../../swarm/status/names.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 import { json } from "../http/reply.ts";
 import type { ApiRoute } from "../http/router.ts";

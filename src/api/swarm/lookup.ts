@@ -4,10 +4,10 @@ import { type ErrorCode, invalid, notFound, SkeinError, unavailable } from "../.
 import { grpcCodeOf, grpcMessageOf, status } from "../../base/grpc/grpc.ts";
 import type { Tracer } from "../../diagnostics/trace/types.ts";
 import type { Deployment } from "../../engine/swarm/images/deploy.ts";
-import { nameOf } from "../../swarm/names.ts";
-import { taskContainerName } from "../../swarm/templates.ts";
+import { nameOf } from "../../swarm/status/names.ts";
+import { taskContainerName } from "../../swarm/specs/templates.ts";
 import type { ControlApi, SwarmNode } from "../../swarm/types.ts";
-import type { MoveNodes } from "../../swarm/volume-move-status.ts";
+import type { MoveNodes } from "../../swarm/volumes/move-status.ts";
 import type { Reply } from "../http/reply.ts";
 import type { ApiRequest } from "../http/request.ts";
 import { type ApiRoute, type Method, type ParamsOf, route } from "../http/router.ts";

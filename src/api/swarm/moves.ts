@@ -1,5 +1,5 @@
 /** /skein/v1: the progress of a drain, and rebalancing. */
-import { drainView, rebalanceProgress, rebalanceView, type MoveProgress } from "../../swarm/move-status.ts";
+import { drainView, rebalanceProgress, rebalanceView, type MoveProgress } from "../../swarm/status/move-status.ts";
 import { json } from "../http/reply.ts";
 import type { ApiRoute } from "../http/router.ts";
 import { controlOf, findNode, type SwarmApi, swarmRoute } from "./lookup.ts";

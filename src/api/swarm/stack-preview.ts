@@ -1,7 +1,7 @@
 /** /skein/v1: what a client needs beyond the dry runs to compare a stack file with a running stack. None of it writes. */
 import { create } from "@bufbuild/protobuf";
 import { ServiceSchema } from "#proto/docker/swarmkit/objects_pb.js";
-import { withDefaults } from "../../swarm/defaults.ts";
+import { withDefaults } from "../../swarm/specs/defaults.ts";
 import { hasContent } from "../../swarm/manager/control/dependencies.ts";
 import { json } from "../http/reply.ts";
 import type { ApiRoute } from "../http/router.ts";

@@ -10,7 +10,7 @@ import { taskToJson } from "./convert/task.ts";
 import { accept, byEnum, byLabels, byPrefix, values } from "./filters.ts";
 import { logsReply } from "./logs.ts";
 import { controlOf, findNode, findService, findTask, type SwarmApi, swarmRoute } from "./lookup.ts";
-import { taskContainerName } from "../../swarm/templates.ts";
+import { taskContainerName } from "../../swarm/specs/templates.ts";
 
 const knownFilters = ["name", "id", "label", "service", "node", "desired-state", "_up-to-date", "runtime"];
 

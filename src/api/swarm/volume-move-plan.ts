@@ -2,13 +2,13 @@
 import type { Node, Service } from "#proto/docker/swarmkit/objects_pb.js";
 import { messageOf } from "../../base/errors.ts";
 import { formatSize } from "../../base/size.ts";
-import { hasFeature } from "../../swarm/features.ts";
+import { hasFeature } from "../../swarm/specs/features.ts";
 import { isDesiredRunning, isLost, isOnNode } from "../../swarm/manager/tasks.ts";
-import { nameOf, nodeNameById, nodeNameOf } from "../../swarm/names.ts";
+import { nameOf, nodeNameById, nodeNameOf } from "../../swarm/status/names.ts";
 import type { ControlApi } from "../../swarm/types.ts";
-import type { MoveNodes, StoredMovePlan } from "../../swarm/volume-move-status.ts";
-import type { MoveRefusal, VolumeMovePlan } from "../../swarm/volume-move-views.ts";
-import { type NodeSurvey, VOLUME_MOVE_FEATURE, type VolumeSurvey } from "../../swarm/volume-transfers.ts";
+import type { MoveNodes, StoredMovePlan } from "../../swarm/volumes/move-status.ts";
+import type { MoveRefusal, VolumeMovePlan } from "../../swarm/volumes/move-views.ts";
+import { type NodeSurvey, VOLUME_MOVE_FEATURE, type VolumeSurvey } from "../../swarm/volumes/transfers.ts";
 
 /** For what is written during the copy, and for another file system's overhead. */
 const SPARE_SHARE = 0.05;

@@ -1,11 +1,11 @@
-/** /skein/v1/transfers: what managers ask of a node to move a volume. `swarm/volume-transfers.ts` has the contract. */
+/** /skein/v1/transfers: what managers ask of a node to move a volume. `swarm/volumes/transfers.ts` has the contract. */
 import type * as z from "zod";
 import { invalid } from "../../base/errors.ts";
 import { anything } from "../../base/go-json.ts";
 import { systemClock } from "../../base/time/clock.ts";
 import { connectTo } from "../../engine/swarm/volumes/connect.ts";
 import { listOldCopies, removeOldCopy } from "../../engine/swarm/volumes/old-copies.ts";
-import { transferRequests } from "../../swarm/remote-transfers.ts";
+import { transferRequests } from "../../swarm/volumes/remote-transfers.ts";
 import type { Engine } from "../../engine/types.ts";
 import { json } from "../http/reply.ts";
 import type { ApiRequest } from "../http/request.ts";

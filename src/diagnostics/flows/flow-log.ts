@@ -8,7 +8,7 @@ import type { ControlApi } from "../../swarm/types.ts";
 import type { EngineContext } from "../../engine/context.ts";
 import { controlIfAny } from "../../swarm/optional-control.ts";
 import { queryNode, queryNodes } from "../../engine/swarm/node-query.ts";
-import { nodeNameOf } from "../../swarm/names.ts";
+import { nodeNameOf } from "../../swarm/status/names.ts";
 import { nodeReport } from "./schema.ts";
 import { FlowStore, RETENTION_MS } from "./store.ts";
 import { FlowSum } from "./sum.ts";

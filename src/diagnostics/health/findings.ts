@@ -1,6 +1,6 @@
 /** Makes problems and findings from an observation and its kind. Pure. */
 import type { Node } from "#proto/docker/swarmkit/objects_pb.js";
-import { nodeNameOf } from "../../swarm/names.ts";
+import { nodeNameOf } from "../../swarm/status/names.ts";
 import { doctorKinds, trackedKinds } from "./kinds.ts";
 import type { Finding, HostProblem } from "./types.ts";
 

@@ -1,12 +1,12 @@
 /** The problems that a manager sees in the swarm's state. Pure. */
 import type { Node, VolumeMove } from "#proto/docker/swarmkit/objects_pb.js";
 import { count } from "../../base/text.ts";
-import { DISK_PRESSURE, nodesWithDiskPressure } from "../../swarm/conditions.ts";
-import { isDuplicateText } from "../../swarm/duplicates.ts";
+import { DISK_PRESSURE, nodesWithDiskPressure } from "../../swarm/status/conditions.ts";
+import { isDuplicateText } from "../../swarm/status/duplicates.ts";
 import { skippedNodes } from "../../swarm/manager/overlay/encryption.ts";
 import { nodesAlone } from "../../swarm/manager/overlay/overlay-support.ts";
 import { enforcementWarnings } from "../../swarm/policy/warnings.ts";
-import { AFTER_LABEL } from "../../swarm/start-order.ts";
+import { AFTER_LABEL } from "../../swarm/specs/start-order.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 import { nodeRow, type ServiceState, serviceState } from "../rows/rows.ts";
 import { aboutService, finding, subjectOf, theSwarm } from "./findings.ts";

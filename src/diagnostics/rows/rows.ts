@@ -12,15 +12,15 @@ import {
   UpdateStatus_UpdateState,
 } from "#proto/docker/swarmkit/types_pb.js";
 import { familiar, splitReference } from "../../base/image-reference.ts";
-import { failuresOf } from "../../swarm/failures.ts";
-import { containerOf } from "../../swarm/image-pin.ts";
+import { failuresOf } from "../../swarm/status/failures.ts";
+import { containerOf } from "../../swarm/specs/image-pin.ts";
 import { isSkeinNode } from "../../swarm/manager/control/roles.ts";
 import { isDirty, tasksBySlot } from "../../swarm/manager/orchestrator/task.ts";
 import { isOver, isDesiredRunning, stateOf, isJob } from "../../swarm/manager/tasks.ts";
-import { serviceStatuses, taskError } from "../../swarm/service-status.ts";
+import { serviceStatuses, taskError } from "../../swarm/status/service-status.ts";
 import type { NetworkRow, NodeRow, PortRow, ServiceRow, TaskRow } from "./types.ts";
 import { STACK_LABEL } from "../../base/policy/identity.ts";
-import { nameOf, nodeNameOf } from "../../swarm/names.ts";
+import { nameOf, nodeNameOf } from "../../swarm/status/names.ts";
 import { mayComplete } from "../../swarm/manager/orchestrator/one-shot.ts";
 import { jobView } from "../../swarm/manager/jobs/status.ts";
 import { keepsRun } from "../../swarm/manager/jobs/record.ts";

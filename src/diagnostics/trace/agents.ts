@@ -13,7 +13,7 @@ import type { ControlApi } from "../../swarm/types.ts";
 import { ownerIfAny } from "../../engine/containers/network/network-owner.ts";
 import type { EngineContext } from "../../engine/context.ts";
 import { NodeFailure, queryNode } from "../../engine/swarm/node-query.ts";
-import { nodeNameOf } from "../../swarm/names.ts";
+import { nodeNameOf } from "../../swarm/status/names.ts";
 import type { Node } from "#proto/docker/swarmkit/objects_pb.js";
 import { programSetupOf } from "./program-setup.ts";
 

@@ -5,10 +5,10 @@ import { plainIp } from "../../base/net/address.ts";
 import { STACK_LABEL } from "../../base/policy/identity.ts";
 import { isDesiredRunning, isOnNode, stateOf } from "../../swarm/manager/tasks.ts";
 import { networkIdsOf } from "../../swarm/policy/specs.ts";
-import { resolveTaskName } from "../../swarm/task-names.ts";
+import { resolveTaskName } from "../../swarm/status/task-names.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 import { reasonOf } from "../rows/rows.ts";
-import { nameOf, nodeNameOf } from "../../swarm/names.ts";
+import { nameOf, nodeNameOf } from "../../swarm/status/names.ts";
 import { listOf } from "./listeners.ts";
 import { broken, type TraceVerdict } from "./types.ts";
 

@@ -3,7 +3,7 @@ import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
 import { PortConfig_Protocol, PortConfig_PublishMode } from "#proto/docker/swarmkit/types_pb.js";
 import { contains, parseCidr, parseIp } from "../../base/net/address.ts";
 import { HOST_PLACE, type PlannedWay } from "../../network/trace/protocol.ts";
-import { nameOf } from "../../swarm/names.ts";
+import { nameOf } from "../../swarm/status/names.ts";
 import { type TraceNode, whyFailed } from "./agents.ts";
 import { portLabel, type TraceDestination } from "./destination.ts";
 import { isRunning, noTask, serviceNamed } from "./directory.ts";

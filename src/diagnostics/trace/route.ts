@@ -8,7 +8,7 @@ import {
   type TracedPort,
 } from "../../network/trace/protocol.ts";
 import { networkIdsOf } from "../../swarm/policy/specs.ts";
-import { nameOf, nodeNameOf } from "../../swarm/names.ts";
+import { nameOf, nodeNameOf } from "../../swarm/status/names.ts";
 import type { TraceNode } from "./agents.ts";
 import type { TraceDestination } from "./destination.ts";
 import {

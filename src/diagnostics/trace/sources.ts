@@ -3,7 +3,7 @@ import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { notFound } from "../../base/errors.ts";
 import { HOST_PLACE, type TracedContainer } from "../../network/trace/protocol.ts";
-import { nameOf } from "../../swarm/names.ts";
+import { nameOf } from "../../swarm/status/names.ts";
 import type { TraceNode } from "./agents.ts";
 import { containerIdOf, isRunning, noTask, serviceNamed, shortName, taskLabel, tasksNamed } from "./directory.ts";
 import type { TraceScope, TraceSource } from "./scope.ts";

@@ -5,12 +5,12 @@
 import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { isDesiredRunning, stateOf } from "../../swarm/manager/tasks.ts";
-import { failuresOf } from "../../swarm/failures.ts";
+import { failuresOf } from "../../swarm/status/failures.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 import { type TaskIndex, isTask } from "./task-index.ts";
 import type { RowSource } from "./row-source.ts";
 import { reasonOf } from "../rows/rows.ts";
-import { nameOf } from "../../swarm/names.ts";
+import { nameOf } from "../../swarm/status/names.ts";
 import type { PlacementRow } from "./types.ts";
 
 /** The id of the row for unscheduled tasks. */

@@ -9,7 +9,7 @@ import { type TaskIndex, type ControlChange, isTask } from "./task-index.ts";
 import { placementSource } from "./placement.ts";
 import type { RowSource } from "./row-source.ts";
 import { networkRow, nodeRow, serviceRow, taskRow, type SwarmRows } from "../rows/rows.ts";
-import { nameOf, nodeNameOf } from "../../swarm/names.ts";
+import { nameOf, nodeNameOf } from "../../swarm/status/names.ts";
 import type { RowCache } from "./row-cache.ts";
 import { trafficSource } from "./traffic.ts";
 import type { ContainerRow } from "./types.ts";

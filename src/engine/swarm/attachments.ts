@@ -7,7 +7,7 @@ import { type PublishOptions, publishOptions } from "../../base/net/publish-labe
 import { STACK_LABEL } from "../../base/policy/identity.ts";
 import { liveLabels, labelValue } from "../../base/labels/values.ts";
 import type { ServiceBinding } from "../../network/types.ts";
-import { taskContainerName } from "../../swarm/templates.ts";
+import { taskContainerName } from "../../swarm/specs/templates.ts";
 import type { TaskAttachment, TaskPolicy } from "../types.ts";
 import { isIngress, isPredefined, toNetworkSpec } from "./network-spec.ts";
 

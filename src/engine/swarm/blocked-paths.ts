@@ -5,7 +5,7 @@ import { NodeStatus_State } from "#proto/docker/swarmkit/types_pb.js";
 import { hostOfAddress } from "../../base/net/host-port.ts";
 import type { DataPath } from "../../network/inspect/types.ts";
 import type { NetworkController } from "../../network/types.ts";
-import { nodeNameOf } from "../../swarm/names.ts";
+import { nodeNameOf } from "../../swarm/status/names.ts";
 import type { EngineEvent } from "../types.ts";
 
 const blockedPathOf = ({ host, nodeAddress, network, encryption, blocked }: DataPath): BlockedPath =>

@@ -12,8 +12,8 @@ import {
   Privileges_SeccompOpts_SeccompMode,
 } from "#proto/docker/swarmkit/types_pb.js";
 import { hostAddresses } from "../../base/net/publish-labels.ts";
-import { taskContainerName } from "../../swarm/templates.ts";
-import { decodeTmpfsOptions } from "../../swarm/tmpfs-options.ts";
+import { taskContainerName } from "../../swarm/specs/templates.ts";
+import { decodeTmpfsOptions } from "../../swarm/specs/tmpfs-options.ts";
 import { TaskRejected } from "../../swarm/types.ts";
 import {
   type ContainerConfig,

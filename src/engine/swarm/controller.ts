@@ -18,7 +18,7 @@ import { orAbort } from "../../base/async.ts";
 import { messageOf, SkeinError } from "../../base/errors.ts";
 import type { TemplateValue } from "../../base/template.ts";
 import { sleep } from "../../base/time/clock.ts";
-import { taskContainerName } from "../../swarm/templates.ts";
+import { taskContainerName } from "../../swarm/specs/templates.ts";
 import { type Dependencies, type TaskController, TaskFailed, type TaskLogLine, TaskRetry } from "../../swarm/types.ts";
 import type { ContainerStatus, Containers, Events, Images, Volumes } from "../types.ts";
 import { taskPolicy } from "./attachments.ts";

@@ -8,8 +8,8 @@ import {
   NodeDescriptionSchema,
 } from "#proto/docker/swarmkit/types_pb.js";
 import type { DriverName } from "../../network/types.ts";
-import { diskPressurePlugin } from "../../swarm/conditions.ts";
-import { FEATURE_PLUGIN_TYPE } from "../../swarm/features.ts";
+import { diskPressurePlugin } from "../../swarm/status/conditions.ts";
+import { FEATURE_PLUGIN_TYPE } from "../../swarm/specs/features.ts";
 import { tunnelPlugins } from "../../swarm/manager/overlay/overlay-support.ts";
 import { wireguardPlugin } from "../../swarm/manager/overlay/wireguard.ts";
 import type { HostResource } from "../generic-resources.ts";
@@ -29,7 +29,7 @@ export interface HostFacts {
   /** This host's WireGuard key and endpoint. */
   readonly wireguard?: Parameters<typeof wireguardPlugin>[0] | undefined;
   readonly hasDiskPressure?: boolean;
-  /** See `swarm/features.ts`. */
+  /** See `swarm/specs/features.ts`. */
   readonly features?: readonly string[];
   /** The architecture as Node.js names it. Defaults to this machine's. */
   readonly arch?: string;

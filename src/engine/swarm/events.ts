@@ -11,7 +11,7 @@ import {
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
 import { NodeRole, NodeStatus_State, TaskState, UpdateStatus_UpdateState } from "#proto/docker/swarmkit/types_pb.js";
 import { liftedPolicy } from "../../swarm/policy/warnings.ts";
-import { taskContainerName } from "../../swarm/templates.ts";
+import { taskContainerName } from "../../swarm/specs/templates.ts";
 import type { ControlApi, StoreObject } from "../../swarm/types.ts";
 import type { EngineEvent, Events } from "../types.ts";
 import { nodePathEvents } from "./blocked-paths.ts";

@@ -6,7 +6,7 @@ import { call, type EngineAddress, EngineRefusal, type EngineRequest } from "../
 import { messageOf } from "../../base/errors.ts";
 import { type Clock, timeLimit } from "../../base/time/clock.ts";
 import { isSkeinNode } from "../../swarm/manager/control/roles.ts";
-import { nodeNameOf } from "../../swarm/names.ts";
+import { nodeNameOf } from "../../swarm/status/names.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 import { VERSION } from "../version.ts";
 

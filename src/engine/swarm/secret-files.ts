@@ -5,7 +5,7 @@ import type { ContainerSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import type { Driver, FileTarget } from "#proto/docker/swarmkit/types_pb.js";
 import { invalid, notFound } from "../../base/errors.ts";
 import { ofStrings, type TemplateFunctions, type TemplateValue } from "../../base/template.ts";
-import { expandPayload } from "../../swarm/templates.ts";
+import { expandPayload } from "../../swarm/specs/templates.ts";
 import type { Dependencies } from "../../swarm/types.ts";
 import type { TaskExtras } from "../types.ts";
 

@@ -3,7 +3,7 @@ import { existsSync } from "node:fs";
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { isCdiDevice, isDevicePath } from "../../base/device-name.ts";
 import { scanCdi } from "../../runtime/cdi/registry.ts";
-import { deviceFeature } from "../../swarm/devices.ts";
+import { deviceFeature } from "../../swarm/specs/devices.ts";
 import { parseDevices, type SharedDevice } from "../../base/labels/values.ts";
 import { TaskRejected } from "../../swarm/types.ts";
 import type { ContainerDefaults } from "../defaults.ts";

@@ -6,8 +6,8 @@ import type { ContainerSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import { Mount_Type, MountSchema, type MountStatus, MountStatusSchema } from "#proto/docker/swarmkit/types_pb.js";
 import { SkeinError } from "../../base/errors.ts";
 import { TaskRejected } from "../../swarm/types.ts";
-import { accessedVolumes, accessOf, isAccessTask } from "../../swarm/volume-access.ts";
-import type { NodeTransfers } from "../../swarm/volume-transfers.ts";
+import { accessedVolumes, accessOf, isAccessTask } from "../../swarm/volumes/access.ts";
+import type { NodeTransfers } from "../../swarm/volumes/transfers.ts";
 import type { ContainerMount, Volumes } from "../types.ts";
 
 /** Managers know a mount by its source before expansion. */

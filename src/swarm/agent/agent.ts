@@ -12,7 +12,7 @@ import { grpcCodeOf, grpcMessageOf, status } from "../../base/grpc/grpc.ts";
 import { swarmId } from "../../base/id.ts";
 import type { Logger } from "../../base/log.ts";
 import { backoffDelay } from "../../base/time/backoff.ts";
-import { isDuplicateText } from "../duplicates.ts";
+import { isDuplicateText } from "../status/duplicates.ts";
 import type { Executor } from "../types.ts";
 import { Attachments } from "./attachments.ts";
 import { HoldingsReporter } from "./holdings.ts";

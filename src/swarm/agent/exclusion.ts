@@ -6,8 +6,8 @@
  */
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { PortConfig_PublishMode, TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { taskContainerName } from "../templates.ts";
-import { isStateful, storageName, storageOf } from "../storage.ts";
+import { taskContainerName } from "../specs/templates.ts";
+import { isStateful, storageName, storageOf } from "../volumes/storage.ts";
 
 /** Docker's managers wait this long for a task to stop before they start its replacement. */
 const STOP_WAIT_MS = 60_000;

@@ -9,7 +9,7 @@ import {
 } from "#proto/docker/swarmkit/objects_pb.js";
 import type { Logger } from "../../base/log.ts";
 import { vnisOf } from "../manager/allocator/drivers.ts";
-import { taskContainerName } from "../templates.ts";
+import { taskContainerName } from "../specs/templates.ts";
 import type { Executor } from "../types.ts";
 
 /** Adds the tasks' addresses to the host's networks. A task that is being prepared may not have its networks yet. */

@@ -14,7 +14,7 @@ import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { deferred, Mutex } from "../../base/async.ts";
 import { type GrpcClient, GrpcError, grpcCodeOf, status } from "../../base/grpc/grpc.ts";
 import type { Logger } from "../../base/log.ts";
-import { searchOf } from "../log-search.ts";
+import { searchOf } from "../streams/log-search.ts";
 import type { TaskLogLine } from "../types.ts";
 import type { TaskRunner } from "./task-runner.ts";
 import type { Worker } from "./worker.ts";

@@ -6,7 +6,7 @@ import type { Hosts } from "#proto/skein/swarm/hosts_pb.js";
 import { connectionPair } from "../../base/net/connection-pair.ts";
 import { type GrpcClient, GrpcError, grpcCodeOf, status } from "../../base/grpc/grpc.ts";
 import type { Logger } from "../../base/log.ts";
-import { joinCall } from "../grpc-tunnel.ts";
+import { joinCall } from "../streams/grpc-tunnel.ts";
 import type { Executor } from "../types.ts";
 
 export interface ReverseTunnelOptions {

@@ -12,7 +12,7 @@ import type { Clock } from "../../base/time/clock.ts";
 import { messageOf } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import { Backoff } from "../../base/time/backoff.ts";
-import { isStateful } from "../storage.ts";
+import { isStateful } from "../volumes/storage.ts";
 import type { Executor, TaskController } from "../types.ts";
 import { changesOf } from "./assignments.ts";
 import type { Attachments } from "./attachments.ts";

@@ -15,7 +15,7 @@ import type { Handlers } from "../../base/grpc/grpc-server.ts";
 import type { Logger } from "../../base/log.ts";
 import { probeTcp } from "../../base/net/tcp-probe.ts";
 import type { Clock } from "../../base/time/clock.ts";
-import { moveNodesOf } from "../move-nodes.ts";
+import { moveNodesOf } from "../volumes/move-nodes.ts";
 import type { DataKeys } from "../store/data-keys.ts";
 import type { ObjectStore } from "../store/store.ts";
 import type { ControlApi } from "../types.ts";

@@ -8,7 +8,7 @@ import type { Clock } from "../../base/time/clock.ts";
 import type { Logger } from "../../base/log.ts";
 import { chainOf, identityOf } from "../ca/certificates.ts";
 import { wasIssuedUnder } from "../ca/possession.ts";
-import { duplicateText } from "../duplicates.ts";
+import { duplicateText } from "../status/duplicates.ts";
 import { parseHostPort } from "./addresses.ts";
 import type { NodeIdentity } from "./identity.ts";
 import { otherManagers } from "./own-address.ts";

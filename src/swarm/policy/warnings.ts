@@ -2,7 +2,7 @@
 import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { ANY_CALLER, callersMatching, callersOf } from "../../base/policy/identity.ts";
-import { hasFeature } from "../features.ts";
+import { hasFeature } from "../specs/features.ts";
 import { stateOf } from "../manager/tasks.ts";
 import type { ControlApi } from "../types.ts";
 import { hasPolicyLabels, POLICY_FEATURE, policyRevision, subjectOf } from "./specs.ts";

@@ -16,7 +16,7 @@ import { isDirty } from "../../swarm/manager/orchestrator/task.ts";
 import { isDesiredRunning, isOver, stateOf } from "../../swarm/manager/tasks.ts";
 import { ObjectTables, type Reader } from "../../swarm/store/memory.ts";
 import { objectKinds, withVersion } from "../../swarm/store/objects.ts";
-import { decodeTmpfsOptions } from "../../swarm/tmpfs-options.ts";
+import { decodeTmpfsOptions } from "../../swarm/specs/tmpfs-options.ts";
 import type { SwarmSummary } from "./types.ts";
 
 const DOCKER_UNLOCK_SUBSYSTEM = "swarm-manager";

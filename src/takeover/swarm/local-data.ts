@@ -1,7 +1,7 @@
 /** Finds the tasks of this node whose replacements could start on another node, without their data. Pure. */
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { constraintsOf, meets } from "../../swarm/manager/scheduler/constraints.ts";
-import { nodeStorageOf, storageName } from "../../swarm/storage.ts";
+import { nodeStorageOf, storageName } from "../../swarm/volumes/storage.ts";
 import type { Reader } from "../../swarm/store/memory.ts";
 import { confirm, warn } from "./findings.ts";
 import type { LocalData, TakeoverFinding } from "./types.ts";

@@ -1,8 +1,8 @@
 /** Finds what only Skein has: Docker would accept these objects, and run them wrongly or unprotected. Pure. */
 import type { Network, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { isCdiDevice, isDevicePath } from "../../base/device-name.ts";
-import { requiredFeatures } from "../../swarm/features.ts";
-import { containerOf, IMAGE_TRANSFER } from "../../swarm/image-pin.ts";
+import { requiredFeatures } from "../../swarm/specs/features.ts";
+import { containerOf, IMAGE_TRANSFER } from "../../swarm/specs/image-pin.ts";
 import { dualStack } from "../../swarm/manager/allocator/ipv6.ts";
 import { encryptionOf } from "../../swarm/manager/overlay/encryption.ts";
 import { taskName } from "./convert.ts";

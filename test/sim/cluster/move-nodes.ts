@@ -1,9 +1,9 @@
 /** How a manager reaches the nodes' disks for volume moves and backup jobs. */
 import { unavailable } from "../../../src/base/errors.ts";
 import { sleep } from "../../../src/base/time/clock.ts";
-import { imageRequestOf } from "../../../src/swarm/move-nodes.ts";
-import type { MoveNodes } from "../../../src/swarm/volume-move-status.ts";
-import type { VolumeTransfers } from "../../../src/swarm/volume-transfers.ts";
+import { imageRequestOf } from "../../../src/swarm/volumes/move-nodes.ts";
+import type { MoveNodes } from "../../../src/swarm/volumes/move-status.ts";
+import type { VolumeTransfers } from "../../../src/swarm/volumes/transfers.ts";
 import type { SimProcess } from "../fakes/process.ts";
 import type { SimCluster } from "./cluster.ts";
 

@@ -1,7 +1,7 @@
 /** The node's side of volume transfers on a simulated machine. A volume's content is the number of rows written to it. */
 import { conflict } from "../../../src/base/errors.ts";
 import { sleep } from "../../../src/base/time/clock.ts";
-import type * as contract from "../../../src/swarm/volume-transfers.ts";
+import type * as contract from "../../../src/swarm/volumes/transfers.ts";
 import type { SimCluster } from "../cluster/cluster.ts";
 import type { SimHost } from "../cluster/host.ts";
 import { stagingPath } from "./engine.ts";

@@ -3,7 +3,7 @@ import { Emitter, orAbort } from "../../../src/base/async.ts";
 import { SkeinError, unavailable } from "../../../src/base/errors.ts";
 import { sleep, timeLimit } from "../../../src/base/time/clock.ts";
 import { pinnedImages } from "../../../src/engine/swarm/images/collect.ts";
-import type { MoveProgress, RebalanceView } from "../../../src/swarm/move-status.ts";
+import type { MoveProgress, RebalanceView } from "../../../src/swarm/status/move-status.ts";
 import type { Write } from "../../../src/swarm/store/transaction.ts";
 import type { SimCluster } from "../cluster/cluster.ts";
 import type { SimHost } from "../cluster/host.ts";

@@ -4,7 +4,7 @@
  */
 import assert from "node:assert/strict";
 import { inspect } from "node:util";
-import type { VolumeMoveView } from "../../../src/swarm/volume-move-views.ts";
+import type { VolumeMoveView } from "../../../src/swarm/volumes/move-views.ts";
 import { RESTORED_ROWS, type SimDisk } from "../fakes/disk.ts";
 import type { SimContainer } from "../fakes/machine.ts";
 import { isUp } from "../invariants/observer.ts";

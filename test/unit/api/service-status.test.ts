@@ -4,7 +4,7 @@ import { test } from "node:test";
 import { create } from "@bufbuild/protobuf";
 import { ServiceSchema, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { serviceStatuses } from "../../../src/swarm/service-status.ts";
+import { serviceStatuses } from "../../../src/swarm/status/service-status.ts";
 
 const task = (id: string, serviceId: string, desiredState: TaskState, state: TaskState) =>
   create(TaskSchema, { id, serviceId, desiredState, status: { state } });

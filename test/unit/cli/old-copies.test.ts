@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { oldCopyTable, selectOldCopies } from "../../../src/cli/old-copies.ts";
-import type { OldCopyList } from "../../../src/swarm/volume-transfers.ts";
+import type { OldCopyList } from "../../../src/swarm/volumes/transfers.ts";
 
 const copy = (id: string, volume: string, movedTo = "w2") => ({
   id: id.padEnd(25, "0"),

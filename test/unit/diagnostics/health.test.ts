@@ -11,7 +11,7 @@ import { call } from "../../../src/base/engine-client.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import { warningOf } from "../../../src/diagnostics/health/findings.ts";
 import { doctorKinds, trackedKinds } from "../../../src/diagnostics/health/kinds.ts";
-import { diskPressurePlugin } from "../../../src/swarm/conditions.ts";
+import { diskPressurePlugin } from "../../../src/swarm/status/conditions.ts";
 import { fakeBuilder, fakeBuildkit, testHost } from "../engine/fakes.ts";
 import { eventually } from "../../support/wait.ts";
 

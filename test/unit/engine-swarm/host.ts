@@ -16,7 +16,7 @@ import type {
   TaskAttachment,
 } from "../../../src/engine/types.ts";
 import type { PublishedPort } from "../../../src/network/types.ts";
-import { expandContainerSpec, templateContext } from "../../../src/swarm/templates.ts";
+import { expandContainerSpec, templateContext } from "../../../src/swarm/specs/templates.ts";
 import { VirtualClock } from "../../support/virtual-clock.ts";
 
 type Mutable<T> = { -readonly [K in keyof T]: T[K] };

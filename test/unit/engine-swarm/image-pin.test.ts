@@ -7,7 +7,7 @@ import { type ServiceSpec, ServiceSpecSchema } from "#proto/docker/swarmkit/spec
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { pinImage } from "../../../src/engine/swarm/images/deploy.ts";
 import { newestVariants } from "../../../src/engine/swarm/images/plan-pin.ts";
-import { containerOf } from "../../../src/swarm/image-pin.ts";
+import { containerOf } from "../../../src/swarm/specs/image-pin.ts";
 import { ImageSwarm, makeImage, PLATFORM } from "./image-swarm.ts";
 
 const [v1, v2] = [makeImage().id, makeImage().id];

@@ -10,7 +10,7 @@ import { pinImage } from "../../../src/engine/swarm/images/deploy.ts";
 import { deployedImage, isOldBuild, pinnedImage } from "../../../src/engine/swarm/images/pinned.ts";
 import { ensureImage, type PeerImages } from "../../../src/engine/swarm/task-image.ts";
 import type { Images } from "../../../src/engine/types.ts";
-import { containerOf } from "../../../src/swarm/image-pin.ts";
+import { containerOf } from "../../../src/swarm/specs/image-pin.ts";
 import { canonicalTaskSpec } from "../../../src/swarm/manager/orchestrator/canonical-spec.ts";
 import { ImageSwarm, makeImage, PLATFORM } from "./image-swarm.ts";
 

@@ -6,7 +6,7 @@ import { Mount_Type, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { nullLogger } from "../../../src/base/log.ts";
 import { TaskRunner } from "../../../src/swarm/agent/task-runner.ts";
 import { stateOf } from "../../../src/swarm/manager/tasks.ts";
-import { hasUnknownState, isStateful, stateLostByMove } from "../../../src/swarm/storage.ts";
+import { hasUnknownState, isStateful, stateLostByMove } from "../../../src/swarm/volumes/storage.ts";
 import { FakeHost, makeTask } from "./host.ts";
 
 const { STARTING, RUNNING, COMPLETE, FAILED } = TaskState;

@@ -5,7 +5,7 @@ import { TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { ContainerSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
 import { NodeDescriptionSchema } from "#proto/docker/swarmkit/types_pb.js";
 import { secretFiles } from "../../../src/engine/swarm/secret-files.ts";
-import { expandContainerSpec, taskContainerName, templateContext } from "../../../src/swarm/templates.ts";
+import { expandContainerSpec, taskContainerName, templateContext } from "../../../src/swarm/specs/templates.ts";
 
 const task = create(TaskSchema, {
   id: "t1",

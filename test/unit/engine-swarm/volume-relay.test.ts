@@ -12,7 +12,7 @@ import { messageOf } from "../../../src/base/errors.ts";
 import { systemClock as clock } from "../../../src/base/time/clock.ts";
 import { connectTo, connectToTarget } from "../../../src/engine/swarm/volumes/connect.ts";
 import { VolumeRelay } from "../../../src/engine/swarm/volumes/relay.ts";
-import { transferRequests } from "../../../src/swarm/remote-transfers.ts";
+import { transferRequests } from "../../../src/swarm/volumes/remote-transfers.ts";
 import type { SwarmNode } from "../../../src/swarm/types.ts";
 import { socketPair } from "../../support/transfer-node.ts";
 import { stalledAt } from "../../support/wait.ts";

@@ -29,7 +29,7 @@ import { ContainerLog } from "../../../src/engine/logs/log.ts";
 import { startOfTail } from "../../../src/engine/logs/seek.ts";
 import { openTar } from "../../../src/runtime/tar/read.ts";
 import type { OutputChunk } from "../../../src/runtime/types.ts";
-import { intoConnection, outOfConnection } from "../../../src/swarm/grpc-tunnel.ts";
+import { intoConnection, outOfConnection } from "../../../src/swarm/streams/grpc-tunnel.ts";
 import { bulkYields } from "../../support/bulk.ts";
 
 const PIECES = 8;

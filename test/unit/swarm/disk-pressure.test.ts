@@ -5,7 +5,7 @@ import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import { NodeSchema, type Task, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import type { TaskSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
 import { Mount_Type, NodeStatus_State, TaskState, TaskStatusSchema } from "#proto/docker/swarmkit/types_pb.js";
-import { nodesWithDiskPressure, diskPressurePlugin } from "../../../src/swarm/conditions.ts";
+import { nodesWithDiskPressure, diskPressurePlugin } from "../../../src/swarm/status/conditions.ts";
 import { placeAvoidingPressure } from "../../../src/swarm/manager/scheduler/disk-pressure.ts";
 import { NodeInfo } from "../../../src/swarm/manager/scheduler/nodes.ts";
 

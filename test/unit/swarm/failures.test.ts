@@ -4,7 +4,7 @@ import { test } from "node:test";
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import { NodeSchema, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeStatus_State, type ResourcesSchema, TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { failuresOf } from "../../../src/swarm/failures.ts";
+import { failuresOf } from "../../../src/swarm/status/failures.ts";
 import { discrete } from "../../../src/swarm/manager/scheduler/generic.ts";
 import { NodeInfo } from "../../../src/swarm/manager/scheduler/nodes.ts";
 import { place } from "../../../src/swarm/manager/scheduler/place.ts";

@@ -31,7 +31,7 @@ import { listJobs } from "../../../src/swarm/manager/jobs/status.ts";
 import { byAge } from "../../../src/swarm/manager/orchestrator/task.ts";
 import { failJob } from "../../../src/swarm/manager/volume-moves/access.ts";
 import { writeMove } from "../../../src/swarm/manager/volume-moves/record.ts";
-import { taskError } from "../../../src/swarm/service-status.ts";
+import { taskError } from "../../../src/swarm/status/service-status.ts";
 import { returnFindings } from "../../../src/takeover/swarm/check-return.ts";
 import { containerOf, swarmOf } from "./support/changes.ts";
 

@@ -10,7 +10,7 @@ import {
   PortConfig_PublishMode,
   UpdateConfig_UpdateOrder,
 } from "#proto/docker/swarmkit/types_pb.js";
-import { rebalanceProgress, rebalanceView } from "../../../src/swarm/move-status.ts";
+import { rebalanceProgress, rebalanceView } from "../../../src/swarm/status/move-status.ts";
 import { seedRange } from "../../support/long-form.ts";
 import { random } from "../../support/random.ts";
 import { containerOf } from "./support/changes.ts";

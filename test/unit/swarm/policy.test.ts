@@ -3,7 +3,7 @@ import { type TestContext, test } from "node:test";
 import { create } from "@bufbuild/protobuf";
 import { NetworkSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
 import { NodeDescriptionSchema } from "#proto/docker/swarmkit/types_pb.js";
-import { FEATURE_PLUGIN_TYPE } from "../../../src/swarm/features.ts";
+import { FEATURE_PLUGIN_TYPE } from "../../../src/swarm/specs/features.ts";
 import { checkPolicy } from "../../../src/swarm/policy/check.ts";
 import { POLICY_FEATURE } from "../../../src/swarm/policy/specs.ts";
 import { enforcementWarnings } from "../../../src/swarm/policy/warnings.ts";

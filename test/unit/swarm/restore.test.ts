@@ -13,7 +13,7 @@ import { VNI_OPTION, vnisOf } from "../../../src/swarm/manager/allocator/drivers
 import { markRestored, wasRestored } from "../../../src/swarm/manager/allocator/holdings.ts";
 import { managerPlugin } from "../../../src/swarm/manager/control/roles.ts";
 import { NodeRecords } from "../../../src/swarm/manager/dispatcher/node-records.ts";
-import { taskError } from "../../../src/swarm/service-status.ts";
+import { taskError } from "../../../src/swarm/status/service-status.ts";
 import { createWorld, service } from "./support/world.ts";
 
 type Held = MessageInitShape<typeof HeldNetworkSchema>;

@@ -9,8 +9,8 @@ import {
   TaskState,
   UpdateConfig_FailureAction,
 } from "#proto/docker/swarmkit/types_pb.js";
-import { taskError } from "../../../src/swarm/service-status.ts";
-import { prerequisitesOf } from "../../../src/swarm/start-order.ts";
+import { taskError } from "../../../src/swarm/status/service-status.ts";
+import { prerequisitesOf } from "../../../src/swarm/specs/start-order.ts";
 import { containerOf, swarmOf } from "./support/changes.ts";
 import { container } from "./support/moves.ts";
 import { type Fate, service, type World } from "./support/world.ts";

@@ -20,8 +20,8 @@ import { moveEventOf } from "../../../src/engine/swarm/events.ts";
 import { releaseSlot, writePins } from "../../../src/swarm/manager/control/stay.ts";
 import { MAX_PINS } from "../../../src/swarm/manager/scheduler/pins.ts";
 import { stateOf } from "../../../src/swarm/manager/tasks.ts";
-import { taskError } from "../../../src/swarm/service-status.ts";
-import { startFirstWarnings } from "../../../src/swarm/start-first-warning.ts";
+import { taskError } from "../../../src/swarm/status/service-status.ts";
+import { startFirstWarnings } from "../../../src/swarm/volumes/start-first-warning.ts";
 import { versionOf } from "../../../src/swarm/store/objects.ts";
 import { createWorld, service } from "./support/world.ts";
 

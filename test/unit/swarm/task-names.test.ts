@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { NodeStatus_State } from "#proto/docker/swarmkit/types_pb.js";
-import { resolveTaskName } from "../../../src/swarm/task-names.ts";
+import { resolveTaskName } from "../../../src/swarm/status/task-names.ts";
 import { swarmOf } from "./support/changes.ts";
 
 test("SERVICE.SLOT, SERVICE.NODE and SERVICE.any name the task that serves; other names do not resolve", async (t) => {

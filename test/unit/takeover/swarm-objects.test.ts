@@ -24,7 +24,7 @@ import {
   UpdateStatus_UpdateState,
   VersionSchema,
 } from "#proto/docker/swarmkit/types_pb.js";
-import { containerOf } from "../../../src/swarm/image-pin.ts";
+import { containerOf } from "../../../src/swarm/specs/image-pin.ts";
 import { unlockKeyOf } from "../../../src/swarm/manager/keys/autolock.ts";
 import { newTask } from "../../../src/swarm/manager/orchestrator/task.ts";
 import { ObjectTables, type Reader } from "../../../src/swarm/store/memory.ts";

@@ -8,7 +8,7 @@ import {
 } from "#proto/docker/swarmkit/types_pb.js";
 import { invalid, notImplemented } from "../../../base/errors.ts";
 import { bool, dict, int, list, optional, type Decoded, str, struct } from "../../../base/go-json.ts";
-import { decodeTmpfsOptions, encodeTmpfsOptions } from "../../../swarm/tmpfs-options.ts";
+import { decodeTmpfsOptions, encodeTmpfsOptions } from "../../../swarm/specs/tmpfs-options.ts";
 import { driver, driverToJson, driverToProto, uint32 } from "./common.ts";
 import { enumValue, nz, ptr, wordOf } from "./render.ts";
 import { refused } from "./shapes.ts";

@@ -12,7 +12,7 @@ import {
 } from "#proto/docker/swarmkit/types_pb.js";
 import { invalid } from "../../../base/errors.ts";
 import { type Decoded, int, list, num, optional, str, struct } from "../../../base/go-json.ts";
-import type { ServiceStatus } from "../../../swarm/service-status.ts";
+import type { ServiceStatus } from "../../../swarm/status/service-status.ts";
 import {
   annotationFields,
   annotationsToJson,

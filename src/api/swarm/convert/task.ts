@@ -14,7 +14,7 @@ import {
 } from "#proto/docker/swarmkit/types_pb.js";
 import { invalid, notImplemented } from "../../../base/errors.ts";
 import { bool, type Decoded, dict, int, list, optional, str, struct } from "../../../base/go-json.ts";
-import { taskError } from "../../../swarm/service-status.ts";
+import { taskError } from "../../../swarm/status/service-status.ts";
 import { annotationsToJson, driver, driverToJson, driverToProto, metaToJson, uint64, versionToJson } from "./common.ts";
 import { containerSpec, containerSpecToJson, containerSpecToProto } from "./container.ts";
 import { portToJson } from "./endpoint.ts";

@@ -15,7 +15,7 @@ import {
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { sameList } from "../../../base/collections/list.ts";
 import { shortId } from "../../../base/id.ts";
-import { containerOf } from "../../../swarm/image-pin.ts";
+import { containerOf } from "../../../swarm/specs/image-pin.ts";
 import { createdAt } from "../../../swarm/manager/orchestrator/task.ts";
 import { isOnNode, stateOf } from "../../../swarm/manager/tasks.ts";
 import type { ControlApi } from "../../../swarm/types.ts";
@@ -34,7 +34,7 @@ import {
 } from "./survey.ts";
 import type { ImageHost } from "./types.ts";
 import { referenceOf } from "./uses.ts";
-import { nodeNameById } from "../../../swarm/names.ts";
+import { nodeNameById } from "../../../swarm/status/names.ts";
 import { labelValue } from "../../../base/labels/values.ts";
 
 export interface Deployment {

@@ -16,7 +16,7 @@ import type { BlobProvider, ImageHost } from "./types.ts";
 import { candidatesFor, entitlingTask, isImmutable, originOf, usesOf } from "./uses.ts";
 import { IDLE_TIMEOUT_MS, type Opening, opening, remoteBlobs, serveBlobs, Wire } from "./wire.ts";
 import { askNode } from "./survey.ts";
-import { nodeNameOf, nodeNameById } from "../../../swarm/names.ts";
+import { nodeNameOf, nodeNameById } from "../../../swarm/status/names.ts";
 
 /** Each transfer buffers about 2 MiB. Further nodes wait for their turn. */
 const MAX_TRANSFERS = 8;

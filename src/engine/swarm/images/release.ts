@@ -1,7 +1,7 @@
 /** The image that a registry's tag named at some moment, as far as the swarm knows without the registry. */
 import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
 import { parseReference, repositoryOf } from "../../../base/image-reference.ts";
-import { containerOf } from "../../../swarm/image-pin.ts";
+import { containerOf } from "../../../swarm/specs/image-pin.ts";
 import type { ControlApi } from "../../../swarm/types.ts";
 import { type ClockOffsets, localTime } from "./clocks.ts";
 import { type ImageCopy, surveyNodes } from "./survey.ts";

@@ -3,7 +3,7 @@ import type { Socket } from "node:net";
 import { messageOf, SkeinError, unavailable } from "../../../base/errors.ts";
 import { keepAlive } from "../../../base/net/keep-alive.ts";
 import { timeLimit } from "../../../base/time/clock.ts";
-import type { TransferStepRequest } from "../../../swarm/volume-transfers.ts";
+import type { TransferStepRequest } from "../../../swarm/volumes/transfers.ts";
 import { type Asker, hasCode, managersInOrder } from "../images/managers.ts";
 import { HANDSHAKE_TIMEOUT_MS, open, type VolumeOpening } from "./handshake.ts";
 

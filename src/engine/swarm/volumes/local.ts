@@ -2,7 +2,7 @@
 import { realpathSync } from "node:fs";
 import { realPath } from "../../../base/storage/file.ts";
 import { isWithin } from "../../../kernel/mounts/mount-table.ts";
-import type { NodeTransfers } from "../../../swarm/volume-transfers.ts";
+import type { NodeTransfers } from "../../../swarm/volumes/transfers.ts";
 import type { EngineContext } from "../../context.ts";
 import type { Container } from "../../store/container.ts";
 import { volumeUsers } from "../../store/containers.ts";

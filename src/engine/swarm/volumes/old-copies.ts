@@ -2,10 +2,10 @@
 import type { Node } from "#proto/docker/swarmkit/objects_pb.js";
 import { notFound, unavailable } from "../../../base/errors.ts";
 import type { Clock } from "../../../base/time/clock.ts";
-import { nodeNameOf } from "../../../swarm/names.ts";
+import { nodeNameOf } from "../../../swarm/status/names.ts";
 import { controlIfAny } from "../../../swarm/optional-control.ts";
-import { oldCopiesResponse, remoteTransfers } from "../../../swarm/remote-transfers.ts";
-import type { OldCopy, OldCopyList } from "../../../swarm/volume-transfers.ts";
+import { oldCopiesResponse, remoteTransfers } from "../../../swarm/volumes/remote-transfers.ts";
+import type { OldCopy, OldCopyList } from "../../../swarm/volumes/transfers.ts";
 import type { Engine } from "../../types.ts";
 import { queryNode, queryNodes, tunnelTo } from "../node-query.ts";
 

@@ -10,11 +10,11 @@ import { forbidden, messageOf, unavailable } from "../../../base/errors.ts";
 import { swarmId } from "../../../base/id.ts";
 import { splice } from "../../../base/net/splice.ts";
 import { type Clock, timeLimit } from "../../../base/time/clock.ts";
-import { nodeNameOf } from "../../../swarm/names.ts";
+import { nodeNameOf } from "../../../swarm/status/names.ts";
 import { controlIfAny } from "../../../swarm/optional-control.ts";
-import { askToReceive } from "../../../swarm/remote-transfers.ts";
+import { askToReceive } from "../../../swarm/volumes/remote-transfers.ts";
 import type { SwarmNode } from "../../../swarm/types.ts";
-import type { TransferStepRequest } from "../../../swarm/volume-transfers.ts";
+import type { TransferStepRequest } from "../../../swarm/volumes/transfers.ts";
 import { tunnelTo } from "../node-query.ts";
 import { HANDSHAKE_TIMEOUT_MS, readLine, refuse, volumeOpening, writeLine } from "./handshake.ts";
 

@@ -3,7 +3,7 @@ import type { Duplex } from "node:stream";
 import { unavailable } from "../../../base/errors.ts";
 import { runInSubprocess, siblingProgram } from "../../../base/process/subprocess-job.ts";
 import { asInit } from "../../../kernel/process/sandbox.ts";
-import type { TransferStep } from "../../../swarm/volume-transfers.ts";
+import type { TransferStep } from "../../../swarm/volumes/transfers.ts";
 import type { TreeSize } from "./file-list.ts";
 import { findRsync } from "./rsync.ts";
 

@@ -9,7 +9,7 @@ import { DurableFiles } from "../../../base/storage/durable-files.ts";
 import { isEmptyDirectory, namesIn, readText } from "../../../base/storage/file.ts";
 import { removeTreeLater } from "../../../base/storage/remove-tree.ts";
 import { mountPointsIn } from "../../../kernel/mounts/mount.ts";
-import type { OldCopy } from "../../../swarm/volume-transfers.ts";
+import type { OldCopy } from "../../../swarm/volumes/transfers.ts";
 import type { Volume } from "../../store/volume-record.ts";
 import { REMOVED_PREFIX } from "../../store/volumes.ts";
 import { makePrivateDirectory, oldCopiesDir, oldCopyDir, renameDurably } from "./directories.ts";

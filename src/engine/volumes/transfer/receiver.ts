@@ -1,7 +1,7 @@
 /** The target's connections of one transfer. Only one writes at a time. */
 import type { Duplex } from "node:stream";
 import { messageOf } from "../../../base/errors.ts";
-import type { TransferStepRequest } from "../../../swarm/volume-transfers.ts";
+import type { TransferStepRequest } from "../../../swarm/volumes/transfers.ts";
 import { stagingPath } from "./directories.ts";
 import type { TransferHost } from "./types.ts";
 

@@ -2,7 +2,7 @@
 import { statfsSync } from "node:fs";
 import { join } from "node:path";
 import { conflict, messageOf } from "../../../base/errors.ts";
-import type { PassRequest, PassStatus, TransferStep } from "../../../swarm/volume-transfers.ts";
+import type { PassRequest, PassStatus, TransferStep } from "../../../swarm/volumes/transfers.ts";
 import { makePrivateDirectory, outgoingDir } from "./directories.ts";
 import { copyable } from "./survey.ts";
 import type { TransferHost } from "./types.ts";

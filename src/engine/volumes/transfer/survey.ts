@@ -4,7 +4,7 @@ import { statfs } from "node:fs/promises";
 import { dirname } from "node:path";
 import { conflict } from "../../../base/errors.ts";
 import { mountPointsIn } from "../../../kernel/mounts/mount.ts";
-import type { NodeSurvey, VolumeSurvey } from "../../../swarm/volume-transfers.ts";
+import type { NodeSurvey, VolumeSurvey } from "../../../swarm/volumes/transfers.ts";
 import type { Volume } from "../../store/volume-record.ts";
 import type { TransferHost } from "./types.ts";
 

@@ -3,7 +3,7 @@ import type { Duplex } from "node:stream";
 import { KeyedMutex, orAbort } from "../../../base/async.ts";
 import { conflict, forbidden, messageOf } from "../../../base/errors.ts";
 import { timeLimit } from "../../../base/time/clock.ts";
-import type * as contract from "../../../swarm/volume-transfers.ts";
+import type * as contract from "../../../swarm/volumes/transfers.ts";
 import { rfc3339Nano } from "../../time.ts";
 import { checkName, incomingDir, outgoingDir, removeDurably, stagingPath } from "./directories.ts";
 import { Ledger, type OpenTransfer, type TransferOutcome } from "./ledger.ts";

@@ -2,7 +2,7 @@
 import type { Duplex } from "node:stream";
 import type { Logger } from "../../../base/log.ts";
 import type { Clock } from "../../../base/time/clock.ts";
-import type { TransferStepRequest, VolumeSurvey } from "../../../swarm/volume-transfers.ts";
+import type { TransferStepRequest, VolumeSurvey } from "../../../swarm/volumes/transfers.ts";
 import type { VolumeStore } from "../../store/volumes.ts";
 import type { TransferJobs } from "./jobs.ts";
 

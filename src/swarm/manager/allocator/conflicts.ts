@@ -5,7 +5,7 @@ import type { HeldAddress, HeldNetwork, Node, Task } from "#proto/docker/swarmki
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { overlaps, parseIpv4Subnet, plainIp } from "../../../base/net/address.ts";
 import type { Reader } from "../../store/memory.ts";
-import { taskContainerName } from "../../templates.ts";
+import { taskContainerName } from "../../specs/templates.ts";
 import { isSkeinNode } from "../control/roles.ts";
 import { neverRestarts } from "../orchestrator/failover.ts";
 import { isDesiredRunning, isOver } from "../tasks.ts";

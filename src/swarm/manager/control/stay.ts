@@ -1,10 +1,10 @@
 /** Changes of volume pins after scheduling: a task's first start, adding the label `skein.placement.stay`, and a release. */
 import type { Service, Task, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { isBindPath, storageName } from "../../storage.ts";
+import { isBindPath, storageName } from "../../volumes/storage.ts";
 import type { Reader } from "../../store/memory.ts";
 import type { Transaction } from "../../store/transaction.ts";
-import { taskContainerName } from "../../templates.ts";
+import { taskContainerName } from "../../specs/templates.ts";
 import { evict } from "../orchestrator/evict.ts";
 import { lastStarted, newTask } from "../orchestrator/task.ts";
 import {

@@ -31,11 +31,11 @@ import {
   type Subnet,
 } from "../../../base/net/address.ts";
 import { type PublishedPortSpec, publishProblem } from "../../../base/net/publish-labels.ts";
-import { containerOf } from "../../image-pin.ts";
+import { containerOf } from "../../specs/image-pin.ts";
 import { networkPolicyProblem, servicePolicyProblem } from "../../policy/validate.ts";
-import { AFTER_LABEL, cycleThrough } from "../../start-order.ts";
+import { AFTER_LABEL, cycleThrough } from "../../specs/start-order.ts";
 import type { Reader } from "../../store/memory.ts";
-import { checkTemplates } from "../../templates.ts";
+import { checkTemplates } from "../../specs/templates.ts";
 import { driverName, isAllocated, isIngress, isKnownDriver, isNodeLocal, VNI_OPTION } from "../allocator/drivers.ts";
 import { isIpv6Config } from "../allocator/ipv6.ts";
 import { isIngressPort } from "../allocator/plan.ts";

@@ -7,7 +7,7 @@ import type { AgentInstance } from "#proto/docker/swarmkit/dispatcher_pb.js";
 import { type Clock, sleep } from "../../../base/time/clock.ts";
 import { GrpcError, status } from "../../../base/grpc/grpc.ts";
 import { hostOfAddress } from "../../../base/net/host-port.ts";
-import { duplicateText } from "../../duplicates.ts";
+import { duplicateText } from "../../status/duplicates.ts";
 import { isLoopback } from "../../../base/net/address.ts";
 
 const PROOF_BEATS = 2;

@@ -15,7 +15,7 @@ import { NodeStatus_State } from "#proto/docker/swarmkit/types_pb.js";
 import type { Clock } from "../../../base/time/clock.ts";
 import type { Logger } from "../../../base/log.ts";
 import { isPort, splitHostPort } from "../../../base/net/host-port.ts";
-import { duplicateText, isDuplicateText } from "../../duplicates.ts";
+import { duplicateText, isDuplicateText } from "../../status/duplicates.ts";
 import type { Reader } from "../../store/memory.ts";
 import type { ObjectStore } from "../../store/store.ts";
 import { withReportedHoldings } from "../allocator/holdings.ts";

@@ -2,10 +2,10 @@
 import type { Node, Service } from "#proto/docker/swarmkit/objects_pb.js";
 import type { ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import { NodeRole } from "#proto/docker/swarmkit/types_pb.js";
-import { hasFeature } from "../../features.ts";
-import { nameOf, nodeNameOf } from "../../names.ts";
+import { hasFeature } from "../../specs/features.ts";
+import { nameOf, nodeNameOf } from "../../status/names.ts";
 import type { Reader } from "../../store/memory.ts";
-import { accessOf } from "../../volume-access.ts";
+import { accessOf } from "../../volumes/access.ts";
 import { isJob } from "../tasks.ts";
 import { hasNoReplicas, keepsRun, SCHEDULE_FEATURE, SCHEDULE_LABEL, scheduleOf } from "./record.ts";
 

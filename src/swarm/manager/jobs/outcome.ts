@@ -12,7 +12,7 @@ import {
 } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import type { Reader } from "../../store/memory.ts";
-import { stopsVolumeUsers } from "../../volume-access.ts";
+import { stopsVolumeUsers } from "../../volumes/access.ts";
 import { timestampMs } from "../defaults.ts";
 import { getsNewTask } from "../orchestrator/eligibility.ts";
 import { neverRestarts } from "../orchestrator/failover.ts";

@@ -12,7 +12,7 @@ import type { ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import { memoize } from "../../../base/collections/memo.ts";
 import { labelValue } from "../../../base/labels/values.ts";
 import type { CronSchedule } from "../../../base/time/cron.ts";
-import { accessOf } from "../../volume-access.ts";
+import { accessOf } from "../../volumes/access.ts";
 import { isJob } from "../tasks.ts";
 
 export const SCHEDULE_LABEL = "skein.schedule";

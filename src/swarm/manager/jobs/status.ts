@@ -1,9 +1,9 @@
 /** What users see of a job and its runs. Pure. */
 import { type JobRun, JobRun_State, type Service, type Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { nameOf } from "../../names.ts";
+import { nameOf } from "../../status/names.ts";
 import type { ControlApi } from "../../types.ts";
-import { accessedVolumes, accessOf } from "../../volume-access.ts";
+import { accessedVolumes, accessOf } from "../../volumes/access.ts";
 import { byAge } from "../orchestrator/task.ts";
 import { isDesiredRunning, isJob, isOnNode, isRefused, stateOf } from "../tasks.ts";
 import { blocksAccess } from "../volume-moves/record.ts";

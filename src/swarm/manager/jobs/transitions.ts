@@ -5,8 +5,8 @@ import { JobRun_State, JobRunSchema, type Service } from "#proto/docker/swarmkit
 import { ReplicatedJobSchema, type ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import { JobStatusSchema, UpdateStatus_UpdateState, UpdateStatusSchema } from "#proto/docker/swarmkit/types_pb.js";
 import { conflict, invalid, notFound } from "../../../base/errors.ts";
-import { nameOf } from "../../names.ts";
-import { initialHold } from "../../start-order.ts";
+import { nameOf } from "../../status/names.ts";
+import { initialHold } from "../../specs/start-order.ts";
 import type { Reader } from "../../store/memory.ts";
 import type { Transaction } from "../../store/transaction.ts";
 import { INTERRUPTED_BY_UPDATE } from "../orchestrator/stops.ts";

@@ -9,7 +9,7 @@ import { orAbort } from "../../../base/async.ts";
 import { GrpcError, grpcCodeOf, status } from "../../../base/grpc/grpc.ts";
 import { connectionPair } from "../../../base/net/connection-pair.ts";
 import { type Clock, timeLimit } from "../../../base/time/clock.ts";
-import { joinCall } from "../../grpc-tunnel.ts";
+import { joinCall } from "../../streams/grpc-tunnel.ts";
 import { OutcomeUnknown } from "../../store/backend.ts";
 import type { ObjectStore } from "../../store/store.ts";
 import type { ControlApi } from "../../types.ts";

@@ -28,7 +28,7 @@ import type { Clock } from "../../../base/time/clock.ts";
 import { GrpcError, grpcMessageOf, status } from "../../../base/grpc/grpc.ts";
 import type { CallContext, Handlers } from "../../../base/grpc/grpc-server.ts";
 import { swarmId } from "../../../base/id.ts";
-import { searchOf } from "../../log-search.ts";
+import { searchOf } from "../../streams/log-search.ts";
 import type { Reader } from "../../store/memory.ts";
 import type { StoreChange, ObjectStore } from "../../store/store.ts";
 import { type Authorizer, managersOnly, anyNode } from "../server/auth.ts";

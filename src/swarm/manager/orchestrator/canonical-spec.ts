@@ -11,8 +11,8 @@ import {
   type ContainerSpec,
 } from "#proto/docker/swarmkit/specs_pb.js";
 import type { ConfigReference, SecretReference } from "#proto/docker/swarmkit/types_pb.js";
-import { taskWithDefaults } from "../../defaults.ts";
-import { decodeTmpfsOptions, encodeTmpfsOptions } from "../../tmpfs-options.ts";
+import { taskWithDefaults } from "../../specs/defaults.ts";
+import { decodeTmpfsOptions, encodeTmpfsOptions } from "../../specs/tmpfs-options.ts";
 
 type Reference = SecretReference | ConfigReference;
 

@@ -1,7 +1,7 @@
 /** The causes that wait for their turn: when each applies, and in which order it stops and starts tasks. Pure. */
 import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState, UpdateConfig_UpdateOrder } from "#proto/docker/swarmkit/types_pb.js";
-import { isStateful } from "../../storage.ts";
+import { isStateful } from "../../volumes/storage.ts";
 import { hasBegunMove, isDesiredRunning, isDrained, isGlobal, isLost, isOver, isToMove, stateOf } from "../tasks.ts";
 import { getsNewTask } from "./eligibility.ts";
 import { mayStillRun, neverRestarts } from "./failover.ts";

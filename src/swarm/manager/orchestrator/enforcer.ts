@@ -7,7 +7,7 @@ import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
 import { NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import type { Logger } from "../../../base/log.ts";
 import type { Clock } from "../../../base/time/clock.ts";
-import { isStateful } from "../../storage.ts";
+import { isStateful } from "../../volumes/storage.ts";
 import type { ObjectStore, StoreChange } from "../../store/store.ts";
 import { ReconcileLoop } from "../loop.ts";
 import { constraintsOf, meets } from "../scheduler/constraints.ts";

@@ -1,6 +1,6 @@
 /** Lets other parts of the manager replace a task within their own transaction, by supplying a cause to its slot. */
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
-import { initialHold } from "../../start-order.ts";
+import { initialHold } from "../../specs/start-order.ts";
 import type { Transaction } from "../../store/transaction.ts";
 import { Actions } from "./actions.ts";
 import { storedInputs } from "./inputs.ts";

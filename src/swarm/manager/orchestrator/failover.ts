@@ -6,7 +6,7 @@ import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { RestartPolicy_RestartCondition, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { memoize } from "../../../base/collections/memo.ts";
 import { labelValue } from "../../../base/labels/values.ts";
-import { isStateful } from "../../storage.ts";
+import { isStateful } from "../../volumes/storage.ts";
 import { durationMs, RESTART_DELAY_MS, timestampMs } from "../defaults.ts";
 import { constraintsOf, meets } from "../scheduler/constraints.ts";
 import { isDrained, isGlobal, isInvalid, isLost, isOnNode } from "../tasks.ts";

@@ -5,7 +5,7 @@
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { relabelled } from "../../policy/specs.ts";
-import { isStateful } from "../../storage.ts";
+import { isStateful } from "../../volumes/storage.ts";
 import { TASK_HISTORY } from "../defaults.ts";
 import { hasAttemptFailed, type JobPlace, placeKey, placesToFill, takesNewTasks } from "../jobs/outcome.ts";
 import { asRun, hasNoReplicas, isOfCurrentRun, recordOf } from "../jobs/record.ts";

@@ -4,7 +4,7 @@ import { timestampFromMs } from "@bufbuild/protobuf/wkt";
 import { type Task, type TaskOrigin, TaskOriginSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { memoize } from "../../../base/collections/memo.ts";
-import { prerequisitesOf } from "../../start-order.ts";
+import { prerequisitesOf } from "../../specs/start-order.ts";
 import { timestampMs } from "../defaults.ts";
 import { dataLocationOf, forVersion } from "../scheduler/data-location.ts";
 import { exitReason, isDesiredRunning, isJob, isToMove, slotOf, stateOf } from "../tasks.ts";

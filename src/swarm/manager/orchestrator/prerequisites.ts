@@ -2,7 +2,7 @@
 import { type JobRun, JobRun_State, type Service, type Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
 import { TaskState, UpdateStatus_UpdateState } from "#proto/docker/swarmkit/types_pb.js";
-import { prerequisitesOf, stackOf, waitingText } from "../../start-order.ts";
+import { prerequisitesOf, stackOf, waitingText } from "../../specs/start-order.ts";
 import type { Reader } from "../../store/memory.ts";
 import type { StoreChange } from "../../store/store.ts";
 import { isDesiredRunning, isGlobal, isInvalid, isJob, isLost, isOnNode, isRefused, stateOf } from "../tasks.ts";
@@ -11,7 +11,7 @@ import { completionWindowMs } from "./one-shot.ts";
 import { isDirty, tasksBySlot } from "./task.ts";
 import { isUpdateWaiting } from "./update-status.ts";
 import { isOfCurrentRun, isRunActive, recordOf } from "../jobs/record.ts";
-import { nameOf } from "../../names.ts";
+import { nameOf } from "../../status/names.ts";
 
 /**
  * `docker stack deploy` sends a stack's services one by one in random order, and does not say when it is done. Until

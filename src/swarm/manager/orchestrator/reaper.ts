@@ -7,7 +7,7 @@ import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import type { Clock } from "../../../base/time/clock.ts";
 import type { Logger } from "../../../base/log.ts";
-import { withFailuresOf } from "../../failures.ts";
+import { withFailuresOf } from "../../status/failures.ts";
 import type { StoreChange, ObjectStore } from "../../store/store.ts";
 import { TASK_HISTORY } from "../defaults.ts";
 import { ReconcileLoop } from "../loop.ts";

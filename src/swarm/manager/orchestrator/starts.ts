@@ -1,6 +1,6 @@
 /** When a task that waits in READY may start: once its predecessors have stopped and the restart delay has passed. Pure. */
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
-import { isStateful } from "../../storage.ts";
+import { isStateful } from "../../volumes/storage.ts";
 import { timestampMs } from "../defaults.ts";
 import { hasBegunMove, isDesiredRunning, isDrained, isInvalid, isLost, isToMove } from "../tasks.ts";
 import { isOutdated } from "./causes.ts";

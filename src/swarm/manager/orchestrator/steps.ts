@@ -11,7 +11,7 @@
  */
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { isStateful } from "../../storage.ts";
+import { isStateful } from "../../volumes/storage.ts";
 import { isOnNode, isToMove } from "../tasks.ts";
 import type { Admission } from "./budget.ts";
 import { handoverOf, isLeavingWriter, isOutdated, isToLeaveNode, updateObstacle, updatesStartFirst } from "./causes.ts";

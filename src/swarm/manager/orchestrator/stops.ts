@@ -16,7 +16,7 @@ import { awaitsNode } from "./failover.ts";
 import type { OrchestratorInputs } from "./inputs.ts";
 import type { EvictionCause, OccupiedSlot, TaskStop, UrgentCause } from "./slot.ts";
 import { isOfCurrentRun, recordOf } from "../jobs/record.ts";
-import { stopsVolumeUsers } from "../../volume-access.ts";
+import { stopsVolumeUsers } from "../../volumes/access.ts";
 
 export interface OwnStop extends TaskStop {
   readonly reason: UrgentCause | "removed";

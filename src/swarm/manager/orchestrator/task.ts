@@ -20,9 +20,9 @@ import {
 import { sameList } from "../../../base/collections/list.ts";
 import { memoize } from "../../../base/collections/memo.ts";
 import { swarmId } from "../../../base/id.ts";
-import { hasFeature } from "../../features.ts";
+import { hasFeature } from "../../specs/features.ts";
 import { hasPolicyLabels, POLICY_FEATURE, policyRevision } from "../../policy/specs.ts";
-import { isStateful } from "../../storage.ts";
+import { isStateful } from "../../volumes/storage.ts";
 import { attachmentConfigs, hasIngressPort } from "../allocator/plan.ts";
 import { durationMs, timestampMs, UPDATE_MONITOR_MS } from "../defaults.ts";
 import { constraintsOf, meets } from "../scheduler/constraints.ts";

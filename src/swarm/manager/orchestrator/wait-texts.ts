@@ -1,5 +1,5 @@
 /** What `service ps` shows for a task that waits. */
-import { taskContainerName } from "../../templates.ts";
+import { taskContainerName } from "../../specs/templates.ts";
 import type { WaitReason } from "./slot.ts";
 
 const texts = {

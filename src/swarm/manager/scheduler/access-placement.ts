@@ -1,9 +1,9 @@
 /** Schedules the task of a job with `skein.volume.access`. Pure. */
 import { create } from "@bufbuild/protobuf";
 import { type Task, TaskSchema, type VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
-import { nodeNameOf } from "../../names.ts";
+import { nodeNameOf } from "../../status/names.ts";
 import type { Reader } from "../../store/memory.ts";
-import { accessOf } from "../../volume-access.ts";
+import { accessOf } from "../../volumes/access.ts";
 import { isInvalid, isLost } from "../tasks.ts";
 import { claimedVolumes, followedPins, isAccessSite, isHeldPin } from "../volume-moves/access-site.ts";
 import { holdsAgainst, reasonOfMove, volumeHolds } from "../volume-moves/holds.ts";

@@ -5,7 +5,7 @@
 import { create } from "@bufbuild/protobuf";
 import { type DataLocation, DataLocationSchema, type Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { isBindPath, nodeStorageOf, storageName } from "../../storage.ts";
+import { isBindPath, nodeStorageOf, storageName } from "../../volumes/storage.ts";
 import type { Reader } from "../../store/memory.ts";
 import { timestampMs } from "../defaults.ts";
 import { isDesiredRunning, isOver, stateOf } from "../tasks.ts";

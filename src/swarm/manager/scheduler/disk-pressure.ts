@@ -1,7 +1,7 @@
 /** Nodes with disk pressure get only the tasks that no other node takes. A preference, never a reason to stay pending. Pure. */
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
-import { hasDiskPressure } from "../../conditions.ts";
-import { nodeStorageOf } from "../../storage.ts";
+import { hasDiskPressure } from "../../status/conditions.ts";
+import { nodeStorageOf } from "../../volumes/storage.ts";
 import type { Reader } from "../../store/memory.ts";
 import { lastStarted } from "../orchestrator/task.ts";
 import type { NodeInfo } from "./nodes.ts";

@@ -4,7 +4,7 @@ import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
 import { type EngineDescription, Mount_Type, NodeStatus_State } from "#proto/docker/swarmkit/types_pb.js";
 import { memoize } from "../../../base/collections/memo.ts";
 import { hasPublishLabels } from "../../../base/net/publish-labels.ts";
-import { hasFeature, requiredFeatures } from "../../features.ts";
+import { hasFeature, requiredFeatures } from "../../specs/features.ts";
 import { isSkeinNode } from "../control/roles.ts";
 import { canEncrypt, encryptionOf, encryptionNames } from "../overlay/encryption.ts";
 import { isOverIpv6, isTunnelled, lacksIpv6, TUNNEL } from "../overlay/overlay-support.ts";

@@ -14,9 +14,9 @@ import {
 } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { labelValue } from "../../../base/labels/values.ts";
-import { deviceOf, isBindPath, isPluginVolume, pinnableStorageOf, storageName } from "../../storage.ts";
+import { deviceOf, isBindPath, isPluginVolume, pinnableStorageOf, storageName } from "../../volumes/storage.ts";
 import type { Reader } from "../../store/memory.ts";
-import { accessOf, isAccessTask } from "../../volume-access.ts";
+import { accessOf, isAccessTask } from "../../volumes/access.ts";
 import { isDesiredRunning, isGlobal, isInvalid, isLost, isOnNode } from "../tasks.ts";
 import { isHeldPin } from "../volume-moves/access-site.ts";
 import { holdsAgainst, type VolumeHold, volumeHolds } from "../volume-moves/holds.ts";

@@ -13,7 +13,7 @@ import {
 } from "#proto/docker/swarmkit/types_pb.js";
 import { negativeCycle } from "../../../base/collections/graph.ts";
 import { maxOf } from "../../../base/collections/list.ts";
-import { hasUnknownState, isLocalVolume, mountsOf, stateLostByMove, storageName } from "../../storage.ts";
+import { hasUnknownState, isLocalVolume, mountsOf, stateLostByMove, storageName } from "../../volumes/storage.ts";
 import type { Reader } from "../../store/memory.ts";
 import type { RebalancePlan } from "../../types.ts";
 import { neverRestarts } from "../orchestrator/failover.ts";

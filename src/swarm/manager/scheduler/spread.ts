@@ -1,7 +1,7 @@
 /** How one service's tasks are spread over the nodes, while `rebalance.ts` moves them in a plan. */
 import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import type { WeightedEdge } from "../../../base/collections/graph.ts";
-import { hasDiskPressure } from "../../conditions.ts";
+import { hasDiskPressure } from "../../status/conditions.ts";
 import type { RebalancePlan } from "../../types.ts";
 import { movesStartFirst } from "../orchestrator/task.ts";
 import { FilterPipeline } from "./filters.ts";

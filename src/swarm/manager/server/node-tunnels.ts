@@ -11,7 +11,7 @@ import { unavailable } from "../../../base/errors.ts";
 import { GrpcError, status } from "../../../base/grpc/grpc.ts";
 import type { CallContext, Handlers } from "../../../base/grpc/grpc-server.ts";
 import { swarmId } from "../../../base/id.ts";
-import { intoConnection, outOfConnection, type TunnelChunk } from "../../grpc-tunnel.ts";
+import { intoConnection, outOfConnection, type TunnelChunk } from "../../streams/grpc-tunnel.ts";
 import { type Authorizer, managersOnly, anyNode } from "./auth.ts";
 
 /** A live node responds to a tunnel request immediately. */

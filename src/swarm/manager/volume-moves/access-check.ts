@@ -5,10 +5,10 @@ import type { ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import { NodeRole, RestartPolicy_RestartCondition } from "#proto/docker/swarmkit/types_pb.js";
 import { labelTable } from "../../../base/labels/table.ts";
 import { labelValue } from "../../../base/labels/values.ts";
-import { hasFeature } from "../../features.ts";
-import { nodeNameOf } from "../../names.ts";
+import { hasFeature } from "../../specs/features.ts";
+import { nodeNameOf } from "../../status/names.ts";
 import type { Reader } from "../../store/memory.ts";
-import { accessedVolumes, accessOf } from "../../volume-access.ts";
+import { accessedVolumes, accessOf } from "../../volumes/access.ts";
 
 export function accessProblem(spec: ServiceSpec, view: Reader, before: Service | undefined): string | undefined {
   const access = accessOf(spec.annotations);

@@ -1,6 +1,6 @@
 /** Where a job with `skein.volume.access` runs. It follows the pins of other services, and has none of its own. Pure. */
 import type { Task, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
-import { accessedVolumes, accessOf } from "../../volume-access.ts";
+import { accessedVolumes, accessOf } from "../../volumes/access.ts";
 
 /** `skein service release --hold` has detached the pin from its node. */
 export const isHeldPin = (pin: VolumePin): boolean => pin.nodeId === "";

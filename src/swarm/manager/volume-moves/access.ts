@@ -16,11 +16,11 @@ import {
 } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { labelValue } from "../../../base/labels/values.ts";
-import { nodeNameOf } from "../../names.ts";
+import { nodeNameOf } from "../../status/names.ts";
 import type { Reader } from "../../store/memory.ts";
 import type { Transaction } from "../../store/transaction.ts";
-import { accessOf, isAccessTask } from "../../volume-access.ts";
-import type { NodeSurvey } from "../../volume-transfers.ts";
+import { accessOf, isAccessTask } from "../../volumes/access.ts";
+import type { NodeSurvey } from "../../volumes/transfers.ts";
 import { evict } from "../orchestrator/evict.ts";
 import { endTask } from "../orchestrator/stops.ts";
 import { allPins, stays } from "../scheduler/pins.ts";

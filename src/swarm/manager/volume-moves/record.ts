@@ -1,6 +1,6 @@
 /** The stored moves, which are in the cluster object so that one transaction changes a move and its pins. Pure. */
 import { type Task, type VolumeMove, VolumeMove_Kind, VolumeMove_Phase } from "#proto/docker/swarmkit/objects_pb.js";
-import { pinnableStorageOf } from "../../storage.ts";
+import { pinnableStorageOf } from "../../volumes/storage.ts";
 import type { Reader } from "../../store/memory.ts";
 import type { Transaction } from "../../store/transaction.ts";
 import { isDesiredRunning, isJob, isOnNode } from "../tasks.ts";

@@ -2,8 +2,8 @@
 import { posix } from "node:path";
 import type { Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
-import { nameOf, nodeNameOf } from "../../names.ts";
-import { nodeStorageOf } from "../../storage.ts";
+import { nameOf, nodeNameOf } from "../../status/names.ts";
+import { nodeStorageOf } from "../../volumes/storage.ts";
 import { meets, parseConstraints } from "../scheduler/constraints.ts";
 
 /** One word of a shell command. */

@@ -10,11 +10,11 @@ import {
 import { sameList } from "../../../base/collections/list.ts";
 import { conflict, notFound } from "../../../base/errors.ts";
 import { formatSeconds } from "../../../base/time/duration.ts";
-import { nameOf, nodeNameOf } from "../../names.ts";
+import { nameOf, nodeNameOf } from "../../status/names.ts";
 import type { Reader } from "../../store/memory.ts";
 import type { Transaction } from "../../store/transaction.ts";
-import { refusalText } from "../../volume-move-status.ts";
-import type { PassStatus, UnfinishedTransfer } from "../../volume-transfers.ts";
+import { refusalText } from "../../volumes/move-status.ts";
+import type { PassStatus, UnfinishedTransfer } from "../../volumes/transfers.ts";
 import { writePins } from "../control/stay.ts";
 import { evict } from "../orchestrator/evict.ts";
 import { allPins } from "../scheduler/pins.ts";

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import type { TestContext } from "node:test";
 import { UpdateConfig_FailureAction, UpdateConfig_UpdateOrder } from "#proto/docker/swarmkit/types_pb.js";
-import { drainView } from "../../../../src/swarm/move-status.ts";
+import { drainView } from "../../../../src/swarm/status/move-status.ts";
 import { swarmOf } from "./changes.ts";
 
 export const nodes = ["n1", "n2", "n3"];

@@ -1,6 +1,6 @@
 /** The service label for devices that tasks share, and the node features that stand for those devices. Pure. */
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
-import { labelValue, type SharedDevice } from "../base/labels/values.ts";
+import { labelValue, type SharedDevice } from "../../base/labels/values.ts";
 
 export const sharedDevicesOf = (labels: Readonly<Record<string, string>> = {}): SharedDevice[] =>
   labelValue(labels, "skein.devices") ?? [];

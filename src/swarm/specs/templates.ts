@@ -6,8 +6,8 @@ import { clone, create } from "@bufbuild/protobuf";
 import { type Task, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { type ContainerSpec, ContainerSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
 import { type Annotations, type NodeDescription, NodeDescriptionSchema } from "#proto/docker/swarmkit/types_pb.js";
-import { messageOf, SkeinError } from "../base/errors.ts";
-import { expand, GoMap, GoStruct, type TemplateFunctions, type TemplateValue } from "../base/template.ts";
+import { messageOf, SkeinError } from "../../base/errors.ts";
+import { expand, GoMap, GoStruct, type TemplateFunctions, type TemplateValue } from "../../base/template.ts";
 
 /** The container's name: `<service>.<slot or node id>.<task id>`, unless the managers gave another. */
 export function taskContainerName(task: Task): string {

@@ -1,5 +1,5 @@
 /** The options of a tmpfs mount in SwarmKit's message: Docker's list of `[name]` and `[name, value]` entries, as JSON text. */
-import { list, str } from "../base/go-json.ts";
+import { list, str } from "../../base/go-json.ts";
 
 /**
  * An empty list is encoded as "", so that the spec equals one stored without this field and an update restarts no task.

@@ -2,12 +2,12 @@
 import { create, toBinary } from "@bufbuild/protobuf";
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { ContainerSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
-import { call, type EngineAddress } from "../base/engine-client.ts";
-import { containerOf } from "./image-pin.ts";
-import { nodeNameById } from "./names.ts";
+import { call, type EngineAddress } from "../../base/engine-client.ts";
+import { containerOf } from "../specs/image-pin.ts";
+import { nodeNameById } from "../status/names.ts";
 import { remoteTransfers } from "./remote-transfers.ts";
-import type { ControlApi } from "./types.ts";
-import type { MoveNodes } from "./volume-move-status.ts";
+import type { ControlApi } from "../types.ts";
+import type { MoveNodes } from "./move-status.ts";
 
 /** The body of `POST /skein/v1/images/fetch`. */
 export function imageRequestOf(task: Task): object {

@@ -1,7 +1,7 @@
 /** Computes the REPLICAS column of a service and the ERROR column of a task. */
 import type { Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { isJob } from "./manager/tasks.ts";
+import { isJob } from "../manager/tasks.ts";
 
 /** The ERROR column of a task: what its node or the scheduler reported, and what the managers add. */
 export function taskError({ status, waitReason, volumeWarning, evictionReason }: Task): string {

@@ -9,9 +9,9 @@ import { posix } from "node:path";
 import { create } from "@bufbuild/protobuf";
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { type Mount, Mount_Type, NodeDescriptionSchema } from "#proto/docker/swarmkit/types_pb.js";
-import { memoize } from "../base/collections/memo.ts";
-import { expand } from "../base/template.ts";
-import { templateContext } from "./templates.ts";
+import { memoize } from "../../base/collections/memo.ts";
+import { expand } from "../../base/template.ts";
+import { templateContext } from "../specs/templates.ts";
 
 export interface TaskStorage {
   readonly mount: Mount;

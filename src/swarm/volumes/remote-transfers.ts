@@ -1,7 +1,7 @@
 /** A manager's requests to a node's `/skein/v1/transfers` routes, and the JSON of those routes. */
 import * as z from "zod";
-import { call, type EngineAddress } from "../base/engine-client.ts";
-import { transferSteps, type VolumeTransfers } from "./volume-transfers.ts";
+import { call, type EngineAddress } from "../../base/engine-client.ts";
+import { transferSteps, type VolumeTransfers } from "./transfers.ts";
 
 const TIMEOUT_MS = 30_000;
 /** For requests that read, flush or delete every file. */

@@ -5,8 +5,8 @@
 import type { Node, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { deviceRequirements } from "./devices.ts";
 import { imageTransferRequirement } from "./image-pin.ts";
-import { needsPolicy, POLICY_FEATURE } from "./policy/specs.ts";
-import { labelRequirements } from "../base/labels/values.ts";
+import { needsPolicy, POLICY_FEATURE } from "../policy/specs.ts";
+import { labelRequirements } from "../../base/labels/values.ts";
 
 export const FEATURE_PLUGIN_TYPE = "Feature";
 

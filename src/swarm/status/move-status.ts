@@ -1,9 +1,9 @@
 /** The progress of a drain or a rebalance, as the API reports it. Pure. */
 import type { Node, Task, TaskOrigin } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { maxOf } from "../base/collections/list.ts";
-import { MOVE_RECOVERY_MS, timestampMs } from "./manager/defaults.ts";
-import { byAge, createdAt, moveMonitorMs } from "./manager/orchestrator/task.ts";
+import { maxOf } from "../../base/collections/list.ts";
+import { MOVE_RECOVERY_MS, timestampMs } from "../manager/defaults.ts";
+import { byAge, createdAt, moveMonitorMs } from "../manager/orchestrator/task.ts";
 import {
   exitReason,
   isDesiredRunning,
@@ -15,10 +15,10 @@ import {
   isRefused,
   isToMove,
   stateOf,
-} from "./manager/tasks.ts";
-import { stateLostByMove } from "./storage.ts";
-import type { ControlApi } from "./types.ts";
-import { labelValue } from "../base/labels/values.ts";
+} from "../manager/tasks.ts";
+import { stateLostByMove } from "../volumes/storage.ts";
+import type { ControlApi } from "../types.ts";
+import { labelValue } from "../../base/labels/values.ts";
 
 export interface MoveView {
   /** `SERVICE.SLOT`, or `SERVICE.NODE` for a global service. */

@@ -4,9 +4,9 @@
  */
 import type { Duplex } from "node:stream";
 import { finished } from "node:stream/promises";
-import { paced } from "../base/bulk.ts";
-import type { BidiStream } from "../base/grpc/grpc.ts";
-import { writeTo } from "../base/grpc/grpc.ts";
+import { paced } from "../../base/bulk.ts";
+import type { BidiStream } from "../../base/grpc/grpc.ts";
+import { writeTo } from "../../base/grpc/grpc.ts";
 
 export interface TunnelChunk {
   readonly data: Uint8Array;

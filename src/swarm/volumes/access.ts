@@ -1,7 +1,7 @@
 /** The label `skein.volume.access`, with which a job runs where another service's volumes are. Pure. */
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import type { Annotations } from "#proto/docker/swarmkit/types_pb.js";
-import { labelValue } from "../base/labels/values.ts";
+import { labelValue } from "../../base/labels/values.ts";
 import { deviceOf, nodeStorageOf, type TaskStorage } from "./storage.ts";
 
 export const accessOf = (annotations: Annotations | undefined) =>

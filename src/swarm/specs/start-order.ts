@@ -1,7 +1,7 @@
 /** The label `skein.after`: the services that must be healthy or complete before a service starts or is updated. Pure. */
 import type { ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
-import { STACK_LABEL } from "../base/policy/identity.ts";
-import { labelValue } from "../base/labels/values.ts";
+import { STACK_LABEL } from "../../base/policy/identity.ts";
+import { labelValue } from "../../base/labels/values.ts";
 
 export const AFTER_LABEL = "skein.after";
 

@@ -1,9 +1,9 @@
 /** How the API's documents for volume moves follow from the store. Pure. */
 import { type Node, type Task, type VolumeMove, VolumeMove_Phase } from "#proto/docker/swarmkit/objects_pb.js";
-import { timestampMs } from "./manager/defaults.ts";
-import { isLost } from "./manager/tasks.ts";
-import type { MoveRefusal, VolumeMoveView } from "./volume-move-views.ts";
-import type { VolumeTransfers } from "./volume-transfers.ts";
+import { timestampMs } from "../manager/defaults.ts";
+import { isLost } from "../manager/tasks.ts";
+import type { MoveRefusal, VolumeMoveView } from "./move-views.ts";
+import type { VolumeTransfers } from "./transfers.ts";
 
 /** How a manager reaches the nodes of a move. */
 export interface MoveNodes {
