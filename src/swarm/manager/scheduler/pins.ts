@@ -31,14 +31,22 @@ export const MAX_PINS = 5_000;
 
 export const serviceName = (service: Service): string => service.spec?.annotations?.name ?? "";
 
-/**
- * Uses the service's current labels, since changing one replaces no task. A global service's tasks never move, and
- * a job with `skein.volume.access` only follows the pins of others.
- */
-export const stays = (service: Service): boolean =>
-  !isGlobal(service) &&
-  accessOf(service.spec?.annotations) === "none" &&
-  labelValue(service.spec?.annotations?.labels, "skein.placement.stay") === "true";
+/** A global service's tasks never move, and a job with `skein.volume.access` only follows the pins of others. */
+export const canBePinned = (service: Service): boolean =>
+  !isGlobal(service) && accessOf(service.spec?.annotations) === "none";
+
+/** `skein service pin`, or the label `skein.placement.stay`. */
+export type PinOrigin = "command" | "label";
+
+/** What pins a service. Uses its current labels, since changing one replaces no task. */
+export function pinnedBy(service: Service): PinOrigin[] {
+  if (!canBePinned(service)) return [];
+  const origins: PinOrigin[] = service.pinned ? ["command"] : [];
+  if (labelValue(service.spec?.annotations?.labels, "skein.placement.stay") === "true") origins.push("label");
+  return origins;
+}
+
+export const stays = (service: Service): boolean => pinnedBy(service).length > 0;
 
 export const placeOfPin = (pin: Pick<VolumePin, "nodeId" | "slot" | "serviceName">): string =>
   `${pin.nodeId} ${pin.slot} ${pin.serviceName}`;
