@@ -1,0 +1,75 @@
+/**
+ * Which nodes are known to have a copy of a volume, and which copy is current. Pure. Nodes report only volumes that have
+ * been pinned or moved in this swarm, and a node that is down keeps its last report.
+ */
+import type { Node, VolumeCopy, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
+import { hasFeature } from "../specs/features.ts";
+
+/** What a node advertises if it records and reports the identity of volumes. */
+export const VOLUME_IDENTITY_FEATURE = "volume-identity";
+
+/**
+ * - `current`: a pin refers to this copy.
+ * - `clone`: it has the ID and generation of a pin on another node. If that node is lost, it may be the only copy.
+ * - `superseded`: a move or a restore has made a newer generation. No other copy is known to be safe to delete.
+ * - `unpinned`: no pin refers to its data, as after a release.
+ */
+export type CopyStatus = "current" | "clone" | "superseded" | "unpinned";
+
+export interface KnownCopy {
+  readonly node: Node;
+  readonly copy: VolumeCopy;
+  readonly status: CopyStatus;
+}
+
+/** Whether a node will not return under its ID: it was removed, or has announced that it leaves. */
+export const isGone = (node: Node | undefined): boolean => !node || node.hasLeft;
+
+export const reportsCopies = (node: Node): boolean => !isGone(node) && hasFeature(node, VOLUME_IDENTITY_FEATURE);
+
+/** Build it once for many questions: that reads every node and pin. */
+export class KnownCopies {
+  /** Without tombstones. */
+  readonly all: readonly KnownCopy[];
+  readonly #newest = new Map<string, number>();
+  readonly #byName: Map<string, KnownCopy[]>;
+  readonly #byData: Map<string, KnownCopy[]>;
+
+  constructor(nodes: readonly Node[], pins: readonly VolumePin[]) {
+    const reported = nodes
+      .filter((node) => node.volumeCopies.length > 0 && reportsCopies(node))
+      .flatMap((node) => node.volumeCopies.map((copy) => ({ node, copy })));
+    for (const { dataId, generation } of [...pins, ...reported.map(({ copy }) => copy)]) {
+      this.#newest.set(dataId, Math.max(generation, this.newestGeneration(dataId)));
+    }
+    const pinsByData = Map.groupBy(pins, ({ dataId }) => dataId);
+    const statusOf = (node: Node, { dataId, generation }: VolumeCopy): CopyStatus => {
+      if (generation < this.newestGeneration(dataId)) return "superseded";
+      const own = pinsByData.get(dataId);
+      if (!own) return "unpinned";
+      return own.some((pin) => (pin.nodeId || pin.releasedFrom) === node.id) ? "current" : "clone";
+    };
+    this.all = reported.flatMap(({ node, copy }) => (copy.tombstone ? [] : { node, copy, status: statusOf(node, copy) }));
+    this.#byName = Map.groupBy(this.all, ({ copy }) => copy.name);
+    this.#byData = Map.groupBy(this.all, ({ copy }) => copy.dataId);
+  }
+
+  /** The volumes of that name. They may have different data, such as that of other replicas. */
+  named(volume: string): readonly KnownCopy[] {
+    return this.#byName.get(volume) ?? [];
+  }
+
+  /** The copies of a pin's data; none if it has no identity. */
+  of({ dataId }: Pick<VolumePin, "dataId">): readonly KnownCopy[] {
+    return this.#byData.get(dataId) ?? [];
+  }
+
+  on(nodeId: string, volume: string): KnownCopy | undefined {
+    return this.named(volume).find(({ node }) => node.id === nodeId);
+  }
+
+  /** The highest that a pin, a copy or a tombstone shows. */
+  newestGeneration(dataId: string): number {
+    return this.#newest.get(dataId) ?? 0;
+  }
+}
