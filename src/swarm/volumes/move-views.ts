@@ -23,6 +23,8 @@ export interface VolumeMovePlan {
   readonly restarts: readonly string[];
   readonly refusals: readonly MoveRefusal[];
   readonly warnings: readonly string[];
+  /** Each is also a refusal or, with `discardNested`, a warning. Absent if there are none. */
+  readonly nestedVolumes?: readonly NestedVolumeView[];
 }
 
 export interface VolumeMoveView {
@@ -78,4 +80,29 @@ export interface PinnedSlotView {
   readonly nodeId: string;
   /** Names of volumes, and paths of bind mounts. */
   readonly sources: readonly string[];
+}
+
+/** An anonymous volume of the image below one of a task's mounts, which the task has written to. A restart empties it. */
+export interface NestedVolumeView {
+  /** As "db.1". */
+  readonly task: string;
+  /** The image's `VOLUME`. */
+  readonly path: string;
+  /** What is mounted above it: the name of a volume, or the source of a bind mount. */
+  readonly parent: string;
+  /** The anonymous volume's name. */
+  readonly volume: string;
+}
+
+/** What `skein node drain --move-volumes` does with the data on a node. */
+export interface DrainVolumes {
+  /** The slots to move: the pinned ones, and those of other services with one replica. */
+  readonly slots: readonly {
+    readonly service: string;
+    readonly serviceId: string;
+    readonly slot: number;
+    readonly pinned: boolean;
+  }[];
+  /** What cannot be moved. `data` has descriptions such as "volume cache". */
+  readonly left: readonly { readonly task: string; readonly data: readonly string[]; readonly reason: string }[];
 }
