@@ -1,5 +1,5 @@
 /**
- * The package's life cycle on fresh machines, using only the commands in docs/install.md: install, run, a two-node
+ * The package's life cycle on fresh machines, using only the manual's commands: install, run, a two-node
  * swarm, a reboot, an upgrade, a failed upgrade and removal.
  */
 import assert from "node:assert/strict";
@@ -120,9 +120,11 @@ test("an upgrade keeps containers running, and a failed one restores the old ver
   await one.run("docker inspect -f '{{.State.Pid}}' named >/root/named.pid && systemctl stop skeind");
   assert.match(await one.run(lookUp), /Name:\s+named/);
   await one.run("systemctl start skeind");
+  await one.run(documented("skein swarm backup --online /root/swarm.tar"));
   repacked("9.0.0");
   assert.equal((await install(one, "9.0.0")).code, 0);
   assert.match(await one.run("docker version"), /9\.0\.0/);
+  assert.match(await one.run(documented("skein version")), /9\.0\.0/);
   assert.equal(await one.run(pid), before);
   repacked("9.0.1", (files) => [
     `${files}/dist/skeind/main.js`,

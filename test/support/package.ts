@@ -13,7 +13,8 @@ import type { Machine, Outcome } from "./machine.ts";
 import { madeOnce } from "./fixture-cache.ts";
 
 export const root = new URL("../..", import.meta.url).pathname;
-export const manual = readFileSync(join(root, "docs/install.md"), "utf8");
+const pages = ["docs/install.md", "docs/daemon.md", "docs/upgrade.md"];
+export const manual = pages.map((page) => readFileSync(join(root, page), "utf8")).join("\n");
 export const { version } = JSON.parse(readFileSync(join(root, "package.json"), "utf8")) as { version: string };
 const repacks = mkdtempSync(join(tmpdir(), "skein-repacked-"));
 process.once("exit", () => rmSync(repacks, { recursive: true, force: true }));
@@ -59,7 +60,7 @@ export const npmPackage = (): string => builtPackage("npm");
 
 /** Asserts that the manual contains a command, and returns it with its placeholders substituted. */
 export function documented(command: string, values: Readonly<Record<string, string>> = {}): string {
-  assert.ok(manual.includes(command), `docs/install.md has no ${command}`);
+  assert.ok(manual.includes(command), `none of ${pages.join(", ")} has ${command}`);
   return Object.entries(values).reduce((text, [name, value]) => text.replaceAll(name, value), command);
 }
 
