@@ -35,7 +35,7 @@ function npmPackage(): string {
   try {
     bundles(tree);
     for (const name of ["docs", "etc", "CHANGELOG.md", "LICENSE", "README.md", "SECURITY.md"]) {
-      const filter = (path: string) => name !== "docs" || path === join(root, name) || path.endsWith(".md");
+      const filter = (path: string) => name !== "docs" || /\/(docs|concepts)$|\.(md|svg)$/.test(path);
       cpSync(join(root, name), join(tree, name), { recursive: true, filter });
     }
     // npm installs Node.js and koffi as separate packages, so only the bundles need notices.

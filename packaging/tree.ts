@@ -184,8 +184,8 @@ export function releaseTree(tree: string, architecture: Architecture): void {
   for (const name of ["LICENSE", "SECURITY.md"]) put(join(root, name), join(share, "doc/skein", name), 0o644);
   write(join(share, "doc/skein", NOTICES_FILE), renderNotices(notices));
   write(join(share, "doc/skein/changelog.gz"), gzipSync(readFileSync(join(root, "CHANGELOG.md")), { level: 9 }));
-  for (const name of readdirSync(join(root, "docs"))) {
-    if (name.endsWith(".md")) put(join(root, "docs", name), join(share, "doc/skein/docs", name), 0o644);
+  for (const name of readdirSync(join(root, "docs"), { recursive: true, encoding: "utf8" })) {
+    if (/\.(md|svg)$/.test(name)) put(join(root, "docs", name), join(share, "doc/skein/docs", name), 0o644);
   }
   for (const name of readdirSync(join(root, "etc/prometheus")))
     put(join(root, "etc/prometheus", name), join(share, "doc/skein/prometheus", name), 0o644);
