@@ -61,7 +61,7 @@ export const labelTable = {
     value: "services",
     change: "at once",
     help: "The services that must be healthy or complete before this one starts or is updated.",
-    page: "services.md",
+    page: "operations.md",
     meanings: { "*": "Its first start and its updates wait for {list} to be healthy or completed." },
   },
   "skein.balance": {

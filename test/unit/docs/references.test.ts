@@ -1,3 +1,5 @@
+import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
 import { test } from "node:test";
 import { knownLabels } from "../../../src/base/labels/table.ts";
 import { syntaxOf } from "../../../src/base/labels/values.ts";
@@ -43,6 +45,17 @@ then uses the default, except that an invalid publish label closes the service's
 ${sections.join("\n\n")}
 `;
   assertGenerated("docs/labels.md", page);
+});
+
+test("the page that a label refers to mentions it", () => {
+  const unmentioned = knownLabels.filter(({ name, page }) => {
+    const text = readFileSync(new URL(`../../../docs/${page}`, import.meta.url), "utf8");
+    return !text.includes(name.replace(/\[PORT\.\].*/, ""));
+  });
+  assert.deepEqual(
+    unmentioned.map(({ name, page }) => `${page} lacks ${name}`),
+    [],
+  );
 });
 
 test("docs/problems.md matches the table of problems", () => {
