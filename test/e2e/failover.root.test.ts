@@ -16,7 +16,7 @@ import { soonStable, TestLab } from "../support/lab.ts";
 import { Talk } from "../support/open-connections.ts";
 import { ensureDaemon, killDaemon } from "../support/faults.ts";
 import { longOnly } from "../support/long-form.ts";
-import { consistently, eventually, HANG_TIMEOUT_MS } from "../support/wait.ts";
+import { consistently, eventually, HANG_TIMEOUT_MS, hold } from "../support/wait.ts";
 
 /** More than the two heartbeat periods after which a host that does not respond is down. */
 const FAST_FAILOVER_MS = 3_000;
@@ -154,6 +154,35 @@ test("a link goes down and comes back: connections to the lost task are closed, 
   }
   setLink(host, true);
   await assertNoDuplicates();
+});
+
+test("a host that is silent for 5 s keeps a task whose replacement is still starting", async () => {
+  const ok = (...args: string[]) => lab.ok("manager", ...args);
+  const where = "node.hostname==worker-1";
+  const health = ["--env=NODE={{.Node.Hostname}}", "--health-cmd=test $NODE = worker-1", "--health-start-period=1h"];
+  const options = ["--network=net", "--stop-signal=SIGKILL", "--health-interval=1s", ...health, ...soonStable];
+  await ok(
+    "service",
+    "create",
+    "--quiet",
+    "--name=slow",
+    "--constraint",
+    where,
+    ...options,
+    "skein/box",
+    "sleep",
+    "1000",
+  );
+  await ok("service", "update", "--detach", "--constraint-rm", where, "slow");
+  const tasks = () => ok("service", "ps", "--format={{.ID}} {{.DesiredState}}", "slow");
+  const before = await tasks();
+  setLink(lab.host("worker-1"), false);
+  await hold("the length of the fault", 5_000).finally(() => setLink(lab.host("worker-1"), true));
+  await eventually("all nodes are ready", areNodesReady);
+  await eventually("only the old task is left", async () => (await tasks()) === before);
+  const ping = () => lab.try("manager", "exec", "box", "ping", "-c1", "-W1", "tasks.slow");
+  await eventually("it is reached by name", async () => (await ping()).code === 0);
+  await ok("service", "rm", "slow");
 });
 
 test("conntrack keeps an idle connection for days in every namespace", async () => {

@@ -150,6 +150,9 @@ test("a node that returns just after its tasks were replaced stops the old serve
     unplugged(async () => {
       await shows("constrained", /no suitable node/);
       await shows("staying", /waiting for node worker-1, which has volume staying/);
+      const isGivenUp = async (name: Name) =>
+        /^Shutdown Running/m.test(await tasks(name, "{{.DesiredState}} {{.CurrentState}}"));
+      await each((name) => eventually(`${name}'s task is given up`, () => isGivenUp(name)));
     }),
   );
   await update("--label-rm", "skein.failover.delay");

@@ -26,7 +26,7 @@ export const isNeededForVolume = (swarm: Observer, task: Task, since = swarm.dec
         sourceNodeId === task.nodeId && stoppedAt && !resumedAt && volumes.includes(mountSourceOf(task)),
     );
 
-function isEvicted(swarm: Observer, task: Task): boolean {
+export function isEvicted(swarm: Observer, task: Task): boolean {
   const specs = swarm.recentServices(task.serviceId).map((service) => service.spec?.task);
   const isMisplaced = swarm
     .recentNodes(task.nodeId)
@@ -35,7 +35,7 @@ function isEvicted(swarm: Observer, task: Task): boolean {
   return isMisplaced || isReleased || task.evictionReason !== "";
 }
 
-function failsOver(swarm: Observer, task: Task): boolean {
+export function failsOver(swarm: Observer, task: Task): boolean {
   const nodes = swarm.recentNodes(task.nodeId);
   if (nodes.some((node) => !node || (isDown(node) && isDraining(node)))) return true;
   return (

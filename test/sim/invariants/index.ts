@@ -1,5 +1,6 @@
 /** Every invariant that is checked throughout a run, by name. `convergence.ts` is checked at its end. */
 import * as data from "./data.ts";
+import * as failover from "./failover.ts";
 import * as health from "./health.ts";
 import * as nodes from "./nodes.ts";
 import type { Invariant } from "./observer.ts";
@@ -13,6 +14,7 @@ import * as waits from "./waits.ts";
 
 export const invariants: Record<string, Invariant> = {
   ...data,
+  ...failover,
   ...health,
   ...nodes,
   ...placement,

@@ -16,6 +16,7 @@ import {
   isUp,
   isWanted,
   type Observer,
+  stateOf,
   taskName,
 } from "./observer.ts";
 import {
@@ -25,6 +26,8 @@ import {
   isOutdated,
   isStateful,
   meetsConstraints,
+  neverRestarts,
+  RETURN_MS,
   restartDelayOf,
   STOP_WAIT_MS,
 } from "./specs.ts";
@@ -79,6 +82,7 @@ export const waitingTasksStart: Invariant = (swarm, fail) =>
         const isRecent = (at: number, ms: number) => swarm.now < Math.max(at, swarm.cluster.slowUntil) + ms;
         const isAwaited = (one: Task) => {
           if (!isPlaced(one)) return false;
+          if (isWanted(one) && isStateful(one) && stateOf(task) < TaskState.READY) return true;
           if (isDown(swarm.view.get("node", one.nodeId)))
             return isRecent(
               Math.max(swarm.timesOf(task).created, swarm.nodes.lastBecame(one.nodeId, isDown)),
@@ -122,7 +126,11 @@ export const failoversAndDrainsEndInTime: Invariant = (swarm, fail) =>
               .since(id, swarm.nodes.lastBecame(task.nodeId, isDown))
               .every((one) => couldTakeOver(one, service)),
           );
-        return isDown(node) && elapsed(isDown) > failoverDelayOf(swarm, task, service, hasOtherNode)
+        const needsSuccessor =
+          !swarm.intentOf(task).definition.mode && !neverRestarts(task) && swarm.neighboursOf(task).after.length === 0;
+        // Docker doubles its timeout after an election.
+        const windowMs = needsSuccessor ? 0 : 2 * RETURN_MS;
+        return isDown(node) && elapsed(isDown) > Math.max(windowMs, failoverDelayOf(swarm, task, service, hasOtherNode))
           ? `${taskName(task)} is kept on ${task.nodeId} beyond its failover delay`
           : [];
       }),

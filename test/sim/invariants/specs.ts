@@ -198,3 +198,6 @@ export const couldTakeOver = (node: Node | undefined, { spec }: Service): boolea
 
 export const drainDeadlineOf = (node: Node | undefined): number =>
   Number.parseInt(node?.spec?.annotations?.labels["skein.drain.deadline"] ?? "600s", 10) * 1000;
+
+/** Docker gives up a node this long after its last heartbeat. */
+export const RETURN_MS = 15_000;

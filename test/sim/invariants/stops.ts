@@ -2,6 +2,7 @@
 import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import {
+  failsOver,
   isNeededForVolume,
   isOnDrainedNode,
   isRebalanced,
@@ -107,6 +108,7 @@ export const theBudgetHolds: Invariant = (swarm, fail) => {
     const earlier = taken.get(service.id) ?? [];
     const isRetry = swarm.neighboursOf(replaced).after.some((one) => one.id !== task.id && isSameVersion(one, task));
     if (!wasWorking(swarm, replaced) || isRetry || (!isWanted(replaced) && mustStopAtOnce(swarm, replaced))) return;
+    if (failsOver(swarm, replaced)) return;
     const cause = isUpdated(swarm, replaced) && isRollingOut(service) ? "update" : "move";
     const { turns, delayMs, monitorMs } = rolloutOf(swarm, service, cause === "update" && isRollingBack(service));
     const isMonitored = cause === "move" && isRebalanced(replaced) && !isOnDrainedNode(swarm, replaced);
@@ -159,6 +161,7 @@ export const startFirstTasksDoNotWait: Invariant = (swarm, fail) =>
   onReplacement(swarm, (task, replaced, service) => {
     const isUpdate = isRollingOut(service) && isOutdated(replaced, service) && isUp(replaced) && !replaced.move;
     if (!isUpdate || !rolloutOf(swarm, service).startFirst || task.desiredState === TaskState.RUNNING) return;
+    if (failsOver(swarm, replaced)) return;
     if (!swarm.neighboursOf(task).before.some((one) => isStateful(one) || !isOutdated(one, service)))
       fail(`${taskName(task)} is to start first, but waits`);
   });

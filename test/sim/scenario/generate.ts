@@ -248,6 +248,23 @@ const restarts = focused(
   [1, election],
 );
 
+const freezes = focused(
+  {
+    mode: sometimes(15, oneOf("global", "job")),
+    replicas: sometimes(50, oneOf(3)),
+    program: oneOf("slow to start", "server"),
+    healthCheck: sometimes(80, yes),
+    mount: sometimes(30, oneOf("volume", "nfs")),
+    stay: sometimes(30, yes),
+    label: sometimes(30, oneOf("skein.failover.delay=0s")),
+    ...rollout,
+  },
+  [5, step({ fault: oneOf("partition"), host: a, seconds: oneOf(4, 8, 20) })],
+  [2, edit({ program })],
+  [1, scale],
+  [1, election],
+);
+
 const deployWithoutOneNode = host.map((one): Step[] => [
   { do: "remove", service: "a", wait: 0 },
   { do: "pause", host: one, wait: 0 },
@@ -315,7 +332,7 @@ const startOrder = fc
   )
   .map(([first, scenario]) => ({ ...scenario, stack: { a: first, b: { ...scenario.stack.a, after: true } } }));
 
-const kinds: fc.Arbitrary<object>[] = [updates, drains, restarts, placement, databases, startOrder];
+const kinds: fc.Arbitrary<object>[] = [updates, drains, restarts, freezes, placement, databases, startOrder];
 
 /** Every other seed is a focused one. */
 export const scenarios = (seed: number): fc.Arbitrary<Scenario> =>

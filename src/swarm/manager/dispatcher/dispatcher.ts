@@ -95,7 +95,7 @@ export class Dispatcher {
     this.#liveness = new Heartbeats(
       clock,
       period,
-      (nodeId, message) => this.#lost(nodeId, message),
+      (nodeId, message, returnWindowMs) => this.#lost(nodeId, message, returnWindowMs),
       (nodeId) => {
         const addr = addrOf(nodeId);
         return addr ? isSilent?.(addr) : undefined;
@@ -200,11 +200,11 @@ export class Dispatcher {
     if (holder) this.#records.duplicate(nodeId, holder.host, claimantOf(peer, undefined).host);
   }
 
-  #lost(nodeId: string, message: string): void {
+  #lost(nodeId: string, message: string, returnWindowMs = 0): void {
     this.#claims.release(nodeId);
     if (!this.#store.view.get("node", nodeId)) return;
     this.#log.warn("node is down", { node: nodeId, reason: message });
-    void this.#statuses.node(nodeId, { state: NodeStatus_State.DOWN, message });
+    void this.#statuses.node(nodeId, { state: NodeStatus_State.DOWN, message, returnWindowMs });
     this.#orphanLater(nodeId);
   }
 

@@ -4,7 +4,7 @@ import { GrpcError, status } from "../../../base/grpc/grpc.ts";
 import { swarmId } from "../../../base/id.ts";
 import { SentLbAttachments } from "./lb-attachments.ts";
 import type { TcpProbeResult } from "../../../base/net/tcp-probe.ts";
-import { type NodeEvidence, nodeTimeoutMs, shortestTimeoutMs } from "./node-timeout.ts";
+import { type NodeEvidence, nodeTimeoutMs, returnWindowMs, shortestTimeoutMs } from "./node-timeout.ts";
 
 /** A node's next heartbeat is due within this many periods. */
 const DUE_PERIODS = 1.1;
@@ -35,7 +35,7 @@ export interface AgentSession {
 export class Heartbeats {
   readonly #clock: Clock;
   readonly #periodMs: () => number;
-  readonly #onLost: (nodeId: string, message: string) => void;
+  readonly #onLost: (nodeId: string, message: string, returnWindowMs: number) => void;
   readonly #isSilent: (nodeId: string) => boolean | undefined;
   readonly #probe: ((nodeId: string) => Promise<TcpProbeResult>) | undefined;
   readonly #ownId: string | undefined;
@@ -56,7 +56,7 @@ export class Heartbeats {
   constructor(
     clock: Clock,
     periodMs: () => number,
-    onLost: (nodeId: string, message: string) => void,
+    onLost: (nodeId: string, message: string, returnWindowMs: number) => void,
     isSilent: (nodeId: string) => boolean | undefined = () => undefined,
     probe?: (nodeId: string) => Promise<TcpProbeResult>,
     ownId?: string,
@@ -208,14 +208,15 @@ export class Heartbeats {
       }
       if (leftMs > 0) schedule(Math.min(leftMs, periodMs / 4));
       else if (this.#probe && isAmongMost && !evidence.isOwnViewUnreliable) schedule(periodMs / 10);
-      else this.#expire(nodeId, evidence);
+      else this.#expire(nodeId, evidence, silentMs());
     };
     schedule(shortestTimeoutMs(evidence));
   }
 
-  #expire(nodeId: string, { isUnregistered }: NodeEvidence): void {
+  #expire(nodeId: string, evidence: NodeEvidence, silentMs: number): void {
     if (this.#excused.has(nodeId)) return;
     this.forget(nodeId, new GrpcError(status.NOT_FOUND, "node not registered"));
-    this.#onLost(nodeId, isUnregistered ? 'heartbeat failure for node in "unknown" state' : "heartbeat failure");
+    const message = evidence.isUnregistered ? 'heartbeat failure for node in "unknown" state' : "heartbeat failure";
+    this.#onLost(nodeId, message, returnWindowMs(evidence, silentMs));
   }
 }

@@ -54,3 +54,12 @@ export function nodeTimeoutMs(evidence: NodeEvidence): number {
 
 /** No evidence gives a shorter timeout than this. */
 export const shortestTimeoutMs = (evidence: NodeEvidence): number => periods(2, evidence);
+
+/** Docker varies each period by up to 500 ms. */
+const DOCKER_JITTER_MS = 1_500;
+
+/** How much longer Docker might wait for a node that has been silent for this long. */
+export function returnWindowMs(evidence: Pick<NodeEvidence, "periodMs" | "isUnregistered">, silentMs: number): number {
+  const timeoutMs = Math.max(3 * evidence.periodMs, DOCKER_TIMEOUT_MS) * (evidence.isUnregistered ? 2 : 1);
+  return silentMs < timeoutMs ? Math.round(timeoutMs + DOCKER_JITTER_MS - silentMs) : 0;
+}

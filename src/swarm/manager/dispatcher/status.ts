@@ -25,6 +25,7 @@ const HOLD_MS = 1;
 interface NodeReport {
   state: NodeStatus_State;
   message: string;
+  returnWindowMs?: number;
   addr?: string | undefined;
   description?: NodeDescription | undefined;
 }
@@ -164,10 +165,18 @@ export function isKnown({ status }: Task, report: TaskStatus): boolean {
 }
 
 /** Returns undefined if nothing changes, so that a node that retries its session does not add load to a slow store. */
-function withReport(node: Node, { state, message, addr, description }: NodeReport): Node | undefined {
+function withReport(
+  node: Node,
+  { state, message, returnWindowMs = 0, addr, description }: NodeReport,
+): Node | undefined {
   const status = create(NodeStatusSchema, { state, message, addr: addr ?? node.status?.addr ?? "" });
   // Reuse an equal description, because other components compare it by reference.
   const isSame = description && node.description && equals(NodeDescriptionSchema, description, node.description);
   if ((isSame || !description) && node.status && equals(NodeStatusSchema, status, node.status)) return undefined;
-  return { ...node, status, description: isSame ? node.description : (description ?? node.description) };
+  return {
+    ...node,
+    status,
+    returnWindowMs,
+    description: isSame ? node.description : (description ?? node.description),
+  };
 }

@@ -159,6 +159,7 @@ function updateQueue(slots: readonly Slot[], run: UpdateRun, world: Orchestrator
 /** Not if its successor takes over now, or has the right version and awaits its restart. */
 function canBeginUpdate(slot: OccupiedSlot, world: OrchestratorInputs): boolean {
   const { successor, retry } = slot;
+  if (slot.cause === "failover") return false;
   if (retry || (successor && isOver(successor) && !isOutdated(successor, world))) return false;
   return !handoverStop(slot, world);
 }

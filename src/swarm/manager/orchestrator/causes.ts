@@ -6,7 +6,7 @@ import { hasBegunMove, isDesiredRunning, isDrained, isGlobal, isLost, isOver, is
 import { getsNewTask } from "./eligibility.ts";
 import { mayStillRun, neverRestarts } from "./failover.ts";
 import type { OrchestratorInputs } from "./inputs.ts";
-import { isMoveCause, type MoveCause, type PacedCause, type SlotUpdate } from "./slot.ts";
+import { isMoveCause, type MoveCause, type OccupiedSlot, type PacedCause, type SlotUpdate } from "./slot.ts";
 import { isDirty, movesStartFirst } from "./task.ts";
 import { isRollingBack, isUpdatePaused, updateConfigOf } from "./update-status.ts";
 
@@ -40,10 +40,13 @@ const handovers = {
   startFirst: { state: TaskState.RUNNING, wait: "successor to run", isStopFirst: false },
   drain: { state: TaskState.ASSIGNED, wait: "successor's node", isStopFirst: true },
   rebalance: { state: TaskState.READY, wait: "successor's image", isStopFirst: true },
+  failover: { state: TaskState.READY, wait: "successor's image", isStopFirst: true },
 } as const;
 
-export const handoverOf = (cause: PacedCause | undefined, current: Task, service: Service) =>
-  handovers[isMoveCause(cause) && !movesStartFirst(service, current) ? cause : "startFirst"];
+export function handoverOf(cause: OccupiedSlot["cause"], current: Task, service: Service) {
+  if (cause === "failover") return handovers[isStateful(current) ? cause : "startFirst"];
+  return handovers[isMoveCause(cause) && !movesStartFirst(service, current) ? cause : "startFirst"];
+}
 
 export const hasReached = (task: Task, state: TaskState, world: OrchestratorInputs): boolean =>
   stateOf(task) >= state && !isOver(task) && !isLost(world.node(task.nodeId));

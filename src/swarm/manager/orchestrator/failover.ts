@@ -2,7 +2,7 @@
  * How long the tasks of a lost node are left alone. Pure. The dispatcher marks a node as down within seconds; replacing a task
  * that early pays only if it has no data and can run on another node. A node that returns in time keeps its tasks.
  */
-import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
+import type { Node, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { RestartPolicy_RestartCondition, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { memoize } from "../../../base/collections/memo.ts";
 import { labelValue } from "../../../base/labels/values.ts";
@@ -34,19 +34,32 @@ function failoverDelayMs(task: Task, world: OrchestratorInputs): number {
   return isFast ? durationMs(restartDelay, 0) : DOCKER_DOWN_MS + durationMs(restartDelay, RESTART_DELAY_MS);
 }
 
+/** A new leader sees only the node's last change, which is its loss or later: it never waits too briefly. */
+const downSince = (node: Node, world: OrchestratorInputs): number =>
+  world.since(`${node.id} down`, timestampMs(node.meta?.updatedAt));
+
 /** A task is assumed to run until it reports otherwise, or its node has been down for the failover delay. */
 export function mayStillRun(task: Task, world: OrchestratorInputs): boolean {
   const node = world.node(task.nodeId);
   if (!node || !isOnNode(task)) return false;
   if (!isLost(node)) return true;
-  // A new leader sees only the node's last change, which is its loss or later: it never waits too briefly.
-  const downSince = world.since(`${node.id} down`, timestampMs(node.meta?.updatedAt));
-  return !hasPassed(downSince + failoverDelayMs(task, world), world);
+  return !hasPassed(downSince(node, world) + failoverDelayMs(task, world), world);
 }
 
-/** Whether a task is kept although its node is down. */
-export function awaitsNode(task: Task, world: OrchestratorInputs): boolean {
+/** Whether the task's node is down, and the task could continue if it returned. */
+const couldContinue = (task: Task, node: Node | undefined): node is Node =>
+  node !== undefined && isLost(node) && !isDrained(node) && isOnNode(task) && task.desiredState >= TaskState.RUNNING;
+
+/** Whether a task gets no replacement yet, although its node is down. */
+export const awaitsNode = (task: Task, world: OrchestratorInputs): boolean =>
+  couldContinue(task, world.node(task.nodeId)) && mayStillRun(task, world);
+
+/** Whether the task's node is down, but Docker would not have given it up yet. The task is then kept until a successor takes over. */
+export function isInReturnWindow(task: Task, world: OrchestratorInputs): boolean {
   const node = world.node(task.nodeId);
-  if (!isLost(node) || isDrained(node) || task.desiredState < TaskState.RUNNING) return false;
-  return mayStillRun(task, world);
+  return couldContinue(task, node) && !hasPassed(downSince(node, world) + node.returnWindowMs, world);
 }
+
+/** Whether a task that is kept in its node's return window needs a successor. */
+export const isFailingOver = (task: Task, world: OrchestratorInputs): boolean =>
+  isInReturnWindow(task, world) && !awaitsNode(task, world) && !isGlobal(world.service) && !neverRestarts(task);

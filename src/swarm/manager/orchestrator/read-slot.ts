@@ -4,13 +4,13 @@ import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { hasBegunMove, isDesiredRunning, isGlobal, isOver, stateOf } from "../tasks.ts";
 import { handoverOf, isOutdated, isUp, moveCause, updateCause, updateObstacle, updateOf } from "./causes.ts";
 import { standingInDrain } from "./drain.ts";
-import { neverRestarts } from "./failover.ts";
+import { isFailingOver, isInReturnWindow, neverRestarts } from "./failover.ts";
 import { type OrchestratorInputs, stateSince } from "./inputs.ts";
 import { reasonToCancelMove } from "./move-cancellation.ts";
 import { hasExitedByItself, shouldRestart } from "./restarts.ts";
 import type { OccupiedSlot, PacedCause, Slot, SlotHistory, TaskWait, VacantSlot } from "./slot.ts";
 import { decideStart } from "./starts.ts";
-import { type OwnStop, ownStop, placelessStops } from "./stops.ts";
+import { nodeReturnedStop, type OwnStop, ownStop, placelessStops } from "./stops.ts";
 import { isOfVersion } from "./task.ts";
 import { isRollingBack, isUpdatePaused } from "./update-status.ts";
 
@@ -23,12 +23,14 @@ export function readSlot(history: SlotHistory, world: OrchestratorInputs, stopOf
   for (const task of history.tasks) {
     if (!isDesiredRunning(task)) continue;
     ended = stopOf(task, world);
+    if (ended?.reason === "failover" && live.length === 0 && isInReturnWindow(task, world)) ended = undefined;
     if (ended) stops.push(ended);
     else live.push(task);
   }
   const current = live.find(hasBegunMove) ?? live.find((task) => stateOf(task) === TaskState.RUNNING) ?? live[0];
   const found = { history, live, stops, ended };
-  return current ? readOccupied(current, found, world) : readVacant(found, world);
+  if (!current) return readVacant(found, world);
+  return readFailover(current, found, world) ?? readOccupied(current, found, world);
 }
 
 interface SortedTasks {
@@ -76,6 +78,39 @@ function isReplaced({ task, reason }: OwnStop, world: OrchestratorInputs): boole
 export function hasExitedForGood(task: Task, world: OrchestratorInputs): boolean {
   if (!hasExitedByItself(task) || task.desiredState >= TaskState.REMOVE) return false;
   return !shouldRestart(world.service, task, world.history, stateSince(task, world));
+}
+
+/**
+ * A slot that fails over while its node may still return, or whose node has just returned. Undefined for any other, and for one
+ * that has a successor for another cause.
+ */
+function readFailover(current: Task, found: SortedTasks, world: OrchestratorInputs): OccupiedSlot | undefined {
+  const { history, live, stops, ended } = found;
+  const successor = live.findLast((task) => task !== current);
+  if (successor && successor.failoverOf !== current.id) return undefined;
+
+  if (!isFailingOver(current, world) && !(successor && isUp(successor, world))) {
+    if (!successor && ended?.task.failoverOf !== current.id) return undefined;
+    const kept = readOccupied(
+      current,
+      { ...found, live: live.filter((task) => task !== successor), ended: undefined },
+      world,
+    );
+    return successor ? { ...kept, stops: [...kept.stops, nodeReturnedStop(successor)] } : kept;
+  }
+
+  const slot = {
+    ...history,
+    phase: "replacing",
+    cause: "failover",
+    current,
+    successor,
+    retry: ended && !successor && isReplaced(ended, world) ? ended : undefined,
+    update: updateOf(current, world),
+    cancelledMove: undefined,
+    stops: [...stops, ...placelessStops(live, current, successor)],
+  } as const;
+  return { ...slot, ...readWaits(slot, world) };
 }
 
 function readOccupied(current: Task, found: SortedTasks, world: OrchestratorInputs): OccupiedSlot {

@@ -20,6 +20,8 @@ export type StopReason =
   | "superseded"
   /** It is the successor in a move that was cancelled. */
   | "move cancelled"
+  /** It is the successor in a failover, and the node that was down has returned. */
+  | "node returned"
   /** Its job's run was stopped, or another has begun. */
   | "run ended"
   /** Its slot or its service is no longer needed, or its spec was replaced before the first start. */
@@ -89,7 +91,7 @@ export interface OccupiedSlot extends SlotBase {
   /** A successor that has just ended and gets another attempt. */
   readonly retry: TaskStop | undefined;
   /** Why `current` is being replaced, or will be in its turn. */
-  readonly cause: PacedCause | undefined;
+  readonly cause: PacedCause | "failover" | undefined;
   /** Why the move that `current` records ends in this plan. */
   readonly cancelledMove: string | undefined;
   /** Its tasks in READY whose wait is over. */

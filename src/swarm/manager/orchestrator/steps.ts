@@ -88,6 +88,7 @@ function occupiedSteps(slot: OccupiedSlot, admission: Admission | undefined, wor
 
 function replacementSteps(slot: OccupiedSlot, admission: Admission | undefined, world: OrchestratorInputs): SlotStep[] {
   const { current, retry, cause } = slot;
+  if (cause === "failover") return continueFailover(slot, world);
   if (admission === "admitted" && slot.update === "due") return beginUpdate(slot, world);
   if (admission === "admitted" && slot.phase === "running") return beginMove(slot, world);
 
@@ -102,6 +103,16 @@ function replacementSteps(slot: OccupiedSlot, admission: Admission | undefined, 
     if (cause && isToLeaveNode(current, world)) steps.push(wait(current, { for: "update" }));
   } else if (admission && admission !== "admitted") steps.push(wait(current, { for: admission }));
   return steps;
+}
+
+function continueFailover(slot: OccupiedSlot, world: OrchestratorInputs): SlotStep[] {
+  const { current, successor, retry } = slot;
+  const handover = handoverStop(slot, world);
+  if (handover) return [stop(handover)];
+  const last = slot.tasks.at(-1) ?? current;
+  if (successor || (!retry && last.failoverOf === current.id && hasExitedForGood(last, world))) return [];
+  const task = { ...nextTask(slot, retry?.task ?? current, READY, world), failoverOf: current.id };
+  return retry ? replaceEnded(retry.task, retry.reason, task) : [{ do: "create", task }];
 }
 
 function replaceEnded(ended: Task, reason: StopReason, task: Task): SlotStep[] {

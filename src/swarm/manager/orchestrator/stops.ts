@@ -12,7 +12,7 @@ import { hasBegunMove, isGlobal, isInvalid, isOver, stateOf, isLost } from "../t
 import { handoverOf, hasReached, isLeavingWriter, isOutdated, updateCause, updatesStartFirst } from "./causes.ts";
 import { standingInDrain } from "./drain.ts";
 import { isEligible } from "./eligibility.ts";
-import { awaitsNode } from "./failover.ts";
+import { awaitsNode, isInReturnWindow, labelledFailoverDelayMs } from "./failover.ts";
 import type { OrchestratorInputs } from "./inputs.ts";
 import type { EvictionCause, OccupiedSlot, TaskStop, UrgentCause } from "./slot.ts";
 import { isOfCurrentRun, recordOf } from "../jobs/record.ts";
@@ -52,12 +52,16 @@ export function jobStop(task: Task, world: OrchestratorInputs): TaskStop | undef
     return { task, reason: "run ended", note: run.reason };
   }
   if (!hasInvalidNode(task, world) || awaitsNode(task, world)) return undefined;
+  // A job has no successors: two tasks would do the same work.
+  if (isInReturnWindow(task, world) && labelledFailoverDelayMs(world) === undefined) return undefined;
   const note = `interrupted: its node ${isLost(world.node(task.nodeId)) ? "is down" : "was drained"}`;
   // If a job stops a volume's users, a note counts as a failed attempt, which only a recorded run opts into.
   return { task, reason: "failover", ...((run || !stopsVolumeUsers(task)) && { note }) };
 }
 
 export const requestedStop = (task: Task, reason: EvictionCause): OwnStop => ({ task, reason });
+
+export const nodeReturnedStop = (task: Task): TaskStop => ({ task, reason: "node returned" });
 
 export const removalStops = (tasks: readonly Task[]): TaskStop[] => tasks.map((task) => ({ task, reason: "removed" }));
 
@@ -90,7 +94,7 @@ export function turnStops(slot: OccupiedSlot, world: OrchestratorInputs): TaskSt
 /** A task that is shut down stays in the history, and one that is removed does not. */
 export function desiredStateAfter({ task, reason }: TaskStop): TaskState {
   const isUnused = reason === "move cancelled" && stateOf(task) < TaskState.STARTING;
-  return reason === "removed" || isUnused ? TaskState.REMOVE : TaskState.SHUTDOWN;
+  return reason === "removed" || reason === "node returned" || isUnused ? TaskState.REMOVE : TaskState.SHUTDOWN;
 }
 
 /**

@@ -1,0 +1,51 @@
+/** A node that is silent for less than Docker's timeout loses a task only to a replacement that is ready to take over. */
+import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
+import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
+import { isEvicted, isNeededForVolume, isOnDrainedNode, isRebalanced, isUpdated, wasWorking } from "./causes.ts";
+import {
+  type Invariant,
+  isDown,
+  isLive,
+  isSameVersion,
+  isUp,
+  isWanted,
+  type Observer,
+  stateOf,
+  taskName,
+} from "./observer.ts";
+import { isStateful, RETURN_MS } from "./specs.ts";
+
+const hasOtherCause = (swarm: Observer, task: Task): boolean =>
+  isRebalanced(task) ||
+  [isEvicted, isNeededForVolume, isOnDrainedNode, isUpdated].some((applies) => applies(swarm, task));
+
+export const silentNodesKeepTheirTasks: Invariant = (swarm, fail) =>
+  swarm.onTask((task, old) => {
+    if (!old || !isUp(old) || task.desiredState !== TaskState.SHUTDOWN || !wasWorking(swarm, task)) return;
+    const node = swarm.view.get("node", task.nodeId);
+    if (!node || !isDown(node) || hasOtherCause(swarm, task)) return;
+    const { lastHeartbeatAt, nodeId } = swarm.cluster.host(task.nodeId);
+    const isStillSilent = nodeId === node.id && lastHeartbeatAt < swarm.nodes.lastBecame(node.id, isDown);
+    if (!isStillSilent || !swarm.isPrompt(lastHeartbeatAt) || !swarm.isWithin(RETURN_MS, lastHeartbeatAt)) return;
+    const endsRun = (service: Service) =>
+      !isSameVersion(task, service) || swarm.intentOf(service).definition.label?.startsWith("skein.failover.delay");
+    if (task.jobIteration && swarm.recentServices(task.serviceId).some(endsRun)) return;
+    const { before, after } = swarm.neighboursOf(task);
+    const needed = isStateful(task) ? TaskState.READY : TaskState.RUNNING;
+    if (!before.some(isWanted) && !after.some((one) => stateOf(one) >= needed))
+      fail(`${taskName(task)} is stopped although its node may still return`);
+  });
+
+export const aReturnCancelsTheFailover: Invariant = (swarm, fail) =>
+  swarm.onOverdue(
+    (service) =>
+      swarm.view.tasksOfService(service.id).flatMap((task) => {
+        if (!isUp(task) || task.jobIteration || !swarm.isAvailable(task.nodeId, 0) || hasOtherCause(swarm, task))
+          return [];
+        const successor = swarm.neighboursOf(task).after.find((one) => isLive(one) && swarm.view.get("task", one.id));
+        return successor && isSameVersion(task, successor)
+          ? `${taskName(successor)} is kept beside ${taskName(task)}`
+          : [];
+      }),
+    fail,
+  );
