@@ -12,7 +12,7 @@ import type { CommittedLayer, ContainerSpec, Mount, ProcessIo } from "../../runt
 import type { CacheMounts } from "../cache/cache-mounts.ts";
 import { BuildFailure } from "../failure.ts";
 import type { RunWork, StepPlan } from "../plan/types.ts";
-import { missingEmulator } from "./emulator.ts";
+import { missingEmulator } from "../../runtime/emulator.ts";
 import type { BuildJob } from "./host.ts";
 import { recordStubs } from "./mountpoint-stubs.ts";
 import { prepareMounts } from "./mounts.ts";

@@ -1,7 +1,7 @@
 /** Detects whether binfmt_misc has an emulator for another architecture. */
 import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
-import { formatPlatform, hostPlatform, type Platform } from "../../base/platform.ts";
+import { formatPlatform, hostPlatform, type Platform } from "../base/platform.ts";
 
 const REGISTERED = "/proc/sys/fs/binfmt_misc";
 

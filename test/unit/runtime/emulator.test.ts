@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { missingEmulator } from "../../../src/builder/run/emulator.ts";
+import { missingEmulator } from "../../../src/runtime/emulator.ts";
 
 test("a host runs programs of another architecture where an emulator is registered for it", () => {
   const arm = { os: "linux", architecture: "arm64", variant: "" };
