@@ -37,6 +37,7 @@ import { systemRoutes } from "./system.ts";
 import { unsupportedRoutes } from "./unsupported.ts";
 import { volumeRoutes } from "./volumes.ts";
 import { watchRoutes } from "./watch.ts";
+import { moveCheckRoutes, type TaskChecker } from "./swarm/move-checks.ts";
 
 export interface ApiOptions {
   readonly engine: Engine;
@@ -47,6 +48,7 @@ export interface ApiOptions {
   readonly interfaces: () => HostInterface[];
   /** The address or interface that `swarm init` advertises if the request names none. */
   readonly advertise?: string | undefined;
+  readonly executor?: TaskChecker;
   readonly tls?: ApiTlsFiles | undefined;
 }
 
@@ -69,6 +71,7 @@ export function apiRoutes(options: ApiOptions): ApiRoute[] {
     ...distributionRoutes(engine, (image) => imagePins.lookupFailed(image)),
     ...imageTransferRoutes(imageHost),
     ...taskImageRoutes(engine, imageHost),
+    ...moveCheckRoutes(engine, options.executor),
     ...volumeTransferRoutes(engine),
     ...currentIfPossible(() => engine.swarm, networkRoutes(engine)),
     ...volumeRoutes(engine),

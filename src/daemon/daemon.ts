@@ -50,6 +50,7 @@ import { listen } from "./sockets.ts";
 import { runtimeDirectories } from "./previous-runtime.ts";
 import { createDiagnostics } from "../diagnostics/diagnostics.ts";
 import { platformProblems } from "../diagnostics/health/platform-problems.ts";
+import type { HostExecutor } from "../engine/swarm/executor.ts";
 
 /** From sysexits.h. It tells the service manager that a restart cannot help. */
 const EX_CONFIG = 78;
@@ -253,16 +254,16 @@ async function start(
   const apiLog = log.with({ room: "api" });
   const api = { engine, diagnostics, builder, buildkit, log: apiLog, interfaces, advertise: config.advertise };
   let remoteApi: ReturnType<typeof createApi> | undefined;
-  const serve = (connection: Duplex) => {
-    remoteApi ??= createApi(api, { isRemote: true, exec: config.remoteExec });
+  const serve = (connection: Duplex, executor: HostExecutor) => {
+    remoteApi ??= createApi({ ...api, executor }, { isRemote: true, exec: config.remoteExec });
     remoteApi.emit("connection", connection);
   };
-  await joinSwarm(config, engine, interfaces, serve, log.with({ room: "swarm" }), parts);
+  const executor = await joinSwarm(config, engine, interfaces, serve, log.with({ room: "swarm" }), parts);
   swarmRestored.resolve();
   mark("swarmMs");
   for (const endpoint of config.endpoints) {
     const tls = endpoint.kind === "tcp" ? endpoint.tls : undefined;
-    parts.use(await listen(createApi({ ...api, tls }), endpoint, config.group, apiLog));
+    parts.use(await listen(createApi({ ...api, executor, tls }), endpoint, config.group, apiLog));
     if (endpoint.kind === "unix") void engine.renewSocket(endpoint.path);
   }
   const unixSockets = config.endpoints.flatMap((endpoint) => (endpoint.kind === "unix" ? endpoint.path : []));
@@ -305,17 +306,17 @@ async function joinSwarm(
   config: DaemonConfig,
   engine: Engine,
   interfaces: () => ReturnType<typeof hostInterfaces>,
-  serve: (connection: Duplex) => void,
+  serve: (connection: Duplex, executor: HostExecutor) => void,
   log: Logger,
   parts: AsyncDisposableStack,
-): Promise<void> {
+): Promise<HostExecutor> {
   const { genericResources, nodeLabels: labels } = config;
   const host = createSwarmHost({
     canMoveVolumes: async () => (await findRsync()) !== undefined,
     engine,
     log,
     interfaces,
-    serve,
+    serve: (connection): void => serve(connection, host.executor),
     clock: systemClock,
     hostname: config.hostname,
     labels,
@@ -344,4 +345,5 @@ async function joinSwarm(
   engine.connectSwarm(node, host.networks);
   // A manager without quorum may never finish, and this host's containers must be reachable regardless.
   await Promise.race([node.restore(), sleep(systemClock, RESTORE_TIMEOUT_MS)]);
+  return host.executor;
 }

@@ -22,6 +22,7 @@ import type {
   VolumeCreate,
 } from "./request-schemas.ts";
 import type { EventQuery, StoredEvent } from "./event-types.ts";
+import type { NestedVolume } from "../swarm/volumes/node-checks.ts";
 
 /** Filter name to its values, in order. */
 export type Filters = ReadonlyMap<string, readonly string[]>;
@@ -202,7 +203,18 @@ export interface AttachOptions {
 
 export type WaitCondition = "not-running" | "next-exit" | "removed";
 
+export interface ContainerCheck {
+  /** Without the image, its platform, user and command are not checked. */
+  readonly hasImage: boolean;
+  /** The volumes that a transfer will have put in place by the start. */
+  readonly incoming: readonly string[];
+}
+
 export interface Containers {
+  /** Why a task's container could not be created and started now. Runs no process, and creates no volume. */
+  check(request: ContainerCreate, options: ContainerCheck): Promise<string[]>;
+  /** Those of the running tasks. */
+  nestedVolumes(): Promise<NestedVolume[]>;
   create(request: ContainerCreate): Promise<{ Id: string; Warnings: string[] }>;
   start(ref: string): Promise<void>;
   /** `timeout` in seconds: -1 waits for ever, undefined takes the container's own. Throws notModified when stopped. */

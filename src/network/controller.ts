@@ -16,7 +16,7 @@ import { attachedTo } from "./plan/inputs.ts";
 import { Restore } from "./restore.ts";
 import { busyConnections, hasClients, isListening } from "./sandboxes/connections.ts";
 import { hasSubstitute } from "./sandboxes/substitutes.ts";
-import { type Activity, INGRESS_SANDBOX_ID, type SandboxState, sandboxKey } from "./state.ts";
+import { type Activity, GATEWAY_BRIDGE, INGRESS_SANDBOX_ID, type SandboxState, sandboxKey } from "./state.ts";
 import { missingCapabilities } from "./support/needs.ts";
 import type {
   ClusterNetworking,
@@ -29,6 +29,7 @@ import type {
   NetworkControllerOptions,
   NetworkSpec,
   PeerTraffic,
+  PortBinding,
   PublishedPort,
   Sandbox,
   SandboxPolicy,
@@ -38,6 +39,7 @@ import type {
 } from "./types.ts";
 import type { FullConntrackTable } from "./maintenance/conntrack-usage.ts";
 import { verboseOf } from "./inspect/verbose.ts";
+import { publishingOf } from "./datapath/host-ports.ts";
 
 export { stopResolvers } from "./dns/process/directory.ts";
 export { firewallDifferences, type ForwardedPort } from "./host-rules/differences.ts";
@@ -117,6 +119,23 @@ class Controller implements NetworkController {
     const state = await this.#parts.networks.createSwarm(spec, options.lbAddress);
     if (spec.driver === "overlay") await this.#parts.overlays.bringUp(state, options.lbAddress);
     return state.spec;
+  }
+
+  async checkNetwork(spec: NetworkSpec): Promise<NetworkSpec> {
+    if (spec.driver === "overlay") this.#core.require("overlay");
+    if (spec.ingress) this.#core.require("mesh");
+    this.#parts.encryption.require(spec);
+    if (spec.driver === "overlay") await this.#parts.overlays.awaitIds(spec);
+    return await this.#parts.networks.checkSwarm(spec);
+  }
+
+  checkPort(binding: PortBinding, networks: readonly NetworkSpec[]): void {
+    const own = networks.find(({ driver, internal }) => driver !== "overlay" && !internal);
+    const name = networks.length === 0 ? "bridge" : GATEWAY_BRIDGE;
+    const egress = own ?? this.#core.networks.named(name)[0]?.spec;
+    if (egress?.driver !== "bridge" || (networks.length > 0 && networks.every(({ internal }) => internal))) return;
+    this.#core.require("ports");
+    this.#parts.ports.check(binding, publishingOf(egress));
   }
 
   async remove(id: string): Promise<void> {

@@ -277,6 +277,10 @@ export interface NetworkController extends AsyncDisposable {
    * and may carry this node's load balancer address. Throws Docker's messages for bad input.
    */
   create(spec: NetworkSpec, options?: { lbAddress?: string }): Promise<NetworkSpec>;
+  /** Returns or throws what `create` would for a swarm's network, without creating it. */
+  checkNetwork(spec: NetworkSpec): Promise<NetworkSpec>;
+  /** Throws if a container on these networks, or else on the default bridge, could not publish the port now. */
+  checkPort(binding: PortBinding, networks: readonly NetworkSpec[]): void;
   /** Throws forbidden while endpoints of containers exist ("has active endpoints"). */
   remove(id: string): Promise<void>;
   get(id: string): NetworkSpec | undefined;

@@ -30,6 +30,14 @@ const MAX_SIZE = 4 * 1024 * 1024;
 
 /** The text of a regular file in the merged layers, or undefined. Symbolic links never lead out of the root. */
 export function readInLayers(layers: readonly string[], path: string): string | undefined {
+  const found = resolveInLayers(layers, path).hostPath;
+  if (found === undefined) return undefined;
+  const stat = lstatSync(found);
+  return stat.isFile() && stat.size <= MAX_SIZE ? readFileSync(found, "utf8") : undefined;
+}
+
+/** Follows symbolic links. `path` is where they lead in the container, and `hostPath` is absent if nothing is there. */
+export function resolveInLayers(layers: readonly string[], path: string): { path: string; hostPath?: string } {
   let todo = path.split("/").filter(Boolean);
   let at: string[] = [];
   let links = 0;
@@ -42,20 +50,21 @@ export function readInLayers(layers: readonly string[], path: string): string | 
       continue;
     }
     const found = lookup(layers, [...at, name]);
-    if (!found) return undefined;
+    const reached = { path: `/${[...at, name, ...todo].join("/")}` };
+    if (!found) return reached;
     const stat = lstatSync(found);
     if (stat.isSymbolicLink()) {
-      if (++links > MAX_LINKS) return undefined;
+      if (++links > MAX_LINKS) return reached;
       const target = readlinkSync(found);
       if (target.startsWith("/")) at = [];
       todo = [...target.split("/").filter(Boolean), ...todo];
       continue;
     }
-    if (todo.length === 0) return stat.isFile() && stat.size <= MAX_SIZE ? readFileSync(found, "utf8") : undefined;
-    if (!stat.isDirectory()) return undefined;
+    if (todo.length === 0) return { ...reached, hostPath: found };
+    if (!stat.isDirectory()) return reached;
     at = [...at, name];
   }
-  return undefined;
+  return { path: `/${at.join("/")}` };
 }
 
 /** The encoding of paths. Latin-1 preserves names that are not valid UTF-8. */

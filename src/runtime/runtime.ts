@@ -310,6 +310,10 @@ class ContainerdRuntime implements Runtime {
     }
   }
 
+  check(spec: ContainerSpec): Promise<void> {
+    return this.#containers.check(spec);
+  }
+
   async madeFrom(): Promise<{ id: string; imageId: string }[]> {
     return this.#options.address === undefined ? [] : await this.#stored.madeFrom();
   }

@@ -621,6 +621,8 @@ export interface Runtime extends AsyncDisposable {
   create(spec: RootfsSpec, after?: Promise<void>): Promise<void>;
   /** Creates and starts the process. Throws with runc's message and leaves nothing half-started. */
   start(spec: ContainerSpec): Promise<StartedProcess>;
+  /** Builds the OCI spec as `start` does, from the image alone, and throws what would fail. It creates no container. */
+  check(spec: ContainerSpec): Promise<void>;
   /**
    * Adopts the process of a container that outlived the daemon; undefined if there is none. If it exited meanwhile,
    * `exit` is already settled. Throws `unavailable` if the state is unknown.

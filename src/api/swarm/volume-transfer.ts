@@ -11,7 +11,7 @@ import { json } from "../http/reply.ts";
 import type { ApiRequest } from "../http/request.ts";
 import { type ApiRoute, remoteRoute, route } from "../http/router.ts";
 
-async function bodyOf<T>(request: ApiRequest, schema: z.ZodType<T>): Promise<T> {
+export async function bodyOf<T>(request: ApiRequest, schema: z.ZodType<T>): Promise<T> {
   const body = await request.json(anything, { required: true });
   const { data, error } = schema.safeParse(body, {
     error: ({ input }) => (input === undefined ? "missing" : undefined),

@@ -14,6 +14,7 @@ import { hostRequirements } from "./requirements.ts";
 import { problem } from "../health/findings.ts";
 import { hostProblems } from "../health/host-problems.ts";
 import type { HostProblem } from "../health/types.ts";
+import { nestedVolumes } from "../../engine/containers/files/nested-volumes.ts";
 
 const DISK_TIMEOUT_MS = 5_000;
 const MAX_LISTED = 16;
@@ -23,7 +24,7 @@ export async function collectNodeFacts(ctx: EngineContext, setupProblems: () => 
   const member = ctx.swarm()?.node.local();
   const local = member?.state === "inactive" ? undefined : member;
   const others = local?.remoteManagers.filter(({ nodeId }) => nodeId !== local.nodeId) ?? [];
-  const [host, problems, disks, managers, gossip, dataPaths, forwarding, resolvers] = await Promise.all([
+  const [host, problems, disks, managers, gossip, dataPaths, forwarding, resolvers, nested] = await Promise.all([
     hostRequirements(["containerd", "runc"]),
     Promise.resolve(ctx.swarm()?.node.testAddress?.()).then(() => hostProblems(ctx)),
     disksOf(ctx),
@@ -32,6 +33,7 @@ export async function collectNodeFacts(ctx: EngineContext, setupProblems: () => 
     ctx.network.dataPaths.survey(),
     ctx.network.dataPaths.forwarding(ctx.network.view.ports()),
     ctx.network.view.resolvers(),
+    nestedVolumesOf(ctx),
   ]);
   return {
     version: VERSION,
@@ -40,6 +42,7 @@ export async function collectNodeFacts(ctx: EngineContext, setupProblems: () => 
     problems: [...problems, ...setupProblems(), ...natNote(local)],
     disks,
     oldCopies: oldCopyTotals(ctx.paths.volumes),
+    nestedVolumes: nested,
     managers,
     sessionAddr: local?.sessionAddr,
     gossip,
@@ -66,6 +69,14 @@ function probeManagers(managers: LocalNode["remoteManagers"]): Promise<NodeFacts
       return { nodeId, addr, tcp: host ? await probePort(host, port) : ("nothing" as const) };
     }),
   );
+}
+
+async function nestedVolumesOf(ctx: EngineContext): Promise<NodeFacts["nestedVolumes"]> {
+  using limit = timeLimit(ctx.clock, DISK_TIMEOUT_MS);
+  return await orAbort(nestedVolumes(ctx), limit.signal).catch((error) => {
+    ctx.log.warn("failed to look for nested volumes; the doctor reports none", { error });
+    return undefined;
+  });
 }
 
 /** One entry per file system of the data root. */

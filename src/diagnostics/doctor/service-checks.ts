@@ -5,7 +5,7 @@ import { formatHostPort } from "../../base/net/host-port.ts";
 import { count, shown } from "../../base/text.ts";
 import { meets, parseConstraints } from "../../swarm/manager/scheduler/constraints.ts";
 import { stays } from "../../swarm/manager/scheduler/pins.ts";
-import { storageOf } from "../../swarm/volumes/storage.ts";
+import { storageName, storageOf } from "../../swarm/volumes/storage.ts";
 import { finding, type FindingSubject, aboutService } from "../health/findings.ts";
 import { nameOf } from "../../swarm/status/names.ts";
 import type { Finding } from "../health/types.ts";
@@ -76,8 +76,23 @@ function allowedNodes(service: Service, nodes: readonly Node[]): number {
   }
 }
 
-export function checkVolumes({ swarm }: DoctorFacts): CheckOutcome {
-  if (!swarm) return needsManager;
+function nestedFindings({ checked, swarm }: Pick<DoctorFacts, "checked" | "swarm">): Finding[] {
+  const tasks = new Map(swarm?.tasks.map((task) => [task.id, task]));
+  return checked.flatMap(({ subject: node, facts }) =>
+    (facts.nestedVolumes ?? []).map(({ taskId, path, parent, volume }) => {
+      const task = tasks.get(taskId);
+      return finding("volume-nested", task ? aboutService(task.serviceId, task.serviceAnnotations?.name ?? "") : node, {
+        what: `the files in ${path} are not in ${storageName(parent)}, and the next restart loses them`,
+        why: `the image declares that path as a VOLUME, so they are in the anonymous volume ${volume} on ${node.name}`,
+        key: volume,
+      });
+    }),
+  );
+}
+
+export function checkVolumes({ swarm, checked }: DoctorFacts): CheckOutcome {
+  const nested = nestedFindings({ swarm, checked });
+  if (!swarm) return { ...needsManager, findings: nested };
   const stateful = swarm.tasks.filter(
     (task) => task.desiredState <= TaskState.RUNNING && localVolumes(task).length > 0,
   );
@@ -98,5 +113,5 @@ export function checkVolumes({ swarm }: DoctorFacts): CheckOutcome {
     return [...moved, finding("volume-unpinned", subject, { what, why })];
   });
   const observed = byService.size > 0 ? `${count(byService.size, "service")} with local volumes` : "";
-  return { findings, observed, skipped: "no service writes to a local volume" };
+  return { findings: [...nested, ...findings], observed, skipped: "no service writes to a local volume" };
 }

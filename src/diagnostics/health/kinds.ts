@@ -260,6 +260,11 @@ export const doctorKinds = {
     "warn",
     "Run `docker service update --label-add skein.placement.stay=true {name}`, or constrain it to one node.",
   ),
+  "volume-nested": kind(
+    "volumes",
+    "warn",
+    "Before the service restarts, copy the files into its own volume, and mount that at the image's path. The steps are in docs/backups.md, under Nested volumes.",
+  ),
   "volume-old-copies": kind(
     "disks",
     "warn",

@@ -37,10 +37,14 @@ import { kill, pause, stop, unpause } from "./lifecycle/stop.ts";
 import { checkedSize, sizeOf } from "./io/terminal.ts";
 import { rename, update } from "./lifecycle/update.ts";
 import { waitFor } from "./lifecycle/wait.ts";
+import { checkContainer } from "./lifecycle/check.ts";
+import { nestedVolumes } from "./files/nested-volumes.ts";
 
 export function createContainers(ctx: EngineContext): Containers {
   const get = (ref: string) => linked(ctx, ref) ?? ctx.registry.get(ref);
   return {
+    check: (request, options) => checkContainer(ctx, request, options),
+    nestedVolumes: () => nestedVolumes(ctx),
     create: (request) => createContainer(ctx, request),
     start: async (ref) => start(ctx, get(ref)),
     stop: async (ref, options) => stop(ctx, get(ref), options),

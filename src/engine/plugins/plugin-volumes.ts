@@ -54,6 +54,18 @@ export class PluginVolumes {
     }
   }
 
+  /** Like `provide`, but creates nothing. Returns whether the volume is a plugin's. */
+  async check({ name, driver }: VolumeRequest): Promise<boolean> {
+    const { store, drivers } = this.#host;
+    const known = store.find(name);
+    const wanted = driver || (await this.driverOf(name)) || "local";
+    if (wanted === "local") return false;
+    if (known && !known.plugin) throw conflict(`a volume named ${name} already exists with the "local" driver`);
+    // Any response will do, since a missing volume is created at the start.
+    await (await drivers.get(wanted, false)).get(name || hexId());
+    return true;
+  }
+
   async #provide(name: string, request: VolumeRequest): Promise<{ volume: Volume; made: boolean } | undefined> {
     const { store, drivers, listings, mounts } = this.#host;
     const known = store.find(name);

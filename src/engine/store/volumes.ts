@@ -16,7 +16,7 @@ import { populateVolume } from "../files/file-copy-process.ts";
 import { fileSystemOf } from "../files/file-system.ts";
 import { finishPopulate, isPopulateInterrupted } from "../files/populate.ts";
 import { rfc3339Nano } from "../time.ts";
-import { verifyOptions } from "./volume-options.ts";
+import { verifyName, verifyOptions } from "./volume-options.ts";
 import {
   directoryNameOf,
   encodeVolume,
@@ -31,7 +31,6 @@ export type { Volume } from "./volume-record.ts";
 
 /** The prefix of a directory that is being deleted. It is not a valid volume name. */
 export const REMOVED_PREFIX = ".removed-";
-const valid = /^[a-zA-Z0-9][a-zA-Z0-9_.-]+$/;
 
 export interface VolumeRequest {
   /** "" creates an anonymous volume. */
@@ -119,12 +118,7 @@ export class VolumeStore {
     }
     const anonymous = request.name === "";
     const name = inPlugin?.name ?? (request.name || hexId());
-    if (!inPlugin && !valid.test(name)) {
-      throw invalid(
-        `create ${name}: "${name}" includes invalid characters for a local volume name, only "[a-zA-Z0-9][a-zA-Z0-9_.-]" are allowed. ` +
-          "If you intended to pass a host directory, use absolute path",
-      );
-    }
+    if (!inPlugin) verifyName(name);
     const known = this.find(name);
     if (known) return { volume: refuseSealed(refuseUnreadable(known, "create"), "create"), made: false };
     const options = request.options ?? {};

@@ -20,8 +20,8 @@ import type { TemplateValue } from "../../base/template.ts";
 import { sleep } from "../../base/time/clock.ts";
 import { taskContainerName } from "../../swarm/specs/templates.ts";
 import { type Dependencies, type TaskController, TaskFailed, type TaskLogLine, TaskRetry } from "../../swarm/types.ts";
-import type { ContainerStatus, Containers, Events, Images, Volumes } from "../types.ts";
-import { taskPolicy } from "./attachments.ts";
+import type { ContainerCreate, ContainerStatus, Containers, Events, Images, TaskExtras, Volumes } from "../types.ts";
+import { taskAttachments, taskPolicy } from "./attachments.ts";
 import { containerCreate, TASK_LABEL } from "./container.ts";
 import { UNHEALTHY } from "./failure-reason.ts";
 import { secretFiles, secretOf } from "./secret-files.ts";
@@ -29,11 +29,12 @@ import { taskFailure } from "./task-failure.ts";
 import { type Verdict, verdict } from "./task-health.ts";
 import type { SwarmNetworks } from "./networks.ts";
 import { type DevicePolicy, withDevices } from "./task-devices.ts";
-import { ensureImage, type PeerImages } from "./task-image.ts";
+import { ensureImage, exactImage, type PeerImages } from "./task-image.ts";
 import { logAttrs, logLine } from "./task-io.ts";
 import { mountStatus, requireVolumes, withStaging } from "./task-mounts.ts";
 import { admit, hostPorts, isNamed, type TrafficHost, withdraw } from "./readiness-drain.ts";
 import type { ContainerDefaults } from "../defaults.ts";
+import type { TaskCheck } from "../../swarm/volumes/node-checks.ts";
 
 /** The parts of the engine that the controller uses. */
 export interface TaskHost extends TrafficHost {
@@ -99,13 +100,33 @@ export class ContainerController implements TaskController {
     signal.throwIfAborted();
     try {
       const spec = withStaging(this.#host.transfers, this.#task, this.#spec);
-      const plain = containerCreate(this.#task, spec, { attachments, files, policy: taskPolicy(this.#task) });
-      const request = withDevices(plain, this.#task, this.#host.devices);
-      const { Id } = await containers.create({ ...request, ...(imageId && { imageId }) });
+      const { Id } = await containers.create(this.#request(spec, { attachments, files }, imageId));
       this.#containerId = Id;
     } catch (error) {
       // Created before the daemon restarted.
       if (!(isCode(error, "conflict") && this.#find())) throw error;
+    }
+  }
+
+  #request(spec: ContainerSpec, extras: Omit<TaskExtras, "policy">, imageId: string | undefined): ContainerCreate {
+    const plain = containerCreate(this.#task, spec, { ...extras, policy: taskPolicy(this.#task) });
+    return { ...withDevices(plain, this.#task, this.#host.devices), ...(imageId && { imageId }) };
+  }
+
+  /** A dry run of `prepare` and `start`. Returns what would fail. */
+  async check({ fetch, incoming }: TaskCheck, signal: AbortSignal): Promise<string[]> {
+    const [host, task, spec] = [this.#host, this.#task, this.#spec];
+    const imageId = fetch
+      ? await ensureImage(host, spec, task.serviceAnnotations?.labels, signal)
+      : await exactImage(host, spec);
+    try {
+      const attachments = taskAttachments(task, new Map());
+      const files = secretFiles(task, spec, this.#dependencies, this.#context);
+      await requireVolumes(host.volumes, task, spec);
+      const request = this.#request(spec, { attachments, files }, imageId);
+      return await host.containers.check(request, { hasImage: fetch || imageId !== undefined, incoming });
+    } catch (error) {
+      return [messageOf(error)];
     }
   }
 

@@ -29,6 +29,8 @@ import { deviceFeatures } from "./task-devices.ts";
 import { VolumeRelay } from "./volumes/relay.ts";
 import { labelFeatures } from "../../base/labels/values.ts";
 import { SCHEDULE_FEATURE } from "../../swarm/manager/jobs/record.ts";
+import { MOVE_CHECKS_FEATURE, type TaskCheck } from "../../swarm/volumes/node-checks.ts";
+import { blankDependencies } from "./secret-files.ts";
 
 const GOSSIP = "networking:gossip";
 const IPSEC = "networking:ipsec";
@@ -105,6 +107,7 @@ export class HostExecutor implements Executor {
         ...(await deviceFeatures(engine.defaults)),
         ...(engine.network.enforcesPolicy() ? [POLICY_FEATURE] : []),
         IMAGE_TRANSFER,
+        MOVE_CHECKS_FEATURE,
         ...((await this.#options.canMoveVolumes?.()) ? [VOLUME_MOVE_FEATURE] : []),
         ...labelFeatures,
         SCHEDULE_FEATURE,
@@ -231,7 +234,17 @@ export class HostExecutor implements Executor {
     return this.#options.engine.containers.reattach(containerId, networkId, address);
   }
 
-  async controller(task: Task, dependencies: Dependencies): Promise<TaskController> {
+  /** Why a task that is not assigned to this node could not start here. Throws if its image cannot be fetched. */
+  async checkTask(task: Task, options: TaskCheck, signal: AbortSignal): Promise<string[]> {
+    try {
+      return await (await this.controller(task, blankDependencies)).check(options, signal);
+    } catch (error) {
+      if (error instanceof TaskRejected) return [error.message];
+      throw error;
+    }
+  }
+
+  async controller(task: Task, dependencies: Dependencies): Promise<ContainerController> {
     const { engine, networks, clock, log } = this.#options;
     const runtime = task.spec?.runtime;
     if (runtime?.case !== "container") throw new TaskRejected(`unsupported runtime: ${runtime?.case ?? "none"}`);

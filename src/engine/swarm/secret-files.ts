@@ -1,6 +1,7 @@
 /** Renders a task's secrets and configs into the files that its container mounts. */
 import { isAbsolute, join } from "node:path";
-import type { Config, Secret, Task } from "#proto/docker/swarmkit/objects_pb.js";
+import { create } from "@bufbuild/protobuf";
+import { type Config, ConfigSchema, type Secret, SecretSchema, type Task } from "#proto/docker/swarmkit/objects_pb.js";
 import type { ContainerSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import type { Driver, FileTarget } from "#proto/docker/swarmkit/types_pb.js";
 import { invalid, notFound } from "../../base/errors.ts";
@@ -42,6 +43,12 @@ function rendered(
   if (templating.name !== "golang") throw invalid("unrecognized template type");
   return expandPayload(kind, { id, data }, context, functions);
 }
+
+/** For a dry run: a node receives secrets and configs only with a task's assignment. */
+export const blankDependencies: Dependencies = {
+  secret: (id) => create(SecretSchema, { id }),
+  config: (id) => create(ConfigSchema, { id }),
+};
 
 export function secretOf(task: Task, dependencies: Dependencies, id: string): Secret {
   // A non-reusable secret from a driver has a separate id for each task.

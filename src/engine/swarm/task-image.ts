@@ -204,3 +204,9 @@ async function pullOrFetch(
     over.abort(new Error("the image is no longer awaited"));
   }
 }
+
+/** The spec's image, if it names only one and this node has that. A tag may be out of date. */
+export async function exactImage({ images }: Host, { image, imagePin }: ContainerSpec): Promise<string | undefined> {
+  const [only, another] = imagePin ? imagePin.variants.map(({ id }) => id) : [image].filter(isImmutable);
+  return only !== undefined && another === undefined && (await images.has(only)) ? only : undefined;
+}

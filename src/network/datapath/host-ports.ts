@@ -11,8 +11,9 @@ import { formatHostPort } from "../../base/net/host-port.ts";
 import { bindHostPort } from "../../kernel/sockets/socket.ts";
 import type { RelayedPort } from "../balancer/user-chain.ts";
 import type { ProxyTarget, ProxyEndpoint } from "../userland-proxy/types.ts";
-import type { PortBinding, PublishedPort } from "../types.ts";
+import type { NetworkSpec, PortBinding, PublishedPort } from "../types.ts";
 import { type DatagramRoute, openRelay } from "./relay.ts";
+import { parseBridge } from "../drivers/bridge.ts";
 
 /** The range for automatically assigned ports: Linux's default ephemeral range. */
 const ephemeral = { first: 32768, last: 60999 };
@@ -36,6 +37,11 @@ export interface Publishing {
   /** The container is reached at its own address: no host port is allocated, and port 0 is reported. */
   readonly routed4: boolean;
   readonly routed6: boolean;
+}
+
+export function publishingOf(bridge: NetworkSpec): Publishing {
+  const { hostBinding, modes } = parseBridge(bridge);
+  return { defaultIp: hostBinding, routed4: modes[4] === "routed", routed6: modes[6] === "routed" };
 }
 
 export interface HostPortsOptions {
@@ -109,6 +115,17 @@ export class HostPorts {
       this.#release(taken, this.#reported.size !== reportedBefore);
       throw error;
     }
+  }
+
+  /** Throws what `take` would for a binding's first port. It neither keeps the port nor accepts clients on it. */
+  check(binding: PortBinding, how: Publishing): void {
+    const owner = "check";
+    const { addresses } = this.#addressesOf(owner, binding, how, hasIpv6());
+    const bind = (port: PublishedPort): Reservation => {
+      const socket = reserve(port.protocol, port.hostIp, port.hostPort);
+      return { owner, port, relayed: false, release: () => socket?.[Symbol.dispose]() };
+    };
+    this.#release(this.#hold(owner, binding, addresses, binding.hostPort, bind));
   }
 
   /**
@@ -226,7 +243,7 @@ export class HostPorts {
     return [...(four ? ["0.0.0.0"] : []), ...(six ? ["::"] : [])];
   }
 
-  #hold(owner: string, binding: PortBinding, addresses: readonly string[], hostPort: number): Reservation[] {
+  #hold(owner: string, binding: PortBinding, addresses: readonly string[], hostPort: number, bind = (port: PublishedPort) => this.#bind(owner, port)): Reservation[] {
     const { protocol, containerPort } = binding;
     const taken: Reservation[] = [];
     try {
@@ -237,7 +254,7 @@ export class HostPorts {
         const shown = formatHostPort({ host: hostIp, port: hostPort });
         if (rival) throw new SkeinError("internal", `Bind for ${shown} failed: port is already allocated`);
         try {
-          taken.push(this.#bind(owner, { protocol, containerPort, hostIp, hostPort }));
+          taken.push(bind({ protocol, containerPort, hostIp, hostPort }));
         } catch (error) {
           const why = errnoMessages[errnoOf(error) ?? ""];
           if (!why) throw error;

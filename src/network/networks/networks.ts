@@ -157,6 +157,18 @@ export class NetworkLifecycle {
     return this.#core.locks.run(`swarm network ${spec.id}`, () => this.#ensureSwarm(spec, lbAddress));
   }
 
+  /** The spec that `createSwarm` would complete, or its error. Like that, it first removes the swarm's unused networks. */
+  async checkSwarm(spec: NetworkSpec): Promise<NetworkSpec> {
+    const there = this.#core.networks.get(spec.id);
+    if (there) return there.spec;
+    if (spec.driver === "overlay") {
+      parseOverlay(spec);
+      return spec;
+    }
+    await this.#removeUnused(this.#unused());
+    return completeLocal(this.#core, spec).spec;
+  }
+
   async #ensureSwarm(spec: NetworkSpec, lbAddress: string | undefined): Promise<NetworkState> {
     const core = this.#core;
     const there = core.networks.get(spec.id);

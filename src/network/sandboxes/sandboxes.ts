@@ -4,7 +4,7 @@ import { createTickQueue } from "../../base/yield.ts";
 import { forbidden, messageOf, notFound, SkeinError } from "../../base/errors.ts";
 import type { Core } from "../core.ts";
 import { flushTranslated, flushUntranslated } from "../datapath/udp-conntrack.ts";
-import type { HostPorts } from "../datapath/host-ports.ts";
+import { type HostPorts, publishingOf } from "../datapath/host-ports.ts";
 import { parseBridge } from "../drivers/bridge.ts";
 import { attachedTo, gatewayOf, egressRoute } from "../plan/inputs.ts";
 import {
@@ -297,9 +297,7 @@ export class Sandboxes {
     if (!out || !network || network.spec.driver !== "bridge") return;
     this.#core.require("ports");
     try {
-      const { hostBinding, modes } = parseBridge(network.spec);
-      const routed = { routed4: modes[4] === "routed", routed6: modes[6] === "routed" };
-      sandbox.ports = this.#ports.take(sandbox.id, sandbox.request.ports, { defaultIp: hostBinding, ...routed });
+      sandbox.ports = this.#ports.take(sandbox.id, sandbox.request.ports, publishingOf(network.spec));
     } catch (error) {
       throw new SkeinError(
         "internal",

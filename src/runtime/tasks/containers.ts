@@ -38,11 +38,13 @@ import { ShimLimiter } from "./shim-limiter.ts";
 import { type Shim, shimAt, shims } from "./shims.ts";
 import { SharedMemory } from "./shm.ts";
 import { START_TIMEOUT_MS, expectEnd, type FifoPaths, makeFifos, type Stdio, taskIo } from "./stdio.ts";
-import { allowExisting, type StoredContainers } from "./stored.ts";
+import { allowExisting, type StoredContainers, userIn } from "./stored.ts";
 import { setOomScore } from "../../kernel/process/oom.ts";
 import { writeInitFiles } from "../init-files.ts";
 import { explainLayerError } from "../layer-storage.ts";
 import { layersOf } from "../rootfs.ts";
+import { viewOf } from "../images/view.ts";
+import { checkBindTargets, checkCommand } from "../start-checks.ts";
 
 export interface ContainersOptions {
   readonly run: string;
@@ -165,13 +167,22 @@ export class TaskContainers {
     });
   }
 
+  async check(spec: ContainerSpec): Promise<void> {
+    const oci = runtimeNamed(this.#options.ociRuntimes(), spec.ociRuntime ?? "");
+    if (!existsSync(oci.path)) throw unavailable(`the OCI runtime ${oci.name} is missing at ${oci.path}`);
+    const layers = layersOf(await viewOf(this.#containerd, (await this.#stored.basisOf(spec)).parent));
+    const record = await this.#recordFor(await withReadOnlyBelow(spec, oci), layers, undefined);
+    checkBindTargets(spec, layers);
+    checkCommand(spec.args[0] ?? "", record, layers);
+  }
+
   async #start(spec: ContainerSpec, mounts: SnapshotMount[]): Promise<StartedProcess> {
     const { id } = spec;
     const { tasks } = this.#containerd;
     const call = this.#containerd.call({ timeoutMs: START_TIMEOUT_MS });
     const oci = runtimeNamed(this.#options.ociRuntimes(), spec.ociRuntime ?? "");
     const whole = await withReadOnlyBelow(spec, oci);
-    const wanted = await this.#recordFor(whole, this.#shm.open(spec));
+    const wanted = await this.#recordFor(whole, layersOf(mounts), this.#shm.open(spec));
     const isCrun = oci.name === "crun";
     const record = isCrun ? this.#seccomp.with(wanted) : wanted;
     const fifos = makeFifos(this.#fifoDir(id), { stdin: spec.openStdin, tty: spec.tty });
@@ -245,9 +256,9 @@ export class TaskContainers {
     this.#options.leftBehind();
   }
 
-  async #recordFor(spec: ContainerSpec, shmPath: string | undefined): Promise<OciSpec> {
+  async #recordFor(spec: ContainerSpec, layers: readonly string[], shmPath: string | undefined): Promise<OciSpec> {
     return ociSpec(spec, {
-      user: await this.#stored.userOf(spec.id, spec.user, spec.groups ?? []),
+      user: userIn(layers, spec.user, spec.groups),
       cgroupsPath: cgroupsPath(this.#options.cgroups, spec.id, spec.cgroupParent),
       cgroup2: cgroupTrees().unified,
       apparmorProfile: await this.#options.appArmor.ready(spec),

@@ -154,11 +154,7 @@ export class StoredContainers {
 
   /** Resolves "user[:group]" with the container's account files. `groups` are supplementary groups. */
   async userOf(id: string, user: string, groups: readonly string[] = []): Promise<ResolvedUser> {
-    const layers = await this.layersOf(id);
-    return resolveUser(user, groups, {
-      passwd: readInLayers(layers, "/etc/passwd") ?? "",
-      group: readInLayers(layers, "/etc/group") ?? "",
-    });
+    return userIn(await this.layersOf(id), user, groups);
   }
 
   /** The OCI spec of the last start. */
@@ -228,4 +224,11 @@ export async function allowExisting<T>(promise: Promise<T>): Promise<T | undefin
     if (isAlreadyExists(error)) return undefined;
     throw error;
   }
+}
+
+export function userIn(layers: readonly string[], user: string, groups: readonly string[] = []): ResolvedUser {
+  return resolveUser(user, groups, {
+    passwd: readInLayers(layers, "/etc/passwd") ?? "",
+    group: readInLayers(layers, "/etc/group") ?? "",
+  });
 }

@@ -8,6 +8,7 @@ import { nodeNameById } from "../status/names.ts";
 import { remoteTransfers } from "./remote-transfers.ts";
 import type { ControlApi } from "../types.ts";
 import type { MoveNodes } from "./move-status.ts";
+import { nodeChecksOver } from "./node-checks.ts";
 
 /** The body of `POST /skein/v1/images/fetch`. */
 export function imageRequestOf(task: Task): object {
@@ -25,6 +26,7 @@ export function moveNodesOf(control: Pick<ControlApi, "connect" | "node">): Move
   });
   return {
     transfers: (nodeId) => remoteTransfers(tunnel(nodeId)),
+    checks: (nodeId, signal) => nodeChecksOver((request) => call(tunnel(nodeId), { ...request, signal })),
     async fetchImage(nodeId, task, signal) {
       const body = imageRequestOf(task);
       await call(tunnel(nodeId), { method: "POST", path: "/skein/v1/images/fetch", body, signal, timeoutMs: 0 });

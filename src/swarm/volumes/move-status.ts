@@ -4,10 +4,13 @@ import { timestampMs } from "../manager/defaults.ts";
 import { isLost } from "../manager/tasks.ts";
 import type { MoveRefusal, VolumeMoveView } from "./move-views.ts";
 import type { VolumeTransfers } from "./transfers.ts";
+import type { NodeChecks } from "./node-checks.ts";
 
 /** How a manager reaches the nodes of a move. */
 export interface MoveNodes {
   transfers(nodeId: string): VolumeTransfers;
+  /** Only for a node with `MOVE_CHECKS_FEATURE`. */
+  checks(nodeId: string, signal?: AbortSignal): NodeChecks;
   /** Resolves when the node has the task's image. */
   fetchImage(nodeId: string, task: Task, signal: AbortSignal): Promise<void>;
 }

@@ -137,6 +137,8 @@ export interface TransferStepRequest {
 export interface NodeTransfers extends VolumeTransfers {
   /** The directory that becomes the volume at the commit. Throws unless this node is prepared as the target. */
   stagingPath(id: string, volume: string): string;
+  /** See `NodeChecks`. */
+  emptied(ref: TransferRef): Promise<string[]>;
   /** Target: calls `connect` if it expects that volume from that node, and then serves the connection in the background. */
   receive(request: TransferStepRequest, sourceNodeId: string, connect: () => Promise<Duplex>): Promise<void>;
 }

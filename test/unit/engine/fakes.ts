@@ -75,6 +75,7 @@ export const busybox: Image = {
 };
 
 export class FakeRuntime implements Runtime {
+  readonly check = async () => {};
   readonly ociRuntimes = [{ name: "runc", path: "/usr/bin/runc" }];
   readonly appArmor = { enabled: true, profile: "skein-default", missing: "" };
   readonly cgroupDriver = "cgroupfs";

@@ -99,11 +99,11 @@ async function mountMatching(
     if (!options.type && !existsSync(path)) throw notFound(`get ${mount.name}: its files are not at ${path}`);
   }
   for (const volume of mountable(ctx, container)) {
-    if (isNeeded(volume.name)) await ctx.volumes.mounts.run(volume.name, () => mount(ctx, volume));
+    if (isNeeded(volume.name)) await ctx.volumes.mounts.run(volume.name, () => mountVolume(ctx, volume));
   }
 }
 
-async function mount(ctx: EngineContext, { path, options }: Volume): Promise<void> {
+export async function mountVolume(ctx: EngineContext, { path, options }: Pick<Volume, "path" | "options">): Promise<void> {
   if (isMounted(path)) return;
   try {
     const { device = "", o = "" } = options;

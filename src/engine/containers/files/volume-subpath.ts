@@ -15,7 +15,7 @@ import type { MountPoint } from "../../store/container-record.ts";
 import { type OpenDir, openInRoot } from "../../files/rootpath.ts";
 import { namesIn } from "../../../base/storage/file.ts";
 
-const placesIn = (run: string): string => join(run, "parts");
+export const placesIn = (run: string): string => join(run, "parts");
 
 export interface VolumeParts extends Disposable {
   /** Returns a path to the subpath, valid until this object is disposed. */
@@ -83,7 +83,7 @@ function clear(place: string): void {
 }
 
 /** In an image an absolute link means its own root. In a volume it would expose what the subpath is meant to hide. */
-function openPart(source: string, subpath: string, shown: string, beneath: boolean): OpenDir {
+export function openPart(source: string, subpath: string, shown: string, beneath: boolean): OpenDir {
   try {
     return openInRoot(source, subpath, { shown, beneath, leaf: true });
   } catch (error) {

@@ -20,7 +20,7 @@ import type { EngineContext } from "../../context.ts";
 import type { ContainerDefaults } from "../../defaults.ts";
 import { logWithDefaults } from "../../logs/drivers.ts";
 import { requirePlatform } from "../config/platform.ts";
-import type { EndpointSettings, HostConfig } from "../../request-schemas.ts";
+import type { ContainerConfig, EndpointSettings, HostConfig } from "../../request-schemas.ts";
 import { NEVER, rfc3339Nano } from "../../time.ts";
 import type { ContainerCreate } from "../../types.ts";
 import { emitContainer } from "../event-attributes.ts";
@@ -128,16 +128,9 @@ function platformWarning(request: ContainerCreate, image: Image): string[] {
   ];
 }
 
-async function build(
-  ctx: EngineContext,
-  id: string,
-  name: string,
-  image: Image,
-  request: ContainerCreate,
-  undo: AsyncDisposableStack,
-): Promise<{ container: Container; warnings: string[] }> {
+/** Validates a request against this host, and completes `config`. It creates nothing. */
+export async function configure(ctx: EngineContext, id: string, request: ContainerCreate, config: ContainerConfig): Promise<{ hostConfig: HostConfig; warnings: string[] }> {
   const requested = withDefaults(request.hostConfig, ctx.defaults);
-  const config = mergeConfig(request.config, image.config);
   refuseConflicts(request.config, requested);
   validateConfig(config, requested);
   const misplaced = !request.task && labelOfGroup(request.config.Labels, "skein.policy");
@@ -160,6 +153,19 @@ async function build(
   await awaitNetworkFs(
     sources.map((source) => bindSource(ctx.paths, source)).filter((path) => !sources.includes(path)),
   );
+  return { hostConfig, warnings };
+}
+
+async function build(
+  ctx: EngineContext,
+  id: string,
+  name: string,
+  image: Image,
+  request: ContainerCreate,
+  undo: AsyncDisposableStack,
+): Promise<{ container: Container; warnings: string[] }> {
+  const config = mergeConfig(request.config, image.config);
+  const { hostConfig, warnings } = await configure(ctx, id, request, config);
   const images = await mountedImages(ctx, hostConfig);
   const lookups = {
     mountsOf: (ref: string) => existing(ctx, ref).record.mounts,

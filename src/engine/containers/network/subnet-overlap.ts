@@ -9,13 +9,16 @@ export function refuseOverlap(ctx: EngineContext, network: NetworkSpec | undefin
   if (!network) return;
   for (const ref of others) {
     const other = ctx.networks.recorded(ref);
-    if (!other || other.id === network.id) continue;
-    const shared = network.ipam.config.find((pool) => other.ipam.config.some((one) => poolsOverlap(pool, one)));
-    if (!shared) continue;
-    throw conflict(
-      `container cannot be connected to networks ${other.name} and ${network.name} at once: both have addresses of ${shared.subnet}`,
-    );
+    if (other) refuseSharedSubnet(network, other);
   }
+}
+
+export function refuseSharedSubnet(network: NetworkSpec, other: NetworkSpec): void {
+  const shared = network.ipam.config.find((pool) => other.ipam.config.some((one) => poolsOverlap(pool, one)));
+  if (!shared || other.id === network.id) return;
+  throw conflict(
+    `container cannot be connected to networks ${other.name} and ${network.name} at once: both have addresses of ${shared.subnet}`,
+  );
 }
 
 function poolsOverlap(a: IpamPool, b: IpamPool): boolean {

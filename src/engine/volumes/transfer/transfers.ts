@@ -22,6 +22,7 @@ import { VolumeReceiver } from "./receiver.ts";
 import { VolumeSender } from "./sender.ts";
 import { surveyVolumes } from "./survey.ts";
 import type { TransferHost } from "./types.ts";
+import { hasFile } from "../../files/find-file.ts";
 
 const PROGRESS_INTERVAL_MS = 1_000;
 
@@ -71,6 +72,16 @@ export class LocalTransfers implements contract.NodeTransfers {
       throw conflict(`this node is not prepared for volume ${volume} of transfer ${id}`);
     }
     return stagingPath(this.#host.dir, id, volume);
+  }
+
+  async emptied({ id, volumes }: contract.TransferRef): Promise<string[]> {
+    const emptied: string[] = [];
+    for (const name of volumes) {
+      if (await hasFile(this.stagingPath(id, name))) continue;
+      const volume = this.#host.store.find(name);
+      if (!volume || volume.sealed || (await hasFile(volume.path))) emptied.push(name);
+    }
+    return emptied;
   }
 
   async copy(request: contract.PassRequest): Promise<contract.PassStatus> {

@@ -1,0 +1,63 @@
+/** What only the OCI runtime would find out about a spec, once it has created the container's process. */
+import { existsSync, lstatSync, statSync } from "node:fs";
+import { posix } from "node:path";
+import { errnoOf, invalid } from "../base/errors.ts";
+import { isWithin } from "../kernel/mounts/mount-table.ts";
+import { scratchNetNs } from "../kernel/netns.ts";
+import { readSysctl, writeSysctl } from "../kernel/sysctl.ts";
+import { resolveInLayers } from "./rootfs.ts";
+import type { OciSpec } from "./spec/oci.ts";
+import type { ContainerSpec } from "./types.ts";
+
+/** Those of the IPC and UTS namespaces. */
+const namespaced = /^(kernel\.(msgmax|msgmnb|msgmni|sem|shmall|shmmax|shmmni|shm_rmid_forced|domainname)|fs\.mqueue\.\w+)$/;
+
+/** A network setting is tried in a scratch namespace, where the loopback device stands for the container's devices. */
+export function checkSysctl(name: string, value: string, hasOwnNetwork: boolean): void {
+  const key = /^\w+\//.test(name) ? name.replace(/[./]/g, (mark) => (mark === "/" ? "." : "/")) : name;
+  if (!key.startsWith("net.")) {
+    if (!namespaced.test(key)) throw invalid(`sysctl "${name}" is not in a separate kernel namespace`);
+    readSysctl(key);
+    return;
+  }
+  if (!hasOwnNetwork) throw invalid(`sysctl "${name}" not allowed in host network namespace`);
+  using ns = scratchNetNs();
+  try {
+    writeSysctl(key.replace(/^(net\.\w+\.(?:conf|neigh))\.(?!(?:all|default)\.)[^.]+/, "$1.lo"), value, ns);
+  } catch (error) {
+    throw invalid(`this kernel refuses sysctl ${name}=${value} in a container: ${errnoOf(error)}`);
+  }
+}
+
+export function checkOpenFileLimit({ ulimits = [] }: Pick<ContainerSpec, "ulimits">): void {
+  const hard = ulimits.find(({ name }) => name === "nofile")?.hard;
+  const most = Number(readSysctl("fs.nr_open"));
+  if (hard !== undefined && hard > most) throw invalid(`ulimit nofile=${hard} exceeds this host's fs.nr_open of ${most}`);
+}
+
+/** Looks for the command in an image's layers. A mount may provide it, and is then trusted to. */
+export function checkCommand(command: string, { process, mounts }: OciSpec, layers: readonly string[]): void {
+  const searchPath = process.env.findLast((entry) => entry.startsWith("PATH="))?.slice("PATH=".length) ?? "";
+  const mountPoints = mounts.map(({ destination }) => resolveInLayers(layers, destination).path);
+  for (const directory of command.includes("/") ? [""] : searchPath.split(":")) {
+    const candidate = posix.resolve(process.cwd, directory, command);
+    const { path, hostPath } = resolveInLayers(layers, candidate);
+    if (mountPoints.some((point) => isWithin(path, point) || isWithin(candidate, point))) return;
+    const file = hostPath === undefined ? undefined : lstatSync(hostPath);
+    if (file?.isFile() && (file.mode & 0o111) !== 0) return;
+  }
+  throw invalid(`exec: ${JSON.stringify(command)}: executable file not found in the image`);
+}
+
+/** A directory cannot be mounted onto a file of the image, nor a file onto a directory. */
+export function checkBindTargets({ mounts = [] }: Pick<ContainerSpec, "mounts">, layers: readonly string[]): void {
+  for (const { type, source, target } of mounts) {
+    const isCovered = mounts.some((other) => other.target !== target && isWithin(target, other.target));
+    if (type !== "bind" || isCovered || !existsSync(source)) continue;
+    const { hostPath } = resolveInLayers(layers, target);
+    const isDirectory = statSync(source).isDirectory();
+    if (hostPath === undefined || lstatSync(hostPath).isDirectory() === isDirectory) continue;
+    const [ours, theirs] = isDirectory ? ["directory", "file"] : ["file", "directory"];
+    throw invalid(`the ${ours} ${source} cannot be mounted onto the image's ${theirs} ${target}`);
+  }
+}
