@@ -16,15 +16,8 @@ import { contextOption, type EngineFlags, engineOf, hostOption } from "./engine-
 import { type DrainPreview, drainPreview, drainPreviewText } from "./drain-preview.ts";
 import { follow, type OutputFlags, printJson, report } from "./follow.ts";
 import { section, table } from "./show/table.ts";
-import {
-  maxDowntimeOption,
-  moveAllSlots,
-  planAllSlots,
-  printPlan,
-  requireMovable,
-  type VolumeMoveFlags,
-  verifyOption,
-} from "./volume-moves.ts";
+import { type DrainVolumeFlags, moveAllSlots, planAllSlots, requireMovable } from "./drain-volumes.ts";
+import { discardNestedOption, maxDowntimeOption, printPlan, verifyOption } from "./volume-moves.ts";
 
 function describe({ task, from, to, state, detail }: MoveView): string {
   const texts: Record<MoveView["state"], string> = {
@@ -85,7 +78,7 @@ function printPreview(preview: DrainPreview, flags: OutputFlags): void {
   }
 }
 
-type DrainFlags = VolumeMoveFlags & EngineFlags & { deadline?: string; dryRun?: boolean; moveVolumes?: boolean };
+type DrainFlags = DrainVolumeFlags & EngineFlags & { deadline?: string; dryRun?: boolean };
 
 export function nodeCommand(): Command {
   const command = new Command("node").description("manage the nodes of a swarm");
@@ -98,17 +91,27 @@ export function nodeCommand(): Command {
     )
     .option(
       "--move-volumes",
-      "first move the pinned slots with their volumes, one at a time, as skein service move does",
+      "first move the volumes of pinned services and of others with one replica, as skein service move does",
     )
     .option(...maxDowntimeOption)
     .option(...verifyOption)
+    .option(...discardNestedOption)
+    .option(
+      "--leave <service>",
+      "do not move this service's volumes; can be repeated",
+      (name, names: string[] = []) => [...names, name],
+    )
     .option("--dry-run", "only show what would happen to each task; exits with 1 if a move of volumes would be refused")
     .option("--json", "print the result as JSON, and the progress on standard error")
     .option(...hostOption)
     .option(...contextOption)
-    .action(async (node: string, { deadline, moveVolumes, ...flags }: DrainFlags) => {
+    .action(async (node: string, { deadline, ...flags }: DrainFlags) => {
+      const { moveVolumes } = flags;
       if (!moveVolumes && (flags.maxDowntime ?? flags.verify) !== undefined) {
         throw invalid("--max-downtime and --verify need --move-volumes");
+      }
+      if (!moveVolumes && (flags.discardNested ?? flags.leave) !== undefined) {
+        throw invalid("--discard-nested and --leave need --move-volumes");
       }
       if (deadline !== undefined && parseDuration(deadline) === undefined) {
         throw invalid(`invalid deadline '${deadline}': must be a duration such as 30s or 5m`);
@@ -120,16 +123,16 @@ export function nodeCommand(): Command {
       const { node: name } = (await engineRequest(target, path)) as DrainView;
       const { ID } = (await call(target, { path: nodePath })) as { ID: string };
       if (flags.dryRun) {
-        const plans = moveVolumes ? await planAllSlots(target, ID, flags) : [];
+        const { plans, ...rest } = moveVolumes ? await planAllSlots(target, ID, flags) : { plans: [] };
         const plan = (await postDrained(target, nodePath, `/skein/v1${nodePath}/plan`, deadline)) as PlanView;
-        printPreview(drainPreview(name, plan, plans), flags);
+        printPreview({ ...drainPreview(name, plan, plans), ...rest }, flags);
         return requireMovable(plans);
       }
-      const volumeMoves = moveVolumes ? await moveAllSlots(target, ID, flags) : [];
+      const volumes = moveVolumes ? await moveAllSlots(target, ID, flags) : { volumeMoves: [] };
       await postDrained(target, nodePath, `${nodePath}/update`, deadline);
       const result = await follow<DrainView>(target, path, flags, linesOf);
       if (flags.json)
-        printJson({ ...result, outcome: result.drained ? outcomeOf(result.moves) : "failed", volumeMoves });
+        printJson({ ...result, outcome: result.drained ? outcomeOf(result.moves) : "failed", ...volumes });
       if (!result.drained) throw conflict(`the drain was cancelled: the availability of ${result.node} has changed`);
       conclude(flags, result.moves, `${result.node} is drained`, `the drain of ${result.node} failed`);
     });

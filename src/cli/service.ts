@@ -8,6 +8,7 @@ import { contextOption, type EngineFlags, engineOf, hostOption } from "./engine-
 import { print } from "./follow.ts";
 import {
   cancelSlot,
+  discardNestedOption,
   maxDowntimeOption,
   moveSlot,
   pinnedSlots,
@@ -57,6 +58,7 @@ export function serviceCommand(): Command {
     .addOption(new Option("--cancel", "cancel the slot's move unless it is committed").conflicts("dryRun"))
     .option(...maxDowntimeOption)
     .option(...verifyOption)
+    .option(...discardNestedOption)
     .option("--json", "print the result as JSON, and the progress on standard error")
     .option(...hostOption)
     .option(...contextOption)

@@ -1,4 +1,4 @@
-/** `skein service move` and `skein node drain --move-volumes`: preview a move of volumes, start it and show its progress. */
+/** `skein service move`: preview a move of volumes, start it and show its progress. */
 import { call, type EngineAddress, engineRequest } from "../base/engine-client.ts";
 import { conflict, notFound } from "../base/errors.ts";
 import { formatSize } from "../base/size.ts";
@@ -17,6 +17,9 @@ export interface SlotName {
 export interface VolumeMoveFlags extends OutputFlags {
   readonly maxDowntime?: string;
   readonly verify?: string;
+  readonly discardNested?: boolean;
+  /** Set by a drain. */
+  readonly moveVolumes?: boolean;
 }
 
 export const maxDowntimeOption = [
@@ -27,29 +30,37 @@ export const verifyOption = [
   "--verify <level>",
   "compare the copy by sizes, times and attributes (quick, the default), or also by checksums (full)",
 ] as const;
+export const discardNestedOption = [
+  "--discard-nested",
+  "move a task although it loses the files in an anonymous volume of its image below one of its mounts",
+] as const;
 
 const MOVES = "/skein/v1/volume-moves";
-const nameOfSlot = ({ service, slot }: SlotName) => `${service}.${slot}`;
+export const nameOfSlot = ({ service, slot }: SlotName) => `${service}.${slot}`;
 
-function pathOf({ service, slot }: SlotName, suffix: string, query: Record<string, string | undefined>): string {
+function pathOf({ service, slot }: SlotName, suffix: string, node: string | undefined, flags: VolumeMoveFlags): string {
+  const query = { node, maxDowntime: flags.maxDowntime, verify: flags.verify };
   const search = new URLSearchParams({ slot: String(slot) });
   for (const [key, value] of Object.entries(query)) if (value !== undefined) search.set(key, value);
+  if (flags.moveVolumes) search.set("unpinned", "1");
+  if (flags.discardNested) search.set("discardNested", "1");
   return `/skein/v1/services/${encodeURIComponent(service)}/move${suffix}?${search}`;
 }
 
 /** Measuring a large volume takes as long as it takes. */
-async function planOf(target: EngineAddress, slot: SlotName, node: string | undefined, flags: VolumeMoveFlags) {
-  const path = pathOf(slot, "/plan", { node, maxDowntime: flags.maxDowntime, verify: flags.verify });
+export async function planOf(target: EngineAddress, slot: SlotName, node: string | undefined, flags: VolumeMoveFlags) {
+  const path = pathOf(slot, "/plan", node, flags);
   return (await call(target, { path, timeoutMs: 0 })) as VolumeMovePlan;
 }
 
 /** Also fails if the manager runs Docker. */
-const unfinishedMoves = async (target: EngineAddress) =>
+export const unfinishedMoves = async (target: EngineAddress) =>
   ((await engineRequest(target, MOVES)) as { moves: VolumeMoveView[] }).moves.filter(({ finished }) => !finished);
 
 const isOfSlot = (move: VolumeMoveView, slot: SlotName) => nameOfSlot(move) === nameOfSlot(slot);
 
-const refusalOf = (plan: VolumeMovePlan) => `${nameOfSlot(plan)} cannot be moved:\n${refusalText(plan.refusals)}`;
+export const refusalOf = (plan: VolumeMovePlan) =>
+  `${nameOfSlot(plan)} cannot be moved:\n${refusalText(plan.refusals)}`;
 
 export function printPlan(plan: VolumeMovePlan, flags: OutputFlags): void {
   if (plan.volumes.length === 0) return;
@@ -82,7 +93,11 @@ function progressLine(move: VolumeMoveView): string | undefined {
   return lines[move.state];
 }
 
-async function awaitMove(target: EngineAddress, { id }: VolumeMoveView, flags: OutputFlags): Promise<VolumeMoveView> {
+export async function awaitMove(
+  target: EngineAddress,
+  { id }: VolumeMoveView,
+  flags: OutputFlags,
+): Promise<VolumeMoveView> {
   return await follow<VolumeMoveView>(target, `${MOVES}/${id}`, flags, (move) => {
     const line = progressLine(move);
     return line === undefined ? [] : [["", `${nameOfSlot(move)}: ${line}`]];
@@ -96,7 +111,7 @@ const notRunning = ({ startError }: VolumeMoveView) =>
   startError ? `, but a task has not started: ${startError}` : "";
 
 /** Throws unless the volumes have moved and their tasks run. */
-function conclude(move: VolumeMoveView, flags: OutputFlags): void {
+export function conclude(move: VolumeMoveView, flags: OutputFlags): void {
   const { from, to } = move;
   if (move.state === "aborted") {
     const remains = `The data remains on ${from}${notRunning(move)}`;
@@ -110,10 +125,14 @@ function conclude(move: VolumeMoveView, flags: OutputFlags): void {
   );
 }
 
-async function start(target: EngineAddress, plan: VolumeMovePlan, flags: VolumeMoveFlags): Promise<VolumeMoveView> {
+export async function start(
+  target: EngineAddress,
+  plan: VolumeMovePlan,
+  flags: VolumeMoveFlags,
+): Promise<VolumeMoveView> {
   printPlan(plan, flags);
   if (plan.refusals.length > 0) throw conflict(refusalOf(plan));
-  const path = pathOf(plan, "", { node: plan.toId, maxDowntime: flags.maxDowntime, verify: flags.verify });
+  const path = pathOf(plan, "", plan.toId, flags);
   const started = (await call(target, { method: "POST", path, timeoutMs: 0 })) as VolumeMoveView;
   report(
     flags,
@@ -163,34 +182,3 @@ export async function cancelSlot(target: EngineAddress, slot: SlotName, flags: O
 
 export const pinnedSlots = async (target: EngineAddress): Promise<PinnedSlotView[]> =>
   ((await engineRequest(target, "/skein/v1/pins")) as { slots: PinnedSlotView[] }).slots;
-
-const slotsOn = async (target: EngineAddress, nodeId: string) =>
-  (await pinnedSlots(target)).filter((slot) => slot.nodeId === nodeId);
-
-export async function planAllSlots(target: EngineAddress, nodeId: string, flags: VolumeMoveFlags) {
-  const plans: VolumeMovePlan[] = [];
-  for (const slot of await slotsOn(target, nodeId)) plans.push(await planOf(target, slot, undefined, flags));
-  return plans;
-}
-
-export function requireMovable(plans: readonly VolumeMovePlan[]): void {
-  const refused = plans.filter(({ refusals }) => refusals.length > 0).map(refusalOf);
-  if (refused.length > 0) throw conflict(`nothing was moved or drained\n${refused.join("\n")}`);
-}
-
-/** Moves a node's pinned slots one at a time. Nothing moves unless all of them could. */
-export async function moveAllSlots(target: EngineAddress, nodeId: string, flags: VolumeMoveFlags) {
-  const moves: VolumeMoveView[] = [];
-  const finish = async (started: VolumeMoveView) => {
-    const move = await awaitMove(target, started, flags);
-    conclude(move, flags);
-    moves.push(move);
-  };
-  for (const begun of await unfinishedMoves(target)) if (begun.cancellable) await finish(begun);
-  requireMovable(await planAllSlots(target, nodeId, flags));
-  for (let [slot] = await slotsOn(target, nodeId); slot; [slot] = await slotsOn(target, nodeId)) {
-    await finish(await start(target, await planOf(target, slot, undefined, flags), flags));
-    report(flags, "");
-  }
-  return moves;
-}

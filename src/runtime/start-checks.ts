@@ -10,7 +10,8 @@ import type { OciSpec } from "./spec/oci.ts";
 import type { ContainerSpec } from "./types.ts";
 
 /** Those of the IPC and UTS namespaces. */
-const namespaced = /^(kernel\.(msgmax|msgmnb|msgmni|sem|shmall|shmmax|shmmni|shm_rmid_forced|domainname)|fs\.mqueue\.\w+)$/;
+const namespaced =
+  /^(kernel\.(msgmax|msgmnb|msgmni|sem|shmall|shmmax|shmmni|shm_rmid_forced|domainname)|fs\.mqueue\.\w+)$/;
 
 /** A network setting is tried in a scratch namespace, where the loopback device stands for the container's devices. */
 export function checkSysctl(name: string, value: string, hasOwnNetwork: boolean): void {
@@ -32,7 +33,8 @@ export function checkSysctl(name: string, value: string, hasOwnNetwork: boolean)
 export function checkOpenFileLimit({ ulimits = [] }: Pick<ContainerSpec, "ulimits">): void {
   const hard = ulimits.find(({ name }) => name === "nofile")?.hard;
   const most = Number(readSysctl("fs.nr_open"));
-  if (hard !== undefined && hard > most) throw invalid(`ulimit nofile=${hard} exceeds this host's fs.nr_open of ${most}`);
+  if (hard !== undefined && hard > most)
+    throw invalid(`ulimit nofile=${hard} exceeds this host's fs.nr_open of ${most}`);
 }
 
 /** Looks for the command in an image's layers. A mount may provide it, and is then trusted to. */

@@ -30,6 +30,7 @@ import type {
 } from "#proto/docker/swarmkit/specs_pb.js";
 import type { EncryptionKey, MountStatus, NodeDescription, PortConfig } from "#proto/docker/swarmkit/types_pb.js";
 import type { StoredMovePlan } from "./volumes/move-status.ts";
+import type { DrainVolumes } from "./volumes/move-views.ts";
 
 /** Secrets and configs that were assigned to this node. */
 export interface Dependencies {
@@ -298,7 +299,9 @@ export interface ControlApi {
    */
   releaseSlot(id: string, slot: bigint, hold?: boolean): Promise<void>;
   /** What a move of the slot's volumes would include. Without a target, only the rest is checked. */
-  previewVolumeMove(id: string, slot: bigint, targetNodeId: string): StoredMovePlan;
+  previewVolumeMove(id: string, slot: bigint, targetNodeId: string, withUnpinned?: boolean): StoredMovePlan;
+  /** What a drain would move off a node besides its pinned slots, and what it cannot move. */
+  unpinnedDrainVolumes(node: Node): DrainVolumes;
   /** The tasks that a node is being prepared for by a move or a job's turn. They are not assigned yet. */
   incomingTasks(nodeId: string): Task[];
   /** Starts a move, of which the caller sets the id, slot, target and options. `cluster()` has its progress. */

@@ -9,10 +9,26 @@ import type { ControlApi } from "../../swarm/types.ts";
 import type { MoveNodes, StoredMovePlan } from "../../swarm/volumes/move-status.ts";
 import type { MoveRefusal, VolumeMovePlan } from "../../swarm/volumes/move-views.ts";
 import { type NodeSurvey, VOLUME_MOVE_FEATURE, type VolumeSurvey } from "../../swarm/volumes/transfers.ts";
+import {
+  canCheck,
+  nestedRefusal,
+  nestedText,
+  nestedVolumesOf,
+  startProblems,
+} from "../../swarm/manager/volume-moves/preflight.ts";
+import { slotKey } from "../../swarm/manager/volume-moves/record.ts";
 
 /** For what is written during the copy, and for another file system's overhead. */
 const SPARE_SHARE = 0.05;
 const SPARE_BYTES = 16 << 20;
+
+interface MoveRequest {
+  readonly service: Service;
+  readonly slot: bigint;
+  readonly target: Node | undefined;
+  readonly withUnpinned: boolean;
+  readonly discardNested: boolean;
+}
 
 interface Findings {
   readonly survey?: NodeSurvey;
@@ -63,11 +79,39 @@ function judgeTarget({ freeBytes, volumes }: NodeSurvey, node: string, bytes: nu
   const needed = Math.ceil(bytes * (1 + SPARE_SHARE)) + SPARE_BYTES;
   const refusals = volumes.flatMap(({ name, state }) => {
     if (state === "sealed") return unfinished(name, node);
-    const remove = `docker volume rm ${name}  # on ${node}, if its data is not needed`;
-    return state === "present" ? refusal(`${node} already has a volume ${name}`, remove) : [];
+    if (state !== "present") return [];
+    return refusal(
+      `${node} already has a volume ${name}, which may have data that exists nowhere else: choose another node`,
+    );
   });
   if (freeBytes >= needed) return refusals;
   return [...refusals, refusal(`${node} has ${formatSize(freeBytes)} free, and needs ${formatSize(needed)}`)];
+}
+
+async function checkStart(nodes: MoveNodes, node: Node, { restarts, volumes }: StoredMovePlan): Promise<MoveRefusal[]> {
+  if (!canCheck(node)) return [];
+  try {
+    const problems = await startProblems(nodes.checks(node.id), node, restarts, { fetch: false, incoming: volumes });
+    return problems.map((problem) => refusal(problem));
+  } catch (error) {
+    return [refusal(`failed to check the tasks on ${nodeNameOf(node)}: ${messageOf(error)}`)];
+  }
+}
+
+async function inspectNested(control: ControlApi, nodes: MoveNodes, plan: StoredMovePlan, hasConsent: boolean) {
+  const source = control.node(plan.sourceNodeId);
+  if (!canCheck(source)) return { volumes: [], refusals: [] };
+  const restarting = (id: string) => {
+    const task = control.task(id);
+    return task && plan.restarts.find((next) => slotKey(next) === slotKey(task));
+  };
+  try {
+    const volumes = await nestedVolumesOf(nodes.checks(source.id), restarting);
+    return { volumes, refusals: hasConsent ? [] : volumes.map((one) => refusal(nestedRefusal(one))) };
+  } catch (error) {
+    const reason = `failed to look for nested volumes on ${nodeNameOf(source)}: ${messageOf(error)}`;
+    return { volumes: [], refusals: hasConsent ? [] : [refusal(reason)] };
+  }
 }
 
 /** The other nodes, those with the fewest tasks first. */
@@ -82,9 +126,10 @@ function candidates(control: ControlApi, sourceNodeId: string): Node[] {
 export async function previewMove(
   control: ControlApi,
   nodes: MoveNodes,
-  { service, slot, target }: { service: Service; slot: bigint; target: Node | undefined },
+  { service, slot, target, withUnpinned, discardNested }: MoveRequest,
 ): Promise<VolumeMovePlan> {
-  const general = control.previewVolumeMove(service.id, slot, "");
+  const planFor = (nodeId: string) => control.previewVolumeMove(service.id, slot, nodeId, withUnpinned);
+  const general = planFor("");
   const { sourceNodeId, volumes } = general;
   const source = await inspect(nodes, control.node(sourceNodeId), volumes, true, (survey, name) =>
     survey.volumes.flatMap((volume) => judgeSource(control, volume, name)),
@@ -94,6 +139,7 @@ export async function previewMove(
     return { name, ...(found && { bytes: found.bytes, files: found.files }) };
   });
   const bytes = sizes.reduce((sum, volume) => sum + (volume.bytes ?? 0), 0);
+  const nested = await inspectNested(control, nodes, general, discardNested);
   const documentOf = (plan: StoredMovePlan, node: Node | undefined, found: Findings): VolumeMovePlan => ({
     service: nameOf(service),
     slot: Number(slot),
@@ -103,20 +149,26 @@ export async function previewMove(
     volumes: sizes,
     ...(found.survey && { freeBytes: found.survey.freeBytes }),
     restarts: plan.restarts.map((task) => `${task.serviceAnnotations?.name}.${task.slot}`),
-    refusals: [...plan.refusals, ...source.refusals, ...found.refusals],
-    warnings: plan.warnings,
+    refusals: [...plan.refusals, ...source.refusals, ...nested.refusals, ...found.refusals],
+    warnings: [...plan.warnings, ...(discardNested ? nested.volumes.map(nestedText) : [])],
+    ...(nested.volumes.length > 0 && { nestedVolumes: nested.volumes }),
   });
-  const inspectTarget = (node: Node) =>
-    inspect(nodes, node.id === sourceNodeId ? undefined : node, volumes, false, (survey, name) =>
-      judgeTarget(survey, name, bytes),
-    );
-  if (target)
-    return documentOf(control.previewVolumeMove(service.id, slot, target.id), target, await inspectTarget(target));
+  const inspectTarget = async (node: Node, plan: StoredMovePlan): Promise<Findings> => {
+    if (node.id === sourceNodeId) return { refusals: [] };
+    const found = await inspect(nodes, node, volumes, false, (survey, name) => judgeTarget(survey, name, bytes));
+    // A task has its environment, which a node that the constraints exclude must not see.
+    if (plan.refusals.length > 0) return found;
+    return { ...found, refusals: [...found.refusals, ...(await checkStart(nodes, node, plan))] };
+  };
+  if (target) {
+    const plan = planFor(target.id);
+    return documentOf(plan, target, await inspectTarget(target, plan));
+  }
   if (general.refusals.length + source.refusals.length > 0) return documentOf(general, undefined, { refusals: [] });
   const unsuitable: MoveRefusal[] = [];
   for (const node of candidates(control, sourceNodeId)) {
-    const plan = control.previewVolumeMove(service.id, slot, node.id);
-    const found = plan.refusals.length > 0 ? plan : await inspectTarget(node);
+    const plan = planFor(node.id);
+    const found = plan.refusals.length > 0 ? plan : await inspectTarget(node, plan);
     if (found.refusals.length === 0) return documentOf(plan, node, found);
     unsuitable.push(...found.refusals);
   }

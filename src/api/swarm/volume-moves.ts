@@ -12,7 +12,7 @@ import { moveNodesOf } from "../../swarm/volumes/move-nodes.ts";
 import { nodeNameOf } from "../../swarm/status/names.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 import { refusalText, volumeMoveView } from "../../swarm/volumes/move-status.ts";
-import type { PinnedSlotView } from "../../swarm/volumes/move-views.ts";
+import type { DrainVolumes, PinnedSlotView } from "../../swarm/volumes/move-views.ts";
 import { json } from "../http/reply.ts";
 import type { ApiRequest } from "../http/request.ts";
 import type { ApiRoute } from "../http/router.ts";
@@ -25,7 +25,13 @@ const YEAR_MS = 365 * 86_400_000;
 function subjectOf(control: ControlApi, request: ApiRequest<"id">) {
   const node = request.query.string("node");
   const slot = slotOf(request);
-  return { service: findService(control, request.params.id), slot, target: node ? findNode(control, node) : undefined };
+  return {
+    service: findService(control, request.params.id),
+    slot,
+    target: node ? findNode(control, node) : undefined,
+    withUnpinned: request.query.bool("unpinned"),
+    discardNested: request.query.bool("discardNested"),
+  };
 }
 
 function optionsOf({ query }: ApiRequest) {
@@ -66,12 +72,25 @@ function pinnedSlots(control: ControlApi): PinnedSlotView[] {
   });
 }
 
+function drainVolumes(control: ControlApi, ref: string): DrainVolumes {
+  const node = findNode(control, ref);
+  const pinned = pinnedSlots(control)
+    .filter(({ nodeId }) => nodeId === node.id)
+    .map(({ service, serviceId, slot }) => ({ service, serviceId, slot, pinned: true }));
+  const { slots, left } = control.unpinnedDrainVolumes(node);
+  return { slots: [...pinned, ...slots], left };
+}
+
 export function volumeMoveRoutes(api: SwarmApi): ApiRoute[] {
   const preview = (control: ControlApi, subject: Parameters<typeof previewMove>[2]) =>
     previewMove(control, (api.moveNodes ?? moveNodesOf)(control), subject);
   return [
     // The slots that are pinned to the nodes of their volumes.
     swarmRoute("GET", "/skein/v1/pins", () => json({ slots: pinnedSlots(controlOf(api)) })),
+    // The slots that `skein node drain --move-volumes` moves off a node, and the data that it cannot move.
+    swarmRoute("GET", "/skein/v1/nodes/:id/drain/volumes", ({ params }) =>
+      json(drainVolumes(controlOf(api), params.id)),
+    ),
     // What a move of a slot's volumes would do, and why it would be refused. Without `node`, one is chosen. The options
     // are only validated.
     swarmRoute("GET", "/skein/v1/services/:id/move/plan", async (request) => {
@@ -80,15 +99,25 @@ export function volumeMoveRoutes(api: SwarmApi): ApiRoute[] {
       optionsOf(request);
       return json(await preview(control, subject));
     }),
-    // Starts a move of a slot's volumes, or refuses it with status 409.
+    // Starts a move of a slot's volumes, or refuses it with status 409. `unpinned` allows services with one replica and no
+    // pin. `discardNested` accepts the loss of nested anonymous volumes.
     swarmRoute("POST", "/skein/v1/services/:id/move", async (request) => {
       const control = controlOf(api);
       const [subject, options] = [subjectOf(control, request), optionsOf(request)];
       const { refusals, toId, volumes } = await preview(control, subject);
       if (refusals.length > 0) throw conflict(refusalText(refusals));
       const totalBytes = BigInt(volumes.reduce((sum, { bytes = 0 }) => sum + bytes, 0));
-      const [id, { service, slot }] = [swarmId(), subject];
-      const move = { id, serviceId: service.id, slot, targetNodeId: toId, totalBytes, ...options };
+      const [id, { service, slot, withUnpinned, discardNested }] = [swarmId(), subject];
+      const move = {
+        id,
+        serviceId: service.id,
+        slot,
+        targetNodeId: toId,
+        totalBytes,
+        withUnpinned,
+        discardNested,
+        ...options,
+      };
       await control.createVolumeMove(create(VolumeMoveSchema, move));
       return json(viewOf(control, id));
     }),

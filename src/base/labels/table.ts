@@ -248,6 +248,28 @@ export const labelTable = {
       replace: "The job fills empty volumes, which replace the pinned ones if it succeeds.",
     },
   },
+  "skein.volume.empty": {
+    scopes: ["service"],
+    value: ["refuse", "allow"],
+    change: "new tasks",
+    help: "Whether a job with `skein.volume.access=replace` may empty a volume.",
+    page: "backups.md",
+    meanings: {
+      refuse: "A restore that writes no file fails, and changes nothing.",
+      allow: "A restore that writes no file empties the volume.",
+    },
+  },
+  "skein.volume.nested": {
+    scopes: ["service"],
+    value: ["refuse", "discard"],
+    change: "new tasks",
+    help: "Whether a job with `skein.volume.access` may restart a task that has files in a nested anonymous volume.",
+    page: "backups.md",
+    meanings: {
+      refuse: "The job fails if a task that it would restart has files in a nested anonymous volume.",
+      discard: "The job restarts such a task, which loses the files in its nested anonymous volumes.",
+    },
+  },
   "skein.volume.timeout": {
     scopes: ["service"],
     value: "duration",

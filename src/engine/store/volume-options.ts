@@ -17,10 +17,10 @@ export function verifyOptions(volume: string, options: Readonly<Record<string, s
 }
 
 export function verifyName(name: string): void {
-    if (!/^[a-zA-Z0-9][a-zA-Z0-9_.-]+$/.test(name)) {
-      throw invalid(
-        `create ${name}: "${name}" includes invalid characters for a local volume name, only "[a-zA-Z0-9][a-zA-Z0-9_.-]" are allowed. ` +
-          "If you intended to pass a host directory, use absolute path",
-      );
-    }
+  if (!/^[a-zA-Z0-9][a-zA-Z0-9_.-]+$/.test(name)) {
+    throw invalid(
+      `create ${name}: "${name}" includes invalid characters for a local volume name, only "[a-zA-Z0-9][a-zA-Z0-9_.-]" are allowed. ` +
+        "If you intended to pass a host directory, use absolute path",
+    );
+  }
 }

@@ -2,7 +2,7 @@
 import { chmodSync, existsSync, mkdirSync, readdirSync, realpathSync, renameSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { KeyedMutex } from "../../base/async.ts";
-import { conflict, errnoOf, invalid, messageOf, notFound, SkeinError } from "../../base/errors.ts";
+import { conflict, errnoOf, messageOf, notFound, SkeinError } from "../../base/errors.ts";
 import { hexId } from "../../base/id.ts";
 import type { Logger } from "../../base/log.ts";
 import { DurableFiles, flushDirectory } from "../../base/storage/durable-files.ts";

@@ -13,7 +13,7 @@ import type { ClusterNetworking } from "../../network/types.ts";
 import { IMAGE_TRANSFER } from "../../swarm/specs/image-pin.ts";
 import { POLICY_FEATURE } from "../../swarm/policy/specs.ts";
 import { expandContainerSpec, templateContext } from "../../swarm/specs/templates.ts";
-import { type Dependencies, type Executor, type TaskController, TaskRejected } from "../../swarm/types.ts";
+import { type Dependencies, type Executor, TaskRejected } from "../../swarm/types.ts";
 import { VOLUME_MOVE_FEATURE } from "../../swarm/volumes/transfers.ts";
 import type { HostResource } from "../generic-resources.ts";
 import type { Engine } from "../types.ts";

@@ -243,7 +243,13 @@ export class HostPorts {
     return [...(four ? ["0.0.0.0"] : []), ...(six ? ["::"] : [])];
   }
 
-  #hold(owner: string, binding: PortBinding, addresses: readonly string[], hostPort: number, bind = (port: PublishedPort) => this.#bind(owner, port)): Reservation[] {
+  #hold(
+    owner: string,
+    binding: PortBinding,
+    addresses: readonly string[],
+    hostPort: number,
+    bind = (port: PublishedPort) => this.#bind(owner, port),
+  ): Reservation[] {
     const { protocol, containerPort } = binding;
     const taken: Reservation[] = [];
     try {

@@ -5,7 +5,6 @@ import { forbidden, messageOf, notFound, SkeinError } from "../../base/errors.ts
 import type { Core } from "../core.ts";
 import { flushTranslated, flushUntranslated } from "../datapath/udp-conntrack.ts";
 import { type HostPorts, publishingOf } from "../datapath/host-ports.ts";
-import { parseBridge } from "../drivers/bridge.ts";
 import { attachedTo, gatewayOf, egressRoute } from "../plan/inputs.ts";
 import {
   type EndpointState,

@@ -118,3 +118,9 @@ export const isBindPath = (source: string): boolean => source.startsWith("/");
 
 /** "volume data" or "bind mount /srv/data", for messages. */
 export const storageName = (source: string): string => `${isBindPath(source) ? "bind mount" : "volume"} ${source}`;
+
+/** Where a task has volumes that its replacement does not get: its own anonymous ones, and those of its image. */
+export function anonymousPaths(task: Task): string[] {
+  const own = stateMounts(task).filter((mount) => mount.type === Mount_Type.VOLUME && !isReused(task, mount));
+  return [...own.map(({ target }) => target), ...(task.status?.mounts?.imageVolumes ?? [])];
+}

@@ -241,6 +241,7 @@ export class FakeSwarm {
     stopJob: () => Promise.reject(new Error("not a job")),
     releaseSlot: async () => {},
     incomingTasks: () => [],
+    unpinnedDrainVolumes: () => ({ slots: [], left: [] }),
     previewVolumeMove: () => ({ sourceNodeId: "", volumes: [], restarts: [], refusals: [], warnings: [] }),
     createVolumeMove: async () => {},
     cancelVolumeMove: async () => {},

@@ -240,6 +240,8 @@ export function fakeNetwork(): NetworkController & { readonly sandboxes: Map<str
     events: new Emitter<NetworkEvent>(),
     drivers: () => ["bridge" as const],
     encryption: () => [],
+    checkNetwork: async (spec) => spec,
+    checkPort: () => {},
     wireguard: () => undefined,
     setWireguardHosts: async () => {},
     create: async (spec: NetworkSpec) => {

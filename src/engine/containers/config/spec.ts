@@ -110,7 +110,10 @@ export const rootfsSpec = ({
   mountedImages: [...new Set(mounts.flatMap(({ image }) => image || []))],
 });
 
-export function runtimeSpec(record: Pick<ContainerRecord, "id" | "imageId" | "path" | "args" | "config" | "hostConfig" | "mounts">, place: RunPaths): ContainerSpec {
+export function runtimeSpec(
+  record: Pick<ContainerRecord, "id" | "imageId" | "path" | "args" | "config" | "hostConfig" | "mounts">,
+  place: RunPaths,
+): ContainerSpec {
   const { config, hostConfig: host } = record;
   const { defaults, names = config } = place;
   const security = securityOptions([

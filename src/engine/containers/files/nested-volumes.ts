@@ -18,7 +18,9 @@ const keepsData = ({ type, rw, fromMounts, own }: MountPoint): boolean => type !
 /** Whether a volume has a file that is not the image's. Copy-up keeps sizes and times. */
 function isWritten(volume: string, original: string): Promise<boolean> {
   return hasFile(volume, async (path) => {
-    const [now, before] = await Promise.all([volume, original].map((dir) => lstat(join(dir, path)).catch(() => undefined)));
+    const [now, before] = await Promise.all(
+      [volume, original].map((dir) => lstat(join(dir, path)).catch(() => undefined)),
+    );
     return !now || !before || now.size !== before.size || now.mtimeMs !== before.mtimeMs;
   });
 }
@@ -28,7 +30,8 @@ async function nestedIn(ctx: EngineContext, { id, mounts, config }: ContainerRec
   const parents = mounts.filter(keepsData).sort((a, b) => b.target.length - a.target.length);
   for (const { name, source, target } of mounts.filter(isOfImage)) {
     const parent = parents.find((mount) => isWithin(target, mount.target));
-    if (!parent || !(await ctx.runtime.withLayers(id, (root) => isWritten(source, resolveInRoot(root, target))))) continue;
+    if (!parent || !(await ctx.runtime.withLayers(id, (root) => isWritten(source, resolveInRoot(root, target)))))
+      continue;
     const taskId = config.Labels["com.docker.swarm.task.id"] ?? "";
     found.push({ taskId, path: target, parent: parent.name || parent.source, volume: name });
   }

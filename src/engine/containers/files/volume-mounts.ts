@@ -103,7 +103,10 @@ async function mountMatching(
   }
 }
 
-export async function mountVolume(ctx: EngineContext, { path, options }: Pick<Volume, "path" | "options">): Promise<void> {
+export async function mountVolume(
+  ctx: EngineContext,
+  { path, options }: Pick<Volume, "path" | "options">,
+): Promise<void> {
   if (isMounted(path)) return;
   try {
     const { device = "", o = "" } = options;

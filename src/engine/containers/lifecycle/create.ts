@@ -129,7 +129,12 @@ function platformWarning(request: ContainerCreate, image: Image): string[] {
 }
 
 /** Validates a request against this host, and completes `config`. It creates nothing. */
-export async function configure(ctx: EngineContext, id: string, request: ContainerCreate, config: ContainerConfig): Promise<{ hostConfig: HostConfig; warnings: string[] }> {
+export async function configure(
+  ctx: EngineContext,
+  id: string,
+  request: ContainerCreate,
+  config: ContainerConfig,
+): Promise<{ hostConfig: HostConfig; warnings: string[] }> {
   const requested = withDefaults(request.hostConfig, ctx.defaults);
   refuseConflicts(request.config, requested);
   validateConfig(config, requested);

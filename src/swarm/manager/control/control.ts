@@ -53,6 +53,7 @@ import { rolledBack } from "../orchestrator/update-status.ts";
 import { previewNode, previewService } from "../preview.ts";
 import { planRebalance } from "../scheduler/rebalance.ts";
 import { isDrained, isJob, isOver, isReconnecting } from "../tasks.ts";
+import { unpinnedDrainVolumes } from "../volume-moves/drain-volumes.ts";
 import { incomingTasks, planVolumeMove } from "../volume-moves/plan.ts";
 import { beginMove, cancelVolumeMove } from "../volume-moves/transitions.ts";
 import { checkCluster, updatedCluster } from "./cluster.ts";
@@ -199,7 +200,9 @@ export function createControl(options: ControlOptions): ControlApi {
       return current("service", id);
     },
     releaseSlot: (id, slot, hold) => store.update((tx) => releaseSlot(tx, id, slot, options.clock.now(), hold)),
-    previewVolumeMove: (serviceId, slot, targetNodeId) => planVolumeMove({ serviceId, slot, targetNodeId }, store.view),
+    previewVolumeMove: (serviceId, slot, targetNodeId, withUnpinned = false) =>
+      planVolumeMove({ serviceId, slot, targetNodeId, withUnpinned }, store.view),
+    unpinnedDrainVolumes: (node) => unpinnedDrainVolumes(node, store.view),
     incomingTasks: (nodeId) => incomingTasks(nodeId, store.view),
     createVolumeMove: (move) => store.update((tx) => beginMove(tx, move, options.clock.now())),
     cancelVolumeMove: (id) => store.update((tx) => cancelVolumeMove(tx, id)),

@@ -76,7 +76,7 @@ function within({ spec }: Task, times: readonly number[], now: number): readonly
  */
 export function shouldRestart(service: Service, task: Task, history: RestartHistory, now: number): boolean {
   const condition = task.spec?.restart?.condition ?? RestartPolicy_RestartCondition.ANY;
-  if (condition === RestartPolicy_RestartCondition.NONE) return false;
+  if (condition === RestartPolicy_RestartCondition.NONE || task.noRetry) return false;
   if (condition === RestartPolicy_RestartCondition.ON_FAILURE && stateOf(task) === TaskState.COMPLETE) return false;
   const max = maxAttempts(task);
   return max === 0 || history.attempts(service, task, now) < max;

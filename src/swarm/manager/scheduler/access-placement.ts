@@ -41,9 +41,7 @@ export function placeAccessJob(
   const followed = followedPins(task, pins);
   const claimed = claimedVolumes(task, pins);
   if (claimed.length === 0) {
-    return refuse(
-      "none of the job's volumes is pinned: a service with skein.placement.stay=true must have started with it",
-    );
+    return refuse("none of the job's volumes is pinned: a pinned service must have started with it");
   }
   const isLive = accessOf(task.serviceAnnotations) === "live";
   const earlier = isLive ? undefined : allMoves(view).find((move) => blocksAccess(move, claimed));

@@ -6,6 +6,7 @@
  */
 import { create } from "@bufbuild/protobuf";
 import {
+  DataLocationSchema,
   type Node,
   type Service,
   type Task,
@@ -17,7 +18,7 @@ import { labelValue } from "../../../base/labels/values.ts";
 import { deviceOf, isBindPath, isPluginVolume, pinnableStorageOf, storageName } from "../../volumes/storage.ts";
 import type { Reader } from "../../store/memory.ts";
 import { accessOf, isAccessTask } from "../../volumes/access.ts";
-import { isDesiredRunning, isGlobal, isInvalid, isLost, isOnNode } from "../tasks.ts";
+import { isDesiredRunning, isDrained, isGlobal, isInvalid, isLost, isOnNode } from "../tasks.ts";
 import { isHeldPin } from "../volume-moves/access-site.ts";
 import { holdsAgainst, type VolumeHold, volumeHolds } from "../volume-moves/holds.ts";
 import { heldText, placeAccessJob } from "./access-placement.ts";
@@ -25,6 +26,9 @@ import { hasStarted, placeWithData } from "./data-location.ts";
 import { placeAvoidingPressure } from "./disk-pressure.ts";
 import type { NodeInfo } from "./nodes.ts";
 import type { Placed } from "./place.ts";
+import { nodeNameOf } from "../../status/names.ts";
+import { dataNodeOf, placingMove } from "../volume-moves/unpinned.ts";
+import { constraintsOf, meets } from "./constraints.ts";
 
 /** Bounds the cluster object, which is rewritten with each new pin. */
 export const MAX_PINS = 5_000;
@@ -156,9 +160,27 @@ export class PinnedPlacer {
   ): Placed[] {
     if (tasks.some(isAccessTask)) return tasks.map((task) => placeAccessJob(task, this.#pins, all, now, this.#view));
     if (service && stays(service)) return tasks.map((task) => this.#place(service, task, all, now));
-    const isHeld = tasks.some((task) => holdsAgainst(this.#holds, task).length > 0);
+    const isHeld = tasks.some((task) => holdsAgainst(this.#holds, task).length > 0 || placingMove(task, this.#view));
     if (!isHeld) return [this.#placeByPreference(tasks, all, now, all)];
-    return tasks.map((task) => this.#placeUnpinned(task, all, now));
+    return tasks.map((task) => this.#placeAfterMove(task, all, now));
+  }
+
+  /** A slot that a move has stopped waits for the node with its data, unless the operator has ruled that node out. */
+  #placeAfterMove(pending: Task, all: NodeInfo[], now: number): Placed {
+    const move = placingMove(pending, this.#view);
+    if (!move) return this.#placeUnpinned(pending, all, now);
+    const nodeId = dataNodeOf(move);
+    const task = { ...pending, dataLocation: create(DataLocationSchema, { nodeId, sources: move.volumes }) };
+    const home = all.find(({ node }) => node.id === nodeId);
+    if (!home || isDrained(home.node) || !meets(home.node, constraintsOf(task.spec) ?? [])) {
+      return this.#placeUnpinned(task, all, now);
+    }
+    const hold = holdsAgainst(this.#holds, task).find((one) => one.nodeId === nodeId);
+    if (hold) return { placements: [], unplaced: [task], explanation: hold.reason };
+    const placed = this.#placeByPreference([task], all, now, [home]);
+    const waiting = `waiting for node ${nodeNameOf(home.node)}, which has volume ${move.volumes.join(", ")}`;
+    const { explanation, cause = explanation } = placed;
+    return { ...placed, explanation: `${waiting}: ${explanation}`, cause: `${waiting}: ${cause}` };
   }
 
   /** A hold must not send a task away from its data. */

@@ -12,8 +12,8 @@ import type { Transaction } from "../../store/transaction.ts";
 import { isAccessTask } from "../../volumes/access.ts";
 import { writePins } from "../control/stay.ts";
 import { ReconcileLoop } from "../loop.ts";
-import { isDesiredRunning, isOnNode } from "../tasks.ts";
-import { admitJob } from "../volume-moves/access.ts";
+import { isDesiredRunning, isOnNode, lostBy } from "../tasks.ts";
+import { admitJob, failJob, lostRestore } from "../volume-moves/access.ts";
 import { holdsAgainst, volumeHolds } from "../volume-moves/holds.ts";
 import { moveWarning, withCurrentLocation } from "./data-location.ts";
 import { FilterPipeline } from "./filters.ts";
@@ -85,7 +85,7 @@ export class Scheduler {
     for (const change of changes) {
       if (this.#nodes.apply(change, this.#store.view, this.#clock.steady())) this.#retryAll = true;
       if (freesPinned(change)) this.#retryAll = true;
-      if (change.kind === "cluster") this.#retryAccessJobs();
+      if (change.kind === "cluster" || lostBy(change)) this.#retryAccessJobs();
       if (change.kind === "service" && change.old && change.old.startHold !== change.object.startHold)
         this.#retryAll = true;
       if (change.kind !== "task") continue;
@@ -137,7 +137,13 @@ export class Scheduler {
       if (!isSameCause || newAmounts++ < MAX_NEW_AMOUNTS) reasons.set(id, reason);
     };
     const holdOf = (task: Task) => this.#store.view.get("service", task.serviceId)?.startHold ?? "";
-    const [held, tasks] = split(this.#due(), (task) => holdOf(task) !== "");
+    const failures = new Map<string, string>();
+    const due = this.#due().filter((task) => {
+      const reason = lostRestore(task, this.#store.view);
+      if (reason) failures.set(task.id, reason);
+      return !reason;
+    });
+    const [held, tasks] = split(due, (task) => holdOf(task) !== "");
     for (const task of held) refuse(task, holdOf(task));
     const [preassigned, free] = split(tasks, (task) => task.nodeId !== "" || task.preferredNodeId !== "");
     const all = this.#nodes.all();
@@ -172,6 +178,10 @@ export class Scheduler {
       }
     }
     await this.#write(placements, reasons);
+    if (failures.size === 0) return;
+    await this.#store.batch([...failures], (tx, [jobTaskId, reason]) =>
+      failJob(tx, { jobTaskId }, reason, this.#clock.now()),
+    );
   }
 
   async #write(placements: (Placement & { message: string })[], reasons: Map<string, string>): Promise<void> {

@@ -13,6 +13,7 @@ import {
   VolumeMove_Kind,
   VolumeMove_Phase,
   VolumeMoveSchema,
+  type VolumePin,
 } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { labelValue } from "../../../base/labels/values.ts";
@@ -24,9 +25,10 @@ import type { NodeSurvey } from "../../volumes/transfers.ts";
 import { evict } from "../orchestrator/evict.ts";
 import { endTask } from "../orchestrator/stops.ts";
 import { allPins, stays } from "../scheduler/pins.ts";
-import { exitReason, isDesiredRunning, isOnNode, isOver, stateOf } from "../tasks.ts";
-import { claimedVolumes, isAccessSite, isHeldPin } from "./access-site.ts";
+import { exitReason, isDesiredRunning, isLost, isOnNode, isOver, stateOf } from "../tasks.ts";
+import { claimedVolumes, followedPins, isAccessSite, isHeldPin } from "./access-site.ts";
 import { admitsJob, allMoves, blocksAccess, usersOf, writeMove } from "./record.ts";
+import { constraintsOf, meets } from "../scheduler/constraints.ts";
 
 const { STOP, REPLACE } = VolumeMove_Kind;
 
@@ -66,9 +68,36 @@ export function admitJob(tx: Transaction, task: Task, nodeId: string, wall: numb
   return undefined;
 }
 
-/** Why a job's record must be aborted although its node is up. */
+/**
+ * Why a restore must fail: the node with its volume is down. If it waited or was retried, it would replace data that may
+ * return intact, at a time that the operator has not chosen.
+ */
+export function lostRestore(task: Task, view: Reader): string | undefined {
+  if (accessOf(task.serviceAnnotations) !== "replace") return undefined;
+  const constraints = constraintsOf(task.spec) ?? [];
+  const isMeant = ({ nodeId }: VolumePin) => {
+    const node = view.get("node", nodeId);
+    return node !== undefined && meets(node, constraints);
+  };
+  for (const pins of followedPins(task, allPins(view)).values()) {
+    const meant = pins.some(isMeant) ? pins.filter(isMeant) : pins;
+    const lost = meant.filter((pin) => !isHeldPin(pin) && isLost(view.get("node", pin.nodeId)));
+    const pin = lost.find(({ serviceName }) => view.byName("service", serviceName)) ?? lost[0];
+    if (!pin) continue;
+    const state = view.get("node", pin.nodeId) ? "is down" : "was removed";
+    return (
+      `node ${pin.hostname || pin.nodeId}, which has volume ${pin.source}, ${state}, so nothing was restored; ` +
+      `to restore on another node, run 'skein service release --hold ${pin.serviceName}.${pin.slot}' and then the job`
+    );
+  }
+  return undefined;
+}
+
+/** Why a job's record must be aborted. */
 export function jobFailure(move: VolumeMove, view: Reader): string | undefined {
   const task = view.get("task", move.jobTaskId);
+  const lost = task && lostRestore(task, view);
+  if (lost) return lost;
   if (task && stateOf(task) === TaskState.COMPLETE) return undefined;
   // Its result is in, and the job may be removed at once.
   if (move.kind === REPLACE && move.phase !== VolumeMove_Phase.COPYING) return undefined;
@@ -82,7 +111,7 @@ export function unmanagedUser(move: VolumeMove, view: Reader): string | undefine
   for (const task of usersOf(move, view).filter((one) => isDesiredRunning(one) && !isAccessTask(one))) {
     const service = view.get("service", task.serviceId);
     if (!service || stays(service)) continue;
-    return `service ${task.serviceAnnotations?.name} also uses the volume, and is not a replicated service with skein.placement.stay=true`;
+    return `service ${task.serviceAnnotations?.name} also uses the volume, and is not pinned`;
   }
   return undefined;
 }
@@ -105,9 +134,15 @@ export const isStillPinned = (move: VolumeMove, view: Reader): boolean =>
   );
 
 /** Shows an abort as the failure of its job, even if that has completed: a restore that was not applied has failed. */
-export function failJob(tx: Transaction, { jobTaskId }: VolumeMove, reason: string, wall: number): void {
-  const task = tx.get("task", jobTaskId);
-  if (!task?.status || task.desiredState > TaskState.SHUTDOWN || stateOf(task) > TaskState.COMPLETE) return;
+export function failJob(
+  tx: Transaction,
+  { jobTaskId }: Pick<VolumeMove, "jobTaskId">,
+  reason: string,
+  wall: number,
+): void {
+  const stored = tx.get("task", jobTaskId);
+  if (!stored?.status || stored.desiredState > TaskState.SHUTDOWN || stateOf(stored) > TaskState.COMPLETE) return;
+  const task = { ...stored, noRetry: stored.noRetry || lostRestore(stored, tx) !== undefined };
   if (isOnNode(task)) evict(tx, task, "volume move", wall, reason);
   else {
     const state = isOver(task) ? TaskState.FAILED : TaskState.REJECTED;

@@ -3,7 +3,13 @@
  * node that hangs delays neither a cancellation nor the limit of the downtime. A new leader repeats the last request.
  */
 import { timestampFromMs } from "@bufbuild/protobuf/wkt";
-import { type Node, type VolumeMove, VolumeMove_Kind, VolumeMove_Phase } from "#proto/docker/swarmkit/objects_pb.js";
+import {
+  type Node,
+  type Task,
+  type VolumeMove,
+  VolumeMove_Kind,
+  VolumeMove_Phase,
+} from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeStatus_State } from "#proto/docker/swarmkit/types_pb.js";
 import { messageOf } from "../../../base/errors.ts";
 import type { Logger } from "../../../base/log.ts";
@@ -20,6 +26,8 @@ import { tasksToPrepare } from "./plan.ts";
 import { allMoves, hasEnded, isMove, isUnderWay, nodeIdOf } from "./record.ts";
 import { type MoveStep, stepsOf } from "./steps.ts";
 import { aborted, adopt, advance, afterPass, nextPass, recovered, sealed, stopped, toFinal } from "./transitions.ts";
+import { sameList } from "../../../base/collections/list.ts";
+import { preflightObstacle } from "./preflight.ts";
 
 const DEBOUNCE_MS = 1;
 const POLL_MS = 500;
@@ -42,6 +50,9 @@ interface Run {
 type Change = (move: VolumeMove, tx: Transaction) => VolumeMove;
 
 const isReady = (node: Node | undefined): boolean => node?.status?.state === NodeStatus_State.READY;
+
+const versionsOf = (tasks: readonly Task[]): string[] =>
+  tasks.map(({ serviceId, specVersion }) => `${serviceId}@${specVersion?.index}`).sort();
 
 export class VolumeMover {
   readonly #store: ObjectStore;
@@ -156,11 +167,13 @@ export class VolumeMover {
   async #perform(move: VolumeMove, step: MoveStep, run: Run): Promise<Change | undefined> {
     const { id, volumes, sourceNodeId, targetNodeId, targetName: movedTo } = move;
     const on = (nodeId: string) => this.#nodes.transfers(nodeId);
+    const check = (tasks: readonly Task[]) =>
+      preflightObstacle({ move, tasks, view: this.#store.view, nodes: this.#nodes, signal: run.underWay.signal });
     switch (step.do) {
       case "prepare": {
         const { view } = this.#store;
-        for (const task of tasksToPrepare(move, view))
-          await this.#nodes.fetchImage(targetNodeId, task, run.underWay.signal);
+        const refusal = await check(tasksToPrepare(move, view));
+        if (refusal) return (stored) => aborted(stored, refusal);
         const found = await on(sourceNodeId).survey(volumes, { measure: false });
         const obstacle = isMove(move) ? undefined : (unmanagedUser(move, view) ?? surveyObstacle(move, found));
         if (obstacle) return (stored) => aborted(stored, obstacle);
@@ -176,8 +189,21 @@ export class VolumeMover {
         const isRecent = status.elapsedMs - Number(move.passMs) < Math.min(status.elapsedMs / 10, MAX_PROGRESS_MS);
         return status.state === "running" && isRecent ? undefined : (stored, tx) => afterPass(tx, stored, status);
       }
-      case "stop":
-        return (stored, tx) => stopped(tx, stored, this.#clock.now());
+      case "check and stop": {
+        const tasks = tasksToPrepare(move, this.#store.view);
+        const refusal = await check(tasks);
+        return (stored, tx) => {
+          if (refusal) return aborted(stored, refusal);
+          // After an update meanwhile, the step is repeated.
+          const isChecked = sameList(versionsOf(tasks), versionsOf(tasksToPrepare(stored, tx)));
+          return isChecked ? stopped(tx, stored, this.#clock.now()) : stored;
+        };
+      }
+      case "let go":
+        return (stored) => ({
+          ...stored,
+          unplacedSlots: stored.unplacedSlots.filter((key) => !step.slots.includes(key)),
+        });
       case "seal":
         await on(sourceNodeId).seal({ id, volumes });
         return sealed;
@@ -229,5 +255,5 @@ export class VolumeMover {
 function nodesOf(move: VolumeMove, step: MoveStep): string[] {
   if (step.do === "end") return [nodeIdOf(move, step.role)];
   if (step.do === "recover") return [move.targetNodeId];
-  return ["prepare", "copy", "stop", "seal"].includes(step.do) ? [move.sourceNodeId, move.targetNodeId] : [];
+  return ["prepare", "copy", "check and stop", "seal"].includes(step.do) ? [move.sourceNodeId, move.targetNodeId] : [];
 }

@@ -1,24 +1,25 @@
 /** What a move would include, and why it cannot be made, according to the store. Pure. */
-import type { Node, Service, Task, VolumeMove } from "#proto/docker/swarmkit/objects_pb.js";
+import type { Node, Task, VolumeMove, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
 import { Mount_Type, NodeRole, NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { notFound } from "../../../base/errors.ts";
 import { hasFeature } from "../../specs/features.ts";
 import { nameOf, nodeNameOf } from "../../status/names.ts";
-import { isBindPath, mountsOf, storageOf } from "../../volumes/storage.ts";
+import { anonymousPaths, isBindPath, mountsOf } from "../../volumes/storage.ts";
 import type { Reader } from "../../store/memory.ts";
 import { isAccessTask } from "../../volumes/access.ts";
 import type { StoredMovePlan } from "../../volumes/move-status.ts";
 import type { MoveRefusal } from "../../volumes/move-views.ts";
 import { VOLUME_MOVE_FEATURE } from "../../volumes/transfers.ts";
-import { byAge, newTask } from "../orchestrator/task.ts";
 import { FilterPipeline } from "../scheduler/filters.ts";
 import { NodeSet } from "../scheduler/nodes.ts";
 import { boundBy, stays, storedPins } from "../scheduler/pins.ts";
 import { book } from "../scheduler/place.ts";
 import { isDesiredRunning, isGlobal, isJob, isLost, isOnNode, isReconnecting } from "../tasks.ts";
-import { allMoves, blocksAccess, isMove, isUnderWay, slotKey, volumeUsedBy } from "./record.ts";
-import { addStayLabel, admit, convertBind } from "./remedies.ts";
+import { allMoves, blocksAccess, isMove, isUnderWay, volumeUsedBy } from "./record.ts";
+import { admit, convertBind, pinCommand } from "./remedies.ts";
+import { groupOf, labelOf, type Member, memberOf, unpinnedVolumes } from "./members.ts";
+import { hasOneReplica, olderManager, unpinnedHome } from "./unpinned.ts";
 
 export interface MoveSubject {
   /** Set if the move is stored already. */
@@ -27,45 +28,39 @@ export interface MoveSubject {
   readonly slot: bigint;
   /** Empty to check only what does not depend on the target. */
   readonly targetNodeId: string;
-}
-
-/** A slot with the task that it would get next. */
-interface Member {
-  readonly service: Service;
-  readonly next: Task;
-  readonly tasks: readonly Task[];
+  readonly withUnpinned?: boolean;
 }
 
 const refusal = (reason: string, ...commands: string[]): MoveRefusal => ({ reason, commands });
-const labelOf = ({ service, next }: Member): string => `${nameOf(service)}.${next.slot}`;
 
-function memberOf(service: Service, slot: bigint, view: Reader): Member {
-  const tasks = view.tasksOfService(service.id).filter((task) => task.slot === slot);
-  const place = { service, slot, nodeId: "", desiredState: TaskState.READY };
-  const fresh = newTask(place, [], { cluster: view.all("cluster")[0], wall: 0 });
-  const networks = tasks.toSorted(byAge).findLast((task) => task.networks.length > 0)?.networks ?? [];
-  return { service, tasks, next: { ...fresh, networks, endpoint: service.endpoint } };
+/** The ID of the node that has a slot's data, or why there is none. */
+function pinnedSource(member: Member, bound: readonly VolumePin[]): string | MoveRefusal {
+  const nodeIds = [...new Set(bound.map(({ nodeId }) => nodeId))];
+  const [nodeId] = nodeIds;
+  if (nodeId === undefined || bound.every(({ provisional }) => provisional)) {
+    return refusal(`${labelOf(member)} has no pin: it has not started with a local volume`);
+  }
+  if (nodeIds.includes("")) return refusal(`${labelOf(member)} was released, and is waiting for a restore`);
+  return nodeIds.length > 1 ? refusal(`${labelOf(member)} has volumes on ${nodeIds.length} nodes`) : nodeId;
 }
 
-/** The slots that share data with `first` on its node, directly or through others: each needs all its data on one node. */
-function groupOf(first: Member, nodeId: string, view: Reader): Map<Member, string[]> {
-  const pins = storedPins(view);
-  const sourcesOf = ({ service, next }: Member) =>
-    boundBy(pins, nameOf(service), next).flatMap((found) => found.find((pin) => pin.nodeId === nodeId)?.source ?? []);
-  const others = new Map<string, Member>();
-  for (const pin of pins) {
-    const service = pin.nodeId === nodeId ? view.byName("service", pin.serviceName) : undefined;
-    const key = slotKey({ serviceId: service?.id ?? "", slot: pin.slot });
-    if (service && stays(service) && key !== slotKey(first.next)) others.set(key, memberOf(service, pin.slot, view));
+function unpinnedSource(member: Member, isAllowed: boolean, view: Reader): string | MoveRefusal {
+  const { service, tasks } = member;
+  if (!isAllowed || !hasOneReplica(service)) {
+    return refusal(`${nameOf(service)} is not pinned to its volumes`, pinCommand(service));
   }
-  const group = new Map([[first, sourcesOf(first)]]);
-  for (const shared of group.values()) {
-    for (const other of others.values()) {
-      const sources = group.has(other) ? [] : sourcesOf(other);
-      if (sources.some((source) => !isBindPath(source) && shared.includes(source))) group.set(other, sources);
-    }
-  }
-  return group;
+  const home = unpinnedVolumes(member).length > 0 ? unpinnedHome(tasks, view) : undefined;
+  return home ?? refusal(`${labelOf(member)} has not started with a local volume`);
+}
+
+function unpinnedRefusals(members: readonly Member[], sourceNodeId: string, view: Reader): MoveRefusal[] {
+  const unpinned = members.filter(({ service }) => !stays(service));
+  const older = unpinned.length > 0 ? olderManager(view) : undefined;
+  if (older) return [refusal(older)];
+  const isElsewhere = (task: Task) => isDesiredRunning(task) && isOnNode(task) && task.nodeId !== sourceNodeId;
+  return unpinned
+    .filter(({ tasks }) => tasks.some(isElsewhere))
+    .map((member) => refusal(`${labelOf(member)} already has a task on another node`));
 }
 
 export function planVolumeMove(subject: MoveSubject, view: Reader): StoredMovePlan {
@@ -85,20 +80,16 @@ export function planVolumeMove(subject: MoveSubject, view: Reader): StoredMovePl
     warnings: [],
   });
   if (isGlobal(service)) return refused(refusal(`${name} is a global service, whose tasks cannot change their node`));
-  if (!stays(service)) return refused(refusal(`${name} is not pinned to its volumes`, addStayLabel(service)));
-  const bound = boundBy(pins, name, first.next);
-  const nodeIds = [...new Set(bound.flat().map(({ nodeId }) => nodeId))];
-  const [sourceNodeId] = nodeIds;
-  if (sourceNodeId === undefined || bound.flat().every(({ provisional }) => provisional)) {
-    return refused(refusal(`${labelOf(first)} has no pin: it has not started with a local volume`));
-  }
-  if (nodeIds.includes("")) return refused(refusal(`${labelOf(first)} was released, and is waiting for a restore`));
-  if (nodeIds.length > 1) return refused(refusal(`${labelOf(first)} has volumes on ${nodeIds.length} nodes`));
+  const { withUnpinned = false } = subject;
+  const bound = stays(service) ? boundBy(pins, name, first.next).flat() : [];
+  const sourceNodeId = stays(service) ? pinnedSource(first, bound) : unpinnedSource(first, withUnpinned, view);
+  if (typeof sourceNodeId !== "string") return refused(sourceNodeId);
 
-  const group = groupOf(first, sourceNodeId, view);
+  const group = groupOf(first, sourceNodeId, withUnpinned, view);
   const volumes = [...new Set([...group.values()].flat())].filter((source) => !isBindPath(source)).sort();
   const [source, target] = [view.get("node", sourceNodeId), view.get("node", subject.targetNodeId)];
   const members = [...group.keys()];
+  const booked = new Map<Member, Task>();
   const refusals = [
     ...[...group].flatMap(([member, sources]) =>
       sources.filter(isBindPath).map((path) => {
@@ -106,10 +97,11 @@ export function planVolumeMove(subject: MoveSubject, view: Reader): StoredMovePl
         return refusal(reason, ...convertBind(member.service, member.next, path, source));
       }),
     ),
-    ...otherUsers(sourceNodeId, volumes, view),
+    ...unpinnedRefusals(members, sourceNodeId, view),
+    ...otherUsers(sourceNodeId, volumes, members, view),
     ...otherMoves(subject, volumes, view),
-    ...nodeRefusals(source, bound[0]?.[0]?.hostname || sourceNodeId, target, view),
-    ...(target && target !== source ? targetRefusals(target, members, volumes, view) : []),
+    ...nodeRefusals(source, bound[0]?.hostname || sourceNodeId, target, view),
+    ...(target && target !== source ? targetRefusals(target, members, volumes, booked, view) : []),
   ];
   if (target && target === source) refusals.push(refusal(`${labelOf(first)} is already on ${nodeNameOf(target)}`));
   if (subject.targetNodeId !== "" && !target) refusals.push(refusal("the target node was removed"));
@@ -118,7 +110,13 @@ export function planVolumeMove(subject: MoveSubject, view: Reader): StoredMovePl
   if (source?.spec?.availability === NodeSpec_Availability.PAUSE) {
     warnings.push(`${nodeNameOf(source)} is paused: if the move fails, its stopped tasks wait until it is active`);
   }
-  return { sourceNodeId, volumes, restarts: restarting.map((member) => member.next), refusals, warnings };
+  return {
+    sourceNodeId,
+    volumes,
+    restarts: restarting.map((member) => booked.get(member) ?? member.next),
+    refusals,
+    warnings,
+  };
 }
 
 /** The tasks that will start on the target, which fetches their images before anything stops. */
@@ -132,18 +130,24 @@ export const incomingTasks = (nodeId: string, view: Reader): Task[] =>
     .filter((move) => isUnderWay(move) && move.targetNodeId === nodeId)
     .flatMap((move) => tasksToPrepare(move, view).map((task) => ({ ...task, nodeId })));
 
-function otherUsers(nodeId: string, volumes: readonly string[], view: Reader): MoveRefusal[] {
+function otherUsers(
+  nodeId: string,
+  volumes: readonly string[],
+  members: readonly Member[],
+  view: Reader,
+): MoveRefusal[] {
   const users = view.tasksOfNode(nodeId).filter((task) => isOnNode(task) && volumeUsedBy(task, volumes));
   return [...Map.groupBy(users, ({ serviceId }) => serviceId)].flatMap(([id, [task]]) => {
     const service = view.get("service", id);
     if (!service || !task || stays(service) || isAccessTask(task)) return [];
+    if (members.some((member) => member.service.id === id)) return [];
     const uses = `${nameOf(service)} also uses volume ${volumeUsedBy(task, volumes)}`;
     return isGlobal(service)
       ? refusal(
           `the global service ${uses}`,
           `docker service update --constraint-add 'node.id!=${nodeId}' ${nameOf(service)}`,
         )
-      : refusal(`${uses}, and would not follow it`, addStayLabel(service));
+      : refusal(`${uses}, and would not follow it`, pinCommand(service));
   });
 }
 
@@ -182,7 +186,14 @@ function nodeRefusals(source: Node | undefined, name: string, target: Node | und
   ];
 }
 
-function targetRefusals(target: Node, members: readonly Member[], volumes: readonly string[], view: Reader) {
+/** Fills `booked` with the tasks as the scheduler would assign them. */
+function targetRefusals(
+  target: Node,
+  members: readonly Member[],
+  volumes: readonly string[],
+  booked: Map<Member, Task>,
+  view: Reader,
+) {
   const name = nodeNameOf(target);
   const taken = storedPins(view).filter((pin) => pin.nodeId === target.id && volumes.includes(pin.source));
   const refusals = taken.map((pin) =>
@@ -199,19 +210,18 @@ function targetRefusals(target: Node, members: readonly Member[], volumes: reado
     if (!pipeline.check(info)) {
       const why = pipeline.explain().replace(/^no suitable node \((.*?)( on 1 node)?\)/, "$1");
       refusals.push(refusal(`${labelOf(member)} cannot run on ${name}: ${why}`, ...admit(member.service, target)));
-    } else if (!isJob(member.service) && member.tasks.some(isDesiredRunning)) book(member.next, info);
+    } else if (!isJob(member.service) && member.tasks.some(isDesiredRunning)) {
+      booked.set(member, { ...member.next, assignedGenericResources: [...book(member.next, info).generic] });
+    }
   }
   return refusals;
 }
 
 function leftBehind(member: Member): string[] {
   const { next, tasks } = member;
-  const reused = storageOf(next).map(({ mount }) => mount);
-  const own = mountsOf(next).filter((mount) => mount.type === Mount_Type.VOLUME && !reused.includes(mount));
-  const ofImage = tasks.filter(isDesiredRunning).flatMap(({ status }) => status?.mounts?.imageVolumes ?? []);
   const binds = mountsOf(next).filter(({ type, readonly }) => type === Mount_Type.BIND && readonly);
   return [
-    ...[...new Set([...own.map(({ target }) => target), ...ofImage])].map(
+    ...[...new Set([next, ...tasks.filter(isDesiredRunning)].flatMap(anonymousPaths))].map(
       (path) => `${labelOf(member)} gets an empty anonymous volume at ${path}, as at every restart`,
     ),
     ...binds.map(({ source }) => `${labelOf(member)} reads the bind mount ${source}, which is not copied`),

@@ -20,7 +20,7 @@ export const isUnderWay = ({ phase }: VolumeMove): boolean =>
 
 /** Whether nothing is left to do or to observe. */
 export const hasEnded = (move: VolumeMove): boolean =>
-  move.sourceEnded && move.targetEnded && move.resumedAt !== undefined;
+  move.sourceEnded && move.targetEnded && move.resumedAt !== undefined && move.unplacedSlots.length === 0;
 
 export const isMove = ({ kind }: VolumeMove): boolean => kind === VolumeMove_Kind.MOVE;
 

@@ -10,8 +10,7 @@ import { meets, parseConstraints } from "../scheduler/constraints.ts";
 export const shellWord = (text: string): string =>
   /^[\w@%+=:,./-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`;
 
-export const addStayLabel = (service: Service): string =>
-  `docker service update --label-add skein.placement.stay=true ${nameOf(service)}`;
+export const pinCommand = (service: Service): string => `skein service pin ${nameOf(service)}`;
 
 /** For a node that the scheduler turns down. Changing a constraint that the task's own node meets restarts nothing. */
 export function admit(service: Service, node: Node): string[] {

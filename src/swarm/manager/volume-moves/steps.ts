@@ -14,7 +14,7 @@ import type { Reader } from "../../store/memory.ts";
 import { timestampMs } from "../defaults.ts";
 import { byAge, createdAt } from "../orchestrator/task.ts";
 import { stays } from "../scheduler/pins.ts";
-import { exitReason, isLost, isOnNode, isOver, isRefused, stateOf } from "../tasks.ts";
+import { exitReason, isDesiredRunning, isLost, isOnNode, isOver, isRefused, stateOf } from "../tasks.ts";
 import { jobFailure } from "./access.ts";
 import { isJobTask, isMove, type MoveRole, nodeIdOf, slotKey, usersOf } from "./record.ts";
 
@@ -26,12 +26,14 @@ const REFUSAL_MS = 10_000;
 const START_MS = 600_000;
 
 export type MoveStep =
-  | { readonly do: "prepare" | "copy" | "stop" | "seal" | "recover" }
+  | { readonly do: "prepare" | "copy" | "check and stop" | "seal" | "recover" }
   /** For the record of a job with `stopped`: its turn has come, or it has completed. */
   | { readonly do: "admit" | "complete" }
   | { readonly do: "abort"; readonly reason: string }
   /** `skip end` is for a node that was removed, or has nothing to end. */
   | { readonly do: "end" | "skip end"; readonly role: MoveRole }
+  /** The move no longer decides where these start. */
+  | { readonly do: "let go"; readonly slots: readonly string[] }
   | { readonly do: "resume"; readonly error: string };
 
 export interface MoveInputs {
@@ -46,7 +48,8 @@ export function stepsOf(move: VolumeMove, inputs: MoveInputs): MoveStep[] {
     if (view.get("node", move.targetNodeId)) return [{ do: "recover" }];
     return [{ do: "abort", reason: `node ${move.targetName} was removed` }];
   }
-  if (move.phase === COMMITTED || move.phase === ABORTED) return [...ends(move, view), ...resumption(move, inputs)];
+  if (move.phase === COMMITTED || move.phase === ABORTED)
+    return [...ends(move, view), ...placements(move, view), ...resumption(move, inputs)];
   const reason = reasonToAbort(move, inputs);
   if (reason) return [{ do: "abort", reason }];
   const users = usersOf(move, view);
@@ -57,7 +60,7 @@ export function stepsOf(move: VolumeMove, inputs: MoveInputs): MoveStep[] {
       if (move.pass === 0) return [{ do: "prepare" }];
       if (isMove(move) && move.precopyMs.length < move.pass) return [{ do: "copy" }];
       if (move.kind === REPLACE && !hasJobCompleted) return [];
-      return users.some((task) => isJobTask(task, view)) ? [] : [{ do: "stop" }];
+      return users.some((task) => isJobTask(task, view)) ? [] : [{ do: "check and stop" }];
     case STOPPING:
       return users.length > 0 ? [] : [{ do: move.kind === STOP ? "admit" : "seal" }];
     case FINAL:
@@ -85,7 +88,7 @@ function reasonToAbort(move: VolumeMove, { view, elapsed }: MoveInputs): string 
 function serviceChange(move: VolumeMove, view: Reader): string | undefined {
   const service = view.get("service", move.serviceId);
   if (!service) return `service ${move.serviceName} was removed`;
-  return stays(service) ? undefined : `service ${move.serviceName} lost the label skein.placement.stay`;
+  return stays(service) || move.withUnpinned ? undefined : `service ${move.serviceName} is no longer pinned`;
 }
 
 /** The source keeps a committed volume in place until the target has it, so that a sealed source shows an open move. */
@@ -98,6 +101,15 @@ function ends(move: VolumeMove, view: Reader): MoveStep[] {
     do: move.kind !== STOP && view.get("node", nodeIdOf(move, role)) ? "end" : "skip end",
     role,
   }));
+}
+
+function placements(move: VolumeMove, view: Reader): MoveStep[] {
+  const slots = move.unplacedSlots.filter((key) => {
+    const [serviceId = ""] = key.split(".");
+    const live = view.tasksOfService(serviceId).filter((task) => slotKey(task) === key && isDesiredRunning(task));
+    return live.every(({ nodeId }) => nodeId !== "");
+  });
+  return slots.length > 0 ? [{ do: "let go", slots }] : [];
 }
 
 /** Records when the stopped slots run again, or why they do not. */

@@ -32,7 +32,8 @@ const SHORT_PASS_MS = 2_000;
 
 /** Stores a move that an operator has requested. The checks are repeated, since the store may have changed. */
 export function beginMove(tx: Transaction, request: VolumeMove, wall: number): void {
-  const { id, serviceId, slot, targetNodeId, maxDowntimeMs, verifyFull, totalBytes } = request;
+  const { id, serviceId, slot, targetNodeId, maxDowntimeMs, verifyFull, totalBytes, withUnpinned, discardNested } =
+    request;
   const { refusals, sourceNodeId, volumes } = planVolumeMove(request, tx);
   if (refusals.length > 0) throw conflict(refusalText(refusals));
   const move = create(VolumeMoveSchema, {
@@ -43,6 +44,8 @@ export function beginMove(tx: Transaction, request: VolumeMove, wall: number): v
     maxDowntimeMs,
     verifyFull,
     totalBytes,
+    withUnpinned,
+    discardNested,
     sourceNodeId,
     volumes: [...volumes],
     serviceName: nameOf(tx.get("service", serviceId) ?? {}),
@@ -134,7 +137,8 @@ export function stopped(tx: Transaction, move: VolumeMove, wall: number): Volume
   if (users.some((task) => isJobTask(task, tx))) return move;
   for (const task of users) evict(tx, task, "volume move", wall);
   const stoppedSlots = [...new Set([...restarts, ...users].map(slotKey))];
-  return { ...move, phase: STOPPING, stoppedSlots, stoppedAt: timestampFromMs(wall) };
+  const unplacedSlots = move.withUnpinned ? stoppedSlots : [];
+  return { ...move, phase: STOPPING, stoppedSlots, unplacedSlots, stoppedAt: timestampFromMs(wall) };
 }
 
 /** The one transaction that changes which copy is authoritative. */

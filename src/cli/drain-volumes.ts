@@ -1,0 +1,98 @@
+/** `skein node drain --move-volumes`: moves a node's slots with their volumes, one at a time. */
+import { call, type EngineAddress, EngineRefusal } from "../base/engine-client.ts";
+import { conflict, invalid } from "../base/errors.ts";
+import type { DrainVolumes, VolumeMovePlan, VolumeMoveView } from "../swarm/volumes/move-views.ts";
+import { report } from "./follow.ts";
+import {
+  awaitMove,
+  conclude,
+  nameOfSlot,
+  pinnedSlots,
+  planOf,
+  refusalOf,
+  start,
+  unfinishedMoves,
+  type VolumeMoveFlags,
+} from "./volume-moves.ts";
+
+export interface DrainVolumeFlags extends VolumeMoveFlags {
+  readonly leave?: readonly string[];
+}
+
+export interface DrainVolumePlan {
+  readonly plans: readonly VolumeMovePlan[];
+  readonly left: DrainVolumes["left"];
+}
+
+/** `isComplete` is false with an older manager, which knows only the pinned slots. */
+async function volumesOn(target: EngineAddress, nodeId: string): Promise<DrainVolumes & { isComplete: boolean }> {
+  try {
+    const found = (await call(target, { path: `/skein/v1/nodes/${nodeId}/drain/volumes` })) as DrainVolumes;
+    return { ...found, isComplete: true };
+  } catch (error) {
+    if (!(error instanceof EngineRefusal && error.code === "notFound")) throw error;
+    const slots = (await pinnedSlots(target)).filter((slot) => slot.nodeId === nodeId);
+    return { slots: slots.map((slot) => ({ ...slot, pinned: true })), left: [], isComplete: false };
+  }
+}
+
+/** Lists what stays behind, and previews each move. */
+export async function planAllSlots(
+  target: EngineAddress,
+  nodeId: string,
+  flags: DrainVolumeFlags,
+): Promise<DrainVolumePlan> {
+  const found = await volumesOn(target, nodeId);
+  if (!found.isComplete)
+    report(flags, "warning: this manager is an older version, and moves only the volumes of pinned services");
+  const { leave = [] } = flags;
+  // It may have left already, if the command is repeated.
+  for (const name of leave) {
+    const { Spec } = (await call(target, { path: `/services/${encodeURIComponent(name)}` })) as {
+      Spec?: { Name: string };
+    };
+    if (Spec?.Name !== name) throw invalid(`--leave needs the name of a service, not '${name}'`);
+  }
+  const [plans, left] = [[] as VolumeMovePlan[], [...found.left]];
+  const staying = found.slots.filter(({ service }) => leave.includes(service));
+  for (const slot of staying) left.push({ task: nameOfSlot(slot), data: ["its volumes"], reason: "--leave names it" });
+  for (const { task, data, reason } of left)
+    report(flags, `warning: ${task} leaves ${data.join(" and ")} behind: ${reason}`);
+  for (const slot of found.slots.filter((one) => !staying.includes(one))) {
+    const plan = await planOf(target, slot, undefined, flags);
+    const sharing = staying.find((one) => plan.restarts.includes(nameOfSlot(one)));
+    if (sharing)
+      throw invalid(`${sharing.service} shares a volume with ${slot.service}: --leave must name both or neither`);
+    plans.push(plan);
+  }
+  return { plans, left };
+}
+
+export function requireMovable(plans: readonly VolumeMovePlan[]): void {
+  const refused = plans.filter(({ refusals }) => refusals.length > 0);
+  if (refused.length === 0) return;
+  const flags = [...new Set(refused.map(({ service }) => `--leave ${service}`))].join(" ");
+  const otherwise = `With ${flags}, those volumes stay: a pinned task then waits for its node, and any other starts without them.`;
+  throw conflict(["nothing was moved or drained", ...refused.map(refusalOf), otherwise].join("\n"));
+}
+
+/** Nothing moves unless every slot could. */
+export async function moveAllSlots(target: EngineAddress, nodeId: string, flags: DrainVolumeFlags) {
+  const volumeMoves: VolumeMoveView[] = [];
+  const finish = async (started: VolumeMoveView) => {
+    const move = await awaitMove(target, started, flags);
+    conclude(move, flags);
+    volumeMoves.push(move);
+  };
+  for (const begun of await unfinishedMoves(target)) if (begun.cancellable) await finish(begun);
+  const { plans, left } = await planAllSlots(target, nodeId, flags);
+  requireMovable(plans);
+  // Slots that share a volume move together.
+  const next = async () =>
+    (await volumesOn(target, nodeId)).slots.find(({ service }) => !flags.leave?.includes(service));
+  for (let slot = await next(); slot; slot = await next()) {
+    await finish(await start(target, await planOf(target, slot, undefined, flags), flags));
+    report(flags, "");
+  }
+  return { volumeMoves, left };
+}

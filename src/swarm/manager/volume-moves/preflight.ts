@@ -1,0 +1,89 @@
+/** What the nodes are asked before a move or a job stops a task. A node of an older version is not asked. */
+import { type Node, type Task, type VolumeMove, VolumeMove_Kind } from "#proto/docker/swarmkit/objects_pb.js";
+import { labelValue } from "../../../base/labels/values.ts";
+import { hasFeature } from "../../specs/features.ts";
+import { nodeNameOf } from "../../status/names.ts";
+import type { Reader } from "../../store/memory.ts";
+import type { MoveNodes } from "../../volumes/move-status.ts";
+import type { NestedVolumeView } from "../../volumes/move-views.ts";
+import { MOVE_CHECKS_FEATURE, type NodeChecks, type TaskCheck } from "../../volumes/node-checks.ts";
+import { storageName } from "../../volumes/storage.ts";
+import { isDesiredRunning, isLost } from "../tasks.ts";
+import { isJobTask, usersOf } from "./record.ts";
+
+export const canCheck = (node: Node | undefined): node is Node =>
+  node !== undefined && !isLost(node) && hasFeature(node, MOVE_CHECKS_FEATURE);
+
+const slotName = ({ serviceAnnotations, slot, jobIteration }: Task): string =>
+  jobIteration ? `job ${serviceAnnotations?.name}` : `${serviceAnnotations?.name}.${slot}`;
+
+export async function startProblems(checks: NodeChecks, node: Node, tasks: readonly Task[], options: TaskCheck) {
+  const problems: string[] = [];
+  for (const task of tasks) {
+    const found = await checks.task({ ...task, nodeId: node.id }, options);
+    problems.push(...found.map((problem) => `${slotName(task)} cannot start on ${nodeNameOf(node)}: ${problem}`));
+  }
+  return problems;
+}
+
+/** `restarting` returns a task if it is one of those that would stop. */
+export async function nestedVolumesOf(
+  checks: NodeChecks,
+  restarting: (id: string) => Task | undefined,
+): Promise<NestedVolumeView[]> {
+  return (await checks.nestedVolumes()).flatMap(({ taskId, ...nested }) => {
+    const task = restarting(taskId);
+    return task ? { task: slotName(task), ...nested } : [];
+  });
+}
+
+export const nestedText = ({ task, path, parent }: NestedVolumeView): string =>
+  `${task} has written to ${path}, which is an anonymous volume of its image and not part of ${storageName(parent)}: a restart loses those files`;
+
+export const nestedRefusal = (nested: NestedVolumeView, consent = "use --discard-nested"): string =>
+  `${nestedText(nested)}. 'skein doctor' says how to keep them; to go on without them, ${consent}`;
+
+export interface Preflight {
+  readonly move: VolumeMove;
+  /** Those of `tasksToPrepare`. */
+  readonly tasks: readonly Task[];
+  readonly view: Reader;
+  readonly nodes: MoveNodes;
+  readonly signal: AbortSignal;
+}
+
+/** Why the record must be aborted. It runs first, and again just before the stop: a copy or a restore can take hours. */
+export async function preflightObstacle(preflight: Preflight): Promise<string | undefined> {
+  return (await startObstacle(preflight)) ?? (await emptyRestore(preflight)) ?? (await nestedObstacle(preflight));
+}
+
+/** Also gets the images. The job of a restore needs no check, because it runs before anything stops. */
+async function startObstacle({ move, tasks, view, nodes, signal }: Preflight): Promise<string | undefined> {
+  const target = view.get("node", move.targetNodeId);
+  if (!canCheck(target) || move.kind === VolumeMove_Kind.REPLACE) {
+    for (const task of move.pass === 0 ? tasks : []) await nodes.fetchImage(move.targetNodeId, task, signal);
+    return undefined;
+  }
+  const options = { fetch: true, incoming: move.volumes };
+  return (await startProblems(nodes.checks(target.id, signal), target, tasks, options)).join("; ") || undefined;
+}
+
+async function emptyRestore({ move, tasks: [job], view, nodes, signal }: Preflight): Promise<string | undefined> {
+  const node = view.get("node", move.targetNodeId);
+  if (move.kind !== VolumeMove_Kind.REPLACE || move.pass === 0 || !canCheck(node)) return undefined;
+  if (labelValue(job?.serviceAnnotations?.labels, "skein.volume.empty") === "allow") return undefined;
+  const emptied = await nodes.checks(node.id, signal).emptied(move);
+  if (emptied.length === 0) return undefined;
+  return `the job wrote no file to volume ${emptied.join(", ")}, so nothing was replaced; a job that means to empty it needs the label skein.volume.empty=allow`;
+}
+
+async function nestedObstacle({ move, view, nodes, signal }: Preflight): Promise<string | undefined> {
+  const [source, job] = [view.get("node", move.sourceNodeId), view.get("task", move.jobTaskId)];
+  const hasConsent =
+    move.discardNested || labelValue(job?.serviceAnnotations?.labels, "skein.volume.nested") === "discard";
+  if (hasConsent || !canCheck(source)) return undefined;
+  const restarting = (id: string) =>
+    usersOf(move, view).find((task) => task.id === id && isDesiredRunning(task) && !isJobTask(task, view));
+  const [nested] = await nestedVolumesOf(nodes.checks(source.id, signal), restarting);
+  return nested && nestedRefusal(nested, job && "give the job the label skein.volume.nested=discard");
+}

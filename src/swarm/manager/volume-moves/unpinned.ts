@@ -1,0 +1,45 @@
+/**
+ * A drain also moves the volumes of services that have one replica and no pin. Pure. From the stop until such a slot has a
+ * node again, the move's record says where its data is. After that, it prefers that node as any slot does.
+ */
+import type { Service, Task, VolumeMove } from "#proto/docker/swarmkit/objects_pb.js";
+import { VolumeMove_Phase } from "#proto/docker/swarmkit/objects_pb.js";
+import { NodeRole } from "#proto/docker/swarmkit/types_pb.js";
+import { hasFeature } from "../../specs/features.ts";
+import { nodeNameOf } from "../../status/names.ts";
+import type { Reader } from "../../store/memory.ts";
+import { MOVE_CHECKS_FEATURE } from "../../volumes/node-checks.ts";
+import { byAge, lastStarted } from "../orchestrator/task.ts";
+import { isDesiredRunning } from "../tasks.ts";
+import { allMoves, slotKey, volumeUsedBy } from "./record.ts";
+
+export const hasOneReplica = ({ spec }: Service): boolean =>
+  spec?.mode.case === "replicated" && spec.mode.value.replicas === 1n;
+
+export const dataNodeOf = (move: VolumeMove): string =>
+  move.phase === VolumeMove_Phase.COMMITTED ? move.targetNodeId : move.sourceNodeId;
+
+/** The move that has stopped a task's slot, and decides where it starts. */
+export const placingMove = (task: Task, view: Reader): VolumeMove | undefined =>
+  allMoves(view).findLast(
+    ({ unplacedSlots, volumes }) =>
+      unplacedSlots.length > 0 && unplacedSlots.includes(slotKey(task)) && volumeUsedBy(task, volumes) !== undefined,
+  );
+
+/** The node on which the slot with these tasks has its volumes; undefined if it has finished, or never started. */
+export function unpinnedHome(tasks: readonly Task[], view: Reader): string | undefined {
+  const live = tasks.filter(isDesiredRunning).sort(byAge);
+  const [current] = live;
+  if (!current) return undefined;
+  const move = placingMove(current, view);
+  if (move) return dataNodeOf(move);
+  return lastStarted(live)?.nodeId ?? current.dataLocation?.nodeId ?? lastStarted(tasks)?.nodeId;
+}
+
+/** An older leader would start the slot on any node after the commit. */
+export function olderManager(view: Reader): string | undefined {
+  const older = view
+    .all("node")
+    .find((node) => node.role === NodeRole.MANAGER && !hasFeature(node, MOVE_CHECKS_FEATURE));
+  return older && `manager ${nodeNameOf(older)} moves only the volumes of pinned services: upgrade Skein there`;
+}
