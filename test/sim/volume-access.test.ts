@@ -156,11 +156,8 @@ test("after its node is lost, a slot that is released with a hold starts only on
     await world.until("w1 is down", () =>
       world.tasksOf(DATABASE).some((task) => /waiting for node w1/.test(reasonOf(task))),
     );
-    await start(world, "replace", "crashes while starting");
-    await world.until("the job waits", () =>
-      world.tasksOf("job").some((task) => /^waiting for volume uploads on w1$/.test(reasonOf(task))),
-    );
     await world.call("POST", "/skein/v1/services/app_a/release?slot=1&hold=1");
+    await start(world, "replace", "crashes while starting");
     assert.equal(stateOf(await ended(world)), TaskState.FAILED);
     assert.deepEqual([world.isRunning(), world.mountable], [false, []]);
     assert.ok(world.tasksOf(DATABASE).some((task) => /to restore volume uploads/.test(reasonOf(task))));
@@ -180,11 +177,11 @@ test("a restore that completes while its node is cut off is not applied, and sho
     const task = await ended(world);
     await world.isServed();
     assert.deepEqual([stateOf(task), world.records, world.acknowledged < RESTORED_ROWS], [TaskState.FAILED, [], true]);
-    assert.match(reasonOf(task), /^node \w+ is down$/);
+    assert.match(reasonOf(task), /^node \w+, which has volume uploads, is down/);
   });
 });
 
-const POINTS = 22;
+const POINTS = 28;
 const STRIDE = isLong ? 1 : POINTS;
 const { cancel: _, "full target": __, "drain of the target": ___, ...ofService } = operations;
 const disturbances: typeof faults = {

@@ -19,7 +19,7 @@ const stacks: Scenario["stack"][] = [
 ];
 const disturbances = { ...faults, ...operations, ...restores };
 /** At least the number of points of a move. */
-const POINTS = 42;
+const POINTS = 58;
 
 const viewOf = (world: DatabaseWorld, { id }: VolumeMoveView): Promise<VolumeMoveView> =>
   world.call("GET", `/skein/v1/volume-moves/${id}`);
@@ -106,7 +106,7 @@ test("the disturbances below reach every point", async () => {
 });
 
 /** The short form tries each disturbance at two points. */
-const STRIDE = isLong ? 1 : 21;
+const STRIDE = isLong ? 1 : 29;
 for (const [index, name] of Object.keys(disturbances).entries()) {
   test(`${name}, at every point`, async () => {
     for (let at = (index * 2) % STRIDE; at < POINTS; at += STRIDE) await play(index * POINTS + at, [[at, name]]);
@@ -216,10 +216,7 @@ test("each refusal leaves the task running", async () => {
       assert.rejects(world.call("POST", `/skein/v1/services/${path}`), message);
     const toW2 = "app_a/move?slot=1&node=w2";
     await world.until("all run", () => world.isRunning("app_b") && world.isRunning("app_c"));
-    await refuses(
-      "app_b/move?slot=1&node=w2",
-      /not pinned.*\n +docker service update --label-add skein.placement.stay=true app_b$/,
-    );
+    await refuses("app_b/move?slot=1&node=w2", /not pinned.*\n +skein service pin app_b$/);
     await refuses(
       "app_c/move?slot=1",
       /bind mount \/srv\/c: only volumes can be moved\n +docker service scale app_c=0\n/,
@@ -237,7 +234,7 @@ test("each refusal leaves the task running", async () => {
     await refuses(toW2, /w2 has 500 MiB free, and needs 541 MiB/);
     world.abandon("w2");
     world.cluster.host("w2").machine.volumes.set(VOLUME, Symbol("other data"));
-    await refuses(toW2, /w2 already has a volume uploads\n +docker volume rm uploads/);
+    await refuses(toW2, /w2 already has a volume uploads, .*: choose another node/);
     await world.perform({ do: "pause", host: "w2" });
     await refuses(toW2, /docker node update --availability active w2/);
     await world.perform({

@@ -7,6 +7,7 @@ import { Router } from "../../../src/api/http/router.ts";
 import { MAX_API } from "../../../src/api/http/version.ts";
 import { ImagePins, imageTransferRoutes } from "../../../src/api/swarm/image-transfer.ts";
 import { allSwarmRoutes } from "../../../src/api/swarm/index.ts";
+import { moveCheckRoutes } from "../../../src/api/swarm/move-checks.ts";
 import { taskImageRoutes } from "../../../src/api/swarm/task-image.ts";
 import { messageOf, SkeinError, unavailable } from "../../../src/base/errors.ts";
 import { sleep } from "../../../src/base/time/clock.ts";
@@ -70,6 +71,8 @@ export class SimDaemon {
     executor.describe = async () => {
       const description = await describe();
       if (description.platform) description.platform.architecture = isArm(name) ? "aarch64" : "x86_64";
+      if (description.engine)
+        description.engine.plugins = description.engine.plugins.filter((one) => !host.lacksFeatures.has(one.name));
       return description;
     };
     attach(swarm);
@@ -80,6 +83,7 @@ export class SimDaemon {
       new Router().add([
         ...distributionRoutes(engine, (image) => pins.lookupFailed(image)),
         ...imageTransferRoutes(this.images),
+        ...moveCheckRoutes(engine, executor),
         ...taskImageRoutes(engine, this.images),
         ...allSwarmRoutes({
           node: () => swarm,

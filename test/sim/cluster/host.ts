@@ -26,6 +26,8 @@ export class SimHost {
   readonly timing: HostTiming = { skewMs: 0, stalledUntil: 0, lateMs: 0 };
   daemon: SimDaemon | undefined;
   canMoveVolumes = true;
+  /** What its next daemon does not advertise, like an older version. */
+  readonly lacksFeatures = new Set<string>();
   /** When a leader last received its heartbeat. */
   lastHeartbeatAt = 0;
   /** The end of its latest power loss or partition, and of its latest fault of any kind. They may lie in the future. */

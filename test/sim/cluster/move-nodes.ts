@@ -6,6 +6,7 @@ import type { MoveNodes } from "../../../src/swarm/volumes/move-status.ts";
 import type { VolumeTransfers } from "../../../src/swarm/volumes/transfers.ts";
 import type { SimProcess } from "../fakes/process.ts";
 import type { SimCluster } from "./cluster.ts";
+import { nodeChecksOver } from "../../../src/swarm/volumes/node-checks.ts";
 
 const REQUEST_TIMEOUT_MS = 30_000;
 
@@ -53,6 +54,12 @@ export function moveNodesOf(cluster: SimCluster, caller: SimProcess): MoveNodes 
               Reflect.apply(cluster.host(nodeId).disk[method], cluster.host(nodeId).disk, given),
             ),
       }),
+    checks: (nodeId) => ({
+      ...nodeChecksOver(({ method, path, body }) =>
+        request(cluster, caller, nodeId, "check", async () => cluster.host(nodeId).daemon?.request(method, path, body)),
+      ),
+      emptied: (ref) => request(cluster, caller, nodeId, "emptied", () => cluster.host(nodeId).disk.emptied(ref)),
+    }),
     fetchImage: (nodeId, task) =>
       request(cluster, caller, nodeId, "fetch", async () => {
         await cluster.host(nodeId).daemon?.request("POST", "/skein/v1/images/fetch", imageRequestOf(task));

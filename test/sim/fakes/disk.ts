@@ -15,6 +15,9 @@ export const RESTORED_ROWS = 1_000_000;
 /** The description of a restored volume's identity. */
 export const RESTORED = "restored";
 
+/** In the environment of a restore that leaves its directory empty. */
+export const WRITES_NOTHING = "WRITES=nothing";
+
 type Outcome = "aborted" | "committed";
 type Request<Method extends "prepare" | "end"> = Parameters<contract.VolumeTransfers[Method]>[0];
 
@@ -54,9 +57,11 @@ export class SimDisk implements contract.VolumeTransfers {
     this.#cluster = cluster;
     this.host = host;
     host.machine.isSealed = (name) => this.#sealedBy.has(name) || this.tombstones.has(name);
-    host.machine.events.on(({ action, container: { mounts, exitCode } }) => {
+    host.machine.events.on(({ action, container: { mounts, exitCode, request } }) => {
       const staging = action === "die" && mounts.find(({ source }) => this.staged.has(source));
-      if (staging)
+      if (staging && request.config.Env.includes(WRITES_NOTHING))
+        this.staged.set(staging.source, { rows: 0, identity: Symbol(RESTORED) });
+      else if (staging)
         this.staged.set(
           staging.source,
           exitCode === 0 ? { rows: RESTORED_ROWS, identity: Symbol(RESTORED) } : { rows: 1 },
@@ -193,6 +198,10 @@ export class SimDisk implements contract.VolumeTransfers {
     this.open.delete(id);
     this.#ended.set(id, outcome);
     return outcome;
+  }
+
+  async emptied({ id, volumes }: contract.TransferRef): Promise<string[]> {
+    return volumes.filter((name) => this.staged.get(stagingPath(id, name))?.rows === 0);
   }
 
   async unfinished() {

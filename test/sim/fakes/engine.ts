@@ -6,7 +6,7 @@ import type { Containers, Engine, EngineEvent, Images } from "../../../src/engin
 import type { NetworkSpec } from "../../../src/network/types.ts";
 import type { ImageStore } from "../../../src/runtime/types.ts";
 import type { SwarmNode } from "../../../src/swarm/types.ts";
-import { hasPlugin, PLUGIN, type SimContainer, type SimMachine } from "./machine.ts";
+import { hasPlugin, NESTED_PATH, PLUGIN, type SimContainer, type SimMachine } from "./machine.ts";
 
 const CREATE_MS = 8;
 export const SHARED_DEVICE = "/dev/null";
@@ -63,6 +63,12 @@ function containersOf(machine: SimMachine, clock: Clock, events: Emitter<EngineE
   };
   const timeOf = (ms: number | undefined) => (ms === undefined ? "0001-01-01T00:00:00Z" : new Date(ms).toISOString());
   return {
+    check: async (request) => machine.check(request),
+    nestedVolumes: async () =>
+      machine.running.flatMap(({ taskId, mounts }) => {
+        const nested = mounts.find(({ target }) => target === NESTED_PATH);
+        return nested ? { taskId, path: NESTED_PATH, parent: mounts[0]?.source ?? "", volume: nested.source } : [];
+      }),
     async create(request) {
       await sleep(clock, CREATE_MS);
       return { Id: machine.create(request).id, Warnings: [] };

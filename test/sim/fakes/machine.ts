@@ -53,6 +53,9 @@ const hostPortsOf = ({ request }: SimContainer): string[] =>
     bindings.flatMap((one) => one.HostPort || []),
   );
 
+/** An image's `VOLUME` below a service's mount. Every process writes to it. */
+export const NESTED_PATH = "/data/db";
+
 /** The volume plugin. All hosts that have it reach the same data through it. */
 export const PLUGIN = "share";
 export const hasPlugin = (host: string): boolean => host !== "m2";
@@ -110,6 +113,12 @@ export class SimMachine {
     this.containers.set(container.id, container);
     this.events.emit({ action: "create", container });
     return container;
+  }
+
+  /** What `create` would refuse on this machine, and not on every other. */
+  check({ hostConfig }: ContainerCreate): string[] {
+    const missing = hostConfig.Mounts.filter(({ Source }) => this.missingPaths.has(Source));
+    return missing.map(({ Source }) => `bind source path does not exist: ${Source}`);
   }
 
   #refuseSealed({ mounts }: SimContainer): void {

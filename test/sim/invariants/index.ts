@@ -1,4 +1,5 @@
 /** Every invariant that is checked throughout a run, by name. `convergence.ts` is checked at its end. */
+import * as checks from "./checks.ts";
 import * as data from "./data.ts";
 import * as failover from "./failover.ts";
 import * as health from "./health.ts";
@@ -13,6 +14,7 @@ import * as updates from "./updates.ts";
 import * as waits from "./waits.ts";
 
 export const invariants: Record<string, Invariant> = {
+  ...checks,
   ...data,
   ...failover,
   ...health,

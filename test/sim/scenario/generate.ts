@@ -122,6 +122,7 @@ const operation = weighted(
   [3, step({ do: oneOf("prune", "keep pruning", "pause", "change zone"), host })],
   [1, step({ do: oneOf("rejoin"), host: oneOf("w1") })],
   [1, step({ do: oneOf("move"), service })],
+  [1, step({ do: oneOf("move volumes off"), host })],
   [1, step({ do: oneOf("run a job"), service, access, program: jobProgram })],
   [1, step({ do: oneOf("deploy the first file") })],
   [6, step({ do: oneOf("deploy", "edit all and deploy", "rebalance") })],
@@ -311,6 +312,33 @@ const databases = focused(
   [2, outage],
 );
 
+const consents = sometimes(30, yes);
+const moveVolumesOff = step({ do: oneOf("move volumes off"), host: a, consents });
+const restore = step({
+  do: oneOf("run a job"),
+  service: a,
+  access: oneOf("replace"),
+  writesNothing: sometimes(40, yes),
+  consents,
+});
+
+const checks = focused(
+  {
+    mount: oneOf("volume", "shared volume"),
+    stay: sometimes(50, yes),
+    readsHostPath: sometimes(20, yes),
+    nested: sometimes(25, yes),
+    healthCheck: sometimes(50, yes),
+  },
+  [3, moveVolumesOff],
+  [3, fc.tuple(moveVolumesOff, weighted([1, fault], [1, step({ do: oneOf("pause", "drain"), host })]))],
+  [1, fc.tuple(step({ do: oneOf("pause"), host: a }), moveVolumesOff, step({ do: oneOf("cancel the move") }))],
+  [2, restore],
+  [2, fc.tuple(outage, restore)],
+  [1, step({ do: oneOf("run a job"), service: a, access, consents })],
+  [1, edit({ stay: sometimes(30, fc.boolean()) })],
+);
+
 const prerequisites: Definition[] = [
   { healthCheck: true, replicas: 2 },
   { mode: "job", program: "slow one-shot" },
@@ -332,7 +360,7 @@ const startOrder = fc
   )
   .map(([first, scenario]) => ({ ...scenario, stack: { a: first, b: { ...scenario.stack.a, after: true } } }));
 
-const kinds: fc.Arbitrary<object>[] = [updates, drains, restarts, freezes, placement, databases, startOrder];
+const kinds: fc.Arbitrary<object>[] = [updates, drains, restarts, freezes, placement, databases, checks, startOrder];
 
 /** Every other seed is a focused one. */
 export const scenarios = (seed: number): fc.Arbitrary<Scenario> =>

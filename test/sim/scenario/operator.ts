@@ -11,6 +11,7 @@ import { credentials, type SimImage } from "../fakes/registry.ts";
 import { Releases } from "./releases.ts";
 import type { Operation, Scenario, ServiceOperation } from "./types.ts";
 import {
+  consentLabels,
   type Definition,
   fullName,
   imageName,
@@ -148,6 +149,14 @@ export class Operator {
       }
       case "deploy the first file":
         return this.#deploy(this.#firstStack);
+      case "move volumes off": {
+        const path = `/skein/v1/nodes/${cluster.host(operation.host).nodeId}/drain/volumes`;
+        const [first] = (await this.call("GET", path)).slots;
+        if (!first) return;
+        const query = `slot=${first.slot}&unpinned=1&discardNested=${Boolean(operation.consents)}`;
+        this.#moveId = (await this.call("POST", `/skein/v1/services/${first.service}/move?${query}`)).id;
+        return;
+      }
       case "cancel the move":
         return this.#moveId && this.call("POST", `/skein/v1/volume-moves/${this.#moveId}/cancel`);
       case "rejoin":
@@ -212,14 +221,15 @@ export class Operator {
     }
     const { Spec, Version } = await this.call("GET", path);
     if (operation.do === "run a job") {
-      const { access, program = "quick one-shot" } = operation;
+      const { access, program = "quick one-shot", writesNothing } = operation;
+      const labels = operation.consents ? consentLabels : {};
       const [{ Type = "", Source = "", VolumeOptions = undefined } = {}] = Spec.TaskTemplate.ContainerSpec.Mounts ?? [];
       if (Type !== "volume" || Source === "" || VolumeOptions) return;
       if (await this.#find(`/services/${JOB}`)) await this.call("DELETE", `/services/${JOB}`);
       return this.call(
         "POST",
         "/services/create",
-        this.jobSpec({ access, program, volume: Source.replace("{{.Task.Slot}}", "1") }),
+        this.jobSpec({ access, program, labels, writesNothing, volume: Source.replace("{{.Task.Slot}}", "1") }),
       );
     }
     const intent = this.intentOf(Spec.Labels);

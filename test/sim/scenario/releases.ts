@@ -3,6 +3,7 @@ import type { SimCluster } from "../cluster/cluster.ts";
 import type { SimHost } from "../cluster/host.ts";
 import { imageOf, repositoryIn, type SimImage } from "../fakes/registry.ts";
 import { type Definition, imageName, JOB_IMAGE, type ServiceName } from "./workload.ts";
+import { NESTED_PATH } from "../fakes/machine.ts";
 
 export class Releases {
   readonly #cluster: SimCluster;
@@ -14,8 +15,9 @@ export class Releases {
     cluster.registry.push(JOB_IMAGE, imageOf({ build: 0, createdMs: 0, volumes: [] }));
   }
 
-  #build({ mount }: Definition, createdMs: number): SimImage {
-    return imageOf({ build: ++this.#builds, createdMs, volumes: mount === "image's volume" ? ["/data"] : [] });
+  #build({ mount, nested }: Definition, createdMs: number): SimImage {
+    const others = nested ? [NESTED_PATH] : [];
+    return imageOf({ build: ++this.#builds, createdMs, volumes: mount === "image's volume" ? ["/data"] : others });
   }
 
   release(name: ServiceName, definition: Definition, manager: SimHost): void {

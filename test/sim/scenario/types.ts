@@ -10,11 +10,19 @@ export type ServiceOperation = { readonly service: ServiceName } & (
   | { readonly do: "update --force" | "rollback" | "remove" | "release" }
   /** These concern the volume of slot 1. Without `to`, the swarm chooses the node. */
   | { readonly do: "move"; readonly to?: string }
-  | { readonly do: "run a job"; readonly access: JobAccess; readonly program?: ProgramName }
+  | {
+      readonly do: "run a job";
+      readonly access: JobAccess;
+      readonly program?: ProgramName;
+      readonly writesNothing?: boolean;
+      readonly consents?: boolean;
+    }
 );
 
 export type Operation =
   | ServiceOperation
+  /** The first part of `skein node drain --move-volumes`, for one slot. */
+  | { readonly do: "move volumes off"; readonly host: string; readonly consents?: boolean }
   | { readonly do: "drain"; readonly host: string; readonly deadline?: number }
   | { readonly do: "pause" | "activate" | "change zone" | "rejoin" | "prune" | "keep pruning"; readonly host: string }
   | { readonly do: "deploy the first file" | "cancel the move" }

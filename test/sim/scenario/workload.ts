@@ -2,6 +2,7 @@
 import { SHARED_DEVICE } from "../fakes/engine.ts";
 import { PLUGIN, type Program, type SimContainer } from "../fakes/machine.ts";
 import { REGISTRY } from "../fakes/registry.ts";
+import { WRITES_NOTHING } from "../fakes/disk.ts";
 
 export const STACK = "app";
 export const stackLabels = { "com.docker.stack.namespace": STACK };
@@ -15,6 +16,8 @@ export type ServiceName = (typeof serviceNames)[number];
 const volume = (Source: string, more = {}) => ({ Type: "volume", Source, ...more });
 const bind = (Source: string, more = {}) => ({ Type: "bind", Source, ...more });
 const nfs = { DriverConfig: { Name: "local", Options: { type: "nfs", o: "addr=nas", device: ":/data" } } };
+
+const hostPath = bind(special.path, { Target: "/host", ReadOnly: true });
 
 export const mounts = {
   volume: (name: string) => volume(`${name}_data`),
@@ -111,6 +114,10 @@ export interface Definition extends Rollout {
   /** It ignores SIGTERM, and has this many seconds of grace. */
   readonly grace?: number;
   readonly mount?: keyof typeof mounts;
+  /** Beside that mount, it reads the path that only one node has. */
+  readonly readsHostPath?: boolean;
+  /** Its image declares a volume below that mount. */
+  readonly nested?: boolean;
   /** By default, a rollback has the order and parallelism of an update. */
   readonly rollback?: Rollout;
   readonly restart?: "on-failure" | "none";
@@ -193,7 +200,7 @@ export function specOf(name: ServiceName, definition: Definition, Image: string,
         Image,
         Args: [program],
         Env: [`RELEASE=${definition.release ?? 0}`],
-        Mounts: mount && [{ ...mount, Target: "/data" }],
+        Mounts: mount && [{ ...mount, Target: "/data" }, ...(definition.readsHostPath ? [hostPath] : [])],
         StopGracePeriod: nanoseconds(grace),
         ...(definition.healthCheck && { Healthcheck: { Test: ["CMD", "check"] } }),
         ...(definition.secret && { Secrets: [{ SecretID: secret.ID, SecretName: secret.Name, File: file }] }),
@@ -221,20 +228,23 @@ export interface VolumeJob {
   readonly access: JobAccess;
   readonly program: ProgramName;
   readonly volume: string;
+  readonly writesNothing?: boolean | undefined;
   readonly labels?: Record<string, string>;
 }
+
+export const consentLabels = { "skein.volume.empty": "allow", "skein.volume.nested": "discard" };
 
 export const JOB = "job";
 export const JOB_IMAGE = `${REGISTRY}/backup:latest`;
 
-export function jobSpecOf({ access, program, volume, labels }: VolumeJob) {
+export function jobSpecOf({ access, program, volume, labels, writesNothing }: VolumeJob) {
   const Mounts = [{ Type: "volume", Source: volume, Target: "/data", ReadOnly: access !== "replace" }];
   return {
     Name: JOB,
     Labels: { "skein.volume.access": access, ...labels },
     Mode: { ReplicatedJob: { MaxConcurrent: 1, TotalCompletions: 1 } },
     TaskTemplate: {
-      ContainerSpec: { Image: JOB_IMAGE, Args: [program], Mounts },
+      ContainerSpec: { Image: JOB_IMAGE, Args: [program], Env: writesNothing ? [WRITES_NOTHING] : [], Mounts },
       RestartPolicy: { Condition: "none" },
     },
   };

@@ -1,0 +1,95 @@
+/** "Before a stop for a volume" in `docs/slots.md`. */
+import { type VolumeMove, VolumeMove_Kind, VolumeMove_Phase } from "#proto/docker/swarmkit/objects_pb.js";
+import { WRITES_NOTHING } from "../fakes/disk.ts";
+import { NESTED_PATH } from "../fakes/machine.ts";
+import { special } from "../scenario/workload.ts";
+import { allOf, type Invariant, isDown, isDraining, isLive, type Observer, replicasOf, taskName } from "./observer.ts";
+import { meetsConstraints, mountSourceOf } from "./specs.ts";
+
+const { COPYING, STOPPING, COMMITTED } = VolumeMove_Phase;
+
+function onPhase(swarm: Observer, phase: VolumeMove_Phase, listener: (move: VolumeMove) => void): void {
+  swarm.cluster.changes.on(({ kind, object, old }) => {
+    if (kind !== "cluster") return;
+    for (const move of object.volumeMoves) {
+      if (move.phase === phase && old?.volumeMoves.find(({ id }) => id === move.id)?.phase !== phase) listener(move);
+    }
+  });
+}
+
+const jobLabel = (swarm: Observer, { jobTaskId }: VolumeMove, name: string) =>
+  swarm.tasks.get(jobTaskId)?.serviceAnnotations?.labels[name];
+
+const stopsAreChecked: Invariant = (swarm, fail) => {
+  const begunAt = new Map<string, number>();
+  onPhase(swarm, COPYING, ({ id }) => begunAt.set(id, swarm.now));
+  onPhase(swarm, STOPPING, (move) => {
+    const hasConsent = move.discardNested || jobLabel(swarm, move, "skein.volume.nested") === "discard";
+    const lacksPath = swarm.cluster.host(move.targetNodeId).machine.missingPaths.has(special.path);
+    for (const container of swarm.running) {
+      const task = swarm.taskOf(container);
+      if (swarm.timesOf(task).givenUp !== swarm.now || !move.stoppedSlots.includes(`${task.serviceId}.${task.slot}`))
+        continue;
+      if (move.kind === VolumeMove_Kind.MOVE && swarm.intentOf(task).definition.readsHostPath && lacksPath)
+        fail(`${taskName(task)} stops for a move to ${move.targetName}, where it cannot start`);
+      const hasWritten = (container.startedAt ?? Infinity) < (begunAt.get(move.id) ?? 0);
+      if (hasWritten && !hasConsent && container.mounts.some(({ target }) => target === NESTED_PATH))
+        fail(`${taskName(task)} loses its nested volume without consent`);
+    }
+  });
+};
+
+const emptyRestoresNeedConsent: Invariant = (swarm, fail) =>
+  onPhase(swarm, COMMITTED, (move) => {
+    const isEmpty = swarm.containers.get(move.jobTaskId)?.request.config.Env.includes(WRITES_NOTHING);
+    if (move.kind === VolumeMove_Kind.REPLACE && isEmpty && jobLabel(swarm, move, "skein.volume.empty") !== "allow")
+      fail(`a restore that wrote nothing replaces volume ${move.volumes}`);
+  });
+
+const restoresDoNotAwaitTheirNode: Invariant = (swarm, fail) =>
+  swarm.onOverdue(({ id, spec }) => {
+    if (spec?.annotations?.labels["skein.volume.access"] !== "replace") return [];
+    return swarm.view.tasksOfService(id).flatMap((task) => {
+      const all = swarm.view.all("cluster")[0]?.volumePins ?? [];
+      const pins = all.filter(({ source, provisional }) => source === mountSourceOf(task) && !provisional);
+      const isLost =
+        pins.length > 0 && pins.every(({ nodeId }) => nodeId !== "" && isDown(swarm.view.get("node", nodeId)));
+      return isLost && isLive(task) ? `the restore ${taskName(task)} waits for a node that is down` : [];
+    });
+  }, fail);
+
+const stoppedSlotsStartWithTheirData: Invariant = (swarm, fail) => {
+  /** By slot, until it has a node again. */
+  const stopped = new Map<string, { move: VolumeMove; home: string }>();
+  onPhase(swarm, STOPPING, (move) => {
+    for (const key of move.withUnpinned ? move.stoppedSlots : []) stopped.set(key, { move, home: move.sourceNodeId });
+  });
+  onPhase(swarm, COMMITTED, ({ id, targetNodeId }) => {
+    for (const one of stopped.values()) if (one.move.id === id) one.home = targetNodeId;
+  });
+  swarm.cluster.restored.on(() => stopped.clear());
+  swarm.onService((service) => {
+    if (replicasOf(service) === 0)
+      for (const key of stopped.keys()) if (key.startsWith(service.id)) stopped.delete(key);
+  });
+  swarm.onAssignment((task) => {
+    const key = `${task.serviceId}.${task.slot}`;
+    const { move, home = "" } = stopped.get(key) ?? {};
+    stopped.delete(key);
+    if (!move?.volumes.includes(mountSourceOf(task)) || swarm.intentOf(task).definition.stay) return;
+    const isRuledOut = swarm
+      .recentNodes(home)
+      .some((node) => !node || isDraining(node) || !meetsConstraints(task.spec, node));
+    if (task.nodeId !== home && !isRuledOut)
+      fail(`${taskName(task)} is placed on ${task.nodeId}, and a move left its data on ${home}`);
+    if (task.nodeId === home && task.volumeWarning !== "")
+      fail(`${taskName(task)} has its data, and reports: ${task.volumeWarning}`);
+  });
+};
+
+export const checksComeFirst = allOf(
+  stopsAreChecked,
+  emptyRestoresNeedConsent,
+  restoresDoNotAwaitTheirNode,
+  stoppedSlotsStartWithTheirData,
+);

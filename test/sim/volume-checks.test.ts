@@ -1,0 +1,210 @@
+/** What is checked before a move or a job stops a task, and a drain's move of a slot that has no pin. */
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
+import { MOVE_CHECKS_FEATURE } from "../../src/swarm/volumes/node-checks.ts";
+import { isLong } from "../support/long-form.ts";
+import { RESTORED_ROWS } from "./fakes/disk.ts";
+import { isDown, reasonOf, stateOf } from "./invariants/observer.ts";
+import { inject } from "./scenario/faults.ts";
+import { SECOND_NS, special } from "./scenario/workload.ts";
+import { DATABASE, database, DatabaseWorld, VOLUME } from "./volume-moves/database.ts";
+import { faults, operations } from "./volume-moves/disturbances.ts";
+
+const onWorker = { ...database, constraint: "node.hostname==w1" } as const;
+const unpinned = { mount: "shared volume" } as const;
+
+/** This restarts nothing. */
+async function removeConstraints(world: DatabaseWorld, service: string): Promise<void> {
+  const { Spec, Version } = await world.call("GET", `/services/${service}`);
+  Spec.TaskTemplate.Placement = {};
+  await world.call("POST", `/services/${service}/update?version=${Version.Index}`, Spec);
+}
+
+/** Runs a job, removes it, and returns why it failed. */
+async function failureOf(world: DatabaseWorld, spec: object): Promise<string> {
+  await world.call("POST", "/services/create", spec);
+  await world.until("the job has ended", () => world.tasksOf("job").some((task) => stateOf(task) > TaskState.RUNNING));
+  await world.settle();
+  const reasons = world.tasksOf("job").map(reasonOf);
+  await world.call("DELETE", "/services/job");
+  return reasons.join();
+}
+
+async function downgrade(world: DatabaseWorld, host: string): Promise<void> {
+  world.cluster.host(host).lacksFeatures.add(MOVE_CHECKS_FEATURE);
+  inject(world.cluster, { fault: "daemon restart", host, seconds: 1 });
+  await world.cluster.time.advanceAsync(30_000);
+}
+
+test("a target that cannot start the task is refused or passed over, also if it changes during the copy", async () => {
+  await DatabaseWorld.run(1, { a: { ...onWorker, readsHostPath: true } }, async (world) => {
+    await removeConstraints(world, DATABASE);
+    await assert.rejects(world.move("w2"), /app_a\.1 cannot start on w2: bind source path does not exist/);
+    const { missingPaths } = world.cluster.host("w2").machine;
+    missingPaths.clear();
+    world.cluster.points.on((point) => point.startsWith("after copy") && void missingPaths.add(special.path));
+    assert.equal((await world.move("")).to, "w2");
+    await world.settle();
+    assert.match(world.records[0]?.error ?? "", /^app_a\.1 cannot start on w2/);
+    assert.deepEqual([world.tasksOf(DATABASE).length, world.mountable], [1, ["w1"]]);
+  });
+});
+
+test("a backup job that cannot start stops nothing", async () => {
+  await DatabaseWorld.run(2, { a: { ...database, constraint: "node.role==manager" } }, async (world) => {
+    const spec = world.jobSpec("stopped", "quick one-shot");
+    spec.TaskTemplate.ContainerSpec.Mounts.push({ Type: "bind", Source: special.path, Target: "/to", ReadOnly: false });
+    assert.match(await failureOf(world, spec), /^job job cannot start on m\d: bind source path does not exist/);
+    assert.equal(world.tasksOf(DATABASE).length, 1);
+  });
+});
+
+test("a nested volume needs consent for a move, a stopped backup and a restore", async () => {
+  await DatabaseWorld.run(3, { a: { ...database, nested: true } }, async (world) => {
+    await assert.rejects(
+      world.move(""),
+      /app_a\.1 has written to \/data\/db.*not part of volume uploads.*--discard-nested/,
+    );
+    for (const access of ["stopped", "replace"] as const)
+      assert.match(await failureOf(world, world.jobSpec(access, "quick one-shot")), /skein.volume.nested=discard$/);
+    assert.equal(await failureOf(world, world.jobSpec("live", "quick one-shot")), "");
+    assert.equal(world.tasksOf(DATABASE).length, 1);
+    assert.equal(
+      await failureOf(world, world.jobSpec("stopped", "quick one-shot", { "skein.volume.nested": "discard" })),
+      "",
+    );
+    await world.isServed();
+    const { to } = await world.move("", "&discardNested=1");
+    await world.settle();
+    assert.equal(world.pinnedTo, to);
+  });
+});
+
+test("a restore that wrote nothing replaces the data only if it says so", async () => {
+  await DatabaseWorld.run(4, { a: database }, async (world) => {
+    const job = { access: "replace", program: "quick one-shot", volume: VOLUME, writesNothing: true } as const;
+    assert.match(await failureOf(world, world.operator.jobSpec(job)), /^the job wrote no file to volume uploads/);
+    assert.equal(world.tasksOf(DATABASE).length, 1);
+    await world.perform({ do: "scale", service: "a", replicas: 0 });
+    assert.equal(
+      await failureOf(world, world.operator.jobSpec({ ...job, labels: { "skein.volume.empty": "allow" } })),
+      "",
+    );
+    assert.equal(world.disk(world.pinnedTo).rowsOf(VOLUME), 0);
+  });
+});
+
+for (const when of ["before the request", "just before the request", "while the job waits", "while the job runs"]) {
+  test(`a restore whose node is lost ${when} fails, and is not retried when the node returns`, async () => {
+    await DatabaseWorld.run(5, { a: onWorker }, async (world) => {
+      const spec = world.jobSpec("replace", "slow one-shot");
+      Object.assign(spec.TaskTemplate.RestartPolicy, {
+        Condition: "on-failure",
+        MaxAttempts: 3,
+        Delay: 90 * SECOND_NS,
+      });
+      const lose = () => inject(world.cluster, { fault: "power loss", host: "w1", seconds: 60 });
+      if (when.includes("before")) lose();
+      if (when === "before the request")
+        await world.until("it is down", () => isDown(world.cluster.view.get("node", "w1")));
+      if (when === "while the job waits") await world.perform({ do: "pause", host: "w1" });
+      await world.call("POST", "/services/create", spec);
+      await world.cluster.time.advanceAsync(5_000);
+      if (when.includes("while")) lose();
+      await world.cluster.time.advanceAsync(70_000);
+      await world.perform({ do: "activate", host: "w1" });
+      await world.cluster.time.advanceAsync(120_000);
+      const reasons = world.tasksOf("job").map((task) => task.evictionReason || reasonOf(task));
+      assert.match(reasons.join("\n"), /^node w1, .* 'skein service release --hold app_a\.1' and then the job$/);
+      await world.isServed();
+      assert.ok(world.acknowledged < RESTORED_ROWS);
+    });
+  });
+}
+
+test("a drain moves unpinned services that share a volume, lists the rest, and pins nothing", async () => {
+  const { constraint } = onWorker;
+  const stack = {
+    a: { ...unpinned, constraint },
+    b: { mount: "read-only volume", constraint },
+    c: { mount: "volume", replicas: 2, constraint },
+  } as const;
+  await DatabaseWorld.run(6, stack, async (world) => {
+    for (const service of ["app_a", "app_b"]) await removeConstraints(world, service);
+    await world.cluster.time.advanceAsync(20_000);
+    const { left } = await world.call("GET", "/skein/v1/nodes/w1/drain/volumes");
+    const reason = "it has several replicas and no pin; to move it, first run 'skein service pin app_c'";
+    assert.deepEqual(
+      left,
+      [1, 2].map((slot) => ({ task: `app_c.${slot}`, data: ["volume c_data"], reason })),
+    );
+    await assert.rejects(world.call("POST", "/skein/v1/services/app_c/move?slot=1&unpinned=1"), /not pinned/);
+    await world.move("w2", "&unpinned=1");
+    await world.settle();
+    await world.perform({ do: "update --force", service: "a" });
+    await world.cluster.time.advanceAsync(20_000);
+    assert.deepEqual(
+      [world.cluster.host("w2").machine.running.length, world.mountable, world.pinnedTo],
+      [2, ["w2"], ""],
+    );
+    assert.deepEqual(world.records[0]?.unplacedSlots, []);
+  });
+});
+
+test("an older node is not asked, and with an older manager a drain leaves unpinned volumes", async () => {
+  await DatabaseWorld.run(
+    7,
+    { a: database, b: { mount: "volume", constraint: "node.hostname==w1" } },
+    async (world) => {
+      const target = world.pinnedTo === "m2" ? "m1" : "m2";
+      await downgrade(world, target);
+      const { left } = await world.call("GET", "/skein/v1/nodes/w1/drain/volumes");
+      assert.match(left[0].reason, /^manager m\d moves only the volumes of pinned services/);
+      await assert.rejects(
+        world.call("POST", "/skein/v1/services/app_b/move?slot=1&unpinned=1"),
+        /moves only the volumes/,
+      );
+      const points: string[] = [];
+      world.cluster.points.on((point) => void points.push(point));
+      await world.move(target);
+      await world.settle();
+      assert.deepEqual([world.pinnedTo, points.includes(`before check on ${target}`)], [target, false]);
+    },
+  );
+});
+
+const disturbances: typeof faults = {
+  ...faults,
+  ...Object.fromEntries(
+    Object.entries(operations).filter(([name]) => ["cancel", "redeploy", "full target"].includes(name)),
+  ),
+  "a cancellation on a paused source": (scene) => {
+    const { world, source: host } = scene;
+    void world.begin({ do: "pause", host });
+    operations.cancel?.(scene);
+    world.cluster.time.after(30_000, () => void world.begin({ do: "activate", host }));
+  },
+};
+
+test("once a move has stopped an unpinned slot, no disturbance starts it without its data", async () => {
+  const phases = ["STOPPING", "FINAL", "COMMITTED"];
+  for (const [index, [name, apply]] of Object.entries(disturbances).entries()) {
+    for (const phase of phases.filter((_, at) => isLong || at === index % phases.length)) {
+      await DatabaseWorld.run(index, { a: unpinned }, async (world) => {
+        const [source = ""] = world.mountable;
+        const target = source === "w2" ? "w1" : "w2";
+        world.cluster.record(`PLAN ${name} at ${phase}`);
+        const off = world.cluster.points.on((point) => {
+          if (!point.startsWith(`stored ${phase}`)) return;
+          off();
+          apply({ world, source, target, backups: { first: [], previous: [] } });
+        });
+        await world.move(target, "&unpinned=1");
+        await world.settle();
+        await world.until("it runs", () => world.isRunning());
+        assert.deepEqual([world.records[0]?.stoppedSlots.length, world.pinnedTo], [1, ""]);
+      });
+    }
+  }
+});
