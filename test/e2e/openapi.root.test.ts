@@ -96,6 +96,9 @@ test("every route responds as described", async () => {
   await check("POST jobs/{id}/stop", "jobs/s_job/stop");
   await check("GET jobs");
   await check("GET pins");
+  await check("GET nodes/{id}/drain/volumes", "nodes/manager/drain/volumes");
+  await check("POST transfers/check-task", "", { task: "", fetch: false, incoming: [] });
+  await check("GET transfers/nested-volumes");
   await check("GET services/{id}/move/plan", "services/s_db/move/plan?slot=1&node=worker-1");
   await docker("service update -d --no-resolve-image --constraint-rm node.role==manager s_db");
   // With this limit it is never committed, so it can always be cancelled.
@@ -115,6 +118,7 @@ test("every route responds as described", async () => {
   for (const id of ["first", "second", "third"]) {
     const ref = { id, volumes: ["restored"] };
     await check("POST transfers/prepare", "", { ...ref, sourceNodeId: self, labels: {} });
+    await check("POST transfers/emptied", "", ref);
     await check("POST transfers/seal", "", ref);
     await check("GET transfers");
     await check("POST transfers/end", "", { ...ref, outcome: "committed", role: "target", movedTo: "manager" });

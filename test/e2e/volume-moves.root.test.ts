@@ -3,7 +3,7 @@
  * `--long` makes the database 500 MB, and adds a fault in every phase of a move.
  */
 import assert from "node:assert/strict";
-import { mkdirSync, mkdtempSync, readFileSync, writeFileSync } from "node:fs";
+import { existsSync, mkdirSync, mkdtempSync, readFileSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
@@ -23,6 +23,8 @@ import { isLong, longOnly } from "../support/long-form.ts";
 import { POSTGRES_IMAGE, postgresArchive } from "../support/postgres.ts";
 import { resticArchive } from "../support/restic.ts";
 import { despiteErrors, eventually, HANG_TIMEOUT_MS } from "../support/wait.ts";
+import { nodeChecksOver } from "../../src/swarm/volumes/node-checks.ts";
+import { startCases } from "../support/start-cases.ts";
 
 const root = new URL("../..", import.meta.url).pathname;
 const workers = ["worker-1", "worker-2"];
@@ -260,6 +262,104 @@ test("the database moves to the other worker, and back with a drain: no row is l
   await sql(source, "checkpoint");
 });
 
+test("a node finds what would fail a task's start, and creates nothing", async () => {
+  const host = "manager";
+  const image = await imageId();
+  const engine = { kind: "unix", path: lab.host(host).socket } as const;
+  const checks = nodeChecksOver((request) => call(engine, request));
+  const objects = () => Promise.all(["volume ls -q", "ps -aq", "network ls -q"].map(manager));
+  await run(["tar", "-cf", join(scratch, "files.tar"), "-C", scratch, "password"]);
+  const foreign = await manager(`import --platform linux/s390x ${scratch}/files.tar`);
+  const before = await objects();
+  for (const [task, expected] of startCases({ image, foreign, directory: scratch })) {
+    const problems = await checks.task(task, { fetch: false, incoming: [] });
+    assert.match(problems.join("\n"), expected);
+  }
+  assert.deepEqual(await objects(), before);
+  assert.equal(existsSync(join(scratch, "missing")), false);
+});
+
+test("a drain moves an unpinned database once its port is free and its nested volume is rescued", async () => {
+  const target = await pinnedTo();
+  const source = otherThan(target);
+  const scratchContainer = await manager(`create ${POSTGRES_IMAGE}`);
+  // The second volume has only the image's files.
+  const volumes = 'VOLUME ["/srv/data", "/usr/share/postgresql"]';
+  await lab.ok("manager", "commit", "--change", volumes, scratchContainer, "nested");
+  const create = `service create -d --no-resolve-image --stop-grace-period 0s --update-monitor 1ms --constraint node.hostname==${source}`;
+  const mounts =
+    "--mount src=plain,dst=/srv --mount src=shared,dst=/usr/share --publish mode=host,published=5433,target=5432";
+  const serve = "chown nobody /srv/data; rmdir /data; ln -s /srv/data /data; exec su -p -s /bin/sh nobody -c serve";
+  await lab.ok(
+    "manager",
+    ...`${create} --name plain --constraint node.role==worker ${mounts} nested`.split(" "),
+    "sh",
+    "-c",
+    serve,
+  );
+  await manager(`${create} --name agent --mode global --mount src=cache,dst=/cache ${POSTGRES_IMAGE} sleep 9999`);
+  const query = (host: string, text: string) =>
+    eventually(
+      text,
+      despiteErrors(async () =>
+        lab.ok(host, "exec", await containerOn(host, "plain"), "psql", "-h", "/tmp", "-U", "postgres", "-qAtc", text),
+      ),
+    );
+  const row = await query(source, "insert into acks values (gen_random_uuid()) returning id");
+  await shows("plain", /Running/);
+  await manager(`service update -d --no-resolve-image --constraint-rm node.hostname==${source} plain`);
+  const container = await containerOn(source, "plain");
+  const rival = await lab.ok(target, "run", "-d", "-p", "5433:1", await imageId(), "sleep", "9999");
+
+  const drain = `node drain --move-volumes ${source}`;
+  const message = await refused(
+    drain,
+    /nothing was moved[\s\S]+plain.1 has written to \/srv\/data, .*--discard-nested/,
+  );
+  assert.match(message, /plain.1 cannot start on worker-\d: Bind for 0.0.0.0:5433 failed: port is already allocated/);
+  assert.doesNotMatch(message, /share/);
+  assert.match(await succeeds(`${drain} --dry-run --leave plain`), /warning: plain.1 leaves its volumes behind/);
+  await refused(`${drain} --leave plane`, /service plane not found/);
+  await lab.ok(target, "rm", "-f", rival);
+  assert.match(await succeeds(`${drain} --dry-run --discard-nested`), /warning: plain.1 has written to/);
+  assert.equal(await containerOn(source, "plain"), container);
+
+  // As the manual says.
+  const [, anonymous] = /anonymous volume (\w{64})/.exec(JSON.stringify(await api("GET", "doctor"))) ?? [];
+  await lab.ok(
+    source,
+    ...`create --name rescue -v ${anonymous}:/from:ro -v plain:/to ${await imageId()} cp -a /from/. /to/`.split(" "),
+  );
+  await manager("service scale -d plain=0");
+  await eventually("it has stopped", async () => (await containerOn(source, "plain")) === "");
+  await lab.ok(source, "start", "--attach", "rescue");
+  await lab.ok(source, "rm", "rescue");
+  await manager(`node update --availability pause ${target}`);
+  await manager(
+    "service update -d --no-resolve-image --mount-rm /srv --mount-add src=plain,dst=/srv/data --replicas 1 plain",
+  );
+  await shows("plain", /Running/);
+  await manager(`node update --availability active ${target}`);
+
+  assert.match(
+    await succeeds(drain),
+    /^warning: agent.worker-\d leaves volume cache behind[\s\S]+plain.1 moved to[\s\S]+is drained/,
+  );
+  assert.deepEqual([await query(target, "select id from acks"), await pinnedTo("plain")], [row, ""]);
+  await manager("service rm plain agent");
+  await manager(`node update --availability active ${source}`);
+});
+
+test("a restore that writes no file changes nothing", async () => {
+  const host = await pinnedTo();
+  const container = await containerOn(host);
+  const job = `--mode replicated-job --restart-condition none --label skein.volume.access=replace --mount src=${VOLUME},dst=/data`;
+  await manager(`service create -d --no-resolve-image --name empty ${job} ${POSTGRES_IMAGE} mkdir /data/pg`);
+  await shows("empty", /Failed.*the job wrote no file to volume shop_data/);
+  await manager("service rm empty");
+  assert.equal(await containerOn(host), container);
+});
+
 interface Sides {
   readonly source: string;
   readonly target: string;
@@ -426,6 +526,7 @@ test("restic backs the database up, a failed restore changes nothing, and anothe
   cable(lab, lost, false);
   await nodeIs(lost, "down");
   assert.match(await swarmEvents(0), NODE_DOWN);
+  await refused("job run shop_restore", /is down.*skein service release --hold shop_db.1/);
   await succeeds(`service release --hold ${DB}.1`);
   await shows(DB, /waiting for a job with skein.volume.access=replace to restore volume shop_data/);
   await succeeds("job run shop_restore");
