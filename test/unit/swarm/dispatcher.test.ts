@@ -378,6 +378,26 @@ test("a node is not marked down while its session waits for a slow store, but ti
   dispatcher.close();
 });
 
+test("a registration that is waiting for the store ends with the leader's term", async () => {
+  const [clock, backend] = [new VirtualClock(), new MemoryBackend()];
+  const store = await ObjectStore.open(backend, clock, nullLogger);
+  await store.update((tx) => tx.create("node", create(NodeSchema, { id: "n" })));
+  backend.commit = () => Promise.reject(new Error("etcd is restarting"));
+  const authority = { require: () => ({ cn: "n" }) };
+  const dispatcher = new Dispatcher({ managerId: "m", store, authority, clock, log: nullLogger } as never);
+  const context = { peer: "10.0.0.2:1", signal: new AbortController().signal };
+  const session = dispatcher.handlers().session({ sessionId: "" } as never, context as never);
+  const codes: unknown[] = [];
+  session[Symbol.asyncIterator]()
+    .next()
+    .catch((error) => codes.push(grpcCodeOf(error)));
+  await clock.advanceAsync(1_000);
+  assert.equal(codes.length, 0);
+  dispatcher.close();
+  await clock.advanceAsync(1);
+  assert.deepEqual(codes, [status.ABORTED]);
+});
+
 test("a TCP probe shows whether a host's daemon is still listening", async () => {
   const server = createServer().listen(0, "127.0.0.1");
   await once(server, "listening");

@@ -14,6 +14,7 @@ import {
 } from "#proto/docker/swarmkit/dispatcher_pb.js";
 import { type Node, NodeSchema, type Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeDescriptionSchema, NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
+import { orAbort } from "../../../base/async.ts";
 import { GrpcError, status } from "../../../base/grpc/grpc.ts";
 import type { CallContext, Handlers } from "../../../base/grpc/grpc-server.ts";
 import type { Logger } from "../../../base/log.ts";
@@ -249,7 +250,8 @@ export class Dispatcher {
     const signal = AbortSignal.any([context.signal, session.ended.signal, this.#closing.signal]);
     const addr = nodeId === this.#managerId ? this.#managerHost : hostOf(context.peer);
     const ready = this.#statuses.node(nodeId, { state: NodeStatus_State.READY, message: "", addr, description });
-    await this.#liveness.excuse(nodeId, ready);
+    // The write ends with this term, and the agent would keep waiting because the next leader responds to it.
+    await orAbort(this.#liveness.excuse(nodeId, ready), this.#closing.signal);
     this.#log.info("node session opened", { node: nodeId, addr });
     let last: SessionMessage | undefined;
     do {
