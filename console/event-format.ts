@@ -71,6 +71,8 @@ const pastTense = new Map(
     path: "path MTU changed",
     move_stopping: "stopping for its move",
     move_committed: "volumes moved",
+    pin: "pinned to its volumes",
+    unpin: "no longer pinned to its volumes",
     run_skipped: "skipped a scheduled run",
     volume_left: "left a volume behind",
     volume_users_stopping: "stopping for a job that uses its volumes",

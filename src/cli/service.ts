@@ -17,6 +17,7 @@ import {
   type VolumeMoveFlags,
   verifyOption,
 } from "./volume-moves.ts";
+import { pinCommand } from "./service-pin.ts";
 
 /** Resolves SERVICE.SLOT, or a service with one replica. After scaling down, that need not be in slot 1. */
 async function resolveSlot(target: EngineAddress, task: string): Promise<SlotName> {
@@ -46,6 +47,7 @@ type MoveCommandFlags = VolumeMoveFlags & EngineFlags & { dryRun?: boolean; canc
 
 export function serviceCommand(): Command {
   const command = new Command("service").description("manage services that are pinned to the nodes of their volumes");
+  command.addCommand(pinCommand("pin")).addCommand(pinCommand("unpin"));
   command
     .command("move")
     .argument(...slotArgument)
@@ -73,7 +75,7 @@ export function serviceCommand(): Command {
   command
     .command("release")
     .argument(...slotArgument)
-    .description("let SERVICE.SLOT start on another node, without the data in its volumes (label skein.placement.stay)")
+    .description("let the pinned SERVICE.SLOT start on another node, without the data in its volumes")
     .option("--hold", "keep it from starting until a job with skein.volume.access=replace has restored its volumes")
     .option(...hostOption)
     .option(...contextOption)

@@ -293,6 +293,10 @@ export interface ControlApi {
   runJob(id: string): Promise<Service>;
   /** Ends a job's active run. Its tasks stop afterwards. */
   stopJob(id: string): Promise<Service>;
+  /** Has the effect of the label `skein.placement.stay`, without changing the spec. */
+  pinService(id: string): Promise<Service>;
+  /** Takes a service's ID, or the name of a removed one. */
+  unpinService(ref: string): Promise<void>;
   /**
    * Lets a slot that stays with its volumes start on another node. Throws while a task runs with them.
    * With `hold`, it waits for a job to restore them.

@@ -112,6 +112,8 @@ test("every route responds as described", async () => {
   await check("GET nodes/{id}/drain", "nodes/worker-1/drain");
   await docker("service scale -d s_db=0");
   await check("POST services/{id}/release", "services/s_db/release?slot=1");
+  await check("POST services/{id}/pin", "services/s_db/pin");
+  await check("POST services/{id}/unpin", "services/s_db/unpin");
 
   // A restore of a new volume, three times, which leaves two old copies.
   const self = await docker("info -f {{.Swarm.NodeID}}");

@@ -9,6 +9,7 @@ import { moveRoutes } from "./moves.ts";
 import { nodeRoutes } from "./nodes.ts";
 import { policyRoutes } from "./policy.ts";
 import { caughtUp } from "./read-barrier.ts";
+import { servicePinRoutes } from "./service-pin.ts";
 import { releaseRoutes } from "./release.ts";
 import { configRoutes, secretRoutes } from "./secrets.ts";
 import { serviceRoutes } from "./services.ts";
@@ -39,6 +40,7 @@ export function allSwarmRoutes(api: SwarmApi): ApiRoute[] {
     ...planRoutes(api),
     ...stackPreviewRoutes(api),
     ...releaseRoutes(api),
+    ...servicePinRoutes(api),
     ...jobRoutes(api),
     ...moveRoutes(api),
     ...volumeMoveRoutes(api),

@@ -10,6 +10,13 @@ import { controlOf, findService, type SwarmApi, slotOf, swarmRoute } from "./loo
 
 const keyOf = ({ source, serviceName, slot, nodeId }: VolumePin) => `${nodeId} ${serviceName} ${slot} ${source}`;
 
+export const pinView = (pin: VolumePin): ReleaseView["released"][number] => ({
+  service: pin.serviceName,
+  slot: Number(pin.slot),
+  source: pin.source,
+  node: pin.hostname || pin.nodeId,
+});
+
 export function releaseRoutes(api: SwarmApi): ApiRoute[] {
   return [
     // Unpins a slot from the node that has its volumes. With `hold`, it then waits for a restore.
@@ -21,12 +28,7 @@ export function releaseRoutes(api: SwarmApi): ApiRoute[] {
       const kept = new Set(control.cluster().volumePins.map(keyOf));
       const released = before
         .filter((pin) => !kept.has(keyOf(pin)))
-        .map((pin) => ({
-          service: pin.serviceName,
-          slot: Number(pin.slot),
-          source: pin.source,
-          node: pin.hostname || pin.nodeId,
-        }));
+        .map(pinView);
       return json({ released } satisfies ReleaseView);
     }),
   ];

@@ -10,6 +10,7 @@ import { withDefaults } from "../../swarm/specs/defaults.ts";
 import { contentChanges } from "../../swarm/manager/control/versions.ts";
 import { missingCallers, liftedPolicy } from "../../swarm/policy/warnings.ts";
 import { serviceStatuses } from "../../swarm/status/service-status.ts";
+import { dataWarnings } from "../../swarm/volumes/pin-warnings.ts";
 import { startFirstWarnings } from "../../swarm/volumes/start-first-warning.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 import { empty, json } from "../http/reply.ts";
@@ -140,6 +141,7 @@ export function serviceRoutes(api: SwarmApi): ApiRoute[] {
         ...noRunWarnings(undefined, spec),
       ];
       const service = await control.createService(spec);
+      warnings.push(...dataWarnings({ cluster: control.cluster() }, service, control));
       return json({ ID: service.id, ...(warnings.length && { Warnings: warnings }) }, 201);
     }),
 
@@ -164,7 +166,9 @@ export function serviceRoutes(api: SwarmApi): ApiRoute[] {
         ...[liftedPolicy(service.spec, rollback === "previous" ? service.previousSpec : spec) ?? []].flat(),
         ...noRunWarnings(service.spec, rollback === "previous" ? service.previousSpec : spec),
       ];
-      await control.updateService(service.id, version, spec, rollback === "previous");
+      const before = { service, cluster: control.cluster() };
+      const updated = await control.updateService(service.id, version, spec, rollback === "previous");
+      warnings.push(...dataWarnings(before, updated, control));
       return json({ Warnings: warnings.length ? warnings : null });
     }),
 

@@ -151,11 +151,11 @@ export const labelTable = {
     value: ["false", "true"],
     change: "at once",
     underDocker: "would move its tasks away from their volumes",
-    help: "Whether each slot is pinned to the node that has its local volumes.",
+    help: "Whether each slot is pinned to the node that has its local volumes. `skein service pin` does the same without a label.",
     page: "stateful.md",
     meanings: {
       true: "Each task stays on the node that has its volumes, and waits if that node is unavailable.",
-      false: "Tasks may move to another node, without their local volumes.",
+      false: "Tasks may move to another node, without their local volumes, unless skein service pin was run.",
     },
   },
   "skein.policy.[PORT.]from": {

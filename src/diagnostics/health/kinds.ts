@@ -110,6 +110,7 @@ export const trackedKinds = {
   "job-stopped": kind("services", "warn", "If its work is still needed, run `skein job run {name}`."),
   "job-skipped": kind("services", "warn", "See `skein job ls`. `skein job run {name}` makes up for it."),
   "job-manager-outdated": kind("versions", "bad", "Upgrade Skein on it, or run `docker node demote {name}`."),
+  "pin-manager-outdated": kind("versions", "bad", "Upgrade Skein on it, or run `docker node demote {name}`."),
   "policy-unenforced": kind(
     "services",
     "warn",
@@ -258,7 +259,7 @@ export const doctorKinds = {
   "volume-unpinned": kind(
     "volumes",
     "warn",
-    "Run `docker service update --label-add skein.placement.stay=true {name}`, or constrain it to one node.",
+    "Run `skein service pin {name}`, or set the label `skein.placement.stay` in its stack file.",
   ),
   "volume-nested": kind(
     "volumes",

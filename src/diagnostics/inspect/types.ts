@@ -164,6 +164,15 @@ export interface LogRow {
   readonly line: string;
 }
 
+/** A service after `pin` or `unpin`. */
+export interface ServicePinView {
+  readonly service: string;
+  /** Empty if it is not pinned. */
+  readonly pinnedBy: readonly ("command" | "label")[];
+  readonly pins: ReleaseView["released"];
+  readonly warnings: string[];
+}
+
 /** The volume pins that a release removed. `source`: a volume's name or a bind mount's path. */
 export interface ReleaseView {
   readonly released: readonly {

@@ -16,6 +16,8 @@ import type { ControlApi, StoreObject } from "../../swarm/types.ts";
 import type { EngineEvent, Events } from "../types.ts";
 import { nodePathEvents } from "./blocked-paths.ts";
 import { recordOf } from "../../swarm/manager/jobs/record.ts";
+import { stays } from "../../swarm/manager/scheduler/pins.ts";
+import { lostPinWarning } from "../../swarm/volumes/pin-warnings.ts";
 
 type Change = Parameters<Parameters<ControlApi["onChange"]>[0]>[0];
 type Attributes = Record<string, string>;
@@ -200,6 +202,15 @@ export function policyEventOf({ object, old }: Change): ReturnType<typeof eventO
   return { type: "service", action: "policy_removed", id: object.id, attributes, scope: "swarm" };
 }
 
+/** The event for a service whose pin begins or ends, by a command, an update or a rollback. */
+export function pinEventOf({ object, old }: Change): ReturnType<typeof eventOf> {
+  if (!is(object, "docker.swarmkit.v1.Service") || !is(old, "docker.swarmkit.v1.Service")) return undefined;
+  if (stays(object) === stays(old)) return undefined;
+  const warning = lostPinWarning(old, object);
+  const attributes = { name: object.spec?.annotations?.name ?? "", ...(warning && { warning }) };
+  return { type: "service", action: stays(object) ? "pin" : "unpin", id: object.id, attributes, scope: "swarm" };
+}
+
 /** The event for ticks of a job's schedule that started no run. */
 export function skipEventOf({ object, old }: Change): ReturnType<typeof eventOf> {
   if (!is(object, "docker.swarmkit.v1.Service") || !is(old, "docker.swarmkit.v1.Service")) return undefined;
@@ -220,6 +231,7 @@ export function forwardEvents(control: ControlApi, events: Pick<Events, "emit">)
       moveEventOf(change),
       contentEventOf(change),
       policyEventOf(change),
+      pinEventOf(change),
       skipEventOf(change),
       ...volumeMoveEventsOf(change),
     ])

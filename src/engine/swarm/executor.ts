@@ -31,6 +31,7 @@ import { labelFeatures } from "../../base/labels/values.ts";
 import { SCHEDULE_FEATURE } from "../../swarm/manager/jobs/record.ts";
 import { MOVE_CHECKS_FEATURE, type TaskCheck } from "../../swarm/volumes/node-checks.ts";
 import { blankDependencies } from "./secret-files.ts";
+import { SERVICE_PIN_FEATURE } from "../../swarm/specs/features.ts";
 
 const GOSSIP = "networking:gossip";
 const IPSEC = "networking:ipsec";
@@ -111,6 +112,7 @@ export class HostExecutor implements Executor {
         ...((await this.#options.canMoveVolumes?.()) ? [VOLUME_MOVE_FEATURE] : []),
         ...labelFeatures,
         SCHEDULE_FEATURE,
+        SERVICE_PIN_FEATURE,
       ],
       wireguard: wireguard && { ...wireguard, address },
     });

@@ -9,6 +9,8 @@ import { needsPolicy, POLICY_FEATURE } from "../policy/specs.ts";
 import { labelRequirements } from "../../base/labels/values.ts";
 
 export const FEATURE_PLUGIN_TYPE = "Feature";
+/** As a manager, the node honours `skein service pin`. */
+export const SERVICE_PIN_FEATURE = "service-pin";
 
 export interface FeatureRequirement {
   readonly feature: string;

@@ -11,7 +11,7 @@ import { hasOtherManagers, readSkeinStore } from "./export.ts";
 import { confirm, refuse } from "./findings.ts";
 import { localDataFindings } from "./local-data.ts";
 import { readSkeinNode, skeinMembership } from "./skein-node.ts";
-import { exclusiveDevices, skeinOnlyInNetwork, skeinOnlyInTask, jobThatWouldStart } from "./skein-only.ts";
+import { exclusiveDevices, skeinOnlyInNetwork, skeinOnlyInTask, jobThatWouldStart, pinByCommand } from "./skein-only.ts";
 import { expiredCertificate, swarmHealth } from "./swarm-health.ts";
 import type { LocalData, TakeoverFinding, ReturnCheckOptions } from "./types.ts";
 
@@ -66,6 +66,7 @@ export function returnFindings(objects: Reader, ownId: string): TakeoverFinding[
       const slot = { service, slot: 1n, nodeId: "", desiredState: TaskState.RUNNING };
       return [...skeinOnlyInTask(newTask(slot, [], { cluster, wall: 0 })), ...jobThatWouldStart(service, objects)];
     }),
+    ...objects.all("service").flatMap(pinByCommand),
     ...objects.all("task").flatMap((task) => (isLive(task) ? exclusiveDevices(task) : [])),
     ...held.map((task) =>
       confirm(

@@ -59,6 +59,13 @@ export function skeinOnlyInTask(task: Task, remedy?: string): TakeoverFinding[] 
   return findings;
 }
 
+export function pinByCommand(service: Service): TakeoverFinding[] {
+  if (!service.pinned) return [];
+  const problem = "Docker ignores its pin, and would move its tasks away from their volumes";
+  const remedy = `constrain it to its node, and run \`skein service unpin ${nameIn(service)}\``;
+  return [refuse(`service ${nameIn(service)}`, problem, remedy)];
+}
+
 /** Docker completes a job's current iteration, also one that was stopped or, under `skein.schedule`, never started. */
 export function jobThatWouldStart(service: Service, objects: Reader): TakeoverFinding[] {
   if (!recordOf(service) || scheduleOf(service.spec)) return [];

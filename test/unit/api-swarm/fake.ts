@@ -239,6 +239,8 @@ export class FakeSwarm {
     task: (id) => this.tasks.get(id),
     runJob: () => Promise.reject(new Error("not a job")),
     stopJob: () => Promise.reject(new Error("not a job")),
+    pinService: () => Promise.reject(new Error("cannot be pinned")),
+    unpinService: async () => {},
     releaseSlot: async () => {},
     incomingTasks: () => [],
     unpinnedDrainVolumes: () => ({ slots: [], left: [] }),

@@ -47,13 +47,15 @@ import type { ExternalCaSource } from "../ca/external-cas.ts";
 import { generatesUnlockKey, unlockKeyOf } from "../keys/autolock.ts";
 import { rotationsDue } from "../keys/network-keys.ts";
 import type { LogBroker } from "../logs/log-broker.ts";
+import { tasksKeptWithData } from "../orchestrator/excluded-data.ts";
+import { isOfVersion } from "../orchestrator/task.ts";
 import { awaitsPrerequisites } from "../orchestrator/prerequisites.ts";
 import { endTask } from "../orchestrator/stops.ts";
 import { rolledBack } from "../orchestrator/update-status.ts";
 import { previewNode, previewService } from "../preview.ts";
 import { planRebalance } from "../scheduler/rebalance.ts";
-import { isDrained, isJob, isOver, isReconnecting } from "../tasks.ts";
 import { unpinnedDrainVolumes } from "../volume-moves/drain-volumes.ts";
+import { isDesiredRunning, isDrained, isJob, isOver, isReconnecting } from "../tasks.ts";
 import { incomingTasks, planVolumeMove } from "../volume-moves/plan.ts";
 import { beginMove, cancelVolumeMove } from "../volume-moves/transitions.ts";
 import { checkCluster, updatedCluster } from "./cluster.ts";
@@ -61,7 +63,8 @@ import { dependencyApi } from "./dependencies.ts";
 import { rpcError } from "./errors.ts";
 import { atSpecVersion, atVersion, canonical, creating } from "./preconditions.ts";
 import { checkDemotable, checkPromotable } from "./roles.ts";
-import { pinsAfterUpdate, releaseSlot, writePins } from "./stay.ts";
+import { inheritPin, pinService, rememberPin, unpinService } from "./service-pin.ts";
+import { releaseSlot, writeService } from "./stay.ts";
 import { checkNetwork, checkService, resolveNetworks, rollbackProblem, usersOfNetwork } from "./validate.ts";
 import { keepsRun } from "../jobs/record.ts";
 import { createdJob, runJob, stopJob, updatedJob } from "../jobs/transitions.ts";
@@ -160,6 +163,7 @@ export function createControl(options: ControlOptions): ControlApi {
           specVersion: version,
           startHold: initialHold(spec),
         });
+        service.pinned = inheritPin(tx, service);
         tx.create("service", isJob(service) ? createdJob(service, options.clock.now()) : service);
       });
       await creating("service", spec.annotations?.name ?? "", work);
@@ -170,8 +174,7 @@ export function createControl(options: ControlOptions): ControlApi {
       const work = store.update((tx) => {
         const service = atSpecVersion(tx, id, version);
         const after = rollback ? rolled(service, tx, options) : updatedService(service, spec, tx, options);
-        tx.update("service", after);
-        writePins(tx, pinsAfterUpdate(tx, service, after));
+        writeService(tx, service, after, options.clock.now());
       });
       await creating("service", spec.annotations?.name ?? "", work);
       return current("service", id);
@@ -188,8 +191,10 @@ export function createControl(options: ControlOptions): ControlApi {
     },
     removeService: (id) =>
       store.update((tx) => {
-        if (!tx.get("service", id)) throw rpcError("NotFound", `service ${id} not found`);
+        const service = tx.get("service", id);
+        if (!service) throw rpcError("NotFound", `service ${id} not found`);
         tx.remove("service", id);
+        rememberPin(tx, service);
       }),
     runJob: async (id) => {
       await store.update((tx) => runJob(tx, id, options.clock.now()));
@@ -199,6 +204,11 @@ export function createControl(options: ControlOptions): ControlApi {
       await store.update((tx) => stopJob(tx, id));
       return current("service", id);
     },
+    pinService: async (id) => {
+      await store.update((tx) => pinService(tx, id, options.clock.now()));
+      return current("service", id);
+    },
+    unpinService: (ref) => store.update((tx) => unpinService(tx, ref)),
     releaseSlot: (id, slot, hold) => store.update((tx) => releaseSlot(tx, id, slot, options.clock.now(), hold)),
     previewVolumeMove: (serviceId, slot, targetNodeId, withUnpinned = false) =>
       planVolumeMove({ serviceId, slot, targetNodeId, withUnpinned }, store.view),
@@ -287,9 +297,17 @@ function removeNode(tx: Transaction, clusterId: string, id: string, force: boole
   tx.remove("node", id);
 }
 
-/** A rollback waits for no prerequisite, so it must never lead to a spec that was still waiting for one. */
-const asRollbackTarget = (service: Service, view: Reader): Partial<Service> =>
-  awaitsPrerequisites(service, view) ? {} : { previousSpec: service.spec, previousSpecVersion: service.specVersion };
+/**
+ * A rollback waits for no prerequisite, so it must never lead to a spec that was still waiting for one. Nor could a spec
+ * that excludes the data's node, and runs nowhere, repair a failed release.
+ */
+function asRollbackTarget(service: Service, view: Reader): Partial<Service> {
+  const awaitsData =
+    tasksKeptWithData(service, view).length > 0 &&
+    !view.tasksOfService(service.id).some((task) => isDesiredRunning(task) && isOfVersion(service, task));
+  if (awaitsData || awaitsPrerequisites(service, view)) return {};
+  return { previousSpec: service.spec, previousSpecVersion: service.specVersion };
+}
 
 function updatedService(service: Service, spec: ServiceSpec, tx: Reader, options: ControlOptions): Service {
   const resolved = resolveNetworks(spec, tx);

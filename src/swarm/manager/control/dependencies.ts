@@ -1,6 +1,6 @@
 /** The control API for secrets and configs. They are immutable except for their labels; a stack adds versions. */
 import { create, equals } from "@bufbuild/protobuf";
-import { type Config, ConfigSchema, type Secret, SecretSchema } from "#proto/docker/swarmkit/objects_pb.js";
+import { type Config, ConfigSchema, type Secret, SecretSchema, type Service } from "#proto/docker/swarmkit/objects_pb.js";
 import {
   type ConfigSpec,
   ConfigSpecSchema,
@@ -20,6 +20,7 @@ import { atVersion, canonical, creating } from "./preconditions.ts";
 import { checkFileName } from "./validate.ts";
 import { isFromOwnStack, type VersionedKind, versionName } from "./versions.ts";
 import { specsInUse } from "../jobs/record.ts";
+import { tasksKeptWithData } from "../orchestrator/excluded-data.ts";
 
 const MAX_SECRET_BYTES = 500 * 1024;
 const MAX_CONFIG_BYTES = 1000 * 1024;
@@ -166,8 +167,12 @@ function update<K extends VersionedKind>(
 
 /** Names of the services that use a secret or config. */
 function usersOf(kind: "secret" | "config", id: string, tx: Transaction): string[] {
+  const specsOf = (service: Service) => [
+    ...specsInUse(service).map(({ task }) => task),
+    ...tasksKeptWithData(service, tx).map(({ spec }) => spec),
+  ];
   const uses = tx
     .all("service")
-    .filter((service) => specsInUse(service).some(({ task }) => dependenciesOf(task)[`${kind}s`].includes(id)));
+    .filter((service) => specsOf(service).some((task) => dependenciesOf(task)[`${kind}s`].includes(id)));
   return uses.map((service) => service.spec?.annotations?.name ?? service.id);
 }

@@ -4,6 +4,7 @@ import { NodeRole, RaftMemberStatus_Reachability } from "#proto/docker/swarmkit/
 import type { Reader } from "../../store/memory.ts";
 import { rpcError } from "./errors.ts";
 import { scheduleObstacle } from "../jobs/check.ts";
+import { pinObstacle } from "./service-pin.ts";
 
 /** The plugin that an engine advertises to show that it can run a Skein manager. */
 export const managerPlugin = { type: "Manager", name: "skein" } as const;
@@ -15,7 +16,7 @@ export function isSkeinNode(node: Node | undefined): boolean {
 }
 
 export function checkPromotable(node: Node, services: readonly Service[]): void {
-  const obstacle = isSkeinNode(node) && scheduleObstacle(node, services);
+  const obstacle = isSkeinNode(node) && (scheduleObstacle(node, services) ?? pinObstacle(node, services));
   if (obstacle)
     throw rpcError("FailedPrecondition", `node ${node.id} cannot be promoted until it is upgraded: ${obstacle}`);
   if (isSkeinNode(node)) return;

@@ -1,4 +1,4 @@
-/** Changes of volume pins after scheduling: a task's first start, adding the label `skein.placement.stay`, and a release. */
+/** Changes of volume pins after scheduling: a task's first start, pinning or renaming a service, and a release. */
 import type { Service, Task, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { isBindPath, storageName } from "../../volumes/storage.ts";
@@ -6,6 +6,9 @@ import type { Reader } from "../../store/memory.ts";
 import type { Transaction } from "../../store/transaction.ts";
 import { taskContainerName } from "../../specs/templates.ts";
 import { evict } from "../orchestrator/evict.ts";
+import { dataWait, mountedPins, pinInputs, tasksKeptWithData } from "../orchestrator/excluded-data.ts";
+import { awaitsPrerequisites } from "../orchestrator/prerequisites.ts";
+import { hasStarted } from "../scheduler/data-location.ts";
 import { lastStarted, newTask } from "../orchestrator/task.ts";
 import {
   allPins,
@@ -21,7 +24,7 @@ import {
   withinLimit,
   withPins,
 } from "../scheduler/pins.ts";
-import { isDesiredRunning, isInvalid, isLost, isOnNode, stateOf } from "../tasks.ts";
+import { isDesiredRunning, isInvalid, isJob, isLost, isOnNode, stateOf } from "../tasks.ts";
 import { isHeldPin } from "../volume-moves/access-site.ts";
 import { allMoves, isMove, isUnderWay } from "../volume-moves/record.ts";
 import { rpcError } from "./errors.ts";
@@ -48,19 +51,36 @@ export function confirmPins(tx: Transaction, task: Task): void {
   );
 }
 
+/** Stores a changed service with its pins. A task that was about to start away from a new pin is replaced. */
+export function writeService(tx: Transaction, before: Service, after: Service, wall: number): void {
+  tx.update("service", after);
+  writePins(tx, pinsAfterUpdate(tx, before, after));
+  if (stays(before) || !stays(after) || isJob(after)) return;
+  const world = pinInputs(after, tx);
+  for (const task of tx.tasksOfService(after.id)) {
+    if (!isDesiredRunning(task) || !isOnNode(task) || hasStarted(task)) continue;
+    const pins = mountedPins(task.slot, world);
+    if (pins.length > 0 && pins.every(({ nodeId }) => nodeId !== task.nodeId)) evict(tx, task, "eviction", wall);
+  }
+}
+
+/** Pins name their service, so they must follow a rename. */
+export function renamedPins(pins: readonly VolumePin[], before: Service, after: Service): readonly VolumePin[] {
+  const [was, name] = [serviceName(before), serviceName(after)];
+  if (was === name || !stays(after) || !pins.some((pin) => pin.serviceName === was)) return pins;
+  return pins
+    .filter((pin) => pin.serviceName !== name)
+    .map((pin) => (pin.serviceName === was ? { ...pin, serviceName: name } : pin));
+}
+
 /**
- * Returns the pins after a service update. If the label was just added, the slots are pinned to their current nodes in
+ * Returns the pins after a service update. If the service was just pinned, the slots are pinned to their current nodes in
  * the same transaction, because the update may also replace their tasks.
  */
 export function pinsAfterUpdate(view: Reader, before: Service, after: Service): readonly VolumePin[] {
-  let pins = storedPins(view);
+  let pins = renamedPins(storedPins(view), before, after);
   if (!stays(after)) return pins;
-  const [was, name] = [serviceName(before), serviceName(after)];
-  if (was !== name) {
-    pins = pins
-      .filter((pin) => pin.serviceName !== name)
-      .map((pin) => (pin.serviceName === was ? { ...pin, serviceName: name } : pin));
-  }
+  const name = serviceName(after);
   if (stays(before)) return pins;
   for (const slot of Map.groupBy(view.tasksOfService(after.id), (task) => task.slot).values()) {
     const current = slot.filter((task) => isDesiredRunning(task) && isOnNode(task));
@@ -82,7 +102,7 @@ export function releaseSlot(tx: Transaction, id: string, slot: bigint, wall: num
   if (!service) throw rpcError("NotFound", `service ${id} not found`);
   const name = serviceName(service);
   if (!stays(service)) {
-    throw rpcError("FailedPrecondition", `service ${name} is not a replicated service with skein.placement.stay=true`);
+    throw rpcError("FailedPrecondition", `service ${name} is not pinned, by skein service pin or skein.placement.stay=true`);
   }
   const pins = storedPins(tx);
   const hasSlot =
@@ -103,10 +123,11 @@ export function releaseSlot(tx: Transaction, id: string, slot: bigint, wall: num
   // If only some volumes are unavailable, release only those.
   const unavailable = bound.filter(({ nodeId }) => isInvalid(tx.get("node", nodeId)));
   const released = unavailable.length > 0 ? unavailable : bound;
+  const replaced = new Set(pendingWith(released, tx));
   for (const pin of released) {
     for (const task of usersOf(pin, tx)) {
       checkNotRunning(task, pin, tx);
-      evict(tx, task, "eviction", wall);
+      replaced.add(task);
     }
   }
   if (hold) checkHold(released, tx);
@@ -115,6 +136,18 @@ export function releaseSlot(tx: Transaction, id: string, slot: bigint, wall: num
     return hold && !isBindPath(pin.source) ? { ...pin, nodeId: "", releasedFrom: pin.releasedFrom || pin.nodeId } : [];
   };
   writePins(tx, allPins(tx).flatMap(after));
+  // Only without the pins do the replacements get a spec that was waiting.
+  for (const task of replaced) evict(tx, task, "eviction", wall);
+}
+
+/** The pending tasks that keep an earlier version for this data. They would start without regard to the new constraints. */
+function pendingWith(released: readonly VolumePin[], view: Reader): Task[] {
+  const pins = allPins(view).filter((pin) => released.some((one) => isSameData(one, pin)));
+  return [...Map.groupBy(pins, (pin) => pin.serviceName)].flatMap(([name, own]) => {
+    const service = view.byName("service", name);
+    const kept = service ? tasksKeptWithData(service, view) : [];
+    return kept.filter((task) => !isOnNode(task) && own.some(({ slot }) => slot === task.slot));
+  });
 }
 
 /** A restore finds its slot by the volume's name. */
@@ -147,13 +180,13 @@ function usersOf(pin: VolumePin, view: Reader): Task[] {
   });
 }
 
+/** A running task stops only for an update that waits for nothing but this release. */
 function checkNotRunning(task: Task, pin: VolumePin, view: Reader): void {
-  const node = view.get("node", pin.nodeId);
-  if (stateOf(task) === TaskState.RUNNING && !isLost(node)) {
-    const where = `${storageName(pin.source)} on ${node?.description?.hostname || pin.nodeId}`;
-    throw rpcError(
-      "FailedPrecondition",
-      `task ${taskContainerName(task)} is running with ${where}: drain that node or change the constraints first`,
-    );
-  }
+  const [node, service] = [view.get("node", pin.nodeId), view.get("service", task.serviceId)];
+  if (stateOf(task) !== TaskState.RUNNING || isLost(node)) return;
+  const isExcluded = service && dataWait(task, pinInputs(service, view));
+  if (isExcluded && !awaitsPrerequisites(service, view)) return;
+  const where = `${storageName(pin.source)} on ${node?.description?.hostname || pin.nodeId}`;
+  const why = isExcluded ? "its update still waits for skein.after" : "drain that node or change the constraints first";
+  throw rpcError("FailedPrecondition", `task ${taskContainerName(task)} is running with ${where}: ${why}`);
 }

@@ -24,6 +24,8 @@ type Writes = Pick<
   | "removeService"
   | "runJob"
   | "stopJob"
+  | "pinService"
+  | "unpinService"
   | "releaseSlot"
   | "createVolumeMove"
   | "cancelVolumeMove"
@@ -64,6 +66,8 @@ const perform: Record<WriteMethod, (control: Writes, request: WriteRequest) => P
   removeService: (control, { id }) => control.removeService(id),
   runJob: (control, { id }) => control.runJob(id),
   stopJob: (control, { id }) => control.stopJob(id),
+  pinService: (control, { id }) => control.pinService(id),
+  unpinService: (control, { id }) => control.unpinService(id),
   releaseSlot: (control, { id, slot }) => control.releaseSlot(id, slot),
   // A method of its own, because an older leader would ignore a flag and start the slot without its data.
   holdSlot: (control, { id, slot }) => control.releaseSlot(id, slot, true),
@@ -144,6 +148,8 @@ export function forwardedWrites(send: (request: WriteRequest) => Promise<string>
     removeService: (id) => remove("removeService", id),
     runJob: (id) => object("service", request("runJob", { id }), read.service),
     stopJob: (id) => object("service", request("stopJob", { id }), read.service),
+    pinService: (id) => object("service", request("pinService", { id }), read.service),
+    unpinService: (ref) => remove("unpinService", ref),
     releaseSlot: async (id, slot, hold) => {
       await request(hold ? "holdSlot" : "releaseSlot", { id, slot });
     },

@@ -11,6 +11,8 @@ import { desiredStateAfter, endIfUnassigned } from "./stops.ts";
 import { hasOutdatedPolicy } from "./task.ts";
 import type { ServiceEdit } from "./update-status.ts";
 import { waitText } from "./wait-texts.ts";
+import { renamedPins, writePins } from "../control/stay.ts";
+import { allPins } from "../scheduler/pins.ts";
 
 /** A transaction takes no further slot after this many writes. */
 const MAX_WRITES = 1000;
@@ -77,7 +79,12 @@ export class Actions {
       written += writes.length;
     }
     // An update's status does not apply to a newer spec that a user has written meanwhile.
-    if (this.service && service && service.spec === planned.spec) tx.update("service", this.service(service));
+    if (this.service && service && service.spec === planned.spec) {
+      const edited = this.service(service);
+      tx.update("service", edited);
+      // An automatic rollback may undo a rename.
+      writePins(tx, renamedPins(allPins(tx), service, edited));
+    }
     return left;
   }
 

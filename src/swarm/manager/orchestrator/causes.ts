@@ -9,6 +9,7 @@ import type { OrchestratorInputs } from "./inputs.ts";
 import { isMoveCause, type MoveCause, type OccupiedSlot, type PacedCause, type SlotUpdate } from "./slot.ts";
 import { isDirty, movesStartFirst } from "./task.ts";
 import { isRollingBack, isUpdatePaused, updateConfigOf } from "./update-status.ts";
+import { dataWait } from "./excluded-data.ts";
 
 export const isOutdated = (task: Task, world: OrchestratorInputs): boolean =>
   isDirty(world.service, task, world.node(task.nodeId));
@@ -22,7 +23,7 @@ export const updateObstacle = (world: OrchestratorInputs): string | undefined =>
 /** What the service's spec means for the slot that `task` stands for. */
 export function updateOf(task: Task, world: OrchestratorInputs): SlotUpdate {
   if (isUpdatePaused(world.service) || !isOutdated(task, world)) return "none";
-  if (updateObstacle(world) !== undefined) return "waiting";
+  if (updateObstacle(world) !== undefined || dataWait(task, world)) return "waiting";
   if (!isGlobal(world.service)) return "due";
   return getsNewTask(world.node(task.nodeId), world.service) ? "due" : "none";
 }

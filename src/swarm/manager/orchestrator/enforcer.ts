@@ -18,6 +18,7 @@ import { evict } from "./evict.ts";
 import { awaitsPrerequisites } from "./prerequisites.ts";
 import { endTask } from "./stops.ts";
 import { byAge } from "./task.ts";
+import { dataWait, pinInputs } from "./excluded-data.ts";
 
 const DEBOUNCE_MS = 100;
 
@@ -25,7 +26,7 @@ const DEBOUNCE_MS = 100;
  * The tasks that must leave a node. Pure. The service's current placement applies, because a task that satisfies new
  * constraints is not replaced and retains its old spec.
  */
-export function misplaced(node: Node, tasks: readonly Task[], service: (id: string) => Service | undefined): Task[] {
+export function misplaced(node: Node, tasks: readonly Task[], service: (id: string) => Service | undefined, staysWithData = (_task: Task) => false): Task[] {
   // The orchestrator handles drained nodes, and a paused node retains its tasks.
   if (isLost(node) || node.spec?.availability !== NodeSpec_Availability.ACTIVE) return [];
   const has = node.description?.resources;
@@ -42,7 +43,8 @@ export function misplaced(node: Node, tasks: readonly Task[], service: (id: stri
       (wants.nanoCpus <= cpus && wants.memoryBytes <= memory && stillHas(has.generic, generic, genericOf(task)));
     // A job's run keeps the spec that it began with.
     const current = task.jobIteration ? undefined : service(task.serviceId);
-    if (!fits || !meets(node, constraintsOf(current?.spec?.task ?? task.spec) ?? [])) {
+    const isAllowed = meets(node, constraintsOf(current?.spec?.task ?? task.spec) ?? []) || staysWithData(task);
+    if (!fits || !isAllowed) {
       result.push(task);
       continue;
     }
@@ -91,13 +93,17 @@ export class Enforcer {
 
   async #tick(): Promise<void> {
     const { view } = this.#store;
+    const staysWithData = (task: Task) => {
+      const service = view.get("service", task.serviceId);
+      return service !== undefined && dataWait(task, pinInputs(service, view)) !== undefined;
+    };
     const tasks = [...this.#dirty].flatMap((id) => {
       const node = view.get("node", id);
       if (!node) return [];
       const tasks = view.tasksOfNode(id);
       const byOwnSpec = misplaced(node, tasks, () => undefined);
       // The constraints of a spec that waits for its prerequisites are not in force yet.
-      return misplaced(node, tasks, (service) => view.get("service", service)).filter((task) => {
+      return misplaced(node, tasks, (service) => view.get("service", service), staysWithData).filter((task) => {
         const service = view.get("service", task.serviceId);
         return byOwnSpec.includes(task) || !service || !awaitsPrerequisites(service, view);
       });

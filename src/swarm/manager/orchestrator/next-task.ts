@@ -13,6 +13,7 @@ import type { OrchestratorInputs } from "./inputs.ts";
 import { oneShotAfter } from "./one-shot.ts";
 import type { SlotHistory } from "./slot.ts";
 import { newTask } from "./task.ts";
+import { versionWithData } from "./excluded-data.ts";
 
 /** `tasks` are the slot's, oldest first. */
 export function slotHistory(place: SlotHistory["place"], tasks: readonly Task[], wall: number): SlotHistory {
@@ -26,7 +27,7 @@ export function nextTask(
   world: OrchestratorInputs,
 ): Task {
   const task = newTask({ service: world.service, ...slot.place, desiredState }, slot.tasks, world);
-  const model = earlierVersion(slot, world);
+  const model = (replaced && versionWithData(replaced, world)) ?? earlierVersion(slot, world);
   if (model?.spec) {
     // The allocator attaches every task to the service's current networks.
     task.spec = { ...model.spec, networks: task.spec?.networks ?? [] };

@@ -23,6 +23,8 @@ import { hasOutdatedPolicy } from "./task.ts";
 import { stop } from "./steps.ts";
 import { removalStops } from "./stops.ts";
 import type { UpdateRun } from "./update-run.ts";
+import { isUpdatePaused, isUpdateUnderWay } from "./update-status.ts";
+import { stays } from "../scheduler/pins.ts";
 
 const DEBOUNCE_MS = 1;
 
@@ -76,9 +78,11 @@ export class Orchestrator {
 
   #onCommit(changes: StoreChange[]): void {
     let affectsGlobal = false;
+    let affectsPins = false;
     for (const change of changes) {
       for (const id of this.#prerequisites.onChange(change, this.#clock.steady())) this.#dirty.add(id);
       if (change.kind === "service") this.#dirty.add(change.object.id);
+      else if (change.kind === "cluster") affectsPins ||= change.old?.volumePins !== change.object.volumePins;
       else if (change.kind === "task") {
         if (change.object.serviceId && this.#taskMatters(change)) this.#dirty.add(change.object.serviceId);
       } else if (
@@ -93,7 +97,15 @@ export class Orchestrator {
     }
     if (affectsGlobal)
       for (const service of this.#store.view.all("service")) if (isGlobal(service)) this.#dirty.add(service.id);
+    if (affectsPins || affectsGlobal) this.#markPinnedUpdates();
     if (this.#dirty.size > 0) this.#loop.mark();
+  }
+
+  /** Such an update depends on where the data is, and on that node's labels, even if it has no task there. */
+  #markPinnedUpdates(): void {
+    for (const service of this.#store.view.all("service")) {
+      if ((isUpdateUnderWay(service) || isUpdatePaused(service)) && stays(service)) this.#dirty.add(service.id);
+    }
   }
 
   /**

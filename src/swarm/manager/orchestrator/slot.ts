@@ -52,7 +52,7 @@ export type SlotUpdate =
   | "none"
   /** It is outdated, and is replaced in its turn. */
   | "due"
-  /** It is outdated, and the update waits for its prerequisites. */
+  /** It is outdated, and the update waits for its prerequisites, or for its data to be moved or released. */
   | "waiting"
   /** Its start-first successor has exited and is not restarted, so the old task serves until the next version. */
   | "failed";

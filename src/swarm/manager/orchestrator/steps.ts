@@ -30,6 +30,7 @@ import {
   type WaitReason,
 } from "./slot.ts";
 import { handoverStop, turnStops } from "./stops.ts";
+import { dataWaitText } from "./excluded-data.ts";
 
 const { READY, RUNNING } = TaskState;
 
@@ -157,6 +158,6 @@ function continueMove(slot: OccupiedSlot, world: OrchestratorInputs): SlotStep[]
 }
 
 function awaitPrerequisite(slot: Slot, task: Task, world: OrchestratorInputs): SlotStep[] {
-  const text = slot.update === "waiting" ? updateObstacle(world) : undefined;
+  const text = slot.update === "waiting" ? (updateObstacle(world) ?? dataWaitText(task, world)) : undefined;
   return text === undefined ? [] : [wait(task, { for: "prerequisite", text })];
 }

@@ -9,7 +9,7 @@ import { JobRun_State, type Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import type { Transaction } from "../../store/transaction.ts";
 import { hasBegunMove, isGlobal, isInvalid, isOver, stateOf, isLost } from "../tasks.ts";
-import { handoverOf, hasReached, isLeavingWriter, isOutdated, updateCause, updatesStartFirst } from "./causes.ts";
+import { handoverOf, hasReached, isLeavingWriter, isOutdated, updateCause, updateObstacle, updatesStartFirst } from "./causes.ts";
 import { standingInDrain } from "./drain.ts";
 import { isEligible } from "./eligibility.ts";
 import { awaitsNode, isInReturnWindow, labelledFailoverDelayMs } from "./failover.ts";
@@ -17,6 +17,7 @@ import type { OrchestratorInputs } from "./inputs.ts";
 import type { EvictionCause, OccupiedSlot, TaskStop, UrgentCause } from "./slot.ts";
 import { isOfCurrentRun, recordOf } from "../jobs/record.ts";
 import { stopsVolumeUsers } from "../../volumes/access.ts";
+import { cannotFollowData } from "./excluded-data.ts";
 
 export interface OwnStop extends TaskStop {
   readonly reason: UrgentCause | "removed";
@@ -36,6 +37,7 @@ export function ownStop(task: Task, world: OrchestratorInputs): OwnStop | undefi
     return mayStay ? undefined : { task, reason: "failover" };
   }
   if (isGlobal(service) && !isEligible(world.node(task.nodeId), service)) return { task, reason: "eviction" };
+  if (cannotFollowData(task, world) && updateObstacle(world) === undefined) return { task, reason: "volume move" };
   // A task that fails in READY keeps waiting, so that its replacement starts no sooner than it would have.
   return isOver(task) && task.desiredState !== TaskState.READY ? { task, reason: "restart" } : undefined;
 }

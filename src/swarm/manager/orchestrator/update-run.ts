@@ -23,6 +23,7 @@ import {
   type ServiceEdit,
   updateConfigOf,
 } from "./update-status.ts";
+import { dataWaitText } from "./excluded-data.ts";
 
 /** A turn ends when its task runs or fails. The delay and the monitor period begin then. */
 type UpdateTurn =
@@ -110,11 +111,18 @@ export class UpdateRun {
     const { service, wall } = world;
     if (slots.some(isPending) || this.#turns.values().some(({ state }) => state !== "over")) {
       const waitingFor = slots.some(({ update }) => update === "waiting") ? updateObstacle(world) : undefined;
-      return { isOver: false, edit: inProgress(service, waitingFor, wall) };
+      return { isOver: false, edit: inProgress(service, waitingFor, wall, firstDataWait(slots, world)) };
     }
     const failed = slots.find(({ update }) => update === "failed")?.tasks.at(-1);
     return { isOver: true, edit: failed ? paused(service, dueTo(failed), wall) : completed(service, wall) };
   }
+}
+
+function firstDataWait(slots: readonly Slot[], world: OrchestratorInputs): string | undefined {
+  const waiting = slots.filter(({ update }) => update === "waiting");
+  const [slot] = waiting.sort((a, b) => Number(a.place.slot - b.place.slot));
+  const task = slot && (isOccupied(slot) ? slot.current : slot.tasks.at(-1));
+  return task && dataWaitText(task, world);
 }
 
 /** The task that a previous leader created for this update. Failures that it handled are left to the restart policy. */

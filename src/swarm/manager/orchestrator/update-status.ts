@@ -35,10 +35,19 @@ function withStatus(state: UpdateStatus_UpdateState, message: string, wall: numb
 }
 
 /** Undefined if the status says so already. A rollback keeps the message that gives its reason. */
-export function inProgress(service: Service, waitingFor: string | undefined, wall: number): ServiceEdit | undefined {
-  const message = `update ${waitingFor ?? "in progress"}`;
-  if (isRollingBack(service) || service.updateStatus?.message === message) return undefined;
+export function inProgress(service: Service, waitingFor: string | undefined, wall: number, dataWait?: string): ServiceEdit | undefined {
+  if (isRollingBack(service)) return rollbackInProgress(service, dataWait);
+  const message = `update ${waitingFor ?? dataWait ?? "in progress"}`;
+  if (service.updateStatus?.message === message) return undefined;
   return withStatus(UPDATING, message, wall, waitingFor !== undefined);
+}
+
+function rollbackInProgress({ updateStatus }: Service, dataWait: string | undefined): ServiceEdit | undefined {
+  if (!updateStatus) return undefined;
+  const rollbackReason = updateStatus.rollbackReason || updateStatus.message;
+  const message = dataWait === undefined ? rollbackReason : `${rollbackReason}; ${dataWait}`;
+  if (message === updateStatus.message) return undefined;
+  return (service) => ({ ...service, updateStatus: { ...updateStatus, message, rollbackReason } });
 }
 
 export const completed = (service: Service, wall: number): ServiceEdit =>

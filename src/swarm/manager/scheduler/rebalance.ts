@@ -33,7 +33,7 @@ function reasonToKeep(service: Service, tasks: readonly Task[], view: Reader): s
   if (tasks.some((task) => stateOf(task) === TaskState.RUNNING && hasUnknownState(task))) {
     return "it has a task on a node that does not report the image's volumes";
   }
-  if (stays(service)) return "it has the label skein.placement.stay";
+  if (stays(service)) return service.pinned ? "it is pinned" : "it has the label skein.placement.stay";
   if (service.spec?.endpoint?.ports.some(({ publishMode }) => publishMode === PortConfig_PublishMode.HOST)) {
     return "it publishes a port in host mode";
   }

@@ -223,7 +223,7 @@ export class Scheduler {
   }
 }
 
-/** A release, the end of a hold, or a service that loses its label may give a waiting task a node. */
+/** A release, the end of a hold, or a service that loses its pin may give a waiting task a node. */
 function freesPinned({ kind, object, old }: StoreChange): boolean {
   if (kind === "cluster") {
     const waits = (cluster: typeof old) =>

@@ -1,0 +1,48 @@
+/** The routes of `skein service pin` and `unpin`. */
+import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
+import type { ServicePinView } from "../../diagnostics/inspect/types.ts";
+import { pinnedBy, stays } from "../../swarm/manager/scheduler/pins.ts";
+import { nameOf } from "../../swarm/status/names.ts";
+import type { ControlApi } from "../../swarm/types.ts";
+import { dataWarnings, pinsOfService } from "../../swarm/volumes/pin-warnings.ts";
+import { json } from "../http/reply.ts";
+import type { ApiRoute } from "../http/router.ts";
+import { controlOf, findService, type SwarmApi, swarmRoute } from "./lookup.ts";
+import { pinView } from "./release.ts";
+
+function viewOf(name: string, service: Service | undefined, control: ControlApi, warnings: string[]): ServicePinView {
+  if (!service || !stays(service)) return { service: name, pinnedBy: [], pins: [], warnings };
+  const pins = pinsOfService({ service, cluster: control.cluster(), node: (id) => control.node(id) });
+  return { service: name, pinnedBy: pinnedBy(service), pins: pins.map(pinView), warnings };
+}
+
+export function servicePinRoutes(api: SwarmApi): ApiRoute[] {
+  return [
+    // Pins each slot of a service to the node that has its volumes, without changing its spec.
+    swarmRoute("POST", "/skein/v1/services/:id/pin", async ({ params }) => {
+      const control = controlOf(api);
+      const before = { service: findService(control, params.id), cluster: control.cluster() };
+      const service = await control.pinService(before.service.id);
+      const view = viewOf(nameOf(service), service, control, dataWarnings(before, service, control));
+      if (view.pins.length === 0) {
+        view.warnings.push(
+          `${view.service} has no task with a local volume or a writable bind mount; ` +
+            "each slot is pinned where it next starts with one, which may be any node",
+        );
+      }
+      return json(view satisfies ServicePinView);
+    }),
+
+    // Ends that pin, also for a service that was removed. The label `skein.placement.stay` still applies.
+    swarmRoute("POST", "/skein/v1/services/:id/unpin", async ({ params }) => {
+      const control = controlOf(api);
+      const isRemoved = control.cluster().pinnedServiceNames.includes(params.id) && !control.named("service", params.id);
+      const id = isRemoved ? params.id : findService(control, params.id).id;
+      await control.unpinService(id);
+      const service = control.service(id);
+      const name = service ? nameOf(service) : params.id;
+      const warnings = service && stays(service) ? [`${name} is still pinned by its label skein.placement.stay`] : [];
+      return json(viewOf(name, service, control, warnings) satisfies ServicePinView);
+    }),
+  ];
+}

@@ -1,0 +1,36 @@
+/** `skein service pin` and `unpin`. */
+import { Command } from "commander";
+import { call } from "../base/engine-client.ts";
+import { invalid } from "../base/errors.ts";
+import type { ServicePinView } from "../diagnostics/inspect/types.ts";
+import { storageName } from "../swarm/volumes/storage.ts";
+import { contextOption, type EngineFlags, engineOf, hostOption } from "./engine-selection.ts";
+import { print } from "./follow.ts";
+
+const descriptions = {
+  pin: "keep each slot of SERVICE on the node that has its volumes, whatever is deployed later; restarts nothing",
+  unpin: "end the pin that `pin` made, so that SERVICE may start on another node without its data",
+};
+
+function printState({ service, pinnedBy, pins, warnings }: ServicePinView): void {
+  if (pins.length === 0) print(`${service} is ${pinnedBy.length > 0 ? "pinned" : "not pinned"}`);
+  for (const { slot, source, node } of pins) print(`${service}.${slot} is pinned to ${storageName(source)} on ${node}`);
+  for (const warning of warnings) process.stderr.write(`warning: ${warning}\n`);
+}
+
+export function pinCommand(action: keyof typeof descriptions): Command {
+  return new Command(action)
+    .argument("<service>")
+    .description(descriptions[action])
+    .option("--json", "print the result as JSON")
+    .option(...hostOption)
+    .option(...contextOption)
+    .action(async (service: string, flags: EngineFlags & { json?: boolean }) => {
+      if (!/^[^.]+$/.test(service))
+        throw invalid(`expected the name of a service, not '${service}': ${action} applies to all of its slots`);
+      const path = `/skein/v1/services/${encodeURIComponent(service)}/${action}`;
+      const view = (await call(engineOf(flags), { method: "POST", path })) as ServicePinView;
+      if (flags.json) print(JSON.stringify(view, null, 2));
+      else printState(view);
+    });
+}

@@ -1,0 +1,72 @@
+/** `skein service pin` and `unpin`. Such a pin is outside the spec, and passes from a removed service to the next of its name. */
+import type { Node, Service } from "#proto/docker/swarmkit/objects_pb.js";
+import { NodeRole } from "#proto/docker/swarmkit/types_pb.js";
+import { hasFeature, SERVICE_PIN_FEATURE } from "../../specs/features.ts";
+import { nameOf, nodeNameOf } from "../../status/names.ts";
+import type { Transaction } from "../../store/transaction.ts";
+import { canBePinned, MAX_PINS, pinnedBy } from "../scheduler/pins.ts";
+import { isGlobal } from "../tasks.ts";
+import { rpcError } from "./errors.ts";
+import { writeService } from "./stay.ts";
+
+export const isManagerWithoutPins = (node: Node): boolean =>
+  (node.role === NodeRole.MANAGER || node.spec?.desiredRole === NodeRole.MANAGER) &&
+  node.description !== undefined &&
+  !hasFeature(node, SERVICE_PIN_FEATURE);
+
+/** Why a node must not be a manager of these services. */
+export function pinObstacle(node: Node, services: readonly Service[]): string | undefined {
+  const service = hasFeature(node, SERVICE_PIN_FEATURE) ? undefined : services.find(({ pinned }) => pinned);
+  return (
+    service && `its version of Skein ignores skein service pin, and could start ${nameOf(service)} without its data`
+  );
+}
+
+export function pinService(tx: Transaction, id: string, wall: number): void {
+  const service = tx.get("service", id);
+  if (!service) throw rpcError("NotFound", `service ${id} not found`);
+  if (!canBePinned(service)) {
+    const why = isGlobal(service)
+      ? "it is global, so its tasks never change their node"
+      : "a job with skein.volume.access follows the pin of the service whose volumes it uses";
+    throw rpcError("InvalidArgument", `service ${nameOf(service)} cannot be pinned: ${why}`);
+  }
+  const older = tx.all("node").filter(isManagerWithoutPins).map(nodeNameOf);
+  if (older.length > 0) {
+    throw rpcError("FailedPrecondition", `a pin needs every manager upgraded: upgrade Skein on ${older.join(", ")}`);
+  }
+  if (!service.pinned) writeService(tx, service, { ...service, pinned: true }, wall);
+}
+
+/** `ref` is a service's ID, or the name of a removed one. */
+export function unpinService(tx: Transaction, ref: string): void {
+  const service = tx.get("service", ref);
+  const wasRemembered = forgetName(tx, service ? nameOf(service) : ref);
+  if (!service && !wasRemembered) throw rpcError("NotFound", `service ${ref} not found`);
+  if (service?.pinned) tx.update("service", { ...service, pinned: false });
+  else if (service && pinnedBy(service).includes("label")) {
+    throw rpcError(
+      "FailedPrecondition",
+      `service ${nameOf(service)} is pinned by its label skein.placement.stay: remove that from its stack file`,
+    );
+  }
+}
+
+/** Call this when the service is removed. */
+export function rememberPin(tx: Transaction, service: Service): void {
+  const [cluster] = tx.all("cluster");
+  if (!cluster || !service.pinned) return;
+  const others = cluster.pinnedServiceNames.filter((name) => name !== nameOf(service));
+  tx.update("cluster", { ...cluster, pinnedServiceNames: [...others, nameOf(service)].slice(-MAX_PINS) });
+}
+
+/** Takes over the pin of a removed service with the new one's name, and returns whether there was one. */
+export const inheritPin = (tx: Transaction, service: Service): boolean =>
+  canBePinned(service) && forgetName(tx, nameOf(service));
+
+function forgetName(tx: Transaction, name: string): boolean {
+  const [cluster] = tx.all("cluster");
+  if (!cluster?.pinnedServiceNames.includes(name)) return false;
+  tx.update("cluster", { ...cluster, pinnedServiceNames: cluster.pinnedServiceNames.filter((one) => one !== name) });
+  return true;
+}

@@ -1,0 +1,102 @@
+/** What a client must know when a service's pin begins, ends, or conflicts with its constraints. Pure. */
+import type { Cluster, Service, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
+import {
+  dataWait,
+  excludedData,
+  exclusionText,
+  mountedPins,
+  type PinInputs,
+} from "../manager/orchestrator/excluded-data.ts";
+import { canBePinned, pinnedBy, stays } from "../manager/scheduler/pins.ts";
+import { isDesiredRunning } from "../manager/tasks.ts";
+import { nameOf, nodeNameOf } from "../status/names.ts";
+import type { ControlApi } from "../types.ts";
+import { isBindPath, storageName } from "./storage.ts";
+
+/** A service may have thousands of slots. */
+const MAX_WARNINGS = 10;
+
+/** The state before a change. There is no service before its creation. */
+interface Before {
+  readonly service?: Service;
+  readonly cluster: Cluster;
+}
+
+const withoutPin = (name: string): string =>
+  `so it can start on another node without its data. For a pin that no deploy removes, run: skein service pin ${name}`;
+
+export function lostPinWarning(before: Service, after: Service): string | undefined {
+  if (!pinnedBy(before).includes("label") || stays(after) || !canBePinned(after)) return undefined;
+  const name = nameOf(after);
+  return `service ${name} is no longer pinned: it lost the label skein.placement.stay=true, ${withoutPin(name)}`;
+}
+
+/** The pins of all slots on what the service mounts. */
+export function pinsOfService(world: PinInputs): VolumePin[] {
+  const name = nameOf(world.service);
+  const slots = new Set(world.cluster?.volumePins.flatMap((pin) => (pin.serviceName === name ? pin.slot : [])));
+  return [...slots].sort((a, b) => Number(a - b)).flatMap((slot) => mountedPins(slot, world));
+}
+
+/** Call this after the change that resulted in `service`. */
+export function dataWarnings(before: Before, service: Service, control: ControlApi): string[] {
+  const world: PinInputs = { service, cluster: control.cluster(), node: (id) => control.node(id) };
+  const name = nameOf(service);
+  if (!stays(service)) {
+    if (before.service) return [lostPinWarning(before.service, service) ?? []].flat();
+    const wasPinned = canBePinned(service) && pinsOfService(world).length > 0;
+    return wasPinned ? [`service ${name} is not pinned, unlike an earlier one of its name, ${withoutPin(name)}`] : [];
+  }
+  const isNew = before.service && !stays(before.service);
+  const warnings = [...(isNew ? otherCopies(before, world, control) : []), ...exclusions(world, control)];
+  if (warnings.length <= MAX_WARNINGS) return warnings;
+  return [...warnings.slice(0, MAX_WARNINGS), `service ${name} has ${warnings.length - MAX_WARNINGS} more such warnings`];
+}
+
+const tasksBySlot = ({ id }: Service, control: ControlApi) =>
+  Map.groupBy(
+    control.tasks().filter(({ serviceId }) => serviceId === id),
+    ({ slot }) => slot,
+  );
+
+function exclusions(world: PinInputs, control: ControlApi): string[] {
+  const slots = new Set(pinsOfService(world).map(({ slot }) => slot));
+  const excluded = [...slots].flatMap((slot) => excludedData(slot, world).slice(0, 1));
+  if (excluded.length === 0) return [];
+  const tasks = tasksBySlot(world.service, control);
+  const mode = world.service.spec?.mode;
+  return excluded.flatMap((data) => {
+    const { serviceName, slot, source, provisional } = data.pin;
+    const own = tasks.get(slot)?.filter(isDesiredRunning) ?? [];
+    const waits = own.some((task) => dataWait(task, world));
+    const isScaledAway = mode?.case === "replicated" && slot > mode.value.replicas && own.length === 0;
+    if (isScaledAway || (provisional && !waits)) return [];
+    const name = `${serviceName}.${slot}`;
+    const state = waits ? `the update of ${name} is waiting, and its task stays as it is` : `${name} cannot start`;
+    const move = isBindPath(source) ? "" : `, or take the data along with 'skein service move ${name}'`;
+    const release = `'skein service release ${name}' starts it without the data`;
+    return `${state}: ${exclusionText(data)}. Change the constraints${move}; ${release}`;
+  });
+}
+
+function otherCopies(before: Before, world: PinInputs, control: ControlApi): string[] {
+  const pins = pinsOfService(world);
+  const tasks = tasksBySlot(world.service, control);
+  // Replicas on several nodes each have a volume of the same name.
+  const inUse = new Set(pins.map(({ nodeId, source }) => `${nodeId} ${source}`));
+  return pins.flatMap(({ serviceName, slot, source, hostname }) => {
+    const pinnedEarlier = mountedPins(slot, { ...world, cluster: before.cluster }).filter(
+      (pin) => pin.source === source && !pin.provisional,
+    );
+    const usedEarlier = (tasks.get(slot) ?? []).flatMap(({ dataLocation }) =>
+      dataLocation?.sources.includes(source) ? dataLocation : [],
+    );
+    const nodeIds = new Set([...pinnedEarlier, ...usedEarlier].map(({ nodeId }) => nodeId));
+    const others = [...nodeIds].flatMap((id) => (inUse.has(`${id} ${source}`) ? [] : (world.node(id) ?? [])));
+    if (others.length === 0) return [];
+    return (
+      `${serviceName}.${slot} is pinned to ${storageName(source)} on ${hostname}, but it has also used a copy on ` +
+      `${others.map(nodeNameOf).join(" and ")}: check which one has the data that you need`
+    );
+  });
+}
