@@ -14,6 +14,7 @@ import type { ActionCounters } from "./action-counters.ts";
 import type { NetworkDirectory } from "./store/networks.ts";
 import type { Events, SwarmNetworkSource } from "./types.ts";
 import type { VolumeStore } from "./store/volumes.ts";
+import type { PruneExemptions } from "./store/prune-exemptions.ts";
 
 export interface EnginePaths {
   /** Survives reboots. */
@@ -53,6 +54,7 @@ export interface EngineContext {
   readonly unshownDockerPaths: readonly string[];
   readonly diskPressure: DiskPressure;
   readonly volumes: VolumeStore;
+  readonly pruneExemptions: PruneExemptions;
   readonly plugins: PluginHost;
   readonly networks: NetworkDirectory;
   /** Serializes the changes of each container. */

@@ -48,6 +48,7 @@ import { sweepParts } from "./containers/files/volume-subpath.ts";
 import { handleLostVolume } from "./containers/lifecycle/lost-volume.ts";
 import { createVolumes } from "./volumes/volumes.ts";
 import { formerDockerRoot, showAtDockerPaths } from "./former-docker-root.ts";
+import { PruneExemptions } from "./store/prune-exemptions.ts";
 
 interface EngineOptions {
   readonly runtime: Runtime;
@@ -124,6 +125,7 @@ export async function createEngine(options: EngineOptions): Promise<Engine & { r
     diskPressure: new DiskPressure([paths.root, join(paths.root, "containerd"), paths.volumes], clock, log),
     volumes,
     plugins,
+    pruneExemptions: new PruneExemptions(join(paths.root, "prune-exemptions.json"), log),
     networks: new NetworkDirectory(network, () => swarm?.networks),
     locks: new ContainerLocks(registry),
     ending: new AbortController(),
@@ -166,6 +168,7 @@ export async function createEngine(options: EngineOptions): Promise<Engine & { r
     events: ctx.events,
     defaults: ctx.defaults,
     diskPressure: ctx.diskPressure,
+    pruneExemptions: ctx.pruneExemptions,
     history,
     get swarm() {
       return swarm?.node;

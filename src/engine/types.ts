@@ -66,6 +66,8 @@ export interface Engine extends AsyncDisposable {
   /** The daemon's current default settings for containers. */
   readonly defaults: ContainerDefaults;
   readonly diskPressure: Pick<DiskPressure, "problem" | "onChange">;
+  /** Sets the volumes and images that pruning spares. */
+  readonly pruneExemptions: { set(next: { volumes: string[]; images: string[] }): void };
   /** The stored events of the last seven days. */
   readonly history: {
     read(query: EventQuery): Promise<StoredEvent[]>;

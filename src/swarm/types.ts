@@ -4,7 +4,7 @@
  */
 import type { Socket } from "node:net";
 import type { Duplex } from "node:stream";
-import type { WireguardHosts } from "#proto/docker/swarmkit/dispatcher_pb.js";
+import type { PinnedResources, WireguardHosts } from "#proto/docker/swarmkit/dispatcher_pb.js";
 import type { LogMessage, LogSubscriptionOptions } from "#proto/docker/swarmkit/logbroker_pb.js";
 import type {
   BlockedPath,
@@ -49,6 +49,8 @@ export interface Executor {
   setNetworkKeys(keys: EncryptionKey[]): Promise<void>;
   /** The hosts' WireGuard keys, each time they change; undefined if the managers send none. */
   setWireguardHosts?(hosts: WireguardHosts | undefined): Promise<void>;
+  /** What pruning must spare, each time it changes. */
+  setPinnedResources?(pinned: PinnedResources): void;
   /** Hosts of the managers (no port), each time the set changes. */
   setManagers(hosts: string[]): void;
   /** Whether gossip suspects a host; undefined if gossip does not know it. */

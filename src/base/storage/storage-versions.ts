@@ -12,6 +12,7 @@ export const formats = {
   "build step": 1,
   "unsent log": 1,
   transfers: 1,
+  "prune exemptions": 1,
 } as const;
 
 /** Parses a stored document. Throws if its format is newer than this version supports. */

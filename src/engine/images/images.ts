@@ -200,7 +200,7 @@ export function createImages(ctx: EngineContext, pinnedByServices: () => Promise
       const pinned = await pinnedByServices();
       const inUse = await usersOf(ctx);
       const pruned = await store.prune((image) => {
-        if (pinned.has(image.id)) return false;
+        if (pinned.has(image.id) || ctx.pruneExemptions.hasImage(image)) return false;
         const tagged = image.references.some((name) => !name.includes("@"));
         if (image.hidden || (danglingOnly && tagged) || created(image) > before) return false;
         const have = image.config.Labels ?? {};
@@ -214,7 +214,7 @@ export function createImages(ctx: EngineContext, pinnedByServices: () => Promise
 
     async removeUnused(isUnwanted) {
       const inUse = await usersOf(ctx);
-      const pruned = await store.prune((image) => isUnwanted(image) && !inUse(image.id));
+      const pruned = await store.prune((image) => isUnwanted(image) && !inUse(image.id) && !ctx.pruneExemptions.hasImage(image));
       for (const { image, parts } of pruned) reportRemoval(ctx, image, parts);
       return { count: pruned.length, bytes: pruned.reduce((sum, { bytes }) => sum + bytes, 0) };
     },

@@ -1,7 +1,7 @@
 /** Implements the agent's `Executor` interface on top of the engine and its network controller. */
 import type { Socket } from "node:net";
 import type { Duplex } from "node:stream";
-import type { WireguardHosts } from "#proto/docker/swarmkit/dispatcher_pb.js";
+import type { PinnedResources, WireguardHosts } from "#proto/docker/swarmkit/dispatcher_pb.js";
 import type { BlockedPath, HeldNetwork, Node, Reattachment, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import type { EncryptionKey, NodeDescription } from "#proto/docker/swarmkit/types_pb.js";
 import { Mutex } from "../../base/async.ts";
@@ -32,6 +32,7 @@ import { SCHEDULE_FEATURE } from "../../swarm/manager/jobs/record.ts";
 import { MOVE_CHECKS_FEATURE, type TaskCheck } from "../../swarm/volumes/node-checks.ts";
 import { blankDependencies } from "./secret-files.ts";
 import { SERVICE_PIN_FEATURE } from "../../swarm/specs/features.ts";
+import { localNamesOf } from "./images/uses.ts";
 
 const GOSSIP = "networking:gossip";
 const IPSEC = "networking:ipsec";
@@ -68,6 +69,7 @@ export class HostExecutor implements Executor {
   #cluster: ClusterNetworking | undefined;
   #keys: EncryptionKey[] = [];
   #managers: string[] = [];
+  #isManager = false;
   #description: NodeDescription | undefined;
 
   constructor(options: ExecutorOptions) {
@@ -129,6 +131,7 @@ export class HostExecutor implements Executor {
   }
 
   configure(node: Node): Promise<void> {
+    this.#isManager = node.managerStatus !== undefined;
     return this.#mutex.run(async () => {
       await this.#joinCluster(node.VXLANUDPPort || 4789);
       await this.#options.networks.configure(node);
@@ -145,6 +148,10 @@ export class HostExecutor implements Executor {
   setWireguardHosts(update: WireguardHosts | undefined): Promise<void> {
     const hosts = update?.hosts.map(({ publicKey, port, address, seen }) => ({ publicKey, port, address, seen }));
     return this.#options.engine.network.setWireguardHosts(hosts);
+  }
+
+  setPinnedResources({ volumes, images }: PinnedResources): void {
+    this.#options.engine.pruneExemptions.set({ volumes, images: [...new Set(images.flatMap(localNamesOf))] });
   }
 
   setManagers(hosts: string[]): void {
@@ -190,6 +197,7 @@ export class HostExecutor implements Executor {
   /** Cleans up after this node has left the swarm: removes remaining task containers, networks and keys. */
   left(): Promise<void> {
     return this.#mutex.run(async () => {
+      const wasLastManager = this.#isManager && this.#managers.length <= 1;
       this.#keys = [];
       this.#managers = [];
       this.#options.networks.clear();
@@ -199,6 +207,8 @@ export class HostExecutor implements Executor {
         await this.#options.engine.network.stopCluster();
       }
       await this.#options.engine.containers.leaveSwarm();
+      // Otherwise the services still exist, and wait for this node to join again.
+      if (wasLastManager) this.#options.engine.pruneExemptions.set({ volumes: [], images: [] });
     });
   }
 

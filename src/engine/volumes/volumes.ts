@@ -95,13 +95,14 @@ export function createVolumes(ctx: EngineContext): Volumes {
       const listings = isLocalOnly ? [] : await ctx.plugins.listings.all();
       const users = usersOfVolumes(ctx);
       const isUsed = (name: string) => users(name).length > 0;
+      const isNeeded = (name: string) => isUsed(name) || ctx.pruneExemptions.hasVolume(name);
       const Volumes = merged(ctx.volumes.all(), listings, isUsed)
         .filter(
           ({ name, driver, record }) =>
             pattern(filters, "name", name) &&
             [driver, driver.replace(/:latest$/, "")].some((one) => exact(filters, "driver", one)) &&
             labels(filters, record?.labels ?? {}) &&
-            (dangling === undefined || dangling === (!record?.held && !record?.sealed && !isUsed(name))),
+            (dangling === undefined || dangling === (!record?.held && !record?.sealed && !isNeeded(name))),
         )
         .map(({ document }) => document());
       const problems = listings.flatMap(({ problem }) => problem ?? []);
@@ -133,9 +134,11 @@ export function createVolumes(ctx: EngineContext): Volumes {
         // not be recorded anywhere else.
         if (volume.options.type || volume.plugin) continue;
         if (!labels(filters, volume.labels) || !withoutLabels(filters, volume.labels)) continue;
+        if (ctx.pruneExemptions.hasVolume(volume.name)) continue;
         const size = await layerSize(volume.path);
         // The volume may have been removed or come into use while it was measured.
         if (ctx.volumes.find(volume.name) !== volume || volumeUsers(ctx, volume.name).length > 0) continue;
+        if (ctx.pruneExemptions.hasVolume(volume.name)) continue;
         try {
           if (!(await ctx.volumes.remove(volume.name, true, mounts))) continue;
         } catch (error) {

@@ -4,6 +4,8 @@
  */
 import { equals } from "@bufbuild/protobuf";
 import {
+  type PinnedResources,
+  PinnedResourcesSchema,
   type SessionMessage,
   type WireguardHosts,
   WireguardHostsSchema,
@@ -33,6 +35,8 @@ export class HostUpdates {
   #keys: CoalescingRunner<EncryptionKey[]>;
   #wireguard: CoalescingRunner<{ hosts: WireguardHosts | undefined }>;
   #lastWireguard: { readonly hosts: WireguardHosts | undefined } | undefined;
+  #pinned: CoalescingRunner<PinnedResources>;
+  #lastPinned: PinnedResources | undefined;
   #node: Node | undefined;
   #lamportTimes = new Set<bigint>();
   #hosts = "";
@@ -45,6 +49,8 @@ export class HostUpdates {
     this.#configure = new CoalescingRunner("applying the node configuration", (n) => executor.configure(n), clock, log);
     const setHosts = async ({ hosts }: { hosts: WireguardHosts | undefined }) => executor.setWireguardHosts?.(hosts);
     this.#wireguard = new CoalescingRunner("setting the WireGuard keys", setHosts, clock, log);
+    const setPinned = async (pinned: PinnedResources) => executor.setPinnedResources?.(pinned);
+    this.#pinned = new CoalescingRunner("storing which volumes are pinned", setPinned, clock, log);
     this.#keys = new CoalescingRunner("setting the network keys", (k) => executor.setNetworkKeys(k), clock, log);
   }
 
@@ -66,7 +72,11 @@ export class HostUpdates {
       this.#lamportTimes = new Set(keys.map((key) => key.lamportTime));
       this.#keys.set(keys);
     }
-    const { node } = message;
+    const { node, pinned } = message;
+    if (pinned && !(this.#lastPinned && equals(PinnedResourcesSchema, pinned, this.#lastPinned))) {
+      this.#lastPinned = pinned;
+      this.#pinned.set(pinned);
+    }
     if (!node) return;
     const changed = !this.#node || !equals(NodeSchema, stable(node), stable(this.#node));
     this.#node = node;
@@ -85,6 +95,7 @@ export class HostUpdates {
   close(): void {
     this.#configure.close();
     this.#keys.close();
+    this.#pinned.close();
     this.#wireguard.close();
   }
 

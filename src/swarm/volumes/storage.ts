@@ -8,7 +8,7 @@
 import { posix } from "node:path";
 import { create } from "@bufbuild/protobuf";
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
-import { type Mount, Mount_Type, NodeDescriptionSchema } from "#proto/docker/swarmkit/types_pb.js";
+import { type Mount, Mount_Type, type NodeDescription, NodeDescriptionSchema } from "#proto/docker/swarmkit/types_pb.js";
 import { memoize } from "../../base/collections/memo.ts";
 import { expand } from "../../base/template.ts";
 import { templateContext } from "../specs/templates.ts";
@@ -73,11 +73,11 @@ export function isLocalVolume({ type, volumeOptions }: Mount): boolean {
   );
 }
 
-/** The node's host name and platform expand to nothing: they are the same for all tasks that can share the mount. */
-function expandedSource(task: Task, source: string): string {
+/** By default, the node's host name and platform expand to nothing: they are the same for all tasks that can share the mount. */
+export function expandedSource(task: Task, source: string, node?: NodeDescription): string {
   if (!source.includes("{{")) return source;
   try {
-    return expand(source, templateContext(task, create(NodeDescriptionSchema)));
+    return expand(source, templateContext(task, node ?? create(NodeDescriptionSchema)));
   } catch {
     // The agent reports the error when it prepares the task.
     return source;

@@ -44,6 +44,7 @@ export function createSimEngine({ machine, store, clock, swarm, isSilent = () =>
     events: { stream, tasks: new Emitter(), emit },
     defaults: { allowedDevices: [SHARED_DEVICE], cdiSpecDirs: [] },
     plugins: { volumeDrivers: () => (hasPlugin(machine.name) ? [PLUGIN] : []), onVolumeDriversChange: () => () => {} },
+    pruneExemptions: { set: (next: object) => Object.assign(machine.pruneExemptions, next) },
     diskPressure: { problem: undefined, onChange: () => () => {} },
   } as unknown as Engine;
 }

@@ -64,6 +64,8 @@ export class SimMachine {
   readonly name: string;
   readonly containers = new Map<string, SimContainer>();
   /** The value tells a volume from an earlier one of the same name. */
+  /** What the daemon has stored for pruning to spare. */
+  readonly pruneExemptions = { volumes: [] as string[], images: [] as string[] };
   readonly volumes = new Map<string, symbol>();
   /** Whether a volume transfer forbids the use of that name. */
   isSealed: (volume: string) => boolean = () => false;

@@ -1,6 +1,6 @@
 /** Which images services and tasks refer to, and which nodes may have them. Pure. */
 import type { Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
-import type { TaskSpec } from "#proto/docker/swarmkit/specs_pb.js";
+import type { ContainerSpec, TaskSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import { NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { memoize } from "../../../base/collections/memo.ts";
 import { digestPattern, normalise, parseReference, repositoryOf } from "../../../base/image-reference.ts";
@@ -43,6 +43,15 @@ const referencesIn = memoize((spec: TaskSpec): string[] => {
 
 /** The ids of a pin, or else the spec's own reference and its recorded digest. */
 const referencesOf = (spec: TaskSpec | undefined): string[] => (spec ? referencesIn(spec) : []);
+
+/** Every ID and name under which a node may have the image that it would run. */
+export function localNamesOf({ image, imagePin, registryImage }: ContainerSpec): string[] {
+  const names = imagePin?.variants.map(({ id }) => id) ?? [];
+  const reference = referenceOf(image);
+  if (reference) names.push(reference);
+  if (reference && registryImage?.digest) names.push(withDigest(reference, registryImage.digest));
+  return names;
+}
 
 export function usesOf(
   images: readonly { id: string; names: readonly string[] }[],

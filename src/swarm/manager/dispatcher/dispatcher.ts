@@ -35,6 +35,7 @@ import { Feeds } from "./feeds.ts";
 import { type AgentSession, Heartbeats, OWN_PERIOD_MS } from "./heartbeats.ts";
 import { NodeRecords } from "./node-records.ts";
 import { awaitingSession, bounded, isKnown, StatusWriter } from "./status.ts";
+import { nodesWithPinsOf, pinnedResources } from "./pinned-resources.ts";
 
 const MANAGER_WEIGHT = 10n;
 /** The minimum interval between assignment messages to a node. Changes in between are batched. */
@@ -285,6 +286,7 @@ export class Dispatcher {
       networkBootstrapKeys: cluster.networkBootstrapKeys,
       RootCA: cluster.rootCa?.caCert ?? new Uint8Array(),
       wireguard: this.#wireguardHosts(),
+      pinned: pinnedResources(node, this.#store.view),
     });
   }
 
@@ -369,6 +371,10 @@ export class Dispatcher {
           else for (const feed of this.#sessionFeeds.of(change.object.id)) feed.mark();
           break;
         }
+        case "service":
+          for (const nodeId of nodesWithPinsOf(change.object, this.#store.view))
+            for (const feed of this.#sessionFeeds.of(nodeId)) feed.mark();
+          break;
         case "cluster":
           this.#markAll();
           break;

@@ -1,0 +1,73 @@
+/** The volumes and images that each node's pinned slots need, whether or not they have a task. Pruning spares them. */
+import { create } from "@bufbuild/protobuf";
+import { type PinnedResources, PinnedResourcesSchema } from "#proto/docker/swarmkit/dispatcher_pb.js";
+import { type Node, type Service, TaskSchema, type VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
+import { type ContainerSpec, ContainerSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
+import { memoize, memoizeLast } from "../../../base/collections/memo.ts";
+import { containerOf } from "../../specs/image-pin.ts";
+import { nameOf } from "../../status/names.ts";
+import type { Reader } from "../../store/memory.ts";
+import { expandedSource, isBindPath, pinnableStorageOf } from "../../volumes/storage.ts";
+import { specsInUse } from "../jobs/record.ts";
+import { isUpdatePaused, isUpdateUnderWay } from "../orchestrator/update-status.ts";
+import { allPins, stays } from "../scheduler/pins.ts";
+import { isDesiredRunning, isLost } from "../tasks.ts";
+import { allMoves, isUnderWay } from "../volume-moves/record.ts";
+
+const indexOf = memoize((pins: readonly VolumePin[]) => ({
+  byNode: Map.groupBy(pins, ({ nodeId, releasedFrom }) => nodeId || releasedFrom),
+  byHostname: Map.groupBy(pins, ({ hostname }) => hostname),
+  byService: Map.groupBy(pins, ({ serviceName }) => serviceName),
+}));
+
+/** Includes the pins that may be about to come to the node: by a move, or because it has joined again under a new ID. */
+function pinsFor(node: Node, view: Reader): VolumePin[] {
+  const { byNode, byHostname } = indexOf(allPins(view));
+  const incoming = allMoves(view)
+    .filter((move) => isUnderWay(move) && move.targetNodeId === node.id)
+    .flatMap((move) => (byNode.get(move.sourceNodeId) ?? []).filter(({ source }) => move.volumes.includes(source)));
+  const namesakes = byHostname.get(node.description?.hostname ?? "") ?? [];
+  const former = namesakes.filter(({ nodeId }) => isLost(view.get("node", nodeId)));
+  return [...(byNode.get(node.id) ?? []), ...incoming, ...former];
+}
+
+/** A pin leaves out the parts of a name that come from the node. */
+function namesOn(node: Node, { source, slot }: VolumePin, service: Service): string[] {
+  if (isBindPath(source)) return [];
+  const { task: spec = {}, annotations: serviceAnnotations = {} } = service.spec ?? {};
+  const task = create(TaskSchema, { serviceId: service.id, nodeId: node.id, slot, spec, serviceAnnotations });
+  const mounted = pinnableStorageOf(task).filter((one) => one.source === source);
+  return mounted.length > 0 ? mounted.map(({ mount }) => expandedSource(task, mount.source, node.description)) : [source];
+}
+
+/** The versions that a slot may start with. They change only together with the service, which records an update's end. */
+const imagesOf = memoizeLast((service: Service, view: Reader): ContainerSpec[] => {
+  const tasks = view.tasksOfService(service.id).filter(isDesiredRunning);
+  const byVersion = new Map(tasks.map(({ specVersion, spec }) => [specVersion?.index, spec]));
+  const specs = new Set([...specsInUse(service).map(({ task }) => task), ...byVersion.values()]);
+  if (isUpdateUnderWay(service) || isUpdatePaused(service)) specs.add(service.previousSpec?.task);
+  return [...specs]
+    .flatMap((spec) => containerOf(spec) ?? [])
+    .map(({ image, imagePin, registryImage }) => create(ContainerSpecSchema, { image, imagePin, registryImage }));
+});
+
+export function pinnedResources(node: Node, view: Reader): PinnedResources {
+  const volumes = new Set<string>();
+  const services = new Set<Service>();
+  for (const pin of pinsFor(node, view)) {
+    const service = view.byName("service", pin.serviceName);
+    if (!service || !stays(service)) continue;
+    services.add(service);
+    for (const name of namesOn(node, pin, service)) volumes.add(name);
+  }
+  const images = [...services].flatMap((service) => imagesOf(service, view));
+  return create(PinnedResourcesSchema, { volumes: [...volumes], images });
+}
+
+/** The nodes whose resources may differ after a change of the service. */
+export function nodesWithPinsOf(service: Service, view: Reader): string[] {
+  const pins = indexOf(allPins(view)).byService.get(nameOf(service));
+  if (!pins) return [];
+  const names = new Set(pins.flatMap(({ nodeId, releasedFrom, hostname }) => [nodeId || releasedFrom, hostname]));
+  return view.all("node").flatMap(({ id, description }) => (names.has(id) || names.has(description?.hostname ?? id) ? id : []));
+}
