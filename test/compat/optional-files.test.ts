@@ -13,6 +13,7 @@ import { NetworkStore } from "../../src/network/store.ts";
 import { journalPath, readImageIds, readJournal } from "../../src/takeover/journal.ts";
 import { VirtualClock } from "../support/virtual-clock.ts";
 import { FIXTURES } from "./fixture.ts";
+import { PruneExemptions } from "../../src/engine/store/prune-exemptions.ts";
 
 for (const archive of readdirSync(FIXTURES).filter((name) => name.endsWith(".tar.gz"))) {
   describe(archive, () => {
@@ -49,3 +50,9 @@ for (const part of ["units", "addresses"])
     cpSync(join(FIXTURES, `journal-with-${part}.json`), journalPath(root));
     assert.partialDeepStrictEqual(readJournal(root), JSON.parse(readFileSync(journalPath(root), "utf8")));
   });
+
+test("the volumes and images that pruning spares", () => {
+  const stored = new PruneExemptions(join(FIXTURES, "prune-exemptions.json"), nullLogger);
+  assert.deepEqual([stored.hasVolume("data"), stored.hasVolume("other")], [true, false]);
+  assert.ok(stored.hasImage({ id: "", references: ["docker.io/library/alpine:latest"], repoDigests: [] }));
+});
