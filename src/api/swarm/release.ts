@@ -26,9 +26,7 @@ export function releaseRoutes(api: SwarmApi): ApiRoute[] {
       const before = control.cluster().volumePins;
       await control.releaseSlot(findService(control, request.params.id).id, slot, request.query.bool("hold"));
       const kept = new Set(control.cluster().volumePins.map(keyOf));
-      const released = before
-        .filter((pin) => !kept.has(keyOf(pin)))
-        .map(pinView);
+      const released = before.filter((pin) => !kept.has(keyOf(pin))).map(pinView);
       return json({ released } satisfies ReleaseView);
     }),
   ];

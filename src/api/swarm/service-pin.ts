@@ -36,7 +36,8 @@ export function servicePinRoutes(api: SwarmApi): ApiRoute[] {
     // Ends that pin, also for a service that was removed. The label `skein.placement.stay` still applies.
     swarmRoute("POST", "/skein/v1/services/:id/unpin", async ({ params }) => {
       const control = controlOf(api);
-      const isRemoved = control.cluster().pinnedServiceNames.includes(params.id) && !control.named("service", params.id);
+      const isRemoved =
+        control.cluster().pinnedServiceNames.includes(params.id) && !control.named("service", params.id);
       const id = isRemoved ? params.id : findService(control, params.id).id;
       await control.unpinService(id);
       const service = control.service(id);

@@ -13,7 +13,7 @@ import { aboutService, finding, subjectOf, theSwarm } from "./findings.ts";
 import type { Finding } from "./types.ts";
 import { jobFinding } from "./job-findings.ts";
 import { isOlderManager, scheduleObstacle } from "../../swarm/manager/jobs/check.ts";
-import { isManagerWithoutPins, pinObstacle } from "../../swarm/manager/control/service-pin.ts";
+import { isManagerWithoutPins, pinObstacle } from "../../swarm/manager/control/roles.ts";
 
 /** This many failures within an hour indicate a crash loop. */
 const CRASH_LOOP_FAILURES = 3;

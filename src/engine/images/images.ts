@@ -214,7 +214,9 @@ export function createImages(ctx: EngineContext, pinnedByServices: () => Promise
 
     async removeUnused(isUnwanted) {
       const inUse = await usersOf(ctx);
-      const pruned = await store.prune((image) => isUnwanted(image) && !inUse(image.id) && !ctx.pruneExemptions.hasImage(image));
+      const pruned = await store.prune(
+        (image) => isUnwanted(image) && !inUse(image.id) && !ctx.pruneExemptions.hasImage(image),
+      );
       for (const { image, parts } of pruned) reportRemoval(ctx, image, parts);
       return { count: pruned.length, bytes: pruned.reduce((sum, { bytes }) => sum + bytes, 0) };
     },

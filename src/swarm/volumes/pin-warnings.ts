@@ -12,6 +12,8 @@ import { isDesiredRunning } from "../manager/tasks.ts";
 import { nameOf, nodeNameOf } from "../status/names.ts";
 import type { ControlApi } from "../types.ts";
 import { isBindPath, storageName } from "./storage.ts";
+import { KnownCopies } from "./copies.ts";
+import { hasStarted } from "../manager/scheduler/data-location.ts";
 
 /** A service may have thousands of slots. */
 const MAX_WARNINGS = 10;
@@ -50,7 +52,10 @@ export function dataWarnings(before: Before, service: Service, control: ControlA
   const isNew = before.service && !stays(before.service);
   const warnings = [...(isNew ? otherCopies(before, world, control) : []), ...exclusions(world, control)];
   if (warnings.length <= MAX_WARNINGS) return warnings;
-  return [...warnings.slice(0, MAX_WARNINGS), `service ${name} has ${warnings.length - MAX_WARNINGS} more such warnings`];
+  return [
+    ...warnings.slice(0, MAX_WARNINGS),
+    `service ${name} has ${warnings.length - MAX_WARNINGS} more such warnings`,
+  ];
 }
 
 const tasksBySlot = ({ id }: Service, control: ControlApi) =>
@@ -79,24 +84,32 @@ function exclusions(world: PinInputs, control: ControlApi): string[] {
   });
 }
 
+/** For a service that was just pinned: the reasons to doubt that a pin is on the right copy. */
 function otherCopies(before: Before, world: PinInputs, control: ControlApi): string[] {
   const pins = pinsOfService(world);
   const tasks = tasksBySlot(world.service, control);
+  const known = new KnownCopies(control.nodes(), control.cluster().volumePins);
   // Replicas on several nodes each have a volume of the same name.
   const inUse = new Set(pins.map(({ nodeId, source }) => `${nodeId} ${source}`));
-  return pins.flatMap(({ serviceName, slot, source, hostname }) => {
+  return pins.flatMap(({ serviceName, slot, source, hostname, provisional }) => {
+    const own = tasks.get(slot) ?? [];
     const pinnedEarlier = mountedPins(slot, { ...world, cluster: before.cluster }).filter(
       (pin) => pin.source === source && !pin.provisional,
     );
-    const usedEarlier = (tasks.get(slot) ?? []).flatMap(({ dataLocation }) =>
-      dataLocation?.sources.includes(source) ? dataLocation : [],
-    );
-    const nodeIds = new Set([...pinnedEarlier, ...usedEarlier].map(({ nodeId }) => nodeId));
-    const others = [...nodeIds].flatMap((id) => (inUse.has(`${id} ${source}`) ? [] : (world.node(id) ?? [])));
-    if (others.length === 0) return [];
-    return (
-      `${serviceName}.${slot} is pinned to ${storageName(source)} on ${hostname}, but it has also used a copy on ` +
-      `${others.map(nodeNameOf).join(" and ")}: check which one has the data that you need`
-    );
+    const usedEarlier = own.flatMap(({ dataLocation }) => (dataLocation?.sources.includes(source) ? dataLocation : []));
+    const nodeIds = new Set([
+      ...[...pinnedEarlier, ...usedEarlier].map(({ nodeId }) => nodeId),
+      ...known.named(source).map(({ node }) => node.id),
+    ]);
+    const others = [...nodeIds]
+      .flatMap((id) => (inUse.has(`${id} ${source}`) ? [] : (world.node(id) ?? [])))
+      .filter(({ volumeCopies }) => !volumeCopies.some(({ name, tombstone }) => name === source && tombstone));
+    const [name, data] = [`${serviceName}.${slot}`, `${storageName(source)} on ${hostname}`];
+    if (others.length > 0) {
+      const nodes = others.map(nodeNameOf).join(" and ");
+      return `${name} is pinned to ${data}, but another copy was seen on ${nodes}: check which has the data that you need`;
+    }
+    if (provisional || own.some(hasStarted)) return [];
+    return `${name} has no task that has run, so its earlier pin to ${data} applies: check that it has used no other node since`;
   });
 }

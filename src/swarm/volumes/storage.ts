@@ -8,7 +8,12 @@
 import { posix } from "node:path";
 import { create } from "@bufbuild/protobuf";
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
-import { type Mount, Mount_Type, type NodeDescription, NodeDescriptionSchema } from "#proto/docker/swarmkit/types_pb.js";
+import {
+  type Mount,
+  Mount_Type,
+  type NodeDescription,
+  NodeDescriptionSchema,
+} from "#proto/docker/swarmkit/types_pb.js";
 import { memoize } from "../../base/collections/memo.ts";
 import { expand } from "../../base/template.ts";
 import { templateContext } from "../specs/templates.ts";

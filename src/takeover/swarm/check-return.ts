@@ -11,7 +11,13 @@ import { hasOtherManagers, readSkeinStore } from "./export.ts";
 import { confirm, refuse } from "./findings.ts";
 import { localDataFindings } from "./local-data.ts";
 import { readSkeinNode, skeinMembership } from "./skein-node.ts";
-import { exclusiveDevices, skeinOnlyInNetwork, skeinOnlyInTask, jobThatWouldStart, pinByCommand } from "./skein-only.ts";
+import {
+  exclusiveDevices,
+  skeinOnlyInNetwork,
+  skeinOnlyInTask,
+  jobThatWouldStart,
+  pinByCommand,
+} from "./skein-only.ts";
 import { expiredCertificate, swarmHealth } from "./swarm-health.ts";
 import type { LocalData, TakeoverFinding, ReturnCheckOptions } from "./types.ts";
 

@@ -18,6 +18,8 @@ import type { Reader } from "../../swarm/store/memory.ts";
 /** These have findings of their own. */
 const handledFeatures = new Set([...labelFeatures, IMAGE_TRANSFER]);
 
+const CONSTRAIN_FIRST = "constrain it to the node that has its data, and then ";
+
 function labelFindings(
   object: string,
   labels: Record<string, string>,
@@ -40,7 +42,9 @@ export function skeinOnlyInTask(task: Task, remedy?: string): TakeoverFinding[] 
   const findings = labelFindings(
     object,
     labels,
-    (label) => remedy ?? `run \`docker service update --label-rm ${label} ${name}\``,
+    (label) =>
+      remedy ??
+      `${label === "skein.placement.stay" ? CONSTRAIN_FIRST : ""}run \`docker service update --label-rm ${label} ${name}\``,
   );
   if (findings.some(({ verdict }) => verdict === "refuse")) return findings;
   const container = containerOf(task.spec);
@@ -62,7 +66,7 @@ export function skeinOnlyInTask(task: Task, remedy?: string): TakeoverFinding[] 
 export function pinByCommand(service: Service): TakeoverFinding[] {
   if (!service.pinned) return [];
   const problem = "Docker ignores its pin, and would move its tasks away from their volumes";
-  const remedy = `constrain it to its node, and run \`skein service unpin ${nameIn(service)}\``;
+  const remedy = `${CONSTRAIN_FIRST}run \`skein service unpin ${nameIn(service)}\``;
   return [refuse(`service ${nameIn(service)}`, problem, remedy)];
 }
 

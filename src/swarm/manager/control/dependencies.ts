@@ -1,6 +1,12 @@
 /** The control API for secrets and configs. They are immutable except for their labels; a stack adds versions. */
 import { create, equals } from "@bufbuild/protobuf";
-import { type Config, ConfigSchema, type Secret, SecretSchema, type Service } from "#proto/docker/swarmkit/objects_pb.js";
+import {
+  type Config,
+  ConfigSchema,
+  type Secret,
+  SecretSchema,
+  type Service,
+} from "#proto/docker/swarmkit/objects_pb.js";
 import {
   type ConfigSpec,
   ConfigSpecSchema,

@@ -1,26 +1,12 @@
 /** `skein service pin` and `unpin`. Such a pin is outside the spec, and passes from a removed service to the next of its name. */
-import type { Node, Service } from "#proto/docker/swarmkit/objects_pb.js";
-import { NodeRole } from "#proto/docker/swarmkit/types_pb.js";
-import { hasFeature, SERVICE_PIN_FEATURE } from "../../specs/features.ts";
+import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
 import { nameOf, nodeNameOf } from "../../status/names.ts";
 import type { Transaction } from "../../store/transaction.ts";
 import { canBePinned, MAX_PINS, pinnedBy } from "../scheduler/pins.ts";
 import { isGlobal } from "../tasks.ts";
 import { rpcError } from "./errors.ts";
+import { isManagerWithoutPins } from "./roles.ts";
 import { writeService } from "./stay.ts";
-
-export const isManagerWithoutPins = (node: Node): boolean =>
-  (node.role === NodeRole.MANAGER || node.spec?.desiredRole === NodeRole.MANAGER) &&
-  node.description !== undefined &&
-  !hasFeature(node, SERVICE_PIN_FEATURE);
-
-/** Why a node must not be a manager of these services. */
-export function pinObstacle(node: Node, services: readonly Service[]): string | undefined {
-  const service = hasFeature(node, SERVICE_PIN_FEATURE) ? undefined : services.find(({ pinned }) => pinned);
-  return (
-    service && `its version of Skein ignores skein service pin, and could start ${nameOf(service)} without its data`
-  );
-}
 
 export function pinService(tx: Transaction, id: string, wall: number): void {
   const service = tx.get("service", id);

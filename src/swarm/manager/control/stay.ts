@@ -102,7 +102,10 @@ export function releaseSlot(tx: Transaction, id: string, slot: bigint, wall: num
   if (!service) throw rpcError("NotFound", `service ${id} not found`);
   const name = serviceName(service);
   if (!stays(service)) {
-    throw rpcError("FailedPrecondition", `service ${name} is not pinned, by skein service pin or skein.placement.stay=true`);
+    throw rpcError(
+      "FailedPrecondition",
+      `service ${name} is not pinned, by skein service pin or skein.placement.stay=true`,
+    );
   }
   const pins = storedPins(tx);
   const hasSlot =

@@ -37,7 +37,9 @@ function namesOn(node: Node, { source, slot }: VolumePin, service: Service): str
   const { task: spec = {}, annotations: serviceAnnotations = {} } = service.spec ?? {};
   const task = create(TaskSchema, { serviceId: service.id, nodeId: node.id, slot, spec, serviceAnnotations });
   const mounted = pinnableStorageOf(task).filter((one) => one.source === source);
-  return mounted.length > 0 ? mounted.map(({ mount }) => expandedSource(task, mount.source, node.description)) : [source];
+  return mounted.length > 0
+    ? mounted.map(({ mount }) => expandedSource(task, mount.source, node.description))
+    : [source];
 }
 
 /** The versions that a slot may start with. They change only together with the service, which records an update's end. */
@@ -69,5 +71,7 @@ export function nodesWithPinsOf(service: Service, view: Reader): string[] {
   const pins = indexOf(allPins(view)).byService.get(nameOf(service));
   if (!pins) return [];
   const names = new Set(pins.flatMap(({ nodeId, releasedFrom, hostname }) => [nodeId || releasedFrom, hostname]));
-  return view.all("node").flatMap(({ id, description }) => (names.has(id) || names.has(description?.hostname ?? id) ? id : []));
+  return view
+    .all("node")
+    .flatMap(({ id, description }) => (names.has(id) || names.has(description?.hostname ?? id) ? id : []));
 }

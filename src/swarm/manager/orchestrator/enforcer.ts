@@ -26,7 +26,12 @@ const DEBOUNCE_MS = 100;
  * The tasks that must leave a node. Pure. The service's current placement applies, because a task that satisfies new
  * constraints is not replaced and retains its old spec.
  */
-export function misplaced(node: Node, tasks: readonly Task[], service: (id: string) => Service | undefined, staysWithData = (_task: Task) => false): Task[] {
+export function misplaced(
+  node: Node,
+  tasks: readonly Task[],
+  service: (id: string) => Service | undefined,
+  staysWithData = (_task: Task) => false,
+): Task[] {
   // The orchestrator handles drained nodes, and a paused node retains its tasks.
   if (isLost(node) || node.spec?.availability !== NodeSpec_Availability.ACTIVE) return [];
   const has = node.description?.resources;

@@ -9,7 +9,15 @@ import { JobRun_State, type Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import type { Transaction } from "../../store/transaction.ts";
 import { hasBegunMove, isGlobal, isInvalid, isOver, stateOf, isLost } from "../tasks.ts";
-import { handoverOf, hasReached, isLeavingWriter, isOutdated, updateCause, updateObstacle, updatesStartFirst } from "./causes.ts";
+import {
+  handoverOf,
+  hasReached,
+  isLeavingWriter,
+  isOutdated,
+  updateCause,
+  updateObstacle,
+  updatesStartFirst,
+} from "./causes.ts";
 import { standingInDrain } from "./drain.ts";
 import { isEligible } from "./eligibility.ts";
 import { awaitsNode, isInReturnWindow, labelledFailoverDelayMs } from "./failover.ts";

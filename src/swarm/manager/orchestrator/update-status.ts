@@ -35,7 +35,12 @@ function withStatus(state: UpdateStatus_UpdateState, message: string, wall: numb
 }
 
 /** Undefined if the status says so already. A rollback keeps the message that gives its reason. */
-export function inProgress(service: Service, waitingFor: string | undefined, wall: number, dataWait?: string): ServiceEdit | undefined {
+export function inProgress(
+  service: Service,
+  waitingFor: string | undefined,
+  wall: number,
+  dataWait?: string,
+): ServiceEdit | undefined {
   if (isRollingBack(service)) return rollbackInProgress(service, dataWait);
   const message = `update ${waitingFor ?? dataWait ?? "in progress"}`;
   if (service.updateStatus?.message === message) return undefined;
