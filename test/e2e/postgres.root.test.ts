@@ -190,8 +190,9 @@ test("services that are removed and immediately recreated", () =>
     }),
   ));
 
-const release = (task: string) =>
-  run(["bin/skein", "service", "release", "-H", `unix://${lab.host("manager").socket}`, task]);
+const skeinService = (command: string, subject: string) =>
+  run(["bin/skein", "service", command, "-H", `unix://${lab.host("manager").socket}`, subject]);
+const release = (task: string) => skeinService("release", task);
 
 /** Waits for a container of the service on the worker, other than `replacing`, and for its task to be running. */
 const runsOnWorker = (name: string, replacing = "") =>
@@ -248,13 +249,26 @@ test("a task that is slow to stop delays neither a service that shared its volum
   await manager("service", "rm", "web", "proxy");
 });
 
-test("a pruned pinned volume is an error until its slot is released", async () => {
-  await shellService("pruned", ["--mount", "src=pruned,dst=/data", ...pinning.staying]);
+test("a command's pin outlasts its label, holds back an update, and is spared by a prune but not by volume rm", async () => {
+  const container = await shellService("pruned", ["--mount", "src=pruned,dst=/data", ...pinning.staying]);
+  const warningOf = async (...flags: string[]) =>
+    (await lab.try("manager", "service", "update", "-d", ...flags, "pruned")).stderr;
+  assert.match(await warningOf("--label-rm", "skein.placement.stay"), /skein service pin pruned/);
+  assert.match((await skeinService("pin", "pruned.1")).stderr, /applies to all of its slots/);
+  assert.equal((await skeinService("pin", "pruned")).stdout, `pruned.1 is pinned to volume pruned on ${WORKER}\n`);
+  assert.match(await warningOf("--constraint-add", "node.role==manager"), /update of pruned\.1 is waiting/);
+  await shows("pruned", /update waiting for pruned\.1 to be moved or released/);
+  assert.equal(await lab.ok(WORKER, "ps", "-q", "--filter", "volume=pruned"), container);
+  assert.doesNotMatch(await warningOf("--constraint-rm", "node.role==manager"), /waiting/);
+
   const scale = (replicas: number) => manager("service", "scale", "-d", `pruned=${replicas}`);
   await scale(0);
-  await eventually("the volume is pruned", async () =>
-    /^pruned$/m.test(await lab.ok(WORKER, "volume", "prune", "-af")),
+  await eventually(
+    "no container is left",
+    async () => !(await lab.ok(WORKER, "ps", "-aq", "--filter", "volume=pruned")),
   );
+  assert.doesNotMatch(await lab.ok(WORKER, "volume", "prune", "-af"), /^pruned$/m);
+  await lab.ok(WORKER, "volume", "rm", "pruned");
   await scale(1);
   await shows("pruned", /pinned volume pruned is missing/);
   await scale(0);
@@ -263,6 +277,7 @@ test("a pruned pinned volume is an error until its slot is released", async () =
   await scale(1);
   await runsOnWorker("pruned");
   await manager("service", "rm", "pruned");
+  assert.equal((await skeinService("unpin", "pruned")).stdout, "pruned is not pinned\n");
 });
 
 test("skein service release lets a drained node's task go, and the move is reported", async () => {

@@ -3,6 +3,7 @@ import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { hasExited, isDown, isDraining, isSameVersion, isUp, type Observer } from "./observer.ts";
 import {
+  awaitsItsData,
   couldTakeOver,
   differsFromSpec,
   drainDeadlineOf,
@@ -27,7 +28,10 @@ export const isNeededForVolume = (swarm: Observer, task: Task, since = swarm.dec
     );
 
 export function isEvicted(swarm: Observer, task: Task): boolean {
-  const specs = swarm.recentServices(task.serviceId).map((service) => service.spec?.task);
+  const specs = swarm
+    .recentServices(task.serviceId)
+    .filter((service) => !awaitsItsData(swarm, task, service))
+    .map((service) => service.spec?.task);
   const isMisplaced = swarm
     .recentNodes(task.nodeId)
     .some((node) => specs.some((spec) => !meetsConstraints(spec, node)));

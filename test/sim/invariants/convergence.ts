@@ -15,7 +15,7 @@ import {
   stateOf,
   taskName,
 } from "./observer.ts";
-import { fits, isFinal, meetsConstraints, mountSourceOf } from "./specs.ts";
+import { awaitsData, fits, isFinal, meetsConstraints, mountSourceOf } from "./specs.ts";
 
 const { UPDATING, PAUSED, ROLLBACK_STARTED, ROLLBACK_PAUSED, ROLLBACK_COMPLETED } = UpdateStatus_UpdateState;
 /** Longer than one round of any restart loop. */
@@ -159,7 +159,7 @@ function* problemsOfService(swarm: Observer, service: Service): Iterable<string>
   )
     yield `${name} has ${filled.length} of ${replicasOf(service)} slots`;
   const { state, message = "" } = service.updateStatus ?? {};
-  const isExplained = message.includes("skein.after") ? isHeld : waiting.length > 0;
+  const isExplained = message.includes("skein.after") ? isHeld : waiting.length > 0 || awaitsData(swarm, service);
   if ((state === UPDATING || state === ROLLBACK_STARTED) && !isExplained) yield `${name} stays at "${message}"`;
 }
 

@@ -5,6 +5,7 @@ import * as failover from "./failover.ts";
 import * as health from "./health.ts";
 import * as nodes from "./nodes.ts";
 import type { Invariant } from "./observer.ts";
+import * as pins from "./pins.ts";
 import * as placement from "./placement.ts";
 import * as reports from "./reports.ts";
 import * as restarts from "./restarts.ts";
@@ -19,6 +20,7 @@ export const invariants: Record<string, Invariant> = {
   ...failover,
   ...health,
   ...nodes,
+  ...pins,
   ...placement,
   ...reports,
   ...restarts,

@@ -226,8 +226,12 @@ export class Observer {
     return this.tasks.get(taskId) as Task;
   }
 
+  /** `stay` is also set while the service has the command's pin. */
   intentOf(object: Task | Service): Intent {
-    return this.operator.intentOf(("slot" in object ? object.serviceAnnotations : object.spec?.annotations)?.labels);
+    const isTask = "slot" in object;
+    const intent = this.operator.intentOf((isTask ? object.serviceAnnotations : object.spec?.annotations)?.labels);
+    const service = isTask ? this.view.get("service", object.serviceId) : object;
+    return service?.pinned ? { ...intent, definition: { ...intent.definition, stay: true } } : intent;
   }
 
   /** It survives the removal of the service, as its volumes do. */

@@ -17,6 +17,7 @@ import {
   taskName,
 } from "./observer.ts";
 import {
+  awaitsItsData,
   fits,
   isOutdated,
   meetsConstraints,
@@ -109,6 +110,7 @@ export const misplacedTasksAreEvicted: Invariant = (swarm, fail) =>
       swarm.view.tasksOfService(service.id).flatMap((task) => {
         const node = swarm.view.get("node", task.nodeId);
         if (!isUp(task) || !isActive(node) || meetsConstraints(task.spec, node)) return [];
+        if (awaitsItsData(swarm, task, service)) return [];
         // A change of the spec is left to its update.
         const since = swarm.nodes.lastBecame(task.nodeId, (one) => zoneOf(one) === zoneOf(node));
         if (swarm.services.since(service.id, since).some((one) => meetsConstraints(one?.spec?.task, node))) return [];

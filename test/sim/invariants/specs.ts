@@ -107,6 +107,23 @@ export const meetsConstraints = (spec: TaskSpec | undefined, node: Node | undefi
     constraints[one as keyof typeof constraints](hostNameOf(node.id), zoneOf(node)),
   );
 
+/** Whether the service's constraints, unlike the task's, exclude the node to which the task's slot is pinned. */
+export function awaitsItsData(swarm: Observer, task: Task, service: Service): boolean {
+  const { stay, mode } = swarm.intentOf(service).definition;
+  const spec = service.spec?.task;
+  if (!stay || mode || isDeepStrictEqual(task.spec?.placement?.constraints, spec?.placement?.constraints)) return false;
+  return (swarm.view.all("cluster")[0]?.volumePins ?? []).some(({ serviceName, slot, source, nodeId }) => {
+    if (serviceName !== service.spec?.annotations?.name || slot !== task.slot) return false;
+    if (source !== mountSourceOf({ ...task, spec }) || (task.nodeId || nodeId) !== nodeId) return false;
+    const node = swarm.view.get("node", nodeId);
+    return node !== undefined && !meetsConstraints(spec, node);
+  });
+}
+
+/** Whether one of the service's slots does. */
+export const awaitsData = (swarm: Observer, service: Service): boolean =>
+  swarm.slotsOf(service).some((slot) => awaitsItsData(swarm, slot.find(isWanted) ?? (slot.at(-1) as Task), service));
+
 export function reservationOf({ spec }: Task): string | undefined {
   const { nanoCpus, memoryBytes, generic = [] } = spec?.resources?.reservations ?? {};
   if (generic.length > 0) return "gpu";

@@ -25,7 +25,7 @@ import {
   stateOf,
   taskName,
 } from "./observer.ts";
-import {
+import { awaitsItsData,
   isOutdated,
   isRollingBack,
   isRollingOut,
@@ -128,7 +128,7 @@ export const theBudgetIsUsed: Invariant = (swarm, fail) =>
     const isUpdate = isRollingOut(service);
     const isDue = (task: Task) =>
       isUpdate
-        ? isOutdated(task, service) && swarm.isAvailable(task.nodeId, 0)
+        ? isOutdated(task, service) && swarm.isAvailable(task.nodeId, 0) && !awaitsItsData(swarm, task, service)
         : task.slot > 0 &&
           !neverRestarts(task) &&
           (swarm.isDrained(task.nodeId) || isRebalanced(task)) &&

@@ -19,6 +19,8 @@ import {
   taskName,
 } from "./observer.ts";
 import {
+  awaitsData,
+  awaitsItsData,
   isFinal,
   isOutdated,
   isPaused,
@@ -79,6 +81,8 @@ export const updatesEndAfterTheMonitorPeriod: Invariant = (swarm, fail) => {
     const isQuiet =
       swarm.now >
       Math.max(swarm.cluster.slowUntil, changedAt(swarm, service), ...events) + Math.max(monitorMs, delayMs);
+    const isDue = (task: Task) => isUp(task) && isOutdated(task, service) && !awaitsItsData(swarm, task, service);
+    if (awaitsData(swarm, service) && !tasks.some(isDue)) return [];
     return isQuiet && tasks.filter(isWanted).every(isUp) ? [`the update of ${name} does not end`] : [];
   }, fail);
 };

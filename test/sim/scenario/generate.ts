@@ -118,6 +118,7 @@ const operation = weighted(
   [4, step({ do: oneOf("rebuild and deploy", "rebuild and update --image", "build without pushing"), service })],
   [3, step({ do: oneOf("update --force", "rollback"), service })],
   [1, step({ do: oneOf("remove", "release"), service })],
+  [1, step({ do: oneOf("pin", "pin", "unpin"), service })],
   [6, step({ do: oneOf("drain", "activate"), host })],
   [3, step({ do: oneOf("prune", "keep pruning", "pause", "change zone"), host })],
   [1, step({ do: oneOf("rejoin"), host: oneOf("w1") })],
@@ -339,6 +340,27 @@ const checks = focused(
   [1, edit({ stay: sometimes(30, fc.boolean()) })],
 );
 
+const pins = focused(
+  {
+    mount: oneOf("volume", "volume per slot", "shared volume", "directory"),
+    stay: sometimes(65, yes),
+    replicas: sometimes(35, oneOf(2, 3)),
+    constraint: sometimes(50, constraint),
+    image: sometimes(30, oneOf(...imageKinds)),
+    restart: sometimes(10, oneOf("none")),
+    startFirst: sometimes(10, yes),
+    onFailure: sometimes(30, oneOf("rollback")),
+  },
+  [5, edit({ constraint, stay: sometimes(15, fc.boolean()), program: sometimes(15, program) })],
+  [3, step({ do: oneOf("pin", "pin", "unpin"), service: a })],
+  [4, step({ do: oneOf("move", "release", "rollback"), service: a })],
+  [2, fc.tuple(sometimes(50, step({ do: oneOf("remove"), service: a })), step({ do: oneOf("deploy the first file") }))],
+  [2, step({ do: oneOf("keep pruning", "change zone", "drain"), host: a })],
+  [1, step({ do: oneOf("run a job"), service: a, access })],
+  [1, step({ do: oneOf("scale"), service: a, replicas: oneOf(0, 1, 3) })],
+  [2, weighted([1, step({ fault: oneOf("container crash"), host: a })], [1, outage], [1, election])],
+);
+
 const prerequisites: Definition[] = [
   { healthCheck: true, replicas: 2 },
   { mode: "job", program: "slow one-shot" },
@@ -360,7 +382,7 @@ const startOrder = fc
   )
   .map(([first, scenario]) => ({ ...scenario, stack: { a: first, b: { ...scenario.stack.a, after: true } } }));
 
-const kinds: fc.Arbitrary<object>[] = [updates, drains, restarts, freezes, placement, databases, checks, startOrder];
+const kinds: fc.Arbitrary<object>[] = [updates, drains, restarts, freezes, placement, databases, checks, startOrder, pins];
 
 /** Every other seed is a focused one. */
 export const scenarios = (seed: number): fc.Arbitrary<Scenario> =>

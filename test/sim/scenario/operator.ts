@@ -51,6 +51,8 @@ export interface MoveReport {
 export class Operator {
   readonly reports: Emitter<MoveReport>;
   readonly plans: Emitter<RebalanceView>;
+  /** What each prune has deleted. */
+  readonly prunes: Emitter<{ nodeId: string; volumes: string[]; imageIds: string[] }>;
   /** Each operation so far, with the time at which it began. */
   readonly history: (Operation & { readonly at: number })[] = [];
   /** The drains and rebalances whose commands have not returned. */
@@ -71,6 +73,7 @@ export class Operator {
     this.#releases = new Releases(cluster);
     this.#stack = new Map(Object.entries(stack) as [ServiceName, Definition][]);
     this.#firstStack = new Map(this.#stack);
+    this.prunes = new Emitter((error) => cluster.errors.push(error));
     this.plans = new Emitter((error) => cluster.errors.push(error));
     this.reports = new Emitter((error) => cluster.errors.push(error));
     for (const [name, definition] of this.#stack) this.#releases.release(name, definition, cluster.host("m1"));
@@ -216,8 +219,11 @@ export class Operator {
         this.#moveId = (await this.call("POST", `/skein/v1${path}/move?slot=1&node=${node}`)).id;
         return;
       }
+      case "pin":
+      case "unpin":
+        return this.call("POST", `/skein/v1${path}/${operation.do}`);
       case "release":
-        return this.call("POST", `/skein/v1${path}/release?slot=1`);
+        return this.call("POST", `/skein/v1${path}/release?slot=${operation.slot ?? 1}`);
     }
     const { Spec, Version } = await this.call("GET", path);
     if (operation.do === "run a job") {
@@ -275,16 +281,24 @@ export class Operator {
   }
 
   /** `docker container prune`, `image prune -a` and `volume prune -a`. */
-  async #prune({ daemon, machine }: SimHost): Promise<void> {
+  async #prune({ daemon, machine, nodeId }: SimHost): Promise<void> {
     if (!daemon) return;
     const pinned = await pinnedImages(daemon.images);
     for (const container of machine.containers.values())
       if (container.status === "exited") machine.remove(container, false);
     const left = [...machine.containers.values()];
-    machine.images.removeAllBut(new Set([...pinned, ...left.map(({ image }) => image.id)]));
-    const used = left.flatMap(({ mounts }) => mounts.map(({ source }) => source));
-    for (const name of machine.volumes.keys())
-      if (!used.includes(name) && !machine.isSealed(name)) machine.volumes.delete(name);
+    const spared = machine.pruneExemptions;
+    const needed = [
+      ...left.map(({ image }) => image),
+      ...spared.images.flatMap((name) => machine.images.find(name) ?? []),
+    ];
+    const kept = new Set([...pinned, ...needed.map(({ id }) => id)]);
+    const imageIds = [...machine.images.records.values()].flatMap(({ image }) => (kept.has(image.id) ? [] : image.id));
+    machine.images.removeAllBut(kept);
+    const used = [...spared.volumes, ...left.flatMap(({ mounts }) => mounts.map(({ source }) => source))];
+    const volumes = [...machine.volumes.keys()].filter((name) => !used.includes(name) && !machine.isSealed(name));
+    for (const name of volumes) machine.volumes.delete(name);
+    this.prunes.emit({ nodeId, volumes, imageIds });
   }
 
   /** Polls in the background, as `skein node drain` and `skein rebalance` do. */

@@ -7,7 +7,8 @@ export type ServiceOperation = { readonly service: ServiceName } & (
   | { readonly do: "scale"; readonly replicas: number }
   /** `update --image` sends no credentials. */
   | { readonly do: "rebuild and deploy" | "rebuild and update --image" | "build without pushing" }
-  | { readonly do: "update --force" | "rollback" | "remove" | "release" }
+  | { readonly do: "update --force" | "rollback" | "remove" | "pin" | "unpin" }
+  | { readonly do: "release"; readonly slot?: number }
   /** These concern the volume of slot 1. Without `to`, the swarm chooses the node. */
   | { readonly do: "move"; readonly to?: string }
   | {

@@ -5,7 +5,7 @@ import { test } from "node:test";
 import { create } from "@bufbuild/protobuf";
 import { NodeSchema, ServiceSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
-import { NodeStatus_State, RaftMemberStatus_Reachability } from "#proto/docker/swarmkit/types_pb.js";
+import { NodeStatus_State, RaftMemberStatus_Reachability, NodeRole } from "#proto/docker/swarmkit/types_pb.js";
 import { createApi } from "../../../src/api/index.ts";
 import { call } from "../../../src/base/engine-client.ts";
 import { nullLogger } from "../../../src/base/log.ts";
@@ -99,6 +99,11 @@ const problems: [string, RegExp, Record<string, object>][] = [
     "disk-full",
     /^node w1 has disk pressure/,
     { nodes: [node("w1", { description: { hostname: "w1", engine: { plugins: [diskPressurePlugin] } } })] },
+  ],
+  [
+    "pin-manager-outdated",
+    /ignores skein service pin/,
+    { nodes: [node("w1", { spec: { desiredRole: NodeRole.MANAGER } })], services: [create(ServiceSchema, { pinned: true })] },
   ],
   ["service-tasks", /^service web: is starting/, { services: [web] }],
   ["gossip-keys", /waiting for its keys/, { gossip: { keys: [] } }],

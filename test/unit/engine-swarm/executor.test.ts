@@ -44,6 +44,7 @@ function setup() {
     },
     defaults: containerDefaults,
     plugins: { volumeDrivers: () => [] },
+    pruneExemptions: { set: () => void calls.push("forget the pins") },
     diskPressure: { problem: undefined },
   } as unknown as Engine;
   const networks = {
@@ -108,6 +109,19 @@ test("leaving removes task containers and stops cluster networking, idempotently
   await executor.left();
   const removed = ["clear", "remove left-over"];
   assert.deepEqual(calls, [...removed, "stop", "free the others", ...removed, "free the others"]);
+});
+
+test("pinned volumes are spared after leaving, unless the swarm ends with this node", async () => {
+  const forgets = async (isManager: boolean, managers: string[]) => {
+    const { calls, executor } = setup();
+    executor.setManagers(managers);
+    await executor.configure(create(NodeSchema, isManager ? { managerStatus: {} } : {}));
+    await executor.left();
+    return calls.includes("forget the pins");
+  };
+  assert.equal(await forgets(false, ["10.0.0.1"]), false);
+  assert.equal(await forgets(true, ["10.0.0.1", "10.0.0.5"]), false);
+  assert.equal(await forgets(true, ["10.0.0.5"]), true);
 });
 
 test("the description is the same each time: a change would restart the session", async () => {

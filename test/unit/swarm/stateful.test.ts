@@ -2,17 +2,19 @@
 import assert from "node:assert/strict";
 import { type TestContext, test } from "node:test";
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
-import { type Service, VolumePinSchema } from "#proto/docker/swarmkit/objects_pb.js";
+import { NodeSchema, type Service, VolumePinSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability, type ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import {
   Mount_Type,
   type MountSchema,
+  NodeRole,
   NodeStatus_State,
   PlacementSchema,
   PortConfig_PublishMode,
   RestartPolicy_RestartCondition,
   type RestartPolicySchema,
   TaskState,
+  UpdateConfig_FailureAction,
   UpdateConfig_UpdateOrder,
   UpdateConfigSchema,
 } from "#proto/docker/swarmkit/types_pb.js";
@@ -24,6 +26,8 @@ import { taskError } from "../../../src/swarm/status/service-status.ts";
 import { startFirstWarnings } from "../../../src/swarm/volumes/start-first-warning.ts";
 import { versionOf } from "../../../src/swarm/store/objects.ts";
 import { createWorld, service } from "./support/world.ts";
+import { checkPromotable, managerPlugin } from "../../../src/swarm/manager/control/roles.ts";
+import { pinnedResources } from "../../../src/swarm/manager/dispatcher/pinned-resources.ts";
 
 const { DRAIN, ACTIVE } = NodeSpec_Availability;
 const STAY = { "skein.placement.stay": "true" };
@@ -327,6 +331,8 @@ test("stay: volumes on different nodes, and constraints that exclude the node, a
     "waiting for node n1, which has volume a, and node n2, which has volume b: no node has them all",
   );
   await world.update(a, constrain("node.id==n3"));
+  assert.match(taskError(world.task(a)), /^update waiting for a\.1 .*: volume a is on n1, which does not meet node.id==n3/);
+  for (const replicas of [0n, 1n]) await world.update(a, scale(replicas));
   assert.match(taskError(world.task(a)), /^waiting for node n1, which has volume a: .*constraints not satisfied/);
   await world.control.releaseSlot(a.id, 1n);
   await world.run(1_000);
@@ -577,4 +583,75 @@ test("stay: a slot that has run requires its volume until it is released, which 
   await world.control.releaseSlot(db.id, 1n);
   await world.update(db, scale(1n));
   assert.deepEqual(world.task(db).requiredVolumes, []);
+});
+
+test("a command's pin needs every manager upgraded, and keeps older nodes from being promoted", async (t) => {
+  const world = await swarm(t);
+  const [db, other] = [await world.deploy(), await world.deploy({ name: "other" })];
+  await world.control.pinService(db.id);
+  const older = create(NodeSchema, { id: "n4", description: { hostname: "n4", engine: { plugins: [managerPlugin] } } });
+  assert.throws(() => checkPromotable(older, world.control.services()), /could start db without its data/);
+  await world.store.update((tx) => tx.create("node", { ...older, role: NodeRole.MANAGER }));
+  await assert.rejects(world.control.pinService(other.id), /upgrade Skein on n4/);
+  await world.control.unpinService(db.id);
+  checkPromotable(older, world.control.services());
+});
+
+test("pins follow a rename and its automatic rollback", async (t) => {
+  const world = await swarm(t);
+  const db = await world.deploy({ mounts: [bind] });
+  await world.control.pinService(db.id);
+  const names = () => world.control.cluster().volumePins.map(({ serviceName }) => serviceName);
+  await world.update(db, (spec) => {
+    force(spec);
+    Object.assign(spec.annotations ?? {}, { name: "store" });
+    spec.update = create(UpdateConfigSchema, { failureAction: UpdateConfig_FailureAction.ROLLBACK });
+  });
+  assert.deepEqual(names(), ["store"]);
+  world.exit(world.task(db).id, 1);
+  await world.run(10_000);
+  assert.deepEqual(names(), ["db"]);
+});
+
+test("pinning during a failover keeps the replacement from starting without the data", async (t) => {
+  const world = await swarm(t);
+  const db = await world.deploy();
+  for (const id of ["n2", "n3"]) world.frozen.add(id);
+  await world.lose("n1", 30_000);
+  assert.equal(stateOf(world.task(db)), TaskState.ASSIGNED);
+  await world.control.pinService(db.id);
+  await world.run(1_000);
+  assert.match(taskError(world.task(db)), /waiting for node n1/);
+});
+
+test("a waiting task restarts although its node no longer meets a constraint that the service has dropped", async (t) => {
+  const world = await swarm(t);
+  await world.setNode("n1", { labels: { db: "true" } });
+  const db = await world.deploy({ labels: STAY, constraints: ["node.labels.db==true"] });
+  const { id } = world.task(db);
+  await world.update(db, constrain("node.id==n2"));
+  await world.setNode("n1", { labels: {} });
+  await world.run(1_000);
+  assert.equal(world.task(db).id, id);
+  world.exit(id, 1);
+  await world.run(10_000);
+  assert.deepEqual([world.task(db).nodeId, stateOf(world.task(db))], ["n1", TaskState.RUNNING]);
+});
+
+test("a node spares volumes by their names there, the image of a waiting task, and the data of its former ID", async (t) => {
+  const world = await swarm(t);
+  const db = await world.deploy({ labels: STAY, mounts: [volume("data-{{.Node.Hostname}}"), bind] });
+  await world.update(db, (spec) => {
+    constrain("node.id==n2")(spec);
+    Object.assign(spec.task?.runtime.value ?? {}, { image: "db:2" });
+  });
+  await world.update(db, force);
+  const spared = (id: string) => {
+    const node = create(NodeSchema, { id, description: { hostname: "n1" } });
+    const { volumes, images } = pinnedResources(node, world.store.view);
+    return [...volumes, ...new Set(images.map(({ image }) => image))];
+  };
+  assert.deepEqual([spared("n1"), spared("rejoined")], [["data-n1", "db:2", "db"], []]);
+  await world.lose("n1", 1_000);
+  assert.deepEqual(spared("rejoined"), spared("n1"));
 });

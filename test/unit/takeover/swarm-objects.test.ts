@@ -278,6 +278,12 @@ test("going back refuses by name what Docker would run wrongly or unprotected", 
   );
 });
 
+test("going back refuses a service that a command has pinned", () => {
+  const objects = dockerStore();
+  objects.put("service", create(ServiceSchema, { id: "db", spec: { annotations: { name: "db" } }, pinned: true }));
+  assert.match(lines(returnFindings(objects, "m")).join(), /refuse service db: Docker ignores its pin/);
+});
+
 test("going back names the images that exist in no registry", () => {
   const objects = dockerStore();
   addService(objects, "built", [], { task: { runtime: container({ imagePin: { needsTransfer: true } }) } });

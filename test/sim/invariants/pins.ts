@@ -1,0 +1,76 @@
+/** Neither a deploy nor a prune takes a pinned slot's pin, task or data away. */
+import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
+import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
+import { isGlobal } from "../scenario/workload.ts";
+import { allOf, type Invariant, isLive, isUp, type Observer, reasonOf, taskName } from "./observer.ts";
+import { awaitsItsData, containerSpecOf, isHeldBack, isPaused, meetsConstraints, mountSourceOf } from "./specs.ts";
+
+/** Longer than any request takes. */
+const REQUEST_MS = 60_000;
+
+export const onlyUnpinEndsACommandsPin: Invariant = (swarm, fail) => {
+  const pinnedAt = new Map<string, number>();
+  swarm.cluster.restored.on(() => pinnedAt.clear());
+  swarm.onService((service) => {
+    const { name, definition } = swarm.intentOf(service);
+    const since = pinnedAt.get(name);
+    if (service.pinned) pinnedAt.set(name, swarm.now);
+    else if (since !== undefined && !isGlobal(definition) && !swarm.didSince(since - REQUEST_MS, "unpin"))
+      fail(`${name} has lost its pin`);
+  });
+};
+
+const wasPinnedSince = (swarm: Observer, service: Service, at: number): boolean =>
+  swarm.services.since(service.id, at).every((one) => one && swarm.intentOf(one).definition.stay);
+
+const replacementsCanRun: Invariant = (swarm, fail) =>
+  swarm.onTask((task, old) => {
+    const service = !old && swarm.view.get("service", task.serviceId);
+    const replaced = service && swarm.neighboursOf(task).before.at(-1);
+    if (!replaced || replaced.desiredState === TaskState.REMOVE || swarm.timesOf(replaced).givenUp < swarm.now) return;
+    if (swarm.timesOf(replaced).running >= swarm.decidedSince || swarm.predatesRestore(replaced)) return;
+    if (!wasPinnedSince(swarm, service, swarm.decidedSince) || !awaitsItsData(swarm, replaced, service)) return;
+    if (swarm.recentNodes(replaced.nodeId).every((node) => !meetsConstraints(task.spec, node)))
+      fail(`${taskName(replaced)} is replaced with ${taskName(task)}, which cannot run where its data is`);
+  });
+
+const waitsForDataAreShown: Invariant = (swarm, fail) =>
+  swarm.onOverdue((service) => {
+    if (isPaused(service) || isHeldBack(service)) return [];
+    const says = (text = "") => text.includes("to be moved or released");
+    return swarm.view.tasksOfService(service.id).flatMap((task) => {
+      if (!isUp(task) || !swarm.isAvailable(task.nodeId) || swarm.neighboursOf(task).after.some(isLive)) return [];
+      const waits = awaitsItsData(swarm, task, service);
+      if (waits === says(reasonOf(task)) && (!waits || says(service.updateStatus?.message))) return [];
+      return `${taskName(task)} ${waits ? "waits" : "does not wait"} for its data, and shows "${reasonOf(task)}"`;
+    });
+  }, fail);
+
+export const deploysKeepPinnedSlotsRunning = allOf(replacementsCanRun, waitsForDataAreShown);
+
+/** Whether the service names exactly this task's image. A tag may have moved on to another. */
+function needsImageOf(service: Service, task: Task, id: string): boolean {
+  const spec = containerSpecOf(service.spec?.task);
+  if (spec?.imagePin) return spec.imagePin.variants.some((variant) => variant.id === id);
+  return spec?.image.includes("@") === true && spec.image === containerSpecOf(task.spec)?.image;
+}
+
+export const pruningSparesPinnedSlots: Invariant = (swarm, fail) =>
+  void swarm.operator.prunes.on(({ nodeId, volumes, imageIds }) => {
+    for (const pin of swarm.view.all("cluster")[0]?.volumePins ?? []) {
+      const service = swarm.view.byName("service", pin.serviceName);
+      if (!service || pin.nodeId !== nodeId || pin.provisional) continue;
+      const last = swarm
+        .historyOf(service.id)
+        .findLast((task) => task.slot === pin.slot && task.nodeId === nodeId && swarm.containers.has(task.id));
+      if (!last || swarm.predatesRestore(last)) continue;
+      // A node that is cut off knows what it was told while it ran the task.
+      const toldAt = swarm.isCalm() ? swarm.now - 1_000 : swarm.timesOf(last).created;
+      if (!wasPinnedSince(swarm, service, toldAt)) continue;
+      if (mountSourceOf(last) === pin.source && volumes.includes(pin.source))
+        fail(`a prune deletes volume ${pin.source} of ${taskName(last)}`);
+      const id = swarm.containers.get(last.id)?.image.id ?? "";
+      const isNeeded = swarm.services.since(service.id, toldAt).every((one) => one && needsImageOf(one, last, id));
+      if (isNeeded && imageIds.includes(id)) fail(`a prune deletes the image of ${taskName(last)}`);
+    }
+  });
