@@ -25,7 +25,8 @@ import {
   stateOf,
   taskName,
 } from "./observer.ts";
-import { awaitsItsData,
+import {
+  awaitsItsData,
   isOutdated,
   isRollingBack,
   isRollingOut,

@@ -382,7 +382,17 @@ const startOrder = fc
   )
   .map(([first, scenario]) => ({ ...scenario, stack: { a: first, b: { ...scenario.stack.a, after: true } } }));
 
-const kinds: fc.Arbitrary<object>[] = [updates, drains, restarts, freezes, placement, databases, checks, startOrder, pins];
+const kinds: fc.Arbitrary<object>[] = [
+  updates,
+  drains,
+  restarts,
+  freezes,
+  placement,
+  databases,
+  checks,
+  startOrder,
+  pins,
+];
 
 /** Every other seed is a focused one. */
 export const scenarios = (seed: number): fc.Arbitrary<Scenario> =>

@@ -103,7 +103,10 @@ const problems: [string, RegExp, Record<string, object>][] = [
   [
     "pin-manager-outdated",
     /ignores skein service pin/,
-    { nodes: [node("w1", { spec: { desiredRole: NodeRole.MANAGER } })], services: [create(ServiceSchema, { pinned: true })] },
+    {
+      nodes: [node("w1", { spec: { desiredRole: NodeRole.MANAGER } })],
+      services: [create(ServiceSchema, { pinned: true })],
+    },
   ],
   ["service-tasks", /^service web: is starting/, { services: [web] }],
   ["gossip-keys", /waiting for its keys/, { gossip: { keys: [] } }],

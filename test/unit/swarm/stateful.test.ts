@@ -331,7 +331,10 @@ test("stay: volumes on different nodes, and constraints that exclude the node, a
     "waiting for node n1, which has volume a, and node n2, which has volume b: no node has them all",
   );
   await world.update(a, constrain("node.id==n3"));
-  assert.match(taskError(world.task(a)), /^update waiting for a\.1 .*: volume a is on n1, which does not meet node.id==n3/);
+  assert.match(
+    taskError(world.task(a)),
+    /^update waiting for a\.1 .*: volume a is on n1, which does not meet node.id==n3/,
+  );
   for (const replicas of [0n, 1n]) await world.update(a, scale(replicas));
   assert.match(taskError(world.task(a)), /^waiting for node n1, which has volume a: .*constraints not satisfied/);
   await world.control.releaseSlot(a.id, 1n);
