@@ -308,7 +308,7 @@ export interface ControlApi {
   previewVolumeMove(id: string, slot: bigint, targetNodeId: string, withUnpinned?: boolean): StoredMovePlan;
   /** What a drain would move off a node besides its pinned slots, and what it cannot move. */
   unpinnedDrainVolumes(node: Node): DrainVolumes;
-  /** The tasks that a node is being prepared for by a move or a job's turn. They are not assigned yet. */
+  /** The tasks that a node may be prepared for by an update, a move or a job's turn. They are not assigned yet. */
   incomingTasks(nodeId: string): Task[];
   /** Starts a move, of which the caller sets the id, slot, target and options. `cluster()` has its progress. */
   createVolumeMove(move: VolumeMove): Promise<void>;

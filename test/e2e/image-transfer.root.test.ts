@@ -336,6 +336,40 @@ test("a private registry's releases reach every replica, with stored credentials
   await removeServices();
 });
 
+test("a task serves while its node fetches the next release, and through a mistyped tag", async () => {
+  const options = { address: lab.host("m1").address };
+  await using registry = await startRegistry({ scratch, state: hostOf(lab.lab, "m1").state }, 5003, options);
+  const name = `${registry.address}/site`;
+  for (const [version, bytes] of Object.entries({ v1: 0, v2: 4_000_000 })) {
+    await build("m1", `${name}:${version}`, version, { bytes });
+    await lab.ok("m1", "push", "-q", `${name}:${version}`);
+  }
+  const exclusive = ["-p", "mode=host,published=8099,target=80", "--mount", "src=site,dst=/site"];
+  await create("m1", "site", ...on("w1"), ...exclusive, `${name}:v1`);
+  await runs("site", "v1", ["w1"]);
+  await eventually("the task is running", async () => /^Running/.test(await ps("site", "{{.CurrentState}}")));
+  const first = await containerOf("w1", "site");
+
+  const mistyped = await lab.try("m1", "service", "update", "--image", `${name}:v22`, "site");
+  assert.equal(mistyped.code, 1);
+  assert.match(mistyped.stderr, /update paused due to failure/);
+  assert.match(await ps("site", "{{.CurrentState}} {{.Error}}"), /Rejected .*No such image: .*site:v22/);
+
+  await shapeLink(lab.host("w1"), { rate: 2 });
+  const fixed = lab.try("m1", "service", "update", "--image", `${name}:v2`, "site");
+  try {
+    await fails("site", /waiting for node w1 to fetch the image/);
+    assert.equal(await containerOf("w1", "site"), first);
+    assert.ok(!(await hasImage("w1", await lab.ok("m1", "images", "-q", `${name}:v2`))));
+  } finally {
+    await shapeLink(lab.host("w1"), {});
+  }
+  assert.match((await fixed).stdout, /converged/);
+  await runs("site", "v2", ["w1"]);
+  assert.ok(!(await hasImage("w1", `${name}:v2`)), "no tag is set");
+  await removeServices();
+});
+
 test("a secret that a placeholder replaced is recovered as the manual describes", async () => {
   const [key, file] = [join(scratch, "key.txt"), join(scratch, "vault.yml")];
   const db = {

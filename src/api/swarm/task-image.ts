@@ -1,4 +1,4 @@
-/** `POST /skein/v1/images/fetch`: gets a task's image before the task is assigned, so that a move need not wait for it. */
+/** `POST /skein/v1/images/fetch`: gets a task's image before the task is assigned, so that no slot is down meanwhile. */
 import { fromBinary } from "@bufbuild/protobuf";
 import { type ContainerSpec, ContainerSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
 import { invalid } from "../../base/errors.ts";

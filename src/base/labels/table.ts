@@ -123,6 +123,17 @@ export const labelTable = {
     page: "flows.md",
     meanings: { true: "Connections are recorded in the flow log.", false: "Does not switch on the flow log." },
   },
+  "skein.image.prefetch": {
+    scopes: ["service"],
+    value: ["true", "false"],
+    change: "at once",
+    help: "Whether nodes fetch the image before an update, a rollback or a drain stops a task.",
+    page: "images.md",
+    meanings: {
+      true: "A task keeps running until its replacement's node has the image.",
+      false: "As in Docker, a task stops without waiting for its replacement's image.",
+    },
+  },
   "skein.image.source": {
     scopes: ["service"],
     value: ["auto", "swarm", "node"],

@@ -10,7 +10,7 @@ import { messageOf } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import type { GossipKey } from "../../gossip/types.ts";
 import type { ClusterNetworking } from "../../network/types.ts";
-import { IMAGE_TRANSFER } from "../../swarm/specs/image-pin.ts";
+import { IMAGE_PREFETCH, IMAGE_TRANSFER } from "../../swarm/specs/image-pin.ts";
 import { POLICY_FEATURE } from "../../swarm/policy/specs.ts";
 import { expandContainerSpec, templateContext } from "../../swarm/specs/templates.ts";
 import { type Dependencies, type Executor, TaskRejected } from "../../swarm/types.ts";
@@ -111,6 +111,7 @@ export class HostExecutor implements Executor {
         ...(engine.network.enforcesPolicy() ? [POLICY_FEATURE] : []),
         IMAGE_TRANSFER,
         MOVE_CHECKS_FEATURE,
+        IMAGE_PREFETCH,
         ...((await this.#options.canMoveVolumes?.()) ? [VOLUME_MOVE_FEATURE] : []),
         ...labelFeatures,
         SCHEDULE_FEATURE,

@@ -8,10 +8,11 @@ import { messageOf, SkeinError } from "../../base/errors.ts";
 import { normalise } from "../../base/image-reference.ts";
 import type { Logger } from "../../base/log.ts";
 import { type Clock, sleep } from "../../base/time/clock.ts";
+import { isImmutable } from "../../swarm/specs/image-pin.ts";
 import type { Images } from "../types.ts";
 import type { FetchRequest } from "./images/fetch.ts";
 import type { DeployedRequest, PinnedRequest } from "./images/pinned.ts";
-import { isImmutable, withDigest } from "./images/uses.ts";
+import { withDigest } from "./images/uses.ts";
 import { registryAuth } from "./task-io.ts";
 import { labelValue } from "../../base/labels/values.ts";
 

@@ -6,8 +6,10 @@ import { Allocator } from "./allocator/allocator.ts";
 import { RestoreReconciler } from "./allocator/restore.ts";
 import { VersionCollector } from "./control/versions.ts";
 import { Enforcer } from "./orchestrator/enforcer.ts";
+import type { FetchImage } from "./orchestrator/image-fetches.ts";
 import { Orchestrator } from "./orchestrator/orchestrator.ts";
 import { Reaper } from "./orchestrator/reaper.ts";
+import { Forecaster } from "./scheduler/forecast.ts";
 import { Scheduler } from "./scheduler/scheduler.ts";
 
 export interface ControlLoops {
@@ -15,14 +17,23 @@ export interface ControlLoops {
   close(): void;
 }
 
-export function startControlLoops(store: ObjectStore, clusterId: string, clock: Clock, log: Logger): ControlLoops {
+/** Without `fetchImage`, no replacement waits for its image. */
+export function startControlLoops(
+  store: ObjectStore,
+  clusterId: string,
+  clock: Clock,
+  log: Logger,
+  fetchImage?: FetchImage,
+): ControlLoops {
+  const forecaster: Forecaster = new Forecaster(() => scheduler.nodes);
   // Created in the order of a task's life cycle, which is the order in which simultaneous ticks run.
-  const orchestrator = new Orchestrator(store, clusterId, clock, log);
+  const orchestrator = new Orchestrator(store, clusterId, clock, log, forecaster, fetchImage);
   const allocator = new Allocator(store, clusterId, clock, log);
+  const scheduler = new Scheduler(store, clock, log);
   const loops = [
     orchestrator,
     allocator,
-    new Scheduler(store, clock, log),
+    scheduler,
     new Reaper(store, clusterId, clock, log),
     new Enforcer(store, clock, log),
     new VersionCollector(store, clock, log),

@@ -104,7 +104,8 @@ export function startLeaderServices(options: LeaderServicesOptions): LeaderServi
   const stopWatching = store.onCommit((changes) => {
     for (const lost of changes.map(lostBy)) if (lost !== undefined) tunnels.disconnect(lost);
   });
-  const controlLoops = startControlLoops(store, clusterId, clock, log);
+  const nodes = moveNodesOf({ connect: (id) => tunnels.call(id), node: (id) => store.view.get("node", id) });
+  const controlLoops = startControlLoops(store, clusterId, clock, log, nodes.fetchImage);
   const membership = new MembershipReconciler({ store, members, nodeId, addr, probe: options.probe, clock, log });
   const freshKeys = options.freshKeys();
   const loops = [
@@ -126,7 +127,7 @@ export function startLeaderServices(options: LeaderServicesOptions): LeaderServi
     checkManagers: (except) => membership.checkManagers(except),
     underFreshKey: (work) => freshKeys.use(work),
   });
-  const mover = new VolumeMover(store, moveNodesOf(control), clock, log);
+  const mover = new VolumeMover(store, nodes, clock, log);
   return {
     control,
     handlers: {

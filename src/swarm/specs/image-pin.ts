@@ -3,6 +3,11 @@ import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import type { ContainerSpec, TaskSpec } from "#proto/docker/swarmkit/specs_pb.js";
 
 export const IMAGE_TRANSFER = "image-transfer";
+/** The node fetches images before it has their tasks. As a manager, it relays them to such nodes. */
+export const IMAGE_PREFETCH = "image-prefetch";
+
+/** Whether the reference is a digest or an image id. */
+export const isImmutable = (image: string): boolean => /(^|@)sha256:[0-9a-f]{64}$/.test(image);
 
 export const containerOf = (spec: TaskSpec | undefined): ContainerSpec | undefined =>
   spec?.runtime.case === "container" ? spec.runtime.value : undefined;

@@ -1,5 +1,6 @@
 /** A simulated swarm: hosts, network, registry, store and the current leader, with a log of all that happens. */
 import assert from "node:assert/strict";
+import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { Emitter } from "../../../src/base/async.ts";
 import { createLogger, type Logger, nullLogger } from "../../../src/base/log.ts";
 import { VirtualClock } from "../../../src/base/time/virtual-clock.ts";
@@ -37,6 +38,7 @@ export class SimCluster {
   readonly commits = new Emitter<readonly StoreChange[]>((error) => this.errors.push(error));
   readonly changes = new Emitter<StoreChange>((error) => this.errors.push(error));
   readonly containerEvents = new Emitter<ContainerEvent>((error) => this.errors.push(error));
+  readonly imageRequests = new Emitter<{ nodeId: string; task: Task }>((error) => this.errors.push(error));
   readonly restored = new Emitter<void>((error) => this.errors.push(error));
   readonly rowWrites = new Emitter<RowWrite>((error) => this.errors.push(error));
   /** Each request to a node's disk before and after it takes effect, and each change of a stored volume move. */

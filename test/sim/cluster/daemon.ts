@@ -111,7 +111,13 @@ export class SimDaemon {
   }
 
   /** Calls a route of the Engine API, and returns its JSON response. */
-  async request(method: string, url: string, body?: unknown, headers: Record<string, string> = {}) {
+  async request(
+    method: string,
+    url: string,
+    body?: unknown,
+    headers: Record<string, string> = {},
+    signal = new AbortController().signal,
+  ) {
     const { pathname: path, searchParams: query } = new URL(url, "http://engine");
     this.#router ??= this.#createRouter();
     const match = this.#router.match(method, path);
@@ -125,7 +131,7 @@ export class SimDaemon {
       version: MAX_API,
       versioned: true,
       body: Readable.from(body === undefined ? [] : [JSON.stringify(body)]),
-      signal: new AbortController().signal,
+      signal,
     });
     const reply = await match.route.handle(request);
     return reply.kind === "json" ? JSON.parse(JSON.stringify(reply.value)) : undefined;
@@ -133,10 +139,17 @@ export class SimDaemon {
 
   /** Serves the managers' reverse tunnels. */
   #httpServer() {
-    return createServer(async ({ method = "", url = "" }, response) => {
+    return createServer(async (request, response) => {
+      const { method = "", url = "" } = request;
+      const closed = new AbortController();
+      response.once("close", () => closed.abort());
       try {
-        response.end(JSON.stringify(await this.request(method, url)));
+        const body = Buffer.concat(await request.toArray()).toString();
+        response.end(
+          JSON.stringify(await this.request(method, url, body ? JSON.parse(body) : undefined, {}, closed.signal)),
+        );
       } catch (error) {
+        if (closed.signal.aborted || !request.complete) return;
         if (!(error instanceof SkeinError)) throw error;
         response.writeHead(error.code === "notFound" ? 404 : 503).end(JSON.stringify({ message: messageOf(error) }));
       }

@@ -13,6 +13,7 @@ import { VolumeMover } from "../../../src/swarm/manager/volume-moves/mover.ts";
 import type { StoreBackend } from "../../../src/swarm/store/backend.ts";
 import { ObjectStore } from "../../../src/swarm/store/store.ts";
 import type { ControlApi } from "../../../src/swarm/types.ts";
+import { moveNodesOf as throughTunnels } from "../../../src/swarm/volumes/move-nodes.ts";
 import type { SimProcess } from "../fakes/process.ts";
 import type { SimCluster } from "./cluster.ts";
 import type { SimHost } from "./host.ts";
@@ -29,6 +30,7 @@ export const leaderCode = { next: () => current };
 export interface SimLeader {
   readonly host: SimHost;
   readonly process: SimProcess;
+  readonly isCurrentVersion: boolean;
   readonly control: ControlApi;
   handlerOf(method: DescMethod): never;
 }
@@ -75,7 +77,12 @@ export async function startLeader(cluster: SimCluster, host: SimHost): Promise<S
   store.onCommit((changes) => {
     for (const lost of changes.map(lostBy)) if (lost !== undefined) tunnels.disconnect(lost);
   });
-  const { allocator } = startControlLoops(store, CLUSTER, clock, log);
+  const nodes = throughTunnels({ connect: (id) => tunnels.call(id), node: (id) => store.view.get("node", id) });
+  const { allocator } = startControlLoops(store, CLUSTER, clock, log, (nodeId, task, signal) => {
+    cluster.record(`${nodeId} is asked for the image of ${task.serviceAnnotations?.name}`);
+    cluster.imageRequests.emit({ nodeId, task });
+    return nodes.fetchImage(nodeId, task, signal);
+  });
   new VolumeMover(store, moveNodesOf(cluster, clock), clock, log);
   const control = createControl({
     store,
@@ -88,5 +95,11 @@ export async function startLeader(cluster: SimCluster, host: SimHost): Promise<S
     underFreshKey: (work) => work(),
   });
   const handlers = { ...dispatcher.handlers(), ...logs.broker(), ...tunnels.handlers() };
-  return { host, process: clock, control, handlerOf: ({ localName }) => handlers[localName as never] };
+  return {
+    host,
+    process: clock,
+    isCurrentVersion: ObjectStore === current.ObjectStore,
+    control,
+    handlerOf: ({ localName }) => handlers[localName as never],
+  };
 }

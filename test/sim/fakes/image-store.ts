@@ -75,7 +75,7 @@ export function imageStoreOf(images: HostImages, registry: SimRegistry, clock: C
     },
     async pull(reference, options) {
       const image = await registry.resolve(clock, reference, options);
-      if (!images.find(image.id)) await sleep(clock, DOWNLOAD_MS, options.signal);
+      if (!images.find(image.id)) await sleep(clock, image.downloadMs ?? DOWNLOAD_MS, options.signal);
       images.put(image, [reference, `${repositoryIn(reference)}@${image.digest}`], clock.now(), options.forTask);
       return image.id;
     },
@@ -96,6 +96,7 @@ export function imageStoreOf(images: HostImages, registry: SimRegistry, clock: C
       await sleep(clock, DOWNLOAD_MS, signal);
       const parts = await Array.fromAsync(source.blob(config.digest, config.size));
       const image = imageOf(JSON.parse(Buffer.concat(parts).toString()));
+      if (image.downloadMs) await sleep(clock, image.downloadMs - DOWNLOAD_MS, signal);
       images.put(image, names, clock.now(), forTask);
       return image.id;
     },

@@ -15,6 +15,7 @@ export interface ImageContent {
   readonly createdMs: number;
   /** The paths of its `VOLUME` instructions. */
   readonly volumes: readonly string[];
+  readonly downloadMs?: number;
 }
 
 export interface SimImage extends ImageContent {

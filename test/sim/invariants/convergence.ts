@@ -3,8 +3,18 @@ import { isDeepStrictEqual } from "node:util";
 import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeStatus_State, TaskState, UpdateStatus_UpdateState } from "#proto/docker/swarmkit/types_pb.js";
 import { hostNameOf } from "../fakes/hardware.ts";
-import { fullName, isGlobal, isJob, JOB, prerequisiteOf, programOf, special } from "../scenario/workload.ts";
 import {
+  fullName,
+  isGlobal,
+  isJob,
+  JOB,
+  MISTYPED_TAG,
+  prerequisiteOf,
+  programOf,
+  special,
+} from "../scenario/workload.ts";
+import {
+  awaitsImage,
   isActive,
   isLive,
   isPlaced,
@@ -15,24 +25,27 @@ import {
   stateOf,
   taskName,
 } from "./observer.ts";
-import { awaitsData, fits, isFinal, meetsConstraints, mountSourceOf } from "./specs.ts";
+import { awaitsData, containerSpecOf, fits, isFinal, meetsConstraints, mountSourceOf } from "./specs.ts";
 
 const { UPDATING, PAUSED, ROLLBACK_STARTED, ROLLBACK_PAUSED, ROLLBACK_COMPLETED } = UpdateStatus_UpdateState;
 /** Longer than one round of any restart loop. */
 const LOOP_MS = 120_000;
 
+function mayLackImage(swarm: Observer, object: Task | Service): boolean {
+  const { image, label } = swarm.intentOf(object).definition;
+  if (containerSpecOf("slot" in object ? object.spec : object.spec?.task)?.image.endsWith(MISTYPED_TAG)) return true;
+  const needsManager =
+    image === "built on a manager" || image === "pulled on a manager" || label === "skein.image.source=swarm";
+  return needsManager && (swarm.didSince(0, "prune", "keep pruning") || label === "skein.image.source=node");
+}
+
 /** Whether a task ended for a reason that lies with the user: its program, or a path, volume or image that is not there. */
 function wasDoomed(swarm: Observer, task: Task): boolean {
   if (![TaskState.COMPLETE, TaskState.FAILED, TaskState.REJECTED].includes(stateOf(task))) return false;
-  const { image, label, stay } = swarm.intentOf(task).definition;
+  const { stay } = swarm.intentOf(task).definition;
   const [reason, wasPruned] = [reasonOf(task), swarm.didSince(0, "prune", "keep pruning")];
   if (reason.includes(special.path)) return hostNameOf(task.nodeId) !== special.host;
-  if (reason.includes("No such image")) {
-    const needsNoManager = image !== "built on a manager" && image !== "pulled on a manager";
-    return (
-      (!needsNoManager || label === "skein.image.source=swarm") && (wasPruned || label === "skein.image.source=node")
-    );
-  }
+  if (reason.includes("No such image")) return mayLackImage(swarm, task);
   const container = swarm.containers.get(task.id);
   // After a move, a slot without a pin, or with one from a backup, can still be sent to the old copy.
   const isOldCopy = task.nodeId !== "" && swarm.cluster.host(task.nodeId).disk.tombstones.has(mountSourceOf(task));
@@ -58,6 +71,9 @@ function shouldFindItsNode(swarm: Observer, task: Task): boolean {
 
 /** Whether the service keeps restarting tasks that cannot last. It never stops writing, as on Docker. */
 export function isLooping(swarm: Observer, serviceId: string): boolean {
+  const service = swarm.view.get("service", serviceId);
+  const retriesFetch = (task: Task) => awaitsImage(task) && reasonOf(task).includes("No such image");
+  if (service && mayLackImage(swarm, service) && swarm.view.tasksOfService(serviceId).some(retriesFetch)) return true;
   return swarm.tasks.values().some((task) => {
     if (task.serviceId !== serviceId) return false;
     // It may have waited for a node, and then for its grace period.

@@ -3,6 +3,7 @@ import * as checks from "./checks.ts";
 import * as data from "./data.ts";
 import * as failover from "./failover.ts";
 import * as health from "./health.ts";
+import * as images from "./images.ts";
 import * as nodes from "./nodes.ts";
 import type { Invariant } from "./observer.ts";
 import * as pins from "./pins.ts";
@@ -19,6 +20,7 @@ export const invariants: Record<string, Invariant> = {
   ...data,
   ...failover,
   ...health,
+  ...images,
   ...nodes,
   ...pins,
   ...placement,

@@ -39,6 +39,7 @@ export const isActive = (node: Node | undefined): boolean =>
   node?.status?.state === NodeStatus_State.READY && node.spec?.availability === NodeSpec_Availability.ACTIVE;
 /** The error column of `docker service ps`. */
 export const reasonOf = (task: Task): string => task.status?.err || task.waitReason;
+export const awaitsImage = (task: Task): boolean => isUp(task) && reasonOf(task).includes("to fetch the image");
 export const taskName = (task: Task): string => `${task.serviceAnnotations?.name}.${task.slot}.${task.id.slice(0, 4)}`;
 
 export function replicasOf({ spec }: Service): number {
@@ -115,6 +116,12 @@ export class Observer {
 
   timesOf({ id }: Task): Readonly<TaskTimes> {
     return this.#times.get(id) as TaskTimes;
+  }
+
+  /** Whether the task only records that a node could not fetch the image. It never had a place in its slot. */
+  isFailedFetch(task: Task): boolean {
+    const { created, ended } = this.timesOf(task);
+    return ended === created && task.desiredState >= TaskState.SHUTDOWN;
   }
 
   /** Whether the scheduler had no node for the task when the leader decided. */
@@ -242,7 +249,9 @@ export class Observer {
   /** The tasks that came before and after this one in its slot. */
   neighboursOf(task: Task): { before: Task[]; after: Task[] } {
     const key = this.slotOf(task);
-    const slot = this.historyOf(task.serviceId).filter((one) => one.slot === task.slot && this.slotOf(one) === key);
+    const slot = this.historyOf(task.serviceId).filter(
+      (one) => one.slot === task.slot && this.slotOf(one) === key && (one.id === task.id || !this.isFailedFetch(one)),
+    );
     const at = slot.findIndex(({ id }) => id === task.id);
     return { before: slot.slice(0, at), after: slot.slice(at + 1) };
   }
@@ -269,6 +278,7 @@ export class Observer {
         (task) =>
           task.desiredState < TaskState.REMOVE && task.jobIteration?.index === service.jobStatus?.jobIteration?.index,
       )
+      .filter((task) => !this.isFailedFetch(task))
       .sort((a, b) => this.timesOf(a).created - this.timesOf(b).created);
     return [...Map.groupBy(tasks, (task) => this.slotOf(task)).values()];
   }

@@ -70,8 +70,7 @@ export const tasksAreSpread: Invariant = (swarm, fail) =>
     );
     for (const task of assigned) {
       const history = swarm.historyOf(task.serviceId);
-      const isFree = (one: Task) =>
-        isSameVersion(one, task) && !mayFollowData(swarm, one) && one.preferredNodeId === "";
+      const isFree = (one: Task) => isSameVersion(one, task) && !mayFollowData(swarm, one) && !one.origin?.requestedAt;
       if (!swarm.isPrompt() || !assigned.every((one) => one.serviceId !== task.serviceId || isFree(one))) continue;
       const better = swarm.view
         .all("node")
@@ -80,7 +79,7 @@ export const tasksAreSpread: Invariant = (swarm, fail) =>
             id !== task.nodeId &&
             fits(swarm, task, id) &&
             history.filter((one) => one.nodeId === id && hasFailed(one)).length < MAX_FAILURES &&
-            isEmptier(swarm, task, id, assigned.length === 1),
+            isEmptier(swarm, task, id, assigned.length === 1 && task.preferredNodeId === ""),
         );
       if (better) fail(`${taskName(task)} is assigned to ${task.nodeId}, although ${better.id} has fewer tasks`);
     }

@@ -100,8 +100,12 @@ export const historyIsKeptAndBounded: Invariant = (swarm, fail) => {
     if (isPlaced(task)) fail(`${taskName(task)} is deleted before it has stopped`);
     if (task.desiredState === TaskState.REMOVE || stateOf(task) === TaskState.ORPHANED) return;
     const { before, after } = swarm.neighboursOf(task);
+    const failedFetches = swarm
+      .historyOf(task.serviceId)
+      .filter((one) => one.id !== task.id && swarm.isFailedFetch(one) && swarm.slotOf(one) === swarm.slotOf(task));
     if (
-      after.length + before.filter(({ id }) => swarm.view.get("task", id)).length < TASK_HISTORY - 1 &&
+      failedFetches.length + after.length + before.filter(({ id }) => swarm.view.get("task", id)).length <
+        TASK_HISTORY - 1 &&
       swarm.isPrompt()
     )
       fail(`${taskName(task)} is deleted from a short history`);

@@ -13,6 +13,7 @@ import {
   wasWorking,
 } from "./causes.ts";
 import {
+  awaitsImage,
   type Invariant,
   isLive,
   isPlaced,
@@ -21,6 +22,7 @@ import {
   isWanted,
   type Observer,
   REACTION_MS,
+  reasonOf,
   replicasOf,
   stateOf,
   taskName,
@@ -140,6 +142,8 @@ export const theBudgetIsUsed: Invariant = (swarm, fail) =>
     const hasTurn = (task: Task) => {
       const { running, ended, givenUp } = swarm.timesOf(task);
       if (isWanted(task) && (!isUp(task) || swarm.wasLost(task.nodeId, swarm.now))) return true;
+      const awaitsNodes = !swarm.isCalm() && reasonOf(task).endsWith("to get a node");
+      if (awaitsImage(task) || awaitsNodes) return true;
       if (isUpdate && isOutdated(task, service)) return false;
       const restMs = Math.max(delayMs, task.origin?.requestedAt ? monitorMs : 0);
       const changedAt = swarm.services.lastBecame(service.id, (one) => isSameVersion(service, one));

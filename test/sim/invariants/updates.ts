@@ -5,6 +5,7 @@ import { fullName, isGlobal, prerequisiteOf } from "../scenario/workload.ts";
 import { mustStopAtOnce, onReplacement, wasWorking } from "./causes.ts";
 import {
   allOf,
+  awaitsImage,
   hasExited,
   hasFailed,
   type Invariant,
@@ -83,6 +84,7 @@ export const updatesEndAfterTheMonitorPeriod: Invariant = (swarm, fail) => {
       Math.max(swarm.cluster.slowUntil, changedAt(swarm, service), ...events) + Math.max(monitorMs, delayMs);
     const isDue = (task: Task) => isUp(task) && isOutdated(task, service) && !awaitsItsData(swarm, task, service);
     if (awaitsData(swarm, service) && !tasks.some(isDue)) return [];
+    if (tasks.some((task) => awaitsImage(task) || (!swarm.isCalm() && task.waitReason !== ""))) return [];
     return isQuiet && tasks.filter(isWanted).every(isUp) ? [`the update of ${name} does not end`] : [];
   }, fail);
 };
@@ -98,6 +100,7 @@ const failuresHaveTheirAction: Invariant = (swarm, fail) => {
       const { created, running, ended, givenUp } = swarm.timesOf(task);
       // An exit with status 0 is the success of a migration.
       const isFailure = swarm.intentOf(task).definition.restart ? hasFailed(task) : hasExited(task);
+      if (swarm.isFailedFetch(task)) return swarm.isPrompt(created);
       return isFailure && swarm.isPrompt(created) && ended < Math.min(givenUp, running + monitorMs - REACTION_MS);
     });
     const slots = replicasOf(service) || swarm.view.all("node").length + Number(swarm.didSince(since, "rejoin"));

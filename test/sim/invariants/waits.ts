@@ -2,7 +2,7 @@
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import type { SimContainer } from "../fakes/machine.ts";
-import { hasFailed, type Invariant, isLive, isUp, reasonOf, stateOf, taskName } from "./observer.ts";
+import { awaitsImage, hasFailed, type Invariant, isLive, isUp, reasonOf, stateOf, taskName } from "./observer.ts";
 
 const written = (container: SimContainer | undefined): string[] =>
   container?.mounts.flatMap(({ kind, source, writable }) => (writable && kind !== "socket" ? source : [])) ?? [];
@@ -73,7 +73,7 @@ export const drainsDoNotWaitInVain: Invariant = (swarm, fail) => {
     const status = swarm.containers.get(task.id)?.status;
     const next = swarm.neighboursOf(task).after.find((one) => isLive(one) && one.nodeId !== "");
     const waits = isUp(task) && /^waiting for the (?:service's update|drain's deadline)/.test(reasonOf(task));
-    return next ? status === "running" || !isUp(next) : isQueued(task) || waits;
+    return next ? status === "running" || !isUp(next) : isQueued(task) || waits || awaitsImage(task);
   };
   const find = () =>
     swarm.view.all("task").flatMap((task) => {

@@ -49,6 +49,7 @@ const traits = fc.record({
   mode: sometimes(22, oneOf("global", "job", "global job")),
   replicas: sometimes(50, oneOf(2, 3, 4)),
   image: sometimes(55, oneOf(...imageKinds)),
+  download: sometimes(15, oneOf(12)),
   program: sometimes(25, program),
   healthCheck: sometimes(50, yes),
   grace: sometimes(20, oneOf(10, 70)),
@@ -94,6 +95,7 @@ const definition = fc
 
 const change = fc.record({
   program: sometimes(50, weighted([1, oneOf("server", "crashes while starting")], [1, program])),
+  mistyped: sometimes(15, fc.boolean()),
   healthCheck: sometimes(8, fc.boolean()),
   mount: sometimes(5, mount),
   startFirst: sometimes(8, fc.boolean()),
@@ -215,6 +217,35 @@ const updates = focused(
   [5, edit({ program: weighted([1, oneOf("server")], [1, program]) })],
   [2, step({ do: oneOf("rollback", "update --force"), service: a })],
   [2, drainDuringUpdate],
+  [1, election],
+);
+
+const releases = focused(
+  {
+    mode: sometimes(15, oneOf("global")),
+    replicas: oneOf(1, 3, 4),
+    image: sometimes(50, oneOf(...imageKinds)),
+    download: oneOf(6, 12),
+    mount: sometimes(40, oneOf("volume", "volume per slot", "nfs")),
+    stay: sometimes(20, yes),
+    port: sometimes(25, oneOf("host")),
+    reserve: sometimes(25, reserve),
+    maxPerNode: sometimes(25, oneOf(1)),
+    constraint: sometimes(25, constraint),
+    spreadOverZones: sometimes(20, yes),
+    ...rollout,
+    startFirst: sometimes(15, yes),
+    onFailure: sometimes(60, oneOf("rollback", "continue")),
+    restart: sometimes(15, oneOf("none")),
+  },
+  [6, step({ do: oneOf("rebuild and deploy", "rebuild and update --image"), service: a })],
+  [3, edit({ mistyped: fc.boolean() })],
+  [1, step({ do: oneOf("rollback"), service: a })],
+  [1, step({ do: oneOf("deploy the first file") })],
+  [2, step({ do: oneOf("drain"), host: a, deadline })],
+  [1, step({ fault: oneOf("container crash"), host: a })],
+  [1, step({ fault: oneOf("registry refuses", "registry hangs"), seconds })],
+  [1, scale],
   [1, election],
 );
 
@@ -383,6 +414,7 @@ const startOrder = fc
   .map(([first, scenario]) => ({ ...scenario, stack: { a: first, b: { ...scenario.stack.a, after: true } } }));
 
 const kinds: fc.Arbitrary<object>[] = [
+  releases,
   updates,
   drains,
   restarts,

@@ -15,13 +15,18 @@ export class Releases {
     cluster.registry.push(JOB_IMAGE, imageOf({ build: 0, createdMs: 0, volumes: [] }));
   }
 
-  #build({ mount, nested }: Definition, createdMs: number): SimImage {
+  #build({ mount, nested, download }: Definition, createdMs: number): SimImage {
     const others = nested ? [NESTED_PATH] : [];
-    return imageOf({ build: ++this.#builds, createdMs, volumes: mount === "image's volume" ? ["/data"] : others });
+    return imageOf({
+      build: ++this.#builds,
+      createdMs,
+      volumes: mount === "image's volume" ? ["/data"] : others,
+      ...(download && { downloadMs: download * 1000 }),
+    });
   }
 
   release(name: ServiceName, definition: Definition, manager: SimHost): void {
-    const [tag, now] = [imageName(name, definition), manager.spawn().now()];
+    const [tag, now] = [imageName(name, { ...definition, mistyped: false }), manager.spawn().now()];
     const image = this.#build(definition, now);
     this.#released.set(name, [...(this.#released.get(name) ?? []), image]);
     const isLocal = definition.image === "built on a manager";
@@ -34,7 +39,11 @@ export class Releases {
   buildWithoutPushing(name: ServiceName, definition: Definition, manager: SimHost): void {
     if (definition.image?.endsWith("a manager")) return;
     const now = manager.spawn().now();
-    manager.machine.images.put(this.#build(definition, now), [imageName(name, definition)], now);
+    manager.machine.images.put(
+      this.#build(definition, now),
+      [imageName(name, { ...definition, mistyped: false })],
+      now,
+    );
   }
 
   /** Returns the test for the images that may run after `reference` is deployed on `manager` now. */

@@ -8,6 +8,7 @@ export const STACK = "app";
 export const stackLabels = { "com.docker.stack.namespace": STACK };
 /** The only host that has this path, and on which the program "works on one node" works. */
 export const special = { host: "w1", path: "/mnt/disk" };
+export const MISTYPED_TAG = "lastest";
 export const SECOND_NS = 1e9;
 
 export const serviceNames = ["a", "b", "c"] as const;
@@ -65,6 +66,7 @@ export const otherLabels = [
   "skein.failover.delay=1m",
   "skein.image.source=swarm",
   "skein.image.source=node",
+  "skein.image.prefetch=false",
   "skein.drain.timeout=5s",
   "skein.balance=local",
   "skein.mesh=masquerade",
@@ -109,6 +111,10 @@ export interface Definition extends Rollout {
   readonly mode?: "global" | "job" | "global job";
   readonly replicas?: number;
   readonly image?: (typeof imageKinds)[number];
+  /** How long a node needs for each release. */
+  readonly download?: number;
+  /** The tag does not exist. */
+  readonly mistyped?: boolean;
   readonly program?: ProgramName;
   readonly healthCheck?: boolean;
   /** It ignores SIGTERM, and has this many seconds of grace. */
@@ -149,9 +155,10 @@ export const isGlobal = ({ mode }: Definition): boolean => mode === "global" || 
 export const prerequisiteOf = (name: string, { after }: Definition): ServiceName | undefined =>
   after ? serviceNames[serviceNames.indexOf(name as ServiceName) - 1] : undefined;
 
-export function imageName(name: ServiceName, { image = "public" }: Definition): string {
-  if (image === "built on a manager") return `${name}:latest`;
-  return `${REGISTRY}/${image === "private" || image === "pulled on a manager" ? "private/" : ""}${name}:latest`;
+export function imageName(name: ServiceName, { image = "public", mistyped }: Definition): string {
+  const tag = mistyped ? MISTYPED_TAG : "latest";
+  if (image === "built on a manager") return `${name}:${tag}`;
+  return `${REGISTRY}/${image === "private" || image === "pulled on a manager" ? "private/" : ""}${name}:${tag}`;
 }
 
 const nanoseconds = (seconds: number | undefined) => seconds && seconds * SECOND_NS;

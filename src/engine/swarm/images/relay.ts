@@ -9,11 +9,12 @@ import { forbidden, messageOf, notFound, unavailable } from "../../../base/error
 import { swarmId } from "../../../base/id.ts";
 import { parsePlatform } from "../../../base/platform.ts";
 import { timeLimit } from "../../../base/time/clock.ts";
+import { isImmutable } from "../../../swarm/specs/image-pin.ts";
 import type { ControlApi } from "../../../swarm/types.ts";
 import { controlIfAny } from "../../../swarm/optional-control.ts";
 import { localBlobs } from "./send.ts";
 import type { BlobProvider, ImageHost } from "./types.ts";
-import { candidatesFor, entitlingTask, isImmutable, originOf, usesOf } from "./uses.ts";
+import { candidatesFor, entitlingTask, originOf, usesOf } from "./uses.ts";
 import { IDLE_TIMEOUT_MS, type Opening, opening, remoteBlobs, serveBlobs, Wire } from "./wire.ts";
 import { askNode } from "./survey.ts";
 import { nodeNameOf, nodeNameById } from "../../../swarm/status/names.ts";

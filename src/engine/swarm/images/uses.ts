@@ -5,7 +5,7 @@ import { NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js"
 import { memoize } from "../../../base/collections/memo.ts";
 import { digestPattern, normalise, parseReference, repositoryOf } from "../../../base/image-reference.ts";
 import { hasFeature } from "../../../swarm/specs/features.ts";
-import { containerOf, IMAGE_TRANSFER } from "../../../swarm/specs/image-pin.ts";
+import { containerOf, IMAGE_TRANSFER, isImmutable } from "../../../swarm/specs/image-pin.ts";
 import { isOnNode, isOver, stateOf } from "../../../swarm/manager/tasks.ts";
 import type { ImageUses } from "./types.ts";
 import type { ControlApi } from "../../../swarm/types.ts";
@@ -19,9 +19,6 @@ export function referenceOf(image: string): string | undefined {
     return undefined;
   }
 }
-
-/** Whether the reference is a digest or an image id. */
-export const isImmutable = (image: string): boolean => /(^|@)sha256:[0-9a-f]{64}$/.test(image);
 
 export const withDigest = (image: string, digest: string): string => `${repositoryOf(parseReference(image))}@${digest}`;
 

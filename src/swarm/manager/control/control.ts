@@ -53,6 +53,7 @@ import { awaitsPrerequisites } from "../orchestrator/prerequisites.ts";
 import { endTask } from "../orchestrator/stops.ts";
 import { rolledBack } from "../orchestrator/update-status.ts";
 import { previewNode, previewService } from "../preview.ts";
+import { possibleReplacements } from "../orchestrator/fetch-rules.ts";
 import { planRebalance } from "../scheduler/rebalance.ts";
 import { unpinnedDrainVolumes } from "../volume-moves/drain-volumes.ts";
 import { isDesiredRunning, isDrained, isJob, isOver, isReconnecting } from "../tasks.ts";
@@ -213,7 +214,7 @@ export function createControl(options: ControlOptions): ControlApi {
     previewVolumeMove: (serviceId, slot, targetNodeId, withUnpinned = false) =>
       planVolumeMove({ serviceId, slot, targetNodeId, withUnpinned }, store.view),
     unpinnedDrainVolumes: (node) => unpinnedDrainVolumes(node, store.view),
-    incomingTasks: (nodeId) => incomingTasks(nodeId, store.view),
+    incomingTasks: (nodeId) => [...incomingTasks(nodeId, store.view), ...possibleReplacements(nodeId, store.view)],
     createVolumeMove: (move) => store.update((tx) => beginMove(tx, move, options.clock.now())),
     cancelVolumeMove: (id) => store.update((tx) => cancelVolumeMove(tx, id)),
 

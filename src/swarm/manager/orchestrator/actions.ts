@@ -8,7 +8,7 @@ import type { Transaction } from "../../store/transaction.ts";
 import { isToMove, slotOf } from "../tasks.ts";
 import type { StoreStep } from "./steps.ts";
 import { desiredStateAfter, endIfUnassigned } from "./stops.ts";
-import { hasOutdatedPolicy } from "./task.ts";
+import { datedBefore, hasOutdatedPolicy } from "./task.ts";
 import type { ServiceEdit } from "./update-status.ts";
 import { waitText } from "./wait-texts.ts";
 import { renamedPins, writePins } from "../control/stay.ts";
@@ -33,6 +33,10 @@ export class Actions {
     switch (step.do) {
       case "create":
         this.#write(task, (tx, service) => service && tx.create("task", task));
+        break;
+      case "add to history":
+        this.add({ do: "create", task }, wall);
+        this.#edit(task, (stored) => datedBefore(step.before, stored));
         break;
       case "start":
         this.#raiseDesiredState(task, TaskState.RUNNING);

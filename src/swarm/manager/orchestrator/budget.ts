@@ -58,10 +58,11 @@ export function admit(
   slots: readonly Slot[],
   run: UpdateRun | undefined,
   world: OrchestratorInputs,
+  mayAsk: (slot: Slot) => boolean = () => true,
 ): Map<Slot, Admission> {
   const { service } = world;
   const admissions = new Map<Slot, Admission>();
-  const updates = run ? updateQueue(slots, run, world) : [];
+  const updates = run ? updateQueue(slots, run, world).filter(mayAsk) : [];
   const moves = slots.filter(isOccupied).filter(({ cause }) => isMoveCause(cause));
   if (updates.length === 0 && moves.length === 0) return admissions;
 
@@ -86,7 +87,7 @@ export function admit(
   }
 
   const isUpdateQueued = updates.some((slot) => admissions.get(slot) !== "admitted");
-  for (const slot of moveQueue(moves, world)) {
+  for (const slot of moveQueue(moves, world).filter(mayAsk)) {
     const inUse = used.replacing + used.settling + (isStopFirst(slot) ? used.down : 0);
     if (isUpdateQueued) admissions.set(slot, "update");
     else if (inUse >= parallelism) admissions.set(slot, used.settling > 0 ? "delay" : "turn");

@@ -13,8 +13,11 @@ import type { Clock } from "../../../base/time/clock.ts";
 import type { ObjectStore, StoreChange } from "../../store/store.ts";
 import { rollbackProblem } from "../control/validate.ts";
 import { ReconcileLoop } from "../loop.ts";
+import type { Forecaster } from "../scheduler/forecast.ts";
 import { isGlobal, isInvalid, isLost, isOver, isRefused, stateOf } from "../tasks.ts";
 import { Actions } from "./actions.ts";
+import type { FetchInputs, FetchState } from "./fetch-first.ts";
+import { type FetchImage, ImageFetches } from "./image-fetches.ts";
 import type { OrchestratorInputs } from "./inputs.ts";
 import { isPrerequisite, Prerequisites } from "./prerequisites.ts";
 import { RestartHistory } from "./restarts.ts";
@@ -39,6 +42,9 @@ export class Orchestrator {
   readonly #runs = new Map<string, UpdateRun>();
   /** The services whose tasks are being updated or moved. */
   readonly #followed = new Set<string>();
+  readonly #forecaster: Forecaster;
+  readonly #fetches: ImageFetches | undefined;
+  readonly #fetching = new Map<string, FetchState & { readonly version: bigint | undefined }>();
   readonly #prerequisites: Prerequisites;
   readonly #dirty = new Set<string>();
   /** When each service must be planned again. */
@@ -48,11 +54,26 @@ export class Orchestrator {
   /** The unwritten remainder of large plans. It is discarded when the service becomes dirty. */
   readonly #remainders = new Map<string, { readonly service: Service | undefined; readonly actions: Actions }>();
 
-  constructor(store: ObjectStore, clusterId: string, clock: Clock, log: Logger) {
+  constructor(
+    store: ObjectStore,
+    clusterId: string,
+    clock: Clock,
+    log: Logger,
+    forecaster: Forecaster,
+    fetchImage?: FetchImage,
+  ) {
     this.#store = store;
     this.#clusterId = clusterId;
     this.#clock = clock;
     this.#log = log;
+    this.#forecaster = forecaster;
+    this.#fetches =
+      fetchImage &&
+      new ImageFetches(fetchImage, clock, log, ({ nodeId, task }, result) => {
+        if (result.is === "missing") forecaster.countFailure(task, nodeId, clock.steady());
+        this.#dirty.add(task.serviceId);
+        this.#loop.mark();
+      });
     this.#prerequisites = new Prerequisites(clock.steady());
     this.#loop = new ReconcileLoop({
       name: "orchestrator",
@@ -74,6 +95,7 @@ export class Orchestrator {
   close(): void {
     this.#stopWatching();
     this.#loop.close();
+    this.#fetches?.close();
   }
 
   #onCommit(changes: StoreChange[]): void {
@@ -157,7 +179,13 @@ export class Orchestrator {
     this.#remainders.delete(id);
     const actions =
       rest && rest.service === service ? rest.actions : service ? this.#plan(service, now) : this.#planRemoval(id);
-    if (actions.isEmpty) return;
+    if (!this.#fetching.has(id)) this.#forecaster.forget(id);
+    if (!actions.isEmpty) await this.#write(id, service, actions);
+    // Only a stored update entitles a node to an image from other nodes.
+    this.#fetches?.set(id, this.#fetching.get(id)?.requests ?? []);
+  }
+
+  async #write(id: string, service: Service | undefined, actions: Actions): Promise<void> {
     let left = new Actions();
     await this.#store.update((tx) => {
       left = actions.apply(tx, service);
@@ -167,11 +195,22 @@ export class Orchestrator {
 
   #planRemoval(id: string): Actions {
     this.#history.forget(id);
-    for (const byService of [this.#runs, this.#followed, this.#wakeAt, this.#since]) byService.delete(id);
+    for (const byService of [this.#runs, this.#fetching, this.#followed, this.#wakeAt, this.#since])
+      byService.delete(id);
     const actions = new Actions();
     const wall = this.#clock.now();
     for (const decided of removalStops(this.#store.view.tasksOfService(id))) actions.add(stop(decided), wall);
     return actions;
+  }
+
+  #fetchInputs(service: Service, now: number): FetchInputs | undefined {
+    const [fetches, previous] = [this.#fetches, this.#fetching.get(service.id)];
+    if (!fetches) return undefined;
+    return {
+      previous: previous?.version === service.specVersion?.index ? previous : undefined,
+      forecast: (rounds) => this.#forecaster.predict(service, rounds, this.#store.view, now),
+      resultOf: (nodeId, task) => fetches.resultOf(nodeId, task),
+    };
   }
 
   #plan(service: Service, now: number): Actions {
@@ -200,7 +239,10 @@ export class Orchestrator {
       },
       wake: (at) => this.#wakeAt.set(id, Math.min(at, this.#wakeAt.get(id) ?? at)),
     };
-    const { actions, run, followsProgress } = planService(this.#runs.get(id), world);
+    const images = this.#fetchInputs(service, now);
+    const { actions, run, fetching, followsProgress } = planService(this.#runs.get(id), world, images);
+    if (fetching) this.#fetching.set(id, { ...fetching, version: service.specVersion?.index });
+    else this.#fetching.delete(id);
     if (run) this.#runs.set(id, run);
     else this.#runs.delete(id);
     if (followsProgress) this.#followed.add(id);

@@ -1,16 +1,15 @@
 /**
  * Plans one service, in one pass and without I/O: read the slots, judge the update, admit replacements, take each slot's
- * steps. No stage changes what an earlier one has decided.
+ * steps unless they wait for an image.
  */
 import { Actions } from "./actions.ts";
-import { admit } from "./budget.ts";
 import { isJob } from "../tasks.ts";
 import { isToLeaveNode } from "./causes.ts";
+import { type FetchInputs, type FetchState, stepsAfterFetching } from "./fetch-first.ts";
 import type { OrchestratorInputs } from "./inputs.ts";
 import { jobSteps } from "./jobs.ts";
 import { readSlots } from "./scaling.ts";
 import { isOccupied, type Slot } from "./slot.ts";
-import { slotSteps } from "./steps.ts";
 import { UpdateRun } from "./update-run.ts";
 import type { ServiceEdit } from "./update-status.ts";
 import { judgeJob } from "../jobs/plan.ts";
@@ -19,11 +18,16 @@ export interface ServicePlan {
   readonly actions: Actions;
   /** The update in progress, for the next plan. */
   readonly run?: UpdateRun;
+  readonly fetching?: FetchState | undefined;
   /** Whether the service must be planned again whenever one of its tasks changes its state. */
   readonly followsProgress: boolean;
 }
 
-export function planService(previous: UpdateRun | undefined, world: OrchestratorInputs): ServicePlan {
+export function planService(
+  previous: UpdateRun | undefined,
+  world: OrchestratorInputs,
+  images?: FetchInputs,
+): ServicePlan {
   const { service, view, history, now, wall } = world;
   const actions = new Actions();
   const slots = isJob(service) ? [] : readSlots(world);
@@ -33,23 +37,24 @@ export function planService(previous: UpdateRun | undefined, world: Orchestrator
   actions.service = isJob(service) ? judgeJob(world) : run?.observe(slots, world);
   if (actions.service) return { actions, followsProgress: true };
 
-  const admissions = admit(slots, run, world);
-  const steps = isJob(service)
-    ? jobSteps(world)
-    : slots.flatMap((slot) => slotSteps(slot, admissions.get(slot), world));
+  const { steps, fetching } = isJob(service)
+    ? { steps: jobSteps(world) }
+    : stepsAfterFetching(slots, run, images, world);
   for (const step of steps) {
     if (step.do === "count restart") history.record(service, step.task, now);
     else if (step.do === "monitor") run?.beginTurn(step.task);
+    else if (step.do === "await image") run?.awaitImage(step.task);
+    else if (step.do === "count rejection") run?.reject(step.task);
     else actions.add(step, wall);
   }
   actions.finish(service, view.tasksOfService(service.id));
 
   const status = run?.status(slots, world);
   actions.service = status ? status.edit : renewedStartHold(slots, world);
-  if (run && !status?.isOver) return { actions, run, followsProgress: true };
+  if (run && !status?.isOver) return { actions, run, fetching, followsProgress: true };
   const isReplaced = (slot: Slot) =>
     isOccupied(slot) && (slot.cause !== undefined || isToLeaveNode(slot.current, world));
-  return { actions, followsProgress: slots.some(isReplaced) };
+  return { actions, fetching, followsProgress: slots.some(isReplaced) };
 }
 
 /** The scheduler leaves a service's first tasks pending until `startHold` is cleared. */

@@ -37,14 +37,17 @@ const { READY, RUNNING } = TaskState;
 /** The steps that change the store. */
 export type StoreStep =
   | { readonly do: "create" | "start" | "begin move"; readonly task: Task }
+  | { readonly do: "add to history"; readonly task: Task; readonly before: Task }
   | { readonly do: "cancel move"; readonly task: Task; readonly reason: string }
   | ({ readonly do: "stop" } & TaskStop)
   | ({ readonly do: "wait" } & TaskWait);
 
 export type SlotStep =
   | StoreStep
-  /** For the leader's memory: a restart counts towards `max_attempts`, and an update follows its new task. */
+  /** For the leader's memory: a restart counts towards `max_attempts`, and an update follows its turns. */
   | { readonly do: "count restart"; readonly task: Task }
+  | { readonly do: "await image"; readonly task: Task }
+  | { readonly do: "count rejection"; readonly task: Task }
   | { readonly do: "monitor"; readonly task: Task };
 
 export const stop = (decided: TaskStop): StoreStep => ({ do: "stop", ...decided });

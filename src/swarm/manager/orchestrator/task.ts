@@ -182,6 +182,11 @@ export const isOfVersion = (service: Service, task: Task): boolean =>
 
 export const createdAt = (task: Task) => timestampMs(task.meta?.createdAt);
 
+/** A slot's newest task decides about its restarts and its data, so one that never had a place in it must not be the newest. */
+export function datedBefore(other: Task, task: Task): Task {
+  return { ...task, meta: task.meta && { ...task.meta, createdAt: timestampFromMs(Math.floor(createdAt(other)) - 1) } };
+}
+
 /** Oldest first. */
 export const byAge = (a: Task, b: Task) => createdAt(a) - createdAt(b) || (a.id < b.id ? -1 : 1);
 

@@ -28,6 +28,7 @@ import { dataWaitText } from "./excluded-data.ts";
 /** A turn ends when its task runs or fails. The delay and the monitor period begin then. */
 type UpdateTurn =
   | { readonly state: "starting"; readonly taskId: string }
+  | { readonly state: "rejected"; readonly task: Task }
   | { readonly state: "monitored"; readonly taskId: string; readonly endedAt: number }
   | { readonly state: "over"; readonly endedAt: number };
 
@@ -44,6 +45,9 @@ export class UpdateRun {
   readonly #total: number;
   /** Each slot's latest turn, by its key. */
   readonly #turns = new Map<string, UpdateTurn>();
+  /** The slots whose turn has come, and waits for the image. */
+  readonly #fetching = new Set<string>();
+  readonly #rejectedSlots = new Set<string>();
   readonly #failedTasks = new Set<string>();
 
   /** Continues `previous`, or begins a run. Undefined if the service is not being updated. */
@@ -73,7 +77,32 @@ export class UpdateRun {
   }
 
   beginTurn(task: Task): void {
+    this.#fetching.delete(slotOf(task));
     this.#turns.set(slotOf(task), { state: "starting", taskId: task.id });
+  }
+
+  awaitImage(current: Task): void {
+    this.#fetching.add(slotOf(current));
+  }
+
+  /** The turn has failed for lack of the image. The history limit may delete `task` before the next plan. */
+  reject(task: Task): void {
+    this.#turns.set(slotOf(task), { state: "rejected", task });
+    this.#rejectedSlots.add(slotOf(task));
+  }
+
+  /** A slot's further attempts to get the image are not further failures. */
+  wasRejected({ key }: Slot): boolean {
+    return this.#rejectedSlots.has(key);
+  }
+
+  /** A task that ends while its slot waits for the image is replaced at once. The failure action must cover that too. */
+  #adoptReplacements(slots: ReadonlyMap<string, Slot>, world: OrchestratorInputs): void {
+    for (const key of this.#fetching) {
+      const slot = slots.get(key);
+      if (slot && isOccupied(slot) && !isOutdated(slot.current, world)) this.beginTurn(slot.current);
+      else if (!slot || !(isPending(slot) || slot.phase === "interrupted")) this.#fetching.delete(key);
+    }
   }
 
   hasHadTurn({ key }: Slot): boolean {
@@ -84,13 +113,14 @@ export class UpdateRun {
   turnOf({ key }: Slot, world: OrchestratorInputs): "starting" | "delay" | undefined {
     const turn = this.#turns.get(key);
     if (!turn) return undefined;
-    if (turn.state === "starting") return "starting";
+    if (turn.state === "starting" || turn.state === "rejected") return "starting";
     return hasPassed(turn.endedAt + durationMs(updateConfigOf(world.service)?.delay, 0), world) ? undefined : "delay";
   }
 
   /** Takes note of what the new tasks did since the last plan. Returns the failure action, if that ends the run. */
   observe(slots: readonly Slot[], world: OrchestratorInputs): ServiceEdit | undefined {
     const byKey = new Map(slots.map((slot) => [slot.key, slot]));
+    this.#adoptReplacements(byKey, world);
     let failed: Task | undefined;
     for (const [key, turn] of this.#turns) {
       if (turn.state === "over") continue;
@@ -109,7 +139,11 @@ export class UpdateRun {
   /** The update's status at the end of a plan. It is over once every slot is replaced and has been monitored. */
   status(slots: readonly Slot[], world: OrchestratorInputs): { isOver: boolean; edit: ServiceEdit | undefined } {
     const { service, wall } = world;
-    if (slots.some(isPending) || this.#turns.values().some(({ state }) => state !== "over")) {
+    if (
+      slots.some(isPending) ||
+      this.#fetching.size > 0 ||
+      this.#turns.values().some(({ state }) => state !== "over")
+    ) {
       const waitingFor = slots.some(({ update }) => update === "waiting") ? updateObstacle(world) : undefined;
       return { isOver: false, edit: inProgress(service, waitingFor, wall, firstDataWait(slots, world)) };
     }
@@ -141,6 +175,7 @@ function advance(
   slot: Slot | undefined,
   world: OrchestratorInputs,
 ): { next: UpdateTurn; exited?: Task } {
+  if (turn.state === "rejected") return { next: { state: "over", endedAt: world.now }, exited: turn.task };
   const task = slot?.tasks.find(({ id }) => id === turn.taskId);
   const over: UpdateTurn = { state: "over", endedAt: turn.state === "monitored" ? turn.endedAt : world.now };
   const monitorMs = durationMs(updateConfigOf(world.service)?.monitor, UPDATE_MONITOR_MS);

@@ -15,6 +15,10 @@ const texts = {
 };
 
 export function waitText(reason: WaitReason): string {
+  if (reason.for === "image") {
+    const waiting = `waiting for node ${reason.node} to fetch the image`;
+    return reason.error === undefined ? waiting : `${waiting}; the last attempt failed: ${reason.error}`;
+  }
   if (reason.for === "predecessor") return `waiting for task ${taskContainerName(reason.predecessor)} to stop`;
   return reason.for === "prerequisite" ? `update ${reason.text}` : texts[reason.for];
 }

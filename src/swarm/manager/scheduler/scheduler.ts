@@ -22,6 +22,7 @@ import {
   allows,
   boundBy,
   PinnedPlacer,
+  pinnedSources,
   requiredVolumes,
   serviceName,
   stays,
@@ -74,6 +75,10 @@ export class Scheduler {
     for (const task of store.view.all("task")) if (isWaiting(task)) this.#waiting.set(task.id, {});
     this.#stopWatching = store.onCommit((changes) => this.#onCommit(changes));
     this.#loop.mark();
+  }
+
+  get nodes(): NodeSet {
+    return this.#nodes;
   }
 
   close(): void {
@@ -145,7 +150,7 @@ export class Scheduler {
     });
     const [held, tasks] = split(due, (task) => holdOf(task) !== "");
     for (const task of held) refuse(task, holdOf(task));
-    const [preassigned, free] = split(tasks, (task) => task.nodeId !== "" || task.preferredNodeId !== "");
+    const [preassigned, free] = split(tasks, (task) => task.nodeId !== "" || hasPreference(task, this.#store.view));
     const all = this.#nodes.all();
     for (const task of preassigned) {
       const info = this.#nodes.get(task.nodeId || task.preferredNodeId);
@@ -221,6 +226,12 @@ export class Scheduler {
       if (this.#waiting.size > 0) this.#loop.mark();
     }
   }
+}
+
+/** Pins take precedence, and may have changed since the node was chosen. */
+function hasPreference(task: Task, view: Reader): boolean {
+  const service = task.preferredNodeId !== "" && view.get("service", task.serviceId);
+  return Boolean(service && !(stays(service) && pinnedSources(task).length > 0));
 }
 
 /** A release, the end of a hold, or a service that loses its pin may give a waiting task a node. */

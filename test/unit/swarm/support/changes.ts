@@ -8,8 +8,12 @@ import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { versionOf } from "../../../../src/swarm/store/objects.ts";
 import { createWorld, service } from "./world.ts";
 
-export async function swarmOf(t: TestContext, nodes: readonly string[]) {
-  const world = await createWorld();
+export async function swarmOf(
+  t: TestContext,
+  nodes: readonly string[],
+  fetchImage?: Parameters<typeof createWorld>[1],
+) {
+  const world = await createWorld(undefined, fetchImage);
   t.after(() => world.close());
   for (const id of nodes) await world.addNode(id);
   const { control, store } = world;

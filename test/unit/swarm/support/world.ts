@@ -19,6 +19,7 @@ import { createControl } from "../../../../src/swarm/manager/control/control.ts"
 import { LogBroker } from "../../../../src/swarm/manager/logs/log-broker.ts";
 import { startControlLoops } from "../../../../src/swarm/manager/control-loops.ts";
 import { StatusWriter } from "../../../../src/swarm/manager/dispatcher/status.ts";
+import type { FetchImage } from "../../../../src/swarm/manager/orchestrator/image-fetches.ts";
 import { isDesiredRunning, stateOf } from "../../../../src/swarm/manager/tasks.ts";
 import { ObjectStore } from "../../../../src/swarm/store/store.ts";
 import type { ControlApi } from "../../../../src/swarm/types.ts";
@@ -61,7 +62,7 @@ export interface World {
 export const CLUSTER = "cluster";
 
 /** `commitMs` returns the latency of each write to the store. */
-export async function createWorld(commitMs: () => number = () => 0): Promise<World> {
+export async function createWorld(commitMs: () => number = () => 0, fetchImage?: FetchImage): Promise<World> {
   const clock = new VirtualClock(1_700_000_000_000);
   const delay = () => (commitMs() > 0 ? sleep(clock, commitMs()) : Promise.resolve());
   const store = await ObjectStore.open(new MemoryBackend(delay), clock, nullLogger);
@@ -72,7 +73,7 @@ export async function createWorld(commitMs: () => number = () => 0): Promise<Wor
       create(NetworkSchema, { id: "ingress", spec: { annotations: { name: "ingress" }, ingress: true } }),
     );
   });
-  let loops = startControlLoops(store, CLUSTER, clock, nullLogger);
+  let loops = startControlLoops(store, CLUSTER, clock, nullLogger, fetchImage);
   const statuses = new StatusWriter(store, "manager", clock, nullLogger);
   const logs = new LogBroker(
     store,
@@ -158,7 +159,7 @@ export async function createWorld(commitMs: () => number = () => 0): Promise<Wor
     },
     elect: () => {
       loops.close();
-      loops = startControlLoops(store, CLUSTER, clock, nullLogger);
+      loops = startControlLoops(store, CLUSTER, clock, nullLogger, fetchImage);
     },
     close: () => {
       loops.close();

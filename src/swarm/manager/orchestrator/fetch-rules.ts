@@ -1,0 +1,68 @@
+/** Which nodes fetch an image before they have its task, and by which name. Pure. */
+import type { Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
+import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
+import { labelValue } from "../../../base/labels/values.ts";
+import { hasFeature } from "../../specs/features.ts";
+import { containerOf, IMAGE_PREFETCH, isImmutable } from "../../specs/image-pin.ts";
+import type { Reader } from "../../store/memory.ts";
+import { isDrained, isJob, isOnNode, stateOf } from "../tasks.ts";
+import { getsNewTask } from "./eligibility.ts";
+import { newTask } from "./task.ts";
+import { isUpdateUnderWay } from "./update-status.ts";
+
+export const fetchesFirst = (service: Service): boolean =>
+  !isJob(service) && labelValue(service.spec?.annotations?.labels, "skein.image.prefetch") === "true";
+
+export const canPrefetch = (node: Node): boolean => hasFeature(node, IMAGE_PREFETCH);
+
+/** Any manager may have to relay the image, and an older one refuses that to a node without the task. */
+export const canManagersRelay = (view: Reader): boolean =>
+  view.all("node").every((node) => !node.managerStatus || !node.description || canPrefetch(node));
+
+/** Equal for tasks that name the same image. */
+export function imageKeyOf({ spec, serviceAnnotations }: Task): string {
+  const { image, imagePin, registryImage } = containerOf(spec) ?? {};
+  const source = labelValue(serviceAnnotations?.labels, "skein.image.source");
+  return JSON.stringify([image, source, registryImage?.digest, imagePin?.variants.map(({ id }) => id)]);
+}
+
+/** The task with an image that is fetched without moving a tag; undefined if only the tag is known. */
+export function byDigest(task: Task): Task | undefined {
+  const container = containerOf(task.spec);
+  if (!task.spec || !container) return undefined;
+  if (container.imagePin || isImmutable(container.image)) return task;
+  if (!container.registryImage?.digest) return undefined;
+  const value = { ...container, registryImage: { ...container.registryImage, exact: true } };
+  return { ...task, spec: { ...task.spec, runtime: { case: "container", value } } };
+}
+
+/** Whether another replica shows that the node has the task's image. A tag alone may have moved since. */
+export function runsImageOf(task: Task, nodeId: string, view: Reader): boolean {
+  const isProof = (other: Task) =>
+    other.serviceId === task.serviceId &&
+    stateOf(other) === TaskState.RUNNING &&
+    imageKeyOf(other) === imageKeyOf(task);
+  return byDigest(task) !== undefined && view.tasksOfNode(nodeId).some(isProof);
+}
+
+/** The tasks that an update or a drain may bring to a node. It may get their images from other nodes. */
+export function possibleReplacements(nodeId: string, view: Reader): Task[] {
+  const drained = view.all("node").filter(isDrained);
+  const leaving = Map.groupBy(
+    drained.flatMap(({ id }) => view.tasksOfNode(id).filter(isOnNode)),
+    ({ serviceId }) => serviceId,
+  );
+  const node = view.get("node", nodeId);
+  return view.all("service").flatMap((service) => {
+    const own = leaving.get(service.id) ?? [];
+    if (!fetchesFirst(service) || (own.length === 0 && !isUpdateUnderWay(service))) return [];
+    const next = newTask({ service, slot: 0n, nodeId, desiredState: TaskState.READY }, [], {
+      cluster: undefined,
+      wall: 0,
+    });
+    // While an update waits, a drain keeps the earlier version.
+    return [next, ...own]
+      .filter((task) => getsNewTask(node, { ...service, spec: service.spec && { ...service.spec, task: task.spec } }))
+      .map((task) => ({ ...task, nodeId }));
+  });
+}

@@ -1,0 +1,151 @@
+/** Where replacements would be placed if they were created now. It tries them on the scheduler's nodes, and undoes that. */
+import { create } from "@bufbuild/protobuf";
+import { NetworkAttachmentSchema, type Service, type Task } from "#proto/docker/swarmkit/objects_pb.js";
+import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
+import type { Reader } from "../../store/memory.ts";
+import { attachmentConfigs, hasIngressPort } from "../allocator/plan.ts";
+import { FilterPipeline } from "./filters.ts";
+import type { NodeSet } from "./nodes.ts";
+import { PinnedPlacer } from "./pins.ts";
+
+/** More than the tasks of any node. */
+const CHOSEN_BONUS = 1_000_000;
+
+export interface PlannedReplacement {
+  readonly old: Task;
+  /** It is not stored yet. */
+  readonly task: Task;
+  /** The tasks that are told to stop when `task` is created. */
+  readonly stopping: readonly Task[];
+}
+
+/** The ID of each new task's node. A task that no node would take is absent. */
+export type Forecast = ReadonlyMap<Task, string>;
+
+/**
+ * The scheduler's last criterion, a node's total of tasks, keeps changing during a download. So a service keeps the nodes of its
+ * previous forecast unless another criterion decides, and the forecasts of other services count its tasks there.
+ */
+export class Forecaster {
+  readonly #nodes: () => NodeSet;
+  /** Each service's last forecast. */
+  readonly #expected = new Map<string, { readonly from: string; readonly to: string }[]>();
+  /** What all of them add to each node's total. */
+  readonly #growth = new Map<string, number>();
+
+  constructor(nodes: () => NodeSet) {
+    this.#nodes = nodes;
+  }
+
+  /** The replacements of a round are placed together, once those of the earlier rounds have ended. */
+  predict(service: Service, rounds: readonly (readonly PlannedReplacement[])[], view: Reader, now: number): Forecast {
+    const chosen = new Set(this.#expected.get(service.id)?.map(({ to }) => to));
+    this.forget(service.id);
+    using trial = new Trial(service, this.#nodes(), view, now);
+    for (const [nodeId, growth] of this.#growth) trial.addToTotal(nodeId, growth);
+    for (const nodeId of chosen) trial.addToTotal(nodeId, -CHOSEN_BONUS);
+    for (const round of rounds) trial.replace(round);
+
+    const expected = rounds.flat().flatMap(({ old, task }) => {
+      const to = trial.placed.get(task);
+      return to === undefined ? [] : { from: old.nodeId, to };
+    });
+    this.#expected.set(service.id, expected);
+    for (const { from, to } of expected) this.#countMove(from, to);
+    return trial.placed;
+  }
+
+  forget(serviceId: string): void {
+    for (const { from, to } of this.#expected.get(serviceId) ?? []) this.#countMove(to, from);
+    this.#expected.delete(serviceId);
+  }
+
+  /** A node that keeps failing to fetch the image is avoided, like one that keeps rejecting the task. */
+  countFailure(task: Task, nodeId: string, now: number): void {
+    this.#nodes().get(nodeId)?.failed(task, now);
+  }
+
+  #countMove(from: string, to: string): void {
+    this.#growth.set(from, (this.#growth.get(from) ?? 0) - 1);
+    this.#growth.set(to, (this.#growth.get(to) ?? 0) + 1);
+    for (const nodeId of [from, to]) if (this.#growth.get(nodeId) === 0) this.#growth.delete(nodeId);
+  }
+}
+
+/** Changes to the nodes that last until it is disposed. */
+class Trial implements Disposable {
+  readonly placed = new Map<Task, string>();
+  readonly #undo = new DisposableStack();
+  readonly #nodes: NodeSet;
+  readonly #placer: PinnedPlacer;
+  readonly #networks: Task["networks"];
+  readonly #now: number;
+
+  constructor(service: Service, nodes: NodeSet, view: Reader, now: number) {
+    this.#nodes = nodes;
+    this.#placer = new PinnedPlacer(view);
+    this.#now = now;
+    const ingress = hasIngressPort(service) ? view.all("network").filter(({ spec }) => spec?.ingress) : [];
+    const attached = attachmentConfigs(service).flatMap(({ target }) => view.get("network", target) ?? []);
+    this.#networks = [...ingress, ...attached].map((network) => create(NetworkAttachmentSchema, { network }));
+  }
+
+  addToTotal(nodeId: string, tasks: number): void {
+    const info = this.#nodes.get(nodeId);
+    if (!info) return;
+    info.desired += tasks;
+    this.#undo.defer(() => {
+      info.desired -= tasks;
+    });
+  }
+
+  replace(round: readonly PlannedReplacement[]): void {
+    const tasks = round.map(({ task }) => task);
+    const stopping = round.flatMap((one) => one.stopping);
+    for (const task of stopping) this.#change(task, { ...task, desiredState: TaskState.SHUTDOWN });
+    this.#place(tasks);
+    // The others may need the host ports or reservations of their predecessors.
+    for (const task of stopping) this.#change(task, undefined);
+    this.#place(tasks.filter((task) => !this.placed.has(task)));
+    for (const { old } of round) this.#change(old, undefined);
+  }
+
+  #change({ id, nodeId }: Task, changed: Task | undefined): void {
+    const info = this.#nodes.get(nodeId);
+    const before = info?.tasks.get(id);
+    if (!info || !before) return;
+    info.remove(id);
+    if (changed) info.add(changed);
+    this.#undo.defer(() => {
+      info.remove(id);
+      info.add(before);
+    });
+  }
+
+  #place(tasks: readonly Task[]): void {
+    const all = this.#nodes.all();
+    const free = new Map<string, Task>();
+    for (const task of tasks) {
+      const own = this.#nodes.get(task.nodeId);
+      if (task.nodeId === "") free.set(task.id, task);
+      else if (own && new FilterPipeline(this.#allocated(task), all).check(own)) this.placed.set(task, task.nodeId);
+    }
+    const allocated = [...free.values()].map((task) => this.#allocated(task));
+    for (const { placements } of this.#placer.placeAll(allocated, all, this.#now)) {
+      for (const { task, nodeId } of placements) {
+        this.placed.set(free.get(task.id) ?? task, nodeId);
+        this.#undo.defer(() => this.#nodes.get(nodeId)?.remove(task.id));
+      }
+    }
+  }
+
+  /** Adds what the filters need of the allocator's work. */
+  #allocated(task: Task): Task {
+    const endpoint = task.endpoint && { ...task.endpoint, ports: task.endpoint.spec?.ports ?? [] };
+    return { ...task, networks: this.#networks, endpoint };
+  }
+
+  [Symbol.dispose](): void {
+    this.#undo.dispose();
+  }
+}
