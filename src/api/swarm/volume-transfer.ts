@@ -55,6 +55,10 @@ export function volumeTransferRoutes(engine: Engine): ApiRoute[] {
     remoteRoute("POST", "/skein/v1/transfers/end", async (request) =>
       json({ outcome: await engine.transfers.end(await bodyOf(request, transferRequests.end)) }),
     ),
+    // Gives volumes an identity, keeps superseded ones as old copies, and returns those that have an identity.
+    remoteRoute("POST", "/skein/v1/transfers/copies", async (request) =>
+      json(await engine.transfers.syncCopies(await bodyOf(request, transferRequests.syncCopies))),
+    ),
     // The old copies of volumes on this node.
     remoteRoute("GET", "/skein/v1/transfers/old-copies", async () => json(await engine.transfers.oldCopies())),
     // Deletes an old copy on this node.

@@ -6,7 +6,7 @@ import { createHash } from "node:crypto";
 import { existsSync, readdirSync, rmdirSync, statSync, unlinkSync } from "node:fs";
 import { join } from "node:path";
 import { conflict, errnoOf, messageOf } from "../../base/errors.ts";
-import { bool, type Decoded, dict, optional, str, struct } from "../../base/go-json.ts";
+import { bool, type Decoded, dict, int, optional, str, struct } from "../../base/go-json.ts";
 import { isEmptyDirectory, readFileIfAny } from "../../base/storage/file.ts";
 import { parseDocument } from "../../base/storage/storage-versions.ts";
 import { rfc3339Nano } from "../time.ts";
@@ -23,6 +23,8 @@ const volumeRecord = struct({
   plugin: optional(struct({ driver: str, mountId: optional(str), mountPath: optional(str) })),
   /** Set while a transfer to another node forbids any use. With `movedTo`, only this record is left of the volume. */
   sealed: optional(struct({ transfer: str, movedTo: optional(str) })),
+  /** Which data of that swarm the files are or, with `tombstone`, which generation has superseded them. */
+  identity: optional(struct({ swarm: str, dataId: str, generation: int, tombstone: bool })),
 });
 
 export type VolumeRecord = Decoded<typeof volumeRecord>;
@@ -43,9 +45,10 @@ export function encodeVolume({
   held,
   plugin,
   sealed,
+  identity,
 }: VolumeRecord): string {
   const format = plugin || sealed ? 2 : undefined;
-  return JSON.stringify({ format, name, created, labels, options, anonymous, held, plugin, sealed });
+  return JSON.stringify({ format, name, created, labels, options, anonymous, held, plugin, sealed, identity });
 }
 
 /** A plugin accepts names that a directory cannot have, such as "server/share". */
@@ -70,6 +73,7 @@ export function readVolume(dir: string, name: string): Volume | undefined {
     held: undefined,
     plugin: undefined,
     sealed: undefined,
+    identity: undefined,
     path,
   });
   try {

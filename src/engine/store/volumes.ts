@@ -131,7 +131,7 @@ export class VolumeStore {
     }
     const labels = { ...request.labels, ...(anonymous && { "com.docker.volume.anonymous": "" }) };
     const record = { name, created: rfc3339Nano(this.#clock.now()), labels, options, anonymous, held: undefined };
-    const volume: Volume = { ...record, plugin, sealed: undefined, path, unread: undefined };
+    const volume: Volume = { ...record, plugin, sealed: undefined, identity: undefined, path, unread: undefined };
     void this.#write(volume, undefined);
     return { volume, made: true };
   }
@@ -158,7 +158,7 @@ export class VolumeStore {
   /** Keeps a free name for a transfer, with a sealed record and no files. */
   reserve(name: string, transfer: string): Promise<void> {
     const record = { name, created: rfc3339Nano(this.#clock.now()), labels: {}, options: {}, anonymous: false };
-    const unset = { held: undefined, plugin: undefined, unread: undefined };
+    const unset = { held: undefined, plugin: undefined, identity: undefined, unread: undefined };
     const sealed = { transfer, movedTo: undefined };
     return this.#write({ ...record, ...unset, sealed, path: join(this.#dir, name, "_data") }, undefined);
   }
@@ -211,9 +211,11 @@ export class VolumeStore {
       throw notFound(`get ${name}: no such volume`);
     }
     const users = this.#usersOf(name);
-    if (users.length > 0) throw conflict(`remove ${name}: volume is in use - [${users.join(", ")}]`);
+    // A tombstone has no files. The exited tasks that name it may stay in their slot's history indefinitely.
+    const isTombstone = volume.sealed?.movedTo !== undefined;
+    if (users.length > 0 && !isTombstone) throw conflict(`remove ${name}: volume is in use - [${users.join(", ")}]`);
     refuseUnreadable(volume, "remove");
-    if (volume.sealed?.movedTo === undefined) refuseSealed(volume, "remove");
+    if (!isTombstone) refuseSealed(volume, "remove");
     const dir = dirname(volume.path);
     const [mounted] = mountPointsIn(dir, mounts?.table());
     if (mounted !== undefined) throw conflict(`remove ${name}: something is mounted at ${mounted}, unmount it first`);

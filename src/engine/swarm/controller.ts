@@ -31,7 +31,7 @@ import type { SwarmNetworks } from "./networks.ts";
 import { type DevicePolicy, withDevices } from "./task-devices.ts";
 import { ensureImage, exactImage, type PeerImages } from "./task-image.ts";
 import { logAttrs, logLine } from "./task-io.ts";
-import { mountStatus, requireVolumes, withStaging } from "./task-mounts.ts";
+import { mountStatus, refuseSuperseded, requireVolumes, withStaging } from "./task-mounts.ts";
 import { admit, hostPorts, isNamed, type TrafficHost, withdraw } from "./readiness-drain.ts";
 import type { ContainerDefaults } from "../defaults.ts";
 import type { TaskCheck } from "../../swarm/volumes/node-checks.ts";
@@ -41,7 +41,7 @@ export interface TaskHost extends TrafficHost {
   readonly containers: Containers;
   readonly images: Images;
   readonly volumes: Pick<Volumes, "inspect">;
-  readonly transfers: Parameters<typeof withStaging>[0];
+  readonly transfers: Parameters<typeof withStaging>[0] & Parameters<typeof refuseSuperseded>[0];
   readonly peerImages: PeerImages;
   readonly devices: DevicePolicy;
   readonly defaults: Pick<ContainerDefaults, "stopTimeout">;
@@ -96,6 +96,7 @@ export class ContainerController implements TaskController {
     const attachments = await networks.attachments(this.#task, signal);
     const files = secretFiles(this.#task, this.#spec, this.#dependencies, this.#context);
     const imageId = await ensureImage(this.#host, this.#spec, this.#task.serviceAnnotations?.labels, signal);
+    refuseSuperseded(this.#host.transfers, this.#task);
     await requireVolumes(this.#host.volumes, this.#task, this.#spec);
     signal.throwIfAborted();
     try {

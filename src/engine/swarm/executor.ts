@@ -14,6 +14,7 @@ import { IMAGE_PREFETCH, IMAGE_TRANSFER } from "../../swarm/specs/image-pin.ts";
 import { POLICY_FEATURE } from "../../swarm/policy/specs.ts";
 import { expandContainerSpec, templateContext } from "../../swarm/specs/templates.ts";
 import { type Dependencies, type Executor, TaskRejected } from "../../swarm/types.ts";
+import { VOLUME_IDENTITY_FEATURE } from "../../swarm/volumes/copies.ts";
 import { VOLUME_MOVE_FEATURE } from "../../swarm/volumes/transfers.ts";
 import type { HostResource } from "../generic-resources.ts";
 import type { Engine } from "../types.ts";
@@ -112,6 +113,7 @@ export class HostExecutor implements Executor {
         IMAGE_TRANSFER,
         MOVE_CHECKS_FEATURE,
         IMAGE_PREFETCH,
+        VOLUME_IDENTITY_FEATURE,
         ...((await this.#options.canMoveVolumes?.()) ? [VOLUME_MOVE_FEATURE] : []),
         ...labelFeatures,
         SCHEDULE_FEATURE,

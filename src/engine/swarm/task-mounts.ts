@@ -50,6 +50,12 @@ export async function requireVolumes(
   }
 }
 
+/** Rejects a task on a disk that was rolled back to before a move or a restore, which the managers may not know yet. */
+export function refuseSuperseded(transfers: Pick<NodeTransfers, "isSuperseded">, task: Task): void {
+  const stale = task.requiredData.find((current) => transfers.isSuperseded(current));
+  if (stale) throw new TaskRejected(`volume ${stale.name} on this node predates its last move or restore`);
+}
+
 /**
  * The spec with staging directories in place of the volumes that a job restores. Managers that do not know the label
  * have stopped and staged nothing, so their task must not run.

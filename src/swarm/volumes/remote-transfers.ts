@@ -11,13 +11,17 @@ const labels = z.record(z.string(), z.string());
 const ref = z.object({ id: z.string(), volumes: z.array(z.string()) });
 const role = z.enum(["source", "target"]);
 const outcome = z.enum(["aborted", "committed"]);
+const dataId = z.string().min(1).max(64);
+const identity = z.object({ name: z.string().max(255), dataId, generation: z.uint32() });
+
+export const identitySet = z.object({ swarm: z.string(), volumes: z.array(identity).readonly() });
 
 export const stepRequest = z.object({ id: z.string(), volume: z.string(), step: z.enum(transferSteps) });
 
 /** The body of each `POST`. */
 export const transferRequests = {
   survey: z.object({ volumes: z.array(z.string()), measure: z.boolean() }),
-  prepare: ref.extend({ sourceNodeId: z.string(), labels: z.record(z.string(), labels) }),
+  prepare: ref.extend({ sourceNodeId: z.string(), labels: z.record(z.string(), labels), oldCopyId: z.string().exactOptional() }),
   copy: ref.extend({
     pass: z.number().int(),
     targetNodeId: z.string(),
@@ -26,7 +30,19 @@ export const transferRequests = {
   }),
   receive: stepRequest.extend({ sourceNodeId: z.string(), managerId: z.string(), token: z.string() }),
   seal: ref,
-  end: ref.extend({ outcome, role, movedTo: z.string() }),
+  end: ref.extend({ outcome, role, movedTo: z.string(), identities: identitySet.exactOptional() }),
+  syncCopies: z.object({
+    swarm: z.string().min(1),
+    identify: z.array(
+      z.object({
+        name: z.string(),
+        dataId: dataId.exactOptional(),
+        generation: z.uint32().exactOptional(),
+        replaces: dataId.exactOptional(),
+      }),
+    ),
+    supersede: z.array(z.object({ movedTo: z.string(), volumes: z.array(identity) })),
+  }),
 };
 
 const nodeSurvey = z.object({
@@ -58,8 +74,11 @@ export const oldCopiesResponse = z.array(
     movedAt: z.string(),
     movedTo: z.string(),
     path: z.string().exactOptional(),
+    dataId: z.string().exactOptional(),
+    generation: z.number().exactOptional(),
   }),
 );
+const copies = z.array(identity.extend({ tombstone: z.boolean(), sealed: z.boolean() }));
 const nothing = z.unknown().transform(() => {});
 
 async function ask<T>(
@@ -82,6 +101,7 @@ export const remoteTransfers = (node: EngineAddress, signal?: AbortSignal): Volu
   seal: (body) => ask(node, signal, { route: "/seal", body, isLong: true }, nothing),
   end: async (body) => (await ask(node, signal, { route: "/end", body }, z.object({ outcome }))).outcome,
   unfinished: () => ask(node, signal, { method: "GET", route: "" }, unfinished),
+  syncCopies: (body) => ask(node, signal, { route: "/copies", body }, copies),
   oldCopies: () => ask(node, signal, { method: "GET", route: "/old-copies", isLong: true }, oldCopiesResponse),
   removeOldCopy(id, volume) {
     const route = `/old-copies/${encodeURIComponent(id)}/${encodeURIComponent(volume)}`;

@@ -11,6 +11,34 @@ export interface TransferRef {
   readonly volumes: readonly string[];
 }
 
+/** Which data a volume has. */
+export interface DataIdentity {
+  readonly name: string;
+  readonly dataId: string;
+  readonly generation: number;
+}
+
+export interface IdentitySet {
+  /** The cluster's ID. */
+  readonly swarm: string;
+  readonly volumes: readonly DataIdentity[];
+}
+
+/** As `VolumeCopy` in the node's object. */
+export interface CopyReport extends DataIdentity {
+  readonly tombstone: boolean;
+  readonly sealed: boolean;
+}
+
+/** The node checks each entry against its own record, so a request that is late or repeated does no harm. */
+export interface CopySync {
+  readonly swarm: string;
+  /** Each applies to a volume with the ID `replaces`, or without any. Without `dataId`, the node chooses a new one. */
+  readonly identify: readonly (Partial<DataIdentity> & { readonly name: string; readonly replaces?: string })[];
+  /** Earlier generations of these become old copies, those of one entry together, unless a running container has one. */
+  readonly supersede: readonly { readonly movedTo: string; readonly volumes: readonly DataIdentity[] }[];
+}
+
 export interface VolumeSurvey {
   readonly name: string;
   /** `tombstone`: the volume has moved away from this node, and a move back may replace the record. */
@@ -57,6 +85,9 @@ export interface OldCopy {
   readonly movedTo: string;
   /** Where its files are on this node. */
   readonly path?: string;
+  /** The identity that it had, if any. */
+  readonly dataId?: string;
+  readonly generation?: number;
 }
 
 export interface OldCopyList {
@@ -85,6 +116,8 @@ export interface VolumeTransfers {
   prepare(
     ref: TransferRef & {
       readonly sourceNodeId: string;
+      /** For a restore: this old copy takes the place of the staging directories. An abort leaves it as it is. */
+      readonly oldCopyId?: string;
       readonly labels: Readonly<Record<string, Readonly<Record<string, string>>>>;
     },
   ): Promise<void>;
@@ -113,11 +146,16 @@ export interface VolumeTransfers {
       readonly outcome: "aborted" | "committed";
       readonly role: "source" | "target";
       readonly movedTo: string;
+      /** Of the committed volumes. A tombstone records them too. */
+      readonly identities?: IdentitySet;
     },
   ): Promise<"aborted" | "committed">;
 
   /** The transfers that have left state on this node and have not ended, so that the leader can end forgotten ones. */
   unfinished(): Promise<readonly UnfinishedTransfer[]>;
+
+  /** Does what it can of the request, and returns the volumes that have an identity in that swarm. */
+  syncCopies(request: CopySync): Promise<readonly CopyReport[]>;
 
   oldCopies(): Promise<readonly OldCopy[]>;
   removeOldCopy(id: string, volume: string): Promise<void>;
@@ -135,6 +173,8 @@ export interface TransferStepRequest {
 
 /** What a node's own daemon can ask as well. */
 export interface NodeTransfers extends VolumeTransfers {
+  /** Whether this node's volume is an earlier generation of that data. */
+  isSuperseded(current: DataIdentity): boolean;
   /** The directory that becomes the volume at the commit. Throws unless this node is prepared as the target. */
   stagingPath(id: string, volume: string): string;
   /** See `NodeChecks`. */

@@ -100,7 +100,7 @@ export class FakeHost {
     volumes: {
       inspect: async (name) => (this.volumes.has(name) ? {} : Promise.reject(notFound(`get ${name}: no such volume`))),
     },
-    transfers: { stagingPath: (id, volume) => `/staging/${id}/${volume}` },
+    transfers: { stagingPath: (id, volume) => `/staging/${id}/${volume}`, isSuperseded: () => false },
     defaults: { stopTimeout: 10 },
     devices: { allowed: [], resources: [] },
     peerImages: {

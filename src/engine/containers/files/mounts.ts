@@ -278,6 +278,7 @@ export const plannedVolume = ({ name }: VolumeRequest): Volume => ({
   held: undefined,
   plugin: undefined,
   sealed: undefined,
+  identity: undefined,
   unread: undefined,
 });
 

@@ -5,6 +5,7 @@ import { conflict, messageOf } from "../../../base/errors.ts";
 import { DurableFiles } from "../../../base/storage/durable-files.ts";
 import { readFileIfAny } from "../../../base/storage/file.ts";
 import { parseDocument } from "../../../base/storage/storage-versions.ts";
+import { identitySet } from "../../../swarm/volumes/remote-transfers.ts";
 import { ledgerPath } from "./directories.ts";
 
 /** A delayed request arrives within minutes, and managers restored from a backup ask about their latest moves. */
@@ -25,8 +26,12 @@ const openTransfer = z.looseObject({
   reserved: z.array(
     z.object({ name: z.string(), tombstone: z.object({ transfer: z.string(), movedTo: z.string() }).optional() }),
   ),
+  /** Target: the old copy that is put in place. */
+  oldCopyId: z.string().optional(),
+  /** The node has begun it to set superseded volumes aside, and no manager knows it. */
+  isLocal: z.boolean().optional(),
   /** Written before the first rename. From then on the transfer can only be completed. */
-  commit: z.object({ movedTo: z.string(), movedAt: z.string() }).optional(),
+  commit: z.object({ movedTo: z.string(), movedAt: z.string(), identities: identitySet.optional() }).optional(),
 });
 export type OpenTransfer = z.infer<typeof openTransfer>;
 

@@ -12,10 +12,13 @@ import { mountPointsIn } from "../../../kernel/mounts/mount.ts";
 import type { OldCopy } from "../../../swarm/volumes/transfers.ts";
 import type { Volume } from "../../store/volume-record.ts";
 import { REMOVED_PREFIX } from "../../store/volumes.ts";
-import { makePrivateDirectory, oldCopiesDir, oldCopyDir, renameDurably } from "./directories.ts";
+import { makePrivateDirectory, oldCopiesDir, oldCopyDir, oldCopyPath, renameDurably } from "./directories.ts";
 import type { TransferHost } from "./types.ts";
 
-const description = z.looseObject({ movedAt: z.string(), movedTo: z.string(), bytes: z.number().optional() });
+const description = z.looseObject({ movedAt: z.string(), movedTo: z.string(), bytes: z.number().optional(),
+  labels: z.record(z.string(), z.string()).optional(),
+  identity: z.object({ dataId: z.string(), generation: z.number() }).optional(),
+});
 
 /** A copy is listed even if its description is damaged. */
 function describe(dir: string): z.infer<typeof description> {
@@ -61,7 +64,9 @@ export class OldCopies {
     if (!existsSync(volume.path)) return;
     const dir = oldCopyDir(this.#host.dir, id, volume.name);
     makePrivateDirectory(dir);
-    await this.#files.write(join(dir, "copy.json"), JSON.stringify({ ...commit, labels: volume.labels }));
+    const { movedTo, movedAt } = commit;
+    const { labels, identity } = volume;
+    await this.#files.write(join(dir, "copy.json"), JSON.stringify({ movedTo, movedAt, labels, identity }));
     await renameDurably(volume.path, join(dir, "_data"));
   }
 
@@ -71,8 +76,8 @@ export class OldCopies {
     for (const { id, volume, dir, path } of copiesIn(this.#host.dir)) {
       await this.#locks.run(dir, async () => {
         if (!existsSync(path)) return;
-        const { movedAt, movedTo, bytes = await this.#measure(dir) } = describe(dir);
-        copies.push({ id, volume, bytes, movedAt, movedTo, path });
+        const { movedAt, movedTo, identity, bytes = await this.#measure(dir) } = describe(dir);
+        copies.push({ id, volume, bytes, movedAt, movedTo, path, ...identity });
       });
     }
     return copies.sort((a, b) => a.movedAt.localeCompare(b.movedAt));
@@ -88,19 +93,36 @@ export class OldCopies {
     return bytes;
   }
 
-  async remove(id: string, volume: string): Promise<void> {
+  labelsOf(id: string, volume: string): Record<string, string> {
+    return describe(oldCopyDir(this.#host.dir, id, volume)).labels ?? {};
+  }
+
+  /** Throws unless the copy exists, and its directory can be renamed. */
+  checkUnused(id: string, volume: string): void {
+    const dir = oldCopyDir(this.#host.dir, id, volume);
+    if (!existsSync(join(dir, "_data"))) throw notFound(`no old copy of volume ${volume} from transfer ${id}`);
+    const [mounted] = mountPointsIn(dir);
+    if (mounted !== undefined) throw conflict(`something is mounted at ${mounted}, unmount it first`);
+    const [user] = this.#host.bindersOf(dir);
+    if (user !== undefined) throw conflict(`the old copy of volume ${volume} is in use by container ${user}`);
+  }
+
+  /** `check` throws if the copy must stay. */
+  async remove(id: string, volume: string, check: () => void): Promise<void> {
     const dir = oldCopyDir(this.#host.dir, id, volume);
     // The store deletes what an interruption leaves under this name.
     const gone = join(this.#host.dir, REMOVED_PREFIX + hexId());
     await this.#locks.run(dir, async () => {
-      if (!existsSync(dir)) throw notFound(`no old copy of volume ${volume} from transfer ${id}`);
-      const [mounted] = mountPointsIn(dir);
-      if (mounted !== undefined) throw conflict(`something is mounted at ${mounted}, unmount it first`);
-      const [user] = this.#host.bindersOf(dir);
-      if (user !== undefined) throw conflict(`the old copy of volume ${volume} is in use by container ${user}`);
+      check();
+      if (!existsSync(dir)) return;
       renameSync(dir, gone);
       if (isEmptyDirectory(dirname(dir))) rmdirSync(dirname(dir));
     });
     await removeTreeLater(gone);
+  }
+
+  /** Deletes the description of a copy whose files are a volume again. */
+  async forget(id: string, volume: string): Promise<void> {
+    if (!existsSync(oldCopyPath(this.#host.dir, id, volume))) await this.remove(id, volume, () => {});
   }
 }

@@ -8,7 +8,8 @@ import { dirname } from "node:path";
 import { conflict } from "../../../base/errors.ts";
 import { flushDirectory } from "../../../base/storage/durable-files.ts";
 import { refuseSealed } from "../../store/volume-record.ts";
-import { incomingDir, makePrivateDirectory, removeDurably, renameDurably, stagingPath } from "./directories.ts";
+import { incomingDir, makePrivateDirectory, oldCopyPath, removeDurably, renameDurably, stagingPath } from "./directories.ts";
+import { committedIdentity } from "./identity.ts";
 import type { OpenTransfer } from "./ledger.ts";
 import type { OldCopies } from "./old-copies.ts";
 import { copyable, stateOf } from "./survey.ts";
@@ -54,7 +55,7 @@ export function planReservations(
 }
 
 /** Reserves the names with sealed records that have no files, and creates the staging directories. */
-export async function stage(host: TransferHost, { id, volumes, reserved }: OpenTransfer): Promise<void> {
+export async function stage(host: TransferHost, { id, volumes, reserved, oldCopyId }: OpenTransfer): Promise<void> {
   const { dir, store } = host;
   for (const { name } of reserved) {
     if (isSealedBy(host, name, id)) continue;
@@ -63,6 +64,7 @@ export async function stage(host: TransferHost, { id, volumes, reserved }: OpenT
     else if (state === "tombstone") await store.update(name, { sealed: { transfer: id, movedTo: undefined } });
     else throw conflict(`volume ${name} already exists on this node`);
   }
+  if (oldCopyId !== undefined) return;
   for (const name of volumes) {
     const path = stagingPath(dir, id, name);
     makePrivateDirectory(dirname(path));
@@ -91,16 +93,17 @@ export async function retire(host: TransferHost, oldCopies: OldCopies, transfer:
     if (!isSealedBy(host, name, id)) continue;
     // The files leave first, because a tombstone may be removed.
     await oldCopies.keep(id, host.store.get(name), commit);
-    await host.store.update(name, { sealed: { transfer: id, movedTo: commit.movedTo } });
+    const identity = committedIdentity(commit.identities, name, true);
+    await host.store.update(name, { sealed: { transfer: id, movedTo: commit.movedTo }, identity });
   }
 }
 
 /** The target's commit. No volume is unsealed until all have their files. */
 export async function install(host: TransferHost, oldCopies: OldCopies, transfer: OpenTransfer, commit: Commit) {
   const { dir, store } = host;
-  const { id, volumes, labels } = transfer;
+  const { id, volumes, labels, oldCopyId } = transfer;
   for (const name of volumes) {
-    const staged = stagingPath(dir, id, name);
+    const staged = oldCopyId === undefined ? stagingPath(dir, id, name) : oldCopyPath(dir, oldCopyId, name);
     if (!existsSync(staged)) continue;
     await sealVolume(host, id, name);
     await oldCopies.keep(id, store.get(name), commit);
@@ -110,7 +113,9 @@ export async function install(host: TransferHost, oldCopies: OldCopies, transfer
     if (!isSealedBy(host, name, id)) continue;
     const volume = store.get(name);
     if (!existsSync(volume.path)) throw conflict(`the copy of volume ${name} is missing from ${incomingDir(dir, id)}`);
-    await store.update(name, { sealed: undefined, labels: labels[name] ?? volume.labels });
+    const identity = committedIdentity(commit.identities, name, false);
+    await store.update(name, { sealed: undefined, labels: labels[name] ?? volume.labels, identity });
   }
+  if (oldCopyId !== undefined) for (const name of volumes) await oldCopies.forget(oldCopyId, name);
   await removeDurably(incomingDir(dir, id));
 }

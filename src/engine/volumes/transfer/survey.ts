@@ -28,6 +28,8 @@ function obstaclesOf({ unread, plugin, options, path }: Volume): string[] {
   return mountPointsIn(dirname(path)).map((at) => `something is mounted at ${at}: unmount it`);
 }
 
+export const isCopyable = ({ store }: TransferHost, name: string): boolean => obstaclesOf(store.get(name)).length === 0;
+
 /** Returns the volume, or throws why its files cannot be copied or renamed. */
 export function copyable({ store }: TransferHost, name: string): Volume {
   const volume = store.get(name);

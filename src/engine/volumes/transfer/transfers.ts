@@ -1,11 +1,13 @@
 /** This node's side of moving and restoring volumes; start reading here. The interface has the contract. */
 import type { Duplex } from "node:stream";
-import { KeyedMutex, orAbort } from "../../../base/async.ts";
+import { KeyedMutex, Mutex, orAbort } from "../../../base/async.ts";
 import { conflict, forbidden, messageOf } from "../../../base/errors.ts";
+import { swarmId } from "../../../base/id.ts";
 import { timeLimit } from "../../../base/time/clock.ts";
 import type * as contract from "../../../swarm/volumes/transfers.ts";
 import { rfc3339Nano } from "../../time.ts";
 import { checkName, incomingDir, outgoingDir, removeDurably, stagingPath } from "./directories.ts";
+import { identify, isSuperseded, reportCopies } from "./identity.ts";
 import { Ledger, type OpenTransfer, type TransferOutcome } from "./ledger.ts";
 import { OldCopies } from "./old-copies.ts";
 import {
@@ -20,7 +22,7 @@ import {
 } from "./placement.ts";
 import { VolumeReceiver } from "./receiver.ts";
 import { VolumeSender } from "./sender.ts";
-import { surveyVolumes } from "./survey.ts";
+import { isCopyable, surveyVolumes } from "./survey.ts";
 import type { TransferHost } from "./types.ts";
 import { hasFile } from "../../files/find-file.ts";
 
@@ -32,6 +34,7 @@ export class LocalTransfers implements contract.NodeTransfers {
   readonly #host: TransferHost;
   readonly #ledger: Ledger;
   readonly #oldCopies: OldCopies;
+  readonly #syncing = new Mutex();
   /** These three are by transfer. */
   readonly #locks = new KeyedMutex();
   readonly #senders = new Map<string, VolumeSender>();
@@ -48,7 +51,7 @@ export class LocalTransfers implements contract.NodeTransfers {
   }
 
   prepare(request: Request<"prepare">): Promise<void> {
-    const { id, volumes, sourceNodeId, labels } = request;
+    const { id, volumes, sourceNodeId, labels, oldCopyId } = request;
     return this.#unlessEnded(request, async (known) => {
       if (known && (known.role !== "target" || known.peerNodeId !== sourceNodeId)) {
         throw conflict(`transfer ${id} has begun with other nodes`);
@@ -58,12 +61,18 @@ export class LocalTransfers implements contract.NodeTransfers {
         volumes: [...volumes],
         role: "target",
         peerNodeId: sourceNodeId,
-        labels,
+        labels: oldCopyId === undefined ? labels : Object.fromEntries(volumes.map((name) => [name, this.#oldCopies.labelsOf(oldCopyId, name)])),
+        oldCopyId,
         reserved: planReservations(this.#host, volumes, sourceNodeId === this.#host.nodeId()),
       };
       if (!known) await this.#ledger.put(transfer);
+      this.#checkOldCopy(transfer);
       await stage(this.#host, transfer);
     });
+  }
+
+  #checkOldCopy({ oldCopyId, volumes }: OpenTransfer): void {
+    if (oldCopyId !== undefined) for (const name of volumes) this.#oldCopies.checkUnused(oldCopyId, name);
   }
 
   stagingPath(id: string, volume: string): string {
@@ -131,12 +140,13 @@ export class LocalTransfers implements contract.NodeTransfers {
     return this.#unlessEnded(ref, async (known) => {
       if (!known) await this.#ledger.put(asSource(ref, ""));
       for (const name of ref.volumes) await sealVolume(this.#host, ref.id, name);
+      if (known?.oldCopyId !== undefined) return this.#checkOldCopy(known);
       // No pass flushes what the job of a restore has written, and the commit follows.
       if (known?.role === "target") await this.#host.jobs.flush(incomingDir(this.#host.dir, ref.id));
     });
   }
 
-  end({ id, volumes, outcome, role, movedTo }: Request<"end">): Promise<TransferOutcome> {
+  end({ id, volumes, outcome, role, movedTo, identities }: Request<"end">): Promise<TransferOutcome> {
     const { clock, dir, store } = this.#host;
     return this.#locks.run(id, async () => {
       const first = this.#ledger.outcomeOf(checkName(id));
@@ -149,7 +159,7 @@ export class LocalTransfers implements contract.NodeTransfers {
       const known = this.#ledger.find(id);
       const result = known?.commit ? "committed" : outcome;
       if (known && result === "aborted") await undo(this.#host, known);
-      else if (known) await this.#commit(known, known.commit ?? { movedTo, movedAt: rfc3339Nano(clock.now()) });
+      else if (known) await this.#commit(known, known.commit ?? { movedTo, movedAt: rfc3339Nano(clock.now()), identities });
       else if (result === "committed" && role === "target" && !volumes.every((name) => store.find(name))) {
         throw conflict(`this node has no copy from transfer ${id}`);
       }
@@ -170,7 +180,50 @@ export class LocalTransfers implements contract.NodeTransfers {
   }
 
   async unfinished(): Promise<contract.UnfinishedTransfer[]> {
-    return this.#ledger.all().map(({ id, volumes, role, peerNodeId }) => ({ id, volumes, role, peerNodeId }));
+    return this.#ledger.all().filter(({ isLocal }) => !isLocal).map(({ id, volumes, role, peerNodeId }) => ({ id, volumes, role, peerNodeId }));
+  }
+
+  isSuperseded(current: contract.DataIdentity): boolean {
+    return isSuperseded(this.#host, current);
+  }
+
+  /** A node that cannot write, as with a full disk, must still report. */
+  syncCopies({ swarm, ...request }: contract.CopySync): Promise<contract.CopyReport[]> {
+    const warn = (error: unknown) =>
+      this.#host.log.warn("failed to update the record of a pinned volume; the managers will retry", { error: messageOf(error) });
+    return this.#syncing.run(async () => {
+      await this.#endInterrupted().catch(warn);
+      for (const one of request.identify) await identify(this.#host, swarm, one).catch(warn);
+      for (const { movedTo, volumes } of request.supersede) await this.#supersede({ swarm, volumes }, movedTo).catch(warn);
+      return reportCopies(this.#host, swarm);
+    });
+  }
+
+  /** The source's side of a move that was committed without this node. */
+  async #supersede(identities: contract.IdentitySet, movedTo: string): Promise<void> {
+    const host = this.#host;
+    const stale = identities.volumes.filter((one) => isSuperseded(host, one) && isCopyable(host, one.name));
+    const isBusy = ({ name }: contract.DataIdentity) =>
+      host.usersOf(name).some(({ isRunning }) => isRunning) || this.#ledger.all().some(({ volumes }) => volumes.includes(name));
+    if (stale.length === 0 || stale.some(isBusy)) return;
+    const ref = { id: swarmId(), volumes: stale.map(({ name }) => name) };
+    try {
+      await this.#ledger.put({ ...asSource(ref, ""), isLocal: true });
+      await this.seal(ref);
+      // Until it was sealed, the volume could be removed and created again.
+      if (!stale.every((one) => isSuperseded(host, one))) return;
+      await this.end({ ...ref, outcome: "committed", role: "source", movedTo, identities });
+      host.log.info("kept superseded volumes as old copies", { volumes: ref.volumes.join(","), id: ref.id });
+    } finally {
+      await this.#endInterrupted();
+    }
+  }
+
+  /** Undoes what `#supersede` has begun or, after its commit, completes it. */
+  async #endInterrupted(): Promise<void> {
+    for (const { id, volumes, role, isLocal } of this.#ledger.all()) {
+      if (isLocal) await this.end({ id, volumes, role, outcome: "aborted", movedTo: "" });
+    }
   }
 
   oldCopies(): Promise<contract.OldCopy[]> {
@@ -178,7 +231,10 @@ export class LocalTransfers implements contract.NodeTransfers {
   }
 
   removeOldCopy(id: string, volume: string): Promise<void> {
-    return this.#oldCopies.remove(id, volume);
+    return this.#oldCopies.remove(id, volume, () => {
+      if (this.#ledger.all().some(({ oldCopyId }) => oldCopyId === id)) throw conflict(`the old copy of volume ${volume} is being restored`);
+      this.#oldCopies.checkUnused(id, volume);
+    });
   }
 
   #unlessEnded<T>({ id, volumes }: contract.TransferRef, work: (known?: OpenTransfer) => Promise<T>): Promise<T> {

@@ -1,0 +1,39 @@
+/** The identities in this node's volume records. Those that another swarm gave count as none. */
+import type { CopyReport, CopySync, DataIdentity, IdentitySet } from "../../../swarm/volumes/transfers.ts";
+import { swarmId } from "../../../base/id.ts";
+import type { Volume } from "../../store/volume-record.ts";
+import { stateOf } from "./survey.ts";
+import type { TransferHost } from "./types.ts";
+
+const identityIn = (swarm: string, volume: Volume | undefined): Volume["identity"] =>
+  volume?.identity?.swarm === swarm ? volume.identity : undefined;
+
+export const reportCopies = ({ store }: TransferHost, swarm: string): CopyReport[] =>
+  store.all().flatMap((volume) => {
+    const identity = identityIn(swarm, volume);
+    if (!identity) return [];
+    const { dataId, generation, tombstone } = identity;
+    return { name: volume.name, dataId, generation, tombstone, sealed: stateOf(volume) === "sealed" };
+  });
+
+export async function identify({ store }: TransferHost, swarm: string, request: CopySync["identify"][number]) {
+  const { name, replaces, dataId = swarmId(), generation = 1 } = request;
+  await store.durable(name);
+  const volume = store.find(name);
+  if (!volume || volume.sealed || volume.plugin || volume.unread !== undefined) return;
+  if (identityIn(swarm, volume)?.dataId !== replaces) return;
+  await store.update(name, { identity: { swarm, dataId, generation, tombstone: false } });
+}
+
+/** Whether this node's volume of that name is an earlier generation of the same data. */
+export function isSuperseded({ store }: TransferHost, { name, dataId, generation }: DataIdentity): boolean {
+  const identity = store.find(name)?.identity;
+  return identity?.dataId === dataId && !identity.tombstone && identity.generation < generation;
+}
+
+/** A volume's identity after a commit. An older leader gives none, and the earlier one must not remain. */
+export function committedIdentity(given: IdentitySet | undefined, name: string, tombstone: boolean): Volume["identity"] {
+  const identity = given?.volumes.find((one) => one.name === name);
+  if (!given || !identity) return undefined;
+  return { swarm: given.swarm, dataId: identity.dataId, generation: identity.generation, tombstone };
+}
