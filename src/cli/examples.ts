@@ -60,6 +60,7 @@ export const examples: Readonly<Record<string, readonly string[]>> = {
     "skein service move --max-downtime 30s db.1 worker-2",
     "skein service move --cancel db.1",
   ],
+  "skein service repin": ["skein service repin db.1 worker-1"],
   "skein service release": ["skein service release db.1", "skein service release --hold db.1"],
   "skein node": ["skein node drain worker-1"],
   "skein node drain": [
@@ -75,6 +76,8 @@ export const examples: Readonly<Record<string, readonly string[]>> = {
   "skein old-copy": ["skein old-copy ls", "skein old-copy rm 7k2m9xq4vb1c"],
   "skein old-copy ls": ["skein old-copy ls", "skein old-copy ls --json"],
   "skein old-copy rm": ["skein old-copy rm 7k2m9xq4vb1c"],
+  "skein old-copy restore": ["skein old-copy restore 7k2m9xq4vb1c"],
+  "skein old-copy unseal": ["skein old-copy unseal shop_data"],
   "skein rebalance": ["skein rebalance --dry-run", "skein rebalance"],
   "skein swarm": ["sudo skein swarm backup --online swarm.tar", "sudo skein swarm restore swarm.tar"],
   "skein swarm backup": ["sudo skein swarm backup --online swarm.tar"],

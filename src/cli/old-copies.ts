@@ -5,9 +5,11 @@ import { invalid, notFound } from "../base/errors.ts";
 import { shortId } from "../base/id.ts";
 import { formatSize } from "../base/size.ts";
 import type { OldCopyList } from "../swarm/volumes/transfers.ts";
+import { restoreOldCopy, unseal } from "./current-copy.ts";
 import { contextOption, type EngineFlags, engineOf, hostOption } from "./engine-selection.ts";
 import { print } from "./follow.ts";
 import { table } from "./show/table.ts";
+import { discardNestedOption } from "./volume-moves.ts";
 
 const PATH = "/skein/v1/old-copies";
 
@@ -76,5 +78,25 @@ export function oldCopyCommand(): Command {
         print(`deleted the old copy of ${volume} on ${node || "this node"}: ${formatSize(bytes)}`);
       }
     });
+  command
+    .command("restore <id>")
+    .description(
+      "make an old copy current again and restart its tasks on it; the copy that it replaces becomes an old copy",
+    )
+    .option("--slot <task>", "the SERVICE.SLOT that gets it, if several have a volume of that name")
+    .option("--node <node>", "the node to take it from, if several have it")
+    .option(...discardNestedOption)
+    .option(...hostOption)
+    .option(...contextOption)
+    .action(async (id: string, flags: EngineFlags & { slot?: string; node?: string; discardNested?: boolean }) => {
+      const target = engineOf(flags);
+      await restoreOldCopy(target, selectOldCopies(await listOf(target), [id]), flags);
+    });
+  command
+    .command("unseal <volume>")
+    .description("on a host that left its swarm during a move or restore, return the volume to its state before that")
+    .option(...hostOption)
+    .option(...contextOption)
+    .action((volume: string, flags: EngineFlags) => unseal(engineOf(flags), volume));
   return command;
 }

@@ -4,6 +4,7 @@ import { call, type EngineAddress } from "../base/engine-client.ts";
 import { invalid } from "../base/errors.ts";
 import type { ReleaseView } from "../diagnostics/inspect/types.ts";
 import { storageName } from "../swarm/volumes/storage.ts";
+import { repin } from "./current-copy.ts";
 import { contextOption, type EngineFlags, engineOf, hostOption } from "./engine-selection.ts";
 import { print } from "./follow.ts";
 import {
@@ -71,6 +72,20 @@ export function serviceCommand(): Command {
       if (flags.cancel) await cancelSlot(target, slot, flags);
       else if (flags.dryRun) await previewSlot(target, slot, node, flags);
       else await moveSlot(target, slot, node, flags);
+    });
+  command
+    .command("repin")
+    .argument(...slotArgument)
+    .argument("<node>")
+    .description(
+      "pin SERVICE.SLOT to a node that already has its data, such as a host that has rejoined; copies nothing",
+    )
+    .option("--force", "accept volumes that are not known to have the slot's data")
+    .option(...hostOption)
+    .option(...contextOption)
+    .action(async (task: string, node: string, flags: EngineFlags & { force?: boolean }) => {
+      const target = engineOf(flags);
+      await repin(target, await resolveSlot(target, task), node, flags.force);
     });
   command
     .command("release")

@@ -29,6 +29,7 @@ import type {
   ServiceSpec,
 } from "#proto/docker/swarmkit/specs_pb.js";
 import type { EncryptionKey, MountStatus, NodeDescription, PortConfig } from "#proto/docker/swarmkit/types_pb.js";
+import type { RepinRequest } from "./manager/volume-copies/repin.ts";
 import type { StoredMovePlan } from "./volumes/move-status.ts";
 import type { DrainVolumes } from "./volumes/move-views.ts";
 
@@ -313,6 +314,10 @@ export interface ControlApi {
   /** Starts a move, of which the caller sets the id, slot, target and options. `cluster()` has its progress. */
   createVolumeMove(move: VolumeMove): Promise<void>;
   cancelVolumeMove(id: string): Promise<void>;
+  /** Pins a slot to a node that already has its data. */
+  repinSlot(request: RepinRequest): Promise<void>;
+  /** Starts to make the target's old copy current in place of the source's volumes. `cluster()` has its progress. */
+  restoreOldCopy(move: VolumeMove): Promise<void>;
 
   tasks(): Task[];
   task(id: string): Task | undefined;

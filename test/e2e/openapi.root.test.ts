@@ -111,6 +111,17 @@ test("every route responds as described", async () => {
   await docker("node update --availability drain worker-1");
   await check("GET nodes/{id}/drain", "nodes/worker-1/drain");
   await docker("service scale -d s_db=0");
+  await check("POST services/{id}/repin", "services/s_db/repin?slot=1&node=manager");
+  const earlier = { id: "earlier", volumes: ["data"] };
+  await check("POST transfers/prepare", "", {
+    ...earlier,
+    sourceNodeId: await docker("info -f {{.Swarm.NodeID}}"),
+    labels: {},
+  });
+  await eventually("s_db has stopped", async () => (await docker("ps -aqf name=s_db")) === "");
+  await check("POST transfers/end", "", { ...earlier, outcome: "committed", role: "target", movedTo: "manager" });
+  await check("POST old-copies/{id}/restore", "old-copies/earlier/restore?node=manager");
+  await check("POST transfers/copies", "", { swarm: "other", identify: [{ name: "data" }], supersede: [] });
   await check("POST services/{id}/release", "services/s_db/release?slot=1");
   await check("POST services/{id}/pin", "services/s_db/pin");
   await check("POST services/{id}/unpin", "services/s_db/unpin");

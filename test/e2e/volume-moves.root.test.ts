@@ -459,7 +459,7 @@ test("the commands of a refusal convert a bind mount, and the service then moves
   await manager("service rm files");
 });
 
-test("managers that are restored from before a move start nothing on the old copy", longOnly, async () => {
+test("managers that are restored from before a move follow it", longOnly, async () => {
   const source = await pinnedTo();
   const [target, { stateDir }] = [otherThan(source), lab.host("manager")];
   const swarm = async (...words: string[]) => {
@@ -483,16 +483,12 @@ test("managers that are restored from before a move start nothing on the old cop
   await swarm("restore");
   await ensureDaemon(lab, "manager");
   await eventually(
-    "the task is rejected",
-    despiteErrors(async () => assert.match(await tasks(DB, "{{.Error}}"), new RegExp(`moved to .*${target}`)) ?? true),
+    "the pin follows",
+    despiteErrors(async () => (await pinnedTo()) === target),
   );
-  assert.equal(await containerOn(source), "");
-  // As the manual says.
-  await manager(`service update -d --no-resolve-image --constraint-add node.hostname==${target} ${DB}`);
-  await succeeds(`service release ${DB}.1`);
+  await shows(DB, new RegExp(`^${target} Running`));
   await manager("start client");
   assert.equal(await served(), target);
-  await manager(`service update -d --no-resolve-image --constraint-rm node.hostname==${target} ${DB}`);
 });
 
 test("a backup job that is killed resumes the service", async () => {

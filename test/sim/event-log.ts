@@ -15,6 +15,13 @@ export function describeChange({ kind, action, object }: StoreChange): string {
     if (action === "remove") return `node ${object.id}: deleted`;
     return `node ${object.id}: ${NodeStatus_State[object.status?.state ?? 0]} ${NodeSpec_Availability[object.spec?.availability ?? 0]}`;
   }
+  if (kind === "cluster") {
+    const pins = object.volumePins.map(
+      (pin) =>
+        `${pin.serviceName}.${pin.slot} ${pin.dataId.slice(0, 4)}/${pin.generation} ${pin.displaced ? "not " : ""}on ${pin.nodeId}`,
+    );
+    return `cluster: ${action} ${pins.join(", ")}`;
+  }
   const detail =
     kind === "service" ? `v${object.specVersion?.index} ${object.updateStatus?.message ?? object.startHold}` : "";
   return `${kind} ${object.spec?.annotations?.name}: ${action} ${detail}`;

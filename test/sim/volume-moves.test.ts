@@ -45,17 +45,6 @@ function play(seed: number, plan: readonly (readonly [number, string])[]): Promi
     await world.settle();
     // A disturbance may have begun at the last point.
     await world.settle();
-    if (
-      plan.some(([, name]) => name in restores) &&
-      world.disk(source).tombstones.has(VOLUME) &&
-      world.pinnedTo === source
-    ) {
-      // The restored pin names the old copy. Nothing starts, and the data is whole on the target.
-      await world.cluster.time.advanceAsync(30_000);
-      assert.equal(world.isRunning(), false);
-      assert.deepEqual([world.mountable, world.disk(target).rowsOf(VOLUME)], [[target], world.acknowledged]);
-      return passed;
-    }
     if (!world.cluster.view.byName("service", DATABASE)) await world.perform({ do: "deploy" });
     await world.isServed();
     const hasMoved = world.pinnedTo === target;

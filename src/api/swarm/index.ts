@@ -2,6 +2,7 @@
 import { sleepWhile, systemClock } from "../../base/time/clock.ts";
 import type { SwarmNode } from "../../swarm/types.ts";
 import type { ApiRoute } from "../http/router.ts";
+import { currentCopyRoutes } from "./current-copy.ts";
 import { planRoutes } from "./dry-run.ts";
 import { searchRoutes } from "./log-search.ts";
 import type { SwarmApi } from "./lookup.ts";
@@ -44,6 +45,7 @@ export function allSwarmRoutes(api: SwarmApi): ApiRoute[] {
     ...jobRoutes(api),
     ...moveRoutes(api),
     ...volumeMoveRoutes(api),
+    ...currentCopyRoutes(api),
     ...policyRoutes(api),
     ...searchRoutes(api),
     ...secretRoutes(api),

@@ -7,7 +7,7 @@ import { swarmId } from "../../base/id.ts";
 import { parseDuration } from "../../base/time/duration.ts";
 import { newTask } from "../../swarm/manager/orchestrator/task.ts";
 import { pinnedSources, placeOfPin, stays } from "../../swarm/manager/scheduler/pins.ts";
-import { isMove } from "../../swarm/manager/volume-moves/record.ts";
+import { hasJob, isMove } from "../../swarm/manager/volume-moves/record.ts";
 import { moveNodesOf } from "../../swarm/volumes/move-nodes.ts";
 import { nodeNameOf } from "../../swarm/status/names.ts";
 import type { ControlApi } from "../../swarm/types.ts";
@@ -44,7 +44,7 @@ function optionsOf({ query }: ApiRequest) {
 }
 
 function viewOf(control: ControlApi, id: string) {
-  const move = control.cluster().volumeMoves.find((one) => one.id === id && isMove(one));
+  const move = control.cluster().volumeMoves.find((one) => one.id === id && !hasJob(one));
   if (!move) throw notFound(`move ${id} not found`);
   return volumeMoveView(move, control);
 }

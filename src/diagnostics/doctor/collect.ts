@@ -117,6 +117,7 @@ function swarmFacts(control: ControlApi): SwarmFacts {
     tasks: control.tasks(),
     networks: control.networks(),
     moves: control.cluster().volumeMoves,
+    pins: control.cluster().volumePins,
     rootExpiresAt: validity(control.cluster().rootCa?.caCert)?.notAfter,
     certificates: new Map(issued),
   };

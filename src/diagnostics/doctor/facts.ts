@@ -1,6 +1,6 @@
 /** What the doctor collects. The checks are pure functions of it. `NodeFacts` is the JSON of `GET /skein/v1/doctor/facts`. */
 import * as z from "zod";
-import type { Network, Node, Service, Task, VolumeMove } from "#proto/docker/swarmkit/objects_pb.js";
+import type { Network, Node, Service, Task, VolumeMove, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
 import type { FindingSubject } from "../health/findings.ts";
 import type { CheckName } from "../health/types.ts";
 import type { DoctorReport } from "./types.ts";
@@ -154,6 +154,7 @@ export interface SwarmFacts {
   readonly tasks: readonly Task[];
   readonly networks: readonly Network[];
   readonly moves?: readonly VolumeMove[];
+  readonly pins?: readonly VolumePin[];
   readonly rootExpiresAt: number | undefined;
   /** The validity of the certificates that the managers issued last, by node. */
   readonly certificates: ReadonlyMap<string, { readonly notBefore: number; readonly notAfter: number }>;

@@ -1,5 +1,6 @@
 /** Makes the report from the facts. Pure. */
 import { shown } from "../../base/text.ts";
+import { copyFindings } from "../health/copy-findings.ts";
 import { hostFindings, distinctFindings } from "../health/findings.ts";
 import { doctorKinds } from "../health/kinds.ts";
 import type { CheckName, Finding } from "../health/types.ts";
@@ -59,7 +60,12 @@ function trackedFindings({ checked, swarm, manager, at }: DoctorFacts): Finding[
     tasks: () => [...swarm.tasks],
     networks: () => [...swarm.networks],
   };
-  return [...own, ...swarmFindings(snapshot, serviceStates(snapshot, swarm.moves ?? [], at)), ...ofStore];
+  return [
+    ...own,
+    ...swarmFindings(snapshot, serviceStates(snapshot, swarm.moves ?? [], at)),
+    ...copyFindings(swarm.nodes, swarm.pins ?? []),
+    ...ofStore,
+  ];
 }
 
 export function reportOf(facts: DoctorFacts): DoctorReport {

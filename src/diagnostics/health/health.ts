@@ -3,6 +3,7 @@ import type { EngineContext } from "../../engine/context.ts";
 import { controlIfAny } from "../../swarm/optional-control.ts";
 import type { ServiceState } from "../rows/rows.ts";
 import { blockedPathFindings, ownSubject } from "./blocked-paths.ts";
+import { copyFindings } from "./copy-findings.ts";
 import { distinctFindings, hostFindings } from "./findings.ts";
 import { serviceStates, storeFindings, swarmFindings } from "./swarm-findings.ts";
 import type { Finding, HostProblem } from "./types.ts";
@@ -20,6 +21,7 @@ export function currentFindings(
     ...(control
       ? swarmFindings(control, services ?? serviceStates(control, control.cluster().volumeMoves, ctx.clock.now()))
       : []),
+    ...(control ? copyFindings(control.nodes(), control.cluster().volumePins) : []),
     ...storeFindings(control?.warnings() ?? []),
   ]);
 }

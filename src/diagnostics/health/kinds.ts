@@ -143,6 +143,16 @@ export const trackedKinds = {
   "vxlan-interface": kind("host", "warn", "Route traffic for the data path address to the interface that has it."),
   "docker-paths": kind("host", "warn", "Point backup jobs and log collectors to {root}."),
   "record-unreadable": kind("host", "warn", "Run the version that wrote it, or restore the file."),
+  "volume-cloned": kind(
+    "volumes",
+    "warn",
+    "The slot does not use it. If the pinned node is lost or has rejoined, choose its copy with `skein service repin {slot} NODE`.",
+  ),
+  "volume-superseded": kind(
+    "volumes",
+    "warn",
+    "Stop the containers that `docker ps --filter volume={volume}` lists on it. The volume then becomes an old copy, unless it has mount options.",
+  ),
   "removal-failed": kind("host", "warn", `Removal is retried; see ${DAEMON_LOG}.`),
   "apparmor-missing": kind("host", "warn", "Install the package `apparmor`."),
   "cdi-invalid": kind("host", "warn", "Correct the CDI specification, or remove it."),

@@ -165,6 +165,10 @@ const moveActions: Partial<Record<VolumeMove_Kind, Partial<Record<VolumeMove_Pha
     [VolumeMove_Phase.STOPPING]: "volume_users_stopping",
     [VolumeMove_Phase.COMMITTED]: "volume_replaced",
   },
+  [VolumeMove_Kind.REINSTATE]: {
+    [VolumeMove_Phase.STOPPING]: "volume_users_stopping",
+    [VolumeMove_Phase.COMMITTED]: "volume_replaced",
+  },
   [VolumeMove_Kind.MOVE]: {
     [VolumeMove_Phase.COPYING]: "move_started",
     [VolumeMove_Phase.STOPPING]: "move_stopping",

@@ -117,5 +117,5 @@ const sameHosts = (a: WireguardHosts | undefined, b: WireguardHosts | undefined)
 
 /** The node without the fields that this host ignores. */
 function stable(node: Node): Node {
-  return { ...node, meta: undefined, status: undefined, blockedPaths: [], holdings: undefined };
+  return { ...node, meta: undefined, status: undefined, blockedPaths: [], holdings: undefined, volumeCopies: [] };
 }

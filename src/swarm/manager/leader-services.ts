@@ -177,9 +177,9 @@ function managerHandlers(
         dataKey: (!dataKeys.ring && keys.find(({ generation }) => generation === 0)?.key) || new Uint8Array(),
       };
     },
-    leave: async ({ node }, context) => {
+    leave: async ({ node, permanent }, context) => {
       if (node) {
-        dispatcher.left(authority.require(context, anyNode).cn, context.peer);
+        dispatcher.left(authority.require(context, anyNode).cn, context.peer, permanent);
         return {};
       }
       await membership.leave(authority.require(context, managersOnly).cn, context.signal);

@@ -255,10 +255,10 @@ export class SwarmMember implements AsyncDisposable {
    * Notifies the managers that this node is leaving, so that they need not wait for a timeout. Docker's managers do not
    * implement the call.
    */
-  async notifyLeaving(timeoutMs: number): Promise<void> {
+  async notifyLeaving(timeoutMs: number, { permanent }: { readonly permanent: boolean }): Promise<void> {
     const channel = this.#connect();
     try {
-      await channel.client(Managers).leave({ node: true }, { timeoutMs });
+      await channel.client(Managers).leave({ node: true, permanent }, { timeoutMs });
     } finally {
       channel.close();
     }

@@ -264,7 +264,7 @@ class HostNode implements SwarmNode {
           .catch((error) => log.warn("failed to leave the etcd cluster; leaving the swarm anyway", { error }));
         await limited(clock, LEAVE_MS, phase.member.agent.removeTasks(), () => log.warn("timed out removing tasks"));
         await phase.member
-          .notifyLeaving(goodbyeMs)
+          .notifyLeaving(goodbyeMs, { permanent: true })
           .catch((error) => log.debug("failed to notify the managers of leaving", { error }));
       }
       await membership.abandon();
@@ -277,7 +277,7 @@ class HostNode implements SwarmNode {
     const { member } = this.#membership.phase;
     await member.agent.stopTasks();
     await member
-      .notifyLeaving(GOODBYE_MS)
+      .notifyLeaving(GOODBYE_MS, { permanent: false })
       .catch((error) => this.#options.log.debug("failed to notify the managers of the shutdown", { error }));
   }
 

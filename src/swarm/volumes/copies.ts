@@ -33,7 +33,9 @@ export class KnownCopies {
   readonly all: readonly KnownCopy[];
   readonly #newest = new Map<string, number>();
   readonly #byName: Map<string, KnownCopy[]>;
+  readonly #bySite: Map<string, KnownCopy>;
   readonly #byData: Map<string, KnownCopy[]>;
+  readonly #pinsByData: Map<string, VolumePin[]>;
 
   constructor(nodes: readonly Node[], pins: readonly VolumePin[]) {
     const reported = nodes
@@ -42,15 +44,18 @@ export class KnownCopies {
     for (const { dataId, generation } of [...pins, ...reported.map(({ copy }) => copy)]) {
       this.#newest.set(dataId, Math.max(generation, this.newestGeneration(dataId)));
     }
-    const pinsByData = Map.groupBy(pins, ({ dataId }) => dataId);
+    this.#pinsByData = Map.groupBy(pins, ({ dataId }) => dataId);
     const statusOf = (node: Node, { dataId, generation }: VolumeCopy): CopyStatus => {
       if (generation < this.newestGeneration(dataId)) return "superseded";
-      const own = pinsByData.get(dataId);
+      const own = this.#pinsByData.get(dataId);
       if (!own) return "unpinned";
       return own.some((pin) => (pin.nodeId || pin.releasedFrom) === node.id) ? "current" : "clone";
     };
-    this.all = reported.flatMap(({ node, copy }) => (copy.tombstone ? [] : { node, copy, status: statusOf(node, copy) }));
+    this.all = reported.flatMap(({ node, copy }) =>
+      copy.tombstone ? [] : { node, copy, status: statusOf(node, copy) },
+    );
     this.#byName = Map.groupBy(this.all, ({ copy }) => copy.name);
+    this.#bySite = new Map(this.all.map((one) => [`${one.node.id} ${one.copy.name}`, one]));
     this.#byData = Map.groupBy(this.all, ({ copy }) => copy.dataId);
   }
 
@@ -64,8 +69,18 @@ export class KnownCopies {
     return this.#byData.get(dataId) ?? [];
   }
 
+  /** Those that are not superseded. */
+  newestOf(data: Pick<VolumePin, "dataId">): KnownCopy[] {
+    return this.of(data).filter(({ status }) => status !== "superseded");
+  }
+
+  /** The pins that refer to a copy's data, wherever they are. */
+  pinsOf({ dataId }: Pick<VolumeCopy, "dataId">): readonly VolumePin[] {
+    return this.#pinsByData.get(dataId) ?? [];
+  }
+
   on(nodeId: string, volume: string): KnownCopy | undefined {
-    return this.named(volume).find(({ node }) => node.id === nodeId);
+    return this.#bySite.get(`${nodeId} ${volume}`);
   }
 
   /** The highest that a pin, a copy or a tombstone shows. */

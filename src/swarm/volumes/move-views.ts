@@ -106,3 +106,9 @@ export interface DrainVolumes {
   /** What cannot be moved. `data` has descriptions such as "volume cache". */
   readonly left: readonly { readonly task: string; readonly data: readonly string[]; readonly reason: string }[];
 }
+
+export interface RepinView {
+  readonly node: string;
+  /** Also those of the slots that share the data. Empty if the slot was pinned there already. */
+  readonly repinned: readonly { readonly service: string; readonly slot: number; readonly source: string }[];
+}

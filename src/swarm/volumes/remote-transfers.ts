@@ -21,7 +21,11 @@ export const stepRequest = z.object({ id: z.string(), volume: z.string(), step: 
 /** The body of each `POST`. */
 export const transferRequests = {
   survey: z.object({ volumes: z.array(z.string()), measure: z.boolean() }),
-  prepare: ref.extend({ sourceNodeId: z.string(), labels: z.record(z.string(), labels), oldCopyId: z.string().exactOptional() }),
+  prepare: ref.extend({
+    sourceNodeId: z.string(),
+    labels: z.record(z.string(), labels),
+    oldCopyId: z.string().exactOptional(),
+  }),
   copy: ref.extend({
     pass: z.number().int(),
     targetNodeId: z.string(),

@@ -119,7 +119,10 @@ export function writePluginVolumes(skein: EngineRoot, volumes: readonly Inspecte
     const plugin = { driver, mountId: undefined, mountPath: undefined };
     const record = { name, created, labels, options, anonymous: "com.docker.volume.anonymous" in labels, plugin };
     ensureDirectory(dir, 0o755);
-    writeFileAtomic(join(dir, "volume.json"), encodeVolume({ ...record, held: undefined, sealed: undefined, identity: undefined }));
+    writeFileAtomic(
+      join(dir, "volume.json"),
+      encodeVolume({ ...record, held: undefined, sealed: undefined, identity: undefined }),
+    );
   }
 }
 

@@ -80,14 +80,16 @@ export class SimHost {
   }
 
   /** `docker swarm leave` and `join` on a worker. It keeps its volumes and images, and becomes another node. */
-  async rejoin(): Promise<void> {
+  async rejoin(isAnnounced = false, meanwhile = () => {}): Promise<void> {
     const cluster = this.#cluster;
     const until = cluster.now + LEAVE_MS + JOIN_MS;
     for (const one of [this, cluster]) one.faultyUntil = Math.max(one.faultyUntil, until);
     void this.daemon?.agent.removeTasks();
     await sleep(cluster.time, LEAVE_MS);
+    if (isAnnounced && this.isOnline) cluster.leader?.dispatcher.left(this.nodeId, `${this.address}:0`, true);
     this.suffer("daemon restart", JOIN_MS);
     for (const container of this.machine.containers.values()) this.machine.remove(container, false);
+    meanwhile();
     this.taskDb = memoryTaskDb();
     this.nodeIds.push(`${this.name}-${this.nodeIds.length + 1}`);
     await cluster.admit(this);

@@ -32,6 +32,7 @@ export interface SimLeader {
   readonly process: SimProcess;
   readonly isCurrentVersion: boolean;
   readonly control: ControlApi;
+  readonly dispatcher: Dispatcher;
   handlerOf(method: DescMethod): never;
 }
 
@@ -100,6 +101,7 @@ export async function startLeader(cluster: SimCluster, host: SimHost): Promise<S
     process: clock,
     isCurrentVersion: ObjectStore === current.ObjectStore,
     control,
+    dispatcher,
     handlerOf: ({ localName }) => handlers[localName as never],
   };
 }

@@ -24,12 +24,14 @@ async function request<T>(
   if (!daemon || currentId !== nodeId || !network.reaches(caller.host, nodeId))
     throw unavailable(`node ${nodeId} is unreachable`);
   const { promise, resolve, reject } = Promise.withResolvers<T>();
+  // The polls of the copies would shift the numbers of a move's points.
+  const pass = (point: string) => name !== "syncCopies" && cluster.points.emit(point);
   const serve = async () => {
     await sleep(daemon.process, 1 + network.latencyMs(caller, daemon.process));
-    cluster.points.emit(`before ${name} on ${nodeId}`);
+    pass(`before ${name} on ${nodeId}`);
     await sleep(daemon.process, 1);
     const result = await work();
-    cluster.points.emit(`after ${name} on ${nodeId}`);
+    pass(`after ${name} on ${nodeId}`);
     await sleep(daemon.process, 1 + network.latencyMs(daemon.process, caller));
     if (network.reaches(nodeId, caller.host)) resolve(result);
   };

@@ -1,5 +1,6 @@
 /** The node's side of volume transfers on a simulated machine. A volume's content is the number of rows written to it. */
 import { conflict } from "../../../src/base/errors.ts";
+import { swarmId } from "../../../src/base/id.ts";
 import { sleep } from "../../../src/base/time/clock.ts";
 import type * as contract from "../../../src/swarm/volumes/transfers.ts";
 import type { SimCluster } from "../cluster/cluster.ts";
@@ -12,8 +13,11 @@ const LATER_PASS_MS = 1_200;
 export const VOLUME_BYTES = 500 << 20;
 /** What the job of a restore writes. No database gets that far. */
 export const RESTORED_ROWS = 1_000_000;
-/** The description of a restored volume's identity. */
-export const RESTORED = "restored";
+
+/** The content of a restore. Later ones have higher numbers. */
+const restoredContent = (at: number): symbol => Symbol(`restored ${at}`);
+export const restoreTimeOf = (content: symbol | undefined): number =>
+  Number(/^restored (.*)/.exec(content?.description ?? "")?.[1] ?? 0);
 
 /** In the environment of a restore that leaves its directory empty. */
 export const WRITES_NOTHING = "WRITES=nothing";
@@ -50,6 +54,11 @@ export class SimDisk implements contract.VolumeTransfers {
   readonly #ended = new Map<string, Outcome>();
   /** The transfer that has sealed or reserved each name. */
   readonly #sealedBy = new Map<string, string>();
+  /** What each volume's record says. It is deleted with that content, and has none if it is a tombstone's. */
+  readonly #records = new Map<string, contract.DataIdentity & { readonly content: symbol | undefined }>();
+  /** The old copy that each transfer restores. */
+  readonly #restoring = new Map<string, string>();
+  readonly #ofPlugin = new Set<string>();
   /** They end with the daemon. */
   readonly #passes = new WeakMap<object, Map<string, Pass>>();
 
@@ -57,14 +66,19 @@ export class SimDisk implements contract.VolumeTransfers {
     this.#cluster = cluster;
     this.host = host;
     host.machine.isSealed = (name) => this.#sealedBy.has(name) || this.tombstones.has(name);
+    host.machine.isSuperseded = ({ name, dataId, generation }) => {
+      const record = this.recordOf(name);
+      return record?.content !== undefined && record.dataId === dataId && record.generation < generation;
+    };
     host.machine.events.on(({ action, container: { mounts, exitCode, request } }) => {
+      for (const { kind, source } of mounts) if (kind === "plugin") this.#ofPlugin.add(source);
       const staging = action === "die" && mounts.find(({ source }) => this.staged.has(source));
       if (staging && request.config.Env.includes(WRITES_NOTHING))
-        this.staged.set(staging.source, { rows: 0, identity: Symbol(RESTORED) });
+        this.staged.set(staging.source, { rows: 0, identity: restoredContent(cluster.now) });
       else if (staging)
         this.staged.set(
           staging.source,
-          exitCode === 0 ? { rows: RESTORED_ROWS, identity: Symbol(RESTORED) } : { rows: 1 },
+          exitCode === 0 ? { rows: RESTORED_ROWS, identity: restoredContent(cluster.now) } : { rows: 1 },
         );
     });
   }
@@ -91,6 +105,72 @@ export class SimDisk implements contract.VolumeTransfers {
     return machine.volumes.has(volume) && !machine.isSealed(volume);
   }
 
+  recordOf(name: string) {
+    const record = this.#records.get(name);
+    const exists = record?.content ? record.content === this.host.machine.volumes.get(name) : this.tombstones.has(name);
+    return exists ? record : undefined;
+  }
+
+  #record(name: string, identity: contract.DataIdentity | undefined): void {
+    if (identity && !this.host.lacksFeatures.has("volume-identity"))
+      this.#records.set(name, { ...identity, content: this.host.machine.volumes.get(name) });
+    else this.#records.delete(name);
+  }
+
+  /** Returns a function that puts the volume as it is now on a disk, with its record. */
+  snapshot(name: string): (disk: SimDisk) => void {
+    const [rows, record] = [this.rowsOf(name), this.recordOf(name)];
+    return (disk) => {
+      const content = Symbol("clone");
+      disk.host.machine.volumes.set(name, content);
+      disk.rows.set(content, rows);
+      disk.tombstones.delete(name);
+      disk.#record(name, record);
+    };
+  }
+
+  #keep(id: string, volume: string, movedTo: string): void {
+    const dataId = this.recordOf(volume)?.dataId;
+    this.old.push({
+      id,
+      volume,
+      bytes: VOLUME_BYTES,
+      movedAt: "",
+      movedTo,
+      rows: this.rowsOf(volume),
+      ...(dataId && { dataId }),
+    });
+    this.host.machine.volumes.delete(volume);
+    this.tombstones.add(volume);
+  }
+
+  async syncCopies({ identify, supersede }: contract.CopySync): Promise<contract.CopyReport[]> {
+    const { machine } = this.host;
+    for (const { name, replaces, dataId = swarmId(), generation = 1 } of identify) {
+      if (this.isMountable(name) && !this.#ofPlugin.has(name) && this.recordOf(name)?.dataId === replaces)
+        this.#record(name, { name, dataId, generation });
+    }
+    for (const { movedTo, volumes } of supersede) {
+      const stale = volumes.filter(machine.isSuperseded);
+      const isBusy = ({ name }: contract.DataIdentity) =>
+        this.#users(name).some(({ isRunning }) => isRunning) ||
+        this.open.values().some((one) => one.volumes.includes(name));
+      const id = swarmId();
+      for (const current of stale.some(isBusy) ? [] : stale) {
+        this.#cluster.record(`${this.host.name} keeps its superseded volume ${current.name} as an old copy`);
+        this.#keep(id, current.name, movedTo);
+        this.#record(current.name, current);
+      }
+    }
+    return [...this.#records.keys()]
+      .flatMap((name) => this.recordOf(name) ?? [])
+      .map(({ content, ...identity }) => ({
+        ...identity,
+        tombstone: !content,
+        sealed: this.#sealedBy.has(identity.name),
+      }));
+  }
+
   #users(volume: string) {
     const containers = [...this.host.machine.containers.values()];
     return containers
@@ -112,12 +192,14 @@ export class SimDisk implements contract.VolumeTransfers {
     return { freeBytes: this.freeBytes, volumes };
   }
 
-  async prepare({ id, volumes, sourceNodeId }: Request<"prepare">): Promise<void> {
+  async prepare({ id, volumes, sourceNodeId, oldCopyId }: Request<"prepare">): Promise<void> {
     this.#refuseEnded(id);
     if (this.open.has(id)) return;
     const present = volumes.filter((name) => this.host.machine.volumes.has(name));
     if (volumes.some((name) => this.#sealedBy.has(name))) throw conflict("the volume is sealed");
     if (present.length > 0 && sourceNodeId !== this.host.nodeId) throw conflict(`volume ${present} already exists`);
+    if (oldCopyId && !this.old.some((copy) => copy.id === oldCopyId)) throw conflict(`no old copy ${oldCopyId}`);
+    if (oldCopyId) this.#restoring.set(id, oldCopyId);
     this.open.set(id, { id, volumes, role: "target", peerNodeId: sourceNodeId });
     for (const name of volumes) {
       this.staged.set(stagingPath(id, name), { rows: 0 });
@@ -174,7 +256,7 @@ export class SimDisk implements contract.VolumeTransfers {
     }
   }
 
-  async end({ id, outcome, movedTo }: Request<"end">): Promise<Outcome> {
+  async end({ id, outcome, movedTo, identities }: Request<"end">): Promise<Outcome> {
     const [first, transfer] = [this.#ended.get(id), this.open.get(id)];
     if (first) return first;
     const { volumes } = this.host.machine;
@@ -182,16 +264,22 @@ export class SimDisk implements contract.VolumeTransfers {
       const [path, isSealed] = [stagingPath(id, volume), this.#sealedBy.get(volume) === id];
       if (outcome === "committed" && volumes.has(volume)) {
         if (!isSealed) this.#cluster.errors.push(`${this.host.name} commits volume ${volume}, which is not sealed`);
-        this.old.push({ id, volume, bytes: VOLUME_BYTES, movedAt: "", movedTo, rows: this.rowsOf(volume) });
-        volumes.delete(volume);
-        this.tombstones.add(volume);
+        this.#keep(id, volume, movedTo);
       }
       if (outcome === "committed" && transfer?.role === "target") {
+        const at = this.old.findIndex((copy) => copy.id === this.#restoring.get(id) && copy.volume === volume);
+        for (const { rows } of at < 0 ? [] : this.old.splice(at, 1))
+          this.staged.set(path, { rows, identity: restoredContent(this.#cluster.now) });
         const { rows = 0, identity = Symbol(volume) } = this.staged.get(path) ?? {};
         volumes.set(volume, identity);
         this.rows.set(identity, rows);
         this.tombstones.delete(volume);
       }
+      if (outcome === "committed")
+        this.#record(
+          volume,
+          identities?.volumes.find(({ name }) => name === volume),
+        );
       this.staged.delete(path);
       if (isSealed) this.#sealedBy.delete(volume);
     }

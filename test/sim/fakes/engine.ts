@@ -38,7 +38,7 @@ export function createSimEngine({ machine, store, clock, swarm, isSilent = () =>
     images,
     containers: { ...containersOf(machine, clock, stream), attached: () => [] },
     volumes: { inspect: async (name: string) => (machine.volumes.has(name) ? {} : Promise.reject(notFound(name))) },
-    transfers: { stagingPath },
+    transfers: { stagingPath, isSuperseded: machine.isSuperseded },
     runtime: { images: store },
     network: { ...networkOf(), isSilent },
     events: { stream, tasks: new Emitter(), emit },

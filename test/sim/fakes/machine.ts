@@ -4,6 +4,7 @@ import { conflict, invalid, notFound } from "../../../src/base/errors.ts";
 import { hexId } from "../../../src/base/id.ts";
 import type { Clock } from "../../../src/base/time/clock.ts";
 import type { ContainerCreate, ContainerStatus } from "../../../src/engine/types.ts";
+import type { DataIdentity } from "../../../src/swarm/volumes/transfers.ts";
 import { HostImages } from "./image-store.ts";
 import type { SimImage } from "./registry.ts";
 
@@ -69,6 +70,7 @@ export class SimMachine {
   readonly volumes = new Map<string, symbol>();
   /** Whether a volume transfer forbids the use of that name. */
   isSealed: (volume: string) => boolean = () => false;
+  isSuperseded: (current: DataIdentity) => boolean = () => false;
   readonly images = new HostImages();
   /** All other paths exist. */
   readonly missingPaths = new Set<string>();

@@ -124,12 +124,27 @@ function hasNoSite(swarm: Observer, task: Task): boolean {
 const isUsedByJob = (swarm: Observer, nodeId: string, volume: string | undefined): boolean =>
   swarm.view.tasksOfNode(nodeId).some((task) => task.jobIteration && isPlaced(task) && mountSourceOf(task) === volume);
 
+/** A pin follows its volume, unless that has no identity, was cloned, or is on no host. */
+function cannotFindData(swarm: Observer, task: Task, reason: string): boolean {
+  if (reason.includes("was cloned")) return swarm.didSince(0, "clone");
+  const volume = mountSourceOf(task);
+  const pins = swarm.view.all("cluster")[0]?.volumePins.filter((pin) => pin.source === volume) ?? [];
+  const own = pins.find((pin) => `${pin.serviceName}.${pin.slot}` === swarm.slotOf(task));
+  if (!own?.dataId) return swarm.didSince(0, "rejoin");
+  const isDeletable = swarm.didSince(0, "prune", "keep pruning", "restore");
+  return (
+    isDeletable &&
+    !swarm.cluster.hosts.some(({ disk }) => disk.isMountable(volume) && disk.recordOf(volume)?.dataId === own.dataId)
+  );
+}
+
 function hasTrueReason(swarm: Observer, service: Service, task: Task): boolean {
   const reason = reasonOf(task);
   if (reason.includes("skein.after")) return hasUnreadyPrerequisite(swarm, service);
   if (stateOf(task) !== TaskState.PENDING || reason === "") return false;
   if (swarm.intentOf(task).name === JOB) return hasNoSite(swarm, task);
-  if (reason.includes("removed node")) return swarm.didSince(0, "rejoin");
+  if (reason.includes("without --hold")) return swarm.didSince(0, "release");
+  if (/removed node|the current copy/.test(reason)) return cannotFindData(swarm, task, reason);
   const [, host, source] = /waiting for node (\w+), which has (?:volume|bind mount) ([\w/.]+)/.exec(reason) ?? [];
   if (host) {
     // As in Docker, a job's slot 0 expands to the node's id, which a pin leaves out.
@@ -196,7 +211,7 @@ export function* remainingProblems(swarm: Observer): Iterable<string> {
       ?.volumeMoves.filter((move) => !(move.sourceEnded && move.targetEnded && move.resumedAt)) ?? [];
   for (const { sourceNodeId, volumes } of moves)
     if (!isUsedByJob(swarm, sourceNodeId, volumes[0])) yield `the transfer of ${volumes} never ends`;
-  for (const { name, disk, nodeIds } of swarm.cluster.hosts)
-    if (moves.length === 0 && nodeIds.length === 1 && disk.open.size > 0) yield `${name} is left with an open transfer`;
+  for (const { name, disk } of swarm.cluster.hosts)
+    if (moves.length === 0 && disk.open.size > 0) yield `${name} is left with an open transfer`;
   for (const { path } of swarm.operator.waiting) yield `${path} never finishes`;
 }

@@ -2,9 +2,8 @@
 import { isDeepStrictEqual } from "node:util";
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { RESTORED } from "../fakes/disk.ts";
 import type { SimContainer, SimMount } from "../fakes/machine.ts";
-import { allOf, hasFailed, type Invariant, isPlaced, isWanted, type Observer, stateOf, taskName } from "./observer.ts";
+import { allOf, hasFailed, type Invariant, isPlaced, type Observer, stateOf, taskName } from "./observer.ts";
 import { fits, isStateful, mountSourceOf, neverRestarts, recentTasksOn, taskLabelsIn, wasJustWanted } from "./specs.ts";
 
 const isRemote = (kind: SimMount["kind"]): boolean => kind === "nfs" || kind === "plugin";
@@ -126,14 +125,18 @@ function mayLeave(swarm: Observer, task: Task, home: string): boolean {
   return isForced && recentTasksOn(swarm, home).some(keepsVolume);
 }
 
-const slotsPreferTheirData: Invariant = (swarm, fail) =>
+export const slotsFollowTheirData: Invariant = (swarm, fail) =>
   swarm.onAssignment((task) => {
     const homes = isStateful(task) && !swarm.intentOf(task).definition.mode ? homesOf(swarm, task) : [];
     const wasMovedHere = swarm.volumeMoves
       .since("", 0)
       .flat()
       .some((move) => move?.targetNodeId === task.nodeId);
-    if (homes.length === 0 || wasMovedHere) return;
+    const isPinnedHere = swarm.view
+      .all("cluster")[0]
+      ?.volumePins.some((pin) => pin.nodeId === task.nodeId && pin.moved);
+    if (homes.length === 0 || wasMovedHere || (isPinnedHere && swarm.cluster.host(task.nodeId).nodeIds.length > 1))
+      return;
     const what = `${taskName(task)} is placed on ${task.nodeId}, and volume ${mountSourceOf(task)} is on ${homes.join(" or ")}`;
     if (homes.includes(task.nodeId))
       return homes.length === 1 && task.volumeWarning !== "" && fail(`${what}, but it reports: ${task.volumeWarning}`);
@@ -141,59 +144,6 @@ const slotsPreferTheirData: Invariant = (swarm, fail) =>
     const isPinned = swarm.recentServices(task.serviceId).some((service) => swarm.intentOf(service).definition.stay);
     if (!isPinned && !homes.some((home) => mayLeave(swarm, task, home))) fail(`${what}, which could take it`);
   });
-
-/** What a slot has written. A move keeps the identity. */
-interface Written {
-  readonly task: Task;
-  readonly volume: string;
-  readonly identity: symbol | undefined;
-  rows: number;
-}
-
-const pinnedSlotsKeepTheirData: Invariant = (swarm, fail) => {
-  const { cluster } = swarm;
-  const bySlot = new Map<string, Written>();
-  /** When each service last had a spec without the label, or changed its mounts. */
-  const unpinnedAt = new Map<string, number>();
-  swarm.onService((service, old) => {
-    const [now, before] = [swarm.intentOf(service), swarm.intentOf(old ?? service)];
-    const isPinned = now.definition.stay && before.definition.stay && now.definition.mount === before.definition.mount;
-    if (!isPinned) unpinnedAt.set(now.name, swarm.now);
-  });
-  swarm.onTask((task, old) => {
-    if (stateOf(task) !== TaskState.RUNNING || stateOf(old) === TaskState.RUNNING || !isWanted(task)) return;
-    const volume = volumeOf(swarm.containers.get(task.id), "volume", "plugin");
-    if (!volume || swarm.intentOf(task).definition.mode) return;
-    bySlot.set(swarm.slotOf(task), {
-      task,
-      volume,
-      identity: cluster.host(task.nodeId).machine.volumes.get(volume),
-      rows: 0,
-    });
-  });
-  cluster.rowWrites.on(({ container, rows }) => {
-    const written = bySlot.get(swarm.slotOf(swarm.taskOf(container)));
-    if (written?.task.id === container.taskId) written.rows = rows;
-  });
-  swarm.onContainer("start", (container, task) => {
-    const written = bySlot.get(swarm.slotOf(task));
-    const { name, definition } = swarm.intentOf(task);
-    if (!written || !definition.stay || volumeOf(container, "volume", "plugin") !== written.volume) return;
-    const since = Math.min(swarm.timesOf(written.task).created, swarm.timesOf(task).created);
-    if ((unpinnedAt.get(name) ?? 0) >= since - 5_000 || swarm.didSince(since, "release", "restore")) return;
-    const { machine, disk } = cluster.host(container.host);
-    const identity = machine.volumes.get(written.volume);
-    const what = `${taskName(task)} starts on ${container.host}`;
-    if (identity === written.identity)
-      return disk.rowsOf(written.volume) < written.rows && fail(`${what} with a stale copy of ${written.volume}`);
-    // A pin knows a volume only by its name, which another service may have used again after a prune.
-    const mayBeRecreated = definition.mount === "shared volume" && swarm.didSince(0, "prune", "keep pruning");
-    if (identity?.description !== RESTORED && !mayBeRecreated)
-      fail(`${what} without what it wrote to ${written.volume} on ${written.task.nodeId}`);
-  });
-};
-
-export const slotsFollowTheirData = allOf(pinnedSlotsKeepTheirData, slotsPreferTheirData);
 
 export const oneCopyCanBeMounted: Invariant = ({ cluster }, fail) =>
   void cluster.points.on(() => {

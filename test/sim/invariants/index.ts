@@ -14,6 +14,7 @@ import * as scaling from "./scaling.ts";
 import * as stops from "./stops.ts";
 import * as updates from "./updates.ts";
 import * as waits from "./waits.ts";
+import * as writes from "./writes.ts";
 
 export const invariants: Record<string, Invariant> = {
   ...checks,
@@ -30,4 +31,5 @@ export const invariants: Record<string, Invariant> = {
   ...stops,
   ...updates,
   ...waits,
+  ...writes,
 };

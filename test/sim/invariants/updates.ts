@@ -78,7 +78,8 @@ export const updatesEndAfterTheMonitorPeriod: Invariant = (swarm, fail) => {
     const { monitorMs, delayMs } = rolloutOf(swarm, service);
     const events = swarm
       .historyOf(service.id)
-      .flatMap((task) => Object.values(swarm.timesOf(task)).filter(Number.isFinite));
+      .flatMap((task) => [...Object.values(swarm.timesOf(task)), swarm.containers.get(task.id)?.servingAt ?? 0])
+      .filter(Number.isFinite);
     const isQuiet =
       swarm.now >
       Math.max(swarm.cluster.slowUntil, changedAt(swarm, service), ...events) + Math.max(monitorMs, delayMs);

@@ -392,6 +392,43 @@ const pins = focused(
   [2, weighted([1, step({ fault: oneOf("container crash"), host: a })], [1, outage], [1, election])],
 );
 
+const moveToWorker = step({ do: oneOf("move"), service: a, to: oneOf("w1", "w2") });
+const rejoin = step({ do: oneOf("rejoin"), announced: sometimes(50, yes), host: oneOf("a", "w1", "w2") });
+const restoreElsewhere = fc.tuple(
+  fc.record({ fault: oneOf("partition", "power loss"), host: a, seconds: oneOf(25, 45, 90), wait: oneOf(20) }),
+  fc.constant({ do: "release", hold: true, service: "a", wait: 0 }),
+  step({ do: oneOf("run a job"), service: a, access: oneOf("replace") }),
+);
+const restoreOldCopy = step({ do: oneOf("restore an old copy"), service: a });
+const newGeneration = weighted([3, moveToWorker], [2, restoreElsewhere], [2, restoreOldCopy]);
+const forgotten = fc
+  .tuple(step({ do: oneOf("back up") }), newGeneration, sometimes(40, newGeneration), step({ do: oneOf("restore") }))
+  .map((steps) => steps.flat());
+
+/** What makes several copies of a volume, or changes the ID of the node that has one. */
+const copies = focused(
+  {
+    mount: weighted([8, oneOf("volume", "volume per slot", "shared volume")], [1, oneOf("directory")]),
+    stay: yes,
+    replicas: sometimes(25, oneOf(2)),
+    healthCheck: sometimes(30, yes),
+  },
+  [6, newGeneration],
+  [3, forgotten],
+  [3, rejoin],
+  [
+    2,
+    fc.tuple(
+      fc.record({ do: oneOf("move"), service: a, to: oneOf("w1", "w2"), wait: oneOf(1, 2, 3, 3.3, 3.6) }),
+      rejoin,
+    ),
+  ],
+  [2, step({ do: oneOf("clone"), host: a })],
+  [2, step({ do: oneOf("repin"), service: a })],
+  [1, scale],
+  [1, outage],
+).map((scenario) => ({ ...scenario, secondWorker: true }));
+
 const prerequisites: Definition[] = [
   { healthCheck: true, replicas: 2 },
   { mode: "job", program: "slow one-shot" },
@@ -424,6 +461,7 @@ const kinds: fc.Arbitrary<object>[] = [
   checks,
   startOrder,
   pins,
+  copies,
 ];
 
 /** Every other seed is a focused one. */

@@ -26,6 +26,7 @@ import {
 
 const REQUEST_TIMEOUT_MS = 60_000;
 const POLL_MS = 500;
+const CLONE_MS = 10_000;
 const PRUNING_MS = 20_000;
 const PRUNE_EVERY_MS = 330;
 /** A service label with the index of its `Intent`. It is rolled back and restored with the spec. */
@@ -163,7 +164,9 @@ export class Operator {
       case "cancel the move":
         return this.#moveId && this.call("POST", `/skein/v1/volume-moves/${this.#moveId}/cancel`);
       case "rejoin":
-        return this.#rejoin(cluster.host(operation.host));
+        return this.#rejoin(cluster.host(operation.host), operation.announced);
+      case "clone":
+        return this.#clone(cluster.host(operation.host));
       default: {
         const { nodeId } = cluster.host(operation.host);
         const { Spec, Version } = await this.call("GET", `/nodes/${nodeId}`);
@@ -178,15 +181,30 @@ export class Operator {
   }
 
   /** Ends when the old node is removed. An earlier backup would not know the new one, and is discarded. */
-  async #rejoin(host: SimHost): Promise<void> {
+  async #rejoin(host: SimHost, isAnnounced = false, meanwhile?: () => void): Promise<void> {
     const { nodeId } = host;
     if (host.isManager || !host.daemon || !host.isOnline) return;
     this.#backup = undefined;
-    await host.rejoin();
+    await host.rejoin(isAnnounced, meanwhile);
     while (this.#cluster.view.get("node", nodeId)) {
       await sleep(this.#cluster.time, 2 * POLL_MS);
       await this.tolerate(this.call("DELETE", `/nodes/${nodeId}?force=1`));
     }
+  }
+
+  /** Only while all hosts are connected: a clone that is never seen beside its original is a limit of the model. */
+  async #clone(original: SimHost): Promise<void> {
+    const { hosts, now, faultyUntil, time } = this.#cluster;
+    const clone = hosts.findLast((host) => !host.isManager && host !== original);
+    if (!clone || now < faultyUntil + CLONE_MS) return;
+    this.history.push({ do: "rejoin", host: clone.name, at: now });
+    await this.#rejoin(clone, false, () => {
+      for (const name of original.machine.volumes.keys()) {
+        const isFree = !clone.machine.volumes.has(name) && clone.disk.open.size === 0;
+        if (isFree && original.disk.isMountable(name)) original.disk.snapshot(name)(clone.disk);
+      }
+    });
+    await sleep(time, CLONE_MS);
   }
 
   jobSpec(job: VolumeJob) {
@@ -222,8 +240,23 @@ export class Operator {
       case "pin":
       case "unpin":
         return this.call("POST", `/skein/v1${path}/${operation.do}`);
+      case "repin": {
+        const pins = this.#cluster.view.all("cluster")[0]?.volumePins;
+        const pin = pins?.find((one) => one.serviceName === fullName(name) && one.slot === 1n && one.nodeId !== "");
+        return pin && this.call("POST", `/skein/v1${path}/repin?slot=1&node=${pin.hostname}`);
+      }
+      case "restore an old copy": {
+        const paths = this.#cluster.hosts.flatMap(({ disk, nodeId }) =>
+          disk.old.map(({ id }) => `${id}/restore?node=${nodeId}`),
+        );
+        const chosen = paths[Math.floor(this.#cluster.random() * paths.length)];
+        return chosen && this.call("POST", `/skein/v1/old-copies/${chosen}`);
+      }
       case "release":
-        return this.call("POST", `/skein/v1${path}/release?slot=${operation.slot ?? 1}`);
+        return this.call(
+          "POST",
+          `/skein/v1${path}/release?slot=${operation.slot ?? 1}&hold=${operation.hold ?? false}`,
+        );
     }
     const { Spec, Version } = await this.call("GET", path);
     if (operation.do === "run a job") {

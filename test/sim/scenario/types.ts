@@ -8,7 +8,7 @@ export type ServiceOperation = { readonly service: ServiceName } & (
   /** `update --image` sends no credentials. */
   | { readonly do: "rebuild and deploy" | "rebuild and update --image" | "build without pushing" }
   | { readonly do: "update --force" | "rollback" | "remove" | "pin" | "unpin" }
-  | { readonly do: "release"; readonly slot?: number }
+  | { readonly do: "release"; readonly slot?: number; readonly hold?: boolean }
   /** These concern the volume of slot 1. Without `to`, the swarm chooses the node. */
   | { readonly do: "move"; readonly to?: string }
   | {
@@ -18,6 +18,9 @@ export type ServiceOperation = { readonly service: ServiceName } & (
       readonly writesNothing?: boolean;
       readonly consents?: boolean;
     }
+  | { readonly do: "restore an old copy" }
+  /** To the host that its pin names, which may have rejoined. */
+  | { readonly do: "repin" }
 );
 
 export type Operation =
@@ -25,7 +28,11 @@ export type Operation =
   /** The first part of `skein node drain --move-volumes`, for one slot. */
   | { readonly do: "move volumes off"; readonly host: string; readonly consents?: boolean }
   | { readonly do: "drain"; readonly host: string; readonly deadline?: number }
-  | { readonly do: "pause" | "activate" | "change zone" | "rejoin" | "prune" | "keep pruning"; readonly host: string }
+  | { readonly do: "pause" | "activate" | "change zone" | "prune" | "keep pruning"; readonly host: string }
+  /** `announced`: the managers hear that it leaves. */
+  | { readonly do: "rejoin"; readonly host: string; readonly announced?: boolean }
+  /** A worker rejoins with copies of this host's volumes. */
+  | { readonly do: "clone"; readonly host: string }
   | { readonly do: "deploy the first file" | "cancel the move" }
   | { readonly do: "deploy" | "edit all and deploy" | "change the secret and deploy" }
   | { readonly do: "switch manager" | "rebalance" | "back up" | "restore" };

@@ -20,6 +20,8 @@ const SETTLE_MS = 15 * 60_000;
 
 export class DatabaseWorld extends SimWorld {
   acknowledged = 0;
+  /** False leaves only the invariants, for a test with several copies. */
+  isScripted = true;
   /** Copies that the operator has given up with their node. */
   readonly #abandoned = new Set<string>();
 
@@ -99,7 +101,7 @@ export class DatabaseWorld extends SimWorld {
   /** Exactly one copy can be mounted, it is complete, and the database runs on it. */
   async isServed(): Promise<void> {
     await this.until("the database runs", () => this.isRunning());
-    assert.deepEqual(this.mountable, [this.pinnedTo]);
+    assert.deepEqual(this.mountable, [this.cluster.host(this.pinnedTo).name]);
     assert.equal(this.disk(this.pinnedTo).rowsOf(VOLUME), this.acknowledged);
   }
 
@@ -138,11 +140,11 @@ export class DatabaseWorld extends SimWorld {
   #watch(): void {
     const { cluster } = this;
     const checkRows = ({ host, request }: SimContainer, rows: number) => {
-      if (rows !== this.acknowledged)
+      if (this.isScripted && rows !== this.acknowledged)
         this.violate("script", `${request.name} runs on ${host} with a stale or empty copy`);
     };
     const checkCopies = () => {
-      if (this.mountable.length > 1)
+      if (this.isScripted && this.mountable.length > 1)
         this.violate("script", `the volume can be mounted on ${this.mountable.join(" and ")}`);
     };
     cluster.rowWrites.on(({ container, volume, rows }) => {

@@ -78,7 +78,7 @@ export const operations: Record<string, Disturbance> = {
   },
 };
 
-/** These may leave the pin on a node that no longer has the data. */
+/** After these, the pin may name a node that no longer has the data. */
 export const restores: Record<string, Disturbance> = {
   "restore of a backup from before": ({ world, backups }) => restore(world, backups.first),
   "restore of the latest backup": ({ world, backups }) => restore(world, backups.previous),

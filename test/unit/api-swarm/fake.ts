@@ -246,6 +246,8 @@ export class FakeSwarm {
     unpinnedDrainVolumes: () => ({ slots: [], left: [] }),
     previewVolumeMove: () => ({ sourceNodeId: "", volumes: [], restarts: [], refusals: [], warnings: [] }),
     createVolumeMove: async () => {},
+    repinSlot: async () => {},
+    restoreOldCopy: async () => {},
     cancelVolumeMove: async () => {},
     rebalance: async () => {},
     previewRebalance: () => ({ moves: [], kept: [] }),

@@ -18,6 +18,7 @@ import { type TestContext, test } from "node:test";
 import { readText } from "../../../src/base/storage/file.ts";
 import type { TransferJobs } from "../../../src/engine/volumes/transfer/jobs.ts";
 import { isCapable, isCausedByChanges } from "../../../src/engine/volumes/transfer/rsync.ts";
+import type { CopySync } from "../../../src/swarm/volumes/transfers.ts";
 import { crashesOf, POWER_LOSS_AT_END } from "../../support/disk-steps.ts";
 import { flushAtOnce } from "../../support/disks.ts";
 import { TransferNode } from "../../support/transfer-node.ts";
@@ -107,6 +108,24 @@ const restoring = async (node: TransferNode) => {
 };
 const bothOld = ["one old", "two old"];
 
+const generation = (number: number, dataId = "x") =>
+  ref.volumes.map((name) => ({ name, dataId: dataId + name, generation: number }));
+const sync = ({ transfers }: TransferNode, request: Partial<CopySync> = {}) =>
+  transfers.syncCopies({ swarm: "ours", identify: [], supersede: [], ...request });
+const identified = async (node: TransferNode) => {
+  await fill(node, "old");
+  await sync(node, { identify: generation(1) });
+};
+const supersede = async (node: TransferNode, volumes = generation(2)) => {
+  await sync(node, { supersede: [{ movedTo: "there", volumes }] });
+  await node.transfers.oldCopies();
+};
+const goingBack = async (node: TransferNode) => {
+  await moveAway(node);
+  await node.transfers.prepare({ ...ref, sourceNodeId: "here", labels: {}, oldCopyId: "move0" });
+  await node.transfers.seal(ref);
+};
+
 const cases: Record<string, Case> = {
   seal: {
     setUp: (node) => fill(node, "old"),
@@ -159,6 +178,20 @@ const cases: Record<string, Case> = {
     operation: (node) => end(node, "committed", "target"),
     meanwhile: ["sealed"],
     result: "new",
+    oldCopies: bothOld,
+  },
+  "setting superseded volumes aside": {
+    setUp: identified,
+    operation: supersede,
+    meanwhile: ["old", "sealed"],
+    result: "tombstone",
+    oldCopies: bothOld,
+  },
+  "the abort of an old copy's restore": {
+    setUp: goingBack,
+    operation: (node) => end(node, "aborted", "target"),
+    meanwhile: ["sealed"],
+    result: "tombstone",
     oldCopies: bothOld,
   },
   "the abort of a restore": {
@@ -352,4 +385,66 @@ test("only an rsync that keeps all metadata will do, and only errors from a busy
     [true, true, false],
   );
   assert.equal(isCausedByChanges(12, ""), false);
+});
+
+test("a crash while an old copy replaces the volumes loses neither", async (t) => {
+  const first = newNode(t);
+  await restoring(first);
+  await end(first, "committed", "target");
+  const back = { ...ref, id: "back" };
+  await first.transfers.prepare({ ...back, sourceNodeId: "here", labels: {}, oldCopyId: ref.id });
+  await first.transfers.seal(back);
+  await assert.rejects(first.transfers.removeOldCopy(ref.id, "one"), /is being restored/);
+  for await (const step of crashesOf(first.dir, () => end(first, "committed", "target", back.id))) {
+    if (step.includes("power loss")) continue;
+    const node = restarted(first);
+    for (const found of await contents(node)) assert.match(found, /^(sealed|old)$/, step);
+    await end(node, "committed", "target", back.id);
+    assert.deepEqual(
+      [...(await contents(node)), ...(await oldCopies(node))],
+      ["old", "old", "one new", "two new"],
+      step,
+    );
+    assert.deepEqual({ ...node.store.get("one").labels }, { was: "here" });
+  }
+});
+
+test("an identity is replaced only by a request that names it, or by another swarm", async (t) => {
+  const node = newNode(t);
+  await identified(node);
+  const ids = async (request: Partial<CopySync>) => (await sync(node, request)).map(({ dataId }) => dataId).join();
+  assert.equal(
+    await ids({ identify: [{ name: "one" }, { name: "two", replaces: "y" }, { name: "missing" }] }),
+    "xone,xtwo",
+  );
+  assert.match(await ids({ identify: [{ name: "one", replaces: "xone" }] }), /^\w{25},xtwo$/);
+  assert.equal(await ids({ swarm: "theirs" }), "");
+  assert.match(await ids({ swarm: "theirs", identify: [{ name: "two" }] }), /^\w{25}$/);
+});
+
+test("only a newer generation of the same data supersedes a volume, and only a running container delays that", async (t) => {
+  const node = newNode(t);
+  await identified(node);
+  await supersede(node, generation(1));
+  await supersede(node, generation(2, "other"));
+  node.users = [{ container: "c", taskId: "t", isRunning: true }];
+  await supersede(node);
+  assert.deepEqual(await contents(node), ["old", "old"]);
+  node.users = [{ container: "c", taskId: "t", isRunning: false }];
+  await supersede(node);
+  assert.deepEqual(
+    await sync(restarted(node)),
+    generation(2).map((one) => ({ ...one, tombstone: true, sealed: false })),
+  );
+  assert.equal(await node.store.remove("one", false), true);
+  assert.deepEqual(await oldCopies(node), bothOld);
+});
+
+test("the commit of an older leader leaves no identity, which would be that of the replaced files", async (t) => {
+  const node = newNode(t);
+  await identified(node);
+  await receive(node, "here");
+  await node.transfers.seal(ref);
+  await end(node, "committed", "target");
+  assert.deepEqual(await sync(node), []);
 });

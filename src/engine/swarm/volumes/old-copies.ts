@@ -4,6 +4,7 @@ import { notFound, unavailable } from "../../../base/errors.ts";
 import type { Clock } from "../../../base/time/clock.ts";
 import { nodeNameOf } from "../../../swarm/status/names.ts";
 import { controlIfAny } from "../../../swarm/optional-control.ts";
+import { isGone } from "../../../swarm/volumes/copies.ts";
 import { oldCopiesResponse, remoteTransfers } from "../../../swarm/volumes/remote-transfers.ts";
 import type { OldCopy, OldCopyList } from "../../../swarm/volumes/transfers.ts";
 import type { Engine } from "../../types.ts";
@@ -23,7 +24,10 @@ export async function listOldCopies({ swarm, transfers }: Host, clock: Clock): P
   const query = { control, clock, path: "/skein/v1/transfers/old-copies", timeoutMs: TIMEOUT_MS };
   const ask = (node: Node) =>
     node.id === self ? transfers.oldCopies() : queryNode(node, { ...query, parse: oldCopiesResponse.parse });
-  const outcomes = await queryNodes(control.nodes(), ask);
+  const outcomes = await queryNodes(
+    control.nodes().filter((node) => !isGone(node)),
+    ask,
+  );
   return {
     scope: "swarm",
     copies: outcomes

@@ -32,7 +32,8 @@ export const stagingPath = (dir: string, id: string, volume: string): string =>
 export const oldCopyDir = (dir: string, id: string, volume: string): string =>
   join(oldCopiesDir(dir), checkName(id), checkName(volume));
 
-export const oldCopyPath = (dir: string, id: string, volume: string): string => join(oldCopyDir(dir, id, volume), "_data");
+export const oldCopyPath = (dir: string, id: string, volume: string): string =>
+  join(oldCopyDir(dir, id, volume), "_data");
 
 /** Only root may enter it: the files below may include set-user-ID programs. */
 export function makePrivateDirectory(path: string): void {

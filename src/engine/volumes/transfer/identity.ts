@@ -32,7 +32,11 @@ export function isSuperseded({ store }: TransferHost, { name, dataId, generation
 }
 
 /** A volume's identity after a commit. An older leader gives none, and the earlier one must not remain. */
-export function committedIdentity(given: IdentitySet | undefined, name: string, tombstone: boolean): Volume["identity"] {
+export function committedIdentity(
+  given: IdentitySet | undefined,
+  name: string,
+  tombstone: boolean,
+): Volume["identity"] {
   const identity = given?.volumes.find((one) => one.name === name);
   if (!given || !identity) return undefined;
   return { swarm: given.swarm, dataId: identity.dataId, generation: identity.generation, tombstone };

@@ -15,7 +15,10 @@ import { REMOVED_PREFIX } from "../../store/volumes.ts";
 import { makePrivateDirectory, oldCopiesDir, oldCopyDir, oldCopyPath, renameDurably } from "./directories.ts";
 import type { TransferHost } from "./types.ts";
 
-const description = z.looseObject({ movedAt: z.string(), movedTo: z.string(), bytes: z.number().optional(),
+const description = z.looseObject({
+  movedAt: z.string(),
+  movedTo: z.string(),
+  bytes: z.number().optional(),
   labels: z.record(z.string(), z.string()).optional(),
   identity: z.object({ dataId: z.string(), generation: z.number() }).optional(),
 });

@@ -8,7 +8,14 @@ import { dirname } from "node:path";
 import { conflict } from "../../../base/errors.ts";
 import { flushDirectory } from "../../../base/storage/durable-files.ts";
 import { refuseSealed } from "../../store/volume-record.ts";
-import { incomingDir, makePrivateDirectory, oldCopyPath, removeDurably, renameDurably, stagingPath } from "./directories.ts";
+import {
+  incomingDir,
+  makePrivateDirectory,
+  oldCopyPath,
+  removeDurably,
+  renameDurably,
+  stagingPath,
+} from "./directories.ts";
 import { committedIdentity } from "./identity.ts";
 import type { OpenTransfer } from "./ledger.ts";
 import type { OldCopies } from "./old-copies.ts";

@@ -61,7 +61,10 @@ export class LocalTransfers implements contract.NodeTransfers {
         volumes: [...volumes],
         role: "target",
         peerNodeId: sourceNodeId,
-        labels: oldCopyId === undefined ? labels : Object.fromEntries(volumes.map((name) => [name, this.#oldCopies.labelsOf(oldCopyId, name)])),
+        labels:
+          oldCopyId === undefined
+            ? labels
+            : Object.fromEntries(volumes.map((name) => [name, this.#oldCopies.labelsOf(oldCopyId, name)])),
         oldCopyId,
         reserved: planReservations(this.#host, volumes, sourceNodeId === this.#host.nodeId()),
       };
@@ -159,7 +162,8 @@ export class LocalTransfers implements contract.NodeTransfers {
       const known = this.#ledger.find(id);
       const result = known?.commit ? "committed" : outcome;
       if (known && result === "aborted") await undo(this.#host, known);
-      else if (known) await this.#commit(known, known.commit ?? { movedTo, movedAt: rfc3339Nano(clock.now()), identities });
+      else if (known)
+        await this.#commit(known, known.commit ?? { movedTo, movedAt: rfc3339Nano(clock.now()), identities });
       else if (result === "committed" && role === "target" && !volumes.every((name) => store.find(name))) {
         throw conflict(`this node has no copy from transfer ${id}`);
       }
@@ -180,7 +184,10 @@ export class LocalTransfers implements contract.NodeTransfers {
   }
 
   async unfinished(): Promise<contract.UnfinishedTransfer[]> {
-    return this.#ledger.all().filter(({ isLocal }) => !isLocal).map(({ id, volumes, role, peerNodeId }) => ({ id, volumes, role, peerNodeId }));
+    return this.#ledger
+      .all()
+      .filter(({ isLocal }) => !isLocal)
+      .map(({ id, volumes, role, peerNodeId }) => ({ id, volumes, role, peerNodeId }));
   }
 
   isSuperseded(current: contract.DataIdentity): boolean {
@@ -190,11 +197,14 @@ export class LocalTransfers implements contract.NodeTransfers {
   /** A node that cannot write, as with a full disk, must still report. */
   syncCopies({ swarm, ...request }: contract.CopySync): Promise<contract.CopyReport[]> {
     const warn = (error: unknown) =>
-      this.#host.log.warn("failed to update the record of a pinned volume; the managers will retry", { error: messageOf(error) });
+      this.#host.log.warn("failed to update the record of a pinned volume; the managers will retry", {
+        error: messageOf(error),
+      });
     return this.#syncing.run(async () => {
       await this.#endInterrupted().catch(warn);
       for (const one of request.identify) await identify(this.#host, swarm, one).catch(warn);
-      for (const { movedTo, volumes } of request.supersede) await this.#supersede({ swarm, volumes }, movedTo).catch(warn);
+      for (const { movedTo, volumes } of request.supersede)
+        await this.#supersede({ swarm, volumes }, movedTo).catch(warn);
       return reportCopies(this.#host, swarm);
     });
   }
@@ -204,7 +214,8 @@ export class LocalTransfers implements contract.NodeTransfers {
     const host = this.#host;
     const stale = identities.volumes.filter((one) => isSuperseded(host, one) && isCopyable(host, one.name));
     const isBusy = ({ name }: contract.DataIdentity) =>
-      host.usersOf(name).some(({ isRunning }) => isRunning) || this.#ledger.all().some(({ volumes }) => volumes.includes(name));
+      host.usersOf(name).some(({ isRunning }) => isRunning) ||
+      this.#ledger.all().some(({ volumes }) => volumes.includes(name));
     if (stale.length === 0 || stale.some(isBusy)) return;
     const ref = { id: swarmId(), volumes: stale.map(({ name }) => name) };
     try {
@@ -232,7 +243,8 @@ export class LocalTransfers implements contract.NodeTransfers {
 
   removeOldCopy(id: string, volume: string): Promise<void> {
     return this.#oldCopies.remove(id, volume, () => {
-      if (this.#ledger.all().some(({ oldCopyId }) => oldCopyId === id)) throw conflict(`the old copy of volume ${volume} is being restored`);
+      if (this.#ledger.all().some(({ oldCopyId }) => oldCopyId === id))
+        throw conflict(`the old copy of volume ${volume} is being restored`);
       this.#oldCopies.checkUnused(id, volume);
     });
   }

@@ -17,6 +17,7 @@ import type { Reader } from "../../store/memory.ts";
 import type { Transaction } from "../../store/transaction.ts";
 import { isSkeinNode } from "../control/roles.ts";
 import { isOver, stateOf } from "../tasks.ts";
+import { doubtCopies } from "../volume-copies/awaited.ts";
 import { doubtMoves } from "../volume-moves/record.ts";
 import { hasRequestedVni, vnisOf } from "./drivers.ts";
 import { isDead } from "./state.ts";
@@ -28,6 +29,7 @@ const skippedVnis = { min: 10_000, max: 100_000 };
 /** The first write to a restored store. `random` is from 0 to 1. */
 export function markRestored(tx: Transaction, random: number): void {
   doubtMoves(tx);
+  doubtCopies(tx);
   doubtRuns(tx);
   for (const node of tx.all("node")) {
     const holdings = create(HoldingsSchema, { awaited: isSkeinNode(node), networks: node.holdings?.networks ?? [] });

@@ -57,7 +57,9 @@ import { possibleReplacements } from "../orchestrator/fetch-rules.ts";
 import { planRebalance } from "../scheduler/rebalance.ts";
 import { unpinnedDrainVolumes } from "../volume-moves/drain-volumes.ts";
 import { isDesiredRunning, isDrained, isJob, isOver, isReconnecting } from "../tasks.ts";
+import { repinSlot } from "../volume-copies/repin.ts";
 import { incomingTasks, planVolumeMove } from "../volume-moves/plan.ts";
+import { beginReinstate } from "../volume-moves/reinstate.ts";
 import { beginMove, cancelVolumeMove } from "../volume-moves/transitions.ts";
 import { checkCluster, updatedCluster } from "./cluster.ts";
 import { dependencyApi } from "./dependencies.ts";
@@ -217,6 +219,8 @@ export function createControl(options: ControlOptions): ControlApi {
     incomingTasks: (nodeId) => [...incomingTasks(nodeId, store.view), ...possibleReplacements(nodeId, store.view)],
     createVolumeMove: (move) => store.update((tx) => beginMove(tx, move, options.clock.now())),
     cancelVolumeMove: (id) => store.update((tx) => cancelVolumeMove(tx, id)),
+    repinSlot: (request) => store.update((tx) => repinSlot(tx, request, options.clock.now())),
+    restoreOldCopy: (move) => store.update((tx) => beginReinstate(tx, move, options.clock.now())),
 
     tasks: () => store.view.all("task"),
     task: (id) => store.view.get("task", id),

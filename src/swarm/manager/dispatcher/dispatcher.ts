@@ -189,11 +189,11 @@ export class Dispatcher {
   }
 
   /** Marks a node that is leaving the swarm as down without waiting for a heartbeat timeout. */
-  left(nodeId: string, peer: string): void {
+  left(nodeId: string, peer: string, isPermanent = false): void {
     // A clone that has not been rejected yet must not mark the original as down.
     if (this.#claims.isHeldElsewhere(nodeId, peer)) return;
     this.#liveness.forget(nodeId, new GrpcError(status.NOT_FOUND, "node not registered"));
-    this.#lost(nodeId, "node went down or left the swarm");
+    this.#lost(nodeId, "node went down or left the swarm", 0, isPermanent);
   }
 
   /** Records that the host at `peer` was refused because another host has the same identity. */
@@ -202,11 +202,11 @@ export class Dispatcher {
     if (holder) this.#records.duplicate(nodeId, holder.host, claimantOf(peer, undefined).host);
   }
 
-  #lost(nodeId: string, message: string, returnWindowMs = 0): void {
+  #lost(nodeId: string, message: string, returnWindowMs = 0, hasLeft = false): void {
     this.#claims.release(nodeId);
     if (!this.#store.view.get("node", nodeId)) return;
     this.#log.warn("node is down", { node: nodeId, reason: message });
-    void this.#statuses.node(nodeId, { state: NodeStatus_State.DOWN, message, returnWindowMs });
+    void this.#statuses.node(nodeId, { state: NodeStatus_State.DOWN, message, returnWindowMs, hasLeft });
     this.#orphanLater(nodeId);
   }
 
@@ -419,7 +419,7 @@ export class Dispatcher {
 function sameMessage(a: SessionMessage, b: SessionMessage): boolean {
   const stable = (node: Node | undefined) =>
     node
-      ? { ...node, meta: undefined, status: undefined, description: undefined, blockedPaths: [] }
+      ? { ...node, meta: undefined, status: undefined, description: undefined, blockedPaths: [], volumeCopies: [] }
       : create(NodeSchema);
   if (!equals(NodeSchema, stable(a.node), stable(b.node))) return false;
   // Compare WireGuard hosts by reference: there may be a thousand sessions with a thousand keys each.

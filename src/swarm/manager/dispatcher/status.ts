@@ -28,6 +28,7 @@ interface NodeReport {
   returnWindowMs?: number;
   addr?: string | undefined;
   description?: NodeDescription | undefined;
+  hasLeft?: boolean;
 }
 
 /** The status of a node that was ready under the previous leader. */
@@ -167,16 +168,18 @@ export function isKnown({ status }: Task, report: TaskStatus): boolean {
 /** Returns undefined if nothing changes, so that a node that retries its session does not add load to a slow store. */
 function withReport(
   node: Node,
-  { state, message, returnWindowMs = 0, addr, description }: NodeReport,
+  { state, message, returnWindowMs = 0, addr, description, hasLeft = false }: NodeReport,
 ): Node | undefined {
   const status = create(NodeStatusSchema, { state, message, addr: addr ?? node.status?.addr ?? "" });
   // Reuse an equal description, because other components compare it by reference.
   const isSame = description && node.description && equals(NodeDescriptionSchema, description, node.description);
-  if ((isSame || !description) && node.status && equals(NodeStatusSchema, status, node.status)) return undefined;
+  const isSameStatus = node.status && equals(NodeStatusSchema, status, node.status) && hasLeft === node.hasLeft;
+  if ((isSame || !description) && isSameStatus) return undefined;
   return {
     ...node,
     status,
     returnWindowMs,
+    hasLeft,
     description: isSame ? node.description : (description ?? node.description),
   };
 }

@@ -3,11 +3,13 @@
 import { create } from "@bufbuild/protobuf";
 import { NodeRole, NodeStatus_State, NodeStatusSchema } from "#proto/docker/swarmkit/types_pb.js";
 import type { ObjectStore } from "../../store/store.ts";
+import { doubtCopies } from "../volume-copies/awaited.ts";
 import { doubtMoves } from "../volume-moves/record.ts";
 
 export async function forgetOtherManagers(store: ObjectStore, self: string): Promise<void> {
   await store.update((tx) => {
     doubtMoves(tx);
+    doubtCopies(tx);
     for (const node of tx.all("node")) {
       if (node.id === self || (node.role !== NodeRole.MANAGER && !node.managerStatus)) continue;
       const next = { ...node, role: NodeRole.WORKER };

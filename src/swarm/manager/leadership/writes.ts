@@ -29,6 +29,8 @@ type Writes = Pick<
   | "releaseSlot"
   | "createVolumeMove"
   | "cancelVolumeMove"
+  | "repinSlot"
+  | "restoreOldCopy"
   | "removeTask"
   | "rebalance"
   | "createNetwork"
@@ -73,6 +75,9 @@ const perform: Record<WriteMethod, (control: Writes, request: WriteRequest) => P
   holdSlot: (control, { id, slot }) => control.releaseSlot(id, slot, true),
   createVolumeMove: (control, request) => control.createVolumeMove(specOf(request, "volumeMove")),
   cancelVolumeMove: (control, { id }) => control.cancelVolumeMove(id),
+  repinSlot: (control, { id, slot, nodeId, flags }) =>
+    control.repinSlot({ serviceId: id, slot, nodeId, force: flags[0] ?? false }),
+  restoreOldCopy: (control, request) => control.restoreOldCopy(specOf(request, "volumeMove")),
   removeTask: (control, { id }) => control.removeTask(id),
   rebalance: (control) => control.rebalance(),
   createNetwork: (control, request) => control.createNetwork(specOf(request, "network")),
@@ -157,6 +162,12 @@ export function forwardedWrites(send: (request: WriteRequest) => Promise<string>
       await request("createVolumeMove", { spec: { case: "volumeMove", value } });
     },
     cancelVolumeMove: (id) => remove("cancelVolumeMove", id),
+    repinSlot: async ({ serviceId, slot, nodeId, force }) => {
+      await request("repinSlot", { id: serviceId, slot, nodeId, flags: [force] });
+    },
+    restoreOldCopy: async (value) => {
+      await request("restoreOldCopy", { spec: { case: "volumeMove", value } });
+    },
     removeTask: (id) => remove("removeTask", id),
     rebalance: async () => {
       await request("rebalance");

@@ -10,15 +10,20 @@ import {
   type Node,
   type Service,
   type Task,
+  type VolumeIdentity,
+  VolumeIdentitySchema,
   type VolumePin,
   VolumePinSchema,
 } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { labelValue } from "../../../base/labels/values.ts";
+import { KnownCopies } from "../../volumes/copies.ts";
 import { deviceOf, isBindPath, isPluginVolume, pinnableStorageOf, storageName } from "../../volumes/storage.ts";
 import type { Reader } from "../../store/memory.ts";
 import { accessOf, isAccessTask } from "../../volumes/access.ts";
 import { isDesiredRunning, isDrained, isGlobal, isInvalid, isLost, isOnNode } from "../tasks.ts";
+import { adviceFor } from "../volume-copies/advice.ts";
+import { awaitedNode } from "../volume-copies/awaited.ts";
 import { isHeldPin } from "../volume-moves/access-site.ts";
 import { holdsAgainst, type VolumeHold, volumeHolds } from "../volume-moves/holds.ts";
 import { heldText, placeAccessJob } from "./access-placement.ts";
@@ -107,7 +112,16 @@ export const boundBy = (pins: readonly VolumePin[], name: string, task: Task): V
     .filter((found) => found.length > 0);
 
 export const allows = (bound: readonly VolumePin[][], node: Node): boolean =>
-  bound.every((pins) => pins.some(({ nodeId }) => nodeId === node.id));
+  bound.every((pins) => pins.some(({ nodeId, displaced }) => nodeId === node.id && !displaced));
+
+/** The generations that the task's volumes must have on this node. */
+export const requiredData = (bound: readonly VolumePin[][], nodeId: string): VolumeIdentity[] =>
+  bound.flatMap((pins) => {
+    const pin = pins.find((one) => one.nodeId === nodeId && one.dataId !== "");
+    return pin
+      ? create(VolumeIdentitySchema, { name: pin.source, dataId: pin.dataId, generation: pin.generation })
+      : [];
+  });
 
 /** The pins with this task's slot pinned to `node`; the same array if it already is. */
 export function withPins(pins: readonly VolumePin[], name: string, task: Task, node: Node): readonly VolumePin[] {
@@ -144,9 +158,12 @@ export class PinnedPlacer {
   readonly #view: Reader;
   readonly #holds: readonly VolumeHold[];
   #pins: readonly VolumePin[];
+  readonly #awaited: Node | undefined;
+  #known: KnownCopies | undefined;
 
   constructor(view: Reader, pins = storedPins(view)) {
     this.#view = view;
+    this.#awaited = pins.length > 0 ? awaitedNode(view) : undefined;
     this.#holds = volumeHolds(view.all("cluster")[0]);
     this.#pins = pins;
   }
@@ -158,6 +175,10 @@ export class PinnedPlacer {
     now: number,
     service = this.#view.get("service", tasks[0]?.serviceId ?? ""),
   ): Placed[] {
+    if (this.#awaited && (tasks.some(isAccessTask) || (service && stays(service)))) {
+      const explanation = `waiting for node ${nodeNameOf(this.#awaited)} to report its volumes to the restored managers`;
+      return [{ placements: [], unplaced: [...tasks], explanation }];
+    }
     if (tasks.some(isAccessTask)) return tasks.map((task) => placeAccessJob(task, this.#pins, all, now, this.#view));
     if (service && stays(service)) return tasks.map((task) => this.#place(service, task, all, now));
     const isHeld = tasks.some((task) => holdsAgainst(this.#holds, task).length > 0 || placingMove(task, this.#view));
@@ -238,6 +259,13 @@ export class PinnedPlacer {
         .map(({ source }) => storageName(source)),
     );
     if (held.size > 0) return heldText([...held].join(" and "));
+    this.#known ??= new KnownCopies(this.#view.all("node"), this.#pins);
+    const known = this.#known;
+    const displaced = bound.flat().find((pin) => pin.displaced);
+    if (displaced) {
+      const copy = `the current copy of volume ${displaced.source}, which is not on ${displaced.hostname}`;
+      return `waiting for ${copy}: ${adviceFor(displaced, known, this.#view)}`;
+    }
     const byNode = Map.groupBy(bound.flat(), ({ nodeId }) => nodeId);
     const places = [...byNode].map(([nodeId, pins]) => {
       const node = this.#view.get("node", nodeId);
@@ -246,6 +274,8 @@ export class PinnedPlacer {
       return `${node ? "" : "removed "}node ${name}, which has ${sources}`;
     });
     const waiting = `waiting for ${places.join(", and ")}`;
+    const [advice] = bound.flat().flatMap((pin) => adviceFor(pin, known, this.#view) ?? []);
+    if (advice) return `${waiting}; ${advice}`;
     if (allowed.some(({ node }) => !isInvalid(node))) return `${waiting}: ${explanation}`;
     return allowed.length === 0 && byNode.size > 1 ? `${waiting}: no node has them all` : waiting;
   }

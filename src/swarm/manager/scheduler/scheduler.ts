@@ -1,6 +1,6 @@
 /** The scheduler assigns a node to each PENDING task, or records in its status why none is suitable. */
 import { timestampFromMs } from "@bufbuild/protobuf/wkt";
-import type { Node, Task } from "#proto/docker/swarmkit/objects_pb.js";
+import type { Node, Task, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { pushAll } from "../../../base/collections/list.ts";
 import type { Logger } from "../../../base/log.ts";
@@ -13,6 +13,7 @@ import { isAccessTask } from "../../volumes/access.ts";
 import { writePins } from "../control/stay.ts";
 import { ReconcileLoop } from "../loop.ts";
 import { isDesiredRunning, isOnNode, lostBy } from "../tasks.ts";
+import { isSameReport } from "../volume-copies/requests.ts";
 import { admitJob, failJob, lostRestore } from "../volume-moves/access.ts";
 import { holdsAgainst, volumeHolds } from "../volume-moves/holds.ts";
 import { moveWarning, withCurrentLocation } from "./data-location.ts";
@@ -23,6 +24,7 @@ import {
   boundBy,
   PinnedPlacer,
   pinnedSources,
+  requiredData,
   requiredVolumes,
   serviceName,
   stays,
@@ -234,15 +236,17 @@ function hasPreference(task: Task, view: Reader): boolean {
   return Boolean(service && !(stays(service) && pinnedSources(task).length > 0));
 }
 
-/** A release, the end of a hold, or a service that loses its pin may give a waiting task a node. */
+/** A release, the end of a hold, a change of pins or copies, or a service that loses its pin may give a waiting task a node. */
 function freesPinned({ kind, object, old }: StoreChange): boolean {
+  if (kind === "node") {
+    const isSame = isSameReport(object.volumeCopies, old?.volumeCopies ?? []) && object.hasLeft === old?.hasLeft;
+    return !isSame || object.copiesAwaited !== old?.copiesAwaited;
+  }
   if (kind === "cluster") {
-    const waits = (cluster: typeof old) =>
-      JSON.stringify([
-        volumeHolds(cluster),
-        cluster?.volumePins.filter(({ releasedFrom }) => releasedFrom !== "").length,
-      ]);
-    return object.volumePins.length < (old?.volumePins.length ?? 0) || waits(object) !== waits(old);
+    const waits = (cluster: typeof old) => JSON.stringify(volumeHolds(cluster));
+    const isRepinned = (pin: VolumePin, at: number) =>
+      object.volumePins[at]?.nodeId !== pin.nodeId || object.volumePins[at]?.displaced !== pin.displaced;
+    return old?.volumePins.some(isRepinned) || waits(object) !== waits(old);
   }
   return kind === "service" && old !== undefined && stays(old) && !stays(object);
 }
@@ -260,7 +264,10 @@ function pin(tx: Transaction, task: Task, node: Node, wall: number): Partial<Tas
   const pins = allows(boundBy(before, name, task), node) && withinLimit(withPins(before, name, task, node), tx);
   if (!pins) return undefined;
   writePins(tx, pins);
-  return { requiredVolumes: requiredVolumes(pins, task, node.id) };
+  return {
+    requiredVolumes: requiredVolumes(pins, task, node.id),
+    requiredData: requiredData(boundBy(before, name, task), node.id),
+  };
 }
 
 const holdOn = (view: Reader, task: Task, nodeId: string) =>

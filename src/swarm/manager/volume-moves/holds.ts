@@ -3,7 +3,7 @@
  * `Ready` has already created its volumes.
  */
 import type { Cluster, Task, VolumeMove } from "#proto/docker/swarmkit/objects_pb.js";
-import { isMove, volumeUsedBy } from "./record.ts";
+import { blocksAccess, isMove, isReinstate, volumeUsedBy } from "./record.ts";
 
 export interface VolumeHold {
   readonly nodeId: string;
@@ -14,14 +14,21 @@ export interface VolumeHold {
   readonly jobTaskId?: string;
 }
 
-export const reasonOfMove = (move: VolumeMove): string =>
-  isMove(move)
-    ? `waiting for the move of volume ${move.volumes.join(", ")} from ${move.sourceName} to ${move.targetName}`
-    : `waiting for job ${move.serviceName}, which has volume ${move.volumes.join(", ")}`;
+export function reasonOfMove(move: VolumeMove): string {
+  const volumes = `volume ${move.volumes.join(", ")}`;
+  if (isMove(move)) return `waiting for the move of ${volumes} from ${move.sourceName} to ${move.targetName}`;
+  if (isReinstate(move)) return `waiting for the restore of an old copy of ${volumes} on ${move.targetName}`;
+  return `waiting for job ${move.serviceName}, which has ${volumes}`;
+}
 
 /** The source is held from the stop, and the target from the start, until that node has acted on the outcome. */
 function holdsOfMove(move: VolumeMove): VolumeHold[] {
   const [{ volumes, jobTaskId }, reason] = [move, reasonOfMove(move)];
+  if (isReinstate(move) && move.sourceNodeId !== move.targetNodeId) {
+    const holdsSource = move.stoppedAt && blocksAccess(move, volumes);
+    const nodeIds = [...(holdsSource ? [move.sourceNodeId] : []), ...(move.targetEnded ? [] : [move.targetNodeId])];
+    return nodeIds.map((nodeId) => ({ nodeId, volumes, reason }));
+  }
   if (!isMove(move))
     return move.stoppedAt && !move.targetEnded ? [{ nodeId: move.targetNodeId, volumes, reason, jobTaskId }] : [];
   return [

@@ -17,13 +17,16 @@ import type { Clock } from "../../../base/time/clock.ts";
 import { hasFeature } from "../../specs/features.ts";
 import type { ObjectStore, StoreChange } from "../../store/store.ts";
 import type { Transaction } from "../../store/transaction.ts";
+import { reportsCopies } from "../../volumes/copies.ts";
 import type { MoveNodes } from "../../volumes/move-status.ts";
 import { VOLUME_MOVE_FEATURE } from "../../volumes/transfers.ts";
 import { wasRestored } from "../allocator/holdings.ts";
 import { ReconcileLoop } from "../loop.ts";
+import { CopyTracker } from "../volume-copies/tracker.ts";
 import { surveyObstacle, unmanagedUser } from "./access.ts";
+import { endingOf, identitySetOf } from "./leftovers.ts";
 import { tasksToPrepare } from "./plan.ts";
-import { allMoves, hasEnded, isMove, isUnderWay, nodeIdOf } from "./record.ts";
+import { allMoves, hasEnded, isMove, isReinstate, isUnderWay, nodeIdOf } from "./record.ts";
 import { type MoveStep, stepsOf } from "./steps.ts";
 import { aborted, adopt, advance, afterPass, nextPass, recovered, sealed, stopped, toFinal } from "./transitions.ts";
 import { sameList } from "../../../base/collections/list.ts";
@@ -31,6 +34,7 @@ import { preflightObstacle } from "./preflight.ts";
 
 const DEBOUNCE_MS = 1;
 const POLL_MS = 500;
+const UNDECIDED_POLL_MS = 2_000;
 /** How long a request may keep failing before the move is aborted. It outlasts a restart of the node's daemon. */
 const RETRY_TIMEOUT_MS = 15_000;
 const MAX_RETRY_MS = 30_000;
@@ -60,6 +64,7 @@ export class VolumeMover {
   readonly #clock: Clock;
   readonly #log: Logger;
   readonly #loop: ReconcileLoop;
+  readonly #copies: CopyTracker;
   readonly #stopWatching: () => void;
   readonly #runs = new Map<string, Run>();
   /** The nodes to ask for moves that the store has forgotten, with the time of the next attempt. */
@@ -70,6 +75,7 @@ export class VolumeMover {
     this.#nodes = nodes;
     this.#clock = clock;
     this.#log = log;
+    this.#copies = new CopyTracker(store, nodes, clock, log);
     this.#loop = new ReconcileLoop({
       name: "volume mover",
       clock,
@@ -85,6 +91,7 @@ export class VolumeMover {
   close(): void {
     this.#stopWatching();
     this.#loop.close();
+    this.#copies.close();
     for (const { underWay } of this.#runs.values()) underWay.abort();
   }
 
@@ -96,8 +103,10 @@ export class VolumeMover {
   /** Only a swarm that pins volumes, or that was restored, can have forgotten a move. */
   #consider(node: Node): void {
     const [cluster] = this.#store.view.all("cluster");
-    const mayHaveMoved = cluster && (cluster.volumePins.length > 0 || wasRestored(cluster));
-    if (mayHaveMoved && isReady(node) && hasFeature(node, VOLUME_MOVE_FEATURE)) this.#unasked.set(node.id, 0);
+    const mayHaveMoved =
+      cluster && (cluster.volumePins.length + cluster.volumeMoves.length > 0 || wasRestored(cluster));
+    if (mayHaveMoved && isReady(node) && (hasFeature(node, VOLUME_MOVE_FEATURE) || reportsCopies(node)))
+      this.#unasked.set(node.id, 0);
   }
 
   #tick(): void {
@@ -174,6 +183,16 @@ export class VolumeMover {
         const { view } = this.#store;
         const refusal = await check(tasksToPrepare(move, view));
         if (refusal) return (stored) => aborted(stored, refusal);
+        if (isReinstate(move)) {
+          await on(targetNodeId).prepare({
+            id,
+            volumes,
+            sourceNodeId: targetNodeId,
+            labels: {},
+            oldCopyId: move.oldCopyId,
+          });
+          return nextPass;
+        }
         const found = await on(sourceNodeId).survey(volumes, { measure: false });
         const obstacle = isMove(move) ? undefined : (unmanagedUser(move, view) ?? surveyObstacle(move, found));
         if (obstacle) return (stored) => aborted(stored, obstacle);
@@ -205,7 +224,7 @@ export class VolumeMover {
           unplacedSlots: stored.unplacedSlots.filter((key) => !step.slots.includes(key)),
         });
       case "seal":
-        await on(sourceNodeId).seal({ id, volumes });
+        await on(isMove(move) ? sourceNodeId : targetNodeId).seal({ id, volumes });
         return sealed;
       case "admit":
         return toFinal;
@@ -221,7 +240,8 @@ export class VolumeMover {
       case "skip end": {
         const { role } = step;
         const outcome = move.phase === VolumeMove_Phase.COMMITTED ? "committed" : "aborted";
-        if (step.do === "end") await on(nodeIdOf(move, role)).end({ id, volumes, outcome, role, movedTo });
+        const identities = identitySetOf(move.identities, this.#store.view);
+        if (step.do === "end") await on(nodeIdOf(move, role)).end({ id, volumes, outcome, role, movedTo, identities });
         return (stored) => ({ ...stored, ...(role === "source" ? { sourceEnded: true } : { targetEnded: true }) });
       }
       case "resume":
@@ -229,25 +249,35 @@ export class VolumeMover {
     }
   }
 
-  /** What is found is stored first and ended like any other move, so that a deposed leader cannot end a current one. */
+  /** A move that the store does not know is stored first and ended like any other move, so that a deposed leader cannot end a current one. */
   async #findForgotten(nodeId: string): Promise<void> {
     this.#unasked.delete(nodeId);
     if (!isReady(this.#store.view.get("node", nodeId))) return;
     try {
       const node = this.#nodes.transfers(nodeId);
       // The record of a job may be dropped while the node is being asked.
-      const known = allMoves(this.#store.view).map(({ id }) => id);
+      const before = allMoves(this.#store.view);
       for (const found of await node.unfinished()) {
-        if (known.includes(found.id)) continue;
+        const { view } = this.#store;
+        const move = [...allMoves(view), ...before].find(({ id }) => id === found.id);
+        const ending = endingOf(found, nodeId, move, view);
+        if (ending === "undecided") this.#askAgain(nodeId, UNDECIDED_POLL_MS);
+        if (typeof ending === "object")
+          await node.end({ ...found, ...ending }).finally(() => this.#copies.refresh(nodeId));
+        if (ending !== "forgotten") continue;
         const { volumes } = await node.survey(found.volumes, { measure: false });
         const isSealed = found.role === "source" && volumes.some(({ state }) => state === "sealed");
         await this.#store.update((tx) => adopt(tx, nodeId, found, isSealed, this.#clock.now()));
       }
     } catch (error) {
       this.#log.debug("failed to list a node's volume transfers; retrying", { node: nodeId, error: messageOf(error) });
-      this.#unasked.set(nodeId, this.#clock.steady() + RETRY_TIMEOUT_MS);
-      this.#loop.mark();
+      this.#askAgain(nodeId, RETRY_TIMEOUT_MS);
     }
+  }
+
+  #askAgain(nodeId: string, ms: number): void {
+    this.#unasked.set(nodeId, this.#clock.steady() + ms);
+    this.#loop.mark();
   }
 }
 
@@ -255,5 +285,6 @@ export class VolumeMover {
 function nodesOf(move: VolumeMove, step: MoveStep): string[] {
   if (step.do === "end") return [nodeIdOf(move, step.role)];
   if (step.do === "recover") return [move.targetNodeId];
-  return ["prepare", "copy", "check and stop", "seal"].includes(step.do) ? [move.sourceNodeId, move.targetNodeId] : [];
+  if (!["prepare", "copy", "check and stop", "seal"].includes(step.do)) return [];
+  return isMove(move) ? [move.sourceNodeId, move.targetNodeId] : [move.targetNodeId];
 }

@@ -16,7 +16,8 @@ import { NodeSet } from "../scheduler/nodes.ts";
 import { boundBy, stays, storedPins } from "../scheduler/pins.ts";
 import { book } from "../scheduler/place.ts";
 import { isDesiredRunning, isGlobal, isJob, isLost, isOnNode, isReconnecting } from "../tasks.ts";
-import { allMoves, blocksAccess, isMove, isUnderWay, volumeUsedBy } from "./record.ts";
+import { allMoves, blocksAccess, isMove, isReinstate, isUnderWay, volumeUsedBy } from "./record.ts";
+import { reinstatedTasks } from "./reinstate.ts";
 import { admit, convertBind, pinCommand } from "./remedies.ts";
 import { groupOf, labelOf, type Member, memberOf, unpinnedVolumes } from "./members.ts";
 import { hasOneReplica, olderManager, unpinnedHome } from "./unpinned.ts";
@@ -82,6 +83,11 @@ export function planVolumeMove(subject: MoveSubject, view: Reader): StoredMovePl
   if (isGlobal(service)) return refused(refusal(`${name} is a global service, whose tasks cannot change their node`));
   const { withUnpinned = false } = subject;
   const bound = stays(service) ? boundBy(pins, name, first.next).flat() : [];
+  if (bound.some(({ displaced }) => displaced)) {
+    return refused(
+      refusal(`${labelOf(first)} is waiting for the current copy of its data`, `docker service ps --no-trunc ${name}`),
+    );
+  }
   const sourceNodeId = stays(service) ? pinnedSource(first, bound) : unpinnedSource(first, withUnpinned, view);
   if (typeof sourceNodeId !== "string") return refused(sourceNodeId);
 
@@ -121,6 +127,7 @@ export function planVolumeMove(subject: MoveSubject, view: Reader): StoredMovePl
 
 /** The tasks that will start on the target, which fetches their images before anything stops. */
 export function tasksToPrepare(move: VolumeMove, view: Reader): readonly Task[] {
+  if (isReinstate(move)) return reinstatedTasks(move, view);
   if (!isMove(move)) return [view.get("task", move.jobTaskId) ?? []].flat();
   return view.get("service", move.serviceId) ? planVolumeMove(move, view).restarts : [];
 }

@@ -9,7 +9,7 @@ import type { NestedVolumeView } from "../../volumes/move-views.ts";
 import { MOVE_CHECKS_FEATURE, type NodeChecks, type TaskCheck } from "../../volumes/node-checks.ts";
 import { storageName } from "../../volumes/storage.ts";
 import { isDesiredRunning, isLost } from "../tasks.ts";
-import { isJobTask, usersOf } from "./record.ts";
+import { isJobTask, isReinstate, usersOf } from "./record.ts";
 
 export const canCheck = (node: Node | undefined): node is Node =>
   node !== undefined && !isLost(node) && hasFeature(node, MOVE_CHECKS_FEATURE);
@@ -60,7 +60,9 @@ export async function preflightObstacle(preflight: Preflight): Promise<string | 
 /** Also gets the images. The job of a restore needs no check, because it runs before anything stops. */
 async function startObstacle({ move, tasks, view, nodes, signal }: Preflight): Promise<string | undefined> {
   const target = view.get("node", move.targetNodeId);
-  if (!canCheck(target) || move.kind === VolumeMove_Kind.REPLACE) {
+  // Those tasks run there already, and have the host ports that a check would ask for.
+  const isInPlace = isReinstate(move) && move.sourceNodeId === move.targetNodeId;
+  if (!canCheck(target) || move.kind === VolumeMove_Kind.REPLACE || isInPlace) {
     for (const task of move.pass === 0 ? tasks : []) await nodes.fetchImage(move.targetNodeId, task, signal);
     return undefined;
   }

@@ -24,6 +24,10 @@ export const hasEnded = (move: VolumeMove): boolean =>
 
 export const isMove = ({ kind }: VolumeMove): boolean => kind === VolumeMove_Kind.MOVE;
 
+export const isReinstate = ({ kind }: VolumeMove): boolean => kind === VolumeMove_Kind.REINSTATE;
+
+export const hasJob = (move: VolumeMove): boolean => !isMove(move) && !isReinstate(move);
+
 /** Whether the job of a record may run. */
 export const admitsJob = ({ kind, phase, pass }: VolumeMove): boolean =>
   kind === VolumeMove_Kind.STOP ? phase === FINAL : kind === VolumeMove_Kind.REPLACE && phase === COPYING && pass > 0;
@@ -56,7 +60,7 @@ export function writeMove(tx: Transaction, move: VolumeMove): void {
   if (!cluster) return;
   const at = cluster.volumeMoves.findIndex(({ id }) => id === move.id);
   const moves = at < 0 ? [...cluster.volumeMoves, move] : cluster.volumeMoves.with(at, move);
-  const history = moves.filter((one) => isMove(one) && hasEnded(one)).slice(-MOVE_HISTORY);
+  const history = moves.filter((one) => !hasJob(one) && hasEnded(one)).slice(-MOVE_HISTORY);
   tx.update("cluster", { ...cluster, volumeMoves: moves.filter((one) => !hasEnded(one) || history.includes(one)) });
 }
 

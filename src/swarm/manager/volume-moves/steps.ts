@@ -11,12 +11,15 @@ import { type VolumeMove, VolumeMove_Kind, VolumeMove_Phase } from "#proto/docke
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { formatSeconds } from "../../../base/time/duration.ts";
 import type { Reader } from "../../store/memory.ts";
+import { isGone } from "../../volumes/copies.ts";
 import { timestampMs } from "../defaults.ts";
 import { byAge, createdAt } from "../orchestrator/task.ts";
 import { stays } from "../scheduler/pins.ts";
 import { exitReason, isDesiredRunning, isLost, isOnNode, isOver, isRefused, stateOf } from "../tasks.ts";
+import { awaitedNode } from "../volume-copies/awaited.ts";
 import { jobFailure } from "./access.ts";
-import { isJobTask, isMove, type MoveRole, nodeIdOf, slotKey, usersOf } from "./record.ts";
+import { hasJob, isJobTask, isMove, isReinstate, type MoveRole, nodeIdOf, slotKey, usersOf } from "./record.ts";
+import { reinstateSteps } from "./reinstate.ts";
 
 const { COPYING, STOPPING, FINAL, COMMITTED, ABORTED, RECOVERING } = VolumeMove_Phase;
 const { STOP, REPLACE } = VolumeMove_Kind;
@@ -30,7 +33,7 @@ export type MoveStep =
   /** For the record of a job with `stopped`: its turn has come, or it has completed. */
   | { readonly do: "admit" | "complete" }
   | { readonly do: "abort"; readonly reason: string }
-  /** `skip end` is for a node that was removed, or has nothing to end. */
+  /** `skip end` is for a node that is gone, or has nothing to end. */
   | { readonly do: "end" | "skip end"; readonly role: MoveRole }
   /** The move no longer decides where these start. */
   | { readonly do: "let go"; readonly slots: readonly string[] }
@@ -45,11 +48,12 @@ export interface MoveInputs {
 export function stepsOf(move: VolumeMove, inputs: MoveInputs): MoveStep[] {
   const { view } = inputs;
   if (move.phase === RECOVERING) {
-    if (view.get("node", move.targetNodeId)) return [{ do: "recover" }];
+    if (!isGone(view.get("node", move.targetNodeId))) return awaitedNode(view) ? [] : [{ do: "recover" }];
     return [{ do: "abort", reason: `node ${move.targetName} was removed` }];
   }
   if (move.phase === COMMITTED || move.phase === ABORTED)
     return [...ends(move, view), ...placements(move, view), ...resumption(move, inputs)];
+  if (isReinstate(move)) return reinstateSteps(move, inputs);
   const reason = reasonToAbort(move, inputs);
   if (reason) return [{ do: "abort", reason }];
   const users = usersOf(move, view);
@@ -94,11 +98,11 @@ function serviceChange(move: VolumeMove, view: Reader): string | undefined {
 /** The source keeps a committed volume in place until the target has it, so that a sealed source shows an open move. */
 function ends(move: VolumeMove, view: Reader): MoveStep[] {
   const job = view.get("task", move.jobTaskId);
-  if (job && isOnNode(job)) return [];
+  if (job && isOnNode(job) && !isGone(view.get("node", job.nodeId))) return [];
   const roles: MoveRole[] = move.targetEnded ? [] : ["target"];
   if (!move.sourceEnded && (move.targetEnded || move.phase === ABORTED)) roles.push("source");
   return roles.map((role) => ({
-    do: move.kind !== STOP && view.get("node", nodeIdOf(move, role)) ? "end" : "skip end",
+    do: move.kind !== STOP && !isGone(view.get("node", nodeIdOf(move, role))) ? "end" : "skip end",
     role,
   }));
 }
@@ -116,7 +120,7 @@ function placements(move: VolumeMove, view: Reader): MoveStep[] {
 function resumption(move: VolumeMove, inputs: MoveInputs): MoveStep[] {
   if (move.resumedAt) return [];
   const isCommitted = move.phase === COMMITTED;
-  if (!isMove(move) || (!isCommitted && !move.stoppedAt)) return [{ do: "resume", error: "" }];
+  if (hasJob(move) || (!isCommitted && !move.stoppedAt)) return [{ do: "resume", error: "" }];
   if (isLost(inputs.view.get("node", nodeIdOf(move, isCommitted ? "target" : "source")))) {
     return [{ do: "resume", error: `node ${isCommitted ? move.targetName : move.sourceName} is down` }];
   }

@@ -1,28 +1,23 @@
 /** The transactions of a move. Those of the leader's loop get the stored record, which `advance` has checked. */
 import { create } from "@bufbuild/protobuf";
 import { timestampFromMs } from "@bufbuild/protobuf/wkt";
-import {
-  type VolumeMove,
-  VolumeMove_Phase,
-  VolumeMoveSchema,
-  type VolumePin,
-} from "#proto/docker/swarmkit/objects_pb.js";
+import { type VolumeMove, VolumeMove_Phase, VolumeMoveSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { sameList } from "../../../base/collections/list.ts";
 import { conflict, notFound } from "../../../base/errors.ts";
 import { formatSeconds } from "../../../base/time/duration.ts";
 import { nameOf, nodeNameOf } from "../../status/names.ts";
 import type { Reader } from "../../store/memory.ts";
 import type { Transaction } from "../../store/transaction.ts";
+import { isGone } from "../../volumes/copies.ts";
 import { refusalText } from "../../volumes/move-status.ts";
 import type { PassStatus, UnfinishedTransfer } from "../../volumes/transfers.ts";
-import { writePins } from "../control/stay.ts";
 import { evict } from "../orchestrator/evict.ts";
-import { allPins } from "../scheduler/pins.ts";
 import { isDesiredRunning } from "../tasks.ts";
 import { failJob, isStillPinned, unmanagedUser } from "./access.ts";
-import { isHeldPin } from "./access-site.ts";
+import { committed, committedEarlier } from "./commit.ts";
 import { planVolumeMove } from "./plan.ts";
-import { allMoves, isJobTask, isMove, isUnderWay, slotKey, usersOf, writeMove } from "./record.ts";
+import { allMoves, isJobTask, isMove, isReinstate, isUnderWay, slotKey, usersOf, writeMove } from "./record.ts";
+import { reinstatedTasks, reinstateObstacle } from "./reinstate.ts";
 
 const { STOPPING, FINAL, COMMITTED, ABORTED, RECOVERING } = VolumeMove_Phase;
 
@@ -116,6 +111,7 @@ export function afterPass(tx: Transaction, before: VolumeMove, status: PassStatu
 
 /** The services and nodes may have changed during the copy. */
 function replan(move: VolumeMove, view: Reader) {
+  if (isReinstate(move)) return { restarts: reinstatedTasks(move, view), obstacle: reinstateObstacle(move, view) };
   if (!isMove(move)) {
     return {
       restarts: [],
@@ -141,20 +137,12 @@ export function stopped(tx: Transaction, move: VolumeMove, wall: number): Volume
   return { ...move, phase: STOPPING, stoppedSlots, unplacedSlots, stoppedAt: timestampFromMs(wall) };
 }
 
-/** The one transaction that changes which copy is authoritative. */
-export function committed(tx: Transaction, move: VolumeMove): VolumeMove {
-  const there = { nodeId: move.targetNodeId, hostname: move.targetName, provisional: false, moved: true };
-  const isConcerned = (pin: VolumePin) =>
-    move.volumes.includes(pin.source) && (isMove(move) ? pin.nodeId === move.sourceNodeId : isHeldPin(pin));
-  const pins = allPins(tx).map((pin) => (isConcerned(pin) ? { ...pin, ...there, releasedFrom: "" } : pin));
-  writePins(tx, pins);
-  return { ...move, phase: COMMITTED };
-}
-
 /** `outcome` is how the target has ended the move. */
 export function recovered(tx: Transaction, move: VolumeMove, outcome: "aborted" | "committed"): VolumeMove {
   const decided =
-    outcome === "committed" ? committed(tx, move) : aborted(move, "the swarm was restored from a backup or recreated");
+    outcome === "committed"
+      ? committedEarlier(tx, move)
+      : aborted(move, "the swarm was restored from a backup or recreated");
   return { ...decided, targetEnded: true };
 }
 
@@ -178,5 +166,8 @@ export function adopt(tx: Transaction, nodeId: string, found: UnfinishedTransfer
     startedAt: timestampFromMs(wall),
     ...(isSealed && { stoppedAt: timestampFromMs(wall) }),
   });
-  writeMove(tx, isSealed && targetNodeId !== "" && !tx.get("node", targetNodeId) ? committed(tx, move) : move);
+  writeMove(
+    tx,
+    isSealed && targetNodeId !== "" && isGone(tx.get("node", targetNodeId)) ? committedEarlier(tx, move) : move,
+  );
 }

@@ -1,0 +1,124 @@
+/** /skein/v1: the operator decides which copy of a slot's data is current. */
+import { create } from "@bufbuild/protobuf";
+import { type Node, VolumeMoveSchema, type VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
+import { conflict, invalid, notFound } from "../../base/errors.ts";
+import { shortId, swarmId } from "../../base/id.ts";
+import { stays } from "../../swarm/manager/scheduler/pins.ts";
+import { isLost } from "../../swarm/manager/tasks.ts";
+import { nextTaskOf } from "../../swarm/manager/volume-copies/repin.ts";
+import { nameOf, nodeNameOf } from "../../swarm/status/names.ts";
+import type { ControlApi } from "../../swarm/types.ts";
+import { KnownCopies, reportsCopies } from "../../swarm/volumes/copies.ts";
+import { moveNodesOf } from "../../swarm/volumes/move-nodes.ts";
+import { volumeMoveView } from "../../swarm/volumes/move-status.ts";
+import type { RepinView } from "../../swarm/volumes/move-views.ts";
+import { deviceOf, nodeStorageOf } from "../../swarm/volumes/storage.ts";
+import type { OldCopy } from "../../swarm/volumes/transfers.ts";
+import { json } from "../http/reply.ts";
+import type { ApiRequest } from "../http/request.ts";
+import type { ApiRoute } from "../http/router.ts";
+import { controlOf, findNode, findService, type SwarmApi, slotOf, swarmRoute } from "./lookup.ts";
+
+/** After a rejoin, a host name also names the node that is down. */
+function targetOf(control: ControlApi, { query }: ApiRequest): Node {
+  const name = query.string("node");
+  if (name === "") throw invalid("the node's name is empty");
+  const [namesake, another] = control.nodes().filter((node) => nodeNameOf(node) === name && !isLost(node));
+  const node = namesake && !another ? namesake : findNode(control, name);
+  if (isLost(node)) throw conflict(`node ${nodeNameOf(node)} is down`);
+  return node;
+}
+
+const slotName = ({ serviceName, slot }: VolumePin) => `${serviceName}.${slot}`;
+const keyOf = (pin: VolumePin) => `${slotName(pin)} ${pin.source}`;
+
+/** The pins whose data the old copy replaces: those with its ID or, failing that, its name. All are on one node. */
+function ownersOf(control: ControlApi, copies: readonly OldCopy[], chosen: string): [VolumePin, ...VolumePin[]] {
+  const named = control.cluster().volumePins.filter((pin) => {
+    const service = control.named("service", pin.serviceName);
+    return !pin.provisional && (!service || stays(service)) && copies.some(({ volume }) => volume === pin.source);
+  });
+  const same = named.filter((pin) => copies.some(({ dataId }) => dataId === pin.dataId));
+  const likely = same.length > 0 ? same : named;
+  const owners = chosen === "" ? likely : named.filter((pin) => slotName(pin) === chosen);
+  const volumes = `volume ${copies.map(({ volume }) => volume).join(", ")}`;
+  const [first] = owners;
+  if (!first && chosen !== "") throw notFound(`no slot ${chosen} is pinned to ${volumes}`);
+  if (!first) throw conflict(`no service is pinned to ${volumes}: run 'skein service pin SERVICE' first`);
+  if (owners.some(({ nodeId }) => nodeId !== first.nodeId)) {
+    throw conflict(
+      `${[...new Set(owners.map(slotName))].join(" and ")} have ${volumes} on different nodes: choose one with --slot`,
+    );
+  }
+  return [first, ...named.filter((pin) => pin !== first && pin.nodeId === first.nodeId)];
+}
+
+export function currentCopyRoutes(api: SwarmApi): ApiRoute[] {
+  const transfersOf = (control: ControlApi, { id }: Node) => (api.moveNodes ?? moveNodesOf)(control).transfers(id);
+  return [
+    // Pins a slot to `node`, which already has its data. With `force`, also to volumes that are not known to have it.
+    swarmRoute("POST", "/skein/v1/services/:id/repin", async (request) => {
+      const control = controlOf(api);
+      const service = findService(control, request.params.id);
+      const slot = slotOf(request);
+      const target = targetOf(control, request);
+      const before = control.cluster().volumePins;
+      // A name that depends on the node is checked when the task starts.
+      const names = nodeStorageOf(nextTaskOf(service, slot))
+        .filter(
+          ({ isLocalVolume, mount }) => isLocalVolume && deviceOf(mount) === "" && !mount.source.includes(".Node."),
+        )
+        .map(({ source }) => source)
+        .filter((source) =>
+          before.some((pin) => pin.source === source && slotName(pin) === `${nameOf(service)}.${slot}`),
+        );
+      if (names.length > 0 && reportsCopies(target)) {
+        const { volumes } = await transfersOf(control, target).survey(names, { measure: false });
+        const missing = volumes.find(({ state }) => state !== "present");
+        if (missing) throw conflict(`${nodeNameOf(target)} has no volume ${missing.name} that can be mounted`);
+      }
+      await control.repinSlot({ serviceId: service.id, slot, nodeId: target.id, force: request.query.bool("force") });
+      const isThere = (pin: VolumePin) => pin.nodeId === target.id && !pin.displaced;
+      const elsewhere = new Set(before.filter((pin) => !isThere(pin)).map(keyOf));
+      const repinned = control
+        .cluster()
+        .volumePins.filter((pin) => isThere(pin) && elsewhere.has(keyOf(pin)))
+        .map((pin) => ({ service: pin.serviceName, slot: Number(pin.slot), source: pin.source }));
+      return json({ node: nodeNameOf(target), repinned } satisfies RepinView);
+    }),
+    // Starts to make an old copy on `node` current again, or refuses with status 409. `task` is SERVICE.SLOT, if several
+    // slots have such a volume. Its progress is that of a volume move.
+    swarmRoute("POST", "/skein/v1/old-copies/:id/restore", async (request) => {
+      const control = controlOf(api);
+      const target = targetOf(control, request);
+      const name = nodeNameOf(target);
+      if (!reportsCopies(target)) throw conflict(`node ${name} runs Docker or an older version of Skein`);
+      const oldCopyId = request.params.id;
+      const copies = (await transfersOf(control, target).oldCopies()).filter(({ id }) => id === oldCopyId);
+      if (copies.length === 0) throw notFound(`node ${name} has no old copy ${oldCopyId}`);
+      const owners = ownersOf(control, copies, request.query.string("task"));
+      const [{ serviceName, slot, nodeId: sourceNodeId, hostname: sourceName, releasedFrom }] = owners;
+      const volumes = [...new Set(owners.map(({ source }) => source))].sort();
+      const known = new KnownCopies(control.nodes(), owners);
+      for (const volume of (await transfersOf(control, target).survey(volumes, { measure: false })).volumes) {
+        if (volume.obstacles[0]) throw conflict(`volume ${volume.name} cannot be replaced: ${volume.obstacles[0]}`);
+        const user = volume.users.find(
+          ({ isRunning, taskId }) => isRunning && (taskId === "" || sourceNodeId !== target.id),
+        );
+        if (user) throw conflict(`container ${shortId(user.container)} on ${name} uses volume ${volume.name}`);
+        const isSameData = owners.some(({ dataId }) => dataId === known.on(target.id, volume.name)?.copy.dataId);
+        if (volume.state === "present" && (sourceNodeId || releasedFrom) !== target.id && !isSameData) {
+          throw conflict(`${name} has another volume ${volume.name}, whose data is not that of ${serviceName}.${slot}`);
+        }
+      }
+      const id = swarmId();
+      const fields = { id, oldCopyId, volumes, serviceName, slot, sourceNodeId, sourceName, targetNodeId: target.id };
+      await control.restoreOldCopy(
+        create(VolumeMoveSchema, { ...fields, discardNested: request.query.bool("discardNested") }),
+      );
+      const move = control.cluster().volumeMoves.find((one) => one.id === id);
+      if (!move) throw notFound(`move ${id} not found`);
+      return json(volumeMoveView(move, control));
+    }),
+  ];
+}

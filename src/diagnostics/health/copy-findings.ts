@@ -1,0 +1,22 @@
+/** Copies of pinned volumes that can be mounted although they are not current. Pure. */
+import type { Node, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
+import { isLost } from "../../swarm/manager/tasks.ts";
+import { KnownCopies } from "../../swarm/volumes/copies.ts";
+import { finding, subjectOf } from "./findings.ts";
+import type { Finding } from "./types.ts";
+
+export function copyFindings(nodes: readonly Node[], pins: readonly VolumePin[]): Finding[] {
+  const known = new KnownCopies(nodes, pins);
+  return known.all.flatMap(({ node, copy, status }) => {
+    const [pin] = known.pinsOf(copy);
+    if (!pin || copy.sealed || isLost(node) || status === "current") return [];
+    const key = `copy/${copy.name}`;
+    if (status === "superseded") {
+      const what = `its volume ${copy.name} was superseded by a move or restore, and can still be mounted`;
+      return finding("volume-superseded", subjectOf(node), { what, key, volume: copy.name });
+    }
+    const slot = `${pin.serviceName}.${pin.slot}`;
+    const what = `has a clone of volume ${copy.name}, to which ${slot} is pinned on ${pin.hostname}`;
+    return finding("volume-cloned", subjectOf(node), { what, key, slot });
+  });
+}

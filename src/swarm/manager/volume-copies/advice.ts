@@ -1,0 +1,35 @@
+/** What `service ps` shows for a slot whose data is, or may be, on another node than its pin names. Pure. */
+import type { Node, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
+import { nodeNameOf } from "../../status/names.ts";
+import type { Reader } from "../../store/memory.ts";
+import { isGone, type KnownCopies, reportsCopies } from "../../volumes/copies.ts";
+import { storageName } from "../../volumes/storage.ts";
+import { isLost } from "../tasks.ts";
+
+/** A clone and a node that has rejoined often have the host name of another node. */
+function referenceTo(node: Node, view: Reader): string {
+  const name = nodeNameOf(node);
+  return view.all("node").some((other) => other.id !== node.id && nodeNameOf(other) === name) ? node.id : name;
+}
+
+/** Undefined if there is nothing to do but wait for the pin's node. */
+export function adviceFor(pin: VolumePin, known: KnownCopies, view: Reader): string | undefined {
+  const node = view.get("node", pin.nodeId);
+  if (!pin.displaced && !isLost(node)) return undefined;
+  const storage = storageName(pin.source);
+  const repin = (target: string) => `'skein service repin ${pin.serviceName}.${pin.slot} ${target}'`;
+  const others = known.newestOf(pin).flatMap((one) => (one.node.id === pin.nodeId ? [] : referenceTo(one.node, view)));
+  const [other] = others;
+  if (other === undefined) {
+    if (pin.displaced)
+      return `start the node that has it, name it with ${repin("NODE")}, or use 'skein old-copy restore'`;
+    const namesake = view.all("node").find((one) => !isLost(one) && nodeNameOf(one) === pin.hostname);
+    if (!namesake || (pin.dataId !== "" && reportsCopies(namesake))) return undefined;
+    return `if that host has rejoined with ${storage}, run ${repin(referenceTo(namesake, view))}`;
+  }
+  if (pin.displaced || isGone(node)) {
+    return `${storage} was cloned, and a copy may be stale: choose the one on ${others.join(" or ")} with ${repin("NODE")}`;
+  }
+  if (pin.cloneNodeIds.length > 0 || others.length > 1) return undefined;
+  return `node ${other} has a copy: if that is the same host, which has rejoined, run 'docker node rm ${pin.nodeId}'`;
+}

@@ -1,0 +1,85 @@
+/** `skein service repin`: the operator states on which node a slot's data is. Nothing is copied or superseded. */
+import type { Node, Service, Task, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
+import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
+import { conflict, notFound } from "../../../base/errors.ts";
+import { taskContainerName } from "../../specs/templates.ts";
+import { nameOf, nodeNameOf } from "../../status/names.ts";
+import type { Reader } from "../../store/memory.ts";
+import type { Transaction } from "../../store/transaction.ts";
+import { KnownCopies } from "../../volumes/copies.ts";
+import { isBindPath, storageName } from "../../volumes/storage.ts";
+import { newTask } from "../orchestrator/task.ts";
+import { allPins, boundBy, placeOfPin, placeOfTask, stays } from "../scheduler/pins.ts";
+import { isLost, stateOf } from "../tasks.ts";
+import { allMoves, blocksAccess } from "../volume-moves/record.ts";
+import { pinnedAt, relocatePins, siteOf } from "./follow.ts";
+
+export interface RepinRequest {
+  readonly serviceId: string;
+  readonly slot: bigint;
+  readonly nodeId: string;
+  /** Accepts volumes that are not known to have the slot's data. */
+  readonly force: boolean;
+}
+
+export const nextTaskOf = (service: Service, slot: bigint): Task =>
+  newTask({ service, slot, nodeId: "", desiredState: TaskState.READY }, [], { cluster: undefined, wall: 0 });
+
+export function repinSlot(tx: Transaction, { serviceId, slot, nodeId, force }: RepinRequest, wall: number): void {
+  const service = tx.get("service", serviceId);
+  const target = tx.get("node", nodeId);
+  if (!service) throw notFound(`service ${serviceId} not found`);
+  if (!target) throw notFound(`node ${nodeId} not found`);
+  if (isLost(target)) throw conflict(`node ${nodeNameOf(target)} is down`);
+  const pins = allPins(tx);
+  const bound = stays(service) ? boundBy(pins, nameOf(service), nextTaskOf(service, slot)).flat() : [];
+  const own = bound.filter((pin) => pin.serviceName === nameOf(service) && pin.slot === slot && !pin.provisional);
+  if (own.length === 0) throw conflict(`${nameOf(service)}.${slot} is not pinned to a node`);
+  const known = new KnownCopies(tx.all("node"), pins);
+  const chosen = own.filter((pin) => pin.nodeId !== nodeId || pin.displaced);
+  // The slots that share a volume share its node, and so do a service's replicas that share a bind mount.
+  const isShared = (a: VolumePin, b: VolumePin) =>
+    siteOf(a) === siteOf(b) && a.dataId === b.dataId && (!isBindPath(a.source) || a.serviceName === b.serviceName);
+  const next = pins.map((pin) => {
+    if (!chosen.some((one) => isShared(one, pin))) return pin;
+    checkSource(pin, known, tx);
+    const there = { ...pin, ...pinnedAt(nodeId, nodeNameOf(target)) };
+    const copies = known.newestOf(pin).map(({ node }) => node.id);
+    if (copies.includes(nodeId)) {
+      return { ...there, cloneNodeIds: [...new Set([...pin.cloneNodeIds, ...copies])].filter((id) => id !== nodeId) };
+    }
+    checkOtherData(pin, target, force, known, tx);
+    return { ...there, dataId: "", generation: 0, commitId: "", cloneNodeIds: [], staleNodeId: "" };
+  });
+  if (chosen.length > 0) relocatePins(tx, next, wall);
+}
+
+function checkSource(pin: VolumePin, known: KnownCopies, view: Reader): void {
+  const storage = storageName(pin.source);
+  if (allMoves(view).some((move) => blocksAccess(move, [pin.source]))) {
+    throw conflict(`a move, backup or restore of ${storage} has not ended`);
+  }
+  if (pin.displaced || isLost(view.get("node", pin.nodeId))) return;
+  if (known.on(pin.nodeId, pin.source)?.status === "current") {
+    throw conflict(`${pin.hostname} is up and has the current copy of ${storage}: use 'skein service move'`);
+  }
+  const running = view
+    .tasksOfNode(pin.nodeId)
+    .find((task) => stateOf(task) === TaskState.RUNNING && placeOfTask(task, view) === placeOfPin(pin));
+  if (running) throw conflict(`task ${taskContainerName(running)} is running with ${storage} on ${pin.hostname}`);
+}
+
+/** For a target that has not reported the pin's data. */
+function checkOtherData(pin: VolumePin, target: Node, force: boolean, known: KnownCopies, view: Reader): void {
+  if (isBindPath(pin.source)) return;
+  const volume = `volume ${pin.source} on ${nodeNameOf(target)}`;
+  if (known.on(target.id, pin.source)?.status === "superseded") {
+    throw conflict(`${volume} is superseded: once it is an old copy, 'skein old-copy restore' makes it current`);
+  }
+  const owner = allPins(view).find((one) => one.nodeId === target.id && one.source === pin.source && !one.displaced);
+  if (force || (pin.dataId === "" && !owner)) return;
+  const doubt = owner
+    ? `has the data of ${owner.serviceName}.${owner.slot}`
+    : `is not known to have the data of ${pin.serviceName}.${pin.slot}`;
+  throw conflict(`${volume} ${doubt}: add --force to use it anyway`);
+}

@@ -1,0 +1,153 @@
+/** What the leader requests of each node, and what it concludes from the response. */
+import { create } from "@bufbuild/protobuf";
+import { type Node, VolumeCopySchema, type VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
+import { nodeNameOf } from "../../status/names.ts";
+import type { Reader } from "../../store/memory.ts";
+import type { Transaction } from "../../store/transaction.ts";
+import { KnownCopies } from "../../volumes/copies.ts";
+import { isBindPath } from "../../volumes/storage.ts";
+import type { CopyReport, CopySync } from "../../volumes/transfers.ts";
+import { writePins } from "../control/stay.ts";
+import { allPins, storedPins } from "../scheduler/pins.ts";
+import { isHeldPin } from "../volume-moves/access-site.ts";
+import { allMoves, hasEnded } from "../volume-moves/record.ts";
+import { awaitedNode } from "./awaited.ts";
+import { followedPins, relocatePins } from "./follow.ts";
+
+export interface SyncPlan {
+  readonly request: CopySync;
+  /** It changes with all that the meaning of a response depends on. */
+  readonly key: string;
+  /** `unsettled`: a copy is a clone, superseded or sealed, so a change is expected. */
+  readonly state: "no data" | "settled" | "unsettled";
+}
+
+/** Plans the requests for one state of the store. */
+export class SyncPlanner {
+  readonly #view: Reader;
+  readonly known: KnownCopies;
+  readonly #pinsByNode: Map<string, VolumePin[]>;
+  readonly #pinsByStaleNode: Map<string, VolumePin[]>;
+  readonly isInDoubt: boolean;
+
+  constructor(view: Reader) {
+    const pins = storedPins(view).filter(({ source }) => !isBindPath(source));
+    this.#view = view;
+    this.known = new KnownCopies(view.all("node"), pins);
+    this.#pinsByNode = Map.groupBy(pins, ({ nodeId }) => nodeId);
+    this.#pinsByStaleNode = Map.groupBy(pins, ({ staleNodeId }) => staleNodeId);
+    this.isInDoubt = awaitedNode(view) !== undefined;
+  }
+
+  plan(node: Node): SyncPlan {
+    const pins = this.#pinsByNode.get(node.id) ?? [];
+    const request = {
+      swarm: this.#view.all("cluster")[0]?.id ?? "",
+      identify: this.isInDoubt
+        ? []
+        : [...pins.flatMap((pin) => this.#identify(pin)), ...this.#identifyStale(node, pins)],
+      supersede: this.isInDoubt ? [] : this.#supersede(node, pins),
+    };
+    const moves = allMoves(this.#view)
+      .filter((move) => !hasEnded(move) && [move.sourceNodeId, move.targetNodeId].includes(node.id))
+      .map(({ id, phase, sourceEnded, targetEnded }) => [id, phase, sourceEnded, targetEnded]);
+    const data = pins.map((pin) => [pin.source, pin.dataId, pin.generation, pin.provisional, this.clonesOf(pin)]);
+    const key = JSON.stringify([request, moves, data, this.isInDoubt]);
+    const isUnsettled = node.volumeCopies.some(({ name, sealed }) => {
+      const status = this.known.on(node.id, name)?.status;
+      return sealed || status === "clone" || status === "superseded";
+    });
+    if (isUnsettled) return { request, key, state: "unsettled" };
+    return { request, key, state: pins.length + node.volumeCopies.length > 0 ? "settled" : "no data" };
+  }
+
+  /** The other nodes that have reported the pin's generation. */
+  clonesOf(pin: VolumePin): string[] {
+    return this.known.newestOf(pin).flatMap(({ node }) => (node.id === pin.nodeId ? [] : node.id));
+  }
+
+  #identify({ source: name, nodeId, dataId, generation, provisional, displaced }: VolumePin): CopySync["identify"] {
+    if (provisional || displaced) return [];
+    const here = this.known.on(nodeId, name);
+    if (!here) return [dataId === "" ? { name } : { name, dataId, generation }];
+    if (dataId !== "") return [];
+    // A slot that has started on a copy of another slot's data writes its own from then on. But a copy that may be the
+    // original, on a node that has rejoined, must stay recognizable.
+    const owner = this.known.pinsOf(here.copy).find((pin) => pin.nodeId !== nodeId);
+    const isSeparate =
+      owner && (here.status === "superseded" || isHeldPin(owner) || owner.cloneNodeIds.includes(nodeId));
+    return isSeparate ? [{ name, replaces: here.copy.dataId }] : [];
+  }
+
+  #identifyStale(node: Node, own: readonly VolumePin[]): CopySync["identify"] {
+    return (this.#pinsByStaleNode.get(node.id) ?? [])
+      .filter(({ source }) => !own.some((pin) => pin.source === source))
+      .map(({ source, dataId }) => ({ name: source, dataId, generation: 1 }));
+  }
+
+  #supersede(node: Node, own: readonly VolumePin[]): CopySync["supersede"] {
+    // Until its target has applied a commit, managers that are restored would abort it.
+    const pending = allMoves(this.#view).flatMap((move) => (move.targetEnded ? [] : move.identities));
+    const stale = node.volumeCopies.filter(
+      ({ name, dataId }) =>
+        this.known.on(node.id, name)?.status === "superseded" &&
+        !pending.some((one) => one.dataId === dataId) &&
+        own.every((pin) => pin.source !== name || pin.dataId === dataId),
+    );
+    // The volumes of a slot become one old copy, so that they can be restored together.
+    const groups = Map.groupBy(stale, (copy) => {
+      const [pin] = this.known.pinsOf(copy);
+      return pin ? pin.commitId || `${pin.serviceName}.${pin.slot}` : copy.dataId;
+    });
+    return [...groups.values()].map((copies) => {
+      const [current] = copies.flatMap((copy) => this.known.newestOf(copy));
+      const [pin] = copies.flatMap((copy) => this.known.pinsOf(copy));
+      return {
+        movedTo: nodeNameOf(current?.node) || pin?.hostname || "unknown",
+        volumes: copies.map(({ name, dataId }) => ({ name, dataId, generation: this.known.newestGeneration(dataId) })),
+      };
+    });
+  }
+}
+
+/** A pin after its own node has reported this volume. */
+function withReport(pin: VolumePin, copy: CopyReport | undefined, planner: SyncPlanner): VolumePin {
+  if (!copy || copy.sealed || pin.provisional) return pin;
+  const { dataId, generation, tombstone } = copy;
+  if (dataId === pin.dataId) {
+    // Those copies were reported before this node was asked, so none of them is this disk under a new node ID.
+    const clones = tombstone ? [] : planner.clonesOf(pin).filter((id) => !pin.cloneNodeIds.includes(id));
+    return clones.length === 0 ? pin : { ...pin, cloneNodeIds: [...pin.cloneNodeIds, ...clones] };
+  }
+  if (pin.displaced || planner.known.pinsOf(copy).length > 0 || (tombstone && pin.dataId !== "")) return pin;
+  return { ...pin, dataId, generation, commitId: "", cloneNodeIds: [], staleNodeId: "" };
+}
+
+export const isSameReport = (a: readonly CopyReport[], b: readonly CopyReport[]): boolean => {
+  const fields = ["name", "dataId", "generation", "tombstone", "sealed"];
+  return JSON.stringify(a, fields) === JSON.stringify(b, fields);
+};
+
+/**
+ * Stores a node's response to the plan with this key. The pins follow in the same transaction, so that the scheduler never
+ * sees a report that contradicts them.
+ */
+export function applyReport(tx: Transaction, nodeId: string, key: string, copies: readonly CopyReport[], wall: number) {
+  const node = tx.get("node", nodeId);
+  if (!node) return;
+  const planner = new SyncPlanner(tx);
+  if (!planner.isInDoubt && planner.plan(node).key === key) {
+    const byName = new Map(copies.map((copy) => [copy.name, copy]));
+    const before = allPins(tx);
+    const pins = before.map((pin) => {
+      if (pin.staleNodeId === nodeId) return { ...pin, staleNodeId: "" };
+      return pin.nodeId === nodeId ? withReport(pin, byName.get(pin.source), planner) : pin;
+    });
+    if (pins.some((pin, at) => pin !== before[at])) writePins(tx, pins);
+  }
+  if (node.copiesAwaited || !isSameReport(node.volumeCopies, copies)) {
+    const volumeCopies = copies.map((copy) => create(VolumeCopySchema, copy));
+    tx.update("node", { ...node, volumeCopies, copiesAwaited: false });
+  }
+  relocatePins(tx, followedPins(tx), wall);
+}

@@ -1,0 +1,74 @@
+/** What a commit does to the pins. It is the only step that begins a new generation, and so supersedes other copies. */
+import { create } from "@bufbuild/protobuf";
+import {
+  VolumeIdentitySchema,
+  type VolumeMove,
+  VolumeMove_Kind,
+  VolumeMove_Phase,
+  type VolumePin,
+} from "#proto/docker/swarmkit/objects_pb.js";
+import { swarmId } from "../../../base/id.ts";
+import type { Transaction } from "../../store/transaction.ts";
+import { KnownCopies, reportsCopies } from "../../volumes/copies.ts";
+import { writePins } from "../control/stay.ts";
+import { allPins } from "../scheduler/pins.ts";
+import { isLost } from "../tasks.ts";
+import { pinnedAt } from "../volume-copies/follow.ts";
+import { isHeldPin } from "./access-site.ts";
+
+/** The pins of the data that the move takes along or replaces. */
+function pinsOfMove(move: VolumeMove, volume: string, pins: readonly VolumePin[]): VolumePin[] {
+  const named = pins.filter(({ source }) => source === volume);
+  const onSource = named.filter(({ nodeId }) => nodeId === move.sourceNodeId);
+  if (onSource.length === 0) return move.kind === VolumeMove_Kind.REPLACE ? named.filter(isHeldPin) : [];
+  const inPlace = onSource.filter(({ displaced }) => !displaced);
+  return inPlace.length > 0 ? inPlace : onSource;
+}
+
+export function committed(tx: Transaction, move: VolumeMove): VolumeMove {
+  const pins = allPins(tx);
+  const known = new KnownCopies(tx.all("node"), pins);
+  const target = tx.get("node", move.targetNodeId);
+  const changed = new Map<VolumePin, VolumePin>();
+  const identities = move.volumes.flatMap((name) => {
+    const own = pinsOfMove(move, name, pins);
+    const formerNodeId = own[0]?.releasedFrom || move.sourceNodeId;
+    const former = known.on(formerNodeId, name);
+    const knownId =
+      own.find((pin) => pin.dataId !== "")?.dataId ?? (former?.status === "unpinned" ? former.copy.dataId : undefined);
+    const there = pinnedAt(move.targetNodeId, move.targetName);
+    if (knownId === undefined && target && !reportsCopies(target)) {
+      for (const pin of own) changed.set(pin, { ...pin, ...there });
+      return [];
+    }
+    const dataId = knownId ?? swarmId();
+    const generation = Math.max(known.newestGeneration(dataId), 1) + 1;
+    const isUnmarked = !former && move.kind !== VolumeMove_Kind.MOVE && formerNodeId !== move.targetNodeId;
+    for (const pin of own) {
+      const staleNodeId = isUnmarked && pin.dataId === "" ? formerNodeId : pin.staleNodeId;
+      changed.set(pin, { ...pin, ...there, dataId, generation, commitId: move.id, cloneNodeIds: [], staleNodeId });
+    }
+    return create(VolumeIdentitySchema, { name, dataId, generation });
+  });
+  writePins(
+    tx,
+    pins.map((pin) => changed.get(pin) ?? pin),
+  );
+  return { ...move, phase: VolumeMove_Phase.COMMITTED, identities };
+}
+
+/** For a commit that the store has forgotten. Its target reports the generation, and later moves may have followed. */
+export function committedEarlier(tx: Transaction, move: VolumeMove): VolumeMove {
+  const pins = allPins(tx);
+  const known = new KnownCopies(tx.all("node"), pins);
+  const hasReturned = (pin: VolumePin) =>
+    known.newestOf(pin).some(({ node, copy }) => node.id === pin.nodeId && !copy.sealed && !isLost(node));
+  const moved = move.volumes
+    .flatMap((name) => pinsOfMove(move, name, pins))
+    .filter((pin) => !pin.displaced && !hasReturned(pin));
+  writePins(
+    tx,
+    pins.map((pin) => (moved.includes(pin) ? { ...pin, ...pinnedAt(move.targetNodeId, move.targetName) } : pin)),
+  );
+  return { ...move, phase: VolumeMove_Phase.COMMITTED };
+}
