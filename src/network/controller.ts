@@ -14,7 +14,8 @@ import { encryptionMethods } from "./datapath/encryption.ts";
 import { explain } from "./plan/explain.ts";
 import { attachedTo } from "./plan/inputs.ts";
 import { Restore } from "./restore.ts";
-import { busyConnections, hasClients, isListening } from "./sandboxes/connections.ts";
+import { busyConnections, isListening } from "./sandboxes/connections.ts";
+import { hasTrafficWith, serviceAddresses, sharesSlot } from "./sandboxes/siblings.ts";
 import { hasSubstitute } from "./sandboxes/substitutes.ts";
 import { type Activity, GATEWAY_BRIDGE, INGRESS_SANDBOX_ID, type SandboxState, sandboxKey } from "./state.ts";
 import { missingCapabilities } from "./support/needs.ts";
@@ -268,12 +269,27 @@ class Controller implements NetworkController {
 
   busyConnections(sandboxId: string): number {
     const ns = this.#nsOf(sandboxId);
-    return busyConnections(ns ? servingTcpSockets(ns) : []);
+    if (!ns) return 0;
+    const { own, siblings } = this.#serviceAddresses(sandboxId);
+    return busyConnections(servingTcpSockets(ns).filter(({ remote }) => !own.has(remote) && !siblings.has(remote)));
   }
 
-  mayHaveClients(sandboxId: string): boolean {
+  hasListener(sandboxId: string): boolean {
     const ns = this.#nsOf(sandboxId);
-    return ns !== undefined && (hasUdpServer(ns) || hasClients(servingTcpSockets(ns)));
+    return ns !== undefined && (tcpListeners(ns).some(({ loopback }) => !loopback) || hasUdpServer(ns));
+  }
+
+  async hasPeers(sandboxId: string): Promise<boolean> {
+    const ns = this.#nsOf(sandboxId);
+    return ns !== undefined && (await hasTrafficWith(ns, this.#serviceAddresses(sandboxId).siblings));
+  }
+
+  sharesSlot(sandboxId: string): boolean {
+    return sharesSlot(this.#core.world, this.#parts.cluster, this.#parts.sandboxes.get(sandboxId));
+  }
+
+  #serviceAddresses(sandboxId: string) {
+    return serviceAddresses(this.#core.world, this.#parts.cluster, this.#parts.sandboxes.get(sandboxId));
   }
 
   hasSubstitute(sandboxId: string, hostname: string): boolean {

@@ -329,10 +329,14 @@ export interface NetworkController extends AsyncDisposable {
   acknowledged(sandboxId: string, signal?: AbortSignal): Promise<string[]>;
   /** Whether programs in the sandbox listen on these TCP ports at a non-loopback address. */
   isListening(sandboxId: string, ports: readonly number[]): boolean;
-  /** The number of inbound connections that are in use. */
+  /** The number of inbound connections that are in use, other than those from its own service. */
   busyConnections(sandboxId: string): number;
-  /** Whether it has an inbound TCP connection, idle or not, or a UDP server, whose clients cannot be seen. */
-  mayHaveClients(sandboxId: string): boolean;
+  /** Whether it has a TCP listener or a UDP server on a non-loopback address. */
+  hasListener(sandboxId: string): boolean;
+  /** Whether it has, or recently had, a connection to or from another task of its service. */
+  hasPeers(sandboxId: string): Promise<boolean>;
+  /** Whether another task of its slot is starting, running or stopping on one of its networks. */
+  sharesSlot(sandboxId: string): boolean;
   /** Whether other tasks of its service take new connections in its place. `hostname`: from its spec, "" for none. */
   hasSubstitute(sandboxId: string, hostname: string): boolean;
 

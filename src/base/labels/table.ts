@@ -100,7 +100,7 @@ export const labelTable = {
     scopes: ["service"],
     value: "duration",
     change: "new tasks",
-    help: "The longest that a stopping task waits for its open connections. By default, its stop grace period.",
+    help: "The longest that a stopping task waits for its open connections. By default 2 s, 10 s or its stop grace period, depending on the task.",
     page: "services.md",
     meanings: {
       "0": "A stopping task does not wait for its open connections.",

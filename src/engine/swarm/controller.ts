@@ -262,10 +262,14 @@ export class ContainerController implements TaskController {
     if (!state || state.status === "created" || state.status === "exited" || state.status === "dead") return;
     const grace = this.#spec.stopGracePeriod;
     const timeout = grace ? Math.ceil(Number(grace.seconds) + grace.nanos / 1e9) : this.#host.defaults.stopTimeout;
-    // An unhealthy task is not drained.
-    const shouldDrain = () => this.#inspect(state.id)?.status === "running" && !this.#cause;
-    const container = { id: state.id, hostname: this.#spec.hostname, graceMs: timeout * 1000 };
-    await withdraw(this.#host, this.#task, container, shouldDrain, signal);
+    const container = {
+      id: state.id,
+      hostname: this.#spec.hostname,
+      graceMs: timeout * 1000,
+      isRunning: () => this.#inspect(state.id)?.status === "running",
+      isUnhealthy: () => this.#cause === UNHEALTHY,
+    };
+    await withdraw(this.#host, this.#task, container, signal);
     try {
       await orAbort(containers.stop(state.id, { timeout }), signal);
     } catch (error) {

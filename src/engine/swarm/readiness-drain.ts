@@ -15,6 +15,7 @@ import { type Clock, sleep } from "../../base/time/clock.ts";
 import { messageOf, SkeinError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import type { NetworkController } from "../../network/types.ts";
+import { isStateful } from "../../swarm/volumes/storage.ts";
 import type { Containers } from "../types.ts";
 import { isPredefined } from "./network-spec.ts";
 import { labelValue } from "../../base/labels/values.ts";
@@ -23,7 +24,7 @@ export interface TrafficHost {
   readonly containers: Pick<Containers, "setActivity">;
   readonly network: Pick<
     NetworkController,
-    "acknowledged" | "isListening" | "busyConnections" | "mayHaveClients" | "hasSubstitute" | "publishedPorts"
+    "acknowledged" | "isListening" | "busyConnections" | "hasListener" | "hasPeers" | "sharesSlot" | "hasSubstitute" | "publishedPorts"
   >;
   readonly clock: Clock;
   readonly log: Logger;
@@ -40,8 +41,12 @@ const DRAIN_POLL_MS = 200;
  * flight.
  */
 const IDLE_POLLS = 3;
-/** Docker signals a task this long after withdrawing it. No client gets less time here, and no outage gets longer. */
+/** Docker signals a task this long after withdrawing it. Clients that have cached its address rely on that. */
 const BRIEF_MS = 2_000;
+/** The default limit for a stateless member of a cluster: it may be a web server, or a leader that clients cannot find. */
+const CLUSTER_MS = 10_000;
+/** Each search for peers walks the machine's conntrack table. */
+const PEER_POLL_MS = 2_000;
 
 /** Whether the task has a network with service discovery. The default bridge has no DNS. */
 export const isNamed = (task: Task): boolean =>
@@ -64,38 +69,70 @@ export async function admit(
   if (isBalanced(task)) await acknowledged(host, id, signal);
 }
 
-/**
- * Withdraws the task from all nodes, then drains its connections while it `isRunning`: for `BRIEF_MS` if it has any
- * client, and up to the drain timeout while connections are busy and other tasks take the new ones. Does nothing for a
- * task that is not load-balanced.
- */
-export async function withdraw(
-  host: TrafficHost,
-  task: Task,
-  { id, hostname, graceMs }: { id: string; hostname: string; graceMs: number },
-  isRunning: () => boolean,
-  signal: AbortSignal,
-): Promise<void> {
-  if (!isBalanced(task)) return;
+interface StoppingContainer {
+  readonly id: string;
+  readonly hostname: string;
+  readonly graceMs: number;
+  readonly isRunning: () => boolean;
+  readonly isUnhealthy: () => boolean;
+}
+
+/** Withdraws the task from all nodes, then drains it if it listens. Does nothing for a task without service discovery. */
+export async function withdraw(host: TrafficHost, task: Task, container: StoppingContainer, signal: AbortSignal): Promise<void> {
+  if (!isNamed(task)) return;
   const { containers, network, clock, log } = host;
+  const { id } = container;
   try {
     await containers.setActivity(id, "draining");
     const began = clock.steady();
-    await acknowledged(host, id, signal);
-    const timeoutMs = labelValue(task.serviceAnnotations?.labels, "skein.drain.timeout") ?? Math.max(graceMs, BRIEF_MS);
-    const elapsed = () => clock.steady() - began;
-    const isBrief = () => elapsed() < BRIEF_MS;
-    const mayWait = () => elapsed() < timeoutMs && isRunning() && (isBrief() || network.hasSubstitute(id, hostname));
-    for (let quiet = 0; quiet < IDLE_POLLS && mayWait(); ) {
-      const pollMs = isBrief() || quiet > 0 ? POLL_INTERVAL_MS : DRAIN_POLL_MS;
-      await sleep(clock, Math.min(pollMs, timeoutMs - elapsed()), signal);
-      const isInUse = isBrief() ? network.mayHaveClients(id) : network.busyConnections(id) > 0;
-      quiet = isInUse ? 0 : quiet + 1;
-    }
+    if (isBalanced(task)) await acknowledged(host, id, signal);
+    const publishesSctp = task.endpoint?.ports.some(({ protocol }) => protocol === PortConfig_Protocol.SCTP);
+    if (publishesSctp || network.hasListener(id)) await drain(host, task, container, began, signal);
   } catch (error) {
     if (signal.aborted) throw error;
     if (hasLeft(error)) return;
     log.warn("failed to withdraw a task before stopping it", { task: task.id, error: messageOf(error) });
+  }
+}
+
+/** Waits for clients' cached addresses to expire and for busy connections to end, within the task's limit. */
+async function drain(
+  { network, clock }: TrafficHost,
+  task: Task,
+  { id, hostname, graceMs, isRunning, isUnhealthy }: StoppingContainer,
+  began: number,
+  signal: AbortSignal,
+): Promise<void> {
+  const elapsed = () => clock.steady() - began;
+  const labelledMs = labelValue(task.serviceAnnotations?.labels, "skein.drain.timeout");
+  const briefMs = Math.min(BRIEF_MS, labelledMs ?? BRIEF_MS);
+  const hasState = isStateful(task);
+  // Other nodes have resolved its names until now.
+  const cachedMs = elapsed() + BRIEF_MS;
+  let hasPeers = false;
+  let nextPeerPollMs = 0;
+
+  async function limitMs(): Promise<number> {
+    if (isUnhealthy() || (hasState && network.sharesSlot(id))) return briefMs;
+    if (labelledMs !== undefined) return labelledMs;
+    if (!isBalanced(task) || !network.hasSubstitute(id, hostname)) return briefMs;
+    // Without state, peers make no difference until then.
+    const clusterMs = hasState ? briefMs : CLUSTER_MS;
+    if (!hasPeers && elapsed() >= Math.max(clusterMs, nextPeerPollMs)) {
+      nextPeerPollMs = elapsed() + PEER_POLL_MS;
+      hasPeers = await network.hasPeers(id);
+    }
+    return hasPeers ? clusterMs : graceMs;
+  }
+
+  while (elapsed() < briefMs && isRunning()) await sleep(clock, Math.min(DRAIN_POLL_MS, briefMs - elapsed()), signal);
+  for (let quiet = 0; isRunning(); ) {
+    const leftMs = (await limitMs()) - elapsed();
+    if (leftMs <= 0) return;
+    const isCached = elapsed() < cachedMs;
+    quiet = isCached || network.busyConnections(id) > 0 ? 0 : quiet + 1;
+    if (quiet === IDLE_POLLS) return;
+    await sleep(clock, Math.min(isCached || quiet > 0 ? POLL_INTERVAL_MS : DRAIN_POLL_MS, leftMs), signal);
   }
 }
 

@@ -43,6 +43,9 @@ export interface Participant {
   readonly local: boolean;
 }
 
+/** The slot in a task's name, SERVICE.SLOT.ID. In a global service it is the node's ID. */
+export const slotIn = (taskName: string): string => taskName.split(".").at(-2) ?? taskName;
+
 const protocols = {
   tcp: PortConfig_Protocol.TCP,
   udp: PortConfig_Protocol.UDP,
@@ -171,7 +174,7 @@ export function encodePeer(endpoint: EndpointState, vtep: string, workload?: Wor
       tunnelEndpointIp: vtep,
       loadBalancer: endpoint.role === "lb",
       ...(workload?.kind === "service"
-        ? { service: workload.name, stack: workload.stack }
+        ? { service: workload.name, stack: workload.stack, slot: slotIn(endpoint.name) }
         : { container: workload?.name ?? "" }),
     }),
   );
@@ -190,6 +193,7 @@ export function decodePeer(endpointId: string, bytes: Uint8Array): RemotePeer | 
       vtep: record.tunnelEndpointIp,
       ...(record.container !== "" && { workload: { kind: "container", name: record.container } }),
       ...(record.service !== "" && { workload: { kind: "service", name: record.service, stack: record.stack } }),
+      ...(record.slot !== "" && { slot: record.slot }),
       ...(record.loadBalancer && { isBalancer: true }),
     };
   } catch {

@@ -23,6 +23,8 @@ export interface RemotePeer {
   readonly leg?: string;
   /** Its identity for network policy. Only Skein nodes send one. */
   readonly workload?: Workload;
+  /** A task's slot. Only Skein nodes send it. */
+  readonly slot?: string;
   /** The endpoint of a Skein host's load balancer. */
   readonly isBalancer?: boolean;
 }

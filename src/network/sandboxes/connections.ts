@@ -19,8 +19,6 @@ function inbound(sockets: readonly TcpSocket[]): TcpSocket[] {
   return sockets.filter((one) => one.state !== "listen" && !one.loopback && ports.has(one.localPort));
 }
 
-export const hasClients = (sockets: readonly TcpSocket[]): boolean => inbound(sockets).length > 0;
-
 /**
  * Inbound connections that are in use: one side is closing, data is queued or was exchanged just now, or a request may
  * still be waiting for its response. An idle pooled connection is not: its client expects it to be closed at any time.

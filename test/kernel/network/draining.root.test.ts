@@ -6,7 +6,7 @@ import { test } from "node:test";
 import { abortTcp, hasUdpServer, servingTcpSockets } from "../../../src/kernel/sockets/sockdiag.ts";
 import { tcpConnectIn, udpSocketIn } from "../../../src/kernel/sockets/socket.ts";
 import { tcpListenerIn } from "../../support/listener.ts";
-import { busyConnections, hasClients } from "../../../src/network/sandboxes/connections.ts";
+import { busyConnections } from "../../../src/network/sandboxes/connections.ts";
 import { eventually } from "../../support/wait.ts";
 import { Lab } from "./balancer/topology.ts";
 
@@ -23,7 +23,6 @@ async function busyAfter(exchange: (client: Socket, server: Socket) => Promise<u
   await using lab = new Lab();
   const { caller, task } = pair(lab);
   await using listener = await tcpListenerIn(task, "0.0.0.0", 80);
-  assert.equal(hasClients(servingTcpSockets(task)), false);
   const client = tcpConnectIn(caller, "10.0.1.4", 80, { allowHalfOpen: true });
   client.write("request");
   const [server] = (await once(listener, "connection")) as [Socket];
@@ -36,7 +35,7 @@ async function busyAfter(exchange: (client: Socket, server: Socket) => Promise<u
       ),
     );
     const sockets = servingTcpSockets(task);
-    assert.ok(hasClients(sockets));
+    assert.ok(sockets.some(({ state }) => state !== "listen"));
     return busyConnections(
       sockets.map((one) => ({
         ...one,

@@ -142,7 +142,9 @@ function networkOf() {
     publishedPorts: () => [],
     isListening: () => true,
     hasSubstitute: () => true,
-    mayHaveClients: () => false,
+    hasListener: () => false,
+    hasPeers: async () => false,
+    sharesSlot: () => false,
     busyConnections: () => 0,
   };
 }

@@ -73,8 +73,10 @@ export class FakeHost {
   /** Whether its programs listen on the published ports, and the number of busy connections. */
   listening = true;
   busy = 0;
-  /** Idle connections; whether other tasks take new ones. */
-  idle = 0;
+  /** What a stopping task has. */
+  listener = false;
+  peers = false;
+  successor = false;
   substitute = true;
 
   readonly host: TaskHost = {
@@ -89,7 +91,9 @@ export class FakeHost {
       },
       isListening: () => this.listening,
       busyConnections: () => this.busy,
-      mayHaveClients: () => this.busy + this.idle > 0,
+      hasListener: () => this.listener || this.busy > 0,
+      hasPeers: async () => this.peers,
+      sharesSlot: () => this.successor,
       hasSubstitute: () => this.substitute,
     },
     networks: { attachments: async () => this.attachments, renew: () => this.renew() },
