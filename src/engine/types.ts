@@ -7,7 +7,7 @@ import type { Readable, Writable } from "node:stream";
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import type { Emitter } from "../base/async.ts";
 import type { Platform } from "../base/platform.ts";
-import type { EndpointRequest, NetworkController, NetworkSpec } from "../network/types.ts";
+import type { EndpointRequest, NetworkController, NetworkSpec, TaskGeneration } from "../network/types.ts";
 import type { Image, ImageConfig, OutputChunk, Progress, RegistryAuth, Runtime } from "../runtime/types.ts";
 import type { SwarmNode } from "../swarm/types.ts";
 import type { NodeTransfers } from "../swarm/volumes/transfers.ts";
@@ -299,7 +299,7 @@ export interface Containers {
   /** Changes the network policy of a task's container, running or not. */
   setPolicy(ref: string, policy: TaskPolicy): Promise<void>;
   /** Sets the service discovery state of a task's container. See NetworkController.setActivity. */
-  setActivity(ref: string, activity: "active" | "draining" | "inactive"): Promise<void>;
+  setActivity(ref: string, activity: "active" | "draining" | "inactive", generation?: TaskGeneration): Promise<void>;
 }
 
 export interface ContainerStatus {

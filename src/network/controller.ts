@@ -35,6 +35,7 @@ import type {
   Sandbox,
   SandboxPolicy,
   SandboxRequest,
+  TaskGeneration,
   VerboseService,
   WireguardHost,
 } from "./types.ts";
@@ -242,8 +243,8 @@ class Controller implements NetworkController {
     this.#parts.sandboxes.handOver(sandboxId);
   }
 
-  setActivity(sandboxId: string, activity: Activity): Promise<void> {
-    return this.#parts.presence.setActivity(sandboxId, activity);
+  setActivity(sandboxId: string, activity: Activity, generation?: TaskGeneration): Promise<void> {
+    return this.#parts.presence.setActivity(sandboxId, activity, generation);
   }
 
   async acknowledged(sandboxId: string, signal?: AbortSignal): Promise<string[]> {

@@ -12,6 +12,7 @@ import type { Propagation } from "./propagation.ts";
 import type { GratuitousArp } from "./sandboxes/gratuitous-arp.ts";
 import type { Neighbours } from "./sandboxes/neighbours.ts";
 import { type Activity, type EndpointState, type SandboxState, sandboxKey } from "./state.ts";
+import type { TaskGeneration } from "./types.ts";
 
 export interface EndpointLifecycleParts {
   readonly core: Core;
@@ -81,11 +82,17 @@ export class EndpointLifecycle {
   }
 
   /** Sets whether the sandbox takes connections; see `NetworkController.setActivity`. */
-  setActivity(sandboxId: string, activity: Activity): Promise<void> {
+  setActivity(sandboxId: string, activity: Activity, generation?: TaskGeneration): Promise<void> {
     const { own } = this.#parts.cluster;
     return this.#change(sandboxId, (sandbox) => {
-      if (sandbox.activity === activity) return undefined;
+      let isChanged = sandbox.activity !== activity;
       sandbox.activity = activity;
+      for (const endpoint of sandbox.endpoints) {
+        if (!generation || !endpoint.service || endpoint.service.generation) continue;
+        endpoint.service = { ...endpoint.service, generation };
+        isChanged = true;
+      }
+      if (!isChanged) return undefined;
       return (endpoint) => own.activity(endpoint, activity);
     });
   }

@@ -67,6 +67,7 @@ const service = z.object({
   masquerade: z.boolean().optional(),
   localAddresses: z.array(z.string()).optional(),
   balance: z.enum(["local", "client"]).optional().catch(undefined),
+  generation: z.object({ createdAt: z.number(), isFinal: z.boolean() }).optional(),
 });
 
 const published = z.object({

@@ -111,6 +111,14 @@ export interface Sandbox {
 /** `skein.balance`: prefer the host's own tasks, or give each client address one task. Undefined means at random. */
 export type Balance = "local" | "client";
 
+/** Orders the stateful tasks of one slot. */
+export interface TaskGeneration {
+  /** When the managers created the task, in milliseconds. */
+  readonly createdAt: number;
+  /** The slot's earlier tasks were shut down before this one started, so none takes over if it fails. */
+  readonly isFinal: boolean;
+}
+
 /** How a service task takes part in discovery and balancing on one network. */
 export interface ServiceBinding {
   readonly id: string;
@@ -128,6 +136,8 @@ export interface ServiceBinding {
    */
   readonly localAddresses?: readonly string[] | undefined;
   readonly balance?: Balance | undefined;
+  /** Only for a stateful task that has been active. */
+  readonly generation?: TaskGeneration | undefined;
 }
 
 /** A port of the routing mesh, with its publishing options. */
@@ -319,9 +329,10 @@ export interface NetworkController extends AsyncDisposable {
   handOver(sandboxId: string): void;
   /**
    * Sets a sandbox's state in discovery and load balancing. "active" publishes its names and service bindings,
-   * "draining" withdraws them while connections continue, and "inactive" deletes them.
+   * "draining" withdraws them while connections continue, and "inactive" deletes them. With a `generation`, the earlier
+   * tasks of its slot get no new connections.
    */
-  setActivity(sandboxId: string, activity: "active" | "draining" | "inactive"): Promise<void>;
+  setActivity(sandboxId: string, activity: "active" | "draining" | "inactive", generation?: TaskGeneration): Promise<void>;
   /**
    * Resolves when all nodes on the sandbox's overlays have applied its current activity, or after two seconds. Returns
    * the gossip names of the Skein nodes that did not acknowledge.

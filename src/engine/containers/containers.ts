@@ -186,9 +186,9 @@ export function createContainers(ctx: EngineContext): Containers {
     reattach: (id, networkId, address) => reattach(ctx, id, networkId, address),
     leaveSwarm: () => leaveSwarm(ctx),
     setPolicy: (ref, policy) => setTaskPolicy(ctx, get(ref), policy),
-    async setActivity(ref, activity) {
+    async setActivity(ref, activity, generation) {
       const container = get(ref);
-      if (ctx.network.sandbox(container.id)) await ctx.network.setActivity(container.id, activity);
+      if (ctx.network.sandbox(container.id)) await ctx.network.setActivity(container.id, activity, generation);
     },
   };
 }

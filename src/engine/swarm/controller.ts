@@ -32,7 +32,7 @@ import { type DevicePolicy, withDevices } from "./task-devices.ts";
 import { ensureImage, exactImage, type PeerImages } from "./task-image.ts";
 import { logAttrs, logLine } from "./task-io.ts";
 import { mountStatus, refuseSuperseded, requireVolumes, withStaging } from "./task-mounts.ts";
-import { admit, hostPorts, isNamed, type TrafficHost, withdraw } from "./readiness-drain.ts";
+import { admit, announce, hostPorts, isNamed, type TrafficHost, withdraw } from "./readiness-drain.ts";
 import type { ContainerDefaults } from "../defaults.ts";
 import type { TaskCheck } from "../../swarm/volumes/node-checks.ts";
 
@@ -239,7 +239,7 @@ export class ContainerController implements TaskController {
   /** Announces a restarted container once it is healthy, and stops one that turns unhealthy. */
   async #watchHealth(signal: AbortSignal): Promise<void> {
     if (!this.#isAdmitted && isNamed(this.#task) && (await this.#verdict(() => true, signal)) === "healthy") {
-      await this.#host.containers.setActivity(this.#containerId, "active");
+      await announce(this.#host, this.#task, this.#containerId);
       this.#isAdmitted = true;
     }
     if (this.#state()?.health === undefined) return;

@@ -4,6 +4,7 @@
  * expired.
  */
 import { create } from "@bufbuild/protobuf";
+import { timestampMs } from "@bufbuild/protobuf/wkt";
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import {
   type PortConfig,
@@ -56,6 +57,14 @@ export const isNamed = (task: Task): boolean =>
 export const isBalanced = (task: Task): boolean =>
   task.serviceId !== "" && task.networks.some(({ network }) => network?.driverState?.name === "overlay");
 
+/** Adds the task to DNS and the load balancers. A stateful one supersedes the earlier tasks of its slot. */
+export function announce({ containers }: TrafficHost, task: Task, id: string): Promise<void> {
+  const createdAt = isStateful(task) ? task.meta?.createdAt : undefined;
+  // Docker's managers do not send the order.
+  const generation = createdAt && { createdAt: timestampMs(createdAt), isFinal: task.startFirst === false };
+  return containers.setActivity(id, "active", generation);
+}
+
 /** Waits until the container `id` is ready, then announces it. `isRunning` reports whether it is still running. */
 export async function admit(
   host: TrafficHost,
@@ -65,7 +74,7 @@ export async function admit(
   signal: AbortSignal,
 ): Promise<void> {
   await listening(host, task, id, isRunning, signal);
-  await host.containers.setActivity(id, "active");
+  await announce(host, task, id);
   if (isBalanced(task)) await acknowledged(host, id, signal);
 }
 

@@ -24,9 +24,10 @@ import { type ReceivedRecord, RecordCache } from "./record-cache.ts";
 import { LastResort } from "./last-resort.ts";
 import { type EntryNode, MESH_TABLE } from "./mesh-record.ts";
 import { OwnRecords } from "./own-records.ts";
-import { localParticipants, participantsOf } from "./participants.ts";
+import { localParticipants, withIpv6 } from "./participants.ts";
 import { CLOSED_TABLE, ENDPOINT_TABLE, type Participant, PEER_TABLE } from "./records.ts";
 import { StaleRecords } from "./stale-records.ts";
+import { SupersededTasks } from "./superseded.ts";
 import { type Changed, type RemoteEndpointRecord, NetworkTables } from "./tables.ts";
 
 const withIngressVeth = memoizeLast((peer: RemotePeer, leg: string): RemotePeer => ({ ...peer, leg }));
@@ -51,6 +52,7 @@ export class GossipCluster {
   readonly #suspended = new Set<string>();
   readonly #stale: StaleRecords;
   readonly #lastResort: LastResort;
+  readonly #superseded = new Map<string, SupersededTasks>();
   readonly #cache: RecordCache;
   /** The records that this node announces. */
   readonly own: OwnRecords;
@@ -204,6 +206,7 @@ export class GossipCluster {
     this.#keys = [];
     this.#managers = [];
     this.#cachedSeeds.clear();
+    this.#forgetSuperseded(this.#tables.keys());
     this.#tables.clear();
     this.#entryNodes.clear();
     this.#suspended.clear();
@@ -217,6 +220,7 @@ export class GossipCluster {
     this.#changes.clear();
     this.#stale.close();
     this.#lastResort.clear();
+    this.#forgetSuperseded(this.#tables.keys());
     this.#cache.close();
     await this.#gossip?.[Symbol.asyncDispose]();
   }
@@ -242,6 +246,7 @@ export class GossipCluster {
     this.#changes.forget(networkId);
     this.#cache.forget(networkId);
     this.#lastResort.forget(networkId);
+    this.#forgetSuperseded([networkId]);
     try {
       this.#gossip?.leaveNetwork(networkId);
     } catch (error) {
@@ -362,16 +367,35 @@ export class GossipCluster {
     return this.#entryNodes.byNode();
   }
 
-  /** Returns a network's discovery participants: remote endpoints first, then the active local ones. */
+  /** Returns a network's discovery participants: the few local ones come last, which keeps most of the list stable. */
   participants(networkId: string): Participant[] {
-    const tables = this.#tables.get(networkId);
-    const healthy = tables?.participants(this.#suspended) ?? [];
-    const kept = this.#lastResort.select(networkId, tables?.doubtful(this.#suspended) ?? [], () =>
-      healthy.concat(localParticipants(this.#core.world, networkId)),
-    );
-    const remote = kept.length === 0 ? healthy : healthy.concat(kept);
+    const { healthy, doubtful, local } = this.#byStanding(networkId);
+    const kept = this.#lastResort.select(networkId, doubtful, () => healthy.concat(local));
     const entryNodes = this.#entryNodes.byNode();
-    return participantsOf(this.#core.world, networkId, remote, (node) => entryNodes.has(node));
+    return withIpv6(this.#core.world, networkId, healthy.concat(kept, local), (node) => entryNodes.has(node));
+  }
+
+  /** Superseded tasks are marked here already, so that none displaces a successor whose daemon is restarting. */
+  #byStanding(networkId: string): Record<"healthy" | "doubtful" | "local", readonly Participant[]> {
+    const tables = this.#tables.get(networkId);
+    const local = localParticipants(this.#core.world, networkId);
+    if (!tables) return { healthy: [], doubtful: [], local };
+    const superseded = this.#superseded.get(networkId) ?? new SupersededTasks(this.#core.clock, () => this.#mark(networkId, "endpoints"));
+    this.#superseded.set(networkId, superseded);
+    const doubtful = tables.doubtful(this.#suspended);
+    superseded.update(tables.running().concat(local), doubtful);
+    return {
+      healthy: superseded.applyTo(tables.participants(this.#suspended)),
+      doubtful: superseded.applyTo(doubtful),
+      local: superseded.applyTo(local),
+    };
+  }
+
+  #forgetSuperseded(networkIds: Iterable<string>): void {
+    for (const id of networkIds) {
+      this.#superseded.get(id)?.close();
+      this.#superseded.delete(id);
+    }
   }
 
   /** Returns the addresses of all of a network's endpoints, on any host and in any state. */

@@ -10,17 +10,8 @@ import type { EndpointState } from "../state.ts";
 import type { NetworkSpec, ServiceBinding } from "../types.ts";
 import type { Participant } from "./records.ts";
 
-/**
- * Returns remote endpoints first and the few active local ones last, which keeps most of the list stable. `remote`:
- * announced, reachable and not suspected. `isSkeinNode` takes a gossip name.
- */
-export function participantsOf(
-  world: PlanInputs,
-  networkId: string,
-  remote: readonly Participant[],
-  isOurs: (node: string) => boolean,
-): Participant[] {
-  const all = remote.concat(localParticipants(world, networkId));
+/** Adds the IPv6 addresses on a dual-stack network. `isOurs`: whether the node with this gossip name runs Skein. */
+export function withIpv6(world: PlanInputs, networkId: string, all: Participant[], isOurs: (node: string) => boolean): Participant[] {
   const spec = world.networks.get(networkId)?.spec;
   return spec && dualStack(spec) ? all.map((p) => inBothFamilies(p, spec, isOurs(p.owner))) : all;
 }

@@ -34,7 +34,7 @@ export interface Participant {
   /** The service's IPv6 VIP, for participants reachable over IPv6. Derived from `service.vip`. */
   readonly vip6?: string;
   readonly service: ServiceBinding | undefined;
-  /** About to stop: keeps its connections, gets no new ones, and has no DNS records. */
+  /** About to stop, or superseded: keeps its connections, gets no new ones, and has no DNS records. */
   readonly draining: boolean;
   /** Data path or gossip address of its host. */
   readonly hostAddress: string;
@@ -86,6 +86,7 @@ export function encodeEndpoint(endpoint: EndpointState, draining: boolean): Uint
             masquerade: service.masquerade ?? false,
             localAddresses: [...(service.localAddresses ?? [])],
             balance: service.balance ?? "",
+...(service.generation && { generation: service.generation }),
           }
         : {}),
     }),
@@ -105,6 +106,7 @@ export function decodeEndpoint(
     return undefined;
   }
   if (!record.name || parseIp(record.endpointIp)?.family !== 4) return undefined;
+  const { generation } = record;
   const localAddresses = record.localAddresses.filter((address) => parseIp(address)?.family === 4);
   return {
     endpointId,
@@ -136,6 +138,7 @@ export function decodeEndpoint(
           ...(record.masquerade && { masquerade: true }),
           ...(localAddresses.length > 0 && { localAddresses }),
           ...((record.balance === "local" || record.balance === "client") && { balance: record.balance }),
+...(generation && { generation: { createdAt: generation.createdAt, isFinal: generation.isFinal } }),
         }
       : undefined,
   };

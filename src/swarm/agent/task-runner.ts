@@ -131,7 +131,9 @@ export class TaskRunner {
   async #inspectMounts(): Promise<void> {
     try {
       const mounts = await this.controller.mounts?.();
-      if (mounts) this.#task = { ...this.#task, status: { ...status(this.#task), mounts } };
+      if (!mounts) return;
+      this.#task = { ...this.#task, status: { ...status(this.#task), mounts } };
+      await this.controller.update(this.#task);
     } catch (error) {
       this.#options.log.warn("failed to inspect a task's mounts", { task: this.#task.id, error: messageOf(error) });
     }

@@ -1,0 +1,81 @@
+/**
+ * Finds the stateful tasks of a network that have an announced successor. A node that was cut off rejoins gossip before it
+ * reaches a manager, and announces its replaced tasks until then. Whatever clients wrote to them would be lost.
+ */
+import { IncrementalIndex } from "../../base/collections/incremental-index.ts";
+import { memoize } from "../../base/collections/memo.ts";
+import type { Clock } from "../../base/time/clock.ts";
+import { type Participant, slotIn } from "./records.ts";
+
+/**
+ * How long a task stays superseded without a successor, as while that restarts. It is limited, because managers that are
+ * restored from a backup may want the task again.
+ */
+const RETENTION_MS = 10 * 60_000;
+
+const slotKeys = ({ service, name }: Participant): string[] => (service?.generation ? [`${service.id} ${slotIn(name)}`] : []);
+const createdAt = ({ service }: Participant): number => service?.generation?.createdAt ?? 0;
+const asDraining = memoize((participant: Participant): Participant => ({ ...participant, draining: true }));
+
+export class SupersededTasks {
+  readonly #clock: Clock;
+  readonly #onExpiry: () => void;
+  readonly #bySlot = new IncrementalIndex(slotKeys);
+  /** The slots with several tasks. */
+  readonly #contested = new Set<string>();
+  /** Endpoints that have or had a final successor. Without one, the value cancels the expiry. */
+  readonly #replaced = new Map<string, (() => void) | undefined>();
+  /** Endpoints that take over again if their start-first successor stops serving. */
+  readonly #overlapped = new Set<string>();
+
+  constructor(clock: Clock, onExpiry: () => void) {
+    this.#clock = clock;
+    this.#onExpiry = onExpiry;
+  }
+
+  /** `doubtful`: those of `all` whose node is suspected or has lost its daemon. */
+  update(all: readonly Participant[], doubtful: readonly Participant[]): void {
+    const { gone, came } = this.#bySlot.update(all);
+    for (const key of [...gone, ...came].flatMap(slotKeys)) {
+      if ((this.#bySlot.get(key)?.length ?? 0) > 1) this.#contested.add(key);
+      else this.#contested.delete(key);
+    }
+    const unreachable = new Set(doubtful);
+    const replaced = new Set<string>();
+    this.#overlapped.clear();
+    for (const key of this.#contested) {
+      const tasks = this.#bySlot.get(key) ?? [];
+      for (const task of tasks) {
+        const later = tasks.filter((other) => createdAt(other) > createdAt(task));
+        if (later.some(({ service }) => service?.generation?.isFinal)) replaced.add(task.endpointId);
+        else if (later.some((other) => !other.draining && !unreachable.has(other))) this.#overlapped.add(task.endpointId);
+      }
+    }
+    this.#retain(replaced);
+  }
+
+  #retain(replaced: ReadonlySet<string>): void {
+    for (const id of replaced) {
+      this.#replaced.get(id)?.();
+      this.#replaced.set(id, undefined);
+    }
+    for (const [id, cancel] of this.#replaced) {
+      if (cancel || replaced.has(id)) continue;
+      const expire = () => {
+        this.#replaced.delete(id);
+        this.#onExpiry();
+      };
+      this.#replaced.set(id, this.#clock.after(RETENTION_MS, expire));
+    }
+  }
+
+  /** Marks the superseded ones as draining. */
+  applyTo(participants: readonly Participant[]): readonly Participant[] {
+    if (this.#replaced.size + this.#overlapped.size === 0) return participants;
+    return participants.map((one) => (this.#replaced.has(one.endpointId) || this.#overlapped.has(one.endpointId) ? asDraining(one) : one));
+  }
+
+  close(): void {
+    for (const cancel of this.#replaced.values()) cancel?.();
+  }
+}
