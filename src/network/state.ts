@@ -39,6 +39,11 @@ export interface SandboxState {
   resolver?: ResolverPorts | undefined;
   /** A process in it may administer its network. */
   handedOver?: boolean | undefined;
+  /**
+   * It has ::1 even without an IPv6 network. An earlier version's sandbox must not gain it: `localhost` resolves to ::1
+   * there, and its health checks would start to fail.
+   */
+  keepsLoopback6?: boolean | undefined;
   /** Replaced as a whole when its labels change. */
   policy?: SandboxPolicy | undefined;
 }

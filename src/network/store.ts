@@ -120,6 +120,7 @@ const sandbox = z.object({
   ),
   ports: z.array(published),
   resolver: z.object({ udp: z.number(), tcp: z.number() }).optional(),
+  keepsLoopback6: z.boolean().optional(),
   handedOver: z.boolean().optional(),
   policy: z
     .object({

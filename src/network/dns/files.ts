@@ -81,9 +81,9 @@ function format(servers: readonly string[], search: readonly string[], options: 
   ].join("\n");
 }
 
-const localhost = [
+const standardHosts = ({ hasIpv4Localhost }: HostsInput) => [
   "127.0.0.1\tlocalhost",
-  "::1\tlocalhost ip6-localhost ip6-loopback",
+  `::1\t${hasIpv4Localhost ? "" : "localhost "}ip6-localhost ip6-loopback`,
   "fe00::\tip6-localnet",
   "ff00::\tip6-mcastprefix",
   "ff02::1\tip6-allnodes",
@@ -100,8 +100,10 @@ export interface HostsInput {
   /** "name:ip" or "name=ip"; "host-gateway" for the addresses given here. */
   readonly extraHosts: readonly string[];
   readonly hostGateway: readonly string[];
-  /** The user has disabled IPv6, so no name may resolve to an IPv6 address. */
+  /** The container has no IPv6, so no name may resolve to an IPv6 address. */
   readonly withoutIpv6?: boolean;
+  /** `localhost` is only 127.0.0.1. BusyBox's wget would try ::1 alone, and miss a server that listens on IPv4. */
+  readonly hasIpv4Localhost?: boolean;
 }
 
 export function hostsFile(input: HostsInput): string {
@@ -114,11 +116,13 @@ export function hostsFile(input: HostsInput): string {
     const addresses = address === "host-gateway" ? input.hostGateway : [address];
     return addresses.map((one) => `${one}\t${entry.slice(0, at)}`);
   });
-  const base = input.base === undefined ? localhost : [input.base.replace(/\n+$/, "")];
+  const base = input.base === undefined ? standardHosts(input) : [input.base.replace(/\n+$/, "")];
   const lines = [...base, ...extra, ...input.addresses.map((address) => `${address}\t${names}`), ""];
   return lines.filter((line) => !(input.withoutIpv6 && /^\S*:/.test(line))).join("\n");
 }
 
-/** Whether a container's own sysctls take ::1 away. */
-export const disablesLoopback6 = (sysctls: Readonly<Record<string, string>> = {}): boolean =>
-  Number(sysctls["net.ipv6.conf.lo.disable_ipv6"] ?? sysctls["net.ipv6.conf.all.disable_ipv6"] ?? 0) !== 0;
+/** Whether a container's own sysctls ask for ::1 or take it away; undefined if they do neither. */
+export function requestedLoopback6(sysctls: Readonly<Record<string, string>> = {}): boolean | undefined {
+  const disabled = sysctls["net.ipv6.conf.lo.disable_ipv6"] ?? sysctls["net.ipv6.conf.all.disable_ipv6"];
+  return disabled === undefined ? undefined : Number(disabled) === 0;
+}

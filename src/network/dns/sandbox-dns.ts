@@ -6,6 +6,7 @@ import { resolve } from "node:path";
 import { isDeepStrictEqual } from "node:util";
 import { contains, isLoopback, parseCidr, parseIp, plainIp } from "../../base/net/address.ts";
 import { readFileIfAny } from "../../base/storage/file.ts";
+import { hasFeature } from "../../kernel/feature.ts";
 import type { Core } from "../core.ts";
 import type { GossipCluster } from "../discovery/cluster.ts";
 import { gatewayOf } from "../plan/inputs.ts";
@@ -16,7 +17,7 @@ import { RESOLVER_ADDRESS } from "./resolver/nft-redirect.ts";
 import type { Forward, NameView, ResolverSockets, ResolverStats, Upstream } from "./resolver/types.ts";
 import { queryUpstream } from "./resolver/upstream.ts";
 import { type ResolverPorts, type SandboxState, sandboxKey } from "../state.ts";
-import { disablesLoopback6, effectiveDns, hostsFile, resolvConf } from "./files.ts";
+import { effectiveDns, hostsFile, requestedLoopback6, resolvConf } from "./files.ts";
 import { type HostDns, hostServers, readHostDns } from "./host-dns.ts";
 import { inSearchOrder } from "./search-order.ts";
 import { InheritedRecords } from "./inherited-records.ts";
@@ -306,6 +307,8 @@ export class SandboxDns {
     const { networks } = this.#core;
     const { request, endpoints } = sandbox;
     const shown = endpoints.filter(({ networkId, role }) => role === "user" && !networks.get(networkId)?.spec.ingress);
+    const loopback6 = requestedLoopback6(request.sysctls);
+    const wantsIpv6 = loopback6 ?? endpoints.some(({ ipv6 }) => ipv6 !== "");
     const bridge = networks.named("bridge")[0];
     return {
       hosts: hostsFile({
@@ -317,7 +320,8 @@ export class SandboxDns {
         hostGateway: this.#core.options.hostGateway?.length
           ? this.#core.options.hostGateway
           : ([4, 6] as const).flatMap((family) => (bridge && gatewayOf(bridge, family)) || []),
-        withoutIpv6: request.mode === "private" && disablesLoopback6(request.sysctls),
+        withoutIpv6: request.mode === "private" && !wantsIpv6 && (loopback6 === false || !hasFeature("ipv6")),
+        hasIpv4Localhost: !wantsIpv6 && sandbox.keepsLoopback6 === true,
       }),
       resolvConf: this.#resolvConf(sandbox, this.#hostDns()),
     };

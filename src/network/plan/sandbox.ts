@@ -57,6 +57,7 @@ export function planSandbox(world: PlanInputs, sandbox: SandboxState, extras: Sa
     "net.ipv4.ip_forward": "1",
     "net.ipv6.conf.default.disable_ipv6": ipv6 ? "0" : "1",
     "net.ipv6.conf.all.disable_ipv6": ipv6 ? "0" : "1",
+    ...(sandbox.keepsLoopback6 && !ipv6 && { "net.ipv6.conf.lo.disable_ipv6": "0" }),
     ...(sandbox.kind === "container"
       ? { "net.ipv4.ip_unprivileged_port_start": "0", "net.ipv4.ping_group_range": ALL_GROUPS }
       : {}),
@@ -102,6 +103,7 @@ function leakGuards(world: PlanInputs, sandbox: SandboxState): PlannedTable[] {
 const alsoSetBy: Readonly<Record<string, string>> = {
   "net.ipv4.ip_forward": "net.ipv4.conf.all.forwarding",
   "net.ipv6.conf.default.disable_ipv6": "net.ipv6.conf.all.disable_ipv6",
+  "net.ipv6.conf.lo.disable_ipv6": "net.ipv6.conf.all.disable_ipv6",
 };
 
 const withoutOwn = (usual: Record<string, string>, own: Record<string, string> = {}): Record<string, string> =>

@@ -58,6 +58,22 @@ test("a container's network sysctls keep their initial values", async () => {
     const now = await sh("tuned", `sysctl -n ${Object.keys(sysctls).join(" ")} net.ipv6.conf.default.disable_ipv6`);
     assert.deepEqual(now.split("\n"), [...Object.values(sysctls), "0"]);
   }
+  assert.match(await sh("tuned", "cat /etc/hosts"), /^::1\tlocalhost /m);
+});
+
+test("without an IPv6 network a container has ::1, and localhost reaches a server on IPv4", skipControl, async () => {
+  await start("loop", "--network", "front");
+  await sh("loop", "httpd -p 127.0.0.1:81 -h /etc && httpd -p [::1]:82 -h /etc");
+  const check = async () => {
+    await sh("loop", "busybox wget -qO- http://localhost:81/hosts && busybox wget -qO- http://[::1]:82/hosts");
+    assert.deepEqual((await sh("loop", "ip addr")).match(/inet6 \S+/g), ["inet6 ::1/128"]);
+    assert.equal(await sh("loop", "grep ^::1 /etc/hosts"), "::1\tip6-localhost ip6-loopback");
+  };
+  await check();
+  await host.docker("network", "connect", "six", "loop");
+  assert.match(await sh("loop", "cat /etc/hosts"), /^::1\tlocalhost /m);
+  await host.docker("network", "disconnect", "six", "loop");
+  await check();
 });
 
 test("a container that disables IPv6 has no IPv6 address or AAAA record", skipControl, async () => {

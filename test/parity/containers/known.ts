@@ -51,7 +51,7 @@ export const fromDocker: readonly Known[] = [
   {
     row: "also has the target's short ID",
     cases: /^link$/,
-    lines: [/text \/etc\/hosts: (.*) (\S+ SHORT-ID \|) (\S+) db peer peer's ID \| ≠ \1 \3 db peer peer \| \2/],
+    lines: [/text \/etc\/hosts: (.* ::1\s)(.*) (\S+ SHORT-ID \|) (\S+) db peer peer's ID \| ≠ \1localhost \2 \4 db peer peer \| \3/],
   },
   { row: "has no comments", lines: [/resolv\.conf layout: [^#]* ≠ #.*/] },
   {
@@ -71,10 +71,10 @@ export const fromDocker: readonly Known[] = [
     ],
   },
   {
-    row: "the loopback interface has no `::1`",
+    row: "`localhost` resolves only to 127.0.0.1",
     lines: [
-      /addresses of lo: (127\.0\.0\.1\/8 scope host) ≠ \1 \| ::1\/128 scope host/,
-      /sysctl net\.ipv6\.conf\.(all|default|lo)\.disable_ipv6: 1 ≠ 0/,
+      /text \/etc\/hosts: (.* ::1\s)(ip6-localhost .*) ≠ \1localhost \2/,
+      /sysctl net\.ipv6\.conf\.(all|default)\.disable_ipv6: 1 ≠ 0/,
     ],
   },
   { row: "transmit queue length is 1000", lines: [/queue length of .*: 1000 \| ≠ 0 \|/] },
