@@ -45,7 +45,7 @@ async function join(host: TestHost, index: number) {
   await host.call("create", net1, { lbAddress: `10.0.1.${index + 2}/24` });
 }
 
-async function sandbox(host: TestHost, letter: string, published: unknown[] = []) {
+async function sandbox(host: TestHost, letter: string, published: unknown[] = [], policy?: unknown) {
   await host.call("createSandbox", {
     id: id(letter),
     mode: "private",
@@ -54,13 +54,13 @@ async function sandbox(host: TestHost, letter: string, published: unknown[] = []
     dns: { servers: [], search: [], options: [] },
     extraHosts: [],
     ports: published,
+    policy,
   });
 }
 
 /** A task of the service. It responds with its letter and the client's address, over TCP and UDP. */
-async function task(host: TestHost, letter: string, n: number) {
-  await sandbox(host, letter);
-  const name = `web.${n}.x`;
+async function task(host: TestHost, letter: string, n: number, name = `web.${n}.x`, activity = "active") {
+  await sandbox(host, letter, [], { workload: { kind: "service", name: "web", stack: "" }, labels: {} });
   await host.call("connect", id(letter), {
     networkId: net1.id,
     name,
@@ -92,7 +92,7 @@ async function task(host: TestHost, letter: string, n: number) {
     `setsid socat TCP-LISTEN:81,fork,reuseaddr EXEC:cat >/dev/null 2>&1 & echo $! >> ${host.netnsDir}.pids`,
     pin(letter),
   );
-  await host.call("setActivity", id(letter), "active");
+  await host.call("setActivity", id(letter), activity);
 }
 
 test("a service on three hosts", async (t) => {
@@ -467,4 +467,67 @@ test("the host has the mesh's rules from the first port until the ingress networ
   await host.call("stopCluster");
   await join(host, 0);
   assert.deepEqual(await there(), [], "in the next swarm");
+});
+
+test("the tasks of a service on two hosts", async (t) => {
+  await using lab = await testLab(["h1", "h2"], "slot");
+  const [h1, h2] = lab.hosts;
+  assert.ok(h1 && h2);
+  await using cleanup = new AsyncDisposableStack();
+  for (const [index, host] of lab.hosts.entries()) {
+    await join(host, index);
+    cleanup.defer(async () => void (await host.run(`kill $(cat ${host.netnsDir}.pids)`)));
+  }
+  const ask = (to: string) => `socat -t5 -T5 - TCP:${to},connect-timeout=2 </dev/null`;
+  const keepBusy = (host: TestHost, letter: string) =>
+    host.run(`setsid socat -u SYSTEM:'while echo; do sleep 0.3; done' TCP:${vip}:82,retry=20 >/dev/null 2>&1 & echo $! >> ${host.netnsDir}.pids`, pin(letter));
+  await task(h1, "b", 1, "web.1.old");
+  await task(h2, "c", 2, "web.2.x", "inactive");
+  await sandbox(h2, "a");
+  await h2.call("connect", id("a"), { networkId: net1.id, name: "client", aliases: [], ipv4: "10.0.1.50/24" });
+  await eventually("the task responds", async () => (await h2.run(ask(`${vip}:80`), pin("a"))).out.startsWith("b "));
+
+  await t.test("the resolver is no listener", async () => {
+    assert.deepEqual([await h1.call("hasListener", id("b")), await h2.call("hasListener", id("a"))], [true, false]);
+  });
+
+  await t.test("UDP through the virtual IP makes both ends peers, even while one is starting", async () => {
+    const peers = async () => [await h1.call("hasPeers", id("b")), await h2.call("hasPeers", id("c"))];
+    assert.deepEqual(await peers(), [false, false]);
+    await eventually("both have peers", async () => {
+      await h2.run(`echo x | socat -u - UDP:${vip}:5353`, pin("c"));
+      return (await peers()).every(Boolean);
+    });
+  });
+
+  await t.test("only a client's connection is busy, not a peer's or the task's own", async () => {
+    await Promise.all([keepBusy(h2, "a"), keepBusy(h1, "b"), keepBusy(h2, "c")]);
+    const count = async () => Number((await h1.run("ss -Htn sport = :82 | wc -l", pin("b"))).out);
+    await eventually("all three are connected", async () => (await count()) === 3);
+    assert.equal(await h1.call("busyConnections", id("b")), 1);
+  });
+
+  await t.test("a successor is noticed while it starts", async () => {
+    assert.equal(await h1.call("sharesSlot", id("b")), false);
+    await task(h2, "d", 3, "web.1.next", "inactive");
+    await eventually("the slot has two tasks", async () => (await h1.call("sharesSlot", id("b"))) === true);
+  });
+
+  await t.test("a superseded task leaves DNS, the virtual IP and the mesh, also on its own host", async () => {
+    const onlyServes = async (letter: string, address: string) => {
+      for (const [host, from] of [[h1, "b"], [h2, "a"]] as const) {
+        const dig = async () => (await host.run("dig +short +time=1 +tries=1 @127.0.0.11 tasks.web", pin(from))).out.trim();
+        await eventually(`${host.name} resolves ${letter}`, async () => (await dig()) === address);
+        const twelve = (to: string) => `for i in $(seq 12); do ${ask(to)}; done | cut -c1 | tr -d '\\n'`;
+        assert.equal((await host.run(twelve(`${vip}:80`), pin(from))).out, letter.repeat(12));
+        await eventually(`${host.name} publishes ${letter}`, async () => (await lab.client(twelve(`${host.address}:8080`))).out === letter.repeat(12));
+      }
+    };
+    await h1.call("setActivity", id("b"), "active", { createdAt: 1, isFinal: true });
+    await h2.call("setActivity", id("d"), "active", { createdAt: 2, isFinal: false });
+    await onlyServes("d", "10.0.1.13");
+    assert.equal(await h1.call("busyConnections", id("b")), 1, "it keeps its connections");
+    await h2.call("setActivity", id("d"), "draining");
+    await onlyServes("b", "10.0.1.11");
+  });
 });

@@ -16,15 +16,18 @@ interface SimEngineOptions {
   readonly store: ImageStore;
   readonly clock: Clock;
   readonly swarm?: SwarmNode;
+  /** The containers of all hosts. */
+  readonly running?: () => SimContainer[];
   readonly isSilent?: (address: string) => boolean | undefined;
 }
 
 export const stagingPath = (id: string, volume: string): string => `/staging/${id}/${volume}`;
 
-export function createSimEngine({ machine, store, clock, swarm, isSilent = () => false }: SimEngineOptions): Engine {
+export function createSimEngine({ machine, store, clock, swarm, isSilent = () => false, running = () => machine.running }: SimEngineOptions): Engine {
   const stream = new Emitter<EngineEvent>();
   const emit = (event: object) => stream.emit({ scope: "local", at: clock.now(), ...event } as EngineEvent);
   machine.events.on(({ action, container: { id, request } }) => {
+    if (action === "announce") return;
     clock.after(0, () => emit({ type: "container", action, id, attributes: request.config.Labels }));
   });
   const images: Partial<Images> = {
@@ -40,7 +43,7 @@ export function createSimEngine({ machine, store, clock, swarm, isSilent = () =>
     volumes: { inspect: async (name: string) => (machine.volumes.has(name) ? {} : Promise.reject(notFound(name))) },
     transfers: { stagingPath, isSuperseded: machine.isSuperseded },
     runtime: { images: store },
-    network: { ...networkOf(), isSilent },
+    network: { ...networkOf(), ...trafficOf(machine, running), isSilent },
     events: { stream, tasks: new Emitter(), emit },
     defaults: { allowedDevices: [SHARED_DEVICE], cdiSpecDirs: [] },
     plugins: { volumeDrivers: () => (hasPlugin(machine.name) ? [PLUGIN] : []), onVolumeDriversChange: () => () => {} },
@@ -114,12 +117,12 @@ function containersOf(machine: SimMachine, clock: Clock, events: Emitter<EngineE
     wait: (ref) => ({ exit: exitOf(get(ref)) }),
     logs: () => ({ tty: false, attributes: {}, entries: (async function* () {})() }),
     setPolicy: async () => {},
-    setActivity: async () => {},
+    setActivity: async (ref, activity, generation) => machine.setActivity(get(ref), activity, generation),
     isAttached: () => false,
   };
 }
 
-/** The kernel is not simulated: networks only exist, every task listens, and none has clients. */
+/** The kernel is not simulated: networks only exist, and every task is ready for its published ports. */
 function networkOf() {
   const networks = new Map<string, NetworkSpec>();
   const nothing = async () => {};
@@ -141,10 +144,22 @@ function networkOf() {
     acknowledged: async () => [],
     publishedPorts: () => [],
     isListening: () => true,
-    hasSubstitute: () => true,
-    hasListener: () => false,
-    hasPeers: async () => false,
-    sharesSlot: () => false,
-    busyConnections: () => 0,
+  };
+}
+
+/** What draining sees, if gossip takes no time. */
+function trafficOf(machine: SimMachine, running: () => SimContainer[]) {
+  const get = (id: string) => machine.find(id) as SimContainer;
+  /** The others whose name, SERVICE.SLOT.ID, has as many parts in common. */
+  const alike = (id: string, parts: number) => {
+    const key = ({ request }: SimContainer) => request.name.split(".", parts).join();
+    return running().filter((other) => other.id !== id && key(other) === key(get(id)));
+  };
+  return {
+    hasListener: (id: string) => machine.programOf(get(id)).serves !== undefined,
+    hasPeers: async (id: string) => machine.programOf(get(id)).serves === "clients and peers",
+    busyConnections: (id: string) => Number(machine.isBusy(get(id))),
+    sharesSlot: (id: string) => alike(id, 2).length > 0,
+    hasSubstitute: (id: string) => alike(id, 1).some((one) => one.servingAt !== undefined && one.withdrawnAt === undefined),
   };
 }

@@ -5,6 +5,7 @@ import { hexId } from "../../../src/base/id.ts";
 import type { Clock } from "../../../src/base/time/clock.ts";
 import type { ContainerCreate, ContainerStatus } from "../../../src/engine/types.ts";
 import type { DataIdentity } from "../../../src/swarm/volumes/transfers.ts";
+import type { TaskGeneration } from "../../../src/network/types.ts";
 import { HostImages } from "./image-store.ts";
 import type { SimImage } from "./registry.ts";
 
@@ -18,6 +19,8 @@ export interface Program {
   readonly failsAt?: "create" | "start" | undefined;
   /** The first result of its health check, if it has one. */
   readonly health?: { readonly atMs: number; readonly result: "healthy" | "unhealthy" } | undefined;
+  /** If set, it listens, and its clients stay busy for 15 s after its withdrawal. */
+  readonly serves?: "clients" | "clients and peers" | undefined;
   readonly exit?: { readonly atMs: number; readonly code: number } | undefined;
 }
 
@@ -42,10 +45,13 @@ export interface SimContainer {
   /** When it became healthy or, without a health check, started. */
   servingAt?: number;
   exitedAt?: number;
+  /** What it was announced with, and when it was last withdrawn. */
+  generation?: TaskGeneration | undefined;
+  withdrawnAt?: number;
 }
 
 export interface ContainerEvent {
-  readonly action: "create" | "start" | "health_status" | "kill" | "die" | "destroy";
+  readonly action: "create" | "start" | "health_status" | "announce" | "kill" | "die" | "destroy";
   readonly container: SimContainer;
 }
 
@@ -172,6 +178,17 @@ export class SimMachine {
     container.health = health;
     if (health === "healthy") container.servingAt ??= this.#time.steady();
     this.events.emit({ action: "health_status", container });
+  }
+
+  setActivity(container: SimContainer, activity: string, generation: TaskGeneration | undefined): void {
+    if (container.status !== "running") return;
+    container.generation ??= generation;
+    if (activity === "active") this.events.emit({ action: "announce", container });
+    else container.withdrawnAt = this.#time.steady();
+  }
+
+  isBusy({ withdrawnAt = Infinity }: SimContainer): boolean {
+    return this.#time.steady() < withdrawnAt + 15_000;
   }
 
   /** SIGTERM. */

@@ -1,5 +1,6 @@
 /** Every invariant that is checked throughout a run, by name. `convergence.ts` is checked at its end. */
 import * as checks from "./checks.ts";
+import * as clients from "./clients.ts";
 import * as data from "./data.ts";
 import * as failover from "./failover.ts";
 import * as health from "./health.ts";
@@ -18,6 +19,7 @@ import * as writes from "./writes.ts";
 
 export const invariants: Record<string, Invariant> = {
   ...checks,
+  ...clients,
   ...data,
   ...failover,
   ...health,

@@ -69,6 +69,7 @@ const traits = fc.record({
   platform: sometimes(10, oneOf("amd64", "arm64")),
   port: sometimes(25, port),
   network: sometimes(40, yes),
+  serves: sometimes(60, oneOf("clients", "clients and peers")),
   secret: sometimes(20, yes),
   stay: sometimes(20, yes),
   after: sometimes(30, yes),

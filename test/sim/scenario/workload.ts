@@ -139,6 +139,7 @@ export interface Definition extends Rollout {
   readonly platform?: "amd64" | "arm64";
   readonly port?: "host" | "ingress";
   readonly network?: boolean;
+  readonly serves?: Program["serves"];
   readonly secret?: boolean;
   readonly stay?: boolean;
   /** `skein.after` the preceding service. */
@@ -205,7 +206,7 @@ export function specOf(name: ServiceName, definition: Definition, Image: string,
     TaskTemplate: {
       ContainerSpec: {
         Image,
-        Args: [program],
+        Args: definition.serves ? [program, definition.serves] : [program],
         Env: [`RELEASE=${definition.release ?? 0}`],
         Mounts: mount && [{ ...mount, Target: "/data" }, ...(definition.readsHostPath ? [hostPath] : [])],
         StopGracePeriod: nanoseconds(grace),
@@ -259,5 +260,5 @@ export function jobSpecOf({ access, program, volume, labels, writesNothing }: Vo
 
 export function programOf({ request: { config }, host }: SimContainer): Program {
   const stopMs = config.StopTimeout ? 3_600_000 : 800;
-  return { startMs: 150, stopMs, ...programs[config.Cmd?.[0] as keyof typeof programs](host) };
+  return { startMs: 150, stopMs, serves: config.Cmd?.[1] as Program["serves"], ...programs[config.Cmd?.[0] as keyof typeof programs](host) };
 }

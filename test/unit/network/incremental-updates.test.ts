@@ -5,7 +5,7 @@ import { changesBetween } from "../../../src/base/collections/list.ts";
 import { vipTable } from "../../../src/network/balancer/vip.ts";
 import { meshEntries, meshPorts, vipsOf } from "../../../src/network/datapath/balancer-state.ts";
 import { VipTables } from "../../../src/network/datapath/vips.ts";
-import { participantsOf } from "../../../src/network/discovery/participants.ts";
+import { localParticipants, withIpv6 } from "../../../src/network/discovery/participants.ts";
 import { ENDPOINT_TABLE, encodeEndpoint, encodePeer, PEER_TABLE } from "../../../src/network/discovery/records.ts";
 import { NetworkTables } from "../../../src/network/discovery/tables.ts";
 import { DnsRecords } from "../../../src/network/dns/records.ts";
@@ -72,7 +72,7 @@ function host() {
   const both = (kind: "create" | "delete", task: Task) => {
     for (const table of [PEER_TABLE, ENDPOINT_TABLE]) announce(kind, table, task);
   };
-  const participants = () => participantsOf(here, "n1", tables.participants(suspended), (node) => ours.has(node));
+  const participants = () => withIpv6(here, "n1", tables.participants(suspended).concat(localParticipants(here, "n1")), (node) => ours.has(node));
   return { spec: overlay.spec, here, box, own, tables, suspended, ours, announce, both, participants };
 }
 

@@ -1,0 +1,51 @@
+/** What the clients of a task that is replaced can rely on. */
+import type { SimContainer } from "../fakes/machine.ts";
+import { type Invariant, isWanted, type Observer, taskName } from "./observer.ts";
+import { isStateful } from "./specs.ts";
+
+const DOCKER_MS = 2_000;
+/** A node polls, and its timers may be late. */
+const SLACK_MS = 500;
+
+const othersInSlot = (swarm: Observer, container: SimContainer): SimContainer[] =>
+  swarm.running.filter((other) => other !== container && swarm.slotOf(swarm.taskOf(other)) === swarm.slotOf(swarm.taskOf(container)));
+
+export const drainingIsBounded: Invariant = (swarm, fail) =>
+  swarm.onContainer("kill", (container, task) => {
+    const { withdrawnAt = swarm.now, request } = container;
+    const serves = request.config.Cmd?.[1];
+    if (!serves || task.networks.length === 0) return;
+    const ms = Math.ceil(swarm.now - withdrawnAt);
+    const report = (why: string) => fail(`${taskName(task)} is signalled ${ms} ms after its withdrawal, ${why}`);
+    if (ms < DOCKER_MS) report("sooner than on Docker");
+    if (ms <= DOCKER_MS + SLACK_MS || swarm.cluster.faultyUntil >= withdrawnAt) return;
+
+    const hasRun = ({ startedAt = Infinity }: SimContainer) => startedAt < swarm.now - SLACK_MS;
+    if (isStateful(task) && othersInSlot(swarm, container).some(hasRun)) report("beside a second writer");
+    const label = task.serviceAnnotations?.labels["skein.drain.timeout"];
+    if (label) {
+      if (ms > Number.parseInt(label, 10) * 1000 + SLACK_MS) report(`with a timeout of ${label}`);
+      return;
+    }
+    if (serves === "clients and peers" && (isStateful(task) || ms > 10_000 + SLACK_MS)) report("although it has peers");
+    const isSubstitute = (other: SimContainer) =>
+      swarm.taskOf(other).serviceAnnotations?.name === task.serviceAnnotations?.name &&
+      hasRun(other) &&
+      Math.min(other.withdrawnAt ?? Infinity, other.exitedAt ?? Infinity) > swarm.now - SLACK_MS;
+    if (!swarm.containers.values().some(isSubstitute)) report("although no other task serves");
+  });
+
+/** Gossip is not simulated, so this checks the announcements by which nodes choose between two tasks of a slot. */
+export const clientsFollowTheSuccessor: Invariant = (swarm, fail) =>
+  swarm.onContainer("announce", (container, task) => {
+    const { generation } = container;
+    if (isStateful(task) !== (generation !== undefined)) fail(`${taskName(task)} is announced with the wrong state`);
+    for (const other of othersInSlot(swarm, container)) {
+      const earlier = swarm.taskOf(other);
+      // Tasks that the managers have forgotten are ordered by their clocks alone.
+      if (!generation || !other.generation || !swarm.view.get("task", earlier.id) || swarm.predatesRestore(earlier)) continue;
+      if (!swarm.neighboursOf(task).before.includes(earlier)) continue;
+      if (generation.createdAt <= other.generation.createdAt) fail(`${taskName(task)} does not supersede ${taskName(earlier)}`);
+      if (generation.isFinal && isWanted(earlier)) fail(`${taskName(earlier)} could not take over if ${taskName(task)} failed`);
+    }
+  });
