@@ -332,7 +332,11 @@ export interface NetworkController extends AsyncDisposable {
    * "draining" withdraws them while connections continue, and "inactive" deletes them. With a `generation`, the earlier
    * tasks of its slot get no new connections.
    */
-  setActivity(sandboxId: string, activity: "active" | "draining" | "inactive", generation?: TaskGeneration): Promise<void>;
+  setActivity(
+    sandboxId: string,
+    activity: "active" | "draining" | "inactive",
+    generation?: TaskGeneration,
+  ): Promise<void>;
   /**
    * Resolves when all nodes on the sandbox's overlays have applied its current activity, or after two seconds. Returns
    * the gossip names of the Skein nodes that did not acknowledge.

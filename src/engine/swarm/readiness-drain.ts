@@ -25,7 +25,14 @@ export interface TrafficHost {
   readonly containers: Pick<Containers, "setActivity">;
   readonly network: Pick<
     NetworkController,
-    "acknowledged" | "isListening" | "busyConnections" | "hasListener" | "hasPeers" | "sharesSlot" | "hasSubstitute" | "publishedPorts"
+    | "acknowledged"
+    | "isListening"
+    | "busyConnections"
+    | "hasListener"
+    | "hasPeers"
+    | "sharesSlot"
+    | "hasSubstitute"
+    | "publishedPorts"
   >;
   readonly clock: Clock;
   readonly log: Logger;
@@ -87,7 +94,12 @@ interface StoppingContainer {
 }
 
 /** Withdraws the task from all nodes, then drains it if it listens. Does nothing for a task without service discovery. */
-export async function withdraw(host: TrafficHost, task: Task, container: StoppingContainer, signal: AbortSignal): Promise<void> {
+export async function withdraw(
+  host: TrafficHost,
+  task: Task,
+  container: StoppingContainer,
+  signal: AbortSignal,
+): Promise<void> {
   if (!isNamed(task)) return;
   const { containers, network, clock, log } = host;
   const { id } = container;

@@ -380,7 +380,9 @@ export class GossipCluster {
     const tables = this.#tables.get(networkId);
     const local = localParticipants(this.#core.world, networkId);
     if (!tables) return { healthy: [], doubtful: [], local };
-    const superseded = this.#superseded.get(networkId) ?? new SupersededTasks(this.#core.clock, () => this.#mark(networkId, "endpoints"));
+    const superseded =
+      this.#superseded.get(networkId) ??
+      new SupersededTasks(this.#core.clock, () => this.#mark(networkId, "endpoints"));
     this.#superseded.set(networkId, superseded);
     const doubtful = tables.doubtful(this.#suspended);
     superseded.update(tables.running().concat(local), doubtful);

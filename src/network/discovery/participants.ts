@@ -11,7 +11,12 @@ import type { NetworkSpec, ServiceBinding } from "../types.ts";
 import type { Participant } from "./records.ts";
 
 /** Adds the IPv6 addresses on a dual-stack network. `isOurs`: whether the node with this gossip name runs Skein. */
-export function withIpv6(world: PlanInputs, networkId: string, all: Participant[], isOurs: (node: string) => boolean): Participant[] {
+export function withIpv6(
+  world: PlanInputs,
+  networkId: string,
+  all: Participant[],
+  isOurs: (node: string) => boolean,
+): Participant[] {
   const spec = world.networks.get(networkId)?.spec;
   return spec && dualStack(spec) ? all.map((p) => inBothFamilies(p, spec, isOurs(p.owner))) : all;
 }

@@ -86,7 +86,7 @@ export function encodeEndpoint(endpoint: EndpointState, draining: boolean): Uint
             masquerade: service.masquerade ?? false,
             localAddresses: [...(service.localAddresses ?? [])],
             balance: service.balance ?? "",
-...(service.generation && { generation: service.generation }),
+            ...(service.generation && { generation: service.generation }),
           }
         : {}),
     }),
@@ -138,7 +138,7 @@ export function decodeEndpoint(
           ...(record.masquerade && { masquerade: true }),
           ...(localAddresses.length > 0 && { localAddresses }),
           ...((record.balance === "local" || record.balance === "client") && { balance: record.balance }),
-...(generation && { generation: { createdAt: generation.createdAt, isFinal: generation.isFinal } }),
+          ...(generation && { generation: { createdAt: generation.createdAt, isFinal: generation.isFinal } }),
         }
       : undefined,
   };

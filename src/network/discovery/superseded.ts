@@ -13,7 +13,8 @@ import { type Participant, slotIn } from "./records.ts";
  */
 const RETENTION_MS = 10 * 60_000;
 
-const slotKeys = ({ service, name }: Participant): string[] => (service?.generation ? [`${service.id} ${slotIn(name)}`] : []);
+const slotKeys = ({ service, name }: Participant): string[] =>
+  service?.generation ? [`${service.id} ${slotIn(name)}`] : [];
 const createdAt = ({ service }: Participant): number => service?.generation?.createdAt ?? 0;
 const asDraining = memoize((participant: Participant): Participant => ({ ...participant, draining: true }));
 
@@ -48,7 +49,8 @@ export class SupersededTasks {
       for (const task of tasks) {
         const later = tasks.filter((other) => createdAt(other) > createdAt(task));
         if (later.some(({ service }) => service?.generation?.isFinal)) replaced.add(task.endpointId);
-        else if (later.some((other) => !other.draining && !unreachable.has(other))) this.#overlapped.add(task.endpointId);
+        else if (later.some((other) => !other.draining && !unreachable.has(other)))
+          this.#overlapped.add(task.endpointId);
       }
     }
     this.#retain(replaced);
@@ -72,7 +74,9 @@ export class SupersededTasks {
   /** Marks the superseded ones as draining. */
   applyTo(participants: readonly Participant[]): readonly Participant[] {
     if (this.#replaced.size + this.#overlapped.size === 0) return participants;
-    return participants.map((one) => (this.#replaced.has(one.endpointId) || this.#overlapped.has(one.endpointId) ? asDraining(one) : one));
+    return participants.map((one) =>
+      this.#replaced.has(one.endpointId) || this.#overlapped.has(one.endpointId) ? asDraining(one) : one,
+    );
   }
 
   close(): void {

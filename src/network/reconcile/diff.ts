@@ -169,7 +169,8 @@ function diffSysctls(plan: NamespacePlan, actual: Actual) {
   const steps: Extract<RepairStep, { do: "set sysctl" }>[] = [];
   for (const [path, value] of Object.entries(plan.sysctls)) {
     // Writing `all` overwrites the value of every device.
-    const all = path === "net.ipv6.conf.lo.disable_ipv6" && steps.find((step) => step.path === "net.ipv6.conf.all.disable_ipv6");
+    const all =
+      path === "net.ipv6.conf.lo.disable_ipv6" && steps.find((step) => step.path === "net.ipv6.conf.all.disable_ipv6");
     const was = all ? all.value : actual.sysctls[path];
     // A kernel without br_netfilter has nothing to switch off.
     if (was === undefined && path.startsWith("net.bridge.")) continue;

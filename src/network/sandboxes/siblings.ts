@@ -26,7 +26,8 @@ function siblingsOf(world: PlanInputs, records: Records, { id, networkId, servic
       found.push({ address: plainIp(endpoint.ipv4), slot: slotIn(endpoint.name) });
   }
   for (const other of records.allParticipants(networkId)) {
-    if (!other.local && other.service?.name === service.name) found.push({ address: other.address, slot: slotIn(other.name) });
+    if (!other.local && other.service?.name === service.name)
+      found.push({ address: other.address, slot: slotIn(other.name) });
   }
   for (const { workload, address, slot } of records.remotePeers(networkId)) {
     if (workload?.kind === "service" && workload.name === service.name) found.push({ address, slot });

@@ -480,7 +480,10 @@ test("the tasks of a service on two hosts", async (t) => {
   }
   const ask = (to: string) => `socat -t5 -T5 - TCP:${to},connect-timeout=2 </dev/null`;
   const keepBusy = (host: TestHost, letter: string) =>
-    host.run(`setsid socat -u SYSTEM:'while echo; do sleep 0.3; done' TCP:${vip}:82,retry=20 >/dev/null 2>&1 & echo $! >> ${host.netnsDir}.pids`, pin(letter));
+    host.run(
+      `setsid socat -u SYSTEM:'while echo; do sleep 0.3; done' TCP:${vip}:82,retry=20 >/dev/null 2>&1 & echo $! >> ${host.netnsDir}.pids`,
+      pin(letter),
+    );
   await task(h1, "b", 1, "web.1.old");
   await task(h2, "c", 2, "web.2.x", "inactive");
   await sandbox(h2, "a");
@@ -515,12 +518,19 @@ test("the tasks of a service on two hosts", async (t) => {
 
   await t.test("a superseded task leaves DNS, the virtual IP and the mesh, also on its own host", async () => {
     const onlyServes = async (letter: string, address: string) => {
-      for (const [host, from] of [[h1, "b"], [h2, "a"]] as const) {
-        const dig = async () => (await host.run("dig +short +time=1 +tries=1 @127.0.0.11 tasks.web", pin(from))).out.trim();
+      for (const [host, from] of [
+        [h1, "b"],
+        [h2, "a"],
+      ] as const) {
+        const dig = async () =>
+          (await host.run("dig +short +time=1 +tries=1 @127.0.0.11 tasks.web", pin(from))).out.trim();
         await eventually(`${host.name} resolves ${letter}`, async () => (await dig()) === address);
         const twelve = (to: string) => `for i in $(seq 12); do ${ask(to)}; done | cut -c1 | tr -d '\\n'`;
         assert.equal((await host.run(twelve(`${vip}:80`), pin(from))).out, letter.repeat(12));
-        await eventually(`${host.name} publishes ${letter}`, async () => (await lab.client(twelve(`${host.address}:8080`))).out === letter.repeat(12));
+        await eventually(
+          `${host.name} publishes ${letter}`,
+          async () => (await lab.client(twelve(`${host.address}:8080`))).out === letter.repeat(12),
+        );
       }
     };
     await h1.call("setActivity", id("b"), "active", { createdAt: 1, isFinal: true });

@@ -51,7 +51,9 @@ export const fromDocker: readonly Known[] = [
   {
     row: "also has the target's short ID",
     cases: /^link$/,
-    lines: [/text \/etc\/hosts: (.* ::1\s)(.*) (\S+ SHORT-ID \|) (\S+) db peer peer's ID \| ≠ \1localhost \2 \4 db peer peer \| \3/],
+    lines: [
+      /text \/etc\/hosts: (.* ::1\s)(.*) (\S+ SHORT-ID \|) (\S+) db peer peer's ID \| ≠ \1localhost \2 \4 db peer peer \| \3/,
+    ],
   },
   { row: "has no comments", lines: [/resolv\.conf layout: [^#]* ≠ #.*/] },
   {

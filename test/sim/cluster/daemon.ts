@@ -54,7 +54,14 @@ export class SimDaemon {
     this.#host = host;
     const swarm = this.#swarmNode();
     const store = imageStoreOf(machine.images, cluster.registry, clock);
-    const engine = createSimEngine({ machine, store, clock, swarm, isSilent: (at) => cluster.hostAt(at).isSuspected, running: () => cluster.hosts.flatMap((one) => one.machine.running) });
+    const engine = createSimEngine({
+      machine,
+      store,
+      clock,
+      swarm,
+      isSilent: (at) => cluster.hostAt(at).isSuspected,
+      running: () => cluster.hosts.flatMap((one) => one.machine.running),
+    });
     const interfaces = () => [{ name: "eth0", addresses: [address] }] as never;
     const serve = (connection: unknown) => void this.#httpServer().emit("connection", connection);
     const { executor, attach } = createSwarmHost({

@@ -23,7 +23,14 @@ interface SimEngineOptions {
 
 export const stagingPath = (id: string, volume: string): string => `/staging/${id}/${volume}`;
 
-export function createSimEngine({ machine, store, clock, swarm, isSilent = () => false, running = () => machine.running }: SimEngineOptions): Engine {
+export function createSimEngine({
+  machine,
+  store,
+  clock,
+  swarm,
+  isSilent = () => false,
+  running = () => machine.running,
+}: SimEngineOptions): Engine {
   const stream = new Emitter<EngineEvent>();
   const emit = (event: object) => stream.emit({ scope: "local", at: clock.now(), ...event } as EngineEvent);
   machine.events.on(({ action, container: { id, request } }) => {
@@ -160,6 +167,7 @@ function trafficOf(machine: SimMachine, running: () => SimContainer[]) {
     hasPeers: async (id: string) => machine.programOf(get(id)).serves === "clients and peers",
     busyConnections: (id: string) => Number(machine.isBusy(get(id))),
     sharesSlot: (id: string) => alike(id, 2).length > 0,
-    hasSubstitute: (id: string) => alike(id, 1).some((one) => one.servingAt !== undefined && one.withdrawnAt === undefined),
+    hasSubstitute: (id: string) =>
+      alike(id, 1).some((one) => one.servingAt !== undefined && one.withdrawnAt === undefined),
   };
 }

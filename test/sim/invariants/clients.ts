@@ -8,7 +8,9 @@ const DOCKER_MS = 2_000;
 const SLACK_MS = 500;
 
 const othersInSlot = (swarm: Observer, container: SimContainer): SimContainer[] =>
-  swarm.running.filter((other) => other !== container && swarm.slotOf(swarm.taskOf(other)) === swarm.slotOf(swarm.taskOf(container)));
+  swarm.running.filter(
+    (other) => other !== container && swarm.slotOf(swarm.taskOf(other)) === swarm.slotOf(swarm.taskOf(container)),
+  );
 
 export const drainingIsBounded: Invariant = (swarm, fail) =>
   swarm.onContainer("kill", (container, task) => {
@@ -43,9 +45,12 @@ export const clientsFollowTheSuccessor: Invariant = (swarm, fail) =>
     for (const other of othersInSlot(swarm, container)) {
       const earlier = swarm.taskOf(other);
       // Tasks that the managers have forgotten are ordered by their clocks alone.
-      if (!generation || !other.generation || !swarm.view.get("task", earlier.id) || swarm.predatesRestore(earlier)) continue;
+      if (!generation || !other.generation || !swarm.view.get("task", earlier.id) || swarm.predatesRestore(earlier))
+        continue;
       if (!swarm.neighboursOf(task).before.includes(earlier)) continue;
-      if (generation.createdAt <= other.generation.createdAt) fail(`${taskName(task)} does not supersede ${taskName(earlier)}`);
-      if (generation.isFinal && isWanted(earlier)) fail(`${taskName(earlier)} could not take over if ${taskName(task)} failed`);
+      if (generation.createdAt <= other.generation.createdAt)
+        fail(`${taskName(task)} does not supersede ${taskName(earlier)}`);
+      if (generation.isFinal && isWanted(earlier))
+        fail(`${taskName(earlier)} could not take over if ${taskName(task)} failed`);
     }
   });

@@ -260,5 +260,10 @@ export function jobSpecOf({ access, program, volume, labels, writesNothing }: Vo
 
 export function programOf({ request: { config }, host }: SimContainer): Program {
   const stopMs = config.StopTimeout ? 3_600_000 : 800;
-  return { startMs: 150, stopMs, serves: config.Cmd?.[1] as Program["serves"], ...programs[config.Cmd?.[0] as keyof typeof programs](host) };
+  return {
+    startMs: 150,
+    stopMs,
+    serves: config.Cmd?.[1] as Program["serves"],
+    ...programs[config.Cmd?.[0] as keyof typeof programs](host),
+  };
 }

@@ -23,15 +23,26 @@ interface Case {
   readonly during?: (fake: FakeHost, ms: number) => void;
 }
 
-async function signalledAfterMs({ graceS = 60, label, stateful, unhealthy, acknowledgedMs, task, during, ...network }: Case) {
+async function signalledAfterMs({
+  graceS = 60,
+  label,
+  stateful,
+  unhealthy,
+  acknowledgedMs,
+  task,
+  during,
+  ...network
+}: Case) {
   const fake = Object.assign(new FakeHost(), network);
   if (unhealthy) fake.startHealth = "healthy";
   const mounts = stateful ? [{ type: Mount_Type.VOLUME, source: "data", target: "/data" }] : [];
   const controller = fake.controller(
     makeTask({
       serviceAnnotations: { name: "web", labels: label === undefined ? {} : { "skein.drain.timeout": label } },
-      spec: { runtime: { case: "container", value: { image: "nginx", mounts, stopGracePeriod: { seconds: BigInt(graceS) } } } },
-...task,
+      spec: {
+        runtime: { case: "container", value: { image: "nginx", mounts, stopGracePeriod: { seconds: BigInt(graceS) } } },
+      },
+      ...task,
     }),
   );
   await controller.prepare(never);
@@ -52,28 +63,40 @@ async function signalledAfterMs({ graceS = 60, label, stateful, unhealthy, ackno
 }
 
 const cases: [string, Case, number][] = [
-["a task that does not listen is signalled immediately", {}, 0],
-["one that listens gets Docker's two seconds", { listener: true, substitute: false }, 2_000],
-["also over SCTP", { task: { endpoint: { ports: [{ protocol: PortConfig_Protocol.SCTP }] } } }, 2_100],
-["also without an overlay", { busy: 1, task: { networks: [{ network: { driverState: { name: "macvlan" } } }] } }, 2_000],
-["they count from the last node's acknowledgement", { listener: true, acknowledgedMs: 500 }, 2_600],
-["unless that lengthens an outage", { listener: true, acknowledgedMs: 500, substitute: false }, 2_000],
-["a task that exits is not waited for", { busy: 1, during: (fake) => fake.exit("web.1.task1", 0) }, 200],
+  ["a task that does not listen is signalled immediately", {}, 0],
+  ["one that listens gets Docker's two seconds", { listener: true, substitute: false }, 2_000],
+  ["also over SCTP", { task: { endpoint: { ports: [{ protocol: PortConfig_Protocol.SCTP }] } } }, 2_100],
+  [
+    "also without an overlay",
+    { busy: 1, task: { networks: [{ network: { driverState: { name: "macvlan" } } }] } },
+    2_000,
+  ],
+  ["they count from the last node's acknowledgement", { listener: true, acknowledgedMs: 500 }, 2_600],
+  ["unless that lengthens an outage", { listener: true, acknowledgedMs: 500, substitute: false }, 2_000],
+  ["a task that exits is not waited for", { busy: 1, during: (fake) => fake.exit("web.1.task1", 0) }, 200],
   ["a busy client gets the grace period", { busy: 1 }, 60_000],
   ["and Docker's two seconds if that is shorter", { busy: 1, graceS: 0 }, 2_000],
   ["with no other task, a busy client gets two seconds", { busy: 1, substitute: false }, 2_000],
   ["the label applies without another task", { busy: 1, substitute: false, label: "8s" }, 8_000],
-["a stateful task with peers gets two seconds", { busy: 1, stateful: true, peers: true }, 2_000],
-["a stateless one gets ten", { busy: 1, peers: true }, 10_000],
-["or its grace period, if that is shorter", { busy: 1, peers: true, graceS: 4 }, 4_000],
-["or no more than its clients need", { listener: true, peers: true }, 2_100],
-["a peer that connects later counts", { busy: 1, stateful: true, during: (fake, ms) => (fake.peers = ms > 5_000) }, 6_000],
-["state alone does not shorten the drain", { busy: 1, stateful: true }, 60_000],
-["the label applies with peers", { busy: 1, stateful: true, peers: true, label: "20s" }, 20_000],
-["a second writer overrides the label", { busy: 1, stateful: true, successor: true, label: "20s" }, 2_000],
-["a second writer ends the drain", { busy: 1, stateful: true, during: (fake, ms) => (fake.successor = ms >= 7_000) }, 7_200],
-["a stateless task drains beside its successor", { busy: 1, successor: true }, 60_000],
-["an unhealthy task gets two seconds", { busy: 1, unhealthy: true }, 2_000],
+  ["a stateful task with peers gets two seconds", { busy: 1, stateful: true, peers: true }, 2_000],
+  ["a stateless one gets ten", { busy: 1, peers: true }, 10_000],
+  ["or its grace period, if that is shorter", { busy: 1, peers: true, graceS: 4 }, 4_000],
+  ["or no more than its clients need", { listener: true, peers: true }, 2_100],
+  [
+    "a peer that connects later counts",
+    { busy: 1, stateful: true, during: (fake, ms) => (fake.peers = ms > 5_000) },
+    6_000,
+  ],
+  ["state alone does not shorten the drain", { busy: 1, stateful: true }, 60_000],
+  ["the label applies with peers", { busy: 1, stateful: true, peers: true, label: "20s" }, 20_000],
+  ["a second writer overrides the label", { busy: 1, stateful: true, successor: true, label: "20s" }, 2_000],
+  [
+    "a second writer ends the drain",
+    { busy: 1, stateful: true, during: (fake, ms) => (fake.successor = ms >= 7_000) },
+    7_200,
+  ],
+  ["a stateless task drains beside its successor", { busy: 1, successor: true }, 60_000],
+  ["an unhealthy task gets two seconds", { busy: 1, unhealthy: true }, 2_000],
   ["the label shortens the drain", { busy: 1, label: "5s" }, 5_000],
   ["the label lengthens the drain", { busy: 1, graceS: 1, label: "20s" }, 20_000],
   ["the label disables the drain", { busy: 1, label: "0" }, 0],

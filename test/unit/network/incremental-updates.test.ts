@@ -72,7 +72,10 @@ function host() {
   const both = (kind: "create" | "delete", task: Task) => {
     for (const table of [PEER_TABLE, ENDPOINT_TABLE]) announce(kind, table, task);
   };
-  const participants = () => withIpv6(here, "n1", tables.participants(suspended).concat(localParticipants(here, "n1")), (node) => ours.has(node));
+  const participants = () =>
+    withIpv6(here, "n1", tables.participants(suspended).concat(localParticipants(here, "n1")), (node) =>
+      ours.has(node),
+    );
   return { spec: overlay.spec, here, box, own, tables, suspended, ours, announce, both, participants };
 }
 

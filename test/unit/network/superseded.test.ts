@@ -29,7 +29,14 @@ const next = task("db.1.next", 2);
 test("only a later stateful task of the same slot supersedes a task", () => {
   assert.deepEqual(network().serving([next, old]), [next]);
   assert.deepEqual(network().serving([old, next], [next]), [next]);
-  const unrelated = [old, task("db.2.x", 2), task("web.1.x", 2), task("db.1.docker"), task("all.n1.x", 1), task("all.n2.x", 2)];
+  const unrelated = [
+    old,
+    task("db.2.x", 2),
+    task("web.1.x", 2),
+    task("db.1.docker"),
+    task("all.n1.x", 1),
+    task("all.n2.x", 2),
+  ];
   assert.deepEqual(network().serving(unrelated), unrelated);
 });
 
