@@ -280,9 +280,9 @@ class Controller implements NetworkController {
     return ns !== undefined && (tcpListeners(ns).some(({ loopback }) => !loopback) || hasUdpServer(ns));
   }
 
-  async hasPeers(sandboxId: string): Promise<boolean> {
-    const ns = this.#nsOf(sandboxId);
-    return ns !== undefined && (await hasTrafficWith(ns, this.#serviceAddresses(sandboxId).siblings));
+  hasPeers(sandboxId: string): boolean {
+    const open = this.#core.namespaces.find(sandboxKey(sandboxId));
+    return open !== undefined && hasTrafficWith(open, this.#serviceAddresses(sandboxId).siblings);
   }
 
   sharesSlot(sandboxId: string): boolean {

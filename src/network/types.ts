@@ -349,7 +349,7 @@ export interface NetworkController extends AsyncDisposable {
   /** Whether it has a TCP listener or a UDP server on a non-loopback address. */
   hasListener(sandboxId: string): boolean;
   /** Whether it has, or recently had, a connection to or from another task of its service. */
-  hasPeers(sandboxId: string): Promise<boolean>;
+  hasPeers(sandboxId: string): boolean;
   /** Whether another task of its slot is starting, running or stopping on one of its networks. */
   sharesSlot(sandboxId: string): boolean;
   /** Whether other tasks of its service take new connections in its place. `hostname`: from its spec, "" for none. */

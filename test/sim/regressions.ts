@@ -2,6 +2,27 @@
 import type { Scenario } from "./scenario/types.ts";
 
 export const regressions: Record<string, Scenario> = {
+  "members of clusters and single replicas are drained briefly": {
+    seed: 1,
+    stack: {
+      a: { network: true, replicas: 2, grace: 70, serves: "clients and peers" },
+      b: { network: true, mode: "global", mount: "volume", serves: "clients and peers" },
+      c: { network: true, serves: "clients" },
+    },
+    steps: [
+      { do: "update --force", service: "a" },
+      { do: "update --force", service: "b" },
+      { do: "update --force", service: "c" },
+    ],
+  },
+  "a second writer supersedes the first, and ends its drain": {
+    seed: 1,
+    stack: { a: { network: true, mount: "nfs", startFirst: true, serves: "clients", label: "skein.drain.timeout=5s" } },
+    steps: [
+      { do: "update --force", service: "a" },
+      { fault: "partition", host: "a", seconds: 45 },
+    ],
+  },
   "start-first keeps the old task if the new one exits before it is healthy": {
     seed: 135,
     stack: { c: { healthCheck: true, startFirst: true } },

@@ -53,8 +53,6 @@ const IDLE_POLLS = 3;
 const BRIEF_MS = 2_000;
 /** The default limit for a stateless member of a cluster: it may be a web server, or a leader that clients cannot find. */
 const CLUSTER_MS = 10_000;
-/** Each search for peers walks the machine's conntrack table. */
-const PEER_POLL_MS = 2_000;
 
 /** Whether the task has a network with service discovery. The default bridge has no DNS. */
 export const isNamed = (task: Task): boolean =>
@@ -131,29 +129,23 @@ async function drain(
   // Other nodes have resolved its names until now.
   const cachedMs = elapsed() + BRIEF_MS;
   let hasPeers = false;
-  let nextPeerPollMs = 0;
 
-  async function limitMs(): Promise<number> {
+  function limitMs(): number {
     if (isUnhealthy() || (hasState && network.sharesSlot(id))) return briefMs;
     if (labelledMs !== undefined) return labelledMs;
     if (!isBalanced(task) || !network.hasSubstitute(id, hostname)) return briefMs;
-    // Without state, peers make no difference until then.
-    const clusterMs = hasState ? briefMs : CLUSTER_MS;
-    if (!hasPeers && elapsed() >= Math.max(clusterMs, nextPeerPollMs)) {
-      nextPeerPollMs = elapsed() + PEER_POLL_MS;
-      hasPeers = await network.hasPeers(id);
-    }
-    return hasPeers ? clusterMs : graceMs;
+    hasPeers ||= network.hasPeers(id);
+    if (!hasPeers) return graceMs;
+    return hasState ? briefMs : Math.min(CLUSTER_MS, graceMs);
   }
 
   while (elapsed() < briefMs && isRunning()) await sleep(clock, Math.min(DRAIN_POLL_MS, briefMs - elapsed()), signal);
   for (let quiet = 0; isRunning(); ) {
-    const leftMs = (await limitMs()) - elapsed();
+    const leftMs = limitMs() - elapsed();
     if (leftMs <= 0) return;
-    const isCached = elapsed() < cachedMs;
-    quiet = isCached || network.busyConnections(id) > 0 ? 0 : quiet + 1;
+    quiet = elapsed() < cachedMs || network.busyConnections(id) > 0 ? 0 : quiet + 1;
     if (quiet === IDLE_POLLS) return;
-    await sleep(clock, Math.min(isCached || quiet > 0 ? POLL_INTERVAL_MS : DRAIN_POLL_MS, leftMs), signal);
+    await sleep(clock, Math.min(quiet > 0 ? POLL_INTERVAL_MS : DRAIN_POLL_MS, leftMs), signal);
   }
 }
 

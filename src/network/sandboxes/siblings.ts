@@ -1,13 +1,12 @@
 /** The other tasks of a task's service, and its traffic with them. Draining must not mistake them for clients. */
 import { plainIp } from "../../base/net/address.ts";
 import { toIpv6 } from "../../base/net/dual-stack.ts";
-import { openConntrack } from "../../kernel/netfilter/conntrack.ts";
 import { tcpConnectionsTo } from "../../kernel/sockets/sockdiag.ts";
-import type { NetNs } from "../../kernel/types.ts";
 import type { GossipCluster } from "../discovery/cluster.ts";
 import { slotIn } from "../discovery/records.ts";
 import { dualStack } from "../drivers/overlay.ts";
 import { attachedTo, type PlanInputs } from "../plan/inputs.ts";
+import type { OpenNamespace } from "../reconcile/namespaces.ts";
 import type { EndpointState, SandboxState } from "../state.ts";
 
 type Records = Pick<GossipCluster, "allParticipants" | "remotePeers">;
@@ -61,13 +60,11 @@ export function serviceAddresses(
   return { own, siblings };
 }
 
-/** Conntrack adds what sockets do not show: UDP, connections that have just closed, and the task behind a virtual IP. */
-export async function hasTrafficWith(ns: NetNs, addresses: ReadonlySet<string>): Promise<boolean> {
-  if (tcpConnectionsTo(ns, addresses).length > 0) return true;
-  using conntrack = openConntrack(ns);
-  for (const [family, replySrc] of Map.groupBy(addresses, (address) => (address.includes(":") ? 6 : 4))) {
-    if ((await conntrack.list({ family, replySrc })).length > 0) return true;
-    if ((await conntrack.list({ family, where: ({ src }) => addresses.has(src) })).length > 0) return true;
-  }
-  return false;
+/** The states of a neighbour to which packets were sent within the last 15 to 45 s. */
+const recentStates = ["reachable", "delay", "probe"];
+
+/** The neighbour cache adds what sockets do not show: UDP, connections that have just closed, and the task behind a virtual IP. */
+export function hasTrafficWith({ ns, rtnl }: OpenNamespace, addresses: ReadonlySet<string>): boolean {
+  if (rtnl.neighs().some(({ address, state }) => addresses.has(address) && recentStates.includes(state))) return true;
+  return ns !== undefined && tcpConnectionsTo(ns, addresses).length > 0;
 }

@@ -164,7 +164,7 @@ function trafficOf(machine: SimMachine, running: () => SimContainer[]) {
   };
   return {
     hasListener: (id: string) => machine.programOf(get(id)).serves !== undefined,
-    hasPeers: async (id: string) => machine.programOf(get(id)).serves === "clients and peers",
+    hasPeers: (id: string) => machine.programOf(get(id)).serves === "clients and peers",
     busyConnections: (id: string) => Number(machine.isBusy(get(id))),
     sharesSlot: (id: string) => alike(id, 2).length > 0,
     hasSubstitute: (id: string) =>

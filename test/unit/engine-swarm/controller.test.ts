@@ -22,10 +22,11 @@ test("a task's lifecycle runs in order", async () => {
   assert.equal(controller.status()?.pid, 42);
   const wait = controller.wait(never);
   wait.catch(() => {});
+  fake.listener = true;
   const shutdown = controller.shutdown(never);
   await settle();
   assert.deepEqual(fake.calls.slice(-2), ["draining", "acknowledged"], "withdrawn and acknowledged before the stop");
-  await fake.clock.advanceAsync(150);
+  await fake.clock.advanceAsync(2_100);
   await shutdown;
   await assert.rejects(
     wait,

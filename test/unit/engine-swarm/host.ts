@@ -92,7 +92,7 @@ export class FakeHost {
       isListening: () => this.listening,
       busyConnections: () => this.busy,
       hasListener: () => this.listener || this.busy > 0,
-      hasPeers: async () => this.peers,
+      hasPeers: () => this.peers,
       sharesSlot: () => this.successor,
       hasSubstitute: () => this.substitute,
     },

@@ -306,7 +306,7 @@ export function fakeNetwork(): NetworkController & { readonly sandboxes: Map<str
     isListening: () => true,
     busyConnections: () => 0,
     hasListener: () => false,
-    hasPeers: async () => false,
+    hasPeers: () => false,
     sharesSlot: () => false,
     hasSubstitute: () => false,
     countTraffic: async () => {},
