@@ -18,6 +18,8 @@ export interface SyncPlan {
   readonly request: CopySync;
   /** It changes with all that the meaning of a response depends on. */
   readonly key: string;
+  /** Whether a response changes a pin even if it repeats the stored report. */
+  readonly changesPins: boolean;
   /** `unsettled`: a copy is a clone, superseded or sealed, so a change is expected. */
   readonly state: "no data" | "settled" | "unsettled";
 }
@@ -28,7 +30,7 @@ export class SyncPlanner {
   readonly known: KnownCopies;
   readonly #pinsByNode: Map<string, VolumePin[]>;
   readonly #pinsByStaleNode: Map<string, VolumePin[]>;
-  readonly isInDoubt: boolean;
+  readonly #isInDoubt: boolean;
 
   constructor(view: Reader) {
     const pins = storedPins(view).filter(({ source }) => !isBindPath(source));
@@ -36,29 +38,32 @@ export class SyncPlanner {
     this.known = new KnownCopies(view.all("node"), pins);
     this.#pinsByNode = Map.groupBy(pins, ({ nodeId }) => nodeId);
     this.#pinsByStaleNode = Map.groupBy(pins, ({ staleNodeId }) => staleNodeId);
-    this.isInDoubt = awaitedNode(view) !== undefined;
+    this.#isInDoubt = awaitedNode(view) !== undefined;
   }
 
   plan(node: Node): SyncPlan {
     const pins = this.#pinsByNode.get(node.id) ?? [];
     const request = {
       swarm: this.#view.all("cluster")[0]?.id ?? "",
-      identify: this.isInDoubt
+      identify: this.#isInDoubt
         ? []
         : [...pins.flatMap((pin) => this.#identify(pin)), ...this.#identifyStale(node, pins)],
-      supersede: this.isInDoubt ? [] : this.#supersede(node, pins),
+      supersede: this.#isInDoubt ? [] : this.#supersede(node, pins),
     };
     const moves = allMoves(this.#view)
       .filter((move) => !hasEnded(move) && [move.sourceNodeId, move.targetNodeId].includes(node.id))
       .map(({ id, phase, sourceEnded, targetEnded }) => [id, phase, sourceEnded, targetEnded]);
     const data = pins.map((pin) => [pin.source, pin.dataId, pin.generation, pin.provisional, this.clonesOf(pin)]);
-    const key = JSON.stringify([request, moves, data, this.isInDoubt]);
+    const key = JSON.stringify([request, moves, data, this.#isInDoubt]);
     const isUnsettled = node.volumeCopies.some(({ name, sealed }) => {
       const status = this.known.on(node.id, name)?.status;
       return sealed || status === "clone" || status === "superseded";
     });
-    if (isUnsettled) return { request, key, state: "unsettled" };
-    return { request, key, state: pins.length + node.volumeCopies.length > 0 ? "settled" : "no data" };
+    const stored = new Map(node.volumeCopies.map((copy) => [copy.name, copy]));
+    const changesPins =
+      this.#pinsByStaleNode.has(node.id) || pins.some((pin) => withReport(pin, stored.get(pin.source), this) !== pin);
+    if (isUnsettled) return { request, key, changesPins, state: "unsettled" };
+    return { request, key, changesPins, state: pins.length + node.volumeCopies.length > 0 ? "settled" : "no data" };
   }
 
   /** The other nodes that have reported the pin's generation. */
@@ -135,8 +140,8 @@ export const isSameReport = (a: readonly CopyReport[], b: readonly CopyReport[])
 export function applyReport(tx: Transaction, nodeId: string, key: string, copies: readonly CopyReport[], wall: number) {
   const node = tx.get("node", nodeId);
   if (!node) return;
-  const planner = new SyncPlanner(tx);
-  if (!planner.isInDoubt && planner.plan(node).key === key) {
+  const planner = awaitedNode(tx) ? undefined : new SyncPlanner(tx);
+  if (planner?.plan(node).key === key) {
     const byName = new Map(copies.map((copy) => [copy.name, copy]));
     const before = allPins(tx);
     const pins = before.map((pin) => {

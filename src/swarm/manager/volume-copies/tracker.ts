@@ -131,15 +131,13 @@ export class CopyTracker {
   }
 
   async #sync(id: string, plan: SyncPlan, contact: Contact): Promise<void> {
-    const isPoll = contact.key === plan.key;
     contact.isBusy = true;
     contact.key = plan.key;
     try {
       const copies = bounded(await this.#nodes.transfers(id).syncCopies(plan.request));
       const node = this.#store.view.get("node", id);
       const isKnown = node && !node.copiesAwaited && isSameReport(node.volumeCopies, copies);
-      const hasNoEffect = isPoll || (plan.state === "no data" && plan.request.identify.length === 0);
-      if (!isKnown || !hasNoEffect)
+      if (!isKnown || plan.changesPins)
         await this.#store.update((tx) => applyReport(tx, id, plan.key, copies, this.#clock.now()));
       contact.failure = undefined;
     } catch (error) {

@@ -167,6 +167,7 @@ function otherMoves({ id }: MoveSubject, volumes: readonly string[], view: Reade
     }
     if (!blocksAccess(move, volumes)) return [];
     const names = `volume ${move.volumes.join(", ")}`;
+    if (isReinstate(move)) return refusal(`an old copy of ${names} is being restored on ${move.targetName}`);
     return refusal(
       isMove(move)
         ? `an earlier move of ${names} is waiting for ${move.targetName}`

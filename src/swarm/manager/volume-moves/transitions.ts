@@ -16,7 +16,7 @@ import { isDesiredRunning } from "../tasks.ts";
 import { failJob, isStillPinned, unmanagedUser } from "./access.ts";
 import { committed, committedEarlier } from "./commit.ts";
 import { planVolumeMove } from "./plan.ts";
-import { allMoves, isJobTask, isMove, isReinstate, isUnderWay, slotKey, usersOf, writeMove } from "./record.ts";
+import { allMoves, hasJob, isJobTask, isMove, isReinstate, isUnderWay, slotKey, usersOf, writeMove } from "./record.ts";
 import { reinstatedTasks, reinstateObstacle } from "./reinstate.ts";
 
 const { STOPPING, FINAL, COMMITTED, ABORTED, RECOVERING } = VolumeMove_Phase;
@@ -54,7 +54,7 @@ export function beginMove(tx: Transaction, request: VolumeMove, wall: number): v
 export const CANCELLED = "cancelled";
 
 export function cancelVolumeMove(tx: Transaction, id: string): void {
-  const move = allMoves(tx).find((one) => one.id === id && isMove(one));
+  const move = allMoves(tx).find((one) => one.id === id && !hasJob(one));
   if (!move) throw notFound(`move ${id} not found`);
   if (isUnderWay(move)) writeMove(tx, aborted(move, CANCELLED));
   else if (move.phase === COMMITTED) {
