@@ -6,13 +6,7 @@
  */
 import { create } from "@bufbuild/protobuf";
 import { timestampFromMs } from "@bufbuild/protobuf/wkt";
-import {
-  type Task,
-  type VolumeMove,
-  VolumeMove_Kind,
-  VolumeMove_Phase,
-  VolumeMoveSchema,
-} from "#proto/docker/swarmkit/objects_pb.js";
+import { type Task, type VolumeMove, VolumeMove_Kind, VolumeMoveSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeRole } from "#proto/docker/swarmkit/types_pb.js";
 import { conflict } from "../../../base/errors.ts";
 import { nodeNameOf } from "../../status/names.ts";
@@ -20,7 +14,6 @@ import type { Reader } from "../../store/memory.ts";
 import type { Transaction } from "../../store/transaction.ts";
 import { isGone, reportsCopies } from "../../volumes/copies.ts";
 import { storageName } from "../../volumes/storage.ts";
-import { timestampMs } from "../defaults.ts";
 import { FilterPipeline } from "../scheduler/filters.ts";
 import { NodeSet } from "../scheduler/nodes.ts";
 import { boundBy, placeOfPin, stays, storedPins } from "../scheduler/pins.ts";
@@ -28,8 +21,7 @@ import { book } from "../scheduler/place.ts";
 import { isLost, isReconnecting } from "../tasks.ts";
 import { unmanagedUser } from "./access.ts";
 import { memberOf } from "./members.ts";
-import { allMoves, blocksAccess, isJobTask, usersOf, volumeUsedBy, writeMove } from "./record.ts";
-import type { MoveInputs, MoveStep } from "./steps.ts";
+import { allMoves, blocksAccess, volumeUsedBy, writeMove } from "./record.ts";
 
 const STOP_TIMEOUT_MS = 3_600_000;
 
@@ -104,16 +96,4 @@ export function beginReinstate(tx: Transaction, request: VolumeMove, wall: numbe
   const obstacle = reinstateObstacle(move, tx);
   if (obstacle) throw conflict(`the old copy cannot be restored: ${obstacle}`);
   writeMove(tx, move);
-}
-
-/** The steps up to the commit. */
-export function reinstateSteps(move: VolumeMove, { view, elapsed }: MoveInputs): MoveStep[] {
-  if (isLost(view.get("node", move.targetNodeId))) return [{ do: "abort", reason: `node ${move.targetName} is down` }];
-  if (move.pass === 0) return [{ do: "prepare" }];
-  const users = usersOf(move, view);
-  if (move.phase === VolumeMove_Phase.COPYING)
-    return users.some((task) => isJobTask(task, view)) ? [] : [{ do: "check and stop" }];
-  if (users.length === 0 || isLost(view.get("node", move.sourceNodeId))) return [{ do: "seal" }];
-  const isOverdue = elapsed("stop", timestampMs(move.stoppedAt)) >= move.maxDowntimeMs;
-  return isOverdue ? [{ do: "abort", reason: "the tasks did not stop" }] : [];
 }

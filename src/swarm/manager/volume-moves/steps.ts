@@ -19,7 +19,6 @@ import { exitReason, isDesiredRunning, isLost, isOnNode, isOver, isRefused, stat
 import { awaitedNode } from "../volume-copies/awaited.ts";
 import { jobFailure } from "./access.ts";
 import { hasJob, isJobTask, isMove, isReinstate, type MoveRole, nodeIdOf, slotKey, usersOf } from "./record.ts";
-import { reinstateSteps } from "./reinstate.ts";
 
 const { COPYING, STOPPING, FINAL, COMMITTED, ABORTED, RECOVERING } = VolumeMove_Phase;
 const { STOP, REPLACE } = VolumeMove_Kind;
@@ -73,6 +72,17 @@ export function stepsOf(move: VolumeMove, inputs: MoveInputs): MoveStep[] {
     default:
       return [];
   }
+}
+
+/** The restore of an old copy, up to its commit. */
+function reinstateSteps(move: VolumeMove, { view, elapsed }: MoveInputs): MoveStep[] {
+  if (isLost(view.get("node", move.targetNodeId))) return [{ do: "abort", reason: `node ${move.targetName} is down` }];
+  if (move.pass === 0) return [{ do: "prepare" }];
+  const users = usersOf(move, view);
+  if (move.phase === COPYING) return users.some((task) => isJobTask(task, view)) ? [] : [{ do: "check and stop" }];
+  if (users.length === 0 || isLost(view.get("node", move.sourceNodeId))) return [{ do: "seal" }];
+  const isOverdue = elapsed("stop", timestampMs(move.stoppedAt)) >= move.maxDowntimeMs;
+  return isOverdue ? [{ do: "abort", reason: "the tasks did not stop" }] : [];
 }
 
 function reasonToAbort(move: VolumeMove, { view, elapsed }: MoveInputs): string | undefined {
