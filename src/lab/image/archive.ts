@@ -15,6 +15,7 @@ export interface ImageRecipe {
   readonly layers: readonly FinishedLayer[];
   readonly config: {
     Cmd: string[];
+    Entrypoint?: string[];
     StopSignal?: string;
     Env?: string[];
     ExposedPorts?: Record<string, object>;
@@ -26,7 +27,7 @@ export interface ImageRecipe {
 const architecture = process.arch === "x64" ? "amd64" : process.arch;
 
 /** Returns the image configuration, whose digest is the image ID. */
-function configOf(recipe: ImageRecipe): string {
+export function configOf(recipe: ImageRecipe): string {
   return JSON.stringify({
     architecture,
     config: { Env: ["PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"], ...recipe.config },

@@ -1,38 +1,12 @@
 /** The manual's example stack, unchanged, with conda-forge's Traefik. It needs micromamba, and a network the first time. */
 import assert from "node:assert/strict";
-import { spawnSync } from "node:child_process";
-import { existsSync, renameSync, rmSync } from "node:fs";
 import { request } from "node:http";
-import { join } from "node:path";
 import { text } from "node:stream/consumers";
 import { test } from "node:test";
 import { run } from "../../../src/lab/process.ts";
-import { madeOnce } from "../../support/fixture-cache.ts";
+import { traefikProgram, whyNoTraefik } from "../../support/traefik.ts";
 import { eventually } from "../../support/wait.ts";
 import { useLab } from "./lab.ts";
-
-const cache = new URL("../../../.cache/traefik", import.meta.url).pathname;
-const skip = !existsSync(cache) && spawnSync("micromamba", ["--version"]).status !== 0 && "micromamba is not installed";
-
-function installTraefik(): void {
-  if (existsSync(cache)) return;
-  const work = `${cache}.new`;
-  rmSync(work, { recursive: true, force: true });
-  const args = [
-    "create",
-    "--quiet",
-    "--yes",
-    "--prefix",
-    work,
-    "--override-channels",
-    "-c",
-    "conda-forge",
-    "traefik=3",
-  ];
-  const { status, stderr } = spawnSync("micromamba", args, { encoding: "utf8" });
-  assert.equal(status, 0, stderr);
-  renameSync(work, cache);
-}
 
 const get = (address: string, host: string) =>
   new Promise<string>((resolve, reject) => {
@@ -43,12 +17,12 @@ const get = (address: string, host: string) =>
       .end();
   });
 
-test("Traefik routes each host name to its service, through every node", { skip }, async () => {
-  madeOnce(installTraefik);
+test("Traefik routes each host name to its service, through every node", { skip: whyNoTraefik() }, async () => {
+  const traefik = traefikProgram();
   const lab = await useLab();
   await lab.swarm();
   const id = await lab.ok("manager", "create", "--entrypoint", "/traefik", "nginx");
-  await lab.ok("manager", "cp", join(cache, "bin/traefik"), `${id}:/traefik`);
+  await lab.ok("manager", "cp", traefik, `${id}:/traefik`);
   await lab.ok("manager", "commit", id, "traefik:v3");
   await lab.ok("manager", "stack", "deploy", "--compose-file", "docs/examples/traefik.yml", "site");
 

@@ -1,0 +1,30 @@
+/** The clustered stacks of docs/examples, unchanged, through a release and the loss of their leader's node. */
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { deploy, stacks, whole } from "../support/applications/stacks.ts";
+import { startSwarm } from "../support/applications/swarm.ts";
+import { cable } from "../support/faults.ts";
+import { whyNoTraefik } from "../support/traefik.ts";
+
+for (const name of ["patroni", "redis", "web"] as const) {
+  const skip = name === "web" && whyNoTraefik();
+  test(`${name}.yml serves after a release, without its leader's node, and when that returns`, { skip }, async () => {
+    const stack = stacks[name];
+    await using swarm = await startSwarm("examples", "10.234.20.0/24", "skein");
+    const client = await deploy(swarm, stack);
+    const early = client.requests();
+
+    await swarm.update(stack.service, await swarm.pushRelease(stack.image, 1));
+    const leader = await whole(swarm, stack);
+    await client.served();
+
+    cable(swarm.lab, leader, false);
+    await client.served();
+    cable(swarm.lab, leader, true);
+    assert.notEqual(await whole(swarm, stack), leader);
+    await client.served();
+
+    // Redis replicates asynchronously, so it may lose what it acknowledged just before a failover.
+    assert.deepEqual(await client.lost(name === "redis" ? early : client.requests()), []);
+  });
+}
