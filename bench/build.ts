@@ -1,7 +1,7 @@
 /**
  * Compares image builds with this machine's Docker Engine. Each engine runs on its own lab host, and the stock CLI
  * builds with BuildKit on them alternately. Needs root.
- * Usage: `bin/node bench/build.ts [steps] [files] [context]`; the default is all of them.
+ * Usage: `npm run bench -- build [steps] [files] [context]`; the default is all of them.
  */
 import { randomBytes } from "node:crypto";
 import { closeSync, mkdirSync, mkdtempSync, openSync, rmSync, writeFileSync, writeSync } from "node:fs";

@@ -1,5 +1,5 @@
 /**
- * The CPU time that the data path check costs a node, by the number of peers: `bin/node bench/data-paths.ts`, as root.
+ * The CPU time that the data path check costs a node, by the number of peers: `npm run bench -- data-paths`, as root.
  * The sockets are real and the peers are loopback addresses of a scratch namespace, so VXLAN itself is not included.
  */
 import { nullLogger } from "../src/base/log.ts";

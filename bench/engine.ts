@@ -1,7 +1,7 @@
 /**
  * Compares a single host with this machine's Docker Engine. Each engine runs on its own lab host, and they are measured
  * alternately. Needs root.
- * Usage: `bin/node bench/engine.ts [run] [api] [network] [dns] [adopt] [swarm]`; the default is all of them.
+ * Usage: `npm run bench -- engine [run] [api] [network] [dns] [adopt] [swarm]`; the default is all of them.
  */
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { createServer } from "node:http";

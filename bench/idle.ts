@@ -1,6 +1,6 @@
 /**
  * The CPU usage of idle engines, compared with this machine's Docker Engine during the same minutes. Needs root.
- * Usage: `bin/node bench/idle.ts [swarm] [containers]`; the default is both.
+ * Usage: `npm run bench -- idle [swarm] [containers]`; the default is both.
  */
 import { setTimeout as delay } from "node:timers/promises";
 import { inParallel } from "../src/base/async.ts";
@@ -34,11 +34,14 @@ async function sample(lab: TestLab): Promise<(host: string) => number[]> {
   return (host) => samples.get(host) ?? [];
 }
 
+/** Runs when all labs have been set up. */
+type Measurement = () => Promise<void>;
+
 /** One manager and two workers of each engine. Every host runs a task with an overlay network and a published port. */
-async function swarm(): Promise<void> {
+async function swarm(held: AsyncDisposableStack): Promise<Measurement> {
   const hostsOf = (engine: string) => [1, 2, 3].map((n) => `${engine}-${n}`);
   const [ours, theirs] = [hostsOf("skein"), hostsOf("docker")];
-  await using lab = await TestLab.up("idle", "10.92.0.0/24", { names: [...ours, ...theirs], dockerd: theirs });
+  const lab = held.use(await TestLab.up("idle", "10.92.0.0/24", { names: [...ours, ...theirs], dockerd: theirs }));
   for (const [manager = "", ...workers] of [ours, theirs]) {
     const { address } = lab.host(manager);
     await lab.ok(manager, "swarm", "init", "--advertise-addr", address);
@@ -51,14 +54,18 @@ async function swarm(): Promise<void> {
     const options = ["--quiet", "--no-resolve-image", "--mode", "global", "--network", "net", "--publish", "8080:80"];
     await lab.ok(manager, "service", "create", ...options, ...soonStable, "alpine", "sleep", "100000");
   }
-  const of = await sample(lab);
-  row("manager of three hosts", "%", of("skein-1"), of("docker-1"), "≤ 1.5");
-  const workersOf = (hosts: string[]) => hosts.slice(1).flatMap(of);
-  row("worker of three hosts", "%", workersOf(ours), workersOf(theirs), "≤ 1.5");
+  return async () => {
+    const of = await sample(lab);
+    row("manager of three hosts", "%", of("skein-1"), of("docker-1"), "≤ 1.5");
+    const workersOf = (hosts: string[]) => hosts.slice(1).flatMap(of);
+    row("worker of three hosts", "%", workersOf(ours), workersOf(theirs), "≤ 1.5");
+  };
 }
 
-async function containers(): Promise<void> {
-  await using lab = await TestLab.up("idle", "10.92.0.0/24", { names: ["skein", "docker"], dockerd: ["docker"] });
+async function containers(held: AsyncDisposableStack): Promise<Measurement> {
+  const lab = held.use(
+    await TestLab.up("idlefull", "10.234.14.0/24", { names: ["skein", "docker"], dockerd: ["docker"] }),
+  );
   const publishing = { ExposedPorts: { "80/tcp": {} }, HostConfig: { PortBindings: { "80/tcp": [{}] } } };
   for (const host of lab.lab.spec.hosts) {
     const numbers = Array.from({ length: CONTAINERS }, (_, n) => n);
@@ -68,9 +75,14 @@ async function containers(): Promise<void> {
       await ask(host, "POST", `/containers/idle${n}/start`);
     });
   }
-  const of = await sample(lab);
-  row(`host with ${CONTAINERS} containers`, "%", of("skein"), of("docker"), "≤ 1");
+  return async () => {
+    const of = await sample(lab);
+    row(`host with ${CONTAINERS} containers`, "%", of("skein"), of("docker"), "≤ 1");
+  };
 }
 
-if (isSelected("swarm")) await swarm();
-if (isSelected("containers")) await containers();
+await using labs = new AsyncDisposableStack();
+const measurements: Measurement[] = [];
+if (isSelected("swarm")) measurements.push(await swarm(labs));
+if (isSelected("containers")) measurements.push(await containers(labs));
+await Promise.all(measurements.map((measure) => measure()));

@@ -1,7 +1,7 @@
 /**
  * The time from a built image to a running task on each of three workers: fetched from the manager, against a push to a
  * registry on the manager and a pull by each worker. Needs root.
- * Usage: `bin/node bench/image-transfer.ts [MEGABYTES] [ROUNDS]`; the defaults are 200 and 5.
+ * Usage: `npm run bench -- image-transfer [MEGABYTES] [ROUNDS]`; the defaults are 200 and 5.
  */
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";

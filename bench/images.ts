@@ -1,7 +1,7 @@
 /**
  * Compares image, archive, registry and log commands with this machine's Docker Engine. Each engine runs on its own lab
  * host, and the stock CLI uses them alternately. Needs root.
- * Usage: `bin/node bench/images.ts [archives] [registry] [logs]`; the default is all of them.
+ * Usage: `npm run bench -- images [archives] [registry] [logs]`; the default is all of them.
  */
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";

@@ -1,7 +1,7 @@
 /**
  * What a task's start or end costs a worker on a network with thousands of tasks, compared with a Docker worker in the same
  * swarm. The other tasks are simulated (`support/simulated-peer.ts`). Needs root.
- * Usage: `bin/node bench/large-network.ts [tasks]`.
+ * Usage: `npm run bench -- large-network [tasks]`.
  */
 import { Resolver } from "node:dns/promises";
 import { setTimeout as delay } from "node:timers/promises";

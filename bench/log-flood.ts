@@ -1,15 +1,13 @@
 /**
  * The response times of a Skein manager and a Docker manager while 4 and 12 of its containers print without pause. The
- * engines take turns. Root. `bin/node bench/log-flood.ts [seconds per measurement]`, default 15. It prints the table of
- * docs/benchmarks.md.
+ * engines take turns. Root. `npm run bench -- log-flood [seconds per measurement]`, default 15.
  */
 import { readFileSync } from "node:fs";
 import { setTimeout as delay } from "node:timers/promises";
 import { TestLab } from "../test/support/lab.ts";
 import { newerDocker } from "../test/support/newer-docker.ts";
 import { ask } from "./support/api.ts";
-import { timed } from "./support/rows.ts";
-import { line } from "./support/table.ts";
+import { row, timed } from "./support/rows.ts";
 
 const seconds = Number(process.argv[2] ?? 15);
 if (!(seconds > 0)) throw new Error(`${process.argv[2]} is not a number of seconds`);
@@ -67,14 +65,13 @@ async function measure(engine: string, floods: number) {
   return { samples, rate: lines / tookMs };
 }
 
-console.log("| | Skein | Docker 28.5 | ratio | goal |\n|---|---|---|---|---|");
 for (const floods of [4, 12]) {
   const [ours, theirs] = [await measure("skein", floods), await measure("docker", floods)];
   for (const [probe, samples] of ours.samples) {
     const name = `${probe}, ${floods} floods`;
-    console.log(line({ name, unit: "ms", ours: samples, theirs: theirs.samples.get(probe) ?? [], goal: "≤ 1" }));
+    row(name, "ms", samples, theirs.samples.get(probe), "≤ 1");
   }
-  console.log(line({ name: `lines logged, ${floods} floods`, unit: "1/ms", ours: [ours.rate], theirs: [theirs.rate] }));
+  row(`lines logged, ${floods} floods`, "1/ms", [ours.rate], [theirs.rate]);
 }
 const late = readFileSync(lab.host("skein").logFile, "utf8").match(/slow heartbeat response|this daemon stalled;/g);
 console.log(`\nSkein reported ${late?.length ?? 0} late heartbeats.`);

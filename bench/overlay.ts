@@ -1,7 +1,7 @@
 /**
  * Compares overlay networks with this machine's Docker Engine. Two hosts of each engine share one lab bridge and are
  * measured alternately. Needs root and iperf3.
- * Usage: `bin/node bench/overlay.ts [throughput] [ping] [names] [memory] [published] [big]`; the default is all of
+ * Usage: `npm run bench -- overlay [throughput] [ping] [names] [memory] [published] [big]`; the default is all of
  * these. `encrypted` needs a kernel with ESP and WireGuard, which `npm run bench -- encrypted` provides.
  */
 import { spawn } from "node:child_process";

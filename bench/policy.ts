@@ -1,6 +1,6 @@
 /**
  * Measures the cost of network policy. Needs root, and iperf3 for the throughput.
- * Usage: `bin/node bench/policy.ts [tasks] [throughput] [short]`; the default is both. `short` only checks that it runs.
+ * Usage: `npm run bench -- policy [tasks] [throughput] [short]`; the default is both. `short` only checks that it runs.
  *
  * - tasks: what a caller's start or end adds on a host with a closed task: planning the table and updating the kernel.
  * - throughput: TCP between two hosts on a network where both ends are closed, compared with one without policy.

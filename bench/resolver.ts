@@ -1,7 +1,7 @@
 /**
  * Compares the latency of a container's DNS lookups with Docker's, on an idle host and while the daemon is busy, and
  * measures the memory of the resolver process. Needs root; takes about three minutes.
- * Usage: `bin/node bench/resolver.ts [short]`. `short` only checks that it runs.
+ * Usage: `npm run bench -- resolver [short]`. `short` only checks that it runs.
  */
 import { randomBytes } from "node:crypto";
 import { once } from "node:events";

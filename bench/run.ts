@@ -1,27 +1,39 @@
 /**
- * Runs the benchmarks against Docker Engine 28.5 and writes the results to docs/benchmarks.md. Needs root, an
- * idle machine, and a checkout prepared with `npm run test:integration`.
+ * Runs benchmarks with both engines' defaults, and writes the results to docs/benchmarks.md. Needs root, an idle machine,
+ * and a checkout prepared with `npm run test:integration`. SKEIN_LAB_DOCKERD names another `dockerd`.
  *
- * Run `npm run bench`, or select a group and optionally its cases: `npm run bench -- engine run`.
- * SKEIN_LAB_DOCKERD names another `dockerd`.
+ * `npm run bench -- NAME [ARGUMENT…]` runs bench/NAME.ts, which describes its arguments. Without a name, all that have a
+ * generated table run. `summary` only regenerates the summary and its chart from the tables.
  */
-import { spawn } from "node:child_process";
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { execFileSync, spawn } from "node:child_process";
+import { globSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
-import { join } from "node:path";
+import { basename, join } from "node:path";
 import { createInterface } from "node:readline";
 import { hasFeature } from "../src/kernel/feature.ts";
-import { MAX_STOLEN, watchStolen } from "./support/cpu-steal.ts";
-import { type Figure, withFigures } from "./support/table.ts";
 import { newerDocker } from "../test/support/newer-docker.ts";
+import { chartOf } from "./support/chart.ts";
+import { MAX_STOLEN, watchStolen } from "./support/cpu-steal.ts";
+import { checkNames } from "./support/options.ts";
+import { summaryOf, withSummary } from "./support/summary.ts";
+import { type Figure, tableNames, withFigures } from "./support/table.ts";
 
-const groups = ["engine", "resolver", "images", "build", "tasks", "overlay", "encrypted"];
 const root = join(import.meta.dirname, "..");
 const page = join(root, "docs", "benchmarks.md");
+const scripts = globSync("*.ts", { cwd: import.meta.dirname }).map((file) => basename(file, ".ts"));
+const benchmarks = [...scripts.filter((name) => name !== "run"), "encrypted"].sort();
+const tables = tableNames(readFileSync(page, "utf8"));
 const [only, ...selection] = process.argv.slice(2);
-if (only !== undefined && !groups.includes(only)) {
-  console.error(`no group ${only}: there are ${groups.join(", ")}`);
-  process.exit(2);
+if (only !== undefined) checkNames([only], [...benchmarks, "summary"]);
+
+function writePage(text: string): void {
+  writeFileSync(page, withSummary(text));
+  writeFileSync(join(root, "docs", "benchmarks.svg"), chartOf(summaryOf(text)));
+}
+
+if (only === "summary") {
+  writePage(readFileSync(page, "utf8"));
+  process.exit();
 }
 
 const parsed = (lines: readonly string[]) => lines.map((line) => JSON.parse(line) as Figure);
@@ -40,7 +52,7 @@ function run(command: readonly string[], env: NodeJS.ProcessEnv, take: (line: st
   });
 }
 
-const env = { ...process.env, SKEIN_LAB_DOCKERD: newerDocker(), SKEIN_LAB_OFFLINE: "1" };
+const env = { ...process.env, SKEIN_LAB_DOCKERD: newerDocker(), SKEIN_LAB_OFFLINE: "1", SKEIN_LAB_RUNTIME: undefined };
 
 async function here(script: string, args: readonly string[]) {
   const scratch = mkdtempSync(join(tmpdir(), "skein-bench-"));
@@ -68,19 +80,28 @@ const measure = (group: string) => {
   return (hasFeature("esp") && hasFeature("wireguard") ? here : inMachine)("overlay", ["encrypted"]);
 };
 
-for (const group of only === undefined ? groups : [only]) {
+function currentOrigin(): string {
+  const git = (...args: string[]) => execFileSync("git", args, { cwd: root, encoding: "utf8" }).trim();
+  const changes = git("status", "--porcelain", "src", "proto") ? " with local changes" : "";
+  return `on ${new Date().toISOString().slice(0, 10)} at \`${git("rev-parse", "--short=8", "HEAD")}\`${changes}`;
+}
+
+// With a stale bundle, the daemon would run from its sources, which a release does not.
+execFileSync(join(root, "bin/build"), { stdio: "inherit" });
+for (const group of only === undefined ? benchmarks.filter((name) => tables.includes(name)) : [only]) {
   console.log(`\n# ${group}`);
+  const origin = currentOrigin();
   const stolen = watchStolen();
   const { status, figures } = await measure(group);
+  if (status !== 0) process.exitCode = 1;
   const share = stolen();
   if (share > MAX_STOLEN) {
     console.error(`not written: CPU steal was ${Math.round(100 * share)} %`);
     process.exitCode = 1;
     continue;
   }
-  // Results measured before a failure are still valid. The page lists a selection, and only those rows are updated.
-  const text = readFileSync(page, "utf8");
-  const listed = figures.filter(({ name }) => text.includes(`\n| ${name} |`));
-  if (listed.length > 0) writeFileSync(page, withFigures(text, group, listed));
-  if (status !== 0) process.exitCode = 1;
+  // Results measured before a failure are still valid.
+  for (const [table, own] of Map.groupBy(figures, (figure) => figure.table ?? group)) {
+    if (tables.includes(table)) writePage(withFigures(readFileSync(page, "utf8"), table, own, origin));
+  }
 }

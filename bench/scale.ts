@@ -1,6 +1,6 @@
 /**
  * Measures how many nodes and tasks a manager can handle.
- * Usage: `bin/node bench/scale.ts [nodes…] [--tasks-per-node 30] [--managers 1] [--network] [--seconds 20] [--bind
+ * Usage: `npm run bench -- scale [nodes…] [--tasks-per-node 30] [--managers 1] [--network] [--seconds 20] [--bind
  * 127.0.0.1]`. The default is 10, 100 and 1,000 nodes.
  *
  * Each manager is a real one, in its own process with its own etcd. All nodes share one more process, each with its own

@@ -15,7 +15,7 @@
  *   and nginx compete for the same cores. The daemon's API latency is measured meanwhile.
  * - A process on the host: over IPv6, which the daemon proxies, compared with IPv4, which the kernel translates.
  *
- * Needs root and wrk. Usage: `bin/node bench/services.ts [rounds] [here elsewhere outside proxy ipv6 …] [at-connect]`.
+ * Needs root and wrk. Usage: `npm run bench -- services [rounds] [here elsewhere outside proxy ipv6 …] [at-connect]`.
  * `at-connect` starts the client's host with `--vip-at-connect`.
  */
 import { type ChildProcess, spawn } from "node:child_process";

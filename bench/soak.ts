@@ -1,7 +1,7 @@
 /**
  * Whether a manager's resource usage levels off under constant churn: rolling updates, crashing tasks, short-lived
  * services, execs and followed logs, on a manager and a worker. Exits with 1 if something still grows or failed.
- * Root. `bin/node bench/soak.ts [minutes] [seconds per round]`, default 60 and 8.
+ * Root. `npm run bench -- soak [minutes] [seconds per round]`, default 60 and 8.
  */
 import assert from "node:assert/strict";
 import { readdirSync, readFileSync, statSync } from "node:fs";

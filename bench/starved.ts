@@ -1,7 +1,7 @@
 /**
  * A Skein swarm and a Docker swarm, each of three managers and a worker, on one machine that is starved of CPU and disk, with no
  * other fault. Counts restarted tasks, nodes marked as down and changes of leader.
- * Root. `bin/node bench/starved.ts [minutes] [busy processes]`, default 10 and 50.
+ * Root. `npm run bench -- starved [minutes] [busy processes]`, default 10 and 50.
  */
 import { spawn } from "node:child_process";
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";

@@ -1,7 +1,7 @@
 /**
  * How long a swarm accepts no change while its only manager goes from Docker to Skein and back. The manager is real and
  * drained; its workers run the real agent in this process, with simulated containers.
- * Root. `bin/node bench/takeover.ts [tasks]`, default 1000. SKEIN_LAB_DOCKERD selects the `dockerd`.
+ * Root. `npm run bench -- takeover [tasks]`, default 1000. SKEIN_LAB_DOCKERD selects the `dockerd`.
  */
 import assert from "node:assert/strict";
 import { request } from "node:http";

@@ -1,7 +1,7 @@
 /**
  * Compares service tasks with this machine's Docker Engine, using two three-host swarms in one lab alternately. Needs
  * root.
- * Usage: `bin/node bench/tasks.ts [create] [overlay] [replace] [update] [burst] [logs] [--turns 3] [--sizes 3,30,90]
+ * Usage: `npm run bench -- tasks [create] [overlay] [replace] [update] [burst] [logs] [--turns 3] [--sizes 3,30,90]
  * [--only skein|docker]`; the default is all of them.
  *
  * It measures the time from the API request until all tasks are Running, or until no container is left on any host, and

@@ -1,7 +1,7 @@
 /**
  * `skein service move` between two workers, relayed by the manager: a busy PostgreSQL, large files and many files. Needs
  * root, and four times the largest volume in free space.
- * Usage: `bin/node bench/volume-move.ts [DATABASE_MB] [LARGE_MB] [FILES] [MBIT]`; the defaults are 500, 5000, 200000 and no
+ * Usage: `npm run bench -- volume-move [DATABASE_MB] [LARGE_MB] [FILES] [MBIT]`; the defaults are 500, 5000, 200000 and no
  * limit on the links. 0 skips a volume.
  */
 import assert from "node:assert/strict";

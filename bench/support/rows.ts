@@ -1,7 +1,7 @@
 /** Prints comparisons: both medians, their ratio, and the spread of the samples. */
 import { appendFileSync } from "node:fs";
 import { performance } from "node:perf_hooks";
-import { type Figure, median } from "./table.ts";
+import { type Figure, median, verdictOf } from "./table.ts";
 
 export { median };
 
@@ -25,9 +25,14 @@ export function row(
   theirs: readonly number[] = [],
   goal?: string,
 ): void {
-  const ratio = theirs.length > 0 ? `× ${(median(ours) / median(theirs)).toFixed(2)}` : "";
+  report({ name, unit, ours, theirs, ...(goal !== undefined && { goal }) });
+}
+
+export function report(figure: Figure): void {
+  const { table, unit, ours, theirs } = figure;
+  const name = table ? `${table}: ${figure.name}` : figure.name;
+  const ratio = verdictOf(figure);
   const other = theirs.length > 0 ? shown(theirs) : "".padEnd(26);
-  const figure: Figure = { name, unit, ours, theirs, ...(goal !== undefined && { goal }) };
   // For `bench/run.ts`, which writes the tables of the docs.
   if (process.env.SKEIN_BENCH_FIGURES) appendFileSync(process.env.SKEIN_BENCH_FIGURES, `${JSON.stringify(figure)}\n`);
   console.log(`${name.padEnd(44)} ${unit.padEnd(5)} skein ${shown(ours)} docker ${other} ${ratio}`);

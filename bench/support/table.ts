@@ -4,6 +4,8 @@
  */
 
 export interface Figure {
+  /** By default, the table is named after the benchmark. */
+  readonly table?: string;
   readonly name: string;
   readonly unit: string;
   readonly ours: readonly number[];
@@ -26,39 +28,72 @@ function cell(values: readonly number[], unit: string): string {
   if (values.length === 0) return "";
   const middle = median(values);
   const [low, high] = [Math.min(...values), Math.max(...values)].map((value) => rounded(value, middle));
-  return `${rounded(middle, middle)} ${unit}${low === high ? "" : ` [${low}–${high}]`}`;
-}
-
-/** Formats the goal and marks it if it was missed. */
-function judged(goal: string, ratio: number): string {
-  const limit = Number(goal.slice(1));
-  const reached = goal.startsWith("≤") ? ratio <= limit : ratio >= limit;
-  return reached ? goal : `${goal}, missed`;
+  return `${rounded(middle, middle)}${unit && ` ${unit}`}${low === high ? "" : ` [${low}–${high}]`}`;
 }
 
 const ratioOf = ({ ours, theirs }: Figure): string =>
-  theirs.length > 0 ? (median(ours) / median(theirs)).toFixed(2) : "";
+  median(theirs) > 0 ? (median(ours) / median(theirs)).toFixed(2) : "";
 
-function cellsOf(figure: Figure): string[] {
-  const { name, unit, ours, theirs, goal = "" } = figure;
+/** Formats the ratio, and the goal if it was missed. */
+export function verdictOf(figure: Figure): string {
+  const { goal } = figure;
   const ratio = ratioOf(figure);
-  return [name, cell(ours, unit), cell(theirs, unit), ratio, goal && ratio ? judged(goal, Number(ratio)) : goal];
+  if (!ratio || !goal) return ratio && `× ${ratio}`;
+  const limit = Number(goal.slice(1));
+  const isReached = goal.startsWith("≤") ? Number(ratio) <= limit : Number(ratio) >= limit;
+  return isReached ? `× ${ratio}` : `× ${ratio}, missed ${goal}`;
 }
 
-const written = (cells: readonly string[]): string => `| ${cells.join(" | ")} |`;
-export const line = (figure: Figure): string => written(cellsOf(figure));
+/** A row as the page shows it. */
+export interface Row {
+  readonly name: string;
+  readonly ours: string;
+  readonly theirs: string;
+  readonly ratio: string;
+}
 
-/** Returns the page with these results in their group's table, replacing rows of the same name and appending the others. */
-export function withFigures(page: string, group: string, figures: readonly Figure[]): string {
-  const [begin, end] = [`<!-- bench ${group} -->\n`, `<!-- end of bench ${group} -->`];
+export const tableOf = (rows: readonly Row[]): string =>
+  [HEAD, ...rows.map(({ name, ours, theirs, ratio }) => `| ${name} | ${ours} | ${theirs} | ${ratio} |`)].join("\n");
+
+export const tableNames = (page: string): string[] => page.match(/(?<=<!-- bench )\S+/g) ?? [];
+
+function splitAt(page: string, table: string): { before: string; block: string; after: string } {
+  const [begin, end] = [`<!-- bench ${table} -->\n`, `<!-- end of bench ${table} -->`];
   const [from, to] = [page.indexOf(begin), page.indexOf(end)];
-  if (from < 0 || to < from) throw new Error(`the page has no place for the figures of ${group}: ${begin.trim()}`);
-  const rows = page
-    .slice(from + begin.length, to)
-    .split("\n")
-    .filter(Boolean)
-    .slice(2);
-  const table = new Map(rows.map((row) => [row.split("|")[1]?.trim(), row]));
-  for (const figure of figures) table.set(figure.name, written(cellsOf(figure).slice(0, -1)));
-  return `${page.slice(0, from)}${begin}${[HEAD, ...table.values()].join("\n")}\n${page.slice(to)}`;
+  if (from < 0 || to < from) throw new Error(`the page has no place for the figures of ${table}: ${begin.trim()}`);
+  return { before: page.slice(0, from) + begin, block: page.slice(from + begin.length, to), after: page.slice(to) };
+}
+
+export function withBlock(page: string, table: string, text: string): string {
+  const { before, after } = splitAt(page, table);
+  return `${before}${text}\n${after}`;
+}
+
+export function rowsOf(page: string, table: string): Row[] {
+  const lines = splitAt(page, table).block.match(/^\|.*/gm) ?? [];
+  return lines.slice(2).map((line) => {
+    const [, name = "", ours = "", theirs = "", ratio = ""] = line.split("|").map((text) => text.trim());
+    return { name, ours, theirs, ratio };
+  });
+}
+
+/** When, and at which commits, a table's rows were measured. */
+export const originsOf = (page: string, table: string): string[] =>
+  /^Measured (.*)\.$/m.exec(splitAt(page, table).block)?.[1]?.split("; ") ?? [];
+
+export const captionOf = (origins: readonly string[]): string => `Measured ${[...new Set(origins)].join("; ")}.`;
+
+/** Replaces the rows that the table lists. While it has older rows, its caption keeps their origin. */
+export function withFigures(page: string, table: string, figures: readonly Figure[], origin: string): string {
+  const old = rowsOf(page, table);
+  const rows = old.map((row) => {
+    const figure = figures.find(({ name }) => name === row.name);
+    if (!figure) return row;
+    const { name, unit, ours, theirs } = figure;
+    return { name, ours: cell(ours, unit), theirs: cell(theirs, unit), ratio: ratioOf(figure) };
+  });
+  const unchanged = rows.filter((row) => old.includes(row)).length;
+  if (unchanged === rows.length) return page;
+  const origins = unchanged > 0 ? [...originsOf(page, table), origin] : [origin];
+  return withBlock(page, table, `${tableOf(rows)}\n\n${captionOf(origins)}`);
 }

@@ -1,34 +1,28 @@
 import assert from "node:assert/strict";
-import { readFileSync } from "node:fs";
 import { test } from "node:test";
-import { line, withFigures } from "../../../bench/support/table.ts";
+import { originsOf, rowsOf, verdictOf, withFigures } from "../../../bench/support/table.ts";
 
-test("a row: median and spread, ratio, and whether the goal was reached", () => {
-  const run = { name: "run", unit: "ms", ours: [52.34, 50, 70], theirs: [200, 210, 190] };
-  assert.equal(
-    line({ ...run, goal: "≤ 0.25" }),
-    "| run | 52.3 ms [50–70] | 200 ms [190–210] | 0.26 | ≤ 0.25, missed |",
-  );
-  assert.equal(line({ ...run, goal: "≤ 0.3" }), "| run | 52.3 ms [50–70] | 200 ms [190–210] | 0.26 | ≤ 0.3 |");
-  assert.equal(
-    line({ name: "flow", unit: "Gb/s", ours: [12], theirs: [10], goal: "≥ 1.25" }),
-    "| flow | 12 Gb/s | 10 Gb/s | 1.20 | ≥ 1.25, missed |",
-  );
-  assert.equal(line({ name: "alone", unit: "1/s", ours: [12_345], theirs: [] }), "| alone | 12,345 1/s |  |  |  |");
+const page = (rows: string) =>
+  `# A\n\n<!-- bench x -->\n| | Skein | Docker | ratio |\n|---|---|---|---|\n${rows}\n<!-- end of bench x -->\n\nafter\n`;
+const old = page("| a | 1 ms |  |  |\n| b | 2 ms |  |  |\n\nMeasured then.");
+const a = { name: "a", unit: "ms", ours: [52.34, 50, 70], theirs: [200, 210, 190] };
+
+test("a missed goal is named", () => {
+  assert.equal(verdictOf({ ...a, goal: "≤ 0.25" }), "× 0.26, missed ≤ 0.25");
+  assert.equal(verdictOf({ ...a, goal: "≤ 0.3" }), "× 0.26");
+  assert.equal(verdictOf({ ...a, goal: "≥ 1.25" }), "× 0.26, missed ≥ 1.25");
+  assert.equal(verdictOf({ ...a, theirs: [] }), "");
 });
 
-test("new results replace rows of the same name and leave the rest unchanged", () => {
-  const page = "# A\n\n<!-- bench x -->\n<!-- end of bench x -->\n\nafter\n";
-  const figure = (name: string, value: number) => ({ name, unit: "ms", ours: [value], theirs: [] });
-  const once = withFigures(page, "x", [figure("a", 1), figure("b", 2)]);
-  const twice = withFigures(once, "x", [figure("c", 4), figure("a", 3)]);
-  const head = "| | Skein | Docker | ratio |\n|---|---|---|---|\n";
-  const rows = "| a | 3 ms |  |  |\n| b | 2 ms |  |  |\n| c | 4 ms |  |  |\n";
-  assert.equal(twice, `# A\n\n<!-- bench x -->\n${head}${rows}<!-- end of bench x -->\n\nafter\n`);
-  assert.throws(() => withFigures(page, "y", []), /no place for the figures of y/);
+test("results replace the listed rows, and the others keep their values and their origin", () => {
+  const rows = "| a | 52.3 ms [50–70] | 200 ms [190–210] | 0.26 |\n| b | 2 ms |  |  |";
+  assert.equal(withFigures(old, "x", [a], "now"), page(`${rows}\n\nMeasured then; now.`));
+  assert.deepEqual(originsOf(withFigures(old, "x", [a, { ...a, name: "b" }], "now"), "x"), ["now"]);
+  assert.equal(withFigures(old, "x", [{ ...a, name: "unlisted" }], "now"), old);
+  assert.throws(() => withFigures(old, "y", [], "now"), /no place for the figures of y/);
 });
 
-test("docs/benchmarks.md has a place for each group of npm run bench", () => {
-  const page = readFileSync(new URL("../../../docs/benchmarks.md", import.meta.url), "utf8");
-  for (const group of ["engine", "overlay", "tasks", "build"]) assert.equal(withFigures(page, group, []), page, group);
+test("a count has no unit, and no ratio to zero", () => {
+  const [row] = rowsOf(withFigures(old, "x", [{ name: "a", unit: "", ours: [12_345], theirs: [0] }], "now"), "x");
+  assert.deepEqual(row, { name: "a", ours: "12,345", theirs: "0", ratio: "" });
 });
