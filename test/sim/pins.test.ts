@@ -140,6 +140,18 @@ test("other slots are updated, and a release stops only the task that waits", ()
     assert.deepEqual([outdated(), tasks().filter(isUp).length], [[], 4]);
   }));
 
+test("a moved slot whose version cannot run on the target does not stay down until its turn", () => {
+  const b = { stay: true, mount: "volume per slot", replicas: 3, constraint: "node.hostname!=m1", delay: 600 } as const;
+  return DatabaseWorld.run(8, { a: database, b }, async (world) => {
+    const slotOn = (node: string) => world.tasksOf("app_b").find((task) => isUp(task) && task.nodeId === node)?.slot;
+    await perform(world, { do: "edit and deploy", service: "b", change: toManagers });
+    const slot = slotOn("w1");
+    await command(world, `move?slot=${slot}&node=m1`, "app_b");
+    await pass(world, 60);
+    assert.equal(slotOn("m1"), slot);
+  });
+});
+
 test("pruning spares a database at 0 replicas on a node that is cut off, until its service is removed", () =>
   DatabaseWorld.run(7, { a: onWorker }, async (world) => {
     const { machine } = world.cluster.host("w1");
