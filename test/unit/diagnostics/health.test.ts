@@ -43,7 +43,7 @@ async function hostWith(faults: Record<string, object>) {
     networks: () => [],
     secrets: () => [],
     configs: () => [],
-    cluster: () => ({}),
+    cluster: () => ({ volumePins: [], volumeMoves: [] }),
     warnings: () => store,
     isLeader: () => true,
     catchUp: async () => {},
