@@ -37,7 +37,8 @@ const isLocalSetupOfSwarmNetwork = ({ type, action, id, attributes }: StoredEven
 export function isPersisted(event: EngineEvent): boolean {
   const { type, action, attributes } = event;
   if (isLocalSetupOfSwarmNetwork(event)) return false;
-  if (type === "task") return states.has(attributes["state.new"] ?? "");
+  // A task without a service only attaches a standalone container to a network.
+  if (type === "task") return attributes.service !== "" && states.has(attributes["state.new"] ?? "");
   if (type === "container") return containers.has(action) && !attributes["com.docker.swarm.task.id"];
   if (action === "connect" || action === "disconnect") return false;
   return (
