@@ -34,7 +34,7 @@ export function summarize(
     };
   });
   const probed = ways.filter(({ verdict }) => verdict !== skipped);
-  const notes = [...route.notes, ...unobserved.map((why) => `not observed: ${why}`)];
+  const notes = [...route.notes, ...new Set(unobserved.map((why) => `not observed: ${why}`))];
   if (probed.length < ways.length)
     notes.push(`probed ${probed.length} of ${ways.length} tasks, spread over their hosts`);
   notes.push(...new Set([...paths.values()].flatMap(pingNotes)));

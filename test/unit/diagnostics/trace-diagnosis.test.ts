@@ -4,6 +4,7 @@ import { parseDestination } from "../../../src/diagnostics/trace/destination.ts"
 import { diagnose } from "../../../src/diagnostics/trace/diagnose.ts";
 import type { ObservedHost, ProbedPath } from "../../../src/diagnostics/trace/path.ts";
 import { observedSteps } from "../../../src/diagnostics/trace/steps.ts";
+import { summarize } from "../../../src/diagnostics/trace/summary.ts";
 import type { CipherReport, WatchReport, RouteCollision, Sighting } from "../../../src/network/trace/protocol.ts";
 import type { KernelAccount, SizeResult } from "../../../src/network/trace/protocol.ts";
 
@@ -658,4 +659,12 @@ test("destinations", () => {
   ]) {
     assert.throws(() => parseDestination(text), { code: "invalid" }, text);
   }
+});
+
+test("hosts that are not observed for the same reason share one note", () => {
+  const source = { node: { id: "", name: "alpha", agent: undefined, why: "" }, name: "web.1", place: "web" };
+  const route = { source, steps: [], ways: [], front: "", tunnel: { dataPath: "192.0.2.1", port: 4789 }, notes: [] };
+  const unobserved = ["this is a worker", "this is a worker", "beta is down"];
+  const { notes } = summarize(route, { front: undefined, paths: new Map(), unobserved }, () => undefined);
+  assert.deepEqual(notes, ["not observed: this is a worker", "not observed: beta is down"]);
 });
