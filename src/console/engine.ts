@@ -18,6 +18,9 @@ import { secretRoutes } from "./secrets.ts";
 import { stackRemovalRoutes } from "./stack-removal.ts";
 import { stackRoutes } from "./stacks/routes.ts";
 
+/** The engine's deadline covers only the other nodes. A busy host's own checks can outlast the default timeout. */
+const DOCTOR_TIMEOUT_MS = 120_000;
+
 interface EngineOptions {
   readonly target: EngineAddress;
   readonly clock: Clock;
@@ -28,7 +31,7 @@ export function engineRoutes({ target, clock, nodeAddress = "" }: EngineOptions)
   // A run asks every node, so concurrent requests share one.
   let running: Promise<unknown> | undefined;
   const doctor = () => {
-    running ??= call(target, { path: "/skein/v1/doctor" }).finally(() => {
+    running ??= call(target, { path: "/skein/v1/doctor", timeoutMs: DOCTOR_TIMEOUT_MS }).finally(() => {
       running = undefined;
     });
     return running;
