@@ -28,7 +28,12 @@ test("events survive a restart, can be searched and paged, and expire", async ()
   task("t1", "running");
   clock.advance(1);
   task("t1", "failed");
-  events.emit({ type: "task", action: "update", id: "attachment", attributes: { service: "", "state.new": "running" } });
+  events.emit({
+    type: "task",
+    action: "update",
+    id: "attachment",
+    attributes: { service: "", "state.new": "running" },
+  });
   events.emit({ type: "container", action: "exec_create: sh", id: "c1", attributes: {} });
   await first[Symbol.asyncDispose]();
   // Simulate a crash in the middle of a line.
