@@ -424,7 +424,7 @@ const copies = focused(
       rejoin,
     ),
   ],
-  [2, step({ do: oneOf("clone"), host: a })],
+  [2, fc.tuple(step({ do: oneOf("clone"), host: a }), sometimes(50, rejoin))],
   [2, step({ do: oneOf("repin"), service: a })],
   [1, scale],
   [1, outage],

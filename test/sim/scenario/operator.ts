@@ -192,12 +192,13 @@ export class Operator {
     }
   }
 
-  /** Only while all hosts are connected: a clone that is never seen beside its original is a limit of the model. */
+  /** Waits until all hosts are connected: a clone that is never seen beside its original is a limit of the model. */
   async #clone(original: SimHost): Promise<void> {
     const { hosts, now, faultyUntil, time } = this.#cluster;
     const clone = hosts.findLast((host) => !host.isManager && host !== original);
-    if (!clone || now < faultyUntil + CLONE_MS) return;
-    this.history.push({ do: "rejoin", host: clone.name, at: now });
+    if (!clone) return;
+    await sleep(time, Math.max(0, faultyUntil + CLONE_MS - now));
+    this.history.push({ do: "rejoin", host: clone.name, at: this.#cluster.now });
     await this.#rejoin(clone, false, () => {
       for (const name of original.machine.volumes.keys()) {
         const isFree = !clone.machine.volumes.has(name) && clone.disk.open.size === 0;
