@@ -18,6 +18,7 @@ import {
   pinnedSources,
   placeOfPin,
   placeOfTask,
+  renamedPins,
   serviceName,
   stays,
   storedPins,
@@ -62,15 +63,6 @@ export function writeService(tx: Transaction, before: Service, after: Service, w
     const pins = mountedPins(task.slot, world);
     if (pins.length > 0 && pins.every(({ nodeId }) => nodeId !== task.nodeId)) evict(tx, task, "eviction", wall);
   }
-}
-
-/** Pins name their service, so they must follow a rename. */
-export function renamedPins(pins: readonly VolumePin[], before: Service, after: Service): readonly VolumePin[] {
-  const [was, name] = [serviceName(before), serviceName(after)];
-  if (was === name || !stays(after) || !pins.some((pin) => pin.serviceName === was)) return pins;
-  return pins
-    .filter((pin) => pin.serviceName !== name)
-    .map((pin) => (pin.serviceName === was ? { ...pin, serviceName: name } : pin));
 }
 
 /**

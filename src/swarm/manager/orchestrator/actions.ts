@@ -11,8 +11,7 @@ import { desiredStateAfter, endIfUnassigned } from "./stops.ts";
 import { datedBefore, hasOutdatedPolicy } from "./task.ts";
 import type { ServiceEdit } from "./update-status.ts";
 import { waitText } from "./wait-texts.ts";
-import { renamedPins, writePins } from "../control/stay.ts";
-import { allPins } from "../scheduler/pins.ts";
+import { allPins, renamedPins } from "../scheduler/pins.ts";
 
 /** A transaction takes no further slot after this many writes. */
 const MAX_WRITES = 1000;
@@ -87,7 +86,9 @@ export class Actions {
       const edited = this.service(service);
       tx.update("service", edited);
       // An automatic rollback may undo a rename.
-      writePins(tx, renamedPins(allPins(tx), service, edited));
+      const [cluster] = tx.all("cluster");
+      const pins = renamedPins(allPins(tx), service, edited);
+      if (cluster && pins !== cluster.volumePins) tx.update("cluster", { ...cluster, volumePins: [...pins] });
     }
     return left;
   }

@@ -143,6 +143,15 @@ export function withPins(pins: readonly VolumePin[], name: string, task: Task, n
   return result;
 }
 
+/** Pins name their service, so they must follow a rename. */
+export function renamedPins(pins: readonly VolumePin[], before: Service, after: Service): readonly VolumePin[] {
+  const [was, name] = [serviceName(before), serviceName(after)];
+  if (was === name || !stays(after) || !pins.some((pin) => pin.serviceName === was)) return pins;
+  return pins
+    .filter((pin) => pin.serviceName !== name)
+    .map((pin) => (pin.serviceName === was ? { ...pin, serviceName: name } : pin));
+}
+
 /** Drops the oldest pins of removed services until the limit is met; undefined if it cannot be. */
 export function withinLimit(pins: readonly VolumePin[], view: Reader): readonly VolumePin[] | undefined {
   let excess = pins.length - MAX_PINS;
