@@ -240,7 +240,7 @@ export function fakeNetwork(): NetworkController & { readonly sandboxes: Map<str
     events: new Emitter<NetworkEvent>(),
     drivers: () => ["bridge" as const],
     encryption: () => [],
-    checkNetwork: async (spec) => spec,
+    checkNetwork: async (spec: NetworkSpec) => spec,
     checkPort: () => {},
     wireguard: () => undefined,
     setWireguardHosts: async () => {},
