@@ -354,6 +354,7 @@ test("a task serves while its node fetches the next release, and through a misty
   assert.equal(mistyped.code, 1);
   assert.match(mistyped.stderr, /update paused due to failure/);
   assert.match(await ps("site", "{{.CurrentState}} {{.Error}}"), /Rejected .*No such image: .*site:v22/);
+  await lab.ok("m1", "service", "rollback", "-q", "site");
 
   await shapeLink(lab.host("w1"), { rate: 2 });
   const fixed = lab.try("m1", "service", "update", "--image", `${name}:v2`, "site");

@@ -20,6 +20,7 @@ import { hasPassed, type OrchestratorInputs } from "./inputs.ts";
 import { nextTask } from "./next-task.ts";
 import { isOccupied, type OccupiedSlot, type Slot, type WaitReason } from "./slot.ts";
 import { type SlotStep, slotSteps } from "./steps.ts";
+import { asShutDown } from "./stops.ts";
 import { createdAt } from "./task.ts";
 import type { UpdateRun } from "./update-run.ts";
 
@@ -230,7 +231,7 @@ function turnIn(slot: OccupiedSlot, steps: readonly SlotStep[], world: Orchestra
 function rejectedTask(slot: OccupiedSlot, node: Node, err: string, world: OrchestratorInputs): Task {
   const timestamp = timestampFromMs(world.wall);
   return {
-    ...nextTask(slot, undefined, TaskState.SHUTDOWN, world),
+    ...asShutDown(nextTask(slot, undefined, TaskState.READY, world)),
     nodeId: node.id,
     dataLocation: slot.current.dataLocation,
     status: create(TaskStatusSchema, {

@@ -101,6 +101,9 @@ export function turnStops(slot: OccupiedSlot, world: OrchestratorInputs): TaskSt
   return outdated.filter((task) => task !== serving).map((task) => ({ task, reason: updateCause(world.service) }));
 }
 
+/** For a forecast, and for a new task that is only history. It must not replace a stored task. */
+export const asShutDown = (task: Task): Task => ({ ...task, desiredState: TaskState.SHUTDOWN });
+
 /** A task that is shut down stays in the history, and one that is removed does not. */
 export function desiredStateAfter({ task, reason }: TaskStop): TaskState {
   const isUnused = reason === "move cancelled" && stateOf(task) < TaskState.STARTING;

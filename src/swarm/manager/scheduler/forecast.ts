@@ -1,9 +1,9 @@
 /** Where replacements would be placed if they were created now. It tries them on the scheduler's nodes, and undoes that. */
 import { create } from "@bufbuild/protobuf";
 import { NetworkAttachmentSchema, type Service, type Task } from "#proto/docker/swarmkit/objects_pb.js";
-import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import type { Reader } from "../../store/memory.ts";
 import { attachmentConfigs, hasIngressPort } from "../allocator/plan.ts";
+import { asShutDown } from "../orchestrator/stops.ts";
 import { FilterPipeline } from "./filters.ts";
 import type { NodeSet } from "./nodes.ts";
 import { PinnedPlacer } from "./pins.ts";
@@ -102,7 +102,7 @@ class Trial implements Disposable {
   replace(round: readonly PlannedReplacement[]): void {
     const tasks = round.map(({ task }) => task);
     const stopping = round.flatMap((one) => one.stopping);
-    for (const task of stopping) this.#change(task, { ...task, desiredState: TaskState.SHUTDOWN });
+    for (const task of stopping) this.#change(task, asShutDown(task));
     this.#place(tasks);
     // The others may need the host ports or reservations of their predecessors.
     for (const task of stopping) this.#change(task, undefined);
