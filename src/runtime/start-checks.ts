@@ -24,6 +24,8 @@ export function checkSysctl(name: string, value: string, hasOwnNetwork: boolean)
   if (!hasOwnNetwork) throw invalid(`sysctl "${name}" not allowed in host network namespace`);
   using ns = scratchNetNs();
   try {
+    // As in every container. It limits the range of local ports.
+    writeSysctl("net.ipv4.ip_unprivileged_port_start", 0, ns);
     writeSysctl(key.replace(/^(net\.\w+\.(?:conf|neigh))\.(?!(?:all|default)\.)[^.]+/, "$1.lo"), value, ns);
   } catch (error) {
     throw invalid(`this kernel refuses sysctl ${name}=${value} in a container: ${errnoOf(error)}`);

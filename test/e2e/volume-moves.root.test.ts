@@ -282,17 +282,17 @@ test("a node finds what would fail a task's start, and creates nothing", async (
 test("a drain moves an unpinned database once its port is free and its nested volume is rescued", async () => {
   const target = await pinnedTo();
   const source = otherThan(target);
-  const scratchContainer = await manager(`create ${POSTGRES_IMAGE}`);
+  await manager(`run --name template --network none ${POSTGRES_IMAGE} mkdir -pm 777 /srv/data`);
   // The second volume has only the image's files.
   const volumes = 'VOLUME ["/srv/data", "/usr/share/postgresql"]';
-  await lab.ok("manager", "commit", "--change", volumes, scratchContainer, "nested");
+  await lab.ok("manager", "commit", "--change", volumes, "template", "nested");
   const create = `service create -d --no-resolve-image --stop-grace-period 0s --update-monitor 1ms --constraint node.hostname==${source}`;
   const mounts =
     "--mount src=plain,dst=/srv --mount src=shared,dst=/usr/share --publish mode=host,published=5433,target=5432";
-  const serve = "chown nobody /srv/data; rmdir /data; ln -s /srv/data /data; exec su -p -s /bin/sh nobody -c serve";
+  const serve = "sed s,/data,/srv/data,g /usr/bin/serve >/tmp/serve; exec sh /tmp/serve";
   await lab.ok(
     "manager",
-    ...`${create} --name plain --constraint node.role==worker ${mounts} nested`.split(" "),
+    ...`${create} --name plain --user nobody --constraint node.role==worker ${mounts} nested`.split(" "),
     "sh",
     "-c",
     serve,
@@ -305,8 +305,8 @@ test("a drain moves an unpinned database once its port is free and its nested vo
         lab.ok(host, "exec", await containerOn(host, "plain"), "psql", "-h", "/tmp", "-U", "postgres", "-qAtc", text),
       ),
     );
-  const row = await query(source, "insert into acks values (gen_random_uuid()) returning id");
   await shows("plain", /Running/);
+  const row = await query(source, "insert into acks values (gen_random_uuid()) returning id");
   await manager(`service update -d --no-resolve-image --constraint-rm node.hostname==${source} plain`);
   const container = await containerOn(source, "plain");
   const rival = await lab.ok(target, "run", "-d", "-p", "5433:1", await imageId(), "sleep", "9999");

@@ -70,6 +70,7 @@ export function startCases({ image, foreign, directory }: Given): [Task, RegExp]
     ],
     [task({ sysctls: { "net.ipv4.unknown": "1", "vm.swappiness": "1" } }), /net.ipv4.unknown.*\n.*vm.swappiness/],
     [task({ sysctls: { "net.core.somaxconn": "many" } }), /refuses sysctl net.core.somaxconn=many/],
+    [task({ sysctls: { "net.ipv4.ip_local_port_range": "1000 65000" } }), nothing],
     [task({}, hostPort(2377)), /address already in use/],
     [task(volume("unknown")), /plugin "unknown" not found/],
     [task(volume("local", { colour: "red" })), /invalid option: "colour"/],

@@ -448,3 +448,14 @@ test("the commit of an older leader leaves no identity, which would be that of t
   await end(node, "committed", "target");
   assert.deepEqual(await sync(node), []);
 });
+
+test("a restore empties a volume if it stages no file, unless the volume has none either", async (t) => {
+  const node = newNode(t);
+  const restore = { id: "restore", volumes: ["full", "unused", "lost", "written"] };
+  for (const name of ["full", "written"]) writeFileSync(join(await node.create(name, {}), "f"), "old");
+  await node.create("unused", {});
+  await node.transfers.prepare({ ...restore, sourceNodeId: "here", labels: {} });
+  for (const name of restore.volumes) mkdirSync(join(node.transfers.stagingPath(restore.id, name), "directory"));
+  writeFileSync(join(node.transfers.stagingPath(restore.id, "written"), "directory/f"), "new");
+  assert.deepEqual(await node.transfers.emptied(restore), ["full", "lost"]);
+});
