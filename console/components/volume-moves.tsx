@@ -32,7 +32,7 @@ function detailOf(move: VolumeMoveView): string {
     (state === "copying" || state === "final") &&
       `Pass ${pass}: ${bytes(move.bytes)}${total} at ${bytes(move.bytesPerSecond)}/s.`,
     move.cancellable && expectedDowntimeMs !== undefined && `Expected downtime: ${seconds(expectedDowntimeMs)}.`,
-    state === "moved" && `${move.from} keeps the old copy until you delete it.`,
+    state === "moved" && !move.startError && `${move.from} keeps the old copy until you delete it.`,
     state === "aborted" && `The data remains on ${move.from}.`,
     downtimeMs !== undefined && `It was down for ${seconds(downtimeMs)}.`,
   ]

@@ -60,6 +60,24 @@ test("a backup job that cannot start stops nothing", async () => {
   });
 });
 
+test("a task's own host port does not keep an old copy on its node from being restored", async () => {
+  await DatabaseWorld.run(8, { a: { ...onWorker, port: "host" } }, async (world) => {
+    await failureOf(world, world.jobSpec("replace", "quick one-shot"));
+    await world.isServed();
+    await world.call("POST", `/skein/v1/old-copies/${world.disk("w1").old[0]?.id}/restore?node=w1`);
+    await world.until("it is decided", () => world.records.some(({ stoppedAt, error }) => stoppedAt || error));
+    assert.equal(world.records.at(-1)?.error, "");
+  });
+});
+
+test("a move from a removed node names the command for a host that has rejoined", async () => {
+  await DatabaseWorld.run(9, { a: onWorker }, async (world) => {
+    inject(world.cluster, { fault: "power loss", host: "w1", seconds: 1e6 });
+    await world.call("DELETE", "/nodes/w1?force=1");
+    await assert.rejects(world.move("w2"), /was removed\n +skein service repin app_a\.1 NODE/);
+  });
+});
+
 test("a nested volume needs consent for a move, a stopped backup and a restore", async () => {
   await DatabaseWorld.run(3, { a: { ...database, nested: true } }, async (world) => {
     await assert.rejects(

@@ -55,7 +55,7 @@ export interface ContainerEvent {
   readonly container: SimContainer;
 }
 
-const hostPortsOf = ({ request }: SimContainer): string[] =>
+const hostPortsOf = ({ request }: Pick<SimContainer, "request">): string[] =>
   Object.values(request.hostConfig.PortBindings ?? {}).flatMap((bindings) =>
     bindings.flatMap((one) => one.HostPort || []),
   );
@@ -125,9 +125,11 @@ export class SimMachine {
     return container;
   }
 
-  /** What `create` would refuse on this machine, and not on every other. */
-  check({ hostConfig }: ContainerCreate): string[] {
-    const missing = hostConfig.Mounts.filter(({ Source }) => this.missingPaths.has(Source));
+  /** What `create` and `start` would refuse on this machine, and not on every other. */
+  check(request: ContainerCreate): string[] {
+    const taken = hostPortsOf({ request }).filter((port) => this.running.flatMap(hostPortsOf).includes(port));
+    if (taken.length > 0) return ["port is already allocated"];
+    const missing = request.hostConfig.Mounts.filter(({ Source }) => this.missingPaths.has(Source));
     return missing.map(({ Source }) => `bind source path does not exist: ${Source}`);
   }
 

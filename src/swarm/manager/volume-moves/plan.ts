@@ -106,7 +106,7 @@ export function planVolumeMove(subject: MoveSubject, view: Reader): StoredMovePl
     ...unpinnedRefusals(members, sourceNodeId, view),
     ...otherUsers(sourceNodeId, volumes, members, view),
     ...otherMoves(subject, volumes, view),
-    ...nodeRefusals(source, bound[0]?.hostname || sourceNodeId, target, view),
+    ...(source ? nodeRefusals(source, target, view) : [removedSource(first, bound[0]?.hostname || sourceNodeId)]),
     ...(target && target !== source ? targetRefusals(target, members, volumes, booked, view) : []),
   ];
   if (target && target === source) refusals.push(refusal(`${labelOf(first)} is already on ${nodeNameOf(target)}`));
@@ -176,8 +176,12 @@ function otherMoves({ id }: MoveSubject, volumes: readonly string[], view: Reade
   });
 }
 
-function nodeRefusals(source: Node | undefined, name: string, target: Node | undefined, view: Reader): MoveRefusal[] {
-  if (!source) return [refusal(`node ${name}, which has the data, was removed`)];
+function removedSource(member: Member, name: string): MoveRefusal {
+  const repin = `skein service repin ${labelOf(member)} NODE  # if that host has rejoined as NODE`;
+  return refusal(`node ${name}, which has the data, was removed`, ...(stays(member.service) ? [repin] : []));
+}
+
+function nodeRefusals(source: Node, target: Node | undefined, view: Reader): MoveRefusal[] {
   const managers = view.all("node").filter(({ role }) => role === NodeRole.MANAGER);
   const down = [...new Set([source, target ?? source])].filter(isLost);
   const older = [...new Set([source, target ?? source, ...managers])].filter(

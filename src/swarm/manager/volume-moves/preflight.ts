@@ -41,7 +41,7 @@ export const nestedText = ({ task, path, parent }: NestedVolumeView): string =>
   `${task} has written to ${path}, which is an anonymous volume of its image and not part of ${storageName(parent)}: a restart loses those files`;
 
 export const nestedRefusal = (nested: NestedVolumeView, consent = "use --discard-nested"): string =>
-  `${nestedText(nested)}. 'skein doctor' says how to keep them; to go on without them, ${consent}`;
+  `${nestedText(nested)}. 'skein doctor' says how to keep them; to continue without them, ${consent}`;
 
 export interface Preflight {
   readonly move: VolumeMove;
