@@ -8,6 +8,7 @@ import type { Builder } from "../builder/types.ts";
 import type { Diagnostics } from "../diagnostics/diagnostics.ts";
 import type { HostInterface } from "../engine/swarm/address.ts";
 import { imageHostOf } from "../engine/swarm/images/swarm-images.ts";
+import { listOldCopies } from "../engine/swarm/volumes/old-copies.ts";
 import type { Engine } from "../engine/types.ts";
 import { VERSION } from "../engine/version.ts";
 import { archiveRoutes } from "./archive.ts";
@@ -83,6 +84,7 @@ export function apiRoutes(options: ApiOptions): ApiRoute[] {
       pinImage: (deployment) => imagePins.pin(deployment),
       localNetwork: (ref) => engine.networks.find(ref),
       tracer: diagnostics.tracer,
+      oldCopies: (timeoutMs) => listOldCopies(engine, systemClock, timeoutMs),
     }),
     ...showRoutes(diagnostics),
     ...watchRoutes(engine, diagnostics),

@@ -54,6 +54,7 @@ export const examples: Readonly<Record<string, readonly string[]>> = {
   ],
   "skein policy suggest": ["skein policy suggest shop -c stack.yml", "skein policy suggest shop --since 48h --audit"],
   "skein service": ["skein service move db.1 worker-2", "skein service release db.1"],
+  "skein service ls": ["skein service ls", "skein service ls --json shop_db"],
   "skein service move": [
     "skein service move db worker-2",
     "skein service move --dry-run db.1 worker-2",

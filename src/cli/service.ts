@@ -7,6 +7,7 @@ import { storageName } from "../swarm/volumes/storage.ts";
 import { repin } from "./current-copy.ts";
 import { contextOption, type EngineFlags, engineOf, hostOption } from "./engine-selection.ts";
 import { print } from "./follow.ts";
+import { serviceListCommand } from "./service-list.ts";
 import {
   cancelSlot,
   discardNestedOption,
@@ -48,7 +49,7 @@ type MoveCommandFlags = VolumeMoveFlags & EngineFlags & { dryRun?: boolean; canc
 
 export function serviceCommand(): Command {
   const command = new Command("service").description("manage services that are pinned to the nodes of their volumes");
-  command.addCommand(pinCommand("pin")).addCommand(pinCommand("unpin"));
+  command.addCommand(serviceListCommand()).addCommand(pinCommand("pin")).addCommand(pinCommand("unpin"));
   command
     .command("move")
     .argument(...slotArgument)

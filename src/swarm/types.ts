@@ -367,6 +367,12 @@ export interface Preview {
   /** The number of unaffected tasks. */
   readonly stay: number;
   readonly steps: readonly PreviewStep[];
+  /** The pinned slots, as "db.1", whose update waits until they are moved or released. */
+  readonly waiting?: readonly { readonly task: string; readonly reason: string }[];
+  /** The image changes, and each task of this stop-first update runs until its replacement's node has it. */
+  readonly fetchesFirst?: boolean;
+  /** The change ends the service's pin. */
+  readonly unpins?: boolean;
   /** How many tasks an update replaces at a time; 0 means all. */
   readonly parallelism: number;
   /** The new task runs before the old one stops. */
@@ -393,6 +399,8 @@ export interface PreviewStep {
   readonly why: string;
   /** Set if it moves away from a local volume. */
   readonly warning?: string;
+  /** The old task stops although the new one cannot be scheduled. */
+  readonly staysDown?: boolean;
 }
 
 export type StoreObject = Cluster | Node | Service | Task | Network | Secret | Config;

@@ -94,6 +94,7 @@ test("every route responds as described", async () => {
   await check("POST jobs/{id}/run", "jobs/s_job/run");
   await check("GET jobs/{id}/runs/{number}", "jobs/s_job/runs/1");
   await check("POST jobs/{id}/stop", "jobs/s_job/stop");
+  await check("GET slots", "slots?oldCopies=1");
   await check("GET jobs");
   await check("GET pins");
   await check("GET nodes/{id}/drain/volumes", "nodes/manager/drain/volumes");

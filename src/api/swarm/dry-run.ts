@@ -17,11 +17,16 @@ function previewReply(api: SwarmApi, preview: Preview): Reply {
     return node ? nodeName(node) : id;
   };
   const counts: Record<string, number> = {};
-  for (const { what } of preview.steps) counts[what] = (counts[what] ?? 0) + 1;
+  const down: Record<string, number> = {};
+  for (const { what, staysDown } of preview.steps) {
+    counts[what] = (counts[what] ?? 0) + 1;
+    if (staysDown) down[what] = (down[what] ?? 0) + 1;
+  }
   const leaveVolumes = preview.steps.filter(({ warning }) => warning).length;
   const plan: PlanView = {
     ...preview,
     counts,
+    ...(Object.keys(down).length > 0 && { down }),
     ...(leaveVolumes > 0 && { leaveVolumes }),
     nowhere: preview.steps.filter(({ why }) => why !== "").length,
     // Unschedulable tasks come first, because they matter most to the user.

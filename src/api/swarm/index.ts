@@ -14,6 +14,7 @@ import { servicePinRoutes } from "./service-pin.ts";
 import { releaseRoutes } from "./release.ts";
 import { configRoutes, secretRoutes } from "./secrets.ts";
 import { serviceRoutes } from "./services.ts";
+import { slotRoutes } from "./slots.ts";
 import { stackPreviewRoutes } from "./stack-preview.ts";
 import { swarmRoutes } from "./swarm.ts";
 import { taskRoutes } from "./tasks.ts";
@@ -47,6 +48,7 @@ export function allSwarmRoutes(api: SwarmApi): ApiRoute[] {
     ...volumeMoveRoutes(api),
     ...currentCopyRoutes(api),
     ...policyRoutes(api),
+    ...slotRoutes(api),
     ...searchRoutes(api),
     ...secretRoutes(api),
     ...configRoutes(api),

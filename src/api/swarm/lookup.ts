@@ -8,6 +8,7 @@ import { nameOf } from "../../swarm/status/names.ts";
 import { taskContainerName } from "../../swarm/specs/templates.ts";
 import type { ControlApi, SwarmNode } from "../../swarm/types.ts";
 import type { MoveNodes } from "../../swarm/volumes/move-status.ts";
+import type { OldCopyList } from "../../swarm/volumes/transfers.ts";
 import type { Reply } from "../http/reply.ts";
 import type { ApiRequest } from "../http/request.ts";
 import { type ApiRoute, type Method, type ParamsOf, route } from "../http/router.ts";
@@ -25,6 +26,8 @@ export interface SwarmApi {
   /** Finds a local network by name or ID, to explain why a service cannot use it. */
   readonly localNetwork: (ref: string) => { name: string; driver: string; scope: string } | undefined;
   readonly tracer: () => Promise<Pick<Tracer, "check">>;
+  /** Asks the nodes for their old copies of volumes. */
+  readonly oldCopies?: (timeoutMs: number) => Promise<OldCopyList>;
   /** How to reach the nodes of a volume move. Default: their reverse tunnels. */
   readonly moveNodes?: (control: ControlApi) => MoveNodes;
 }

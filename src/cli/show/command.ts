@@ -1,10 +1,11 @@
 /** `skein show`: read-only inspection of an engine. */
 import { Command } from "commander";
-import { notFound } from "../../base/errors.ts";
+import { messageOf, notFound } from "../../base/errors.ts";
 import { engineRequest } from "../../base/engine-client.ts";
 import type { NamedGossip, ShownNetwork, PortView, ServiceView, StatusView } from "../../diagnostics/inspect/types.ts";
 import type { NetworkInfo } from "../../network/inspect/types.ts";
 import { contextOption, type EngineFlags, engineOf, hostOption } from "../engine-selection.ts";
+import { withOldCopies } from "../service-list.ts";
 import {
   gossipText,
   networksText,
@@ -74,9 +75,8 @@ export function showCommand(): Command {
     (options: ShowOptions, command: Command) =>
       print<ServiceView[]>(mergedOptions(options, command), "services", servicesText),
   );
-  add("service <name>", "show a service's VIPs, ports and load balancer backends on this node").action(
-    (name: string, options: ShowOptions, command: Command) =>
-      print<ServiceView>(mergedOptions(options, command), `services/${encodeURIComponent(name)}`, serviceText),
+  add("service <name>", "show a service's VIPs, ports and backends on this node, and on a manager its data").action(
+    (name: string, options: ShowOptions, command: Command) => printService(mergedOptions(options, command), name),
   );
   add("ports", "list the published ports of this node").action((options: ShowOptions, command: Command) =>
     print<PortView[]>(mergedOptions(options, command), "ports", portsText),
@@ -89,6 +89,17 @@ export function showCommand(): Command {
       }),
   );
   return show;
+}
+
+async function printService(options: ShowOptions, name: string): Promise<void> {
+  const target = engineOf(options);
+  const view = (await engineRequest(target, `/skein/v1/services/${encodeURIComponent(name)}`)) as ServiceView;
+  // Unlike the view, this needs a quorum.
+  const list = await withOldCopies(target, view.id, view.slots ?? []).catch((error) => {
+    process.stderr.write(`skein: old copies are not listed: ${messageOf(error)}\n`);
+  });
+  const complete = { ...view, ...(view.slots && list) };
+  process.stdout.write(options.json ? `${JSON.stringify(complete, null, 2)}\n` : serviceText(complete));
 }
 
 /** Fetches and prints a view. The response is not validated, because the engine and the CLI share its type. */

@@ -3,6 +3,7 @@ import type { NamedGossip, ShownNetwork, PortView, ServiceView, StatusView } fro
 import type { NetworkInfo, RefusedTunnels } from "../../network/inspect/types.ts";
 import { ago, fields, indent, section, table } from "./table.ts";
 import { count } from "../../base/text.ts";
+import { slotsText } from "./slots.ts";
 
 const short = (id: string) => id.slice(0, 12);
 const percent = (share: number) => `${Math.round(share * 100)} %`;
@@ -281,6 +282,7 @@ export function serviceText(service: ServiceView): string {
         task.message,
       ]),
     ),
+    service.slots?.length ? `\ndata\n${indent(slotsText(service.slots))}` : "",
   ].join("");
 }
 

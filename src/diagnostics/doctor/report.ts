@@ -62,7 +62,10 @@ function trackedFindings({ checked, swarm, manager, at }: DoctorFacts): Finding[
   };
   return [
     ...own,
-    ...swarmFindings(snapshot, serviceStates(snapshot, swarm.moves ?? [], at)),
+    ...swarmFindings(
+      snapshot,
+      serviceStates(snapshot, { volumeMoves: [...(swarm.moves ?? [])], volumePins: [...(swarm.pins ?? [])] }, at),
+    ),
     ...copyFindings(swarm.nodes, swarm.pins ?? []),
     ...ofStore,
   ];

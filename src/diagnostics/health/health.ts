@@ -18,9 +18,7 @@ export function currentFindings(
   return distinctFindings([
     ...hostFindings(ownSubject(ctx), own),
     ...blockedPathFindings(ctx),
-    ...(control
-      ? swarmFindings(control, services ?? serviceStates(control, control.cluster().volumeMoves, ctx.clock.now()))
-      : []),
+    ...(control ? swarmFindings(control, services ?? serviceStates(control, control.cluster(), ctx.clock.now())) : []),
     ...(control ? copyFindings(control.nodes(), control.cluster().volumePins) : []),
     ...storeFindings(control?.warnings() ?? []),
   ]);

@@ -97,6 +97,27 @@ export const trackedKinds = {
     "bad",
     `Fix the cause shown by ${TASKS}, or run \`docker service rollback {name}\`.`,
   ),
+  "update-waiting-data": kind(
+    "services",
+    "warn",
+    "Move the slot with its volumes: `skein service move {name}.{slot}`. Or let the constraints allow {node}.",
+  ),
+  "service-data-inactive": kind(
+    "services",
+    "bad",
+    "Move the slot with its volumes: `skein service move {name}.{slot}`. Or run `docker node update --availability active {node}`.",
+  ),
+  "service-data-excluded": kind(
+    "services",
+    "bad",
+    "Move the slot with its volumes: `skein service move {name}.{slot}`. Or let the constraints allow {node}.",
+  ),
+  "service-data-unavailable": kind(
+    "services",
+    "bad",
+    "Bring {node} back with its disk. If another node has the data, see `skein service ls {name}` and choose it with `skein service repin`. If the data is lost, run `skein service release --hold {name}.{slot}` and restore a backup.",
+  ),
+  "service-data-held": kind("services", "bad", "Run the job that restores its volumes."),
   "service-resources": kind("services", "bad", "Lower the service's reservations, or add a node."),
   "service-placement": kind("services", "bad", "Change the service's placement, or add a node that fits it."),
   "service-memory": kind("services", "bad", "Raise the limit: `docker service update --limit-memory SIZE {name}`."),

@@ -1,5 +1,5 @@
 /** The problems that a manager sees in the swarm's state. Pure. */
-import type { Node, VolumeMove } from "#proto/docker/swarmkit/objects_pb.js";
+import type { Node } from "#proto/docker/swarmkit/objects_pb.js";
 import { count } from "../../base/text.ts";
 import { DISK_PRESSURE, nodesWithDiskPressure } from "../../swarm/status/conditions.ts";
 import { isDuplicateText } from "../../swarm/status/duplicates.ts";
@@ -9,6 +9,7 @@ import { enforcementWarnings } from "../../swarm/policy/warnings.ts";
 import { AFTER_LABEL } from "../../swarm/specs/start-order.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 import { nodeRow, type ServiceState, serviceState } from "../rows/rows.ts";
+import type { VolumeRecords } from "../rows/service-data.ts";
 import { aboutService, finding, subjectOf, theSwarm } from "./findings.ts";
 import type { Finding } from "./types.ts";
 import { jobFinding } from "./job-findings.ts";
@@ -18,28 +19,41 @@ import { isManagerWithoutPins, pinObstacle } from "../../swarm/manager/control/r
 /** This many failures within an hour indicate a crash loop. */
 const CRASH_LOOP_FAILURES = 3;
 
-function serviceCode({ why, update }: ServiceState) {
+const dataCodes = {
+  inactive: "service-data-inactive",
+  excluded: "service-data-excluded",
+  lost: "service-data-unavailable",
+  held: "service-data-held",
+} as const;
+
+function serviceCode({ why, update, dataWait }: ServiceState) {
   if (update.state === "paused") return "update-paused";
+  if (dataWait && dataWait.cause !== "update") return dataCodes[dataWait.cause];
   if (why.includes("insufficient resources")) return "service-resources";
   if (why.startsWith("no suitable node")) return "service-placement";
   return /^task: [^;]*out of memory/.test(why) ? "service-memory" : "service-tasks";
 }
 
 export function serviceFinding(service: ServiceState): Finding | undefined {
-  const { id, name, running, completed, failures, update, why, job } = service;
+  const { id, name, running, completed, failures, update, why, job, dataWait } = service;
   if (job) {
     const ofJob = jobFinding(job, aboutService(id, name));
     return ofJob && { ...ofJob, id: `service/${id}` };
   }
   const wanted = service.wanted - completed;
   if (completed > 0 && wanted === 0) return undefined;
+  const place = { slot: dataWait?.slot ?? "", node: dataWait?.node ?? "" };
   const found = (what: string, isMild: boolean, reason = why): Finding => ({
-    ...finding(serviceCode(service), aboutService(id, name), { what, why: reason, isMild }),
+    ...finding(serviceCode(service), aboutService(id, name), { what, why: reason, isMild, ...place }),
     id: `service/${id}`,
   });
   if (update.state.endsWith("paused"))
     return found(update.state === "paused" ? "update paused" : "rollback paused", false, update.message);
   const crashes = failures >= CRASH_LOOP_FAILURES ? `failed ${failures} times within the hour` : "";
+  if (running >= wanted && !crashes && dataWait?.cause === "update") {
+    const observed = { what: "keeps its previous version", why: update.message, ...place };
+    return { ...finding("update-waiting-data", aboutService(id, name), observed), id: `service/${id}` };
+  }
   if (running >= wanted) return crashes ? found(crashes, true) : undefined;
   const isStarting = failures === 0 && (why === "" || why.includes(`(${AFTER_LABEL})`));
   const lacking = running > 0 ? `${running} of ${wanted} tasks run` : isStarting ? "is starting" : "does not run";
@@ -73,9 +87,9 @@ export const storeFindings = (warnings: readonly string[]): Finding[] =>
 
 export type SwarmSnapshot = Pick<ControlApi, "nodes" | "node" | "services" | "tasks" | "networks">;
 
-export function serviceStates(swarm: SwarmSnapshot, moves: readonly VolumeMove[], now: number): ServiceState[] {
+export function serviceStates(swarm: SwarmSnapshot, volumes: VolumeRecords, now: number): ServiceState[] {
   const tasks = Map.groupBy(swarm.tasks(), ({ serviceId }) => serviceId);
-  const lookups = { node: (id: string) => swarm.node(id), nodes: () => swarm.nodes(), moves: () => moves, now };
+  const lookups = { node: (id: string) => swarm.node(id), nodes: () => swarm.nodes(), volumes: () => volumes, now };
   return swarm.services().map((service) => serviceState(service, tasks.get(service.id) ?? [], lookups));
 }
 

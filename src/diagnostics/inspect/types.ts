@@ -11,6 +11,7 @@ import type {
   RefusedTunnels,
   ServiceInfo,
 } from "../../network/inspect/types.ts";
+import type { StatefulSlotView } from "../../swarm/volumes/slot-views.ts";
 import type { HostProblem } from "../health/types.ts";
 
 export interface Views {
@@ -101,6 +102,8 @@ export interface ServiceView extends Omit<ServiceInfo, "networks"> {
   readonly networks: readonly (Omit<ServiceInfo["networks"][number], "backends"> & {
     readonly backends: readonly (BackendView & { readonly hostname: string })[];
   })[];
+  /** Its stateful slots, without their old copies. On managers only. */
+  readonly slots?: readonly StatefulSlotView[];
   /** The service's tasks that should be running. On managers only. */
   readonly tasks?: readonly {
     readonly id: string;
@@ -135,7 +138,17 @@ export interface PlanView {
     readonly why: string;
     /** Set if it moves away from a local volume. */
     readonly warning?: string;
+    /** The old task stops although the new one cannot be scheduled. */
+    readonly staysDown?: boolean;
   }[];
+  /** How many of the steps of each kind stay down; absent if none does. */
+  readonly down?: Readonly<Record<string, number>>;
+  /** The pinned slots whose update waits until they are moved or released. `stay` includes their tasks. */
+  readonly waiting?: readonly { readonly task: string; readonly reason: string }[];
+  /** The image changes, and each task of this stop-first update runs until its replacement's node has it. */
+  readonly fetchesFirst?: boolean;
+  /** The change ends the service's pin. */
+  readonly unpins?: boolean;
   /** Tasks that move away from a local volume; absent if none does. */
   readonly leaveVolumes?: number;
   /** Number of steps of each kind. */

@@ -7,6 +7,7 @@ import { formatHostPort } from "../../base/net/host-port.ts";
 import type { NetworkInfo, PortInfo, ServiceInfo } from "../../network/inspect/types.ts";
 import type { EngineContext } from "../../engine/context.ts";
 import { controlIfAny } from "../../swarm/optional-control.ts";
+import { statefulSlots } from "../../swarm/volumes/stateful-slots.ts";
 import { VERSION } from "../../engine/version.ts";
 import { hostnames, nodeRows, taskRows } from "./swarm.ts";
 import type { NamedGossip, ShownNetwork, PortView, ServiceView, StatusView, Views } from "./types.ts";
@@ -148,8 +149,13 @@ export function createViews(ctx: EngineContext): Views {
         all.find(({ name }) => name === ref) ??
         unannounced(ref) ??
         all.find(({ id }) => id.startsWith(ref));
-      if (found) return withHosts(found);
-      throw notFound(`service ${ref} not found on any network of this node`);
+      if (!found) throw notFound(`service ${ref} not found on any network of this node`);
+      const manager = control();
+      const stored = manager?.service(found.id);
+      return {
+        ...withHosts(found),
+        ...(manager && stored && { slots: statefulSlots(manager, [stored], [], ctx.clock.now()) }),
+      };
     },
 
     ports(port): PortView[] {

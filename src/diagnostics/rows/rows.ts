@@ -1,5 +1,5 @@
 /** Converts swarm objects into watch rows. Pure. */
-import type { Network, Node, Service, Task, VolumeMove } from "#proto/docker/swarmkit/objects_pb.js";
+import type { Network, Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
 import {
   NodeRole,
@@ -25,6 +25,7 @@ import { mayComplete } from "../../swarm/manager/orchestrator/one-shot.ts";
 import { jobView } from "../../swarm/manager/jobs/status.ts";
 import { keepsRun } from "../../swarm/manager/jobs/record.ts";
 import type { JobView } from "../../swarm/manager/jobs/types.ts";
+import { serviceData, type VolumeRecords } from "./service-data.ts";
 
 const VNIS = "com.docker.network.driver.overlay.vxlanid_list";
 
@@ -33,7 +34,7 @@ export interface SwarmRows {
   readonly node: (id: string) => Node | undefined;
   readonly network: (id: string) => Network | undefined;
   readonly nodes: () => readonly Node[];
-  readonly moves: () => readonly VolumeMove[];
+  readonly volumes: () => VolumeRecords;
   readonly now: number;
 }
 
@@ -106,7 +107,9 @@ export function serviceState(service: Service, tasks: readonly Task[], lookups: 
   const counts = serviceStatuses([service], tasks, nodes).get(service.id);
   const { RunningTasks: running = 0, DesiredTasks: wanted = 0, CompletedTasks = 0 } = counts ?? {};
   const mode = modes[service.spec?.mode.case ?? "replicated"];
-  const job = isJob(service) ? jobView(service, { tasks, nodes: lookups.nodes(), moves: lookups.moves() }) : undefined;
+  const job = isJob(service)
+    ? jobView(service, { tasks, nodes: lookups.nodes(), moves: lookups.volumes().volumeMoves })
+    : undefined;
   const isShort = mode === "replicated" && running < wanted;
   const completed = isShort ? Math.min(finishedSlots(tasks), wanted - running) : CompletedTasks;
   return {
@@ -119,6 +122,7 @@ export function serviceState(service: Service, tasks: readonly Task[], lookups: 
     failures: failuresOf(tasks, lookups.now),
     why: job ? jobReason(job) : running + completed < wanted ? reasonOf(tasks) : "",
     ...(job && { job }),
+    ...serviceData(service, tasks, lookups),
     update: {
       state: service.updateStatus ? enumName(UpdateStatus_UpdateState, service.updateStatus.state) : "",
       message: service.updateStatus?.message ?? "",

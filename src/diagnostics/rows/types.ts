@@ -22,12 +22,26 @@ export interface ServiceRow {
   /** Why fewer tasks than desired are running; "" if all are, or if no reason was reported. */
   readonly why: string;
   readonly update: { readonly state: string; readonly message: string };
+  /** Absent if the service is not pinned and has no stateful task. */
+  readonly data?: "pinned" | "unpinned";
+  readonly dataWait?: DataWaitRow;
   /** The object's version, which updates require. */
   readonly version: number;
   readonly canRollBack: boolean;
   readonly updatedAt: number;
   /** The managers' images that the current and the previous spec use, if no registry had their tag; one per platform. */
   readonly pinnedImages?: Readonly<Record<"current" | "previous", readonly PinnedImageRow[]>>;
+}
+
+/** A pinned slot that waits because its data is on `node`. */
+export interface DataWaitRow {
+  readonly slot: number;
+  readonly node: string;
+  /**
+   * With `update`, the slot keeps its previous version. Otherwise it is down: the node is drained or paused (`inactive`),
+   * `excluded` by a constraint or `lost`, or the slot is `held` for a restore.
+   */
+  readonly cause: "update" | "inactive" | "excluded" | "lost" | "held";
 }
 
 export interface PinnedImageRow {

@@ -14,6 +14,7 @@ import type { RowCache } from "./row-cache.ts";
 import { trafficSource } from "./traffic.ts";
 import type { ContainerRow } from "./types.ts";
 import { usageSource } from "./usage.ts";
+import { stays } from "../../swarm/manager/scheduler/pins.ts";
 
 /** The swarm state that is available on a manager. */
 export interface Swarm {
@@ -39,13 +40,14 @@ function lookupsOf({ control }: Swarm, now: number): SwarmRows {
     node: (id) => control.node(id),
     network: (id) => control.network(id),
     nodes: () => control.nodes(),
-    moves: () => control.cluster().volumeMoves,
+    volumes: () => control.cluster(),
     now,
   };
 }
 
 function services(swarm: Swarm, now: () => number): RowSource {
   const { control, taskIndex } = swarm;
+  const pinned = () => idsOf(control.services().filter(stays));
   return {
     ids: () => idsOf(control.services()),
     row: (id) => {
@@ -56,10 +58,11 @@ function services(swarm: Swarm, now: () => number): RowSource {
       const { object } = change;
       if (object.$typeName === `${TYPE}Service`) return [object.id];
       if (isTask(object)) return [object.serviceId];
-      // A job's run ends with the commit of its volumes.
-      if (change.old?.$typeName === `${TYPE}Cluster`) return change.old.volumeMoves.map(({ serviceId }) => serviceId);
+      // A job's run ends with the commit of its volumes, and a slot's wait depends on its pins and their nodes.
+      if (change.old?.$typeName === `${TYPE}Cluster`)
+        return [...change.old.volumeMoves.map(({ serviceId }) => serviceId), ...pinned()];
       if (object.$typeName !== `${TYPE}Node` || !isRelevantNodeChange(change)) return [];
-      return [...new Set(taskIndex.ofNode(object.id).map(({ serviceId }) => serviceId))];
+      return [...new Set([...taskIndex.ofNode(object.id).map(({ serviceId }) => serviceId), ...pinned()])];
     },
     aged: () => {},
   };

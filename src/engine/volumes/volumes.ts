@@ -21,7 +21,9 @@ export function volumeDocument(volume: Volume): Json {
     Options: Object.keys(volume.options).length ? volume.options : null,
     Scope: "local",
     ...(volume.held && { Status: { prune: "skipped: a task used it before the takeover" } }),
-    ...(volume.sealed && { Status: { move: sealOf(volume) } }),
+    ...(volume.sealed && {
+      Status: { move: sealOf(volume), ...(volume.sealed.movedTo !== undefined && { movedTo: volume.sealed.movedTo }) },
+    }),
     ...(volume.unread !== undefined && { Status: { error: volume.unread } }),
   };
 }

@@ -12,19 +12,25 @@ import {
 } from "#proto/docker/swarmkit/types_pb.js";
 import { pushAll } from "../../base/collections/list.ts";
 import type { Clock } from "../../base/time/clock.ts";
+import { nameOf } from "../status/names.ts";
 import type { Reader } from "../store/memory.ts";
 import type { ManagerCount, Preview, PreviewStep } from "../types.ts";
 import { pinsAfterUpdate } from "./control/stay.ts";
-import { storedInputs } from "./orchestrator/inputs.ts";
+import { tasksToEvict } from "./orchestrator/enforcer.ts";
+import { dataWait, exclusionText } from "./orchestrator/excluded-data.ts";
+import { canManagersRelay, canPrefetch, fetchesFirst, imageKeyOf } from "./orchestrator/fetch-rules.ts";
+import { type OrchestratorInputs, storedInputs } from "./orchestrator/inputs.ts";
 import { jobSteps } from "./orchestrator/jobs.ts";
-import { nextTask } from "./orchestrator/next-task.ts";
+import { nextTask, slotHistory } from "./orchestrator/next-task.ts";
+import { readSlot } from "./orchestrator/read-slot.ts";
 import { readSlots } from "./orchestrator/scaling.ts";
 import { isOccupied } from "./orchestrator/slot.ts";
 import { slotSteps } from "./orchestrator/steps.ts";
+import { ownStop, requestedStop } from "./orchestrator/stops.ts";
 import { FilterPipeline } from "./scheduler/filters.ts";
 import { moveWarning } from "./scheduler/data-location.ts";
 import { NodeSet } from "./scheduler/nodes.ts";
-import { PinnedPlacer } from "./scheduler/pins.ts";
+import { PinnedPlacer, stays } from "./scheduler/pins.ts";
 import { book, type Placed } from "./scheduler/place.ts";
 import { isDesiredRunning, isGlobal, isJob, isOver, slotOf } from "./tasks.ts";
 
@@ -52,15 +58,40 @@ export function previewService(service: Service, view: Reader, clock: Clock): Pr
   const rollback = service.updateStatus !== undefined;
   const config = rollback ? service.spec?.rollback : service.spec?.update;
   const startFirst = config?.order === UpdateConfig_UpdateOrder.START_FIRST;
-  const placer = new PinnedPlacer(view, pinsAfterUpdate(view, view.get("service", service.id) ?? service, service));
-  const plan = planOf(service, view, clock);
+  const pace = { parallelism: Number(config ? config.parallelism : 1n), startFirst };
+  const before = view.get("service", service.id) ?? service;
+  const pins = pinsAfterUpdate(view, before, service);
+  const inputs = inputsOf(service, view, clock);
+  // The same update may pin the service.
+  const plan = planOf({ ...inputs, cluster: inputs.cluster && { ...inputs.cluster, volumePins: [...pins] } });
+  const steps = settle(plan, siteOf(service, view, NodeSet.of(view), new PinnedPlacer(view, pins), clock), pace);
   return {
     stay: plan.stay,
-    steps: settle(plan, siteOf(service, view, NodeSet.of(view), placer, clock), startFirst),
-    parallelism: Number(config ? config.parallelism : 1n),
-    startFirst,
+    steps,
+    ...(!startFirst && awaitsImages(service, plan, steps, view) && { fetchesFirst: true }),
+    ...pace,
+    ...(plan.waiting.length > 0 && { waiting: plan.waiting }),
+    ...(stays(before) && !stays(service) && { unpins: true }),
   };
 }
+
+function awaitsImages(service: Service, { wishes }: Plan, steps: readonly PreviewStep[], view: Reader): boolean {
+  const changesImage = wishes.some(
+    ({ fresh, old, what }) => what === "is replaced" && old && imageKeyOf(old) !== imageKeyOf(fresh),
+  );
+  const targets = steps.filter(({ what }) => what === "is replaced").map(({ to }) => view.get("node", to));
+  return (
+    changesImage &&
+    fetchesFirst(service) &&
+    canManagersRelay(view) &&
+    targets.every((node) => node && canPrefetch(node))
+  );
+}
+
+const inputsOf = (service: Service, view: Reader, clock: Clock): OrchestratorInputs => ({
+  ...storedInputs(service, view, clock.now()),
+  isPreview: true,
+});
 
 export function previewNode(node: Node, view: Reader, clock: Clock): Preview {
   const after = withNode(view, node);
@@ -71,19 +102,21 @@ export function previewNode(node: Node, view: Reader, clock: Clock): Preview {
   for (const service of view.all("service")) if (isGlobal(service)) concerned.add(service.id);
   const nodes = NodeSet.of(after);
   const placer = new PinnedPlacer(after);
+  const evicted = new Set(tasksToEvict(node, after));
+  const pace = { parallelism: 0, startFirst: false };
   const steps: PreviewStep[] = [];
   for (const id of concerned) {
     const service = view.get("service", id);
     if (!service) continue;
-    const before = planOf(service, view, clock);
-    const plan = planOf(service, after, clock);
+    const before = planOf(inputsOf(service, view, clock));
+    const plan = planOf(inputsOf(service, after, clock), evicted);
     // Exclude what would happen without this change.
     const anyway = new Set([...before.gone, ...before.wishes.map(({ fresh }) => fresh)].map(slotOf));
     const isNew = (task: Task) => !anyway.has(slotOf(task));
     const wishes = plan.wishes.filter(({ fresh }) => isNew(fresh));
     pushAll(
       steps,
-      settle({ ...plan, wishes, gone: plan.gone.filter(isNew) }, siteOf(service, after, nodes, placer, clock), false),
+      settle({ ...plan, wishes, gone: plan.gone.filter(isNew) }, siteOf(service, after, nodes, placer, clock), pace),
     );
   }
   const moved = new Set(
@@ -93,8 +126,7 @@ export function previewNode(node: Node, view: Reader, clock: Clock): Preview {
   return {
     stay: own.filter(({ serviceId, slot }) => !moved.has(`${serviceId}/${slot}`)).length,
     steps,
-    parallelism: 0,
-    startFirst: false,
+    ...pace,
     ...(managers.before.total !== managers.after.total && { managers }),
   };
 }
@@ -112,12 +144,19 @@ interface Plan {
   readonly wishes: readonly PlannedTask[];
   readonly gone: readonly Task[];
   readonly stay: number;
+  readonly waiting: NonNullable<Preview["waiting"]>;
 }
 
-function planOf(service: Service, view: Reader, clock: Clock): Plan {
-  const world = { ...storedInputs(service, view, clock.now()), isPreview: true };
+/** `evicted` are the tasks that the constraint enforcer would stop. */
+function planOf(world: OrchestratorInputs, evicted: ReadonlySet<Task> = new Set()): Plan {
+  const { service, view } = world;
   const tasks = view.tasksOfService(service.id);
-  const slots = isJob(service) ? [] : readSlots(world);
+  const stopOf = (task: Task) => (evicted.has(task) ? requestedStop(task, "eviction") : ownStop(task, world));
+  const slots = (isJob(service) ? [] : readSlots(world)).map((slot) =>
+    isOccupied(slot) && evicted.has(slot.current)
+      ? readSlot(slotHistory(slot.place, slot.tasks, world.wall), world, stopOf)
+      : slot,
+  );
   const steps = isJob(service) ? jobSteps(world) : slots.flatMap((slot) => slotSteps(slot, undefined, world));
   const leaving = steps.flatMap((step) => (step.do === "stop" && isDesiredRunning(step.task) ? step.task : []));
   const wishes = steps.flatMap((step): PlannedTask | [] => {
@@ -133,15 +172,25 @@ function planOf(service: Service, view: Reader, clock: Clock): Plan {
   const replaced = new Set(wishes.map(({ old }) => old?.id));
   const gone = leaving.filter((task) => !replaced.has(task.id) && !isOver(task));
   const touched = new Set([...replaced, ...gone.map(({ id }) => id)]);
+  const waiting = slots.flatMap((slot) => {
+    const task = isOccupied(slot) ? slot.current : slot.tasks.at(-1);
+    const wait = slot.update === "waiting" && task && dataWait(task, world);
+    return wait ? { task: `${nameOf(service)}.${slot.key}`, reason: exclusionText(wait) } : [];
+  });
   return {
     wishes,
     gone,
+    waiting,
     stay: tasks.filter((task) => isDesiredRunning(task) && !isOver(task) && !touched.has(task.id)).length,
   };
 }
 
 /** Simulates scheduling, in the order in which it would happen. */
-function settle({ wishes, gone }: Plan, site: Site, startFirst: boolean): PreviewStep[] {
+function settle(
+  { wishes, gone }: Plan,
+  site: Site,
+  { parallelism, startFirst }: Pick<Preview, "parallelism" | "startFirst">,
+): PreviewStep[] {
   const { nodes, view } = site;
   const step = (task: Task, rest: Omit<PreviewStep, "serviceId" | "slot">): PreviewStep => ({
     serviceId: task.serviceId,
@@ -157,12 +206,24 @@ function settle({ wishes, gone }: Plan, site: Site, startFirst: boolean): Previe
   for (const { old } of together) if (old) nodes.get(old.nodeId)?.remove(old.id);
   const fresh = [...together].map((planned) => withPorts(planned.fresh));
   const found = outcomes(site.place(fresh));
+  // A task that cannot be scheduled keeps its turn, so an update stalls when these have them all.
+  let turns = parallelism || Number.POSITIVE_INFINITY;
   for (const planned of wishes) {
     const { old, what } = planned;
     const from = old?.nodeId ?? "";
     const add = ({ to, why }: Outcome) => {
       const warning = moveWarning(planned.fresh, to, view);
-      steps.push(step(planned.fresh, { from, to, what, why, ...(warning !== "" && { warning }) }));
+      const staysDown = why !== "" && from !== "" && (what === "moves" || (!startFirst && turns-- > 0));
+      steps.push(
+        step(planned.fresh, {
+          from,
+          to,
+          what,
+          why,
+          ...(staysDown && { staysDown }),
+          ...(warning !== "" && { warning }),
+        }),
+      );
     };
     if (together.has(planned)) {
       add(found.get(planned.fresh.id) ?? nowhere);

@@ -13,6 +13,15 @@ const socket = join(dir, "engine.sock");
 const host = `unix://${socket}`;
 const service = (Name: string, Mode: object) => ({ ID: Name, Spec: { Name, Mode } });
 const step = { service: "db", slot: 3, from: "a", to: "", what: "moves", why: "its volume is on a" };
+const volume = {
+  source: "data",
+  kind: "local",
+  node: { name: "a", state: "down" },
+  pin: "pinned",
+  otherCopies: [],
+  oldCopies: [],
+};
+const slots = [{ name: "db.3", pinnedBy: ["label"], volumes: [volume] }];
 const responses: Record<string, unknown> = {
   "/version": { Version: "28.0.0", GitCommit: "abc", Components: [{ Name: "Skein", Version: "9.9.9" }] },
   "/services/db": service("db", { Replicated: { Replicas: 1 } }),
@@ -23,6 +32,8 @@ const responses: Record<string, unknown> = {
     { Slot: 3, DesiredState: "running" },
   ],
   "/nodes/a": { ID: "a", Version: { Index: 7 }, Spec: {} },
+  "/skein/v1/slots": { slots, unreachable: [{ node: "a", reason: "it is down" }] },
+  "/skein/v1/services/db": { id: "db", name: "db", ports: [], networks: [], slots },
   "/skein/v1/status": { host: "a" },
   "/skein/v1/services/db/release": { released: [] },
   "/skein/v1/nodes/a/plan": { steps: [step], counts: { moves: 3 } },
@@ -72,6 +83,15 @@ test("-H works before and after the subcommand, but not with two values", async 
 test("commands for the local host refuse another engine", async () => {
   for (const line of ["--context prod takeover check", `-H ${host} swarm backup ${dir}/x`, "-c prod lab ls"])
     assert.match((await skein(line)).stderr, /works on the host where it runs, and does not accept --/, line);
+});
+
+test("stateful slots are listed over SSH, and the nodes that did not report are named", async () => {
+  for (const line of ["service ls", "show service db"]) {
+    const { code, stdout, stderr } = await skein(`-H ssh://127.0.0.1 ${line}`);
+    assert.match(stdout, /db\.3 +no task +data +a \(down\) +by label +-$/m);
+    assert.deepEqual([code, stderr.trim()], [0, "skein: old copies on a are not listed: it is down"]);
+  }
+  assert.deepEqual(JSON.parse((await skein(`-H ${host} service ls --json`)).stdout), responses["/skein/v1/slots"]);
 });
 
 test("a service's name stands for its only slot, whichever that is", async () => {

@@ -296,7 +296,13 @@ test("a lagging reader gets the last state of each row, or the whole table once 
 });
 
 test("a service with missing tasks shows the managers' reason", () => {
-  const world = { node: () => undefined, network: () => undefined, nodes: () => [], moves: () => [], now: 1_001_000 };
+  const world = {
+    node: () => undefined,
+    network: () => undefined,
+    nodes: () => [],
+    volumes: () => ({ volumeMoves: [], volumePins: [] }),
+    now: 1_001_000,
+  };
   const waits = task("t2", TaskState.PENDING, "no suitable node (insufficient resources on 3 nodes)");
   const failures = ["a", "b", "c"].map((id) => task(id, TaskState.FAILED, "task: non-zero exit (1)"));
   const lacking = serviceRow(service(), [task("t1", TaskState.RUNNING), waits, ...failures], world);

@@ -57,7 +57,8 @@ async function swarm(t: TestContext) {
     job: (labels = {}, spec: object = jobSpec()) => world.deploy("job", 1, spec, labels),
     view: () => listJobs(control)[0] ?? assert.fail("no job"),
     tasks: ({ id }: Service) => store.view.tasksOfService(id).sort(byAge),
-    problems: () => swarmFindings(control, serviceStates(control, [], clock.now())).map(({ code }) => code),
+    problems: () =>
+      swarmFindings(control, serviceStates(control, control.cluster(), clock.now())).map(({ code }) => code),
     start: ({ id }: Service) => settled(control.runJob(id)),
     stop: ({ id }: Service) => settled(control.stopJob(id)),
     change: (...given: Parameters<typeof world.update>) => settled(world.update(...given)),

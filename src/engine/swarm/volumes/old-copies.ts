@@ -15,13 +15,17 @@ const TIMEOUT_MS = 60_000;
 
 type Host = Pick<Engine, "swarm" | "transfers">;
 
-export async function listOldCopies({ swarm, transfers }: Host, clock: Clock): Promise<OldCopyList> {
+export async function listOldCopies(
+  { swarm, transfers }: Host,
+  clock: Clock,
+  timeoutMs = TIMEOUT_MS,
+): Promise<OldCopyList> {
   const control = controlIfAny(swarm);
   const self = swarm?.local().nodeId ?? "";
   const on = (nodeId: string, copies: readonly OldCopy[]) =>
     copies.map((copy) => ({ ...copy, nodeId, node: nodeNameOf(control?.node(nodeId)) }));
   if (!control) return { scope: "node", copies: on(self, await transfers.oldCopies()), unreachable: [] };
-  const query = { control, clock, path: "/skein/v1/transfers/old-copies", timeoutMs: TIMEOUT_MS };
+  const query = { control, clock, path: "/skein/v1/transfers/old-copies", timeoutMs };
   const ask = (node: Node) =>
     node.id === self ? transfers.oldCopies() : queryNode(node, { ...query, parse: oldCopiesResponse.parse });
   const outcomes = await queryNodes(

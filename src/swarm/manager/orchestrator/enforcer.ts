@@ -8,6 +8,7 @@ import { NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js"
 import type { Logger } from "../../../base/log.ts";
 import type { Clock } from "../../../base/time/clock.ts";
 import { isStateful } from "../../volumes/storage.ts";
+import type { Reader } from "../../store/memory.ts";
 import type { ObjectStore, StoreChange } from "../../store/store.ts";
 import { ReconcileLoop } from "../loop.ts";
 import { constraintsOf, meets } from "../scheduler/constraints.ts";
@@ -60,6 +61,21 @@ export function misplaced(
   return result;
 }
 
+/** The misplaced tasks, except those whose update waits. Pure. */
+export function tasksToEvict(node: Node, view: Reader): Task[] {
+  const staysWithData = (task: Task) => {
+    const service = view.get("service", task.serviceId);
+    return service !== undefined && dataWait(task, pinInputs(service, view)) !== undefined;
+  };
+  const tasks = view.tasksOfNode(node.id);
+  const byOwnSpec = misplaced(node, tasks, () => undefined);
+  // The constraints of a spec that waits for its prerequisites are not in force yet.
+  return misplaced(node, tasks, (service) => view.get("service", service), staysWithData).filter((task) => {
+    const service = view.get("service", task.serviceId);
+    return byOwnSpec.includes(task) || !service || !awaitsPrerequisites(service, view);
+  });
+}
+
 export class Enforcer {
   readonly #store: ObjectStore;
   readonly #clock: Clock;
@@ -98,20 +114,9 @@ export class Enforcer {
 
   async #tick(): Promise<void> {
     const { view } = this.#store;
-    const staysWithData = (task: Task) => {
-      const service = view.get("service", task.serviceId);
-      return service !== undefined && dataWait(task, pinInputs(service, view)) !== undefined;
-    };
     const tasks = [...this.#dirty].flatMap((id) => {
       const node = view.get("node", id);
-      if (!node) return [];
-      const tasks = view.tasksOfNode(id);
-      const byOwnSpec = misplaced(node, tasks, () => undefined);
-      // The constraints of a spec that waits for its prerequisites are not in force yet.
-      return misplaced(node, tasks, (service) => view.get("service", service), staysWithData).filter((task) => {
-        const service = view.get("service", task.serviceId);
-        return byOwnSpec.includes(task) || !service || !awaitsPrerequisites(service, view);
-      });
+      return node ? tasksToEvict(node, view) : [];
     });
     this.#dirty.clear();
     await this.#store.batch(tasks, (tx, { id }) => {

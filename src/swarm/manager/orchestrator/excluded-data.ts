@@ -3,7 +3,14 @@
  * node, and its update waits until the slot is moved or released. Pure.
  */
 import { create } from "@bufbuild/protobuf";
-import { type Node, type Service, type Task, TaskSchema, type VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
+import {
+  type Cluster,
+  type Node,
+  type Service,
+  type Task,
+  TaskSchema,
+  type VolumePin,
+} from "#proto/docker/swarmkit/objects_pb.js";
 import type { TaskSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { memoize } from "../../../base/collections/memo.ts";
@@ -16,7 +23,9 @@ import { pinnedSources, stays } from "../scheduler/pins.ts";
 import { isDesiredRunning, isJob } from "../tasks.ts";
 import type { OrchestratorInputs } from "./inputs.ts";
 
-export type PinInputs = Pick<OrchestratorInputs, "service" | "cluster" | "node">;
+export type PinInputs = Pick<OrchestratorInputs, "service" | "node"> & {
+  readonly cluster: Pick<Cluster, "volumePins"> | undefined;
+};
 
 export const pinInputs = (service: Service, view: Reader): PinInputs => ({
   service,

@@ -1,0 +1,28 @@
+/** /skein/v1/slots: where each stateful slot has its data. */
+import { systemClock } from "../../base/time/clock.ts";
+import type { StatefulSlotList } from "../../swarm/volumes/slot-views.ts";
+import { statefulSlots } from "../../swarm/volumes/stateful-slots.ts";
+import { json } from "../http/reply.ts";
+import type { ApiRoute } from "../http/router.ts";
+import { controlOf, findService, type SwarmApi, swarmRoute } from "./lookup.ts";
+
+/** The list is needed most while a node hangs. */
+const NODE_TIMEOUT_MS = 5_000;
+
+export function slotRoutes(api: SwarmApi): ApiRoute[] {
+  return [
+    // The stateful slots of all services, or of `service`, with their volumes, nodes and pins. With `oldCopies`, the
+    // nodes are asked for those too.
+    swarmRoute("GET", "/skein/v1/slots", async ({ query }) => {
+      const control = controlOf(api);
+      const name = query.string("service");
+      const services = name === "" ? control.services() : [findService(control, name)];
+      const old = query.bool("oldCopies") ? await api.oldCopies?.(NODE_TIMEOUT_MS) : undefined;
+      const list: StatefulSlotList = {
+        slots: statefulSlots(control, services, old?.copies ?? [], systemClock.now()),
+        unreachable: old?.unreachable ?? [],
+      };
+      return json(list);
+    }),
+  ];
+}

@@ -1,0 +1,49 @@
+/** Whether a service has state, and whether one of its slots waits because of where that is. Pure. */
+import type { Cluster, Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
+import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
+import { dataWait, excludedData, mountedPins, type PinInputs } from "../../swarm/manager/orchestrator/excluded-data.ts";
+import { stays } from "../../swarm/manager/scheduler/pins.ts";
+import { isDesiredRunning, isJob, isLost, isRefused } from "../../swarm/manager/tasks.ts";
+import { isHeldPin } from "../../swarm/manager/volume-moves/access-site.ts";
+import { isUnderWay } from "../../swarm/manager/volume-moves/record.ts";
+import { nodeNameOf } from "../../swarm/status/names.ts";
+import { ownsItsVolumes } from "../../swarm/volumes/stateful-slots.ts";
+import { isStateful } from "../../swarm/volumes/storage.ts";
+import type { DataWaitRow, ServiceRow } from "./types.ts";
+
+export type VolumeRecords = Pick<Cluster, "volumeMoves" | "volumePins">;
+
+export function serviceData(
+  service: Service,
+  tasks: readonly Task[],
+  lookups: { readonly node: (id: string) => Node | undefined; readonly volumes: () => VolumeRecords },
+): Pick<ServiceRow, "data" | "dataWait"> {
+  if (!stays(service)) {
+    const hasState = tasks.some((task) => isDesiredRunning(task) && isStateful(task)) && ownsItsVolumes(service);
+    return hasState ? { data: "unpinned" } : {};
+  }
+  const world = { service, cluster: lookups.volumes(), node: lookups.node };
+  const waits = isJob(service) ? [] : tasks.filter(isDesiredRunning).flatMap((task) => waitOf(task, world) ?? []);
+  // A slot that is down matters more than one whose update waits.
+  const [first] = waits.sort((a, b) => Number(a.cause === "update") - Number(b.cause === "update") || a.slot - b.slot);
+  return { data: "pinned", ...(first && { dataWait: first }) };
+}
+
+function waitOf(task: Task, world: PinInputs & { readonly cluster: VolumeRecords }): DataWaitRow | undefined {
+  const slot = Number(task.slot);
+  const waiting = dataWait(task, world);
+  if (!isRefused(task)) return waiting && { slot, node: nodeNameOf(waiting.node), cause: "update" };
+  for (const pin of mountedPins(task.slot, world)) {
+    // The operator has already acted.
+    const isMoving = world.cluster.volumeMoves.some((move) => isUnderWay(move) && move.volumes.includes(pin.source));
+    if (pin.provisional || isMoving) continue;
+    const node = world.node(pin.nodeId);
+    const place = { slot, node: nodeNameOf(node) || pin.hostname };
+    if (isHeldPin(pin)) return { ...place, cause: "held" };
+    if (pin.displaced || isLost(node)) return { ...place, cause: "lost" };
+    if (node?.spec?.availability !== NodeSpec_Availability.ACTIVE) return { ...place, cause: "inactive" };
+    if (!waiting && excludedData(task.slot, world).some((one) => one.pin === pin))
+      return { ...place, cause: "excluded" };
+  }
+  return undefined;
+}

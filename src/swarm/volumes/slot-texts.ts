@@ -1,0 +1,20 @@
+/** The wording that `skein service ls` and the console share. Pure. */
+import type { SlotVolumeView, StatefulSlotView } from "./slot-views.ts";
+
+export function pinText({ pinnedBy }: StatefulSlotView, { pin }: SlotVolumeView): string {
+  const by = `by ${pinnedBy.join(" and ")}`;
+  const texts = {
+    none: "not pinned",
+    pinned: by,
+    pending: `${by}, once started`,
+    held: "held for a restore",
+    displaced: `${by}, data not on the node`,
+  };
+  return texts[pin];
+}
+
+export const sourceText = ({ source, kind }: SlotVolumeView): string =>
+  kind === "plugin" || kind === "network" ? `${source} (${kind})` : source;
+
+export const otherCopyText = ({ node, superseded }: SlotVolumeView["otherCopies"][number]): string =>
+  superseded ? `${node} has a superseded copy` : `${node} has another copy, which may differ`;

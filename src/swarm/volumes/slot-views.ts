@@ -1,0 +1,49 @@
+/** The API's documents for `skein service ls`. The console shares them, so this file imports nothing. */
+
+export interface SlotVolumeView {
+  /** A volume's name, or the path of a bind mount. */
+  readonly source: string;
+  readonly kind: "local" | "bind" | "plugin" | "network";
+  /** The node that it is pinned to, or else where the slot last used it. Absent before the slot's first start. */
+  readonly node?: { readonly id: string; readonly name: string; readonly state: SlotNodeState };
+  /**
+   * `pending`: it is pinned when the slot has started. `held`: the slot was released from `node`, and waits for a restore.
+   * `displaced`: the data is known not to be on `node`.
+   */
+  readonly pin: "pinned" | "pending" | "held" | "displaced" | "none";
+  readonly dataId?: string;
+  readonly generation?: number;
+  /** Volumes with the same data on other nodes, which are not old copies. */
+  readonly otherCopies: readonly { readonly node: string; readonly nodeId: string; readonly superseded: boolean }[];
+  /** Oldest first. */
+  readonly oldCopies: readonly SlotOldCopy[];
+}
+
+export type SlotNodeState = "ready" | "paused" | "drained" | "unknown" | "down" | "left" | "removed";
+
+export interface SlotOldCopy {
+  readonly id: string;
+  readonly node: string;
+  readonly nodeId: string;
+  readonly bytes: number;
+}
+
+export interface StatefulSlotView {
+  /** As "db.1", or with the node's name in global mode. */
+  readonly name: string;
+  readonly service: string;
+  readonly serviceId: string;
+  readonly slot: number;
+  /** Absent for a pinned slot that was scaled away. `message` says why the task waits or has failed. */
+  readonly task?: { readonly id: string; readonly state: string; readonly message: string };
+  /** Empty if the service is not pinned. */
+  readonly pinnedBy: readonly ("command" | "label")[];
+  readonly volumes: readonly SlotVolumeView[];
+}
+
+export interface StatefulSlotList {
+  /** Sorted by service and slot. */
+  readonly slots: readonly StatefulSlotView[];
+  /** The nodes whose old copies are missing from the list. */
+  readonly unreachable: readonly { readonly node: string; readonly reason: string }[];
+}

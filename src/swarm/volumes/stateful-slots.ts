@@ -1,0 +1,187 @@
+/** Each stateful slot with its volumes, their nodes, pins and old copies: the rows of `skein service ls` and the console. Pure. */
+import type { DataLocation, Node, Service, Task, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
+import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
+import { NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
+import { byAge, newTask } from "../manager/orchestrator/task.ts";
+import { dataLocationOf, hasStarted } from "../manager/scheduler/data-location.ts";
+import { boundBy, pinnedBy, pinnedSources, stays } from "../manager/scheduler/pins.ts";
+import { isDesiredRunning, isDrained, isGlobal, isLost, stateOf } from "../manager/tasks.ts";
+import { isHeldPin } from "../manager/volume-moves/access-site.ts";
+import { nameOf, nodeNameById, nodeNameOf } from "../status/names.ts";
+import { taskError } from "../status/service-status.ts";
+import type { ControlApi } from "../types.ts";
+import { accessOf } from "./access.ts";
+import { KnownCopies } from "./copies.ts";
+import type { SlotNodeState, SlotVolumeView, StatefulSlotView } from "./slot-views.ts";
+import { expandedSource, isBindPath, isPluginVolume, mountsOf, storageOf, type TaskStorage } from "./storage.ts";
+import type { OldCopyList } from "./transfers.ts";
+
+type Swarm = Pick<ControlApi, "cluster" | "node" | "nodes" | "tasks">;
+
+interface Indexes {
+  readonly swarm: Swarm;
+  readonly wall: number;
+  readonly pinsBySource: ReadonlyMap<string, VolumePin[]>;
+  readonly copies: KnownCopies;
+  readonly oldCopiesByVolume: ReadonlyMap<string, OldCopyList["copies"]>;
+}
+
+interface StoredSlot {
+  readonly service: Service;
+  readonly slot: bigint;
+  /** Set in global mode. */
+  readonly nodeId: string;
+  readonly tasks: Task[];
+  readonly pins: VolumePin[];
+}
+
+export function statefulSlots(
+  swarm: Swarm,
+  services: readonly Service[],
+  oldCopies: OldCopyList["copies"],
+  wall: number,
+): StatefulSlotView[] {
+  const pins = swarm.cluster().volumePins.filter(({ provisional }) => !provisional);
+  const indexes: Indexes = {
+    swarm,
+    wall,
+    pinsBySource: Map.groupBy(pins, ({ source }) => source),
+    copies: new KnownCopies(swarm.nodes(), pins),
+    oldCopiesByVolume: Map.groupBy(oldCopies, ({ volume }) => volume),
+  };
+  const tasksByService = Map.groupBy(swarm.tasks(), ({ serviceId }) => serviceId);
+  const pinsByService = Map.groupBy(pins, ({ serviceName }) => serviceName);
+  return services
+    .filter(ownsItsVolumes)
+    .flatMap((service) => slotsOf(service, tasksByService.get(service.id), pinsByService.get(nameOf(service))))
+    .flatMap((slot) => slotView(slot, indexes) ?? [])
+    .sort((a, b) => a.service.localeCompare(b.service) || a.slot - b.slot || a.name.localeCompare(b.name));
+}
+
+/** A backup or restore job uses the volumes of other services. */
+export const ownsItsVolumes = ({ spec }: Service): boolean => accessOf(spec?.annotations) === "none";
+
+function slotsOf(service: Service, tasks: readonly Task[] = [], pins: readonly VolumePin[] = []): StoredSlot[] {
+  const slots = new Map<string, StoredSlot>();
+  const at = (slot: bigint, nodeId: string) => {
+    const key = `${slot} ${nodeId}`;
+    const found = slots.get(key) ?? { service, slot, nodeId, tasks: [], pins: [] };
+    slots.set(key, found);
+    return found;
+  };
+  for (const task of tasks) {
+    if (task.desiredState < TaskState.REMOVE) at(task.slot, isGlobal(service) ? task.nodeId : "").tasks.push(task);
+  }
+  if (stays(service)) for (const pin of pins) at(pin.slot, "").pins.push(pin);
+  return [...slots.values()];
+}
+
+function slotView(stored: StoredSlot, indexes: Indexes): StatefulSlotView | undefined {
+  const { service, slot, nodeId } = stored;
+  const tasks = stored.tasks.toSorted(byAge);
+  const desired = tasks.filter(isDesiredRunning);
+  const current = desired.find((task) => stateOf(task) === TaskState.RUNNING) ?? desired.at(-1) ?? tasks.at(-1);
+  const task =
+    current ?? newTask({ service, slot, nodeId, desiredState: TaskState.READY }, [], { cluster: undefined, wall: 0 });
+  if (mountsOf(task).length === 0) return undefined;
+  // Only a node that has prepared a task knows which bind mounts are sockets.
+  const model = { ...task, nodeId: "", status: tasks.findLast(({ status }) => status?.mounts)?.status };
+  const pinnable = stays(service) ? pinnedSources(model) : [];
+  const location = dataLocationOf(tasks, indexes.wall);
+  const state = storageOf(model).filter(({ source, writable }) => writable || pinnable.includes(source));
+  const volumes = [...new Map(state.map((one) => [one.source, one])).values()].map((storage) => {
+    const isPinnable = pinnable.includes(storage.source);
+    const pin = isPinnable ? pinOf(stored, model, storage.source, indexes) : undefined;
+    const where = pin ? pin.nodeId || pin.releasedFrom : lastUsedOn(task, storage.source, location);
+    return { ...volumeView(task, storage, where, pin, indexes), pin: pinState(pin, isPinnable) };
+  });
+  if (!volumes.some(({ node }) => current || node)) return undefined;
+  return {
+    name: `${nameOf(service)}.${isGlobal(service) ? nodeNameById(indexes.swarm, nodeId) : slot}`,
+    service: nameOf(service),
+    serviceId: service.id,
+    slot: Number(slot),
+    ...(current && { task: { id: current.id, state: taskState(current, indexes.swarm), message: taskError(current) } }),
+    pinnedBy: pinnedBy(service),
+    volumes,
+  };
+}
+
+/** A task on a node that is down retains its last report. */
+function taskState(task: Task, swarm: Swarm): string {
+  const isStale = stateOf(task) === TaskState.RUNNING && isLost(swarm.node(task.nodeId));
+  return isStale ? "unknown" : TaskState[stateOf(task)].toLowerCase();
+}
+
+/** Before its first start, a slot may already be bound by the pin of a service that shares the volume. */
+function pinOf(
+  { service, pins }: StoredSlot,
+  task: Task,
+  source: string,
+  { pinsBySource }: Indexes,
+): VolumePin | undefined {
+  const own = pins.find((pin) => pin.source === source);
+  if (own) return own;
+  const shared = boundBy(pinsBySource.get(source) ?? [], nameOf(service), task).flat();
+  return shared.every(({ nodeId }) => nodeId === shared[0]?.nodeId) ? shared[0] : undefined;
+}
+
+function lastUsedOn(task: Task, source: string, location: DataLocation | undefined): string | undefined {
+  if (stateOf(task) !== TaskState.RUNNING && location?.sources.includes(source)) return location.nodeId;
+  return hasStarted(task) ? task.nodeId : undefined;
+}
+
+function pinState(pin: VolumePin | undefined, isPinnable: boolean): SlotVolumeView["pin"] {
+  if (!pin) return isPinnable ? "pending" : "none";
+  if (isHeldPin(pin)) return "held";
+  return pin.displaced ? "displaced" : "pinned";
+}
+
+function volumeView(
+  task: Task,
+  storage: TaskStorage,
+  nodeId: string | undefined,
+  pin: VolumePin | undefined,
+  { swarm, copies, oldCopiesByVolume }: Indexes,
+): Omit<SlotVolumeView, "pin"> {
+  const kind = kindOf(storage);
+  const node = nodeId === undefined ? undefined : swarm.node(nodeId);
+  const source = node
+    ? expandedSource({ ...task, nodeId: node.id }, storage.mount.source, node.description)
+    : storage.source;
+  const identity = pin?.dataId ? pin : node?.volumeCopies.find(({ name }) => name === source);
+  const others = identity ? copies.of(identity).filter((copy) => copy.node.id !== nodeId) : [];
+  // Replicas on several nodes each have a volume of this name. Without an identity, only the name relates a copy to them.
+  const old = (kind === "local" ? (oldCopiesByVolume.get(source) ?? []) : []).filter(
+    ({ dataId }) => !dataId || !identity || dataId === identity.dataId,
+  );
+  return {
+    source,
+    kind,
+    ...(nodeId !== undefined && {
+      node: { id: nodeId, name: nodeNameOf(node) || pin?.hostname || nodeId, state: slotNodeState(node) },
+    }),
+    ...(identity && { dataId: identity.dataId, generation: identity.generation }),
+    otherCopies: others.map((copy) => ({
+      node: nodeNameOf(copy.node),
+      nodeId: copy.node.id,
+      superseded: copy.status === "superseded",
+    })),
+    oldCopies: old.map((copy) => ({ id: copy.id, node: copy.node, nodeId: copy.nodeId, bytes: copy.bytes })),
+  };
+}
+
+function kindOf({ source, mount, isLocalVolume }: TaskStorage): SlotVolumeView["kind"] {
+  if (isBindPath(source)) return "bind";
+  if (isLocalVolume) return "local";
+  return isPluginVolume(mount) ? "plugin" : "network";
+}
+
+function slotNodeState(node: Node | undefined): SlotNodeState {
+  if (!node) return "removed";
+  if (node.hasLeft) return "left";
+  if (isLost(node)) return "down";
+  if (node.status?.state !== NodeStatus_State.READY) return "unknown";
+  if (isDrained(node)) return "drained";
+  return node.spec?.availability === NodeSpec_Availability.PAUSE ? "paused" : "ready";
+}
