@@ -9,17 +9,33 @@ const verbs = [
   ["moves", "moves", "move"],
 ] as const;
 
-export function planSentence({ counts, leaveVolumes = 0, nowhere, parallelism, startFirst, stay }: PlanView): string {
+const sumOf = (counts: PlanView["counts"]) => Object.values(counts).reduce((sum, n) => sum + n, 0);
+const sentence = (n: number, one: string, many: string) => (n <= 0 ? "" : n === 1 ? `One ${one}.` : `${n} ${many}.`);
+
+export function planSentence(plan: PlanView): string {
+  const { counts, down = {}, leaveVolumes = 0, nowhere, parallelism, startFirst, stay, waiting = [] } = plan;
+  const countOf = (what: string) => (counts[what] ?? 0) - (down[what] ?? 0);
   const parts = verbs.flatMap(([what, one, many]) => {
-    const n = counts[what] ?? 0;
+    const n = countOf(what);
     return n > 0 ? [`${count(n, "task")} ${n === 1 ? one : many}`] : [];
   });
-  const rest = stay === 0 ? "" : stay === 1 ? " One is unchanged." : ` ${stay} are unchanged.`;
-  if (parts.length === 0) return `No task changes.${rest}`;
-  const replaced = counts["is replaced"] ?? 0;
+  const [replaced, stopped] = [countOf("is replaced"), sumOf(down)];
   const pace = parallelism === 0 ? "all at once" : parallelism === 1 ? "one by one" : `${parallelism} at a time`;
   const order = replaced > 0 && startFirst ? ", each new one before the old one stops" : "";
-  const lost = nowhere === 0 ? "" : nowhere === 1 ? " One cannot be scheduled." : ` ${nowhere} cannot be scheduled.`;
-  const left = leaveVolumes === 1 ? " One leaves its data behind." : ` ${leaveVolumes} leave their data behind.`;
-  return `${list(parts)}${replaced > 1 ? `, ${pace}` : ""}${order}.${rest}${lost}${leaveVolumes > 0 ? left : ""}`;
+  const changes = [
+    stopped > 0 && `${count(stopped, "task stops and stays", "tasks stop and stay")} down.`,
+    waiting.length > 0 && `The update waits for the data of ${count(waiting.length, "task")}.`,
+    parts.length > 0 && `${list(parts)}${replaced > 1 ? `, ${pace}` : ""}${order}.`,
+  ].filter(Boolean);
+  return [
+    changes.join(" ") || "No task changes.",
+    sentence(stay - waiting.length, "is unchanged", "are unchanged"),
+    sentence(nowhere - stopped, "cannot be scheduled", "cannot be scheduled"),
+    sentence(leaveVolumes, "starts without its local data", "start without their local data"),
+  ]
+    .filter(Boolean)
+    .join(" ");
 }
+
+/** Whether applying the plan causes an outage, or puts data at risk. */
+export const isHarmful = ({ down, leaveVolumes, unpins }: PlanView): boolean => Boolean(down || leaveVolumes || unpins);

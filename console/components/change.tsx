@@ -1,12 +1,14 @@
 /** The confirmation dialog for a change. It shows the engine's dry-run plan before the user applies it. */
-import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
+import { useEffect, useLayoutEffect, useReducer, useRef, useState } from "preact/hooks";
 import type { PlanView } from "../../src/diagnostics/inspect/types.ts";
 import { apiRequest } from "../api.ts";
 import type { FieldChange } from "../edits.ts";
-import { planSentence } from "../plan.ts";
-import { count, reasonIn } from "../format.ts";
+import { isHarmful } from "../plan.ts";
+import { reasonIn } from "../format.ts";
 import { Command, Dialog, Failure } from "./common.tsx";
 import { Differences, Edits, useSpecs } from "./differences.tsx";
+import { DrainData } from "./drain-data.tsx";
+import { Plan } from "./plan.tsx";
 
 export interface RequestedChange {
   readonly kind: "services" | "nodes";
@@ -22,6 +24,8 @@ export interface RequestedChange {
   readonly confirm?: string;
   /** The edits come from a form that has been closed, so only this dialog has them. */
   readonly isFromForm?: boolean;
+  /** The name of the node that this change drains. */
+  readonly drains?: string;
   /** Called after the change was applied. */
   readonly done?: () => void;
 }
@@ -37,12 +41,14 @@ function RollbackTarget({ id }: { readonly id: string }) {
 }
 
 export function Change({ wish, close }: { readonly wish: RequestedChange; readonly close: () => void }) {
-  const { act, command, confirm, done, edits = [], id, kind, loses = [], title } = wish;
+  const { act, command, confirm, done, drains, edits = [], id, kind, loses = [], title } = wish;
   const [plan, setPlan] = useState<PlanView>();
   const [error, setError] = useState("");
   const [busy, setBusy] = useState(false);
   const [typed, setTyped] = useState("");
   const path = `/api/${kind}/${encodeURIComponent(id)}`;
+  const [plans, replan] = useReducer<number, void>((n) => n + 1, 0);
+  const isRisky = plan !== undefined && isHarmful(plan);
   const isRemoval = act === "remove";
   useEffect(() => {
     if (isRemoval) return;
@@ -54,11 +60,11 @@ export function Change({ wish, close }: { readonly wish: RequestedChange; readon
     return () => {
       current = false;
     };
-  }, []);
+  }, [plans]);
   const button = useRef<HTMLButtonElement>(null);
-  // Focus the button once the plan is shown, so that Enter applies it. A removal has no plan and is never focused.
+  // Focus the button once the plan is shown, so that Enter applies it. Not for a removal or a harmful plan.
   useLayoutEffect(() => {
-    if (plan) button.current?.focus();
+    if (plan && plans === 0 && !isRisky) button.current?.focus();
   }, [plan]);
   const apply = async () => {
     setBusy(true);
@@ -75,16 +81,17 @@ export function Change({ wish, close }: { readonly wish: RequestedChange; readon
   const isReady = isRemoval ? !confirm || typed === confirm : plan !== undefined;
   return (
     <Dialog label={title} className="change" hasEdits={wish.isFromForm ?? false} close={close}>
+      <h2>{title}</h2>
+      <Edits edits={edits} />
+      {act === "rollback" && <RollbackTarget id={id} />}
+      {plan ? <Plan plan={plan} /> : !isRemoval && !error && <p class="soft">Planning the change …</p>}
+      {drains && <DrainData node={{ id, name: drains }} replan={replan} />}
       <form
         onSubmit={(event) => {
           event.preventDefault();
           if (isReady && !busy) void apply();
         }}
       >
-        <h2>{title}</h2>
-        <Edits edits={edits} />
-        {act === "rollback" && <RollbackTarget id={id} />}
-        {plan ? <Plan plan={plan} /> : !isRemoval && !error && <p class="soft">Planning the change …</p>}
         {loses.map((text) => (
           <p key={text}>{text}</p>
         ))}
@@ -101,65 +108,19 @@ export function Change({ wish, close }: { readonly wish: RequestedChange; readon
           <button type="button" onClick={close}>
             Cancel
           </button>
-          <button ref={button} type="submit" class={isRemoval ? "danger" : "main"} disabled={!isReady || busy}>
-            {isRemoval ? "Remove" : "Apply"}
+          <button
+            ref={button}
+            type="submit"
+            class={isRemoval || isRisky ? "danger" : "main"}
+            disabled={!isReady || busy}
+          >
+            {isRemoval ? "Remove" : isRisky ? "Apply anyway" : "Apply"}
           </button>
         </div>
         {command && <Command text={command} />}
       </form>
     </Dialog>
   );
-}
-
-const MAX_COLLAPSED_STEPS = 8;
-
-function Plan({ plan }: { readonly plan: PlanView }) {
-  const [all, setAll] = useState(false);
-  const steps = all ? plan.steps : plan.steps.slice(0, MAX_COLLAPSED_STEPS);
-  const { managers } = plan;
-  return (
-    <>
-      <p class="verdict" role="status">
-        {planSentence(plan)}
-      </p>
-      {(plan.counts.moves ?? 0) > 1 && (
-        <p class="soft">The nodes are a forecast: each task is scheduled when its turn comes.</p>
-      )}
-      {managers && (
-        <p class={managers.after.mayFail === 0 && managers.after.total > 1 ? "warn" : ""}>
-          {count(managers.after.total, "manager")} instead of {managers.before.total}:{" "}
-          {managers.after.mayFail === 0 ? "none may fail" : `${managers.after.mayFail} may fail`}, previously{" "}
-          {managers.before.mayFail === 0 ? "none" : managers.before.mayFail}.
-        </p>
-      )}
-      {steps.length > 0 && (
-        <ul class="steps">
-          {steps.map((step) => (
-            <li key={`${step.service}${step.slot}${step.from}${step.what}`}>
-              <b>{step.slot > 0 ? `${step.service}.${step.slot}` : step.service}</b> {step.what}{" "}
-              {step.why ? (
-                <span class="bad">unschedulable: {step.why}</span>
-              ) : (
-                <span class="soft">{whereOf(step)}</span>
-              )}
-              {step.warning && <span class="why warn">{step.warning}</span>}
-            </li>
-          ))}
-        </ul>
-      )}
-      {!all && plan.steps.length > MAX_COLLAPSED_STEPS && (
-        <button type="button" class="plain" onClick={() => setAll(true)}>
-          {plan.steps.length - MAX_COLLAPSED_STEPS} more
-        </button>
-      )}
-    </>
-  );
-}
-
-function whereOf({ from, to }: PlanView["steps"][number]): string {
-  if (from === "") return `on ${to}`;
-  if (to === "" || to === from) return `on ${from}`;
-  return `from ${from} to ${to}`;
 }
 
 /** The control that changes a service's replica count. */

@@ -183,9 +183,9 @@ function Rows<T>({ rows, row }: { readonly rows: readonly T[]; readonly row: (on
   );
 }
 
-/** The dialog element is also the target of events on its own padding and scroll bar. */
-function isOnBackdrop({ target, clientX: x, clientY: y }: MouseEvent): boolean {
-  if (!(target instanceof HTMLDialogElement)) return false;
+/** The dialog element is also the target of events on its own padding and scroll bar, and receives those of a nested dialog. */
+function isOnBackdrop({ target, currentTarget, clientX: x, clientY: y }: MouseEvent): boolean {
+  if (!(target instanceof HTMLDialogElement) || target !== currentTarget) return false;
   const { left, right, top, bottom } = target.getBoundingClientRect();
   return x < left || x > right || y < top || y > bottom;
 }

@@ -9,6 +9,7 @@ import { list, reasonIn } from "../format.ts";
 import { Dialog, Failure } from "./common.tsx";
 import { Differences } from "./differences.tsx";
 import { AttachmentFields, noAttachments, uploadBody } from "./upload.tsx";
+import { PinNotes } from "./plan.tsx";
 
 type Compared = StackComparison<PlanView>;
 
@@ -152,7 +153,8 @@ function Difference({ found: { contents, networks, others, services, warnings } 
             {name} {before === undefined && <span class="soft">new</span>}
           </h3>
           <Differences before={before} after={after} />
-          {plan && <p>{planSentence(plan)}</p>}
+          {plan && <p class={plan.down ? "bad" : ""}>{planSentence(plan)}</p>}
+          {plan && <PinNotes plan={plan} />}
         </section>
       ))}
       {others.length > 0 && <p class="soft">Not in the file and left unchanged: {list(others)}.</p>}

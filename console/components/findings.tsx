@@ -3,6 +3,7 @@ import { useEffect, useState } from "preact/hooks";
 import type { DoctorReport } from "../../src/diagnostics/doctor/types.ts";
 import type { Finding } from "../../src/diagnostics/health/types.ts";
 import { apiRequest, whenWorthRetrying } from "../api.ts";
+import { usePermission } from "../capabilities.ts";
 import { byName, count } from "../format.ts";
 import { nodeAt, serviceAt } from "../router.ts";
 import { Ago, Reason } from "./common.tsx";
@@ -51,7 +52,15 @@ export function useDoctor() {
   return { result, busy, run };
 }
 
-const placeOf = ({ kind, name }: Finding): { href: string; text: string } | undefined => {
+const solvedByMove = ["service-data-inactive", "service-data-excluded", "update-waiting-data"];
+
+const placeOf = (
+  { about, code, kind, name }: Finding,
+  mayMove: boolean,
+): { href: string; text: string } | undefined => {
+  if (mayMove && solvedByMove.includes(code)) return { href: `${serviceAt(name)}?move=1`, text: "Move the data" };
+  if (code === "volume-old-copies")
+    return { href: about ? `/volumes?node=${about}` : "/volumes", text: "View old copies" };
   if (kind === "service") return { href: serviceAt(name), text: "View tasks" };
   if (kind === "node") return { href: nodeAt(name), text: "View node" };
   return undefined;
@@ -59,12 +68,13 @@ const placeOf = ({ kind, name }: Finding): { href: string; text: string } | unde
 
 /** `linked` adds a link to the page of each finding's service or node. */
 export function Findings({ findings, linked }: { readonly findings: readonly Finding[]; readonly linked: boolean }) {
+  const owns = usePermission("own");
   if (findings.length === 0) return null;
   return (
     <ul class="marks">
       {findings.map((finding) => {
         const { id, level, name, remedy, what, why } = finding;
-        const place = linked ? placeOf(finding) : undefined;
+        const place = linked ? placeOf(finding, owns) : undefined;
         return (
           <li key={id} class={level === "bad" ? "is-bad" : ""}>
             <span>
@@ -104,7 +114,8 @@ export function DoctorChecks({ doctor: { result, busy, run } }: { readonly docto
         <span class="soft">
           {result?.report && (
             <>
-              {passed} of {count(checks.length, "check")} passed · <Ago at={result.at} />
+              {passed} of {count(checks.filter(({ status }) => status !== "skipped").length, "check")} passed ·{" "}
+              <Ago at={result.at} />
             </>
           )}
         </span>

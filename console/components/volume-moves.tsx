@@ -1,14 +1,11 @@
-/** A service's pinned slots, the dialog that previews the move of one, and the progress of its moves. */
+/** The dialog that previews the move of a slot's volumes, and the progress of such moves. */
 import { useEffect, useState } from "preact/hooks";
-import type { ServiceRow } from "../../src/diagnostics/rows/types.ts";
-import type { PinnedSlotView, VolumeMovePlan, VolumeMoveView } from "../../src/swarm/volumes/move-views.ts";
+import type { DrainVolumes, VolumeMovePlan, VolumeMoveView } from "../../src/swarm/volumes/move-views.ts";
 import { apiRequest, useApi } from "../api.ts";
-import { usePermission } from "../capabilities.ts";
 import { byName, bytes, count, duration, list, reasonIn } from "../format.ts";
-import { nodeAt } from "../router.ts";
 import { useTopic } from "../subscriptions.ts";
-import { Action, CheckField, Opener, TextField } from "./action.tsx";
-import { Command, Failure, Reason, Table } from "./common.tsx";
+import { Action, CheckField, TextField } from "./action.tsx";
+import { Command, Failure, Reason } from "./common.tsx";
 import { useMoveRefresh } from "./moves.tsx";
 
 const seconds = (ms: number) => duration(Math.ceil(ms / 100) * 100);
@@ -40,54 +37,17 @@ function detailOf(move: VolumeMoveView): string {
     .join(" ");
 }
 
-export function PinnedVolumes({ service }: { readonly service: ServiceRow }) {
-  const owns = usePermission("own");
+/** Polls the moves, quickly while a selected one is under way. `states` changes with their progress. */
+export function useVolumeMoves(select: (move: VolumeMoveView) => boolean, when: unknown) {
   const { tick, refresh, setMoving } = useMoveRefresh();
-  const when = `${tick}/${service.running}/${service.version}`;
-  const all = useApi<{ moves: VolumeMoveView[] }>("/api/volume-moves", when).value?.moves ?? [];
-  const moves = all.filter((move) => move.service === service.name);
-  const states = moves.map(({ state }) => state).join();
-  const pins = useApi<{ slots: PinnedSlotView[] }>("/api/pins", `${when}/${states}`).value?.slots ?? [];
-  const slots = pins.filter(({ serviceId }) => serviceId === service.id).sort((a, b) => a.slot - b.slot);
+  const moves =
+    useApi<{ moves: VolumeMoveView[] }>("/api/volume-moves", `${tick}/${when}`).value?.moves.filter(select) ?? [];
+  const states = moves.map(({ id, state }) => `${id} ${state}`).join();
   useEffect(() => setMoving(moves.some(({ finished }) => !finished)), [states]);
-  if (slots.length === 0) return null;
-  return (
-    <section class="moves">
-      <h2>Pinned data</h2>
-      <Table
-        heads={["Slot", "Data", "Node", "Move"]}
-        rows={slots}
-        row={(pinned) => {
-          const move = moves.findLast(({ slot }) => slot === pinned.slot);
-          return (
-            <tr key={`${pinned.slot} ${pinned.nodeId}`}>
-              <td class="tight">{pinned.slot}</td>
-              <td class="mono">{pinned.sources.join(", ")}</td>
-              <td class="tight">
-                <a href={nodeAt(pinned.node)}>{pinned.node}</a>
-              </td>
-              <td>
-                {move && <MoveProgress key={move.id} move={move} mayCancel={owns} refresh={refresh} />}
-                {owns && (move?.finished ?? true) && (
-                  <Opener
-                    label={
-                      <>
-                        Move<span class="unseen"> slot {pinned.slot}</span> …
-                      </>
-                    }
-                    dialog={(close) => <MoveDialog service={service} pinned={pinned} close={close} done={refresh} />}
-                  />
-                )}
-              </td>
-            </tr>
-          );
-        }}
-      />
-    </section>
-  );
+  return { moves, states, tick, refresh };
 }
 
-function MoveProgress({
+export function MoveProgress({
   move,
   mayCancel,
   refresh,
@@ -126,33 +86,44 @@ function MoveProgress({
 }
 
 interface DialogProps {
-  readonly service: ServiceRow;
-  readonly pinned: PinnedSlotView;
+  readonly subject: DrainVolumes["slots"][number];
+  /** The node that it leaves. */
+  readonly nodeId: string | undefined;
   readonly close: () => void;
-  readonly done: () => void;
+  readonly done: (move: VolumeMoveView) => void;
 }
 
-function MoveDialog({ service, pinned: { slot, nodeId }, close, done }: DialogProps) {
+export function MoveDialog({ subject: { service, serviceId, slot, pinned }, nodeId, close, done }: DialogProps) {
   const nodes = [...useTopic("nodes").rows.values()].filter(({ id }) => id !== nodeId).sort(byName);
   const [chosen, choose] = useState("");
   const [maxDowntime, setMaxDowntime] = useState("");
   const [verifiesFully, setVerifiesFully] = useState(false);
-  const path = `/api/services/${service.id}/move`;
+  const [discardNested, setDiscardNested] = useState(false);
+  const path = `/api/services/${serviceId}/move`;
   const { value, error } = useApi<VolumeMovePlan>(
-    `${path}/plan?${new URLSearchParams({ slot: `${slot}`, node: chosen })}`,
+    `${path}/plan?${new URLSearchParams({ slot: `${slot}`, node: chosen, unpinned: `${!pinned}`, discardNested: `${discardNested}` })}`,
   );
   // The plan for the previous choice stays until the new one has arrived.
   const plan = chosen === "" || value?.toId === chosen ? value : undefined;
-  const flags = `${maxDowntime && ` --max-downtime ${maxDowntime}`}${verifiesFully ? " --verify full" : ""}`;
+  const flags = `${maxDowntime && ` --max-downtime ${maxDowntime}`}${verifiesFully ? " --verify full" : ""}${discardNested ? " --discard-nested" : ""}`;
   const verify = verifiesFully ? "full" : "quick";
   return (
     <Action
-      title={`Move ${service.name}.${slot} with its volumes`}
+      title={`Move ${service}.${slot} with its volumes`}
       verb="Move"
       close={close}
-      command={`skein service move${flags} ${service.name}.${slot} ${plan?.to || "NODE"}`}
+      command={pinned ? `skein service move${flags} ${service}.${slot} ${plan?.to || "NODE"}` : ""}
       disabled={!plan || plan.refusals.length > 0}
-      run={() => apiRequest(path, { slot, node: plan?.toId, maxDowntime, verify }).then(done)}
+      run={() =>
+        apiRequest<VolumeMoveView>(path, {
+          slot,
+          node: plan?.toId,
+          maxDowntime,
+          verify,
+          unpinned: !pinned,
+          discardNested,
+        }).then(done)
+      }
     >
       <div class="field">
         <label for="move-target">To node</label>
@@ -173,6 +144,13 @@ function MoveDialog({ service, pinned: { slot, nodeId }, close, done }: DialogPr
       </div>
       <TextField label="Longest downtime" hint="5m" value={maxDowntime} set={setMaxDowntime} />
       <CheckField label="Verify by checksums" value={verifiesFully} set={setVerifiesFully} />
+      {value?.nestedVolumes && (
+        <CheckField
+          label={`Start without the data in ${list(value.nestedVolumes.map((one) => one.path))}`}
+          value={discardNested}
+          set={setDiscardNested}
+        />
+      )}
       <Failure text={error} />
       <div role="status">{plan ? <Preview plan={plan} /> : !error && <p class="soft">Measuring the volumes …</p>}</div>
     </Action>

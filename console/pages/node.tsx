@@ -95,7 +95,7 @@ function Known({ node }: { readonly node: NodeRow }) {
         <dt>Storage</dt>
         <dd>
           <a class="text" href={`/volumes?node=${node.id}`}>
-            Volumes
+            Volumes, old copies
           </a>{" "}
           and{" "}
           <a class="text" href={`/images?node=${node.id}`}>
@@ -216,6 +216,7 @@ function Buttons({ node, owns }: { readonly node: NodeRow; readonly owns: boolea
       title: `${title} ${name}`,
       edits: [{ path: ["Availability"], from: availability, to }],
       command: `docker node update --availability ${to} ${name}`,
+      ...(to === "drain" && { drains: name }),
     });
   const setRole = (to: "manager" | "worker") =>
     setRequest({

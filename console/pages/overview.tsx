@@ -118,7 +118,7 @@ function Nodes({ nodes }: { readonly nodes: readonly NodeRow[] }) {
   const history = useUsageHistory(shown.map(({ id }) => id));
   return (
     <section>
-      <Heading title="Nodes" href="/nodes" more={`All ${count(nodes.length, "node")}`} />
+      <Heading title="Nodes" href="/nodes" more={allOf(nodes.length, "nodes")} />
       <ul class="node-cards">
         {shown.map((node) => (
           <li key={node.id} class="card">
@@ -151,11 +151,7 @@ function Endpoints({ services }: { readonly services: readonly ServiceRow[] }) {
     .sort((a, b) => a.port.published - b.port.published);
   return (
     <section>
-      <Heading
-        title="Published endpoints"
-        href="/services?q=published:yes"
-        more={`All ${count(endpoints.length, "port")}`}
-      />
+      <Heading title="Published endpoints" href="/services?q=published:yes" more={allOf(endpoints.length, "ports")} />
       {endpoints.length === 0 && <p class="soft">No service publishes a port.</p>}
       <ul class="lines">
         {endpoints.slice(0, MAX_LINES).map(({ service, port }) => (
@@ -185,7 +181,7 @@ function Services({ services }: { readonly services: readonly ServiceRow[] }) {
   );
   return (
     <section>
-      <Heading title="Services" href="/services" more={`All ${count(services.length, "service")}`} />
+      <Heading title="Services" href="/services" more={allOf(services.length, "services")} />
       <ul class="lines">
         {sorted.slice(0, MAX_LINES).map((service) => (
           <li key={service.id}>
@@ -233,3 +229,5 @@ function RecentChanges({ changedAt }: { readonly changedAt: number }) {
     </section>
   );
 }
+
+const allOf = (n: number, plural: string) => `All ${n > 1 ? count(n, plural, plural) : plural}`;

@@ -13,7 +13,7 @@ import { Load, useUsage } from "../components/load.tsx";
 import { ServiceButtons } from "../components/service-buttons.tsx";
 import { Ago, Filter, Port, Reason, State, Table, ReplicaBar } from "../components/common.tsx";
 import { openTerminal } from "../components/terminals.tsx";
-import { PinnedVolumes } from "../components/volume-moves.tsx";
+import { ServiceData } from "../components/service-data.tsx";
 import { networkAt, nodeAt, stackAt, useLocation } from "../router.ts";
 import { usePermission, usePortHost } from "../capabilities.ts";
 import { count } from "../format.ts";
@@ -163,7 +163,7 @@ function Known({ service }: { readonly service: ServiceRow }) {
           />
         )}
       />
-      <PinnedVolumes service={service} />
+      <ServiceData service={service} />
       <Configuration id={service.id} />
       <Balance service={service} />
       <FlowGraph service={service.name} />

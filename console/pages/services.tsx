@@ -24,12 +24,26 @@ const columnsOf = (service: ServiceRow) => ({
   // Saved filter URLs may use the older names.
   state: isDegraded(service) ? "degraded lacking" : "healthy well",
   why: service.why,
+  stateful: service.data ? "yes" : "no",
+  pinned: service.data === "pinned" ? "yes" : "no",
 });
 
 export function ServicesPage() {
   const { rows, ready } = useTopic("services");
   const query = useLocation().query.get("q") ?? "";
-  const terms = parseFilter(query, ["name", "stack", "image", "network", "port", "published", "mode", "state", "why"]);
+  const terms = parseFilter(query, [
+    "name",
+    "stack",
+    "image",
+    "network",
+    "port",
+    "published",
+    "mode",
+    "state",
+    "why",
+    "stateful",
+    "pinned",
+  ]);
   const services = [...rows.values()].filter((service) => matches(columnsOf(service), terms)).sort(byName);
   const reach = usePortHost();
   const canChange = usePermission("operate");
@@ -109,6 +123,7 @@ const Line = memo(({ service, host, change }: LineOf) => (
         <Scale name={service.name} id={service.id} wanted={service.wanted} change={change} />
       )}
       {service.mode !== "replicated" && <span class="soft"> {service.mode}</span>}
+      {service.data && <span class="soft"> {service.data === "pinned" ? "pinned" : "stateful"}</span>}
       {service.job?.schedule && <span class="soft mono"> {service.job.schedule}</span>}
     </td>
     <td class="ports">

@@ -15,6 +15,7 @@ import { volumeMoveRoutes } from "./volume-moves.ts";
 import { aboutFor, hasRole } from "./roles.ts";
 import { type ConsoleRoute, json, route } from "./routes.ts";
 import { secretRoutes } from "./secrets.ts";
+import { slotRoutes } from "./slots.ts";
 import { stackRemovalRoutes } from "./stack-removal.ts";
 import { stackRoutes } from "./stacks/routes.ts";
 
@@ -69,6 +70,7 @@ export function engineRoutes({ target, clock, nodeAddress = "" }: EngineOptions)
     ...joinRoutes(target),
     ...moveRoutes(target),
     ...volumeMoveRoutes(target),
+    ...slotRoutes(target),
     ...stackRemovalRoutes(target, clock),
     ...stackRoutes(target),
   ];

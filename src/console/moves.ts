@@ -12,6 +12,9 @@ export function moveRoutes(target: EngineAddress): ConsoleRoute[] {
     route("look", "GET", "/api/drains/:node", async ({ params: { node = "" }, signal }) =>
       json(await call(target, { path: `/skein/v1/nodes/${encodeURIComponent(node)}/drain`, signal })),
     ),
+    route("look", "GET", "/api/drains/:node/volumes", async ({ params: { node = "" }, signal }) =>
+      json(await call(target, { path: `/skein/v1/nodes/${encodeURIComponent(node)}/drain/volumes`, signal })),
+    ),
     route("look", "GET", "/api/rebalance", async ({ signal }) => json(await call(target, { path, signal }))),
     route("operate", "GET", "/api/rebalance/plan", async ({ signal }) =>
       json(await call(target, { path: `${path}/plan`, signal })),

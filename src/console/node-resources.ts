@@ -17,7 +17,14 @@ const containersShape = list(
 );
 const volumesShape = struct({
   Volumes: list(
-    struct({ Name: str, Driver: str, CreatedAt: str, Labels: dict(str), UsageData: optional(struct({ Size: int })) }),
+    struct({
+      Name: str,
+      Driver: str,
+      CreatedAt: str,
+      Labels: dict(str),
+      Status: dict(anything),
+      UsageData: optional(struct({ Size: int })),
+    }),
   ),
 });
 const containerSpec = struct({ Mounts: list(struct({ Source: str })) });
@@ -75,6 +82,10 @@ async function volumesInSpecs(target: EngineAddress, signal: AbortSignal): Promi
   return users;
 }
 
+function sealOf({ move, movedTo }: Readonly<Record<string, unknown>>): Pick<ListedVolume, "sealed"> {
+  return typeof move === "string" ? { sealed: { reason: move, ...(typeof movedTo === "string" && { movedTo }) } } : {};
+}
+
 async function volumesOf(
   get: Get,
   measure: boolean,
@@ -86,12 +97,13 @@ async function volumesOf(
     container.Mounts.filter(({ Type }) => Type === "volume").map(({ Name }) => ({ ...container, volume: Name })),
   );
   const byVolume = Map.groupBy(mounts, ({ volume }) => volume);
-  return Volumes.map(({ Name, Driver, CreatedAt, Labels, UsageData }) => ({
+  return Volumes.map(({ Name, Driver, CreatedAt, Labels, Status, UsageData }) => ({
     name: Name,
     driver: Driver,
     stack: Labels[STACK_LABEL] ?? "",
     created: Date.parse(CreatedAt) || 0,
     ...usersOf(byVolume.get(Name)),
+    ...(Driver === "local" && sealOf(Status)),
     mountedBy: [...(inSpecs.get(Name) ?? [])],
     ...(UsageData && UsageData.Size >= 0 && { size: UsageData.Size }),
   }));

@@ -31,8 +31,27 @@ export interface ListedVolume extends ResourceUsers {
   readonly created: number;
   /** The services whose spec mounts a volume of this name, on whichever node. */
   readonly mountedBy: readonly string[];
+  /** Set if it cannot be used because of a move or a restore. With `movedTo`, it is a tombstone. */
+  readonly sealed?: { readonly reason: string; readonly movedTo?: string };
   /** In bytes; present only if it was requested and could be measured. */
   readonly size?: number;
+}
+
+export interface ListedOldCopy {
+  readonly id: string;
+  readonly volume: string;
+  /** Empty unless the engine is a manager. */
+  readonly node: string;
+  readonly nodeId: string;
+  readonly bytes: number;
+  readonly movedAt: string;
+  readonly movedTo: string;
+  readonly path?: string;
+}
+
+export interface ListedOldCopies {
+  readonly copies: readonly ListedOldCopy[];
+  readonly unreachable: readonly { readonly node: string; readonly reason: string }[];
 }
 
 export interface NodeImage extends ResourceUsers {

@@ -1,12 +1,12 @@
 /** Routes that preview, start, follow and cancel the move of a slot's volumes. */
 import { call, type EngineAddress } from "../base/engine-client.ts";
-import { int, str, struct } from "../base/go-json.ts";
+import { bool, int, str, struct } from "../base/go-json.ts";
 import { recordAudit } from "./audit.ts";
 import type { ConsoleUser } from "./roles.ts";
 import { type ConsoleRoute, json, route } from "./routes.ts";
 
 const MOVES = "/skein/v1/volume-moves";
-const newMove = struct({ slot: int, node: str, maxDowntime: str, verify: str });
+const newMove = struct({ slot: int, node: str, maxDowntime: str, verify: str, unpinned: bool, discardNested: bool });
 const moveShape = struct({ service: str, slot: int, from: str, to: str });
 
 const pathOf = (service: string, suffix: string, query: Record<string, string>) =>
@@ -22,17 +22,19 @@ export function volumeMoveRoutes(target: EngineAddress): ConsoleRoute[] {
     return json(move);
   }
   return [
-    route("look", "GET", "/api/pins", async ({ signal }) =>
-      json(await call(target, { path: "/skein/v1/pins", signal })),
-    ),
     route("look", "GET", "/api/volume-moves", async ({ signal }) => json(await call(target, { path: MOVES, signal }))),
+    route("look", "GET", "/api/volume-moves/:id", async ({ params: { id = "" }, signal }) =>
+      json(await call(target, { path: `${MOVES}/${encodeURIComponent(id)}`, signal })),
+    ),
     route("own", "GET", "/api/services/:id/move/plan", async ({ params: { id = "" }, query, signal }) => {
-      const path = pathOf(id, "/plan", { slot: query.get("slot") ?? "", node: query.get("node") ?? "" });
+      const names = ["slot", "node", "unpinned", "discardNested"];
+      const path = pathOf(id, "/plan", Object.fromEntries(names.map((name) => [name, query.get(name) ?? ""])));
       return json(await call(target, { path, signal, timeoutMs: 0 }));
     }),
     route("own", "POST", "/api/services/:id/move", ({ params: { id = "" }, body, user }) => {
-      const { slot, node, maxDowntime, verify } = newMove(body, "");
-      return post(user, "move", pathOf(id, "", { slot: String(slot), node, maxDowntime, verify }));
+      const { slot, node, maxDowntime, verify, unpinned, discardNested } = newMove(body, "");
+      const consent = { ...(unpinned && { unpinned: "1" }), ...(discardNested && { discardNested: "1" }) };
+      return post(user, "move", pathOf(id, "", { slot: String(slot), node, maxDowntime, verify, ...consent }));
     }),
     route("own", "POST", "/api/volume-moves/:id/cancel", ({ params: { id = "" }, user }) =>
       post(user, "cancel-move", `${MOVES}/${encodeURIComponent(id)}/cancel`),

@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { after, afterEach, before, test } from "node:test";
 import type { Locator, Page } from "playwright-core";
 import type { Console } from "../../src/console/single-user.ts";
+import { run } from "../../src/lab/process.ts";
 import { accessibilityViolations, Browser, consoleFor, tabTo } from "../support/browser.ts";
 import { TestLab } from "../support/lab.ts";
 import { eventually } from "../support/wait.ts";
@@ -230,10 +231,130 @@ test("a slot's move is previewed, refused with its remedy, cancelled, and made w
   await page.getByText("Stopping the task").waitFor();
   await kill("worker-1");
   await page.getByText(/worker-1 keeps the old copy until you delete it\. It was down for/).waitFor();
-  await page.locator("section.moves").getByRole("link", { name: "worker-2" }).waitFor();
+  await page.locator("section.moves").getByRole("link", { name: "worker-2", exact: true }).waitFor();
   assert.equal(await rowsOn("worker-2"), written);
   await lab.ok("manager", "service", "rm", "db");
   await kill("worker-2");
+});
+
+const click = (name: string | RegExp) => page.getByRole("button", { name }).last().click();
+const row = (name: RegExp) => page.getByRole("row", { name });
+
+async function skein(...args: string[]): Promise<string> {
+  const { stdout, stderr } = await run(["bin/skein", "-H", `unix://${lab.host("manager").socket}`, ...args]);
+  return stdout + stderr;
+}
+
+async function moveTo(label: string): Promise<void> {
+  const dialog = page.getByRole("dialog", { name: /^Move/ });
+  await dialog.getByLabel("To node").selectOption({ label });
+  await dialog.getByRole("button", { name: "Move" }).click();
+  await dialog.waitFor({ state: "detached" });
+}
+
+test("a drain's preview warns of data that stays behind, and moves it first", async () => {
+  await lab.ok("manager", "service", "rm", "pets", "shop");
+  const options =
+    "--stop-signal KILL --restart-delay 0s --mount src=books,dst=/data --constraint node.hostname==worker-1";
+  await lab.ok(
+    "manager",
+    "service",
+    "create",
+    "--detach",
+    "--name",
+    "ledger",
+    ...options.split(" "),
+    "skein/box",
+    "sh",
+    "-c",
+    "echo start >>/data/log; exec sleep 1d",
+  );
+  await open("/services?q=stateful:yes");
+  await row(/^ledger 1 of 1.* stateful/).waitFor();
+  await lab.ok("manager", "service", "update", "--detach", "--constraint-rm", "node.hostname==worker-1", "ledger");
+  await open("/nodes/worker-1");
+  await click("Drain …");
+  await page.getByText("1 task moves. One starts without its local data.").waitFor();
+  await click("Move ledger.1 …");
+  await moveTo("worker-2");
+  await page.getByText(/worker-1 keeps the old copy/).waitFor();
+  await page.getByText("No task changes.").waitFor();
+  assert.equal((await spec("worker-1")).Availability, "active", "the move's dialog does not apply the drain");
+  const listed = /ledger\.1 +running +books +worker-2 +not pinned +\w{12} on worker-1 \(/;
+  assert.match(await skein("service", "ls"), listed);
+  assert.match(await skein("show", "service", "ledger"), listed);
+  assert.match(await skein("service", "ls", "nosuch"), /service nosuch not found/);
+});
+
+test("a pinned database stays down in a drain, as previewed, and Overview offers its move", async () => {
+  await open("/services/ledger");
+  await click("Pin …");
+  await click(/^Pin$/);
+  await row(/^ledger\.1 books worker-2 by command 1 old copy on worker-1/).waitFor();
+  await open("/nodes/worker-2");
+  await click("Drain …");
+  await page.getByText("1 task stops and stays down.", { exact: true }).waitFor();
+  await page.getByText("skein node drain --move-volumes worker-2").waitFor();
+  assert.deepEqual(await accessibilityViolations(page), []);
+  await click("Apply anyway");
+  await page.getByRole("button", { name: "Activate …" }).waitFor();
+  await open("/");
+  await page.getByText("skein service move ledger.1").waitFor();
+  await page.getByRole("link", { name: "Move the data of ledger" }).click();
+  await moveTo("manager");
+  await page.getByText(/worker-2 keeps the old copy/).waitFor();
+  await lab.ok("manager", "node", "update", "--availability", "active", "worker-2");
+
+  await click("Edit …");
+  await page.getByLabel("Constraints").fill("node.role==worker");
+  await click("Preview changes");
+  await page.getByText(/ledger\.1 keeps its present version: volume books is on manager/).waitFor();
+});
+
+test("the Volumes page marks the current copy and tombstones, and deletes and restores old copies", async () => {
+  await open("/volumes?q=books");
+  await row(/^books manager ledger current data of ledger\.1/).waitFor();
+  await row(/^books worker-1 tombstone: the data has moved to/).waitFor();
+  const copyOn = (node: string) =>
+    page.getByRole("region", { name: "Old copies" }).getByRole("row", { name: `books ${node} ledger.1` });
+  await copyOn("worker-2").waitFor();
+  for (const width of [360, 1280]) {
+    await page.setViewportSize({ width, height: 800 });
+    assert.deepEqual(await accessibilityViolations(page), [], `${width} px`);
+  }
+  for (const [verb, node] of [
+    ["Delete", "worker-2"],
+    ["Restore", "worker-1"],
+  ] as const) {
+    await copyOn(node).getByRole("button", { name: verb }).click();
+    await page.getByLabel("Type books to confirm").fill("books");
+    await page.getByRole("dialog").getByRole("button", { name: verb }).click();
+    await copyOn(node).waitFor({ state: "detached" });
+  }
+  await page.getByText("The old copy of books on worker-1 is now current.").waitFor();
+  await row(/^books worker-1 ledger current data of ledger\.1/).waitFor();
+  await copyOn("manager").waitFor();
+  const log = await lab.ok("worker-1", "run", "--rm", "-v", "books:/data", "skein/box", "cat", "/data/log");
+  assert.equal(log, "start\nstart", "the starts on the other two nodes are not in this copy");
+
+  await open("/services/ledger");
+  await click("Unpin …");
+  await click(/^Unpin$/);
+  await row(/^ledger\.1 books worker-1 not pinned/).waitFor();
+  await open("/events?q=ledger");
+  for (const text of ["pinned to its volumes", "volumes restored", "no longer pinned to its volumes"])
+    await page.getByText(text, { exact: true }).first().waitFor();
+});
+
+test("a task that keeps running because the new image is missing is previewed and shown so", async () => {
+  await open("/services/ledger");
+  await click("Edit …");
+  await page.getByLabel("Image", { exact: true }).fill("127.0.0.1:1/missing:1");
+  await click("Preview changes");
+  await page.getByText("Each task keeps running until the node of its replacement has the new image.").waitFor();
+  await apply(page.getByRole("dialog"));
+  await row(/^1 running .*previous version.* 1 recent failure/).waitFor();
+  await lab.ok("manager", "service", "rm", "ledger");
 });
 
 test("the plan of a promotion shows the fault tolerance, and applying it creates a manager", async () => {

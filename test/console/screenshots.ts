@@ -126,10 +126,24 @@ await page
   .waitFor();
 await picture(page, "networks", 860);
 
+await run([join(import.meta.dirname, "../../bin/skein"), "-H", `unix://${socket}`, "service", "move", "db"]);
+await at("/services/db");
+await page.locator("section.moves td.tight a").click();
+await page.getByRole("button", { name: "Drain …" }).click();
+await page.getByText("stops and stays down").first().waitFor();
+await page.getByText("--move-volumes").waitFor();
+await picture(page, "drain", 760);
+
 await at("/volumes");
 await page.getByRole("button", { name: "Measure sizes" }).click();
 await page.getByText("0 B").first().waitFor();
-await picture(page, "volumes", 480);
+await page.getByText("1 old copy on").waitFor();
+await picture(page, "volumes", 860);
+// The doctor would report it.
+await page.getByRole("button", { name: "Delete the old copy" }).click();
+await page.getByLabel("Type orders to confirm").fill("orders");
+await page.keyboard.press("Enter");
+await page.getByRole("heading", { name: "Old copies" }).waitFor({ state: "detached" });
 
 // Late, so that the graphs have some history.
 await at("/");

@@ -129,6 +129,11 @@ const actions = [
   ["/api/images/a%2Fb:1/remove", {}, "image remove"],
   ["/api/stacks/shop/remove", {}, "stack remove"],
   ["/api/services/db/move", { slot: 1, node: "a&verify=b" }, "service move"],
+  ["/api/services/db/move", { slot: 2, unpinned: true, discardNested: true }, "service move"],
+  ["/api/services/db/pin", {}, "service pin"],
+  ["/api/services/db/unpin", {}, "service unpin"],
+  ["/api/old-copies/m1/data/remove", { node: "a&b" }, "volume remove-old-copy"],
+  ["/api/old-copies/m1/restore", { node: "a", task: "db.2" }, "service restore-old-copy"],
   ["/api/volume-moves/m1/cancel", {}, "service cancel-move"],
   ["/api/swarm/join-command", { role: "worker" }, "swarm show"],
 ] as const;
@@ -147,6 +152,9 @@ test("every action needs the admin role, and is audited with the user but withou
   }
   assert.ok(writes.includes("DELETE /images/a%2Fb%3A1"));
   assert.ok(writes.includes("POST /skein/v1/services/db/move?slot=1&node=a%26verify%3Db&maxDowntime=&verify="));
+  assert.ok(writes.some((write) => /slot=2.*&unpinned=1&discardNested=1$/.test(write)));
+  assert.ok(writes.includes("DELETE /skein/v1/old-copies/m1/data?node=a%26b"));
+  assert.ok(writes.includes("POST /skein/v1/old-copies/m1/restore?node=a&task=db.2"));
   assert.ok(!writes.some((write) => write.includes("force")));
   assert.equal(findRoute(routes, "GET", "/api/configs/old/data").route.role, "own");
   assert.throws(() => findRoute(routes, "GET", "/api/secrets/old/data"), /no such page/);

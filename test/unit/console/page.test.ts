@@ -98,7 +98,15 @@ test("a plan in one sentence", () => {
   );
   assert.equal(
     planSentence({ ...plan, counts: { moves: 2 }, leaveVolumes: 1 }),
-    "2 tasks move. One leaves its data behind.",
+    "2 tasks move. One starts without its local data.",
+  );
+  assert.equal(
+    planSentence({ ...plan, counts: { moves: 3 }, down: { moves: 1 }, nowhere: 1 }),
+    "1 task stops and stays down. 2 tasks move.",
+  );
+  assert.equal(
+    planSentence({ ...plan, stay: 1, waiting: [{ task: "db.1", reason: "" }] }),
+    "The update waits for the data of 1 task.",
   );
 });
 

@@ -1,0 +1,119 @@
+/** The data of one service: its stateful slots, its pin, and their moves. */
+import { useState } from "preact/hooks";
+import type { ServicePinView } from "../../src/diagnostics/inspect/types.ts";
+import type { ServiceRow } from "../../src/diagnostics/rows/types.ts";
+import type { StatefulSlotList, StatefulSlotView } from "../../src/swarm/volumes/slot-views.ts";
+import { apiRequest, useApi } from "../api.ts";
+import { usePermission } from "../capabilities.ts";
+import { withOldCopies } from "../copies.ts";
+import { choose, useLocation } from "../router.ts";
+import { Action, Opener } from "./action.tsx";
+import { Failure } from "./common.tsx";
+import { SlotTable, UnlistedCopies } from "./stateful-slots.tsx";
+import { MoveDialog, MoveProgress, useVolumeMoves } from "./volume-moves.tsx";
+
+export function ServiceData({ service }: { readonly service: ServiceRow }) {
+  const owns = usePermission("own");
+  const { moves, states, tick, refresh } = useVolumeMoves(
+    (move) => move.service === service.name,
+    `${service.running}/${service.version}`,
+  );
+  const path = `/api/slots?service=${service.id}`;
+  const stored = useApi<StatefulSlotList>(path, `${tick}/${states}/${service.running}/${service.version}`);
+  const local = stored.value?.slots.flatMap(({ volumes }) => volumes.filter(({ kind }) => kind === "local")) ?? [];
+  // This asks every node, so it is repeated only when the data has changed its place, and the table does not wait for it.
+  const places = JSON.stringify(local.map(({ node, generation, otherCopies }) => [node, generation, otherCopies]));
+  const complete = useApi<StatefulSlotList>(local.length > 0 ? `${path}&oldCopies` : "", `${states}/${places}`);
+  const slots = withOldCopies(stored.value?.slots ?? [], complete.value?.slots ?? []);
+  const [warnings, setWarnings] = useState<readonly string[]>([]);
+  const { query } = useLocation();
+  if (slots.length === 0) return <Failure text={stored.error} />;
+
+  const nodeToLeave = ({ volumes }: StatefulSlotView) => volumes.find(({ pin }) => pin === "pinned")?.node?.id;
+  const moveDialog = (slot: StatefulSlotView, close: () => void) => (
+    <MoveDialog subject={{ ...slot, pinned: true }} nodeId={nodeToLeave(slot)} close={close} done={() => refresh()} />
+  );
+  const moveCell = (slot: StatefulSlotView) => {
+    const move = moves.findLast((one) => one.slot === slot.slot);
+    return (
+      <>
+        {move && <MoveProgress key={move.id} move={move} mayCancel={owns} refresh={refresh} />}
+        {owns && nodeToLeave(slot) && (move?.finished ?? true) && (
+          <Opener
+            label={
+              <>
+                Move<span class="unseen"> slot {slot.slot}</span> …
+              </>
+            }
+            dialog={(close) => moveDialog(slot, close)}
+          />
+        )}
+      </>
+    );
+  };
+  // A finding links here to move the slot that waits.
+  const waiting = query.has("move") && slots.find(({ slot }) => slot === service.dataWait?.slot);
+  const pinnedBy = slots[0]?.pinnedBy ?? [];
+  const canBePinned =
+    !service.mode.startsWith("global") && slots.some(({ volumes }) => volumes.some(({ kind }) => kind !== "network"));
+  return (
+    <section class="moves">
+      <div class="head">
+        <h2>Data</h2>
+        {owns && (canBePinned || pinnedBy.includes("command")) && (
+          <PinButton service={service} pinnedBy={pinnedBy} done={setWarnings} />
+        )}
+      </div>
+      <Failure text={stored.error || complete.error} />
+      {warnings.map((warning) => (
+        <p key={warning} class="warn" role="alert">
+          {warning}
+        </p>
+      ))}
+      <SlotTable slots={slots} {...((pinnedBy.length > 0 || moves.length > 0) && { move: moveCell })} />
+      <UnlistedCopies nodes={complete.value?.unreachable} />
+      {owns && waiting && moveDialog(waiting, () => choose({ move: "" }))}
+    </section>
+  );
+}
+
+interface PinProps {
+  readonly service: ServiceRow;
+  readonly pinnedBy: StatefulSlotView["pinnedBy"];
+  readonly done: (warnings: readonly string[]) => void;
+}
+
+function PinButton({ service: { id, name }, pinnedBy, done }: PinProps) {
+  const [action, verb] = pinnedBy.includes("command") ? (["unpin", "Unpin"] as const) : (["pin", "Pin"] as const);
+  const consequences = pinnedBy.includes("label")
+    ? {
+        pin: "Its label pins it now, but a deploy without the label would end that. This pin lasts until you unpin it.",
+        unpin: "It stays pinned for as long as it has the label skein.placement.stay.",
+      }
+    : {
+        pin: "Each slot then starts only on the node that has its data, and waits while that node is down or drained. No task restarts, and no deploy removes this pin.",
+        unpin:
+          "If a slot's node is down, drained or excluded by a constraint, now or later, the slot starts on another node without its data.",
+      };
+  const run = async () => done((await apiRequest<ServicePinView>(`/api/services/${id}/${action}`, {})).warnings);
+  return (
+    // The key closes the dialog if another user gets there first, so that it does not turn into its opposite.
+    <span key={action} class="push">
+      <Opener
+        label={`${verb} …`}
+        dialog={(close) => (
+          <Action
+            title={`${verb} ${name}`}
+            verb={verb}
+            danger={action === "unpin"}
+            run={run}
+            close={close}
+            command={`skein service ${action} ${name}`}
+          >
+            <p>{consequences[action]}</p>
+          </Action>
+        )}
+      />
+    </span>
+  );
+}
