@@ -29,7 +29,6 @@ import type {
   ServiceSpec,
 } from "#proto/docker/swarmkit/specs_pb.js";
 import type { EncryptionKey, MountStatus, NodeDescription, PortConfig } from "#proto/docker/swarmkit/types_pb.js";
-import type { RepinRequest } from "./manager/volume-copies/repin.ts";
 import type { StoredMovePlan } from "./volumes/move-status.ts";
 import type { DrainVolumes } from "./volumes/move-views.ts";
 
@@ -404,3 +403,11 @@ export interface PreviewStep {
 }
 
 export type StoreObject = Cluster | Node | Service | Task | Network | Secret | Config;
+
+export interface RepinRequest {
+  readonly serviceId: string;
+  readonly slot: bigint;
+  readonly nodeId: string;
+  /** Accepts volumes that are not known to have the slot's data. */
+  readonly force: boolean;
+}

@@ -13,14 +13,7 @@ import { allPins, boundBy, placeOfPin, placeOfTask, stays } from "../scheduler/p
 import { isLost, stateOf } from "../tasks.ts";
 import { allMoves, blocksAccess } from "../volume-moves/record.ts";
 import { pinnedAt, relocatePins, siteOf } from "./follow.ts";
-
-export interface RepinRequest {
-  readonly serviceId: string;
-  readonly slot: bigint;
-  readonly nodeId: string;
-  /** Accepts volumes that are not known to have the slot's data. */
-  readonly force: boolean;
-}
+import type { RepinRequest } from "../../types.ts";
 
 export const nextTaskOf = (service: Service, slot: bigint): Task =>
   newTask({ service, slot, nodeId: "", desiredState: TaskState.READY }, [], { cluster: undefined, wall: 0 });
