@@ -34,7 +34,10 @@ export function ServiceData({ service }: { readonly service: ServiceRow }) {
     <MoveDialog subject={{ ...slot, pinned: true }} nodeId={nodeToLeave(slot)} close={close} done={() => refresh()} />
   );
   const moveCell = (slot: StatefulSlotView) => {
-    const move = moves.findLast((one) => one.slot === slot.slot);
+    const last = moves.findLast((one) => one.slot === slot.slot);
+    // A restore or a release may have taken the slot to another node since.
+    const leftOn = last?.state === "moved" ? last.to : last?.from;
+    const move = last?.finished && !slot.volumes.some(({ node }) => node?.name === leftOn) ? undefined : last;
     return (
       <>
         {move && <MoveProgress key={move.id} move={move} mayCancel={owns} refresh={refresh} />}

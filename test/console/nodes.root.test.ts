@@ -341,6 +341,7 @@ test("the Volumes page marks the current copy and tombstones, and deletes and re
   await click("Unpin …");
   await click(/^Unpin$/);
   await row(/^ledger\.1 books worker-1 not pinned/).waitFor();
+  assert.equal(await page.getByText("from worker-2 to manager").count(), 0, "the restore has undone that move");
   await open("/events?q=ledger");
   for (const text of ["pinned to its volumes", "volumes restored", "no longer pinned to its volumes"])
     await page.getByText(text, { exact: true }).first().waitFor();
@@ -353,7 +354,10 @@ test("a task that keeps running because the new image is missing is previewed an
   await click("Preview changes");
   await page.getByText("Each task keeps running until the node of its replacement has the new image.").waitFor();
   await apply(page.getByRole("dialog"));
-  await row(/^1 running .*previous version.* 1 recent failure/).waitFor();
+  await page
+    .getByRole("row")
+    .filter({ hasText: /running.*previous version.*1 recent failure/ })
+    .waitFor();
   await lab.ok("manager", "service", "rm", "ledger");
 });
 
