@@ -52,7 +52,7 @@ export function createSimEngine({
     runtime: { images: store },
     network: { ...networkOf(), ...trafficOf(machine, running), isSilent },
     events: { stream, tasks: new Emitter(), emit },
-    defaults: { allowedDevices: [SHARED_DEVICE], cdiSpecDirs: [] },
+    defaults: { allowedDevices: [SHARED_DEVICE], cdiSpecDirs: [], stopTimeout: 10 },
     plugins: { volumeDrivers: () => (hasPlugin(machine.name) ? [PLUGIN] : []), onVolumeDriversChange: () => () => {} },
     pruneExemptions: { set: (next: object) => Object.assign(machine.pruneExemptions, next) },
     diskPressure: { problem: undefined, onChange: () => () => {} },
