@@ -658,3 +658,16 @@ test("a node spares volumes by their names there, the image of a waiting task, a
   await world.lose("n1", 1_000);
   assert.deepEqual(spared("rejoined"), spared("n1"));
 });
+
+test("an update that has waited for a release monitors the new task", async (t) => {
+  const world = await swarm(t);
+  const db = await world.deploy({ labels: STAY });
+  const message = () => world.control.service(db.id)?.updateStatus?.message ?? "";
+  await world.update(db, constrain("node.id==n2"));
+  await world.control.releaseSlot(db.id, 1n);
+  await world.run(1_000);
+  assert.equal(message(), "update in progress");
+  world.exit(world.task(db).id, 1);
+  await world.run(1_000);
+  assert.match(message(), /^update paused/);
+});

@@ -13,6 +13,7 @@ import { decideStart } from "./starts.ts";
 import { nodeReturnedStop, type OwnStop, ownStop, placelessStops } from "./stops.ts";
 import { isOfVersion } from "./task.ts";
 import { isRollingBack, isUpdatePaused } from "./update-status.ts";
+import { cannotFollowData } from "./excluded-data.ts";
 
 /** `stopOf` says which of the tasks that should run cannot continue. */
 export function readSlot(history: SlotHistory, world: OrchestratorInputs, stopOf = ownStop): Slot {
@@ -48,7 +49,8 @@ function readVacant({ history, stops, ended }: SortedTasks, world: OrchestratorI
     const { task: last, reason: cause } = ended;
     const update = updateOf(last, world);
     // A rollback begins with the task that has failed. Any other slot just gets the new version without a turn.
-    const isTurn = cause === "restart" && isRollingBack(world.service);
+    // The move that an update has waited for is its turn too.
+    const isTurn = (cause === "restart" && isRollingBack(world.service)) || cannotFollowData(last, world);
     return {
       ...history,
       phase: "interrupted",

@@ -23,7 +23,7 @@ import {
   type ServiceEdit,
   updateConfigOf,
 } from "./update-status.ts";
-import { dataWaitText } from "./excluded-data.ts";
+import { dataWait, dataWaitText } from "./excluded-data.ts";
 
 /** A turn ends when its task runs or fails. The delay and the monitor period begin then. */
 type UpdateTurn =
@@ -48,6 +48,8 @@ export class UpdateRun {
   /** The slots whose turn has come, and waits for the image. */
   readonly #fetching = new Set<string>();
   readonly #rejectedSlots = new Set<string>();
+  /** The keys of the slots that have waited for their data, and have not had a turn since. */
+  readonly #awaitedData = new Set<string>();
   readonly #failedTasks = new Set<string>();
 
   /** Continues `previous`, or begins a run. Undefined if the service is not being updated. */
@@ -119,6 +121,7 @@ export class UpdateRun {
 
   /** Takes note of what the new tasks did since the last plan. Returns the failure action, if that ends the run. */
   observe(slots: readonly Slot[], world: OrchestratorInputs): ServiceEdit | undefined {
+    this.#followDataWaits(slots, world);
     const byKey = new Map(slots.map((slot) => [slot.key, slot]));
     this.#adoptReplacements(byKey, world);
     let failed: Task | undefined;
@@ -134,6 +137,15 @@ export class UpdateRun {
     const ratio = Math.fround(this.#failedTasks.size / this.#total);
     if (!failed || ratio <= (updateConfigOf(world.service)?.maxFailureRatio ?? 0)) return undefined;
     return failureAction(failed, world);
+  }
+
+  /** A release replaces a waiting task outside the plan. That is its slot's turn, so the new task is monitored. */
+  #followDataWaits(slots: readonly Slot[], world: OrchestratorInputs): void {
+    for (const slot of slots.filter(isOccupied)) {
+      if (slot.update === "waiting" && dataWait(slot.current, world)) this.#awaitedData.add(slot.key);
+      if (slot.update !== "none" || !this.#awaitedData.delete(slot.key)) continue;
+      if (!this.hasHadTurn(slot) && isOfVersion(world.service, slot.current)) this.beginTurn(slot.current);
+    }
   }
 
   /** The update's status at the end of a plan. It is over once every slot is replaced and has been monitored. */
