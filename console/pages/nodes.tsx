@@ -111,7 +111,7 @@ const Line = memo(({ node, usage }: { readonly node: NodeRow; readonly usage: Us
       <td class={node.role === "worker" ? "soft" : ""}>{node.role}</td>
       <td class="tight">
         {node.tasks.running}
-        {node.tasks.wanted !== node.tasks.running && <span class="warn"> of {node.tasks.wanted}</span>}
+        {node.tasks.wanted > node.tasks.running && <span class="warn"> of {node.tasks.wanted}</span>}
         <span class="narrow"> tasks</span>
       </td>
       <td class="tight">{usage && <InUse node={node} usage={usage} />}</td>

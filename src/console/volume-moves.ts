@@ -22,6 +22,9 @@ export function volumeMoveRoutes(target: EngineAddress): ConsoleRoute[] {
     return json(move);
   }
   return [
+    route("look", "GET", "/api/pins", async ({ signal }) =>
+      json(await call(target, { path: "/skein/v1/pins", signal })),
+    ),
     route("look", "GET", "/api/volume-moves", async ({ signal }) => json(await call(target, { path: MOVES, signal }))),
     route("look", "GET", "/api/volume-moves/:id", async ({ params: { id = "" }, signal }) =>
       json(await call(target, { path: `${MOVES}/${encodeURIComponent(id)}`, signal })),
