@@ -1,4 +1,4 @@
-/** Where a pin belongs, given the copies that nodes have reported. `docs/slots.md` has the rules. */
+/** Where a pin belongs, given the copies that nodes have reported. `docs/slot-data.md` has the rules. */
 import { equals } from "@bufbuild/protobuf";
 import { type Node, type VolumePin, VolumePinSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { nodeNameOf } from "../../status/names.ts";
