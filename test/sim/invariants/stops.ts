@@ -139,11 +139,12 @@ export const theBudgetIsUsed: Invariant = (swarm, fail) =>
     if (service.jobStatus || !swarm.view.tasksOfService(service.id).some((task) => isUp(task) && isDue(task)))
       return [];
     const { turns, delayMs, monitorMs } = rolloutOf(swarm, service);
+    const isFetching = (task: Task) =>
+      awaitsImage(task) || (!swarm.isCalm() && reasonOf(task).endsWith("to get a node"));
     const hasTurn = (task: Task) => {
       const { running, ended, givenUp } = swarm.timesOf(task);
       if (isWanted(task) && (!isUp(task) || swarm.wasLost(task.nodeId, swarm.now))) return true;
-      const awaitsNodes = !swarm.isCalm() && reasonOf(task).endsWith("to get a node");
-      if (awaitsImage(task) || awaitsNodes) return true;
+      if (isFetching(task)) return true;
       if (isUpdate && isOutdated(task, service)) return false;
       const restMs = Math.max(delayMs, task.origin?.requestedAt ? monitorMs : 0);
       const changedAt = swarm.services.lastBecame(service.id, (one) => isSameVersion(service, one));
@@ -151,7 +152,7 @@ export const theBudgetIsUsed: Invariant = (swarm, fail) =>
     };
     const slots = [...Map.groupBy(swarm.historyOf(service.id), (task) => swarm.slotOf(task)).values()];
     const [queued] = slots.flatMap((slot) =>
-      slot.slice(-1).filter((task) => isUp(task) && isDue(task) && !swarm.predatesRestore(task)),
+      slot.slice(-1).filter((task) => isUp(task) && isDue(task) && !isFetching(task) && !swarm.predatesRestore(task)),
     );
     const hasSuccessor = (slot: Task[]) => slot.slice(0, -1).some(isWanted);
     const busy = slots.filter((slot) => slot.some(hasTurn) || hasSuccessor(slot)).length;

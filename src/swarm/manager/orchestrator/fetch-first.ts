@@ -157,7 +157,7 @@ class FetchPlan {
       const { old, slot, task } = turn;
       const node = world.node((task === slot.successor ? task.nodeId : forecast.get(task)) ?? "");
       const own = world.node(old.nodeId);
-      // A node that is away for a moment gets no task, which would take the slot from its data or leave it without a node.
+      // A node that is briefly disconnected gets no task, which would take the slot from its data or leave it without a node.
       if (!own || isLost(own) || isReconnecting(own) || (!node && isSwarmReconnecting)) {
         this.#postpone(turn, { for: "successor's node" });
         obstacle ??= { for: "successor's node" };

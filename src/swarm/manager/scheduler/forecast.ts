@@ -15,7 +15,7 @@ export interface PlannedReplacement {
   readonly old: Task;
   /** It is not stored yet. */
   readonly task: Task;
-  /** The tasks that are told to stop when `task` is created. */
+  /** The tasks that are shut down when `task` is created. */
   readonly stopping: readonly Task[];
 }
 
