@@ -12,8 +12,8 @@ x-member: &member
   placement:
     constraints: [node.role == worker]
     max_replicas_per_node: 1
-  # Time for a member to catch up before the next one stops.
-  update_config: { delay: 10s }
+  # Time for a failover, and for the member to catch up, before the next one stops.
+  update_config: { delay: 15s }
 
 # A task's address changes when it is replaced, so the members know each other by their slots' hostnames.
 services:
@@ -24,8 +24,15 @@ services:
       - sh
       - -c
       - |
-        until [ "$$master" ]; do
-          master=$$(timeout 2 redis-cli -h sentinel -p 26379 sentinel get-master-addr-by-name main | grep ^redis-) || sleep 1
+        find_master() {
+          until timeout 2 redis-cli -h sentinel -p 26379 sentinel get-master-addr-by-name main | grep ^redis-; do sleep 1; done
+        }
+        # A master that restarts waits for the failover. The Sentinels still try its old address, so they would
+        # promote a replica while it accepts writes, and those would be lost.
+        for attempt in $$(seq 30); do
+          master=$$(find_master)
+          [ $$master = $$(hostname) ] && [ -d /data/appendonlydir ] || break
+          sleep 1
         done
         [ $$master = $$(hostname) ] || role="--replicaof $$master 6379"
         # A master that is cut off from both replicas stops accepting writes.

@@ -12,10 +12,10 @@ for (const name of ["patroni", "redis", "web"] as const) {
     const stack = stacks[name];
     await using swarm = await startSwarm("examples", "10.234.20.0/24", "skein");
     const client = await deploy(swarm, stack);
-    const early = client.requests();
 
     await swarm.update(stack.service, await swarm.pushRelease(stack.image, 1));
     const leader = await whole(swarm, stack);
+    const early = client.requests();
     await client.served();
 
     cable(swarm.lab, leader, false);
@@ -24,7 +24,7 @@ for (const name of ["patroni", "redis", "web"] as const) {
     assert.notEqual(await whole(swarm, stack), leader);
     await client.served();
 
-    // Redis replicates asynchronously, so it may lose what it acknowledged just before a failover.
+    // Redis replicates asynchronously, so it may lose what it acknowledged just before its node was lost.
     assert.deepEqual(await client.lost(name === "redis" ? early : client.requests()), []);
   });
 }
