@@ -45,8 +45,9 @@ test("a process that exits is restarted until the supervisor stops", async () =>
 
 test("a process is not restarted if the owner declines", async () => {
   let asked = 0;
-  await using one = supervise(["sleep", "0.05"], { shouldRestart: () => ++asked === 0 });
+  await using one = supervise(["sleep", "100"], { shouldRestart: () => ++asked === 0 });
   await one.daemon.start();
+  for (const process of one.started) signal(process, "SIGKILL");
   await eventually("its exit is detected", () => asked === 1);
   await consistently("nothing is restarted", () => one.started.length === 1, 300);
   assert.equal(one.daemon.pid, undefined);
