@@ -3,10 +3,12 @@ import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import type { Filters } from "../../engine/types.ts";
 import { isDirty } from "../../swarm/manager/orchestrator/task.ts";
+import { isLost } from "../../swarm/manager/tasks.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 import { json } from "../http/reply.ts";
 import type { ApiRoute } from "../http/router.ts";
 import { taskToJson } from "./convert/task.ts";
+import { asListed, failedOverAmong } from "./failed-over.ts";
 import { accept, byEnum, byLabels, byPrefix, values } from "./filters.ts";
 import { logsReply } from "./logs.ts";
 import { controlOf, findNode, findService, findTask, type SwarmApi, swarmRoute } from "./lookup.ts";
@@ -21,14 +23,17 @@ function isUpToDate(control: ControlApi, task: Task): boolean {
 }
 
 /** Lists the tasks that match Docker's filters. Service and node names in filters are resolved to IDs. */
-function listTasks(control: ControlApi, filters: Filters): Task[] {
+export function listTasks(control: ControlApi, filters: Filters): Task[] {
   accept(filters, knownFilters);
   const services = new Set(values(filters, "service").map((ref) => findService(control, ref).id));
   const nodes = new Set(values(filters, "node").map((ref) => findNode(control, ref).id));
   const upToDate = values(filters, "_up-to-date").length > 0;
   // Network attachment tasks (standalone containers on overlay networks) are only listed on request.
   const runtimes = values(filters, "runtime").length > 0 ? values(filters, "runtime") : ["container"];
-  return control.tasks().filter(
+  const stored = control.tasks();
+  const failedOver = failedOverAmong(stored);
+  const tasks = failedOver.size === 0 ? stored : stored.map((task) => asListed(task, control, failedOver));
+  return tasks.filter(
     (task) =>
       runtimes.includes(task.spec?.runtime.case === "attachment" ? "attachment" : "container") &&
       (services.size === 0 || services.has(task.serviceId)) &&
@@ -42,10 +47,15 @@ function listTasks(control: ControlApi, filters: Filters): Task[] {
   );
 }
 
+function inspectTask(control: ControlApi, ref: string): Task {
+  const task = findTask(control, ref);
+  return isLost(control.node(task.nodeId)) ? asListed(task, control, failedOverAmong(control.tasks())) : task;
+}
+
 export function taskRoutes(api: SwarmApi): ApiRoute[] {
   return [
     swarmRoute("GET", "/tasks", ({ query }) => json(listTasks(controlOf(api), query.filters()).map(taskToJson))),
-    swarmRoute("GET", "/tasks/:id", ({ params }) => json(taskToJson(findTask(controlOf(api), params.id)))),
+    swarmRoute("GET", "/tasks/:id", ({ params }) => json(taskToJson(inspectTask(controlOf(api), params.id)))),
     swarmRoute("GET", "/tasks/:id/logs", (request) => {
       const control = controlOf(api);
       const task = findTask(control, request.params.id);

@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import { type TestContext, test } from "node:test";
 import { Mount_Type, NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
+import { listTasks } from "../../../src/api/swarm/tasks.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import { returnWindowMs } from "../../../src/swarm/manager/dispatcher/node-timeout.ts";
 import { StatusWriter } from "../../../src/swarm/manager/dispatcher/status.ts";
@@ -54,6 +55,17 @@ test("a replacement starts at once, and is cancelled without a trace if the node
   world.elect();
   await thaw();
   assert.deepEqual([tasks(), history()], [["old"], 1]);
+});
+
+test("a proxy that lists the tasks finds the old one only while its node is up", async (t) => {
+  const { world, thaw } = await frozen(t, 30_000);
+  const backends = () =>
+    listTasks(world.control, new Map([["desired-state", ["running"]]])).filter(
+      ({ status }) => status?.state === TaskState.RUNNING,
+    ).length;
+  assert.equal(backends(), 0);
+  await thaw();
+  assert.equal(backends(), 1);
 });
 
 test("a replacement that runs has taken over", async (t) => {
