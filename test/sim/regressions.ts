@@ -510,4 +510,9 @@ export const regressions: Record<string, Scenario> = {
       { fault: "container crash", host: "m1" },
     ],
   },
+  "a stop that restored managers have forgotten uses no restart attempt": {
+    seed: 2000205,
+    stack: { a: { program: "slow to start", healthCheck: true, attempts: 1, platform: "arm64" } },
+    steps: [{ do: "drain", host: "m2", wait: 1 }, { do: "restore" }, { fault: "container crash", host: "m2" }],
+  },
 };

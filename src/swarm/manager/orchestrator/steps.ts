@@ -18,6 +18,7 @@ import { handoverOf, isLeavingWriter, isOutdated, isToLeaveNode, updateObstacle,
 import type { OrchestratorInputs } from "./inputs.ts";
 import { nextTask } from "./next-task.ts";
 import { hasExitedForGood } from "./read-slot.ts";
+import { hasExitedByItself } from "./restarts.ts";
 import {
   isMoveCause,
   isOccupied,
@@ -121,7 +122,8 @@ function continueFailover(slot: OccupiedSlot, world: OrchestratorInputs): SlotSt
 
 function replaceEnded(ended: Task, reason: StopReason, task: Task): SlotStep[] {
   const steps: SlotStep[] = [{ do: "create", task }];
-  return reason === "restart" ? [...steps, { do: "count restart", task: ended }] : steps;
+  const isAttempt = reason === "restart" && hasExitedByItself(ended);
+  return isAttempt ? [...steps, { do: "count restart", task: ended }] : steps;
 }
 
 /** A successor that has the right version already is taken over. */
