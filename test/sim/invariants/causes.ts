@@ -70,7 +70,10 @@ function mayNotStay(swarm: Observer, task: Task): boolean {
   const drained = swarm.recentNodes(task.nodeId).filter(isDraining);
   if (drained.length === 0) return false;
   const drainedAt = swarm.nodes.lastBecame(task.nodeId, isDraining);
-  if (task.jobIteration || drained.some((node) => !swarm.isWithin(drainDeadlineOf(node), drainedAt))) return true;
+  // The deadline counts from the request, which a stalled leader stores later.
+  const request = swarm.operator.history.findLast((one) => one.do === "drain" && one.at <= drainedAt);
+  const requestedAt = request && !swarm.isPrompt(drainedAt) ? request.at : drainedAt;
+  if (task.jobIteration || drained.some((node) => !swarm.isWithin(drainDeadlineOf(node), requestedAt))) return true;
   const mustLeaveFirst = (one: Task) => isUp(one) && swarm.timesOf(one).running < drainedAt && !cannotMove(swarm, one);
   return cannotMove(swarm, task) && !swarm.view.tasksOfNode(task.nodeId).some(mustLeaveFirst);
 }
