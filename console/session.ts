@@ -73,12 +73,20 @@ async function post(path: string, body: unknown, signal?: AbortSignal): Promise<
 const REQUEST_TIMEOUT_MS = 4_000;
 const RETRY_MS = 200;
 
-/** Retries a POST until it gets a response. The request must be idempotent, since a response can be lost. */
-async function postWithRetry(path: string, body: unknown): Promise<SessionResponse> {
-  for (;;) {
+/** Checking a password takes time, and each wrong one counts against the account. */
+const signInLimits = { attempts: 3, timeoutMs: 60_000 };
+
+/** Retries a POST until it gets a response. The request must be safe to repeat, since a response can be lost. */
+async function postWithRetry(
+  path: string,
+  body: unknown,
+  { attempts = Infinity, timeoutMs = REQUEST_TIMEOUT_MS } = {},
+): Promise<SessionResponse> {
+  for (let attempt = 1; ; attempt++) {
     try {
-      return await post(path, body, AbortSignal.timeout(REQUEST_TIMEOUT_MS));
-    } catch {
+      return await post(path, body, AbortSignal.timeout(timeoutMs));
+    } catch (error) {
+      if (attempt >= attempts) throw error;
       await pause(RETRY_MS);
     }
   }
@@ -146,7 +154,7 @@ function signedIn(): void {
 
 /** Signs in with a local account. Throws with the server's message on failure. */
 export async function signIn(name: string, password: string): Promise<void> {
-  const { message } = await post("/session", { name, password });
+  const { message } = await postWithRetry("/session", { name, password }, signInLimits);
   if (message) throw new Error(message);
   signedIn();
 }

@@ -513,6 +513,11 @@ test("team users are limited by their roles, and their changes are audited", asy
   await own.getByRole("button", { name: "Sign out" }).click();
   await own.getByRole("heading", { name: "Sign in to Skein" }).waitFor();
   await own.unrouteAll();
+  let signIns = 0;
+  browser.expectFailures(/POST \/session net::ERR_FAILED/);
+  await own.route("**/session", (route) =>
+    route.request().method() === "POST" && signIns++ === 0 ? route.abort() : route.continue(),
+  );
   // By keyboard alone.
   await tabTo(own, own.getByLabel("Name"));
   await own.keyboard.type("vera");
