@@ -16,8 +16,8 @@ import { FIXTURES, must } from "./fixture.ts";
 
 const [name] = process.argv.slice(2);
 const archive = join(FIXTURES, `${name}.tar.gz`);
-if (!name || existsSync(archive))
-  throw new Error("usage: make-optional-files.ts NAME, with a name that no fixture has");
+if (!name?.startsWith("optional-files-") || existsSync(archive))
+  throw new Error("usage: make-optional-files.ts optional-files-N, with a name that no fixture has");
 
 await using lab = await dockerHost("drfo", "10.216.1.0/24", dockerVariants[1] as never);
 const { gateway } = lab.lab.spec;

@@ -15,7 +15,7 @@ import { VirtualClock } from "../support/virtual-clock.ts";
 import { FIXTURES } from "./fixture.ts";
 import { PruneExemptions } from "../../src/engine/store/prune-exemptions.ts";
 
-for (const archive of readdirSync(FIXTURES).filter((name) => name.endsWith(".tar.gz"))) {
+for (const archive of readdirSync(FIXTURES).filter((name) => name.startsWith("optional-files-"))) {
   describe(archive, () => {
     const root = mkdtempSync(join(tmpdir(), "optional-files-"));
     execFileSync("tar", ["--no-same-owner", "-C", root, "-xzf", join(FIXTURES, archive)]);
