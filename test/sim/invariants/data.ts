@@ -93,8 +93,13 @@ function homesOf(swarm: Observer, task: Task): string[] {
     const isRemoved =
       one.desiredState === TaskState.REMOVE || (stateOf(one) === TaskState.ORPHANED && neverRestarts(one));
     const isSameSlot = !isRemoved && mountSourceOf(one) === mountSourceOf(task) && !swarm.predatesRestore(one);
+    const wasCancelled = swarm
+      .neighboursOf(one)
+      .before.some((old) => swarm.timesOf(old).givenUp > swarm.timesOf(one).givenUp);
     const isCertain =
-      hasRun && (homes.size === 0 || (failures < MAX_FAILURES && !(asksForStartFirst(swarm, one) && hasFailed(one))));
+      hasRun &&
+      (homes.size === 0 ||
+        (failures < MAX_FAILURES && !(asksForStartFirst(swarm, one) && (hasFailed(one) || wasCancelled))));
     if (isCertain && isSameSlot) homes.clear();
     if (container) homes.add(one.nodeId);
     hasData = isSameSlot && (hasData || isCertain);
