@@ -515,4 +515,20 @@ export const regressions: Record<string, Scenario> = {
     stack: { a: { program: "slow to start", healthCheck: true, attempts: 1, platform: "arm64" } },
     steps: [{ do: "drain", host: "m2", wait: 1 }, { do: "restore" }, { fault: "container crash", host: "m2" }],
   },
+  "an unpinned slot that a drain overtook does not report its moved volume as left behind": {
+    seed: 4000670,
+    stack: { a: { mount: "shared volume", healthCheck: true } },
+    steps: [
+      { do: "move volumes off", host: "a", consents: true },
+      { fault: "power loss", host: "a", seconds: 10, wait: 4 },
+      { do: "run a job", service: "a", access: "replace", writesNothing: true },
+      { do: "move volumes off", host: "m1", wait: 4 },
+      { do: "move volumes off", host: "a" },
+      { fault: "partition", host: "m1", seconds: 1, wait: 0.05 },
+      { do: "move volumes off", host: "a", wait: 0 },
+      { do: "drain", host: "m2" },
+      { do: "move volumes off", host: "a", consents: true },
+      { fault: "partition", host: "w1", seconds: 1 },
+    ],
+  },
 };

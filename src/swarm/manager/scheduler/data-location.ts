@@ -3,7 +3,12 @@
  * history and the leader. The scheduler prefers that node, and reports a task that it places on another one.
  */
 import { create } from "@bufbuild/protobuf";
-import { type DataLocation, DataLocationSchema, type Task } from "#proto/docker/swarmkit/objects_pb.js";
+import {
+  type DataLocation,
+  DataLocationSchema,
+  type Task,
+  VolumeMove_Phase,
+} from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { isBindPath, nodeStorageOf, storageName } from "../../volumes/storage.ts";
 import type { Reader } from "../../store/memory.ts";
@@ -146,8 +151,14 @@ export function placeWithData(
 export function moveWarning(task: Task, nodeId: string, view: Reader): string {
   const location = task.dataLocation;
   if (!location || nodeId === "" || location.nodeId === nodeId) return "";
-  const wasMoved = (source: string) =>
-    view.all("cluster")[0]?.volumePins.some((pin) => pin.moved && pin.source === source && pin.nodeId === nodeId);
+  const { volumePins = [], volumeMoves = [] } = view.all("cluster")[0] ?? {};
+  const wasMoved = (source: string) => {
+    const move = volumeMoves.findLast(
+      ({ phase, volumes }) => phase === VolumeMove_Phase.COMMITTED && volumes.includes(source),
+    );
+    if (move?.sourceNodeId === location.nodeId && move.targetNodeId === nodeId) return true;
+    return volumePins.some((pin) => pin.moved && pin.source === source && pin.nodeId === nodeId);
+  };
   const left = writtenSources(task).filter((source) => location.sources.includes(source) && !wasMoved(source));
   if (left.length === 0) return "";
   const nameOf = (id: string) => view.get("node", id)?.description?.hostname || id;
