@@ -1,5 +1,5 @@
 /**
- * What a client of a real application notices of a release or a failure, on a swarm of each engine side by side.
+ * What a client of a real application notices of a release or a failure, on a swarm of each engine concurrently.
  * Usage: `npm run bench -- applications [patroni redis web postgres] [release lost frozen upgrade] [skein docker]
  * [--rounds 3] [--jobs 2] [--logs DIR]`. `--jobs` applications run at once. `--logs` saves the logs of the client, the
  * engines and the tasks. The results of one engine alone are only printed.

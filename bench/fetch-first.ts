@@ -1,6 +1,6 @@
 /**
  * A release with a new 60 MB layer at 40 Mbit/s per node, in the default update order: how long a single replica is down,
- * and how long three replicas take. The engines run side by side. Usage: `npm run bench -- fetch-first [--rounds 3]`.
+ * and how long three replicas take. The engines run concurrently. Usage: `npm run bench -- fetch-first [--rounds 3]`.
  */
 import { parseArgs } from "node:util";
 import { startClient } from "../test/support/applications/client.ts";

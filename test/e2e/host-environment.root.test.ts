@@ -48,7 +48,7 @@ test("containers that exit while the daemon is out of file descriptors are marke
     await lab.in("host", "pkill", "-KILL", "-f", "^sleep 7777");
     const isLogged = async () =>
       /failed to stop a container's processes; retrying/.test(readFileSync(lab.host("host").logFile, "utf8"));
-    await eventually("the daemon cannot tell whether the processes are gone", isLogged);
+    await eventually("the daemon cannot determine whether the processes are gone", isLogged);
   } finally {
     limit(before);
   }

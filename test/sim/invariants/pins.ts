@@ -64,7 +64,7 @@ export const pruningSparesPinnedSlots: Invariant = (swarm, fail) =>
         .historyOf(service.id)
         .findLast((task) => task.slot === pin.slot && task.nodeId === nodeId && swarm.containers.has(task.id));
       if (!last || swarm.predatesRestore(last)) continue;
-      // A node that is cut off knows what it was told while it ran the task.
+      // A node that is cut off knows what it received while it ran the task.
       const toldAt = swarm.isCalm() ? swarm.now - 1_000 : swarm.timesOf(last).created;
       if (!wasPinnedSince(swarm, service, toldAt)) continue;
       if (mountSourceOf(last) === pin.source && volumes.includes(pin.source))
