@@ -228,6 +228,21 @@ test("of two containers, the newer one is reattached unless its address is stati
   }
 });
 
+test("a container that is being reattached takes no address from the other side", async (t) => {
+  for (const [moving, staying] of [
+    ["a", "b"],
+    ["b", "a"],
+  ] as const) {
+    const { attach, node, report, restore, world } = await setUp(t);
+    await restore();
+    await world.run(31_000);
+    await report(staying, { addresses: [container(2)] });
+    assert.notEqual((await attach(moving))(), at(2));
+    await report(moving, { addresses: [{ ...container(2), containerId: "c2" }] });
+    assert.deepEqual([node("a").holdings?.reattach, node("b").holdings?.reattach], [[], []]);
+  }
+});
+
 test("a lost network that shares its subnet or VNI with a newer one is reported while a container uses it", async (t) => {
   const { network, report, warnings } = await withLateNode(t);
   await network("newer", { driverConfig: { name: "overlay", options: { [VNI_OPTION]: "5000" } } });

@@ -41,14 +41,23 @@ const hasContainer = ({ addresses }: HeldNetwork): boolean => addresses.some(({ 
 const heldNetworks = (store: Reader): { node: Node; network: HeldNetwork }[] =>
   store.all("node").flatMap((node) => node.holdings?.networks.map((network) => ({ node, network })) ?? []);
 
+/** A container that has requested another address still reports its old one for a moment. */
+const isReattaching = (node: Node, networkId: string, containerId: string, store: Reader): boolean =>
+  store
+    .tasksOfNode(node.id)
+    .filter((task) => containerOf(task) === containerId && !isOver(task))
+    .some(({ spec }) => spec?.networks.some(({ target }) => target === networkId));
+
 /** A node stops the tasks that the store does not know. Its load balancer stays as long as a container is attached. */
-function heldSide(node: Node, network: HeldNetwork, { containerId, isStatic, name, taskId }: HeldAddress): Side {
+function heldSide(node: Node, network: HeldNetwork, held: HeldAddress, store: Reader): Side {
+  const { containerId, isStatic, name, taskId } = held;
   if (taskId !== "") return { name: `task ${name} on ${nameOf(node)}`, isStopping: true, remedy: undefined };
   if (containerId === "") {
     return { name: `the load balancer of ${nameOf(node)}`, isStopping: !hasContainer(network), remedy: undefined };
   }
   const remedy = isStatic ? undefined : ({ kind: "reattach container", nodeId: node.id, containerId } as const);
-  return { name: `container ${name} on ${nameOf(node)}`, isStopping: false, remedy };
+  const isStopping = isReattaching(node, network.id, containerId, store);
+  return { name: `container ${name} on ${nameOf(node)}`, isStopping, remedy };
 }
 
 function taskSide(task: Task, store: Reader): Side {
@@ -101,7 +110,7 @@ function recordedSides(store: Reader, wanted: ReadonlySet<string>): Map<string, 
 /** The side that got the address after the restore gives way if it can. */
 export function addressConflicts(store: Reader): AddressConflict[] {
   const held = heldNetworks(store).flatMap(({ node, network }) =>
-    network.addresses.map((one) => ({ network, address: one.address, side: heldSide(node, network, one) })),
+    network.addresses.map((one) => ({ network, address: one.address, side: heldSide(node, network, one, store) })),
   );
   if (held.length === 0) return [];
   const sides = recordedSides(store, new Set(held.map(({ network, address }) => keyOf(network.id, address))));
