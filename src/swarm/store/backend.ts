@@ -28,6 +28,13 @@ export class TooLarge extends SkeinError {
   }
 }
 
+/** A write was not applied, and never will be, because this manager's term as the leader is over. */
+export class NotLeader extends SkeinError {
+  constructor(message: string) {
+    super("unavailable", message);
+  }
+}
+
 /** A write was sent and not confirmed: it may have been applied, or may still be. Any other error means that it was not. */
 export class OutcomeUnknown extends SkeinError {
   constructor(reason: string) {
@@ -46,7 +53,7 @@ export type OnEntries = (entries: Entry[], revision: bigint, complete: boolean) 
 
 export interface StoreBackend {
   load(): Promise<{ revision: bigint; entries: Entry[] }>;
-  /** Commits atomically, and resolves once the writes are durable. Throws `TooLarge` or `OutcomeUnknown`. */
+  /** Commits atomically, and resolves once the writes are durable. Throws `TooLarge`, `NotLeader` or `OutcomeUnknown`. */
   commit(writes: Write[]): Promise<CommitResult>;
   /** Delivers every change after `revision` in order, including this writer's own. */
   watch(revision: bigint, onEntries: OnEntries): () => void;

@@ -10,6 +10,7 @@ import { GrpcError, status } from "../../../src/base/grpc/grpc.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import { type ControlProxyOptions, createControlProxy } from "../../../src/swarm/manager/leadership/control-proxy.ts";
 import { noLeader, noLeaderNow } from "../../../src/swarm/manager/leadership/errors.ts";
+import { NotLeader, OutcomeUnknown } from "../../../src/swarm/store/backend.ts";
 import { EtcdBackend } from "../../../src/swarm/store/etcd/backend.ts";
 import type { EtcdClient } from "../../../src/swarm/store/etcd/client.ts";
 import { ObjectStore } from "../../../src/swarm/store/store.ts";
@@ -82,6 +83,36 @@ test("a retry finds out that the first attempt was applied, even under a new lea
     throw timeout();
   };
   assert.equal(await write("n"), "ok");
+});
+
+for (const wasApplied of [true, false]) {
+  test(`a deposed leader learns after the election that its write was ${wasApplied ? "applied" : "lost"}`, async () => {
+    const { state, stored, takeLead, write } = await leader();
+    let attempts = 0;
+    state.intercept = async (apply) => {
+      if (attempts++ === 0 && wasApplied) await apply();
+      state.fence = undefined;
+      if (attempts < 10) throw timeout();
+      await takeLead();
+      return apply();
+    };
+    assert.equal(await write("n"), wasApplied ? "ok" : "another manager leads the swarm now");
+    assert.equal(stored("n"), wasApplied);
+  });
+}
+
+test("a user's write is repeated in the next term only if it was certainly not applied", async () => {
+  const clock = new VirtualClock();
+  const store = await ObjectStore.open(new MemoryBackend(), clock, nullLogger);
+  const failingOnce = (error: Error) => {
+    let calls = 0;
+    const control = { createNetwork: async () => (calls++ === 0 ? Promise.reject(error) : "created") };
+    const lead = { leaderServices: { control }, confirm: async () => true };
+    const parts = { store, clock, lead, maintenance: {}, leaderPoll: { next() {} } };
+    return createControlProxy(parts as unknown as ControlProxyOptions).createNetwork(create(NetworkSpecSchema));
+  };
+  assert.equal(await failingOnce(new NotLeader("deposed")), "created");
+  await assert.rejects(failingOnce(new OutcomeUnknown("no quorum")), unknown);
 });
 
 test("a refused write is not applied when its first attempt arrives late", async () => {

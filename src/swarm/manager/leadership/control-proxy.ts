@@ -10,7 +10,7 @@ import { GrpcError, grpcCodeOf, status } from "../../../base/grpc/grpc.ts";
 import { connectionPair } from "../../../base/net/connection-pair.ts";
 import { type Clock, timeLimit } from "../../../base/time/clock.ts";
 import { joinCall } from "../../streams/grpc-tunnel.ts";
-import { OutcomeUnknown } from "../../store/backend.ts";
+import { NotLeader, OutcomeUnknown } from "../../store/backend.ts";
 import type { ObjectStore } from "../../store/store.ts";
 import type { ControlApi } from "../../types.ts";
 import { createControl } from "../control/control.ts";
@@ -51,9 +51,16 @@ export function createControlProxy(options: ControlProxyOptions): ControlApi {
         // Updates and removals stay possible in a full store; otherwise users could not free space.
         const full = name.startsWith("create") ? options.maintenance.refusal : undefined;
         if (full) throw full;
-        const here = await localWriter(options);
-        const act = (here ?? forwarded)[name] as (...given: never[]) => Promise<unknown>;
-        return act(...given);
+        for (;;) {
+          const here = await localWriter(options);
+          const act = (here ?? forwarded)[name] as (...given: never[]) => Promise<unknown>;
+          try {
+            return await act(...given);
+          } catch (error) {
+            if (!(error instanceof NotLeader)) throw error;
+          }
+          await options.leaderPoll.next();
+        }
       },
     ]),
   ) as typeof forwarded;

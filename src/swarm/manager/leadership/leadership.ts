@@ -8,6 +8,7 @@ import type { Logger } from "../../../base/log.ts";
 import { Backoff } from "../../../base/time/backoff.ts";
 import type { Clock } from "../../../base/time/clock.ts";
 import { afterResponsive } from "../../../base/time/responsive-time.ts";
+import { NotLeader } from "../../store/backend.ts";
 import type { EtcdBackend } from "../../store/etcd/backend.ts";
 import type { ObjectStore } from "../../store/store.ts";
 import { awaitSessions } from "../dispatcher/status.ts";
@@ -73,7 +74,7 @@ export class Leadership {
 
   /** The fencing token for commits. Throws unless this manager is the leader. */
   get fence(): bigint {
-    if (this.#fence === undefined) throw noLeader();
+    if (this.#fence === undefined) throw new NotLeader(noLeader().message);
     return this.#fence;
   }
 

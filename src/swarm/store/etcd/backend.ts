@@ -28,6 +28,7 @@ import {
   type CommitResult,
   type Entry,
   type OnEntries,
+  NotLeader,
   OutcomeUnknown,
   TooLarge,
 } from "../backend.ts";
@@ -45,6 +46,10 @@ const PAGE = 2000n;
 /** How long a commit or the initial load retries while etcd is unavailable. */
 const RETRY_TIMEOUT_MS = 30_000;
 const CALL_TIMEOUT_MS = 10_000;
+/** How long a commit still retries after leadership was lost. That outlasts an election, after which etcd reports its outcome. */
+const DEPOSED_RETRY_MS = 8_000;
+/** A request that etcd forwards to a former leader gets no response. */
+const DEPOSED_CALL_TIMEOUT_MS = 2_000;
 const MAX_ABANDONED = 64;
 
 const bytes = (text: string): Uint8Array => Buffer.from(text);
@@ -258,7 +263,8 @@ export class EtcdBackend implements StoreBackend {
       throw new OutcomeUnknown("etcd's response was lost");
     }
     // The comparison that failed now also fails for an attempt that is still in flight.
-    if (fence !== undefined && leader?.modRevision !== fence) throw unavailable("another manager leads the swarm now");
+    if (fence !== undefined && leader?.modRevision !== fence)
+      throw new NotLeader("another manager leads the swarm now");
     if (ring) this.#keys?.follow(parseRing(ring.value), ring.modRevision);
     return { applied: false, revision };
   }
@@ -273,14 +279,18 @@ export class EtcdBackend implements StoreBackend {
       return new OutcomeUnknown(reason);
     };
     const backoff = new Backoff(this.#clock, { firstMs: 20, maxMs: 500 });
+    let deposedAt: number | undefined;
     for (let retried = false; ; retried = true) {
+      const timeoutMs = deposedAt === undefined ? CALL_TIMEOUT_MS : DEPOSED_CALL_TIMEOUT_MS;
       try {
-        return { response: await this.#client().kv.txn(request, { timeoutMs: CALL_TIMEOUT_MS, signal }), retried };
+        return { response: await this.#client().kv.txn(request, { timeoutMs, signal }), retried };
       } catch (error) {
         if (isTooLarge(error)) throw new TooLarge();
         if (signal.aborted) throw abandon("the manager is stopping");
-        if (!this.#leads()) throw abandon("the manager lost leadership");
-        if (!isTransient(error) || this.#clock.steady() >= deadline) throw abandon(grpcMessageOf(error));
+        const now = this.#clock.steady();
+        if (!this.#leads()) deposedAt ??= now;
+        if (now - (deposedAt ?? now) >= DEPOSED_RETRY_MS) throw abandon("the manager lost leadership");
+        if (!isTransient(error) || now >= deadline) throw abandon(grpcMessageOf(error));
         this.#log.warn("etcd request failed; retrying", { error });
         await backoff.wait(signal).catch(() => {});
       }
