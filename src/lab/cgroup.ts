@@ -2,10 +2,10 @@
  * A lab's cgroups, on both the hybrid layout (one hierarchy per controller) and cgroup v2. They are the only kernel
  * objects that outlive a host's namespaces.
  */
-import { existsSync, readdirSync, writeFileSync } from "node:fs";
+import { existsSync, mkdirSync, readdirSync, writeFileSync } from "node:fs";
 import { errnoOf } from "../base/errors.ts";
 import { cgroupDir, cgroupTrees, removeCgroups } from "../kernel/process/cgroup.ts";
-import type { HostSpec } from "./spec.ts";
+import type { HostSpec, LabSpec } from "./spec.ts";
 
 /**
  * Returns a command line that runs an engine in a CPU cgroup beside that of its containers, as a service manager does.
@@ -15,6 +15,23 @@ import type { HostSpec } from "./spec.ts";
 export function inEngineCgroup(host: HostSpec, command: readonly string[]): readonly string[] {
   const dir = cgroupDir(`${host.cgroup}.engine`, "cpu");
   return dir ? ["sh", "-c", 'mkdir -p "$0" && echo 0 >"$0/cgroup.procs"; exec "$@"', dir, ...command] : command;
+}
+
+/**
+ * Gives a lab the default CPU weight once per host. With a single weight, all of its engines together would get no more CPU time
+ * than any one busy program, and its managers would miss their election timeout.
+ */
+export function setCpuWeight({ cgroup, hosts }: LabSpec): void {
+  const dir = cgroupDir(`/${cgroup}`, "cpu");
+  if (!dir) return;
+  const [file, weight] = cgroupTrees().unified ? ["cpu.weight", 100] : ["cpu.shares", 1024];
+  try {
+    mkdirSync(dir, { recursive: true });
+    writeFileSync(`${dir}/${file}`, String(weight * hosts.length));
+  } catch (error) {
+    // A lab also works without the CPU controller.
+    if (!["ENOENT", "EACCES", "EPERM", "EROFS"].includes(errnoOf(error) ?? "")) throw error;
+  }
 }
 
 /** Returns the mount points of all cgroup hierarchies. */

@@ -9,7 +9,7 @@ import { isCheckout, skeinCommand } from "../base/installation.ts";
 import { isAlive, isStopped, type ProcessRef } from "../base/process/process.ts";
 import { removeTreeLater } from "../base/storage/remove-tree.ts";
 import { sleep, systemClock } from "../base/time/clock.ts";
-import { leftoverCgroups, removeCgroup, thawCgroup } from "./cgroup.ts";
+import { leftoverCgroups, removeCgroup, setCpuWeight, thawCgroup } from "./cgroup.ts";
 import { stopConsole } from "./console.ts";
 import { releaseForwarding } from "./forwarding.ts";
 import { type LabHostState, startDaemon, startHost, stopHost, TIMEOUT_SCALE } from "./host.ts";
@@ -143,6 +143,7 @@ async function create(spec: LabSpec, dockerd: readonly string[], onStep?: (step:
   };
   saveState(state);
   try {
+    setCpuWeight(spec);
     createSwitch(spec);
     for (const host of spec.hosts) plugIn(spec, host);
     onStep?.(`created bridge ${spec.bridge} (${spec.subnet}) and ${spec.hosts.length} hosts`);

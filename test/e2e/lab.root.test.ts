@@ -4,6 +4,7 @@ import { spawn } from "node:child_process";
 import { appendFileSync, existsSync, mkdirSync, readFileSync } from "node:fs";
 import { after, before, test } from "node:test";
 import { type ProcessRef, processRef } from "../../src/base/process/process.ts";
+import { cgroupDir, cgroupTrees } from "../../src/kernel/process/cgroup.ts";
 import { removeOrphans } from "../../src/lab/orphans.ts";
 import { run } from "../../src/lab/process.ts";
 import { labSpec } from "../../src/lab/spec.ts";
@@ -163,6 +164,11 @@ test("each engine has a CPU cgroup of its own, beside that of its containers", (
     const cgroups = readFileSync(`/proc/${loadState(name)?.running[host.name]?.daemon?.pid}/cgroup`, "utf8");
     assert.ok(cgroups.includes(`:${host.cgroup}.engine\n`), cgroups);
   }
+});
+
+test("the lab has the default CPU weight once per host", () => {
+  const [file, weight] = cgroupTrees().unified ? ["cpu.weight", 300] : ["cpu.shares", 3072];
+  assert.equal(Number(readFileSync(`${cgroupDir(`/${spec.cgroup}`, "cpu")}/${file}`, "utf8")), weight);
 });
 
 test("env points docker at a host", async () => {
