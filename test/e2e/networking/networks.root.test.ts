@@ -232,6 +232,11 @@ async function checkLocalDriver(
   assert.match(refusal.stderr, new RegExp(`configuration network "${config}" is in use`));
   await lab.ok("worker-1", "rm", "--force", guest);
   await lab.ok("manager", "service", "rm", service);
+  // The managers remove a network whose tasks are still stopping, and those keep its subnet in use on their hosts.
+  for (const host of Object.keys(subnets)) {
+    const tasks = () => lab.ok(host, "ps", "--all", "--quiet", "--filter", `name=${service}.`);
+    await eventually(`no task on ${host}`, async () => (await tasks()) === "");
+  }
   await eventually("removable", async () => (await lab.try("manager", "network", "rm", name)).code === 0);
 }
 
