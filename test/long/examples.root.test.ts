@@ -1,5 +1,8 @@
 /** The clustered stacks of docs/examples, unchanged, through a release and the loss of their leader's node. */
 import assert from "node:assert/strict";
+import { mkdtempSync, readFileSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
 import { test } from "node:test";
 import { deploy, stacks, whole } from "../support/applications/stacks.ts";
 import { startSwarm } from "../support/applications/swarm.ts";
@@ -28,3 +31,19 @@ for (const name of ["patroni", "redis", "web"] as const) {
     assert.deepEqual(await client.lost(name === "redis" ? early : client.requests()), []);
   });
 }
+
+test("a Redis master that does not wait for Sentinel's failover loses no write in a release", async () => {
+  const example = readFileSync(stacks.redis.file, "utf8");
+  const withoutWait = example.replace(/\[ .* \|\| break/, "break");
+  assert.notEqual(withoutWait, example);
+  const stack = { ...stacks.redis, file: join(mkdtempSync(join(tmpdir(), "redis-")), "redis.yml") };
+  writeFileSync(stack.file, withoutWait);
+  await using swarm = await startSwarm("examples", "10.234.20.0/24", "skein");
+  const client = await deploy(swarm, stack);
+  const master = await whole(swarm, stack);
+
+  await swarm.update(stack.service, await swarm.pushRelease(stack.image, 1));
+  assert.equal(await whole(swarm, stack), master);
+  await client.served();
+  assert.deepEqual(await client.lost(client.requests()), []);
+});

@@ -128,14 +128,21 @@ function tcpInUse(ns: NetNs): { family: number; sockets: number }[] {
 /**
  * Lists the connections from `ns` to any of these addresses, including those in SYN_SENT, as their sockets see them.
  */
-export function tcpConnectionsTo(ns: NetNs, addresses: Pick<ReadonlySet<string>, "has">): TcpConnection[] {
+export const tcpConnectionsTo = (ns: NetNs, addresses: Pick<ReadonlySet<string>, "has">): TcpConnection[] =>
+  socketsTo(ns, addresses, CONNECTED | (1 << SYN_SENT));
+
+/** Lists only those in SYN_SENT. */
+export const tcpAttemptsTo = (ns: NetNs, addresses: ReadonlySet<string>): TcpConnection[] =>
+  socketsTo(ns, addresses, 1 << SYN_SENT);
+
+function socketsTo(ns: NetNs, addresses: Pick<ReadonlySet<string>, "has">, states: number): TcpConnection[] {
   const used = tcpInUse(ns);
   if (used.length === 0) return [];
   using socket = ns.run(() => new NetlinkSocket(NETLINK_SOCK_DIAG));
   const connected = used.filter(({ family, sockets }) => sockets > listed(socket, family, LISTENING).length);
   return connected.flatMap(({ family }) =>
     socket
-      .dump("list sockets", SOCK_DIAG_BY_FAMILY, new MessageBuilder(request(family, CONNECTED | (1 << SYN_SENT))))
+      .dump("list sockets", SOCK_DIAG_BY_FAMILY, new MessageBuilder(request(family, states)))
       .flatMap(({ body }) => {
         if (body.length < fieldOffsets.attributes) return [];
         const dst = addressAt(family, body, fieldOffsets.remote);

@@ -2,6 +2,10 @@
  * Flushes the conntrack entries of connections to removed tasks. The next packet then reaches another task, which
  * resets the connection instead of leaving it to time out. Sockets of local containers are aborted immediately.
  *
+ * A client that reconnects before the task is replaced may try the old address, and then waits for minutes. Such attempts are
+ * aborted when the replacement is announced. Otherwise a monitor like Redis Sentinel fails over while other clients already write
+ * to the replacement, and those writes are lost.
+ *
  * For each container with connections the kernel walks the machine's whole conntrack table, which takes a second for
  * seventy containers. The flush therefore runs in the background, and a network change waits for it only if it reuses
  * one of the addresses.
@@ -14,7 +18,8 @@ import { IncrementalIndex } from "../../base/collections/incremental-index.ts";
 import { changesBetween } from "../../base/collections/list.ts";
 import { createYielder } from "../../base/yield.ts";
 import { openConntrack } from "../../kernel/netfilter/conntrack.ts";
-import { abortTcp, tcpConnectionsTo } from "../../kernel/sockets/sockdiag.ts";
+import { abortTcp, tcpAttemptsTo, tcpConnectionsTo } from "../../kernel/sockets/sockdiag.ts";
+import type { NetNs, TcpConnection } from "../../kernel/types.ts";
 import { VIP_TABLE } from "../balancer/vip.ts";
 import type { Core } from "../core.ts";
 import type { GossipCluster } from "../discovery/cluster.ts";
@@ -24,6 +29,7 @@ import { defaultRouting, ingressVethOf } from "../plan/ingress-veth.ts";
 import { attachedTo, type PlanInputs } from "../plan/inputs.ts";
 import type { OpenNamespace } from "../reconcile/namespaces.ts";
 import { sandboxKey } from "../state.ts";
+import { VacantSlots } from "./vacant-slots.ts";
 
 const IPPROTO_TCP = 6;
 /** The grace period for the daemon of a node that left to come back. */
@@ -32,6 +38,8 @@ const RETURN_GRACE_MS = 5_000;
  * While tasks keep stopping, as in an update, each sweep is followed by a pause of the same length, up to this limit.
  */
 const MAX_COOLDOWN_MS = 1_000;
+/** Time for the resolver to learn of a replacement, and for lookups that missed it to end. */
+const LOOKUP_MS = 200;
 
 interface Gone {
   readonly address: string;
@@ -45,6 +53,8 @@ interface PerNetwork {
   /** Removed tasks whose connections have not been closed yet. */
   readonly pending: Set<Gone>;
   readonly sweep: (gone: readonly Gone[]) => Promise<void>;
+  readonly vacant: VacantSlots;
+  readonly abortAttempts: (addresses: readonly string[]) => Promise<void>;
 }
 
 function takenAmong({ byAddress }: PerNetwork, everybody: readonly Participant[]): (address: string) => boolean {
@@ -75,7 +85,11 @@ export class StaleConnectionReaper {
     const network = this.#networks.get(id) ?? this.#add(id);
     const now = this.#cluster.allParticipants(id);
     const isTaken = takenAmong(network, now);
-    const left = changesBetween(network.known, now).gone.filter(({ address }) => !isTaken(address));
+    const changes = changesBetween(network.known, now);
+    const left = changes.gone.filter(({ address }) => !isTaken(address));
+    const replaced = network.vacant.update(left, changes.came, this.#core.clock.steady());
+    const unused = replaced.filter((address) => !isTaken(address));
+    if (unused.length > 0) void network.abortAttempts(unused);
     const gone = [...new Map(left.map(({ address, owner }) => [address, owner]))];
     network.known = now;
     const dead = gone.filter(([, owner]) => this.#cluster.isFinal(owner)).map(([address]) => address);
@@ -132,6 +146,8 @@ export class StaleConnectionReaper {
       byAddress: new IncrementalIndex<Participant>(({ address }) => [address]),
       pending,
       sweep,
+      vacant: new VacantSlots(),
+      abortAttempts: coalesce<string>((addresses) => this.#abortAttempts(id, addresses)),
     };
     this.#networks.set(id, network);
     return network;
@@ -148,15 +164,44 @@ export class StaleConnectionReaper {
     return sleep(this.#core.clock, ms, this.#closing.signal).catch(() => {});
   }
 
-  /** Yields to the event loop between conntrack dumps, which take milliseconds even with few entries. */
-  async #flush(networkId: string, addresses: readonly string[]): Promise<void> {
-    const core = this.#core;
-    const spec = core.networks.get(networkId)?.spec;
+  /** Spares established connections: a task that is not announced yet may have one of the addresses by now. */
+  async #abortAttempts(networkId: string, addresses: readonly string[]): Promise<void> {
+    await this.#after(LOOKUP_MS);
+    const all = new Set([...addresses, ...this.#ipv6Of(networkId, addresses)]);
+    await this.#abortInSandboxes(networkId, async (ns) => tcpAttemptsTo(ns, all));
+  }
+
+  #ipv6Of(networkId: string, addresses: readonly string[]): string[] {
+    const spec = this.#core.networks.get(networkId)?.spec;
     const dual = spec && dualStack(spec);
-    const twins = dual ? addresses.flatMap((address) => toIpv6(dual, address) ?? []) : [];
+    return dual ? addresses.flatMap((address) => toIpv6(dual, address) ?? []) : [];
+  }
+
+  async #flush(networkId: string, addresses: readonly string[]): Promise<void> {
+    const twins = this.#ipv6Of(networkId, addresses);
     await this.#flushIngressVeth(networkId, addresses);
     // The caller's table update goes first.
     await new Promise(setImmediate);
+    await this.#abortInSandboxes(networkId, async (ns, isOpen) => {
+      using conntrack = openConntrack(ns);
+      const flows = [
+        ...(await conntrack.take({ family: 4, replySrc: addresses })),
+        ...(twins.length > 0 ? await conntrack.take({ family: 6, replySrc: twins }) : []),
+      ];
+      if (!isOpen()) return [];
+      // An unreplied connection goes to another task when the SYN is retransmitted.
+      const streams = flows.filter(({ protocol, replied }) => protocol === IPPROTO_TCP && replied);
+      // A namespace without NAT has no conntrack entries, so check its sockets too.
+      return [...streams, ...tcpConnectionsTo(ns, new Set([...addresses, ...twins]))];
+    });
+  }
+
+  /** Yields to the event loop between the dumps of `select`, which take milliseconds even with few entries. */
+  async #abortInSandboxes(
+    networkId: string,
+    select: (ns: NetNs, isOpen: () => boolean) => Promise<TcpConnection[]>,
+  ): Promise<void> {
+    const core = this.#core;
     const maybeYield = createYielder();
     for (const { sandbox } of attachedTo(core.world, networkId)) {
       await maybeYield();
@@ -167,16 +212,9 @@ export class StaleConnectionReaper {
       if (!open || !ns || sandbox.kind === "lb") continue;
       try {
         if (hasNoConnections(open)) continue;
-        using conntrack = openConntrack(ns);
-        const flows = [
-          ...(await conntrack.take({ family: 4, replySrc: addresses })),
-          ...(twins.length > 0 ? await conntrack.take({ family: 6, replySrc: twins }) : []),
-        ];
-        if (find() !== open) continue;
-        // An unreplied connection goes to another task when the SYN is retransmitted.
-        const streams = flows.filter(({ protocol, replied }) => protocol === IPPROTO_TCP && replied);
-        // A namespace without NAT has no conntrack entries, so check its sockets too.
-        const ended = abortTcp(ns, [...streams, ...tcpConnectionsTo(ns, new Set([...addresses, ...twins]))]);
+        const isOpen = () => find() === open;
+        const connections = await select(ns, isOpen);
+        const ended = isOpen() ? abortTcp(ns, connections) : 0;
         if (ended > 0) core.log.info("closed connections to removed tasks", { sandbox: sandbox.id, ended });
       } catch (error) {
         this.#failed(sandbox.id, error);

@@ -1,10 +1,12 @@
 import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
 import { once } from "node:events";
 import type { AddressInfo } from "node:net";
 import { type TestContext, test } from "node:test";
 import { nullLogger } from "../../../src/base/log.ts";
 import { systemClock } from "../../../src/base/time/clock.ts";
 import { scratchNetNs } from "../../../src/kernel/netns.ts";
+import { tcpConnectionsTo } from "../../../src/kernel/sockets/sockdiag.ts";
 import { tcpConnectIn } from "../../../src/kernel/sockets/socket.ts";
 import { tcpListenerIn } from "../../support/listener.ts";
 import { vipTable } from "../../../src/network/balancer/vip.ts";
@@ -14,6 +16,7 @@ import { OpenNamespace } from "../../../src/network/reconcile/namespaces.ts";
 import { endpoint, network, sandbox, world } from "../../unit/network/fixtures.ts";
 
 const TASK = "127.0.0.5";
+const task = { address: TASK, owner: "", name: "db.1.old", service: { id: "s" } };
 
 /** One container, in whose own namespace the task's address is. */
 async function container(t: TestContext) {
@@ -49,9 +52,13 @@ async function container(t: TestContext) {
       const table = vipTable([{ id: "s", vip: "10.0.0.2", backends: [TASK] }]);
       loadTable(open, { do: "load table", table, had: undefined });
     },
+    setTasks(...present: object[]) {
+      tasks = present;
+      reaper.follow("n1");
+    },
     /** Removes the task, and waits for the sweep as a task that reuses its address would. */
     async removeTask() {
-      const present = [{ address: TASK, owner: "" }];
+      const present = [task];
       for (tasks of [present, []]) reaper.follow("n1");
       tasks = present;
       await reaper.blockingFlush("n1");
@@ -77,4 +84,19 @@ test("a sweep aborts a connection that is older than the VIP table, and so is no
   loadVips();
   await removeTask();
   assert.equal((await failed)[0].code, "ECONNABORTED");
+});
+
+test("a replacement aborts the attempts to reach its predecessor, and no established connection", async (t) => {
+  const { connect, ns, removeTask, setTasks } = await container(t);
+  await removeTask();
+  const established = connect();
+  t.after(() => established.destroy());
+  await once(established, "connect");
+  const input = "table ip gone { chain in { type filter hook input priority 0; tcp flags == syn drop; }; }";
+  ns.run(() => execFileSync("nft", ["-f", "-"], { input }));
+  const attempt = connect();
+  t.after(() => attempt.destroy());
+  setTasks({ ...task, name: "db.1.new", address: "127.0.0.6" });
+  assert.equal((await once(attempt, "error"))[0].code, "ECONNABORTED");
+  assert.equal(tcpConnectionsTo(ns, new Set([TASK])).length, 1);
 });

@@ -2,6 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { systemClock } from "../../../src/base/time/clock.ts";
 import { StaleConnectionReaper } from "../../../src/network/datapath/stale-connections.ts";
+import { VacantSlots } from "../../../src/network/datapath/vacant-slots.ts";
 import { Propagation } from "../../../src/network/propagation.ts";
 import { endpoint, network, sandbox, world } from "./fixtures.ts";
 
@@ -47,4 +48,15 @@ test("table updates continue during a conntrack flush, but reuse an address only
     await propagation.changed("n1", "endpoints");
   }
   assert.deepEqual(sweptAtChange, [0, 0, 0, CONTAINERS]);
+});
+
+test("a slot's former address is reported once, when an active task of that slot appears in time", () => {
+  const task = (name: string, more = {}) => ({ name, address: name, service: { id: name[0] }, ...more }) as never;
+  const slots = new VacantSlots();
+  slots.update([task("a.1.old"), task("a.2.old"), task("box", { service: undefined })], [], 0);
+  const others = [task("b.1.x"), task("a.3.x"), task("a.1.x", { draining: true }), task("box", { service: undefined })];
+  assert.deepEqual(slots.update([], others, 1), []);
+  assert.deepEqual(slots.update([], [task("a.1.new")], 2), ["a.1.old"]);
+  assert.deepEqual(slots.update([], [task("a.1.new")], 3), []);
+  assert.deepEqual(slots.update([], [task("a.2.new")], 600_000), []);
 });

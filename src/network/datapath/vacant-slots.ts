@@ -1,0 +1,33 @@
+/** Remembers the address of a slot's removed task until its replacement is announced. Pure. */
+import { type Participant, slotIn } from "../discovery/records.ts";
+
+/** A slot that stays vacant for this long has probably been removed. */
+const RETENTION_MS = 600_000;
+
+const slotOf = ({ service, name }: Participant): string | undefined => service && `${service.id} ${slotIn(name)}`;
+
+export class VacantSlots {
+  /** Oldest first. */
+  readonly #vacant = new Map<string, { readonly address: string; readonly since: number }>();
+
+  /** Returns the former addresses of the slots that `added` fills. */
+  update(removed: readonly Participant[], added: readonly Participant[], now: number): string[] {
+    for (const [slot, { since }] of this.#vacant) {
+      if (now - since < RETENTION_MS) break;
+      this.#vacant.delete(slot);
+    }
+    for (const task of removed) {
+      const slot = slotOf(task);
+      if (!slot) continue;
+      this.#vacant.delete(slot);
+      this.#vacant.set(slot, { address: task.address, since: now });
+    }
+    return added.flatMap((task) => {
+      const slot = slotOf(task);
+      if (!slot || task.draining) return [];
+      const former = this.#vacant.get(slot);
+      this.#vacant.delete(slot);
+      return former?.address ?? [];
+    });
+  }
+}
