@@ -38,7 +38,7 @@ const RETURN_GRACE_MS = 5_000;
  * While tasks keep stopping, as in an update, each sweep is followed by a pause of the same length, up to this limit.
  */
 const MAX_COOLDOWN_MS = 1_000;
-/** Time for the resolver to learn of a replacement, and for lookups that missed it to end. */
+/** Time for a client whose lookup just missed the replacement to connect. */
 const LOOKUP_MS = 200;
 
 interface Gone {

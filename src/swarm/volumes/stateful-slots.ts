@@ -2,7 +2,7 @@
 import type { DataLocation, Node, Service, Task, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
 import { NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { byAge, newTask } from "../manager/orchestrator/task.ts";
+import { byAge, nextTaskOf } from "../manager/orchestrator/task.ts";
 import { dataLocationOf, hasStarted } from "../manager/scheduler/data-location.ts";
 import { boundBy, pinnedBy, pinnedSources, stays } from "../manager/scheduler/pins.ts";
 import { isDesiredRunning, isDrained, isGlobal, isLost, stateOf } from "../manager/tasks.ts";
@@ -81,8 +81,7 @@ function slotView(stored: StoredSlot, indexes: Indexes): StatefulSlotView | unde
   const tasks = stored.tasks.toSorted(byAge);
   const desired = tasks.filter(isDesiredRunning);
   const current = desired.find((task) => stateOf(task) === TaskState.RUNNING) ?? desired.at(-1) ?? tasks.at(-1);
-  const task =
-    current ?? newTask({ service, slot, nodeId, desiredState: TaskState.READY }, [], { cluster: undefined, wall: 0 });
+  const task = current ?? nextTaskOf(service, slot, nodeId);
   if (mountsOf(task).length === 0) return undefined;
   // Only a node that has prepared a task knows which bind mounts are sockets.
   const model = { ...task, nodeId: "", status: tasks.findLast(({ status }) => status?.mounts)?.status };

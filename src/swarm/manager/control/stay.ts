@@ -9,7 +9,7 @@ import { evict } from "../orchestrator/evict.ts";
 import { dataWait, mountedPins, pinInputs, tasksKeptWithData } from "../orchestrator/excluded-data.ts";
 import { awaitsPrerequisites } from "../orchestrator/prerequisites.ts";
 import { hasStarted } from "../scheduler/data-location.ts";
-import { lastStarted, newTask } from "../orchestrator/task.ts";
+import { lastStarted, nextTaskOf } from "../orchestrator/task.ts";
 import {
   allPins,
   boundBy,
@@ -104,10 +104,7 @@ export function releaseSlot(tx: Transaction, id: string, slot: bigint, wall: num
     pins.some((pin) => pin.serviceName === name && pin.slot === slot) ||
     tx.tasksOfService(id).some((task) => task.slot === slot && task.desiredState < TaskState.REMOVE);
   if (!hasSlot) throw rpcError("NotFound", `service ${name} has no slot ${slot}`);
-  const next = newTask({ service, slot, nodeId: "", desiredState: TaskState.READY }, [], {
-    cluster: undefined,
-    wall,
-  });
+  const next = nextTaskOf(service, slot);
   const bound = boundBy(pins, name, next).flat();
   if (bound.length === 0) throw rpcError("FailedPrecondition", `${name}.${slot} is not pinned to a node`);
   const move = allMoves(tx).find((one) => isMove(one) && isUnderWay(one));

@@ -7,7 +7,7 @@ import { containerOf, IMAGE_PREFETCH, isImmutable } from "../../specs/image-pin.
 import type { Reader } from "../../store/memory.ts";
 import { isDrained, isJob, isOnNode, stateOf } from "../tasks.ts";
 import { getsNewTask } from "./eligibility.ts";
-import { newTask } from "./task.ts";
+import { nextTaskOf } from "./task.ts";
 import { isUpdateUnderWay } from "./update-status.ts";
 
 export const fetchesFirst = (service: Service): boolean =>
@@ -56,10 +56,7 @@ export function possibleReplacements(nodeId: string, view: Reader): Task[] {
   return view.all("service").flatMap((service) => {
     const own = leaving.get(service.id) ?? [];
     if (!fetchesFirst(service) || (own.length === 0 && !isUpdateUnderWay(service))) return [];
-    const next = newTask({ service, slot: 0n, nodeId, desiredState: TaskState.READY }, [], {
-      cluster: undefined,
-      wall: 0,
-    });
+    const next = nextTaskOf(service, 0n, nodeId);
     // While an update waits, a drain keeps the earlier version.
     return [next, ...own]
       .filter((task) => getsNewTask(node, { ...service, spec: service.spec && { ...service.spec, task: task.spec } }))

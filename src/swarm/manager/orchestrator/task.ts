@@ -199,3 +199,7 @@ export function tasksBySlot(tasks: readonly Task[]): Map<string, Task[]> {
 
 /** The newest of a slot's tasks that was started on a node. */
 export const lastStarted = (slot: readonly Task[]): Task | undefined => slot.filter(hasStarted).sort(byAge).at(-1);
+
+/** A model of the slot's next task, to examine its image or mounts. It is never stored. */
+export const nextTaskOf = (service: Service, slot: bigint, nodeId = ""): Task =>
+  newTask({ service, slot, nodeId, desiredState: TaskState.READY }, [], { cluster: undefined, wall: 0 });

@@ -1,5 +1,5 @@
 /** `skein service repin`: the operator states on which node a slot's data is. Nothing is copied or superseded. */
-import type { Node, Service, Task, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
+import type { Node, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { conflict, notFound } from "../../../base/errors.ts";
 import { taskContainerName } from "../../specs/templates.ts";
@@ -8,15 +8,12 @@ import type { Reader } from "../../store/memory.ts";
 import type { Transaction } from "../../store/transaction.ts";
 import { KnownCopies } from "../../volumes/copies.ts";
 import { isBindPath, storageName } from "../../volumes/storage.ts";
-import { newTask } from "../orchestrator/task.ts";
+import { nextTaskOf } from "../orchestrator/task.ts";
 import { allPins, boundBy, placeOfPin, placeOfTask, stays } from "../scheduler/pins.ts";
 import { isLost, stateOf } from "../tasks.ts";
 import { allMoves, blocksAccess } from "../volume-moves/record.ts";
 import { pinnedAt, relocatePins, siteOf } from "./follow.ts";
 import type { RepinRequest } from "../../types.ts";
-
-export const nextTaskOf = (service: Service, slot: bigint): Task =>
-  newTask({ service, slot, nodeId: "", desiredState: TaskState.READY }, [], { cluster: undefined, wall: 0 });
 
 export function repinSlot(tx: Transaction, { serviceId, slot, nodeId, force }: RepinRequest, wall: number): void {
   const service = tx.get("service", serviceId);
