@@ -30,7 +30,7 @@ import { heldText, placeAccessJob } from "./access-placement.ts";
 import { hasStarted, placeWithData } from "./data-location.ts";
 import { placeAvoidingPressure } from "./disk-pressure.ts";
 import type { NodeInfo } from "./nodes.ts";
-import type { Placed } from "./place.ts";
+import { type Placed, place } from "./place.ts";
 import { nodeNameOf } from "../../status/names.ts";
 import { dataNodeOf, placingMove } from "../volume-moves/unpinned.ts";
 import { constraintsOf, meets } from "./constraints.ts";
@@ -224,11 +224,15 @@ export class PinnedPlacer {
   }
 
   #placeByPreference(tasks: readonly Task[], all: NodeInfo[], now: number, allowed: NodeInfo[]): Placed {
-    const withData = tasks.flatMap((task) => placeWithData(task, all, now, this.#view, allowed) ?? []);
-    const placed = new Set(withData.map(({ task }) => task));
+    const onPreferredNode = (task: Task) => {
+      const info = task.preferredNodeId !== "" && allowed.find(({ node }) => node.id === task.preferredNodeId);
+      return info ? place([task], all, now, [info]).placements : [];
+    };
+    const first = tasks.flatMap((task) => placeWithData(task, all, now, this.#view, allowed) ?? onPreferredNode(task));
+    const placed = new Set(first.map(({ task }) => task));
     const others = tasks.filter((task) => !placed.has(task));
     const rest = placeAvoidingPressure(others, all, now, this.#view, allowed);
-    return { ...rest, placements: [...withData, ...rest.placements] };
+    return { ...rest, placements: [...first, ...rest.placements] };
   }
 
   #place(service: Service, task: Task, all: NodeInfo[], now: number): Placed {
