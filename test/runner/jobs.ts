@@ -18,6 +18,8 @@ export interface Job {
 
 /** Timeouts only end a hang. A test may take half as long as its process. */
 const TIMEOUT_MS = 20 * 60_000;
+/** The first run of a machine builds kernel modules. */
+const MACHINE_TIMEOUT_MS = 2 * TIMEOUT_MS;
 const LONG_TIMEOUT_MS = 12 * 3_600_000;
 
 const check = (name: string, program: string, ...args: string[]): Job => ({
@@ -86,7 +88,7 @@ export function jobsOf(all: readonly string[], flags: Partial<TestFlags>): Job[]
   const planned = [...Map.groupBy(all, processOf)].map(([group, files]) => {
     const [file = ""] = files;
     const isLong = flags.long || flags.rounds || flags.docker || tierOf(file) === "extended";
-    const timeoutMs = isLong ? LONG_TIMEOUT_MS : TIMEOUT_MS;
+    const timeoutMs = isLong ? LONG_TIMEOUT_MS : needsVirtualMachine(file) ? MACHINE_TIMEOUT_MS : TIMEOUT_MS;
     const needsImages = !isInProcess(file) && usesLab(file);
     const job: Job = {
       name: files.length > 1 ? group : file,
