@@ -21,8 +21,8 @@ export const hasExitedByItself = (task: Task) =>
   [TaskState.COMPLETE, TaskState.FAILED, TaskState.REJECTED].includes(stateOf(task));
 
 /**
- * The restart times of each slot, for `max_attempts` and `window`. It covers only the spec version that was restarted
- * last, and only policies with a limit.
+ * The restart times of each slot, for `max_attempts` and `window`. It covers only the version of the slot's newest
+ * task, and only policies with a limit.
  */
 export class RestartHistory {
   readonly #services = new Map<string, Map<string, { readonly version: bigint; times: number[] }>>();
@@ -38,6 +38,7 @@ export class RestartHistory {
         if (before && hasExitedByItself(before) && versionOf(before) === versionOf(task)) {
           this.record(service, before, createdAt(task) - ahead);
         }
+        this.followVersion(service, task);
         before = task;
       }
     }
@@ -53,6 +54,12 @@ export class RestartHistory {
     const known = places.get(place);
     if (known?.version === version) known.times = [...within(task, known.times, now), now];
     else places.set(place, { version, times: [now] });
+  }
+
+  /** Call for each new task. A version that returns in a rollback counts from zero, because its earlier tasks may be reaped. */
+  followVersion(service: Service, task: Task): void {
+    const [places, place] = [this.#services.get(service.id), placeOf(service, task)];
+    if (places?.get(place)?.version !== versionOf(task)) places?.delete(place);
   }
 
   attempts(service: Service, task: Task, now: number): number {

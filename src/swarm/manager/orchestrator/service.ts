@@ -47,6 +47,7 @@ export function planService(
     else if (step.do === "count rejection") run?.reject(step.task);
     else actions.add(step, wall);
   }
+  for (const step of steps) if (step.do === "create") history.followVersion(service, step.task);
   actions.finish(service, view.tasksOfService(service.id));
 
   const status = run?.status(slots, world);
