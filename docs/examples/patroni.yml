@@ -26,7 +26,7 @@ services:
     environment:
       ETCD_NAME: etcd-{{.Task.Slot}}
       ETCD_DATA_DIR: /data/etcd
-      ETCD_AUTO_COMPACTION_RETENTION: 1h
+      ETCD_ENABLE_V2: "true"
       ETCD_LISTEN_CLIENT_URLS: http://0.0.0.0:2379
       ETCD_LISTEN_PEER_URLS: http://0.0.0.0:2380
       ETCD_ADVERTISE_CLIENT_URLS: http://etcd-{{.Task.Slot}}:2379
@@ -50,7 +50,8 @@ services:
         address=$$(hostname -i) password=$$(cat /run/secrets/db_password)
         cat >/tmp/patroni.yml <<EOF
         scope: db
-        etcd3: { hosts: "etcd-1:2379,etcd-2:2379,etcd-3:2379" }
+        # Not etcd3: with it, a Patroni 3.0.2 that returns from a partition can overwrite the new primary's lock.
+        etcd: { hosts: "etcd-1:2379,etcd-2:2379,etcd-3:2379" }
         restapi: { listen: "0.0.0.0:8008", connect_address: "$$address:8008" }
         bootstrap:
           # Commits wait for a standby, and only that standby is promoted.
