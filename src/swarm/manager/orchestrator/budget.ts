@@ -7,6 +7,7 @@
  */
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState, type UpdateConfig } from "#proto/docker/swarmkit/types_pb.js";
+import { isStateful } from "../../volumes/storage.ts";
 import { durationMs } from "../defaults.ts";
 import { exitReason, isDrained, isOver, isRefused, stateOf } from "../tasks.ts";
 import { handoverOf, isOutdated, isToLeaveNode, isUp, updatesStartFirst } from "./causes.ts";
@@ -15,7 +16,7 @@ import { hasPassed, type OrchestratorInputs, stateSince } from "./inputs.ts";
 import { isMoveCause, isOccupied, type OccupiedSlot, type Slot } from "./slot.ts";
 import { isFirstOfMove } from "./starts.ts";
 import { handoverStop, turnStops } from "./stops.ts";
-import { moveMonitorMs } from "./task.ts";
+import { createdAt, moveMonitorMs } from "./task.ts";
 import type { UpdateRun } from "./update-run.ts";
 import { updateConfigOf } from "./update-status.ts";
 
@@ -154,7 +155,14 @@ function updateQueue(slots: readonly Slot[], run: UpdateRun, world: Orchestrator
     else if (isDrained(world.node(task.nodeId))) drained.push(slot);
     else others.push(slot);
   }
-  return [...downForMove, ...drained, ...others, ...repeated];
+  return [...downForMove, ...drained, ...oldestMemberLast(others), ...repeated];
+}
+
+/** A cluster's primary is rarely its newest member, and the later it is replaced, the fewer failovers the update causes. */
+function oldestMemberLast(slots: Slot[]): Slot[] {
+  if (!slots.some((slot) => isOccupied(slot) && isStateful(slot.current))) return slots;
+  const ageRank = (slot: Slot) => (isOccupied(slot) ? createdAt(slot.current) : Number.MAX_SAFE_INTEGER);
+  return slots.toSorted((a, b) => ageRank(b) - ageRank(a));
 }
 
 /** Not if its successor takes over now, or has the right version and awaits its restart. */
