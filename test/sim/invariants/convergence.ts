@@ -49,7 +49,8 @@ function wasDoomed(swarm: Observer, task: Task): boolean {
   const container = swarm.containers.get(task.id);
   // After a move, a slot without a pin, or with one from a backup, can still be sent to the old copy.
   const isOldCopy = task.nodeId !== "" && swarm.cluster.host(task.nodeId).disk.tombstones.has(mountSourceOf(task));
-  if (isOldCopy && (!stay || swarm.didSince(0, "restore", "release"))) return true;
+  const hasPin = stay && swarm.neighboursOf(task).before.some(({ id }) => swarm.containers.has(id));
+  if (isOldCopy && (!hasPin || swarm.didSince(0, "restore", "release"))) return true;
   if (!container) return stay === true && wasPruned && reason.includes("volume");
   const { exit, failsAt, health } = programOf(container);
   return (

@@ -83,7 +83,10 @@ export const updatesEndAfterTheMonitorPeriod: Invariant = (swarm, fail) => {
     const isQuiet =
       swarm.now >
       Math.max(swarm.cluster.slowUntil, changedAt(swarm, service), ...events) + Math.max(monitorMs, delayMs);
-    const isDue = (task: Task) => isUp(task) && isOutdated(task, service) && !awaitsItsData(swarm, task, service);
+    const hasHadTurn = (task: Task) =>
+      swarm.neighboursOf(task).after.some((one) => isSameVersion(one, service) && isFinal(swarm, one));
+    const isDue = (task: Task) =>
+      isUp(task) && isOutdated(task, service) && !awaitsItsData(swarm, task, service) && !hasHadTurn(task);
     if (awaitsData(swarm, service) && !tasks.some(isDue)) return [];
     if (tasks.some((task) => awaitsImage(task) || (!swarm.isCalm() && task.waitReason !== ""))) return [];
     return isQuiet && tasks.filter(isWanted).every(isUp) ? [`the update of ${name} does not end`] : [];
@@ -116,7 +119,11 @@ const actionsHaveTheirFailures: Invariant = (swarm, fail) =>
   swarm.onService((service, old) => {
     const message = service.updateStatus?.message ?? "";
     const culprit = swarm.tasks.get(/termination of task (\w+)/.exec(message)?.[1] ?? "");
-    if (!old || !culprit || message === old.updateStatus?.message || swarm.predatesRestore(culprit)) return;
+    if (!old || !culprit || swarm.predatesRestore(culprit)) return;
+    // The message of a rollback also changes when it begins to wait for something.
+    if (old.updateStatus?.state === service.updateStatus?.state && old.updateStatus?.message.includes(culprit.id))
+      return;
+    if (message === old.updateStatus?.message) return;
     const { monitorMs, onFailure, failureRatio } = rolloutOf(swarm, old);
     const refuse = (why: string) => fail(`"${message}", although ${why}`);
     if (!hasExited(culprit)) return refuse("that task has not exited by itself");
