@@ -699,4 +699,23 @@ export const regressions: Record<string, Scenario> = {
       { do: "edit and deploy", service: "a", change: {}, wait: 4 },
     ],
   },
+  "a backup whose node is drained before it starts releases the volume": {
+    seed: 8000032,
+    stack: { a: { mount: "volume per slot", stay: true, constraint: "node.hostname==w1" } },
+    steps: [
+      { do: "release", service: "a" },
+      { fault: "partition", host: "w1", seconds: 45 },
+      {
+        do: "edit and deploy",
+        service: "a",
+        change: { constraint: "node.labels.zone==east", program: "never healthy" },
+        wait: 4,
+      },
+      { do: "edit and deploy", service: "a", change: { constraint: "node.hostname==w1" }, wait: 40 },
+      { do: "move", service: "a", wait: 4 },
+      { do: "move", service: "a" },
+      { do: "run a job", service: "a", access: "stopped", wait: 1 },
+      { do: "drain", host: "a" },
+    ],
+  },
 };

@@ -15,6 +15,7 @@ import {
   VolumeMoveSchema,
   type VolumePin,
 } from "#proto/docker/swarmkit/objects_pb.js";
+import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { labelValue } from "../../../base/labels/values.ts";
 import { nodeNameOf } from "../../status/names.ts";
@@ -99,6 +100,11 @@ export function jobFailure(move: VolumeMove, view: Reader): string | undefined {
   const lost = task && lostRestore(task, view);
   if (lost) return lost;
   if (task && stateOf(task) === TaskState.COMPLETE) return undefined;
+  const availability = view.get("node", move.targetNodeId)?.spec?.availability ?? NodeSpec_Availability.ACTIVE;
+  // The service would stay stopped until the timeout, for a job that the node does not accept.
+  if (task?.nodeId === "" && availability !== NodeSpec_Availability.ACTIVE) {
+    return `node ${move.targetName} was paused or drained before the job started`;
+  }
   // Its result is in, and the job may be removed at once.
   if (move.kind === REPLACE && move.phase !== VolumeMove_Phase.COPYING) return undefined;
   return task && isDesiredRunning(task) && !isOver(task)
