@@ -9,7 +9,7 @@ import { createWorld, service } from "./support/world.ts";
 const volume = { type: Mount_Type.VOLUME, source: "data", target: "/data" };
 const cases = [
   { name: "stateless tasks are updated by slot", mounts: [], orders: ["1,2,3", "1,2,3", "1,2,3"] },
-  { name: "the oldest stateful task is updated last", mounts: [volume], orders: ["1,2,3", "3,2,1", "1,2,3"] },
+  { name: "the oldest stateful task is updated last", mounts: [volume], orders: ["3,2,1", "1,2,3", "3,2,1"] },
 ];
 
 for (const { name, mounts, orders } of cases) {

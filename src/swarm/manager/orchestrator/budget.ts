@@ -158,11 +158,14 @@ function updateQueue(slots: readonly Slot[], run: UpdateRun, world: Orchestrator
   return [...downForMove, ...drained, ...oldestMemberLast(others), ...repeated];
 }
 
-/** A cluster's primary is rarely its newest member, and the later it is replaced, the fewer failovers the update causes. */
+/**
+ * The later a cluster's primary is replaced, the fewer failovers the update causes. It is rarely the newest member, and in a
+ * new cluster it is usually in slot 1.
+ */
 function oldestMemberLast(slots: Slot[]): Slot[] {
   if (!slots.some((slot) => isOccupied(slot) && isStateful(slot.current))) return slots;
   const ageRank = (slot: Slot) => (isOccupied(slot) ? createdAt(slot.current) : Number.MAX_SAFE_INTEGER);
-  return slots.toSorted((a, b) => ageRank(b) - ageRank(a));
+  return slots.toReversed().sort((a, b) => ageRank(b) - ageRank(a));
 }
 
 /** Not if its successor takes over now, or has the right version and awaits its restart. */
