@@ -718,4 +718,29 @@ export const regressions: Record<string, Scenario> = {
       { do: "drain", host: "a" },
     ],
   },
+  "a task that starts after it was given up leaves the slot's data where it was": {
+    seed: 9000064,
+    stack: { a: { mount: "shared volume", replicas: 3, constraint: "node.labels.zone==east", onFailure: "rollback" } },
+    steps: [
+      { do: "drain", host: "a", wait: 0.05 },
+      { do: "edit and deploy", service: "a", change: { constraint: "node.hostname==w1" }, wait: 4 },
+      { do: "rollback", service: "a", wait: 0.05 },
+      { do: "unpin", service: "a", wait: 0.05 },
+      { do: "rollback", service: "a" },
+      { do: "edit and deploy", service: "a", change: { constraint: "node.hostname!=m1" }, wait: 40 },
+    ],
+  },
+  "a node that keeps failing to fetch the image is avoided": {
+    seed: 9000068,
+    stack: { a: { replicas: 4, download: 12, stay: true, delay: 8, failureRatio: 0.5, onFailure: "continue" } },
+    steps: [
+      { do: "rebuild and update --image", service: "a" },
+      { do: "drain", host: "m1", wait: 0 },
+      { do: "rebuild and update --image", service: "a", wait: 0.05 },
+      { do: "scale", service: "a", replicas: 2, wait: 0.05 },
+      { do: "edit and deploy", service: "a", change: { mistyped: true }, wait: 40 },
+      { fault: "container crash", host: "a", wait: 0.05 },
+      { do: "rebuild and deploy", service: "a", wait: 4 },
+    ],
+  },
 };

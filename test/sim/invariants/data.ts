@@ -82,14 +82,17 @@ const MAX_FAILURES = 5;
 
 /**
  * The nodes of which one has the data of the task's slot; none if it has no data yet. The data is where the slot last ran.
- * By the model's limits, that is in doubt after a start that was not confirmed, or that may have been a failing release's.
+ * By the model's limits, that is in doubt after a start that was not confirmed in time, or that may have been a failing release's.
  */
 function homesOf(swarm: Observer, task: Task): string[] {
   const homes = new Set<string>();
   let [hasData, failures] = [false, 0];
   for (const one of swarm.neighboursOf(task).before) {
     const container = swarm.containers.get(one.id);
-    const hasRun = swarm.timesOf(one).running < swarm.decidedSince && volumeOf(container, "volume") !== undefined;
+    const { running, givenUp } = swarm.timesOf(one);
+    const hasRun =
+      running < Math.min(swarm.decidedSince, homes.size > 0 ? givenUp : Infinity) &&
+      volumeOf(container, "volume") !== undefined;
     const isRemoved =
       one.desiredState === TaskState.REMOVE || (stateOf(one) === TaskState.ORPHANED && neverRestarts(one));
     const isSameSlot = !isRemoved && mountSourceOf(one) === mountSourceOf(task) && !swarm.predatesRestore(one);

@@ -63,13 +63,21 @@ function mayFollowData(swarm: Observer, task: Task): boolean {
 }
 
 /** By zone if the spec asks for that, then by the service's tasks on the node, then by all of its tasks. */
-export const tasksAreSpread: Invariant = (swarm, fail) =>
-  void swarm.cluster.commits.on((changes) => {
+export const tasksAreSpread: Invariant = (swarm, fail) => {
+  const fetches: { nodeId: string; task: Task }[] = [];
+  swarm.cluster.imageRequests.on((request) => fetches.push(request));
+  /** A failed fetch counts too, and only a slot's first one leaves a task. */
+  const failuresOn = (nodeId: string, serviceId: string) => {
+    const failed = swarm.historyOf(serviceId).filter(hasFailed);
+    const lacksImage = failed.some((one) => reasonOf(one).includes("No such image"));
+    const requests = lacksImage ? fetches.filter(({ task }) => task.serviceId === serviceId) : [];
+    return [...failed, ...requests].filter((one) => one.nodeId === nodeId).length;
+  };
+  swarm.cluster.commits.on((changes) => {
     const assigned = changes.flatMap(({ kind, object, old }) =>
       kind === "task" && isPlaced(object) && old?.nodeId === "" ? object : [],
     );
     for (const task of assigned) {
-      const history = swarm.historyOf(task.serviceId);
       const isFree = (one: Task) => isSameVersion(one, task) && !mayFollowData(swarm, one) && !one.origin?.requestedAt;
       if (!swarm.isPrompt() || !assigned.every((one) => one.serviceId !== task.serviceId || isFree(one))) continue;
       const better = swarm.view
@@ -78,12 +86,13 @@ export const tasksAreSpread: Invariant = (swarm, fail) =>
           ({ id }) =>
             id !== task.nodeId &&
             fits(swarm, task, id) &&
-            history.filter((one) => one.nodeId === id && hasFailed(one)).length < MAX_FAILURES &&
+            failuresOn(id, task.serviceId) < MAX_FAILURES &&
             isEmptier(swarm, task, id, assigned.length === 1 && task.preferredNodeId === ""),
         );
       if (better) fail(`${taskName(task)} is assigned to ${task.nodeId}, although ${better.id} has fewer tasks`);
     }
   });
+};
 
 function isEmptier(swarm: Observer, task: Task, nodeId: string, comparesTotals: boolean): boolean {
   const atLeast = (id: string) =>
