@@ -8,6 +8,7 @@ import { deploy, stacks, whole } from "../support/applications/stacks.ts";
 import { startSwarm } from "../support/applications/swarm.ts";
 import { cable } from "../support/faults.ts";
 import { whyNoTraefik } from "../support/traefik.ts";
+import { eventually } from "../support/wait.ts";
 
 for (const name of ["patroni", "redis", "web"] as const) {
   const skip = name === "web" && whyNoTraefik();
@@ -23,6 +24,12 @@ for (const name of ["patroni", "redis", "web"] as const) {
 
     cable(swarm.lab, leader, false);
     await client.served();
+    // A node that returns earlier keeps its task.
+    if (name === "web")
+      await eventually("the task is replaced", async () => {
+        const hosts = await Promise.all((await swarm.runningTasks(stack.service)).map(swarm.hostOfTask));
+        return hosts.filter((host) => host !== leader).length === 3;
+      });
     cable(swarm.lab, leader, true);
     assert.notEqual(await whole(swarm, stack), leader);
     await client.served();
