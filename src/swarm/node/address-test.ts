@@ -4,6 +4,7 @@
  */
 import { isIP } from "node:net";
 import { type DialBackResponse, Directory } from "#proto/skein/swarm/nodes_pb.js";
+import { grpcCodeOf, status } from "../../base/grpc/grpc.ts";
 import type { Logger } from "../../base/log.ts";
 import { listenForProofs, proofAt } from "../../base/net/address-proof.ts";
 import { canonicalIp, isLoopback } from "../../base/net/address.ts";
@@ -33,12 +34,14 @@ export interface AddressTest {
   readonly listens?: boolean;
   /** A join token for the manager to check. Without one, an address that the manager sees is not tested. */
   readonly token?: string;
+  /** Called if there is no result because the manager did not respond. */
+  readonly onNoResponse?: () => void;
 }
 
 /** Undefined if nothing was tested. */
 export async function testAddress(
   identity: NodeIdentity,
-  { manager, host, local, listens, token = "" }: AddressTest,
+  { manager, host, local, listens, token = "", onNoResponse }: AddressTest,
   log: Logger,
 ): Promise<DialBackResponse | undefined> {
   const channel = identity.connect(manager);
@@ -52,6 +55,8 @@ export async function testAddress(
     return await directory.dialBack({ host, proof }, { timeoutMs: CALL_MS });
   } catch (error) {
     log.debug("failed to test this node's address", { manager, error });
+    const code = grpcCodeOf(error);
+    if (code === status.DEADLINE_EXCEEDED || code === status.UNAVAILABLE) onNoResponse?.();
     return undefined;
   } finally {
     channel.close();

@@ -41,7 +41,7 @@ export class Reachability {
     closing.addEventListener("abort", () => this.#cancel());
   }
 
-  /** A failed test is repeated, so that the problem clears once the network is repaired. */
+  /** A failed test is repeated, so that the problem clears once the network is repaired. So is one without a response. */
   async test(): Promise<void> {
     const { addr, clock, hostAddresses, log } = this.#options;
     const { agent, identity, manager: own, remotes } = this.#member;
@@ -49,7 +49,12 @@ export class Reachability {
     const [manager, local] = [own ? other?.addr : agent.managerAddr, hostAddresses?.lastBound()];
     const host = hostOfAddress(addr);
     if (this.#closing.aborted) return;
-    const result = manager && local ? await testAddress(identity, { manager, host, local }, log) : undefined;
+    let hasResponded = true;
+    const onNoResponse = () => {
+      hasResponded = false;
+    };
+    const result =
+      manager && local ? await testAddress(identity, { manager, host, local, onNoResponse }, log) : undefined;
     const problem = result && !result.reachesHost ? { seen: result.seen, reachesSeen: result.reachesSeen } : undefined;
     if (problem && !this.problem)
       log.error("a manager cannot reach this node at its advertised address; see docker info", {
@@ -58,6 +63,7 @@ export class Reachability {
       });
     this.problem = problem;
     this.#cancel();
-    if (problem && !this.#closing.aborted) this.#cancel = clock.after(RETEST_MS, () => void this.test());
+    if ((problem || !hasResponded) && !this.#closing.aborted)
+      this.#cancel = clock.after(RETEST_MS, () => void this.test());
   }
 }
