@@ -2,20 +2,33 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Datapath } from "../../../src/network/datapath/datapath.ts";
+import type { Participant } from "../../../src/network/discovery/records.ts";
 import { Propagation } from "../../../src/network/propagation.ts";
 import { VirtualClock } from "../../support/virtual-clock.ts";
 import { endpoint, network, sandbox, world } from "../../unit/network/fixtures.ts";
 
-const plain = (address: string) => ({ endpointId: address, address, address6: "", draining: false, owner: "node" });
-const task = (address: string) => ({
+const plain = (address: string): Participant => ({
+  endpointId: address,
+  name: "container",
+  aliases: [],
+  address,
+  address6: "",
+  service: undefined,
+  draining: false,
+  hostAddress: "192.0.2.2",
+  owner: "node",
+  local: false,
+});
+const task = (address: string): Participant => ({
   ...plain(address),
-  service: { id: "web", name: "web", vip: "10.0.0.2", ingressPorts: [] },
+  name: `web.${address.split(".").at(-1)}.id`,
+  service: { id: "web", name: "web", vip: "10.0.0.2", aliases: [], ingressPorts: [] },
 });
 
 function host(driver: "overlay" | "bridge") {
   const box = sandbox("box", [endpoint({ networkId: "n1" })]);
   const here = world([network({ id: "n1", name: "net", driver })], [box]);
-  const state = { participants: [] as { address: string }[], loaded: "", settled: 0, swept: 0, fails: false, takes: 0 };
+  const state = { participants: [] as Participant[], loaded: "", settled: 0, swept: 0, fails: false, takes: 0 };
   const load = () => {
     state.loaded = datapath
       .sandboxExtras(box)
@@ -63,7 +76,7 @@ test("tasks trigger table updates; other containers do not", async () => {
   assert.match(state.loaded, /10\.0\.0\.6/);
   await become(plain("10.0.0.5"), task("10.0.0.6"), plain("10.0.0.7"));
   assert.equal(state.settled, 1);
-  await become(plain("10.0.0.5"), { ...task("10.0.0.6"), draining: true } as never, plain("10.0.0.7"));
+  await become(plain("10.0.0.5"), { ...task("10.0.0.6"), draining: true }, plain("10.0.0.7"));
   assert.doesNotMatch(state.loaded, /10\.0\.0\.6/);
 });
 
@@ -121,7 +134,7 @@ test("the applied state of each task can be queried", async () => {
   await become(b);
   await become(a, b);
   assert.deepEqual(standings(), ["serving", "serving"]);
-  await become(b, { ...a, draining: true } as never);
+  await become(b, { ...a, draining: true });
   assert.deepEqual(standings(), ["withdrawn", "serving"]);
   await become();
   assert.deepEqual(standings(), ["withdrawn", "withdrawn"]);
