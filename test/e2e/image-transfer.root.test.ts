@@ -365,7 +365,11 @@ test("a task serves while its node fetches the next release, and through a misty
   } finally {
     await shapeLink(lab.host("w1"), {});
   }
-  assert.match((await fixed).stdout, /converged/);
+  // The CLI does not print "converged" if the monitoring period ends between two of its polls.
+  const { code, stderr } = await fixed;
+  assert.equal(code, 0, stderr);
+  const state = () => lab.ok("m1", "service", "inspect", "-f", "{{.UpdateStatus.State}}", "site");
+  await eventually("the update is complete", async () => (await state()) === "completed");
   await runs("site", "v2", ["w1"]);
   assert.ok(!(await hasImage("w1", `${name}:v2`)), "no tag is set");
   await removeServices();
