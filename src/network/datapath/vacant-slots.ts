@@ -1,10 +1,8 @@
 /** Remembers the address of a slot's removed task until its replacement is announced. Pure. */
-import { type Participant, slotIn } from "../discovery/records.ts";
+import { type Participant, slotKeyOf } from "../discovery/records.ts";
 
 /** A slot that stays vacant for this long has probably been removed. */
 const RETENTION_MS = 600_000;
-
-const slotOf = ({ service, name }: Participant): string | undefined => service && `${service.id} ${slotIn(name)}`;
 
 export class VacantSlots {
   /** Oldest first. */
@@ -17,13 +15,13 @@ export class VacantSlots {
       this.#vacant.delete(slot);
     }
     for (const task of removed) {
-      const slot = slotOf(task);
+      const slot = slotKeyOf(task);
       if (!slot) continue;
       this.#vacant.delete(slot);
       this.#vacant.set(slot, { address: task.address, since: now });
     }
     return added.flatMap((task) => {
-      const slot = slotOf(task);
+      const slot = slotKeyOf(task);
       if (!slot || task.draining) return [];
       const former = this.#vacant.get(slot);
       this.#vacant.delete(slot);

@@ -46,6 +46,10 @@ export interface Participant {
 /** The slot in a task's name, SERVICE.SLOT.ID. In a global service it is the node's ID. */
 export const slotIn = (taskName: string): string => taskName.split(".").at(-2) ?? taskName;
 
+/** Identifies a task's slot among those of all services. */
+export const slotKeyOf = ({ service, name }: Participant): string | undefined =>
+  service && `${service.id} ${slotIn(name)}`;
+
 const protocols = {
   tcp: PortConfig_Protocol.TCP,
   udp: PortConfig_Protocol.UDP,

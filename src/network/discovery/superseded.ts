@@ -5,7 +5,7 @@
 import { IncrementalIndex } from "../../base/collections/incremental-index.ts";
 import { memoize } from "../../base/collections/memo.ts";
 import type { Clock } from "../../base/time/clock.ts";
-import { type Participant, slotIn } from "./records.ts";
+import { type Participant, slotKeyOf } from "./records.ts";
 
 /**
  * How long a task stays superseded without a successor, as while that restarts. It is limited, because managers that are
@@ -13,8 +13,11 @@ import { type Participant, slotIn } from "./records.ts";
  */
 const RETENTION_MS = 10 * 60_000;
 
-const slotKeys = ({ service, name }: Participant): string[] =>
-  service?.generation ? [`${service.id} ${slotIn(name)}`] : [];
+function slotKeys(task: Participant): string[] {
+  const key = task.service?.generation && slotKeyOf(task);
+  return key ? [key] : [];
+}
+
 const createdAt = ({ service }: Participant): number => service?.generation?.createdAt ?? 0;
 const asDraining = memoize((participant: Participant): Participant => ({ ...participant, draining: true }));
 
