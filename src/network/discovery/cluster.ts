@@ -156,8 +156,10 @@ export class GossipCluster {
     this.#lastResort.clear();
     await gossip[Symbol.asyncDispose]();
     const now = this.#core.clock.steady();
-    for (const tables of this.#tables.values()) {
+    for (const [networkId, tables] of this.#tables) {
       for (const { table, key, owner } of tables.entries()) tables.markStale(table, key, owner, now);
+      // The records of suspected nodes are in use again. Their confirmation will not count as a change.
+      this.#mark(networkId, "endpoints");
     }
   }
 

@@ -230,3 +230,24 @@ test("an overlay network across two hosts", async (t) => {
     assert.equal(left.out.trim(), "0");
   });
 });
+
+test("a host that moves to a new address resolves the containers of the nodes that it suspected", async () => {
+  await using lab = await testLab(["h1", "h2"], "moved");
+  const [h1, h2] = lab.hosts;
+  assert.ok(h1 && h2);
+  await join(h1, 0);
+  await join(h2, 1);
+  await container(h1, ids.a, "c1", "10.0.1.10/24");
+  await container(h2, ids.b, "c2", "10.0.1.11/24");
+  const resolves = async () =>
+    (await h2.run("dig +short +time=1 +tries=1 @127.0.0.11 c1", pin(ids.b))).out.trim() === "10.0.1.10";
+  await eventually("c1 resolves", resolves);
+
+  assert.equal((await h2.run("ip -4 addr flush dev eth0")).code, 0);
+  await eventually("h1 is suspected", async () => !(await resolves()));
+  const address = "10.98.0.102";
+  assert.equal((await h2.run(`ip addr add ${address}/24 dev eth0`)).code, 0);
+  const place = { bindAddress: address, advertiseAddress: address, dataPathAddress: address };
+  await h2.call("startCluster", { ...place, dataPathPort: 4789 });
+  await eventually("c1 resolves again", resolves);
+});
