@@ -191,6 +191,7 @@ export class InboundHandler {
       this.#tooEarly(event, bulk);
       return;
     }
+    if (this.#refuter.reclaim(event)) return;
     const { change, fresh, unknownTombstone, full } = tables.apply(event, clock.now());
     if (full) counters.add("dropped.tablesFull");
     if (change) this.#core.notify([change]);

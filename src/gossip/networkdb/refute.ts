@@ -37,6 +37,18 @@ export class Refuter {
     else this.#say(event, mine.value, false);
   }
 
+  /**
+   * Checks another owner's event, and returns whether its key is a local entry's, which it must not replace. After a
+   * change of address, the previous instance counts as alive for a while, and its clock may be ahead. An entry is
+   * reclaimed only once, so that two live owners do not outbid each other for ever.
+   */
+  reclaim(event: TableMessage): boolean {
+    const mine = this.#core.tables.get(event.networkId, event.table, event.key);
+    if (mine?.owner !== this.#core.options.name || mine.deleting) return false;
+    if (event.ltime >= mine.ltime && !mine.isReclaimed && this.#may()) this.#say(event, mine.value, false, true);
+    return true;
+  }
+
   /** Checks a claim that the local node joined or left a network. */
   network(event: NetworkMessage): void {
     const { own, peers, options, networkClock, tables } = this.#core;
@@ -59,13 +71,18 @@ export class Refuter {
     }
   }
 
-  #say(at: Pick<TableMessage, "networkId" | "table" | "key">, value: Uint8Array, deleting: boolean): void {
+  #say(
+    at: Pick<TableMessage, "networkId" | "table" | "key">,
+    value: Uint8Array,
+    deleting: boolean,
+    isReclaimed = false,
+  ): void {
     const { options, tables, tableClock, gossip } = this.#core;
     const { name: owner, clock } = options;
     const { networkId, table, key } = at;
     const ltime = tableClock.increment();
     const reapAt = deleting ? clock.now() + REAP_ENTRY_MS : 0;
-    tables.set(networkId, table, key, { owner, ltime, value, deleting, reapAt });
+    tables.set(networkId, table, key, { owner, ltime, value, deleting, reapAt, isReclaimed });
     const type = deleting ? "delete" : "create";
     const residualReap = deleting ? REAP_ENTRY_MS / 1000 : 0;
     const event: TableMessage = { kind: "table", type, ltime, owner, networkId, table, key, value, residualReap };

@@ -12,6 +12,8 @@ interface Entry {
   readonly deleting: boolean;
   /** When a tombstone may be reaped, in the clock's milliseconds. */
   readonly reapAt: number;
+  /** This local entry was announced again to override another owner's. */
+  readonly isReclaimed?: boolean;
 }
 
 /** A change as watchers see it. `kind` describes the local effect, regardless of the message's type. */

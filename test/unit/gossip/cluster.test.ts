@@ -179,6 +179,45 @@ test("a node that restarts under a new name replaces its previous instance", asy
   assert.deepEqual(kinds(a), ["join 10.0.0.2", "replaced 10.0.0.2", "join 10.0.0.2"]);
 });
 
+for (const updates of [0, 5]) {
+  test(`a node at a new address takes over its entries, which it had updated ${updates} times`, async () => {
+    await using cluster = new Cluster(6);
+    const [a, b] = [await cluster.start(1), await cluster.start(2, [1])];
+    for (const { gossip } of [a, b]) await cluster.run(gossip.joinNetwork("n"));
+    await cluster.run(a.gossip.joinNetwork("other"));
+    b.gossip.createEntry("t", "n", "k", Buffer.from("old"));
+    for (let i = 0; i < updates; i++) b.gossip.updateEntry("t", "n", "k", Buffer.from("old"));
+    await cluster.pass(3);
+    await cluster.crash(b);
+    const moved = await cluster.start(3);
+    const joining = moved.gossip.joinNetwork("n");
+    moved.gossip.createEntry("t", "n", "k", Buffer.from("new"));
+    moved.gossip.setBootstrap(["10.0.0.1"]);
+    await cluster.run(joining);
+    await cluster.pass(0.5);
+    // This causes a full sync, which includes the previous instance's entry.
+    await cluster.run(moved.gossip.joinNetwork("other"));
+    // Before and after the previous instance is declared dead.
+    for (const seconds of [1, 60]) {
+      await cluster.pass(seconds);
+      for (const { gossip } of [a, moved])
+        assert.equal(picture(gossip, "t", "n"), `k=new@${moved.gossip.name}/10.0.0.3`);
+    }
+  });
+}
+
+test("two live owners of one key keep their own entries, and do not keep overriding each other", async () => {
+  await using cluster = new Cluster(6);
+  const nodes = [await cluster.start(1), await cluster.start(2, [1])];
+  for (const { gossip } of nodes) await cluster.run(gossip.joinNetwork("n"));
+  for (const { gossip } of nodes) gossip.createEntry("t", "n", "k", Buffer.from("v"));
+  await cluster.pass(120);
+  for (const { gossip } of nodes) {
+    assert.equal(gossip.entries("t", "n")[0]?.owner, gossip.name);
+    assert.ok((gossip.stats().setRight ?? 0) <= 1);
+  }
+});
+
 test("a split cluster heals: both sides, with what changed meanwhile", async () => {
   await using cluster = new Cluster(7);
   const nodes: TestNode[] = [];
