@@ -24,7 +24,7 @@ import { clock } from "./format.ts";
 import { Drawer } from "./components/terminals.tsx";
 import { navigate, type PageLocation, useLocation } from "./router.ts";
 import { useAbout, usePermission } from "./capabilities.ts";
-import { type SessionStart, beginSession, hasLink, isTeam, signOut } from "./session.ts";
+import { type SessionStart, beginSession, hasLink, isTeam, signOut, whenInSession } from "./session.ts";
 
 const sections = [
   { at: "", title: "Overview" },
@@ -191,6 +191,8 @@ const attach = () => {
 function show(start: SessionStart): void {
   if (start.is === "in") connect();
   else attach();
+  // A busy or suspended tab shares its session late.
+  if (start.is === "out") void whenInSession().then(() => show({ is: "in" }));
   render(
     start.is === "in" ? (
       <Frame />

@@ -198,6 +198,16 @@ test("tabs share a session, and reconnect with the next link after a restart wit
   await two.close();
 });
 
+test("a tab that has stopped waiting for a session opens its page when another tab shares one", async () => {
+  await using console = await consoleFor(lab.host("manager").socket, false);
+  await using waiting = await browser.context.newPage();
+  await using other = await browser.context.newPage();
+  await waiting.goto(`http://127.0.0.1:${console.port}/nodes`);
+  await waiting.getByText("Open the link that skein console printed.").waitFor();
+  await other.goto(console.link());
+  await waiting.getByRole("row", { name: /worker-1/ }).waitFor();
+});
+
 test("logs of a service and of a container resume after a daemon's restart, with every line once", async () => {
   const service = ["--detach", "--name", "diary", "--constraint", "node.hostname==worker-1", "skein/box"];
   await lab.ok("manager", "service", "create", ...service, "sleep", "1000");
