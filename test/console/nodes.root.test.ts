@@ -36,6 +36,12 @@ after(async () => {
 
 const open = (path: string) => page.goto(`http://127.0.0.1:${server.port}${path}`);
 
+/** Leaves the service's page first, because a request that it sends during the removal gets a 404. */
+async function removeShownService(name: string): Promise<void> {
+  await page.goto("about:blank");
+  await lab.ok("manager", "service", "rm", name);
+}
+
 /** Counts the dots of one CSS colour on the canvas. */
 const dots = (colour: string) =>
   page.evaluate<number>(`(() => {
@@ -233,7 +239,7 @@ test("a slot's move is previewed, refused with its remedy, cancelled, and made w
   await page.getByText(/worker-1 keeps the old copy until you delete it\. It was down for/).waitFor();
   await page.locator("section.moves").getByRole("link", { name: "worker-2", exact: true }).waitFor();
   assert.equal(await rowsOn("worker-2"), written);
-  await lab.ok("manager", "service", "rm", "db");
+  await removeShownService("db");
   await kill("worker-2");
 });
 
@@ -358,7 +364,7 @@ test("a task that keeps running because the new image is missing is previewed an
     .getByRole("row")
     .filter({ hasText: /running.*previous version.*1 recent failure/ })
     .waitFor();
-  await lab.ok("manager", "service", "rm", "ledger");
+  await removeShownService("ledger");
 });
 
 test("the plan of a promotion shows the fault tolerance, and applying it creates a manager", async () => {

@@ -385,8 +385,11 @@ test("a Compose file is previewed before it is deployed; removing a published se
   const remove = dialog.getByRole("button", { name: /^(?:Apply|Remove)/ });
   assert.ok(await remove.isDisabled(), "the name must be typed first");
   await dialog.getByRole("textbox").fill("shop_door");
+  // The service's page may send a request before it learns of the removal.
+  browser.expectFailures(/^GET \/api\/\S+ 404$/);
   await remove.click();
   await eventually("it is gone", async () => (await lab.try("manager", "service", "inspect", "shop_door")).code !== 0);
+  await page.goto(at(changing, "/services"));
 });
 
 test("an edit survives a selection that ends outside its dialog; Escape and a click outside ask first", async () => {
