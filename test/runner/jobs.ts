@@ -83,7 +83,20 @@ const processOf = (file: string): string =>
 const runtimeOf = (files: readonly string[]): string | undefined =>
   files.every((file) => tierOf(file) === "integration" && !hasTag(file, "default-runtime")) ? "crun" : undefined;
 
-/** Returns the jobs, those that are likely to take longest first: virtual machines, labs, and then by size. */
+/**
+ * Higher ranks start first. A lab has one CPU weight per host, and all daemons outside of labs share a single one. Beside labs
+ * they would miss their protocols' timeouts, so they run before them. Otherwise, what is likely to take longest is first.
+ */
+function rankOf(file: string): number {
+  if (isInProcess(file)) return 0;
+  if (hasTag(file, "slow")) return 5;
+  if (needsVirtualMachine(file)) return 2;
+  if (usesLab(file) || folderOf(file) === "e2e") return 1;
+  // The smallest kernel tests take a second, so little is still running when the labs start.
+  return folderOf(file) === "kernel" ? 3 : 4;
+}
+
+/** Returns the jobs by rank, and then by size. */
 export function jobsOf(all: readonly string[], flags: Partial<TestFlags>): Job[] {
   const planned = [...Map.groupBy(all, processOf)].map(([group, files]) => {
     const [file = ""] = files;
@@ -99,8 +112,7 @@ export function jobsOf(all: readonly string[], flags: Partial<TestFlags>): Job[]
       timeoutMs,
       runtime: flags.with?.runtime ?? runtimeOf(files),
     };
-    const rank = needsVirtualMachine(file) ? 2 : Number(needsImages);
-    return { job, rank, size: files.reduce((sum, each) => sum + sizeOf(each), 0) };
+    return { job, rank: rankOf(file), size: files.reduce((sum, each) => sum + sizeOf(each), 0) };
   });
   return planned.sort((a, b) => b.rank - a.rank || b.size - a.size).map(({ job }) => job);
 }

@@ -37,12 +37,20 @@ test("some tier runs every module that defines a test", () => {
 
 test("the integration tier includes encryption and both compatibility checks", () => {
   const commands = jobsOf(filesOf("integration", []), {}).map(({ command }) => command.join(" "));
-  assert.match(commands[0] ?? "", /vm\/run\.ts --user-mode .*encrypted-short/);
+  assert.match(commands.join("\n"), /vm\/run\.ts --user-mode .*encrypted-short/);
   for (const name of ["compat/compat.", "backward-compat."])
     assert.ok(
       commands.some((line) => line.includes(name)),
       name,
     );
+});
+
+test("a slow file starts first, then the daemons outside of labs, the virtual machine and the labs", () => {
+  const [slow, ...jobs] = jobsOf(filesOf("integration", []), {});
+  assert.match(slow?.name ?? "", /backward-compat/);
+  const areLabs = jobs.map(({ name, needsImages }) => needsImages || folderOf(name) === "e2e");
+  assert.match(jobs[areLabs.indexOf(true)]?.name ?? "", /encrypted-short/);
+  assert.ok(areLabs.lastIndexOf(false) < areLabs.indexOf(true));
 });
 
 test("the extended tier runs named parts, with the long forms of the other tiers", () => {
