@@ -9,7 +9,10 @@ import { TASK_LABEL } from "../engine/swarm/task-label.ts";
 const taskDocument = struct({ Status: struct({ State: str }) });
 const endStates = ["complete", "shutdown", "failed", "rejected", "orphaned"];
 
-/** A worker cannot ask for the swarm's tasks, and a manager without a quorum gets no response. */
+/**
+ * Returns a finding for each such container. A worker cannot list the swarm's tasks, and a manager without a quorum
+ * gets no response, so neither reports any. Outside a swarm, every task counts as abandoned.
+ */
 export async function abandonedTasks(client: EngineClient, { info, tasks }: Inventory): Promise<TakeoverFinding[]> {
   const isAbandoned = async (id: string | undefined) => {
     if (!info.Swarm.ControlAvailable || info.Swarm.Nodes === 0) return info.Swarm.LocalNodeState === "inactive";
@@ -19,7 +22,7 @@ export async function abandonedTasks(client: EngineClient, { info, tasks }: Inve
   const findings: TakeoverFinding[] = [];
   for (const container of tasks) {
     if (!(await isAbandoned(container.Config.Labels[TASK_LABEL]))) continue;
-    // It may have ended since the inventory.
+    // The container may have exited since the inventory was taken.
     if (!(await inspect(client, container.Id))?.State.Running) continue;
     const problem = "it runs although its task has ended, so it is neither carried over nor replaced";
     findings.push(

@@ -27,7 +27,7 @@ export interface HostMount {
   readonly isWritable: boolean;
 }
 
-/** The binds as the user wrote them. */
+/** Lists a container's bind mounts, with their source paths as the user wrote them. */
 export const bindsOf = (container: InspectedContainer): HostMount[] =>
   hostPaths(container.HostConfig).map((source) => ({
     object: workloadLabel(container),
@@ -53,7 +53,7 @@ function containersLeft(source: EngineRoot, { containers, others }: Inventory): 
   ];
 }
 
-/** A link must lead to the same files from the other engine's directory. */
+/** Refuses a symbolic link that would not lead to the same files once it has moved to the other engine's directory. */
 function brokenLink(path: string, { root }: EngineRoot): TakeoverFinding[] {
   if (!isLink(path)) return [];
   if (!isAbsolute(readlinkSync(path)))
@@ -77,7 +77,10 @@ function volumeFindings({ Name, Options, Status }: InspectedVolume, source: Engi
   return ["_data", ...extrasIn(dir)].flatMap((entry) => brokenLink(join(dir, entry), source));
 }
 
-/** Mounts that the engine did not make stay where they are, and /etc/fstab repeats them at the next boot. */
+/**
+ * Reports file systems that the administrator has mounted in the volumes directory. They would stay behind when the
+ * volumes move, and /etc/fstab would mount them at the old path again at the next boot.
+ */
 function mountFindings(source: EngineRoot, target: EngineRoot, volumes: readonly InspectedVolume[]): TakeoverFinding[] {
   const dir = volumesOf(source);
   const own = volumes.filter((volume) => !volumeHasFiles(volume)).map(({ Name }) => join(dir, Name, "_data"));
@@ -112,7 +115,7 @@ const anonymousData = (task: InspectedContainer, source: EngineRoot): TakeoverFi
       ),
     );
 
-/** In either direction. */
+/** Reports the containers, volumes and files that would stay behind or break, in either direction of a conversion. */
 export function accountForObjects(source: EngineRoot, target: EngineRoot, inventory: Inventory): TakeoverFinding[] {
   const volumes = inventory.volumes.filter(({ Driver, Name }) => Driver === "local" && isVolume(source, Name));
   return [
@@ -130,7 +133,10 @@ export function accountForObjects(source: EngineRoot, target: EngineRoot, invent
   ];
 }
 
-/** What Docker's data root has besides its objects, and who uses it. Binds of `volumes` and `containers` are converted. */
+/**
+ * Reports unknown entries of Docker's data root, and workloads that mount a part of it that goes stale after the
+ * takeover. Bind mounts of `volumes` and `containers` need no finding, because Skein redirects them.
+ */
 export function accountForDocker(
   root: string,
   dataRoot: string,
@@ -157,7 +163,10 @@ export function accountForDocker(
   ];
 }
 
-/** Docker shows nothing at Skein's paths, and keeps no volume for Skein's stopped tasks. */
+/**
+ * Reports what a return to Docker would break. Docker does not redirect bind mounts of Skein's directories. It also
+ * does not get Skein's stopped tasks, so the volumes that only they use could be pruned.
+ */
 export function accountForSkein(
   skein: EngineRoot,
   dockerRoot: string,

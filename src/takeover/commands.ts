@@ -57,7 +57,7 @@ export interface TakeoverRequest {
   /** The path of Docker's socket. */
   readonly socket: string;
   readonly skeindFlags: readonly string[];
-  /** The user accepts the findings that need it. */
+  /** Set by `--accept`: the user accepts the findings whose verdict is `confirm`. */
   readonly accept: boolean;
   /** Set by `skein takeover units --remove`, after which Skein stops providing docker.service. */
   readonly remove?: boolean;
@@ -68,7 +68,7 @@ function skeinOf({ skeindFlags }: TakeoverRequest): SkeinInstallation {
   if (process.getuid?.() !== 0)
     throw new SkeinError("forbidden", "skein takeover must run as root", { hint: "use sudo" });
   disableCoreDumps();
-  // As in skeind: directories that containers enter must not depend on the caller.
+  // Use skeind's umask, so that the permissions of directories that containers use do not depend on the user's shell.
   process.umask(0o022);
   process.env.PATH = `${process.env.PATH}:/usr/sbin:/sbin`;
   return findSkein(skeindFlags);
@@ -93,7 +93,7 @@ async function keyFor(engine: EngineControl, user: TakeoverUser): Promise<string
   return read(swarmDir(engine))?.locked ? await user.unlockKey() : undefined;
 }
 
-/** The key is 32 random bytes, so its hash reveals nothing. */
+/** Hashes the unlock key for the journal. The key is 32 random bytes, so its hash reveals nothing. */
 const hashOf = (key: string | undefined): string =>
   key === undefined ? "" : createHash("sha256").update(`skein takeover ${key}`).digest("hex");
 
@@ -126,7 +126,7 @@ function refuseUnfinished(journal: TakeoverJournal | undefined): void {
   });
 }
 
-/** Checks the takeover, or on a host that has been taken over, the return. */
+/** Checks whether this host can be converted to Skein or, if it already has been, back to Docker. */
 export async function check(request: TakeoverRequest): Promise<TakeoverReport> {
   const skein = skeinOf(request);
   const journal = journalOf(skein);
@@ -258,7 +258,7 @@ export async function back(request: TakeoverRequest): Promise<void> {
   await proceed("back", skein, journal, survey.unlockKey, request.user);
 }
 
-/** Makes Docker's units and daemon.json stand for Skein on a host that runs it without them, or ends that. */
+/** Makes a running Skein provide docker.service and read daemon.json. With `--remove`, it withdraws the units. */
 export async function units(request: TakeoverRequest): Promise<void> {
   if (!hasSystemd()) throw invalid("this host does not run systemd");
   const skein = skeinOf(request);
@@ -281,7 +281,10 @@ export async function finish(request: TakeoverRequest): Promise<void> {
   if (engines.docker.isRunning()) throw conflict("dockerd is running; stop it");
   if (!engines.skein.isRunning()) throw new SkeinError("unavailable", "skeind is not running", { hint: "start it" });
   const inventory = await takeInventory(engines.skein.client);
-  /** Backup jobs find the volumes again while the user thinks. */
+  /**
+   * Runs `work` without the mounts of Skein's directories that hide Docker's own. They are restored immediately, so
+   * that backup jobs still find the volumes while the command waits for confirmation.
+   */
   const uncovered = async <T>(work: () => Promise<T> | T): Promise<T> => {
     hideFromDockerPaths(dataRoot, journal.docker.root);
     try {
@@ -311,7 +314,7 @@ export async function finish(request: TakeoverRequest): Promise<void> {
     );
   if (obsolete.length === 0) return user.say("Nothing is left to remove.");
   await user.confirm("Going back would then have to copy all images and create all containers. Remove these files?");
-  // Docker will have none of the images.
+  // Docker's images are about to be deleted, so forget their IDs: a return must copy every image.
   if (layerStore(journal.run.info).some((name) => others.includes(join(journal.docker.root, name))))
     writeImageIds(dataRoot, {});
   await uncovered(() => covered.map(removeTree));

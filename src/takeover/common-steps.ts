@@ -29,14 +29,17 @@ export const swarmDir = (engine: EngineControl): string => join(engine.root, "sw
 export const keptSwarmDir = (engine: EngineControl, { stamp }: Conversion): string =>
   join(keptDir(engine, stamp), "swarm");
 
-/** `lastCall` runs after the containers have stopped, while the engine still responds. */
+/**
+ * Returns the steps that stop the source engine and its workloads. `lastCall` runs after the containers have stopped,
+ * while the engine still responds.
+ */
 export function stopSource(
   ctx: TakeoverContext,
   source: EngineControl,
   parts: { volumes: VolumeMove; layers: LayerLocator; lastCall?: () => Promise<unknown> },
 ): TakeoverStep[] {
   const { conversion } = ctx;
-  // The engine may have been in use since the interruption.
+  // If the engine still runs after an interrupted command, workloads may have started again and must be stopped again.
   const isStillUp = async () =>
     !conversion.done.includes(STOP_ENGINE) && source.isRunning() && (await source.client.ping()) !== undefined;
   return [
@@ -54,7 +57,7 @@ export function stopSource(
       },
     },
     {
-      // Before the containers are recorded, because a unit may remove its own.
+      // This step precedes the recording of the containers, because a unit may remove its containers when it stops.
       name: "stop units",
       title: `Stopping the units that depend on ${source.name}`,
       isNeeded: ctx.installation.isUnit && !conversion.done.includes(STOP_ENGINE),
@@ -75,7 +78,7 @@ export function stopSource(
           return await stopStoredWorkloads(ctx.installation.config(), conversion, ctx.save);
         }
         await source.start();
-        // A manager that has been restarted since an interruption is locked.
+        // With autolock, a manager that has restarted since an interruption is locked, so query its current state.
         const { ControlAvailable } = (await source.client.get("/info", engineInfo)).Swarm;
         conversion.fingerprints = await fingerprintsOf(source.client, ControlAvailable).catch(
           () => conversion.fingerprints,
@@ -92,7 +95,7 @@ export function stopSource(
         await source.stop();
         if (conversion.done.includes(STOP_ENGINE)) return;
         await stopSurvivors(source.root);
-        // A move may have begun or ended since the check.
+        // A move of a volume between nodes may have begun or ended since the preflight check.
         const [sealed] = sealedVolumes(source);
         if (sealed !== undefined) throw conflict(`the move or restore of volume ${sealed} has not ended`);
         conversion.volumes = conversion.volumes.filter(({ Name }) => !isLeftByMove(source, Name));
@@ -167,7 +170,7 @@ export function bringUp(
   ];
 }
 
-/** Follows the comparison, because a unit may create or replace containers. */
+/** Restarts the dependent units. This must follow the comparison, because a unit may create or replace containers. */
 export const startUnits = (
   { conversion, installation, out }: TakeoverContext,
   engine: EngineControl,

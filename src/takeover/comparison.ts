@@ -1,4 +1,4 @@
-/** Compares a host's objects before and after a conversion. Whatever differs, and is not listed here, is reported. */
+/** Compares a host's objects before and after a conversion, and reports every difference that is not expected. */
 import { createHash } from "node:crypto";
 import { join } from "node:path";
 import { isObject } from "../base/collections/object.ts";
@@ -20,15 +20,18 @@ import { rejection } from "./swarm/findings.ts";
 
 /** The values of a document by their paths, such as `HostConfig.Memory`. */
 type Fields = Record<string, string>;
-/** By object, such as "container web". */
+/** The fields of each object, keyed by a description such as "container web". */
 export type Snapshot = Record<string, Fields>;
 
-/** The engines write an unset value as null, 0, false, an empty text or an empty list, or leave it out. */
+/**
+ * Flattens a document into its fields. Null, 0, false, empty strings and empty lists are dropped, because the engines
+ * differ in which of them they write for an unset value.
+ */
 function fieldsOf(document: unknown, path = "", fields: Fields = {}): Fields {
   if (Array.isArray(document))
     for (const [index, value] of document.entries()) fieldsOf(value, `${path}[${index}]`, fields);
   else if (isObject(document)) {
-    // The keys of these maps are values too.
+    // In these maps, the presence of a key matters even if its value is empty.
     const isSet =
       /(Labels|Volumes|ExposedPorts|PortBindings|Tmpfs|Networks|Options)$/.test(path) &&
       !/(Bind|Volume|Tmpfs|Image)Options$/.test(path);
@@ -41,23 +44,29 @@ function fieldsOf(document: unknown, path = "", fields: Fields = {}): Fields {
   return fields;
 }
 
-/** The fields that any restart changes, or that describe the engine. None may hold a user's choice that no other field shows. */
+/**
+ * Fields that the comparison ignores, because every restart changes them or because they describe the engine. A field
+ * that holds a user's choice may be listed here only if another field shows the same choice.
+ */
 const volatile: readonly RegExp[] = [
   /^container \S*: (Id|Created|Image|RestartCount|GraphDriver\..*)$/,
   /^container \S*: State\.(?!Running$|Paused$)/,
   // The client's terminal, and two settings for Windows.
   /^container \S*: (HostConfig\.(ConsoleSize.*|Isolation)|Config\.ArgsEscaped)$/,
-  // `RW` and `Propagation` have what lasts of it.
+  // The lasting effects of a mount's mode are compared through `RW` and `Propagation`.
   /^container \S*: Mounts\..*\.Mode$/,
   /^network .*: (Id|Created|CheckDuplicate)$/,
-  // These follow from the daemon's settings, and the engines show the rest differently.
+  // Of the default bridge, only the daemon's settings are compared. The engines show its other fields differently.
   /^network bridge: (?!EnableIPv6$|Options\..*\.(enable_icc|enable_ip_masquerade|host_binding_ipv4|mtu)$)/,
   /^volume .*: (CreatedAt|Status\..*)$/,
   // Earlier versions of a stack's secrets and configs are renamed.
   /^service .*: Spec\.TaskTemplate\.ContainerSpec\.(Secrets|Configs)\[\d+\]\.(Secret|Config)Name$/,
 ];
 
-/** Docker shows a gateway only if the user has chosen it, Skein's files have no default paths, and an image may have lost its name. */
+/**
+ * Fields that are compared only if both sides have them. Docker shows a gateway only if the user has chosen it, Skein's
+ * files have no default paths, and an image may have lost its name.
+ */
 const mayBeUnset = /^(IPAM\.Config\[\d+\]\.Gateway|HostConfig\.(Masked|Readonly)Paths|Config\.Image)$/;
 
 export interface HostObjects {
@@ -66,7 +75,10 @@ export interface HostObjects {
   readonly volumes: readonly InspectedVolume[];
 }
 
-/** What a container is, however it was requested: `roots` are both engines' data roots. */
+/**
+ * Normalizes a container's document, so that equivalent containers compare equal however they were requested. `roots`
+ * are the data roots of both engines.
+ */
 function essenceOf(container: InspectedContainer, { containers, networks }: HostObjects, roots: readonly string[]) {
   const { Config, HostConfig: host, Id, Mounts, NetworkSettings } = container;
   const named = (ref: string) =>
@@ -74,7 +86,7 @@ function essenceOf(container: InspectedContainer, { containers, networks }: Host
   const shared = (mode: string) => mode.replace(/(?<=^container:).+/, named);
   const rootOf = (path: string) => roots.find((root) => isInSharedDirectory(path, root));
   const binds = Mounts.filter(({ Type }) => Type === "bind");
-  // Skein also mounts its directory at the path that its API reports.
+  // When Skein redirects a bind mount of Docker's directories, it adds a second mount at its own path. Ignore that one.
   const isAdded = ({ Source, Destination }: (typeof Mounts)[number]) =>
     Source === Destination &&
     rootOf(Source) !== undefined &&
@@ -84,7 +96,7 @@ function essenceOf(container: InspectedContainer, { containers, networks }: Host
     host.Binds.find((bind) => bind.split(":")[1] === target)?.split(":")[0];
   const mounts = Mounts.filter((mount) => mount.Type !== "tmpfs" && !isAdded(mount)).map((mount) => {
     const source = mount.Type === "bind" ? join(requested(mount.Destination) ?? mount.Source, ".") : "";
-    // Docker chooses rslave for a path around or in its data root.
+    // Docker defaults to rslave for a path that contains its data root or lies inside it.
     const isAtRoot = roots.some((root) => isWithin(root, mount.Source) || isWithin(mount.Source, root));
     const isDefault = mount.Propagation === "rprivate" || (isAtRoot && mount.Propagation === "rslave");
     const Propagation = isDefault ? "" : mount.Propagation;
@@ -109,14 +121,14 @@ function essenceOf(container: InspectedContainer, { containers, networks }: Host
       ...Config,
       Env: Config.Env.toSorted(),
       Image: /^(sha256:)?[0-9a-f]{12,64}$/.test(Config.Image) ? "" : Config.Image,
-      // The primary endpoint has it.
+      // The MAC address is compared on the primary endpoint.
       MacAddress: "",
       StopTimeout: Config.StopTimeout?.toString(),
       ...(isHostNamed && { Hostname: "", Domainname: "" }),
     },
     HostConfig: {
       ...host,
-      // `Mounts` has the result of these.
+      // These requests are compared through their result, the container's top-level `Mounts`.
       Binds: [],
       VolumesFrom: [],
       Mounts: host.Mounts.map((mount) => ({ ...mount, Source: "" })),
@@ -128,9 +140,10 @@ function essenceOf(container: InspectedContainer, { containers, networks }: Host
       // -1 and 0 both mean that there is no limit.
       PidsLimit: Math.max(0, host.PidsLimit ?? 0),
       Runtime: isStandardRuntime(host.Runtime) ? "" : host.Runtime,
-      // Docker adds it to a container that is privileged or shares the host's processes. SELinux is not in use.
+      // Docker adds label=disable to a container that is privileged or shares the host's PID namespace. The option has
+      // no effect, because SELinux is not in use.
       SecurityOpt: host.SecurityOpt.filter((option) => option !== "label=disable"),
-      // Here, 0, false and an empty list are choices.
+      // In these fields, 0, false and an empty list differ from unset. As strings, they survive `fieldsOf`.
       MemorySwappiness: host.MemorySwappiness === -1 ? "" : host.MemorySwappiness?.toString(),
       Init: host.Init?.toString(),
       MaskedPaths: host.MaskedPaths && (host.MaskedPaths.join() || "none"),
@@ -171,7 +184,10 @@ const swarmObject = struct({ ID: str, Spec: anything });
 const specName = struct({ Name: str });
 const HASH = "hash:";
 
-/** Images and volume plugins by name, and a manager's objects. The values are hashed, because the journal must not hold a locked swarm's data. */
+/**
+ * Takes a snapshot of the tagged images, the volume plugins and, on a manager, the swarm's objects. The values are
+ * hashed, because the journal must not hold a locked swarm's data.
+ */
 export async function fingerprintsOf(client: EngineClient, isManager: boolean): Promise<Snapshot> {
   const documents: [string, unknown][] = [];
   for (const { Id, RepoTags } of await listImages(client)) {
@@ -192,7 +208,7 @@ export async function fingerprintsOf(client: EngineClient, isManager: boolean): 
   return Object.fromEntries(documents.map(([name, document]) => [name, Object.fromEntries(hashedFields(document))]));
 }
 
-/** One line for each difference. New objects are none: tasks create volumes and networks, and pull images. */
+/** Returns one line per difference. New objects are ignored, because tasks create volumes, networks and images. */
 export function snapshotDifferences(before: Snapshot, after: Snapshot): string[] {
   return Object.entries(before).flatMap(([object, old]) => {
     const now = after[object];

@@ -1,4 +1,4 @@
-/** Where Skein's data root may be. Inside Docker's, it is deleted when Docker is cleaned up. */
+/** Checks the location of Skein's data root. Inside Docker's data root, it would be deleted along with Docker. */
 import { isInsideDockerRoot, isInSharedDirectory } from "../engine/former-docker-root.ts";
 import { isWithin } from "../kernel/mounts/mount-table.ts";
 import { confirm, refuse } from "./swarm/findings.ts";

@@ -138,7 +138,7 @@ export function returnFindings({ containers, networks }: Inventory, docker: Host
   return [...ofContainers, ...ofNetworks];
 }
 
-/** What applies in both directions. */
+/** Returns the warnings that apply in both directions of a conversion. */
 export function commonFindings({ containers, networks, tasks }: Inventory, target: EngineRoot): TakeoverFinding[] {
   // Skein retries a failed start if the container has a restart policy.
   const isRetried = ({ HostConfig }: InspectedContainer) =>

@@ -1,4 +1,4 @@
-/** Decides which of Docker's files are obsolete after a takeover. Whatever is not known to be so stays. */
+/** Decides which of Docker's files are obsolete after a takeover. In case of doubt, a file is kept. */
 import { statSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { bool, str, struct } from "../base/go-json.ts";
@@ -19,7 +19,10 @@ export interface FinishPlan {
 
 const dockerRecord = struct({ State: struct({ StartedAt: str }), Managed: bool });
 
-/** Why the directory of one of Docker's containers is still needed, and whether its writable layer is. */
+/**
+ * Returns why the directory of a Docker container must be kept, and whether its writable layer must be kept too.
+ * Returns undefined if both are obsolete.
+ */
 function needOf(dir: string, id: string, { run }: TakeoverJournal): { reason: string; hasLayer: boolean } | undefined {
   let record: ReturnType<typeof dockerRecord>;
   try {
@@ -27,7 +30,7 @@ function needOf(dir: string, id: string, { run }: TakeoverJournal): { reason: st
   } catch {
     return holdsNoFile(dir) ? undefined : { reason: "it cannot be read", hasLayer: true };
   }
-  // Docker's mark of a task.
+  // Docker sets `Managed` on the containers of swarm tasks, which the swarm has replaced.
   if (record.Managed) return undefined;
   const moved = run.containers.find(({ before }) => before.Id === id)?.stopped;
   if (!moved) return { reason: "this container was not converted", hasLayer: true };
@@ -38,7 +41,7 @@ function needOf(dir: string, id: string, { run }: TakeoverJournal): { reason: st
   return hasOtherLogs ? { reason: "its logs were not converted", hasLayer: false } : undefined;
 }
 
-/** The paths that Skein's objects lead to. */
+/** Lists the real paths that Skein uses: its data root, and the targets of links, bind mounts and volume devices. */
 function pathsInUse(dataRoot: string, { containers, tasks, volumes }: Inventory): string[] {
   const skein = { name: "Skein", root: dataRoot } as const;
   const dirs = volumes.map(({ Name }) => join(volumesOf(skein), Name));
@@ -53,7 +56,10 @@ function pathsInUse(dataRoot: string, { containers, tasks, volumes }: Inventory)
   return [dataRoot, ...links, ...binds, ...devices].map((path) => realPath(path));
 }
 
-/** `root` shows Docker's own directories. `finishedAt` is when the takeover ended, in milliseconds since the epoch. */
+/**
+ * Sorts Docker's files into obsolete and kept. The caller must first unmount Skein's directories from Docker's root.
+ * `finishedAt` is when the takeover ended, in milliseconds since the epoch.
+ */
 export function planFinish(
   dataRoot: string,
   journal: TakeoverJournal,

@@ -1,4 +1,4 @@
-/** The rules of the host's firewall that would have another effect after a takeover. */
+/** Finds the rules of the host's firewall whose effect would change after a takeover. */
 import { isLoopback, plainIp } from "../base/net/address.ts";
 import { readFileIfAny } from "../base/storage/file.ts";
 import { trackedKinds } from "../diagnostics/health/kinds.ts";
@@ -55,7 +55,9 @@ export function readFirewallFacts(networks: readonly InspectedNetwork[]): Firewa
 const dnatRule =
   /^-A (DOCKER|DOCKER-INGRESS) (?:-d (\S+) )?.*-p (\w+) .*--dport (\d+) -j DNAT --to-destination \[?(\S+?)\]?:(\d+)$/gm;
 
-/** A worker's API does not list the ports of the routing mesh, so all are taken from Docker's DNAT rules. */
+/**
+ * Reads the published ports from Docker's DNAT rules, because a worker's API does not list the routing mesh's ports.
+ */
 const portsOf = ({ saved, bridges, uplinks }: FirewallFacts): ForwardedPort[] =>
   [...(saved.ip + saved.ip6).matchAll(dnatRule)].flatMap(
     ([, chain, at = "", protocol = "", published, address = "", port]) => {

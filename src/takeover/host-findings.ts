@@ -1,4 +1,4 @@
-/** The obstacles that lie in a host's set-up, rather than in its objects. */
+/** Finds the obstacles to a conversion in a host's set-up, as opposed to its containers, networks and volumes. */
 import { statSync } from "node:fs";
 import { join } from "node:path";
 import { dict, list, str, struct } from "../base/go-json.ts";
@@ -25,7 +25,7 @@ import { TASK_LABEL } from "../engine/swarm/task-label.ts";
 const SAFE_PRUNE_SINCE = 23;
 const IP6TABLES_SINCE = 27;
 
-/** A node that is locked or cannot start does not report its address. */
+/** Refuses a swarm node that is locked or cannot start. It does not report its address, which a conversion needs. */
 export const stateFindings = ({ info }: Inventory): TakeoverFinding[] =>
   info.Swarm.LocalNodeState === "locked"
     ? [refuse("this node", "it is locked", "run docker swarm unlock")]
@@ -41,7 +41,9 @@ function clientVersion(program: string | undefined): string | undefined {
   }
 }
 
-/** Skein's package provides its own client once Docker's is removed. */
+/**
+ * Warns if the `docker` client in Skein's package, which replaces a removed one, is older than the installed client.
+ */
 export function olderClient(
   bundled = clientVersion(isCheckout() ? undefined : bundledProgram("docker")),
   current = bundled && clientVersion(findProgram("docker")),
@@ -83,7 +85,10 @@ export function takeoverHostFindings(
 
 const listedNetwork = struct({ Name: str, Driver: str, Options: dict(str) });
 
-/** A worker knows neither the other nodes' releases nor all networks, so its own release stands for the swarm's. */
+/**
+ * On a worker, reports a Docker release whose overlay encryption is incompatible with Skein's. A worker knows neither
+ * the other nodes' releases nor all networks, so the whole swarm is assumed to run the worker's release.
+ */
 export async function encryptionFindings(
   client: Pick<EngineClient, "get">,
   { info }: Pick<Inventory, "info">,
@@ -103,7 +108,7 @@ export function localDataOf({ tasks, volumes }: Pick<Inventory, "tasks" | "volum
     volumes.some(
       ({ Name, Options }) => Name === name && Options.type && !/^(none|ext\d|xfs|btrfs)$/.test(Options.type),
     );
-  // Services bind these for the host's own state, such as /etc/localtime.
+  // System paths do not count as data: services mount them for the host's own state, such as /etc/localtime.
   const isData = (path: string) =>
     !/^\/$|^\/(dev|etc|proc|run|sys|var\/run)(\/|$)/.test(path) &&
     (isDirectory(path) || statSync(path, { throwIfNoEntry: false })?.isFile() === true);

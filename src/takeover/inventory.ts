@@ -1,4 +1,4 @@
-/** What an engine holds, read through the Engine API. Both engines are read by the same code. */
+/** Lists an engine's containers, networks, volumes and images through the Engine API, for Docker and Skein alike. */
 import { isDeepStrictEqual } from "node:util";
 import { anything, bool, type Decoded, dict, int, list, optional, str, struct } from "../base/go-json.ts";
 import { splitReference } from "../base/image-reference.ts";
@@ -54,7 +54,7 @@ export const inspectedContainer = struct({
   }),
 });
 export type InspectedContainer = Decoded<typeof inspectedContainer> & {
-  /** The swarm has created it. Labels do not tell, because an image that was committed from a task has them too. */
+  /** Whether the swarm created the container. Labels cannot prove that: an image committed from a task has them too. */
   readonly isTask?: true;
 };
 
@@ -90,7 +90,7 @@ export interface Inventory {
   /** Local networks, including the default bridge. */
   readonly networks: readonly InspectedNetwork[];
   readonly volumes: readonly InspectedVolume[];
-  /** One for each plugin whose volumes may be missing from `volumes`. */
+  /** One warning for each plugin whose volumes may be missing from `volumes`. */
   readonly volumeWarnings?: readonly string[];
 }
 
@@ -112,10 +112,10 @@ export const inspectedName = ({ Name }: { readonly Name: string }): string => Na
 export const isSameJson = (a: unknown, b: unknown): boolean =>
   isDeepStrictEqual(structuredClone(a), structuredClone(b));
 export const isGenerated = (volume: string): boolean => /^[0-9a-f]{64}$/.test(volume);
-/** These can take each other's place. */
+/** Whether a name refers to one of the usual OCI runtimes, which are interchangeable. */
 export const isStandardRuntime = (name: string): boolean =>
   ["", "runc", "crun", "io.containerd.runc.v2"].includes(name);
-/** Docker before release 28 lacks the field. A network with `ConfigFrom` makes no choice of its own. */
+/** Whether IPv4 is disabled. Docker before release 28 lacks the field, and a network with `ConfigFrom` inherits it. */
 export const lacksIpv4 = ({ EnableIPv4, ConfigFrom }: InspectedNetwork): boolean =>
   EnableIPv4 === false && !ConfigFrom?.Network;
 
@@ -134,7 +134,7 @@ export async function takeInventory(client: EngineClient): Promise<Inventory> {
   const tasks: InspectedContainer[] = [];
   const others: OtherContainer[] = [];
   const listed = await client.get("/containers/json?all=1", list(listedContainer));
-  // Listed second, so that a task that starts in between is not taken for a standalone container.
+  // Tasks are listed second, so that a task that starts in between is not taken for a standalone container.
   const filters = encodeURIComponent(JSON.stringify({ "is-task": { true: true } }));
   const ofTasks = await client.get(`/containers/json?all=1&filters=${filters}`, list(listedContainer));
   const taskIds = new Set(ofTasks.map(({ Id }) => Id));
@@ -179,7 +179,7 @@ export const inOrder = (all: Inventory): Inventory => ({
 export const serviceOf = ({ Config, isTask }: InspectedContainer): string =>
   (isTask && Config.Labels["com.docker.swarm.service.name"]) || "";
 
-/** What findings call a container. */
+/** Describes a container in findings: "service NAME" for a task, and "container NAME" otherwise. */
 export const workloadLabel = (container: InspectedContainer): string =>
   serviceOf(container) ? `service ${serviceOf(container)}` : `container ${inspectedName(container)}`;
 

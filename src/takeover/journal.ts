@@ -14,15 +14,15 @@ import { engineInfo, inspectedContainer, inspectedNetwork, inspectedVolume, list
 const FORMAT = 1;
 
 const movedContainer = struct({
-  /** As the source engine shows it once it has stopped. */
+  /** The container as the source engine shows it after it has stopped. */
   stopped: inspectedContainer,
-  /** As it was before the command changed it: running or not, with its restart policy and addresses. */
+  /** The container before the conversion changed it: running or not, with its restart policy and addresses. */
   before: inspectedContainer,
   /** The directory of its writable layer; "" if the storage driver has none. */
   layer: str,
   /** The directory of its log files. */
   logs: str,
-  /** It had --rm, so the source engine has deleted it. `layer` and `logs` are copies. */
+  /** The container had --rm, so the source engine has deleted it. `layer` and `logs` are copies. */
   vanished: bool,
   /** Its id in Docker, if Docker had to create it. */
   newId: str,
@@ -31,19 +31,19 @@ export type MovedContainer = Decoded<typeof movedContainer>;
 
 const dependentUnit = struct({
   name: str,
-  /** It is stopped before the containers are recorded. */
+  /** Whether the unit is stopped before the containers are recorded. */
   stops: bool,
-  /** It cannot start during the conversion. */
+  /** Whether a drop-in keeps the unit from starting during the conversion. */
   isHeld: bool,
-  /** It is started afterwards. */
+  /** Whether the unit is started after the conversion. */
   starts: bool,
-  /** Its start had not finished, and may never. */
+  /** The unit was still starting. It may never finish, so the conversion does not wait when it starts it again. */
   wasActivating: bool,
 });
 export type DependentUnit = Decoded<typeof dependentUnit>;
 
 const conversion = struct({
-  /** Names the directories in which the source engine's files are kept. */
+  /** A timestamp that names the directories in which the source engine's files are kept. */
   stamp: str,
   done: list(str),
   /** Set once the target engine may have acted as this node. From then on, the conversion can only continue. */
@@ -52,7 +52,7 @@ const conversion = struct({
   finished: bool,
   info: engineInfo,
   inSwarm: bool,
-  /** Recognizes the unlock key when the command continues; "" if the node is not locked. */
+  /** The hash of the unlock key, with which a resumed command verifies the key; "" if the node is not locked. */
   keyHash: str,
   containers: list(movedContainer),
   networks: list(inspectedNetwork),
@@ -73,7 +73,7 @@ const conversion = struct({
   hasDockerUnits: bool,
   /** For the comparison afterwards: the fields of images and of the swarm's objects, as hashes. */
   fingerprints: dict(dict(str)),
-  /** On the way back: Skein's images under the ids that Docker has for them, by Skein's id. */
+  /** For a return to Docker: maps each image's ID in Skein to the same image with its ID in Docker. */
   images: dict(listedImage),
   /** On a manager: what must be unchanged afterwards. */
   summary: struct({
@@ -127,7 +127,7 @@ export function writeJournal(dataRoot: string, journal: TakeoverJournal): void {
   writeFileAtomic(journalPath(dataRoot), JSON.stringify(journal));
 }
 
-/** Moves the journal of a host that runs Docker again next to the files that the conversion kept. */
+/** Returns the paths for archiving the journal beside the conversion's other files, once the host runs Docker again. */
 export const archivedJournal = (dataRoot: string, stamp: string): [from: string, to: string] => [
   journalPath(dataRoot),
   join(takeoverDir(dataRoot), stamp, "journal.json"),

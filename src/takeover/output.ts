@@ -1,4 +1,4 @@
-/** How the commands talk to the user. */
+/** Output of the takeover commands: progress lines, problems and readable byte counts. */
 
 export interface TakeoverOutput {
   say(line: string): void;

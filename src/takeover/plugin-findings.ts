@@ -1,4 +1,4 @@
-/** The obstacles among plugins and their volumes, in either direction. */
+/** Finds the plugins and plugin volumes that stand in the way of a conversion in either direction. */
 import { join } from "node:path";
 import { namesIn } from "../base/storage/file.ts";
 import { DOCKER_ROOT } from "../engine/containers/files/docker-root.ts";
@@ -13,7 +13,7 @@ import { type InspectedContainer, type Inventory, workloadLabel } from "./invent
 import { confirm, refuse, rejection, warn } from "./swarm/findings.ts";
 import type { TakeoverFinding } from "./swarm/types.ts";
 
-/** Builds the plugin's container as enabling it does. */
+/** Returns why a plugin would not start, if anything prevents it, by building its container's spec and devices. */
 function startObstacle(plugin: PluginDocument, skein: EngineRoot): string | undefined {
   const dir = pluginsOf(skein);
   const sourceOf = (source: string) => mountSource(source, { dockerRoot: DOCKER_ROOT, dir });

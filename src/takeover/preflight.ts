@@ -83,7 +83,7 @@ async function reportOf(survey: Survey): Promise<Omit<TakeoverReport, "settings"
   // Images share layers, so their sizes add up to more than the store holds.
   const listed = images.reduce((sum, { Id, Size }) => sum + (copied.has(Id) ? 0 : Size), 0);
   const stored = listed && (await survey.storedSize());
-  // A layer is stored as an archive and unpacked.
+  // Each layer needs space twice: as an archive and unpacked.
   let needed = 2 * Math.min(listed, stored || listed);
   for (const container of containers) {
     const layer = await survey.layers(container);

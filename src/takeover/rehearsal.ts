@@ -1,4 +1,7 @@
-/** Resolves what each container and task needs in order to start again, with the code that will start it. */
+/**
+ * Predicts whether each container and task would start again after a conversion. It resolves their devices, mounts and
+ * images, where possible with the code that will start them.
+ */
 import { existsSync } from "node:fs";
 import { bool, list, str, struct } from "../base/go-json.ts";
 import type { DaemonConfig } from "../daemon/settings.ts";
@@ -39,7 +42,7 @@ function* obstaclesOf(container: InspectedContainer, { containers }: Inventory):
   yield rejection(() =>
     checkPropagation(shared.map((mount) => ({ type: "bind", source: mount.Source, propagation: mount.Propagation }))),
   );
-  // On other networks, a link is only a name.
+  // Outside the default bridge, a link is only a DNS alias, so the linked container need not run.
   const Links = ["default", "bridge"].includes(host.NetworkMode) ? host.Links : [];
   for (const ref of containerDependencies({ ...container, HostConfig: { ...host, Links } })) {
     const other =
@@ -54,7 +57,7 @@ function* obstaclesOf(container: InspectedContainer, { containers }: Inventory):
 const cannotStart = (object: string, problem: string): TakeoverFinding =>
   warn(object, `it cannot start on either engine: ${problem}`, "provide what it needs, or remove it");
 
-/** In either direction. */
+/** Reports the containers and tasks that would not start again, in either direction of a conversion. */
 export function rehearseStarts(inventory: Inventory): TakeoverFinding[] {
   return [...inventory.containers, ...inventory.tasks].flatMap((container) =>
     [...obstaclesOf(container, inventory)].flatMap((problem) => {
@@ -66,7 +69,7 @@ export function rehearseStarts(inventory: Inventory): TakeoverFinding[] {
   );
 }
 
-/** Skein finds GPUs only through CDI, while Docker also calls NVIDIA's hook. */
+/** Refuses device requests that Skein cannot serve. It finds GPUs only through CDI; Docker also calls NVIDIA's hook. */
 export async function rehearseDevices(
   { containers, tasks }: Inventory,
   config: DaemonConfig,
@@ -99,7 +102,7 @@ export interface ServiceNeeds {
 /** The services that a manager knows, whether or not they have tasks. */
 export async function listServices(client: EngineClient, { info }: Inventory): Promise<ServiceNeeds[]> {
   if (!info.Swarm.ControlAvailable) return [];
-  // A manager without quorum is refused because of the other managers.
+  // The listing fails without a quorum. That needs no finding, because a swarm with other managers is refused anyway.
   const services = await client.get("/services", list(listedService)).catch(() => []);
   return services.map(({ Spec: { Name: name, TaskTemplate } }) => {
     const { Image: image, Mounts } = TaskTemplate.ContainerSpec;
@@ -119,7 +122,9 @@ const isInRegistry = (client: EngineClient, image: string): Promise<boolean> =>
     () => false,
   );
 
-/** The services without a task here. In a larger swarm, they need never run here. */
+/**
+ * Lists the services without a running task in a one-node swarm. In a larger swarm, they may never run on this node.
+ */
 const idleServices = ({ info, tasks }: Inventory, services: readonly ServiceNeeds[]): ServiceNeeds[] =>
   info.Swarm.Nodes === 1 ? services.filter(({ name }) => !tasks.some((task) => serviceOf(task) === name)) : [];
 
@@ -131,7 +136,10 @@ export const rehearseServiceMounts = (inventory: Inventory, services: readonly S
       return problem ? cannotStart(object, problem) : [];
     });
 
-/** A task's replacement gets its image by name, and that name may have been removed or moved since the task started. */
+/**
+ * Reports services whose image is missing or has changed. A task's replacement gets its image by name, and that name
+ * may have been removed or moved since the task started.
+ */
 export async function rehearseImages(
   client: EngineClient,
   inventory: Inventory,

@@ -17,7 +17,7 @@ import type { TakeoverJournal } from "./journal.ts";
 import { refuse, rejection, warn } from "./swarm/findings.ts";
 import type { TakeoverFinding } from "./swarm/types.ts";
 
-/** Clients depend on these. Docker's other paths stay its own. */
+/** Settings marked `place`, such as paths, do not carry over. These are the exceptions, because clients need them. */
 const sharedPlaces = /^(group|tls.*)$/;
 
 export const settingsText = (settings: object): string => `${JSON.stringify(settings, null, 2)}\n`;
@@ -34,7 +34,7 @@ export interface DockerSettings {
   readonly findings: readonly TakeoverFinding[];
 }
 
-/** dockerd's flags and its configuration file. What cannot be read is a finding. */
+/** Reads dockerd's flags and configuration file. Whatever cannot be parsed becomes a finding. */
 export function dockerSettings({
   command,
   env,
@@ -42,7 +42,7 @@ export function dockerSettings({
 }: Pick<DockerInstallation, "command" | "env" | "isUnit">): DockerSettings {
   const findings: TakeoverFinding[] = [];
   const flags: Values = new Map();
-  // Each flag with the words that follow it, so that an unknown one hides no other.
+  // Parse each flag separately with its arguments, so that an unknown flag does not hide the others.
   for (const words of command
     .slice(1)
     .join("\0")
@@ -87,7 +87,7 @@ export interface SettingsPlan {
 
 type Skein = Pick<SkeinInstallation, "flags" | "configFile" | "dataRoot" | "isUnit">;
 
-/** A value in Skein's own file always ends a refusal, because Docker's is then not read. */
+/** Refuses one of Docker's settings. The remedy is a neutral value in Skein's file, which overrides Docker's value. */
 function refusal(key: string, problem: string, docker: DockerSettings, { configFile }: Skein): TakeoverFinding {
   const setting = settingNamed(key);
   if (!setting) return refuse("settings", problem, `remove it from ${docker.path}`);
@@ -123,7 +123,7 @@ function additionsOf(docker: DockerSettings, own: Values, isUnit: boolean): Reco
   return additions;
 }
 
-/** Skein's own settings take precedence. Each of Docker's that skeind would refuse is a finding. */
+/** Plans Skein's configuration. Its own settings take precedence, and each Docker setting it rejects is a finding. */
 export function planSettings(docker: DockerSettings, skein: Skein): SettingsPlan {
   const before = readFileIfAny(skein.configFile);
   const own = new Map([...fromFile(before ?? "", skein.configFile), ...fromFlags(skein.flags)]);
@@ -154,7 +154,7 @@ export function planSettings(docker: DockerSettings, skein: Skein): SettingsPlan
   const isShared = isSameFile(docker.path, skein.configFile);
   const imports =
     !isShared && isAbsolute(docker.path) && (own.get("docker-config")?.at(-1) ?? docker.path) === docker.path;
-  // A copy would outrank later edits of Docker's file.
+  // Do not copy the settings that skeind reads from daemon.json, because a copy would override later edits there.
   const written = Object.fromEntries(Object.entries(additions).filter(([key]) => !imports || !isImported(key, docker)));
   if (imports && !own.has("docker-config")) Object.assign(written, importOf(docker.path, skein));
   if (Object.keys(written).length === 0) return { config, added, change: undefined, findings };
@@ -173,7 +173,10 @@ function isImported(key: string, { flags }: Pick<DockerSettings, "flags">): bool
   return setting !== undefined && !setting.place && !flags.has(setting.name);
 }
 
-/** Docker's units imply the usual file. It is named anyway if it exists, so that its settings outlast the units. */
+/**
+ * Returns the setting that makes skeind read Docker's file. While Skein provides Docker's units, it reads the default
+ * file without this setting. An existing file is named anyway, so that it still applies if the units are removed.
+ */
 export const importOf = (path: string, { isUnit, configFile }: Pick<Skein, "isUnit" | "configFile">): object =>
   isUnit && path === DOCKER_CONFIG && configFile === SKEIN_CONFIG && !existsSync(path) ? {} : { "docker-config": path };
 

@@ -19,7 +19,7 @@ export interface TakeoverContext {
 }
 
 export interface TakeoverStep {
-  /** Stored in the journal. */
+  /** Identifies the step in the journal. */
   readonly name: string;
   readonly title: string;
   /** Must be safe to repeat after an interruption at any point. */
@@ -55,7 +55,8 @@ async function runSteps({ conversion, out, save }: StepContext, steps: readonly 
     try {
       await step.run();
     } catch (error) {
-      // This command has seen the engine fail to come up. After an interruption, it may have run for days.
+      // If this command made the commit, it has seen the step fail, so an undo is still safe. If an earlier,
+      // interrupted command made it, the target engine may have run for days.
       if (step.commits && !wasCommitted) conversion.committed = false;
       throw error;
     }
@@ -71,7 +72,7 @@ export async function undoConversion(ctx: StepContext, plan: ConversionPlan): Pr
   plan.undone();
 }
 
-/** `command` is what the user repeats after a failure. */
+/** Runs the plan, and undoes it if a step fails before the commit. `command` is what the user is told to repeat. */
 export async function convert(ctx: StepContext, plan: ConversionPlan, command: string): Promise<void> {
   try {
     await runSteps(ctx, plan.steps);

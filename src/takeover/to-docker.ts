@@ -81,7 +81,8 @@ export function toDocker(ctx: TakeoverContext): ConversionPlan {
       {
         name: "uncover",
         title: `Unmounting Skein's directories in ${docker.root}`,
-        // The copies begin there. Otherwise, backup jobs find the volumes for as long as the containers run.
+        // Unmount early only if the volumes are copied into a directory that these mounts hide. Otherwise the mounts
+        // stay while the containers run, so that backup jobs still find the volumes.
         isNeeded: volumes.isCopy && isWithin(keptVolumes(docker, stamp), volumesOf(docker)),
         repeats: () => true,
         run: uncover,
@@ -267,7 +268,7 @@ export function toDocker(ctx: TakeoverContext): ConversionPlan {
 /** Ends a finished return: without a journal, this host is an ordinary Docker host. */
 export const archiveJournal = (dataRoot: string, stamp: string): void => move(...archivedJournal(dataRoot, stamp));
 
-/** Docker's directories of the volumes, which hold their options. The takeover has set them aside. */
+/** Restores Docker's volume directories, which hold the volumes' options and which the takeover has set aside. */
 class VolumeDirectories {
   readonly #ctx: TakeoverContext;
   readonly #kept: string;

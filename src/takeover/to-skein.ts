@@ -187,7 +187,7 @@ export function toSkein(ctx: TakeoverContext): ConversionPlan {
   };
 }
 
-/** Fails rather than delete a user's file. */
+/** Removes a volume's directory after an undo. It fails if `_data` is not empty, rather than delete a user's file. */
 function removeEmptyVolume(dir: string | undefined): void {
   if (dir === undefined || !isThere(dir)) return;
   if (isThere(join(dir, "_data"))) rmdirSync(join(dir, "_data"));

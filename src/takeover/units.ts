@@ -39,13 +39,13 @@ function valuesWith(text: string, { flags }: Skein): Values {
   return mergeSources(fromFlags(args)).values;
 }
 
-/** The edit of Skein's file that makes it follow Docker's, and a line for each setting that then has another value. */
+/** Plans the edit of Skein's configuration file that makes it read daemon.json, and lists the settings that change. */
 export function planImport(skein: Skein, journal: Pick<TakeoverJournal, "docker" | "settings"> | undefined) {
   const docker = dockerSettings(journal?.docker ?? { command: [], env: [], isUnit: true });
   const before = readFileIfAny(skein.configFile);
   const now = mergeSources(fromFlags(skein.flags)).values;
   const path = now.get("docker-config")?.at(-1) ?? docker.path;
-  // If Docker's file is gone, the copies are all that is left of it.
+  // If daemon.json is gone, keep the settings that the takeover copied from it, because they exist nowhere else.
   const copied = path === docker.path && existsSync(path) ? journal?.settings : undefined;
   const kept = withoutCopies(before, copied, docker);
   const after = { ...(!now.has("docker-config") && importOf(path, skein)), ...kept };
@@ -95,7 +95,7 @@ export async function provideUnits(
     throw new SkeinError("unavailable", failure, { hint: `the change was undone; see journalctl -u ${SKEIN_UNIT}` });
   }
   if (journal && change) {
-    // For going back, this edit is part of the takeover's, and not the user's.
+    // Record the edit as part of the takeover, so that `skein takeover back` does not mistake it for the user's.
     if (journal.skeinSettings === change.before) journal.skeinSettings = change.after;
     journal.settings ??= change;
     if (journal.settings.after === change.before) journal.settings.after = change.after;
@@ -107,7 +107,7 @@ export async function provideUnits(
 export async function withdrawUnits(skein: SkeinInstallation, user: User): Promise<void> {
   if (providesDockerUnits()) {
     await user.confirm("Units that require docker.service may stop, and can no longer be started. Remove it?");
-    // The settings stay as they are.
+    // Without the units, skeind reads daemon.json only if its own file names it. Name it, so that no setting changes.
     const { values, fromDocker } = mergeSources(fromFlags(skein.flags));
     if (fromDocker?.taken.length && !values.has("docker-config")) {
       const before = readFileIfAny(skein.configFile);

@@ -9,7 +9,7 @@ import { call, sendRequest, skeinVersionOf } from "../../base/engine-client.ts";
 const PING_TIMEOUT_MS = 5_000;
 const POLL_INTERVAL_MS = 100;
 
-/** Paths have no version, so each engine responds with every field that it knows. */
+/** An Engine API client. It sends no API version, so each engine responds with every field that it knows. */
 export class EngineClient {
   readonly socket: string;
 

@@ -32,7 +32,7 @@ export interface EngineControl {
   enable(): void;
 }
 
-/** systemd cannot mask a unit whose file is where the mask would go. */
+/** Masking creates a link in /etc/systemd/system, so systemd cannot mask a unit whose own file is there. */
 const isMaskable = (unit: string): boolean => unitProperty(unit, "FragmentPath") !== `/etc/systemd/system/${unit}`;
 const loadedUnits = () => dockerUnits.filter((unit) => unitProperty(unit, "LoadState") === "loaded");
 
@@ -46,14 +46,14 @@ export function dockerControl(docker: DockerInstallation, fallbackLog: string): 
     async start() {
       if (docker.isUnit) {
         systemctl("unmask", ...dockerUnits);
-        // Docker's unit allows only three starts a minute.
+        // Reset the start counter, because Docker's unit allows only three starts a minute.
         spawnSync("systemctl", ["reset-failed", ...dockerUnits]);
         startUnit("docker.service");
         return;
       }
       const log = docker.logFile || fallbackLog;
       const env = Object.fromEntries(docker.env.map((pair) => pair.split(/=(.*)/s, 2)));
-      // An interrupted command may have left it starting or stopping.
+      // An interrupted command may have left dockerd starting or stopping.
       const running = dockerdOf(docker.root, docker.command);
       if (running) await settles(client, "docker", running);
       const daemon =
@@ -79,7 +79,7 @@ export function dockerControl(docker: DockerInstallation, fallbackLog: string): 
   };
 }
 
-/** With `hasDockerUnits`, Docker's units stand for Skein from its start to its stop. */
+/** Controls skeind. With `hasDockerUnits`, `start` also makes Skein provide docker.service, which `stop` undoes. */
 export function skeinControl(skein: SkeinInstallation, hasDockerUnits = false): EngineControl {
   const { dataRoot } = skein;
   const marker = takeoverMarker(dataRoot);
@@ -91,7 +91,7 @@ export function skeinControl(skein: SkeinInstallation, hasDockerUnits = false): 
       if (!socket) throw invalid("skeind has no unix socket; add one to its hosts");
       return new EngineClient(socket.path);
     },
-    // With the marker, it is stopping.
+    // `stop` writes the marker first, so a daemon that is still alive while the marker exists is shutting down.
     isRunning: () => !existsSync(marker) && skeindOf(dataRoot) !== undefined,
     async start() {
       if (existsSync(marker)) await this.stop();

@@ -50,7 +50,8 @@ export function startDependents(
     systemctl("daemon-reload");
   };
   const wanted = units.filter(({ name, starts }) => starts && isDown(name));
-  // Starting a unit also starts what docker.service wants, so those that the user had stopped are released last.
+  // Starting a unit also starts what docker.service wants, so the wanted units that the user had stopped keep their
+  // drop-ins until the others have started.
   const isStopped = ({ name, starts }: DependentUnit) =>
     !starts && propertiesOf(name)("WantedBy").includes("docker.service");
   const last = units.filter(isStopped);
@@ -67,7 +68,7 @@ export function startDependents(
   flush(UNITS);
 }
 
-/** systemd orders only the jobs that are queued at the same time. */
+/** Sorts units by their `After` settings. They are started one by one, and systemd orders only concurrent jobs. */
 function inStartOrder(units: readonly DependentUnit[]): DependentUnit[] {
   const seen = new Set<DependentUnit>();
   const visit = (unit: DependentUnit): DependentUnit[] => {

@@ -14,7 +14,7 @@ const engineUnits: readonly string[] = [...dockerUnits, SKEIN_UNIT];
 
 export interface DependentFacts {
   readonly name: string;
-  /** systemd stops it with the engine. */
+  /** Whether systemd stops this unit when the engine stops. */
   readonly isBound: boolean;
   readonly runsThisCommand: boolean;
   readonly properties: UnitProperties;
@@ -46,20 +46,23 @@ function planOne({ name, isBound, properties }: DependentFacts): DependentUnit {
     properties(property).some((value) => values.includes(value));
   const wasActivating = is("ActiveState", "activating");
   const isActive = is("ActiveState", "active", "reloading");
-  // The engine needs it, as it does containerd or a firewall.
+  // The engine needs a unit that is ordered before it, such as containerd or a firewall, so that unit is not stopped.
   if (is("Before", ...engineUnits))
     return { name, stops: false, isHeld: false, starts: isBound && (isActive || wasActivating), wasActivating };
   const usesDocker = properties("ExecStart").some((word) => /(^|[/=])docker(-compose)?$/.test(word));
   // A client in the foreground exits with its containers, and its unit may then remove or restart them.
   const stops = isBound || (usesDocker && (wasActivating || is("SubState", "running")));
   const startsWithEngine = is("WantedBy", ...engineUnits);
-  // It runs after each start of the engine, and is inactive in between.
+  // A hook is a unit that runs once after each start of the engine, and is inactive in between.
   const isHook = startsWithEngine && is("Type", "oneshot") && is("RemainAfterExit", "no");
   const isHeld = name.endsWith(".service") && (stops || startsWithEngine || usesDocker);
   return { name, stops, isHeld, starts: isActive || isHook || (stops && wasActivating), wasActivating };
 }
 
-/** `earlier` is the plan of an interrupted attempt, which may have stopped the units. Pure. */
+/**
+ * Decides which units to stop, block and restart. `earlier` is the plan of an interrupted attempt. The units that it
+ * meant to restart keep their entries, because that attempt may already have stopped them. Pure.
+ */
 export function planDependents(
   facts: readonly DependentFacts[],
   earlier: readonly DependentUnit[] = [],
@@ -71,7 +74,7 @@ export function planDependents(
   return [...planned.values()];
 }
 
-/** Pure. */
+/** Reports the dependent units that a conversion to `target` would interrupt or break. Pure. */
 export function dependentFindings(facts: readonly DependentFacts[], target: EngineControl["name"]): TakeoverFinding[] {
   return facts.flatMap((dependent) => {
     const { name, properties } = dependent;

@@ -33,7 +33,10 @@ export function daemonConfigOf(flags: readonly string[]): DaemonConfig {
   return read.config;
 }
 
-/** With systemd, skeind's arguments are those of its unit. Otherwise the user gives them, and no path is assumed. */
+/**
+ * Locates Skein's installation. With systemd, skeind's arguments are read from its unit. Otherwise the user must give
+ * them, including the data root and the configuration file.
+ */
 export function findSkein(given: readonly string[]): SkeinInstallation {
   const isUnit = hasSystemd();
   const flags = isUnit ? unitFlags(given) : given;
@@ -65,15 +68,15 @@ export const dockerInstallation = struct({
   enabledUnits: list(str),
   /** The program and its arguments. */
   command: list(str),
-  /** Of a unit's environment, only the proxies. */
+  /** The environment of dockerd. If it runs as a unit, only the proxy variables are recorded. */
   env: list(str),
-  /** These two are set only if Docker is not a unit. */
+  /** `cwd` and `logFile` are set only if Docker does not run as a systemd unit. */
   cwd: str,
   logFile: str,
 });
 export type DockerInstallation = Decoded<typeof dockerInstallation>;
 
-/** The main process may be a wrapper script, so the unit's cgroup counts too. */
+/** Whether a process belongs to a unit. The unit's main process may be a wrapper script, so its cgroup counts too. */
 function runsInUnit(pid: number, unit: string): boolean {
   if (unitProperty(unit, "MainPID") === String(pid)) return true;
   // A process can be in both hierarchies while systemd manages only one, as in a container on a host with cgroups v1.

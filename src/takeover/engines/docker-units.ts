@@ -1,4 +1,6 @@
-/** Makes Docker's units stand for Skein, or ends that. The packages use the same script. */
+/**
+ * Installs and removes the systemd units with which Skein provides docker.service. The packages use the same script.
+ */
 import { join } from "node:path";
 import { packageRoot } from "../../base/installation.ts";
 import { readText } from "../../base/storage/file.ts";
@@ -14,7 +16,7 @@ export const installDockerUnits = (): void => void executeProgram([script, "inst
 /** Docker's own units are masked afterwards. */
 export const removeDockerUnits = (): void => void executeProgram([script, "remove"]);
 
-/** A copy of an earlier version's unit has a conflict that no drop-in can remove. */
+/** Refuses an old copy of skeind.service that declares a conflict with Docker's units, which no drop-in can remove. */
 export function outdatedUnit(): TakeoverFinding[] {
   const path = unitProperty(SKEIN_UNIT, "FragmentPath");
   const conflicts = [...assignmentsIn(readText(path))].some(

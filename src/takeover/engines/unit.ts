@@ -10,9 +10,9 @@ import { executeProgram } from "./processes.ts";
 
 export const DROP_IN = `/etc/systemd/system/${SKEIN_UNIT}.d/from-docker.conf`;
 
-/** They are read from systemd, because other units and /etc/fstab can add them too. */
+/** The dependency properties to copy. They are queried from systemd, since other units and /etc/fstab add to them. */
 const dependencies = ["After", "Before", "Requires", "Requisite", "Wants", "BindsTo", "PartOf", "RequiresMountsFor"];
-/** The engines' own parts, and what systemd adds to every service. */
+/** Whether a dependency needs no copy, because it is part of an engine or systemd adds it to every service. */
 const isImplied = (unit: string): boolean =>
   /^(docker\.(socket|service)|containerd\.service|skeind\.service|.*\.slice|-\.mount|systemd-journald\.socket|multi-user\.target)$/.test(
     unit,
@@ -22,7 +22,10 @@ const isCarried = (key: string): boolean =>
   /^(Condition|Assert|Limit|Memory|CPU|IO|Allowed|Startup)|^(WantsMountsFor|TasksMax|Nice|OOMScoreAdjust|Slice)$/.test(
     key,
   );
-/** The command line and the proxies are converted with the settings. ExecStartPost still runs. Skein has its own value of the others. */
+/**
+ * Whether a unit setting is handled elsewhere and needs no finding. The command line is converted with the daemon's
+ * settings, ExecStartPost still runs, and Skein's unit has its own values for the other keys listed here.
+ */
 const isCovered = (key: string): boolean =>
   dependencies.includes(key) ||
   /^(Description|Documentation|ExecStart|ExecStartPost|ExecReload|Type|Restart|RestartSec|StartLimit.*|Timeout.*|KillMode|Delegate|WantedBy)$/.test(
@@ -32,7 +35,7 @@ const setsOnlyProxies = (value: string): boolean =>
   (value.match(/"[^"]*"|'[^']*'|\S+/g) ?? []).every((word) => /^["']?(https?|no)_proxy=/i.test(word));
 
 export interface UnitFacts {
-  /** The value of a dependency property. */
+  /** Returns the value of a dependency property of docker.service; `skein` does the same for skeind.service. */
   readonly docker: (property: string) => readonly string[];
   readonly skein: (property: string) => readonly string[];
   /** The administrator's files for Docker's units, in systemd's order. */
@@ -43,7 +46,7 @@ export function readUnitFacts(): UnitFacts {
   const wordsOf = (unit: string) => (property: string) => unitProperty(unit, property).split(" ").filter(Boolean);
   const paths = dockerUnits.flatMap((unit) => [
     ...wordsOf(unit)("FragmentPath").filter((path) => !/^(\/usr)?\/lib\//.test(path)),
-    // Drop-ins for all services apply to Skein's too.
+    // Skip the drop-ins for all services, because they already apply to Skein's unit.
     ...wordsOf(unit)("DropInPaths").filter((path) => basename(dirname(path)) === `${unit}.d`),
   ]);
   const files = paths.map((path) => ({ path, text: readFileIfAny(path) ?? "" }));
@@ -55,7 +58,7 @@ export function planUnit({ docker, skein, files }: UnitFacts): { text: string; f
   const lines: Record<string, string[]> = { Unit: [], Service: [] };
   const findings: TakeoverFinding[] = [];
   for (const property of dependencies) {
-    // docker.service keeps starting the units that follow it.
+    // A unit that docker.service starts after itself needs no copy, because docker.service continues to start it.
     const isFollower = (name: string) => /^(Wants|Requires)$/.test(property) && docker("Before").includes(name);
     const added = docker(property).filter(
       (name) => !isImplied(name) && !isFollower(name) && !skein(property).includes(name),
@@ -69,7 +72,7 @@ export function planUnit({ docker, skein, files }: UnitFacts): { text: string; f
       if (isCovered(key) || (key === "Environment" && setsOnlyProxies(value))) continue;
       if (!isSocket && isCarried(key) && lines[section]) lines[section].push(`${key}=${value}`);
       else if (value !== "") {
-        // A command may mount or unlock the disk that containers write to.
+        // Losing a pre-start command needs consent, because it may mount or unlock the disk that containers write to.
         const make = /^Exec(Condition|StartPre)$/.test(key) ? confirm : warn;
         const remedy = isSocket
           ? "set hosts and group in Skein's settings"
@@ -89,7 +92,7 @@ export function applyDropIn(text: string): void {
   executeProgram(["systemctl", "daemon-reload"]);
 }
 
-/** Removes the file unless the user has edited it. */
+/** Removes the drop-in unless the user has edited it. */
 export function revertDropIn(text: string): void {
   if (text === "" || readFileIfAny(DROP_IN) !== text) return;
   removeTree(DROP_IN);

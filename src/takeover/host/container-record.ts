@@ -42,7 +42,8 @@ export function plannedMounts(container: InspectedContainer, dataRoot: string, i
       flatReadOnly: false,
     });
   const requested = plan({ ...HostConfig, VolumesFrom: [] });
-  // The image's volumes, and the mounts of --volumes-from, whose container may be gone.
+  // Add the mounts that were not requested directly: the image's volumes, and the mounts that --volumes-from inherited
+  // from a container that may be gone.
   const others = container.Mounts.filter(
     ({ Type, Destination }) => Type !== "tmpfs" && !requested.some(({ target }) => target === Destination),
   ).map(({ Type, Name, Source, Destination, RW, Propagation }) => ({
@@ -91,9 +92,9 @@ export function containerRecordOf(
   const { stopped } = moved;
   const { State } = stopped;
   const { host } = discardUnsupported(hostConfigOf(stopped, info, config));
-  // Skein removes an exited container with --rm when it starts.
+  // A container with --rm is recorded as never started, because a starting skeind would remove it if it had exited.
   const started = State.StartedAt !== NEVER && !host.AutoRemove;
-  // The default bridge has another id in Skein. Networks without one are found by name.
+  // The default bridge has another ID in Skein. An empty ID makes Skein look the network up by name.
   const idOf = (name: string) => (name === "bridge" ? "" : (networks.find(({ Name }) => Name === name)?.Id ?? ""));
   const isPrimary = ([name]: readonly [string, unknown]) => Number([name, idOf(name)].includes(host.NetworkMode));
   const endpoints = movedEndpoints(moved).sort((a, b) => isPrimary(b) - isPrimary(a));

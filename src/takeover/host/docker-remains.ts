@@ -17,7 +17,7 @@ export const bridgeOf = ({ Id, Options }: InspectedNetwork): string =>
   Options["com.docker.network.bridge.name"] || `br-${Id.slice(0, 12)}`;
 
 export async function removeDockerRemains(runDir: string, networks: readonly InspectedNetwork[]): Promise<void> {
-  // Their VXLAN devices hold the VNIs of the overlay networks.
+  // The VXLAN devices in Docker's namespaces occupy the VNIs that Skein needs for the same overlay networks.
   await destroyNamespaces(join(runDir, "netns"));
   const bridges = networks.filter(({ Driver }) => Driver === "bridge").map(bridgeOf);
   using rtnl = openRtnl();
@@ -43,7 +43,7 @@ export function removeDockerTables(nft: Nft): void {
     if (name === "docker-bridges" || name === "docker-overlay") nft.run(`delete table ${family} ${name}`);
 }
 
-/** Skein derives the same SPIs, and could not add its own states. */
+/** Removes Docker's IPsec states. Skein derives the same SPIs, so it could not add its own states beside them. */
 function removeIpsecStates(): void {
   try {
     using xfrm = openXfrm();

@@ -5,7 +5,7 @@ import { isEmpty, isLink } from "./files.ts";
 import { movablePlugins } from "./plugins.ts";
 import { namesIn } from "../../base/storage/file.ts";
 
-/** Converted by their own steps, or not Docker's. */
+/** The entries that other steps convert, or that are not Docker's data. */
 const handled = ["containers", "volumes", "swarm", KEPT_NAME, "lost+found", "nuke-graph-directory.sh"];
 /** Caches, temporary files, and the state of networks, which are converted through the API. */
 export const disposable = ["builder", "buildkit", "engine-id", "network", "runtimes", "tmp", "trust"];

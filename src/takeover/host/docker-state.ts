@@ -28,10 +28,13 @@ const RETIRED_SUFFIX = ".before-skein";
 /** The first Docker release in which each of a container's networks can have a fixed MAC address. */
 export const ENDPOINT_MAC_SINCE = 25;
 
-/** Docker's networks that Skein no longer has are removed, because new ones may need their names and subnets. */
+/**
+ * Creates Skein's networks in Docker. Networks that only Docker has are removed first, because new ones may need their
+ * names and subnets.
+ */
 export async function syncNetworks({ client }: EngineControl, desired: readonly InspectedNetwork[]): Promise<void> {
   const essence = ({ Driver, Internal, Labels, IPAM }: InspectedNetwork) => [Driver, Internal, Labels, IPAM?.Config];
-  // A repeated call finds the networks that it has created, under other ids.
+  // Compare the settings too, so that a repeated call recognizes the networks that it has created under new IDs.
   const isSame = (a: InspectedNetwork, b: InspectedNetwork) =>
     a.Id === b.Id || (a.Name === b.Name && (a.Name === "bridge" || isSameJson(essence(a), essence(b))));
   const actual = (await takeInventory(client)).networks;
@@ -65,7 +68,7 @@ export async function retireContainers(
 interface ContainerSync {
   readonly docker: EngineControl;
   readonly info: HostEngineInfo;
-  /** All containers of the conversion, which `some` may refer to. */
+  /** All containers of the conversion. The containers being synchronized may refer to any of them. */
   readonly all: readonly MovedContainer[];
   readonly networks: readonly InspectedNetwork[];
   readonly imageIdOf: (sourceId: string) => string;
@@ -77,11 +80,14 @@ interface ContainerSync {
 
 export const dockerIdOf = ({ before, newId }: MovedContainer): string => newId || before.Id;
 
-/** Leaves the containers stopped and without a restart policy. One that Docker still has keeps its id. */
+/**
+ * Creates or updates these containers in Docker, and copies their writable layers and logs. They are left stopped and
+ * without a restart policy. A container that Docker still has keeps its ID.
+ */
 export async function syncContainers(sync: ContainerSync, some: readonly MovedContainer[]): Promise<void> {
   const { client, root } = sync.docker;
   const rename = (id: string, name: string) => client.call("POST", `/containers/${id}/rename?name=${name}`);
-  // Containers may have swapped names.
+  // Give renamed containers temporary names first, because two of them may have swapped names.
   for (const moved of some) {
     const name = inspectedName((await inspect(client, dockerIdOf(moved))) ?? moved.stopped);
     const temporary = temporaryName(moved);
@@ -114,7 +120,9 @@ export function removedAtStart(all: readonly MovedContainer[]): MovedContainer[]
   return removed;
 }
 
-/** For a Docker that is already in service: skips running containers, and a failure does not stop the others. */
+/**
+ * Like `syncContainers`, for a Docker that is in service. It skips running containers and continues after a failure.
+ */
 export async function syncLate(
   sync: ContainerSync,
   some: readonly MovedContainer[],
@@ -128,7 +136,10 @@ export async function syncLate(
 
 const temporaryName = ({ before }: MovedContainer): string => `${TEMPORARY_PREFIX}new-${before.Id}`;
 
-/** The temporary name identifies the container if the command is interrupted before its id is in the journal. */
+/**
+ * Creates the container in Docker under a temporary name, which identifies it if the command is interrupted before its
+ * id is in the journal.
+ */
 async function create(sync: ContainerSync, moved: MovedContainer): Promise<InspectedContainer> {
   const { client } = sync.docker;
   const { Config, Image } = moved.stopped;
@@ -151,7 +162,7 @@ async function create(sync: ContainerSync, moved: MovedContainer): Promise<Inspe
       ...(sharesNetwork && { Hostname: "", ExposedPorts: {} }),
       ...(HostConfig.UTSMode === "host" && { Hostname: "" }),
       Image: named?.Id === imageId ? Config.Image : imageId,
-      // Without this, Docker would use the image's.
+      // [""] clears the entrypoint. Otherwise Docker would use the image's entrypoint.
       Entrypoint: Config.Entrypoint?.length ? Config.Entrypoint : [""],
       HostConfig,
       NetworkingConfig: { EndpointsConfig: Object.fromEntries([...primary, ...withMac]) },
@@ -165,7 +176,7 @@ async function create(sync: ContainerSync, moved: MovedContainer): Promise<Inspe
   return container;
 }
 
-/** Replaces what only the source engine understands: its ids, its runtime, and volumes that it named. */
+/** Adapts a `HostConfig` for Docker: it replaces the source engine's IDs and runtime, and names anonymous volumes. */
 function hostConfigFor(
   { all, networks, info, pathOf }: ContainerSync,
   { HostConfig: host, Mounts }: InspectedContainer,

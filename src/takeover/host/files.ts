@@ -24,13 +24,16 @@ export const isLink = (path: string): boolean => lstatIfAny(trustedPath(path))?.
 /** False for a symbolic link to an empty directory. */
 export const isEmpty = (dir: string): boolean => !isLink(dir) && isDirectory(dir) && isEmptyDirectory(dir);
 
-/** Without the read-only mounts that show Skein's directories at Docker's paths: they are removed before anything moves. */
+/**
+ * Returns the mount table without the read-only mounts that show Skein's directories at Docker's paths, because those
+ * mounts are removed before anything moves.
+ */
 const mountTable = (): string =>
   readFileSync(trustedPath("/proc/self/mountinfo"))
     .toString()
     .replace(/^(\S+ ){4}\S*\/(volumes|containers) ro\b.*\n/gm, "");
 
-/** The mount points above a real path: any directories that are bound onto themselves, then one other. */
+/** Lists the mount points above a real path, innermost first, up to the first that is not bind-mounted onto itself. */
 function mountsAbove(path: string, table: string): string[] {
   const mount = mountHolding(path, table);
   if (!mount || mount.at === "/") return ["/"];
@@ -39,14 +42,20 @@ function mountsAbove(path: string, table: string): string[] {
   return [mount.at, ...(isSelfBind ? mountsAbove(dirname(mount.at), table) : [])];
 }
 
-/** A directory, which need not exist, with its mounts. A bind mount is replaced with its source, if that is mounted. */
+/**
+ * Resolves a directory, which need not exist, and lists the mount points above it. A path through a bind mount is
+ * replaced with the path through the mount's source, if the source is mounted too.
+ */
 function located(dir: string): { dir: string; mounts: string[] } {
   const table = mountTable();
   const widest = throughWidestMount(realPath(dir), table);
   return { dir: widest, mounts: mountsAbove(widest, table) };
 }
 
-/** `move` works between paths for which this is equal. It ignores that dockerd binds its data root onto itself. */
+/**
+ * Returns the mount point that holds a path, ignoring that dockerd bind-mounts its data root onto itself. `move` works
+ * between paths that have the same result.
+ */
 export const mountOf = (path: string): string => located(path).mounts.at(-1) ?? "/";
 
 export function canLink(from: string, to: string): boolean {
@@ -54,7 +63,10 @@ export function canLink(from: string, to: string): boolean {
   return mountHolding(realPath(from), table)?.at === mountHolding(realPath(to), table)?.at;
 }
 
-/** rename(2) does not cross even a directory's bind onto itself, so it then runs in a namespace without that mount. */
+/**
+ * Renames within one file system. rename(2) crosses no mount point, not even a directory that is bind-mounted onto
+ * itself. In that case the rename runs in a private mount namespace from which such mounts are removed.
+ */
 function rename(source: string, target: string): void {
   if (canLink(dirname(source), dirname(target))) {
     renameSync(trustedPath(source), trustedPath(target));
@@ -115,7 +127,8 @@ export function replaceTree(from: string, to: string, kept?: string): void {
 export function beginCopy(from: string, to: string): number {
   const since = Date.now() - TIME_MARGIN_MS;
   removeTree(to);
-  // A write to a mapped page updates the file's times only if the page is clean.
+  // Flush first, so that later changes are detected: a write to a mapped page updates the file's times only if the page
+  // is clean.
   flush(from);
   try {
     if (lstatSync(trustedPath(from)).isDirectory()) {
@@ -137,7 +150,10 @@ export function finishCopy(from: string, to: string, since: number): void {
   flush(dirname(to));
 }
 
-/** No container uses either tree, and the walk enters no symbolic link. */
+/**
+ * Removes the files of the copy whose originals have changed or vanished. Access by path is safe here, because no
+ * container uses either tree and the walk follows no symbolic link.
+ */
 function removeOutdated(from: Raw, to: Raw, since: bigint): void {
   const [original, copy] = [from, to].map((path) => lstatExact(place(path)));
   if (!copy) return;
@@ -145,8 +161,8 @@ function removeOutdated(from: Raw, to: Raw, since: bigint): void {
     for (const name of listRawNamesSync(place(to))) removeOutdated(`${from}/${name}`, `${to}/${name}`, since);
     return;
   }
-  // Renaming a directory leaves the ctime of its files unchanged, so compare them too. Hard links are copied again
-  // together, because `cp` links only the files of one run.
+  // Renaming a directory leaves the ctime of its files unchanged, so compare mode, size and mtime too. Hard links are
+  // copied again together, because `cp` links only the files of one run.
   const isCurrent =
     original !== undefined &&
     original.ctimeMs < since &&

@@ -1,6 +1,7 @@
 /**
- * Tells the addresses that a user has chosen from those that the engine has assigned. The API shows both in the same
- * fields, and Docker shows no MAC address of a stopped container, so this reads the engine's record of the container.
+ * Distinguishes the addresses that a user has chosen from those that the engine has assigned. The API shows both in the
+ * same fields, and Docker shows no MAC address of a stopped container, so this reads the engine's record of the
+ * container.
  */
 import { join } from "node:path";
 import { invalid, messageOf } from "../../base/errors.ts";
@@ -33,7 +34,7 @@ function read<T>(path: string, decode: Decoder<T>): T | undefined {
 }
 
 function readRecord(dir: string): ReturnType<typeof dockerRecord> | undefined {
-  // Skein has Docker's file too, but without the networks.
+  // Try Skein's record first, because Skein also writes a config.v2.json, which lacks the networks.
   const skeins = read(join(dir, "container.json"), skeinRecord);
   if (!skeins) return read(join(dir, "config.v2.json"), dockerRecord);
   const { config, networks } = skeins;

@@ -1,4 +1,6 @@
-/** Copies the files of an image that Docker cannot save, as a single layer. Both functions return Skein's id of it. */
+/**
+ * Copies the files of an image that Docker cannot save, as a single layer. Both functions return the new image's ID.
+ */
 import { anything, dict, optional, str, struct } from "../../base/go-json.ts";
 import type { ImageConfig, ImageStore } from "../../runtime/types.ts";
 import { type EngineClient, ignoreMissing } from "../engines/client.ts";
@@ -23,7 +25,10 @@ const imageSettings = [
   "Shell",
 ];
 
-/** For a container whose image was removed by force. The image gets those of its settings that `keys` names. */
+/**
+ * Creates an image from a container's files, such as when its image was removed by force. `keys` names the settings of
+ * the container that the new image gets.
+ */
 export async function flattenContainer(
   docker: EngineClient,
   ref: string,
@@ -41,15 +46,16 @@ export async function flattenContainer(
 }
 
 /**
- * Docker has no archive of a layer that its containerd had already unpacked from another one (moby 49473), and does not
- * show such an image's settings. A container that never runs has both its files and its settings.
+ * Copies an image through a temporary container. Docker has no archive of a layer that its containerd had already
+ * unpacked from another archive (moby 49473), and does not show such an image's settings. A container that never runs
+ * has both the image's files and its settings.
  */
 export async function flattenImage(docker: EngineClient, id: string, store: ImageStore): Promise<string> {
   const name = `${TEMPORARY_PREFIX}export`;
   const remove = () => docker.call("DELETE", `/containers/${name}?v=1`).catch(ignoreMissing);
   const create = (Cmd?: string[]) => docker.call("POST", `/containers/create?name=${name}`, { Image: id, Cmd });
   await remove();
-  // Docker creates no container without a command.
+  // Docker refuses to create a container without a command. If the image has none, pass a dummy and do not copy it.
   const keys = await create().then(
     () => imageSettings,
     () => create(["true"]).then(() => imageSettings.filter((key) => key !== "Cmd")),

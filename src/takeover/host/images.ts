@@ -47,7 +47,7 @@ async function copyEach(
   }
 }
 
-/** Returns Skein's id of one of Docker's images; undefined if Docker does not have it. */
+/** Copies one image from Docker to Skein, and returns its ID in Skein. Returns undefined if Docker does not have it. */
 async function copyImage(
   docker: EngineClient,
   id: string,
@@ -134,7 +134,7 @@ export const listedOf = ({ id, references, repoDigests, size }: Image): Inventor
   Size: size,
 });
 
-/** Returns Skein's images under the ids that Docker has for them, by Skein's id. */
+/** Copies the images that Docker lacks, and applies Skein's tags. Returns Docker's version of each, by Skein's ID. */
 export async function copyImagesToDocker(
   store: ImageStore,
   docker: EngineClient,
@@ -164,7 +164,7 @@ export async function copyImagesToDocker(
   for (const { Id, RepoTags } of found.values()) {
     for (const name of RepoTags) {
       const { repository: repo, tag } = splitReference(name);
-      // Several of Docker's images can be one of Skein's, if they differ only in their manifests.
+      // Several Docker images map to one Skein image if only their manifests differ. A tag on any of them can stay.
       const current = await idOf(name);
       if (current === Id || (current !== undefined && ids[current] !== undefined && ids[current] === ids[Id])) continue;
       await docker.call("POST", `/images/${Id}/tag?${new URLSearchParams({ repo, tag })}`);

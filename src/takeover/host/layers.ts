@@ -13,7 +13,7 @@ import { namesIn } from "../../base/storage/file.ts";
 /** Returns the directory of a container's writable layer; "" if it is not an overlayfs upper directory. */
 export type LayerLocator = (container: Pick<InspectedContainer, "Id" | "GraphDriver">) => Promise<string>;
 
-/** Both engines name a container's snapshot after its id. */
+/** Finds writable layers through containerd. Both engines name a container's snapshot after the container's ID. */
 function inContainerd(socket: string, namespace: string): LayerLocator {
   return async ({ Id }) => {
     const containerd = connectContainerd(socket, namespace, { check() {} });
@@ -29,7 +29,10 @@ function inContainerd(socket: string, namespace: string): LayerLocator {
 export const skeinLayers = (config: DaemonConfig): LayerLocator =>
   inContainerd(config.containerd ?? containerdPaths(runtimeDirectories(config)).socket, "skein");
 
-/** Docker reports its containerd's address since release 27. */
+/**
+ * Whether Docker's writable layers are overlayfs directories that can be located. With containerd's image store, that
+ * needs containerd's address, which Docker reports since release 27.
+ */
 export const hasOverlayLayers = (info: HostEngineInfo): boolean =>
   usesContainerdStore(info) ? info.Driver === SNAPSHOTTER && info.Containerd !== undefined : info.Driver === "overlay2";
 

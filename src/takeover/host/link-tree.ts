@@ -1,4 +1,7 @@
-/** Does what `cp --archive --link` does, but on descriptors, because a running container could redirect `cp`. */
+/**
+ * Copies a tree with hard links, like `cp --archive --link`. It works on file descriptors, because a running container
+ * could redirect `cp` by replacing a directory with a symbolic link.
+ */
 import { errnoOf } from "../../base/errors.ts";
 import { copyAttributes } from "../../runtime/libc.ts";
 import { chmodSync, chownSync, linkSync, listRawNames, mkdirSync, utimesSync } from "../../runtime/paths/calls.ts";

@@ -1,6 +1,7 @@
 /**
- * What volume moves have left in Skein's directory. Docker knows no seals, so none of it is converted: tombstones and old
- * copies stay where they are, and a move that has not ended prevents the conversion.
+ * Finds what moves of volumes between nodes have left in Skein's volumes directory. A move seals its volume, so that no
+ * container can use it, and leaves a tombstone: a record of the node that the volume went to. Docker understands
+ * neither, so tombstones and old copies stay where they are, and an unfinished move prevents the conversion.
  */
 import { join } from "node:path";
 import { namesIn } from "../../base/storage/file.ts";

@@ -21,9 +21,9 @@ export const pluginsOf = ({ root }: Pick<EngineRoot, "root">): string => join(ro
 
 export interface InstalledPlugin {
   readonly id: string;
-  /** Undefined if it cannot be read. */
+  /** Undefined if the plugin's record cannot be read. */
   readonly record: PluginRecord | undefined;
-  /** Why it stays behind. */
+  /** Why the plugin cannot be moved; undefined if it can. */
   readonly obstacle: string | undefined;
 }
 
@@ -43,7 +43,7 @@ export function installedPlugins(engine: Pick<EngineRoot, "root">): InstalledPlu
 export const movablePlugins = (engine: Pick<EngineRoot, "root">): string[] =>
   installedPlugins(engine).flatMap(({ id, obstacle }) => (obstacle === undefined ? id : []));
 
-/** Docker keeps the packages of all plugins in one directory. */
+/** Returns the path of a plugin's blob. Skein stores blobs per plugin, and Docker stores all in one directory. */
 const blobOf = (engine: EngineRoot, id: string, digest: string): string =>
   engine.name === "Skein"
     ? blobPath(join(pluginsOf(engine), id), digest)
@@ -57,7 +57,7 @@ function copyBlob(from: string, to: string): void {
   renameSync(`${to}.partial`, to);
 }
 
-/** Both engines must be stopped. Every step can be repeated. */
+/** Moves plugin directories from one engine to the other. Both engines must be stopped. Every step can be repeated. */
 export class PluginMove {
   readonly #source: EngineRoot;
   readonly #target: EngineRoot;
@@ -73,7 +73,7 @@ export class PluginMove {
     for (const id of ids) this.#send(id, this.#source, this.#target);
   }
 
-  /** The target may have run the plugins, so they return as they are now. */
+  /** Moves the plugins back with their current files, because the target engine may have run them. */
   undo(ids: readonly string[]): void {
     for (const id of ids) {
       if (isThere(join(pluginsOf(this.#source), id))) removeTree(this.#incoming(id, this.#target));
@@ -101,7 +101,7 @@ export class PluginMove {
     this.#arrive(id, from, to);
   }
 
-  /** Completes a move whose source is gone. */
+  /** Completes a move once the plugin has left the source engine: puts its directory in place and copies its blobs. */
   #arrive(id: string, from: EngineRoot, to: EngineRoot): void {
     const target = join(pluginsOf(to), id);
     if (!isThere(target)) move(this.#incoming(id, to), target);
@@ -141,7 +141,10 @@ export function forgetPluginVolumes(skein: EngineRoot, only?: readonly Inspected
   removeTree(join(pluginsOf(skein), "listings.json"));
 }
 
-/** Gives Docker the labels and options. It calls `Create` only for a volume that the plugin lacks, so those are left out. */
+/**
+ * Gives Docker the labels and options of the plugins' volumes. A volume that its plugin does not list is skipped,
+ * because Docker would call the plugin's `Create` for it.
+ */
 export async function registerPluginVolumes(client: EngineClient, volumes: readonly InspectedVolume[]): Promise<void> {
   if (volumes.length === 0) return;
   const { Volumes: listed } = await client.get("/volumes", struct({ Volumes: list(inspectedVolume) }));

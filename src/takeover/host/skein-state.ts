@@ -71,7 +71,10 @@ export async function removeContainers(dataRoot: string, runtime: Runtime, ids: 
   }
 }
 
-/** Docker's bridges must be gone, or Skein would take them for the user's and never create them again. */
+/**
+ * Creates Docker's networks in Skein. Docker's bridges must be gone, or Skein would take them for the user's and never
+ * create them again.
+ */
 export async function addNetworks(config: DaemonConfig, networks: readonly InspectedNetwork[]): Promise<void> {
   const specs = networks.map((network) => ({ ...specOf(network), id: network.Id, created: network.Created }));
   // Docker chooses another subnet for its default bridge if the usual one is taken, and keeps it.
@@ -90,7 +93,7 @@ export async function addNetworks(config: DaemonConfig, networks: readonly Inspe
     if (spec.name === "bridge" || controller.get(spec.id)) continue;
     const other = controller.list().find(({ name }) => name === spec.name);
     if (other && other.name !== "docker_gwbridge") throw conflict(`Skein already has a network ${spec.name}`);
-    // Left by an earlier swarm.
+    // This docker_gwbridge is a leftover of an earlier swarm.
     if (other) await controller.remove(other.id);
     await controller.create(spec);
   }

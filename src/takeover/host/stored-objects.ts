@@ -66,7 +66,7 @@ export const disposableContainers = (dataRoot: string): string[] => [
   ...namesIn(join(dataRoot, "containers")).filter((id) => isEmpty(join(dataRoot, "containers", id))),
 ];
 
-/** It counts as running if skeind would keep it running or start it. */
+/** Converts a record to an inspect document. A container counts as running if skeind would keep it up or start it. */
 function documentOf(record: ContainerRecord): InspectedContainer {
   const { state, hostConfig } = record;
   const startsAtBoot = record.endedByHost === true && hostConfig.RestartPolicy.Name !== "no";
@@ -136,7 +136,7 @@ async function stop(runtime: Runtime, record: ContainerRecord, config: DaemonCon
     );
     process.io.onOutput((chunk) => log.write(chunk));
     if (isPaused) await runtime.unpause(id);
-    // It may have exited already.
+    // The container may have exited already.
     await runtime.kill(id, parseSignal(record.config.StopSignal || "SIGTERM")).catch(() => {});
     const seconds = record.config.StopTimeout ?? config.containers.stopTimeout;
     using limit = timeLimit(systemClock, seconds < 0 ? UNLIMITED_MS : seconds * 1000);

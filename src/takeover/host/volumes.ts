@@ -26,7 +26,10 @@ export type EngineRoot = Pick<EngineControl, "name" | "root">;
 
 export const volumesOf = ({ root }: EngineRoot): string => join(root, "volumes");
 
-/** Where an engine's volumes are kept. It must be on their own mount, which some hosts have. */
+/**
+ * Returns the directory in which a conversion sets an engine's volumes aside (`KEPT` above). They get there by a
+ * rename, so it lies inside the volumes directory if that is a separate mount.
+ */
 export function keptVolumes(engine: EngineRoot, stamp: string): string {
   const isSeparate = mountOf(volumesOf(engine)) !== mountOf(engine.root);
   return join(isSeparate ? join(volumesOf(engine), KEPT_NAME, stamp) : keptDir(engine, stamp), "volumes");
@@ -35,16 +38,16 @@ export function keptVolumes(engine: EngineRoot, stamp: string): string {
 /** A volume with a `type` is a mount, whose directory is empty while no container uses it. */
 export const volumeHasFiles = (volume: InspectedVolume): boolean => !volume.Options.type;
 
-/** What the engines and the takeover keep beside the volumes. */
+/** Whether an entry of the volumes directory is an internal file of an engine, the file system or the takeover. */
 const isEngines = (name: string): boolean =>
   ["metadata.db", "backingFsBlockDev", "lost+found", KEPT_NAME].includes(name) || name.startsWith(".removed-");
-/** The outdated originals of copied files. */
+/** The directory that receives the originals of files once they have been copied to another file system. */
 export const COPIED = ".skein-copied";
-/** What they keep beside a volume's `_data`. */
+/** Whether an entry beside a volume's `_data` is an internal file of an engine or the takeover. */
 const isMetadata = (name: string): boolean =>
   /^(opts\.json|volume\.json(\.\w+\.tmp)?|_data\.copied)$/.test(name) || name === COPIED;
 
-/** Docker lists every directory as a volume, also one that a user has created for a bind mount. */
+/** Whether an entry is a volume with a `_data`. Docker lists every directory, even one that a user has created. */
 export function isVolume(engine: EngineRoot, name: string): boolean {
   const dir = join(volumesOf(engine), name);
   return !isEngines(name) && isDirectory(dir) && isThere(join(dir, "_data"));
@@ -79,7 +82,7 @@ export const outdatedIn = (kept: string): string[] =>
       : outdated.map((entry) => join(dir, entry));
   });
 
-/** The places of one file or directory on its way. */
+/** The paths that one file or directory passes through during a move; see the table at the top of this file. */
 interface Route {
   readonly source: string;
   readonly incoming: string;
@@ -93,7 +96,7 @@ export class VolumeMove {
   readonly #to: string;
   readonly #kept: string;
   readonly #incoming: string;
-  /** When the first copy to each incoming path began. A command that continues has none, and copies everything. */
+  /** When the precopy to each incoming path began. It is not stored, so a resumed command copies everything again. */
   readonly #copied = new Map<string, number>();
 
   constructor(source: EngineRoot, target: EngineRoot, stamp: string) {
@@ -154,7 +157,7 @@ export class VolumeMove {
     } else if (!isThere(source)) move(target, source);
   }
 
-  /** No container may be running. */
+  /** Moves one volume to the target engine. No container may be running. */
   move(volume: InspectedVolume): void {
     const { Name: name } = volume;
     const kept = join(this.#kept, name);
@@ -198,7 +201,7 @@ export class VolumeMove {
   }
 }
 
-/** As in Docker, only its label makes a volume anonymous. `held` keeps it from being pruned. */
+/** Writes Skein's record of a volume. As in Docker, only a label makes it anonymous. `held` prevents pruning. */
 export function writeSkeinVolume(skein: EngineRoot, volume: InspectedVolume, held: boolean): void {
   const { Name, CreatedAt, Labels, Options } = volume;
   const anonymous = "com.docker.volume.anonymous" in Labels;

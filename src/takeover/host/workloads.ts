@@ -74,8 +74,8 @@ export function recordObjects(
 }
 
 /**
- * The engine deletes a container with --rm when it stops. Hard links keep its files, including what it still writes to
- * them, and another container keeps its anonymous volumes.
+ * Saves the data of a container with --rm, which the engine deletes when it stops. Hard links keep its files, including
+ * what it still writes to them, and another container keeps its anonymous volumes.
  */
 async function preserve(client: EngineClient, moved: MovedContainer, kept: string): Promise<void> {
   const { Id, Image } = moved.stopped;
@@ -125,7 +125,7 @@ export function containerDependencies({ HostConfig }: InspectedContainer): strin
 export function inStartOrder(containers: readonly MovedContainer[]): MovedContainer[] {
   const rank = ({ before }: MovedContainer) => {
     const endpoints = Object.values(before.NetworkSettings.Networks);
-    // Those without an address come last, so that they do not pull their dependencies forward.
+    // Containers without an address come last, so that they do not pull their dependencies forward.
     return endpoints.some(({ IPAMConfig }) => IPAMConfig?.IPv4Address) ? "" : endpoints[0]?.IPAddress || "none";
   };
   const ordered = new Set<MovedContainer>();

@@ -47,7 +47,10 @@ export async function checkSwarmReturn(
   }
 }
 
-/** The scheduler keeps new tasks that need Skein off a Docker node, but those that are assigned to it would start again. */
+/**
+ * Checks the tasks of a worker. The scheduler keeps new tasks that need Skein off a Docker node, but tasks that are
+ * already assigned to this node would start again under Docker.
+ */
 function workerFindings(skeinDir: string, local: LocalData | undefined): TakeoverFinding[] {
   const remedy = "drain this node first, so that its tasks move to nodes that run Skein";
   const tasks = readAssignedTasks(join(skeinDir, "worker")).filter(isLiveTask);

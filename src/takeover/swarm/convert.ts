@@ -40,13 +40,13 @@ export interface ImportedObjects {
   readonly highestSpecVersion: bigint;
 }
 
-/** `self` is the node that becomes the only manager. */
+/** Converts Docker's swarm objects for Skein. `self` is the node that becomes the only manager. */
 export function fromDocker(source: Reader, self: { nodeId: string; addr: string }): ImportedObjects {
   const objects = copyOf(source);
   for (const cluster of source.all("cluster")) {
     objects.put("cluster", withUnlockSubsystem(cluster, DOCKER_UNLOCK_SUBSYSTEM, UNLOCK_SUBSYSTEM));
   }
-  // Docker does not store the status, and nodes that are told of no manager forget the ones they know.
+  // Set the manager status, which Docker does not store. Nodes that get an empty list of managers forget theirs.
   const { REACHABLE } = RaftMemberStatus_Reachability;
   const status = create(ManagerStatusSchema, { raftId: 1n, addr: self.addr, leader: true, reachability: REACHABLE });
   for (const node of source.all("node")) {
@@ -57,7 +57,8 @@ export function fromDocker(source: Reader, self: { nodeId: string; addr: string 
   let highestSpecVersion = 0n;
   for (const service of source.all("service")) {
     const tasks = source.tasksOfService(service.id);
-    // Spec versions are Raft indexes, far above a new etcd's revisions. Only their order matters.
+    // Spec versions are Raft indexes, far above a new etcd's revisions. Only their order matters, so each is replaced
+    // with its rank.
     const used = [service.specVersion, service.previousSpecVersion, ...tasks.map((task) => task.specVersion)];
     const sorted = [...new Set([0n, ...used.map((version) => version?.index ?? 0n)])].sort((a, b) => (a < b ? -1 : 1));
     const ranks = new Map(sorted.map((index, rank) => [index, BigInt(rank)]));
@@ -88,7 +89,10 @@ export function withNodesUnknown(source: Reader): Reader {
   return objects;
 }
 
-/** `index` is the Raft index of the export, above every version in the store. `dockerVersion` is such as "28.5.2". */
+/**
+ * Converts Skein's swarm objects for Docker. `index` is the Raft index of the export, above every version in the store.
+ * `dockerVersion` is a release such as "28.5.2".
+ */
 export function swarmStateForDocker(source: Reader, index: bigint, dockerVersion: string): Reader {
   const major = Number.parseInt(dockerVersion, 10);
   const objects = copyOf(source);
@@ -116,7 +120,10 @@ export function swarmStateForDocker(source: Reader, index: bigint, dockerVersion
   return objects;
 }
 
-/** Docker compares specs literally, and would replace tasks whose spec Skein found equivalent to the service's. */
+/**
+ * Gives an up-to-date task its service's exact spec. Docker compares specs literally, and would replace tasks whose
+ * spec Skein found equivalent to the service's.
+ */
 const withCurrentSpec = (task: Task, { spec, specVersion }: Service): Task => ({
   ...task,
   spec: spec?.task,
@@ -133,8 +140,9 @@ function asDockerStores(given: ServiceSpec, source: Reader, major: number): Serv
     secret.secretName = source.get("secret", secret.secretId)?.spec?.annotations?.name ?? secret.secretName;
   for (const config of configs)
     config.configName = source.get("config", config.configId)?.spec?.annotations?.name ?? config.configName;
-  // Zero values as this release writes them, so that `service scale` and an unchanged `stack deploy` compare equal.
-  // Releases without start intervals drop that field when they load the store, but all of them keep tmpfs options.
+  // Write zero values as the target Docker release does, so that `service scale` and an unchanged `stack deploy`
+  // compare equal. Releases without start intervals drop that field when they load the store, but all of them keep
+  // tmpfs options.
   if (healthcheck) healthcheck.startInterval ??= create(DurationSchema);
   for (const { tmpfsOptions } of mounts) {
     if (!tmpfsOptions || decodeTmpfsOptions(tmpfsOptions.options).length > 0) continue;

@@ -60,7 +60,10 @@ export async function dryRun(imported: ImportedObjects, clusterId: string, now: 
   ];
 }
 
-/** No node reports in a dry run, so an update stalls at its first task. These are the tasks that it would reach later. */
+/**
+ * Whether a rolling update would replace this task later. No node reports status in a dry run, so an update stalls at
+ * its first task and never reaches the others.
+ */
 function awaitsUpdate(task: Task | undefined, view: Reader): boolean {
   const service = task && view.get("service", task.serviceId);
   if (!service || task.desiredState !== TaskState.RUNNING || !isOnNode(task)) return false;

@@ -17,10 +17,10 @@ import { noSummary, readSkeinNode, type SkeinNode } from "./skein-node.ts";
 import { checkSameObjects, loadObjects, withStore } from "./skein-store.ts";
 import type { SwarmLocation, SwarmSummary } from "./types.ts";
 
-/** Known without the store, which has no quorum when this manager's etcd runs alone. */
+/** Reads the address book instead of the store, which has no quorum when one of several etcd members runs alone. */
 export const hasOtherManagers = (skeinDir: string): boolean => new AddressBook(skeinDir).nodes.length > 1;
 
-/** See `withStore` for `share`. */
+/** Loads all objects of a manager's store. With `share`, it uses the daemon's etcd if that is running. */
 export async function readSkeinStore(
   stateDir: string,
   { credentials }: SkeinNode,

@@ -1,4 +1,4 @@
-/** Builders of findings. */
+/** Helpers that build findings: the obstacles and warnings that the checks before a conversion report. */
 import type { Network, Node, Service } from "#proto/docker/swarmkit/objects_pb.js";
 import { messageOf, withoutRpcPrefix } from "../../base/errors.ts";
 import type { TakeoverFinding } from "./types.ts";

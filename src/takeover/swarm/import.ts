@@ -38,7 +38,7 @@ export interface DockerNode {
   readonly store: (ImportedObjects & Omit<RaftState, "objects">) | undefined;
 }
 
-/** Reads and converts everything in memory. */
+/** Reads a Docker node's swarm directory and converts it in memory. Writes nothing. */
 export function readDockerNode({ dockerDir, nodeAddr, unlockKey: given }: SwarmLocation): DockerNode {
   const unlockKey = given && dockerMembership(dockerDir)?.locked ? parseUnlockKey(given) : undefined;
   const credentials = readDockerCredentials(dockerDir, unlockKey);
@@ -67,7 +67,8 @@ export async function importSwarm(location: SwarmLocation): Promise<SwarmSummary
   beginState(skeinDir);
   const own = { ...credentials, dataKeys: store ? [{ generation: 0, key: randomBytes(KEY_BYTES) }] : [] };
   try {
-    // There is no key file yet, so this only makes its first version a locked one.
+    // Set the unlock key before the key file is first written, so that a locked swarm's keys are never stored in
+    // plaintext.
     if (store) lockKeysWith(skeinDir, unlockKey ?? unlockKeyOf(store.objects.get("cluster", clusterId)));
     writeCredentials(skeinDir, own);
   } finally {
@@ -81,7 +82,8 @@ export async function importSwarm(location: SwarmLocation): Promise<SwarmSummary
       checkSameObjects(objects, (await loadObjects(backend)).objects);
     });
   }
-  // Last, because the daemon ignores everything else without it. Nodes would remove the tasks that a partial store lacks.
+  // Write the state file last, because the daemon ignores the directory without it. If a partial store were served,
+  // nodes would remove the tasks that it lacks.
   writeState(skeinDir, state);
   syncDirectory(join(skeinDir, ".."));
   return summary;

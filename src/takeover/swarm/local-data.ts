@@ -6,14 +6,20 @@ import type { Reader } from "../../swarm/store/memory.ts";
 import { confirm, warn } from "./findings.ts";
 import type { LocalData, TakeoverFinding } from "./types.ts";
 
-/** Only a manager knows the other nodes, and the constraints that were added since the task was created. */
+/**
+ * Whether placement constraints keep the task on its node. Only a manager knows the other nodes, and the constraints
+ * that were added since the task was created.
+ */
 function isPinned(task: Task, objects: Reader | undefined): boolean {
   const constraints = constraintsOf(objects?.get("service", task.serviceId)?.spec?.task ?? task.spec) ?? [];
   if (objects) return !objects.all("node").some((node) => node.id !== task.nodeId && meets(node, constraints));
   return constraints.some(({ key, equal }) => equal && /^node\.(id|hostname)$/i.test(key));
 }
 
-/** `objects` is the store of a manager. With `followsData`, this node's scheduler will keep each slot with its data. */
+/**
+ * Reports each such task. `objects` is the swarm's store, which only a manager has. `followsData` means that Skein's
+ * scheduler will place the replacements and keep them with their data, so a warning is enough.
+ */
 export function localDataFindings(
   tasks: readonly Task[],
   { runningTasks, isOnThisHost }: LocalData,

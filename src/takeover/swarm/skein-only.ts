@@ -15,7 +15,7 @@ import { placesToFill } from "../../swarm/manager/jobs/outcome.ts";
 import { isDesiredRunning } from "../../swarm/manager/tasks.ts";
 import type { Reader } from "../../swarm/store/memory.ts";
 
-/** These have findings of their own. */
+/** Features that the checks of labels and images already report. */
 const handledFeatures = new Set([...labelFeatures, "image-transfer"]);
 
 const CONSTRAIN_FIRST = "constrain it to the node that has its data, and then ";
@@ -28,14 +28,14 @@ function labelFindings(
   const own = Object.keys(labels).filter((label) => label.startsWith("skein."));
   return own.sort().map((label) => {
     const known = findLabel(label);
-    // An unknown label may be a later version's.
+    // An unknown label may belong to a later version of Skein, so assume that it matters.
     const consequence = known ? known.underDocker : "would run it differently";
     if (!consequence) return warn(object, `Docker ignores its label ${label}`, "none is needed");
     return refuse(object, `Docker ignores its label ${label}, and ${consequence}`, remedy(label));
   });
 }
 
-/** `remedy` replaces the advice to change the service. */
+/** Reports what a task needs that only Skein has. `remedy` replaces the default advice, to change the service. */
 export function skeinOnlyInTask(task: Task, remedy?: string): TakeoverFinding[] {
   const { labels = {}, name } = task.serviceAnnotations ?? {};
   const object = `service ${name}`;
@@ -70,7 +70,10 @@ export function pinByCommand(service: Service): TakeoverFinding[] {
   return [refuse(`service ${nameIn(service)}`, problem, remedy)];
 }
 
-/** Docker completes a job's current iteration, also one that was stopped or, under `skein.schedule`, never started. */
+/**
+ * Reports a job that Docker would start. Docker completes a job's current iteration even if it was stopped or, under
+ * `skein.schedule`, never started.
+ */
 export function jobThatWouldStart(service: Service, objects: Reader): TakeoverFinding[] {
   if (!recordOf(service) || scheduleOf(service.spec)) return [];
   const live = objects
@@ -81,7 +84,10 @@ export function jobThatWouldStart(service: Service, objects: Reader): TakeoverFi
   return [confirm(`service ${nameIn(service)}`, problem, "remove the service, or accept that")];
 }
 
-/** Not a refusal, because a swarm may have had such names under Docker, where they only set a variable. */
+/**
+ * Reports a task that gets devices through generic resources. Under Docker, such a resource only sets an environment
+ * variable. The swarm may have relied on just that before the takeover, so the user can accept the finding.
+ */
 export function exclusiveDevices(task: Task, remedy = "remove the service, or accept that"): TakeoverFinding[] {
   const devices = task.assignedGenericResources
     .flatMap(({ resource }) => (resource.case === "namedResourceSpec" ? resource.value.value : []))

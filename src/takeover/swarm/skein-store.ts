@@ -14,7 +14,7 @@ import { encode, objectKinds, withVersion } from "../../swarm/store/objects.ts";
 import type { Write } from "../../swarm/store/transaction.ts";
 import type { ImportedObjects } from "./convert.ts";
 
-/** Well below etcd's limits for one transaction. */
+/** The size of one batch of writes, well below etcd's limits for a transaction. */
 const BATCH_OBJECTS = 1_000;
 const BATCH_BYTES = 4 << 20;
 
@@ -75,7 +75,7 @@ export async function fillStore(
     if (!applied) throw new SkeinError("conflict", "the swarm store is not empty");
     return revision;
   };
-  // The load waits for etcd's first election, which a write would sit out until its timeout.
+  // Load first, because the load waits for etcd's first election. A write sent earlier would hang until its timeout.
   let { revision } = await backend.load();
   while (revision <= highestSpecVersion) revision = await commit([]);
   let batch: Write[] = [];

@@ -1,4 +1,4 @@
-/** What stands against a change of the manager's engine, or follows from it, in either direction. Pure. */
+/** Checks that the swarm is stable enough for its manager to change engines, and warns of the consequences. Pure. */
 import type { Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import {
   IssuanceStatus_State,
@@ -52,7 +52,7 @@ function nodeFindings(node: Node, isOtherManager: boolean): TakeoverFinding[] {
   ];
 }
 
-/** A task that a failed update has not reached is replaced with the version that failed. */
+/** Reports a paused update: once stopped, a task that it has not reached is replaced with the version that failed. */
 function pausedUpdate(service: Service, running: readonly Task[], objects: Reader, ownId: string): TakeoverFinding[] {
   const state = service.updateStatus?.state;
   if (state !== UpdateStatus_UpdateState.PAUSED && state !== UpdateStatus_UpdateState.ROLLBACK_PAUSED) return [];

@@ -4,7 +4,7 @@
 export interface TakeoverFinding {
   /** `refuse` stops the command. `confirm` stops it unless the user accepts the consequence. */
   readonly verdict: "refuse" | "confirm" | "warn";
-  /** Such as "service web". */
+  /** What the finding is about, such as "service web". */
   readonly object: string;
   readonly problem: string;
   readonly remedy: string;
@@ -14,7 +14,7 @@ export interface TakeoverFinding {
 export interface SwarmMembership {
   readonly nodeId: string;
   readonly role: "manager" | "worker";
-  /** The other operations need the unlock key. */
+  /** Whether the node's keys are encrypted, so that the other operations need the unlock key. */
   readonly locked: boolean;
 }
 

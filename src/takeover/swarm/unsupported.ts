@@ -29,7 +29,7 @@ function validateService(service: Service, spec: ServiceSpec, objects: Reader, c
   checkService(spec, objects, service.id);
   const task = newTask({ service, slot: 1n, nodeId: "", desiredState: TaskState.RUNNING }, [], { cluster, wall: 0 });
   const { config, hostConfig } = containerCreate(task, runtime.value, { attachments: [], files: [] });
-  // Options without a driver belong to each node's default driver, which the manager does not know.
+  // Log options without a driver belong to each node's default driver, which the manager does not know.
   const LogConfig = hostConfig.LogConfig.Type ? hostConfig.LogConfig : { Type: "none", Config: {} };
   validateConfig(config, { ...hostConfig, LogConfig });
 }
@@ -40,7 +40,7 @@ function serviceFindings(service: Service, objects: Reader, cluster: Cluster | u
   const object = `service ${nameIn(service)}`;
   const problem = rejection(() => validateService(service, spec, objects, cluster));
   if (problem) return [refuse(object, problem, "update the service to do without it, or remove the service")];
-  // No spec version is this high.
+  // Simulate an unchanged update. No task has a spec version this high, so `isDirty` must compare the specs.
   const resent = { ...service, spec: throughApi(spec), specVersion: create(VersionSchema, { index: 2n ** 63n }) };
   const replaced = objects.tasksOfService(service.id).filter((task) => {
     const node = objects.get("node", task.nodeId);

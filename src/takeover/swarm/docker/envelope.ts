@@ -8,7 +8,7 @@ import { invalid, notImplemented } from "../../../base/errors.ts";
 const NONCE_BYTES = 24;
 const { NONE, SECRETBOX_SALSA20_POLY1305, FERNET_AES_128_CBC } = MaybeEncryptedRecord_Algorithm;
 
-/** Tries each key: while the data key changes, a log has records under two. */
+/** Tries each key, because during a rotation of the data key the log has records under both the old and the new key. */
 export function decryptEnvelope(envelope: Uint8Array, keys: readonly Uint8Array[]): Uint8Array {
   const { algorithm, data, nonce } = fromBinary(MaybeEncryptedRecordSchema, envelope);
   if (algorithm === NONE) return data;

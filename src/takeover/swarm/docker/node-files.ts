@@ -1,4 +1,6 @@
-/** The files that every node has in Docker's swarm directory: certificates, its addresses and the managers'. */
+/**
+ * Reads and writes the files that every Docker swarm node has: its certificates, its addresses and its manager list.
+ */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import * as z from "zod";
@@ -43,7 +45,7 @@ function read<T>(file: string, parse: (content: string) => T, ifMissing?: string
 
 const readConfig = (dir: string) => read(join(dir, CONFIG_FILE), (content) => startConfig.parse(JSON.parse(content)));
 
-/** A node that is still waiting for its first certificate has no id. */
+/** Returns undefined outside a swarm. The node ID is empty while the node waits for its first certificate. */
 export function dockerMembership(dir: string): SwarmMembership | undefined {
   if (readFileIfAny(join(dir, CONFIG_FILE)) === undefined) return undefined;
   const paths = certificatePaths(dir);
@@ -101,7 +103,7 @@ export function writeDockerNode(
   const isDetected = state.autoAddress && !state.manager;
   const isLocal = !isDetected && state.localAddrs?.includes(advertised.host);
   const config: z.infer<typeof startConfig> = {
-    // Without it, Docker takes the source address of the route to RemoteAddr.
+    // If LocalAddr is empty, Docker takes the source address of the route to RemoteAddr.
     LocalAddr: isWildcard ? (isLocal ? advertised.host : "") : listen.host,
     RemoteAddr: remotes[0]?.addr ?? "",
     ListenAddr: formatHostPort(listen),

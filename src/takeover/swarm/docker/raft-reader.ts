@@ -36,7 +36,7 @@ const foreignKinds = ["resource", "extension", "volume"] as const satisfies Dock
 
 export interface RaftState {
   readonly members: readonly RaftMember[];
-  /** Their versions are 0. */
+  /** The swarm's objects, all with version 0. */
   readonly objects: ObjectTables;
   /** Objects of kinds that Skein does not have. */
   readonly foreign: readonly { readonly kind: string; readonly id: string }[];
@@ -72,7 +72,7 @@ function numberedFiles(dir: string, suffix: string): { file: string; first: bigi
 
 class Replay {
   readonly members = new Map<bigint, RaftMember>();
-  /** The last bytes of each object. */
+  /** The latest encoding of each object, which is decoded only after the whole log has been applied. */
   readonly #objects = new Map<string, { kind: DockerKind; id: string; bytes: Uint8Array; place: Place }>();
   readonly #keys: readonly Uint8Array[];
 
@@ -172,8 +172,8 @@ function entriesAfter(dir: string, snapshot: Position): { entry: RaftEntry; plac
 }
 
 /**
- * Applies the whole log, as the restart of an only manager would: the recorded commit index lags behind. Throws
- * `DamagedRaftLog`.
+ * Applies the whole log, as the restart of a sole manager would, because the recorded commit index can lag behind the
+ * last committed entry. Throws `DamagedRaftLog`.
  */
 export function readRaftState(dockerDir: string, keys: readonly Uint8Array[]): RaftState {
   const replay = new Replay(keys);

@@ -23,7 +23,7 @@ import { formatSegment, SEGMENT_BYTES } from "./wal.ts";
 export interface RaftExport {
   readonly member: Pick<RaftMember, "raftId" | "nodeId" | "addr">;
   readonly objects: Reader;
-  /** Not below the version of any object. */
+  /** The Raft index of the snapshot. It must be at least the version of every object. */
   readonly index: bigint;
   readonly dataKey: Uint8Array;
 }
@@ -54,6 +54,6 @@ export function writeRaftState(dockerDir: string, { dataKey, index, member, obje
   ]);
   const segment = join(dockerDir, WAL_DIR, `${fileName(0n, 0n)}.wal`);
   writeFileAtomic(segment, bytes);
-  // At Docker's own size, a torn write can be told from a truncated file.
+  // Extend the segment to the size that Docker allocates, so that a reader can tell a torn write from a truncated file.
   truncateSync(segment, SEGMENT_BYTES);
 }

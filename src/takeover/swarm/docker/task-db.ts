@@ -1,4 +1,4 @@
-/** Reads the tasks of a Docker node from its `worker/tasks.db`, a bbolt file with the buckets v1, tasks and ID. */
+/** Reads the tasks of a Docker node from its `worker/tasks.db`, a bbolt file with one bucket `v1/tasks/ID` per task. */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { fromBinary } from "@bufbuild/protobuf";
@@ -28,7 +28,7 @@ class BoltFile {
     return (first.readBigUInt64LE(48) > second.readBigUInt64LE(48) ? first : second).subarray(16);
   }
 
-  /** A small bucket has its page inline. */
+  /** Returns a bucket's keys and values. A small bucket has the page ID 0, and its page follows inline. */
   entriesOf(bucket: Buffer | undefined): Map<string, Buffer> {
     if (!bucket) return new Map();
     const id = bucket.readBigUInt64LE(0);
@@ -54,7 +54,7 @@ class BoltFile {
   }
 }
 
-/** The tasks have no status, and the spec with which they were assigned. */
+/** Returns the node's tasks as they were assigned: with the spec of that time, and without a status. */
 export function readDockerTasks(dockerDir: string): Task[] {
   const file = new BoltFile(readFileSync(join(dockerDir, "worker", "tasks.db")));
   const buckets = file.entriesOf(file.entriesOf(file.entriesOf(file.root()).get("v1")).get("tasks"));

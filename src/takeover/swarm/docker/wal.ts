@@ -18,11 +18,11 @@ export class DamagedRaftLog extends SkeinError {
 }
 
 export interface WalSegment {
-  /** For errors. */
+  /** The segment's path, for error messages. */
   readonly file: string;
   readonly bytes: Buffer;
   readonly isLast: boolean;
-  /** The running sum at the end of the previous segment, if that was read. */
+  /** The running checksum at the end of the previous segment, if that was read. */
   readonly crc: number | undefined;
 }
 
@@ -84,7 +84,7 @@ function isZero(bytes: Buffer, start: number, end: number): boolean {
   return true;
 }
 
-/** Whether the range's part of some sector is all zeros, as if that sector had never been written. */
+/** Whether the range is all zeros within at least one disk sector, as if that sector had never been written. */
 function hasZeroSector(bytes: Buffer, start: number, end: number): boolean {
   for (let at = start; at < end; ) {
     const stop = Math.min(end, at - (at % SECTOR_BYTES) + SECTOR_BYTES);
