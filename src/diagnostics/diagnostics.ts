@@ -15,7 +15,7 @@ import { WatchHub } from "./watch/watch.ts";
 
 export type Diagnostics = ReturnType<typeof createDiagnostics>;
 
-/** `setupProblems` are those of the daemon's settings and units, which only the doctor lists. */
+/** `setupProblems` returns the problems of the daemon's settings and systemd units, which only the doctor lists. */
 export function createDiagnostics(ctx: EngineContext, setupProblems: () => HostProblem[] = () => []) {
   const flows = new SwarmFlowLog(ctx);
   const usageHistory = new UsageHistory(ctx.clock, readHost);
@@ -28,9 +28,9 @@ export function createDiagnostics(ctx: EngineContext, setupProblems: () => HostP
     views: createViews(ctx),
     doctor: createDoctor(ctx, setupProblems),
     watch: new WatchHub(ctx, flows),
-    /** In the Prometheus text format. */
+    /** Returns all metrics in the Prometheus text format. */
     metrics: async () => exposition(metricsOf(ctx, await findings())),
-    /** Loaded on first use. */
+    /** Returns the tracer of `skein trace`, whose code is loaded on first use. */
     tracer() {
       tracer ??= import("./trace/trace.ts").then(({ createTracer }) => createTracer(ctx));
       return tracer;

@@ -1,4 +1,7 @@
-/** Collects the doctor's facts: this host's, and on a manager with quorum the store's and those of all other nodes. */
+/**
+ * Collects the facts that `skein doctor` checks. Every daemon collects the facts of its own host. A manager with quorum
+ * also reads the swarm's store and requests the facts of all other ready nodes.
+ */
 import type { Node } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeStatus_State } from "#proto/docker/swarmkit/types_pb.js";
 import { orAbort } from "../../base/async.ts";
@@ -21,9 +24,12 @@ import {
 import { parseIfMatching } from "../../base/untrusted-schema.ts";
 
 const QUORUM_TIMEOUT_MS = 5_000;
-/** For the whole run, below the command line's timeout. A node needs up to 17 s if one of its paths is blocked. */
+/**
+ * The time limit of the whole collection, which must be shorter than the CLI's timeout. A node needs up to 17 s to
+ * respond if one of its data paths is blocked.
+ */
 const DEADLINE_MS = 27_000;
-/** No node is asked after this, because it could not finish. */
+/** No request to a node starts later than this, because the node might not finish before the deadline. */
 const LAST_START_MS = 9_000;
 
 export async function collectFacts(

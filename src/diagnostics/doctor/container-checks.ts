@@ -14,7 +14,8 @@ function forwardingFindings({ subject, facts: { forwarding } }: CheckedNode): Fi
   }
   const probes = (forwarding?.probes ?? []).filter(({ translation, detour }) => !translation && !detour);
   const inbound = probes.filter(({ port }) => port > 0);
-  // A firewall that closes only some ports, or has a rule against the outbound probe's port, does so on purpose.
+  // A firewall that closes only some published ports, or has an explicit rule against the outbound probe, presumably
+  // does so on purpose. Such drops are not counted as faults.
   const stopped = [
     ...(inbound.some(({ passed }) => passed)
       ? inbound.filter(({ passed, drop, untraced }) => !passed && !drop && !untraced?.length)
@@ -40,10 +41,11 @@ function forwardingFindings({ subject, facts: { forwarding } }: CheckedNode): Fi
     ? `in table ${drop.table}, ${ruleOf(drop)}`
     : `they arrive, and no nftables rule drops them; possible causes are ${possible.join(", ")}`;
   const what = `it does not forward packets ${packets.join(", nor ")}`;
-  // A rule may let other clients pass.
+  // A drop by an explicit rule is only a warning, because the rule may let other clients pass.
   return [finding("forwarding-blocked", subject, { what, why, isMild: Boolean(drop?.rule) })];
 }
 
+/** Reports the published ports whose packets a foreign NAT rule or a route sends away from their container. */
 function divertedPorts({ subject, facts: { forwarding } }: CheckedNode): Finding[] {
   return (forwarding?.probes ?? []).flatMap(({ port, from, translation, detour }) => {
     const observed = { what: `packets from ${from} to published port ${port} are sent elsewhere`, key: String(port) };
@@ -56,7 +58,7 @@ function divertedPorts({ subject, facts: { forwarding } }: CheckedNode): Finding
   });
 }
 
-/** Restrictions that may well be intended. */
+/** Returns notes, rather than findings, about unreachable published ports that may have been closed on purpose. */
 function restrictedPorts({ subject: { name }, facts: { forwarding } }: CheckedNode): string[] {
   const { probes = [], unseen = [] } = forwarding ?? {};
   const inbound = probes.filter(({ port, translation, detour }) => port > 0 && !translation && !detour);

@@ -1,11 +1,11 @@
-/** The entry to the doctor. The rest of this folder is loaded on first use. */
+/** The entry point of `skein doctor` in the daemon. The rest of this folder is loaded on first use. */
 import type { EngineContext } from "../../engine/context.ts";
 import type { HostProblem } from "../health/types.ts";
 import type { NodeFacts } from "./facts.ts";
 
 export function createDoctor(ctx: EngineContext, setupProblems: () => HostProblem[]) {
   let running: Promise<NodeFacts> | undefined;
-  /** Concurrent callers share one set of probes. */
+  /** Collects this host's facts. Concurrent callers share one run of the probes. */
   const facts = async (): Promise<NodeFacts> => {
     const receivedAt = ctx.clock.now();
     running ??= import("./node-facts.ts")

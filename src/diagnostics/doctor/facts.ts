@@ -1,4 +1,7 @@
-/** What the doctor collects. The checks are pure functions of it. `NodeFacts` is the JSON of `GET /skein/v1/doctor/facts`. */
+/**
+ * The facts that `skein doctor` collects. Every check is a pure function of these facts. `NodeFacts` is the JSON of
+ * `GET /skein/v1/doctor/facts`.
+ */
 import * as z from "zod";
 import type { Network, Node, Service, Task, VolumeMove, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
 import type { FindingSubject } from "../health/findings.ts";
@@ -32,18 +35,21 @@ export const checkNames = Object.keys(checkTitles) as CheckName[];
 
 const tcpResult = z.enum(["accepted", "refused", "nothing"]);
 
-/** A time that a `Date` can hold. */
+/** Milliseconds since the epoch, limited to values that a `Date` can hold. */
 const time = z.number().min(-1e15).max(1e15);
 
 const counters = z.record(z.string(), z.number());
 
 const hostFacts = z.object({
   kernel: z.string(),
-  /** Chooses the remedies. Earlier versions, which omit it, were packaged only for Debian's family. */
+  /**
+   * The Linux distribution, which determines the installation advice in remedies. Earlier versions omit the field; they
+   * were packaged only for the Debian family.
+   */
   distribution: z.object({ ids: z.array(z.string()), isContainer: z.boolean() }).optional(),
-  /** By feature: why it is missing, or "". Absent if the caller may not probe the kernel. */
+  /** Maps each kernel feature to the reason why it is missing, or to "". Absent if the kernel could not be probed. */
   features: z.record(z.string(), z.string()).optional(),
-  /** By package: why it cannot be used, or "". */
+  /** Maps each required package to the reason why it cannot be used, or to "". */
   packages: z.record(z.string(), z.string()),
 });
 
@@ -67,12 +73,12 @@ export const nodeFacts = z.object({
     }),
   ),
   disks: z.array(z.object({ path: z.string(), free: z.number(), total: z.number() })),
-  /** Of moved and restored volumes. `bytes` is absent while they are being measured. */
+  /** The old copies that volume moves and restores left behind. `bytes` is absent while they are being measured. */
   oldCopies: z.object({ count: z.number(), bytes: z.number().optional() }).optional(),
   nestedVolumes: nestedVolumeList.optional(),
   anonymousVolumes: z.array(writtenAnonymousVolume).optional(),
   managers: z.array(z.object({ nodeId: z.string(), addr: z.string(), tcp: tcpResult })),
-  /** Where a worker has reached the manager of its session. */
+  /** On a worker, the address at which it reached the manager that it has a session with. */
   sessionAddr: z.string().optional(),
   gossip: z.object({
     members: z.number(),
@@ -119,7 +125,9 @@ export const nodeFacts = z.object({
   resolvers: z.object({ asked: z.number(), silent: z.array(z.string()) }).optional(),
   listeners: z.object({
     published: z.number(),
-    /** Per container and protocol. The lists are cut short. */
+    /**
+     * Published ports without a listener, in one entry per container and protocol. Each entry's lists are truncated.
+     */
     failing: z.array(
       z.object({
         container: z.string(),
@@ -137,7 +145,7 @@ export const nodeFacts = z.object({
 export type HostRequirements = z.infer<typeof hostFacts>;
 export type NodeFacts = z.infer<typeof nodeFacts>;
 
-/** A node that answered. */
+/** A node that returned its facts. */
 export interface CheckedNode {
   readonly subject: FindingSubject;
   readonly facts: NodeFacts;
@@ -153,7 +161,7 @@ export interface UncheckedNode {
   readonly message: string;
 }
 
-/** From the store of a manager with quorum. */
+/** The swarm's state, read from the store of a manager with quorum. */
 export interface SwarmFacts {
   readonly nodes: readonly Node[];
   readonly services: readonly Service[];
@@ -171,6 +179,6 @@ export interface DoctorFacts extends Pick<DoctorReport, "scope" | "host" | "at">
   readonly checked: readonly CheckedNode[];
   readonly unchecked: readonly UncheckedNode[];
   readonly swarm?: SwarmFacts | undefined;
-  /** On managers. `error` is set if it has no quorum; `warnings` are those of its store. */
+  /** Present on managers only. `error` is set if the manager has no quorum. `warnings` come from its store. */
   readonly manager?: { readonly error?: string; readonly warnings: readonly string[] } | undefined;
 }

@@ -14,7 +14,7 @@ const distributionOf = ({ kernel, distribution }: Host["host"]): LinuxDistributi
   ...(distribution ?? { ids: ["debian"], isContainer: false }),
 });
 
-/** What a missing feature breaks, and the module that has it. */
+/** For each required kernel feature: a description of what needs it, and the kernel module that provides it. */
 const requiredFeatures: Readonly<Record<string, readonly [what: string, module?: string]>> = {
   bridge: ["bridges, which container networks need", "bridge"],
   veth: ["veth devices, which container networks need", "veth"],
@@ -24,7 +24,7 @@ const requiredFeatures: Readonly<Record<string, readonly [what: string, module?:
   cgroups: ["cgroups, which containers need"],
 };
 
-/** Their absence is only a note. The managers report it when a network needs them. */
+/** A missing optional feature yields only this note. The managers report a problem once a network needs the feature. */
 const optionalFeatures: Readonly<Record<string, string>> = {
   nftEgress:
     "The routing mesh hides client addresses without the nftables egress hook of Linux 5.16, which a user namespace may restrict",
@@ -56,7 +56,7 @@ export function checkKernel(hosts: readonly Host[]): CheckOutcome {
   return { findings, notes, observed, skipped: "only root can probe the kernel" };
 }
 
-/** What a missing package breaks. */
+/** For each package: the severity and the consequence if it is missing. */
 const packages: Readonly<Record<string, readonly [Finding["level"], string]>> = {
   containerd: ["bad", "containers cannot run"],
   runc: ["bad", "containers cannot run"],
@@ -80,7 +80,7 @@ export function checkPackages(hosts: readonly Host[]): CheckOutcome {
   return { findings, observed: Object.keys(packages).join(", ") };
 }
 
-/** An early warning, before the node reports disk pressure. Both limits must be undercut. */
+/** The thresholds of an early warning that precedes disk pressure. Free space must be below both. */
 const lowDisk = { share: 0.1, bytes: 2 * 2 ** 30 };
 
 export function checkDisks({ checked }: DoctorFacts): CheckOutcome {

@@ -12,7 +12,10 @@ import type { CheckOutcome } from "./types.ts";
 import { exchangeEvidence } from "../health/evidence.ts";
 import { isLossy, isSevere } from "../../network/trace/protocol.ts";
 
-/** Finds hosts by address. Those that the managers know to be down have a finding of their own. */
+/**
+ * Returns a function that looks up a host by its address. `isDown` marks a node that the managers know to be down. Such
+ * a node is already reported, so callers ignore failed probes to it.
+ */
 function hostFinder({
   swarm,
   checked,
@@ -29,7 +32,10 @@ function hostFinder({
   return (address) => byAddress.get(address) ?? { subject: aboutHost(address), isDown: false };
 }
 
-/** The managers that a worker cannot reach where they advertise, although its session uses an address that none does. */
+/**
+ * Finds managers that seem to advertise a wrong address, as happens behind NAT. The evidence is a worker that cannot
+ * connect to any advertised manager address, yet has a session through another address.
+ */
 const misadvertised = ({ checked }: DoctorFacts) =>
   checked.flatMap(({ subject: worker, facts: { managers, sessionAddr } }) =>
     sessionAddr && managers.every(({ addr, tcp }) => tcp !== "accepted" && addr !== sessionAddr)
@@ -37,7 +43,10 @@ const misadvertised = ({ checked }: DoctorFacts) =>
       : [],
   );
 
-/** Advertised addresses with a finding of their own. Probes to them say nothing about ports. */
+/**
+ * The advertised addresses that are already reported as wrong or unreachable. A failed probe to such an address is no
+ * evidence of a closed port.
+ */
 const doubtfulAddresses = (facts: DoctorFacts): Set<string> =>
   new Set([
     ...misadvertised(facts).map(({ host }) => host),
@@ -89,7 +98,7 @@ export function checkManagerPort(facts: DoctorFacts): CheckOutcome {
       "nodes get their tasks, and managers replicate, on this port",
     );
   });
-  // A node that cannot reach any manager cannot be asked, but its daemon still responds to gossip.
+  // A node that reaches no manager counts as down and returns no facts, but its daemon still responds to gossip.
   const cutOff = facts.checked
     .flatMap(({ facts: { gossip } }) => gossip.peers.filter(({ udp }) => udp).map(({ address }) => hostAt(address)))
     .filter(({ isDown }) => isDown)
@@ -105,7 +114,8 @@ export function checkGossip(facts: DoctorFacts): CheckOutcome {
   const doubtful = doubtfulAddresses(facts);
   const all = facts.checked
     .flatMap(({ subject, facts: { gossip, address } }) =>
-      // The response to a gossip ping goes to the sender's advertised address.
+      // The response to a gossip ping goes to the sender's advertised address, so ignore the UDP result if that address
+      // is doubtful.
       gossip.peers.map((peer) => ({
         ...peer,
         udp: doubtful.has(address) ? undefined : peer.udp,
@@ -115,7 +125,8 @@ export function checkGossip(facts: DoctorFacts): CheckOutcome {
       })),
     )
     .filter(({ host, address }) => !host.isDown && !doubtful.has(address));
-  // Docker's nodes and older ones do not test their address.
+  // Docker nodes and older Skein nodes do not test their advertised address. A wrong address shows up here instead, as
+  // an unreachable peer that matches no node.
   const strays = all.filter(({ host, tcp, udp }) => facts.swarm && !host.subject.about && tcp !== "accepted" && !udp);
   const probes = all.filter((probe) => !strays.includes(probe));
   const unrouted = probes.filter(({ noRoute }) => noRoute);
@@ -160,7 +171,10 @@ export function checkGossip(facts: DoctorFacts): CheckOutcome {
   };
 }
 
-/** Nodes that lack members although no closed port was seen: the missing ones cannot be probed by name. */
+/**
+ * Reports nodes that know fewer gossip members than there are ready nodes. The port probes can miss this fault, because
+ * a node cannot probe a member that it does not know.
+ */
 function incompleteGossip({ swarm, checked }: DoctorFacts): Finding[] {
   const ready = swarm?.nodes.filter(({ status }) => status?.state === NodeStatus_State.READY).length ?? 0;
   const [worst, ...rest] = checked
@@ -172,6 +186,7 @@ function incompleteGossip({ swarm, checked }: DoctorFacts): Finding[] {
   return [finding("gossip-incomplete", worst.subject, { what, why, key: "members" })];
 }
 
+/** Lists the data paths that the nodes probed, with both ends identified. Omits paths to nodes that are down. */
 function surveyed(facts: DoctorFacts) {
   const hostAt = hostFinder(facts);
   return facts.checked.flatMap(({ subject: reporter, facts: { dataPaths } }) =>

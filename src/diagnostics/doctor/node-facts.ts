@@ -1,4 +1,7 @@
-/** Collects this host's facts. Its probes reach only Skein's own listeners, on hosts that it knows as members. */
+/**
+ * Collects this host's facts for `skein doctor`. The probes are sent only to Skein's own listeners, on hosts that are
+ * known members of the swarm.
+ */
 import { statfs } from "node:fs/promises";
 import { join } from "node:path";
 import { orAbort } from "../../base/async.ts";
@@ -60,7 +63,10 @@ export async function collectNodeFacts(ctx: EngineContext, setupProblems: () => 
   };
 }
 
-/** A containerd that does not respond must not hold up the report. */
+/**
+ * Reports a containerd or OCI runtime whose upstream support has ended. The time limit keeps an unresponsive containerd
+ * from blocking the report.
+ */
 async function supportNote({ runtime, clock }: EngineContext): Promise<HostProblem[]> {
   using limit = timeLimit(clock, VERSION_TIMEOUT_MS);
   const running = await orAbort(runtime.version(), limit.signal).catch(() => undefined);
@@ -98,7 +104,7 @@ async function anonymousVolumeFacts(
   return { nestedVolumes: nested, anonymousVolumes: written };
 }
 
-/** One entry per file system of the data root. */
+/** Returns the usage of each file system in the data root. File systems are told apart by their total size. */
 async function disksOf({ paths, clock }: EngineContext): Promise<NodeFacts["disks"]> {
   using limit = timeLimit(clock, DISK_TIMEOUT_MS);
   const disks: NodeFacts["disks"] = [];

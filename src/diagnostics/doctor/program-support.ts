@@ -1,8 +1,8 @@
-/** Finds the running programs that their projects no longer maintain. Pure. */
+/** Reports a running containerd or runc whose release series is no longer maintained upstream. Pure. */
 import { problem } from "../health/findings.ts";
 import type { HostProblem } from "../health/types.ts";
 
-/** The last day of support that a project has announced for a release series. A series without one is never reported. */
+/** The last day of support that each project has announced for a release series. Unlisted series are never reported. */
 const supportEnds = new Map([
   ["containerd 1.6", "2025-08-23"],
   ["containerd 1.7", "2026-09-30"],
@@ -15,7 +15,7 @@ const supportEnds = new Map([
   ["runc 1.3", "2026-10-31"],
 ]);
 
-/** `versions` has the version that each program reports, by its name. */
+/** `versions` maps each program's name to the version that it reports. */
 export function unsupportedPrograms(versions: Readonly<Record<string, string>>, now: number): HostProblem[] {
   const today = new Date(now).toISOString().slice(0, 10);
   const ended = Object.entries(versions).flatMap(([name, version]) => {

@@ -1,4 +1,4 @@
-/** Makes the report from the facts. Pure. */
+/** Runs the doctor's checks on the collected facts and assembles the report. Pure. */
 import { shown } from "../../base/text.ts";
 import { copyFindings } from "../health/copy-findings.ts";
 import { hostFindings, distinctFindings } from "../health/findings.ts";
@@ -46,7 +46,10 @@ const uncheckedNotes: Partial<Record<UncheckedNode["reason"], string>> = {
   late: "Checked only from other nodes, because the time ran out",
 };
 
-/** What each node would list in `docker info`. Its own report of a problem comes first, because it has more detail. */
+/**
+ * Returns the findings that need no probes, which `docker info` lists too, and the number of healthy services. The
+ * nodes' own findings precede the manager's, because they have more detail and the first of two duplicates is kept.
+ */
 function trackedState({ checked, swarm, manager, at }: DoctorFacts): { tracked: Finding[]; counts: ServiceCounts } {
   const own = checked.flatMap(({ subject, facts: { problems } }) =>
     // A manager's view of the whole swarm says more about gossip than each node's list of dead members.
@@ -94,7 +97,9 @@ export function reportOf(facts: DoctorFacts): DoctorReport {
   return assembleReport(facts, outcomes, [...notes, ...hostAdvice(facts)]);
 }
 
-/** Hosts are usually set up alike, so each note lists all that it concerns. */
+/**
+ * Returns advice on the hosts' setup. Hosts are usually set up alike, so each note appears once and lists its hosts.
+ */
 function hostAdvice({ checked }: DoctorFacts): string[] {
   const advice = checked.flatMap(({ subject, facts: { problems } }) =>
     problems

@@ -1,3 +1,4 @@
+/** Checks whether this host has the kernel features and the programs that Skein needs. Works without a daemon. */
 import { release } from "node:os";
 import { delimiter } from "node:path";
 import { hostDistribution } from "../../base/distribution.ts";
@@ -12,6 +13,7 @@ import { readText } from "../../base/storage/file.ts";
 
 const probed = ["bridge", "veth", "vxlan", "nftables", "nftEgress", "esp", "wireguard"] as const;
 
+/** Maps each kernel feature to the reason why it is missing, or to "". Returns undefined if probing is impossible. */
 function kernelFeatures(): Record<string, string> | undefined {
   const modules = `/lib/modules/${release()}`;
   const hasOverlay =
@@ -37,7 +39,10 @@ async function failureOf(attempt: () => unknown): Promise<string> {
   }
 }
 
-/** `running`: the packages that a running daemon has already found, possibly at a configured path. */
+/**
+ * `running` names the packages that the daemon already uses. They count as present even if they are not in `PATH`,
+ * because their paths can be configured.
+ */
 export async function hostRequirements(running: readonly string[] = []): Promise<HostRequirements> {
   const path = [bundledDir(), process.env.PATH ?? "", "/usr/sbin", "/sbin"].join(delimiter);
   const lacks = (...names: string[]) =>

@@ -65,7 +65,11 @@ export function checkListeners({ checked }: DoctorFacts): CheckOutcome {
 const localVolumes = (task: Task): string[] =>
   storageOf(task).flatMap(({ source, writable, isLocalVolume }) => (writable && isLocalVolume ? source : []));
 
-/** A volume below another mount is a mistake in any service. The other anonymous volumes contradict only a pin. */
+/**
+ * Reports files in anonymous volumes, which a task loses when it is replaced. An anonymous volume nested in another
+ * mount is a mistake in any service. Other anonymous volumes are reported only for pinned services, whose operators
+ * expect the data to persist.
+ */
 function anonymousVolumeFindings({ checked, swarm }: Pick<DoctorFacts, "checked" | "swarm">): Finding[] {
   const tasks = new Map(swarm?.tasks.map((task) => [task.id, task]));
   const pinnedIds = new Set(swarm?.services.filter(stays).map(({ id }) => id));

@@ -87,7 +87,10 @@ const MAX_SKEW_MS = 2_000;
 /** Certificates are backdated by an hour, so a clock that is further off rejects new ones. */
 const FATAL_SKEW_MS = HOUR_MS;
 
-/** As in NTP: the true offset is within `error` of `offset`, however the delay was split between the two ways. */
+/**
+ * Estimates the offset of a node's clock from this host's, as NTP does. The true offset is within `error` of `offset`,
+ * however the network delay was split between the request and the response.
+ */
 function offsetOf({ askedAt, answeredAt, facts: { receivedAt, sentAt } }: CheckedNode) {
   return {
     offset: (receivedAt - askedAt + (sentAt - answeredAt)) / 2,
@@ -98,7 +101,8 @@ function offsetOf({ askedAt, answeredAt, facts: { receivedAt, sentAt } }: Checke
 export function checkClocks({ checked, swarm }: DoctorFacts): CheckOutcome {
   if (!swarm) return needsManager;
   const clocks = checked.map((node) => ({ subject: node.subject, ...offsetOf(node) }));
-  // The median is the reference, so that this host is named if it is the one that is wrong. Of two, it is trusted.
+  // The median clock is the reference, so that this host is blamed if its own clock is wrong. With only two clocks
+  // there is no majority, and this host's clock is trusted.
   const median = clocks.length > 2 ? clocks.toSorted((a, b) => a.offset - b.offset)[clocks.length >> 1] : clocks[0];
   if (!median || clocks.length < 2) return { findings: [], observed: "", skipped: "no other node was asked" };
   const findings = clocks.flatMap(({ subject, offset, error }) => {

@@ -2,7 +2,10 @@
 import type { CheckName, Finding } from "../health/types.ts";
 
 export interface DoctorReport {
-  /** `swarm` on a manager with quorum. `node` on any other swarm node, and `host` outside a swarm: this host only. */
+  /**
+   * `swarm`: a manager with quorum checked all nodes. Otherwise only this host was checked, and the scope is `node` in
+   * a swarm and `host` outside one.
+   */
   readonly scope: "swarm" | "node" | "host";
   /** The host that made the report. */
   readonly host: string;
@@ -27,7 +30,7 @@ export interface CheckResult {
 /** What one check returns. */
 export interface CheckOutcome {
   readonly findings: readonly Finding[];
-  /** What it observed; "" if nothing, and then `skipped` says why. */
+  /** A summary of what the check observed. If it is "", `skipped` gives the reason. */
   readonly observed: string;
   readonly skipped?: string;
   readonly notes?: readonly string[];

@@ -1,13 +1,15 @@
 /**
- * One day's sums on one node. Pure. The limits bound its size whatever containers send: beyond them, ports and parties
- * are summed as "others", so a scan costs a few rows and does not displace other callers' flows.
+ * Aggregates one day of a node's flow log. Pure.
+ *
+ * Limits bound the size of a day, whatever containers send. Ports beyond a limit are merged into port 0, and callers or
+ * callees into "others". A port scan therefore takes few rows and does not displace other callers' flows.
  */
 import { type Flow, type FlowBatch, flowId, type FlowReport, isWorkload, sumFlows } from "../../base/policy/flows.ts";
 
 export const MAX_FLOWS = 5_000;
-/** Per caller, callee, protocol and verdict. */
+/** The number of distinct ports that are recorded for each combination of caller, callee, protocol and verdict. */
 export const MAX_PORTS = 64;
-/** Per caller and verdict. Callers without a name share the limit, because addresses can be forged. */
+/** Applies to each verdict separately. All unnamed callers share one quota, because addresses can be forged. */
 export const MAX_FLOWS_PER_CALLER = 1_000;
 
 type Period = FlowReport["periods"][number];
@@ -23,7 +25,7 @@ const others = { kind: "others", name: "" } as const;
 const pairOf = (flow: Flow): string => flowId({ ...flow, port: 0 });
 const quotaOf = ({ caller, verdict }: Flow): string => `${verdict} ${isWorkload(caller) ? caller.name : ""}`;
 
-/** Adds a period to those by service and direction. */
+/** Merges `period` into `periods`, which holds one recording period for each service and direction. */
 export function extend(periods: Map<string, Period>, period: Period): void {
   const key = `${period.direction} ${period.service}`;
   const { first, last } = periods.get(key) ?? period;
@@ -33,7 +35,7 @@ export function extend(periods: Map<string, Period>, period: Period): void {
 export class FlowDay {
   readonly #flows = new Map<string, Flow>();
   readonly #periods = new Map<string, Period>();
-  /** The number of flows by `pairOf` and by `quotaOf`. */
+  /** The number of flows under each `pairOf` key and each `quotaOf` key, for enforcing the limits. */
   readonly #used = new Map<string, number>();
   #lost: number;
   #lostAt: number;
@@ -61,6 +63,7 @@ export class FlowDay {
     return this.#flows.size > size;
   }
 
+  /** Returns the flow, or a coarser flow without its port or peer if a new row would exceed a limit. */
   #withinLimits(flow: Flow): Flow {
     if (this.#flows.has(flowId(flow))) return flow;
     const used = (key: string) => this.#used.get(key) ?? 0;

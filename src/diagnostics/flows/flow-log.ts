@@ -19,7 +19,7 @@ import { withoutServiceLookups } from "./service-lookups.ts";
 import { parseNodeResponse } from "../../base/untrusted-schema.ts";
 
 const NODE_TIMEOUT_MS = 5_000;
-/** Ends a report before the clients' timeout, however many nodes are unresponsive. */
+/** No request to a node starts later than this, so that unresponsive nodes cannot make the client time out. */
 const LAST_START_MS = 15_000;
 
 type Context = Pick<EngineContext, "clock" | "log" | "swarm" | "hostname"> & {
@@ -58,7 +58,8 @@ export class SwarmFlowLog implements FlowLog, AsyncDisposable {
         .some(({ spec }) =>
           isPartyNamed(serviceWorkload(spec?.annotations?.name ?? "", spec?.annotations?.labels), service),
         );
-    // Managers do not know containers, addresses and DNS names.
+    // An empty report may mean a misspelled service. A filter with a dot or colon may instead name a container, an
+    // address or a DNS name, whose existence a manager cannot check.
     if (report.flows.length > 0 || /^$|[.:]/.test(service) || exists()) return report;
     throw notFound(`service ${service} not found`);
   }

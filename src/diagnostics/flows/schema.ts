@@ -25,7 +25,7 @@ const flow = z.object({
 
 const period = z.object({ service: z.string(), direction: z.enum(["from", "to"]), ...seen });
 
-/** No response or file has room for this many real entries. */
+/** Bounds the parsing work. No genuine response or file has this many entries. */
 const MAX_ENTRIES = 200_000;
 
 const listOf = <T>(item: z.ZodType<T>) =>

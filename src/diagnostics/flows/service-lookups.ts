@@ -1,6 +1,9 @@
 /**
- * A service without a task has no DNS record, so a node takes a lookup of its name for one of an outside name. Policy is
- * not why it fails. Nodes leave out names without a dot; only a manager can recognize the other forms. Pure.
+ * Removes DNS lookups of swarm services from the refused flows. Pure.
+ *
+ * A service without tasks has no DNS record, so a node treats its name as an external name and may log the lookup as
+ * refused by policy, although policy is not the real cause. Nodes already omit names without a dot. Only a manager can
+ * recognize the other forms, such as `tasks.SERVICE`, `SERVICE.NETWORK` or a name with a search domain.
  */
 import { canonicalName } from "../../base/policy/destinations.ts";
 import type { Flow } from "../../base/policy/flows.ts";
@@ -24,7 +27,7 @@ export function withoutServiceLookups(
   const ownDomains = services.flatMap(({ spec }) => containerOf(spec?.task)?.dnsConfig?.search ?? []);
   const searched = [...new Set([...hostSearchDomains, ...ownDomains])].map((domain) => `.${canonicalName(domain)}`);
   return flows.filter(({ protocol, callee, verdict }) => {
-    // In audit mode the name may have resolved outside, and then a label must allow it.
+    // Keep audited lookups: the name may have resolved externally, in which case a policy label must allow it.
     if (protocol !== "dns" || verdict !== "refused") return true;
     const asked = canonicalName(callee.name).replace(/^tasks\./, "");
     return (

@@ -12,7 +12,10 @@ import { dayFile } from "./schema.ts";
 
 const DAY_MS = 86_400_000;
 export const RETENTION_MS = 7 * DAY_MS;
-/** A new flow is written immediately. A crash loses at most this much of the counts, and of the recorded period. */
+/**
+ * How long changed counts and extended recording periods may stay unwritten, and so how much of them a crash can lose.
+ * A new flow is written immediately.
+ */
 const COUNTS_WRITE_MS = 30_000;
 const PERIODS_WRITE_MS = 600_000;
 /** Bounds memory use when the disk hangs. */
@@ -61,20 +64,20 @@ export class FlowStore {
     });
   }
 
-  /** Yields the days that reach into the last seven, one at a time. */
+  /** Yields the stored days that overlap the retention period, loading one at a time. */
   async *days(): AsyncGenerator<DayContent> {
     const [files, today] = await this.#turns.run(async () => [await this.prune(), this.#today] as const);
     for (const file of files) if (file !== today?.file) yield await this.#load(file);
     if (today && !this.#isExpired(today.file)) yield today.day.content();
   }
 
-  /** Also true for a day in the future, written while the clock was wrong. */
+  /** A day far in the future also counts as expired, because it was written while the clock was wrong. */
   #isExpired(file: string): boolean {
     const now = this.#clock.now();
     return file.slice(0, 10) < fileOf(now - RETENTION_MS).slice(0, 10) || file > fileOf(now + RETENTION_MS);
   }
 
-  /** Deletes expired days, and returns the files of the others. */
+  /** Deletes the files of expired days, and returns the names of the remaining files. */
   async prune(): Promise<string[]> {
     const files = (await readdir(this.#dir).catch(() => [])).filter((file) => /^\d{4}-\d\d-\d\d\.json/.test(file));
     for (const file of files) if (this.#isExpired(file)) await rm(join(this.#dir, file)).catch(() => {});

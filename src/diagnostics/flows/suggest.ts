@@ -1,6 +1,8 @@
 /**
- * `skein policy suggest`: the labels that allow what was observed. Pure. Current labels are only extended, and what
- * policy already refused is never suggested. A direction that was not recorded is left as it is.
+ * Computes the policy labels that `skein policy suggest` prints, which allow the observed flows. Pure.
+ *
+ * Existing labels are only extended, and a flow that policy already refused is never suggested. The labels of a
+ * direction (`from` or `to`) that was not recorded stay unchanged.
  */
 import { parseIp } from "../../base/net/address.ts";
 import { parseDestination } from "../../base/policy/destinations.ts";
@@ -14,7 +16,7 @@ import type { PolicySuggestion, SuggestedService } from "./types.ts";
 type Labels = Readonly<Record<string, string>>;
 type Direction = "from" | "to";
 
-/** Keeps a scan from filling the file with comments. */
+/** Keeps a port scan from filling the suggested stack file with comments. */
 const MAX_NOTES = 20;
 
 interface StackService {
@@ -59,7 +61,7 @@ function suggestFor(stack: string, service: StackService, report: FlowReport): S
   }
   const caveatOn = ({ callee }: Flow) =>
     `no lookup of ${callee.name} was recorded: if the application resolves a name to it, list that name instead`;
-  // A connection that was never seen to open is older than the recording, and so is any lookup for it.
+  // A count of 0 marks a connection that was opened before the recording began, so its DNS lookup was missed too.
   notes.push(...unnamed.filter(({ count }) => count === 0).map(caveatOn));
   const caveats = [...new Set(unnamed.map(caveatOn))].filter((caveat) => !notes.includes(caveat)).slice(0, MAX_NOTES);
   const distinct = [...new Set(notes)];
@@ -79,19 +81,25 @@ function suggestFor(stack: string, service: StackService, report: FlowReport): S
 const hasPassed = ({ verdict }: Flow): boolean => verdict !== "refused" && verdict !== "dropped";
 const peerOf = (direction: Direction, flow: Flow) => (direction === "from" ? flow.caller : flow.callee);
 
-/** Those that passed come first. A caller that was dropped while unknown has retried, or was refused as well. */
+/**
+ * Returns a service's flows in one direction, with the flows that passed first. Omits packets of a workload that were
+ * dropped while it was still unknown, because its retries appear as allowed or refused flows.
+ */
 function flowsOf(service: string, direction: Direction, { flows }: FlowReport): Flow[] {
   const own = flows.filter((flow) => {
     const party = direction === "from" ? flow.callee : flow.caller;
     if (flow.verdict === "dropped" && isWorkload(flow.caller)) return false;
-    // A caller beyond the log's limit may have called any service.
+    // "others" merges the parties beyond the log's limit, so it may include this service.
     const isIt = (party.kind === "service" && party.name === service) || party.kind === "others";
     return isIt && (flow.network === "") === (direction === "to");
   });
   return [...own.filter(hasPassed), ...own.filter((flow) => !hasPassed(flow))];
 }
 
-/** Of a peer that exceeded the limit on ports, keeps only the ports that it used again or that are in use now. */
+/**
+ * Removes what looks like a port scan. If a peer exceeded the log's limit on ports, which a flow with port 0 indicates,
+ * only the ports that it used more than once or still has open are kept.
+ */
 function withoutScans(flows: readonly Flow[]): Flow[] {
   const pairOf = (flow: Flow) =>
     [partyName(flow.caller), partyName(flow.callee), flow.protocol, flow.verdict].join(" ");
@@ -110,7 +118,8 @@ function allows(subject: PolicySubject, direction: Direction, flow: Flow): boole
     direction === "from"
       ? judge({ caller: isWorkload(caller) ? caller : undefined, callee: subject, network, port })
       : judge({ caller: subject, address: parseIp(callee.name), names: [callee.name], port });
-  // The verdict cannot tell that a name or an address is private, which `internet` leaves out. The kernel could.
+  // `internet` excludes private destinations, which `judge` cannot always recognize. An "audited" verdict shows that
+  // the kernel did not match the flow to `internet`, so another peer in the labels must allow it.
   const isByInternet = direction === "to" && flow.verdict === "audited" && !namesIt(subject, flow);
   return verdict === "allowed" && !isByInternet;
 }
@@ -122,7 +131,7 @@ function namesIt({ workload, policy }: PolicySubject, { callee, protocol, port }
   return judge({ ...call, port: hasPorts(protocol) ? { protocol, port } : { protocol: "ping" } }).verdict === "allowed";
 }
 
-/** Undefined if no label can name exactly this flow. */
+/** Returns the label and the peer that would allow exactly this flow, or undefined if no label can express it. */
 function ruleFor(stack: string, direction: Direction, flow: Flow): { label: string; peer: string } | undefined {
   const { protocol, port } = flow;
   const party = peerOf(direction, flow);

@@ -25,7 +25,8 @@ export class FlowSum {
 
   report(scope: FlowReport["scope"], warnings: readonly string[]): FlowReport {
     const all = [...this.#flows.values()];
-    // Both nodes may record a connection. The callee's knows the verdict.
+    // The nodes at both ends may record a connection. Prefer the record of the callee's node, which has the verdict, to
+    // the caller's "sent" record.
     const judged = new Set(all.filter(({ verdict }) => verdict !== "sent").map(flowPathKey));
     const flows = all.filter((flow) => flow.verdict !== "sent" || !judged.has(flowPathKey(flow))).sort(latestFirst);
     const cut = this.#isCut ? [`only the ${MAX_REPORTED_FLOWS} most recent flows are included`] : [];

@@ -1,4 +1,4 @@
-/** The interface of the flow log. `base/policy/flows.ts` has its data. */
+/** The interface of the flow log and of policy suggestions. The flows' own types are in `base/policy/flows.ts`. */
 import type { FlowReport } from "../../base/policy/flows.ts";
 
 export interface FlowQuery {
@@ -16,7 +16,7 @@ export interface FlowQuery {
 
 export interface FlowLog {
   report(query: Partial<FlowQuery>, signal?: AbortSignal): Promise<FlowReport>;
-  /** Managers only. */
+  /** Suggests policy labels that allow a stack's recorded flows. Works on managers only. */
   suggest(stack: string, withinMs: number, signal?: AbortSignal): Promise<PolicySuggestion>;
 }
 
@@ -29,14 +29,14 @@ export interface PolicySuggestion {
 }
 
 export interface SuggestedService {
-  /** As in the stack file. */
+  /** The service's name in the stack file, without the stack's prefix. */
   readonly name: string;
   /** When the service was recorded, in milliseconds since the epoch. Absent if it was not. */
   readonly period?: { readonly first: number; readonly last: number };
   /** Its current `from` and `to` labels, extended by what was observed. */
   readonly labels: Readonly<Record<string, string>>;
-  /** What the labels do not allow although it was observed, and what was not observed. */
+  /** Lists the observed flows that the labels do not allow, and the directions that were not recorded. */
   readonly notes: readonly string[];
-  /** What the labels assume, and the recording could not confirm. Absent from earlier versions. */
+  /** Assumptions behind the labels that the recording could not confirm. Earlier versions omit this field. */
   readonly caveats?: readonly string[];
 }

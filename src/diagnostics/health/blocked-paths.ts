@@ -1,3 +1,7 @@
+/**
+ * Gathers the blocked data paths, which are pairs of hosts between which overlay traffic is lost. Every host knows its
+ * own blocked paths. A manager also knows the paths that other nodes have reported to the swarm's store.
+ */
 import type { BlockedPath, Node } from "#proto/docker/swarmkit/objects_pb.js";
 import type { EngineContext } from "../../engine/context.ts";
 import { aboutHost, type FindingSubject, subjectOf } from "./findings.ts";
@@ -24,7 +28,7 @@ function namedPaths(
   );
 }
 
-/** What nodes reported before they went down is left out. */
+/** The blocked paths that each node has reported. The report of a node that is down is stale, and is left out. */
 const storedReports = (nodes: readonly Node[]) =>
   nodes
     .filter((node) => node.blockedPaths.length > 0 && !isDown(node))
@@ -35,7 +39,7 @@ export function blockedPathsByNode(nodes: readonly Node[]): Map<string, NonNulla
   const links = namedPaths(storedReports(nodes), nodes).flatMap((path) =>
     linksOf(path).map((link) => ({ ...link, encryption: path.encryption })),
   );
-  // Both ends may report a path.
+  // Remove duplicates, because the nodes at both ends may report the same path.
   const distinct = new Map(links.map((link) => [[link.from.name, link.to.name, link.encryption].join(" "), link]));
   const byNode = new Map<string, NonNullable<NodeRow["blockedPaths"]>>();
   for (const { from, to, ...rest } of distinct.values()) {
@@ -49,7 +53,7 @@ type Sources = Pick<EngineContext, "swarm" | "network" | "hostname">;
 
 export const dataPathPortOf = (ctx: Sources): number => ctx.swarm()?.node.local().dataPathPort || DEFAULT_PORT;
 
-/** This host as the subject of a finding: its node on a manager. */
+/** Returns this host as the subject of a finding: its swarm node on a manager, and otherwise its host name. */
 export function ownSubject(ctx: Sources): FindingSubject {
   const node = ctx.swarm()?.node;
   const own = node && controlIfAny(node)?.node(node.local().nodeId);

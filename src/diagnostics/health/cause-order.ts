@@ -2,8 +2,10 @@
 import type { Finding } from "./types.ts";
 
 /**
- * Lists each cause before the findings that follow from it. Causes with an error come first; among those, the ones that
- * explain more, and then faults of the swarm and its hosts, which can break a service in ways that nothing records.
+ * Lists each cause directly before the findings that follow from it. These groups are sorted by three criteria:
+ * - Groups that contain an error come first.
+ * - Then larger groups come first, because their cause explains more.
+ * - Then faults of the swarm and its hosts precede faults of services, which they may have caused unnoticed.
  */
 export function inCauseOrder(findings: readonly Finding[]): Finding[] {
   const ids = new Set(findings.map(({ id }) => id));
@@ -19,7 +21,7 @@ export function inCauseOrder(findings: readonly Finding[]): Finding[] {
       )
       .flat();
   const ordered = effects("");
-  // Findings that name each other as their cause are under no root.
+  // Findings whose causes form a cycle were not reached above. Append them without a cause.
   const listed = new Set(ordered.map(({ id }) => id));
   return [...ordered, ...findings.filter(({ id }) => !listed.has(id)).map(({ causedBy, ...found }) => found)];
 }

@@ -1,17 +1,20 @@
-/** Links each finding to the one that it is known to follow from. Mere coincidence links nothing. Pure. */
+/** Sets `causedBy` on findings whose cause is known. Findings that merely occur together are not linked. Pure. */
 import type { ServiceRow } from "../rows/types.ts";
 import type { Finding } from "./types.ts";
 
 /**
- * By the code of a node's finding: that of its cause on the same node. An expired certificate explains only why a running
- * daemon has no session, because the certificate of a host that is switched off expires too.
+ * Maps the code of a node's finding to the code of its possible cause on the same node. An expired certificate is not
+ * listed as a cause of `node-down`, because the certificate of a host that is switched off expires too.
  */
 const nodeCauses = new Map([
   ["node-down", "manager-session"],
   ["manager-session", "certificate-expired"],
 ]);
 
-/** `findings` must include those about the nodes. */
+/**
+ * Links each service's finding to the finding of a node or service that it waits for. `findings` must therefore include
+ * the nodes' findings.
+ */
 export function withServiceCauses(
   findings: readonly Finding[],
   services: readonly Pick<ServiceRow, "id" | "name" | "waitsFor">[],
@@ -30,7 +33,7 @@ export function withServiceCauses(
   });
 }
 
-/** The doctor's probes may have found why a node is down. */
+/** Links findings about the same node according to `nodeCauses`, if the doctor's probes found why the node is down. */
 export function withNodeCauses(findings: readonly Finding[]): Finding[] {
   const byNode = Map.groupBy(findings, ({ about }) => about);
   return findings.map((found) => {

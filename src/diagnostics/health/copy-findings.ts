@@ -1,4 +1,7 @@
-/** Copies of pinned volumes that can be mounted although they are not current, and claims without proof. Pure. */
+/**
+ * Reports two problems of pinned volumes: a node has an outdated or cloned copy that can still be mounted, or a node
+ * claims a generation of the volume without proof of a move or restore. Pure.
+ */
 import type { Node, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
 import { isLost } from "../../swarm/manager/tasks.ts";
 import { claimKey, KnownCopies } from "../../swarm/volumes/copies.ts";

@@ -1,10 +1,10 @@
-/** Words what the kernel reported about dropped packets, for `skein trace` and `skein doctor`. Pure. */
+/** Turns the kernel's evidence about dropped packets into text for `skein trace` and `skein doctor`. Pure. */
 import type { ForeignTranslation, RuleDrop } from "../../network/trace/protocol.ts";
 
 type Counters = Readonly<Record<string, number>>;
 
 const MAX_COUNTERS = 4;
-/** Other traffic raises counters too, but a probe is sent several times. */
+/** The smallest increase of a counter that is evidence. Probes are repeated, so a rise by 1 is unrelated traffic. */
 const MIN_RISE = 2;
 
 export const ruleOf = ({ chain, rule }: Pick<RuleDrop, "chain" | "rule">): string =>
@@ -21,7 +21,7 @@ export function translationText(
   return `${by} changes the ${packet}'s ${field} from ${from} to ${to}`;
 }
 
-/** "UdpInCsumErrors rose by 5"; "" if none rose. */
+/** Describes the counters that rose most, such as "UdpInCsumErrors rose by 5". Returns "" if none rose. */
 export const countersText = (counters: Counters): string =>
   Object.entries(counters)
     .sort(([, a], [, b]) => b - a)
@@ -29,7 +29,7 @@ export const countersText = (counters: Counters): string =>
     .map(([name, rise]) => `${name} rose by ${rise}`)
     .join(", ");
 
-/** Like `countersText`, for those of one kind that rose enough to be evidence. */
+/** Like `countersText`, but only for counters whose names match `kind` and that rose by at least `MIN_RISE`. */
 export const risen = (counters: Counters | undefined, kind: RegExp): string =>
   countersText(
     Object.fromEntries(Object.entries(counters ?? {}).filter(([name, rise]) => kind.test(name) && rise >= MIN_RISE)),
@@ -40,7 +40,10 @@ export const checksumErrors = /CsumErrors$/;
 export const offloadRemedy = (host: string): string =>
   `turn checksum offload off on ${host} with \`ethtool -K DEVICE tx-checksum-ip-generic off\``;
 
-/** Why a TCP exchange between two hosts failed, as far as their counters show. `sender` is set for wrong checksums. */
+/**
+ * Explains a failed TCP exchange between two hosts from their kernel counters. If segments had wrong checksums,
+ * `sender` names the host that sent them.
+ */
 export function exchangeEvidence(tcp: { readonly here: Counters; readonly there: Counters }, from: string, to: string) {
   const ends = [
     { counters: tcp.there, name: to, other: from },

@@ -1,4 +1,7 @@
-/** Makes problems and findings from an observation and its kind. Pure. */
+/**
+ * Builds problems and findings by combining an observation with its entry in `kinds.ts`. A problem is what a host
+ * reports about itself. A finding also has an ID and a subject, such as a node or a service. Pure.
+ */
 import type { Node } from "#proto/docker/swarmkit/objects_pb.js";
 import { nodeNameOf } from "../../swarm/status/names.ts";
 import { doctorKinds, trackedKinds } from "./kinds.ts";
@@ -10,6 +13,7 @@ import { withNodeCauses } from "./causes.ts";
 const kinds = { ...trackedKinds, ...doctorKinds };
 export type ProblemCode = keyof typeof kinds;
 
+/** The names of the `{placeholders}` in a remedy, so that the compiler can require a value for each. */
 type WordsOf<Text> = Text extends `${string}{${infer Word}}${infer Rest}` ? Word | WordsOf<Rest> : never;
 
 type Observed<Code extends ProblemCode> = Record<
@@ -21,7 +25,7 @@ type Observed<Code extends ProblemCode> = Record<
   readonly isMild?: boolean;
 };
 
-/** A problem of this host. */
+/** Builds a problem of this host and fills in its remedy. Values inside a backquoted command are shell-quoted. */
 export function problem<Code extends ProblemCode>(code: Code, observed: Observed<Code>): HostProblem {
   const { check, level, remedy } = kinds[code];
   const words: Readonly<Record<string, unknown>> = observed;
@@ -62,15 +66,18 @@ export const finding = <Code extends ProblemCode>(
   observed: Observed<Code> & { readonly why?: string; readonly key?: string },
 ): Finding => findingOf(subject, problem(code, { ...observed, name: subject.name }), observed.key, observed.why);
 
-/** Counts in a text change while the problem stays the same, but addresses distinguish problems. */
+/**
+ * Derives a stable key from a problem's text. Counts are masked, because they change while the problem persists.
+ * Addresses are kept, because they tell problems apart.
+ */
 const keyOf = ({ code, text }: HostProblem): string =>
   code === "disk-full" ? "" : text.replace(/(?<![\w.:])\d+(?![\w.:])/g, "N");
 
-/** A host's problems, without those that are only information. */
+/** Converts a host's problems to findings, omitting the level `info`. */
 export const hostFindings = (host: FindingSubject, problems: readonly HostProblem[]): Finding[] =>
   problems.flatMap((problem) => (problem.level === "info" ? [] : findingOf(host, problem, keyOf(problem))));
 
-/** Of two findings with one id, the first stays. Causes come first. */
+/** Keeps the first finding with each ID, and sorts causes before their effects. */
 export function distinctFindings(findings: readonly Finding[]): Finding[] {
   const byId = new Map<string, Finding>();
   for (const finding of findings) if (!byId.has(finding.id)) byId.set(finding.id, finding);
@@ -81,7 +88,7 @@ export function distinctFindings(findings: readonly Finding[]): Finding[] {
 export function warningOf(found: Finding): string {
   const { check, kind, name, what, why, remedy } = withPrintableLines(found);
   const subject = kind === "service" || (kind === "node" && check !== "data-path") ? `${kind} ${name}: ` : "";
-  // Monitoring matches these lines, so they keep their form, and the remedy follows on its own.
+  // Monitoring tools match the disk pressure lines, so their form is fixed and the remedy gets a separate line.
   if (what.startsWith("has disk pressure")) return `${kind} ${name} ${what}\n${remedy}`;
   if (what.startsWith("disk pressure")) return `${what}\n${remedy}`;
   return `${subject}${what.replace(/\.$/, "")}${why && ` (${why})`}. ${remedy}`;

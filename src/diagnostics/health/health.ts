@@ -10,14 +10,14 @@ import type { Finding, HostProblem } from "./types.ts";
 import { isLost } from "../../swarm/manager/tasks.ts";
 import { gossipDeadText } from "./host-problems.ts";
 
-/** `own` is the result of `hostProblems`. `services` saves work for a caller that has them already. */
+/** `own` is the result of `hostProblems`. A caller that already has the services' states can pass them to save work. */
 export function currentFindings(
   ctx: EngineContext,
   own: readonly HostProblem[],
   services?: readonly ServiceState[],
   control = controlIfAny(ctx.swarm()?.node),
 ): Finding[] {
-  // The node's own finding says the same by name.
+  // A node that is down has its own finding, so omit gossip's report that the node's address is dead.
   const down = new Set(
     control
       ?.nodes()

@@ -62,7 +62,10 @@ const significantDrops: Readonly<Record<string, string>> = {
 
 export const gossipDeadText = (address: string): string => `gossip has declared ${address} dead`;
 
-/** A busy host misses responses now and then, and the counters never go down, so most of these are only information. */
+/**
+ * Most gossip problems have only the level `info`, because a busy host misses responses now and then, and the counters
+ * never decrease.
+ */
 function gossipProblems({ keys, members, health, counters, dropped }: GossipView): HostProblem[] {
   const found: HostProblem[] = [];
   const note = (what: string) => found.push(problem("gossip-unsteady", { what }));
@@ -95,7 +98,7 @@ function networkProblems(network: EngineContext["network"]): HostProblem[] {
   if (strangers > 0) {
     const sources = from.map(({ host, packets }) => `${host} (${packets})`).join(", ");
     const what = `${strangers} VXLAN packets came from hosts outside of the swarm and were dropped${sources && `: ${sources}`}`;
-    // Senders are remembered for an hour.
+    // Senders are remembered for an hour, so an empty list means that the packets are no longer arriving.
     found.push(problem("vxlan-stranger", { what, isMild: from.length === 0 }));
   }
   if (elsewhere > 0) {

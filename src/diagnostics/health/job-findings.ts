@@ -1,9 +1,9 @@
-/** A job's health is the result of its latest run. Pure. */
+/** Derives the finding of a job service from its current and its last run. Pure. */
 import type { JobView } from "../../swarm/manager/jobs/types.ts";
 import { finding, type FindingSubject } from "./findings.ts";
 import type { Finding } from "./types.ts";
 
-/** The job's most serious problem. A failure stays one until a later run has ended. */
+/** Returns the job's most serious problem, if any. A failed run is reported until a later run has ended. */
 export function jobFinding({ active, last, skipped }: JobView, subject: FindingSubject): Finding | undefined {
   if (active?.state === "unschedulable")
     return finding("job-unschedulable", subject, { what: "its run cannot be scheduled", why: active.reason });

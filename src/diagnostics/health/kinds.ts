@@ -21,7 +21,10 @@ const kind = <const Remedy extends string, Level extends HostProblem["level"]>(
   remedy: Remedy,
 ) => ({ check, level, remedy });
 
-/** What a daemon knows without probing. `docker info`, `show`, `watch`, the metrics and `doctor` all report these. */
+/**
+ * The problems that a daemon knows without probing. `docker info`, `skein show`, `skein watch`, `skein doctor` and the
+ * metrics all report them.
+ */
 export const trackedKinds = {
   "swarm-error": kind("nodes", "bad", `See ${DAEMON_LOG} on it.`),
   "swarm-locked": kind("nodes", "bad", "Run `docker swarm unlock` on it."),
@@ -227,7 +230,7 @@ export const trackedKinds = {
   "kernel-drift": kind("host", "info", ""),
 };
 
-/** What only `skein doctor` looks for, because it needs probes or is advice. */
+/** The problems that only `skein doctor` reports, because they need probes or are merely advice. */
 export const doctorKinds = {
   "daemon-down": kind("host", "bad", `Run \`systemctl start skeind\`; if it fails, see ${DAEMON_LOG}.`),
   "docker-units-missing": kind("host", "info", "Run `skein takeover units`, which first shows what would change."),

@@ -13,7 +13,7 @@ export interface LinkGroup {
   /** The node that these links have in common. */
   readonly center: FindingSubject;
   readonly others: readonly FindingSubject[];
-  /** As seen from the center. */
+  /** The direction in which traffic fails, as seen from `center`. */
   readonly direction: "inbound" | "outbound" | "both" | "unknown";
 }
 
@@ -30,7 +30,10 @@ const directionOf = ({ inbound, outbound }: Peer): LinkGroup["direction"] => {
   return outbound ? "outbound" : "unknown";
 };
 
-/** Takes the node with the most broken links first; of two equal ones, the one that receives nothing. */
+/**
+ * Groups broken links around the nodes that are most likely at fault, so that each link is in one group. The node with
+ * the most broken links is taken first. In a tie, a node whose inbound traffic fails is preferred.
+ */
 export function groupLinks(links: readonly BrokenLink[]): LinkGroup[] {
   const nodes = new Map<string, { center: FindingSubject; peers: Map<string, Peer> }>();
   const peerOf = (center: FindingSubject, subject: FindingSubject): Peer => {
@@ -62,7 +65,7 @@ export function groupLinks(links: readonly BrokenLink[]): LinkGroup[] {
   });
 }
 
-/** "from a, b to c" or "between c and a, b". */
+/** Describes a group's nodes for a message, such as "from a, b to c" or "between c and a, b". */
 export function endsOf({ center, others, direction }: LinkGroup): string {
   const names = shown(others.map(({ name }) => name));
   if (direction === "inbound") return `from ${names} to ${center.name}`;

@@ -1,4 +1,4 @@
-/** What the host's kernel, libraries and file system cannot do. The daemon also logs these when it starts. */
+/** Reports features that the host's kernel, libraries or file system lack. The daemon also logs them at its start. */
 import { join } from "node:path";
 import { memoize } from "../../base/collections/memo.ts";
 import { hostDistribution, moduleSource } from "../../base/distribution.ts";
@@ -8,7 +8,7 @@ import { whyNoLayersIn } from "../../runtime/layer-storage.ts";
 import { problem } from "./findings.ts";
 import type { HostProblem } from "./types.ts";
 
-/** Asked once, because a network file system may stop responding. */
+/** Why the data root cannot hold image layers. The result is cached, because a network file system may hang later. */
 const whyNoLayers = memoize(({ root }: EngineContext["paths"]) => ({ why: whyNoLayersIn(join(root, "containerd")) }));
 
 export function platformProblems({ network, paths }: EngineContext): HostProblem[] {

@@ -1,4 +1,4 @@
-/** A service's finding says whether it serves, which version, and why not. Pure. */
+/** Builds the finding of an unhealthy service: what is wrong, why, and which version is still serving. Pure. */
 import { AFTER_LABEL } from "../../swarm/specs/start-order.ts";
 import type { ServiceState } from "../rows/rows.ts";
 import { causeTexts, servingText } from "../rows/verdict-text.ts";
@@ -34,13 +34,13 @@ function serviceCode(service: ServiceState, why: string, isShort: boolean) {
   return /^task: [^;]*out of memory/.test(why) ? "service-memory" : "service-tasks";
 }
 
-/** What has become of the latest deploy, if that needs attention. */
+/** Describes the outcome of the latest deploy. Returns "" if it needs no attention, or is reported as a crash loop. */
 function releaseText(service: ServiceState): string {
   const { verdict, update, failures } = service;
   if (verdict.cause === "crashing" && failures >= CRASH_LOOP_FAILURES) return "";
   if (verdict.state === "failed" || isRollback(service)) return verdict.summary;
   if (isUpdateBlocked(service)) return `${update.state === "updating" ? "update" : "rollback"} cannot proceed`;
-  // Its tasks have recovered, but the pause still holds up the services that start after this one.
+  // The service's tasks may have recovered, but a paused update still blocks the services that start after it.
   return update.state.endsWith("paused")
     ? causeTexts[update.state === "paused" ? "update-paused" : "rollback-paused"]
     : "";

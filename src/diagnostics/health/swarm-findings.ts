@@ -17,7 +17,7 @@ import { serviceFinding } from "./service-findings.ts";
 import { hasFeature, hazardWithout, managersLacking } from "../../swarm/specs/features.ts";
 import { withServiceCauses } from "./causes.ts";
 
-/** `spare`: how many more managers may fail. */
+/** Counts all managers and the reachable managers. `spare` is how many more may fail without a loss of quorum. */
 export function quorumOf(nodes: readonly Node[]) {
   const managers = nodes.map((node) => nodeRow(node, [])).filter(({ role }) => role !== "worker");
   const reachable = managers.filter((node) => node.reachable !== false).length;
@@ -36,7 +36,7 @@ function nodeFinding(node: Node, spare: number): Finding | undefined {
     : finding("node-inactive", subjectOf(node), { what: `set to ${availability}` });
 }
 
-/** `warnings`: those of a manager's store. */
+/** Converts the warnings of a manager's store to findings. */
 export const storeFindings = (warnings: readonly string[]): Finding[] =>
   warnings.map((text, at) =>
     finding("manager-store", theSwarm, { what: text.replace(/^WARNING: /, ""), key: `store/${at}` }),
@@ -71,13 +71,13 @@ export function swarmFindings(swarm: SwarmSnapshot, services: readonly ServiceSt
     }),
     ...(managers > 0 && managers % 2 === 0 ? [finding("managers-even", theSwarm, { what: even, key: "even" })] : []),
     ...Object.entries(unfit).flatMap(([key, what]) => (what ? finding("node-unfit", theSwarm, { what, key }) : [])),
-    // A host's own report of the same condition has the same id.
+    // A host's own report of disk pressure has the same finding ID, so the problem is listed once.
     ...nodesWithDiskPressure(nodes).map((node) => finding("disk-full", subjectOf(node), { what: DISK_PRESSURE })),
     ...managersLacking(nodes, "service-pin").flatMap((node) => {
       const what = hazardWithout("service-pin", swarm.services());
       return what ? finding("pin-manager-outdated", subjectOf(node), { what, key: "pin" }) : [];
     }),
-    // A manager without `job-schedule` lacks `schedule-steps` too.
+    // This covers both features, because a manager without `job-schedule` also lacks `schedule-steps`.
     ...managersLacking(nodes, "schedule-steps").flatMap((node) => {
       const what = hazardWithout(
         hasFeature(node, "job-schedule") ? "schedule-steps" : "job-schedule",

@@ -47,7 +47,7 @@ export interface HostProblem {
   /** The kind of problem, such as `disk-full`. */
   readonly code: string;
   readonly check: CheckName;
-  /** `info`: a passing state or a past event, which a healthy host may have too. It is not a finding. */
+  /** `info` marks a transient state or a past event, which a healthy host may have too. It yields no finding. */
   readonly level: "bad" | "warn" | "info";
   readonly text: string;
   readonly remedy: string;

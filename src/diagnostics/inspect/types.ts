@@ -65,7 +65,7 @@ export interface StatusView {
   readonly refusedTunnels?: RefusedTunnels;
   /** On managers only. */
   readonly services?: ServiceCounts;
-  /** Causes first. Absent before version 0.5. */
+  /** The current findings, with causes before their effects. Absent before version 0.5. */
   readonly findings?: readonly Finding[];
   /** Problems that need attention, as messages. */
   readonly warnings: readonly string[];
@@ -107,7 +107,7 @@ export interface ServiceView extends Omit<ServiceInfo, "networks"> {
   readonly networks: readonly (Omit<ServiceInfo["networks"][number], "backends"> & {
     readonly backends: readonly (BackendView & { readonly hostname: string })[];
   })[];
-  /** Its stateful slots, without their old copies. On managers only. */
+  /** The service's stateful slots, without the old copies of their volumes. On managers only. */
   readonly slots?: readonly StatefulSlotView[];
   /** The service's tasks that should be running. On managers only. */
   readonly tasks?: readonly {
@@ -135,22 +135,24 @@ export interface PlanView {
     readonly service: string;
     /** 0 in global mode. */
     readonly slot: number;
-    /** Names of nodes; "" for none. */
+    /** The names of the task's old and new node; "" for none. */
     readonly from: string;
     readonly to: string;
     readonly what: "starts" | "stops" | "is replaced" | "moves";
     /** Why the task cannot be scheduled. */
     readonly why: string;
-    /** Set if it moves away from a local volume. */
+    /** Set if the task moves away from a local volume. */
     readonly warning?: string;
     /** The old task stops although the new one cannot be scheduled. */
     readonly staysDown?: boolean;
   }[];
-  /** How many of the steps of each kind stay down; absent if none does. */
+  /** Number of steps of each kind that have `staysDown`; absent if there are none. */
   readonly down?: Readonly<Record<string, number>>;
   /** The pinned slots whose update waits until they are moved or released. `stay` includes their tasks. */
   readonly waiting?: readonly { readonly task: string; readonly reason: string }[];
-  /** The image changes, and each task of this stop-first update runs until its replacement's node has it. */
+  /**
+   * Set if a stop-first update changes the image, and each old task runs until its replacement's node has the image.
+   */
   readonly fetchesFirst?: boolean;
   /** Why the update would wait, with an old task still running: no node can take the new one. */
   readonly blockedBy?: string;
@@ -162,7 +164,7 @@ export interface PlanView {
   readonly counts: Readonly<Record<string, number>>;
   /** Number of tasks that cannot be scheduled. */
   readonly nowhere: number;
-  /** How many are replaced at a time; 0: all. */
+  /** How many tasks are replaced at a time; 0 means all. */
   readonly parallelism: number;
   readonly startFirst: boolean;
   /** Present if the number of managers changes. */
@@ -187,7 +189,7 @@ export interface LogRow {
 /** A service after `pin` or `unpin`. */
 export interface ServicePinView {
   readonly service: string;
-  /** Empty if it is not pinned. */
+  /** What pins the service; empty if it is not pinned. */
   readonly pinnedBy: readonly ("command" | "label")[];
   readonly pins: ReleaseView["released"];
   /** Set if several writers were declared safe, by the command or the label. */

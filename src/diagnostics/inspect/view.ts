@@ -111,7 +111,8 @@ export function createViews(ctx: EngineContext): Views {
         refusedTunnels: view.refusedTunnels(),
       };
       const own = await hostProblems(ctx);
-      // These are changes in progress, or are repaired within 30 seconds.
+      // Differences from the desired state are only informational: they are changes in progress, or are repaired within
+      // 30 seconds.
       const drift = differences.map(({ namespace, differences }) =>
         problem("kernel-drift", { what: `${namespace} differs from the desired state: ${differences.join("; ")}` }),
       );

@@ -1,4 +1,4 @@
-/** Metrics of the data path check. */
+/** Prometheus metrics of the periodic check that overlay traffic passes between hosts. */
 import type { EngineContext } from "../../engine/context.ts";
 import { knownBlockedPaths } from "../health/blocked-paths.ts";
 import { controlIfAny } from "../../swarm/optional-control.ts";
@@ -21,7 +21,7 @@ export function dataPathMetrics(ctx: EngineContext): MetricFamily[] {
     },
   ];
   if (!controlIfAny(ctx.swarm()?.node)) return own;
-  // Both ends may report a path.
+  // The nodes at both ends may report the same path. Sorting the ends makes it count once.
   const paths = knownBlockedPaths(ctx).map(
     ({ reporter, peer, encryption }) => `${[reporter.about, peer.about || peer.name].sort()} ${encryption}`,
   );

@@ -8,7 +8,10 @@ const count = <T>(items: readonly T[], by: (item: T) => string, known: readonly 
   return counts;
 };
 
-/** A counter that appeared only with its first event would hide that event from `increase()`. */
+/**
+ * Starts the known counters at 0. If a series appeared only with its first event, Prometheus's `increase()` would miss
+ * that event.
+ */
 const fromZero = (known: readonly string[], counts: Readonly<Record<string, number>>) =>
   new Map([...known.map((name) => [name, 0] as const), ...Object.entries(counts)]);
 

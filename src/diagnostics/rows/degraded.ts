@@ -1,10 +1,16 @@
-/** The one judgement behind every count of healthy services. The console shares it, so it imports only types. */
+/**
+ * Decides whether a service is degraded, for every place that counts healthy services. The web console uses this file
+ * too, so it must import only types.
+ */
 import type { ServiceRow } from "./types.ts";
 
 type Judged = Pick<ServiceRow, "mode" | "job" | "running" | "completed" | "wanted"> &
   Partial<Pick<ServiceRow, "verdict">>;
 
-/** A service lacks tasks, its latest deploy has failed, or it is a job whose run has. Older engines send no verdict. */
+/**
+ * A service is degraded if it lacks tasks or its latest deploy has failed. A job is degraded if its run has failed or
+ * cannot be scheduled. `verdict` is optional because older engines do not send it.
+ */
 export function isDegraded({ mode, job, running, completed, wanted, verdict }: Judged): boolean {
   if (verdict?.state === "failed") return true;
   if (!mode.endsWith("job")) return running + completed < wanted;

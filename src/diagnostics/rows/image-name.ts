@@ -1,4 +1,4 @@
-/** The names of images as rows show them. Pure. */
+/** Shortens image references for display in service and task rows. Pure. */
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { familiar, splitReference } from "../../base/image-reference.ts";
 import { containerOf } from "../../swarm/specs/image-pin.ts";

@@ -87,7 +87,7 @@ function pinnedImagesOf({ spec, previousSpec }: Service, lookups: SwarmRows): Pi
   return current.length + previous.length > 0 ? { pinnedImages: { current, previous } } : {};
 }
 
-/** The slots whose task exited with 0 and is not restarted. */
+/** Counts the slots whose task exited with status 0 and is not restarted. */
 function finishedSlots(tasks: readonly Task[]): number {
   const isFinished = (task: Task | undefined) =>
     task && stateOf(task) === TaskState.COMPLETE && task.desiredState < TaskState.REMOVE && mayComplete(task);

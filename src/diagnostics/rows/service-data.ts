@@ -1,4 +1,7 @@
-/** Whether a service has state, and whether one of its slots waits because of where that is. Pure. */
+/**
+ * Computes the fields of a service's row that concern its stored data: whether the service is pinned to the nodes that
+ * have its volumes, and whether a slot cannot start or be updated because of such a node. Pure.
+ */
 import type { Cluster, Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
 import { dataWait, excludedData, mountedPins, type PinInputs } from "../../swarm/manager/orchestrator/excluded-data.ts";
@@ -35,7 +38,7 @@ function waitOf(task: Task, world: PinInputs & { readonly cluster: VolumeRecords
   const waiting = dataWait(task, world);
   if (!isRefused(task)) return waiting && { slot, node: nodeNameOf(waiting.node), cause: "update" };
   for (const pin of mountedPins(task.slot, world)) {
-    // The operator has already acted.
+    // Do not report a volume that is being moved, because the operator has already acted.
     const isMoving = world.cluster.volumeMoves.some((move) => isUnderWay(move) && move.volumes.includes(pin.source));
     if (pin.provisional || isMoving) continue;
     const node = world.node(pin.nodeId);

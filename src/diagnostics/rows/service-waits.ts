@@ -1,4 +1,4 @@
-/** The nodes and services for which a service's missing tasks wait. Pure. */
+/** Finds the unavailable nodes and the prerequisite services that a service's missing tasks are waiting for. Pure. */
 import type { Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
@@ -36,6 +36,11 @@ export function serviceWaits(
   return nodes.length + services.length > 0 ? { waitsFor: { nodes, services } } : {};
 }
 
+/**
+ * Returns the IDs of the nodes that explain a service's missing tasks. In order of preference, these are the node that
+ * has the pinned data, the nodes that the tasks were displaced from, or the nodes that the constraints allow if all of
+ * them are unavailable.
+ */
 function awaitedNodes(
   service: Service,
   tasks: readonly Task[],
@@ -60,7 +65,7 @@ function awaitedNodes(
     const node = lookups.node(previous?.nodeId ?? "");
     if (!previous || !node) return [];
     if (hasDiskPressure(node) && /no space left/i.test(exitReason(previous))) return node.id;
-    // A slot that had failed, or has a new spec, may be down for a reason of its own.
+    // Do not blame the node if the previous task failed or the spec has changed, since either may explain the outage.
     return isInvalid(node) && !exitReason(previous) && !isDirty(service, previous, node) ? node.id : [];
   });
   if (displacedFrom.length > 0 || service.startHold !== "" || !missing.some(isRefused)) return displacedFrom;
@@ -68,12 +73,12 @@ function awaitedNodes(
   return allowed.every(isUnavailable) ? allowed.map(({ id }) => id) : [];
 }
 
-/** In any state: a node that is down or drained may return. */
+/** Includes nodes that are down or drained, because they may return. */
 export function nodesMeetingConstraints(service: Service, nodes: readonly Node[]): Node[] {
   return nodesMeeting(service.spec?.task?.placement?.constraints ?? [], nodes);
 }
 
-/** Adds the constraints that no node meets to the scheduler's error, which has Docker's wording and names none. */
+/** Appends the constraints that no node meets to the scheduler's error, whose Docker wording does not name them. */
 export function withUnmetConstraints(error: string, service: Service, lookups: NodeLookups): string {
   if (!error.startsWith("no suitable node")) return error;
   const nodes = lookups.nodes();

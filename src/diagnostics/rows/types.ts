@@ -17,7 +17,10 @@ export interface ServiceRow {
   readonly image: string;
   readonly networks: readonly { readonly id: string; readonly name: string; readonly vip: string }[];
   readonly ports: readonly PortRow[];
-  /** Tasks that failed within the last hour, even if they have left the history, unless their version was replaced. */
+  /**
+   * Number of tasks that failed within the last hour, including tasks that have left the task history. Failures of a
+   * replaced version do not count.
+   */
   readonly failures: number;
   /** The error of the latest of these failures, while the task history has it. */
   readonly lastFailure?: string;
@@ -36,7 +39,10 @@ export interface ServiceRow {
   readonly version: number;
   readonly canRollBack: boolean;
   readonly updatedAt: number;
-  /** The managers' images that the current and the previous spec use, if no registry had their tag; one per platform. */
+  /**
+   * The images to which the current and the previous spec are pinned, one per platform. A spec is pinned to a manager's
+   * local image if no registry had its tag.
+   */
   readonly pinnedImages?: Readonly<Record<"current" | "previous", readonly PinnedImageRow[]>>;
 }
 
@@ -56,9 +62,9 @@ export type VerdictCause =
   | "stopped"
   | "job-failed";
 
-/** What has become of a service's latest deploy. */
+/** The outcome of a service's latest deploy. */
 export interface ServiceVerdict {
-  /** `ready`: it runs everywhere and is proven, or has nothing left to run. */
+  /** `ready` means that the spec runs in every slot and has proven stable, or that nothing is left to run. */
   readonly state: "ready" | "pending" | "failed";
   readonly cause: VerdictCause;
   /** The cause in words. */
@@ -77,7 +83,7 @@ export interface ServiceVerdict {
 export interface NamedVerdict extends ServiceVerdict {
   readonly id: string;
   readonly name: string;
-  /** Changes whenever the service's tasks are to run something else. */
+  /** Identifies the deployed version. It changes whenever the service's tasks must run something different. */
   readonly version: string;
   /** The pause between the batches of its update. */
   readonly delayMs: number;
@@ -101,7 +107,7 @@ export interface DataWaitRow {
 export interface PinnedImageRow {
   readonly id: string;
   readonly platform: string;
-  /** The name of the manager that had it. */
+  /** The name of the manager that had the image. */
   readonly node: string;
 }
 
@@ -180,5 +186,3 @@ export interface NetworkRow {
   /** The ids of the attached services. */
   readonly services: readonly string[];
 }
-
-/** A container on this host, whether standalone or a task's. */

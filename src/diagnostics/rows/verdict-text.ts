@@ -1,4 +1,4 @@
-/** The words for a service's verdict, shared by `skein wait` and the findings. Pure. */
+/** The texts that describe the outcome of a service's deploy, shared by `skein wait` and the findings. Pure. */
 import { count } from "../../base/text.ts";
 import type { ServiceVerdict, VerdictCause } from "./types.ts";
 
@@ -19,7 +19,7 @@ export const causeTexts: Record<VerdictCause, string> = {
   "job-failed": "its run failed",
 };
 
-/** For example, "2 tasks of an earlier version (app:1)". */
+/** Describes the running tasks, such as "2 tasks of an earlier version (app:1)". */
 export function servingText({ serving }: Pick<ServiceVerdict, "serving">): string {
   const parts = serving.map(({ tasks, image, latest }) => {
     return `${count(tasks, "task")} of ${latest ? "the latest" : "an earlier"} version (${image})`;

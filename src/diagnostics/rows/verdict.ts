@@ -23,7 +23,7 @@ import { familiarImage, taskImage } from "./image-name.ts";
 import type { JobView, ServiceVerdict, VerdictCause } from "./types.ts";
 import { causeTexts } from "./verdict-text.ts";
 
-/** Lets the leader complete an update whose monitor period has just ended. */
+/** Extra time for the leader to mark an update as completed after its monitor period has ended. */
 const COMPLETION_MS = 1_000;
 
 interface VerdictLookups {
@@ -51,18 +51,18 @@ const failed = (cause: VerdictCause, task: Task | undefined, reason = task ? exi
 
 const isFinished = (task: Task): boolean => stateOf(task) === TaskState.COMPLETE && mayComplete(task);
 
-/** How far a service's spec has come in its slots. */
+/** The progress of a service's current spec across its slots. */
 interface Rollout {
   readonly service: Service;
   readonly time: TimeInputs;
   readonly wanted: number;
-  /** The tasks that stand for the slots: those that should run, or else a slot's last one. */
+  /** The tasks that represent the slots: each slot's tasks that should be running, or else its last task. */
   readonly standing: readonly Task[];
-  /** Those of them that have the spec. */
+  /** The tasks in `standing` that have the current spec. */
   readonly latest: readonly Task[];
-  /** Those of them that run or have finished, and have their slots to themselves. */
+  /** One running or finished task for each slot whose `standing` tasks all have the current spec. */
   readonly done: readonly Task[];
-  /** The newest task of the spec that has exited by itself, in the given task's slot or in any. */
+  /** Finds the newest task with the current spec that exited by itself, in the slot of `inSlotOf` or in any slot. */
   readonly lastExit: (inSlotOf?: Task) => Task | undefined;
 }
 
@@ -91,7 +91,7 @@ export function serviceVerdict(
   const time = storedTimes(lookups.now);
   const judgement = judge({ service, time, wanted, standing, latest: standing.filter(hasSpec), done, lastExit });
 
-  // After an automatic rollback, the spec is the earlier version.
+  // After an automatic rollback, the current spec is the earlier version, and not the one that was deployed last.
   const isLatest = (task: Task) => hasSpec(task) !== wasRolledBackByItself(service);
   return {
     ...judgement,
@@ -101,7 +101,10 @@ export function serviceVerdict(
   };
 }
 
-/** A global service is neither started nor updated on a node that is down, drained or paused. */
+/**
+ * Returns the tasks of each slot, and the desired number of slots. For a global service, nodes that are down, drained
+ * or paused do not count, because no task is started or updated there.
+ */
 function wantedSlots(service: Service, tasks: readonly Task[], lookups: VerdictLookups) {
   const bySlot = tasksBySlot(tasks.filter(({ desiredState }) => desiredState < TaskState.REMOVE));
   const mode = service.spec?.mode;
@@ -120,7 +123,10 @@ function versionsIn(running: readonly Task[], isLatest: (task: Task) => boolean)
   });
 }
 
-/** Leaders before 0.5.0 record neither failures nor proofs. With them, only a manual rollback leaves a previous spec. */
+/**
+ * Whether the rollback was automatic. Leaders before 0.5.0 record neither `failure` nor `proofs`. Their automatic
+ * rollbacks are recognized by the missing previous spec, which a manual rollback would have kept.
+ */
 const wasRolledBackByItself = (service: Service): boolean =>
   isRolledBack(service) && (service.updateStatus?.failure !== undefined || (!service.proofs && !service.previousSpec));
 
@@ -132,7 +138,8 @@ function judge(rollout: Rollout): Judgement {
     return isRollingBack(service) ? { ...failure, ...pending("rolling-back", failure.reason) } : failure;
   }
   const failure = taskFailure(rollout);
-  // A paused update may have reached every slot: a one-shot's exit pauses it, and so does a single early crash.
+  // Even a paused update can succeed if it has reached every slot. The pause may be due only to the normal exit of a
+  // one-shot task, or to a single early crash.
   if (!failure && done.length >= wanted && !wasRolledBackByItself(service)) return proof(rollout);
   if (!isUpdatePaused(service)) return failure ?? obstacle(rollout);
   if (service.updateStatus?.state === UpdateStatus_UpdateState.PAUSED) return updateFailure("update-paused", rollout);
@@ -142,7 +149,7 @@ function judge(rollout: Rollout): Judgement {
 
 function updateFailure(cause: "rolled-back" | "update-paused", { service, lastExit }: Rollout): Judgement {
   const { failure, message = "" } = service.updateStatus ?? {};
-  // While the new version keeps crashing, the task that paused the update soon leaves the history with its log.
+  // Prefer the latest exit. In a crash loop, the task that paused the update is soon deleted together with its log.
   const exited = cause === "update-paused" ? lastExit() : undefined;
   if (exited) return failed(cause, exited);
   if (!failure) return failed(cause, undefined, message);
@@ -151,11 +158,11 @@ function updateFailure(cause: "rolled-back" | "update-paused", { service, lastEx
 }
 
 function taskFailure({ service, time, standing, latest, lastExit }: Rollout): Judgement | undefined {
-  // A server's successor that exits with status 0 has not done a one-shot's work.
+  // Exit status 0 is no success if the task replaced a long-running server and its version is still unproven.
   const hasSucceeded = (task: Task) => isFinished(task) && (task.oneShot !== false || isVersionProven(service));
   const ended = latest.find((task) => {
     if (isFinished(task)) return !hasSucceeded(task);
-    // A global service starts again on a node that has returned.
+    // A global task (slot 0) that was shut down is no failure, because a new one starts when its node returns.
     return !isDesiredRunning(task) && (hasExitedByItself(task) || task.slot > 0n);
   });
   if (ended)
@@ -170,12 +177,12 @@ function taskFailure({ service, time, standing, latest, lastExit }: Rollout): Ju
   return retried ? failed("crashing", undefined, retried) : undefined;
 }
 
-/** Every slot has the spec. */
+/** Judges a deploy that has reached every slot. It is ready once its tasks have run long enough, or have completed. */
 function proof({ service, time, done }: Rollout): Judgement {
   const running = done.filter((task) => !isFinished(task));
   const ageMs = (task: Task) => time.now - stateSince(task, time);
   if (running.length === 0) {
-    // The failure action of its update may yet apply to a one-shot's exit.
+    // While the update is under way, a one-shot task's exit may still trigger the update's failure action.
     return isUpdateUnderWay(service) ? pending("completing") : ready;
   }
   if (running.some((task) => ageMs(task) < completionWindowMs(task))) {
@@ -189,6 +196,7 @@ function proof({ service, time, done }: Rollout): Judgement {
   return isProven && !isMonitored ? ready : pending("proving");
 }
 
+/** Explains what a deploy that has not reached every slot is waiting for. */
 function obstacle({ service, standing }: Rollout): Judgement {
   if (service.startHold !== "") return pending("prerequisite", service.startHold);
   if (isUpdateWaiting(service)) return pending("prerequisite", service.updateStatus?.message);
@@ -198,7 +206,7 @@ function obstacle({ service, standing }: Rollout): Judgement {
   return pending("starting", live.map(({ status, waitReason }) => status?.err || waitReason).find(Boolean));
 }
 
-/** A deploy starts no run of a job with a schedule, so such runs say nothing about the deploy. */
+/** Judges a job by its latest run. A scheduled job is always ready, because deploying it starts no run. */
 function jobVerdict(service: Service, tasks: readonly Task[], job: JobView): ServiceVerdict {
   const mode = service.spec?.mode;
   const run = job.active ?? job.last;

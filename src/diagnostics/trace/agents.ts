@@ -1,4 +1,7 @@
-/** The hosts that take part in a trace: this one, and on a manager the other nodes through their reverse tunnels. */
+/**
+ * Provides an agent for each host of a trace. An agent performs the trace's steps, such as sending and watching probes.
+ * The local agent is called directly, and a manager calls other nodes' agents through their reverse tunnels.
+ */
 import { NodeStatus_State } from "#proto/docker/swarmkit/types_pb.js";
 import { messageOf, notFound } from "../../base/errors.ts";
 import {
@@ -19,7 +22,7 @@ import { programSetupOf } from "./program-setup.ts";
 import { frozenSocketInodes } from "./frozen-sockets.ts";
 
 const QUICK_STEP_MS = 4_000;
-/** For the steps that wait for packets, or enter several namespaces. */
+/** The timeout of the steps that wait for packets or enter several network namespaces. */
 const SLOW_STEP_MS = 9_000;
 
 export interface TraceNode {
@@ -28,7 +31,7 @@ export interface TraceNode {
   readonly name: string;
   /** Undefined if the host cannot take part. */
   readonly agent: TraceAgent | undefined;
-  /** Why not, as a clause. */
+  /** Why `agent` is undefined, as a clause such as "worker-2 is down". */
   readonly why: string;
 }
 
@@ -77,13 +80,13 @@ function remoteAgent(ctx: EngineContext, control: ControlApi, node: Node): Trace
   };
 }
 
-/** Words the failure of a request to a node as a clause. */
+/** Describes a failed request to a node, as a clause for use in a verdict or note. */
 export const whyFailed = ({ name }: TraceNode, error: unknown): string =>
   error instanceof NodeFailure && error.reason === "older"
     ? `${name} runs an older version of Skein`
     : `${name} failed to take part: ${messageOf(error)}`;
 
-/** The nodes of one trace. It returns one object for each, so that they can be compared. */
+/** Looks up the nodes of one trace. A node always yields the same object, so nodes can be compared with `===`. */
 export class TraceNodes {
   readonly self: TraceNode;
   readonly #ctx: EngineContext;

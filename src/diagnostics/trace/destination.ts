@@ -11,7 +11,7 @@ export interface TraceDestination {
   readonly port: number;
   /** ICMP if there is no port. */
   readonly protocol: ProbeProtocol;
-  /** It is the source's DNS server, which discards a datagram that is no query. */
+  /** Set if the destination is the source's DNS server. A UDP probe to it is harmless, because it is no valid query. */
   readonly isLookup?: boolean;
 }
 

@@ -1,4 +1,4 @@
-/** Finds where a packet left its expected path: by another program's translation, or by a route. Pure. */
+/** Finds where another program's NAT rule, or a route, diverted a probe from its expected path. Pure. */
 import { hostOfAddress } from "../../base/net/host-port.ts";
 import { HOST_PLACE } from "../../network/trace/protocol.ts";
 import { translationText } from "../health/evidence.ts";
@@ -21,7 +21,7 @@ import { broken, type TraceVerdict } from "./types.ts";
 const RULE_REMEDY = "if that is not intended, remove the rule or exempt these packets from it";
 const ROUTE_REMEDY = "if that is not intended, correct `ip route` and `ip rule` there";
 
-/** The translations of the probe, its reply and their tunnel packets that are not Skein's. */
+/** Lists the address translations that other programs applied to the probe, its reply and their tunnel packets. */
 export function translationsOf(path: ProbedPath) {
   const tunnelEnds = hopsOf(path).flatMap(({ to }) => to.peer?.dataPath ?? []);
   return placesOf(path).flatMap(({ account, ...place }) =>
@@ -49,11 +49,11 @@ export function translationFault(path: ProbedPath, { lost }: Trail): TraceVerdic
   if (!found) return undefined;
   const outcome = lost ? "the connection fails" : `something other than ${pathEndLabel(path.target)} replies`;
   const verdict = broken("translation", `In ${found.name}, ${found.text}, and ${outcome}`, RULE_REMEDY);
-  // A transparent proxy may pass the connection on.
+  // A diverted probe that got a reply is inconclusive, because a transparent proxy may pass the connection on.
   return lost || path.entry ? verdict : { ...verdict, status: "unknown" };
 }
 
-/** A device between the hosts changed the port, or replied in the target's place. */
+/** Detects a device between the hosts that changed the probe's port, or replied in place of the target. */
 export function interception(path: ProbedPath, { lost }: Trail): TraceVerdict | undefined {
   const link = hopsOf(path).find(({ through, to }) => through === "link" && to.at === "wire" && !to.peer);
   const left = link && sightingAfter(path, { ...link, to: link.from });
@@ -77,7 +77,7 @@ export function interception(path: ProbedPath, { lost }: Trail): TraceVerdict | 
 export const nextHopText = ({ device, gateway }: { device: string; gateway: string }): string =>
   `${device}${gateway && ` via ${gateway}`}`;
 
-/** For a hop out of a container or a host: the route for the packet, and the devices by which it was seen to leave. */
+/** Returns the route of a hop that leaves a container or host, and the devices on which the packet was seen leaving. */
 export function routeAt(path: ProbedPath, hop: Hop) {
   const { host, at, end } = hop.to;
   if (!host || !isOutgoing(hop) || (at !== "wire" && at !== "interface")) return undefined;
@@ -87,7 +87,10 @@ export function routeAt(path: ProbedPath, hop: Hop) {
   return route && { ...route, address, exits, name: end ? pathEndLabel(end) : host.name };
 }
 
-/** A container's own device, such as a VPN's, leads past the next checkpoint. */
+/**
+ * Detects a packet that left its container through an unexpected device, such as a VPN's, and so bypassed the next
+ * checkpoint.
+ */
 function strayExit(
   path: ProbedPath,
   hop: Hop,
@@ -108,7 +111,10 @@ function strayExit(
   return broken("lost", problem, "possible causes are that route and whatever the device leads to");
 }
 
-/** Judges the last routing decision before a loss. What lies beyond it is to blame only if that was the expected one. */
+/**
+ * Checks whether the last routing decision before a loss was at fault. The network beyond that point can be blamed only
+ * if the packet took the expected route.
+ */
 export function routeFault(path: ProbedPath, { passed, lost }: Trail): TraceVerdict | undefined {
   if (!lost) return undefined;
   const hop = routeAt(path, lost) ? lost : passed.at(-1);
@@ -116,12 +122,12 @@ export function routeFault(path: ProbedPath, { passed, lost }: Trail): TraceVerd
   if (!hop || !route || (hop === lost && dropAt(path, lost))) return undefined;
   const { name, address, device, gateway, attached, exits, others } = route;
   const packet = hop.isReply ? "reply" : "probe";
-  // The host's route says nothing about a packet that may not have left its container for the host.
+  // Check the container's route first. The host's route is irrelevant if the packet never reached the host.
   const last = passed.at(-1);
   const lastRoute = last?.to.end && routeAt(path, last);
   const stray = last && lastRoute && strayExit(path, last, lost, lastRoute);
   if (stray) return stray;
-  // A task's replies to the mesh's clients follow a rule of Skein's.
+  // A task's replies to clients of the routing mesh follow Skein's own routing rule, so they are no detour.
   if (hop.to.end && hop.isReply && path.entry && path.published?.isMesh) return undefined;
   if (device === "" && exits.length === 0)
     return hop.to.end && hop.isReply

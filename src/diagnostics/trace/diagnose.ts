@@ -37,7 +37,7 @@ export function diagnose(path: ProbedPath): TraceVerdict {
   );
 }
 
-/** The state of the source's own namespace that keeps its packets from the target. */
+/** Finds a fault in the source's own network namespace that keeps its packets from reaching the target. */
 function sourceFault(
   { source, target, result, isShadowed, staleMac }: ProbedPath,
   isLost: boolean,
@@ -110,13 +110,16 @@ function lossy(path: ProbedPath): TraceVerdict | undefined {
   );
 }
 
-/** A lone SYN has its checksum already, so only a real connection shows what the interfaces' offloads do. */
+/**
+ * Reports a failed test connection between the hosts. The probe's SYN is sent with a complete checksum, so only a real
+ * TCP connection reveals faulty checksum or segmentation offload.
+ */
 function tcpFails({ size, protocol, source, entry, target, network }: ProbedPath): TraceVerdict | undefined {
   if (!size?.tcp || size.tcp.state === "ok" || protocol !== "tcp" || !target.host) return undefined;
   const from = (entry ?? source.host).name;
   const to = target.host.name;
   const { sender, text } = exchangeEvidence(size.tcp, from, to);
-  // A filter may cover the port of this test and not the application's.
+  // A failure to connect proves nothing, because a filter may block the test's port but not the application's.
   if (!sender && size.tcp.state === "unconnected") return undefined;
   const problem = `The probe returns, but the segments of a real TCP connection from ${from} to ${to} on network ${network?.name} are lost: ${text}`;
   return sender
@@ -133,7 +136,10 @@ export function policyRefusal({ policy }: Pick<ProbedPath, "policy">): TraceVerd
   return broken("policy", `Network policy refuses the connection: ${policy.reason}`, "change the labels to allow it");
 }
 
-/** Counts only on the host that last had the packet, and for the addresses that the packet had there. */
+/**
+ * Detects a loss caused by a network's subnet overlapping a route of the host. An overlap counts only on the host where
+ * the packet was last seen, and only for the addresses that the packet had there.
+ */
 function collision(path: ProbedPath, lost: Hop): TraceVerdict | undefined {
   const { source, entry, target, network, result } = path;
   const isOverlay = network?.driver === "overlay" && !entry;
@@ -150,7 +156,7 @@ function collision(path: ProbedPath, lost: Hop): TraceVerdict | undefined {
     const isTarget = found.address === target.address && host === (entry ?? source.host);
     // A known container's address belongs to its network, whatever the host routes.
     const isStray = isTarget && (target.place === "" || target.place === HOST_PLACE) && path.otherNetwork === "";
-    // Any unused address of the source's own network is also covered by the default route.
+    // An overlap with the default route is no evidence, since that route covers every address of the source's network.
     const hidesTarget =
       isStray && (network ? found.network === network.name && found.route !== "default" : !found.isOverlay);
     const isRouted =

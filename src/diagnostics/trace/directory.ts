@@ -33,7 +33,7 @@ export const isRunning = (task: Task): boolean => stateOf(task) === TaskState.RU
 
 const tasksOf = (swarm: SwarmDirectory, id: string) => swarm.tasks().filter(({ serviceId }) => serviceId === id);
 
-/** Also accepts the name that a service has in its stack file, if only one stack has it. */
+/** Finds a service by ID or name. The name without the stack's prefix is accepted too, if it is unambiguous. */
 export function serviceNamed(swarm: SwarmDirectory, name: string): Service | undefined {
   const all = swarm.services();
   const inStacks = all.filter(
@@ -91,7 +91,7 @@ export function servicesCalled(swarm: SwarmDirectory, text: string): Service[] {
 export const networkNamesOf = (swarm: SwarmDirectory, service: Service): string[] =>
   networkIdsOf(service.spec).map((id) => nameOf(swarm.network(id) ?? {}) || id);
 
-/** Explains why none of these tasks, by default all of the service's, receives connections. */
+/** Explains why a service has no task that receives connections. `only` limits the explanation to the given tasks. */
 export function noTask(
   swarm: SwarmDirectory,
   service: Service,

@@ -1,8 +1,11 @@
-/** Finds the sockets of a container that no running process has open. */
+/**
+ * Finds a container's sockets that are held only by stopped or paused processes. The kernel still completes handshakes
+ * on such a socket, so a probe succeeds although no program accepts the connection.
+ */
 import { readdir, readFile, readlink } from "node:fs/promises";
 import type { EngineContext } from "../../engine/context.ts";
 
-/** Listeners are opened early, so they have low descriptors. */
+/** Only descriptors below this number are read. Listening sockets are opened early, so their numbers are low. */
 const MAX_DESCRIPTORS = 256;
 const MAX_PROCESSES = 256;
 

@@ -1,4 +1,4 @@
-/** Diagnoses a probe that reached its target from the sockets that listen there. Pure. */
+/** Diagnoses a probe that reached its target, by examining the target's listening sockets. Pure. */
 import { formatHostPort } from "../../base/net/host-port.ts";
 import { HOST_PLACE } from "../../network/trace/protocol.ts";
 import { portLabel } from "./destination.ts";
@@ -16,13 +16,16 @@ export function listOf(items: readonly string[]): string {
   return shown.length > 1 ? `${shown.slice(0, -1).join(", ")} and ${shown.at(-1)}` : shown.join("");
 }
 
-/** Undefined if a socket takes the probe's port and address, or if the target was not observed. */
+/**
+ * Reports that no socket listens on the probe's port and address. Returns undefined if a socket does, or if the target
+ * was not observed.
+ */
 export function listenerFault(path: ProbedPath): TraceVerdict | undefined {
   const { target, published, protocol, result } = path;
   const delivery = deliveryOf(path);
   const all = target.host?.report?.listeners[target.place];
   if (!delivery || !all || protocol === "icmp") return undefined;
-  // The daemon's PROXY sockets accept the connection, whether or not the application listens.
+  // With the PROXY protocol, the daemon's own socket accepts the connection. Look for the application's socket instead.
   const port = published?.proxied ? target.port : delivery.port;
   const sockets = all.filter(
     (socket) => socket.port === port || !published?.proxied || socket.address !== target.address,
@@ -72,7 +75,10 @@ export function listenerFault(path: ProbedPath): TraceVerdict | undefined {
   );
 }
 
-/** For a TCP probe that got its reply, which comes from the kernel. */
+/**
+ * Reports a listener that does not accept its connections. A TCP probe alone cannot show this, because the kernel
+ * answers the SYN.
+ */
 export function stalledListenerFault(path: ProbedPath): TraceVerdict | undefined {
   const { target } = path;
   const delivery = deliveryOf(path);

@@ -1,4 +1,4 @@
-/** The lookup is part of the path: when a DNS server does not respond, a probe follows the query. */
+/** Traces the path to a DNS server that did not respond when the source looked up the destination's name. */
 import { HOST_PLACE, type SourcePlan } from "../../network/trace/protocol.ts";
 import { routeFault } from "./detours.ts";
 import { diagnose } from "./diagnose.ts";
@@ -11,7 +11,7 @@ import type { TraceStep, TraceVerdict } from "./types.ts";
 
 const DNS_PORT = 53;
 
-/** There is a verdict only if the probe shows a fault on the way to the server. */
+/** Sends a probe to the DNS server. The result has a verdict only if the probe shows a fault on that path. */
 export async function traceLookup(
   scope: TraceScope,
   source: TraceSource,
@@ -29,7 +29,7 @@ export async function traceLookup(
   const verdict = diagnose(path);
   const trail = trailOf(path);
   const { lost } = trail;
-  // A server need not answer the probe, so only a loss on an observed host says anything.
+  // A DNS server need not answer the probe, so a missing reply proves nothing. A loss on an observed host does.
   const isObserved = lost?.to.host?.report !== undefined && !lost.isReply;
   if (verdict.status !== "broken" || verdict.cause === "policy") return { steps: [] };
   const steps = observedSteps(path);

@@ -1,4 +1,4 @@
-/** Explains a lost probe or reply. It names a cause only with the rule, counter or setting that shows it. Pure. */
+/** Explains why a probe or its reply was lost. A cause is named only if a rule, counter or setting proves it. Pure. */
 import { HOST_PLACE } from "../../network/trace/protocol.ts";
 import { portLabel } from "./destination.ts";
 import { nextHopText, routeAt } from "./detours.ts";
@@ -38,7 +38,7 @@ const subjectOf = ({ protocol, target }: ProbedPath) =>
   protocol === "icmp" ? "pings" : `packets to port ${portLabel({ protocol, port: target.port })}`;
 const verbOf = ({ result }: ProbedPath) => (result.reply === "reset" || result.reply === "error" ? "rejects" : "drops");
 
-/** Words a firewall's drop, as a one-way block if it hits only the reply. */
+/** Builds the verdict for a firewall's drop. If only the reply was dropped, the path is reported as blocked one way. */
 function blocked(
   path: ProbedPath,
   hop: Hop,
@@ -160,7 +160,7 @@ function discardedByKernel(path: ProbedPath, hop: Hop, host: ObservedHost): Trac
   return broken("rp-filter", problem, "correct that route, or set rp_filter to 2 for the interface");
 }
 
-/** " through eth0 via 192.0.2.1", for the start of a hop. */
+/** Describes how the packet left at the start of a hop, such as " through eth0 via 192.0.2.1". */
 function exitOf(path: ProbedPath, hop: Hop): string {
   const before = { ...hop, to: hop.from };
   const route = routeAt(path, before);
@@ -180,7 +180,7 @@ function betweenHosts(path: ProbedPath, hop: Hop, host: ObservedHost): TraceVerd
       "possible causes are a router without hairpin NAT and its firewall; use the service's name or the host's own address",
     );
   }
-  // The pings go to the far end of the tunnel.
+  // The host pings were sent to the far end of the tunnel, so their result applies only to a tunnel's hop.
   const hostResponds = hop.to.peer ? path.hostResponds : undefined;
   const trail = `packets leave ${sender} and never reach ${host.name}`;
   const filters = "a firewall or security group between the hosts";
@@ -304,7 +304,7 @@ export const keysVerdict = (problem: string, { network }: ProbedPath): TraceVerd
     `check that both hosts reach a manager and each other on port 7946, and compare KEYS in \`skein show network ${shellWord(network?.name ?? "NETWORK")}\` on both`,
   );
 
-/** The trail ends where nothing could watch, so the sentence lists what remains possible. */
+/** Explains a loss at a point that no agent could observe. The verdict can only list the possible causes. */
 function unobserved(path: ProbedPath, hop: Hop): TraceVerdict {
   const { target, source, result, protocol } = path;
   const far = hop.to.host;

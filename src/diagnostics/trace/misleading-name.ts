@@ -1,4 +1,7 @@
-/** Explains a destination that leads elsewhere than its user may think. Pure. */
+/**
+ * Adds an explanation to a trace's verdict if the destination may not mean what the user expects: an /etc/hosts entry
+ * hides its DNS record, or it is a loopback address and so refers to the source container itself. Pure.
+ */
 import { isLoopback } from "../../base/net/address.ts";
 import { HOST_PLACE, type SourcePlan } from "../../network/trace/protocol.ts";
 import { portLabel, type TraceDestination } from "./destination.ts";

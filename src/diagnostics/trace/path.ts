@@ -1,4 +1,8 @@
-/** Everything that was observed about one probe, and the checkpoints that it should have passed. Pure. */
+/**
+ * Models the path of one probe. A checkpoint is a point at which a host can see the packet, a hop leads from one
+ * checkpoint to the next, and a sighting records that the packet was seen. Comparing the expected hops with the
+ * sightings shows where the packet was lost. Pure.
+ */
 import { isLoopback } from "../../base/net/address.ts";
 import type { PolicyVerdict } from "../../base/policy/verdict.ts";
 import {
@@ -13,13 +17,13 @@ import {
   type RuleDrop,
 } from "../../network/trace/protocol.ts";
 
-/** There is one object for each host of a trace. */
+/** A host on the path. A trace has one object for each host, so hosts can be compared with `===`. */
 export interface ObservedHost {
   readonly name: string;
   readonly dataPath: string;
   /** Undefined if the host was not observed. */
   readonly report: WatchReport | undefined;
-  /** Why not, as a clause: "worker-2 runs Docker Engine". */
+  /** Why `report` is undefined, as a clause such as "worker-2 runs Docker Engine". */
   readonly whyUnobserved: string;
 }
 
@@ -35,7 +39,7 @@ export interface ProbedPath {
   readonly index: number;
   readonly protocol: ProbeProtocol;
   readonly source: PathEnd & { readonly host: ObservedHost };
-  /** The address to which the source sends it. */
+  /** The address to which the source sends the probe. */
   readonly address: string;
   /** The host at whose published port the probe enters. */
   readonly entry?: ObservedHost | undefined;
@@ -55,7 +59,7 @@ export interface ProbedPath {
   /** The MAC in the source's neighbour entry for the address, if it is not that of the address's owner. */
   readonly staleMac?: string;
   readonly result: ProbeOutcome;
-  /** A ping was sent in place of a UDP probe, which could not have been kept from the application. */
+  /** A ping was sent in place of a UDP probe, because the datagram could have reached the application. */
   readonly isSubstitute: boolean;
   /** An ACK and data followed the reply to a SYN. */
   readonly hasSegments?: boolean;
@@ -71,17 +75,20 @@ export interface ProbedPath {
 export interface Checkpoint {
   readonly host: ObservedHost | undefined;
   readonly at: Sighting["at"];
-  /** For "socket" and "interface". */
+  /** The source or target that the checkpoint belongs to. Set if `at` is "socket" or "interface". */
   readonly end?: PathEnd;
-  /** The direction of the probe; its reply has the other one. */
+  /** Whether the probe is leaving at this checkpoint. Its reply travels in the opposite direction. */
   readonly outgoing: boolean;
-  /** For "wire": the host at the other end of the tunnel. */
+  /** The host at the other end of the tunnel. Set if `at` is "wire" and the probe is encapsulated. */
   readonly peer?: ObservedHost;
 }
 
 /**
- * What lies between two checkpoints: a container's filters, an overlay's bridge, the host's filters for tunnel packets,
- * for its own packets or for forwarded ones, or the network between hosts.
+ * What a packet crosses between two checkpoints:
+ * - `container`: a container's own packet filters.
+ * - `bridge`: the bridge of an overlay network.
+ * - `tunnel`, `local`, `forward`: the host's filters for tunnel packets, its own packets and forwarded packets.
+ * - `link`: the network between hosts.
  */
 export type Crossing = "container" | "bridge" | "tunnel" | "local" | "forward" | "link";
 
@@ -161,7 +168,7 @@ export const cipherAt = ({ host, peer }: Checkpoint): CipherReport | undefined =
 /** The sighting of the probe, or of its reply, at the end of a hop. */
 export const sightingAfter = (path: ProbedPath, hop: Hop): Sighting | undefined => sightingsAfter(path, hop)[0];
 
-/** A packet is seen on each of several stacked devices. */
+/** Returns all sightings at the end of a hop. There are several if devices are stacked, such as a VLAN on a bond. */
 export function sightingsAfter(path: ProbedPath, hop: Hop): Sighting[] {
   const { host, at, end, peer } = hop.to;
   return (host?.report?.sightings ?? []).filter(
@@ -193,7 +200,7 @@ export function placesOf({ source, entry, target }: ProbedPath) {
   );
 }
 
-/** The probe as it passed the target's filters. */
+/** Returns the sighting of the probe after it passed the target's filters, or undefined if it was not seen there. */
 export function deliveryOf(path: ProbedPath): Sighting | undefined {
   const last = hopsOf(path).at(-1);
   return last && sightingAfter(path, last);
@@ -213,6 +220,7 @@ export function trailOf(path: ProbedPath): Trail {
   // A filter's rejection looks like a reply, but does not show that the probe went any further.
   const countsReplies = deliveryOf(path) !== undefined || (reply === "none" && !path.target.host?.report);
   let next = hops.findLastIndex((hop) => (countsReplies || !hop.isReply) && sightingAfter(path, hop)) + 1;
+  // An encrypted probe cannot be recognized between hosts, so any encrypted traffic with the peer counts instead.
   for (let hop = hops[next]; hop && isPathEncrypted(path); hop = hops[++next]) {
     const cipher = cipherAt(hop.to);
     if (!(isOutgoing(hop) ? cipher?.sent : cipher?.received)) break;
@@ -220,7 +228,7 @@ export function trailOf(path: ProbedPath): Trail {
   return { passed: hops.slice(0, next), lost: hops[next] };
 }
 
-/** The rule that dropped the probe or its reply on the host of this hop, with the place that has it. */
+/** Finds the rule that dropped the probe or its reply on this hop's host. `place` identifies the rule's namespace. */
 export function dropAt({ index }: ProbedPath, hop: Hop): (RuleDrop & { readonly place: string }) | undefined {
   const peer = (hop.to.peer ?? hop.from.peer)?.dataPath;
   const isIt = (drop: RuleDrop) =>
@@ -233,7 +241,7 @@ export function dropAt({ index }: ProbedPath, hop: Hop): (RuleDrop & { readonly 
 export const pathEndLabel = ({ name, place, host }: PathEnd): string =>
   host && place !== HOST_PLACE && place !== "" ? `${name} on ${host.name}` : name;
 
-/** What the probe looks like between hosts. */
+/** Names the protocol and port that a firewall between the hosts sees, such as "UDP port 4789" in an overlay. */
 export function carrierOf(path: ProbedPath, { from, to }: Hop): string {
   if (!from.peer && !to.peer) {
     const port = path.entry ? path.published?.port : path.target.port;

@@ -1,4 +1,7 @@
-/** Probes a route: starts watching on each host, sends the probes, and gathers what the hosts saw. */
+/**
+ * Probes a route: starts watching on each host, sends the probes, and gathers what the hosts saw. `route.ts` defines
+ * the terms "way" and "front".
+ */
 import { randomInt } from "node:crypto";
 import {
   type WatchReport,
@@ -14,15 +17,21 @@ import type { ObservedHost, ProbedPath } from "./path.ts";
 import type { RoutedWay, TraceRoute } from "./route.ts";
 import type { TraceSource } from "./scope.ts";
 
-/** The ways that are probed. The front's index follows theirs, and a follow-up adds `FOLLOW_UP` to an index. */
+/**
+ * At most this many ways are probed. Each probe is identified by an index: the ways have the indexes below `MAX_WAYS`,
+ * the probe to the front has `MAX_WAYS`, and a follow-up ping has the index of its probe plus `FOLLOW_UP`.
+ */
 export const MAX_WAYS = 32;
 const FOLLOW_UP = 64;
-/** The indexes of the pings to other hosts lie between. */
+/** The first index of the pings to other hosts. Their indexes end below `FOLLOW_UP`. */
 const HOST_PINGS = MAX_WAYS + 1;
-/** The ways on which an ACK and data follow the SYN, besides the front. Each packet costs the hosts many trace events. */
+/**
+ * An ACK and data follow the SYN only for the front and for this many ways, because each packet causes many nftables
+ * trace events on the hosts.
+ */
 const MAX_CONTINUED = 8;
 const TIMEOUT_MS = 2_000;
-/** The daemon replies to UDP, and on a busy host it is slower than the kernel. */
+/** UDP probes are answered by the target's daemon, which on a busy host is slower than the kernel. */
 const UDP_TIMEOUT_MS = 4_000;
 /** WireGuard repeats an unanswered handshake every five seconds, and sends nothing in between. */
 const WIREGUARD_TIMEOUT_MS = 5_500;
@@ -43,7 +52,7 @@ export interface ProbedRoute {
   readonly unobserved: readonly string[];
 }
 
-/** Takes one way from each host in turn. */
+/** Chooses up to `MAX_WAYS` ways, round-robin by host, so that as many hosts as possible are covered. */
 export function spread(ways: readonly RoutedWay[]): RoutedWay[] {
   const ranked = [...Map.groupBy(ways, ({ node }) => node).values()].flatMap((some) =>
     some.map((way, rank) => ({ way, rank })),
@@ -120,7 +129,7 @@ export async function probeRoute(
     else if (takesSegments) takers.add(node);
   });
 
-  // A UDP probe is sent only where it will be kept from the application.
+  // A UDP probe is sent only if the target's host can intercept it before it reaches the application.
   const isSafe = ({ node }: RoutedWay) =>
     to.protocol !== "udp" || to.isLookup === true || (node !== undefined && !blind.has(node));
   const specOf = (index: number, { place }: TraceSource, address: string, safe: boolean): ProbeSpec =>
@@ -151,7 +160,7 @@ export async function probeRoute(
   try {
     await send(probes, timeoutOf(to, encryption));
   } catch (error) {
-    // The source may still be sending, so UDP targets stay protected until their watches expire.
+    // The source may still be sending. For UDP, let the watches expire, so that they keep intercepting the probes.
     if (to.protocol !== "udp") await collect();
     throw error;
   }
@@ -166,7 +175,7 @@ export async function probeRoute(
     const from = { node: hub, name: hub.name, place: HOST_PLACE };
     return { spec: specOf(HOST_PINGS + at, from, address, false), source: from, way: undefined, isFront: false };
   });
-  // These only add detail.
+  // The measurements and pings only add detail, so their failures are ignored.
   const [sizes] = await Promise.all([
     measurePaths(probes, results, token, signal),
     send([...followUps.values(), ...hostPings], FOLLOW_UP_TIMEOUT_MS).catch(() => {}),
@@ -245,7 +254,10 @@ function timeoutOf({ protocol }: TraceDestination, encryption: string): number {
   return protocol === "udp" ? UDP_TIMEOUT_MS : TIMEOUT_MS;
 }
 
-/** After a lost probe, a ping tests the opposite direction, or the path alone if the target is not observed. */
+/**
+ * Returns the ping to send after a lost probe. It goes from the target to the source, to test the opposite direction.
+ * If the target is not observed, it goes to the target instead, to test the path regardless of the port.
+ */
 function followUp(
   { spec, source, way, isFront }: Probe,
   result: ProbeOutcome | undefined,

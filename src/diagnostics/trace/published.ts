@@ -24,8 +24,8 @@ async function addressOf({ swarm, signal }: TraceScope, node: TraceNode): Promis
 }
 
 /**
- * Translates what a client outside the swarm would call, a node or the published port of a service or container, into
- * a node's address. Undefined for other destinations.
+ * Finds the node and address at which a client outside the swarm would reach the destination, which may name a node, or
+ * a service or container that publishes a port. Returns undefined for any other destination.
  */
 export async function findEntry(
   scope: TraceScope,
@@ -76,7 +76,9 @@ export async function findEntry(
   return await at(local?.ports[0]?.ways.length ? nodes.self : nodes.byId(running[0].nodeId), { port, protocol });
 }
 
-/** The other nodes on which a client may call a service's published port, those with its tasks first. */
+/**
+ * Lists the other nodes at which a client may reach a service's published port. Nodes that run its tasks come first.
+ */
 export function otherEntries(scope: TraceScope, name: string, first: TraceNode): TraceNode[] {
   const { swarm, nodes } = scope;
   const service = swarm && name !== "" && !nodeNamed(scope, name) ? serviceNamed(swarm, name) : undefined;
@@ -86,14 +88,19 @@ export function otherEntries(scope: TraceScope, name: string, first: TraceNode):
   return [...new Set(ids.map((id) => nodes.byId(id)))].filter((node) => node !== first);
 }
 
-/** The destination at this node, if it serves the port on all its addresses. */
+/**
+ * Returns the destination with `node`'s address, or undefined unless that node serves the port on all its addresses.
+ */
 export async function entryAt(scope: TraceScope, node: TraceNode, to: TraceDestination) {
   const found = await node.agent?.ports({ name: "", port: to.port, protocol: to.protocol }, scope.signal);
   const isServed = found?.ports.some(({ ways, addresses }) => ways.length > 0 && !addresses);
   return isServed ? { ...to, host: await addressOf(scope, node) } : undefined;
 }
 
-/** Extends a route whose only way ends at `node`. */
+/**
+ * Continues a route that ends at an address of `node`: to the containers behind the published port, or to the host
+ * itself if the port is not published.
+ */
 export async function throughNode(
   scope: TraceScope,
   route: TraceRoute,

@@ -1,4 +1,9 @@
-/** Works out what to probe: resolves the destination as the source does, and finds the host of each address. */
+/**
+ * Works out what to probe: resolves the destination as the source does, and finds the host of each address.
+ *
+ * The result is a route. It has one "way" for each address that a connection may end at, such as each task of a
+ * service. Its "front" is the virtual IP or node address that distributes connections among the ways.
+ */
 import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
 import {
   HOST_PLACE,
@@ -42,7 +47,7 @@ export interface TraceRoute {
   readonly front: string;
   /** The published port at `front`. */
   readonly entry?: { readonly node: TraceNode; readonly port: TracedPort };
-  /** The host from which tunnels lead to the ways. */
+  /** The data path address and port of the host at which the VXLAN tunnels to the targets begin. */
   readonly tunnel: { readonly dataPath: string; readonly port: number };
   readonly notes: readonly string[];
 }
@@ -140,7 +145,7 @@ export function apartVerdict(
       : `${names.length > 1 ? "networks" : "network"} ${listOf(names)}`;
   const here = source.place === HOST_PLACE ? "the host's network" : on(own);
   const problem = `${target} is on ${on(theirs)}, but ${source.name} is on ${here}`;
-  // Separate networks are how a stack isolates its services on purpose.
+  // The remedy is conditional, because stacks often use separate networks to isolate services on purpose.
   return broken("other-network", problem, `if they are meant to communicate, ${remedy}`);
 }
 

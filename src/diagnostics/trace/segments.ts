@@ -1,4 +1,7 @@
-/** Judges what a TCP connection needs after its SYN has been answered. Pure. */
+/**
+ * Checks that the ACK and the first data of a TCP probe arrived too, because a filter may pass the SYN and drop the
+ * segments that follow it. Pure.
+ */
 import { HOST_PLACE, isLossy } from "../../network/trace/protocol.ts";
 import { ruleOf } from "../health/evidence.ts";
 import { deliveryOf, pathEndLabel, placesOf, type ProbedPath } from "./path.ts";
@@ -22,7 +25,7 @@ export function segmentFault(path: ProbedPath): TraceVerdict | undefined {
         `if the connection is meant to work, change table ${drop.table}, where ${ruleOf(drop)}`,
       );
     }
-    // Each is sent once.
+    // Each segment is sent only once, so on a lossy path its absence is no evidence of a filter.
     if (size && isLossy(size)) continue;
     return notProbed(
       `The SYN is answered, but ${what} was not seen in ${pathEndLabel(target)}`,

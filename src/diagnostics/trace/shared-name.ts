@@ -1,11 +1,11 @@
-/** Diagnoses a name that several services or containers have. Pure. */
+/** Diagnoses a DNS name that belongs to several services or containers. Pure. */
 import type { SourcePlan } from "../../network/trace/protocol.ts";
 import { listOf } from "./listeners.ts";
 import { broken, type TraceVerdict } from "./types.ts";
 
 /**
- * Every service of a stack has its short name as an alias, so those collide by accident, which is a fault. An alias that was
- * set on purpose gets a note.
+ * Every service of a stack has its short name, such as `db`, as an alias, so stacks on a common network can collide by
+ * accident. That case yields a "broken" verdict. Any other shared alias is presumably intended, and yields only a note.
  */
 export function sharedName(
   { owners, stack }: SourcePlan,

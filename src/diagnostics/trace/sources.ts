@@ -9,7 +9,7 @@ import { containerIdOf, isRunning, noTask, serviceNamed, shortName, taskLabel, t
 import type { TraceScope, TraceSource } from "./scope.ts";
 import { queryNodes } from "../../engine/swarm/node-query.ts";
 
-/** The source that stands for a client outside the swarm, unless something has that name. */
+/** The source name that stands for a client outside the swarm, unless a service or container has that name. */
 export const OUTSIDE = "outside";
 const SHORT_ID_LENGTH = 12;
 
@@ -19,7 +19,7 @@ export async function findContainer(
 ): Promise<{ node: TraceNode; container: TracedContainer } | undefined> {
   const locate = async (node: TraceNode) => {
     const { container } = (await node.agent?.locate({ name }, signal).catch(() => undefined)) ?? {};
-    // A short name such as "db" may be the start of any container's ID.
+    // Reject a match by a short ID prefix, because a name such as "db" may be the start of any container's ID.
     return container && (container.name === name || name.length >= SHORT_ID_LENGTH) ? [{ node, container }] : [];
   };
   const [own] = await locate(nodes.self);
@@ -30,7 +30,7 @@ export async function findContainer(
   return found.find(({ container }) => container.isRunning) ?? own ?? found[0];
 }
 
-/** Returns one source for each node on which a service runs, and none for `OUTSIDE`. */
+/** Resolves a container, task, service or node. A service yields one source per node, and `OUTSIDE` yields none. */
 export async function findSources(scope: TraceScope, ref: string): Promise<TraceSource[]> {
   const { swarm, nodes, signal } = scope;
   const ofContainer = (node: TraceNode, { name, place, isRunning }: TracedContainer): TraceSource[] => {
@@ -54,7 +54,7 @@ export async function findSources(scope: TraceScope, ref: string): Promise<Trace
     const service = serviceNamed(swarm, ref);
     const named = tasksNamed(swarm, service ? `${nameOf(service)}.any` : ref);
     if (named) {
-      // A task that is waiting for its health check often does so because of the very connection that is traced.
+      // Include starting tasks, because a health check often fails on the very connection that is being traced.
       const starting = swarm.tasks().filter((task) => service && task.serviceId === service.id);
       const usable = [...named.tasks, ...starting].filter((task) => isRunning(task) || isStarted(task)).map(ofTask);
       const perNode = usable.filter((source, at) => usable.findIndex(({ node }) => node === source.node) === at);
@@ -82,7 +82,7 @@ const isStarted = (task: Task) => task.status?.state === TaskState.STARTING && c
 export function nodeNamed({ swarm, nodes }: TraceScope, name: string): TraceNode | undefined {
   if (name === nodes.self.name) return nodes.self;
   const members = swarm?.nodes() ?? [];
-  // A node chooses its own host name, so that comes last.
+  // Match host names last, because a node chooses its own and could take another node's name.
   const node =
     members.find((member) => [member.id, nameOf(member), member.status?.addr].includes(name)) ??
     members.find(({ description }) => description?.hostname === name);

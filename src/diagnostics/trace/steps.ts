@@ -1,4 +1,4 @@
-/** Describes what was seen of one probe. Pure. */
+/** Turns the observations of one probe into the list of steps that `skein trace` prints. Pure. */
 import {
   carrierOf,
   deliveryOf,
@@ -67,7 +67,7 @@ export function observedSteps(path: ProbedPath): TraceStep[] {
   return steps;
 }
 
-/** Undefined for checkpoints that add nothing to the next one, and for those where nothing was seen. */
+/** Describes a completed hop. Returns undefined if nothing was seen there, or if the next hop's step says the same. */
 function describe(path: ProbedPath, hop: Hop): string | undefined {
   const { to, isReply } = hop;
   const packet = isReply ? "the reply" : "the probe";

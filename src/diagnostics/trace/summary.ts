@@ -40,7 +40,8 @@ export function summarizeTrace(
   notes.push(...new Set([...paths.values()].flatMap(pingNotes)));
 
   const balanced = front && judge(front);
-  // The front's verdict names a single task, so it comes last unless all went well.
+  // The probe through the load balancer reached only one task. Its verdict is used only if it is worse than all others,
+  // or if every probe succeeded.
   const all = [...probed.map(({ verdict }) => verdict), ...(balanced ? [balanced] : [])];
   const worst = all.reduce((a, b) => (severityOf(b) > severityOf(a) ? b : a), all[0] ?? skipped);
   const failed = probed.filter(({ verdict }) => verdict.status === "broken").length;
@@ -72,7 +73,7 @@ export function summarizeTrace(
   };
 }
 
-/** What pings showed that is no verdict. An outside server may limit or ignore them as it likes. */
+/** Returns notes on ping results that do not justify a verdict. An outside server is free to limit or ignore pings. */
 function pingNotes({ size, target }: ProbedPath): string[] {
   if (!size) return [];
   const name = pathEndLabel(target);
@@ -101,7 +102,10 @@ function policyClause(policy: PolicyVerdict | undefined): string {
   return `; network policy ${effects[policy.verdict]}: ${policy.reason}`;
 }
 
-/** Behind a virtual IP the probe takes one of the ways, whose steps are listed anyway. */
+/**
+ * Returns the steps of the probe through the load balancer. For a virtual IP one step is enough, because the path to
+ * each task is listed anyway.
+ */
 function frontSteps({ entry, front: address }: TraceRoute, path: ProbedPath, { status }: TraceVerdict): TraceStep[] {
   if (entry) return observedSteps(path);
   const outcome = path.result.reply === "accept" ? "gets a reply" : "fails";

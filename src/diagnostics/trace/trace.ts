@@ -27,9 +27,9 @@ import { sharedName } from "./shared-name.ts";
 import { traceLookup } from "./lookup-path.ts";
 import { withNameExplained } from "./misleading-name.ts";
 
-/** Below the timeout of Skein's own clients. */
+/** The time limit of a whole trace, which must be shorter than the timeout of Skein's own clients. */
 const TIMEOUT_MS = 28_000;
-/** A service is traced from this many of its nodes, and a published port through as many. */
+/** A service is traced from at most this many nodes, and a published port through at most this many. */
 const MAX_SOURCES = 4;
 const KERNEL_ONLY = "Only the kernel answered: the probe leaves no connection for the program to accept.";
 
@@ -52,7 +52,7 @@ export async function createTracer(ctx: EngineContext): Promise<Tracer> {
   return {
     async check(swarm, query, signal) {
       const service = resolverFor(swarm, query);
-      // Without a task that can be asked, the verdict rests on the swarm's state, and its warnings say what is assumed.
+      // If no task can resolve the name, the check uses only the swarm's state, and its warnings list the assumptions.
       const targets = service ? await targetsOf(scopeOf(swarm, signal), service.id, query.to).catch(() => []) : [];
       try {
         return checkPolicy(swarm, query, targets);
@@ -108,7 +108,10 @@ async function traceAll(scope: Scope, from: string, to: TraceDestination): Promi
   };
 }
 
-/** A service's port can be broken on one node only, so a success names the nodes that it does not cover. */
+/**
+ * Traces a published port through several nodes, and reports the worst result. The port may be broken on a single node,
+ * so a successful verdict names the nodes that were not traced.
+ */
 async function traceEntries(
   scope: Scope,
   name: string,
@@ -206,7 +209,7 @@ async function traceFrom(scope: Scope, source: TraceSource, to: TraceDestination
   };
 }
 
-/** Probes the ways of a plan. */
+/** Probes each address of a plan, following a published port if there is one, and summarizes the results. */
 async function follow(scope: Scope, source: TraceSource, plan: SourcePlan, to: TraceDestination): Promise<Outcome> {
   const [first] = plan.ways;
   if (!first) throw notFound(`${to.host} has no address`);
@@ -219,7 +222,8 @@ async function follow(scope: Scope, source: TraceSource, plan: SourcePlan, to: T
   if ("verdict" in route) return ended(route);
   const admitted = plan.ways.flatMap(({ address, isPending }) => (isPending ? address : []));
   return summarizeTrace(route, await probeRoute(route, to, admitted, scope.signal), (way) => {
-    // Behind a node's address, only the connection to that node is judged. A task always reaches itself.
+    // For a published port, policy applies to the node's address and not to the tasks behind it. No policy applies to a
+    // task's connection to itself.
     const judged = route === direct ? way : first;
     return judged.place === plan.place ? undefined : policyOf(scope, source, to, [targetOf(plan, judged)]);
   });
@@ -231,7 +235,7 @@ const targetOf = ({ host }: SourcePlan, { address, names }: PlannedWay): Resolve
   isHost: host.addresses.includes(address),
 });
 
-/** What a task of the service gets for a name, in both families. Sends no probe. */
+/** Resolves `host` to IPv4 and IPv6 addresses as a task of the service would. Sends no probe. */
 async function targetsOf(scope: Scope, serviceId: string, host: string): Promise<ResolvedTarget[]> {
   const source = (await findSources(scope, serviceId)).find(({ node }) => node.agent);
   if (!source) return [];
@@ -247,7 +251,7 @@ function hostAt(scope: Scope, source: TraceSource, plan: SourcePlan, address: st
   return isOwn ? source.node : nodeNamed(scope, address);
 }
 
-/** Undefined where the manager's state is not at hand, or the ends are not subject to policy. */
+/** Judges the connection by network policy. Returns undefined on a worker, or if policy does not apply to its ends. */
 function policyOf(
   { swarm }: Scope,
   source: TraceSource,

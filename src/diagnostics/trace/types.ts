@@ -6,7 +6,7 @@ import type { ControlApi } from "../../swarm/types.ts";
 export interface Tracer {
   /** Sends probes and diagnoses the path. Throws for malformed arguments and an unknown source. */
   trace(from: string, to: string, signal: AbortSignal): Promise<Trace>;
-  /** Judges a connection by policy, to the addresses that the caller gets for the destination. On managers only. */
+  /** Checks whether policy allows a connection, resolving the destination as its source would. On managers only. */
   check(swarm: ControlApi, query: PolicyQuery, signal: AbortSignal): Promise<PolicyCheck>;
   /** Performs one step of a manager's trace on this host. */
   serve(step: string, request: unknown, signal: AbortSignal): Promise<unknown>;
@@ -86,7 +86,7 @@ export interface Trace {
   readonly to: string;
   /** The steps before the path branches. */
   readonly steps: readonly TraceStep[];
-  /** Empty if the trace ends earlier. */
+  /** The branches of the path. Empty if the trace ended before a probe was sent. */
   readonly ways: readonly TraceWay[];
   /** What was not observed or not probed, and why a program could get another result. */
   readonly notes: readonly string[];

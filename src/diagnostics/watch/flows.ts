@@ -1,4 +1,4 @@
-/** The topics `flows` and `flows:SERVICE`: the flow log, of the whole swarm on a manager. */
+/** The watch topics `flows` and `flows:SERVICE`, which poll the flow log. On a manager they cover the whole swarm. */
 import { messageOf } from "../../base/errors.ts";
 import { flowId } from "../../base/policy/flows.ts";
 import type { FlowLog } from "../flows/types.ts";

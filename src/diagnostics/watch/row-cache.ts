@@ -1,6 +1,6 @@
 /**
- * Caches rows that several topics share: `now` summarizes the services that `services` lists. A row stays cached until
- * a change invalidates it.
+ * Caches rows that several watch topics share. For example, the summary topic needs the rows of the `services` topic. A
+ * row stays cached until a change invalidates it.
  */
 import type { ControlChange } from "./task-index.ts";
 import type { RowSource } from "./row-source.ts";

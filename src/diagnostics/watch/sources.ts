@@ -58,7 +58,8 @@ function services(swarm: Swarm, now: () => number): RowSource {
       const { object } = change;
       if (object.$typeName === `${TYPE}Service`) return [object.id];
       if (isTask(object)) return [object.serviceId];
-      // A job's run ends with the commit of its volumes, and a slot's wait depends on its pins and their nodes.
+      // The cluster object holds the volume moves and pins. A job's run ends when its volumes are committed, and
+      // whether a pinned slot waits depends on its pins and their nodes.
       if (change.old?.$typeName === `${TYPE}Cluster`)
         return [...change.old.volumeMoves.map(({ serviceId }) => serviceId), ...pinned()];
       if (object.$typeName !== `${TYPE}Node` || !isRelevantNodeChange(change)) return [];

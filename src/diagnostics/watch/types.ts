@@ -140,6 +140,7 @@ export type PlacementRow =
       readonly why: string;
     };
 
+/** A container on this host, whether standalone or a task's. */
 export interface ContainerRow {
   readonly id: string;
   readonly name: string;

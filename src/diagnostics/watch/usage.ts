@@ -1,3 +1,4 @@
+/** The watch topics `load` and `usage`, which sample the CPU, memory and network usage of the host and containers. */
 import { readFile } from "node:fs/promises";
 import type { EngineContext } from "../../engine/context.ts";
 import { netCounters } from "../../engine/containers/stats.ts";
