@@ -30,7 +30,7 @@ export function imageFinder(job: ImageJob, guests: Set<string>): PlanOptions["im
   };
 }
 
-/** A result for one platform serves every platform, as in BuildKit. */
+/** Selects a platform's image from another build's result. As in BuildKit, a sole image serves every platform. */
 async function builtImage(
   { work }: ImageJob,
   images: readonly BuiltImage[],
@@ -112,7 +112,7 @@ async function pull(job: ImageJob, step: string, reference: string, platform: Pl
   };
   const options = { platform: formatPlatform(platform), signal, ...(auth && { auth }) };
   if (!runsOn(hostPlatform(), platform)) {
-    // The tag stays on the image for this host's platform.
+    // Pull an image for a foreign platform without its tag, so that the tag keeps naming an image that runs here.
     const id = await host.engine.runtime.images.pull(name, { ...options, onProgress, unnamed: true });
     const found = await host.engine.runtime.images.find(id);
     if (found) return found;

@@ -94,6 +94,10 @@ export async function createBuilder({
       (error) => log.warn("failed to garbage-collect the build cache", { error: messageOf(error) }),
     );
   };
+  /**
+   * Runs one job with its own working directory and keeps its layers from being collected. With `retainUntil`, the
+   * result is returned immediately, but its layers are kept until that promise settles.
+   */
   const during = async <T>(
     request: BuildRequest,
     onEvent: (event: BuildEvent) => void,
@@ -188,7 +192,7 @@ class Build {
     return { parsed: parseDockerfile(text), text, ignored: await ignored };
   }
 
-  /** The platform for subrequests, which only cover one. */
+  /** The platform for `check` and `outline`, which examine only the first requested platform. */
   get #platform(): Platform {
     const [asked] = this.#request.platforms;
     return asked === undefined ? hostPlatform() : parsePlatform(asked);

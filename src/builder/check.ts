@@ -31,7 +31,7 @@ const ARGUMENT = "BUILDKIT_DOCKERFILE_CHECK";
 export const checkOptionsOf = ({ parsed, request }: Pick<CheckJob, "parsed" | "request">): CheckOptions =>
   readCheckOptions(request.buildArgs.get(ARGUMENT) ?? parsed.check ?? "");
 
-/** `stages` are the stages to check. */
+/** Lints the Dockerfile with the enabled rules. Rules that need a stage's base only run on `stages`. */
 export function findings(job: CheckJob, stages: readonly StagePlan[]): DockerfileFinding[] {
   const { parsed, text, platform, request } = job;
   const { isEnabled } = checkOptionsOf(job);
@@ -70,7 +70,7 @@ function variableOf(entry: string): readonly [name: string, value: string] {
   return equals < 0 ? [entry, ""] : [entry.slice(0, equals), entry.slice(equals + 1)];
 }
 
-/** The result only decides a warning, so the paths beyond the budget are not examined. */
+/** Whether .dockerignore excludes a path. This only decides a warning, so it returns false once the budget is spent. */
 function isIgnored(patterns: Patterns, path: string, budget: InputBudget): boolean {
   if (!budget.trySpend(0)) return false;
   const parts = rawOf(path).split("/");
@@ -99,7 +99,7 @@ export async function checkAll(job: CheckJob, image: PlanOptions["image"]): Prom
   const targets = request.target === "" ? parsed.stages.map((_, index) => String(index)) : [request.target];
   const stages = new Map<number, StagePlan>();
   let error: CheckReport["error"];
-  // Each target plans the stages below it again.
+  // Allow a larger budget, because each target plans the stages that it depends on again.
   const budget = dockerfileBudget(Math.min(targets.length, 4));
   for (const target of targets) {
     try {

@@ -30,7 +30,7 @@ export async function contextFiles(context: Context, job: ContextJob, keepGitDir
   if (!gitOf(url)) {
     const { file, name, archive } = await downloaded(job, url);
     if (archive) return tarFiles(archive, job.directory());
-    // A Dockerfile by itself, without any context.
+    // A download that is not an archive is the Dockerfile itself, and the context is empty.
     return { ...treeFiles(new Tree([job.directory()], false)), read: async (_, { limit }) => file.read(name, limit) };
   }
   const { tree } = await fetchRemote(job, url, { checksum: "", keepGitDir });

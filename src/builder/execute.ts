@@ -94,6 +94,7 @@ export class Execution {
   }
 
   async #make(stage: StagePlan): Promise<StepResult> {
+    // Start the stages that this stage reads from now, so that they run in parallel with it.
     for (const step of stage.steps.filter((candidate) => neededBy(candidate).length > 0)) {
       if (this.#maySkipStages && (await this.#importedRecord(stage, step))) continue;
       for (const other of neededBy(step)) this.stage(other).catch(() => {});
@@ -147,7 +148,7 @@ export class Execution {
     else this.#job.emit({ kind, step: id, at, cached: false, ...result });
   }
 
-  /** Reports a step that writes no layer, if the client wants those. */
+  /** Reports a step that writes no layer, if the client has asked for every step. */
   #mention(step: StepPlan): void {
     if (!this.#job.request.everyStep) return;
     this.#emit(step, "started");
@@ -217,6 +218,8 @@ export class Execution {
         ? undefined
         : ((await this.#take(records.find(first), work)) ?? (await this.#borrow(first, work)));
       if (found) return { record: found, cached: true };
+      // The first key identifies the inputs by the IDs of whole trees, which is cheap. After a miss, try a second key
+      // with the digests of the files that the step actually reads.
       const files = work.kind === "copy" ? await this.#gather(work) : undefined;
       const second = cacheKeyOf(
         below.chain,
@@ -225,6 +228,7 @@ export class Execution {
         request,
       );
       if (second !== first) {
+        // A context has no ID, so the first key says nothing about its files and must not be stored.
         const isNameless = work.kind === "copy" && copiesContextFiles(work);
         const same = fresh ? undefined : await this.#take(records.find(second), work);
         if (same) {
@@ -261,6 +265,7 @@ export class Execution {
     return record;
   }
 
+  /** Looks a key up in the imported cache and downloads its layer. Returns undefined if there is no usable record. */
   async #borrow(key: string, work: Work): Promise<ImportedRecord | undefined> {
     const imported = this.#imported.get(key);
     try {
@@ -320,12 +325,13 @@ export class Execution {
 }
 
 /**
- * A stage may change without changing the mounted path, so a digest can save a rebuild. For a whole image, hashing
- * costs more than it saves.
+ * Whether to identify a mount by the digest of its files. A stage may change without changing the mounted path, so a
+ * digest can save a rebuild. For a whole image, hashing costs more than it saves.
  */
 const isWorthReading = ({ origin, source }: PlannedMount): boolean =>
   origin.kind === "stage" && (origin.stage.base.kind === "nothing" || /[^./]/.test(source));
 
+/** Describes a mount's source as a COPY, so that the same code can hash its files. */
 const wholeOf = (origin: Origin, source: string): CopyWork => ({
   kind: "copy",
   add: false,

@@ -1,4 +1,4 @@
-/** The configuration of the finished image. Pure. */
+/** Generates the configuration document of the finished image, with its history and inline cache metadata. Pure. */
 import { builtinArgs } from "./builtin-args.ts";
 import { cacheNote } from "./cache/inline.ts";
 import type { TargetResult } from "./execute.ts";
@@ -25,10 +25,11 @@ export function imageConfig({ target: { draft }, platform, made }: TargetResult,
   });
   created = fixed ?? created;
   const { author, config } = draft;
-  // Clients send labels in random order, and the image's id is the digest of this document.
+  // Sort the labels: clients send them in random order, and the image's id is the digest of this document.
   const labels = Object.entries(request.labels).sort(([a], [b]) => (a < b ? -1 : 1));
   const all = { ...config.Labels, ...Object.fromEntries(labels) };
-  // With recipes, a change in another stage changes the image ID even if the resulting files are the same.
+  // Recipes (see `cache/chain-keys.ts`) are stored only on request, because they make the image ID depend on other
+  // stages even if the resulting files are the same.
   const steps = made.steps.map((step) => ({
     ...step,
     at: epoch ?? step.at,

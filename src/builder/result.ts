@@ -53,7 +53,7 @@ export async function results(job: ResultJob, made: readonly TargetResult[], fac
   return result;
 }
 
-/** `index` is the index digest of a multi-platform image. */
+/** Stores the image. With several platforms or an attestation it gets an index, whose digest is returned as `index`. */
 async function makeImage(
   { work, request }: ResultJob,
   parts: readonly BuiltImage[],
@@ -86,7 +86,7 @@ async function resultDirectory({ host }: ResultJob, all: readonly TargetResult[]
   return mountSeveral(host.paths.run, trees);
 }
 
-/** An image that was only created for the archive is removed afterwards. */
+/** Streams the image as an archive. Unless `stays` is set, the image is then removed from the store. */
 function resultArchive({ host }: ResultJob, id: string, names: readonly string[], stays: boolean): Readable {
   const { images, runtime } = host.engine;
   return archiveStream(async (out) => {

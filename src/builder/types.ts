@@ -130,7 +130,7 @@ export interface BuildClient {
 }
 
 export type BuildOutput =
-  /** In the engine's own store, under `names` ("app", "registry:5000/app:1"); none for a dangling one. */
+  /** An image in the engine's store, tagged with `names` ("app", "registry:5000/app:1"), which may be empty. */
   | { readonly kind: "image"; readonly names: readonly string[] }
   /** The result's files as an archive, in `BuildResult.files`. */
   | { readonly kind: "files" }
@@ -175,14 +175,14 @@ export interface Provenance {
 export interface BuildRequest {
   readonly context: Context;
   readonly dockerfile: {
-    /** Path in `files`, or in the context where there are none. */
+    /** The Dockerfile's path in `files`, or in the context if `files` is absent. */
     readonly path: string;
     readonly files?: Files;
   };
   /** `--build-context NAME=…`: replaces stages and images of that name; "NAME::PLATFORM" on one platform. */
   readonly namedContexts?: ReadonlyMap<string, Context>;
   readonly client: BuildClient;
-  /** "" for the last stage. A name or a number. */
+  /** The name or index of the stage to build; "" for the last stage. */
   readonly target: string;
   /** A value of `undefined` means that the client's variable was unset, so the Dockerfile's default applies. */
   readonly buildArgs: ReadonlyMap<string, string | undefined>;
@@ -193,7 +193,7 @@ export interface BuildRequest {
   readonly cacheFrom: readonly CacheSource[];
   /** Targets to export the cache to, in addition to the local cache. */
   readonly cacheTo?: readonly CacheTarget[];
-  /** Also store recipes in the image, so that a later build can skip the stages that it copied from. */
+  /** Store recipes (`cache/chain-keys.ts`) in the image, so that later builds can skip the stages it copied from. */
   readonly inlineCache?: boolean;
   /** Disables the cache for all stages, or for the named ones. */
   readonly noCache: boolean | readonly string[];
@@ -203,7 +203,7 @@ export interface BuildRequest {
   readonly network: string;
   /** `--allow`: "network.host", "security.insecure". */
   readonly allow: readonly string[];
-  /** "name:address". */
+  /** Additional entries for /etc/hosts, each as "name:address". */
   readonly extraHosts: readonly string[];
   readonly limits: BuildLimits;
   readonly outputs: readonly BuildOutput[];
@@ -295,7 +295,7 @@ export type BuildEvent =
     };
 
 export interface BuildResult {
-  /** For builds that use this one as a context. */
+  /** The image of each platform, for other builds that use this result as a context. */
   readonly built: readonly BuiltImage[];
   /** The descriptor of the last exported cache. */
   readonly cache?: { readonly mediaType: string; readonly digest: string; readonly size: number };
@@ -309,7 +309,7 @@ export interface BuildResult {
   };
   /** An archive of the result's files, if requested. The caller must read or destroy it, once. */
   readonly files?: Readable;
-  /** The caller must read or destroy it, once. */
+  /** The image archive, if requested. The caller must read or destroy it, once. */
   readonly archive?: Readable;
   /** The result's files, readable until disposed, with one subdirectory per platform, such as "linux_amd64". */
   readonly directory?: Disposable & { readonly path: string };
@@ -339,7 +339,7 @@ export interface CacheLimits extends Pick<PruneOptions, "keepBytes" | "maxUsedBy
 }
 
 export interface PruneOptions {
-  /** Also prune records that images share or frequent builds would reuse. */
+  /** Also prune the records whose layers an image uses. */
   readonly all: boolean;
   /** Docker's filters: until, id, parent, type, description, inuse, shared, private; unknown ones are refused. */
   readonly filters: ReadonlyMap<string, readonly string[]>;

@@ -21,7 +21,7 @@ export function buildFactsOf(
     ...known,
     id: hexId().slice(0, 25),
     materials: [...materials, ...remotes],
-    // Remote sources are only known by URL, not by digest.
+    // The list is complete only if every input has a digest. Client files have none, and remote sources only a URL.
     complete: locals.length === 0 && context.kind !== "archive" && context.kind !== "remote" && remotes.length === 0,
     locals,
     context: context.kind === "remote" ? { uri: withoutLogin(context.url) } : undefined,

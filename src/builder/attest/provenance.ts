@@ -138,7 +138,7 @@ const predicateV1 = ({ request, about, options, facts, platform, all }: Known) =
   },
 });
 
-/** "docker.io/library/alpine:3" as "pkg:docker/alpine@3?platform=linux%2Famd64". */
+/** Converts a name such as "docker.io/library/alpine:3" to a purl: "pkg:docker/alpine@3?platform=linux%2Famd64". */
 export function packageUrl(name: string, platform: Platform): string {
   const short = name.replace(/^docker\.io\/(?:library\/)?/, "");
   const [, path = short, tag = "", digest = ""] = /^(.*?)(?::([^:/@]+))?(?:@(.+))?$/.exec(short) ?? [];

@@ -61,7 +61,7 @@ const attestations = (attributes: FrontendAttributes): Map<string, string> =>
 
 const isOff = (text: string): boolean => csv(text).some((field) => /^disabled=(?:1|t|true)$/i.test(field));
 
-/** Attributes that describe the build host or duplicate other information. */
+/** Attributes that provenance omits, because they describe the build host or duplicate other information. */
 const hostSpecific =
   /^(?:cgroup-parent|image-resolve-mode|platform|cache-imports|context|contextkey|filename|attest:.*)$/;
 
@@ -71,7 +71,8 @@ function provenanceIn(attributes: FrontendAttributes): Provenance | undefined {
   const said = new Map(
     csv(text).map((field) => [field.split("=", 1)[0] ?? "", field.replace(/^[^=]*=?/, "")] as const),
   );
-  // buildx requests this by default, for image stores that retain attestations at no cost. Skein's does not.
+  // buildx requests inline-only provenance by default. It is meant for image stores that retain attestations at no
+  // cost, which Skein's does not, so none is created.
   if (isTrueAttribute(said.get("inline-only"))) return undefined;
   const mode = said.get("mode") ?? "max";
   if (mode !== "min" && mode !== "max" && mode !== "full") throw invalid(`invalid mode ${JSON.stringify(mode)}`);

@@ -34,7 +34,7 @@ export function cacheSourcesOf(
   ];
 }
 
-/** Options that are handled, match Skein's behaviour anyway, or are irrelevant here. */
+/** The accepted cache export options: they are implemented, describe what Skein does anyway, or have no effect here. */
 const known = new Set(["ref", "dest", "mode", "ignore-error", "tag", "reset", "image-manifest", "oci-mediatypes"]);
 
 export function cacheTargetsOf(

@@ -21,7 +21,7 @@ import { readLimited } from "../../base/budget.ts";
 const CHUNK_BYTES = 1024 * 1024;
 const MAX_DOCUMENT = 32 * 1024 * 1024;
 
-/** `store`: "oci:ID" for a context, "local:DIRECTORY" for a cache. */
+/** Opens one of the client's stores. `store` is "oci:ID" for a context, or "local:DIRECTORY" for a cache. */
 export function contentOf({ channel }: BuildSession, store: string, signal: AbortSignal): BlobSource & BlobSink {
   const metadata = { "buildkit-attachable-store-id": store };
   const options = { metadata, signal };

@@ -114,6 +114,7 @@ function sourceFiles(files: Files, dockerfile: string, { emit, onSource }: Conte
   };
 }
 
+/** Reports loading the .dockerignore as a step. */
 function ignoringFiles(files: Files, emit: (event: BuildEvent) => void): Files {
   return {
     ...files,

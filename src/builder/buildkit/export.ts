@@ -23,8 +23,8 @@ export const isPushed = ({ type, attrs }: Exporter): boolean =>
   (type === "moby" || type === "image") && isTrueAttribute(attrs.push);
 
 /**
- * Refuses the options that Docker honours and Skein lacks. Docker ignores unknown ones, and its default image store ignores those
- * of compression, media types and timestamps.
+ * Refuses the options that Docker honours and Skein lacks. Docker ignores unknown ones, and its default image store
+ * ignores the options for compression, media types and timestamps.
  */
 function check({ type, attrs }: Exporter): void {
   const isArchive = type === "oci" || type === "docker";

@@ -32,7 +32,7 @@ export function failureOf(error: unknown, source: SourceText | undefined): GrpcE
   return new GrpcError(code, message, toBinary(StatusSchema, create(StatusSchema, { code, message, details })));
 }
 
-/** Go's JSON of `errdefs.Source`. */
+/** Encodes the location as BuildKit's `errdefs.Source`. Distant lines are blanked, to keep the error small. */
 function sourceDetail({ name, text }: SourceText, { first, last }: Lines) {
   const all = text.split("\n");
   const shown = all.map((line, index) =>

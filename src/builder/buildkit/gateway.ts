@@ -15,8 +15,8 @@ import type { Solved, Solver } from "./solver.ts";
 import { workerOf } from "./worker.ts";
 
 /**
- * How long a result stays available. Older clients finish a build before they start those that depend on it; its layers
- * are then in the cache.
+ * How long a result stays available after its build has ended. Older clients finish a build before they start the
+ * builds that depend on it, which then find its layers in the cache.
  */
 const OFFER_MS = 600_000;
 

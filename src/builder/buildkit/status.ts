@@ -38,7 +38,8 @@ export class StatusLines {
   #source = "";
 
   /**
-   * `build` is the build's name. Clients display several builds at once and merge vertexes that have the same digest.
+   * `build` is the build's name. It is part of each vertex digest, because clients display several builds at once and
+   * merge vertexes that have the same digest.
    */
   constructor(build: string) {
     this.#build = build;

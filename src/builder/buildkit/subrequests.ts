@@ -74,7 +74,7 @@ function table(rows: readonly (readonly string[])[], gap: number): string {
   return rows.map((row) => `${line(row)}\n`).join("");
 }
 
-/** A range for each line. */
+/** Returns a source location in BuildKit's form, with one range per line. Line 0 means that there is no location. */
 const locationOf = (first: number, last = first) =>
   first === 0
     ? {}

@@ -28,8 +28,8 @@ export class ChainKeys {
   }
 
   /**
-   * Returns undefined if a preceding stage must be rebuilt anyway, or if files are unavailable; their step reports that
-   * error.
+   * Returns the recipe of a stage up to the step `last`. Returns undefined if this or a preceding stage is built
+   * without the cache, or if input files are unavailable; the step that needs them reports that error.
    */
   async of(stage: StagePlan, last = stage.steps.at(-1)): Promise<string | undefined> {
     const done = last && this.#known.get(last);

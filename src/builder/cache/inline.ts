@@ -7,7 +7,7 @@ import { chainIds } from "../../runtime/images/manifest.ts";
 import type { BaseImage, LayerWork } from "../../runtime/types.ts";
 import type { StepRecord } from "./records.ts";
 
-/** One step. Steps are listed from the lowest layer up. */
+/** The cache metadata of one step. An image lists its steps from the lowest layer up. */
 export interface DoneStep {
   readonly keys: readonly string[];
   /** Number of image layers after this step. */

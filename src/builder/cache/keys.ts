@@ -8,7 +8,7 @@ import { revisionOf } from "./outdated.ts";
 export const isUncached = ({ noCache }: BuildRequest, { name }: StagePlan): boolean =>
   typeof noCache === "boolean" ? noCache : noCache.includes(name);
 
-/** Unlike an image, a context has no ID that identifies its content. */
+/** Whether a step copies from a context. Its files must then be hashed, because a context has no content ID. */
 export const copiesContextFiles = ({ origin, sources }: CopyWork): boolean =>
   origin.kind === "context" && sources.length > 0;
 
@@ -29,7 +29,7 @@ function copyKey(copy: CopyWork): object {
   return { ...work, origin: origin.kind, ...revisionOf(copy) };
 }
 
-/** Clients send map entries in random order. */
+/** Sorts entries for a stable key, because clients send them in random order. */
 const sortedBy = <T>(items: readonly T[], name: (item: T) => string): T[] =>
   items.toSorted((a, b) => Buffer.compare(Buffer.from(name(a)), Buffer.from(name(b))));
 

@@ -1,4 +1,7 @@
-/** Cached steps whose result the builder would no longer produce. Only these are rebuilt; the rest of a cache stays valid. */
+/**
+ * Invalidates the cached steps for which an earlier version of the builder produced a different result. Only these
+ * steps are rebuilt; the rest of a cache stays valid.
+ */
 import { posix } from "node:path";
 import type { Layers } from "../../runtime/types.ts";
 import { SETGID } from "../files/layer-writer.ts";
@@ -9,8 +12,8 @@ import type { CopyWork, Work } from "../plan/types.ts";
 import type { StepRecord } from "./records.ts";
 
 /**
- * Part of the key of a COPY or ADD that depends on the order of its archives and files, on a symbolic mode, or on what one
- * character of a pattern matches. Other steps have none, so their keys are stable.
+ * Returns an extra cache key field for a COPY or ADD whose semantics have changed: an ADD of several sources, a
+ * symbolic `--chmod`, or a pattern with `?` or `[`. Other steps get no field, so their keys stay the same.
  */
 export function revisionOf({ add, sources, documents, chmod, exclude }: CopyWork): { revision?: number } {
   const isOrdered = add && (sources.length + documents.length > 1 || sources.some(hasWildcards));
@@ -20,7 +23,10 @@ export function revisionOf({ add, sources, documents, chmod, exclude }: CopyWork
 
 const verified = new WeakSet<object>();
 
-/** Whether a step created its destination in a setgid directory and dropped the bit. The key cannot show that; the layer does. */
+/**
+ * Whether a cached step created its destination in a setgid directory without inheriting that bit, as earlier versions
+ * did. The cache key does not reveal this, so the layer is inspected.
+ */
 export async function lacksSetgid(
   layers: Pick<Layers, "directories">,
   record: Pick<StepRecord, "chain" | "layer">,

@@ -59,7 +59,9 @@ export class StepRecords {
     mkdirSync(dir, { recursive: true, mode: 0o700 });
   }
 
-  /** Reconciles records with layers. Either one without the other is left over from an interrupted create or remove. */
+  /**
+   * Loads the records. A record without layers, or layers without a record, are leftovers of a crash and are removed.
+   */
   async load(): Promise<void> {
     const kept = new Set(await this.#layers.kept());
     for (const file of readdirSync(this.#dir)) {

@@ -14,7 +14,7 @@ import type { InputBudget } from "../../base/budget.ts";
 export interface DockerfileFinding {
   readonly rule: RuleName;
   readonly detail: string;
-  /** Lines, from 1. */
+  /** The first and last line of the finding, 1-based. */
   readonly first: number;
   readonly last: number;
 }
@@ -330,7 +330,7 @@ class StageCheck {
     this.#report("SecretsUsedInArgOrEnv", detail, source);
   }
 
-  /** Reports the earlier instruction, which has no effect. */
+  /** Checks an instruction that a stage should have only once. The earlier occurrence is reported: it has no effect. */
   #only(source: Instruction): void {
     const kind = source.keyword.toUpperCase();
     const before = this.#once.get(kind);

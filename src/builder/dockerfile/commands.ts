@@ -27,7 +27,7 @@ export interface Copy {
   readonly sources: readonly string[];
   readonly documents: readonly HereDocument[];
   readonly dest: string;
-  /** "" for the context. */
+  /** The value of `--from`; "" for the build context. */
   readonly from: string;
   readonly chown: string;
   readonly chmod: string;
@@ -42,7 +42,7 @@ export interface Copy {
 
 export interface Healthcheck {
   readonly Test: string[];
-  /** Nanoseconds. */
+  /** All durations are in nanoseconds. */
   readonly Interval?: number;
   readonly Timeout?: number;
   readonly StartPeriod?: number;
@@ -75,6 +75,7 @@ export interface Stage extends Written {
 }
 
 export interface ParsedDockerfile {
+  /** The escape character. */
   readonly token: string;
   readonly syntax: string | undefined;
   /** The value of the "# check=" directive. */

@@ -1,12 +1,12 @@
-/** The text of a Dockerfile or .dockerignore. Pure. */
+/** Decodes the bytes of a Dockerfile or .dockerignore, and detects unusable encodings. Pure. */
 import { isUtf8 } from "node:buffer";
 
-/** A lone surrogate, which no valid text contains. */
+/** Marks invalid bytes in a decoded text. It is a lone surrogate, which no valid text contains. */
 const INVALID = "\udfff";
 
 /**
- * UTF-8, or UTF-16 with a byte order mark, as Windows PowerShell writes it. Invalid bytes are marked for `encodingProblem`: they
- * do no harm in a comment.
+ * Decodes UTF-8, or UTF-16 with a byte order mark, as Windows PowerShell writes it. Invalid bytes are only marked, for
+ * `encodingProblem` to report, because they do no harm in a comment.
  */
 export function decodeText(bytes: Buffer): string {
   const mark = bytes.toString("hex", 0, 2);

@@ -7,8 +7,9 @@ import type { InputBudget } from "../../base/budget.ts";
 export type Variables = (name: string) => string | undefined;
 
 export interface ExpandOptions {
+  /** The Dockerfile's escape character. */
   readonly token: string;
-  /** Shared by all expansions whose results are kept. */
+  /** Limits the size of the results. All expansions whose results are kept share one budget. */
   readonly budget?: InputBudget;
   /** Preserve quotes and escape characters. */
   readonly keepQuotes?: boolean;
@@ -141,7 +142,7 @@ class Expansion {
     return text;
   }
 
-  /** "<< EOF" is one word. */
+  /** Reads "<", or "<<" with the blanks after it, so that "<< EOF" stays one word. */
   #angles(): string {
     const found = /^<(?:<[\t\r ]*)?/.exec(this.#text.slice(this.#at, this.#at + 64))?.[0] ?? "<";
     this.#at += found.length;
@@ -243,7 +244,7 @@ class Expansion {
     });
   }
 
-  /** Matching compares each character of the value with each of the pattern. */
+  /** Charges the budget for a pattern match, whose cost is the length of the value times the length of the pattern. */
   #spendOnMatch(value: string | undefined, pattern: string): void {
     this.#budget.spend(((value?.length ?? 0) + ITEM_COST) * (pattern.length + ITEM_COST));
   }

@@ -16,21 +16,22 @@ export interface HereDocument {
 }
 
 export interface Instruction {
-  /** As it is written, "run" or "RUN". */
+  /** The keyword in its original case, such as "run" or "RUN". */
   readonly keyword: string;
-  /** "--name=value". */
+  /** The leading flags, each in the form "--name=value". */
   readonly flags: readonly string[];
   /** What follows the flags, on one line. */
   readonly rest: string;
   readonly documents: readonly HereDocument[];
   /** The whole instruction on one line, without here-documents. */
   readonly text: string;
-  /** Lines, from 1. */
+  /** The first and last line of the instruction, 1-based. */
   readonly first: number;
   readonly last: number;
 }
 
 export interface Dockerfile {
+  /** The escape character: a backslash, unless the "# escape=" directive changes it. */
   readonly token: string;
   /** The value of the "# syntax=" directive. */
   readonly syntax: string | undefined;
@@ -165,7 +166,7 @@ interface Head {
   readonly rest: string;
 }
 
-/** Flags are words that begin with "--", up to the first that does not, or to "--" itself. */
+/** Splits an instruction into keyword, flags and arguments. The flags end at "--" or at a word without that prefix. */
 export function split(text: string, token: string): Head {
   const line = text.trim();
   const [, keyword = "", args = ""] = /^([^\t-\r ]+)\s*([\s\S]*)$/.exec(line) ?? [];
@@ -210,7 +211,7 @@ function heads({ keyword, rest }: Head, text: string): Omit<HereDocument, "conte
   return words.flatMap((word) => hereDocument(word) ?? []);
 }
 
-/** A word like "<<EOF", "<<-'EOF'" or "3<<EOF". */
+/** Parses a word that opens a here-document, such as "<<EOF", "<<-'EOF'" or "3<<EOF". Otherwise returns undefined. */
 export function hereDocument(word: string): Omit<HereDocument, "content"> | undefined {
   const [, dash, raw = ""] = /^\d*<<(-?)\s*([^<]*)$/.exec(word) ?? [];
   if (raw === "") return undefined;

@@ -11,7 +11,7 @@ const REPLACEMENT = 0xfffd;
 
 type Token =
   | { readonly kind: "one" | "many"; readonly accepts: (char: number) => boolean; readonly rangeCount?: number }
-  /** Nothing, or anything that ends with a slash. */
+  /** A double star inside a pattern. It matches the empty string, or anything that ends with a slash. */
   | { readonly kind: "directories" };
 
 /** A step compares one character with one token. */
@@ -23,14 +23,14 @@ export const matchingBudget = (): InputBudget =>
 
 export type GlobMatcher = (path: Raw, budget?: InputBudget) => boolean;
 
-/** `*` and `?` end at a slash, `**` does not; `**\/` may be nothing at all. */
+/** Compiles a pattern. `*` and `?` match no slash, while `**` matches any number of directories, including none. */
 export function globMatcher(pattern: string): GlobMatcher {
   if (!/[*?[\\]/.test(pattern)) {
     const raw = rawOf(pattern);
     return (path) => path === raw;
   }
   const tokens = tokensOf(pattern);
-  // Most paths fail at a literal start or end.
+  // Compare the pattern's literal prefix and suffix first, which rejects most paths cheaply.
   const start = rawOf(/^[^*?[\\]*/.exec(pattern)?.[0] ?? "");
   const end = rawOf(pattern.split(/[*?\]\\/]/).at(-1) ?? "");
   return (path, budget = matchingBudget()) =>
@@ -58,13 +58,13 @@ function matches(tokens: readonly Token[], chars: readonly number[], budget: Inp
 
 const sequence = /[\xc2-\xdf][\x80-\xbf]|[\xe0-\xef][\x80-\xbf]{2}|[\xf0-\xf4][\x80-\xbf]{3}|[\s\S]/g;
 
-/** A byte that is not UTF-8 is one character. */
+/** Decodes a path into code points. Each byte that is not valid UTF-8 counts as one character. */
 const charactersOf = (path: Raw): number[] =>
   (path.match(sequence) ?? []).map((bytes) =>
     bytes < "\x80" ? bytes.charCodeAt(0) : (Buffer.from(bytes, "latin1").toString().codePointAt(0) ?? REPLACEMENT),
   );
 
-/** Two stars, a class, an escaped character, or any other character. */
+/** Matches one token of a pattern: two stars, a character class, an escaped character, or any other character. */
 const piece = /\*\*\/?|\[(?:\\[\s\S]|[^\\])(?:\\[\s\S]|[^\\\]])*\]|\\[\s\S]|[\s\S]/gu;
 const range = /(\\[\s\S]|[\s\S])(?:-(\\[\s\S]|[\s\S]))?/gu;
 
@@ -72,7 +72,7 @@ const codeOf = (text: string): number => [...text].at(-1)?.codePointAt(0) ?? 0;
 
 function tokensOf(pattern: string): Token[] {
   const malformed = () => invalid(`syntax error in pattern ${JSON.stringify(pattern)}`);
-  // The search must end at the first unclosed bracket, because each one scans the rest of the pattern.
+  // Throw at the first unclosed bracket. Each one makes `piece` scan the rest of the pattern, which would be quadratic.
   return Array.from(pattern.matchAll(piece), ({ 0: text, index }): Token => {
     if (text.startsWith("**")) {
       return index + text.length === pattern.length ? { kind: "many", accepts: () => true } : { kind: "directories" };

@@ -63,12 +63,12 @@ export class LayerFileWriter {
   readonly #image: Tree;
   /** Directories that are in the layer itself. */
   readonly #made = new Set<Raw>([""]);
-  /** The subset of those that the lower layers do not have. */
+  /** The directories in `#made` that the lower layers do not have. */
   readonly #fresh = new Set<Raw>();
   readonly #link: boolean;
   /** Inodes that were linked into this layer. */
   readonly #taken = new Set<number>();
-  /** Inodes that the image shares with others. Undefined until the scan is worth its cost. */
+  /** For each lower layer, the inodes that have several hard links. Undefined until the scan is worth its cost. */
   #shared: readonly ReadonlySet<number>[] | undefined;
   #copied = 0;
 

@@ -26,7 +26,7 @@ export function ignoreLines(text: string): string[] {
     });
 }
 
-/** As much as a .dockerignore can hold. Variables could make the patterns of `--exclude` far longer. */
+/** Limits the total length of the patterns to that of a .dockerignore. Variables could make `--exclude` far longer. */
 const MAX_TOTAL_LENGTH = 1 << 20;
 
 interface Pattern {

@@ -19,7 +19,7 @@ export async function prune(tree: Tree, excluded: Patterns, signal: AbortSignal)
       if (!child) continue;
       const found = excluded.match(path, above);
       const directory = child.stat.isDirectory();
-      // An exception pattern may match a path below.
+      // Even an excluded directory is entered if an exception pattern may match a path below it.
       const file = place(child.at);
       const inside = directory && (!found.matched || excluded.hasExceptions || typeof file !== "string");
       const empty = inside ? await walk(child, path, found.above) : true;

@@ -27,7 +27,10 @@ const MAX_SELECTION_BYTES = 256 << 20;
 /** The memory of a selected file apart from its path. */
 const ENTRY_BYTES = 512;
 
-/** Wildcards follow links, so two links to "." double the paths with each component of a source. */
+/**
+ * Limits the memory of a selection and keeps it from blocking the event loop. Wildcards follow symbolic links, so two
+ * links to "." double the number of paths with each component of a source.
+ */
 export const selectionLimits = (signal?: AbortSignal) => ({
   maybeYield: createYielder(signal),
   memory: new InputBudget(MAX_SELECTION_BYTES, "the sources match too many files; copy their directory instead"),
@@ -136,7 +139,7 @@ async function withParents(search: Search, source: string): Promise<Selected[]> 
   return selected;
 }
 
-/** The files of a directory share this record of it. */
+/** A parent directory that `--parents` preserves. All files in it share one record, to save memory. */
 interface Parent {
   readonly target: Raw;
   readonly node: Node;

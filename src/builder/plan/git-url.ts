@@ -1,4 +1,4 @@
-/** URLs of git repositories, with BuildKit's rules and messages. Pure. */
+/** Parses the URLs of git repositories, with BuildKit's rules and messages. Pure. */
 import { invalid } from "../../base/errors.ts";
 import { parseBool } from "../../engine/values.ts";
 
@@ -17,7 +17,10 @@ export interface Repository {
 const switches = ["keep-git-dir", "submodules"];
 const texts = ["ref", "tag", "branch", "subdir", "checksum", "commit"];
 
-/** A URL names a repository by its scheme, or because its path ends in ".git". A query and "#ref:directory" may follow. */
+/**
+ * Parses a git URL, recognized by its scheme or a path that ends in ".git". A query and "#ref:directory" may follow.
+ * Returns undefined for any other URL.
+ */
 export function gitOf(text: string): Repository | undefined {
   const [, url = "", search = "", ref = "", subdir = ""] =
     /^([^?#]*)(?:\?([^#]*))?(?:#([^:]*)(?::(.*))?)?$/s.exec(text) ?? [];
@@ -52,7 +55,7 @@ export function gitOf(text: string): Repository | undefined {
   };
 }
 
-/** The value of something that may be given in several ways; "" where it is not given. */
+/** Returns the value of an option that can be given in several ways, or "" if unset. Throws if the values conflict. */
 export function agreed(name: string, ...values: readonly (string | null)[]): string {
   const [first = "", second] = new Set(values.filter((value) => value !== null).filter(Boolean));
   if (second === undefined) return first;

@@ -21,7 +21,10 @@ export interface RunMount {
   readonly gid: number | undefined;
 }
 
-/** A cache that starts with the files of `from`. In BuildKit one with an owner or mode and without a `source` starts empty. */
+/**
+ * Whether a cache mount starts with the files of `from`, its seed. As in BuildKit, a mount that sets an owner or mode
+ * but no `source` starts empty.
+ */
 export const isSeeded = ({ type, from, source, uid, gid, mode }: RunMount): boolean =>
   type === "cache" && from !== "" && (/[^./]/.test(source) || (uid ?? gid ?? mode) === undefined);
 
@@ -136,7 +139,7 @@ function checked(options: ReadonlyMap<string, string>): RunMount {
   };
 }
 
-/** "64m", "1.5g": powers of 1024. */
+/** Parses a size such as "64m" or "1.5g". The units are powers of 1024. */
 function bytes(text: string): number {
   const [, amount, unit = ""] = /^(\d+(?:\.\d+)?) ?(?:([kmgtp])i?)?b?$/i.exec(text) ?? [];
   if (amount === undefined) throw invalid(`invalid value for size: ${text}`);

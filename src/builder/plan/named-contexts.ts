@@ -1,10 +1,10 @@
-/** Which `--build-context` replaces a stage or an image. Pure. */
+/** Finds the `--build-context` that replaces a stage or an image. Pure. */
 import { normalise } from "../../base/image-reference.ts";
 import type { Context } from "../types.ts";
 import { formatPlatform, type Platform, parsePlatform } from "./platform.ts";
 
 export interface NamedContext {
-  /** As the request has it: "NAME" or "NAME::PLATFORM". */
+  /** The context's key in the request: "NAME" or "NAME::PLATFORM". */
   readonly key: string;
   readonly context: Context;
 }

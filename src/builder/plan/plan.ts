@@ -53,7 +53,7 @@ function copyAll(context: string, { source: { first, last } }: Stage): Dockerfil
   return { ...parseCommand(source, "\\"), source };
 }
 
-/** Each stage has its own copy of its base's configuration, which takes this many times its size as JSON. */
+/** Each stage copies its base's configuration. In memory, a copy takes about this many times its size as JSON. */
 const CONFIG_COPY_COST = 4;
 
 interface Planned {

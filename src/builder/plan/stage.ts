@@ -331,7 +331,8 @@ export class StagePlanner {
     const directory = /(?:^|\/)\.{0,2}$/.test(written);
     const command = copy.kind.toUpperCase();
     const origin = this.#ctx.origin(copy.from);
-    // Older clients send only one directory level for `**`, and do not report their version.
+    // Request the whole directory above a `**`. Older clients send only one directory level for that pattern, and do
+    // not report their version.
     const sent = (source: string) => (copy.parents ? source.replace(/(?:^|\/)\*\*\/.*/, "") : source);
     for (const source of sources) if (!isRemote(source)) this.#ctx.uses(origin, sent(source));
     if (copy.kind === "copy" && sources.some(isRemote)) throw invalid("source can't be a URL for COPY");
@@ -374,7 +375,7 @@ export class StagePlanner {
   }
 }
 
-/** A URL, or a git repository by ssh. */
+/** Whether a source is a URL or the SSH address of a git repository. */
 export const isRemote = (source: string): boolean => /^(?:https?:\/\/|git:\/\/|ssh:\/\/|git@)/.test(source);
 
 export const stepId = (stage: number, place: number, text: string): string =>

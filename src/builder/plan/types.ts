@@ -70,7 +70,7 @@ export interface StepPlan {
   readonly name: string;
   /** The name without the platform, used in the cache and the image. */
   readonly description: string;
-  /** As it is written, on one line. */
+  /** The instruction as it is written in the Dockerfile, joined into one line. */
   readonly text: string;
   readonly lines: { readonly first: number; readonly last: number };
   /** Absent if the step only changes the configuration. */

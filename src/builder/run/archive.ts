@@ -17,7 +17,7 @@ const magics: readonly [hex: string, kind: "gzip" | "bzip2" | "xz" | "zstd"][] =
   ["28b52ffd", "zstd"],
 ];
 const BLOCK = 512;
-/** An archive chooses its dictionary size. That of `xz -9` needs 65 MiB. */
+/** Limits the memory of xz, because an archive can demand any dictionary size. The output of `xz -9` needs 65 MiB. */
 const XZ_MEMORY_LIMIT = "600MiB";
 
 /** Returns undefined if the file is not an archive. */

@@ -39,7 +39,7 @@ export const localSources = ({ sources }: CopyWork): string[] => sources.filter(
 export async function gather(job: BuildJob, work: CopyWork): Promise<Gathered> {
   const local = localSources(work);
   const nothing = { tree: new Tree([], false), known: () => undefined };
-  // A client only sends the files that are requested.
+  // Open the origin only for local sources, so that an ADD of URLs requests no files from the client.
   const { tree, known } = local.length > 0 ? await job.source(work.origin) : nothing;
   const parts: Part[] = [];
   const remote: string[] = [];

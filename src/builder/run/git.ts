@@ -1,4 +1,4 @@
-/** One commit of a git repository, checked out by the host's git. */
+/** Checks out one commit of a git repository with the host's git, for ADD and for remote contexts. */
 import { execFile } from "node:child_process";
 import { join, posix } from "node:path";
 import { promisify } from "node:util";
@@ -32,7 +32,7 @@ export async function clone(job: Fetching, repository: Repository): Promise<Fetc
   await git("init", "--quiet");
   await git("remote", "add", "origin", url);
   const fetched = await fetchRef(git, repository);
-  // They differ for an annotated tag.
+  // For an annotated tag, the tag object and its commit have different IDs. The checksum may name either.
   const [commit = "", object = ""] = (await git("rev-parse", `${fetched}^{commit}`, fetched)).split("\n");
   if (![commit, object].some((id) => id.startsWith(checksum.toLowerCase()))) {
     throw invalid(`expected checksum to match ${checksum}, got ${commit}`);

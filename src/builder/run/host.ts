@@ -1,4 +1,4 @@
-/** The host and build dependencies of steps. */
+/** The interfaces through which a running step reaches the host and the rest of its build. */
 import type { KeyedMutex } from "../../base/async.ts";
 import type { Logger } from "../../base/log.ts";
 import type { Engine } from "../../engine/types.ts";

@@ -56,7 +56,7 @@ async function bind(
 ): Promise<void> {
   const { node } = find(await job.source(mount.origin), mount);
   const { run } = job.host.paths;
-  // Mount options and the runtime's spec are text, but the source's path need not be UTF-8.
+  // Refer to directories by descriptor: mount options and the runtime's spec are text, but a path need not be UTF-8.
   using held = new DisposableStack();
   const hold = (directory: Raw): string => held.use(HeldFile.trusted(place(directory))).self;
   const layers = node.layers.map(hold);
@@ -64,8 +64,9 @@ async function bind(
   const name = isDirectory ? "" : exactText(posix.basename(node.at));
   let source: string;
   if (mount.readonly && name !== undefined) {
-    // The runtime creates nested mount points before it makes a bind mount read-only, and a privileged step can remount
-    // one. An overlay without an upper directory is never writable; it needs two lower directories.
+    // A read-only bind mount would not protect the source: the runtime creates nested mount points before it makes a
+    // bind mount read-only, and a privileged step can remount one. An overlay without an upper directory is never
+    // writable; it needs two lower directories.
     const lower = isDirectory ? layers : [hold(posix.dirname(node.at))];
     const { path } = undo.use(mountLayers(run, lower.length > 1 ? lower : [...lower, job.directory()]));
     source = join(path, name);
@@ -107,7 +108,7 @@ export function cacheMountName(request: BuildJob["request"], mount: PlannedMount
   return `${cacheNamespace && `${cacheNamespace}/`}${id || posix.normalize(target)}${owned}`;
 }
 
-/** A different seed selects a different cache. */
+/** Separates a cache mount's name from its seed, the origin of its initial files. Each seed gets its own cache. */
 const SEED = ",from=";
 export const withoutSeed = (name: string): string => name.split(SEED, 1)[0] ?? name;
 
@@ -120,7 +121,7 @@ async function cache(
 ): Promise<void> {
   const seed = isSeeded(mount) ? await job.source(mount.origin) : undefined;
   const name = cacheMountName(job.request, mount) + (seed ? `${SEED}${seed.id}:${mount.source}` : "");
-  // Looked up first: a cache whose seed is missing must not be created.
+  // Look the seed up first, so that no cache is created if it is missing.
   const root = seed && find(seed, mount).node.stat;
   const source = await caches.take(name, mount, job.signal, undo, async (path) => {
     const { uid = 0, gid = 0, mode = 0o755 } = root?.isDirectory() ? root : mount;

@@ -1,4 +1,4 @@
-/** The client's ssh agent as a socket on this host. */
+/** Forwards the client's SSH agent to a Unix socket on this host, for RUN steps and git. */
 import { mkdirSync } from "node:fs";
 import { createServer } from "node:net";
 import { join } from "node:path";
@@ -6,7 +6,7 @@ import { pipeline } from "node:stream/promises";
 import { hexId } from "../../base/id.ts";
 import type { Fetching } from "./remote.ts";
 
-/** Each connection of a step holds a descriptor of the daemon and a stream to the client. */
+/** Limits a step's connections, because each costs the daemon a file descriptor and a stream to the client. */
 const MAX_CONNECTIONS = 512;
 
 /** Returns the socket's path, which serves until `undo` runs; undefined where the client forwards no agent under `id`. */

@@ -33,7 +33,7 @@ import {
   writeSync,
 } from "../../../runtime/paths/calls.ts";
 
-/** A mirror of another version is discarded. Those of version 1 may contain mount points that their index does not list. */
+/** The index format. Mirrors of other versions are discarded: version 1 may have mount points that its index omits. */
 const VERSION = 2;
 /** Smaller files are written synchronously once complete; larger ones are written in chunks on the thread pool. */
 const CHUNK_BYTES = 1024 * 1024;
@@ -258,7 +258,10 @@ export class ContextCopy implements Receiver {
     removeTree(this.#temporary);
   }
 
-  /** `path` is from a listing, in which `receive` has checked that each of its parents is a directory. */
+  /**
+   * Locates a path in the mirror. It cannot escape, because `receiveFiles` has checked that its parents are
+   * directories.
+   */
   #at(path: Raw): SettledPath {
     return place(`${Buffer.from(this.files).toString("latin1")}/${path}`);
   }

@@ -93,6 +93,7 @@ async function readOne(call: DuplexCall, path: string, limit: number): Promise<B
   return found ? Buffer.concat(pieces) : undefined;
 }
 
+/** Finds a path in the client's listing, following symbolic links. */
 function follow<T extends { file: FileStat }>(files: ReadonlyMap<Raw, T>, path: Raw): T | undefined {
   let rest = path.split("/");
   let at = "";

@@ -11,7 +11,7 @@ import type { DuplexCall } from "../../../base/grpc/grpc-duplex.ts";
 import type { Raw } from "../../../runtime/paths/byte-paths.ts";
 import { InputBudget } from "../../../base/budget.ts";
 
-/** The receiver keeps an entry for each file in memory. This allows about two million. */
+/** The receiver keeps an entry for each file in memory. This allows about two million files. */
 const MAX_LISTING_BYTES = 1 << 30;
 const ENTRY_BYTES = 400;
 
@@ -22,7 +22,7 @@ export interface FileStat {
   /** Permissions, with set-id and sticky bits. */
   readonly mode: number;
   readonly size: number;
-  /** Nanoseconds. */
+  /** The modification time, in nanoseconds since the epoch. */
   readonly modified: bigint;
   /** The target of a symbolic link, or the path of the earlier file that this one is a hard link to. */
   readonly link: Raw;
