@@ -15,8 +15,8 @@ const MIN_INODES = 10_000;
 /** On a small file system, this share is the threshold instead. */
 const MIN_SHARE = 0.1;
 /**
- * Hysteresis, because each change opens a new session with a manager: this multiple of the threshold must be free for
- * this long.
+ * Pressure ends only when `RECOVERY_FACTOR` times the threshold has been free for `RECOVERY_MS`. This hysteresis
+ * matters because each change opens a new session with a manager.
  */
 const RECOVERY_FACTOR = 1.5;
 const RECOVERY_MS = 10_000;
@@ -74,7 +74,7 @@ export class DiskPressure implements Disposable {
     return this.#changed.on(listener);
   }
 
-  /** Never rejects. A file system that hangs occupies one thread, not one per poll. */
+  /** Never rejects. Checks do not overlap, so a file system that hangs occupies only one pool thread. */
   async check(): Promise<void> {
     if (this.#isChecking) return;
     this.#isChecking = true;

@@ -60,7 +60,7 @@ interface EngineOptions {
   readonly root: string;
   /** Cleared by a reboot. */
   readonly run: string;
-  /** For tests. */
+  /** Overrides the path of Docker's data directory, for tests. */
   readonly dockerRoot?: string;
   /** Where legacy plugins announce themselves. Default: nowhere. */
   readonly pluginDirectories?: PluginDirectories;

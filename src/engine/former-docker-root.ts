@@ -1,7 +1,8 @@
 /**
- * Keeps Docker's `volumes` and `containers` directories useful after a takeover. Backup jobs and log collectors on the
- * host read them, and would succeed without finding anything. So this engine's directories are mounted there, read-only and
- * without their submounts: deleting Docker's data root cannot delete anything through them.
+ * Keeps Docker's `volumes` and `containers` directories useful after Skein has taken over from Docker. Backup jobs and
+ * log collectors on the host still read those paths, and would silently find nothing. This engine's directories are
+ * therefore bind-mounted there. The mounts are read-only and exclude submounts, so deleting Docker's data root cannot
+ * delete anything through them.
  */
 import { existsSync, mkdirSync, readFileSync, rmSync } from "node:fs";
 import { dirname, join } from "node:path";
@@ -12,19 +13,19 @@ import { isStoredIn, isWithin } from "../kernel/mounts/mount-table.ts";
 
 export const sharedDirectories = ["volumes", "containers"] as const;
 
-/** Whether `path` is in one of these directories of an engine's data root. */
+/** Whether `path` is in the `volumes` or `containers` directory of the data root `root`. */
 export const isInSharedDirectory = (path: string, root: string): boolean =>
   sharedDirectories.some((name) => isWithin(path, join(root, name)));
 
 const recordOf = (dataRoot: string): string => join(dataRoot, "takeover", "docker-root");
 
-/** The data root of the Docker whose volumes and containers this engine has. */
+/** The data root of the Docker Engine that this engine took over from, or undefined if there was no takeover. */
 export const formerDockerRoot = (dataRoot: string): string | undefined => readFileIfAny(recordOf(dataRoot));
 
 export const setFormerDockerRoot = (dataRoot: string, dockerRoot: string): void =>
   writeFileAtomic(recordOf(dataRoot), dockerRoot);
 
-/** Mounts what is not mounted yet. Returns what failed. */
+/** Mounts this engine's directories at Docker's paths, unless they are there. Returns a message for each failure. */
 export function showAtDockerPaths(dataRoot: string): string[] {
   const dockerRoot = formerDockerRoot(dataRoot);
   return sharedDirectories.flatMap((name) => {

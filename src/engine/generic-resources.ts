@@ -42,7 +42,7 @@ export function parseGenericResources(terms: readonly string[]): HostResource[] 
   });
 }
 
-/** As `docker info` shows them. */
+/** Converts the resources to the JSON of `docker info`. */
 export const genericResourcesDocument = (resources: readonly HostResource[]): object[] | null =>
   resources.length === 0
     ? null

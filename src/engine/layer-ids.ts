@@ -1,18 +1,19 @@
 /**
- * The files by which cAdvisor finds a container's writable layer. It skips a container without
- * `image/overlay2/layerdb/mounts/ID/mount-id` in the data root, and logs errors without `overlay2/MOUNT-ID/diff`.
+ * Imitates the files through which cAdvisor finds a Docker container's writable layer. cAdvisor skips a container
+ * unless the data root has `image/overlay2/layerdb/mounts/ID/mount-id`, and logs errors unless it has
+ * `overlay2/MOUNT-ID/diff`.
  *
- * Earlier versions take `image/overlay2` for a sign of Docker's data and refuse to start, so that path must resolve only
- * while this daemon runs, however it ends. `image` is therefore a link that leads through the daemon's directory in /proc,
- * which an exit removes, into the run directory, which a reboot empties. All links are relative, because cAdvisor's
- * container has the host's files below /rootfs.
+ * Earlier versions of Skein mistake `image/overlay2` for Docker's data and refuse to start. To allow a downgrade, that
+ * path must resolve only while this daemon runs, even if it crashes. `image` is therefore a symlink that passes through
+ * `/proc/PID`, which disappears with the daemon, and ends in the run directory, which a reboot empties. All symlinks
+ * are relative, because cAdvisor's container sees the host's files below /rootfs.
  */
 import { mkdirSync, readlinkSync, realpathSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { dirname, join, relative } from "node:path";
 import type { Logger } from "../base/log.ts";
 import { readFileIfAny } from "../base/storage/file.ts";
 
-/** All containers share one empty directory: cAdvisor would not follow a link to containerd's. */
+/** All containers share one empty layer directory, because cAdvisor would not follow a symlink to the real one. */
 const MOUNT_ID = "empty";
 const TARGET = "layer-ids";
 
@@ -25,7 +26,7 @@ export function hasLayerIdLink(dataRoot: string): boolean {
   }
 }
 
-/** Never throws: the daemon must start on a full disk. */
+/** Creates the symlinks. Disposal removes `image` again. Never throws, because the daemon must start on a full disk. */
 export function publishLayerIds(dataRoot: string, runDir: string, log: Logger): Disposable {
   const link = join(dataRoot, "image");
   const withdraw = () => {
@@ -51,11 +52,11 @@ export function publishLayerIds(dataRoot: string, runDir: string, log: Logger): 
   return { [Symbol.dispose]: () => attempt(withdraw, `failed to remove ${link}`) };
 }
 
-/** `dir` is the container's directory. Never throws: a container runs without the file. */
+/** Writes `mount-id` into a container's directory. Never throws, because the container can run without the file. */
 export function writeLayerId(dir: string, log: Logger): void {
   const path = join(dir, "mount-id");
   try {
-    // A power loss can leave it empty.
+    // Compare the content, because a power loss can leave the file empty.
     if (readFileIfAny(path) !== MOUNT_ID) writeFileSync(path, MOUNT_ID);
   } catch (error) {
     log.warn(`failed to write ${path}; cAdvisor will not report the container`, { error });

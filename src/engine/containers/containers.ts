@@ -82,7 +82,7 @@ export function createContainers(ctx: EngineContext, checkStart: ManualStartChec
           continue;
         if (!labels(filters, record.config.Labels) || !withoutLabels(filters, record.config.Labels)) continue;
         const size = await ctx.runtime.writableSize(record.id).catch(() => 0);
-        // `docker restart` has stopped it only temporarily.
+        // Spare a container that `docker restart` has stopped and is about to start again.
         if (container.restarts > 0) continue;
         try {
           await remove(ctx, container, { force: false, volumes: false });

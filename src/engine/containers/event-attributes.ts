@@ -1,3 +1,4 @@
+/** Emits container events for `docker events`, with the attributes that Docker gives them. */
 import type { EngineContext } from "../context.ts";
 import type { Container } from "../store/container.ts";
 

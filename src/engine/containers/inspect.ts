@@ -19,8 +19,8 @@ import { securityOptions } from "./config/validate.ts";
 
 function stateDocument(container: Container): Json {
   const { state } = container.record;
-  // Compose inspects a container when it dies, and stops following one that is neither running nor restarting. Docker shows
-  // no state between the stop and the start of `docker restart`.
+  // Docker never reports "exited" during `docker restart`, and Compose depends on that: it inspects a container that
+  // dies, and stops following it unless it is running or restarting.
   const status = state.status === "exited" && container.restarts > 0 ? "restarting" : state.status;
   return {
     Status: status,
@@ -56,7 +56,7 @@ const split = (cidr: string): { address: string; prefix: number } => {
   return { address, prefix: Number(prefix) };
 };
 
-/** As in Docker, a task's container requests the addresses that the managers have assigned to the task. */
+/** The addresses that the managers assigned to a task. Docker shows them as the container's requested addresses. */
 function assignedAddresses({ task }: ContainerRecord, network: string) {
   const request = task?.attachments.find(({ networkName }) => networkName === network)?.request;
   return request && { IPv4Address: split(request.ipv4).address, IPv6Address: split(request.ipv6).address };

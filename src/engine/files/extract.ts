@@ -151,8 +151,8 @@ class Extraction implements Disposable {
       throw invalid(`cannot overwrite non-directory ${shown} with directory ${dest}`);
     }
     const place = bytes(posix.join(this.#dir, path)).toString();
-    // The kernel would detach a running container's mount, and the mount would hide the copy again after the next
-    // start.
+    // Refuse to replace a mount point. Removing it would detach the mount from a running container, and after the next
+    // start the mount would hide the copied file.
     if (isMountPoint(entry, this.#parentOf(path).fd)) {
       throw conflict(`cannot overwrite ${shown}: ${place}: something is mounted there`);
     }

@@ -1,7 +1,7 @@
 /**
- * Runs file copies in the daemon or, if a network file system is involved, in a subprocess. There any call may block
- * for long: closing a large file waits until all of it is sent. The event loop must stay free to serve DNS and send
- * heartbeats.
+ * Runs file copies in the daemon or, if a network file system is involved, in a subprocess. On such a file system any
+ * call may block for a long time. For example, closing a large file waits until all of it is sent. The daemon's event
+ * loop must stay free to serve DNS and send heartbeats.
  */
 import { type JobStreams, runInSubprocess, siblingProgram } from "../../base/process/subprocess-job.ts";
 import { hasNetworkFsIn } from "../../kernel/mounts/network-fs.ts";
@@ -23,7 +23,7 @@ export type InRoot = (job: RootfsOperation, streams?: JobStreams) => Promise<Jso
 
 const program = siblingProgram(import.meta.url, "file-copy-child");
 
-/** `mayBeRemote`: a network file system may be mounted somewhere below `root`. */
+/** Returns a function that runs operations in `root`. Set `mayBeRemote` if it may contain a network file system. */
 export function jobsIn(root: string, mayBeRemote: boolean): InRoot {
   return async (job, streams = {}) => {
     if (!mayBeRemote) return await runInRootfs(root, job, streams);

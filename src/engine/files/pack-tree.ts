@@ -1,6 +1,7 @@
 /**
- * Archives a tree on descriptors, so that a container cannot redirect the walk. The sandbox cannot do this job, because
- * a running container's mounts belong to another namespace. As in Docker, times are in whole seconds.
+ * Writes a directory tree as a tar archive. Every step is relative to an open directory, so a container cannot redirect
+ * the walk with a symlink. A sandboxed subprocess cannot do this job, because a running container's mounts belong to
+ * another mount namespace. As in Docker, times are in whole seconds.
  */
 import type { Writable } from "node:stream";
 import { pipeline } from "node:stream/promises";
@@ -14,14 +15,14 @@ import type { HeldFile } from "../../runtime/paths/held-file.ts";
 import { BLOCK } from "../../runtime/tar/header.ts";
 import { blockPadding, encodeTarHeader } from "../../runtime/tar/write.ts";
 
-/** The walk holds a descriptor for each level, so this also limits their number. */
+/** This also limits the number of open descriptors, because the walk holds one for each directory level. */
 const MAX_PATH_BYTES = 16 << 10;
 const MAX_LINK_TABLE_BYTES = 128 << 20;
 const LINK_ENTRY_BYTES = 128;
 const CHUNK_BYTES = 512 << 10;
-/** Reading this much takes less time than a round trip to the thread pool. */
+/** Files up to this size are read synchronously, which is faster than a round trip to the thread pool. */
 const SMALL_BYTES = 64 << 10;
-/** An archive cannot hold sockets. */
+/** The tar type flag of each file type. Sockets have none, and are skipped. */
 const typeFlags = new Map([
   [constants.S_IFREG, "0"],
   [constants.S_IFLNK, "2"],
@@ -34,9 +35,9 @@ const typeFlags = new Map([
 export interface PackOptions {
   /** The entry to archive. The default is the directory itself. */
   readonly entry?: Raw;
-  /** Its name in the archive. By default it is "./", and its contents have no prefix. */
+  /** The entry's name in the archive. By default it is "./", and the names of its contents have no prefix. */
   readonly name?: Raw;
-  /** Its subdirectories whose contents are left out. */
+  /** The entry's subdirectories that are archived without their contents. */
   readonly emptied?: readonly Raw[];
 }
 
@@ -102,7 +103,7 @@ async function* archiveParts(root: HeldFile, { entry = ".", name = "", emptied =
       );
       for (const next of names) yield* visit(file, next, asPrefix(path) + next);
     } catch (error) {
-      // Node's message names a path in /proc/self/fd.
+      // Node's message names a path in /proc/self/fd, so show the path in the archive instead.
       if (!(error instanceof Error && "syscall" in error)) throw error;
       throw invalid(`failed to archive ${JSON.stringify(displayPath(path))}: ${error.message.split(",", 1)[0]}`);
     }

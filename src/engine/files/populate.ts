@@ -44,7 +44,10 @@ const INSIDE = ".skein-new";
 /** The name suffix of a completed staging copy. */
 const COMPLETE_SUFFIX = "-whole";
 const isEmpty = (dir: HeldFile): boolean => isEmptyDirectory(dir.self, /^\.skein-new(\.[0-9a-f]{12})?$/);
-/** Tasks on several nodes may populate shared storage at once, and must not discard each other's copies. */
+/**
+ * The staging directory's name for this host. Tasks on several nodes may populate shared storage concurrently, and must
+ * not discard each other's copies.
+ */
 const insideForHost = (): string => `${INSIDE}.${createHash("sha256").update(hostname()).digest("hex").slice(0, 12)}`;
 
 interface Copier {
@@ -55,7 +58,7 @@ interface Copier {
 }
 
 const copyAll = (from: HeldFile, to: HeldFile) => run("cp", ["-aT", "--", from.shared, to.shared]);
-/** `cp` opens files by name, so it is only for a staging directory that no container can reach. */
+/** `cp` opens files by name, so it is safe only in a staging directory that no container can reach. */
 const exactCopier: Copier = { tree: copyAll, attributes: copyAll };
 
 /** For a plugin's volume. Unlike `cp`, it sets no ACLs, which some FUSE file systems refuse. */
@@ -74,7 +77,7 @@ const plainCopier: Copier = {
   },
 };
 
-/** Keeps the metadata that `cp` keeps, in a staging directory that containers can reach. */
+/** Preserves the same metadata as `cp`, but is safe in a staging directory that containers can reach. */
 const descriptorCopier: Copier = {
   async tree(from, to) {
     await plainCopier.tree(from, to);
@@ -114,13 +117,13 @@ export async function finishPopulate(volume: string): Promise<void> {
 }
 
 /**
- * With `subpath`, populates only that directory of the volume, if it exists. `isForeign`: the directory around the volume
- * is a plugin's, and is not touched.
+ * With `subpath`, populates only that directory of the volume, if it exists. `isForeign` means that the volume's parent
+ * directory belongs to a plugin and must not be touched.
  */
 export async function populateIfEmpty(volume: string, from: string, subpath = "", isForeign = false): Promise<void> {
   if (!isForeign && isPopulateInterrupted(volume)) await finishPopulate(volume);
   using destination = findInRoot(volume, subpath);
-  // The start reports a missing directory, if that is an error.
+  // If the missing directory is an error, the container's start reports it.
   if (!destination) return;
   const path = join(rawOf(volume), destination.path, "/");
   const isOnMount = isForeign || mountPointsIn(volume).some((at) => path.startsWith(`${rawOf(at)}/`));
@@ -128,7 +131,7 @@ export async function populateIfEmpty(volume: string, from: string, subpath = ""
   const name = isOnMount ? insideForHost() : BESIDE;
   const insideCopier = isForeign ? plainCopier : descriptorCopier;
   const staging = { parent, name, copier: isOnMount ? insideCopier : exactCopier };
-  // Earlier versions staged under the bare name.
+  // Finish an interrupted copy first. Earlier versions named the staging directory without the host's suffix.
   if (isOnMount) for (const left of [INSIDE, name]) await finish({ ...staging, name: left }, destination);
   if (!isEmpty(destination)) return;
   using source = HeldFile.trusted(from);
@@ -183,7 +186,7 @@ function move(source: EntryPath, target: EntryPath): void {
     }
   } catch (error) {
     const code = errnoOf(error) ?? "";
-    // The file system does not support hard links. Those of FUSE say so in several ways.
+    // The file system does not support hard links. FUSE file systems report that with various error codes.
     if (["EPERM", "EOPNOTSUPP", "ENOTSUP", "ENOSYS", "EIO"].includes(code) && !lstatIfAny(target)) {
       renameSync(source, target);
     } else if (code === "EEXIST" && lstatSync(source).ino === lstatSync(target).ino) {

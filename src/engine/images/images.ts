@@ -71,7 +71,7 @@ export const listed = (image: Image): Json => ({
   Size: image.size,
 });
 
-/** `pinnedByServices`: the images that a prune must leave. */
+/** `pinnedByServices` returns the IDs of the images that swarm services depend on, which a prune must keep. */
 export function createImages(ctx: EngineContext, pinnedByServices: () => Promise<ReadonlySet<string>>): Images {
   const store = ctx.runtime.images;
   return {

@@ -1,4 +1,7 @@
-/** Resolves a container's device requests (`--device vendor/class=name`, `--gpus`) to the edits of CDI devices. Pure. */
+/**
+ * Resolves a container's device requests (`--device vendor/class=name`, `--gpus`) through the Container Device
+ * Interface (CDI). The result is the list of edits, such as device nodes and mounts, to apply to the container. Pure.
+ */
 import { isCdiDevice } from "../../../base/device-name.ts";
 import { invalid } from "../../../base/errors.ts";
 import type { CdiRegistry } from "../../../runtime/cdi/registry.ts";
@@ -12,12 +15,12 @@ const gpuKinds = new Map([
   ["nvidia", "nvidia.com/gpu"],
   ["amd", "amd.com/gpu"],
 ]);
-/** CDI devices come with all of a driver's capabilities. */
+/** The capabilities that mark a request as a GPU request. They select nothing, because a CDI device has all of them. */
 const gpuCapabilities = ["gpu", "nvidia", "amd", "compute", "compat32", "graphics", "utility", "video", "display"];
 
 const kindOf = (device: string): string => device.slice(0, device.indexOf("="));
 
-/** Skipped files are the usual reason for a missing device. */
+/** Appends the errors of CDI spec files that were skipped, which are the usual reason for a missing device. */
 const withProblems = (message: string, { problems }: CdiRegistry) => invalid([message, ...problems].join("; "));
 
 function gpuKind({ Capabilities, Driver }: Request, registry: CdiRegistry): string {
@@ -49,7 +52,7 @@ function devicesOf(request: Request, registry: CdiRegistry): string[] {
   const all = `${kind}=all`;
   const listed = [...registry.devices.keys()].filter((device) => kindOf(device) === kind && device !== all);
   if (Count < 0) return registry.devices.has(all) ? [all] : listed;
-  // Vendors list a GPU both by index and by UUID.
+  // Vendors list each GPU both by index and by UUID, so count only the entries with an index if there are any.
   const indexed = listed
     .filter((device) => /=\d+$/.test(device))
     .sort((a, b) => a.localeCompare(b, "en", { numeric: true }));
@@ -65,6 +68,6 @@ export function resolveDeviceRequests(requests: readonly Request[], registry: Cd
     throw withProblems(`CDI device injection failed: unresolvable CDI devices ${missing.join(", ")}`, registry);
   }
   const devices = names.flatMap((name) => registry.devices.get(name) ?? []);
-  // The set leaves a file's common edits once, before those of its first device.
+  // The devices of one spec file share its common edits. The set applies them once, before the first device's edits.
   return [...new Set(devices.flatMap(({ common, own }) => (common ? [common, own] : [own])))];
 }

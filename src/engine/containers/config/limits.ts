@@ -8,7 +8,7 @@ import type { HostConfig } from "../../request-schemas.ts";
 
 const MIN_MEMORY = 6 * 1024 * 1024;
 
-/** The options that need each cgroup controller, by the name that Docker's warning has for them. */
+/** The options that need each cgroup controller, grouped under the name that Docker's warning uses for them. */
 const optionsByController = {
   memory: {
     "memory limit capabilities": ["Memory", "MemorySwap"],
@@ -23,7 +23,7 @@ const optionsByController = {
   },
 } as const satisfies Record<string, Record<string, readonly (keyof HostConfig)[]>>;
 
-/** Raspberry Pi OS, for one, boots without the memory controller. */
+/** Whether a cgroup controller is enabled. For example, Raspberry Pi OS boots without the memory controller. */
 export function hasController(name: keyof typeof optionsByController, sys = "/sys"): boolean {
   const unified = readFileIfAny(`${sys}/fs/cgroup/cgroup.controllers`);
   return unified?.split(/\s+/).includes(name) ?? existsSync(`${sys}/fs/cgroup/${name === "io" ? "blkio" : name}`);

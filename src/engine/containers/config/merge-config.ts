@@ -3,7 +3,10 @@ import { invalid } from "../../../base/errors.ts";
 import type { ImageConfig } from "../../../runtime/types.ts";
 import type { ContainerConfig } from "../../request-schemas.ts";
 
-/** A container's volumes are created without a pause, and each of its events has a copy of its labels. */
+/**
+ * Limits on what an image may declare. Creating its volumes blocks the event loop, and its labels are copied into every
+ * event of the container.
+ */
 const imageLimits = [
   ["Volumes", 256],
   ["Labels", 5_000],
@@ -69,8 +72,8 @@ export function commandLine(config: ContainerConfig): { path: string; args: stri
 }
 
 /**
- * The process environment: Docker's defaults, then the configured variables. A bare KEY replaces the variable that it
- * unsets.
+ * The process environment: Docker's defaults, overridden by the configured variables. A bare `KEY` without `=` means
+ * "unset". It replaces the variable and stays in the list.
  */
 export function processEnv(config: Pick<ContainerConfig, "Env" | "Tty">, hostname: string): string[] {
   const variables = new Map<string, string>([

@@ -1,6 +1,6 @@
 /**
- * Resolves the donors of shared namespaces (`--network`, `--pid` and `--ipc container:X`). A donor may exit at any
- * time.
+ * Finds the containers whose namespaces another container joins with `--network`, `--pid` or `--ipc container:X`.
+ * Docker calls such a container the donor. A donor may exit at any time, even during the other container's start.
  */
 import { conflict, type SkeinError } from "../../../base/errors.ts";
 import type { EngineContext } from "../../context.ts";

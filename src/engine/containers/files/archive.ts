@@ -62,8 +62,8 @@ export function archives(
   const get = (ref: string) => ctx.registry.get(ref);
   const shown = (container: Container, path: string) => `${path} in container ${container.name}`;
   /**
-   * Detects a concurrent removal. The files are deleted after the record, and the archive omits a file that
-   * vanishes.
+   * Fails if the container was removed during the read. The archive silently omits files that vanish, so it could
+   * otherwise be incomplete. Checking the record suffices, because it is deleted before the files.
    */
   const requireNotRemoved = (container: Container) => {
     if (ctx.registry.byId(container.id) !== container)
@@ -82,7 +82,7 @@ export function archives(
     async export(ref) {
       const container = get(ref);
       return archiveStream((out) =>
-        // Secrets, volumes and other mounted files are not the container's own.
+        // Export only the layers, which excludes secrets, volumes and other mounted files.
         ctx.runtime.withLayers(container.id, async (root) => {
           using open = openInRoot(root, "/");
           await packTree(open, out);

@@ -20,8 +20,8 @@ export function provideSources({ mounts, hostConfig }: ContainerRecord): void {
 }
 
 /**
- * Mounts the socket that is now at `path` into running containers that have a previous daemon's, such as proxies and
- * agents. Containers outlive a daemon restart, but its socket does not. Never rejects.
+ * Replaces the previous daemon's API socket with the new one at `path` in running containers that mount it, such as
+ * proxies and agents. Containers outlive a daemon restart, but the daemon's socket does not. Never rejects.
  */
 export async function renewSocket(ctx: EngineContext, path: string): Promise<void> {
   const binding = ctx.registry.all().filter(({ record }) => record.mounts.some(({ type }) => type === "bind"));

@@ -6,7 +6,7 @@ import { borrowVolumes } from "./volume-mounts.ts";
 import type { Container } from "../../store/container.ts";
 import type { MountPoint } from "../../store/container-record.ts";
 
-/** Whether the container has a plugin's volume that it has not populated yet. */
+/** Whether the container mounts a plugin's volume that still has to be populated. */
 export const awaitsCopyUp = ({ record }: Container): boolean =>
   record.mounts.some((mount) => mount.copyUp && mount.driver);
 

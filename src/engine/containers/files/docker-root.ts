@@ -1,7 +1,8 @@
 /**
- * Binds of Docker's data directory. Portainer's agent, log collectors and backup jobs name `/var/lib/docker/volumes` or
- * `/var/lib/docker/containers` in their published stacks. Where Docker keeps no data there, they get this engine's directories,
- * which have the same layout. So they do after a takeover, whatever Docker has left there.
+ * Redirects bind mounts of Docker's data directory to this engine's directories, which have the same layout. The
+ * published stacks of Portainer's agent, log collectors and backup jobs mount `/var/lib/docker/volumes` or
+ * `/var/lib/docker/containers`. A mount is redirected if Docker keeps no data at that path. After a takeover from
+ * Docker it is always redirected.
  */
 import { existsSync, readdirSync } from "node:fs";
 import { posix } from "node:path";
@@ -40,7 +41,10 @@ export function isUnusedDockerRoot({ dockerRoot }: Paths, source: string): boole
   }
 }
 
-/** Where a takeover has moved the files of `source`, if it has. Symbolic links may lead to Docker's directories. */
+/**
+ * Returns the path to which a takeover moved the files of `source`, or undefined. Symlinks in `source` are resolved
+ * too, because they may lead to Docker's directories.
+ */
 export function movedSource(paths: Omit<Paths, "dockerRoot">, source: string): string | undefined {
   if (paths.formerRoot === undefined) return undefined;
   for (const path of [clean(source), realPath(source)]) {
@@ -52,7 +56,7 @@ export function movedSource(paths: Omit<Paths, "dockerRoot">, source: string): s
   return undefined;
 }
 
-/** The path on this host that a bind of `source` mounts. Without a takeover, data that is at `source` itself wins. */
+/** Returns the host path to mount for `source`. Without a takeover, data at `source` itself takes precedence. */
 export function bindSource(paths: Paths, source: string): string {
   const moved = movedSource(paths, source);
   if (moved !== undefined) return moved;
@@ -90,13 +94,14 @@ export function redirectDockerBinds(paths: Paths, mounts: readonly MountPoint[])
 function redirect(paths: Paths, mount: MountPoint, all: readonly MountPoint[]): MountPoint[] {
   const source = bindSource(paths, mount.source);
   if (source === mount.source) return [mount];
-  // As in Docker, so that a backup job sees a volume that is mounted later (NFS) and not the empty directory below it.
-  // Docker's directory can always be the source of such a mount; ours only on a shared mount.
+  // Use slave propagation, as Docker does, so that a backup job sees an NFS volume that is mounted later instead of its
+  // empty mount point. That is possible only if our directory is on a shared or slave mount.
   const receives = ["rprivate", "slave", "rslave"].includes(mount.propagation);
   const wanted = mount.propagation === "slave" ? "slave" : "rslave";
   const propagation = !receives ? mount.propagation : canReceiveMounts(paths.volumes) ? wanted : "rprivate";
   const redirected = { ...mount, source, propagation };
-  // A program that binds the directory at its own path opens what the API reports (`Mountpoint`, `LogPath`), which is ours.
+  // A program that mounts the directory at its host path probably opens the paths that the API reports (`Mountpoint`,
+  // `LogPath`). Those are in our data root, so mount the directory at that path too.
   const followsApi = mount.target === clean(mount.source);
   const collides = all.some(({ target }) => isWithin(source, target) || isWithin(target, source));
   return followsApi && !collides ? [redirected, { ...redirected, target: source }] : [redirected];

@@ -58,8 +58,8 @@ export function writeFiles<T>(ctx: EngineContext, container: Container, requeste
 }
 
 /**
- * `atRest` handles a stopped container. It runs under the container's lock; the `done` that it returns is awaited
- * without it.
+ * Runs `use` in a running container's root, or calls `atRest` if the container is stopped. `atRest` runs under the
+ * container's lock, but the `done` promise that it returns is awaited after the lock is released.
  */
 async function withFiles<T>(
   ctx: EngineContext,

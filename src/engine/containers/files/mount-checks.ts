@@ -1,4 +1,4 @@
-/** Whether a container's mounts would work on this host. Neither a volume nor a bind source is created. */
+/** Checks whether a container's mounts would work on this host, without creating any volume or bind source. */
 import { existsSync, mkdirSync, realpathSync, rmdirSync } from "node:fs";
 import { join } from "node:path";
 import { invalid } from "../../../base/errors.ts";
@@ -41,7 +41,10 @@ export async function checkVolume(
   }
 }
 
-/** A share is mounted for a moment. A disk is not, because the node that runs the task may have the same one mounted. */
+/**
+ * Checks a volume with mount options. A network share or tmpfs is mounted briefly as a test. A device is only checked
+ * for existence, because the node that currently runs the task may have the same disk mounted.
+ */
 async function checkFileSystem(ctx: EngineContext, name: string, options: Record<string, string>): Promise<void> {
   const { device = "" } = options;
   if (/^\/(?!\/)/.test(device) && options.type !== "tmpfs") {

@@ -1,4 +1,4 @@
-/** Finds out which of a container's mounts can hold data. */
+/** Classifies a container's mounts as volumes, bind mounts, or special files such as sockets, which hold no data. */
 import { stat } from "node:fs/promises";
 import { awaitNetworkFs } from "../../../kernel/mounts/network-fs.ts";
 import type { ContainerMount } from "../../types.ts";

@@ -101,7 +101,7 @@ function modesOf(mode: string): string[] {
   return modes;
 }
 
-/** "src:dst[:mode]" */
+/** Parses a `-v` option of the form "[source:]target[:mode]". */
 function parseBind(host: MountHost, spec: string, driver: string): MountPoint {
   const parts = spec.split(":");
   if (parts.length > 3 || parts.some((part) => part === "")) throw invalid(`invalid volume specification: '${spec}'`);
@@ -267,7 +267,7 @@ export function planMounts(
   return [...byTarget.values()];
 }
 
-/** A volume for a plan that creates nothing. */
+/** Returns a placeholder volume for dry runs of `planMounts`, which must create nothing. */
 export const plannedVolume = ({ name }: VolumeRequest): Volume => ({
   name,
   path: "",

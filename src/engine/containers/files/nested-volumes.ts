@@ -1,6 +1,7 @@
 /**
- * Finds data that a restart would lose. An image's `VOLUME` is an anonymous volume unless something is mounted at
- * exactly that path. Its files are in no volume above or below it, and the slot's next task gets a new one.
+ * Finds files in running tasks' anonymous volumes, which are lost when the task is replaced. A `VOLUME` in an image
+ * becomes an anonymous volume unless something is mounted at exactly that path. A named volume at a parent or child
+ * path therefore does not receive those files, although the user may believe so.
  */
 import { posix } from "node:path";
 import { isWithin } from "../../../kernel/mounts/mount-table.ts";
@@ -13,11 +14,11 @@ import { lstatIfAny } from "../../../runtime/paths/calls.ts";
 import { findInRoot } from "../../../runtime/paths/open-in-root.ts";
 import { exceptMountPoints } from "./mount-point-files.ts";
 
-/** An anonymous volume that the service itself declares is meant to be one. */
+/** Whether a volume comes from the image's `VOLUME`. Anonymous volumes that the service declares are intentional. */
 const isOfImage = ({ type, fromMounts }: MountPoint): boolean => type === "volume" && !fromMounts;
 const keepsData = ({ type, rw, fromMounts, own }: MountPoint): boolean => type !== "tmpfs" && rw && fromMounts && !own;
 
-/** Whether a volume has a file that is not the image's. Copy-up keeps sizes and times. */
+/** Whether a volume has a file that was not copied from the image. Copied files have the image's size and mtime. */
 function isWritten(ctx: EngineContext, volume: string, root: string, target: string): Promise<boolean> {
   const isData = exceptMountPoints(ctx, volume);
   return hasFile(volume, (path, now) => {
@@ -35,15 +36,16 @@ async function hasWrittenTo(ctx: EngineContext, { id }: ContainerRecord, { sourc
   return await ctx.runtime.withLayers(id, (root) => isWritten(ctx, source, root, target));
 }
 
-/** Other volumes are not read, because a network file system may block. */
+/** Whether a mount is a plain local volume. Only these are searched, because a network file system may block. */
 function isOnOwnDisk(ctx: EngineContext, { type, name }: MountPoint): boolean {
   const volume = type === "volume" ? ctx.volumes.find(name) : undefined;
   return volume !== undefined && !volume.plugin && !volume.options.type;
 }
 
 /**
- * A volume below `path`, if none of them has a file: the application then keeps its data beside it. If one has files,
- * the layout is deliberate, as with WordPress, which unpacks its program into the anonymous volume at every start.
+ * Returns a volume mounted below `path` if all such volumes are empty, which suggests that the application writes its
+ * data next to them. If any has files, the layout is deliberate. WordPress, for example, keeps its data in a volume
+ * below and unpacks only its program into the anonymous volume.
  */
 async function unusedVolumeBelow(ctx: EngineContext, mounts: readonly MountPoint[], path: string) {
   const below = mounts.filter((mount) => isWithin(mount.target, path) && isOnOwnDisk(ctx, mount));
@@ -87,14 +89,17 @@ async function searchRunningTasks<T>(ctx: EngineContext, search: (record: Contai
     try {
       found.push(...(await search(container.record)));
     } catch (error) {
-      // Otherwise it was removed meanwhile.
+      // Ignore the error if the container has stopped or was removed during the search.
       if (container.up) throw error;
     }
   }
   return found;
 }
 
-/** The anonymous volumes with files that were evidently meant for another mount. A move or a job needs consent. */
+/**
+ * Lists the anonymous volumes whose files were evidently meant for another mount. A volume move or a job that would
+ * lose these files needs the user's consent.
+ */
 export const nestedVolumes = (ctx: EngineContext): Promise<NestedVolume[]> =>
   searchRunningTasks(ctx, (record) => nestedIn(ctx, record));
 

@@ -1,4 +1,7 @@
-/** Finds or creates the volumes of a new container. Plugins are asked first, because planning is synchronous. */
+/**
+ * Finds or creates the volumes of a new container. `planMounts` is synchronous and cannot wait for a volume plugin, so
+ * a dry run first collects the requests, and the plugins' volumes are obtained in advance.
+ */
 import { invalid, SkeinError } from "../../../base/errors.ts";
 import type { EngineContext } from "../../context.ts";
 import { driverOf, type Volume } from "../../store/volume-record.ts";
@@ -6,8 +9,8 @@ import type { VolumeRequest } from "../../store/volumes.ts";
 import { type MountHost, plannedVolume } from "./mounts.ts";
 
 /**
- * Returns the `volume` of a `MountHost`. `rehearse` plans the mounts with the given parts of one, which have no effect.
- * `onAnonymous` is called for each volume that belongs to this container.
+ * Returns the function to use as `MountHost.volume`. `rehearse` must call `planMounts` with the given stand-ins, which
+ * have no side effects. `onAnonymous` is called for each anonymous volume that is created.
  */
 export async function volumeProvider(
   ctx: EngineContext,

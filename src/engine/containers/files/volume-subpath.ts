@@ -90,7 +90,10 @@ function clear(place: string): void {
   else unlinkSync(trustedPath(place));
 }
 
-/** In an image an absolute link means its own root. In a volume it would expose what the subpath is meant to hide. */
+/**
+ * Opens a subpath. `beneath` is set for volumes and rejects absolute symlinks, which could expose files that the
+ * subpath is meant to hide. In an image, an absolute symlink is resolved against the image's root.
+ */
 export function openPart(source: string, subpath: string, shown: string, beneath: boolean): FileInRoot {
   try {
     return openInRoot(source, subpath, { shown, beneath, leaf: true });

@@ -17,7 +17,7 @@ import { runIoSession } from "./session.ts";
 
 /** A container retains this many finished execs, and as many that were never started, regardless of their age. */
 const RETAINED_EXECS = 100;
-/** Any further ones stay this long, so that a burst of execs cannot take one from a client that still needs it. */
+/** Execs beyond that number are kept this long, so that a burst cannot evict an exec that a client still needs. */
 const RETENTION_MS = 10 * 60_000;
 
 export function requireRunning(container: Container, doing: string): void {

@@ -1,6 +1,6 @@
 /**
- * A dry run of `create` and `start`. It calls their code for each step that can fail, and collects the errors. No process
- * runs, and no container, volume or network is created.
+ * A dry run of a container's creation and start, which shows whether it could run on this host. It calls the real code
+ * of each step that can fail, and collects the errors. No process runs, and no container, volume or network is created.
  */
 import { existsSync } from "node:fs";
 import { cpuPlatform } from "../../../base/cpu-level.ts";
@@ -119,7 +119,7 @@ async function checkProcess(ctx: EngineContext, run: DryRun, image: Image | unde
   const spec = runtimeSpec(record, {
     netnsPath: undefined,
     etc: undefined,
-    // Any file can stand for a secret or a config.
+    // Only the targets of secrets and configs matter here, so /dev/null stands in for their files.
     extraMounts: (request.task?.files ?? []).map(({ target }) => ({
       type: "bind",
       source: "/dev/null",

@@ -65,7 +65,7 @@ export async function createContainer(
   await nextTick();
   const image = await ctx.runtime.images.find(request.imageId ?? request.config.Image, platform);
   if (!image) {
-    // A 404 would make the client pull it, so a malformed reference gets its own error.
+    // Throw a syntax error for a malformed reference, because a 404 would make the client try to pull it.
     splitReference(request.config.Image);
     throw notFound(`No such image: ${withTag(request.config.Image)}`);
   }
@@ -183,7 +183,7 @@ async function build(
     (host) => planMounts(config, hostConfig, { ...lookups, ...host }),
     (name) => undo.defer(() => removeVolumes(ctx, [name])),
   );
-  // A container that only holds volumes for others may never start.
+  // Plugins' volumes are normally populated at the first start, but the source of `--volumes-from` may never start.
   for (const spec of hostConfig.VolumesFrom) {
     const holder = existing(ctx, spec.split(":")[0] ?? "");
     if (awaitsCopyUp(holder)) await ctx.locks.run(holder.id, () => copyUp(ctx, holder));

@@ -1,10 +1,13 @@
-/** Handles the containers of a plugin's volume whose mount has died. Only a new start gives them a working one. */
+/** Handles running containers whose plugin volume has lost its mount. Only a restart gives them a working mount. */
 import { messageOf } from "../../../base/errors.ts";
 import type { EngineContext } from "../../context.ts";
 import { activeUsers } from "../files/volume-mounts.ts";
 import { forceKill } from "./stop.ts";
 
-/** Tasks are killed, because one that exits with 0 may not be replaced. Other containers are their user's to restart. */
+/**
+ * A task is killed rather than stopped gracefully, because a task that exits with status 0 may not be replaced. A
+ * standalone container only causes a warning, and its user must restart it.
+ */
 export function handleLostVolume(ctx: EngineContext, volume: string): void {
   for (const container of activeUsers(ctx, volume).filter(({ up }) => up)) {
     const fields = { volume, container: container.id };

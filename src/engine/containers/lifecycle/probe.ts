@@ -1,3 +1,4 @@
+/** Runs one health check command in a container, and captures its exit code and the start of its output. */
 import { hexId } from "../../../base/id.ts";
 import { processRef } from "../../../base/process/process.ts";
 import type { EngineContext } from "../../context.ts";

@@ -70,7 +70,7 @@ export async function removeNow(
   container.ends.emit({ what: "removed", exitCode: record.state.exitCode });
 }
 
-/** See `Containers.claim`. */
+/** Reserves an ID for a container that exists only in the runtime. Disposal removes it. See `Containers.claim`. */
 export function claimContainerId(ctx: EngineContext, id: string): AsyncDisposable {
   ctx.registry.claim(id);
   return {

@@ -61,7 +61,7 @@ export async function restoreContainers(ctx: EngineContext): Promise<void> {
   await during("the networks of containers", ctx.network.restore(alive));
   const foreign = known.filter(({ id }) => !ctx.registry.byId(id) && !unread.has(id) && !isPluginContainer(id));
   for (const { id } of foreign) {
-    // It belongs to another engine on the same containerd, or our containers directory was lost.
+    // Such a container belongs to another engine on the same containerd, or our containers directory was lost.
     if (!ctx.registry.isUnfinished(id)) ctx.leftovers.note(`container ${id} of containerd`, FOREIGN_REASON);
   }
   await inParallel(

@@ -56,7 +56,8 @@ export async function startNow(
   const { record } = container;
   const { state } = record;
   if (container.writes.size > 0) {
-    // These copies use the previous run's mount of the layers. A second mount would not see all of their writes.
+    // Wait for `docker cp` uploads that still use the previous run's mount of the layers. A second mount would not see
+    // all of their writes.
     container.awaitsWrites = true;
     await Promise.allSettled(container.writes);
     container.awaitsWrites = false;

@@ -1,3 +1,4 @@
+/** Parses the signal names and numbers that clients send, such as "SIGTERM", "hup", "9" or "RTMIN+3". */
 import { constants } from "node:os";
 import { invalid } from "../../../base/errors.ts";
 

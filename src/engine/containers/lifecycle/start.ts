@@ -8,7 +8,7 @@ import { retryStart, startNow } from "./run.ts";
 import { isActiveStatus } from "../../store/container-states.ts";
 import { type StopOptions, stopContainer } from "./stop.ts";
 
-/** Rejects if a user must not start this container of a task. */
+/** Rejects if a user must not start this swarm task's container by hand, because its pinned data is at risk. */
 export type ManualStartCheck = (container: Container) => Promise<void>;
 
 /** Throws Docker's error if the container is already running, paused or restarting. */
@@ -38,7 +38,8 @@ export async function startContainer(
     rejectIfActive(container);
     if (check && container.record.task) await check(container);
     await startManually(ctx, container).catch((error) => {
-      // No user has stopped it, so it gets the retries of a start at boot. A drained node has no overlay networks yet.
+      // A container that the host stopped, rather than a user, is retried as it would be at boot. The start may fail
+      // only temporarily, because a node that was drained has no overlay networks yet.
       if (container.record.endedByHost && ctx.registry.byId(container.id) === container)
         retryStart(ctx, container, error);
       throw error;
@@ -53,7 +54,8 @@ export async function restart(
   check: ManualStartCheck,
 ): Promise<void> {
   const { record } = container;
-  // A running container still has its files after an unmount on the host, so a refusal leaves it running.
+  // Check before stopping, so that a refusal leaves the container running. It keeps access to its files even if their
+  // disk was unmounted on the host.
   if (record.task && container.up) await check(container);
   container.restarts++;
   try {

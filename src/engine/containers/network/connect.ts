@@ -93,7 +93,10 @@ export function attached(ctx: EngineContext): ReturnType<Containers["attached"]>
   );
 }
 
-/** See `Containers.reattach`. The container keeps its endpoint unless the managers provide a new address. */
+/**
+ * Gives a container a new address after the managers reassigned its old one. See `Containers.reattach`. The old
+ * endpoint stays unless the managers provide a new address.
+ */
 export async function reattach(ctx: EngineContext, id: string, networkId: string, address: string): Promise<void> {
   await ctx.locks.run(id, async () => {
     const container = ctx.registry.find(id);
@@ -113,8 +116,8 @@ export async function reattach(ctx: EngineContext, id: string, networkId: string
 }
 
 /**
- * Called when this host has left its swarm. Stopped containers keep its networks, because the host may rejoin before
- * they start.
+ * Removes the swarm networks from running containers after this host has left its swarm. Stopped containers keep them,
+ * because the host may rejoin before they start.
  */
 export async function leaveSwarm(ctx: EngineContext): Promise<void> {
   for (const container of ctx.registry.all()) {

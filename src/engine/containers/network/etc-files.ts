@@ -37,7 +37,7 @@ export function writeEtc(ctx: EngineContext, container: Container): void {
   container.etc = desired(ctx, container);
   mkdirWithParents(trustedPath(ctx.registry.dir(container.id)));
   const write = (path: string, text: string) => {
-    // A container that shared the previous run's network may still hold a lease.
+    // A container that shared the previous run's network may hold a file lease, which prevents writing in place.
     if (!overwrite(path, inBytes(text))) replaceFile(path, text, 0o644);
   };
   write(paths.hosts, container.etc.hosts);

@@ -153,11 +153,14 @@ function withoutEmpty(request: Omit<StoredAttachment["request"], "service">): Om
   return { ...rest, ...(ipv4 && { ipv4 }), ...(ipv6 && { ipv6 }), ...(mac && { mac }) };
 }
 
-/** Ids of the networks that its sandbox is on. */
+/** The IDs of the networks that the container's sandbox is connected to. */
 const connected = (ctx: EngineContext, container: Container): string[] =>
   ctx.network.sandboxEndpoints(container.id).map(({ networkId }) => networkId);
 
-/** Connects an existing sandbox to one network. With `replaces`, its endpoint there is removed once there is a new address. */
+/**
+ * Connects an existing sandbox to one network. With `replaces`, the sandbox's current endpoint on that network is
+ * removed once a new address has been allocated.
+ */
 export async function connectUse(
   ctx: EngineContext,
   container: Container,
@@ -215,8 +218,8 @@ export function mainMac({ record }: Container, network: NetworkSpec): string {
 const allocatedAddresses = new WeakMap<NetworkUse, { ipv4?: string; ipv6?: string }>();
 
 /**
- * `held` pins the network on this host, because an earlier instruction from the managers to remove it may still be in
- * flight.
+ * Requests an address on a swarm network from the managers, and creates the network on this host. `held` keeps the
+ * network here, because an earlier instruction from the managers to remove it may still be in flight.
  */
 async function attachThroughManagers(
   ctx: EngineContext,

@@ -10,13 +10,13 @@ const ofTask = ({ service, stack, labels }: TaskPolicy): SandboxPolicy => ({
   labels,
 });
 
-/** A container's own labels never count, because they include those of its image. */
+/** A standalone container gets no policy from its labels, because they include labels that its image has set. */
 export function sandboxPolicy({ record, name }: Container): SandboxPolicy | undefined {
   if (!record.task) return { workload: { kind: "container", name }, labels: {} };
   return record.task.policy && ofTask(record.task.policy);
 }
 
-/** The record keeps the policy, so that it also applies if a user restarts the task's container. */
+/** Applies a task's new policy, and stores it so that it still applies if a user restarts the container. */
 export async function setTaskPolicy(ctx: EngineContext, container: Container, policy: TaskPolicy): Promise<void> {
   const { task } = container.record;
   if (!task) return;

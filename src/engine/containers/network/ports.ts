@@ -30,7 +30,7 @@ export function exposedPorts({ ExposedPorts }: Pick<ContainerConfig, "ExposedPor
     return Number(to) <= 65535 ? [{ from: Number(from), to: Number(to), protocol }] : [];
   });
   const ports: string[] = [];
-  // Ranges may overlap, thousands of times.
+  // The first port of each protocol that is not listed yet. It keeps thousands of overlapping ranges cheap.
   const next = new Map<string, number>();
   for (const { from, to, protocol } of ranges.sort((a, b) => a.from - b.from)) {
     let port = Math.max(from, next.get(protocol) ?? 0);

@@ -5,7 +5,7 @@ import type { Container } from "../../store/container.ts";
 /** Swarm network ids have 25 characters; local ones have 64. */
 const isOfSwarm = (networkId: string): boolean => /^[0-9a-z]{25}$/.test(networkId);
 
-/** A node that has not yet restored its membership is also inactive, but has an address. */
+/** Checks the address too, because a member is also "inactive" until the daemon has restored its membership. */
 export function isOutsideSwarm(ctx: EngineContext): boolean {
   const local = ctx.swarm()?.node.local();
   return local?.state === "inactive" && local.nodeAddr === "";

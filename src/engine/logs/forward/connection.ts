@@ -41,7 +41,7 @@ export async function openLink(target: LogReceiver, signal: AbortSignal): Promis
       return streamLink(await connected(net.connect({ path: target.path }), "connect", timeout));
     } catch (error) {
       refusal = error;
-      // The socket is of the other type.
+      // EPROTOTYPE means that the socket has the other type (stream or datagram), which is tried next.
       if (errnoOf(error) !== "EPROTOTYPE") throw error;
     }
   }

@@ -16,7 +16,7 @@ const INFO = 6;
 const CHUNK = 1408;
 const MAX_CHUNKS = 128;
 const BEST_SPEED = 1;
-/** Every message of a batch repeats the command, and an image can make it megabytes long. */
+/** The container's command is truncated, because every message repeats it and an image can make it megabytes long. */
 const MAX_COMMAND_LENGTH = 16 << 10;
 
 type Compress = (data: Buffer) => Buffer;
