@@ -82,7 +82,7 @@ export interface Engine extends AsyncDisposable {
   readonly swarm: SwarmNode | undefined;
   /** Gives the engine its swarm node and the networks that come with it. Called once, before the API is served. */
   connectSwarm(node: SwarmNode, networks: SwarmNetworkSource): void;
-  /** Mounts the API socket at this path into containers that have a previous daemon's. Never rejects. */
+  /** Replaces the previous daemon's API socket in running containers with the socket at this path. Never rejects. */
   renewSocket(path: string): Promise<void>;
   /** For a host shutdown: stops every container with its own signal and grace period. Resolves when none is running. */
   powerOff(): Promise<void>;
@@ -219,10 +219,12 @@ export interface ContainerCheck {
 export interface Containers {
   /** Why a task's container could not be created and started now. Runs no process, and creates no volume. */
   check(request: ContainerCreate, options: ContainerCheck): Promise<string[]>;
-  /** Those of the running tasks. */
+  /** Lists the running tasks' anonymous volumes that hold files meant for another mount. */
   nestedVolumes(): Promise<NestedVolume[]>;
   create(request: ContainerCreate): Promise<{ Id: string; Warnings: string[] }>;
-  /** The agent sets `isChecked`, because it applies the check before a pinned task's start itself. */
+  /**
+   * `isChecked` skips the check of a pinned task's data. The swarm agent sets it, because it runs that check itself.
+   */
   start(ref: string, options?: { readonly isChecked: boolean }): Promise<void>;
   /** `timeout` in seconds: -1 waits for ever, undefined takes the container's own. Throws notModified when stopped. */
   stop(ref: string, options?: { timeout?: number; signal?: string }): Promise<void>;
@@ -340,7 +342,7 @@ export interface ContainerMount {
 export interface Images {
   /** With `sharedSize`, each entry includes the bytes that it shares with other images. */
   list(options: { filters: Filters; sharedSize?: boolean; manifests?: boolean }): Promise<Json[]>;
-  /** With `platform`, here and below, an image for another one is not found. */
+  /** If `platform` is given, here and in the methods below, an image for another platform counts as not found. */
   inspect(ref: string, options?: { platform?: Platform; manifests?: boolean }): Promise<Json>;
   history(ref: string, platform?: Platform): Promise<Json[]>;
   /** In-toto statements of these predicate types, or of all; with `bodies` the statements themselves too. */
@@ -440,7 +442,7 @@ export interface Networks {
   inspect(ref: string, options?: { verbose?: boolean; scope?: string; status?: boolean }): Promise<Json>;
   remove(ref: string): Promise<void>;
   prune(filters: Filters): Promise<{ NetworksDeleted: string[] | null }>;
-  /** Local or swarm-scoped, by name, id or id prefix; full name before id before prefix. */
+  /** Finds a local or swarm network by full ID, then by full name, then by ID prefix. */
   find(ref: string): NetworkSpec | undefined;
 }
 

@@ -1,3 +1,4 @@
+/** Skein's version and the Git commit that it was built from. */
 import { readFileSync } from "node:fs";
 import { commitOf, packageRoot } from "../base/installation.ts";
 
@@ -12,7 +13,9 @@ function readVersion(): string {
   return "0.0.0";
 }
 
-/** Abbreviated, or "unknown". Read at startup: a later `git pull` does not change what is running. */
+/**
+ * The abbreviated commit, or "unknown". It is read at startup, because a later `git pull` does not change the daemon.
+ */
 export const COMMIT = commitOf(packageRoot).slice(0, 7) || "unknown";
 
 /** For `--version`: "0.1.0 (commit 1a2b3c4)". */

@@ -7,6 +7,10 @@ import type { CheckedNode, DoctorFacts } from "./facts.ts";
 import type { CheckOutcome } from "./types.ts";
 import { shellWord } from "../../base/quoting.ts";
 
+/**
+ * Reports a host that does not forward its containers' packets. A probe with port 0 went from a container to the
+ * outside, and any other probe went to that published port.
+ */
 function forwardingFindings({ subject, facts: { forwarding } }: CheckedNode): Finding[] {
   if (forwarding?.isOff) {
     const what = "it forwards no packets, so its published ports and its containers' outside connections fail";

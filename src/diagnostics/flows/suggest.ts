@@ -29,6 +29,7 @@ export function suggestPolicy(stack: string, services: readonly StackService[], 
   return { stack, services: sorted.map((service) => suggestFor(stack, service, report)), warnings: report.warnings };
 }
 
+/** Extends one service's labels by the flows that passed, and then notes the flows that the result does not allow. */
 function suggestFor(stack: string, service: StackService, report: FlowReport): SuggestedService {
   const current = serviceSubject(service.name, service.labels);
   const name = callerOf(current.workload).slice(stack.length + 1);

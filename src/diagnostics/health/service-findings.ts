@@ -21,6 +21,7 @@ const isRollback = ({ verdict }: ServiceState) => verdict.cause === "rolled-back
 const isUpdateBlocked = ({ verdict, update }: ServiceState) =>
   verdict.cause === "blocked" && ["updating", "rollback-started"].includes(update.state);
 
+/** Chooses the kind of problem, and with it the remedy. `isShort` means that fewer tasks run than desired. */
 function serviceCode(service: ServiceState, why: string, isShort: boolean) {
   const { update, dataWait, verdict } = service;
   if (dataWait && dataWait.cause !== "update") return dataCodes[dataWait.cause];

@@ -33,6 +33,7 @@ export function serviceData(
   return { data: "pinned", ...(paths.length > 0 && { anonymousPaths: paths }), ...(first && { dataWait: first }) };
 }
 
+/** Explains why a pinned task cannot be scheduled or updated, if the location of its data is the reason. */
 function waitOf(task: Task, world: PinInputs & { readonly cluster: VolumeRecords }): DataWaitRow | undefined {
   const slot = Number(task.slot);
   const waiting = dataWait(task, world);

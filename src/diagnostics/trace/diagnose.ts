@@ -9,6 +9,7 @@ import { dropAt, type Hop, hopsOf, pathEndLabel, type ProbedPath, trailOf } from
 import { broken, notProbed, type TraceVerdict } from "./types.ts";
 import { countersText, exchangeEvidence, offloadRemedy, ruleOf } from "../health/evidence.ts";
 
+/** Tries the possible faults from the most specific to the most general, and returns the first that applies. */
 export function diagnose(path: ProbedPath): TraceVerdict {
   const trail = trailOf(path);
   const { lost } = trail;
@@ -79,6 +80,7 @@ function success(path: ProbedPath): TraceVerdict {
   return { status: "ok", cause: "", sentence: `${ends}${how}${through}.` };
 }
 
+/** Detects an MTU black hole: small pings return, but full-size pings are silently dropped between the hosts. */
 function blackHole({ size, network, source, entry, target }: ProbedPath): TraceVerdict | undefined {
   if (!size || !network || !target.host || size.largest === 0 || size.largest >= size.mtu) return undefined;
   const carried = size.largest + network.overhead;

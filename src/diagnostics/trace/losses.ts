@@ -61,6 +61,7 @@ function blocked(
 
 const wireOf = (hop: Hop) => (hop.to.peer ? hop.to : hop.from);
 
+/** Detects VXLAN packets that were dropped because their source address belongs to no known node. */
 function unknownSender(path: ProbedPath, hop: Hop, host: ObservedHost): TraceVerdict | undefined {
   const wire = wireOf(hop);
   const sender =
@@ -251,6 +252,7 @@ function staleState({ network, fault, source }: ProbedPath, host: ObservedHost):
   );
 }
 
+/** Detects a full conntrack table in one of the namespaces that the hop crosses. */
 function fullTable(path: ProbedPath, hop: Hop, host: ObservedHost): TraceVerdict | undefined {
   const { through, to } = hop;
   // VXLAN packets are not tracked.

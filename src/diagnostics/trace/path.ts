@@ -213,6 +213,7 @@ export interface Trail {
   readonly lost: Hop | undefined;
 }
 
+/** Determines how far the probe and its reply got, from the last checkpoint at which either was seen. */
 export function trailOf(path: ProbedPath): Trail {
   const hops = roundTripOf(path);
   const { reply } = path.result;

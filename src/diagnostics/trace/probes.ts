@@ -72,6 +72,7 @@ export async function probeRoute(
   const { source, entry } = route;
   const ways = spread(route.ways);
   const token = randomInt(1, MAX_TOKEN);
+  // The node from which packets go on to the targets: the node with the published port, or else the source's.
   const hub = entry?.node ?? source.node;
   const balancer = entry?.port.balancer
     ? { node: hub, name: "the routing mesh", place: entry.port.balancer }
@@ -82,6 +83,7 @@ export async function probeRoute(
   const encryption = ways.find(({ via }) => via && via.encryption !== "none")?.via?.encryption ?? "none";
 
   const sessions = new Map<TraceNode, string>();
+  // The nodes that cannot observe the probes, each with the reason.
   const blind = new Map<TraceNode, string>();
   const onEach = (job: (node: TraceNode, agent: NonNullable<TraceNode["agent"]>) => Promise<void>) =>
     Promise.all(
@@ -92,6 +94,7 @@ export async function probeRoute(
     );
   const reports = new Map<TraceNode, WatchReport>();
   const results = new Map<number, ProbeOutcome>();
+  // The nodes that support an ACK and data after the SYN. These are sent only if every node on the path does.
   const takers = new Set<TraceNode>();
   const isContinued = ({ spec, way }: Probe) =>
     spec.protocol === "tcp" &&

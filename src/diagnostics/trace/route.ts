@@ -132,6 +132,7 @@ export function directRoute(scope: TraceScope, source: TraceSource, plan: Source
   };
 }
 
+/** The verdict for a source and a target that have no network in common. */
 export function apartVerdict(
   source: TraceSource,
   own: readonly string[],

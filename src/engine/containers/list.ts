@@ -1,4 +1,4 @@
-/** `docker ps`. */
+/** Lists and filters containers for `docker ps`. */
 import { inParallel } from "../../base/async.ts";
 import { createYielder } from "../../base/yield.ts";
 import { invalid } from "../../base/errors.ts";

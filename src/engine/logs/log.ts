@@ -44,7 +44,7 @@ export class ContainerLog {
     report: Logger,
     attributes: Readonly<Record<string, string>> = {},
   ) {
-    // The options of `none` are not verified.
+    // Discard the options of the driver `none`, because they were never validated.
     const config = given.Type === "none" ? { ...given, Config: {} } : given;
     this.path = path;
     this.attributes = attributes;

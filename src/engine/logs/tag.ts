@@ -86,7 +86,8 @@ function render(template: string, subject: TagSubject): string {
     ContainerEnv: new GoSlice(subject.env),
     ContainerLabels: map(subject.labels),
   });
-  // A method in Docker, whose only useful argument is nil; our templates have fields only.
+  // In Docker, `ExtraAttributes` is a method that is called with nil. Our templates support only fields, so drop the
+  // argument.
   return expand(template.replace(/\.ExtraAttributes\s+nil\b/g, ".ExtraAttributes"), info, functions);
 }
 

@@ -20,7 +20,7 @@ function optionsOf(type: string): readonly string[] {
 
 export function verifyLog({ Type, Config }: HostConfig["LogConfig"]): void {
   const type = Type || "json-file";
-  // Its options are ignored: Compose files switch the driver and keep them.
+  // The options of `none` are ignored, because Compose files often switch to it and keep the old driver's options.
   if (type === "none") return;
   const options = optionsOf(type);
   for (const [name, value] of Object.entries(Config)) {

@@ -1,13 +1,14 @@
 /**
- * Passes process output to the log. It is queued only while the log waits for its forwarder, which soon blocks the
- * process, and with `mode=non-blocking`, where reading must stay ahead of the writing.
+ * Passes a process's output to its log, normally without buffering. Output is queued in two cases:
+ * - The log is waiting for its forwarder. Backpressure then blocks the process once the queue is full.
+ * - The log has `mode=non-blocking`. The process is never blocked, and output beyond the buffer's size is dropped.
  */
 import { createBulkYielder } from "../../base/bulk.ts";
 import type { OutputChunk } from "../../runtime/types.ts";
 import { Backlog, type Backpressure } from "./backpressure.ts";
 import type { ContainerLog } from "./log.ts";
 
-/** Bytes written between two chances to yield. */
+/** The number of bytes that are written between two chances to yield to the event loop. */
 const PIECE = 4 * 1024;
 /**
  * The high-water mark: one read. It is small because a daemon crash loses queued bytes, but not those still in the
@@ -23,7 +24,7 @@ export class LogWriteBuffer {
   #waiting = 0;
   readonly #maybeYield = createBulkYielder();
   #isScheduled = false;
-  /** Resolves when the queue is empty, or waits for the forwarder. */
+  /** Resolves when the queue is empty, or when writing has paused to wait for the forwarder. */
   written: Promise<void> = Promise.resolve();
 
   constructor(log: ContainerLog, flow: Backpressure) {

@@ -7,7 +7,7 @@ import type { EngineContext } from "../context.ts";
 import { controlIfAny } from "../../swarm/optional-control.ts";
 import type { Json } from "../types.ts";
 
-/** Docker's counters are 64 bits wide and saturate; this is the largest JSON number that Go still reads as one. */
+/** Docker's counters saturate at 64 bits. This is the largest double that Go clients can still decode as a uint64. */
 const MAX_COUNT = 2n ** 64n - 2048n;
 
 /** The addresses that the managers have allocated on a swarm network to tasks, services and nodes. */

@@ -40,7 +40,7 @@ export interface PluginEndpoint {
   /** Called for each attempt to connect. Throws while the plugin has no address. */
   readonly address: () => PluginAddress;
   readonly clock: Clock;
-  /** Ends all calls. */
+  /** Aborts all calls to the plugin. */
   readonly signal: AbortSignal;
 }
 

@@ -1,4 +1,7 @@
-/** A managed plugin's configuration, settings and privileges, in Docker's JSON. Pure. */
+/**
+ * Decodes, validates and updates the configuration, settings and privileges of a managed plugin, which is one that
+ * `docker plugin install` installs and the engine runs. The JSON formats are Docker's. Pure.
+ */
 import { posix } from "node:path";
 import { invalid, notImplemented } from "../../base/errors.ts";
 import { bool, type Decoded, int, list, optional, str, struct } from "../../base/go-json.ts";
@@ -59,7 +62,7 @@ export const capabilityOf = (type: string): string => type.replace(/^docker\.|\/
 export const mountTypeOf = ({ Type, Options }: PluginConfig["Mounts"][number]): string =>
   Options.includes("bind") || Options.includes("rbind") ? "bind" : Type;
 
-/** Refuses every type but volume plugins by name, and a configuration that cannot run. */
+/** Rejects a plugin that is not a volume plugin, naming its type, and a configuration that cannot run. */
 export function checkPluginConfig({ Interface, Mounts, PropagatedMount }: PluginConfig): void {
   const { Types, Socket, ProtocolScheme } = Interface;
   const other = Types.find((type) => capabilityOf(type) !== "volumedriver");
@@ -78,7 +81,7 @@ export function checkPluginConfig({ Interface, Mounts, PropagatedMount }: Plugin
   }
 }
 
-/** What the user is asked to grant. The texts are Docker's. */
+/** The privileges that the user must grant to install the plugin. The texts are Docker's. */
 export function privilegesOf({ Network, IpcHost, PidHost, Mounts, Linux }: PluginConfig): PluginPrivileges {
   const some = (Name: string, Description: string, ...Value: (string | undefined | false)[]) =>
     Value.length > 0 && Value.every((item) => typeof item === "string") ? [{ Name, Description, Value }] : [];
@@ -154,7 +157,7 @@ export function withSettings(before: PluginDocument, assignments: readonly strin
   return plugin;
 }
 
-/** The plugin with a new configuration. It keeps its settings, and gets the defaults of new ones. */
+/** Returns the plugin with a new version's configuration. Existing settings are kept, and new settings get defaults. */
 export function upgraded(before: PluginDocument, config: PluginConfig, reference: string): PluginDocument {
   const Config = structuredClone(config);
   const plugin = { ...before, Config, PluginReference: reference, Settings: defaultSettings(config) };

@@ -80,7 +80,7 @@ export function addressIn(file: string): PluginAddress {
   }
 }
 
-/** Calls `listener` when a plugin may have appeared. A missing directory is awaited in its nearest ancestor. */
+/** Calls `listener` when a plugin may have appeared. If a directory is missing, its nearest ancestor is watched. */
 export function watchPlugins(dirs: PluginDirectories, clock: Clock, listener: () => void): () => void {
   let watchers: FSWatcher[] = [];
   let cancel: (() => void) | undefined;
@@ -101,7 +101,7 @@ export function watchPlugins(dirs: PluginDirectories, clock: Clock, listener: ()
     const below = (dir: string) =>
       entriesOf(dir).flatMap((entry) => (entry.isDirectory() ? join(dir, entry.name) : []));
     const paths = new Set(allOf(dirs).flatMap((dir) => [nearest(dir), ...below(dir)]));
-    // If a watch fails, the agent's periodic description still finds the plugin.
+    // If a watch fails, the plugin is still found when the swarm agent next refreshes the node description.
     watchers = [...paths].flatMap((path) =>
       orElse(() => [watch(path, { persistent: false }, changed).on("error", () => {})], []),
     );

@@ -1,4 +1,7 @@
-/** The volume plugins of this host by name, legacy and managed. */
+/**
+ * Looks up this host's volume plugins by name. Managed plugins are installed and run by the engine. Legacy plugins run
+ * independently, and are found through their socket or spec file.
+ */
 import { Emitter } from "../../base/async.ts";
 import { notFound } from "../../base/errors.ts";
 import { Backoff } from "../../base/time/backoff.ts";
@@ -15,7 +18,7 @@ import {
 import { VolumeDriver } from "./volume-driver.ts";
 
 export interface ManagedDriver {
-  /** With its tag. */
+  /** The plugin's name, including its tag. */
   readonly name: string;
   readonly isEnabled: boolean;
   readonly address: PluginAddress;
@@ -29,7 +32,9 @@ export class VolumeDrivers {
   readonly #managed: () => readonly ManagedDriver[];
   readonly #clock: Clock;
   readonly #signal: AbortSignal;
-  /** Every legacy plugin since the daemon's start: one that restarts removes its socket meanwhile. */
+  /**
+   * Every legacy plugin seen since the daemon started. Entries stay, because a plugin has no socket while it restarts.
+   */
   readonly #legacy = new Map<string, VolumeDriver>();
   readonly #ofManaged = new WeakMap<ManagedDriver, VolumeDriver>();
 
@@ -63,7 +68,7 @@ export class VolumeDrivers {
     return this.#managed().find((driver) => driver.name === name || driver.name === `${name}:latest`);
   }
 
-  /** The plugins that can be asked now. */
+  /** Returns the enabled managed plugins, and the legacy plugins whose socket or spec file exists. */
   present(): VolumeDriver[] {
     return [
       ...this.#managed().flatMap((plugin) => (plugin.isEnabled ? this.#managedDriver(plugin) : [])),
@@ -71,7 +76,10 @@ export class VolumeDrivers {
     ].filter(({ name, isOtherType }) => !isOtherType && name !== "local");
   }
 
-  /** The names for the scheduler. They do not depend on health, because each change restarts the node's session. */
+  /**
+   * The plugin names for the node description. Legacy plugins that are down stay listed, because each change of the
+   * description restarts the node's session.
+   */
   names(): string[] {
     const all = [...this.present(), ...this.#legacy.values()];
     return [...new Set(all.flatMap(({ name, isOtherType }) => (isOtherType || name === "local" ? [] : name)))].sort();
@@ -96,7 +104,10 @@ export class VolumeDrivers {
     return findPluginFile(this.#dirs, name) === undefined ? undefined : this.#legacyDriver(name);
   }
 
-  /** Waits for a legacy plugin that may be starting. `isKnown`: this host has a volume of it. */
+  /**
+   * Like `find`, but waits for a legacy plugin that may be starting, and throws if the plugin stays unavailable.
+   * `isKnown` means that the plugin is known to have the volume in question.
+   */
   async get(name: string, isKnown: boolean): Promise<VolumeDriver> {
     using limit = timeLimit(this.#clock, CONNECT_TIMEOUT_MS, this.#signal);
     const backoff = new Backoff(this.#clock, connectBackoff);
@@ -107,7 +118,7 @@ export class VolumeDrivers {
       if (managed || limit.signal.aborted || !(isKnown || hasPluginDirectory(this.#dirs))) {
         const problem = managed ? `plugin ${managed.name} found but disabled` : `plugin "${name}" not found`;
         const message = `error looking up volume plugin ${name}: ${problem}`;
-        // A 404 would say that the volume is gone.
+        // For a known volume, avoid a 404, which clients would take to mean that the volume is gone.
         throw isKnown ? new PluginUnreachable(message) : notFound(message);
       }
       await backoff.wait(limit.signal).catch(() => {});

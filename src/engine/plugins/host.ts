@@ -24,7 +24,7 @@ export interface PluginHostOptions {
   hostname(): string;
   /** Whether a container runs, starts or copies files with the volume. */
   isInUse(name: string): boolean;
-  /** The ids of the containers that have the volume, running or not. */
+  /** The IDs of the containers that mount the volume, running or not. */
   usersOf(name: string): readonly string[];
 }
 
@@ -71,7 +71,7 @@ export class PluginHost implements AsyncDisposable {
     return plugin;
   }
 
-  /** The names of a plugin's volumes on this host, or of all plugins'. */
+  /** The names of this host's volumes that belong to the plugin `driver`, or to any plugin if it is omitted. */
   volumesOf(driver?: string): string[] {
     const isOf = (actual: string) => driver === undefined || actual === driver;
     return this.#options.store.all().flatMap(({ name, plugin }) => (plugin && isOf(plugin.driver) ? name : []));
@@ -86,9 +86,12 @@ export class PluginHost implements AsyncDisposable {
     }
   }
 
-  /** Call it once the containers are restored. Unmounts what they no longer use, and waits for no plugin. */
+  /**
+   * Starts the enabled plugins and unmounts unused volumes, in the background. Call it after the containers have been
+   * restored, so that their volumes count as used.
+   */
   start(): void {
-    // A crash may have interrupted `docker plugin disable`.
+    // Stop disabled plugins too, because a crash may have interrupted `docker plugin disable`.
     for (const plugin of this.managed) plugin.isEnabled ? plugin.supervise() : void this.#stop(plugin);
     void this.listings.all();
     this.#eachVolume((name) => this.mounts.release(name));
@@ -102,7 +105,7 @@ export class PluginHost implements AsyncDisposable {
       );
   }
 
-  /** For a host shutdown, after the containers have stopped. The plugins stay enabled. */
+  /** Stops the plugins for a host shutdown, but leaves them enabled. Call it after the containers have stopped. */
   async powerOff(): Promise<void> {
     await Promise.all([...this.managed].map((plugin) => this.#stop(plugin)));
   }

@@ -1,7 +1,7 @@
 /**
- * Asks all plugins about their volumes, for requests that name no driver. Such a request may have nothing to do with
- * a plugin, so one that has failed to answer in time is not waited for until it answers again. Its last listing stands
- * in for it, also after a reboot.
+ * Queries all plugins for their volumes, for requests that name no driver, such as `docker volume ls`. A hung plugin
+ * must not delay such requests, which may not concern it at all. After one timeout, the plugin is therefore skipped
+ * until it responds again, and its last listing is used instead. Listings are stored on disk to survive a reboot.
  */
 import { orAbort } from "../../base/async.ts";
 import { messageOf } from "../../base/errors.ts";
@@ -21,7 +21,7 @@ export interface PluginListing {
   readonly driver: string;
   readonly scope: string;
   readonly volumes: readonly RemoteVolume[];
-  /** Why this is the last listing instead of a current one. */
+  /** Set if the plugin could not be queried, in which case `volumes` is its last stored listing. */
   readonly problem?: string;
 }
 
@@ -59,7 +59,7 @@ export class Listings {
       .catch((error) => this.#log.warn("failed to save the plugins' listings", { error: messageOf(error) }));
   }
 
-  /** Forgets one volume of a driver, or all. */
+  /** Removes a volume from a driver's stored listing, or all of its volumes if `name` is omitted. */
   forget(driver: string, name?: string): void {
     this.#remember(
       driver,
@@ -95,6 +95,7 @@ export class Listings {
     }
   }
 
+  /** Marks a plugin as unresponsive, and polls it in the background until it responds or disappears. */
   async #awaitAnswer(driver: VolumeDriver): Promise<void> {
     if (this.#silent.has(driver) || this.#signal.aborted) return;
     this.#log.warn("a volume plugin is not responding; only its own volumes wait for it", { plugin: driver.name });
@@ -137,7 +138,7 @@ export class Listings {
     if (found) return found.name;
     for (const [owner, names] of this.#last) {
       if (!names.includes(name)) continue;
-      // An error from `Get` may also mean that the plugin's backend is down. Only a listing shows that it is gone.
+      // An error from `Get` may only mean that the plugin's backend is down. Only a listing proves the volume gone.
       const driver = this.#drivers.find(owner);
       const now = driver && (await this.#ask(driver, () => this.list(driver)).catch(() => undefined));
       if (!now || now.some(({ Name }) => Name === name)) return owner;

@@ -1,11 +1,12 @@
-/** Finds the directories of this host that a plugin mounts. It changes nothing. */
+/** Resolves the source of a managed plugin's bind mount to a path on this host, without creating anything. */
 import { existsSync } from "node:fs";
 import { join, posix } from "node:path";
 import { isWithin } from "../../kernel/mounts/mount-table.ts";
 
 /**
- * Some plugins keep their state in Docker's `plugins` directory. Where the host has none, they share one of this
- * engine's, and keep it if Docker is installed later.
+ * Some plugins store their state in Docker's `plugins` directory. If the host has no such directory, the mount is
+ * redirected to `shared` in this engine's plugin directory. Once `shared` exists it is always used, so that plugins
+ * keep their state if Docker is installed later.
  */
 export function mountSource(source: string, host: { readonly dockerRoot: string; readonly dir: string }): string {
   const theirs = join(host.dockerRoot, "plugins");

@@ -1,4 +1,7 @@
-/** A plugin's package: an image manifest whose configuration is the plugin's. Builds, downloads and uploads it. */
+/**
+ * Builds, downloads and uploads plugin packages. A package has the format of an image, with the plugin's configuration
+ * in place of the image's.
+ */
 import { execFile } from "node:child_process";
 import { createHash } from "node:crypto";
 import { join, posix } from "node:path";
@@ -91,7 +94,7 @@ export async function buildPlugin(dir: string, archive: Readable): Promise<{ con
   await removeTreeLater(context);
   using root = openInRoot(rootfs, "/");
   const layer = await writeBlob(dir, gzipped(archiveStream((out) => packTree(root, out, { name: "." }))));
-  // Docker also lists the digest of the compressed layer here.
+  // A diff ID is normally that of the uncompressed layer, but for plugins Docker uses the compressed layer's digest.
   const config = { ...given, rootfs: { type: "layers", diff_ids: [layer] } };
   const Config = await writeBlob(dir, [Buffer.from(JSON.stringify(config))]);
   await flush(dir);
@@ -104,7 +107,7 @@ export interface RemotePlugin {
   download(dir: string, report: Report, signal: AbortSignal): Promise<Digests>;
 }
 
-/** Reads a plugin's configuration, and nothing else yet. */
+/** Fetches a plugin's configuration from a registry. Its layers are fetched only by the returned `download`. */
 export async function openPlugin(
   reference: string,
   { source, top }: { source: BlobSource; top: string },
@@ -138,6 +141,7 @@ export async function openPlugin(
   };
 }
 
+/** Extracts a layer over `root`. With `mayDelete`, its whiteout entries first delete the files of earlier layers. */
 async function applyLayer(root: string, blob: SettledPath, mayDelete: boolean): Promise<void> {
   const whiteouts: string[] = [];
   const retain = retainedNamesLimit();

@@ -26,7 +26,9 @@ import type { VolumeDrivers } from "./drivers.ts";
 
 const RETRY_MS = 2_000;
 
-/** Whether a path is missing, or on a FUSE mount whose server has exited. A subprocess asks, because it may block. */
+/**
+ * Whether a path is missing, or on a FUSE mount whose server has exited. The check may block, so a subprocess runs it.
+ */
 export const isDeadPath = (path: string): Promise<boolean> =>
   new Promise((resolve) =>
     execFile("stat", ["--file-system", "--", path], { env: { ...process.env, LC_ALL: "C" } }, (_error, _out, stderr) =>
@@ -34,14 +36,14 @@ export const isDeadPath = (path: string): Promise<boolean> =>
     ),
   );
 
-/** Changes if the plugin unmounts the volume, which leaves an empty directory of this host at its path. */
+/** The mount point that contains `path`. It changes if the plugin unmounts the volume and leaves an empty directory. */
 const mountPointOf = (path: string): string =>
   mountHolding(path, readFileSync("/proc/self/mountinfo", "utf8"))?.at ?? "/";
 
 export interface PluginMountHost {
   readonly store: VolumeStore;
   readonly drivers: VolumeDrivers;
-  /** The directory of the receipts. */
+  /** The directory of the receipts. A receipt is a file that is named after a mount ID and holds the mount point. */
   readonly dir: string;
   readonly clock: Clock;
   readonly log: Logger;
@@ -72,7 +74,7 @@ export class PluginMounts {
     return this.#host.store.update(name, { plugin: { driver, mountId, mountPath } });
   }
 
-  /** Returns the path of a working mount. */
+  /** Returns the volume's path if it is mounted and working. Emits `lost` if its mount has died. */
   async check(name: string): Promise<string | undefined> {
     const { mountId, mountPath } = this.#host.store.find(name)?.plugin ?? {};
     const at = mountId && readFileIfAny(this.#receipt(mountId));
@@ -83,7 +85,7 @@ export class PluginMounts {
     return undefined;
   }
 
-  /** Returns the volume's path on this host. */
+  /** Mounts the volume unless it is already mounted, and returns its path on this host. */
   async mount(name: string, driverName: string): Promise<string> {
     try {
       const mounted = await this.check(name);
@@ -96,14 +98,14 @@ export class PluginMounts {
         if (error instanceof PluginRefusal || error instanceof PluginUnreachable) await this.#record(name, driverName);
         throw error;
       });
-      // The OCI runtime would create an empty directory instead.
+      // Fail here, because the OCI runtime would create an empty directory at a missing path.
       if (await isDeadPath(path)) throw new Error(`plugin ${driverName} returned ${path}, which is not accessible`);
       await this.#record(name, driverName, id, path);
       mkdirSync(this.#host.dir, { recursive: true, mode: 0o700 });
       writeFileAtomicNoSync(this.#receipt(id), mountPointOf(path));
       return path;
     } catch (error) {
-      // The failure is reported without waiting for the same plugin again.
+      // Clean up in the background, so that the caller need not wait for the failing plugin a second time.
       void this.#releaseLater(name, 0);
       throw new SkeinError("internal", `error while mounting volume '${name}': ${messageOf(error)}`);
     }
@@ -158,7 +160,7 @@ export class PluginMounts {
     this.#deferred.add(name);
     const attempt = async () => {
       const id = store.find(name)?.plugin?.mountId;
-      // It has been unmounted, or mounted again and is released by its last user.
+      // Stop retrying if the volume was unmounted, or was mounted again and will be released by its last user.
       const isSettled = id === undefined || readFileIfAny(this.#receipt(id)) !== undefined;
       const isDone = isSettled || (!this.#host.isInUse(name) && (await this.#tryRelease(name)));
       if (isDone) this.#deferred.delete(name);

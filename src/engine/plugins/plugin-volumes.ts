@@ -17,7 +17,7 @@ export interface PluginVolumeHost {
   readonly drivers: VolumeDrivers;
   readonly listings: Listings;
   readonly mounts: PluginMounts;
-  /** The ids of the containers that have the volume, running or not. */
+  /** The IDs of the containers that mount the volume, running or not. */
   usersOf(name: string): readonly string[];
 }
 
@@ -33,7 +33,10 @@ export class PluginVolumes {
     this.#host = host;
   }
 
-  /** Whether a plugin may have the volume, or is to create it. Other requests take effect in the order of their arrival. */
+  /**
+   * Whether the request may concern a plugin's volume. The check is synchronous, so that requests for local volumes
+   * need not wait and take effect in the order of their arrival.
+   */
   mayHave({ name, driver = "" }: VolumeRequest): boolean {
     const known = this.#host.store.find(name);
     if (driver !== "" && driver !== "local") return true;
@@ -61,7 +64,7 @@ export class PluginVolumes {
     const wanted = driver || (await this.driverOf(name)) || "local";
     if (wanted === "local") return false;
     if (known && !known.plugin) throw conflict(`a volume named ${name} already exists with the "local" driver`);
-    // Any response will do, since a missing volume is created at the start.
+    // Only check that the plugin responds. A missing volume is created along with the container.
     await (await drivers.get(wanted, false)).get(name || hexId());
     return true;
   }
@@ -81,7 +84,7 @@ export class PluginVolumes {
     if (wanted === "local") return undefined;
     if (/\p{Cc}/u.test(name)) throw invalid("a volume's name must not contain control characters");
     const kept = store.find(name);
-    // A mounted volume exists, and its other users do not need the plugin either.
+    // A mounted volume certainly exists, so further containers can use it even while the plugin is down.
     if (kept && (await mounts.check(name)) !== undefined) return { volume: kept, made: false };
     const driver = await drivers.get(wanted, kept !== undefined || !request.driver);
     const given = request.options ?? {};
@@ -89,14 +92,14 @@ export class PluginVolumes {
     const isNew = (await driver.get(name)) === undefined;
     if (isNew) await driver.create(name, options);
     if (kept) return { volume: isNew ? await store.update(name, { options }) : kept, made: isNew };
-    // A local volume does not take the lock.
+    // Check again, because creating a local volume does not take this lock.
     if (store.find(name)) throw conflict(`a volume named ${name} already exists with the "local" driver`);
     const created = store.create({ ...request, options }, { name, driver: driver.name });
     await store.durable(name);
     return created;
   }
 
-  /** An error from `Get` is no proof: the plugin's backend may be down. */
+  /** Whether the plugin no longer has the volume. A failed `Get` is no proof, because its backend may be down. */
   async #isGone(driver: VolumeDriver, name: string): Promise<boolean> {
     const listed = await this.#host.listings.list(driver).catch(() => undefined);
     return listed !== undefined && !listed.some(({ Name }) => Name === name) && !(await driver.get(name));
@@ -124,7 +127,7 @@ export class PluginVolumes {
     }
   }
 
-  /** With `force`, a volume whose plugin is missing or disabled is forgotten, and keeps its files. */
+  /** With `force`, if the plugin is missing or disabled, only this host's record is removed and the files remain. */
   async remove(name: string, driverName: string, force: boolean): Promise<void> {
     const { store, drivers, mounts } = this.#host;
     const removeNow = async () => {

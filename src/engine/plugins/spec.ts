@@ -1,4 +1,4 @@
-/** The container of a managed plugin, as Docker runs it. Pure. */
+/** Builds the container spec of a managed plugin, with the same settings as in Docker. Pure. */
 import { posix } from "node:path";
 import { invalid } from "../../base/errors.ts";
 import { isWithin } from "../../kernel/mounts/mount-table.ts";
@@ -7,20 +7,20 @@ import { mountTypeOf, type PluginDocument } from "./config.ts";
 
 const PREFIX = "plugin-";
 export const pluginContainerId = (pluginId: string): string => PREFIX + pluginId;
-/** Whether a container of the runtime belongs to a plugin. Users never see those. */
+/** Whether a container in the runtime belongs to a plugin. Such containers are hidden from users. */
 export const isPluginContainer = (id: string): boolean => id.startsWith(PREFIX);
 
 export interface PluginPlace {
   /** The plugin's directory. */
   readonly dir: string;
-  /** The directory on this host that gets its socket. */
+  /** The host directory in which the plugin creates its socket. */
   readonly socketDir: string;
   readonly hostname: string;
   /** Maps the source of a bind mount to a path on this host. */
   sourceOf(path: string): string;
 }
 
-/** The path on this host of a path that the plugin has returned. */
+/** Translates a path in the plugin's container, such as a mount point that it returned, to a path on this host. */
 export function hostPathOf({ Config }: PluginDocument, dir: string, returned: string): string {
   const path = posix.resolve("/", returned);
   const shared = posix.resolve("/", Config.PropagatedMount);
@@ -41,7 +41,7 @@ export function pluginSpec({ Id, Config, Settings }: PluginDocument, place: Plug
     const { Name, Source, Destination, Options } = pluginMount;
     if (mountTypeOf(pluginMount) === "tmpfs") return { ...bind("", Destination, ...Options), type: "tmpfs" };
     if (Source === undefined) throw invalid(`the source of the mount ${Name || Destination} is not specified`);
-    // Such as sshfs's optional key directory. Docker's runtime binds its own temporary directory there.
+    // An optional mount, such as sshfs's key directory, has an empty source. Docker mounts a temporary directory.
     if (Source === "") return { ...bind("", Destination, "mode=711"), type: "tmpfs" };
     // A plugin that binds /dev or a directory of disks expects to see what the host mounts there later.
     const propagation = Options.some((option) => /^r?(shared|slave|private)$/.test(option)) ? [] : ["rslave"];
@@ -52,7 +52,7 @@ export function pluginSpec({ Id, Config, Settings }: PluginDocument, place: Plug
     id: pluginContainerId(Id),
     imageId: "",
     directory: posix.join(place.dir, "rootfs"),
-    // Cloud plugins find their server by it.
+    // Cloud storage plugins identify their server by its host name.
     hostname: place.hostname,
     args: [...Config.Entrypoint, ...Settings.Args],
     env: Settings.Env,

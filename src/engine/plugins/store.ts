@@ -1,6 +1,7 @@
 /**
- * The files of managed plugins. `ID/config.json`, `ID/rootfs` and `ID/propagated-mount` are as in Docker, so that a
- * takeover can move a plugin whole. `ID/blobs` has its package, for `docker plugin push`.
+ * Stores managed plugins on disk. `ID/config.json`, `ID/rootfs` and `ID/propagated-mount` have Docker's layout, so that
+ * a takeover from Docker can move a plugin's directory as it is. `ID/blobs` holds the plugin's package, for `docker
+ * plugin push`.
  */
 import { existsSync, mkdirSync, renameSync, rmdirSync } from "node:fs";
 import { join } from "node:path";
@@ -13,7 +14,7 @@ import { removeTree, removeTreeLater } from "../../base/storage/remove-tree.ts";
 import { mountPointsIn, unmount } from "../../kernel/mounts/mount.ts";
 import { pluginDocument } from "./config.ts";
 
-/** `Config`, `Blobsums` and `Manifest` are the digests of its package. */
+/** `Config`, `Blobsums` and `Manifest` are the digests of the configuration, layers and manifest of the package. */
 export const pluginRecord = struct({
   plugin: pluginDocument,
   Rootfs: str,
@@ -71,7 +72,7 @@ export class PluginStore {
     return { records, unread };
   }
 
-  /** A new directory, which is deleted unless it has been passed to `add` or `upgrade`. */
+  /** Creates a staging directory. Disposal deletes it, unless `add` or `upgrade` has moved it into place. */
   stage(): AsyncDisposable & { readonly dir: string } {
     const dir = join(this.#tmp, hexId());
     mkdirSync(join(dir, "blobs"), { recursive: true, mode: 0o700 });
@@ -83,14 +84,16 @@ export class PluginStore {
     return this.#files.write(join(dir, "config.json"), JSON.stringify({ ...record, Rootfs }));
   }
 
-  /** The staged files must be on disk. */
+  /** Installs a staged plugin. The caller must have flushed the staged files to disk. */
   async add(record: PluginRecord, staged: string): Promise<void> {
     await this.save(record, staged);
     renameSync(staged, join(this.dir, record.plugin.Id));
     await flushDirectory(this.dir);
   }
 
-  /** Replaces all but `propagated-mount`. The rename commits the upgrade. */
+  /**
+   * Replaces a plugin's files except `propagated-mount`. After the rename, `load` can complete an interrupted upgrade.
+   */
   async upgrade(record: PluginRecord, staged: string): Promise<void> {
     const dir = join(this.dir, record.plugin.Id);
     await this.save(record, staged);

@@ -28,7 +28,7 @@ export interface SupervisorHost {
   readonly runtime: Runtime;
   readonly clock: Clock;
   readonly log: Logger;
-  /** The directories of all plugins' files and sockets. */
+  /** `dir` holds the files of all plugins, and `socketDir` their sockets. */
   readonly dir: string;
   readonly socketDir: string;
   readonly dockerRoot: string;
@@ -57,7 +57,7 @@ export class ManagedPlugin implements ManagedDriver {
     this.record = record;
     this.dir = join(host.dir, Id);
     this.#host = host;
-    // A socket's path is limited to 107 bytes.
+    // The ID is shortened, because a socket's path is limited to 107 bytes.
     this.#socketDir = join(host.socketDir, Id.slice(0, 12));
     this.#id = pluginContainerId(Id);
     this.#log = host.log.with({ plugin: Name });
@@ -85,7 +85,7 @@ export class ManagedPlugin implements ManagedDriver {
     return path;
   }
 
-  /** A restarted plugin could not mount its volumes over dead FUSE mounts, and may then forget them. */
+  /** Unmounts dead FUSE mounts. A restarted plugin cannot mount over them, and might then forget those volumes. */
   async #detachDead(): Promise<void> {
     for (const at of mountPointsIn(this.dir).reverse()) if (await isDeadPath(at)) unmount(at);
     this.#host.exited(this.name);
@@ -184,7 +184,7 @@ export class ManagedPlugin implements ManagedDriver {
     const process = await this.#adopt();
     if (process) {
       using limit = timeLimit(clock, STOP_TIMEOUT_MS);
-      // It may have exited already.
+      // Ignore a failure, because the process may have exited already.
       await runtime.kill(this.#id, SIGTERM).catch(() => {});
       await orAbort(process.exit, limit.signal).catch(() => {});
     }
@@ -192,7 +192,7 @@ export class ManagedPlugin implements ManagedDriver {
     this.#process = undefined;
     await this.#detachDead();
     const shared = join(this.dir, "propagated-mount");
-    // A disk that is still mounted there may be in use.
+    // Keep the directory mounted if a volume is still mounted below it, because a container may be using it.
     if (mountPointsIn(shared).every((at) => at === shared)) unmount(shared);
     removeTree(this.#socketDir);
   }

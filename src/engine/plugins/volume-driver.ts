@@ -1,4 +1,4 @@
-/** Docker's VolumeDriver protocol, for one plugin. */
+/** The client of Docker's VolumeDriver protocol for one plugin. */
 import { posix } from "node:path";
 import { Mutex, orAbort } from "../../base/async.ts";
 import { SkeinError } from "../../base/errors.ts";
@@ -9,7 +9,7 @@ import { callPlugin, type PluginEndpoint, PluginRefusal, PluginUnreachable } fro
 /** Docker's timeouts: the long one is for `Create` and `Mount`. */
 const LONG_TIMEOUT_MS = 120_000;
 const TIMEOUT_MS = 60_000;
-/** How long one `Mount` or `Unmount` can hold up the next. */
+/** How long a `Mount` or `Unmount` call can delay the next one. */
 const TURN_MS = 2_000;
 
 const remoteVolume = struct({ Name: str, Mountpoint: str, CreatedAt: str, Status: dict(anything) });
@@ -17,12 +17,12 @@ export type RemoteVolume = Decoded<typeof remoteVolume>;
 
 export class VolumeDriver {
   readonly name: string;
-  /** Only displayed. */
+  /** The scope that the plugin reports. It is shown to clients and has no other effect. */
   scope: "local" | "global" = "local";
-  /** Set once a legacy plugin has said that it is of another type. */
+  /** Set once a legacy plugin has reported that it is not a volume plugin. */
   isOtherType = false;
   readonly #endpoint: PluginEndpoint;
-  /** Maps a managed plugin's paths to the host's. Legacy plugins have none, and need a handshake instead. */
+  /** Maps a managed plugin's paths to host paths. Undefined for a legacy plugin, which runs on the host. */
   readonly #hostPath: ((path: string) => string) | undefined;
   readonly #turns = new Mutex();
   #isReady = false;
@@ -33,7 +33,10 @@ export class VolumeDriver {
     this.#hostPath = hostPath;
   }
 
-  /** Whatever fails here, the caller's own request has not been sent. */
+  /**
+   * Activates a legacy plugin, and queries the plugin's scope. Failures become `PluginUnreachable`, because the
+   * caller's own request has not been sent yet.
+   */
   async #prepare(): Promise<void> {
     const call = <T>(method: string, decode: (value: unknown, path: string) => T) =>
       callPlugin(this.#endpoint, method, {}, decode, TIMEOUT_MS);
@@ -44,7 +47,7 @@ export class VolumeDriver {
         if (this.isOtherType)
           throw new PluginUnreachable(`plugin ${this.name} is not a volume plugin: it implements [${Implements}]`);
       }
-      // The method is optional.
+      // Plugins need not implement `Capabilities`, so an error response is ignored.
       const answer = await call("VolumeDriver.Capabilities", struct({ Capabilities: struct({ Scope: str }) })).catch(
         (error) => (error instanceof PluginUnreachable ? Promise.reject(error) : undefined),
       );
@@ -60,7 +63,10 @@ export class VolumeDriver {
     return await callPlugin(this.#endpoint, `VolumeDriver.${verb}`, body, decode, ms);
   }
 
-  /** rclone deadlocks on two `Unmount` calls at once, so they take turns. A slow volume delays others only briefly. */
+  /**
+   * Serializes `Mount` and `Unmount`, because rclone deadlocks on concurrent `Unmount` calls. The next call waits at
+   * most `TURN_MS`, so that one slow volume does not block the others.
+   */
   async #inTurn<T>(call: () => Promise<T>): Promise<T> {
     if (!this.#isReady) await this.#prepare();
     const { result } = await this.#turns.run(async () => {
@@ -97,7 +103,7 @@ export class VolumeDriver {
     await this.#inTurn(() => this.#call("Unmount", { Name, ID }, anything));
   }
 
-  /** The protocol has no answer for "absent", so any error that the plugin reports counts as that. */
+  /** Returns undefined for any error that the plugin reports, because the protocol has no "not found" response. */
   async get(Name: string): Promise<RemoteVolume | undefined> {
     try {
       const { Volume } = await this.#call("Get", { Name }, struct({ Volume: optional(remoteVolume) }));

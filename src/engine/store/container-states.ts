@@ -19,9 +19,9 @@ export type Transition =
  *                 pause▼  │unpause                   └─cancelRestart─▶ exited
  *                      paused ──exit──▶ exited
  *   exited ──boot──▶ restarting: a restart policy after the daemon's start
- *   any that does not run ──remove──▶ removing
+ *   any stopped state ──remove──▶ removing
  *
- * dead: never came to be, or could not be removed by an earlier version.
+ * dead: the creation failed, or an earlier version could not remove the container.
  */
 export const transitions: Record<Status, Partial<Record<Transition, Status>>> = {
   created: { start: "running", startFailed: "created", remove: "removing" },

@@ -45,7 +45,7 @@ export interface Exec {
   process?: StartedProcess | undefined;
   /** 0 until its process has started. */
   pid: number;
-  /** The monotonic time of its creation, and then of its exit. */
+  /** The monotonic time at which the exec was created or, once it has exited, at which it exited. */
   changedAt: number;
   exitCode: number | null;
   size: { width: number; height: number } | undefined;
@@ -68,9 +68,9 @@ export class Container {
   run: ContainerRun | undefined;
   health: HealthMonitor | undefined;
   cancelRestart: (() => void) | undefined;
-  /** Its volumes are mounted or being mounted, so another container's exit must not unmount them. */
+  /** The container's volumes are mounted or being mounted, so another container's exit must not unmount them. */
   holdsVolumes = false;
-  /** Set while plugins unmount its volumes. Its exit is not reported as complete before that. */
+  /** Set while plugins unmount the container's volumes. `docker wait` returns only after that. */
   unmounting: Promise<unknown> | undefined;
   /** Number of file copies in progress that need its volumes mounted, whether it runs or not. */
   copies = 0;

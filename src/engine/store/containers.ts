@@ -188,7 +188,7 @@ export class ContainerStore {
 
   /**
    * Saves in the background, for changes that cannot be undone: a full disk must not prevent a container from exiting.
-   * After a failure, the next save writes the change. Responses wait for `written` (`locks.ts`).
+   * After a failure, the next save writes the change. Responses wait for `written` (`container-locks.ts`).
    */
   saveInBackground(container: Container): void {
     this.save(container).catch((error) =>

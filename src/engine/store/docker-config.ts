@@ -1,6 +1,6 @@
 /**
- * `config.v2.json` next to a container's log. Collectors that read the log files (Fluent Bit, Fluentd) take the container's
- * name, image and labels from it. The engine never reads it.
+ * Writes a minimal version of Docker's `config.v2.json` next to a container's log. Collectors that read the log files
+ * (Fluent Bit, Fluentd) take the container's name, image and labels from it. The engine never reads it.
  */
 import { existsSync } from "node:fs";
 import { join } from "node:path";
@@ -17,7 +17,7 @@ export function writeDockerConfig(dir: string, record: ContainerRecord, logPath:
   const { Hostname, Image, Labels } = record.config;
   const document = {
     ID: record.id,
-    // Before `Config`: some collectors search the text for the first "Name".
+    // This must precede `Config`, because some collectors search the text for the first "Name".
     Name: `/${record.name}`,
     Created: record.created,
     Image: record.imageId,

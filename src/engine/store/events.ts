@@ -25,13 +25,13 @@ const states = new Set(["running", "complete", "failed", "rejected", "shutdown",
 const containers = new Set(["start", "die", "oom", "destroy"]);
 
 /**
- * A node sets up a swarm network for its first task and takes it down after the last, which neither creates nor removes
- * the network. Only a node's own events name the driver, and only the swarm's IDs have 25 characters.
+ * Whether the event only means that this node set up a swarm network for its first task, or tore it down after its
+ * last. Such an event has a swarm ID (25 characters) and the attribute `type`, which the managers' events lack.
  */
 const isLocalSetupOfSwarmNetwork = ({ type, action, id, attributes }: StoredEvent): boolean =>
   type === "network" && ["create", "destroy"].includes(action) && id.length === 25 && "type" in attributes;
 
-/** An image can set the label too, but it cannot name its container. */
+/** Checks the container's name as well as its task label, because an image can set the label but not the name. */
 function isTaskContainer({ attributes }: EngineEvent): boolean {
   const { "com.docker.swarm.task.id": taskId, name = "" } = attributes;
   return Boolean(taskId) && name.endsWith(`.${taskId}`);
@@ -55,7 +55,7 @@ export function isPersisted(event: EngineEvent): boolean {
   );
 }
 
-/** A container's events repeat its image's labels. Megabytes of them would push all other events out of the history. */
+/** Limits the labels in a container event. An image with megabytes of labels would evict all other stored events. */
 function withLimitedLabels(event: EngineEvent): EngineEvent {
   if (event.type !== "container") return event;
   let room = MAX_LABEL_TEXT;
@@ -121,7 +121,7 @@ export class EventStore implements AsyncDisposable {
         if (line === "" || !terms.every((word) => lower.includes(word))) continue;
         const event = parse(line);
         if (!event || (before > 0 && event.at >= before) || exclude.includes(event.type)) continue;
-        // Earlier versions stored these.
+        // Files that earlier versions wrote may still contain these events.
         if (isLocalSetupOfSwarmNetwork(event)) continue;
         found.push(event);
         if (found.length >= Math.min(limit, MAX_EVENTS_RETURNED)) return found;
@@ -160,7 +160,8 @@ export class EventStore implements AsyncDisposable {
     const size = last ? await this.#sizeOf(last) : 0;
     if (last && !isFull(last, size, since)) [this.#file, this.#bytes] = [last, size];
     else [this.#file, this.#bytes] = [`${String(Math.floor(since)).padStart(15, "0")}.jsonl`, 0];
-    // Only the start of the next file bounds the age of a file's events: earlier versions wrote to one for months.
+    // A file's age is judged by the start time of the next file, because earlier versions appended to a file for
+    // months.
     let next = this.#file;
     let total = FILE_BYTES;
     for (const name of files.filter((file) => file !== this.#file).reverse()) {

@@ -69,8 +69,8 @@ export class NetworkDirectory {
   }
 
   /**
-   * Resolves a reference from a container's record. Short id prefixes were replaced by names there, so anything similar
-   * is a name.
+   * Resolves a reference from a container's record. Records never contain short ID prefixes, so a reference that only
+   * matches as a prefix is the name of another network.
    */
   recorded(ref: string): NetworkSpec | undefined {
     return this.isGuess(ref) ? undefined : this.find(ref);

@@ -1,6 +1,6 @@
 /**
- * The volumes and images of this node's pinned slots, as the managers last sent them. They are stored, because a prune may
- * come after a restart, while no manager can be reached.
+ * The volumes and images that pruning must spare, because services pinned to this node need them. The managers send the
+ * list. It is stored on disk, because a user may prune after a daemon restart while no manager is reachable.
  */
 import { isDeepStrictEqual } from "node:util";
 import { messageOf } from "../../base/errors.ts";
@@ -9,7 +9,7 @@ import type { Logger } from "../../base/log.ts";
 import { readFileIfAny, writeFileAtomic } from "../../base/storage/file.ts";
 import { parseDocument } from "../../base/storage/storage-versions.ts";
 
-/** An image is an ID, a full name or a repo digest. */
+/** Each image is given by its ID, its full name or a repo digest. */
 const exemptions = struct({ volumes: list(str), images: list(str) });
 type Exemptions = Decoded<typeof exemptions>;
 
@@ -33,7 +33,9 @@ export class PruneExemptions {
     this.#images = new Set(this.#stored?.images);
   }
 
-  /** Takes effect even if it throws: a full disk is when users prune. */
+  /**
+   * Replaces the list. It takes effect in memory even if the write throws, because users prune when the disk is full.
+   */
   set(next: Exemptions): void {
     this.#volumes = new Set(next.volumes);
     this.#images = new Set(next.images);

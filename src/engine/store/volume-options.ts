@@ -1,4 +1,4 @@
-/** Options of the `local` driver: the type, device and options of a mount. */
+/** Validates the name and the mount options (`type`, `device` and `o`) of a volume of the `local` driver. */
 import { invalid } from "../../base/errors.ts";
 
 /** The other options that each option requires. */

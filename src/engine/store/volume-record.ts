@@ -17,15 +17,24 @@ const volumeRecord = struct({
   labels: dict(str),
   options: dict(str),
   anonymous: bool,
-  /** The containers of Docker's tasks kept it from being pruned, and a takeover has left them behind. */
+  /**
+   * Protects the volume from pruning after a takeover from Docker. The task containers that used the volume were not
+   * taken over, so it looks unused until a new task mounts it.
+   */
   held: optional(bool),
   /** Set if a plugin stores the files. `mountId` is written before `Mount` is called, and `mountPath` after it. */
   plugin: optional(struct({ driver: str, mountId: optional(str), mountPath: optional(str) })),
-  /** Set while a transfer to another node forbids any use. With `movedTo`, only this record is left of the volume. */
+  /**
+   * Set while a move or restore forbids any use of the volume. With `movedTo`, the record is a tombstone: the files
+   * have moved to that node.
+   */
   sealed: optional(struct({ transfer: str, movedTo: optional(str) })),
-  /** Which data of that swarm the files are or, with `tombstone`, which generation has superseded them. */
+  /**
+   * Identifies the volume's data within a swarm. Each move or restore raises the generation. With `tombstone`, the
+   * generation is that of the copy that superseded this one.
+   */
   identity: optional(struct({ swarm: str, dataId: str, generation: int, tombstone: bool, proof: optional(str) })),
-  /** When an image's files were copied into the empty volume. A file that last changed in that time is the image's. */
+  /** The period in which the volume was populated from an image. Files last changed in it count as the image's. */
   imageCopy: optional(struct({ fromMs: int, untilMs: int })),
 });
 
@@ -66,7 +75,7 @@ export function encodeVolume({
   });
 }
 
-/** A plugin accepts names that a directory cannot have, such as "server/share". */
+/** Hashes a name that is unsuitable for a directory. Plugins accept names such as "server/share". */
 export const directoryNameOf = (name: string): string =>
   /^[a-zA-Z0-9][\w.-]*$/.test(name) ? name : `%${createHash("sha256").update(name).digest("hex")}`;
 

@@ -167,7 +167,7 @@ export class VolumeStore {
     return volume;
   }
 
-  /** Keeps a free name for a transfer, with a sealed record and no files. */
+  /** Reserves an unused name for an incoming transfer, by writing a sealed record without files. */
   reserve(name: string, transfer: string): Promise<void> {
     const record = { name, created: rfc3339Nano(this.#clock.now()), labels: {}, options: {}, anonymous: false };
     const unset = { held: undefined, plugin: undefined, identity: undefined, imageCopy: undefined, unread: undefined };
@@ -175,7 +175,7 @@ export class VolumeStore {
     return this.#write({ ...record, ...unset, sealed, path: join(this.#dir, name, "_data") }, undefined);
   }
 
-  /** Durably frees a name that `reserve` has kept. */
+  /** Durably releases a name that `reserve` has reserved. */
   async unreserve(name: string): Promise<void> {
     const gone = join(this.#dir, `${REMOVED_PREFIX}${hexId()}`);
     if (existsSync(this.get(name).path)) throw conflict(`remove ${name}: the volume has files`);
@@ -203,7 +203,7 @@ export class VolumeStore {
     return write;
   }
 
-  /** Ends a volume's protection from pruning, because the container of a task now provides it. */
+  /** Clears the `held` flag of a takeover. Call it once a task's container protects the volume from pruning. */
   async release(name: string): Promise<void> {
     if (this.find(name)?.held) await this.update(name, { held: undefined });
   }
@@ -223,7 +223,8 @@ export class VolumeStore {
       throw notFound(`get ${name}: no such volume`);
     }
     const users = this.#usersOf(name);
-    // A tombstone has no files. The exited tasks that name it may stay in their slot's history indefinitely.
+    // The record of a moved volume can be removed despite its users. It has no files, and the exited tasks that refer
+    // to it may stay in the task history indefinitely.
     const isTombstone = volume.sealed?.movedTo !== undefined;
     if (users.length > 0 && !isTombstone) throw conflict(`remove ${name}: volume is in use - [${users.join(", ")}]`);
     refuseUnreadable(volume, "remove");
@@ -270,7 +271,7 @@ export class VolumeStore {
     return this.#filling.run(name, async () => {
       const { path, plugin, anonymous, options } = this.get(name);
       const isRecorded = !plugin && !anonymous && !(options.type && hasNetworkFsIn(path)) && isEmptyDirectory(path);
-      // The kernel stamps the files, so these times come from the system's clock.
+      // Use the system clock instead of the injected one, because these times are compared with file timestamps.
       const fromMs = systemClock.now() - TIME_MARGIN_MS;
       await populateVolume(plugin?.mountPath ?? path, from, subpath, plugin !== undefined);
       if (isRecorded && !isEmptyDirectory(path)) {

@@ -30,7 +30,7 @@ export const taskPolicy = ({ serviceAnnotations: service }: Task): TaskPolicy =>
 
 const plain = (cidr: string): string => cidr.split("/")[0] ?? "";
 
-/** See `ServiceBinding.localAddresses`. */
+/** The task's IPv4 addresses outside ingress, and their broadcast addresses. See `ServiceBinding.localAddresses`. */
 function localAddressesOf(task: Task): string[] {
   return task.networks
     .flatMap(({ network, addresses }) => (network && !isIngress(network) ? addresses : []))

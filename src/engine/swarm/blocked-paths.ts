@@ -1,4 +1,7 @@
-/** The blocked data paths that this host reports with its heartbeats, and the events of such reports. */
+/**
+ * Reports blocked data paths, which are paths to other hosts on which overlay traffic is lost. It converts them for
+ * this node's heartbeats, and builds the `path_blocked` and `path_cleared` events.
+ */
 import { create } from "@bufbuild/protobuf";
 import { type BlockedPath, BlockedPathSchema, type Node } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeStatus_State } from "#proto/docker/swarmkit/types_pb.js";
@@ -16,7 +19,10 @@ export const localBlockedPaths = ({ dataPaths }: NetworkController): BlockedPath
 
 export const isDown = (node: Node | undefined): boolean => node?.status?.state === NodeStatus_State.DOWN;
 
-/** Finds the node at the other end of a path. One that is down may have left its address to a newer one. */
+/**
+ * Returns a function that finds the node at the far end of a path. Nodes that are down have the lowest priority,
+ * because a newer node may have taken over the address.
+ */
 export function peerFinder(nodes: readonly Node[]): (path: BlockedPath) => Node | undefined {
   const byAddress = new Map<string, Node>();
   for (const node of nodes.toSorted((a, b) => Number(isDown(b)) - Number(isDown(a)))) {
@@ -29,13 +35,13 @@ export function peerFinder(nodes: readonly Node[]): (path: BlockedPath) => Node 
 
 type PathEvent = Pick<EngineEvent, "type" | "action" | "id" | "attributes" | "scope">;
 
-/** The event of the host that made the observation. The attribute names are a public interface. */
+/** The local event for a path that this host found blocked or cleared. The attribute names are a public interface. */
 export function localPathEvent({ host, network, encryption, blocked }: DataPath): PathEvent {
   const attributes = { name: host, network, encryption, ...(blocked && { direction: blocked }) };
   return { type: "network", action: blocked ? "path_blocked" : "path_cleared", id: host, scope: "local", attributes };
 }
 
-/** The events of a manager when a node's report changes. */
+/** The events that a manager emits when a node's list of blocked paths changes. */
 export function nodePathEvents(node: Node, old: Node, nodes: () => readonly Node[]): PathEvent[] {
   const isSame = (a: BlockedPath, b: BlockedPath) => a.host === b.host && a.encryption === b.encryption;
   const blocked = node.blockedPaths.filter(

@@ -33,7 +33,7 @@ export const NODE_LABEL = `${LABEL}.node.id`;
 export const SERVICE_ID_LABEL = `${LABEL}.service.id`;
 export const SERVICE_NAME_LABEL = `${LABEL}.service.name`;
 
-/** "" for a standalone container, which has a task's labels too if its image was committed from one. */
+/** Returns "" for a standalone container, even if it inherited a task's labels from a committed image. */
 export const taskIdOf = (record: ContainerRecord | undefined): string =>
   (record?.task && record.config.Labels[TASK_LABEL]) ?? "";
 

@@ -84,7 +84,7 @@ const isCode = (error: unknown, ...codes: string[]): boolean =>
 export class ContainerController implements TaskController {
   readonly #host: TaskHost;
   readonly #dependencies: Dependencies;
-  /** With templates expanded. */
+  /** The task's container spec, with its templates expanded. */
   readonly #spec: ContainerSpec;
   readonly #context: TemplateValue;
   readonly #name: string;
@@ -147,7 +147,7 @@ export class ContainerController implements TaskController {
       const { Id } = await containers.create(this.#request(spec, { attachments, files }, imageId));
       this.#containerId = Id;
     } catch (error) {
-      // Created before the daemon restarted.
+      // A name conflict is fine if this task's container was created before the daemon restarted.
       if (!(isCode(error, "conflict") && this.#find())) throw error;
     }
   }
@@ -202,8 +202,9 @@ export class ContainerController implements TaskController {
       this.#isAdmitted = true;
     } while (await this.#wasRestarted(signal));
     if (this.isRunning()) return undefined;
-    // Managers stop a task's predecessor once they see RUNNING. Whether there was a health check makes no difference
-    // here: a container that exited while the daemon was down has no health status.
+    // The container has already exited. Report its result instead of RUNNING, which would make the managers stop the
+    // task's predecessor. The health status cannot decide this, because a container that exited while the daemon was
+    // down has none.
     await this.wait(signal);
     return "completed";
   }
@@ -309,7 +310,7 @@ export class ContainerController implements TaskController {
     do await this.#stop(signal);
     while (await this.#wasRestarted(signal));
     this.#noteWrittenFiles();
-    // The replacement may mount the same volume on another node as soon as this task has ended.
+    // Wait for plugins to unmount, because the replacement may mount the volume on another node once this task ends.
     const state = this.#find();
     if (state?.isUnmounting) await orAbort(this.#host.containers.wait(state.id, "not-running", signal).exit, signal);
   }

@@ -107,11 +107,11 @@ export function eventOf(
   const name = (annotations: { name: string } | undefined) => ({ name: annotations?.name ?? "" });
   if (is(object, "docker.swarmkit.v1.Service")) {
     const before = is(old, "docker.swarmkit.v1.Service") ? old : undefined;
-    // The start and the end of a run are no updates of the job. Its tasks have events.
+    // The start or end of a job's run is not reported as a service update. The run's tasks have their own events.
     const isSameSpec = action === "update" && before?.specVersion?.index === object.specVersion?.index;
     if (isSameSpec && recordOf(object)) return undefined;
     const attributes = serviceAttributes(object, before);
-    // Nor is the proof of a version an update.
+    // Recording that a version has proven stable is not reported as an update either.
     const isProof = isSameSpec && !isDeepStrictEqual(before?.proofs, object.proofs);
     return isProof && Object.keys(attributes).length === 1 ? undefined : about("service", attributes);
   }
@@ -144,7 +144,7 @@ const isVersioned = (object: StoreObject | undefined): object is Secret | Config
 
 const typeOf = (object: Secret | Config) => (is(object, "docker.swarmkit.v1.Secret") ? "secret" : "config");
 
-/** The event for a secret or config whose name has passed to new content. Its id is that of the previous content. */
+/** The event for a secret or config whose content was replaced. Its ID is that of the previous version. */
 function contentEventOf({ object, old }: Change): ReturnType<typeof eventOf> {
   if (!isVersioned(object) || !isVersioned(old) || old.versionOf !== "" || object.versionOf === "") return undefined;
   const attributes = { name: object.versionOf, previous: object.spec?.annotations?.name ?? "" };
@@ -201,7 +201,7 @@ export function volumeMoveEventsOf({ object, old }: Change): ReturnType<typeof e
   });
 }
 
-/** The event for a service that is open again, by an update or by a rollback. */
+/** The event for a service whose network policy was removed by an update or a rollback. */
 export function policyEventOf({ object, old }: Change): ReturnType<typeof eventOf> {
   if (!is(object, "docker.swarmkit.v1.Service") || !is(old, "docker.swarmkit.v1.Service")) return undefined;
   const warning = old.spec !== object.spec && liftedPolicy(old.spec, object.spec);

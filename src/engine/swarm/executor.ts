@@ -202,7 +202,7 @@ export class HostExecutor implements Executor {
         await this.#options.engine.network.stopCluster();
       }
       await this.#options.engine.containers.leaveSwarm();
-      // Otherwise the services still exist, and wait for this node to join again.
+      // Keep the exemptions unless the swarm ends with this node, because its pinned services wait for it to rejoin.
       if (wasLastManager) this.#options.engine.pruneExemptions.set({ volumes: [], images: [] });
     });
   }

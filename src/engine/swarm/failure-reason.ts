@@ -1,6 +1,7 @@
 /**
- * The full reason of a task's failure. It follows Docker's message, so that programs that match that still work. The
- * result is one bounded line, because it is stored in the swarm and printed in tables. Pure.
+ * Builds the error message of a failed task. It begins with Docker's message, so that programs that match it keep
+ * working, and adds the cause, the health check's output and the last log lines, with secrets redacted. The result is
+ * one line of limited length, because it is stored in the swarm and printed in tables. Pure.
  */
 import { stripVTControlCharacters } from "node:util";
 import { formatSize } from "../../base/size.ts";
@@ -11,7 +12,7 @@ const MAX_LINE = 200;
 const MAX_LOG = 700;
 const MAX_PROBE = 400;
 const SIGKILL_EXIT = 137;
-/** Replacing shorter values would garble the text, and reveal them too. */
+/** Shorter secrets are not redacted. They occur inside ordinary words, where a redaction would give them away. */
 const MIN_SECRET = 4;
 const REDACTED = "[redacted]";
 const PROBE_MARK = "; health check ";
@@ -21,11 +22,11 @@ export interface TaskExit {
   readonly code: number;
   /** What the engine reported, or `UNHEALTHY`. */
   readonly cause: string;
-  /** Set if the kernel killed one of its processes for lack of memory. 0: the task has no limit. */
+  /** Set if the kernel killed one of the task's processes for lack of memory. 0 means that the task has no limit. */
   readonly memoryLimit?: bigint | undefined;
   readonly probe?: { readonly exitCode: number; readonly output: string } | undefined;
   readonly logLines?: readonly string[] | undefined;
-  /** Texts that must not appear. */
+  /** The texts to redact from the health check's output and the log lines. */
   readonly secrets: readonly string[];
 }
 
@@ -34,7 +35,7 @@ export function failureReason({ code, cause, memoryLimit, probe, logLines = [], 
   let reason = `task: non-zero exit (${code})${causes && `: ${causes}`}`;
   if (probe) {
     const output = shortened(sanitized(probe.output, secrets), MAX_PROBE);
-    // -1: it timed out or could not be started, which the output says.
+    // The exit code is -1 if the check timed out or could not be started. Its output then gives the reason.
     reason += `${PROBE_MARK}${probe.exitCode < 0 ? "failed" : `exited with ${probe.exitCode}`}`;
     reason += output ? `: ${JSON.stringify(output)}` : " and printed nothing";
   }

@@ -1,4 +1,7 @@
-/** The overlay networks on this host, with the addresses of its load balancers and standalone containers. */
+/**
+ * Lists this host's overlay networks, with the addresses of its load balancers and standalone containers. The node
+ * reports them, so that managers that were restored from a backup learn what is still in use.
+ */
 import { create } from "@bufbuild/protobuf";
 import { type HeldNetwork, HeldNetworkSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { vnisIn } from "../../swarm/manager/allocator/drivers.ts";

@@ -32,7 +32,7 @@ export interface SwarmHostOptions {
   /** Serves a connection on which a manager sends requests to this host. */
   readonly serve?: (connection: Duplex) => void;
   readonly genericResources?: readonly HostResource[];
-  /** Whether this host has what a volume move needs. Default: it has not. */
+  /** Whether this host has the programs that a volume move needs. The default is false. */
   readonly canMoveVolumes?: () => Promise<boolean>;
 }
 

@@ -114,8 +114,8 @@ export class SwarmNetworks implements SwarmNetworkSource {
   }
 
   /**
-   * Applies this node's load balancer addresses: wakes waiting tasks, creates or updates ingress, and removes networks
-   * that lost theirs.
+   * Applies this node's load balancer addresses: wakes waiting tasks, creates or updates the ingress network, and
+   * removes the networks on which the node no longer has an address.
    */
   async configure(node: Node): Promise<void> {
     const { network } = this.#options;

@@ -28,7 +28,7 @@ const failures = {
   timeout: "it did not respond in time",
 } as const;
 
-/** Why a node gave no result. `message` is a clause about "it". */
+/** Why a node returned no result. `message` is a clause such as "it is down". */
 export class NodeFailure extends Error {
   readonly reason: keyof typeof failures | "failed";
 
@@ -41,13 +41,13 @@ export class NodeFailure extends Error {
 export interface NodeRequest<T> extends Pick<EngineRequest, "method" | "path" | "body" | "signal" | "isLongListing"> {
   readonly control: Tunnels;
   readonly clock: Clock;
-  /** For each node. */
+  /** The timeout of the request to one node. */
   readonly timeoutMs: number;
   /** Throws if the response has another format. */
   readonly parse: (response: unknown) => T;
 }
 
-/** Throws a `NodeFailure`. */
+/** Sends a request to one node and parses the response. Every error is thrown as a `NodeFailure`. */
 export async function queryNode<T>(node: Node, query: NodeRequest<T>): Promise<T> {
   if (!isSkeinNode(node)) throw new NodeFailure("docker");
   if (node.status?.state === NodeStatus_State.DOWN) throw new NodeFailure("down");
@@ -55,7 +55,7 @@ export async function queryNode<T>(node: Node, query: NodeRequest<T>): Promise<T
   try {
     return query.parse(await call(tunnelTo(query.control, node), { ...query, signal: limit.signal, timeoutMs: 0 }));
   } catch (error) {
-    // Another version lacks the route, or does not allow it remotely.
+    // A 404 or 403 from another version of Skein means that it lacks the route, or does not allow it remotely.
     const isOlder =
       error instanceof EngineRefusal && error.skeinVersion !== VERSION && [403, 404].includes(error.status);
     throw new NodeFailure(limit.signal.aborted ? "timeout" : isOlder ? "older" : "failed", error);

@@ -51,7 +51,10 @@ const DRAIN_POLL_MS = 200;
 const IDLE_POLLS = 3;
 /** Docker signals a task this long after withdrawing it. Clients that have cached its address rely on that. */
 const BRIEF_MS = 2_000;
-/** The default limit for a stateless member of a cluster: it may be a web server, or a leader that clients cannot find. */
+/**
+ * The default drain limit for a stateless task that has connections to its peers. It is a compromise: a web server
+ * benefits from a long drain, but clients cannot reach a cluster's leader while it drains.
+ */
 const CLUSTER_MS = 10_000;
 
 /** Whether the task has a network with service discovery. The default bridge has no DNS. */
@@ -62,10 +65,10 @@ export const hasServiceDiscovery = (task: Task): boolean =>
 export const isBalanced = (task: Task): boolean =>
   task.serviceId !== "" && task.networks.some(({ network }) => network?.driverState?.name === "overlay");
 
-/** Adds the task to DNS and the load balancers. A stateful one supersedes the earlier tasks of its slot. */
+/** Adds the task to DNS and the load balancers. A stateful task supersedes the earlier tasks of its slot. */
 export function announce({ containers }: TrafficHost, task: Task, id: string): Promise<void> {
   const createdAt = isStateful(task) ? task.meta?.createdAt : undefined;
-  // Docker's managers do not send the order.
+  // Docker's managers do not send the update order, so an undefined `startFirst` must not count as stop-first.
   const generation = createdAt && { createdAt: timestampMs(createdAt), isFinal: task.startFirst === false };
   return containers.setActivity(id, "active", generation);
 }
@@ -126,10 +129,11 @@ async function drain(
   const labelledMs = labelValue(task.serviceAnnotations?.labels, "skein.drain.timeout");
   const briefMs = Math.min(BRIEF_MS, labelledMs ?? BRIEF_MS);
   const hasState = isStateful(task);
-  // Other nodes have resolved its names until now.
+  // Other nodes resolved the task's names until they acknowledged, so clients' caches expire counting from now.
   const cachedMs = elapsed() + BRIEF_MS;
   let hasPeers = false;
 
+  /** The drain timeout. By default it is brief unless another task can serve the clients meanwhile. */
   function limitMs(): number {
     if (isUnhealthy() || (hasState && network.sharesSlot(id))) return briefMs;
     if (labelledMs !== undefined) return labelledMs;

@@ -44,7 +44,7 @@ function rendered(
   return expandPayload(kind, { id, data }, context, functions);
 }
 
-/** For a dry run: a node receives secrets and configs only with a task's assignment. */
+/** Empty secrets and configs for a dry run, because a node receives the real ones only with an assigned task. */
 export const blankDependencies: Dependencies = {
   secret: (id) => create(SecretSchema, { id }),
   config: (id) => create(ConfigSchema, { id }),

@@ -1,4 +1,7 @@
-/** The devices of tasks: those that are generic resources of this node, and those that it allows services to share. */
+/**
+ * Adds devices to a task's container. Exclusive devices are generic resources that the scheduler assigned to the task.
+ * Shared devices are requested with the label `skein.devices`, and the node must allow them with `--allow-device`.
+ */
 import { existsSync } from "node:fs";
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { isCdiDevice, isDevicePath } from "../../base/device-name.ts";
@@ -15,13 +18,16 @@ export interface DevicePolicy {
   readonly resources: readonly HostResource[];
 }
 
-/** The features that attract tasks with shared devices: the allowed devices that are present. */
+/** Returns a node feature for each allowed device that is present, which the scheduler matches against the label. */
 export async function deviceFeatures({ allowedDevices, cdiSpecDirs }: ContainerDefaults): Promise<string[]> {
   const cdi = allowedDevices.some(isCdiDevice) ? (await scanCdi(cdiSpecDirs)).devices : undefined;
   return allowedDevices.filter((name) => (isCdiDevice(name) ? cdi?.has(name) : existsSync(name))).map(deviceFeature);
 }
 
-/** The node decides, not the managers: Docker's know nothing of the label, and the settings may have changed. */
+/**
+ * Returns the task's devices, or rejects the task if this node does not permit one. The node must check this itself,
+ * because Docker's managers ignore the label, and the node's settings may have changed since the task was scheduled.
+ */
 function devicesOf(task: Task, { allowed, resources }: DevicePolicy): SharedDevice[] {
   const label = task.serviceAnnotations?.labels["skein.devices"] ?? "";
   const shared = parseDevices(label);

@@ -8,7 +8,7 @@ import { TaskFailed } from "../../swarm/types.ts";
 import type { ContainerStatus, Containers } from "../types.ts";
 import { failureReason, LOG_LINES, secretTexts, UNHEALTHY } from "./failure-reason.ts";
 
-/** The task's replacement waits for the report, so a slow disk must not hold it up. */
+/** The timeout for reading the last log lines. It is short, because the task is replaced only after its report. */
 const READ_TIMEOUT_MS = 500;
 
 export interface FailedTask {
@@ -19,7 +19,7 @@ export interface FailedTask {
   readonly cause: string;
   /** The health check's result that made the container unhealthy. */
   readonly probe: ContainerStatus["lastProbe"];
-  /** The contents of its secrets. May throw. */
+  /** Returns the contents of the task's secrets, for redaction. May throw. */
   readonly secrets: () => Uint8Array[];
 }
 

@@ -18,7 +18,7 @@ import { labelValue } from "../../base/labels/values.ts";
 
 /** How long to wait for the registry's first response before a copy of a tag is used, which may be out of date. */
 const REGISTRY_TIMEOUT_MS = 10_000;
-/** The same for a digest, whose copies are all equal. */
+/** The wait is shorter for a digest, because a copy from another node cannot be out of date. */
 const DIGEST_TIMEOUT_MS = 2_000;
 /** How long to wait for unreachable nodes. It outlasts a leader election. */
 const PEER_PATIENCE_MS = 15_000;
@@ -167,7 +167,10 @@ async function refresh(host: Host, spec: ContainerSpec, stop: AbortSignal): Prom
   }
 }
 
-/** Asks the other nodes as well once the registry has failed or stays silent. Throws the registry's error. */
+/**
+ * Pulls an image. If the registry fails or does not respond in time, it also fetches from other nodes, and the first
+ * success wins. If both fail, it throws the registry's error.
+ */
 async function pullOrFetch(
   host: Host,
   spec: ContainerSpec,
@@ -208,7 +211,10 @@ async function pullOrFetch(
   }
 }
 
-/** The spec's image, if it names only one and this node has that. A tag may be out of date. */
+/**
+ * Returns the spec's image if the spec identifies exactly one by ID or digest, and this node has it. A local tag does
+ * not count, because it may be out of date.
+ */
 export async function exactImage({ images }: Host, { image, imagePin }: ContainerSpec): Promise<string | undefined> {
   const [only, another] = imagePin ? imagePin.variants.map(({ id }) => id) : [image].filter(isImmutable);
   return only !== undefined && another === undefined && (await images.has(only)) ? only : undefined;

@@ -10,7 +10,7 @@ import { accessedVolumes, accessOf, isAccessTask } from "../../swarm/volumes/acc
 import type { NodeTransfers } from "../../swarm/volumes/transfers.ts";
 import type { ContainerMount, Volumes } from "../types.ts";
 
-/** Managers know a mount by its source before expansion. */
+/** A mount's source before template expansion, which is how the managers identify the mount. */
 const declaredSource = ({ spec }: Task, index: number): string =>
   (spec?.runtime.case === "container" && spec.runtime.value.mounts[index]?.source) || "";
 
@@ -61,15 +61,19 @@ export async function requireVolumes(
   throw new TaskRejected(`${missing}: restore it, or run '${release}' to start with an empty one`);
 }
 
-/** Rejects a task on a disk that was rolled back to before a move or a restore, which the managers may not know yet. */
+/**
+ * Rejects a task whose volume predates its last move or restore. This happens if the node's disk was rolled back to a
+ * snapshot, which the managers may not know yet.
+ */
 export function refuseSuperseded(transfers: Pick<NodeTransfers, "isSuperseded">, task: Task): void {
   const stale = task.requiredData.find((current) => transfers.isSuperseded(current));
   if (stale) throw new TaskRejected(`volume ${stale.name} on this node predates its last move or restore`);
 }
 
 /**
- * The spec with staging directories in place of the volumes that a job restores. Managers that do not know the label
- * have stopped and staged nothing, so their task must not run.
+ * Returns the spec with staging directories in place of the volumes that a job restores. Rejects the task if the leader
+ * does not support `skein.volume.access`, because that leader has neither stopped the volumes' users nor staged
+ * anything.
  */
 export function withStaging(
   transfers: Pick<NodeTransfers, "stagingPath">,

@@ -1,4 +1,4 @@
-/** `docker plugin`. */
+/** Implements the `docker plugin` commands for managed volume plugins, on top of `../plugins/`. */
 import { conflict, invalid, messageOf, notFound, SkeinError } from "../../base/errors.ts";
 import { hexId } from "../../base/id.ts";
 import { familiar, fullName, normalise, parseReference, repositoryOf } from "../../base/image-reference.ts";

@@ -1,4 +1,4 @@
-/** `docker volume`. */
+/** Implements the `docker volume` commands, for local volumes and for the volumes of plugins. */
 import { messageOf, notImplemented } from "../../base/errors.ts";
 import { MountWatch } from "../../kernel/mounts/mount-watch.ts";
 import { layerSize } from "../../runtime/layer-size.ts";
@@ -28,7 +28,7 @@ export function volumeDocument(volume: Volume): Json {
   };
 }
 
-/** A plugin's volume. This host has a record of it only if it has created or used it. */
+/** Builds the JSON of a plugin's volume. `record` exists only if this host has created or used the volume. */
 function remoteDocument(record: Volume | undefined, driver: string, scope: string, remote: RemoteVolume): Json {
   const { Name, Mountpoint, CreatedAt, Status } = remote;
   return {
@@ -48,7 +48,10 @@ interface ListedVolume {
   readonly document: () => Json;
 }
 
-/** This host's volumes and the plugins'. A record that its plugin no longer lists is shown only while it is used. */
+/**
+ * Merges this host's volume records with the plugins' listings. A volume that its plugin no longer lists is included
+ * only while a container uses it.
+ */
 function merged(records: readonly Volume[], listings: readonly PluginListing[], isUsed: (name: string) => boolean) {
   const byName = new Map(records.map((record) => [record.name, record]));
   const current = new Set(listings.flatMap(({ driver, problem }) => (problem ? [] : driver)));
@@ -132,7 +135,7 @@ export function createVolumes(ctx: EngineContext): Volumes {
       using mounts = new MountWatch();
       for (const volume of ctx.volumes.all()) {
         if ((!all && !volume.anonymous) || volume.unread || volume.held || users(volume.name).length > 0) continue;
-        // A tombstone keeps a stale task from starting on an empty volume.
+        // Spare sealed volumes. The record of a moved volume keeps a stale task from starting on a new, empty volume.
         if (volume.sealed) continue;
         // As in Docker, skip a volume with mount options or a plugin: it uses no local space, and its options may
         // not be recorded anywhere else.

@@ -106,6 +106,7 @@ async function inTime(ctx: EngineContext, work: Promise<void>): Promise<boolean>
   return done;
 }
 
+/** Schedules a restored container's start, if its restart policy calls for one. */
 function boot(ctx: EngineContext, container: Container): void {
   const { record } = container;
   const { state } = record;

@@ -223,6 +223,7 @@ async function handleExit(
   }
 }
 
+/** Records a run's exit, releases its networks and volumes, and applies the restart policy. Runs under the lock. */
 async function settle(ctx: EngineContext, container: Container, run: ContainerRun, status: ExitStatus): Promise<void> {
   if (container.run !== run) return;
   const { record } = container;

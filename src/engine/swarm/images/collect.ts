@@ -20,7 +20,7 @@ export async function collectImages(
   const needed = new Set([...named, ...pinned]);
   const unneeded = new Set(fetched.map(({ id }) => id).filter((id) => !needed.has(id)));
   if (unneeded.size === 0) return;
-  // The task history would otherwise retain the last few versions of every service.
+  // Remove exited task containers first, because they would keep the last few images of every service in use.
   const filters = new Map([
     ["is-task", ["true"]],
     ["status", ["exited"]],
@@ -36,8 +36,9 @@ export async function collectImages(
 }
 
 /**
- * The images that `docker image prune` must leave, because a rollback needs them, or a service and no registry has
- * them. Without a manager's answer, none are protected: pruning must work on a cut-off node with a full disk.
+ * Returns the images that `docker image prune` must keep: images that a rollback needs, and images of services that may
+ * not be available from a registry. If no manager responds, the set is empty, because pruning must work on an isolated
+ * node with a full disk.
  */
 export async function pinnedImages(
   host: Pick<ImageHost, "store" | "node" | "isSilent" | "clock">,

@@ -1,4 +1,7 @@
-/** A service's stored credentials are sent only to the registry that they belong to. Pure. */
+/**
+ * Carries a service's registry credentials over to an updated spec, and ensures that they are sent only to the registry
+ * that they belong to. Pure.
+ */
 import { create } from "@bufbuild/protobuf";
 import { type ContainerSpec, ContainerSpec_PullOptionsSchema } from "#proto/docker/swarmkit/specs_pb.js";
 import { decodeRegistryAuth } from "../task-io.ts";
@@ -13,15 +16,16 @@ const canonicalHost = (address: string): string =>
 
 const registryOf = (image: string): string => canonicalHost(referenceOf(image) ?? "");
 
-/** The CLI also sends a header when it has no credentials. */
+/** Whether an `X-Registry-Auth` value contains credentials. The CLI sends the header even if it has none. */
 export function hasCredentials(encoded = ""): boolean {
   const auth = decodeRegistryAuth(encoded);
   return Boolean(auth?.password || auth?.identitytoken || auth?.registrytoken);
 }
 
 /**
- * Gives an update without credentials those of `before`, and returns warnings for the client. While the image is in
- * another registry, they are stored in a field that no node uses, not even Docker's.
+ * Copies the credentials of `before` into an updated spec that has none, and returns warnings for the client. If the
+ * new image is in another registry, they go into `withheldAuth`, which neither Skein nor Docker nodes use for pulls.
+ * They apply again if the service returns to their registry.
  */
 export function inheritCredentials(container: ContainerSpec, before: ContainerSpec | undefined): string[] {
   if (!before?.pullOptions) return [];

@@ -1,6 +1,7 @@
 /**
- * Decides which image a service's tag means when the service is created or updated: a registry's, whose digest is
- * recorded, or the managers' latest build, which is pinned.
+ * Decides which image a service's tag refers to when the service is created or updated. If the image comes from a
+ * registry, its digest is recorded in the spec (`registryImage`). If it was built or loaded on a manager, the spec is
+ * pinned to the newest such image by ID (`imagePin`), and nodes fetch it from each other.
  */
 import { create, equals } from "@bufbuild/protobuf";
 import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
@@ -55,11 +56,11 @@ interface Context extends Deployment {
   readonly container: ContainerSpec;
   /** The full name of the tag. */
   readonly name: string;
-  /** The service's last choice for this tag. */
+  /** The pin or registry image in the service's current spec, if that spec has the same tag. */
   readonly kept: Choice;
-  /** Nothing else in the update replaces the tasks, so only another image may. */
+  /** The rest of the update leaves the tasks running, so they are replaced only if the image changes. */
   readonly keepsTasks: boolean;
-  /** The managers' images of the tag, the latest first. */
+  /** The images that the managers have under this tag, most recently tagged first. */
   readonly copies: readonly ImageCopy[];
   readonly offsets: ClockOffsets;
   readonly warnings: string[];
@@ -97,12 +98,12 @@ export async function pinImage(host: ImageHost, deployment: Deployment): Promise
 
 const idsOf = (variants: readonly ImagePin_Variant[]) => variants.map(({ id }) => id);
 
-/** As on Docker's nodes, a registry's tag takes precedence over a local one. */
+/** Chooses between the registry's image and a manager's build. As on Docker nodes, the registry takes precedence. */
 async function choose(context: Context): Promise<Choice> {
   const { container, control, copies, host, keepsTasks, kept, name, offsets, service, wasLookedUp } = context;
   const variants = newestVariants(kept.imagePin?.variants ?? [], copies, offsets);
   const isSamePin = keepsTasks && kept.imagePin && sameList(idsOf(variants), idsOf(kept.imagePin.variants));
-  // The client's lookup did not have the stored credentials.
+  // The client's failed lookup did not use the service's stored credentials, so a lookup with them may succeed.
   const canLogIn = hasCredentials(container.pullOptions?.registryAuth);
   if (isSamePin && !(wasLookedUp && canLogIn)) return kept;
   const current = await currentRelease(host, control, service, name, offsets);
@@ -123,7 +124,8 @@ async function choose(context: Context): Promise<Choice> {
   }
   if (isSamePin) return kept;
   const isNewBuild = build !== undefined && (!current || build.taggedMs > current.atMs);
-  // The service has not run this tag, but an old build in its repository may still hide a release.
+  // A build replaces a registry image of the same repository only if the build is newer or the registry lacks the tag.
+  // Otherwise a stale build could hide a release.
   if (mayBeBuild && (isNewBuild || isMissing)) return await chooseBuild(context, false);
   const choice = chooseCopy(context, current);
   if (build) {
@@ -135,7 +137,7 @@ async function choose(context: Context): Promise<Choice> {
   return choice;
 }
 
-/** For a registry's tag that the registry has not resolved. */
+/** Chooses a registry image without the registry's help: the service's current image, or a manager's later pull. */
 function chooseCopy(context: Context, current: ImageRelease | undefined): Choice {
   const release = latestRelease(current, context.copies);
   if (!release) return {};
@@ -147,22 +149,27 @@ function chooseCopy(context: Context, current: ImageRelease | undefined): Choice
   return choice;
 }
 
+/** Returns the choice for a registry's release. With `exact`, nodes pull its digest instead of the tag. */
 function record(context: Context, current: ImageRelease | undefined, release: ImageRelease, exact: boolean): Choice {
   const { keepsTasks, kept, offsets } = context;
   const { atMs, digest, id } = release;
-  // Tasks whose image is unknown, such as those on Docker's nodes, may be running this one.
+  // Do not replace tasks that run this image, or that may run it because their image is unknown, as on Docker nodes.
   if (keepsTasks && !kept.imagePin && (!current || current.digest === digest)) return kept;
   const image = release.isUnverified ? {} : { digest, id };
   return { registryImage: create(RegistryImageSchema, { ...image, exact, times: managerTimes(atMs, offsets) }) };
 }
 
-/** Workers that have all built or loaded the tag may have no route to the registry that the manager reaches. */
+/**
+ * Whether all surveyed workers have built or loaded the tag themselves. Such workers may be unable to reach the
+ * registry, so they must not be required to pull a digest.
+ */
 async function isCopiedByHand({ control, host, name, spec }: Context): Promise<boolean> {
   const workers = eligibleNodes(control, spec).filter(({ managerStatus }) => !managerStatus);
   const { copies, lacking } = await surveyNodes(host, control, workers, name);
   return lacking.length === 0 && copies.length > 0 && !copies.some(({ fromRegistry }) => fromRegistry);
 }
 
+/** Pins the managers' newest images. `isForced` (`skein.image.source=swarm`) also accepts images that were pulled. */
 async function chooseBuild(context: Context, isForced: boolean): Promise<Choice> {
   const { keepsTasks, kept, offsets } = context;
   const copies = context.copies.filter(({ fromRegistry }) => isForced || !fromRegistry);
@@ -177,7 +184,10 @@ async function chooseBuild(context: Context, isForced: boolean): Promise<Choice>
 const isScaledToZero = ({ spec }: Service): boolean =>
   spec?.mode.case === "replicated" && spec.mode.value.replicas === 0n;
 
-/** An edit that changes nothing, such as `service update --image` with the same tag, can only mean the image. */
+/**
+ * Whether an update that keeps the tasks changes nothing else either, like `service update --image` with the same tag.
+ * Its only possible purpose is to deploy the tag's new image.
+ */
 function isResubmitted({ spec: before }: Service, after: ServiceSpec): boolean {
   const outsideTask = (spec: ServiceSpec) => ({ ...spec, task: create(ServiceSpecSchema).task });
   return (
@@ -187,9 +197,12 @@ function isResubmitted({ spec: before }: Service, after: ServiceSpec): boolean {
   );
 }
 
-/** A service from before pins existed gets its first one only if its tasks cannot be running that image. */
+/**
+ * Whether the tasks may already run the newest build, because all were created after it. A service that was deployed
+ * before image pins existed then stays unpinned, since its first pin would restart the tasks for nothing.
+ */
 function mayRunAlready({ control, offsets, service }: Context, copies: readonly ImageCopy[]): boolean {
-  // The leader's clock dates the tasks.
+  // Convert to the leader's clock, which set the tasks' creation times.
   const leader = control.nodes().find(({ managerStatus }) => managerStatus?.leader);
   const imageCreatedMs = Math.max(...copies.map(({ createdMs }) => createdMs)) + (offsets.get(leader?.id ?? "") ?? 0);
   const running = control
@@ -199,8 +212,9 @@ function mayRunAlready({ control, offsets, service }: Context, copies: readonly 
 }
 
 /**
- * Whether to keep the service off nodes that cannot fetch images. Those cannot be asked what they have, so they are
- * assumed to have the tag if the other nodes do, or if they run the service already.
+ * Whether to keep the service off nodes that cannot fetch images from other nodes, such as Docker nodes. Their images
+ * cannot be queried, so they are assumed to have the tag if all other nodes have it, or if they already run the
+ * service.
  */
 async function reliesOnTransfer({ control, host, name, service, spec, warnings, wasLookedUp }: Context) {
   const eligible = eligibleNodes(control, spec);

@@ -1,4 +1,7 @@
-/** The receiving node's side of a transfer. Neither the manager nor the sender is trusted with the content. */
+/**
+ * Downloads an image from another node, through a manager. Neither the manager nor the sender is trusted, so the
+ * content is verified against its digests.
+ */
 import { Semaphore } from "../../../base/async.ts";
 import { memoize } from "../../../base/collections/memo.ts";
 import { cpuPlatform } from "../../../base/cpu-level.ts";
@@ -18,7 +21,7 @@ const MAX_MANIFEST_BYTES = 8 << 20;
 /** A sender is given up after this many consecutive connections that brought no data. */
 const MAX_STALLS = 3;
 const retries = { firstMs: 250, maxMs: 4_000 };
-/** As many as `docker pull` downloads at a time. */
+/** Limits concurrent image transfers to three, the number of concurrent downloads of `docker pull`. */
 const transfersInto = memoize((_store: ImageHost["store"]) => new Semaphore(() => 3));
 
 export interface FetchRequest {
@@ -26,7 +29,7 @@ export interface FetchRequest {
   readonly reference: string;
   /** The image in the task's spec. */
   readonly image: string;
-  /** The manager that is most likely to have it. */
+  /** The ID of the manager that is most likely to have the image. */
   readonly origin?: string;
   /** How long to retry while managers or senders are unreachable. */
   readonly patienceMs: number;
@@ -45,7 +48,9 @@ function retrier({ clock }: ImageHost, patienceMs: number, signal: AbortSignal):
   };
 }
 
-/** The blobs of one image, one at a time. An interrupted blob is resumed on a new connection, from any sender. */
+/**
+ * Downloads the blobs of one image, one at a time. An interrupted blob resumes on a new connection, from any sender.
+ */
 class Download implements BlobSource, Disposable {
   /** The current sender. */
   from: { top: string; nodeId: string; name: string } | undefined;
@@ -66,7 +71,7 @@ class Download implements BlobSource, Disposable {
     this.#signal.addEventListener("abort", () => this.#wire?.abort(), { once: true });
   }
 
-  /** `top` is the digest of the image's top document. */
+  /** Asks a manager to find a sender. `top` is the digest of the image's manifest, or of an index that lists it. */
   async connect(): Promise<{ wire: Wire; top: string }> {
     const { origin, reference } = this.#request;
     this.from = undefined;
@@ -78,7 +83,7 @@ class Download implements BlobSource, Disposable {
     return { wire, top: response.top };
   }
 
-  /** Waits for the managers or a sender to come back, which saves what has been received. */
+  /** Retries until a manager and a sender are reachable again, so that the data received so far is not wasted. */
   async #reconnect(): Promise<Wire> {
     const retry = retrier(this.#host, this.#request.patienceMs, this.#signal);
     for (;;) {
@@ -109,7 +114,7 @@ class Download implements BlobSource, Disposable {
       yield* this.#resuming(digest, maxSize);
       isComplete = true;
     } finally {
-      // The unread rest of the blob would be taken for the next response.
+      // End the download, because the unread rest of the blob would be mistaken for the next response.
       if (!isComplete) this.#closed.abort(new Error("the download of another layer failed"));
       mine.resolve();
     }
@@ -140,12 +145,12 @@ class Download implements BlobSource, Disposable {
   }
 }
 
-/** Checks what can be checked of the sender's first response, and returns the names to store the image under. */
+/** Verifies that `top` matches the requested ID or digest, and returns the names to store the image under. */
 async function namesFor(download: Download, top: string, { image, reference }: FetchRequest): Promise<string[]> {
   if (digestPattern.test(reference)) {
     const { config } = parseManifest((await download.manifest(top)).bytes);
     if (config.digest !== reference) throw invalid(`the manifest belongs to another image, ${config.digest}`);
-    // The tag is not set: it may name a user's image, and a service and its rollback need different ones.
+    // Do not set the tag. It may name a user's own image, and a rollback needs another image with the same tag.
     return digestPattern.test(image) ? [] : [`${repositoryOf(parseReference(image))}@${top}`];
   }
   const parsed = parseReference(reference);
@@ -177,7 +182,7 @@ export async function fetchImage(host: ImageHost, request: FetchRequest): Promis
     } catch (error) {
       signal.throwIfAborted();
       const { from } = download;
-      // Outside the semaphore, so that an unreachable image does not hold up the others.
+      // Wait outside the semaphore, so that an unreachable image does not block other transfers.
       if (download.received === 0 && !from && (await retry(error))) continue;
       const isSendersFault =
         error instanceof SyntaxError || hasCode(error, "invalid", "notFound", "forbidden", "unavailable");

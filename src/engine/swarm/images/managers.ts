@@ -1,4 +1,4 @@
-/** A node's connections to the managers' image service. */
+/** Sends a node's requests about images to the managers, and fails over from one manager to the next. */
 import { orAbort } from "../../../base/async.ts";
 import { messageOf, SkeinError, unavailable } from "../../../base/errors.ts";
 import { splitHostPort } from "../../../base/net/host-port.ts";
@@ -27,7 +27,10 @@ export async function dialManager({ node }: Pick<ImageHost, "node">, managerId: 
 
 export type Asker = Pick<ImageHost, "node" | "isSilent" | "clock">;
 
-/** `preferred` first, because it needs no relay; then this node; last those that gossip suspects. */
+/**
+ * Returns the managers' IDs in the order in which to try them. `preferred` comes first, because it can serve without
+ * relaying, then this node, then the others. Managers that gossip suspects come last.
+ */
 export function managersInOrder({ node, isSilent, clock }: Asker, preferred: string | undefined): string[] {
   const local = node()?.local();
   return (local?.remoteManagers ?? [])
@@ -82,7 +85,10 @@ export async function askUses(host: Asker, held: readonly Image[]): Promise<Imag
   return response;
 }
 
-/** When the tag `name` was set to a deployed image, by this node's clock. Throws if no manager knows. */
+/**
+ * Asks the managers when the tag `name` was set to the deployed image, and converts that time to this node's clock.
+ * Throws if no manager knows.
+ */
 export async function askTime(
   host: Asker,
   name: string,

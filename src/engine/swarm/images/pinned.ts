@@ -1,4 +1,7 @@
-/** Chooses and provides the image of a task whose spec has a pin or a recorded digest. */
+/**
+ * Chooses the image for a task whose spec is pinned to a manager's build or has a recorded registry digest (see
+ * `deploy.ts`), and fetches it from other nodes if necessary.
+ */
 import type { ImagePin, RegistryImage } from "#proto/docker/swarmkit/specs_pb.js";
 import { cpuPlatform } from "../../../base/cpu-level.ts";
 import { messageOf, notFound } from "../../../base/errors.ts";
@@ -9,9 +12,9 @@ import { askTime, askUses } from "./managers.ts";
 import type { ImageHost } from "./types.ts";
 import { withDigest } from "./uses.ts";
 
-/** Outlasts a leader election or a restart of the sender's daemon. */
+/** How long to retry a fetch. It outlasts a leader election or a restart of the sender's daemon. */
 const PATIENCE_MS = 60_000;
-/** If the node has an image of its own to fall back on. */
+/** How long to retry a fetch if the node has its own image of the tag to fall back on. */
 const SHORT_PATIENCE_MS = 2_000;
 
 export interface PinnedRequest {
@@ -22,8 +25,9 @@ export interface PinnedRequest {
 }
 
 /**
- * Returns the id of the image to run. Users who build or load the tag on each node keep that node's image where it may
- * matter: if it is newer on a worker, if the pin is for another platform, or if the pinned image cannot be fetched.
+ * Returns the ID of the image to run, which is normally the pinned one. Some users build or load the tag on each node,
+ * so the node's own image is used instead in three cases: this is a worker and its image is newer, the pin has no image
+ * for this platform, or the pinned image cannot be fetched.
  */
 export async function pinnedImage(host: ImageHost, request: PinnedRequest, signal: AbortSignal): Promise<string> {
   const { image, isStrict, pin } = request;
@@ -42,7 +46,7 @@ export async function pinnedImage(host: ImageHost, request: PinnedRequest, signa
   }
   if (ownId === variant.id) return ownId;
   const isPresent = (await store.find(variant.id)) !== undefined;
-  // Among managers, the pin already is the newest.
+  // Only a worker's image can count as newer, because the deploy chose the newest of the managers' images.
   const isWorker = host.node()?.local().isManager === false;
   const times = { [variant.nodeId]: variant.taggedMs, ...variant.times };
   const isNewer =
@@ -70,8 +74,8 @@ export interface DeployedRequest {
 }
 
 /**
- * Returns the image to run while the tag cannot be pulled: the deployed one, unless this node has pulled the tag since.
- * Its tasks may have run that release, and must not return to an earlier one.
+ * Returns the image to run while the tag cannot be pulled. That is the deployed image, unless this node has pulled the
+ * tag since the deploy. Its tasks may then have run the newer release, and must not be downgraded.
  */
 export async function deployedImage(host: ImageHost, request: DeployedRequest, signal: AbortSignal): Promise<string> {
   const { deployed, image, patienceMs } = request;
@@ -81,7 +85,8 @@ export async function deployedImage(host: ImageHost, request: DeployedRequest, s
   const ownId = tagged?.variants[0]?.id;
   if (tagged && ownId !== undefined) {
     if (ownId === deployed.id || tagged.digests?.includes(deployed.digest)) return ownId;
-    // Where releases are pulled by hand on a manager, a pull only prepares the next deploy.
+    // If the service is deployed from images that a user pulls on a manager, such a pull only prepares the next deploy
+    // and must not take effect before it.
     const isStaged =
       deployed.id !== "" && host.node()?.local().isManager && !(await host.store.find(ownId))?.fetched?.includes(name);
     const mayFollow = tagged.fromRegistry && !deployed.exact && !isStaged;
@@ -93,8 +98,8 @@ export async function deployedImage(host: ImageHost, request: DeployedRequest, s
 }
 
 /**
- * Whether this node built or loaded the tag before the service got its last image from that repository's registry. It is
- * then no stand-in for the registry's. In doubt it is not old, because there is no other image to run.
+ * Whether this node built or loaded the tag before the service last got an image from the registry. Such a build must
+ * not replace the registry's image. Returns false in doubt, because there may be no other image to run.
  */
 export async function isOldBuild(host: ImageHost, image: string, { times }: RegistryImage): Promise<boolean> {
   const name = normalise(image);
@@ -106,14 +111,14 @@ export async function isOldBuild(host: ImageHost, image: string, { times }: Regi
   );
 }
 
-/** Whether this node set its tag after the deployed one was set. In doubt, the deployed image runs. */
+/** Whether this node's image was tagged later than the deployed image. Returns false if no manager can tell. */
 const isLater = (host: ImageHost, image: string, taggedMs: number, deployed: Parameters<typeof askTime>[2]) =>
   askTime(host, normalise(image), deployed).then(
     (deployedMs) => taggedMs > deployedMs,
     () => false,
   );
 
-/** Whether an image was itself deployed. It is then not a substitute, but the version before or after the wanted one. */
+/** Whether the image is or was pinned by a deploy. It is then an earlier or later version, and so no substitute. */
 async function isAnotherVersion(host: ImageHost, id: string): Promise<boolean> {
   const image = await host.store.find(id);
   const uses = image && (await askUses(host, [image]).catch(() => undefined));

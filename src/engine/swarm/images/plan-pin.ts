@@ -1,4 +1,7 @@
-/** Decides when a service's pin changes, and to which images. Pure. */
+/**
+ * Decides when a service's image pin changes, and to which images. The pin lists the IDs of the images, built or loaded
+ * on managers, that the service's tasks run. Pure.
+ */
 import { create, equals } from "@bufbuild/protobuf";
 import {
   type ImagePin_Variant,
@@ -21,7 +24,7 @@ function workOf({ task, mode }: ServiceSpec) {
   return work;
 }
 
-/** Whether the update replaces the tasks whatever their image, or asks for another source of it. */
+/** Whether the update replaces the tasks even if their image stays the same, or changes `skein.image.source`. */
 export const replacesTasks = (before: ServiceSpec, after: ServiceSpec): boolean =>
   !equals(TaskSpecSchema, workOf(before), workOf(after)) ||
   labelValue(before.annotations?.labels, "skein.image.source") !==
@@ -35,8 +38,8 @@ export interface TagReport {
 }
 
 /**
- * For each architecture, the images of the manager that set the tag last. The current pin stands in for a manager that
- * is away or no longer has the tag, so that another manager's older build does not come back.
+ * Returns, for each architecture, the images of the manager that set the tag last. If a manager is unreachable or has
+ * lost the tag, its images in the current pin still compete, so that another manager's older build does not win.
  */
 export function newestVariants(
   current: readonly ImagePin_Variant[],

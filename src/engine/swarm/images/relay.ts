@@ -1,6 +1,7 @@
 /**
- * A manager's side of image connections. It checks that the node has a task with the image, and serves it from its own
- * store or relays it from a node that has it. Every manager does this, so a transfer does not depend on the leader.
+ * Serves nodes' image requests on a manager. It checks that the node has a task with the image, and then sends the
+ * image from its own store or relays it from a node that has it. Every manager does this, so a transfer does not depend
+ * on the leader.
  */
 import type { Socket } from "node:net";
 import type { Node, Task } from "#proto/docker/swarmkit/objects_pb.js";
@@ -21,15 +22,15 @@ import { nodeNameOf, nodeNameById } from "../../../swarm/status/names.ts";
 import { imageCalls } from "../../../swarm/calls/image-calls.ts";
 import { encodeCall } from "../../../swarm/calls/node-call.ts";
 
-/** Each transfer buffers about 2 MiB. Further nodes wait for their turn. */
+/** Limits memory use, since each transfer buffers about 2 MiB. Further requests are queued. */
 const MAX_TRANSFERS = 8;
-/** A node that stalls all its transfers, in both directions, still leaves turns for the others. */
+/** The sum of these two limits is below `MAX_TRANSFERS`, so one stalled node cannot block all transfers. */
 const MAX_PER_RECEIVER = 3;
 const MAX_PER_SENDER = 4;
-/** Includes the requests that wait for a turn, which outlast their connections. */
+/** This includes queued requests, which stay in the queue even after their connections have closed. */
 const MAX_REQUESTS_PER_NODE = 64;
 const TIMEOUT_MS = 8_000;
-/** How many nodes are asked at a time. */
+/** How many nodes are asked concurrently whether they have an image. */
 const FAN_OUT = 4;
 
 type Fetch = Extract<Opening, { op: "fetch" }>;
@@ -52,7 +53,7 @@ export class ImageRelay {
     this.#host = host;
   }
 
-  /** Never rejects. */
+  /** Serves one connection from the node `nodeId`. Never rejects. */
   async accept(socket: Socket, nodeId: string): Promise<void> {
     const wire = new Wire(socket, { peerMayWait: false });
     try {
@@ -87,7 +88,10 @@ export class ImageRelay {
     return { [Symbol.dispose]: () => add(-1) };
   }
 
-  /** The local tag's age is right even if this clock has been set since the deploy. */
+  /**
+   * Returns how long ago the deployed image was tagged. If this manager still has that tag, the tag's own time is
+   * considered too, because it stays correct if the clock has been changed since the deploy.
+   */
   async #ageOf({ id, name, times }: Extract<Opening, { op: "age" }>): Promise<number> {
     const { clock, node, store } = this.#host;
     const recorded = times[node()?.local().nodeId ?? ""];
@@ -97,7 +101,7 @@ export class ImageRelay {
     return clock.now() - (tagged && isSame ? Math.max(recorded, tagged.taggedMs) : recorded);
   }
 
-  /** The node may have its task from the leader before this manager's store has it. */
+  /** Waits until this manager's store is current, because the node may have received its task from the leader first. */
   async #currentControl(): Promise<ControlApi> {
     const control = controlIfAny(this.#host.node());
     if (!control) throw unavailable("the manager cannot read the swarm's state");
@@ -120,7 +124,7 @@ export class ImageRelay {
           const name = nodeNameById(control, source.nodeId);
           await wire.send({ top: source.blobs.top, nodeId: source.nodeId, name });
           await serveBlobs(wire, source.blobs).catch((error) => {
-            // An error message would be taken for part of the blob.
+            // Close without sending the error, which the receiver would mistake for part of the blob.
             wire.abort();
             log.warn("an image transfer ended early", {
               image: request.reference,
@@ -135,7 +139,10 @@ export class ImageRelay {
     }
   }
 
-  /** Throws `notFound` if the nodes that were asked lack the image, and `unavailable` if one that may have it is away. */
+  /**
+   * Finds the image locally or on another node, and calls `serve` with that source. Throws `notFound` if no queried
+   * node has the image, and `unavailable` if a node that may have it is unreachable.
+   */
   async #withSource(control: ControlApi, task: Task, request: Fetch, serve: (source: Source) => Promise<void>) {
     const { reference, platform, skip } = request;
     const self = this.#host.node()?.local().nodeId ?? "";

@@ -1,4 +1,7 @@
-/** The image that a registry's tag named at some moment, as far as the swarm knows without the registry. */
+/**
+ * Works out which registry image a service runs without contacting the registry, from its spec and the nodes' copies. A
+ * "release" is the image that a registry's tag referred to at some moment.
+ */
 import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
 import { parseReference, repositoryOf } from "../../../base/image-reference.ts";
 import { containerOf } from "../../../swarm/specs/image-pin.ts";
@@ -9,17 +12,17 @@ import type { ImageHost } from "./types.ts";
 import { referenceOf } from "./uses.ts";
 
 export interface ImageRelease {
-  /** Empty if it is unknown. */
+  /** The manifest's digest; "" if it is unknown. */
   readonly digest: string;
-  /** Known only from a node's copy. */
+  /** The image's ID; "" unless the release was found as a copy on a node. */
   readonly id: string;
-  /** By this manager's clock. */
+  /** When the tag referred to this image, by this manager's clock. */
   readonly atMs: number;
-  /** The digest may be only a worker's word. It must not be recorded unless a manager's copy has it too. */
+  /** The digest may come from a worker, which is not trusted. It is recorded only if a manager's copy confirms it. */
   readonly isUnverified?: boolean;
 }
 
-/** Omits the copies that were never pulled or pushed. Of several digests of one image, `preferred` is chosen. */
+/** Converts the copies that were pulled or pushed to releases. If an image has several digests, `preferred` wins. */
 export const releasesIn = (copies: readonly ImageCopy[], preferred?: string): ImageRelease[] =>
   copies
     .filter(({ fromRegistry }) => fromRegistry)
@@ -29,7 +32,10 @@ export const releasesIn = (copies: readonly ImageCopy[], preferred?: string): Im
       atMs: taggedMs,
     }));
 
-/** What the service runs, if that came from the repository of `name`. For another tag, only the time is returned. */
+/**
+ * Returns the release that the service runs, if it came from the same repository as `name`. If its tag differs, only
+ * its time is filled in.
+ */
 export async function currentRelease(
   host: ImageHost,
   control: ControlApi,
@@ -62,7 +68,8 @@ export async function currentRelease(
       const [latest] = releasesIn(copies);
       return latest ? { ...latest, isUnverified: true } : stored;
     }
-    // Later copies come from failovers, and say nothing about the tag.
+    // Use the time of the earliest copy. Later copies were pulled by digest for rescheduled tasks, when the tag may
+    // already have moved.
     const first = copies.at(-1);
     return { digest, id: onManagers.at(-1)?.variants[0]?.id ?? "", atMs: first?.taggedMs ?? host.clock.now() };
   };
@@ -70,7 +77,10 @@ export async function currentRelease(
   return release && (before.tag ?? "latest") !== after.tag ? { ...release, digest: "", id: "" } : release;
 }
 
-/** A manager's copy replaces what the service runs only if it was pulled or pushed later. It also confirms a digest. */
+/**
+ * Returns a manager's copy if it was pulled or pushed after the current release, and otherwise the current release. An
+ * unverified release becomes verified if a manager's copy has its digest.
+ */
 export function latestRelease(current: ImageRelease | undefined, copies: readonly ImageCopy[]) {
   const [copy] = releasesIn(copies, current?.digest);
   const witness = releasesIn(copies, current?.digest).find(({ digest }) => digest === current?.digest);

@@ -1,4 +1,4 @@
-/** The sending node's side of a transfer. */
+/** Sends a local image to the manager that relays it to another node. */
 import { forbidden, messageOf, notFound } from "../../../base/errors.ts";
 import type { Platform } from "../../../base/platform.ts";
 import type { ImageOffer } from "../../../runtime/types.ts";
@@ -25,11 +25,13 @@ export interface SendRequest {
   readonly reference: string;
   readonly platform: Platform;
   readonly managerId: string;
-  /** Identifies the connection to the manager. */
+  /** Lets the manager match the incoming connection to its request. */
   readonly token: string;
 }
 
-/** Connects to the manager that relays the image, since workers have no port. The transfer continues in the background. */
+/**
+ * Connects to the relaying manager, because workers accept no connections. The transfer continues in the background.
+ */
 export async function sendImage(host: ImageHost, request: SendRequest): Promise<void> {
   const { managerId, platform, reference, token } = request;
   await using parts = new AsyncDisposableStack();

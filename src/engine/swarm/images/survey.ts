@@ -1,4 +1,7 @@
-/** What a deploying manager asks the nodes and the registry about a tag. */
+/**
+ * The queries with which a manager finds out, during a deploy, which image a tag refers to on other nodes and in the
+ * registry.
+ */
 import type { Node } from "#proto/docker/swarmkit/objects_pb.js";
 import { type ContainerSpec, NodeSpec_Availability, type ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import { NodeStatus_State } from "#proto/docker/swarmkit/types_pb.js";
@@ -14,14 +17,14 @@ import { queryNode, queryNodes } from "../node-query.ts";
 import { imageCalls } from "../../../swarm/calls/image-calls.ts";
 import { type CallResponse, type EncodedCall, encodeCall } from "../../../swarm/calls/node-call.ts";
 
-/** The client waits meanwhile. */
+/** The timeout of each query. It is short, because the deploying client is waiting. */
 const TIMEOUT_MS = 3_000;
 /** At most this many nodes are asked. */
 const SAMPLE = 16;
 
 type TagResponse = CallResponse<typeof imageCalls.tag>;
 
-/** One node's image of a name. `taggedMs` is by this manager's clock. */
+/** The image that one node has under the tag. `taggedMs` is converted to this manager's clock. */
 export type ImageCopy = NonNullable<TagResponse> & { readonly nodeId: string; readonly taggedMs: number };
 
 export async function describeTag({ store, clock }: ImageHost, name: string): Promise<TagResponse> {
@@ -53,7 +56,7 @@ export function eligibleNodes(control: ControlApi, { task }: ServiceSpec): Node[
 }
 
 export interface TagSurvey {
-  /** The latest comes first. */
+  /** The most recently tagged copy comes first. */
   readonly copies: ImageCopy[];
   readonly lacking: string[];
   readonly unresponsive: string[];
@@ -98,7 +101,7 @@ export async function surveyManagers(
   return { ...result, offsets };
 }
 
-/** Empty after a refusal or an outage. */
+/** If the registry denied access or was unreachable, there is no digest and `isMissing` is false. */
 export interface RegistryLookup {
   readonly digest?: string;
   /** The registry has said that the tag does not exist. */
@@ -112,7 +115,7 @@ export async function lookUp(host: ImageHost, name: string, { pullOptions }: Con
     const { descriptor } = await host.store.distribution(name, { ...(auth && { auth }), signal: limit.signal });
     return { digest: descriptor.digest };
   } catch (error) {
-    // As in Docker, a refusal has the same error code.
+    // Match the message, because denied access has the same error code as a missing tag, as in Docker.
     return { isMissing: messageOf(error).startsWith("manifest for ") };
   }
 }

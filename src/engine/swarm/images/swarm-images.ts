@@ -1,4 +1,4 @@
-/** The entry points of image distribution. Each loads its code on first use. */
+/** The entry points for distributing images between the nodes of a swarm. Each loads its code on first use. */
 import type { Socket } from "node:net";
 import { messageOf } from "../../../base/errors.ts";
 import type { Logger } from "../../../base/log.ts";
@@ -8,7 +8,7 @@ import type { PeerImages } from "../task-image.ts";
 import type { ImageRelay } from "./relay.ts";
 import type { ImageHost } from "./types.ts";
 
-/** Services change while the pressure lasts. */
+/** Collection repeats while the disk pressure lasts, because service updates leave further images unused. */
 const COLLECT_INTERVAL_MS = 60_000;
 
 export const imageHostOf = (engine: Engine, clock: Clock, log: Logger): ImageHost => ({

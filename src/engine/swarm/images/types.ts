@@ -25,12 +25,12 @@ export interface BlobProvider {
 
 /** Which of a node's images the swarm refers to, by id. */
 export interface ImageUses {
-  /** Pinned by a service, by its previous spec or by a task that has not ended. */
+  /** Images that are pinned by a service, by its previous spec or by a task that has not ended. */
   readonly pinned: readonly string[];
-  /** Named by one of those without a pin. */
+  /** Images that such a service, spec or task refers to by name or digest, without a pin. */
   readonly named: readonly string[];
-  /** Pinned by a task that has ended. */
+  /** Images that are pinned by a task that has ended. */
   readonly former: readonly string[];
-  /** What a rollback would run. Managers before 0.5.0 do not report it. */
+  /** Images that a rollback would run. Managers before 0.5.0 do not report them. */
   readonly rollback?: readonly string[] | undefined;
 }

@@ -11,7 +11,7 @@ import type { ImageUses } from "./types.ts";
 import type { ControlApi } from "../../../swarm/types.ts";
 import { specsInUse } from "../../../swarm/manager/jobs/record.ts";
 
-/** An image id as it is, or the full name; undefined for an invalid reference. */
+/** Expands an image name to its full form. Returns an image ID unchanged, and undefined for an invalid reference. */
 export function referenceOf(image: string): string | undefined {
   try {
     return digestPattern.test(image) ? image : normalise(image);
@@ -74,7 +74,7 @@ export function usesOf(
   };
 }
 
-/** The task that entitles a node to an image. */
+/** Finds a task of the node that uses the image. A node may fetch an image only if it has or will get such a task. */
 export function entitlingTask(
   control: Pick<ControlApi, "tasks" | "incomingTasks">,
   nodeId: string,
@@ -92,13 +92,13 @@ export const originOf = (task: Task, reference: string): string | undefined =>
 const hadContainer = ({ status }: Task): boolean =>
   status?.runtimeStatus.case === "container" && status.runtimeStatus.value.containerId !== "";
 
-/** Bounds the cost of an image that no node has. */
+/** Limits the number of nodes that are queried in vain for an image that no node has. */
 const MAX_CANDIDATES = 32;
 
 /**
- * The nodes to ask for a task's image, the most likely first. Nothing can verify what a sender means by a tag, so a
- * tag is taken only from managers. If other nodes run or ran the service, the manager must be among them, since its copy
- * may otherwise be another release.
+ * Returns the nodes to query for a task's image, the most likely first. An ID or digest can be verified, so any node
+ * may send the image. A tag cannot, so only managers are trusted with it. If other nodes run or ran the service, the
+ * manager must be one of them, because its copy could otherwise be a different release.
  */
 export function candidatesFor(task: Task, reference: string, nodes: readonly Node[], tasks: readonly Task[]): Node[] {
   const isVerifiable = isImmutable(reference);

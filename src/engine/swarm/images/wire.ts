@@ -12,14 +12,14 @@ import { parseIfMatching } from "../../../base/untrusted-schema.ts";
 import { parseLimitedJson } from "../../../base/budget.ts";
 
 const MAX_LINE_BYTES = 1 << 20;
-/** A peer that makes the other wait sends `{"wait":true}` more often than this. */
+/** An idle connection is closed after this long. A manager keeps a queued request alive with `{"wait":true}`. */
 export const IDLE_TIMEOUT_MS = 20_000;
 
 const digest = z.string().regex(digestPattern);
 
 /** The first line of a connection to a manager. */
 export const opening = z.discriminatedUnion("op", [
-  // `skip` lists nodes whose copy has failed.
+  // `skip` lists the nodes whose copy of the image the receiver has already rejected.
   z.object({ op: z.literal("fetch"), reference: z.string(), platform: z.string(), skip: z.array(z.string()) }),
   z.object({ op: z.literal("send"), token: z.string(), top: digest }),
   z.object({ op: z.literal("age"), name: z.string(), id: z.string(), times: z.record(z.string(), z.number()) }),
@@ -47,7 +47,7 @@ export class Wire implements Disposable {
   readonly #peerMayWait: boolean;
   #unread: Buffer | undefined;
 
-  /** Only managers may make their peer wait: a node could hold a transfer forever that way. */
+  /** `peerMayWait` accepts keep-alive messages. Managers turn it off, so that no node can occupy a transfer forever. */
   constructor(socket: Socket, { peerMayWait = true } = {}) {
     this.#peerMayWait = peerMayWait;
     this.#socket = socket.setNoDelay(true);

@@ -1,4 +1,4 @@
-/** A node's connections to the managers' relay. */
+/** Opens a node's connections for a volume transfer. They go to a manager, which relays them (see `relay.ts`). */
 import type { Socket } from "node:net";
 import { messageOf, SkeinError, unavailable } from "../../../base/errors.ts";
 import { keepAlive } from "../../../base/net/keep-alive.ts";
@@ -23,7 +23,10 @@ export async function connectThroughManager(
   return await open(keepAlive(socket).setNoDelay(true), opening, limit.signal);
 }
 
-/** Tries one manager after another. If either node is a manager, the data crosses the network only once. */
+/**
+ * Connects the source to the target, trying one manager after another. The target and the source are tried first if
+ * they are managers, because the data then crosses the network only once.
+ */
 export async function connectToTarget(
   host: Asker,
   request: TransferStepRequest,

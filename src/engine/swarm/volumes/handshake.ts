@@ -1,11 +1,14 @@
-/** The start of a volume connection: a line of JSON to the manager, and one in reply. The bytes that follow are relayed. */
+/**
+ * The handshake of a volume transfer's connection. The node sends one line of JSON, and the manager replies with one.
+ * The manager then relays all further bytes between the source and the target.
+ */
 import type { Socket } from "node:net";
 import * as z from "zod";
 import { errorCodes, invalid, messageOf, SkeinError, unavailable } from "../../../base/errors.ts";
 import { stepRequest } from "../../../swarm/calls/volume-calls.ts";
 
 const MAX_LINE_BYTES = 4096;
-/** Covers the manager's request to the target, and the target's own connection. */
+/** Allows time for the manager to call the target, and for the target to connect back to the manager. */
 export const HANDSHAKE_TIMEOUT_MS = 30_000;
 
 export const volumeOpening = z.discriminatedUnion("op", [
@@ -53,7 +56,7 @@ export async function readLine<T>(socket: Socket, schema: z.ZodType<T>, signal: 
   }
 }
 
-/** A node's side. Throws the manager's refusal, and then destroys the socket. */
+/** Performs the node's side of the handshake. If the manager refuses, it destroys the socket and throws that error. */
 export async function open(socket: Socket, opening: VolumeOpening, signal: AbortSignal): Promise<Socket> {
   try {
     writeLine(socket, opening);

@@ -1,4 +1,4 @@
-/** Connects this node's transfers to the engine's containers and to the swarm. */
+/** Creates this node's volume transfer service, and gives it access to the engine's containers and to the swarm. */
 import { realpathSync } from "node:fs";
 import { realPath } from "../../../base/storage/file.ts";
 import { isWithin } from "../../../kernel/mounts/mount-table.ts";
@@ -36,7 +36,7 @@ export function createTransfers(ctx: EngineContext): NodeTransfers {
       });
     },
     bindersOf(path) {
-      // Other sources are not resolved, because that may block on a network file system.
+      // Resolve only sources in the old copies' directory, because other paths may block on a network file system.
       const isInside = (source: string) => source.includes("/.moved/") && isWithin(realPath(source), path);
       return registry
         .all()

@@ -1,4 +1,7 @@
-/** The old copies of volumes: those of the whole swarm on a manager, and otherwise this node's. */
+/**
+ * Lists and removes old copies, which are the files that a volume had before it was moved or restored. A manager covers
+ * the whole swarm, and any other node only itself.
+ */
 import type { Node } from "#proto/docker/swarmkit/objects_pb.js";
 import { notFound, unavailable } from "../../../base/errors.ts";
 import type { Clock } from "../../../base/time/clock.ts";
@@ -12,7 +15,7 @@ import { queryNode, queryNodes, tunnelTo } from "../node-query.ts";
 import { encodeCall } from "../../../swarm/calls/node-call.ts";
 import { volumeCalls } from "../../../swarm/calls/volume-calls.ts";
 
-/** A node reads a new old copy once to measure it. */
+/** The timeout is long, because a node measures the size of each old copy the first time that it lists it. */
 const TIMEOUT_MS = 60_000;
 
 type Host = Pick<Engine, "swarm" | "transfers">;

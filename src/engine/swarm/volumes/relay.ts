@@ -1,7 +1,7 @@
 /**
- * A manager's side of volume connections. Workers have no port, so both nodes of a move dial one manager, which checks
- * their certificates against the stored move and joins the sockets. Every manager does this, so a pass does not depend on
- * the leader.
+ * Relays volume transfers on a manager. Workers accept no connections, so both nodes of a move connect to one manager,
+ * which checks their identities against the stored move and joins the two sockets. Every manager does this, so copying
+ * does not depend on the leader.
  */
 import type { Socket } from "node:net";
 import { VolumeMove_Phase } from "#proto/docker/swarmkit/objects_pb.js";
@@ -34,7 +34,7 @@ export class VolumeRelay {
 
   /** `nodeId` is from the peer's certificate. Never rejects. */
   async accept(socket: Socket, nodeId: string): Promise<void> {
-    // The nodes wait longer, so that they get the reason.
+    // Time out before the nodes do, so that they receive the reason for the failure.
     using limit = timeLimit(this.#clock, HANDSHAKE_TIMEOUT_MS / 2);
     socket.setNoDelay(true).on("error", () => {});
     try {

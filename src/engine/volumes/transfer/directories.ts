@@ -13,7 +13,7 @@ import { invalid } from "../../../base/errors.ts";
 import { flushDirectory } from "../../../base/storage/durable-files.ts";
 import { removeTreeLater } from "../../../base/storage/remove-tree.ts";
 
-/** Ids and volume names come from requests and become paths. */
+/** Rejects a transfer ID or volume name that is unsafe as a path component. Both come from requests. */
 export function checkDirectoryName(name: string): string {
   if (/^[a-zA-Z0-9][a-zA-Z0-9_.-]{0,254}$/.test(name)) return name;
   throw invalid(`${JSON.stringify(name)} is not the name of a volume or a transfer`);
@@ -25,7 +25,7 @@ export const oldCopiesDir = (dir: string): string => join(dir, ".moved");
 export const reserveDir = (dir: string): string => join(dir, ".reserve");
 export const ledgerPath = (dir: string): string => join(dir, ".transfers.json");
 
-/** All that transfers keep beside the volumes. */
+/** The names of all files and directories that transfers create next to the volumes. */
 export const transferEntries: readonly string[] = [".incoming", ".outgoing", ".moved", ".reserve", ".transfers.json"];
 
 export const stagingPath = (dir: string, id: string, volume: string): string =>
@@ -37,7 +37,7 @@ export const oldCopyDir = (dir: string, id: string, volume: string): string =>
 export const oldCopyPath = (dir: string, id: string, volume: string): string =>
   join(oldCopyDir(dir, id, volume), "_data");
 
-/** Only root may enter it: the files below may include set-user-ID programs. */
+/** Creates a directory that only root can enter, because the files below it may include setuid programs. */
 export function makePrivateDirectory(path: string): void {
   mkdirSync(path, { recursive: true, mode: 0o700 });
 }

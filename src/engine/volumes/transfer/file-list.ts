@@ -1,7 +1,10 @@
 /**
- * Finds the files that may have changed since the last pass. rsync compares size and mtime, which programs can keep or
- * restore; the inode number and ctime are beyond their control. Lists are streamed, so memory does not grow with them.
- * Everything here blocks, and runs in the sandbox. Paths are Latin-1 strings, because names are arbitrary bytes.
+ * Finds the files that may have changed since the previous copy pass of a volume move. rsync compares size and mtime,
+ * which programs can preserve or restore. Each pass therefore writes a list with every file's "stamp", its inode number
+ * and ctime, which programs cannot set. The next pass compares the tree with that list.
+ *
+ * Lists are streamed, so memory use does not grow with them. All functions block, and run in the sandboxed subprocess.
+ * Paths are Latin-1 strings, because file names are arbitrary bytes.
  */
 import {
   type BigIntStats,
@@ -18,7 +21,10 @@ import { isOutOfSpace, TIME_MARGIN_MS } from "../../../base/storage/file.ts";
 import { attributeNames } from "../../../runtime/libc.ts";
 
 const BLOCK = 64 * 1024;
-/** Follows the inode number and ctime of an entry that could change again without getting another ctime. */
+/**
+ * Appended to the stamp of an entry that changed so recently that another change might get the same ctime. Such a stamp
+ * never matches in the next pass.
+ */
 const RECENT = "?";
 /** An mtime, in seconds, that no real file has. */
 const STALE_TIME = 1.234567;
@@ -89,7 +95,7 @@ function recordWriter(output: (block: Buffer) => void) {
   return { write, flush };
 }
 
-/** Returns a function that looks up the stamps of a list. Its paths must come in the list's order. */
+/** Returns a function that looks up a path's stamp in a list. Paths must be looked up in the order of the list. */
 function stampsIn(list: number | undefined): (path: string) => string | undefined {
   if (list === undefined) return () => undefined;
   const records = recordsOf(list);
@@ -104,7 +110,9 @@ function stampsIn(list: number | undefined): (path: string) => string | undefine
 /** XFS lists a file's ACLs to root under these names too. rsync copies them as ACLs. */
 const xfsAclAliases = new Set(["trusted.SGI_ACL_FILE", "trusted.SGI_ACL_DEFAULT"]);
 
-/** Copying these attributes takes CAP_SYS_ADMIN, and rsync would drop some of them silently. */
+/**
+ * Reports an extended attribute that cannot be copied without CAP_SYS_ADMIN. rsync would drop some of them silently.
+ */
 function obstacleAt(root: string, path: string): string | undefined {
   const name = attributeNames(bytes(root + path)).find(
     (attribute) => !xfsAclAliases.has(attribute) && /^(trusted\.|security\.(?!capability$|selinux$))/.test(attribute),
@@ -115,7 +123,7 @@ function obstacleAt(root: string, path: string): string | undefined {
 }
 
 export interface TreeSize {
-  /** Allocated, with hard links counted once. */
+  /** The allocated size, with hard-linked files counted once. */
   readonly bytes: number;
   readonly files: number;
   /** The first reason why the tree cannot be copied. */
@@ -153,7 +161,8 @@ export function listChanges(root: string, fds: { previous: number | undefined; n
     const obstacle = obstacleAt(root, path);
     if (obstacle !== undefined) throw conflict(obstacle);
     if (!stat.isDirectory()) changes.write(path);
-    // A rename changes only a directory's ctime. Another may have been in its place while the last pass read it.
+    // A ctime that differs from the mtime suggests that the directory was renamed. The last pass may have copied
+    // another directory at this path, so everything below it counts as changed.
     else if (path !== "/" && stat.ctimeNs !== stat.mtimeNs && stamp + RECENT !== before) renamed ??= `${path}/`;
   }
   next.flush();
@@ -161,14 +170,15 @@ export function listChanges(root: string, fds: { previous: number | undefined; n
   changes.flush();
 }
 
-/** Makes rsync compare the content of the files that `listChanges` has named. */
+/** On the target, gives each file that `listChanges` named a wrong mtime, so that rsync compares its content. */
 export function markStale(root: string, changes: number): void {
   for (const path of recordsOf(changes)) {
     if (path === "") return;
     const at = bytes(root + path);
     const stat = unlessGone(() => lstatSync(at));
     if (!stat || stat.isDirectory()) continue;
-    // An update in place would also change the other names, which the source may have split off.
+    // Unlink a hard link instead. An update in place would change its other names, which may now be separate files on
+    // the source.
     if (stat.nlink > 1) unlinkSync(at);
     else lutimesSync(at, STALE_TIME, STALE_TIME);
   }

@@ -1,4 +1,8 @@
-/** The identities in this node's volume records. Those that another swarm gave count as none. */
+/**
+ * Reads and writes the identities in this node's volume records. An identity consists of a data ID, which all copies of
+ * a volume share, and a generation, which each move or restore raises. The managers use it to tell the current copy
+ * from stale ones. An identity that another swarm assigned is not reported, and can be replaced.
+ */
 import type { CopyReport, CopySync, DataIdentity, IdentitySet, ProvenCopy } from "../../../swarm/volumes/transfers.ts";
 import { swarmId } from "../../../base/id.ts";
 import type { Volume } from "../../store/volume-record.ts";
@@ -23,6 +27,7 @@ export const reportCopies = ({ store }: TransferHost, swarm: string): CopyReport
     };
   });
 
+/** Assigns a volume its identity, provided that its current data ID is the one that the managers expect. */
 export async function identify({ store }: TransferHost, swarm: string, request: CopySync["identify"][number]) {
   const { name, replaces, dataId = swarmId(), generation = 1 } = request;
   await store.durable(name);
@@ -32,7 +37,7 @@ export async function identify({ store }: TransferHost, swarm: string, request: 
   await store.update(name, { identity: { swarm, dataId, generation, tombstone: false, proof: undefined } });
 }
 
-/** Adds the managers' proof to the record that it was issued for. */
+/** Stores the managers' proof of a volume's identity, unless the identity has changed since the proof was issued. */
 export async function storeProof({ store }: TransferHost, swarm: string, proven: ProvenCopy): Promise<void> {
   const { name, dataId, generation, tombstone, proof } = proven;
   await store.durable(name);
@@ -47,7 +52,10 @@ export function isSuperseded({ store }: TransferHost, { name, dataId, generation
   return identity?.dataId === dataId && !identity.tombstone && identity.generation < generation;
 }
 
-/** A volume's identity after a commit. An older leader gives none, and the earlier one must not remain. */
+/**
+ * Returns the identity to store when a transfer commits. If an older leader sent none, the result is undefined, which
+ * clears the volume's outdated identity.
+ */
 export function committedIdentity(
   given: IdentitySet | undefined,
   name: string,

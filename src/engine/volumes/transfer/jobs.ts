@@ -1,4 +1,7 @@
-/** The work on a volume's files. It runs in a sandboxed subprocess, so the daemon neither blocks nor holds lists of files. */
+/**
+ * Runs the file operations of a volume transfer: measuring, flushing, sending and receiving. They run in a sandboxed
+ * subprocess (`transfer-child.ts`), so the daemon neither blocks nor holds lists of files in memory.
+ */
 import type { Duplex } from "node:stream";
 import { unavailable } from "../../../base/errors.ts";
 import { runInSubprocess, siblingProgram } from "../../../base/process/subprocess-job.ts";
@@ -10,7 +13,7 @@ import { findRsync } from "./rsync.ts";
 export interface SendJob {
   readonly path: string;
   readonly step: TransferStep;
-  /** Nothing writes to the volume. */
+  /** Set for the last pass, during which nothing writes to the volume. */
   readonly isFinal: boolean;
   readonly byChecksum: boolean;
   /** The paths of two file listings. The last complete pass, if any, wrote `previous`, and this pass writes `next`. */
@@ -27,7 +30,7 @@ export type TransferJob =
   | ({ readonly kind: "send"; readonly rsync: string } & SendJob)
   | ({ readonly kind: "receive"; readonly rsync: string } & ReceiveJob);
 
-/** Each settles only when none of its processes is left. */
+/** Each method's promise settles only after all of the job's processes have exited. */
 export interface TransferJobs {
   measure(path: string): Promise<TreeSize>;
   /** Syncs the file system that holds `path`. */

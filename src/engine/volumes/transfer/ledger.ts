@@ -1,4 +1,7 @@
-/** The durable record of this node's transfers: what each open one has begun, and how the latest ones ended. */
+/**
+ * Durably records this node's volume transfers: the state of each open transfer, so that it can be completed or undone
+ * after a crash, and the outcomes of the most recently ended ones.
+ */
 import * as z from "zod";
 import { Mutex } from "../../../base/async.ts";
 import { conflict, messageOf } from "../../../base/errors.ts";
@@ -8,7 +11,10 @@ import { parseDocument } from "../../../base/storage/storage-versions.ts";
 import { identitySet } from "../../../swarm/calls/volume-calls.ts";
 import { ledgerPath } from "./directories.ts";
 
-/** A delayed request arrives within minutes, and managers restored from a backup ask about their latest moves. */
+/**
+ * The number of outcomes to keep. They are needed only for delayed requests, which arrive within minutes, and for
+ * managers that were restored from a backup and ask about their latest moves.
+ */
 const REMEMBERED = 1_000;
 
 const outcome = z.enum(["aborted", "committed"]);
@@ -17,18 +23,18 @@ export type TransferOutcome = z.infer<typeof outcome>;
 const openTransfer = z.looseObject({
   id: z.string(),
   volumes: z.array(z.string()),
-  /** A restore has only a target. */
+  /** This node's role. A restore involves a single node, which is the target. */
   role: z.enum(["source", "target"]),
   peerNodeId: z.string(),
-  /** Target: the labels that each volume gets. */
+  /** On the target: the labels that each volume gets. */
   labels: z.record(z.string(), z.record(z.string(), z.string())),
-  /** Target: the volumes that were missing or tombstones. An abort makes them so again. */
+  /** On the target: the volumes that did not exist or were tombstones before. An abort returns them to that state. */
   reserved: z.array(
     z.object({ name: z.string(), tombstone: z.object({ transfer: z.string(), movedTo: z.string() }).optional() }),
   ),
-  /** Target: the old copy that is put in place. */
+  /** On the target: the ID of the old copy that this transfer restores, if any. */
   oldCopyId: z.string().optional(),
-  /** The node has begun it to set superseded volumes aside, and no manager knows it. */
+  /** This node began the transfer itself, to turn superseded volumes into old copies. No manager knows about it. */
   isLocal: z.boolean().optional(),
   /** Written before the first rename. From then on the transfer can only be completed. */
   commit: z.object({ movedTo: z.string(), movedAt: z.string(), identities: identitySet.optional() }).optional(),
@@ -80,8 +86,9 @@ export class Ledger {
   }
 
   /**
-   * With `mayBeLost`, a full disk keeps the outcome only in memory until the next write. That suffices for an abort on
-   * the source: after a restart, the managers find the transfer open and abort it again.
+   * Records a transfer's outcome. With `mayBeLost`, a full disk is no error, and the outcome stays in memory until the
+   * next write. That suffices for an abort on the source: after a restart, the managers find the transfer open and
+   * abort it again.
    */
   end(id: string, outcome: TransferOutcome, { mayBeLost }: { readonly mayBeLost: boolean }): Promise<void> {
     const change = ({ open, ended }: Document) => ({

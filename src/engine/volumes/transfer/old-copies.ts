@@ -1,4 +1,7 @@
-/** The files that a volume had before it was moved or restored. Only the operator deletes them. */
+/**
+ * Manages this node's old copies: the files that a volume had before it was moved or restored. They are never deleted
+ * automatically.
+ */
 import { existsSync, renameSync, rmdirSync } from "node:fs";
 import { dirname, join } from "node:path";
 import * as z from "zod";
@@ -23,7 +26,7 @@ const description = z.looseObject({
   identity: z.object({ dataId: z.string(), generation: z.number() }).optional(),
 });
 
-/** A copy is listed even if its description is damaged. */
+/** Reads an old copy's `copy.json`. A damaged file yields empty values, so that the copy is still listed. */
 function describe(dir: string): z.infer<typeof description> {
   try {
     return description.parse(JSON.parse(readText(join(dir, "copy.json"))));
@@ -45,7 +48,7 @@ const copiesIn = (volumesDir: string) =>
 
 export const oldCopyPaths = (volumesDir: string): string[] => copiesIn(volumesDir).map(({ path }) => path);
 
-/** Uses only the recorded sizes, so it reads no copy. */
+/** Counts the old copies and sums their recorded sizes. `bytes` is absent if any copy has not been measured yet. */
 export function oldCopyTotals(volumesDir: string): { count: number; bytes?: number } {
   const sizes = copiesIn(volumesDir).map(({ dir }) => describe(dir).bytes ?? Number.NaN);
   const bytes = sizes.reduce((sum, size) => sum + size, 0);
@@ -55,14 +58,14 @@ export function oldCopyTotals(volumesDir: string): { count: number; bytes?: numb
 export class OldCopies {
   readonly #host: TransferHost;
   readonly #files = new DurableFiles();
-  /** By directory. */
+  /** Locks each old copy by the path of its directory. */
   readonly #locks = new KeyedMutex();
 
   constructor(host: TransferHost) {
     this.#host = host;
   }
 
-  /** Takes the files out of a sealed volume, if it still has them. */
+  /** Moves a sealed volume's files into a new old copy. Does nothing if they were already moved. */
   async keep(id: string, volume: Volume, commit: { movedTo: string; movedAt: string }): Promise<void> {
     if (!existsSync(volume.path)) return;
     const dir = oldCopyDir(this.#host.dir, id, volume.name);
@@ -73,7 +76,7 @@ export class OldCopies {
     await renameDurably(volume.path, join(dir, "_data"));
   }
 
-  /** Measures each copy once. */
+  /** Lists the old copies, oldest first. A copy's size is measured the first time, and then recorded. */
   async list(): Promise<OldCopy[]> {
     const copies: OldCopy[] = [];
     for (const { id, volume, dir, path } of copiesIn(this.#host.dir)) {
@@ -89,7 +92,7 @@ export class OldCopies {
   async #measure(dir: string): Promise<number> {
     const { jobs, log } = this.#host;
     const { bytes } = await jobs.measure(join(dir, "_data"));
-    // On a full disk, the list is needed most.
+    // Tolerate a failed write, because users need the list most when the disk is full.
     await this.#files
       .write(join(dir, "copy.json"), JSON.stringify({ ...describe(dir), bytes }))
       .catch((error) => log.debug("failed to record the size of an old copy", { dir, error: messageOf(error) }));
@@ -110,10 +113,10 @@ export class OldCopies {
     if (user !== undefined) throw conflict(`the old copy of volume ${volume} is in use by container ${user}`);
   }
 
-  /** `check` throws if the copy must stay. */
+  /** Deletes an old copy. `check` runs under the copy's lock, and throws to prevent the deletion. */
   async remove(id: string, volume: string, check: () => void): Promise<void> {
     const dir = oldCopyDir(this.#host.dir, id, volume);
-    // The store deletes what an interruption leaves under this name.
+    // If the deletion is interrupted, the volume store removes directories with this prefix at its next start.
     const gone = join(this.#host.dir, REMOVED_PREFIX + hexId());
     await this.#locks.run(dir, async () => {
       check();
@@ -124,7 +127,7 @@ export class OldCopies {
     await removeTreeLater(gone);
   }
 
-  /** Deletes the description of a copy whose files are a volume again. */
+  /** Deletes what remains of an old copy after its files were moved back into a volume. */
   async forget(id: string, volume: string): Promise<void> {
     if (!existsSync(oldCopyPath(this.#host.dir, id, volume))) await this.remove(id, volume, () => {});
   }

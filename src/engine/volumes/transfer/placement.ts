@@ -1,7 +1,8 @@
 /**
- * The changes that a transfer makes to volumes and their directories. Each can be repeated after a crash at any point, and
- * at no point can a container mount a volume that is incomplete, empty or left behind: files only enter or leave a volume
- * while its record is sealed.
+ * The steps with which a transfer changes volumes and their directories. Each step can be repeated after a crash at any
+ * point. Files enter or leave a volume only while its record is sealed, which forbids mounting it, so no container ever
+ * sees an incomplete, empty or outdated volume. A volume that has moved away leaves a tombstone: a sealed record
+ * without files.
  */
 import { chmodSync, existsSync, mkdirSync } from "node:fs";
 import { dirname } from "node:path";
@@ -40,11 +41,11 @@ export async function sealVolume(host: TransferHost, id: string, name: string): 
     await host.store.update(name, { sealed: { transfer: id, movedTo: undefined } });
   }
   await host.store.filled(name);
-  // A container may have begun to start before the record changed.
+  // Check again, because a container may have begun to start before the volume was sealed.
   refuseRunningUsers(host, name);
 }
 
-/** Which names the target must reserve. Only a restore may replace a volume that exists. */
+/** Returns the volume names that the target must reserve. Only a restore may replace an existing volume. */
 export function planReservations(
   { store }: TransferHost,
   names: readonly string[],
@@ -80,10 +81,10 @@ export async function stage(host: TransferHost, { id, volumes, reserved, oldCopy
   }
 }
 
-/** Leaves the volumes as they were before the transfer. */
+/** Aborts a transfer, and returns the volumes to their earlier state. */
 export async function undo(host: TransferHost, { id, volumes, reserved }: OpenTransfer): Promise<void> {
   const { dir, store } = host;
-  // This comes before any write, because the copy may have filled the disk.
+  // Delete the staged copy before writing any record, because it may have filled the disk.
   await removeDurably(incomingDir(dir, id));
   for (const name of volumes) {
     if (!isSealedBy(host, name, id)) continue;
@@ -93,19 +94,21 @@ export async function undo(host: TransferHost, { id, volumes, reserved }: OpenTr
   }
 }
 
-/** The source's commit. */
+/** Commits a move on the source: each volume's files become an old copy, and its record becomes a tombstone. */
 export async function retire(host: TransferHost, oldCopies: OldCopies, transfer: OpenTransfer, commit: Commit) {
   const { id, volumes } = transfer;
   for (const name of volumes) {
     if (!isSealedBy(host, name, id)) continue;
-    // The files leave first, because a tombstone may be removed.
+    // Move the files first, because `docker volume rm` may delete a tombstone's directory at any time.
     await oldCopies.keep(id, host.store.get(name), commit);
     const identity = committedIdentity(commit.identities, name, true);
     await host.store.update(name, { sealed: { transfer: id, movedTo: commit.movedTo }, identity });
   }
 }
 
-/** The target's commit. No volume is unsealed until all have their files. */
+/**
+ * Commits a transfer on the target by moving the staged files into place. No volume is unsealed until all have them.
+ */
 export async function install(host: TransferHost, oldCopies: OldCopies, transfer: OpenTransfer, commit: Commit) {
   const { dir, store } = host;
   const { id, volumes, labels, oldCopyId } = transfer;

@@ -1,4 +1,7 @@
-/** The target's connections of one transfer. Only one writes at a time. */
+/**
+ * Serves the incoming connections of one volume transfer on its target. They are handled one at a time, so only one
+ * process writes to the staging directories.
+ */
 import type { Duplex } from "node:stream";
 import { messageOf } from "../../../base/errors.ts";
 import type { TransferStepRequest } from "../../../swarm/volumes/transfers.ts";
@@ -13,7 +16,10 @@ export class VolumeReceiver {
     this.#host = host;
   }
 
-  /** A `copy` replaces the connection before it, which may be dead. The other steps vouch for it, so they wait for it. */
+  /**
+   * A `copy` step aborts the previous connection, which may be dead. `flush` and `verify` confirm the preceding copy,
+   * so they wait for it to finish.
+   */
   accept({ id, volume, step }: TransferStepRequest, connection: Duplex): void {
     const { dir, jobs, log } = this.#host;
     const before = this.#last;
@@ -22,7 +28,8 @@ export class VolumeReceiver {
     if (step === "copy") before?.abort.abort();
     const run = async () => {
       const failure = await before?.failure;
-      // A write error is reported to only one syncfs, which may have been the copy's.
+      // Repeat the copy's failure. The kernel reports a write error to only one syncfs call, so this step could miss
+      // it.
       if (step !== "copy" && failure !== undefined) throw new Error(failure);
       await jobs.receive({ path: stagingPath(dir, id, volume), step }, connection, abort.signal);
       return undefined;

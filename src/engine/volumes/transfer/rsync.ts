@@ -1,4 +1,4 @@
-/** How rsync is called on both sides, and whether this host has one that will do. */
+/** Builds the rsync arguments for both sides of a volume transfer, and finds a suitable rsync on this host. */
 import { execFile } from "node:child_process";
 import { realpathSync } from "node:fs";
 import { constants } from "node:os";
@@ -9,7 +9,9 @@ import { locateProgram } from "../../../base/process/programs.ts";
 export const VOLUME_PATH = "/volume";
 export const CONFIG_PATH = "/rsyncd.conf";
 
-/** Nothing is looked up, because the sandbox has neither users nor a network. */
+/**
+ * The target's rsyncd.conf. Host and user name lookups are off, because the sandbox has no network or user database.
+ */
 export const RECEIVER_CONFIG = `reverse lookup = no
 log file = /dev/null
 [volume]
@@ -23,20 +25,22 @@ uid = 0
 gid = 0
 `;
 
-/** With a socket as standard input, it serves that one connection. */
+/** If its standard input is a socket, the rsync daemon serves only that connection. */
 export const receiverArguments = ["--daemon", `--config=${CONFIG_PATH}`];
 
 /**
- * Joins rsync to descriptor 3, and exits when either side closes. The background shell must not keep rsync's input
- * open, or rsync would never see a lost connection. RSYNC_CONNECT_PROG would need a loopback interface.
+ * A stand-in for ssh that connects rsync to the socket at descriptor 3, and exits when either side closes. The
+ * background shell must not keep rsync's input open, or rsync would never notice a lost connection. RSYNC_CONNECT_PROG
+ * is no alternative, because it needs a loopback interface.
  */
 const REMOTE_SHELL = "sh -c 'exec 4<&0 2>/dev/null; { exec >&3; cat <&4; kill $$; } & exec cat <&3'";
 
 export function senderArguments({ isDryRun, byChecksum }: { isDryRun: boolean; byChecksum: boolean }): string[] {
   return [
-    // The second X includes the attributes that rsync itself uses, which a volume with backups may have.
+    // The second X also copies rsync's own extended attributes, which a volume that holds rsync backups may have.
     "-aHAXXS",
-    // An SELinux label belongs to the host. Any such filter replaces the default one, which is repeated here.
+    // SELinux labels are specific to a host. Any attribute filter disables rsync's default filter for `system.*`, so
+    // that one is repeated here.
     "--filter=-x security.selinux",
     "--filter=-x system.*",
     "--numeric-ids",
@@ -55,12 +59,12 @@ export function senderArguments({ isDryRun, byChecksum }: { isDryRun: boolean; b
 const PARTIAL_TRANSFER = 23;
 const VANISHED_FILES = 24;
 const { EINVAL, EISDIR, ELOOP, ENODATA, ENOENT, ENOTDIR } = constants.errno;
-/** What reading a file gives if it has just been removed, truncated or replaced with another type. */
+/** The errors from reading a file that has just been removed, truncated or replaced with another type of file. */
 const changeErrors = new Set([EINVAL, EISDIR, ELOOP, ENODATA, ENOENT, ENOTDIR]);
 
 /**
- * Whether a run failed only because the volume is in use. A wrong "yes" loses nothing, because the final pass accepts no
- * failure.
+ * Whether rsync failed only because files changed while it read them. A false positive loses no data, because the final
+ * pass tolerates no failure.
  */
 export function isCausedByChanges(status: number | null, errors: string): boolean {
   const numbers = [...errors.matchAll(/^rsync: .* \((\d+)\)$/gm)].map(([, number]) => Number(number));
@@ -69,7 +73,10 @@ export function isCausedByChanges(status: number | null, errors: string): boolea
   );
 }
 
-/** `version` is the output of `rsync --version`. Protocol 31 has times in nanoseconds, and 3.2 holes with `--inplace`. */
+/**
+ * Checks the output of `rsync --version`. Version 3.2 is needed for nanosecond times and for sparse files with
+ * `--inplace`.
+ */
 export function isCapable(version: string): boolean {
   const [, major = 0, minor = 0] = /version v?(\d+)\.(\d+)/.exec(version)?.map(Number) ?? [];
   const capabilities = version.split(/\s*[,\n]\s*/);
@@ -79,7 +86,7 @@ export function isCapable(version: string): boolean {
 
 let working: string | undefined;
 
-/** The real path of an rsync that runs and keeps all of a file's metadata. */
+/** Returns the real path of an rsync that can preserve all file metadata, or undefined if this host has none. */
 export async function findRsync(): Promise<string | undefined> {
   const path = locateProgram("rsync");
   if (path === undefined) return undefined;

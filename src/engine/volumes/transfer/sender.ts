@@ -1,4 +1,8 @@
-/** The source's passes of one transfer. They live in memory: after a restart, a pass begins again and trusts no list. */
+/**
+ * Runs the copy passes of one volume transfer on its source. Each pass sends what has changed since the previous pass,
+ * according to that pass's file list (`file-list.ts`). The state is only in memory, so after a daemon restart the next
+ * pass compares every file.
+ */
 import { statfsSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { conflict, messageOf } from "../../../base/errors.ts";
@@ -9,21 +13,23 @@ import { copyable } from "./survey.ts";
 import type { TransferHost } from "./types.ts";
 
 /**
- * The one file system on which the list of files is known to catch every change. On others, such as tmpfs, a write through
- * mmap may leave no trace, so the final pass compares checksums.
+ * The statfs type of ext4, the only file system on which the file list is known to catch every change. On others, such
+ * as tmpfs, a write through mmap may leave no trace, so the final pass compares checksums.
  */
 const EXT4 = 0xef53;
 
 export interface Pass {
   readonly number: number;
-  /** Never rejects. */
+  /** Resolves when the pass has succeeded or failed. Never rejects. */
   readonly ended: Promise<void>;
   status(): PassStatus;
 }
 
 export class VolumeSender {
   readonly #host: TransferHost;
-  /** By volume: the list of the last pass, if that pass was completed and is on the target's disk. */
+  /**
+   * The path of each volume's latest file list. It is set only once that pass is complete and flushed on the target.
+   */
   readonly #lists = new Map<string, string>();
   #current: (Pass & { readonly abort: AbortController }) | undefined;
 

@@ -1,6 +1,6 @@
 /**
- * Disk space that is set aside so that a volume can leave a full disk: a move must write a few small records on its
- * source. The space is given up one file at a time, because a running database takes whatever is left over.
+ * Reserves a little disk space, so that a volume can be moved off a full disk: a move must write a few small records on
+ * its source. The reserve is released one file at a time, because a running database would consume any surplus.
  */
 import { randomBytes } from "node:crypto";
 import { rmSync, statSync } from "node:fs";
@@ -23,11 +23,11 @@ export async function fillSpaceReserve(volumesDir: string): Promise<void> {
   const { bavail, bsize } = await statfs(volumesDir);
   if (bavail * bsize < 2 * FILE_COUNT * FILE_BYTES) return;
   makePrivateDirectory(dir);
-  // Zeros would take no space on a file system that compresses.
+  // Write random bytes, because zeros would take no space on a compressing file system.
   for (const path of missing) await writeFile(path, randomBytes(FILE_BYTES));
 }
 
-/** Repeats `work`, which must be idempotent, with more of the reserve for as long as it fails for lack of space. */
+/** Runs `work`, which must be idempotent. Whenever it fails for lack of space, frees one reserve file and retries. */
 export async function withSpaceReserve<T>(volumesDir: string, work: () => Promise<T> | T): Promise<T> {
   for (;;) {
     try {

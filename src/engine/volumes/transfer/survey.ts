@@ -1,4 +1,7 @@
-/** What the leader needs to know about volumes before it moves them. */
+/**
+ * Reports what the leader needs to know before it moves volumes: their state, size and users, anything that prevents
+ * the move, and this node's free space.
+ */
 import { existsSync, realpathSync } from "node:fs";
 import { statfs } from "node:fs/promises";
 import { dirname } from "node:path";
@@ -14,7 +17,7 @@ export function volumeSurveyState(volume: Volume | undefined): VolumeSurvey["sta
   return volume.sealed.movedTo === undefined ? "sealed" : "tombstone";
 }
 
-/** The obstacles that can be seen without reading the volume's files. */
+/** Lists the reasons why a volume cannot be moved, as far as they can be seen without reading its files. */
 function obstaclesOf({ unread, plugin, options, path }: Volume): string[] {
   if (unread !== undefined) return [`${unread}: repair that file`];
   const elsewhere =
@@ -22,7 +25,7 @@ function obstaclesOf({ unread, plugin, options, path }: Volume): string[] {
   if (plugin) return [`it belongs to the plugin ${plugin.driver}, ${elsewhere}`];
   if (options.type) return [`it has mount options (type=${options.type}), ${elsewhere}`];
   if (!existsSync(path)) return [`its files are not at ${path}: restore them`];
-  // A commit would rename only the link, and mounts below its target would go unnoticed.
+  // Refuse a symlink: a commit would rename only the link, and mounts below its target would go unnoticed.
   const real = realpathSync(path);
   if (real !== path) return [`${path} is a symbolic link to ${real}: move that directory into its place`];
   return mountPointsIn(dirname(path)).map((at) => `something is mounted at ${at}: unmount it`);

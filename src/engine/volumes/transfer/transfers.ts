@@ -1,4 +1,7 @@
-/** This node's side of moving and restoring volumes; start reading here. The interface has the contract. */
+/**
+ * This node's side of moving and restoring volumes; start reading here. The leader drives each transfer through the
+ * methods of `LocalTransfers`, which are documented on its interface in `src/swarm/volumes/transfers.ts`.
+ */
 import type { Duplex } from "node:stream";
 import { KeyedMutex, Mutex, orAbort } from "../../../base/async.ts";
 import { conflict, forbidden, messageOf } from "../../../base/errors.ts";
@@ -36,7 +39,7 @@ export class LocalTransfers implements contract.NodeTransfers {
   readonly #ledger: Ledger;
   readonly #oldCopies: OldCopies;
   readonly #syncing = new Mutex();
-  /** These three are by transfer. */
+  /** The locks, senders and receivers are keyed by transfer ID. */
   readonly #locks = new KeyedMutex();
   readonly #senders = new Map<string, VolumeSender>();
   readonly #receivers = new Map<string, VolumeReceiver>();
@@ -146,7 +149,7 @@ export class LocalTransfers implements contract.NodeTransfers {
       if (!known) await this.#ledger.put(asSource(ref, ""));
       for (const name of ref.volumes) await sealVolume(this.#host, ref.id, name);
       if (known?.oldCopyId !== undefined) return this.#checkOldCopy(known);
-      // No pass flushes what the job of a restore has written, and the commit follows.
+      // A restore has no copy pass that would flush the files that its job wrote, so flush them before the commit.
       if (known?.role === "target") await this.#host.jobs.flush(incomingDir(this.#host.dir, ref.id));
     });
   }
@@ -196,7 +199,10 @@ export class LocalTransfers implements contract.NodeTransfers {
     return isSuperseded(this.#host, current);
   }
 
-  /** A node that cannot write, as with a full disk, must still report. */
+  /**
+   * Applies the managers' changes to volume identities, and reports this node's copies. Failed changes are only logged,
+   * because a node with a full disk must still report.
+   */
   syncCopies({ swarm, ...request }: contract.CopySync): Promise<contract.CopyReport[]> {
     const warn = (error: unknown) =>
       this.#host.log.warn("failed to update the record of a pinned volume; the managers will retry", {
@@ -215,12 +221,12 @@ export class LocalTransfers implements contract.NodeTransfers {
     });
   }
 
-  /** Only a node with a pinned volume gives up disk space for it. */
+  /** Reserves disk space for a later move, but only if this node has a pinned volume. */
   async #reserveSpace(swarm: string): Promise<void> {
     if (reportCopies(this.#host, swarm).some(({ tombstone }) => !tombstone)) await fillSpaceReserve(this.#host.dir);
   }
 
-  /** The source's side of a move that was committed without this node. */
+  /** Turns outdated volumes into old copies and tombstones, after a move was committed without this node. */
   async #supersede(identities: contract.IdentitySet, movedTo: string): Promise<void> {
     const host = this.#host;
     const stale = identities.volumes.filter(
@@ -234,7 +240,7 @@ export class LocalTransfers implements contract.NodeTransfers {
     try {
       await this.#ledger.put({ ...asSource(ref, ""), isLocal: true });
       await this.seal(ref);
-      // Until it was sealed, the volume could be removed and created again.
+      // Check again, because a volume may have been removed and recreated before it was sealed.
       if (!stale.every((identity) => isSuperseded(host, identity))) return;
       await this.end({ ...ref, outcome: "committed", role: "source", movedTo, identities });
       host.log.info("kept superseded volumes as old copies", { volumes: ref.volumes.join(","), id: ref.id });
@@ -243,7 +249,7 @@ export class LocalTransfers implements contract.NodeTransfers {
     }
   }
 
-  /** Undoes what `#supersede` has begun or, after its commit, completes it. */
+  /** Ends the transfers that `#supersede` left open. `end` undoes them, or completes them if they have a commit. */
   async #endInterrupted(): Promise<void> {
     for (const { id, volumes, role, isLocal } of this.#ledger.all()) {
       if (isLocal) await this.end({ id, volumes, role, outcome: "aborted", movedTo: "" });
@@ -262,7 +268,9 @@ export class LocalTransfers implements contract.NodeTransfers {
     });
   }
 
-  /** Runs one request of a transfer at a time. Every request can be repeated, which a full disk may require. */
+  /**
+   * Serializes the requests of a transfer. They are idempotent, so on a full disk they are retried with reserved space.
+   */
   #exclusively<T>(id: string, work: () => Promise<T>): Promise<T> {
     return this.#locks.run(id, () => withSpaceReserve(this.#host.dir, work));
   }
@@ -272,7 +280,7 @@ export class LocalTransfers implements contract.NodeTransfers {
       for (const name of [id, ...volumes]) checkDirectoryName(name);
       const known = this.#ledger.find(id);
       if (known?.commit || this.#ledger.outcomeOf(id)) throw conflict(`transfer ${id} has ended`);
-      // `end` undoes only what the ledger names.
+      // Refuse additional volumes, because `end` can undo changes only to the volumes in the ledger.
       if (known && !volumes.every((name) => known.volumes.includes(name))) {
         throw conflict(`transfer ${id} has begun with other volumes`);
       }

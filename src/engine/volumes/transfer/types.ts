@@ -9,7 +9,7 @@ import type { Raw } from "../../../runtime/paths/byte-paths.ts";
 import type { Stats } from "../../../runtime/paths/calls.ts";
 
 export interface TransferHost {
-  /** The real path of the store's directory. */
+  /** The directory of the volume store, with symlinks resolved. */
   readonly dir: string;
   readonly store: VolumeStore;
   readonly jobs: TransferJobs;
@@ -17,7 +17,7 @@ export interface TransferHost {
   readonly log: Logger;
   /** Empty outside a swarm. */
   nodeId(): string;
-  /** A container that is starting, or whose files are being copied, counts as running. */
+  /** The containers that mount a volume. One that is starting, or whose files are being copied, counts as running. */
   usersOf(volume: string): VolumeSurvey["users"];
   /** The running containers with a bind mount of this directory, or of something in it. */
   bindersOf(dir: string): readonly string[];
