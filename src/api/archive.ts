@@ -1,4 +1,4 @@
-/** /containers/…/archive: `docker cp`. */
+/** The routes of `docker cp` (/containers/…/archive), which copy files into and out of a container as tar archives. */
 
 import { Readable } from "node:stream";
 import { invalid } from "../base/errors.ts";

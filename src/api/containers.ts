@@ -32,7 +32,7 @@ const createBody: Decoder<{
 const updateBody = struct({
   ...resourceFields,
   RestartPolicy: restartPolicy,
-  // null keeps the rules of a kind, [] removes them.
+  // In these block I/O lists, null keeps the container's current rules, and [] removes them.
   BlkioWeightDevice: optional(resourceFields.BlkioWeightDevice),
   BlkioDeviceReadBps: optional(resourceFields.BlkioDeviceReadBps),
   BlkioDeviceWriteBps: optional(resourceFields.BlkioDeviceWriteBps),
@@ -44,7 +44,7 @@ async function readUpdate(request: ApiRequest): Promise<Partial<HostConfig>> {
   const counts = (name: string, value: unknown) => {
     // Before API 1.40, clients sent 0 to mean "unchanged".
     if (name === "PidsLimit" && !request.atLeast("1.40")) return false;
-    // Before API 1.55, they sent [] to mean "unchanged".
+    // Before API 1.55, clients sent [] to mean "unchanged".
     const isEmptyList = Array.isArray(value) && value.length === 0;
     return value !== undefined && !(isEmptyList && !request.optsInto("1.55"));
   };

@@ -20,7 +20,7 @@ const containerShape = struct({ State: str, SizeRw: int });
 const volumeShape = struct({ UsageData: struct({ Size: int, RefCount: int }) });
 const cacheShape = struct({ InUse: bool, Shared: bool, Size: int });
 
-/** By type: its list in the old response, its totals in the new one, and what one item adds to them. */
+/** For each object type: the field of its list (old format), the field of its totals (new), and one item's share. */
 const kinds: readonly (readonly [type: string, list: string, totals: string, share: (item: unknown) => Share])[] = [
   [
     "image",

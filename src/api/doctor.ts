@@ -1,3 +1,4 @@
+/** The routes of `skein doctor`: the report, and the facts that a manager collects from each node for it. */
 import { json } from "./http/reply.ts";
 import { type ApiRoute, route, remoteRoute } from "./http/router.ts";
 import type { Diagnostics } from "../diagnostics/diagnostics.ts";

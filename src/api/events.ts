@@ -6,7 +6,7 @@ import { eventSince152 } from "./removed-fields.ts";
 
 const streamTypes = ["application/jsonl", "application/x-ndjson", "application/json-seq"];
 
-/** The stream type that `Accept` names with the highest quality. Wildcards choose none. */
+/** Returns the stream type with the highest quality in an `Accept` header. Wildcards are ignored. */
 function acceptedType(header = ""): string | undefined {
   const offers = header.split(",").map((offer) => {
     const [type = "", ...parameters] = offer.split(";").map((part) => part.trim().toLowerCase());

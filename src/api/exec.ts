@@ -1,4 +1,4 @@
-/** /exec. */
+/** The routes of `docker exec`: create, start, resize and inspect a process in a running container. */
 import { bool, int, list, optional, struct } from "../base/go-json.ts";
 import { execConfig } from "../engine/request-schemas.ts";
 import type { Engine } from "../engine/types.ts";

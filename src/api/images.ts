@@ -1,4 +1,4 @@
-/** /images. */
+/** The routes of `docker image` (/images) and `docker commit`. */
 import { PassThrough } from "node:stream";
 import { invalid, notImplemented } from "../base/errors.ts";
 import { optional, str, struct } from "../base/go-json.ts";
@@ -24,7 +24,7 @@ const authShape = struct({
   auth: str,
 });
 
-/** The X-Registry-Auth header: base64url of a JSON object. Docker ignores one that cannot be read. */
+/** Decodes the X-Registry-Auth header, a JSON object in base64url. As in Docker, a malformed header is ignored. */
 export function registryAuthFromHeader(header: string | string[] | undefined): RegistryAuth | undefined {
   if (typeof header !== "string" || header === "") return undefined;
   try {
@@ -46,7 +46,7 @@ function createImage(engine: Engine, request: ApiRequest): Reply {
   const image = query.string("fromImage");
   if (image !== "") {
     const tag = query.string("tag");
-    // A digest is given as the tag.
+    // Clients also pass a digest in the `tag` parameter.
     const reference = tag.includes(":") ? `${image}@${tag}` : withTag(image, tag);
     const auth = registryAuthFromHeader(request.headers["x-registry-auth"]);
     const options = { ...(auth && { auth }), ...(platform && { platform }), signal: request.signal };
@@ -128,7 +128,7 @@ function asOf(version: string, document: Json): Json {
   const { Container, VirtualSize, ...rest } = document;
   return {
     ...rest,
-    // Removed in API 1.45, but Compose 1 reads it at every version and crashes without it when it recreates a
+    // API 1.45 removed this field, but Compose 1 reads it at every version and crashes without it when it recreates a
     // container.
     ContainerConfig: rest.Config,
     ...(compareApiVersions(version, "1.44") < 0 && { VirtualSize }),
@@ -151,7 +151,7 @@ export function imageRoutes(engine: Engine): ApiRoute[] {
         sharedSize: query.bool("shared-size"),
         manifests: query.bool("manifests") && compareApiVersions(version, "1.47") >= 0,
       };
-      // No image has a verified identity, so the parameter adds nothing.
+      // The `identity` parameter is only validated, because no image has a verified identity to report.
       if (compareApiVersions(version, "1.54") >= 0 && query.bool("identity") && !options.manifests) {
         throw invalid("conflicting options: identity requires manifests=1");
       }

@@ -1,4 +1,4 @@
-/** /networks. */
+/** The routes of `docker network` (/networks). */
 import { bool, str, struct } from "../base/go-json.ts";
 import { endpointSettings, networkCreate } from "../engine/request-schemas.ts";
 import type { Engine } from "../engine/types.ts";

@@ -1,4 +1,4 @@
-/** /plugins. */
+/** The routes of `docker plugin` (/plugins). */
 import { list, str } from "../base/go-json.ts";
 import { pluginPrivileges } from "../engine/plugins/config.ts";
 import type { Engine, PluginDownload, PluginSource } from "../engine/types.ts";
@@ -13,7 +13,7 @@ const sourceOf = ({ query, headers, signal }: ApiRequest): PluginSource => ({
   signal,
 });
 
-/** The CLI sets and enables the plugin by the name in this header. */
+/** Streams a download's progress. The CLI then configures and enables the plugin under the name in the header. */
 const download = ({ name, progress }: PluginDownload): Reply =>
   jsonStream(progress, { patient: true, headers: { "Docker-Plugin-Name": name } });
 

@@ -1,3 +1,4 @@
+/** The routes about the daemon as a whole: ping, version, info, disk usage, events and registry login. */
 import { str, struct } from "../base/go-json.ts";
 import type { Builder } from "../builder/types.ts";
 import type { Engine, Json } from "../engine/types.ts";
@@ -18,7 +19,7 @@ const credentials = struct({ username: str, password: str, serveraddress: str, i
 /** Reads a boolean sysctl that only older API versions report. */
 const isOn = (name: string): boolean => readText(`/proc/sys/net/bridge/${name}`).trim() === "1";
 
-/** More would bury the output of `docker info`. */
+/** Limits the warnings in `docker info`, so that they do not bury the rest of its output. */
 const MAX_WARNINGS = 20;
 const TWO_MANAGERS =
   "WARNING: Running Swarm in a two-manager configuration. This configuration provides\n" +
@@ -69,8 +70,8 @@ export function systemRoutes(engine: Engine, diagnostics: Diagnostics, builder: 
   return [
     route("GET", "/_ping", () => text("OK")),
     route("HEAD", "/_ping", () => {
-      // Every CLI command starts with a ping. An `exec` may follow sooner than the kernel could prepare for it on
-      // demand.
+      // Every CLI command starts with a ping, so prepare for a possible `exec` now. On demand, the kernel's part of
+      // that preparation would delay the exec.
       setImmediate(() => engine.runtime.expectExec());
       return text("");
     }),

@@ -1,4 +1,4 @@
-/** /volumes. */
+/** The routes of `docker volume` (/volumes). */
 import { volumeCreate } from "../engine/request-schemas.ts";
 import type { Engine } from "../engine/types.ts";
 import { empty, json } from "./http/reply.ts";

@@ -1,4 +1,7 @@
-/** `GET /skein/v1/watch?topic=summary,services`: tables, then their changes, one JSON document per line. */
+/**
+ * The routes for monitoring: stored events, usage history and `GET /skein/v1/watch?topic=summary,services`. A watch
+ * streams the current rows of each topic and then their changes, one JSON document per line.
+ */
 import { invalid } from "../base/errors.ts";
 import { dict, str, struct } from "../base/go-json.ts";
 import { MAX_EVENTS_RETURNED } from "../engine/store/events.ts";

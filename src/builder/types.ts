@@ -125,7 +125,9 @@ export interface BuildClient {
   registryAuth?(host: string): Promise<RegistryAuth | undefined>;
   /** Returns undefined if the client has no secret with this ID. */
   secret?(id: string): Promise<Uint8Array | undefined>;
-  /** A new connection to the agent that the client forwards under `id` ("default"); undefined where it forwards none. */
+  /**
+   * A new connection to the agent that the client forwards under `id` ("default"); undefined where it forwards none.
+   */
   sshAgent?(id: string): Promise<Duplex | undefined>;
 }
 

@@ -1,6 +1,6 @@
 /**
- * The journal of a conversion: what the source engine held, and which steps have finished. Each step can be repeated, so
- * a command that was interrupted anywhere continues with the first unfinished one.
+ * The journal of a conversion: what the source engine held, and which steps have finished. Each step can be repeated,
+ * so a command that was interrupted anywhere continues with the first unfinished one.
  */
 import { mkdirSync } from "node:fs";
 import { join } from "node:path";
@@ -147,8 +147,8 @@ const imageIds = dict(str);
 const imagesPath = (dataRoot: string): string => join(takeoverDir(dataRoot), "images.json");
 
 /**
- * Skein's id of each image that was copied, by Docker's id. They differ if Docker uses containerd's image store. An image
- * that was made of a container's files is listed under that container's id.
+ * Skein's id of each image that was copied, by Docker's id. They differ if Docker uses containerd's image store. An
+ * image that was made of a container's files is listed under that container's id.
  */
 export const readImageIds = (dataRoot: string): Record<string, string> =>
   imageIds(JSON.parse(readFileIfAny(imagesPath(dataRoot)) ?? "{}"), "");

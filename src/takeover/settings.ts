@@ -1,4 +1,6 @@
-/** Carries Docker's settings over: Skein's configuration file names `daemon.json`, and gets dockerd's flags and sockets. */
+/**
+ * Carries Docker's settings over: Skein's configuration file names `daemon.json`, and gets dockerd's flags and sockets.
+ */
 import { existsSync, readFileSync } from "node:fs";
 import { isAbsolute } from "node:path";
 import { isDeepStrictEqual } from "node:util";
@@ -180,7 +182,9 @@ function isImported(key: string, { flags }: Pick<DockerSettings, "flags">): bool
 export const importOf = (path: string, { isUnit, configFile }: Pick<Skein, "isUnit" | "configFile">): object =>
   isUnit && path === DOCKER_CONFIG && configFile === SKEIN_CONFIG && !existsSync(path) ? {} : { "docker-config": path };
 
-/** The keys of Skein's file, without those that a takeover has copied from `daemon.json` and the user has not changed. */
+/**
+ * The keys of Skein's file, without those that a takeover has copied from `daemon.json` and the user has not changed.
+ */
 export function withoutCopies(
   text: string | undefined,
   change: TakeoverJournal["settings"],

@@ -1,4 +1,6 @@
-/** `skein takeover units`: gives a host that already runs Skein the units and the `daemon.json` that a takeover gives. */
+/**
+ * `skein takeover units`: gives a host that already runs Skein the units and the `daemon.json` that a takeover gives.
+ */
 import { existsSync, mkdtempDisposableSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";

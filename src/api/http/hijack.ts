@@ -26,14 +26,14 @@ export interface Hijacked {
   readonly signal: AbortSignal;
 }
 
-/** Wraps the two directions of a connection. `head` are bytes that were already read from it. */
+/** Wraps the two directions of a connection as a `Hijacked` stream. */
 export function hijackedOver(input: Readable, output: Writable, signal: AbortSignal): Hijacked {
   return {
     input,
     signal,
     async write(...parts) {
       if (signal.aborted || output.destroyed || output.writableEnded) return;
-      // A corked chunked response does not signal backpressure.
+      // Concatenate the parts instead of corking, because a corked chunked response does not signal backpressure.
       if (output instanceof ServerResponse) output.write(Buffer.concat(parts));
       else {
         output.cork();
@@ -76,7 +76,8 @@ export async function takeOver(request: IncomingMessage): Promise<Duplex | undef
 }
 
 /**
- * Node's HTTP parser reads the socket directly until a data listener is added; from then on it is an ordinary listener.
+ * Detaches a socket from Node's HTTP parser. The parser reads the socket directly until a data listener is added. From
+ * then on the parser is an ordinary listener, which can be removed.
  */
 export const takenFromParser = (socket: Duplex): Duplex =>
   socket

@@ -31,7 +31,7 @@ export function acceptLfRequest(server: Server, error: Error, socket: Duplex, ma
   return true;
 }
 
-/** Returns false for a valid request followed by garbage, because that request has already been served. */
+/** Whether the first request head has a bare LF. Later data is ignored: a valid first request was already served. */
 function hasBareHead(text: string): boolean {
   const end = headEnd.exec(text);
   const head = end ? text.slice(0, end.index + end[0].length) : text;
@@ -53,7 +53,7 @@ function normalizeHead(maxHead: number): Transform {
         return done();
       }
       held = undefined;
-      // The parser rejects a head that is too long.
+      // A head that is too long is passed on unfinished, so that the parser rejects it.
       const cut = end ? searched + end.index + 1 : text.length;
       const rest = end ? `Connection: close\r\n\r\n${text.slice(cut + end[0].length - 1)}` : "";
       done(null, Buffer.from(text.slice(0, cut).replace(/\r?\n/g, "\r\n") + rest, "latin1"));

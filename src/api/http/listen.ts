@@ -1,13 +1,14 @@
+/** Creates the API's Unix socket with its mode and group, without displacing a daemon that already listens there. */
 import { chmodSync, chownSync, lstatSync, mkdirSync, readFileSync, rmSync } from "node:fs";
 import type { Server } from "node:http";
 import { connect } from "node:net";
 import { dirname } from "node:path";
 import { conflict, errnoOf, invalid } from "../../base/errors.ts";
 
-/** Same as dockerd. A Go client fails instead of waiting when the accept queue is full. */
+/** The length of the accept queue, as in dockerd. A Go client fails instead of waiting when the queue is full. */
 const BACKLOG = 4096;
 
-/** Group id of `docker` in an /etc/group text, if there is such a group. */
+/** Returns the ID of the named group in the text of /etc/group, if there is such a group. */
 export function groupId(groupFile: string, name: string): number | undefined {
   for (const line of groupFile.split("\n")) {
     const [group, , gid] = line.split(":");

@@ -7,7 +7,10 @@
 import type { IncomingMessage } from "node:http";
 import { forbidden } from "../../base/errors.ts";
 
-/** The engine serves no pages, and over TCP the browser has checked the host's name against our certificate. */
+/**
+ * Throws for a request from another site's page. Comparing Origin with Host is safe, because the engine serves no pages
+ * itself, and the browser has checked the host name against the server's certificate.
+ */
 export function refuseForeignPages({ headers, socket }: IncomingMessage): void {
   if (socket.remoteAddress === undefined) return;
   const { origin, host } = headers;

@@ -1,3 +1,4 @@
+/** The request that route handlers receive. Its query, filters and JSON body are parsed by Docker's rules. */
 import type { IncomingHttpHeaders } from "node:http";
 import { Readable } from "node:stream";
 import { invalid, SkeinError } from "../../base/errors.ts";

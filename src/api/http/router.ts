@@ -19,8 +19,8 @@ export interface ApiRoute {
   readonly pattern: string;
   readonly handle: (request: ApiRequest) => Promise<Reply> | Reply;
   /**
-   * Set if managers may call it through the node's tunnel. They can already start any workload there. `exec`: unless the
-   * daemon has `--no-remote-exec`.
+   * Set if managers may call this route through the node's tunnel. That gives them no new power, because they can
+   * already start any workload on the node. Routes marked "exec" are refused under `--no-remote-exec`.
    */
   readonly remote?: "always" | "exec";
 }

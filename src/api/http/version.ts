@@ -1,3 +1,4 @@
+/** Engine API versions: the supported range, and the version prefix of request paths. */
 import { invalid } from "../../base/errors.ts";
 
 /** The newest and oldest supported Engine API versions. CLI 29 supports up to 1.55. */

@@ -26,7 +26,7 @@ export async function acceptWebSocket(request: IncomingMessage, socket: Duplex |
   });
 }
 
-/** `binary`: messages are bytes; clients before API 1.28 expect text. */
+/** Wraps a WebSocket as a `Hijacked` stream. Clients before API 1.28 expect text messages instead of `binary` ones. */
 export function hijackedWebSocket(socket: WebSocket, binary: boolean, signal: AbortSignal): Hijacked {
   const input = new Readable({ read: () => socket.resume() });
   socket.on("message", (data: Buffer) => {

@@ -5,7 +5,7 @@ import { isJob } from "../../swarm/manager/tasks.ts";
 import { nameOf } from "../../swarm/status/names.ts";
 import type { ControlApi, Preview } from "../../swarm/types.ts";
 
-/** `service` is as before the update. */
+/** Previews the update, and warns if it is blocked. `service` is the service before the update. */
 export function blockedUpdateWarnings(
   service: Service,
   version: bigint,
@@ -18,7 +18,7 @@ export function blockedUpdateWarnings(
   try {
     preview = control.previewService(service.id, version, spec, isRollback);
   } catch {
-    // Only the leader may refuse the update, because this manager's copy of the store can be behind.
+    // Ignore the error: only the leader may refuse the update, because this manager's replica can be out of date.
     return [];
   }
   if (preview.blockedBy === undefined) return [];

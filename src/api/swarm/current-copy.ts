@@ -1,4 +1,7 @@
-/** /skein/v1: the operator decides which copy of a slot's data is current. */
+/**
+ * The routes with which an operator chooses the current copy of a slot's volumes: by pinning the slot to another node
+ * that has them, or by restoring an old copy. A pin is the record that ties a slot to the node with its data.
+ */
 import { create } from "@bufbuild/protobuf";
 import { type Node, VolumeMoveSchema, type VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
 import { conflict, invalid, notFound } from "../../base/errors.ts";
@@ -19,7 +22,9 @@ import type { ApiRequest } from "../http/request.ts";
 import type { ApiRoute } from "../http/router.ts";
 import { controlOf, findNode, findService, type SwarmApi, slotParameter, swarmRoute } from "./lookup.ts";
 
-/** After a rejoin, a host name also names the node that is down. */
+/**
+ * Finds the node that the request names, preferring a live one: a host that has rejoined also has a node that is down.
+ */
 function targetOf(control: ControlApi, { query }: ApiRequest): Node {
   const name = query.string("node");
   if (name === "") throw invalid("the node's name is empty");
@@ -32,7 +37,10 @@ function targetOf(control: ControlApi, { query }: ApiRequest): Node {
 const slotName = ({ serviceName, slot }: VolumePin) => `${serviceName}.${slot}`;
 const keyOf = (pin: VolumePin) => `${slotName(pin)} ${pin.source}`;
 
-/** The pins whose data the old copy replaces: those with its ID or, failing that, its name. All are on one node. */
+/**
+ * Finds the pins whose data the old copy would replace, all on one node. Unless the user has `chosen` a slot, they are
+ * matched by the copy's data ID or, failing that, by its volume name.
+ */
 function ownersOf(control: ControlApi, copies: readonly OldCopy[], chosen: string): [VolumePin, ...VolumePin[]] {
   const named = control.cluster().volumePins.filter((pin) => {
     const service = control.named("service", pin.serviceName);
@@ -56,7 +64,7 @@ function ownersOf(control: ControlApi, copies: readonly OldCopy[], chosen: strin
 export function currentCopyRoutes(api: SwarmApi): ApiRoute[] {
   const transfersOf = (control: ControlApi, { id }: Node) => (api.moveNodes ?? moveNodesOf)(control).transfers(id);
   return [
-    // Pins a slot to `node`, which already has its data. With `force`, also to volumes that are not known to have it.
+    // Pins a slot to `node`, which already has its data. `force` accepts volumes that are not known to hold that data.
     swarmRoute("POST", "/skein/v1/services/:id/repin", async (request) => {
       const control = controlOf(api);
       const service = findService(control, request.params.id);
@@ -66,7 +74,7 @@ export function currentCopyRoutes(api: SwarmApi): ApiRoute[] {
       const force = request.query.bool("force");
       const own = before.filter((pin) => !pin.provisional && slotName(pin) === `${nameOf(service)}.${slot}`);
       const isThere = (pin: VolumePin) => pin.nodeId === target.id && !pin.displaced;
-      // A name that depends on the node is checked when the task starts.
+      // Check that the target has the slot's volumes. Names with a `.Node` template are checked when the task starts.
       const names = nodeStorageOf(nextTaskOf(service, slot))
         .filter(
           ({ isLocalVolume, mount }) => isLocalVolume && deviceOf(mount) === "" && !mount.source.includes(".Node."),
@@ -77,7 +85,7 @@ export function currentCopyRoutes(api: SwarmApi): ApiRoute[] {
       if (names.length > 0 && stays(service) && reportsCopies(target) && !mayStartEmpty) {
         const { volumes } = await transfersOf(control, target).survey(names, { measure: false });
         const missing = volumes.filter(({ state }) => state !== "present");
-        // Before a first pin, some of the slot's volumes may be new.
+        // If the slot has no pin yet, some of its volumes may be new, so refuse only if all of them are missing.
         if (missing[0] && (own.length > 0 || missing.length === names.length)) {
           throw conflict(`${nodeNameOf(target)} has no volume ${missing[0].name} that can be mounted`);
         }
@@ -90,8 +98,8 @@ export function currentCopyRoutes(api: SwarmApi): ApiRoute[] {
         .map((pin) => ({ service: pin.serviceName, slot: Number(pin.slot), source: pin.source }));
       return json({ node: nodeNameOf(target), repinned } satisfies RepinView);
     }),
-    // Starts to make an old copy on `node` current again, or refuses with status 409. `task` is SERVICE.SLOT, if several
-    // slots have such a volume. Its progress is that of a volume move.
+    // Starts to make an old copy on `node` current again, or refuses with status 409. `task` is SERVICE.SLOT, if
+    // several slots have such a volume. Its progress is that of a volume move.
     swarmRoute("POST", "/skein/v1/old-copies/:id/restore", async (request) => {
       const control = controlOf(api);
       const target = targetOf(control, request);

@@ -44,7 +44,7 @@ function previewReply(api: SwarmApi, preview: Preview): Reply {
   return json(plan);
 }
 
-/** Less than all of a node's tunnels, so that a console's users cannot block volume moves, deploys or `exec`. */
+/** Clients get only part of a node's tunnels, so that console users cannot block volume moves, deploys or `exec`. */
 const MAX_CLIENT_TUNNELS = 48;
 
 export function planRoutes(api: SwarmApi): ApiRoute[] {

@@ -1,10 +1,16 @@
-/** How Docker's API shows a task that is kept only in case its node returns. Pure. */
+/**
+ * Adjusts how Docker's API lists a task that is being replaced because its node is down. The store keeps such a task's
+ * desired state at running, in case the node returns. Pure.
+ */
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { isLost } from "../../swarm/manager/tasks.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 
-/** Proxies send requests to every running task that is to run, so it appears as shut down while its replacement is starting. */
+/**
+ * Shows the task's desired state as shutdown once its replacement is starting. Reverse proxies that read the task list
+ * would otherwise keep sending requests to it.
+ */
 export function asListed(task: Task, control: Pick<ControlApi, "node">, failedOver: ReadonlySet<string>): Task {
   const isWithdrawn =
     failedOver.has(task.id) && task.desiredState === TaskState.RUNNING && isLost(control.node(task.nodeId));

@@ -1,4 +1,7 @@
-/** /skein/v1/images: what managers ask a node about its images. Also pins the image of a service that is deployed. */
+/**
+ * Supports services whose image is in no registry. The routes under /skein/v1/images let a manager query and fetch this
+ * node's images, and `ImagePins` pins the image in the spec of a service that is being deployed.
+ */
 import { digestPattern, normalise } from "../../base/image-reference.ts";
 import { parsePlatform } from "../../base/platform.ts";
 import type { Deployment } from "../../engine/swarm/images/deploy.ts";
@@ -10,7 +13,7 @@ import { nodeRoute } from "./node-route.ts";
 import { imageCalls } from "../../swarm/calls/image-calls.ts";
 import type { CallRequest } from "../../swarm/calls/node-call.ts";
 
-/** A client sends the service right after the lookup of its image. */
+/** How long a failed registry lookup is remembered. A client sends the service's spec right after the lookup. */
 const LOOKUP_TTL_MS = 10_000;
 
 export class ImagePins {
@@ -54,11 +57,11 @@ function wanted({ reference, platform }: CallRequest<typeof imageCalls.holds>) {
   };
 }
 
-/** These work on workers too, and need no read barrier. */
+/** These routes do not read the swarm's store, so they work on workers too and need no read barrier. */
 export function imageTransferRoutes(host: ImageHost): ApiRoute[] {
   const sender = () => import("../../engine/swarm/images/send.ts");
   return [
-    // This node's image of a name, or null.
+    // Describes this node's image with the given name, or returns null.
     nodeRoute(imageCalls.tag, async ({ name }) => {
       const { describeTag } = await import("../../engine/swarm/images/survey.ts");
       return await describeTag(host, normalise(name));

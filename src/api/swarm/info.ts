@@ -1,8 +1,9 @@
+/** Reports this node's swarm state in `docker info` and in the `Swarm` response header. */
 import type { SwarmNode } from "../../swarm/types.ts";
 import { clusterInfoToJson } from "./convert/cluster.ts";
 import { nz } from "./convert/render.ts";
 
-/** `Swarm` of `GET /info`, without its warnings. */
+/** Returns the `Swarm` section of `GET /info`, without its warnings. */
 export function swarmInfo(node: SwarmNode | undefined) {
   const local = node?.local();
   const base = {

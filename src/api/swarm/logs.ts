@@ -15,7 +15,7 @@ import { bytes, MULTIPLEXED_STREAM, RAW_STREAM, type Reply } from "../http/reply
 import type { ApiRequest } from "../http/request.ts";
 import { frames, withStreamedErrors } from "../http/stdcopy.ts";
 
-/** SwarmKit's tail: 0 is all, -(n+1) the last n lines. */
+/** Converts `tail` to SwarmKit's encoding, in which 0 means all lines and -(n+1) the last n lines. */
 function tailOf(text: string): bigint {
   if (text === "" || text === "all") return 0n;
   if (!/^[+-]?\d{1,18}$/.test(text)) throw invalid('tail value must be a positive integer or "all"');
@@ -43,7 +43,7 @@ export function logOptions(request: ApiRequest, now: number): LogSubscriptionOpt
   });
 }
 
-/** Always nine digits, so that columns line up. */
+/** Formats a timestamp with all nine digits of the nanoseconds, so that columns line up. */
 function fixedTime(time: Timestamp | undefined): string {
   const seconds = new Date(Number(time?.seconds ?? 0n) * 1000).toISOString().slice(0, 19);
   return `${seconds}.${String(time?.nanos ?? 0).padStart(9, "0")}Z`;
@@ -92,7 +92,7 @@ async function* lines(
   shown: { timestamps: boolean; details: boolean },
   tty: boolean,
 ): AsyncIterable<Uint8Array> {
-  // The CLI always requests details, and most lines have the same details as the previous line.
+  // Cache the formatted details: the CLI always requests them, and most lines have the same as the previous line.
   let last: { message: LogMessage; details: Buffer } | undefined;
   const lineOf = (message: LogMessage): Uint8Array => {
     const head: Uint8Array[] = shown.timestamps ? [Buffer.from(`${fixedTime(message.timestamp)} `)] : [];

@@ -22,7 +22,7 @@ export interface SwarmApi {
   readonly interfaces: () => import("../../engine/swarm/address.ts").HostInterface[];
   /** The address or interface that `swarm init` advertises if the request names none. */
   readonly advertise?: string | undefined;
-  /** Pins a tag that no registry has in the spec, and returns warnings. */
+  /** If no registry has the spec's image tag, pins an image of the swarm's nodes in the spec. Returns warnings. */
   readonly pinImage: (deployment: Omit<Deployment, "wasLookedUp">) => Promise<string[]>;
   /** Finds a local network by name or ID, to explain why a service cannot use it. */
   readonly localNetwork: (ref: string) => { name: string; driver: string; scope: string } | undefined;
@@ -31,7 +31,7 @@ export interface SwarmApi {
   readonly oldCopies?: (timeoutMs: number) => Promise<OldCopyList>;
   /** How to reach the nodes of a volume move. Default: their reverse tunnels. */
   readonly moveNodes?: (control: ControlApi) => MoveNodes;
-  /** Default: the system's. */
+  /** Defaults to the system clock. */
   readonly clock?: Clock;
 }
 
@@ -66,7 +66,7 @@ function apiError(error: unknown): unknown {
   return known ? new SkeinError(known, grpcMessageOf(error), { cause: error }) : error;
 }
 
-/** A route whose gRPC errors become those of the API. */
+/** Like `route`, but converts the handler's gRPC errors to API errors. */
 export function swarmRoute<const P extends string>(
   method: Method,
   pattern: P,
@@ -92,7 +92,7 @@ function find<T extends Named>(
   /** Indexed lookup by ID, and by name for kinds whose names are unique. */
   exactly: (ref: string) => T | undefined,
   all: () => T[],
-  /** In order of precedence. */
+  /** Functions that return an object's names, in order of precedence. */
   ...names: ((object: T) => string)[]
 ): T {
   const exact = exactly(ref);

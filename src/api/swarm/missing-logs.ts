@@ -1,4 +1,7 @@
-/** A followed log has no end at which to report missing nodes, so they are reported as they go and return. */
+/**
+ * Adds warnings to a followed log stream when a node goes down or returns. Such a stream has no end at which the nodes
+ * with missing lines could be reported.
+ */
 import type { Clock } from "../../base/time/clock.ts";
 import { type Selector, selectsLogs } from "../../swarm/manager/logs/log-broker.ts";
 import { isLost } from "../../swarm/manager/tasks.ts";
@@ -39,7 +42,8 @@ export async function* withMissingNodes<Batch>(
   });
   try {
     for (;;) {
-      // Promise.race would add a reaction to a quiet log's pending promise with every poll.
+      // Avoid Promise.race, which would leak memory on a quiet log: each poll would add a handler to the pending
+      // promise.
       let isSettled = false;
       const next = iterator.next();
       const settle = () => {

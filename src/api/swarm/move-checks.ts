@@ -30,7 +30,7 @@ export function moveCheckRoutes(engine: CheckedEngine, executor: TaskChecker | u
     nodeRoute(checkCalls.nestedVolumes, () => engine.containers.nestedVolumes()),
     // Which of the named volumes this node has, with the size and age of their files.
     nodeRoute(findVolumesCall, ({ names }) => engine.findVolumes(names)),
-    // Which of these pinned volumes had files on this node, and are now missing or another, empty directory.
+    // Lists the pinned volumes that had files on this node, and are missing or replaced by an empty directory.
     nodeRoute(missingFilesCall, async ({ check }) => {
       return (await examinePinnedFiles(engine.pinnedDirectories, check.directories)).problems;
     }),

@@ -5,7 +5,10 @@ import type { ApiRoute } from "../http/router.ts";
 import { controlOf, findNode, type SwarmApi, swarmRoute } from "./lookup.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 
-/** Between two leaders nodes cannot report, so a task that has crashed still looks as if it ran. */
+/**
+ * Computes a progress view, and confirms with the leader before it reports a task as moved. During a leader election
+ * nodes cannot report, so a task that has crashed would still appear to be running.
+ */
 async function confirmed<T extends MoveProgress>(api: SwarmApi, signal: AbortSignal, view: (control: ControlApi) => T) {
   const control = controlOf(api);
   if (view(control).moves.some(({ state }) => state === "moved")) await control.catchUpWithLeader(signal);

@@ -1,4 +1,7 @@
-/** Serves a call that `swarm/calls` declares. */
+/**
+ * Builds the route for a call from a manager to a node. The call's declaration in `swarm/calls` provides the method,
+ * the path and the schema against which the request is validated.
+ */
 import type * as z from "zod";
 import { invalid } from "../../base/errors.ts";
 import { anything } from "../../base/go-json.ts";

@@ -1,4 +1,4 @@
-/** /nodes. */
+/** The routes of `docker node` (/nodes): list, inspect, update and remove. */
 import { NodeSpec_Membership } from "#proto/docker/swarmkit/specs_pb.js";
 import { NodeRole } from "#proto/docker/swarmkit/types_pb.js";
 import { empty, json } from "../http/reply.ts";

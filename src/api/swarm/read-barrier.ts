@@ -6,7 +6,7 @@ import { controlIfAny } from "../../swarm/optional-control.ts";
 import type { SwarmNode } from "../../swarm/types.ts";
 import type { ApiRoute } from "../http/router.ts";
 
-/** Docker waits equally long for its leader. */
+/** How long a request waits for the replica. Docker waits equally long for its leader. */
 const TIMEOUT_MS = 20_000;
 const SHORT_TIMEOUT_MS = 1_000;
 
@@ -25,7 +25,7 @@ export async function caughtUp(
   await control.catchUp(late.signal, client).finally(cancel);
 }
 
-/** For routes that also cover local objects and must therefore work without a quorum. */
+/** Makes routes wait briefly, then run anyway: they also serve local objects, so they must work without a quorum. */
 export const currentIfPossible = (node: () => SwarmNode | undefined, routes: readonly ApiRoute[]): ApiRoute[] =>
   routes.map((route) => ({
     ...route,

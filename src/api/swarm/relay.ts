@@ -1,3 +1,4 @@
+/** Forwards a client's request to another node's Engine API, and relays the response: JSON, a stream or an exec. */
 import { bytes, empty, hijack, json, RAW_STREAM, type Reply } from "../http/reply.ts";
 import type { ApiRequest } from "../http/request.ts";
 import {
@@ -11,7 +12,7 @@ import {
 
 export interface RelayTarget {
   readonly node: EngineAddress;
-  /** Without the API version and the query, which are those of the client's request. */
+  /** The path on that node. The API version and the query are taken from the client's request. */
   readonly path: string;
 }
 
@@ -27,7 +28,7 @@ function relayed({ path }: RelayTarget, request: ApiRequest, body?: unknown): En
   };
 }
 
-/** For routes that respond with one JSON document or with nothing. */
+/** Relays a request whose response is one JSON document or empty. */
 export async function relayJson(target: RelayTarget, request: ApiRequest, body?: unknown): Promise<Reply> {
   const response = await sendRequest(target.node, relayed(target, request, body));
   const document = await responseText(target.node, response);
@@ -39,14 +40,14 @@ export async function relayStream(target: RelayTarget, request: ApiRequest): Pro
   return bytes(response.headers["content-type"] ?? RAW_STREAM, response);
 }
 
-/** For `exec start`. `onLost` is called if the connection to the node breaks before the output has ended. */
+/** Relays `exec start`. `onLost` is called if the connection to the node breaks before the output has ended. */
 export async function relayHijack(
   target: RelayTarget,
   request: ApiRequest,
   body: unknown,
   onLost: () => void,
 ): Promise<Reply> {
-  // Not the request's signal: some clients half-close as soon as their input ends.
+  // Do not use the request's signal: it aborts on a half-close, which some clients send as soon as their input ends.
   const over = new AbortController();
   const { response, socket } = await exchange(target.node, {
     ...relayed(target, request, body),

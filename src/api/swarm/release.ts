@@ -19,7 +19,7 @@ export const pinView = (pin: VolumePin): ReleaseView["released"][number] => ({
 
 export function releaseRoutes(api: SwarmApi): ApiRoute[] {
   return [
-    // Unpins a slot from the node that has its volumes. With `hold`, it then waits for a restore.
+    // Unpins a slot from the node that has its volumes. With `hold`, the slot then waits for a restore.
     swarmRoute("POST", "/skein/v1/services/:id/release", async (request) => {
       const control = controlOf(api);
       const slot = slotParameter(request);

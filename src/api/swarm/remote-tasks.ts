@@ -1,6 +1,7 @@
 /**
  * On a manager, `docker exec`, `logs`, `top`, `stats` and `inspect` accept `SERVICE.SLOT`, `SERVICE.NODE` and
- * `SERVICE.any`, and reach the task on whichever node it runs. Local containers win, and no other route is forwarded.
+ * `SERVICE.any`, and reach the task on whichever node it runs. A local container of the same name takes precedence, and
+ * no other route is forwarded.
  */
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
@@ -21,7 +22,7 @@ import { caughtUp } from "./read-barrier.ts";
 import { type RelayTarget, relayHijack, relayJson, relayStream } from "./relay.ts";
 import { tunnelTo } from "../../engine/swarm/node-query.ts";
 
-/** Clients continue with the id that a response gave them. This many of the most recently used ones are remembered. */
+/** How many IDs of remote containers or execs are cached. Clients use the ID from a response in later requests. */
 const MAX_REMEMBERED = 2_000;
 const CATCH_UP_MS = 1_000;
 
@@ -67,7 +68,7 @@ function targetOf(control: ControlApi, task: Task, path: string): RelayTarget {
   return { node: tunnelTo(control, node), path };
 }
 
-/** Undefined if `name` is not of a task's form. A task that has stopped still has logs. */
+/** Returns undefined if `name` is not a task name. Stopped tasks are found too, because they still have logs. */
 function findTask(control: ControlApi, name: string): Task | undefined {
   const resolved = resolveTaskName(name, {
     serviceNamed: (service) => control.named("service", service),
@@ -128,7 +129,7 @@ export function withRemoteTasks(engine: Engine, routes: readonly ApiRoute[]): Ap
       if (verb === "json") containers.set(claimedId(reply, task, isTaken), task);
       if (verb === "exec") execs.set(claimedId(reply, task, isTaken), { task, isLost: false });
     }
-    // The CLI inspects a container before each of the other requests.
+    // An inspect emits no event, because the CLI sends one before each of the other requests.
     if (verb !== "json") record(control, task, verb, body);
     return reply;
   }
@@ -137,7 +138,7 @@ export function withRemoteTasks(engine: Engine, routes: readonly ApiRoute[]): Ap
     const id = request.params.id ?? "";
     const exec = execs.get(id);
     if (!exec) return route.handle(request);
-    // The process may still be running, and the CLI would take that for the exit code 0.
+    // Fail after a lost connection: the process may still be running, which the CLI would report as exit code 0.
     if (exec.isLost) {
       throw unavailable(`lost the connection to task ${taskContainerName(exec.task)}; the output is incomplete`);
     }

@@ -47,7 +47,7 @@ export function servicePinRoutes(api: SwarmApi): ApiRoute[] {
       return json(view satisfies ServicePinView);
     }),
 
-    // Ends that pin, also for a service that was removed. The label `skein.placement.stay` still applies.
+    // Undoes `skein service pin`, even for a removed service. The label `skein.placement.stay` still applies.
     swarmRoute("POST", "/skein/v1/services/:id/unpin", async ({ params }) => {
       const control = controlOf(api);
       const isRemoved =

@@ -1,4 +1,6 @@
-/** /services. */
+/**
+ * The routes of `docker service` (/services). Responses to a create or an update include warnings about its effects.
+ */
 import { create } from "@bufbuild/protobuf";
 import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
 import { type ContainerSpec, ContainerSpec_PullOptionsSchema } from "#proto/docker/swarmkit/specs_pb.js";
@@ -121,7 +123,8 @@ export async function readSpec(api: SwarmApi, control: ControlApi, request: ApiR
     service && !registryAuth
       ? inheritCredentials(container, credentialSource(service, request.query.string("registryAuthFrom")))
       : [];
-  // An inspected spec states its runtime, so a spec without one was not made by editing it.
+  // Distinguish a spec written from scratch, as by `stack deploy`, from an edit of an inspected spec, as by
+  // `service update`. An inspected spec always states its runtime.
   const isWhole = body.TaskTemplate.Runtime === "";
   const isRollback = request.query.string("rollback") === "previous";
   const imageWarnings = isRollback

@@ -6,13 +6,13 @@ import { json } from "../http/reply.ts";
 import type { ApiRoute } from "../http/router.ts";
 import { controlOf, findService, type SwarmApi, swarmRoute } from "./lookup.ts";
 
-/** The list is needed most while a node hangs. */
+/** The timeout for querying a node. It is short, because the list is needed most when a node is unresponsive. */
 const NODE_TIMEOUT_MS = 5_000;
 
 export function slotRoutes(api: SwarmApi): ApiRoute[] {
   return [
     // The stateful slots of all services, or of `service`, with their volumes, nodes and pins. With `oldCopies`, the
-    // nodes are asked for those too.
+    // nodes are also queried for old copies of the volumes.
     swarmRoute("GET", "/skein/v1/slots", async ({ query }) => {
       const control = controlOf(api);
       const name = query.string("service");

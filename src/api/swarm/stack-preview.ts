@@ -1,4 +1,4 @@
-/** /skein/v1: what a client needs beyond the dry runs to compare a stack file with a running stack. None of it writes. */
+/** Read-only routes under /skein/v1 that a client uses, with the dry runs, to compare a stack file with its stack. */
 import { create } from "@bufbuild/protobuf";
 import { ServiceSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { withDefaults } from "../../swarm/specs/defaults.ts";
@@ -35,7 +35,8 @@ export function stackPreviewRoutes(api: SwarmApi): ApiRoute[] {
       const spec = configSpecToProto(await request.json(configSpec));
       return json({ changed: !hasContent(findConfig(controlOf(api), request.params.id), spec) });
     }),
-    // The swarm's networks. Unlike /networks, this has the ids by which services refer to `host` and `bridge`, and only the subnets that were asked for.
+    // The swarm's networks. Unlike /networks, this has the ids by which services refer to `host` and `bridge`, and only
+    // the subnets that were asked for.
     swarmRoute("GET", "/skein/v1/swarm/networks", () =>
       json(
         controlOf(api)

@@ -1,4 +1,7 @@
-/** What a client learns at once about a service's first start or first pin. */
+/**
+ * Warnings for the client that creates or pins a service, if its tasks might wait or use the wrong copy of a volume. A
+ * pinned service keeps each slot on the node that has the slot's volumes.
+ */
 import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
 import { shown } from "../../base/text.ts";
 import { systemClock } from "../../base/time/clock.ts";
@@ -16,7 +19,7 @@ import {
 } from "../../swarm/volumes/volume-search.ts";
 import type { SwarmApi } from "./lookup.ts";
 
-/** For a service that was just created. */
+/** Warns if a new service writes to another service's pinned volume, must wait before it starts, or inherits a pin. */
 export function firstStartWarnings(service: Service, control: ControlApi): string[] {
   const pins = control.cluster().volumePins;
   if (!canBePinned(service) || (pins.length === 0 && !stays(service))) return [];
@@ -48,7 +51,10 @@ export function firstStartWarnings(service: Service, control: ControlApi): strin
   return warnings;
 }
 
-/** For a change that may have pinned a service. Its tasks stay where they run, although the data may be elsewhere. */
+/**
+ * Warns if a change has just pinned a service, and other copies of its volumes exist. The tasks are pinned where they
+ * run, although another copy may hold the data that the user wants.
+ */
 export async function otherVolumeWarnings(
   api: SwarmApi,
   control: ControlApi,

@@ -26,7 +26,7 @@ function refuseWhenIn(api: SwarmApi): void {
   if (state !== "inactive") throw alreadyInSwarm(error);
 }
 
-/** A working member may join again only to take a new address. */
+/** Resolves the addresses of a join. An active member may join again only to change its advertised address. */
 function joinAddresses(api: SwarmApi, body: Parameters<typeof resolveJoin>[1]) {
   const { mayRejoin, state } = nodeOf(api).local();
   if (!mayRejoin && (state !== "active" || body.AdvertiseAddr === "")) refuseWhenIn(api);

@@ -1,4 +1,4 @@
-/** `POST /skein/v1/images/fetch`: gets a task's image before the task is assigned, so that no slot is down meanwhile. */
+/** `POST /skein/v1/images/fetch`: fetches a task's image in advance, so that its slot is not down during the pull. */
 import { invalid } from "../../base/errors.ts";
 import { SwarmImages } from "../../engine/swarm/images/swarm-images.ts";
 import type { ImageHost } from "../../engine/swarm/images/types.ts";

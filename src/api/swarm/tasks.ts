@@ -1,4 +1,4 @@
-/** /tasks. */
+/** The routes that list and inspect swarm tasks (/tasks) and stream their logs. */
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import type { Filters } from "../../engine/types.ts";

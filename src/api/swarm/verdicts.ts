@@ -1,4 +1,4 @@
-/** `/skein/v1/verdicts`: what `skein wait` polls. */
+/** `/skein/v1/verdicts`: reports whether a deploy has succeeded. `skein wait` polls this route. */
 import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
 import { notFound } from "../../base/errors.ts";
 import { systemClock } from "../../base/time/clock.ts";
@@ -14,10 +14,10 @@ import { json } from "../http/reply.ts";
 import type { ApiRoute } from "../http/router.ts";
 import { controlOf, type SwarmApi, swarmRoute } from "./lookup.ts";
 
-/** As in `docker service ls`. A shorter prefix could give a mistyped name the verdict of an unrelated service. */
+/** The shortest accepted ID prefix, as `docker service ls` shows it. A mistyped name could match a shorter one. */
 const SHORT_ID_LENGTH = 12;
 
-/** If a stack and a service have the same name, both are judged. */
+/** Returns the verdicts of the named stack's services and of the named service. If both exist, both are included. */
 export function listVerdicts(control: ControlApi, name: string, now: number): VerdictList {
   const isNamed = (service: Service) =>
     stackOf(service.spec) === name ||

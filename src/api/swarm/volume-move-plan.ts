@@ -1,4 +1,7 @@
-/** The preview of a volume move: the store's checks, and those that need the two nodes. */
+/**
+ * Previews the move of a slot's volumes to another node, and collects the reasons to refuse it. It combines the checks
+ * of the swarm's store (`previewVolumeMove`) with checks that query the source and the target node.
+ */
 import type { Node, Service } from "#proto/docker/swarmkit/objects_pb.js";
 import { messageOf } from "../../base/errors.ts";
 import { formatSize } from "../../base/size.ts";
@@ -21,7 +24,7 @@ import { checkBeforeCopy } from "../../swarm/manager/scheduler/start-checks.ts";
 import { slotKey } from "../../swarm/manager/volume-moves/record.ts";
 import { shellWord } from "../../base/quoting.ts";
 
-/** For what is written during the copy, and for another file system's overhead. */
+/** Extra space that the target needs, for data written during the copy and for its file system's overhead. */
 const SPARE_SHARE = 0.05;
 const SPARE_BYTES = 16 << 20;
 
@@ -40,7 +43,10 @@ interface Findings {
 
 const refusal = (reason: string, ...commands: string[]): MoveRefusal => ({ reason, commands });
 
-/** A node that is down or lacks the feature is not asked: the store's checks have named it. */
+/**
+ * Queries a node about the volumes, and lets `judge` turn the result into refusals. A node that is down or cannot move
+ * volumes is skipped, because the store's checks already refuse it.
+ */
 async function inspect(
   nodes: MoveNodes,
   node: Node | undefined,
@@ -65,7 +71,8 @@ function judgeSource(control: ControlApi, volume: VolumeSurvey, node: string): M
   if (state === "missing") return [refusal(`volume ${name} is missing on ${node}`)];
   if (state === "tombstone") return [refusal(`volume ${name} has moved away from ${node} already`)];
   if (state === "sealed") return [unfinished(name, node)];
-  // The store's checks cover the tasks that the managers know to be there.
+  // Find the containers that the store's checks cannot see: standalone containers, and running tasks that the managers
+  // do not expect on this node.
   const others = volume.users.filter(({ taskId, isRunning }) => {
     const task = control.task(taskId);
     return taskId === "" || (isRunning && !(task && isOnNode(task) && control.service(task.serviceId)));
@@ -139,7 +146,7 @@ function candidates(control: ControlApi, sourceNodeId: string): Node[] {
   return others.sort((a, b) => load(a) - load(b) || nodeNameOf(a).localeCompare(nodeNameOf(b)));
 }
 
-/** Without a `target`, chooses the first node that has no refusal. */
+/** Returns the plan of a move. Without a `target`, it chooses the least loaded node that passes all checks. */
 export async function previewMove(
   control: ControlApi,
   nodes: MoveNodes,
@@ -174,7 +181,7 @@ export async function previewMove(
   const inspectTarget = async (node: Node, plan: StoredMovePlan): Promise<Findings> => {
     if (node.id === sourceNodeId) return { refusals: [] };
     const found = await inspect(nodes, node, volumes, false, (survey, name) => judgeTarget(survey, name, bytes));
-    // A task has its environment, which a node that the constraints exclude must not see.
+    // `checkStart` sends the tasks with their environment variables, which a node excluded by constraints must not see.
     if (plan.refusals.length > 0) return found;
     return { ...found, refusals: [...found.refusals, ...(await checkStart(nodes, node, plan))] };
   };

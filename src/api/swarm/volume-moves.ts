@@ -50,7 +50,7 @@ function viewOf(control: ControlApi, id: string) {
   return volumeMoveView(move, control);
 }
 
-/** Those of existing services, without the pins of mounts that their specs no longer have. */
+/** Lists the pinned slots of existing services. Pins of mounts that a service no longer has are left out. */
 function pinnedSlots(control: ControlApi): PinnedSlotView[] {
   const confirmed = control.cluster().volumePins.filter(({ provisional, nodeId }) => !provisional && nodeId !== "");
   return [...Map.groupBy(confirmed, placeOfPin).values()].flatMap((pins) => {
@@ -100,8 +100,8 @@ export function volumeMoveRoutes(api: SwarmApi): ApiRoute[] {
       optionsOf(request);
       return json(await preview(control, subject));
     }),
-    // Starts a move of a slot's volumes, or refuses it with status 409. `unpinned` allows services with one replica and no
-    // pin. `discardNested` accepts the loss of nested anonymous volumes.
+    // Starts a move of a slot's volumes, or refuses it with status 409. `unpinned` allows services with one replica and
+    // no pin. `discardNested` accepts the loss of nested anonymous volumes.
     swarmRoute("POST", "/skein/v1/services/:id/move", async (request) => {
       const control = controlOf(api);
       const subject = subjectOf(control, request);

@@ -8,7 +8,7 @@ import { json } from "../http/reply.ts";
 import { type ApiRoute, route } from "../http/router.ts";
 import { nodeRoute } from "./node-route.ts";
 
-/** These work on workers too, and need no read barrier. */
+/** These routes work on workers too, so they do not wait for a manager's store (see `read-barrier.ts`). */
 export function volumeTransferRoutes(engine: Engine): ApiRoute[] {
   return [
     // The volume transfers that have left state on this node and have not ended.
@@ -20,7 +20,7 @@ export function volumeTransferRoutes(engine: Engine): ApiRoute[] {
       await engine.transfers.prepare(request);
       return {};
     }),
-    // Starts a pass from this node to the target, or reports its progress.
+    // Starts a copy pass from this node to the target, or reports its progress.
     nodeRoute(volumeCalls.copy, (request) => engine.transfers.copy(request)),
     // Connects to a manager to receive a volume.
     nodeRoute(volumeCalls.receive, async ({ sourceNodeId, managerId, token, ...step }) => {
@@ -37,7 +37,7 @@ export function volumeTransferRoutes(engine: Engine): ApiRoute[] {
     }),
     // Completes or undoes a transfer, and returns the outcome that this node has applied.
     nodeRoute(volumeCalls.end, async (request) => ({ outcome: await engine.transfers.end(request) })),
-    // Gives volumes an identity, keeps superseded ones as old copies, and returns those that have an identity.
+    // Assigns identities to volumes, keeps superseded volumes as old copies, and returns the volumes with an identity.
     nodeRoute(volumeCalls.syncCopies, (request) => engine.transfers.syncCopies(request)),
     // The old copies of volumes on this node.
     nodeRoute(volumeCalls.oldCopies, () => engine.transfers.oldCopies()),
@@ -46,7 +46,7 @@ export function volumeTransferRoutes(engine: Engine): ApiRoute[] {
       await engine.transfers.removeOldCopy(id, volume);
       return {};
     }),
-    // The old copies of volumes on all nodes, or on this one if it is no manager.
+    // The old copies of volumes on all nodes or, on a node that is not a manager, only its own.
     route("GET", "/skein/v1/old-copies", async () => json(await listOldCopies(engine, systemClock))),
     // Deletes an old copy on the node with the ID `node`, by default this one.
     route("DELETE", "/skein/v1/old-copies/:id/:volume", async ({ params, query }) => {

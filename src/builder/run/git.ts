@@ -107,7 +107,9 @@ function gitIn(job: Fetching, dir: string, url: string, credentials: NodeJS.Proc
   };
 }
 
-/** Fetches a branch or tag under its own name, so that a kept .git has it. Returns the local name of what was fetched. */
+/**
+ * Fetches a branch or tag under its own name, so that a kept .git has it. Returns the local name of what was fetched.
+ */
 async function fetchRef(git: Git, { url, ref, keepGitDir }: Repository): Promise<string> {
   const fetch = (...specs: string[]) => {
     const args = ["--quiet", "--no-tags", "--update-head-ok", "--refmap=", "--", "origin", ...specs];

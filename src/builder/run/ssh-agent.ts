@@ -9,7 +9,9 @@ import type { Fetching } from "./remote.ts";
 /** Limits a step's connections, because each costs the daemon a file descriptor and a stream to the client. */
 const MAX_CONNECTIONS = 512;
 
-/** Returns the socket's path, which serves until `undo` runs; undefined where the client forwards no agent under `id`. */
+/**
+ * Returns the socket's path, which serves until `undo` runs; undefined where the client forwards no agent under `id`.
+ */
 export async function serveAgent(
   job: Pick<Fetching, "request" | "host">,
   id: string,

@@ -110,7 +110,9 @@ export function copyTree(from: string, to: string, ...options: string[]): void {
   executeProgram([...exactCopyCommand, ...options, "--", from, to]);
 }
 
-/** Replaces the directory `to` with a copy of `from`. The first directory replaced stays as `kept`, if that is given. */
+/**
+ * Replaces the directory `to` with a copy of `from`. The first directory replaced stays as `kept`, if that is given.
+ */
 export function replaceTree(from: string, to: string, kept?: string): void {
   const fresh = `${to}.incoming`;
   removeTree(fresh);

@@ -1,4 +1,6 @@
-/** Locates and copies the writable layers and logs of containers. Both engines use overlayfs and the json-file format. */
+/**
+ * Locates and copies the writable layers and logs of containers. Both engines use overlayfs and the json-file format.
+ */
 import { join } from "node:path";
 import { removeTree } from "../../base/storage/remove-tree.ts";
 import { runtimeDirectories } from "../../daemon/previous-runtime.ts";

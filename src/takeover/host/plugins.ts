@@ -1,6 +1,7 @@
 /**
  * Moves managed volume plugins between the engines, and the records of all plugins' volumes. A plugin's directory moves
- * whole, because it has the plugin's state and may have the volumes' files. No volume is created or removed in a plugin.
+ * whole, because it has the plugin's state and may have the volumes' files. No volume is created or removed in a
+ * plugin.
  */
 import { constants, copyFileSync, renameSync } from "node:fs";
 import { dirname, join } from "node:path";

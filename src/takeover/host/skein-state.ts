@@ -19,7 +19,9 @@ import { containerRecordOf } from "./container-record.ts";
 import { ensureDirectory, flush, replaceTree } from "./files.ts";
 import { copyLogs, hasJsonLog, skeinLayers } from "./layers.ts";
 
-/** Runs `work` on Skein's containerd. It touches no network, so Docker may be running. skeind cannot start meanwhile. */
+/**
+ * Runs `work` on Skein's containerd. It touches no network, so Docker may be running. skeind cannot start meanwhile.
+ */
 export async function withRuntime<T>(config: DaemonConfig, work: (runtime: Runtime) => Promise<T>): Promise<T> {
   ensureDirectory(config.runDir, 0o711);
   using _lock = claim(config);
@@ -104,7 +106,9 @@ export const specOf = (network: InspectedNetwork) => {
   return networkSpecOf(request, request.ConfigOnly ? "bridge" : request.Driver, 0);
 };
 
-/** The request that creates the network. Inspecting one also shows what it inherits, which a request must not repeat. */
+/**
+ * The request that creates the network. Inspecting one also shows what it inherits, which a request must not repeat.
+ */
 export function requestOf({ Id: _id, Created: _created, ...network }: InspectedNetwork) {
   const request = { ...network, Scope: "", CheckDuplicate: true };
   if (network.ConfigOnly) return { ...request, Driver: "" };

@@ -119,8 +119,8 @@ export function containerDependencies({ HostConfig }: InspectedContainer): strin
 }
 
 /**
- * Orders containers after their dependencies. Fixed addresses come first and dynamic ones in ascending order, which gives
- * most containers their previous address.
+ * Orders containers after their dependencies. Fixed addresses come first and dynamic ones in ascending order, which
+ * gives most containers their previous address.
  */
 export function inStartOrder(containers: readonly MovedContainer[]): MovedContainer[] {
   const rank = ({ before }: MovedContainer) => {

@@ -36,7 +36,9 @@ const withUnlockSubsystem = (cluster: Cluster, from: string, subsystem: string):
 
 export interface ImportedObjects {
   readonly objects: Reader;
-  /** The store's revision must be above this before it is served, or an update could reuse an old task's spec version. */
+  /**
+   * The store's revision must be above this before it is served, or an update could reuse an old task's spec version.
+   */
   readonly highestSpecVersion: bigint;
 }
 

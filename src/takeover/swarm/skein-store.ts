@@ -65,7 +65,10 @@ export async function loadObjects(backend: StoreBackend): Promise<{ objects: Rea
   return { objects, revision };
 }
 
-/** Writes to an empty backend directly, because a transaction would overwrite the times by which a slot's tasks are ordered. */
+/**
+ * Writes to an empty backend directly, because a transaction would overwrite the times by which a slot's tasks are
+ * ordered.
+ */
 export async function fillStore(
   backend: StoreBackend,
   { highestSpecVersion, objects }: ImportedObjects,

@@ -68,13 +68,13 @@ export interface SwarmTakeover {
   /** Undefined if that Skein is in no swarm. */
   skeinMembership(skeinDir: string): SwarmMembership | undefined;
   /**
-   * Writes nothing, and works while dockerd runs. A wrong key and a damaged log are findings. On a manager, the findings
-   * include every task that Skein's control loops would touch.
+   * Writes nothing, and works while dockerd runs. A wrong key and a damaged log are findings. On a manager, the
+   * findings include every task that Skein's control loops would touch.
    */
   checkTakeover(options: SwarmCheckOptions): Promise<TakeoverFinding[]>;
   /**
-   * Writes Skein's node state from the stopped Docker's; skeind must not run. `state.json` comes last, and an unfinished
-   * import is discarded and done again. A manager of a locked swarm starts locked: the caller unlocks it.
+   * Writes Skein's node state from the stopped Docker's; skeind must not run. `state.json` comes last, and an
+   * unfinished import is discarded and done again. A manager of a locked swarm starts locked: the caller unlocks it.
    */
   importSwarm(location: SwarmLocation): Promise<SwarmSummary>;
   /** Undoes `importSwarm`, finished or not. Only valid as long as skeind has not started on it. */
@@ -82,9 +82,9 @@ export interface SwarmTakeover {
   /** Leaves the swarm unchanged, and works whether or not skeind runs. */
   checkReturn(options: ReturnCheckOptions): Promise<TakeoverFinding[]>;
   /**
-   * Writes Docker's swarm directory from the stopped Skein's; neither engine may run. `dockerDir` appears atomically, and
-   * if it exists, an earlier call has finished. The caller first renames Skein's directory, so that skeind cannot start as
-   * this node. A manager of a locked swarm starts locked.
+   * Writes Docker's swarm directory from the stopped Skein's; neither engine may run. `dockerDir` appears atomically,
+   * and if it exists, an earlier call has finished. The caller first renames Skein's directory, so that skeind cannot
+   * start as this node. A manager of a locked swarm starts locked.
    */
   exportSwarm(location: SwarmLocation, dockerVersion: string): Promise<SwarmSummary>;
 }

@@ -1,4 +1,6 @@
-/** Finds the services, networks and secrets of a Docker swarm that Skein would refuse, with the daemon's own validators. */
+/**
+ * Finds the services, networks and secrets of a Docker swarm that Skein would refuse, with the daemon's own validators.
+ */
 import { create } from "@bufbuild/protobuf";
 import type { Cluster, Network, Service } from "#proto/docker/swarmkit/objects_pb.js";
 import type { ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";

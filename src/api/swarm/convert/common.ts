@@ -1,4 +1,4 @@
-/** Parts that several objects share: annotations, drivers, meta. */
+/** Converts the parts that several swarm objects share: annotations, drivers and metadata. */
 import type { MessageInitShape } from "@bufbuild/protobuf";
 import type { Meta } from "#proto/docker/swarmkit/objects_pb.js";
 import type { Annotations, AnnotationsSchema, Driver } from "#proto/docker/swarmkit/types_pb.js";

@@ -1,4 +1,4 @@
-/** ContainerSpec between Docker's JSON and SwarmKit's message. */
+/** Converts a ContainerSpec between Docker's JSON and SwarmKit's message. */
 import type { MessageInitShape } from "@bufbuild/protobuf";
 import {
   type ContainerSpec,
@@ -56,7 +56,7 @@ export const containerSpec = struct({
 });
 export type ContainerSpecJson = Decoded<typeof containerSpec>;
 
-/** `pids` comes from Resources.Limits, where Docker's API has it. */
+/** `pids` is the process limit, which Docker's API has in Resources.Limits and SwarmKit in the container spec. */
 export function containerSpecToProto(
   json: ContainerSpecJson,
   pids: number,

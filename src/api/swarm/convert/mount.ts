@@ -1,3 +1,4 @@
+/** Converts a service's mounts between Docker's JSON and SwarmKit's messages, and refuses unsupported mount types. */
 import type { MessageInitShape } from "@bufbuild/protobuf";
 import {
   type Mount,
@@ -31,7 +32,7 @@ export const mountShape = struct({
   VolumeOptions: optional(struct({ NoCopy: bool, Labels: dict(str), Subpath: str, DriverConfig: driver })),
   TmpfsOptions: optional(struct({ SizeBytes: int, Mode: int, Options: list(list(str)) })),
   ImageOptions: unsupportedField("image mounts", struct({ Subpath: str })),
-  /** Has no fields in Docker: the type `cluster` is what selects a cluster volume. */
+  /** This struct has no fields in Docker. The mount type `cluster` is what selects a cluster volume. */
   ClusterOptions: struct({}),
 });
 export type MountJson = Decoded<typeof mountShape>;

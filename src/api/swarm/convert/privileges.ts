@@ -1,3 +1,4 @@
+/** Converts a service's security options (SELinux, seccomp, AppArmor) between Docker's JSON and SwarmKit's messages. */
 import type { MessageInitShape } from "@bufbuild/protobuf";
 import {
   type Privileges,

@@ -1,4 +1,4 @@
-/** References of a container to secrets and configs. */
+/** Converts a container's references to secrets and configs between Docker's JSON and SwarmKit's messages. */
 import type { MessageInitShape } from "@bufbuild/protobuf";
 import type {
   ConfigReference,
@@ -53,7 +53,7 @@ export function configReferenceToProto(
   };
 }
 
-/** Empty for a reference whose target is no file, as Docker drops it. */
+/** Returns a list for `flatMap`. It is empty if the target is not a file, because Docker omits such a reference. */
 export function secretReferenceToJson(proto: SecretReference) {
   if (proto.target.case !== "file") return [];
   return [{ File: fileToJson(proto.target.value), SecretID: proto.secretId, SecretName: proto.secretName }];

@@ -11,7 +11,7 @@ export function nz<T>(value: T): T | undefined {
   return value;
 }
 
-/** A nil pointer stays nil. */
+/** Converts an optional value, a pointer in Go. Undefined stays undefined. */
 export function ptr<T, R>(value: T | undefined, fn: (value: T) => R): R | undefined {
   return value === undefined ? undefined : fn(value);
 }

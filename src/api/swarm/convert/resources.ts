@@ -1,4 +1,4 @@
-/** Resource limits and reservations. Docker's API has the pids limit here, SwarmKit in the container. */
+/** Converts resource limits and reservations. Docker's API has the PID limit here, SwarmKit in the container spec. */
 import type { MessageInitShape } from "@bufbuild/protobuf";
 import type { TaskSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import type {

@@ -8,8 +8,8 @@ function isZero(value: unknown): boolean {
 }
 
 /**
- * A field that Docker knows and Skein does not implement: a 501 that names it, unless it is empty. `shape` lists what Docker
- * reads of it, so unknown fields inside are ignored as they are everywhere else.
+ * Decodes a field that Docker knows and Skein does not implement. Unless the field is empty, it throws a 501 that names
+ * the feature. `shape` lists the subfields that Docker reads; others are ignored, as they are everywhere else.
  */
 export function unsupportedField(what: string, shape: Decoder<unknown>): Decoder<undefined> {
   return (value, path) => {

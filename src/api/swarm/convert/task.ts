@@ -1,4 +1,4 @@
-/** Tasks and the task template of services. */
+/** Converts tasks and the task templates of services between Docker's JSON and SwarmKit's messages. */
 import type { MessageInitShape } from "@bufbuild/protobuf";
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import type { TaskSpec, TaskSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";

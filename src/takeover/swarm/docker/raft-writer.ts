@@ -1,4 +1,6 @@
-/** Writes a store as the Raft state of a Docker manager that is the only member: one snapshot, and a log that names it. */
+/**
+ * Writes a store as the Raft state of a Docker manager that is the only member: one snapshot, and a log that names it.
+ */
 import { truncateSync } from "node:fs";
 import { join } from "node:path";
 import { create, type DescMessage, type MessageInitShape, toBinary } from "@bufbuild/protobuf";

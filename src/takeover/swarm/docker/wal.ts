@@ -109,8 +109,8 @@ function contradictsLength(bytes: Buffer, start: number, length: number): boolea
 }
 
 /**
- * Whether the log goes on beyond a completed write. A write is entries and then the state, and is synced before the next
- * begins. So whatever precedes "entry, state, entry" was once on disk, and is damaged, not torn.
+ * Whether the log goes on beyond a completed write. A write is entries and then the state, and is synced before the
+ * next begins. So whatever precedes "entry, state, entry" was once on disk, and is damaged, not torn.
  */
 function hasSyncedWrite(bytes: Buffer, from: number): boolean {
   const awaited = [WalRecord_Type.ENTRY, WalRecord_Type.STATE, WalRecord_Type.ENTRY];
