@@ -298,7 +298,9 @@ export interface Containers {
   isAttached(attachmentId: string): boolean;
   /** The standalone containers that have an address from the managers. `isStatic`: the user chose it. */
   attached(): { containerId: string; networkId: string; isStatic: boolean }[];
-  /** Replaces a running container's address with a new one from the managers, if it still has `address` ("ip/prefix"). */
+  /**
+   * Replaces a running container's address with a new one from the managers, if it still has `address` ("ip/prefix").
+   */
   reattach(containerId: string, networkId: string, address: string): Promise<void>;
   /** Removes swarm networks from containers after this host has left the swarm. */
   leaveSwarm(): Promise<void>;

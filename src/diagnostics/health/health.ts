@@ -1,4 +1,6 @@
-/** The one list of current problems that `docker info`, `skein show`, `skein watch`, the metrics and the console show. */
+/**
+ * The one list of current problems that `docker info`, `skein show`, `skein watch`, the metrics and the console show.
+ */
 import type { EngineContext } from "../../engine/context.ts";
 import { controlIfAny } from "../../swarm/optional-control.ts";
 import type { ServiceState } from "../rows/rows.ts";

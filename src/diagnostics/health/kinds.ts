@@ -1,6 +1,6 @@
 /**
- * Every kind of problem, by its code: the check of `skein doctor` that lists it, its severity and its remedy. `{word}` in a
- * remedy is filled in by the observation, and `{name}` by its subject. Codes are a stable interface.
+ * Every kind of problem, by its code: the check of `skein doctor` that lists it, its severity and its remedy. `{word}`
+ * in a remedy is filled in by the observation, and `{name}` by its subject. Codes are a stable interface.
  */
 import { kernelRemedies } from "../../base/distribution.ts";
 import { MOVE_DATA_ROOT } from "../../runtime/layer-storage.ts";

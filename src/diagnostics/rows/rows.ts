@@ -61,8 +61,8 @@ const modes = {
 } as const;
 
 /**
- * The newest error among `candidates`: that of a pending task, or else of a failed one. A failure from which its slot has
- * recovered does not explain why a task is missing, and is ignored.
+ * The newest error among `candidates`: that of a pending task, or else of a failed one. A failure from which its slot
+ * has recovered does not explain why a task is missing, and is ignored.
  */
 export function newestTaskError(tasks: readonly Task[], candidates = tasks): string {
   if (candidates.length === 0) return "";

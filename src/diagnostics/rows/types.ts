@@ -98,8 +98,8 @@ export interface DataWaitRow {
   readonly slot: number;
   readonly node: string;
   /**
-   * With `update`, the slot keeps its previous version. Otherwise it is down: the node is drained or paused (`inactive`),
-   * `excluded` by a constraint or `lost`, or the slot is `held` for a restore.
+   * With `update`, the slot keeps its previous version. Otherwise it is down: the node is drained or paused
+   * (`inactive`), `excluded` by a constraint or `lost`, or the slot is `held` for a restore.
    */
   readonly cause: "update" | "inactive" | "excluded" | "lost" | "held";
 }

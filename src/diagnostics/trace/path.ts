@@ -63,7 +63,9 @@ export interface ProbedPath {
   readonly isSubstitute: boolean;
   /** An ACK and data followed the reply to a SYN. */
   readonly hasSegments?: boolean;
-  /** For a lost probe: whether a ping from the target reached the source's host, or a ping to the target got a reply. */
+  /**
+   * For a lost probe: whether a ping from the target reached the source's host, or a ping to the target got a reply.
+   */
   readonly reversePasses?: boolean | undefined;
   readonly pingPasses?: boolean | undefined;
   /** For a lost probe: whether the data path address at the far end of its tunnel responds to the host's pings. */

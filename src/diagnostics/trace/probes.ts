@@ -94,7 +94,7 @@ export async function probeRoute(
     );
   const reports = new Map<TraceNode, WatchReport>();
   const results = new Map<number, ProbeOutcome>();
-  // The nodes that support an ACK and data after the SYN. These are sent only if every node on the path does.
+  // The nodes that can intercept an ACK and data after the SYN. These are sent only if every node on the path can.
   const takers = new Set<TraceNode>();
   const isContinued = ({ spec, way }: Probe) =>
     spec.protocol === "tcp" &&
@@ -276,8 +276,8 @@ function followUp(
 }
 
 /**
- * Checks loss, full-size packets and real TCP once for each tunnel that a probe passed. An outside address gets pings from
- * the host, since the ICMP errors that they cause would change the container's routes.
+ * Checks loss, full-size packets and real TCP once for each tunnel that a probe passed. An outside address gets pings
+ * from the host, since the ICMP errors that they cause would change the container's routes.
  */
 async function measurePaths(
   probes: readonly Probe[],

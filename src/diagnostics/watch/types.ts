@@ -94,8 +94,8 @@ export interface HostUsageHistory {
   readonly cpuTotal: number;
   readonly memoryTotal: number;
   /**
-   * Oldest first. Times are ages, which do not depend on the host's clock. `cpu` is the average since the previous sample,
-   * in nanoCPUs.
+   * Oldest first. Times are ages, which do not depend on the host's clock. `cpu` is the average since the previous
+   * sample, in nanoCPUs.
    */
   readonly samples: readonly { readonly ageMs: number; readonly cpu: number; readonly memory: number }[];
 }

@@ -1,4 +1,6 @@
-/** This host's CPU and memory usage over the last hour. It is kept in memory, and costs two reads of /proc per sample. */
+/**
+ * This host's CPU and memory usage over the last hour. It is kept in memory, and costs two reads of /proc per sample.
+ */
 import type { Clock } from "../../base/time/clock.ts";
 import type { HostUsageHistory } from "./types.ts";
 import { type HostReading, usageBetween } from "./usage.ts";

@@ -1,4 +1,6 @@
-/** The log files of one container: `<path>`, older ones `<path>.1`, `<path>.2`…, or `<path>.1.gz` (`rotated-files.ts`). */
+/**
+ * The log files of one container: `<path>`, older ones `<path>.1`, `<path>.2`…, or `<path>.1.gz` (`rotated-files.ts`).
+ */
 import { closeSync, fstatSync, ftruncateSync, mkdirSync, openSync, readSync, writeSync } from "node:fs";
 import { dirname } from "node:path";
 import { errnoOf } from "../../base/errors.ts";

@@ -1,6 +1,7 @@
 /**
  * Stores the events of this host and, on managers, of the swarm for seven days. The format is JSON Lines, in files of a
- * few megabytes and at most a day, named after their start time. Writes are batched; a crash truncates at most one line.
+ * few megabytes and at most a day, named after their start time. Writes are batched; a crash truncates at most one
+ * line.
  */
 import { appendFile, mkdir, readdir, readFile, rm, stat } from "node:fs/promises";
 import { join } from "node:path";

@@ -65,8 +65,8 @@ export async function queryNode<T>(node: Node, query: NodeRequest<T>): Promise<T
 export type NodeOutcome<T> = { readonly node: Node } & ({ readonly value: T } | { readonly failure: NodeFailure });
 
 /**
- * Runs `ask` for each node, and returns the outcomes in the same order. After `lastStartMs`, the nodes whose turn has not
- * come are not asked.
+ * Runs `ask` for each node, and returns the outcomes in the same order. After `lastStartMs`, the nodes whose turn has
+ * not come are not asked.
  */
 export async function queryNodes<T>(
   nodes: readonly Node[],

@@ -94,7 +94,9 @@ interface StoppingContainer {
   readonly isUnhealthy: () => boolean;
 }
 
-/** Withdraws the task from all nodes, then drains it if it listens. Does nothing for a task without service discovery. */
+/**
+ * Withdraws the task from all nodes, then drains it if it listens. Does nothing for a task without service discovery.
+ */
 export async function withdraw(
   host: TrafficHost,
   task: Task,

@@ -52,8 +52,8 @@ const inFlight = new WeakMap<Images, Map<string, Job>>();
 
 /**
  * Ensures that the image is present, and current if the registry responds. Returns its id or repo digest if the spec's
- * name does not identify it. If it is not available, throws Docker's "No such image", followed by the registry's reason.
- * `labels` are the service's.
+ * name does not identify it. If it is not available, throws Docker's "No such image", followed by the registry's
+ * reason. `labels` are the service's.
  */
 export async function ensureImage(
   host: Host,

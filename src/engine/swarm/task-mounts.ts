@@ -1,4 +1,6 @@
-/** Compares a task's mounts with what this host has. `spec` is the task's container spec with its templates expanded. */
+/**
+ * Compares a task's mounts with what this host has. `spec` is the task's container spec with its templates expanded.
+ */
 import { posix } from "node:path";
 import { create } from "@bufbuild/protobuf";
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";

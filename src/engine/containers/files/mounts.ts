@@ -76,7 +76,8 @@ function volumeMount(
     driver: volume.plugin?.driver,
     source: volumeFilesPath(volume),
     own: requested.name === "",
-    // Whether a volume with mount options or a plugin, or a subpath, is empty is only known once it is mounted or opened.
+    // Whether a volume with mount options or a plugin, or a subpath, is empty is only known once it is mounted or
+    // opened.
     copyUp:
       !nocopy && (volume.options.type !== undefined || Boolean(volume.plugin || part.subpath) || host.isEmpty(volume)),
     mode: "z",

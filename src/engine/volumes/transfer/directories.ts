@@ -1,6 +1,6 @@
 /**
- * The directories of transfers. They are beside the volumes, so that a rename moves a volume's files, and their names are
- * not valid volume names:
+ * The directories of volume transfers. They are next to the volumes, so that a rename can move a volume's files. Their
+ * names are not valid volume names, so they cannot collide:
  *
  *   .incoming/ID/NAME/_data   the copy that a transfer fills
  *   .outgoing/ID/             the source's lists of files
