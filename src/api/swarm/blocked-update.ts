@@ -1,6 +1,7 @@
 /** The warning in the response to an update that cannot proceed, because no node can take a new task. */
+import { equals } from "@bufbuild/protobuf";
 import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
-import type { ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
+import { type ServiceSpec, ServiceSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
 import { isJob } from "../../swarm/manager/tasks.ts";
 import { nameOf } from "../../swarm/status/names.ts";
 import type { ControlApi, Preview } from "../../swarm/types.ts";
@@ -14,6 +15,8 @@ export function blockedUpdateWarnings(
   control: Pick<ControlApi, "previewService">,
 ): string[] {
   if (isJob(service)) return [];
+  // Most services of a deploy are unchanged and have no earlier update to continue, so they need no preview.
+  if (!isRollback && !service.updateStatus && service.spec && equals(ServiceSpecSchema, service.spec, spec)) return [];
   let preview: Preview;
   try {
     preview = control.previewService(service.id, version, spec, isRollback);

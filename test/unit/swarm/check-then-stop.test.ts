@@ -161,6 +161,7 @@ for (const [mode, change] of Object.entries({ replicated: {}, global })) {
       await world.release(web, reserve(6n)),
       /web cannot proceed: no suitable node \(insufficient resources/,
     );
+    assert.match(await world.release(web, reserve(6n)), /cannot proceed/, "the same deploy warns again");
     world.elect();
     await world.run(5_000);
     assert.deepEqual([world.state(web), world.runningIds(web)], [UPDATING, before]);

@@ -1,6 +1,6 @@
 /** The control API: implements `docker service|network|node|secret|config|swarm` on top of the store. */
 import type { Duplex } from "node:stream";
-import { create } from "@bufbuild/protobuf";
+import { create, equals } from "@bufbuild/protobuf";
 import { timestampFromMs } from "@bufbuild/protobuf/wkt";
 import {
   NetworkSchema,
@@ -18,6 +18,7 @@ import {
   NodeSpecSchema,
   type ServiceSpec,
   ServiceSpecSchema,
+  TaskSpecSchema,
 } from "#proto/docker/swarmkit/specs_pb.js";
 import {
   BlacklistedCertificateSchema,
@@ -309,8 +310,17 @@ function removeNode(tx: Transaction, clusterId: string, id: string, force: boole
   tx.remove("node", id);
 }
 
+/**
+ * Reuses the service's task spec if the new one equals it. A deploy sends every service of its stack again, and the
+ * digest of a version is cached by that object.
+ */
+function withStoredTaskSpec(spec: ServiceSpec, service: Service): ServiceSpec {
+  const stored = service.spec?.task;
+  return stored && spec.task && equals(TaskSpecSchema, stored, spec.task) ? { ...spec, task: stored } : spec;
+}
+
 function updatedService(service: Service, spec: ServiceSpec, tx: Reader, options: ControlOptions): Service {
-  const resolved = resolveNetworks(spec, tx);
+  const resolved = withStoredTaskSpec(resolveNetworks(spec, tx), service);
   checkService(resolved, tx, service.id);
   if (service.spec?.mode.case !== spec.mode.case) throw rpcError("Unimplemented", "service mode change is not allowed");
   // Tasks identify their spec by this version. Use the committed one, because the next spec may be written on top of an
