@@ -49,6 +49,13 @@ const SYS_SETRESUID = process.arch === "x64" ? 117 : 147;
  */
 export const setThreadRealUid = (uid: number): boolean => Number(c.syscall(SYS_SETRESUID, uid, -1, -1)) === 0;
 
+/** The number of `getpid`, with the bit that selects the x32 ABI. */
+const SYS_X32_GETPID = 0x40000000 + 39;
+
+/** Makes a system call of the x32 ABI, and returns whether the kernel answers that it does not exist. */
+export const isX32CallUnknown = (): boolean =>
+  process.arch === "x64" && Number(c.syscall(SYS_X32_GETPID, 0, 0, 0)) < 0 && koffi.errno() === koffi.os.errno.ENOSYS;
+
 /** The value of an extended attribute, one character per byte, or undefined where there is none. */
 export function extendedAttribute(path: Path, name: string): string | undefined {
   const value = Buffer.alloc(256);

@@ -568,6 +568,8 @@ export interface ExecSpec {
   readonly size?: TerminalSize | undefined;
   readonly stdin: boolean;
   readonly privileged: boolean;
+  /** No user waits for the process to start, so the start should cost little CPU time rather than be quick. */
+  readonly isBackground?: boolean;
 }
 
 /** A terminal's initial size. Programs query it before any resize request can arrive. */

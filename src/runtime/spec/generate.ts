@@ -26,7 +26,9 @@ export interface RunFacts {
   readonly cgroupsPath: string;
   /** One unified cgroup hierarchy, no v1 controllers. */
   readonly cgroup2: boolean;
-  /** Loaded in the kernel. */
+  /** The kernel is known to run no programs of the x32 ABI. */
+  readonly lacksX32?: boolean;
+  /** The name of a profile that is loaded in the kernel. */
   readonly apparmorProfile?: string | undefined;
   /** A static init program of the host, if there is one. */
   readonly initBinary: string | undefined;
@@ -86,7 +88,7 @@ export function ociSpec(spec: ContainerSpec, facts: RunFacts): OciSpec {
   if (propagation) result.linux.rootfsPropagation = propagation;
   if (spec.seccompUnconfined) return result;
   if (spec.seccompProfile) result.linux.seccomp = customSeccomp(spec.seccompProfile, capabilities);
-  else if (!spec.privileged) result.linux.seccomp = defaultSeccomp(capabilities);
+  else if (!spec.privileged) result.linux.seccomp = defaultSeccomp(capabilities, process.arch, facts.lacksX32);
   return result;
 }
 

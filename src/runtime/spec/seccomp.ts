@@ -111,10 +111,15 @@ const personalities = [0x0, 0x8, 0x20000, 0x20008, 0xffffffff];
 const NEW_NAMESPACES = 0x7e020000;
 const ENOSYS = 38;
 
-/** The profile for a container with these capabilities on this kind of machine. */
+/**
+ * The profile for a container with these capabilities on this kind of machine. runc compiles it for every exec and
+ * health check, and spends a fifth of that command's time on x32. That ABI is therefore omitted if the kernel lacks it.
+ * The filter then kills a thread that uses x32, so nothing more is allowed.
+ */
 export function defaultSeccomp(
   capabilities: readonly string[],
   machine: NodeJS.Architecture = process.arch,
+  lacksX32 = false,
 ): SeccompProfile {
   const architecture = architectures[machine] ?? { names: [], extra: "" };
   const allow = (names: string[], args?: Rule["args"]): Rule =>
@@ -140,7 +145,8 @@ export function defaultSeccomp(
     // clone3 passes its flags in memory, which seccomp cannot inspect. On ENOSYS, libc falls back to clone.
     syscalls.push({ names: ["clone3"], action: "SCMP_ACT_ERRNO", errnoRet: ENOSYS });
   }
-  return { defaultAction: "SCMP_ACT_ERRNO", defaultErrnoRet: 1, architectures: architecture.names, syscalls };
+  const supported = architecture.names.filter((name) => !(lacksX32 && name === "SCMP_ARCH_X32"));
+  return { defaultAction: "SCMP_ACT_ERRNO", defaultErrnoRet: 1, architectures: supported, syscalls };
 }
 
 /** Go's decoder treats `null` as an absent field. */

@@ -24,6 +24,7 @@ import { CompiledSeccomp } from "../compiled-seccomp.ts";
 import type { Containerd } from "../containerd/client.ts";
 import { ifFound, ignoreNotFound, isTimeout, translate, translateStart } from "../containerd/errors.ts";
 import { type OciRuntime, runtimeNamed } from "../oci.ts";
+import { kernelLacksX32 } from "../x32.ts";
 import type { SnapshotMount } from "../rootfs.ts";
 import { ociSpec } from "../spec/generate.ts";
 import type { OciSpec } from "../spec/oci.ts";
@@ -111,6 +112,7 @@ export class TaskContainers {
   readonly #holder: FifoHolder;
   readonly #deletions = new ShimLimiter();
   readonly #seccomp = new CompiledSeccomp();
+  readonly #lacksX32 = kernelLacksX32();
 
   constructor(containerd: Containerd, stored: StoredContainers, exits: Exits, options: ContainersOptions, log: Logger) {
     this.#containerd = containerd;
@@ -264,6 +266,7 @@ export class TaskContainers {
       user: userIn(layers, spec.user, spec.groups),
       cgroupsPath: cgroupsPath(this.#options.cgroups, spec.id, spec.cgroupParent),
       cgroup2: cgroupTrees().unified,
+      lacksX32: this.#lacksX32,
       apparmorProfile: await this.#options.appArmor.ready(spec),
       initBinary: spec.init ? (this.#options.initPath ?? initBinaries.find((path) => existsSync(path))) : undefined,
       shmPath,

@@ -50,7 +50,8 @@ export class Execs implements Disposable {
 
   /** @throws containerd's error. After a timeout the exec may run regardless, and its output is then discarded. */
   start(id: string, spec: ExecSpec): Promise<StartedProcess> {
-    return this.#starts.run(id, () => withCgroupWarmup(() => this.#start(id, spec)));
+    const start = () => this.#start(id, spec);
+    return this.#starts.run(id, spec.isBackground ? start : () => withCgroupWarmup(start));
   }
 
   /** Runs `job` while no exec of the container is starting. */

@@ -9,6 +9,7 @@ import { join } from "node:path";
 import { afterEach, before, test } from "node:test";
 import { ask } from "../../../bench/support/api.ts";
 import type { EngineHost } from "../../support/engine.ts";
+import { socketcall } from "../../support/socketcall.ts";
 import { eventually } from "../../support/wait.ts";
 import { useLab } from "./lab.ts";
 
@@ -83,6 +84,13 @@ test("a seccomp profile applies to a privileged container", async () => {
     "/x",
   );
   assert.match(stderr, /Operation not permitted/);
+});
+
+test("a 32-bit program runs under the default seccomp profile", { skip: process.arch !== "x64" }, async () => {
+  const program = join(host.scratch, "tcp-socket");
+  writeFileSync(program, socketcall(2, 1), { mode: 0o755 });
+  const { code, stderr } = await host.attempt("run", "--volume", `${program}:/program`, "alpine", "/program");
+  assert.equal(code, 0, stderr);
 });
 
 test("cgroups are writable on request", async () => {

@@ -5,6 +5,7 @@ import { parseRule } from "../../../src/runtime/spec/devices.ts";
 import { execProcess, mergeEnv, ociSpec, type RunFacts } from "../../../src/runtime/spec/generate.ts";
 import { maskedPaths } from "../../../src/runtime/spec/masked.ts";
 import { ociResources } from "../../../src/runtime/spec/resources.ts";
+import { kernelLacksX32 } from "../../../src/runtime/x32.ts";
 import { customSeccomp, defaultSeccomp } from "../../../src/runtime/spec/seccomp.ts";
 import { resolveUser } from "../../../src/runtime/spec/user.ts";
 import { processAny, readRecord, specAny } from "../../../src/runtime/tasks/encode.ts";
@@ -144,6 +145,25 @@ test("seccomp: namespaces are for CAP_SYS_ADMIN, clone3 answers ENOSYS", () => {
   const admin = defaultSeccomp(["CAP_SYS_ADMIN"], "x64");
   assert.ok(admin.syscalls[0]?.names.includes("mount") && admin.syscalls[0].names.includes("clone"));
   assert.ok(!admin.syscalls.some((rule) => rule.action === "SCMP_ACT_ERRNO"));
+});
+
+test("seccomp: a kernel without x32 gets the same rules for x86-64 and i386", () => {
+  const full = defaultSeccomp(defaultCapabilities, "x64");
+  assert.ok(full.architectures.includes("SCMP_ARCH_X32"));
+  const architectures = ["SCMP_ARCH_X86_64", "SCMP_ARCH_X86"];
+  assert.deepEqual(defaultSeccomp(defaultCapabilities, "x64", true), { ...full, architectures });
+});
+
+test("a daemon that runs under a seccomp filter does not probe for x32", () => {
+  for (const answer of [true, false])
+    assert.equal(
+      kernelLacksX32("Seccomp:\t0\n", () => answer),
+      answer,
+    );
+  assert.equal(
+    kernelLacksX32("Seccomp:\t2\nSeccomp_filters:\t1\n", () => assert.fail("probed")),
+    false,
+  );
 });
 
 test("a user's seccomp profile: rules of other machines and capabilities fall away", () => {

@@ -29,6 +29,7 @@ export async function runProbe(
     tty: false,
     stdin: false,
     privileged: false,
+    isBackground: true,
   });
   const parts: Buffer[] = [];
   let size = 0;
