@@ -12,10 +12,13 @@ import { runCommand } from "../../src/lab/process.ts";
 import { runDemo } from "../../src/lab/demo.ts";
 import { flags } from "../support/flags.ts";
 import { TestLab } from "../support/lab.ts";
+import { longOnly } from "../support/long-form.ts";
 
 const root = resolve(import.meta.dirname, "../..");
 const promises = resolve(flags.with.promises ?? join(root, "../shared/promises"));
 const files = existsSync(promises) ? readdirSync(promises).sort() : [];
+/** The short form opens the first format and the archives that are newer than these. */
+const intermediateVersions = /74f77ec5|ce1c0e9a|08460eeb/;
 const LAB = { name: "promises", subnet: "10.63.8.0/24" };
 
 async function passes(command: readonly string[]): Promise<void> {
@@ -39,8 +42,10 @@ const asDefaultLab = [
 
 describe("promises", { skip: files.length > 0 ? false : `there is no ${promises}` }, () => {
   for (const archive of files.filter((name) => name.endsWith(".tar.zst"))) {
-    test(`data stored by an earlier version opens intact: ${archive}`, () =>
-      passes([join(promises, "check-state.sh"), root, join(promises, archive)]));
+    const options = intermediateVersions.test(archive) ? longOnly : {};
+    test(`data stored by an earlier version opens intact: ${archive}`, options, () =>
+      passes([join(promises, "check-state.sh"), root, join(promises, archive)]),
+    );
   }
 
   test("every command, flag, metric and JSON key of an earlier version is there", async () => {

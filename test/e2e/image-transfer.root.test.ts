@@ -282,59 +282,65 @@ test("a task moves while the registry refuses it or is down; disk pressure then 
   await removeServices();
 });
 
-test("a private registry's releases reach every replica, with stored credentials, with none, and while it is down", async () => {
-  await using running = new AsyncDisposableStack();
-  const options = { address: lab.host("m1").address, password: true };
-  const { address } = running.use(await startRegistry({ scratch, state: hostOf(lab.lab, "m1").state }, 5002, options));
-  const name = `${address}/private`;
-  const asAnna = (host: string, ...args: string[]) => lab.ok(host, "--config", join(scratch, "anna"), ...args);
-  const publish = async (host: string, version: string) => {
-    await build(host, name, version);
-    await asAnna(host, "push", "-q", name);
-  };
-  const update = (service: string, ...args: string[]) => lab.ok("m1", "service", "update", "-d", ...args, service);
-  await asAnna("m1", "login", "-u", "anna", "-p", "secret", address);
-  await publish("m2", "v1");
-  await asAnna(
-    "m1",
-    "service",
-    "create",
-    "-d",
-    ...soonStable,
-    "--with-registry-auth",
-    "--name",
-    "stored",
-    ...on("m3"),
-    name,
-  );
-  await create("m1", "anonymous", ...on("w1"), name);
-  await runs("anonymous", "v1", ["w1"]);
-  await runs("stored", "v1", ["m3"]);
+test(
+  "a private registry's releases reach every replica, with stored credentials, with none, and while it is down",
+  longOnly,
+  async () => {
+    await using running = new AsyncDisposableStack();
+    const options = { address: lab.host("m1").address, password: true };
+    const { address } = running.use(
+      await startRegistry({ scratch, state: hostOf(lab.lab, "m1").state }, 5002, options),
+    );
+    const name = `${address}/private`;
+    const asAnna = (host: string, ...args: string[]) => lab.ok(host, "--config", join(scratch, "anna"), ...args);
+    const publish = async (host: string, version: string) => {
+      await build(host, name, version);
+      await asAnna(host, "push", "-q", name);
+    };
+    const update = (service: string, ...args: string[]) => lab.ok("m1", "service", "update", "-d", ...args, service);
+    await asAnna("m1", "login", "-u", "anna", "-p", "secret", address);
+    await publish("m2", "v1");
+    await asAnna(
+      "m1",
+      "service",
+      "create",
+      "-d",
+      ...soonStable,
+      "--with-registry-auth",
+      "--name",
+      "stored",
+      ...on("m3"),
+      name,
+    );
+    await create("m1", "anonymous", ...on("w1"), name);
+    await runs("anonymous", "v1", ["w1"]);
+    await runs("stored", "v1", ["m3"]);
 
-  await publish("m2", "v2");
-  await lab.ok("m2", "rmi", name);
-  await build("m1", name, "never pushed");
-  await update("stored", "--image", name);
-  await runs("stored", "v2", ["m3"]);
-  await asAnna("m2", "pull", "-q", name);
-  await update("anonymous", "--image", name);
-  await runs("anonymous", "v2", ["w1"]);
+    await publish("m2", "v2");
+    await lab.ok("m2", "rmi", name);
+    await build("m1", name, "never pushed");
+    await update("stored", "--image", name);
+    await runs("stored", "v2", ["m3"]);
+    await asAnna("m2", "pull", "-q", name);
+    await update("anonymous", "--image", name);
+    await runs("anonymous", "v2", ["w1"]);
 
-  await running.disposeAsync();
-  await lab.ok("m1", "service", "rollback", "-d", "anonymous");
-  await runs("anonymous", "v1", ["w1"]);
-  await update(
-    "stored",
-    "--image",
-    name,
-    "--constraint-rm",
-    "node.hostname==m3",
-    "--constraint-add",
-    "node.hostname==m1",
-  );
-  await runs("stored", "v2", ["m1"]);
-  await removeServices();
-});
+    await running.disposeAsync();
+    await lab.ok("m1", "service", "rollback", "-d", "anonymous");
+    await runs("anonymous", "v1", ["w1"]);
+    await update(
+      "stored",
+      "--image",
+      name,
+      "--constraint-rm",
+      "node.hostname==m3",
+      "--constraint-add",
+      "node.hostname==m1",
+    );
+    await runs("stored", "v2", ["m1"]);
+    await removeServices();
+  },
+);
 
 test("a task serves while its node fetches the next release, and through a mistyped tag", async () => {
   const options = { address: lab.host("m1").address };

@@ -15,6 +15,7 @@ import { parseUnlockKey } from "../../src/swarm/ca/encryption-at-rest.ts";
 import { opened, valuesIn } from "../support/etcd-file.ts";
 import { soonStable, TestLab } from "../support/lab.ts";
 import { eventually, HANG_TIMEOUT_MS, hold } from "../support/wait.ts";
+import { longOnly } from "../support/long-form.ts";
 
 const root = new URL("../..", import.meta.url).pathname.replace(/\/$/, "");
 const names = ["m1", "m2", "m3", "w1"];
@@ -249,7 +250,7 @@ test("without a quorum nothing is changed or lost; the swarm resumes when the qu
   await unchanged(before);
 });
 
-test("locked: each manager's keys follow the swarm's, and open with the newest key only", async () => {
+test("locked: each manager's keys follow the swarm's, and open with the newest key only", longOnly, async () => {
   const before = await containers();
   const keys = () =>
     managers.map((host) => readFileSync(`${lab.host(host).stateDir}/swarm/certificates/swarm-node.key`, "utf8"));
@@ -464,7 +465,7 @@ test("locked: a restarted manager reveals nothing until it is unlocked", async (
   );
 });
 
-test("backup and restore recover the data of a manager's lost disk", async () => {
+test("backup and restore recover the data of a manager's lost disk", longOnly, async () => {
   const { stateDir } = lab.host("m1");
   const file = `${stateDir}/kept.tar`;
   const skein = (...args: string[]) => runCommand([`${root}/bin/skein`, "swarm", ...args, "--data-root", stateDir]);

@@ -136,12 +136,12 @@ async function start(dockerd: readonly string[], services: Name[]): Promise<void
 before(() => start([], ["constrained", "staying"]));
 after(() => lab?.[Symbol.asyncDispose]());
 
-for (const seconds of [1, 3, 10]) {
+for (const seconds of isLong ? [1, 3, 10] : [10]) {
   test(`a link cut of ${seconds} s restarts nothing`, () =>
     survives("kept", () => unplugged(() => hold("the length of the fault", seconds * 1000))));
 }
 
-test("a host that is frozen for 4 s keeps its servers", () => survives("kept", () => frozen(4_000)));
+test("a host that is frozen for 4 s keeps its servers", longOnly, () => survives("kept", () => frozen(4_000)));
 
 test("a link cut of 60 s", longOnly, () =>
   survives("replaced", () => unplugged(() => hold("the length of the fault", 60_000))),
@@ -180,12 +180,13 @@ test("a stop-first update with a grace period of 2 min, across a restart of the 
 
 test("a power cut", () => survives("replaced", powerCycle));
 
-test("a reboot", () =>
+test("a reboot", longOnly, () =>
   survives("replaced", async () => {
     const { daemon } = hostOf(lab.lab, WORKER).state;
     assert.ok(daemon && (await terminate(daemon, "SIGPWR", HANG_TIMEOUT_MS)));
     await powerCycle();
-  }));
+  }),
+);
 
 test("services that are removed and immediately recreated", () =>
   survives("replaced", () =>

@@ -323,7 +323,7 @@ test("the kernel's counters and settings are the evidence for other losses", lon
   await shell("alpha", "ip rule del iif docker_gwbridge to 10.156.0.79 blackhole");
 });
 
-test("a success has a note wherever a program could get another result", async () => {
+test("a success has a note wherever a program could get another result", longOnly, async () => {
   const { address } = lab.host("beta");
   await container(
     "alpha",
@@ -352,7 +352,7 @@ test("a success has a note wherever a program could get another result", async (
   await docker("rm", "--force", "odd");
 });
 
-test("a name that two stacks have, and an outside name on an internal network", async () => {
+test("a name that two stacks have, and an outside name on an internal network", longOnly, async () => {
   for (const name of ["blog_cache", "shop_cache"])
     await service(name, "--network", "name=net,alias=cache", "skein/hello");
   await becomes(1, /^cache is the name of blog_cache and shop_cache on network net, so connections go to either/, () =>
@@ -427,7 +427,7 @@ test("names that lead nowhere", async () => {
   assertTrace(await trace("box", "db:99999"), 1, /the port must be a number from 1 to 65535/);
 });
 
-test("an absent host is not blamed on a firewall", async () => {
+test("an absent host is not blamed on a firewall", longOnly, async () => {
   assertTrace(
     await trace("box", "10.156.0.77:80"),
     1,

@@ -53,31 +53,17 @@ test("the first packets are encrypted", async () => {
 test("CVE-2023-28840: a container cannot send into an encrypted overlay that it is not on", () =>
   assertTunnelGuarded(lab, { net: "esp", from: "manager", to: "worker-1" }, lab.host("worker-1").address, 4789));
 
-async function flushFirewall(): Promise<void> {
+// vm/suite/encrypted-swarm.ts has the other faults.
+test("no plaintext, and traffic resumes: the firewall is flushed while the daemon is down", async ({ name }) => {
+  await using capture = await wire.capture();
+  const stop = await flood(lab, flows);
+  await killDaemon(lab, "worker-1");
   const { code, stderr } = await lab.in("worker-1", "nft", "flush", "ruleset");
   assert.equal(code, 0, stderr);
-}
-
-async function flushWhileDaemonIsDown(): Promise<void> {
-  await killDaemon(lab, "worker-1");
-  await flushFirewall();
   await hold("the daemon is down", 2_000);
   await ensureDaemon(lab, "worker-1");
-}
-
-/** vm/suite/encrypted-swarm.ts has the other faults. */
-const faults: Record<string, () => Promise<void>> = {
-  "the firewall is flushed": flushFirewall,
-  "the firewall is flushed while the daemon is down": flushWhileDaemonIsDown,
-};
-for (const [what, inject] of Object.entries(faults)) {
-  test(`no plaintext, and traffic resumes: ${what}`, async () => {
-    await using capture = await wire.capture();
-    const stop = await flood(lab, flows);
-    await inject();
-    await hold("traffic flows after the fault", 2_000);
-    await allReachable();
-    printLosses(what, await stop());
-    assertEncrypted(what, await capture.count(), ways);
-  });
-}
+  await hold("traffic flows after the fault", 2_000);
+  await allReachable();
+  printLosses(name, await stop());
+  assertEncrypted(name, await capture.count(), ways);
+});
