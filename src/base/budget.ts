@@ -12,12 +12,14 @@ export class InputBudget {
     this.#refusal = refusal;
   }
 
-  /** Call it before the allocation or the work. Once it has thrown, it always does. */
+  /**
+   * Takes `amount` from the budget, before the allocation or the work. Throws on every call once the limit is exceeded.
+   */
   spend(amount: number): void {
     if (!this.trySpend(amount)) throw invalid(this.#refusal);
   }
 
-  /** Like `spend`, for work that can be left out. */
+  /** Like `spend`, but returns false instead of throwing, for work that can be left out. */
   trySpend(amount: number): boolean {
     this.#remaining -= amount;
     return this.#remaining >= 0;
@@ -35,10 +37,13 @@ export async function readLimited(source: AsyncIterable<Uint8Array>, limit: numb
   return Buffer.concat(parts);
 }
 
-/** An image that exposes every TCP and UDP port has 131,070. */
+/** High enough for the config of an image that exposes every TCP and UDP port, which has 131,070 such values. */
 const MAX_JSON_VALUES = 200_000;
 
-/** Refuses a document of many tiny values. Parsing and validating each takes hundreds of times its size. */
+/**
+ * Refuses a JSON document with more than `limit` values, without parsing it. Parsing and validating a tiny value takes
+ * hundreds of times its size, so a limit on bytes is not enough.
+ */
 export function checkJsonValues(bytes: Uint8Array, limit = MAX_JSON_VALUES): void {
   if (bytes.length <= limit) return;
   const budget = new InputBudget(limit, `the document is too large: more than ${limit} values`);
@@ -58,7 +63,7 @@ export function checkJsonValues(bytes: Uint8Array, limit = MAX_JSON_VALUES): voi
   }
 }
 
-/** Parses a document of an image, a registry or a node. */
+/** Parses untrusted JSON from an image, a registry or a node, with a limit on the number of values. */
 export function parseLimitedJson(bytes: Uint8Array): unknown {
   checkJsonValues(bytes);
   return JSON.parse(Buffer.from(bytes).toString("utf8"));

@@ -14,7 +14,7 @@ const MAX_SLICE_MS = 20;
 const MAX_CHARGE_MS = 8;
 const MAX_TURNS_PER_SLICE = 256;
 
-/** Await it before each small piece of work. Returns undefined while the stream's turn lasts. */
+/** A stream awaits its yielder before each small piece of work. Returns undefined while the stream's turn lasts. */
 export type BulkYielder = () => Promise<void> | undefined;
 
 interface Stream {
@@ -102,7 +102,10 @@ const scheduler = new BulkScheduler();
 /** Returns the yielder for one stream of this process. */
 export const createBulkYielder = (signal?: AbortSignal): BulkYielder => scheduler.yielder(signal);
 
-/** Passes the items on as a bulk stream. What the consumer does with an item before its next I/O counts as well. */
+/**
+ * Passes the items on as a bulk stream. The time that the consumer spends on an item, up to its next I/O, is charged to
+ * the stream too.
+ */
 export async function* paced<T>(source: AsyncIterable<T>): AsyncGenerator<T> {
   const maybeYield = createBulkYielder();
   for await (const item of source) {

@@ -28,7 +28,10 @@ export const hostDistribution = (): LinuxDistribution => ({
 
 interface Family {
   readonly install: string;
-  /** By Debian's name, where it differs. Null: the distribution's own repositories lack it. */
+  /**
+   * Maps Debian's name of a package to this family's, where they differ. Null means that the distribution's own
+   * repositories lack the package.
+   */
   readonly names: Readonly<Record<string, string | null>>;
   /** The package with the modules that the kernel's own package leaves out. */
   readonly modules?: (kernel: string) => string;
@@ -42,7 +45,7 @@ const rpmNames = {
   tini: null,
 };
 
-/** By ID. */
+/** The families of distributions, keyed by the `ID` field of os-release. */
 const families: Readonly<Record<string, Family>> = {
   debian: { install: "apt-get install", names: {} },
   ubuntu: { install: "apt-get install", names: {}, modules: (kernel) => `linux-modules-extra-${kernel}` },
@@ -64,7 +67,7 @@ const families: Readonly<Record<string, Family>> = {
 const familyOf = ({ ids }: LinuxDistribution): Family | undefined =>
   ids.map((id) => (Object.hasOwn(families, id) ? families[id] : undefined)).find(Boolean);
 
-/** Completes "Install it …". `name` is the package's name in Debian. */
+/** Says where to get a package, as the end of the sentence "Install it …". `name` is the package's name in Debian. */
 export function packageSource(distribution: LinuxDistribution, name: string): string {
   const family = familyOf(distribution);
   if (!family) return "with the system's package manager";
@@ -72,7 +75,7 @@ export function packageSource(distribution: LinuxDistribution, name: string): st
   return own === null ? "with Skein's release, which includes it" : `with \`${family.install} ${own ?? name}\``;
 }
 
-/** Completes "If the module is not found, …". */
+/** Says where to get a kernel module, as the end of the sentence "If the module is not found, …". */
 export function moduleSource(distribution: LinuxDistribution): string {
   const { kernel, isContainer } = distribution;
   if (isContainer) return "load it on the container's host, or in the virtual machine that runs the container";
@@ -83,7 +86,7 @@ export function moduleSource(distribution: LinuxDistribution): string {
     : "reboot if the kernel was upgraded, or else boot a kernel that has it";
 }
 
-/** Errors and the table of problems share these sentences. */
+/** What to do about a missing kernel feature. Error messages and the table of problems share these sentences. */
 export const kernelRemedies = {
   module: "Run `modprobe {module}` and restart the daemon. If the module is not found, {source}.",
   library: "Install Skein's release, which includes a newer libnftables, or upgrade the host's and restart the daemon.",

@@ -16,9 +16,12 @@ import { readLimited, checkJsonValues } from "./budget.ts";
 export const LOCAL_SOCKET = "/run/skein/docker.sock";
 /** Generous, because an engine with a thousand containers may respond slowly. */
 const RESPONSE_TIMEOUT_MS = 30_000;
-/** Limits a node's response, or a line of its stream. Neither a manager nor the console trusts it with its memory. */
+/**
+ * The size limit of a node's response, or of one line of its stream, so that a node cannot exhaust the memory of a
+ * manager or of the console.
+ */
 const MAX_NODE_BYTES = 16 << 20;
-/** The JSON values in a real listing of that size. */
+/** The number of JSON values in a real listing of `MAX_NODE_BYTES`. */
 const MAX_LISTING_VALUES = 1_500_000;
 
 export type EngineAddress =
@@ -34,7 +37,7 @@ export type EngineAddress =
   | { readonly kind: "ssh"; readonly address: string; readonly agent: SshAgent }
   /** Another node's engine, reached through a manager. It serves only the routes that are allowed remotely. */
   | { readonly kind: "node"; readonly via: EngineAddress; readonly node: string }
-  /** The same from inside a manager, which has the node's reverse tunnel. */
+  /** Another node's engine, reached from inside a manager through the node's reverse tunnel. */
   | { readonly kind: "tunnel"; readonly node: string; readonly connect: (signal: AbortSignal) => Promise<Duplex> };
 
 /** Resolves the engine's address. `host` is the value of `--host`, if given. */
@@ -142,7 +145,10 @@ export async function exchange(
   }
 }
 
-/** Throws the engine's message for an error status. 304 is none: a container is already in the requested state. */
+/**
+ * Returns a successful response, and throws the engine's message for an error status. 304 is not an error: it means
+ * that a container is already in the requested state.
+ */
 export async function accepted(target: EngineAddress, response: IncomingMessage): Promise<IncomingMessage> {
   if ((response.statusCode ?? 500) < 400) return response;
   const body = (await responseText(target, response)).trim();
@@ -198,7 +204,9 @@ export async function* lines(target: EngineAddress, path: string, signal: AbortS
   }
 }
 
-/** The returned socket carries a process's input and output, or another node's API. */
+/**
+ * Upgrades a request to a raw stream. The returned socket carries a process's input and output, or another node's API.
+ */
 export async function hijackConnection(target: EngineAddress, request: EngineRequest): Promise<Duplex> {
   const { response, socket } = await exchange(target, { ...request, upgrade: true, timeoutMs: 0 });
   if (socket) return socket;

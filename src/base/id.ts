@@ -1,3 +1,4 @@
+/** Generates random IDs in the formats of SwarmKit and Docker. */
 import { randomBytes } from "node:crypto";
 
 /**

@@ -102,7 +102,7 @@ export function withDefaultTag(text: string): string {
   return digest ? `${repository}@${digest}` : `${repository}:${tag || "latest"}`;
 }
 
-/** "docker.io/library/alpine" */
+/** The full name of the repository, such as "docker.io/library/alpine". */
 export const repositoryOf = (reference: Reference): string => `${reference.domain}/${reference.path}`;
 
 /** The name under which an image is stored. The tag defaults to "latest" unless there is a digest. */

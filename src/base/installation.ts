@@ -15,7 +15,7 @@ export const skeinCommand = (): string => (isCheckout() ? "bin/skein" : "skein")
 
 const readLine = (path: string): string => readText(path).trim();
 
-/** HEAD of a repository or of a linked worktree. */
+/** Returns the commit at HEAD of a repository or of a linked worktree, without running git. */
 function headOf(root: string): string {
   const gitDir = resolve(root, /^gitdir: (.*)$/.exec(readLine(join(root, ".git")))?.[1] ?? ".git");
   const head = readLine(join(gitDir, "HEAD"));

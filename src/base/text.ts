@@ -1,4 +1,4 @@
-/** Counts and lists in messages. */
+/** Formats counts and lists for messages. */
 
 export const count = (n: number, singular: string, many = `${singular}s`): string =>
   `${n} ${n === 1 ? singular : many}`;

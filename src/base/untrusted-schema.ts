@@ -1,4 +1,4 @@
-/** Applies a schema to a node's message. */
+/** Validates untrusted messages from other nodes against Zod schemas, with bounded memory. */
 import * as z from "zod";
 
 /**

@@ -1,4 +1,4 @@
-/** Weighted directed graphs. */
+/** Finds negative cycles in weighted directed graphs. */
 
 export interface WeightedEdge<V> {
   readonly from: V;

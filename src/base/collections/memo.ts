@@ -1,3 +1,4 @@
+/** Caches the results of functions by the identity of an object, without keeping that object alive. */
 import { sameList } from "./list.ts";
 
 /** Memoizes `work` for immutable objects. A result is cached for the lifetime of its key. */

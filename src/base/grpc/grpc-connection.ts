@@ -26,7 +26,7 @@ export interface WatchdogTimeouts {
 export const isUnresponsive = (error: unknown): boolean =>
   error instanceof Error && "details" in error && error.details === UNRESPONSIVE;
 
-/** The watchdog alone does not keep the process alive. */
+/** Timers that do not keep the process alive. */
 const background = {
   after(ms: number, fn: () => void): () => void {
     const timer = setTimeout(fn, ms).unref();
@@ -34,7 +34,7 @@ const background = {
   },
 };
 
-/** Like a gRPC deadline, measured by `afterResponsive`. */
+/** Cancels a call after `ms` like a gRPC deadline, but does not count the time in which this process was stalled. */
 export function expireResponsively(call: grpc.Call, ms: number): void {
   const expire = () =>
     call.call?.cancelWithStatus(grpc.status.DEADLINE_EXCEEDED, `Deadline exceeded after ${ms / 1000}s`);
@@ -69,7 +69,7 @@ export class WatchedConnection {
       socket.once("close", () => this.#sockets.delete(socket));
     };
     const observed = withConnectHooks(credentials, { dialled });
-    // With the shared pool, a replacement would be handed the same dead connection.
+    // With the shared subchannel pool, the client that replaces this one would get the same dead connection.
     this.raw = new grpc.Client(address, observed, { ...options, "grpc.use_local_subchannel_pool": 1 });
   }
 

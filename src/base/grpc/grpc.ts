@@ -183,7 +183,10 @@ function writerOf(call: Writable): (message: unknown) => Promise<void> {
 const defaultWatchdog: WatchdogTimeouts = { quietMs: 10_000, probeMs: 20_000 };
 /** The probe's timeout doubles, up to this factor, with each connection that never responded: a starved server needs longer. */
 const MAX_PROBE_FACTOR = 4;
-/** For a unary call with neither a timeout nor a signal, in case a responsive server never completes it. */
+/**
+ * The timeout of a unary call that has neither its own timeout nor a signal, in case a responsive server never
+ * completes the call.
+ */
 const UNARY_TIMEOUT_MS = 3_600_000;
 
 /** A connection to one address, which clients of several services can share. It is replaced when the server stops responding. */

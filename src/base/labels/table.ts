@@ -18,17 +18,23 @@ export interface LabelDefinition {
     | "addresses"
     | "callers"
     | "destinations";
-  /** For a parser: the value that applies without the label. */
+  /** The value that applies without the label, if `value` names a parser. */
   readonly default?: string;
-  /** What a change does. `live`: running tasks get it. `new tasks`: running tasks keep the old value. */
+  /**
+   * The effect of changing the label. With `live`, running tasks get the new value; with `new tasks`, they keep the old
+   * one.
+   */
   readonly change: "replaces tasks" | "live" | "new tasks" | "at once" | "fixed";
-  /** With another value than the default, tasks run only on nodes that advertise this. This version does. */
+  /**
+   * The feature that a node must advertise to run the service's tasks, unless the label has its default value. This
+   * version advertises every feature in the table.
+   */
   readonly feature?: string;
   /** A requirement that depends on the node's kernel or settings, and is checked in `swarm/specs/feature-table.ts`. */
   readonly needs?: string;
   /** Docker ignores every label. This says how that harms the service, if it does. */
   readonly underDocker?: string;
-  /** A mistake would expose a service, so anything similar is refused, on every kind of object. */
+  /** A typo in this label would expose a service, so similar names are refused on every kind of object. */
   readonly restrictsAccess?: true;
   readonly help: string;
   /** The manual's page that explains it. */
@@ -328,5 +334,5 @@ export function findLabel(label: string): (KnownLabel & { readonly port?: string
   return withPort ? { ...withPort, port } : byName.get(label);
 }
 
-/** `skein.drain` of `skein.drain.timeout`. */
+/** The first two parts of a label's name, such as `skein.drain` for `skein.drain.timeout`. */
 export const labelGroup = (label: string): string => label.toLowerCase().split(".", 2).join(".");

@@ -14,18 +14,24 @@ const plainName = ({ name }: KnownLabel): string => name.replace("[PORT.]", "");
 const isNear = (word: string, known: string) => word === known || nearest(word, [known]) !== undefined;
 const lettersOf = (text: string) => [...text].sort().join("");
 
-/** Two edits of a short name give unrelated words, such as `skein.test` for `skein.mesh`. */
+/**
+ * Whether `label` looks like a misspelling of `name`. The test is stricter for short names, where two edits give
+ * unrelated words, such as `skein.test` for `skein.mesh`.
+ */
 function resembles(label: string, name: string): boolean {
   if (label === name || nearest(label, [name], 1)) return true;
   if (name.length > 12) return isNear(label, name) || label.startsWith(name.slice(0, -1));
   return isNear(label, name) && lettersOf(label) === lettersOf(name);
 }
 
-/** The label that one is, or is probably meant to be. Of several, one that fits `scope` is preferred. */
+/**
+ * Returns the known label that `label` is, or is probably a misspelling of. Among several candidates, it prefers one
+ * that is valid in `scope`.
+ */
 export function intendedLabel(label: string, scope?: LabelScope): KnownLabel | undefined {
   const exact = findLabel(label);
   if (exact) return exact;
-  // Without its port, and without a prefix as in com.skein.policy.from.
+  // The name is compared without its port, and without a prefix like the "com" of com.skein.policy.from.
   const words =
     label
       .toLowerCase()
@@ -67,13 +73,19 @@ const howToSet: Record<LabelScope, string> = {
   node: "set it with docker node update --label-add",
 };
 
-/** Scripts may match the start of the message, which has always differed for `skein.publish`. */
+/**
+ * The message for a misspelt label. Its first word differs for `skein.publish`, and must stay so, because scripts may
+ * match it.
+ */
 const unknown = (label: string, { name }: KnownLabel) =>
   `${labelGroup(label) === "skein.publish" ? "invalid" : "unknown"} label ${label}: did you mean ${name}?`;
 const misplaced = (label: string, { scopes: [scope = "service"] }: KnownLabel) =>
   `${label} is a ${scope} label: ${howToSet[scope]}`;
 
-/** Labels that the object had in `previous` are not checked, so that it can still be updated. */
+/**
+ * Returns the error message for the first bad label, if any. Labels that are unchanged from `previous` are not checked,
+ * so that an object with a bad label can still be updated.
+ */
 export function labelProblem(scope: LabelScope, labels: Labels = {}, previous: Labels = {}): string | undefined {
   for (const [label, text] of Object.entries(labels)) {
     const known = previous[label] === text ? undefined : intendedLabel(label, scope);
@@ -94,7 +106,10 @@ export function labelProblem(scope: LabelScope, labels: Labels = {}, previous: L
   return undefined;
 }
 
-/** Checks the labels of a service's containers. Stack files often repeat the service's labels there. */
+/**
+ * Returns an error message if a Skein label is set on a service's containers instead of the service. Setting it on both
+ * is allowed, because stack files often do that.
+ */
 export function containerLabelProblem(labels: Labels, previous: Labels, ofService: Labels): string | undefined {
   for (const label of Object.keys(labels)) {
     const known =
@@ -104,6 +119,6 @@ export function containerLabelProblem(labels: Labels, previous: Labels, ofServic
   return undefined;
 }
 
-/** The first label that is meant to be of this group, on an object outside the swarm. */
+/** Returns the first label that belongs to `group`, even if misspelt. It is used for objects outside the swarm. */
 export const labelOfGroup = (labels: Labels, group: "skein.policy" | "skein.publish"): string | undefined =>
   Object.keys(labels).find((label) => intendedLabel(label)?.name.startsWith(group));

@@ -22,20 +22,20 @@ export interface SharedDevice {
   readonly permissions: string;
 }
 
-/** The syntax of `docker run --device`. */
+/** Parses a device in the syntax of `docker run --device`. */
 function parseDevice(text: string): SharedDevice | undefined {
   if (isCdiDevice(text)) return { name: text, target: "", permissions: "" };
   const [, name = "", target = "", permissions = ""] = /^([^:]+)(?::(\/[^:]+))?(?::([rwm]{1,3}))?$/.exec(text) ?? [];
   return isDevicePath(name) ? { name, target, permissions } : undefined;
 }
 
-/** Undefined if the value is invalid. */
+/** Parses a comma-separated list of devices. Returns undefined if any entry is invalid. */
 export function parseDevices(value: string): SharedDevice[] | undefined {
   const devices = value === "" ? [] : value.split(",").map((entry) => parseDevice(entry.trim()));
   return devices.every((device) => device !== undefined) ? devices : undefined;
 }
 
-/** `db` in the same stack, `other/db` in another one, `/db` outside stacks. */
+/** Parses a list of services: `db` is in the same stack, `other/db` in another stack, and `/db` in none. */
 function parseServices(value: string) {
   const entries = value.trim() === "" ? [] : value.split(",");
   const matches = entries.map((entry) => /^(?:([\w-]*)\/)?([a-zA-Z0-9][\w-]*)$/.exec(entry.trim()));
@@ -56,7 +56,10 @@ const parseNodeId = (value: string) => (/^[a-z0-9]{25}$/.test(value) ? value : u
 
 const parseSchedule = (value: string) => (value === "manual" ? ("manual" as const) : parseCron(value));
 
-/** The labels with ports have precedence rules, and are parsed together: `net/publish-labels.ts`, `policy/labels.ts`. */
+/**
+ * The parser for each kind of value. Labels that can name a port override each other, so they are parsed as a set, in
+ * `net/publish-labels.ts` and `policy/labels.ts`.
+ */
 const parsers = {
   duration: parseMs,
   schedule: parseSchedule,
@@ -102,7 +105,10 @@ export const labelValue = <Name extends Exclude<LabelName, `${string}[${string}`
   name: Name,
 ) => effectiveValue(labelTable[name], labels?.[name]) as ValueOf<(typeof labelTable)[Name]>;
 
-/** An unknown label next to those with ports closes the service or the port, so it acts like them. */
+/**
+ * Returns the definition that says how a change of the label takes effect. An unknown label under `skein.policy` or
+ * `skein.publish` closes the service or its ports, so it is treated like the known labels of its group.
+ */
 const actsLike = (label: string): KnownLabel | undefined =>
   findLabel(label) ??
   knownLabels.find(({ name, restrictsAccess }) => restrictsAccess && labelGroup(name) === labelGroup(label));
@@ -125,7 +131,7 @@ function nonDefault(entries: readonly (readonly [string, string])[]) {
   });
 }
 
-/** Tasks are replaced when this changes. */
+/** A fingerprint of the labels whose change replaces a service's tasks. */
 export const taskLabelsKey = (labels: Labels = {}): string =>
   JSON.stringify(nonDefault(sorted(labels, "replaces tasks")).map(({ label, value }) => [label, value]));
 
@@ -135,5 +141,5 @@ export const labelRequirements = (labels: Labels = {}) =>
     known?.feature ? { feature: known.feature, reason: `label ${label} not supported` } : [],
   );
 
-/** Those that this version has. */
+/** The features that this version advertises for its labels. */
 export const labelFeatures: readonly string[] = knownLabels.flatMap(({ feature }) => feature ?? []);

@@ -23,7 +23,7 @@ export const proofAt = (localAddress: string): string =>
     .update(canonicalIp(localAddress) ?? "")
     .digest("hex");
 
-/** Responds if a new connection starts with the request. Otherwise calls `other`, with the data unread. */
+/** Sends the proof if a new connection starts with `REQUEST`. Otherwise calls `other`, with the data unread. */
 export function serveProof(socket: Socket, other: () => void): void {
   socket.once("readable", () => {
     const first: Buffer | null = socket.read(1);

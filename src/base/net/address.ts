@@ -140,7 +140,9 @@ function formatMac(bytes: number[]): string {
   return bytes.map((byte) => byte.toString(16).padStart(2, "0")).join(":");
 }
 
-/** Accepts any text: an address, also in brackets, with a zone or IPv4-mapped, or the name localhost. */
+/**
+ * Whether a host is the name localhost or a loopback address, which may be in brackets, have a zone or be IPv4-mapped.
+ */
 export function isLoopback(host: string): boolean {
   const address = canonicalIp(host.replace(/^\[(.*)\]$/, "$1").replace(/%.*/, "")) ?? "";
   return host === "localhost" || address === "::1" || address.startsWith("127.");

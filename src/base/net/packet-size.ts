@@ -3,7 +3,10 @@
 /** The number of sizes that are tried at once. Three rounds find an exact size of up to 1,728 bytes. */
 const FANOUT = 11;
 
-/** `low` is known to pass, and `high` to fail. A size counts if it passes, even if a smaller one was lost. */
+/**
+ * Returns the largest size that passes, given that `low` passes and `high` fails. A size that passes counts even if the
+ * probe of a smaller size was lost.
+ */
 export async function largestPassing(
   low: number,
   high: number,

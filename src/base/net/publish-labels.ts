@@ -1,3 +1,4 @@
+/** Parses and validates the `skein.publish.*` labels, which set options on a service's published ports. */
 import { containsSubnet, formatSubnet, parseCidr, parseIp, type Subnet, subnetOf } from "./address.ts";
 import { labelTable } from "../labels/table.ts";
 import type { Labels } from "../labels/values.ts";
@@ -38,7 +39,10 @@ function publishLabels(labels: Labels): [string, string][] {
     .sort(([a], [b]) => (a < b ? -1 : 1));
 }
 
-/** The options of one port. */
+/**
+ * Returns the options of one port. A label that names the port overrides a general one. If any label is invalid, the
+ * port is published on no address.
+ */
 export function publishOptions(labels: Labels, port: Omit<PublishedPortSpec, "mode">): PublishOptions {
   const entries: Entry[] = [];
   for (const [label, value] of publishLabels(labels)) {

@@ -7,17 +7,26 @@ import { Semaphore } from "../async.ts";
 import { errnoOf, invalid } from "../errors.ts";
 import { singleQuoted } from "../quoting.ts";
 
-/** sshd drops connections while ten are not yet authenticated, and a page of the console opens more. */
+/**
+ * The limit on concurrent logins. sshd drops connections while ten are not yet authenticated, and a page of the console
+ * opens more than ten.
+ */
 const MAX_LOGINS = 4;
-/** Only a response shows that a login is over, and a slow request must not block the others. */
+/**
+ * A login counts as finished after this long. Otherwise only the first response would show that it has finished, and a
+ * slow request would block other logins.
+ */
 const LOGIN_MS = 5_000;
-/** Below the engine's keep-alive timeout, so that no request meets a closing connection. */
+/**
+ * How long an idle connection is kept. This is below the engine's keep-alive timeout, so that no request is sent on a
+ * closing connection.
+ */
 const IDLE_MS = 60_000;
 const MAX_STDERR = 2_000;
 
 /** Returns the arguments of `ssh` for `ssh://[USER@]HOST[:PORT][/SOCKET]`. */
 export function sshArguments(address: string): string[] {
-  // The address is not repeated, because it may contain a password.
+  // The error does not quote the address, because it may contain a password.
   const refusal = (why = "expected ssh://[USER@]HOST[:PORT][/SOCKET]") => invalid(`invalid SSH address: ${why}`);
   const url = URL.parse(address);
   if (url?.password) throw refusal("a password is not supported; use a key");
@@ -29,7 +38,7 @@ export function sshArguments(address: string): string[] {
       throw refusal();
     }
   });
-  // The remote shell parses the command.
+  // The path is quoted because the remote shell parses the command.
   const socket = path.length > 1 ? ` --host ${singleQuoted(`unix://${path}`)}` : "";
   return [
     "-T",
@@ -45,7 +54,7 @@ export function sshArguments(address: string): string[] {
 
 type Done = (error?: Error | null) => void;
 
-/** The input and output of one `ssh`. If it fails, the stream fails with its message. */
+/** A stream over the stdin and stdout of one `ssh` process. If `ssh` fails, the stream fails with its message. */
 class SshConnection extends Duplex {
   readonly #started = Promise.withResolvers<ChildProcessWithoutNullStreams>();
   #child: ChildProcessWithoutNullStreams | undefined;
@@ -63,7 +72,7 @@ class SshConnection extends Duplex {
       stderr = (stderr + data).slice(-MAX_STDERR);
     });
     child.stdout.on("data", (data) => this.push(data) || child.stdout.pause());
-    // The exit explains a broken pipe.
+    // A broken pipe is ignored, because the "close" handler reports why ssh exited.
     child.stdin.on("error", () => {});
     child.on("close", (code, signal) => {
       if (this.#idle) this.destroy();

@@ -24,7 +24,7 @@ export function probeTcp(host: string, port = GOSSIP_PORT): Promise<TcpProbeResu
   return probeSocket(() => connect({ host, port }), TIMEOUT_MS);
 }
 
-/** For diagnosis, where a wrong result is worse than a late one. */
+/** Like `probeTcp` with a longer timeout, for diagnosis, where a wrong result is worse than a late one. */
 export const probePort = (host: string, port: number): Promise<TcpProbeResult> =>
   probeSocket(() => connect({ host, port }), DIAGNOSIS_TIMEOUT_MS);
 

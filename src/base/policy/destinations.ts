@@ -7,7 +7,7 @@ export type PolicyDestination =
   | { readonly kind: "name"; readonly pattern: string }
   | { readonly kind: "internet" };
 
-/** What `internet` leaves out, besides the host's own addresses. No two of them overlap. */
+/** The subnets that the destination `internet` excludes, besides the host's own addresses. They do not overlap. */
 export const nonPublicSubnets: readonly Subnet[] = [
   "0.0.0.0/8",
   "10.0.0.0/8",

@@ -10,7 +10,7 @@ export type FlowParty =
   | Workload
   /** An address without a known owner, or the DNS name that the caller had resolved to it. */
   | { readonly kind: "address" | "name"; readonly name: string }
-  /** Stands for the parties beyond a limit of the log. */
+  /** Stands for all parties that were merged because the log reached a size limit. */
   | { readonly kind: "others"; readonly name: "" };
 
 export interface FlowSample {
@@ -48,7 +48,7 @@ export interface Recorded {
 /** What a node has recorded since its previous batch. */
 export interface FlowBatch {
   readonly samples: readonly FlowSample[];
-  /** Connections that found the kernel's sets full. */
+  /** The number of connections that were not recorded because the kernel's sets were full. */
   readonly lost: number;
   readonly recorded: readonly Recorded[];
 }
@@ -93,7 +93,10 @@ export const flowId = (flow: FlowSample): string => `${flowPathKey(flow)} ${flow
 export const sumFlows = (a: Flow | undefined, b: Flow): Flow =>
   a ? { ...(a.last > b.last ? a : b), count: a.count + b.count, first: Math.min(a.first, b.first) } : b;
 
-/** `ref` is a party's name, a caller as in labels (`shop/api`, `shop/*`), or a service's name within its stack. */
+/**
+ * Whether `ref` refers to this party. `ref` is a party's name, a caller as in labels (`shop/api`, `shop/*`), or a
+ * service's name within its stack.
+ */
 export function isPartyNamed(party: FlowParty, ref: string): boolean {
   if (partyName(party) === ref) return true;
   return party.kind === "service" && (callersMatching(party).includes(ref) || callerOf(party).endsWith(`/${ref}`));

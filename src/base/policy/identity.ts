@@ -1,4 +1,9 @@
-/** Who a workload is for network policy, and how labels name it. Aliases never count, because any service can take one. */
+/**
+ * The identity of a workload in network policy. Aliases never count, because any service can take any alias.
+ *
+ * A "caller" is an entry of a `from` label. A relative caller, such as `api`, depends on the stack of the service that
+ * has the label. An absolute caller, such as `shop/api`, means the same everywhere.
+ */
 
 export const STACK_LABEL = "com.docker.stack.namespace";
 
@@ -35,7 +40,7 @@ export const callersMatching = (workload: Workload): string[] =>
 const NAME = "[a-zA-Z0-9][a-zA-Z0-9_.-]{0,254}";
 const callerSyntax = new RegExp(`^(?:\\*|container:${NAME}|/?${NAME}|${NAME}/(?:\\*|${NAME}))$`);
 
-/** Makes a caller of a label absolute. `stack` is that of the label's service. Undefined if the text is no caller. */
+/** Makes a caller absolute, given the stack of the service that has the label. Undefined if the syntax is invalid. */
 export function absoluteCaller(text: string, stack: string): string | undefined {
   if (!callerSyntax.test(text)) return undefined;
   return /[*:/]/.test(text) ? text : `${stack}/${text}`;

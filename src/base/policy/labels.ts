@@ -5,7 +5,7 @@ import { type Labels, syntaxOf } from "../labels/values.ts";
 
 export const POLICY_PREFIX = "skein.policy.";
 export const POLICY_MODE_LABEL = "skein.policy.mode";
-/** A network's label. */
+/** This label is set on networks, not on services. */
 export const POLICY_DEFAULT_LABEL = "skein.policy.default";
 
 export type PolicyProtocol = "tcp" | "udp" | "sctp";
@@ -33,7 +33,7 @@ export interface Policy {
   /** The peers are absolute callers (`identity.ts`). */
   readonly from: readonly PolicyRule<string>[];
   readonly to: readonly PolicyRule<PolicyDestination>[];
-  /** Nothing is refused. */
+  /** In audit mode, connections that the rules would refuse are recorded and pass. */
   readonly audit: boolean;
 }
 

@@ -1,6 +1,6 @@
 /**
- * Decides a connection. `skein policy check`, `skein trace`, the console and the closing of open connections all use
- * `judge`, and the nftables rules are tested against it. Pure.
+ * Decides whether network policy allows a connection. `skein policy check`, `skein trace`, the console and the closing
+ * of open connections all use `judge`, and the nftables rules are tested against it. Pure.
  */
 import { contains, type Ip } from "../net/address.ts";
 import { canonicalName, type PolicyDestination, isPublic, matchesName } from "./destinations.ts";
@@ -45,7 +45,7 @@ export interface OverlayCall {
 /** A connection that leaves the caller's overlay networks, which its `to` labels decide. */
 export interface OutsideCall {
   readonly caller: PolicySubject;
-  /** Without an address, a name is assumed to have a public one. */
+  /** If the address is not given, the destination is assumed to be public. */
   readonly address?: Ip | undefined;
   /** The DNS names that the caller resolved to the address. */
   readonly names?: readonly string[] | undefined;
@@ -101,13 +101,16 @@ export const mayResolve = ({ to }: Policy, name: string): boolean =>
 
 const refusal = ({ policy }: PolicySubject) => (policy.audit ? "audited" : "refused");
 
-/** Ping passes wherever some port does. */
+/** Whether a rule applies to the port. Every rule applies to ping, so a peer that may use any port may also ping. */
 function covers({ ports }: PolicyRule<unknown>, to: PolicyPort): boolean {
   if (!ports || to.protocol === "ping") return true;
   return "port" in to && to.protocol === ports.protocol && to.port >= ports.first && to.port <= ports.last;
 }
 
-/** A refusal is explained by the narrowest rule for the port, or else by the first rule, which closes the direction. */
+/**
+ * Applies the rules of one direction. A refusal is explained by the narrowest rule for the port, or else by the first
+ * rule, which closes the direction.
+ */
 function decide<Peer>(
   subject: PolicySubject,
   direction: "from" | "to",
@@ -135,7 +138,10 @@ export interface PolicyCheck extends PolicyVerdict {
   readonly from: string;
   readonly to: string;
   readonly port: string;
-  /** The verdict on each overlay network that the two share. The connection passes if it does on one of them. */
+  /**
+   * The verdict on each overlay network that the caller and the destination share. The connection passes if any of
+   * these networks allows it.
+   */
   readonly networks: readonly (PolicyVerdict & { readonly network: string })[];
   /** What the verdict does not show, such as nodes that do not enforce the current labels. */
   readonly warnings: readonly string[];

@@ -31,7 +31,10 @@ export function processRef(pid: number): ProcessRef | undefined {
   return fields && fields[0] !== "Z" && fields[0] !== "X" ? { pid, startTime: fields[19] ?? "" } : undefined;
 }
 
-/** `dir` is a process's directory in /proc. One that exits while it is examined does not match. */
+/**
+ * Lists the processes that satisfy `matches`, which gets each process's directory in /proc. A process that exits while
+ * it is examined is left out.
+ */
 export function processesWhere(matches: (dir: string) => boolean): ProcessRef[] {
   return readdirSync("/proc").flatMap((name) => {
     try {
@@ -49,7 +52,7 @@ export function isAlive(ref: ProcessRef | undefined): boolean {
 /** Whether the process is stopped by a signal such as SIGSTOP. */
 export const isStopped = (ref: ProcessRef): boolean => statFields(ref.pid)?.[0] === "T";
 
-/** Whether any of its threads is running, waiting for a CPU or waiting for the disk. */
+/** Whether any thread of the process is running, waiting for a CPU or waiting for the disk. */
 export function isBusy(pid: number): boolean {
   try {
     return readdirSync(`/proc/${pid}/task`).some((thread) => /^[RD]$/.test(statFields(Number(thread))?.[0] ?? ""));

@@ -9,7 +9,8 @@ const VERSION_TIMEOUT_MS = 30_000;
 
 function ownPrograms(): string {
   if (isCheckout()) return join(packageRoot, ".cache/release/programs");
-  // Shims keep the paths of their programs, and outlive the installed copy in releases/ID.
+  // containerd's shims remember the paths of their programs, and may run on after releases/ID has been removed. An
+  // installed release therefore uses the stable path through `current`.
   const isInstalled = basename(dirname(packageRoot)) === "releases";
   const current = join(packageRoot, "../../current/programs");
   return isInstalled && existsSync(current) ? current : join(packageRoot, "programs");
@@ -56,7 +57,7 @@ export function compareVersions(a: string, b: string): number {
   return 0;
 }
 
-/** Changes when the file is replaced or rewritten; undefined if there is none. */
+/** Returns a key that changes when the file is replaced or rewritten, or undefined if there is no such file. */
 export function fileIdentity(path: string | undefined): string | undefined {
   try {
     const { ino, size, mtimeNs } = statSync(path ?? "", { bigint: true });

@@ -20,7 +20,7 @@ export interface JobStreams {
 
 interface JobOptions extends JobStreams {
   readonly fd?: number;
-  /** Joined to a socket of the job. It is ended when the job finishes. */
+  /** A stream that is connected to the job's descriptor `CONNECTION_FD`. It is ended when the job finishes. */
   readonly connection?: Duplex | undefined;
   /** Kills the job and destroys its connection. */
   readonly signal?: AbortSignal | undefined;
@@ -40,14 +40,15 @@ export const siblingProgram = (url: string, name: string): string =>
   fileURLToPath(new URL(`./${name}.${url.endsWith(".ts") ? "ts" : "js"}`, url));
 
 /**
- * Settles only after the subprocess has exited, because until then it may still use files that the caller would remove.
+ * Runs `program` with the job and returns its result. Settles only after the subprocess has exited, because until then
+ * it may still use files that the caller would remove.
  */
 export async function runInSubprocess(program: string, job: object, io: JobOptions = {}): Promise<unknown> {
   const { input, output, fd, connection, launch = (start) => start() } = io;
   const pipeIf = (stream: unknown) => (stream ? "pipe" : "ignore");
   io.signal?.throwIfAborted();
   const child = launch(() =>
-    // The signal would start a debugger, and a confined program may be able to send it.
+    // SIGUSR1 would start a debugger, and a confined program may be able to send it.
     spawn(process.execPath, ["--disable-sigusr1", program], {
       stdio: [pipeIf(input), pipeIf(output), "pipe", "ipc", fd ?? "ignore", pipeIf(connection)],
     }),

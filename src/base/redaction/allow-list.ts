@@ -1,10 +1,15 @@
-/** Copies only the listed fields of a document, for support bundles and for the console's lesser roles. Pure. */
+/**
+ * Copies only the listed fields of a document, for support bundles and for the console's less privileged roles. Pure.
+ */
 import { isObject } from "../collections/object.ts";
 import { findLabel } from "../labels/table.ts";
 import { labelProblem } from "../labels/validate.ts";
 import { MASK } from "./error-codes.ts";
 
-/** `true` keeps a value that has no user text. A rule applies to each item of a list. */
+/**
+ * Says what to copy. `true` keeps a value as it is, and suits only values without user text. A function transforms the
+ * value, and an object lists the fields to keep. For a list, the rule applies to each item.
+ */
 export type RedactionRule = true | ((value: unknown) => unknown) | { readonly [field: string]: RedactionRule };
 
 export function redact(value: unknown, rule: RedactionRule): unknown {

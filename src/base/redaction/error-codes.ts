@@ -3,7 +3,9 @@ import { constants } from "node:os";
 
 export const MASK = "[redacted]";
 
-/** Nothing but these phrases is copied. The numbers are Skein's or the kernel's own. */
+/**
+ * Only these phrases are copied from a message. The numbers in them come from Skein or the kernel, not from user text.
+ */
 const phrases = [
   "^task: non-zero exit \\(\\d{1,3}\\)",
   "out of memory(?: \\(limit [\\d.]{1,7} [KMGT]?i?B\\))?",

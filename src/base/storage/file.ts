@@ -1,3 +1,4 @@
+/** Helpers for files and directories: atomic replacement, syncing to disk, and reads that tolerate a missing file. */
 import { randomBytes } from "node:crypto";
 import {
   chmodSync,
@@ -159,7 +160,7 @@ export function readFileIfAny(path: string): string | undefined {
   }
 }
 
-/** Resolves the symbolic links of a path whose last parts may not exist, also those that lead to nothing. */
+/** Resolves the symbolic links in a path, including dangling links. The last parts of the path need not exist. */
 export function realPath(path: string, linksLeft = 40): string {
   if (existsSync(path)) return realpathSync(path);
   const own = join(realPath(dirname(path), linksLeft), basename(path));

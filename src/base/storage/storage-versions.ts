@@ -5,7 +5,10 @@
  */
 export const formats = {
   container: 1,
-  /** 2 only with a plugin or a seal: an earlier version would mount such a volume as a local directory. */
+  /**
+   * Only sealed volumes and those of plugins are written in format 2, because an earlier version would mount them as
+   * plain local directories.
+   */
   volume: 2,
   network: 1,
   membership: 1,

@@ -214,7 +214,7 @@ class Run {
     if (args.length > 1 || final !== missing) this.#fail(`can't give argument to non-function ${said(args[0])}`);
   }
 
-  /** `.A.B`, `$x.A`, `(…).A`. */
+  /** Evaluates a chain of field accesses: `.A.B`, `$x.A` or `(…).A`. */
   #fields(
     dot: TemplateValue,
     node: Operand & { kind: "field" | "variable" | "chain" },

@@ -208,7 +208,7 @@ function named(value: TemplateValue): string {
   return `${value.type.startsWith("*") ? "&" : ""}{${fields.join(" ")}}`;
 }
 
-/** `%#v`. */
+/** Formats a value in Go syntax, as `%#v` does. */
 function source(value: TemplateValue): string {
   if (value === null) return "<nil>";
   if (typeof value === "string") return quote(value);

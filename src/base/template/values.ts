@@ -61,7 +61,7 @@ export function isTrue(value: TemplateValue): boolean {
   return Boolean(value);
 }
 
-/** `%v`. */
+/** Formats a value as `%v` does. */
 export function show(value: TemplateValue): string {
   if (value === null) return "<nil>";
   if (value instanceof GoMap)

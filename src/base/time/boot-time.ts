@@ -1,4 +1,7 @@
-/** Moments that outlast the process, and whose age does not change when the wall clock is set. */
+/**
+ * Timestamps that consist of the boot ID and the uptime. They stay valid across a restart of the process, and their age
+ * does not change when the wall clock is set.
+ */
 import { uptime } from "node:os";
 import { readFileIfAny } from "../storage/file.ts";
 

@@ -1,3 +1,4 @@
+/** The `Clock` interface, its implementation on Node's timers, and the sleeps and timeouts that are built on it. */
 import { sharedTimer } from "./shared-timer.ts";
 
 /** An injectable clock, so that tests can simulate an hour in a second. */
@@ -19,7 +20,7 @@ export interface Clock {
 
 const steady = () => performance.timeOrigin + performance.now();
 
-/** 24.8 days. Node.js replaces a longer delay with 1 ms. */
+/** The longest delay of a Node.js timer, 24.8 days. Node.js replaces a longer delay with 1 ms. */
 const MAX_TIMER_MS = 2 ** 31 - 1;
 
 function after(ms: number, fn: () => void): () => void {

@@ -41,9 +41,9 @@ function dayAmbiguity(prefix: string, fields: readonly string[]): string | undef
   return `*/1 in a day field is ambiguous: write '${restricted}' for the days that cron and Kubernetes choose, or '${daily}' for every day, as Skein reads it`;
 }
 
-/** Also accepts an ambiguous expression, so that a stored schedule keeps its times. */
+/** Parses an expression. Unlike `parseCron`, it accepts an ambiguous one, so that a stored schedule keeps its times. */
 export function parseStoredCron(text: string): CronSchedule | undefined {
-  // The library takes a pattern with a colon for a single date.
+  // Colons are rejected, because the library would read such a pattern as a single date.
   const [, prefix = "", timezone, pattern] = /^((?:CRON_)?TZ=(\S+)\s)?([^:]+)$/.exec(text.trim()) ?? [];
   if (pattern === undefined) return undefined;
   const written = pattern.trim().split(/\s+/);

@@ -1,3 +1,5 @@
+/** Parses and formats durations. */
+
 const units: Record<string, number> = { ns: 1e-6, us: 1e-3, µs: 1e-3, ms: 1, s: 1000, m: 60_000, h: 3_600_000 };
 
 /** Go's duration syntax ("1h30m", "250ms") in milliseconds. */

@@ -1,6 +1,6 @@
 /**
- * Timeouts for judging another process. An ordinary timer also counts the time in which this process was frozen or starved of
- * CPU, and then fires before the response that arrived meanwhile is read.
+ * Timeouts that decide whether another process is unresponsive. An ordinary timer also counts the time in which this
+ * process was frozen or starved of CPU, and then fires before the response that arrived meanwhile is read.
  */
 import type { Clock } from "./clock.ts";
 
