@@ -1,3 +1,4 @@
+/** The error type of system calls, netlink requests and libnftables. */
 import { getSystemErrorName } from "node:util";
 
 /** The symbolic name of an errno value: 17 → "EEXIST". */

@@ -23,7 +23,7 @@ const probes = {
   ipvlan: (ns) => withLower(ns, (lower) => tryLink(ns, { kind: "ipvlan", name: "probe", lower, mode: "l2" })),
   dummy: (ns) => tryLink(ns, { kind: "dummy", name: "probe" }),
   vlan: (ns) => withLower(ns, (lower) => tryLink(ns, { kind: "vlan", name: "probe", lower, id: 1 })),
-  /** The modules sch_ingress and cls_bpf. */
+  /** The tc filter that drops loopback addresses, which needs the modules sch_ingress and cls_bpf. */
   loopbackFilter: (ns) => {
     using rtnl = openRtnl(ns);
     rtnl.addLoopbackFilter(1);
@@ -113,7 +113,7 @@ export function rejectionOf(script: string): string | undefined {
     nft.run(script);
     return undefined;
   } catch (error) {
-    // A passing shortage says nothing about the script.
+    // A temporary shortage of memory or descriptors does not mean that the script is unsupported.
     if (/Cannot allocate memory|No buffer space|Too many open files/.test(messageOf(error))) throw error;
     return messageOf(error);
   }

@@ -34,10 +34,10 @@ const u16 = (...values: number[]) => Buffer.from(Uint16Array.from(values).buffer
 const u32 = (...values: number[]) => Buffer.from(Uint32Array.from(values).buffer);
 const u64 = (...values: (number | bigint)[]) => Buffer.from(BigUint64Array.from(values.map(BigInt)).buffer);
 
-/** A 64-bit little-endian ELF file, as elf(5) describes it. */
+/** Builds a 64-bit little-endian ELF file (see elf(5)) that defines the symbol `name` at `address`. */
 function sharedObject(name: string, address: bigint): Buffer {
   const symbols = Buffer.concat([Buffer.alloc(SYMBOL_SIZE), u32(1), u16(GLOBAL_FUNCTION, SHN_ABS), u64(address, 0)]);
-  // One bucket, which leads to the second of two symbols.
+  // The symbol hash table has one bucket, which points to symbol 1. Symbol 0 is the mandatory null symbol.
   const hash = u32(1, 2, 1, 0, 0);
   const strings = Buffer.from(`\0${name}\0`);
   const dynamicAt = HEADER_SIZE + 3 * SEGMENT_SIZE;
@@ -58,7 +58,7 @@ function sharedObject(name: string, address: bigint): Buffer {
     header,
     segment(PT_LOAD, 0, stringsAt + strings.length, MAX_PAGE_SIZE),
     segment(PT_DYNAMIC, dynamicAt, symbolsAt, 8),
-    // Without it, the linker would make the stacks executable.
+    // Without this segment, the linker would make the stacks executable.
     segment(PT_GNU_STACK, 0, 0, 16),
     u64(DT_SYMTAB, symbolsAt, DT_SYMENT, SYMBOL_SIZE, DT_HASH, hashAt),
     u64(DT_STRTAB, stringsAt, DT_STRSZ, strings.length, DT_NULL, 0),
@@ -69,8 +69,8 @@ function sharedObject(name: string, address: bigint): Buffer {
 }
 
 /**
- * Libraries that are loaded from now on call `address` for the function `name`. Keep a reference to the result.
- * The descriptor stays open, because the linker identifies the object by its path.
+ * Libraries that are loaded from now on call `address` for the function `name`. Keep a reference to the result, or
+ * koffi unloads the object. The descriptor stays open, because the linker identifies the object by its path.
  */
 export function interpose(name: string, address: bigint): SharedLibrary {
   const fd = libc.memfd(name);

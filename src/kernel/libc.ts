@@ -72,7 +72,7 @@ function check(operation: string, call: () => number): number {
   }
 }
 
-/** A `sigset_t`. */
+/** A `sigset_t` that contains every signal. */
 const allSignals = Buffer.alloc(128, 0xff);
 
 /**

@@ -11,7 +11,7 @@ import { MessageBuilder, messages, NLM_F_REQUEST, NLMSG_ERROR } from "./netlink/
 import { closeNetfilter, NETLINK_NETFILTER, NETLINK_ROUTE } from "./netlink/socket.ts";
 import type { NetNs } from "./types.ts";
 
-/** RTMGRP_…: links, neighbours, addresses and routes of both families, rules of IPv4. */
+/** The RTMGRP_… groups to subscribe to: links, neighbours, addresses and routes of both families, and IPv4 rules. */
 const GROUPS = 0x1 | 0x4 | 0x10 | 0x40 | 0x80 | 0x100 | 0x400;
 const RTM_NEWLINK = 16;
 const RTM_DELADDR = 21;
@@ -41,8 +41,8 @@ const MAX_DATAGRAMS = 256;
 const noLinks: ReadonlySet<number> = new Set();
 const scratch = Buffer.alloc(1 << 15);
 /**
- * Built once and sent without NLM_F_ACK, because every poll of every namespace sends it. struct nfgenmsg: any family,
- * version 0.
+ * The request for the nftables generation ID. It is built once and sent without NLM_F_ACK, because every poll of every
+ * namespace sends it. Its zeroed struct nfgenmsg means any family, version 0.
  */
 const generationRequest = new MessageBuilder(Buffer.alloc(4)).finish(NFT_MSG_GETGEN, NLM_F_REQUEST, 0);
 
@@ -61,7 +61,7 @@ export interface Seen extends Touched {
 export interface KernelWatch extends Disposable {
   /** Readable while routing notifications are queued. */
   readonly fd: number;
-  /** Whether `poll` would report tables. */
+  /** Whether nftables has changed since the last `poll` or `forget`. It does not consume the change. */
   hasTableChanges(): boolean;
   /** Returns the changes since the last `poll` or `forget`. Never blocks. */
   poll(): Seen;

@@ -3,7 +3,7 @@
  * which takes 5 µs and needs no subprocess.
  *
  * A thread created in the meantime would stay in that namespace permanently, and libuv creates its pool on the first
- * asynchronous file operation. This module therefore triggers one when it loads.
+ * asynchronous file operation. This module therefore starts such an operation when it loads.
  */
 import { spawnSync } from "node:child_process";
 import { closeSync, fstatSync, mkdirSync, openSync, stat, statfsSync, unlinkSync } from "node:fs";

@@ -420,7 +420,7 @@ export interface ConntrackFilter {
   /** One address or any of several. Separate dumps would each walk the host's whole conntrack table. */
   readonly replySrc?: string | readonly string[];
   readonly mark?: { value: number; mask: number };
-  /** Any further condition. The kernel cannot apply it, so it sees all entries that match the rest. */
+  /** A further condition, which is evaluated in this process for every entry that matches the other fields. */
   readonly where?: (flow: ConntrackFlow) => boolean;
 }
 

@@ -27,7 +27,7 @@ export async function mountInSubprocess(wanted: FileSystem, target: string): Pro
   else await inChild({ target, wanted });
 }
 
-/** `target` must not contain symlinks. */
+/** Unmounts `target`, in a subprocess if that may block. `target` must not contain symlinks. */
 export async function unmountInSubprocess(there: FileSystem, target: string): Promise<void> {
   if (isInKernel(there)) unmountAll(target);
   else if (isMounted(target)) await inChild({ target });
@@ -38,7 +38,8 @@ export async function remount(path: string, pid: number): Promise<void> {
   const source = realpathSync(path);
   const tableOf = (of: number | "self") => readFileSync(`/proc/${of}/mountinfo`, "utf8");
   const theirs = tableOf(pid);
-  // Our own mount table grows with the containers and few have such a mount, so it is read only when needed.
+  // Our own mount table grows with the number of containers, and few containers have such a mount, so it is read only
+  // when needed.
   const places = theirs.includes("//deleted ") ? mountsOfFormer(source, tableOf("self"), theirs) : [];
   if (places.length === 0) return;
   using held = new DisposableStack();

@@ -39,7 +39,10 @@ export function mountHolding(path: string, table: string): MountLine | undefined
   return best;
 }
 
-/** A path as its file system has it, whichever mount shows it. The path must not contain symlinks. */
+/**
+ * Translates a path to its device and its path within that file system, which are the same through every mount. The
+ * path must not contain symlinks.
+ */
 function placeOf(path: string, table: string): { device: string; path: string } {
   const { device = "", root = "/", at = "/" } = mountHolding(path, table) ?? {};
   return { device, path: posix.join(root, posix.relative(at, path)) };
@@ -47,14 +50,19 @@ function placeOf(path: string, table: string): { device: string; path: string } 
 
 export const isWithin = (path: string, dir: string): boolean => dir === "/" || `${path}/`.startsWith(`${dir}/`);
 
-/** Whether deleting `dir` would delete `path`: it is below it, or is a bind mount of a directory below it. */
+/**
+ * Whether deleting `dir` would delete `path`, because `path` is below `dir` or is a bind mount of a directory there.
+ */
 export function isStoredIn(path: string, dir: string, table: string): boolean {
   const inner = placeOf(path, table);
   const outer = placeOf(dir, table);
   return isWithin(path, dir) || (inner.device === outer.device && isWithin(inner.path, outer.path));
 }
 
-/** The same file through the mount that shows the most of its file system. The path must not contain symlinks. */
+/**
+ * Returns the path of the same file through the mount that shows the most of its file system. The path must not contain
+ * symlinks.
+ */
 export function throughWidestMount(path: string, table: string): string {
   const place = placeOf(path, table);
   const own = mountHolding(path, table)?.root.length ?? 0;
@@ -65,7 +73,7 @@ export function throughWidestMount(path: string, table: string): string {
     )
     .sort((a, b) => a.root.length - b.root.length)
     .map(({ at, root }) => posix.join(at, posix.relative(root, place.path)));
-  // Another mount may cover it there.
+  // A candidate is skipped if another mount hides the file at that path.
   return wider.find((other) => isDeepStrictEqual(placeOf(other, table), place)) ?? path;
 }
 

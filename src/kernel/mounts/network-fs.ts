@@ -23,12 +23,13 @@ const networkFsLines = (table: string): string[] =>
 export const hasNetworkFs = (table = readFileSync("/proc/self/mountinfo", "utf8")): boolean =>
   networkFsLines(table).length > 0;
 
-/** Whether one is mounted at or below `dir`, which must not contain symlinks. */
+/** Whether a network file system is mounted at or below `dir`, which must not contain symlinks. */
 export const hasNetworkFsIn = (dir: string, table = readFileSync("/proc/self/mountinfo", "utf8")): boolean =>
   networkMountsIn(dir, table).length > 0;
 
 /**
- * Whether a process's mount namespace has one. True if the table cannot be read, as when the process has just exited.
+ * Whether a process's mount namespace has a network file system. True if the table cannot be read, as when the process
+ * has just exited.
  */
 export function maySeeNetworkFs(pid: number): boolean {
   try {

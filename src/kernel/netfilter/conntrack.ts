@@ -117,7 +117,10 @@ class Table implements Conntrack {
     return deleted;
   }
 
-  /** Kernels before 5.8 ignore or reject the filter, so the results are always matched again here. */
+  /**
+   * Dumps the entries that match the filter. Kernels before 5.8 ignore or reject the filter, so the results are always
+   * matched again here.
+   */
   async #search(family: number, filter: ConntrackFilter): Promise<NetlinkMessage[]> {
     const matches = matcher(filter);
     const search = (request: MessageBuilder) =>
@@ -211,7 +214,8 @@ function filtered(family: number, filter: ConntrackFilter): MessageBuilder {
     return addresses | FILTER_PROTO_NUM | (port === undefined ? 0 : FILTER_PROTO_DST_PORT);
   };
   const [onlyPort] = filter.origDstPorts?.size === 1 ? filter.origDstPorts : [];
-  // Most kernels since 5.8 invert the comparison of IPv6 addresses.
+  // Only IPv4 addresses are filtered in the kernel, because most kernels since 5.8 invert the comparison of IPv6
+  // addresses.
   const { origSrc, origDst, replySrc = [] }: Partial<ConntrackFilter> = filter.family === 4 ? filter : {};
   const orig = tuple(CTA_TUPLE_ORIG, origSrc, origDst, filter.protocol, onlyPort);
   const sources = [replySrc].flat();

@@ -87,7 +87,8 @@ export function jumpToUserChain(nft: Nft, jump: UserJump): void {
       else nft.run(userJumpScript(nft, jump));
       return;
     } catch (error) {
-      // iptables cannot put rules there either: the kernel lacks the family, or another program owns the table.
+      // The kernel lacks the family, or another program owns the table. The operator cannot add rules there with
+      // iptables either, so the jump is not needed.
       if (error instanceof KernelError && (error.code === "EOPNOTSUPP" || error.code === "EPERM")) return;
       if (!jump.createsChain && !userChainExists(nft, jump)) return;
       if (attempt === MAX_ATTEMPTS) throw error;

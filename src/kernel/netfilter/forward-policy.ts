@@ -1,7 +1,8 @@
 /**
- * Accept rules in iptables' FORWARD chain (`ip filter`, `ip6 filter`), whose policy ufw and Docker set to DROP. A drop
- * in any table is final, so each device that Skein filters in its own table gets two accept rules at the end of this
- * chain. The operator's rules still apply, but the policy does not. The chain's first rule jumps to `DOCKER-USER`.
+ * Reads and plans Skein's accept rules in iptables' FORWARD chain (`ip filter`, `ip6 filter`), whose policy ufw and
+ * Docker set to DROP. A drop in any table is final, so each device that Skein filters in its own table gets two accept
+ * rules at the end of this chain. The operator's rules still apply, but the policy does not. The chain's first rule
+ * jumps to `DOCKER-USER`.
  *
  * The rules have a form that `iptables` can list (`-i DEVICE -j ACCEPT`), one device each. iptables lists a set of
  * devices as if it matched everything, and a `ct` expression makes the table "incompatible" for every later iptables
@@ -75,7 +76,10 @@ export function forwardPolicies(nft: Pick<Nft, "list">, mark: string): ForwardPo
   });
 }
 
-/** Takes the results of `findIndex`. */
+/**
+ * Returns the index of the jump to the user chain if it precedes Skein's first accept rule. Both arguments are rule
+ * indexes, or -1 if there is no such rule.
+ */
 export const jumpPosition = (jump: number, firstAccept: number): number | undefined =>
   jump >= 0 && (firstAccept < 0 || jump < firstAccept) ? jump : undefined;
 
@@ -88,7 +92,10 @@ const isUserJump = ({ expr }: NonNullable<Item["rule"]>): boolean =>
 const isRestored = (expressions: readonly unknown[]): boolean =>
   withoutCounter(expressions.slice(1)) === '[{"xt":{"type":"match","name":"comment"}},{"accept":null}]';
 
-/** The jump has no comment, so that `iptables -C FORWARD -j DOCKER-USER` finds it, in scripts and in Docker. */
+/**
+ * Returns a script that makes the jump to the user chain the first rule of FORWARD. The jump has no comment, so that
+ * `iptables -C FORWARD -j DOCKER-USER` finds it, in scripts and in Docker.
+ */
 export function userJumpScript(nft: Pick<Nft, "list">, { family, createsChain }: UserJump): string {
   const listed = listOf(nft, `chain ${family} filter FORWARD`);
   const old = listed?.flatMap(({ rule }) => (rule && isUserJump(rule) ? rule : [])) ?? [];

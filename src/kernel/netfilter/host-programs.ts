@@ -1,4 +1,4 @@
-/** The host's own firewall programs, which can print the rules that were written with them. */
+/** Runs the host's own nft and iptables programs to list the rules that were written with them. */
 import { execFile } from "node:child_process";
 import { basename } from "node:path";
 import { findProgram } from "../../base/process/programs.ts";
@@ -8,7 +8,10 @@ export const firewallSpawning = { encoding: "utf8", timeout: 30_000, maxBuffer: 
 export const findFirewallProgram = (name: string): string | undefined =>
   findProgram(name, `${process.env.PATH}:/usr/sbin:/sbin`);
 
-/** Returns undefined if the program is missing. Throws if it fails, as for a table that it cannot print. */
+/**
+ * Runs a program and returns its output, or undefined if the program is missing. Throws if it fails, for example on a
+ * table that it cannot print.
+ */
 export async function listWith(program: string | undefined, args: readonly string[]): Promise<string | undefined> {
   if (!program) return undefined;
   return await new Promise((resolve, reject) => {
@@ -21,8 +24,8 @@ export async function listWith(program: string | undefined, args: readonly strin
 }
 
 /**
- * Lists another program's table without the elements of its named sets. In this process, libnftables would still read
- * them all, and would load the host's iptables extensions.
+ * Lists another program's table without the elements of its named sets. It runs the host's `nft`, because libnftables
+ * would read all the elements into this process anyway, and load the host's iptables extensions.
  */
 export const listForeignTable = (table: string): Promise<string | undefined> =>
   listWith(findFirewallProgram("nft"), ["--stateless", "--terse", `list table ${table}`]);

@@ -76,8 +76,8 @@ const layouts = {
 };
 
 /**
- * Changes with the rules of the legacy filter table, for which the kernel sends no notifications. It is "" if the table
- * does not exist.
+ * Returns a hash of the legacy filter table without its counters, or "" if the table does not exist. The hash detects
+ * changed rules, for which the kernel sends no notifications.
  */
 export function legacyDigest(family: PolicyFamily): string {
   const { domain, level, nextAt, countersAt } = layouts[family];
@@ -95,7 +95,8 @@ export function legacyDigest(family: PolicyFamily): string {
     }
     return hash("sha256", table);
   } catch (error) {
-    // The table was replaced between the two requests. Other errors mean that this process cannot use it.
+    // EAGAIN means that the table was replaced between the two requests. Other errors mean that this process cannot use
+    // the table.
     return error instanceof KernelError && error.code === "EAGAIN" ? legacyDigest(family) : "";
   } finally {
     if (fd !== undefined) libc.close(fd);

@@ -17,7 +17,7 @@ const SO_PROTOCOL = 38;
 const SO_DOMAIN = 39;
 const SOL_NETLINK = 270;
 const NETLINK_EXT_ACK = 11;
-/** Another thread may take the free descriptor number first. */
+/** Creating a context is retried, because another thread may take the expected descriptor number first. */
 const MAX_ATTEMPTS = 100;
 
 type RunScript = ((ctx: unknown, script: string) => number) & {
@@ -51,7 +51,7 @@ export function loadNftLibrary() {
 export function nftSocket(): number {
   const fd = libc.socket(libc.AF_NETLINK, libc.SOCK_RAW | libc.SOCK_NONBLOCK, NETLINK_NETFILTER);
   libc.setsockopt(fd, SOL_NETLINK, NETLINK_EXT_ACK, 1);
-  // The library enlarges them only with the option that a user namespace forbids.
+  // The library enlarges the socket's buffers only with the forcing options, which a user namespace forbids.
   if (isInUserNamespace) makeRoomForBatches(fd);
   return fd;
 }
@@ -67,7 +67,7 @@ export class NftContext {
   readonly #context: unknown;
   /** The descriptor that the library uses. */
   readonly #slot: number;
-  /** A placeholder socket that occupies the slot while none is lent, because the number must never be free. */
+  /** A socket that occupies `#slot` while no namespace's socket does, so that no other file gets that number. */
   readonly #placeholder: number;
   #lent: number | undefined;
 
@@ -107,7 +107,8 @@ export class NftContext {
     this.#lib.setFlags(this.#context, flags);
     const { promise, resolve, reject } = Promise.withResolvers<number>();
     this.#lib.run.async(this.#context, script, (error, status) => (error ? reject(error) : resolve(status)));
-    // The pool thread calls back into this one (`nft-newer-sets.ts`), so an exit that waited for it would never end.
+    // A normal exit waits for the pool thread, which calls back into this thread (`nft-newer-sets.ts`). That would
+    // deadlock, so an exit during the call skips the wait.
     process.on("exit", libc.exitNow);
     return this.#result(await promise.finally(() => process.off("exit", libc.exitNow)));
   }
@@ -124,8 +125,8 @@ export class NftContext {
   }
 
   /**
-   * Flushes the library's cache by running an invalid script. The cache stays valid while the generation ID is
-   * unchanged, which is the case after a dry run and may be in another namespace.
+   * Flushes the library's cache by running an invalid script. The library trusts its cache while the generation ID is
+   * unchanged, but a dry run does not change the ID, and another namespace may have the same ID.
    */
   #flushCache(): void {
     this.run("nonsense", 0);

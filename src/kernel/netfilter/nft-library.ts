@@ -10,10 +10,16 @@ import { filterNewerSets } from "./nft-newer-sets.ts";
 
 const SONAME = "libnftables.so.1";
 const NFTNL = "libnftnl.so.11";
-/** In the order of their dependencies. The loader does not search for a library that is loaded already. */
+/**
+ * The libraries that libnftables needs, in load order. Loading the release's copies first keeps the dynamic linker from
+ * searching for the host's.
+ */
 const dependencies = ["libgmp.so.10", "libjansson.so.4", "libmnl.so.0", NFTNL, "libxtables.so.12"];
 const hostDirs = [`/usr/lib/${machine()}-linux-gnu`, "/usr/lib64", "/usr/lib"];
-/** The library does not report its version. This function came with 1.0.9, which is newer than the release's. */
+/**
+ * A function that libnftables gained in 1.0.9, and that the release's copy lacks. It identifies a newer library, which
+ * has no call that reports its version.
+ */
 const NEWER_SYMBOL = "nft_ctx_input_get_flags";
 
 /**
@@ -27,10 +33,13 @@ export function nftLibraryFiles(bundled = join(bundledDir(), "lib/nftables"), di
   return [...dependencies, SONAME].map((name) => join(bundled, name));
 }
 
-/** koffi unloads a library that is no longer referenced. */
+/** Holds the libraries, because koffi unloads a library that is no longer referenced. */
 let loaded: SharedLibrary[] | undefined;
 
-/** A security policy may forbid loading a library from memory, and most hosts work without the filters. */
+/**
+ * Installs the filters of `nft-newer-sets.ts`. A failure is only a warning, because a security policy may forbid
+ * loading a library from memory, and most hosts work without the filters.
+ */
 function loadFilters(): SharedLibrary[] {
   try {
     return filterNewerSets(koffi.load(NFTNL));

@@ -15,7 +15,7 @@ interface ListedSet {
 const setsIn = (listing: readonly unknown[]): ListedSet[] =>
   (listing as readonly { set?: ListedSet; map?: ListedSet }[]).flatMap(({ set, map }) => set ?? map ?? []);
 
-/** A map's element is a pair, and a key with a counter or a timeout is wrapped. */
+/** Extracts an element's key. nft lists a map's element as a pair, and wraps a key that has a counter or a timeout. */
 function keyOf(element: unknown): string {
   const key = (Array.isArray(element) ? element[0] : element) as { elem?: { val: unknown } };
   return JSON.stringify(key.elem?.val ?? key);

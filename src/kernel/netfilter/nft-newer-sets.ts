@@ -10,7 +10,7 @@ import koffi from "koffi";
 import { interpose, type SharedLibrary } from "../interpose.ts";
 import { memcpy } from "../libc.ts";
 
-/** After struct nlmsghdr and struct nfgenmsg. */
+/** A message's attributes start after struct nlmsghdr and struct nfgenmsg. */
 const ATTRIBUTES_START = 20;
 const NFTA_UNSPEC = 0;
 const NFTA_EXPR_NAME = 1;
@@ -20,12 +20,15 @@ const NFTA_SET_ELEM_LIST_ELEMENTS = 3;
 const statementAttributes = { set: [17, 18], element: [7, 11] } as const;
 const readableStatements = new Set(["counter", "limit", "quota", "connlimit"]);
 
-/** From libnftnl's udata.h. Readers skip the types that they do not know. */
+/** The record types of a set's user data, from libnftnl's udata.h. Readers skip the types that they do not know. */
 const KEY_TYPEOF = 3;
 const DATA_TYPEOF = 4;
 const TYPEOF_EXPR = 0;
 const UNKNOWN_TYPE = 255;
-/** Verdict, payload, exthdr, meta, socket, osf, ct, concat, numgen, hash, rt, fib and xfrm. */
+/**
+ * The kinds of `typeof` expression that the library can read: verdict, payload, exthdr, meta, socket, osf, ct, concat,
+ * numgen, hash, rt, fib and xfrm.
+ */
 const readableExpressions = new Set([1, 7, 8, 9, 10, 11, 12, 13, 23, 24, 25, 26, 27]);
 
 const typeAt = (message: Buffer, at: number): number => message.readUInt16LE(at + 2) & 0x3fff;
@@ -52,7 +55,11 @@ function hideStatements(message: Buffer, at: number, [single, several]: readonly
   if (!isReadable) message.writeUInt16LE(NFTA_UNSPEC, at + 2);
 }
 
-/** Each record has a type byte, a length byte and a value. That of a `typeof` starts with a record for its kind. */
+/**
+ * Gives unreadable `typeof` records in a set's user data an unknown type, so that the library skips them. Each record
+ * has a type byte, a length byte and a value. The value of a `typeof` starts with a nested record that holds the kind
+ * of expression.
+ */
 function hideTypeof(data: Buffer): void {
   for (let at = 0; at + 2 <= data.length; at += 2 + data.readUInt8(at + 1)) {
     if (data[at] !== KEY_TYPEOF && data[at] !== DATA_TYPEOF) continue;

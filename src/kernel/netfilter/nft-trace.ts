@@ -39,9 +39,9 @@ export interface NftTraceEvent {
   readonly family: string;
   readonly table: string;
   readonly chain: string;
-  /** 0 for the chain's policy. */
+  /** The handle of the rule that matched, or 0 for the chain's policy. */
   readonly handle: number;
-  /** Also true for `reject`. */
+  /** Whether the packet was dropped or rejected. */
   readonly isDrop: boolean;
   /** A rule matched that has no verdict. */
   readonly continues: boolean;
@@ -62,7 +62,7 @@ export function openNftTrace(ns: NetNs): NftTrace {
   scope.defer(() => closeNetfilter(fd));
   setBuffer(fd, "receive", RECEIVE_BUFFER);
   libc.bind(fd, libc.sockaddrNl(1 << (NFNLGRP_NFTRACE - 1)));
-  /** By packet. Only its first event in each base chain has them. */
+  /** The headers of each packet, by trace ID. The kernel sends them only with the first event in each base chain. */
   const headers = new Map<number, Buffer>();
 
   function eventOf(family: number, attrs: NetlinkAttributes): NftTraceEvent {

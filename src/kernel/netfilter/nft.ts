@@ -20,7 +20,10 @@ const FLAG_HANDLE = 1 << 3;
 const FLAG_JSON = 1 << 4;
 const FLAG_NUMERIC_PRIORITY = 1 << 8;
 
-/** A resize tears the one listing that it overlaps (`nft-listing.ts`), and several sets may be due for one. */
+/**
+ * How often a listing is tried. It is inconsistent if the kernel resizes a set meanwhile (`nft-listing.ts`), and
+ * several sets may be resized one after another.
+ */
 const MAX_LISTINGS = 5;
 
 interface Contexts {

@@ -41,7 +41,7 @@ export function listRules(socket: NetlinkSocket, { family, name }: TableName): R
   const request = new MessageBuilder(Buffer.from([number, 0, 0, 0])).text(RULE_TABLE, name);
   return socket.dump("list rules", GET_RULE, request).map(({ body }) => {
     const attrs = attributes(body, 4);
-    // A type, which is 0 for a comment, a length, and a text that ends with NUL.
+    // The user data holds a type byte (0 for a comment), a length byte and a NUL-terminated text.
     const data = attrs.get(RULE_USERDATA);
     const comment = data?.[0] === 0 ? data.toString("utf8", 2, 1 + (data[1] ?? 0)) : "";
     return { chain: textAttribute(attrs, RULE_CHAIN) ?? "", comment };

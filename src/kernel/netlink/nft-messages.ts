@@ -37,7 +37,10 @@ export interface RawElement {
   readonly value: Buffer | undefined;
 }
 
-/** To change a key's value, list it in both `gone` and `came`. */
+/**
+ * Builds the requests that delete the elements `gone` from a set and add the elements `came`. To change a key's value,
+ * list it in both `gone` and `came`.
+ */
 export function elementRequests(
   place: InTable | TableName,
   set: string,

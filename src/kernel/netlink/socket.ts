@@ -49,7 +49,10 @@ const DUMP_PART = 1 << 15;
 /** All sockets share this buffer, because synchronous reads copy the data out. */
 const scratch = Buffer.alloc(1 << 18);
 
-/** In a user namespace the size cannot be forced, and `net.core.rmem_max` or `wmem_max` limits it. */
+/**
+ * Sets the size of a socket's buffer. In a user namespace the size cannot be forced, and `net.core.rmem_max` or
+ * `wmem_max` limits it.
+ */
 export function setBuffer(fd: number, direction: keyof typeof bufferOptions, bytes: number): void {
   try {
     libc.setsockopt(fd, libc.SOL_SOCKET, bufferOptions[direction].forced, bytes);

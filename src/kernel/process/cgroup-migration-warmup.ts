@@ -11,7 +11,7 @@ import { setTimeout as delay } from "node:timers/promises";
 import { promisify } from "node:util";
 import { cgroupDir, cgroupTrees } from "./cgroup.ts";
 
-/** Shorter than the time for which one migration exempts the next from the grace period. */
+/** The pause between migrations. It is short enough that each one still benefits from the previous grace period. */
 const INTERVAL_MS = 4;
 const writeTo = promisify(write);
 

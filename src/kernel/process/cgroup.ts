@@ -90,7 +90,10 @@ export function cgroupProcesses(path: string): number[] {
   return dir === undefined ? [] : processesBelow(dir);
 }
 
-/** Where a hierarchy is covered or unmounted, crun leaves an ordinary `cgroup.procs`, with a PID that may be reused. */
+/**
+ * Whether a directory is on a cgroup file system. If a hierarchy is covered or unmounted, crun writes `cgroup.procs` as
+ * an ordinary file, and the PID in it may since have been reused.
+ */
 function isCgroup(dir: string): boolean {
   try {
     return [CGROUP_MAGIC, CGROUP2_MAGIC].includes(statfsSync(dir).type);
@@ -110,7 +113,7 @@ function processesBelow(dir: string): number[] {
     const children = readdirSync(dir, { withFileTypes: true }).filter((entry) => entry.isDirectory());
     return [...own, ...children.flatMap(({ name }) => processesBelow(`${dir}/${name}`))];
   } catch (error) {
-    // It was just removed, or it is a threaded cgroup, whose processes an ancestor lists.
+    // The cgroup was just removed, or it is a threaded cgroup, whose processes an ancestor lists.
     if (["ENOENT", "ENODEV", "ENOTSUP"].includes(errnoOf(error) ?? "")) return [];
     throw error;
   }

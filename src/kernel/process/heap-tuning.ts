@@ -104,7 +104,7 @@ function collectAll(): void {
 /** Cached, because the mappings are read-only and reading smaps walks every page of the process. */
 let clean: readonly Mapping[] | undefined;
 
-/** Never throws, because nothing depends on it. */
+/** Returns the executable's clean pages and malloc's free memory to the kernel. It is best effort and never throws. */
 function release(): void {
   try {
     clean ??= cleanMappings(readFileSync("/proc/self/smaps", "utf8"), process.execPath);

@@ -43,7 +43,10 @@ export class OomLog {
   }
 }
 
-/** crun sets no score for an exec, and before 1.9 none that is 0, so the process would keep containerd's. */
+/**
+ * Sets a process's `oom_score_adj`. crun sets no score for an exec, and before 1.9 none that is 0, so the process would
+ * keep containerd's.
+ */
 export function setOomScore(pid: number, score: number): void {
   try {
     writeFileSync(`/proc/${pid}/oom_score_adj`, String(score));

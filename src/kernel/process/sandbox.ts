@@ -38,13 +38,13 @@ const capabilityNumbers = {
 const systemPaths = ["/usr", "/bin", "/lib", "/lib64", "/etc/ld.so.cache"];
 
 export interface SandboxSpec {
-  /** Appears at `at`, without its submounts. Its devices cannot be opened, nor its programs run. */
+  /** The directory to work on. It is mounted at `at` without its submounts, and with `nodev` and `noexec`. */
   readonly data: { readonly path: string; readonly at: string; readonly isWritable: boolean };
   /** A second directory like `data`, which is always writable. */
   readonly output?: { readonly path: string; readonly at: string };
   /** Further paths of the host, read-only. */
   readonly programs: readonly string[];
-  /** Text by path. */
+  /** Files to create in the sandbox, as a map from path to content. */
   readonly files: Readonly<Record<string, string>>;
   readonly capabilities: readonly (keyof typeof capabilityNumbers)[];
 }
@@ -57,7 +57,7 @@ export function asInit<T>(start: () => T): T {
   using held = new DisposableStack();
   const own = held.adopt(openSync("/proc/self/ns/pid", "r"), closeSync);
   const restore = () => libc.setns(own, libc.CLONE_NEWPID);
-  // If the way back is barred, fail before anything has changed.
+  // Test the return to our own namespace first, so that a refusal fails the call before anything has changed.
   restore();
   libc.unshare(libc.CLONE_NEWPID);
   held.defer(restore);

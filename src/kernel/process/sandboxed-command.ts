@@ -10,7 +10,10 @@ export function sandboxedCommand(command: readonly string[], source: string, tar
   return [process.execPath, siblingProgram(import.meta.url, "sandbox-child"), source, target, ...command];
 }
 
-/** Keeps owners, times, hard links, devices and holes, and fails rather than drop an extended attribute. */
+/**
+ * A `cp` command that keeps owners, times, hard links, devices and holes, and fails rather than drop an extended
+ * attribute.
+ */
 export const exactCopyCommand = [
   "cp",
   "--archive",

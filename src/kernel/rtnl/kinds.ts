@@ -80,7 +80,7 @@ export const portOf = (data: NetlinkAttributes): NonNullable<Link["port"]> => ({
   isolated: u8Of(data, IFLA_BRPORT_ISOLATED) === 1,
 });
 
-/** A kernel without br_netfilter omits the attribute. */
+/** Whether a bridge passes its frames to the IP netfilter hooks. A kernel without br_netfilter omits the attribute. */
 export const doesFilterFrames = (data: NetlinkAttributes): boolean => u8Of(data, IFLA_BR_NF_CALL_IPTABLES) === 1;
 
 export function frameFilter(data: MessageBuilder, on: boolean): void {

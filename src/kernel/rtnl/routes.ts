@@ -151,7 +151,7 @@ function message(route: NewRoute, remove: boolean): MessageBuilder {
       family: family === 4 ? AF_INET : AF_INET6,
       prefix: target?.prefix ?? 0,
       table,
-      // Zero, or RT_SCOPE_NOWHERE, matches any in a deletion.
+      // In a deletion, a zero protocol or type and the scope RT_SCOPE_NOWHERE are wildcards.
       protocol: remove ? 0 : RTPROT_STATIC,
       scope: remove && !route.scope ? scopeNumber("nowhere") : scopeNumber(scope),
       type: remove ? 0 : RTN_UNICAST,
@@ -171,7 +171,7 @@ const hostOf = (cidr: string) => cidr.split("/")[0] ?? "";
 /** The netmask byte at index `at` for a prefix length. */
 const maskOf = (prefix: number, at: number): number => 0xff00 >> Math.min(8, Math.max(0, prefix - at * 8));
 
-/** The kernel refuses destinations with bits beyond the prefix. */
+/** Clears the bits beyond the prefix, because the kernel refuses a destination that has any. */
 function masked(bytes: Buffer, prefix: number): Buffer {
   return Buffer.from(bytes.map((byte, i) => byte & maskOf(prefix, i)));
 }

@@ -10,8 +10,8 @@ import { descriptorOf } from "./socket.ts";
 const BATCH_SIZE = 16;
 
 /**
- * For a server on a unix socket. The additional connections allow half-open, and the server's `close` does not wait for
- * them.
+ * Makes a server on a unix socket accept further pending connections whenever Node accepts one. The additional
+ * connections allow half-open, and the server's `close` does not wait for them.
  */
 export function acceptBatch(server: net.Server): void {
   let isAccepting = false;

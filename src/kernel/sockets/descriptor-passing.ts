@@ -96,7 +96,7 @@ export interface DescriptorListener extends Disposable {
   accept(): DescriptorChannel;
 }
 
-/** The caller removes the file. */
+/** Listens on a unix socket at `path`. The caller removes the socket file. */
 export function listenForDescriptorChannel(path: string): DescriptorListener {
   const fd = unixSocket((own) => {
     libc.bind(own, sockaddrUn(path), `bind ${path}`);

@@ -1,6 +1,6 @@
 /**
  * Sends an unsolicited neighbour advertisement (RFC 4861, section 7.2.6) to announce an address's new MAC. For IPv4 see
- * `Rtnl.askNeigh`.
+ * `Rtnl.solicitNeigh`.
  */
 import { macToBytes, sockaddr, toBytes } from "./inet.ts";
 import * as libc from "../libc.ts";

@@ -132,7 +132,7 @@ function tcpInUse(ns: NetNs): { family: number; sockets: number }[] {
 export const tcpConnectionsTo = (ns: NetNs, addresses: Pick<ReadonlySet<string>, "has">): TcpConnection[] =>
   socketsTo(ns, addresses, CONNECTED | (1 << SYN_SENT));
 
-/** Lists only those in SYN_SENT. */
+/** Like `tcpConnectionsTo`, but lists only the connections in SYN_SENT. */
 export const tcpAttemptsTo = (ns: NetNs, addresses: ReadonlySet<string>): TcpConnection[] =>
   socketsTo(ns, addresses, 1 << SYN_SENT);
 
@@ -205,7 +205,7 @@ export function abortTcp(ns: NetNs, connections: readonly TcpConnection[]): numb
 export const hasUdpServer = (ns: NetNs): boolean =>
   unconnectedUdp(ns).some(({ family, address }) => !isLocal(family, address));
 
-/** Reads /proc, because sock_diag for UDP is a separate module. */
+/** Lists the unconnected UDP sockets from /proc, because sock_diag for UDP is a separate kernel module. */
 function unconnectedUdp(ns: NetNs): { family: number; address: Buffer; port: number }[] {
   const tables = ns.run(() => ["udp", "udp6"].map((name) => readFileIfAny(`/proc/thread-self/net/${name}`) ?? ""));
   return [...tables.join("").matchAll(/^ *\d+: ([0-9A-F]+):([0-9A-F]{4}) 0+:0000 /gm)].map(
@@ -263,6 +263,6 @@ function request(family: number, states = 0): Buffer {
 const isLocal = (family: number, address: Buffer): boolean =>
   isLoopback(fromBytes(family === AF_INET ? address.subarray(0, 4) : address));
 
-/** ::ffff:a.b.c.d */
+/** Whether an IPv6 address is IPv4-mapped (::ffff:a.b.c.d). */
 const isMapped = (address: Buffer): boolean =>
   address.readUInt32BE(0) === 0 && address.readUInt32BE(4) === 0 && address.readUInt32BE(8) === 0xffff;

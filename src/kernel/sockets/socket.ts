@@ -40,7 +40,10 @@ function bound(type: number, protocol: number, address: string, port: number, op
   }
 }
 
-/** By default Node resolves the address of each datagram and sends it a tick later; this socket does not. */
+/**
+ * Creates a UDP socket that sends immediately. By default Node resolves the address of each datagram first, and sends
+ * it a tick later.
+ */
 export const datagramSocket = (family: 4 | 6): dgram.Socket =>
   dgram.createSocket({ type: `udp${family}`, lookup: (to, _, found) => found(null, to, family) });
 
