@@ -1,18 +1,23 @@
 /**
  * Compares image, archive, registry and log commands with this machine's Docker Engine. Each engine runs on its own lab
  * host, and the stock CLI uses them alternately. Needs root.
- * Usage: `npm run bench -- images [archives] [registry] [logs]`; the default is all of them.
+ * Usage: `npm run bench -- images [archives] [registry] [disk] [logs]`; the default is all of them.
  */
-import { mkdtempSync, rmSync } from "node:fs";
+import { execFileSync } from "node:child_process";
+import { mkdtempSync, readdirSync, rmSync, statSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { dockerOk } from "../src/lab/docker.ts";
+import { type FinishedLayer, writeArchive } from "../src/lab/image/archive.ts";
+import { LayerWriter } from "../src/lab/image/layer.ts";
 import { hostOf } from "../src/lab/lab.ts";
 import { TestLab } from "../test/support/lab.ts";
 import { startRegistry } from "../test/support/registry.ts";
 import { inTurns, row, timed } from "./support/rows.ts";
 
 const TIMES = 7;
+const MIB = 2 ** 20;
+const LAYER_BYTES = 20 * MIB;
 const write = "head -c 20000000 /dev/urandom > /bytes; seq 3000000 > /lines";
 /** Runs a container that writes 20 MB of new random data and 20 MB of text. */
 const fill = [
@@ -28,6 +33,8 @@ await using test = await TestLab.up("images", "10.74.2.0/24", {
 });
 const scratch = mkdtempSync(join(tmpdir(), "skein-bench-"));
 try {
+  // This runs first, because the garbage of the other parts could be collected during the measurement.
+  if (isSelected("disk")) await disk();
   if (isSelected("archives")) await archives();
   if (isSelected("registry")) await registry();
   if (isSelected("logs")) await logs();
@@ -64,14 +71,58 @@ async function archives(): Promise<void> {
   );
 }
 
+function openRegistry() {
+  const { host, state } = hostOf(test.lab, "skein");
+  return startRegistry({ scratch, state }, 5000, { address: host.address });
+}
+
 async function registry(): Promise<void> {
-  const skein = test.host("skein");
-  await using open = await startRegistry({ scratch, state: hostOf(test.lab, "skein").state }, 5000, {
-    address: skein.address,
-  });
+  await using open = await openRegistry();
   const name = `${open.address}/HOST/image`;
   await compare("docker push, 40 MB", ["push", "-q", name], [...fill, ["commit", "filled", name], ["rm", "filled"]]);
   await compare("docker pull, 40 MB", ["pull", "-q", name], [["rmi", name]]);
+}
+
+/** Measures how much each engine's data grows. The image has real programs and data, so it compresses like a real one. */
+async function disk(): Promise<void> {
+  await using open = await openRegistry();
+  const layers = await Promise.all(["/usr/bin", "/usr/lib", "/usr/share"].map(layerFrom));
+  const growth = (which: string) => async () => {
+    const name = `${open.address}/${which}/disk:latest`;
+    const archive = join(scratch, "disk.tar");
+    await writeArchive(archive, [{ tags: [name], layers, config: { Cmd: ["true"] } }]);
+    const before = usedMib(which);
+    await test.ok(which, "load", "-q", "-i", archive);
+    await test.ok(which, "push", "-q", name);
+    return usedMib(which) - before;
+  };
+  row("disk use after load and push, 60 MiB", "MiB", ...(await inTurns(1, growth("skein"), growth("docker"))));
+}
+
+function usedMib(which: string): number {
+  const output = execFileSync("du", ["-sx", "--block-size=1", test.host(which).stateDir], { encoding: "utf8" });
+  return Number.parseInt(output, 10) / MIB;
+}
+
+/** Fills a layer with the first files below `dir`. Large files are skipped, so that no single file dominates it. */
+function layerFrom(dir: string): Promise<FinishedLayer> {
+  const layer = new LayerWriter();
+  let bytes = 0;
+  for (const path of filesBelow(dir)) {
+    const { size } = statSync(path);
+    if (size > 2 * MIB) continue;
+    layer.copy("/", path.slice(1));
+    bytes += size;
+    if (bytes >= LAYER_BYTES) return layer.finish();
+  }
+  throw new Error(`${dir} has too few files to fill a layer`);
+}
+
+function* filesBelow(dir: string): Generator<string> {
+  for (const entry of readdirSync(dir, { withFileTypes: true })) {
+    if (entry.isDirectory()) yield* filesBelow(join(dir, entry.name));
+    else if (entry.isFile()) yield join(dir, entry.name);
+  }
 }
 
 async function logs(): Promise<void> {
