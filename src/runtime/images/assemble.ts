@@ -102,7 +102,7 @@ function manifestOf(parts: AssembledImage, forceOci = false): { bytes: Uint8Arra
   return { bytes: Buffer.from(JSON.stringify(document)), mediaType };
 }
 
-/** The config's label references the unpacked root file system for the garbage collector. */
+/** Writes an image's config, with a label that protects the unpacked root file system from the garbage collector. */
 async function writeConfig(containerd: Containerd, parts: AssembledImage, lease: Lease): Promise<void> {
   const top = chainIds(parts.diffIds).at(-1);
   const labels = top === undefined ? {} : gcLabels.snapshot(top);

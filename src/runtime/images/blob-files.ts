@@ -19,7 +19,9 @@ export interface BlobFiles {
 
 const blobPath = ({ blobs }: BlobFiles, digest: string): string => `${blobs}/${digest.replace(/^sha256:/, "")}`;
 
-/** Returns undefined on any error; the fallback through containerd's API then reports the cause. */
+/**
+ * Opens a blob's file. Returns undefined on any error; the caller then uses containerd's API, which reports the cause.
+ */
 export async function openBlob(files: BlobFiles, digest: string): Promise<FileHandle | undefined> {
   return await open(blobPath(files, digest)).catch(() => undefined);
 }
@@ -52,7 +54,7 @@ export class IncomingBlob implements AsyncDisposable {
   async write(parts: readonly Uint8Array[]): Promise<void> {
     await this.#last;
     this.#last = this.#append(parts);
-    // The next call reports the error.
+    // The next call of `write` or `flush` reports a failure of this write.
     this.#last.catch(() => {});
   }
 

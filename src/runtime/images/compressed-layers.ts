@@ -31,7 +31,7 @@ export async function knownCompressed(containerd: Containerd, layer: Descriptor)
   return digest && size ? { mediaType: compressedType(layer), digest, size: Number(size) } : undefined;
 }
 
-/** Compresses one layer while it is uploaded. Each attempt starts over. */
+/** Compresses one layer while it is uploaded. A retried upload calls `open` again, which starts from the first byte. */
 export class LayerCompression {
   readonly #layer: Descriptor;
   readonly #source: () => Readable;

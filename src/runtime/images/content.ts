@@ -35,10 +35,10 @@ export async function addLabels(containerd: Containerd, digest: string, labels: 
   await containerd.content.update({ info: { digest, labels }, updateMask: { paths } }, containerd.call());
 }
 
-/** The label of a compressed layer that has the diff id which was computed from its content. */
+/** The label in which a compressed layer records its diff id, which is the digest of its uncompressed content. */
 export const DIFF_ID_LABEL = "skein.diff-id";
 
-/** The label only saves computing the diff id again, so a failure, as on a full disk, is ignored. */
+/** Labels a compressed layer with its diff id. The label is only a cache, so a failure to write it is ignored. */
 export async function recordDiffId(containerd: Containerd, digest: string, diffId: string): Promise<void> {
   if (digest !== diffId) await addLabels(containerd, digest, { [DIFF_ID_LABEL]: diffId }).catch(() => {});
 }

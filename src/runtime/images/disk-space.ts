@@ -5,7 +5,7 @@
 import { statfsSync } from "node:fs";
 import { messageOf, SkeinError } from "../../base/errors.ts";
 
-/** The reserve in bytes; on a small disk, 5 % of its size. */
+/** The number of bytes to keep free. On a small disk, the reserve is 5 % of its size instead. */
 const RESERVE = 512 * 1024 * 1024;
 /** A fast disk writes about 200 MiB in this interval. */
 const POLL_INTERVAL_MS = 100;

@@ -9,7 +9,7 @@ import { parseIndex, parseManifest, parseConfigPlatform } from "./manifest.ts";
 import { type PullOptions, reach } from "./pull.ts";
 import type { Reference } from "../../base/image-reference.ts";
 
-/** A client blocks on this request before it creates a service, and continues if it fails. */
+/** The timeout is short, because a client waits for this request before it creates a service, and can do without it. */
 const TIMEOUT_MS = 10_000;
 /** An image config is normally a few kilobytes. */
 const MAX_CONFIG_BYTES = 4 * 1024 * 1024;

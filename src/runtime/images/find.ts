@@ -12,7 +12,7 @@ interface Found<T extends Image> {
 
 export type Finder<T extends Image = Image> = (nameOrId: string) => Found<T> | undefined;
 
-/** Memoized by the list's identity, which changes only when an image does. */
+/** Indexes the images by name and id. The result is cached per list, and the list is replaced when an image changes. */
 const indexOf = memoize((all: readonly Image[]) => {
   const byName = new Map<string, Image>();
   const byId = new Map<string, Image>();

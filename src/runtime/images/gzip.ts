@@ -8,7 +8,7 @@ import { constants, crc32, deflateRaw } from "node:zlib";
 import { Semaphore } from "../../base/async.ts";
 import { chunked } from "./write.ts";
 
-/** Takes two thirds of the time of the default level 6, and the output is 3 % larger. */
+/** This compression level takes two thirds of the time of the default level 6, and its output is 3 % larger. */
 const LEVEL = 4;
 const BLOCK_SIZE = 512 * 1024;
 /** The size of deflate's sliding window. */
@@ -16,7 +16,7 @@ const WINDOW = 32 * 1024;
 /** One of libuv's four pool threads is left for file I/O. */
 const THREADS = 3;
 
-/** Deflate, no file name, no timestamp, Unix. */
+/** The gzip header. It names the deflate method and Unix, and has no file name or timestamp. */
 const header = Buffer.of(0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 3);
 /** An empty final block. */
 const lastBlock = Buffer.of(3, 0);

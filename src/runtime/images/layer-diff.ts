@@ -42,7 +42,9 @@ const merged = (layers: readonly string[], options: readonly string[]) =>
 const kernelRefersDown = (): boolean =>
   ["redirect_dir", "metacopy"].some((name) => readFileIfAny(`/sys/module/overlay/parameters/${name}`)?.trim() === "Y");
 
-/** Returns undefined for an empty layer. The archive is uncompressed, so its digest is the diff id. */
+/**
+ * Stores a layer as an uncompressed archive, whose digest is thus its diff id. Returns undefined for an empty layer.
+ */
 export async function archiveLayer(
   containerd: Containerd,
   layer: Directories,
@@ -64,7 +66,8 @@ async function compared(
   options: readonly string[],
 ): Promise<WrittenBlob> {
   if (isLive) {
-    // containerd opens files by name, so it gets a copy. After a crash, the copy is removed with the container.
+    // containerd opens files by name and could follow a symlink that the container creates meanwhile, so it reads a
+    // copy of the layer. After a crash, the copy is removed with the container.
     const copy = join(dirname(upper), `copy-${hexId().slice(0, 16)}`);
     mkdirSync(place(rawOf(copy)), 0o700);
     try {

@@ -36,7 +36,10 @@ const tarArgs = [
   ...["--no-recursion", "--null", "--no-unquote", "--files-from=-"],
 ];
 
-/** The output is deterministic. `isLive`: a container may replace a listed directory with a symlink meanwhile. */
+/**
+ * Streams a layer as a deterministic tar archive. If `isLive` is set, tar runs in the sandbox, because a running
+ * container could replace a listed directory with a symlink to the host's files.
+ */
 export async function* layerTar(
   dir: string,
   { written, deleted }: LayerListing,
@@ -52,7 +55,9 @@ export async function* layerTar(
   yield* archived(dir, rest, BLOCKS, isLive);
 }
 
-/** Works in batches, because `pack` shifts its whole queue for each entry that it emits. */
+/**
+ * Streams a whiteout entry for each path. It works in batches, because `pack` shifts its whole queue for each entry.
+ */
 async function* whiteouts(paths: readonly string[]): AsyncGenerator<Uint8Array> {
   const maybeYield = createBulkYielder();
   for (let at = 0; at < paths.length; at += WHITEOUT_BATCH) {
@@ -78,7 +83,7 @@ async function* archived(
   const child = spawn(program, args, { cwd: dir, env });
   await once(child, "spawn");
   const ended = Promise.all([once(child, "close"), text(child.stderr)]);
-  // Both errors are reported through the exit status.
+  // A failure of tar is reported below, from its exit status, so these handlers only prevent unhandled errors.
   ended.catch(() => {});
   child.stdin.on("error", () => {});
   child.stdin.end(paths.map((path) => `${path}\0`).join(""));

@@ -46,7 +46,10 @@ export class ContainerdLayers implements Layers {
   readonly #containerd: Containerd;
   readonly #records: Records;
   readonly #log: Logger;
-  /** Cached for a minute by chain id and creation time, because a lookup costs four fsyncs. */
+  /**
+   * The layer directories of snapshots, by chain id and creation time. They are cached for a minute, because a lookup
+   * costs four fsyncs.
+   */
   readonly #directories = new Map<string, Promise<readonly string[]>>();
 
   constructor(containerd: Containerd, records: Records, log: Logger) {
@@ -124,7 +127,9 @@ const assembled = ({ config, layers }: Omit<ImageParts, "names">): AssembledImag
   diffIds: layers.map(({ diffId }) => diffId),
 });
 
-/** The lease is created lazily, so a fully cached job never waits for the disk. */
+/**
+ * The layer operations of one build job. Its lease is created lazily, so a fully cached job never waits for the disk.
+ */
 class Work implements LayerWork {
   readonly #containerd: Containerd;
   readonly #records: Records;
@@ -163,7 +168,10 @@ class Work implements LayerWork {
     return { config, layers, chain: chainIds(image.layers).at(-1) ?? "", manifest: image.manifestDigest };
   }
 
-  /** Does nothing after the job has ended, since parts of a failed job may still be running. */
+  /**
+   * Protects a blob from removal until the job ends. Steps of a failed job may still call this method after the end,
+   * and those calls are ignored.
+   */
   #keep(digest: string): void {
     if (!this.#held.disposed) this.#held.use(this.#records.holds.take([digest]));
   }

@@ -34,7 +34,9 @@ export class LazyLeases {
     return [...this.#all].some(({ digests }) => digests.has(digest));
   }
 
-  /** Must be called before an image or build cache entry is released. Throws if a hold cannot be leased. */
+  /**
+   * Converts every hold to a lease, and throws if that fails. Call it before releasing an image or a build cache entry.
+   */
   async secure(): Promise<void> {
     // The iteration also visits holds that are added meanwhile.
     for (const hold of this.#all) {

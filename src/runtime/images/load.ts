@@ -28,7 +28,7 @@ interface Blob {
   readonly compression: Compression;
 }
 
-/** The index of an archive that has been read. */
+/** The entries of an archive that has been read, by their paths. */
 interface Contents {
   readonly documents: Map<string, Buffer>;
   readonly blobs: Map<string, Blob>;
@@ -127,7 +127,7 @@ class Importer {
   readonly #records: Records;
   readonly #contents: Contents;
   readonly #lease: Lease;
-  /** Indexes can refer to the same large manifest any number of times. */
+  /** Limits the total size of the manifests that are parsed, because indexes can list one large manifest many times. */
   readonly #references = new InputBudget(
     MAX_DOCUMENTS,
     "invalid archive: the manifests that its indexes refer to are too large",
@@ -220,7 +220,7 @@ class Importer {
       const name = annotations["io.containerd.image.name"] ?? annotations["org.opencontainers.image.ref.name"];
       // A bare tag names no repository.
       const claimed = name !== undefined && /[/:]/.test(name) ? [normalise(name)] : [];
-      // A name with a digest is trusted to mean that content, even by a pull.
+      // Even a pull trusts a stored name with a digest, so drop a name whose digest does not match this image.
       const digests = [undefined, entry.digest, sha256(bytes)];
       const names = claimed.filter((full) => digests.includes(parseReference(full).digest));
       const original = { bytes, mediaType: manifest.mediaType ?? mediaTypes.ociManifest };

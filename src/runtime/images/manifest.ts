@@ -40,7 +40,7 @@ const manifest = z.object({
   mediaType: z.string().optional(),
   config: descriptor,
   layers: z.array(descriptor).default([]),
-  // Otherwise one digest could name different images for different readers.
+  // A document that is both a manifest and an index could name different images for different readers.
   manifests: z
     .unknown()
     .refine((value) => !value, "a manifest cannot also be an index")
@@ -169,7 +169,10 @@ function parse<T>(schema: z.ZodType<T>, bytes: Uint8Array, what: string): T {
 
 export const parseManifest = (bytes: Uint8Array): Manifest => parse(manifest, bytes, "image manifest");
 export const parseIndex = (bytes: Uint8Array): ManifestIndex => parse(index, bytes, "image index");
-/** Also refuses an index that another reader could take for a manifest. Earlier versions may have stored one. */
+/**
+ * Parses an index from outside, and refuses one that another reader could take for a manifest. Stored indexes are read
+ * with `parseIndex` instead, because earlier versions stored them without this check.
+ */
 export const parseIncomingIndex = (bytes: Uint8Array): ManifestIndex => parse(incomingIndex, bytes, "image index");
 export const parseConfig = (bytes: Uint8Array): ConfigDocument => parse(config, bytes, "image configuration");
 

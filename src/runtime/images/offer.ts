@@ -125,8 +125,9 @@ async function variantFor(containerd: Containerd, image: StoredImage, top: strin
 }
 
 /**
- * `stored` is the manifest of the layers as they are stored. It differs from `manifest` if a push compressed them. They
- * are then compressed again, which gives the same bytes, instead of being stored twice.
+ * Builds the offer of an image. `top` is the manifest or index that the receiver reads first, `manifest` lists the
+ * layers that it downloads, and `stored` lists the layers as this node stores them. The last two differ if a push
+ * compressed the layers. Such layers are compressed again for the transfer, which gives the same bytes.
  */
 async function offerOf(
   containerd: Containerd,

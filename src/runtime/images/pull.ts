@@ -44,7 +44,7 @@ export function pullImage(
   reference: Reference,
   options: PullOptions,
 ): Promise<string> {
-  // The whole pull moves to the next endpoint: a mirror may have an index and lack one of its layers.
+  // After a failure, the whole pull is repeated at the next endpoint, because a mirror may have only part of an image.
   return tryEndpoints(reference, options, (client) => pullFrom(client, containerd, records, reference, options));
 }
 
@@ -125,7 +125,7 @@ export async function takeImage(
       if (!here.has(layer)) reportLayer(layer, "Download complete");
     });
     const all = Promise.all(downloads);
-    // The wait for the next layer reports the error.
+    // A failed download is reported by `unpack`, when it waits for the next layer.
     all.catch(() => {});
     await unpack(containerd, manifest.layers, lease, {
       diffIds,

@@ -1,4 +1,4 @@
-/** `docker push`: layers that the repository lacks, then configuration and manifest. */
+/** Implements `docker push`: uploads the layers that the repository lacks, then the configuration and the manifest. */
 
 import { Readable } from "node:stream";
 import { inParallel, type Semaphore } from "../../base/async.ts";
@@ -35,7 +35,7 @@ export interface PushOptions {
   readonly images: readonly StoredImage[];
   /** Limits concurrent layer uploads across all pushes. */
   readonly slots: Semaphore;
-  /** The number of slots. */
+  /** The capacity of `slots`. The layers beyond this number are reported as waiting. */
   readonly atOnce: number;
 }
 
@@ -67,7 +67,7 @@ export async function pushImage(
     const place = image.manifest.layers.findIndex(({ digest }) => digest === layer.digest);
     return { layer, id: shown(image.layers[place] ?? layer.digest) };
   });
-  // Docker lists the topmost first.
+  // Docker lists the topmost layer first.
   for (const { id } of layers.toReversed()) report({ status: "Preparing", progressDetail: {}, id });
   for (const { id } of layers.toReversed().slice(options.atOnce)) report({ status: "Waiting", progressDetail: {}, id });
   /** Compressed forms of layers, by uncompressed digest. */
@@ -129,7 +129,8 @@ export async function pushImage(
     // Do not recreate an image that was removed during the push.
     if (!(await records.get(image.id))) return;
     await withLease(containerd, async (lease) => {
-      // Other nodes verify the image with these documents. On a full disk, the push has still succeeded.
+      // Other nodes need the pushed manifests to verify the image by its digest. A failure to store them, as on a full
+      // disk, is ignored, because the registry already has the image.
       await Promise.allSettled([
         ...sentMembers.map((member) => writeBytes(containerd, member, { lease })),
         writeBytes(containerd, bytes, { lease, labels: gcLabels.index(sentMembers.map(sha256)) }),

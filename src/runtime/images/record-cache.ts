@@ -5,7 +5,7 @@
 import { KeyedMutex } from "../../base/async.ts";
 import type { Clock } from "../../base/time/clock.ts";
 
-/** An older cache is served stale and refreshed in the background, in case records were changed with `ctr`. */
+/** After this time, a read also refreshes the cache in the background, in case records were changed with `ctr`. */
 const FRESH_MS = 30_000;
 
 interface Named {

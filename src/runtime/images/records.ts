@@ -22,7 +22,7 @@ const INDEX_LABEL = "skein.image.index";
 const PART_LABEL = "skein.image.part-of";
 /** When the name was assigned, in RFC 3339 format. */
 const TAGGED_LABEL = "skein.image.tagged";
-/** The same moment as a `bootTime()`. */
+/** When the name was assigned, as a `bootTime()`, which stays correct if the wall clock is changed. */
 const BOOT_TIME_LABEL = "skein.image.boot-time";
 /** The record was created for a swarm task. A user's build, load, pull or tag writes it without this label. */
 const FETCHED_LABEL = "skein.image.fetched";
@@ -78,7 +78,10 @@ export class Records {
     this.holds = new LazyLeases(containerd);
   }
 
-  /** Returns at least the records of `id`. A shared containerd has other writers, so the cache is bypassed. */
+  /**
+   * Returns a set that includes the records of image `id`, or all records if no id is given. The cache is bypassed on a
+   * shared containerd, where other programs may change the records.
+   */
   #records(id?: string): Promise<RecordSet<ImageRecord>> {
     return this.#containerd.files ? this.#cache.records() : this.#readRecords(id);
   }
@@ -148,7 +151,8 @@ export class Records {
         await images.create({ image }, call);
       } catch (error) {
         if (!isAlreadyExists(error)) throw error;
-        // The same image may arrive with a different manifest, which releases the old one.
+        // The same image may arrive with a different manifest. The update exposes the old manifest to the garbage
+        // collector, so the jobs that still read it need their leases first.
         if (name === id) await this.holds.secure();
         await images.update({ image, updateMask: { paths: ["target", "labels"] } }, call);
       }

@@ -21,14 +21,14 @@ export interface Saved {
 }
 
 export async function saveArchive(containerd: Containerd, requested: readonly Saved[], out: Writable): Promise<void> {
-  // Check first, while an error can still become the HTTP status.
+  // Verify the images before any output is written, while an error can still become the HTTP status.
   for (const { image, index } of requested) {
     const members = index === undefined ? [] : (await membersOf(containerd, index)).members;
     await verifyManifests(containerd, [{ digest: image.manifestDigest }, ...members]);
   }
   const tar = pack();
   const writing = pipeline(tar, out);
-  // The error is thrown below, even if the reader disconnects earlier.
+  // The client may disconnect before `writing` is awaited below, which must not cause an unhandled rejection.
   writing.catch(() => {});
   try {
     await writeAll(containerd, requested, tar);

@@ -62,7 +62,7 @@ export class ContainerdImages implements ImageStore {
   readonly #containerd: Containerd;
   readonly #records: Records;
   readonly #log: Logger;
-  /** Serializes changes of names, because a removal's decision depends on all of them. */
+  /** Serializes tagging and removal, because whether a removal deletes an image depends on all the image's names. */
   readonly #names = new Mutex();
 
   readonly #rules: RegistryRules;
@@ -257,7 +257,10 @@ export class ContainerdImages implements ImageStore {
     });
   }
 
-  /** Lists and collects only once for all images, because both take time linear in the number of images. */
+  /**
+   * Removes the unwanted images. It lists the images and runs the garbage collector only once, because each of these
+   * steps takes time linear in the number of images.
+   */
   prune(isUnwanted: (image: Image) => boolean): Promise<PrunedImage[]> {
     return this.#names.run(async () => {
       const all = await this.#records.list();
@@ -280,7 +283,7 @@ export class ContainerdImages implements ImageStore {
     });
   }
 
-  /** Skips an image that a concurrent pull has tagged, or that a build is about to tag. */
+  /** Deletes an image's records and returns true, unless a concurrent pull has tagged it or a build is about to. */
   async #forgetUnwanted(id: string, untag: readonly string[]): Promise<boolean> {
     const names = await this.#records.namesOf(id);
     if (this.#records.holds.has(id) || names.some((name) => !untag.includes(name))) return false;

@@ -107,7 +107,7 @@ export async function compressionIn(
   return compressionOf(Buffer.concat(head));
 }
 
-/** The declared media type is unreliable: builders write zstd layers under every one of them. */
+/** Derives a layer's media type from its content, because builders declare zstd layers under any media type. */
 async function kindOf(containerd: Containerd, layer: Descriptor): Promise<string> {
   const kind = await compressionIn(containerd, layer);
   const mediaType = unpackable[kind];

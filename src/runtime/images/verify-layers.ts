@@ -46,7 +46,7 @@ export async function verifyLayers(
 /** Verifies stored images before their export. Earlier versions stored them unverified. */
 export async function verifyManifests(containerd: Containerd, manifests: readonly { digest: string }[]): Promise<void> {
   for (const { digest } of manifests) {
-    // The export reports missing documents.
+    // A missing manifest is skipped here, because the push or save that follows reports it.
     const bytes = await readBytes(containerd, digest);
     if (!bytes) continue;
     const { config, layers } = parseManifest(bytes);
@@ -57,7 +57,7 @@ export async function verifyManifests(containerd: Containerd, manifests: readonl
   }
 }
 
-/** Returns undefined if the blob cannot be decompressed. */
+/** Returns the digest of a blob's decompressed content, or undefined if the blob cannot be decompressed. */
 async function hashDecompressed(containerd: Containerd, digest: string, isZstd: boolean): Promise<string | undefined> {
   const hash = createHash("sha256");
   const decompress = (isZstd ? createZstdDecompress : createGunzip)({ chunkSize: CHUNK_BYTES });

@@ -14,9 +14,7 @@ import { type BlobFiles, IncomingBlob } from "./blob-files.ts";
 import { addLabels, sha256 } from "./content.ts";
 import { orFull } from "./disk-space.ts";
 
-/**
- * Small enough for a slow disk to acknowledge each chunk promptly, and large enough to make the overhead negligible.
- */
+/** A chunk is small enough for a slow disk to acknowledge it promptly, and large enough to have negligible overhead. */
 const CHUNK_SIZE = 1024 * 1024;
 /** Bytes between checks of free disk space. Must be a multiple of the chunk size. */
 const SPACE_CHECK_BYTES = 16 * CHUNK_SIZE;
@@ -127,7 +125,10 @@ async function writeAsFile(
   return await writeThroughApi(containerd, blob.read(), { ...options, expected: written.digest });
 }
 
-/** Returns false if containerd does not find the file, because it was collected or the content store is elsewhere. */
+/**
+ * Asks containerd to commit a file that was linked into its content store. Returns false if containerd does not find
+ * the file, because the garbage collector removed it or the content store is in another directory.
+ */
 async function isTaken(containerd: Containerd, { digest, size }: WrittenBlob, options: WriteOptions): Promise<boolean> {
   const { labels = {}, lease } = options;
   const ref = newRef();
