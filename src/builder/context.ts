@@ -12,6 +12,7 @@ import type { BuildPlan } from "./plan/types.ts";
 import { openIfArchive } from "./run/archive.ts";
 import { download, fetchRemote } from "./run/fetch.ts";
 import type { BuildJob, FileSource } from "./run/host.ts";
+import type { Fetching } from "./run/remote.ts";
 import { tarFiles } from "./sources/tar.ts";
 import type { BuildRequest, Context, Files, FileTree } from "./types.ts";
 
@@ -20,7 +21,11 @@ const MAX_IGNORE = 1024 * 1024;
 type ContextJob = Pick<BuildJob, "signal" | "directory" | "emit" | "host" | "request">;
 
 /** Returns the files of a context, fetching a git repository or HTTP archive if necessary. */
-export async function contextFiles(context: Context, job: ContextJob, keepGitDir = false): Promise<Files> {
+export async function contextFiles(
+  context: Context,
+  job: Fetching & { readonly request: Pick<BuildRequest, "dockerfile"> },
+  keepGitDir = false,
+): Promise<Files> {
   if (context.kind === "files") return context.files;
   if (context.kind === "archive") return tarFiles(context.archive, job.directory());
   if (context.kind === "image") throw notFound(`image ${context.reference} cannot be used as a build context`);
@@ -31,7 +36,10 @@ export async function contextFiles(context: Context, job: ContextJob, keepGitDir
     const { file, name, archive } = await downloaded(job, url);
     if (archive) return tarFiles(archive, job.directory());
     // A download that is not an archive is the Dockerfile itself, and the context is empty.
-    return { ...treeFiles(new Tree([job.directory()], false)), read: async (_, { limit }) => file.read(name, limit) };
+    return {
+      ...treeFiles(new Tree([job.directory()], false)),
+      read: async (path, { limit }) => (path === job.request.dockerfile.path ? file.read(name, limit) : undefined),
+    };
   }
   const { tree } = await fetchRemote(job, url, { checksum: "", keepGitDir });
   if (!tree) throw notFound(`${url}: not found`);
@@ -46,7 +54,7 @@ async function namedFiles(context: Context, job: ContextJob): Promise<Files> {
 }
 
 async function downloaded(
-  job: ContextJob,
+  job: Fetching,
   url: string,
 ): Promise<{ file: Tree; name: string; archive: Readable | undefined }> {
   const { file, name } = await download(job, url);

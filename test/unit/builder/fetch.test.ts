@@ -7,6 +7,7 @@ import type { AddressInfo } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
+import { contextFiles, ignoredIn } from "../../../src/builder/context.ts";
 import { gitOf } from "../../../src/builder/plan/git-url.ts";
 import { fetchRemote } from "../../../src/builder/run/fetch.ts";
 import { useProxies } from "../../../src/runtime/registry/agents.ts";
@@ -111,5 +112,18 @@ test("git and HTTP fetches use the configured proxy", async () => {
     assert.equal(tree?.read("file", 100)?.toString(), "second");
   } finally {
     useProxies(noProxies);
+  }
+});
+
+test("a context that is the URL of a Dockerfile has that file and no ignore file", async () => {
+  const text = 'FROM scratch\nENTRYPOINT ["docker-entrypoint.sh"]\n';
+  writeFileSync(join(root, "served/recipe"), text);
+  const options = { limit: 1024, signal: job.signal };
+  for (const path of ["Dockerfile", "sub/other.Dockerfile"]) {
+    const request = { ...job.request, dockerfile: { path } };
+    const files = await contextFiles({ kind: "remote", url: `${url}/recipe` }, { ...job, request });
+    assert.equal(String(await files.read(path, options)), text);
+    assert.equal(await files.read(`${path}.dockerignore`, options), undefined);
+    assert.deepEqual(await ignoredIn(files, ".dockerignore", job.signal), []);
   }
 });
