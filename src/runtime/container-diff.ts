@@ -24,8 +24,8 @@ const scaffold = new Set([
 ]);
 
 /**
- * `layers` starts with the container's writable layer. The result is sorted by path, and the parents of a change count
- * as modified.
+ * Lists a container's changes. `layers` starts with the container's writable layer. The result is sorted by path, and
+ * the parents of a change count as modified.
  */
 export async function changesOf(layers: readonly string[]): Promise<FileChange[]> {
   const [upper, ...lower] = layers;
@@ -52,5 +52,8 @@ export async function changesOf(layers: readonly string[]): Promise<FileChange[]
     .sort((a, b) => (a.path < b.path ? -1 : a.path > b.path ? 1 : 0));
 }
 
-/** The modification time is ignored: it changes with the directory's entries, which are reported separately. */
+/**
+ * Whether two directories have the same mode and owner. The modification time is ignored: it changes with the
+ * directory's entries, which are reported separately.
+ */
 const sameOwner = (a: Stats | undefined, b: Stats): boolean => a?.mode === b.mode && a.uid === b.uid && a.gid === b.gid;

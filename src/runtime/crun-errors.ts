@@ -5,7 +5,10 @@
  * crun ends each message with the output of strerror(3), which starts with a capital letter.
  */
 
-/** The first match wins. `command` is passed in because crun's message does not always include it. */
+/**
+ * Pairs of crun's message and a function that builds runc's. The first match wins. `command` is passed in because
+ * crun's message does not always include it.
+ */
 const translations: readonly (readonly [RegExp, (found: readonly string[], command: string) => string])[] = [
   [/^executable file `(.*)` not found(?: in \$PATH)?: no such file or directory$/s, (_, command) => missing(command)],
   [/^cannot find `` in \$PATH: no such file or directory$/, () => missing("")],

@@ -12,7 +12,10 @@ import { findInRoot } from "./paths/open-in-root.ts";
 const MTAB_TARGET = "/proc/mounts";
 export const initFilePaths = ["/.dockerenv", "/etc/mtab"];
 
-/** `layers` starts with the writable one, which must not be mounted. What the image has, or the container removed, stays so. */
+/**
+ * Writes the init files into the first of `layers`, the writable one, which must not be mounted. It skips a file that
+ * the image already has, or that the container has removed.
+ */
 export function writeInitFiles([upper, ...lower]: readonly string[]): void {
   if (upper === undefined) return;
   using root = HeldFile.trusted(upper);
@@ -21,12 +24,15 @@ export function writeInitFiles([upper, ...lower]: readonly string[]): void {
   try {
     write(root, image);
   } catch (error) {
-    // A container that can start on a full disk must not fail for these.
+    // The files are optional, so a full disk must not prevent the container from starting.
     if (errnoOf(error) !== "ENOSPC" && errnoOf(error) !== "EDQUOT") throw error;
   }
 }
 
-/** An OCI runtime would follow a link at one of these mount points onto the host. Docker's init layer hides it too. */
+/**
+ * Covers an image's symlink at /dev, /proc or /sys with a directory, as Docker's init layer does. An OCI runtime would
+ * follow such a link onto the host when it mounts there.
+ */
 function hideLinkedMountPoints(root: HeldFile, image: Tree): void {
   for (const name of ["dev", "proc", "sys"]) {
     const isLink = image.child(image.root, name)?.stat.isSymbolicLink();
@@ -63,7 +69,7 @@ export function lendInitFiles(layers: readonly [string, ...string[]]): () => voi
   };
 }
 
-/** Those that a writable layer has unchanged, with their sizes. */
+/** Returns the paths and sizes of the init files that are unchanged in a writable layer. */
 export function initFilesIn(upper: string): Map<string, number> {
   using root = findInRoot(upper, "/");
   // The container was just removed.

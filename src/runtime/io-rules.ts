@@ -1,4 +1,7 @@
-/** Per-device I/O limits of a running container. OCI runtimes apply them at the start, but not all do in an update, and none removes one. */
+/**
+ * Updates the per-device I/O limits of a running container by writing to its cgroup. OCI runtimes apply these limits at
+ * the start, but not every runtime updates them, and none can remove a limit.
+ */
 import { existsSync, writeFileSync } from "node:fs";
 import { cgroupDir, cgroupTrees } from "../kernel/process/cgroup.ts";
 import { deviceNumber } from "./spec/devices.ts";

@@ -13,7 +13,8 @@ const LOWER = "lowerdir=";
 
 /** Mounts up to about 200 directories, topmost first. Long or unusual paths are passed as /proc/self/fd links. */
 export function mountOverlay(lower: readonly string[], options: readonly string[], target: string): void {
-  // As containerd mounts them. Otherwise the contents of deleted directories would show again.
+  // In a user namespace, containerd mounts layers with `userxattr`. Without that option, the contents of deleted
+  // directories would reappear.
   const all = isInUserNamespace ? new Set([...options, "userxattr"]) : options;
   const optionsFor = (paths: readonly string[]) => [...all, `${LOWER}${paths.join(":")}`];
   const isPlain =

@@ -2,7 +2,7 @@
 import { statfsSync } from "node:fs";
 import { SkeinError } from "../base/errors.ts";
 
-/** By statfs(2) magic number. */
+/** The names of the unsupported file systems, by their statfs(2) magic number. */
 const unsupported = new Map([
   [0x794c7630, "overlayfs"],
   [0x6969, "NFS"],
@@ -11,7 +11,7 @@ const unsupported = new Map([
 export const MOVE_DATA_ROOT =
   "Set `data-root` to a directory on ext4, XFS or Btrfs. If the daemon runs in a container, mount a volume at the data root.";
 
-/** Why `dir` cannot hold the layers of containers, if that is so. */
+/** Returns why `dir` cannot hold the layers of containers, or undefined if no reason is known. */
 export function whyNoLayersIn(dir: string): string | undefined {
   try {
     const name = unsupported.get(statfsSync(dir).type);
@@ -21,7 +21,9 @@ export function whyNoLayersIn(dir: string): string | undefined {
   }
 }
 
-/** Adds the cause and the remedy to an error, if the mount with these options cannot work where its layer is. */
+/**
+ * Replaces a mount's error with its cause and remedy if the `upperdir` in `options` is on an unsupported file system.
+ */
 export function explainLayerError(error: unknown, options: readonly string[]): unknown {
   const upper = options.find((option) => option.startsWith("upperdir="))?.slice("upperdir=".length);
   const why = upper && whyNoLayersIn(upper);

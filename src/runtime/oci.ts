@@ -9,20 +9,27 @@ export interface OciRuntime {
   readonly name: string;
   /** Absolute path of the program. */
   readonly path: string;
-  /** They precede the arguments of each call. */
+  /** Extra arguments that precede those of each call. */
   readonly args?: readonly string[];
-  /** `path` is the release's program, which a newer one of the host supersedes (`private-copy.ts`). */
+  /**
+   * Whether `path` is the program bundled with the release. If the host has a newer version, that is used instead
+   * (`private-copy.ts`).
+   */
   readonly isBundled?: boolean;
 }
 
-/** In order of preference. crun is faster, but treats some mounts and execs differently (docs/reference/differences.md). */
+/**
+ * The runtimes to look for, in order of preference. crun is faster, but treats some mounts and execs differently
+ * (docs/reference/differences.md).
+ */
 const known = ["runc", "crun"];
 /** Docker's name for the runc shim. */
 const aliases: Readonly<Record<string, string>> = { "io.containerd.runc.v2": "runc" };
 
 /**
- * Returns the installed runtimes, default first, followed by `more`, which must exist. `preferred` must be one of them.
- * With a `path`, only that is searched, and the release's runtimes are left out.
+ * Returns the installed runtimes and the operator's additional ones (`more`), with the default runtime first. Throws if
+ * `preferred` or an additional runtime is missing. If `path` is given, it replaces PATH, and the bundled runtimes are
+ * left out.
  */
 export function findRuntimes(preferred?: string, path?: string, more: readonly OciRuntime[] = []): OciRuntime[] {
   const added = more.map(({ name, path: program, args }) => {
@@ -50,16 +57,18 @@ export function findRuntimes(preferred?: string, path?: string, more: readonly O
   return [chosen, ...found.filter((runtime) => runtime !== chosen)];
 }
 
-/** The mount is made private first, or the unmount would propagate to the host. */
+/**
+ * A shell script that hides the cgroup v2 hierarchy and then runs its arguments. The parent mount is made private
+ * first, or the unmount would propagate to the host.
+ */
 const VIEW = 'mount -n --make-private /sys/fs/cgroup; umount -n -l /sys/fs/cgroup/unified; exec "$0" "$@"';
 
 /**
- * Returns a function that gives a runtime the path that shims must call. A shim passes no arguments of ours, so a runtime
- * that has some is called through a script in `dir`.
+ * Returns a function that replaces a runtime's path with that of a wrapper script in `dir`, where one is needed.
  *
- * So is crun with `hasMixedCgroups`: it fails on hosts with controllers in both cgroup versions, and gets a mount
- * namespace that shows only v1. Mount propagation to and from the host is unchanged, so containers see and share the same
- * mounts.
+ * A runtime with extra arguments needs a wrapper, because a shim cannot pass them. crun needs a wrapper on a host with
+ * controllers in both cgroup versions (`hasMixedCgroups`), where it would fail: the script gives it a mount namespace
+ * that shows only v1. Mount propagation to and from the host is unchanged, so containers see and share the same mounts.
  */
 export function runtimeWrapper(dir: string, hasMixedCgroups: boolean): (runtime: OciRuntime) => OciRuntime {
   const written = new Map<string, string>();

@@ -1,7 +1,8 @@
 /**
- * Chooses between a bundled program and a newer one of the host. The host's runs as a private copy, because shims call their
- * programs by path for as long as their containers run, and the host's package may be removed meanwhile. A copy outlasts its
- * original, and its path stays valid: once it is superseded, a script there runs the bundled program.
+ * Chooses between a bundled program and a newer version that is installed on the host. The host's version runs as a
+ * private copy, because shims call their programs by path for as long as their containers run, and the host's package
+ * may be removed meanwhile. For the same reason the copy's path stays valid: once the bundled version has caught up,
+ * the copy is replaced by a script that runs the bundled program.
  */
 import { chmodSync, copyFileSync, existsSync, mkdirSync, renameSync, statSync, utimesSync } from "node:fs";
 import { dirname, join } from "node:path";
@@ -19,7 +20,7 @@ import { removeTree } from "../base/storage/remove-tree.ts";
 import { type Clock, systemClock } from "../base/time/clock.ts";
 import { singleQuoted } from "../base/quoting.ts";
 
-/** It changes when a library is installed or removed, which decides whether a program still runs. */
+/** This file changes when a library is installed or removed, which can decide whether a program still runs. */
 const LIBRARY_CACHE = "/etc/ld.so.cache";
 const RETRY_MS = 300_000;
 
@@ -31,7 +32,7 @@ function isCopyOf(copy: string, original: string): boolean {
 
 export class PrivateCopy {
   readonly #name: string;
-  /** The program comes last, because it must never be there without its helpers. */
+  /** The files to copy. The program comes last, so that it is never in place without its helpers. */
   readonly #files: readonly string[];
   readonly #dir: string;
   readonly #log: Logger;
@@ -52,7 +53,10 @@ export class PrivateCopy {
     this.#clock = clock;
   }
 
-  /** Brings the copy up to date, and returns the program to run. If none is bundled, that is the host's own. Never throws. */
+  /**
+   * Brings the copy up to date, and returns the program to run. If the release does not bundle the program, returns the
+   * host's. Never throws.
+   */
   path(): string | undefined {
     const bundled = bundledProgram(this.#name);
     const hosts = findProgram(this.#name);
@@ -61,7 +65,7 @@ export class PrivateCopy {
     const copy = join(this.#dir, this.#name);
     const inputs = () => [bundled, copy, LIBRARY_CACHE, ...originals.values()].map(fileIdentity).join();
     if (this.#choice?.inputs === inputs() && this.#clock.steady() < this.#choice.until) return this.#choice.path;
-    // Read first, so that a change during the copying is noticed by the next call.
+    // The files' identities are read first, so that the next call notices a change during the copying.
     const before = inputs();
     try {
       this.#choice = { path: this.#update(bundled, copy, originals), inputs: before, until: Infinity };
@@ -73,7 +77,7 @@ export class PrivateCopy {
     return this.#choice.path;
   }
 
-  /** The host's files by name; none unless it has them all. */
+  /** Maps the program and its helpers to their paths on the host. The map is empty if any of them is missing. */
   #originals(hosts: string | undefined): Map<string, string> {
     const found = new Map<string, string>();
     for (const name of this.#files) {
@@ -87,7 +91,8 @@ export class PrivateCopy {
   #update(bundled: string, copy: string, originals: ReadonlyMap<string, string>): string {
     const hosts = originals.get(this.#name);
     const [ofHost, ofCopy] = [hosts, findProgram(copy)].map((path) => (path ? programVersion(path) : ""));
-    // While the host has a working one, its downgrades are followed too.
+    // The host's version counts even if it is older than the copy, so that a downgrade takes effect. The copy's version
+    // counts only if the host has no working program.
     const offered = ofHost || ofCopy;
     if (!offered || compareVersions(offered, programVersion(bundled)) <= 0) {
       this.#forwardTo(dirname(bundled));
@@ -120,6 +125,7 @@ export class PrivateCopy {
     this.#log.info(`using a copy of the host's ${this.#name}, which is newer than the bundled one`, { version });
   }
 
+  /** Replaces each copied file with a script that runs the program of the same name in `dir`. */
   #forwardTo(dir: string): void {
     for (const name of this.#files.toReversed()) {
       const path = join(this.#dir, name);

@@ -24,7 +24,7 @@ export function layersOf(mounts: readonly SnapshotMount[]): string[] {
   return [...(upper ? [upper] : []), ...(option("lowerdir") ?? "").split(":").filter(Boolean)];
 }
 
-/** Account files are small. The limit protects against hostile images. */
+/** The size limit of a file that is read, against hostile images. Real files, such as /etc/passwd, are much smaller. */
 const MAX_SIZE = 4 * 1024 * 1024;
 
 /** The text of a regular file in the merged layers, or undefined. Symbolic links never lead out of the root. */
@@ -35,7 +35,10 @@ export function readInLayers(layers: readonly string[], path: string): string | 
   return file?.read(MAX_SIZE)?.toString();
 }
 
-/** Follows symbolic links. `path` is where they lead in the container, and `stat` is undefined if nothing is there. */
+/**
+ * Resolves a path in the merged layers, following symbolic links. `path` is where they lead in the container, and
+ * `stat` is undefined if nothing is there.
+ */
 export function resolveInLayers(
   layers: readonly string[],
   path: string,

@@ -72,7 +72,10 @@ const SWEEP_RETRY_MS = 30_000;
 const FIFO_HOLD_MS = 60_000;
 /** Timeout of a user's operation on a running task. */
 const CALL_TIMEOUT_MS = 30_000;
-/** The runtimes' copies are updated at this interval, for the shims of running containers, and before each start. */
+/**
+ * The private copies of the OCI runtimes are refreshed before each start, and also at this interval, because the shims
+ * of running containers keep calling them.
+ */
 const RUNTIME_POLL_MS = 10_000;
 
 /**
@@ -203,7 +206,10 @@ class ContainerdRuntime implements Runtime {
     return this.ociRuntimes.map(this.#wrap);
   }
 
-  /** Also called whenever containerd may have exited during the start or deletion of a task. */
+  /**
+   * Schedules the cleanup of orphaned tasks and shims. It is needed at startup, and whenever containerd may have exited
+   * during the start or deletion of a task.
+   */
   sweep(): void {
     this.#sweepAfter(sweepMs);
   }
@@ -276,8 +282,8 @@ class ContainerdRuntime implements Runtime {
   }
 
   /**
-   * systemd may remove a scope, with its OOM counter, before the counter is read, so the kernel log is consulted as
-   * well.
+   * Adds OOM kills to a process's exit status. systemd may remove a scope, with its OOM counter, before the counter is
+   * read, so the kernel log is consulted as well.
    */
   #withReason(id: string, started: StartedProcess): StartedProcess {
     const log = this.#oomLog;
@@ -373,7 +379,10 @@ class ContainerdRuntime implements Runtime {
     if (scope) await this.#setScopeProperties(scope, scopeAssignments(resources, cgroupTrees().unified));
   }
 
-  /** The limits are already in the cgroup. If this fails, they apply until systemd reloads its units. */
+  /**
+   * Tells systemd about limits that are already set in the cgroup. A failure is only logged, because the limits still
+   * apply until systemd reloads its units.
+   */
   async #setScopeProperties(scope: string, assignments: readonly string[]): Promise<void> {
     const args = ["set-property", "--runtime", scope, ...assignments];
     await run("systemctl", args, { timeout: CALL_TIMEOUT_MS }).catch((error) =>

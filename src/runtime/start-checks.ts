@@ -1,4 +1,7 @@
-/** What only the OCI runtime would find out about a spec, once it has created the container's process. */
+/**
+ * Checks a container's spec for errors that the OCI runtime would find only while it starts the container, and for
+ * mounts that would make that start unsafe.
+ */
 import { posix } from "node:path";
 import { errnoOf, invalid } from "../base/errors.ts";
 import { isWithin } from "../kernel/mounts/mount-table.ts";
@@ -12,11 +15,14 @@ import { MAX_PATH_STEPS } from "./paths/resolve.ts";
 import { createYielder } from "../base/yield.ts";
 import { existsSync, statfsSync, statSync } from "./paths/calls.ts";
 
-/** Those of the IPC and UTS namespaces. */
+/** Matches the sysctls that belong to the IPC and UTS namespaces. */
 const namespaced =
   /^(kernel\.(msgmax|msgmnb|msgmni|sem|shmall|shmmax|shmmni|shm_rmid_forced|domainname)|fs\.mqueue\.\w+)$/;
 
-/** A network setting is tried in a scratch namespace, where the loopback device stands for the container's devices. */
+/**
+ * Throws if a container cannot have this sysctl. A network setting is tried in a scratch namespace, where the loopback
+ * device stands for the container's devices.
+ */
 export function checkSysctl(name: string, value: string, hasOwnNetwork: boolean): void {
   const key = /^\w+\//.test(name) ? name.replace(/[./]/g, (mark) => (mark === "/" ? "." : "/")) : name;
   if (!key.startsWith("net.")) {
@@ -27,7 +33,7 @@ export function checkSysctl(name: string, value: string, hasOwnNetwork: boolean)
   if (!hasOwnNetwork) throw invalid(`sysctl "${name}" not allowed in host network namespace`);
   using ns = scratchNetNs();
   try {
-    // As in every container. It limits the range of local ports.
+    // Containers get this setting by default, and it decides which values of `ip_local_port_range` are valid.
     writeSysctl("net.ipv4.ip_unprivileged_port_start", 0, ns);
     writeSysctl(key.replace(/^(net\.\w+\.(?:conf|neigh))\.(?!(?:all|default)\.)[^.]+/, "$1.lo"), value, ns);
   } catch (error) {
@@ -42,10 +48,13 @@ export function checkOpenFileLimit({ ulimits = [] }: Pick<ContainerSpec, "ulimit
     throw invalid(`ulimit nofile=${hard} exceeds this host's fs.nr_open of ${most}`);
 }
 
-/** Looks for the command in an image's layers. A mount may provide it, and is then trusted to. */
+/**
+ * Throws unless the command is an executable file in the image's layers. If a possible path lies in a mount, the mount
+ * is assumed to provide the command.
+ */
 export function checkCommand(command: string, { process, mounts }: OciSpec, layers: readonly string[]): void {
   const searchPath = process.env.findLast((entry) => entry.startsWith("PATH="))?.slice("PATH=".length) ?? "";
-  // The image decides how many volumes and directories of PATH there are.
+  // All lookups share one budget, because an image can declare any number of volumes and directories in PATH.
   const budget = { steps: 8 * MAX_PATH_STEPS };
   const mountPoints = mounts.map(({ destination }) => resolveInLayers(layers, destination, { budget }).path);
   for (const directory of command.includes("/") ? [""] : searchPath.split(":")) {
@@ -57,7 +66,7 @@ export function checkCommand(command: string, { process, mounts }: OciSpec, laye
   throw invalid(`exec: ${JSON.stringify(command)}: executable file not found in the image`);
 }
 
-/** A directory cannot be mounted onto a file of the image, nor a file onto a directory. */
+/** Throws if a bind mount would put a directory onto a file of the image, or a file onto a directory. */
 export function checkBindTargets({ mounts = [] }: Pick<ContainerSpec, "mounts">, layers: readonly string[]): void {
   for (const { type, source, target } of mounts) {
     const isCovered = mounts.some((other) => other.target !== target && isWithin(target, other.target));
@@ -73,14 +82,15 @@ export function checkBindTargets({ mounts = [] }: Pick<ContainerSpec, "mounts">,
 const PROC_SUPER_MAGIC = 0x9fa0;
 
 /**
- * The runtime trusts the container's /dev and /proc while it sets the container up, so an image must not be able to
- * replace them. runc refuses a directory over /proc, but crun does not. Single files, as of lxcfs, are allowed.
+ * Refuses symlinks at /dev, /proc and /sys, and directories that are mounted into /proc. The runtime trusts the
+ * container's /dev and /proc while it sets the container up, so an image must not be able to replace them. runc refuses
+ * a directory over /proc, but crun does not. Single files, as of lxcfs, are allowed.
  */
 export async function checkKernelMounts(
   { mounts = [] }: Pick<ContainerSpec, "mounts">,
   layers: readonly string[],
 ): Promise<void> {
-  // The init files hide such links, but a build step may have none.
+  // `writeInitFiles` normally hides such symlinks, but a build step may run without it.
   for (const path of ["/dev", "/proc", "/sys"]) {
     if (resolveInLayers(layers, path, { keepLastLink: true }).stat?.isSymbolicLink())
       throw invalid(`${path} must not be a symbolic link`);

@@ -13,7 +13,7 @@ export function readStats(cgroup: string): ProcessStats {
   return { read, ...(cgroupTrees().unified ? unified(cgroup) : legacy(cgroup)) };
 }
 
-/** "name value" per line. */
+/** Parses a cgroup file that has "name value" on each line. */
 export function parseFlat(text: string): Record<string, number> {
   const result: Record<string, number> = {};
   for (const line of text.split("\n")) {
@@ -31,7 +31,7 @@ export function throttlingOf(cpuStat: Record<string, number>): ProcessStats["cpu
 
 type Usage = Omit<ProcessStats, "read">;
 
-/** The kernel represents "no limit" as a huge number. */
+/** Caps a memory limit at the host's memory, because the kernel represents "no limit" as a huge number. */
 const limitOf = (value: number): number => Math.min(value, totalmem());
 
 function legacy(cgroup: string): Usage {

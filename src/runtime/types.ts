@@ -41,7 +41,10 @@ export interface Image {
   readonly indexes?: Readonly<Record<string, string>>;
   /** The image is a variant of a local multi-platform image, and is not listed separately. */
   readonly hidden?: boolean;
-  /** Those of its id and names that only swarm tasks brought here, and no user's build, load, pull or tag. */
+  /**
+   * The image's id and names, as far as they were fetched only for swarm tasks, and not built, loaded, pulled or tagged
+   * by a user.
+   */
   readonly fetched?: readonly string[];
 }
 
@@ -183,7 +186,7 @@ export interface BlobSink {
 
 export interface ImageRemoval {
   readonly force?: boolean;
-  /** Return a container that uses the image, and a running one that does. */
+  /** `inUse` returns any container that uses the image, and `runs` a running container that does. */
   readonly inUse: (imageId: string) => string | undefined;
   readonly runs?: (imageId: string) => string | undefined;
 }
@@ -261,11 +264,11 @@ export interface ImageStore {
     digest: string,
     options: { platform?: string; signal?: AbortSignal; names?: readonly string[]; forTask?: boolean },
   ): Promise<string>;
-  /** `name` is a full name with a tag or digest. */
+  /** Looks up the local images that a name refers to. `name` is a full name with a tag or digest. */
   tagged(name: string): Promise<TaggedImage | undefined>;
   /**
-   * `reference` is an image id or a full name. A name is offered only with the document that its repo digest names, and
-   * only if its image runs on `platform`.
+   * Opens an image's blobs for another node to fetch. `reference` is an image id or a full name. A name is offered only
+   * with the document that its repo digest names, and only if its image runs on `platform`.
    */
   offer(reference: string, platform: Platform): Promise<ImageOffer | undefined>;
   /** Opens a reference in a registry for reading. `top` is the digest that it resolves to. */
@@ -344,10 +347,12 @@ export interface LayerWork {
   base(imageId: string): Promise<BaseImage>;
   /** Protects a chain, and a layer's blob, for the job's duration. */
   use(chain: string, layer?: Layer): Promise<void>;
-  /** `key` may be the id of a container that will write to the layer. */
+  /**
+   * Creates a writable layer on the chain `parent`. `key` may be the id of a container that will write to the layer.
+   */
   open(parent: string, key?: string): Promise<OpenLayer>;
   discard(layer: OpenLayer): Promise<void>;
-  /** `below` lists the diff ids of the parent layers, lowest first. */
+  /** Turns a writable layer into a read-only one. `below` lists the diff ids of the parent layers, lowest first. */
   commit(layer: OpenLayer, below: readonly string[]): Promise<CommittedLayer>;
   image(parts: ImageParts): Promise<{ id: string; manifest: Layer["blob"] }>;
   /** Writes a manifest for use in an index, without recording an image. */
@@ -421,7 +426,7 @@ export interface ContainerSpec extends RootfsSpec {
   readonly size?: TerminalSize | undefined;
   readonly openStdin: boolean;
   readonly labels: Record<string, string>;
-  /** Absent: the host's network namespace. */
+  /** The network namespace to join; by default the host's. */
   readonly netnsPath?: string;
   /** Without `netnsPath`: a new network namespace instead of the host's. */
   readonly hasEmptyNetwork?: boolean;
@@ -443,7 +448,7 @@ export interface ContainerSpec extends RootfsSpec {
   /** Replace the default lists of masked and read-only paths. */
   readonly maskedPaths?: string[];
   readonly readonlyPaths?: string[];
-  /** Absent: a namespace of its own on cgroup v2, the host's on v1 and for privileged ones. */
+  /** By default a container gets its own cgroup namespace, except on cgroup v1 or if it is privileged. */
   readonly cgroupnsMode?: "private" | "host";
   readonly annotations?: Record<string, string>;
   readonly sysctls?: Record<string, string>;

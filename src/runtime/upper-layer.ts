@@ -6,7 +6,10 @@ import { HeldFile } from "./paths/held-file.ts";
 import { isOpaque, isWhiteout, type Node, Tree } from "./paths/tree.ts";
 import { InputBudget } from "../base/budget.ts";
 
-/** Visitors keep the paths. An empty file costs its container nothing, but can have a path of half a megabyte. */
+/**
+ * Visitors keep paths in memory, and a container can cheaply create empty files with paths of half a megabyte. So the
+ * bytes by which paths exceed the usual length are limited in total.
+ */
 const USUAL_PATH_BYTES = 512;
 const MAX_EXCESS_BYTES = 64 << 20;
 

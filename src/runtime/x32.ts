@@ -5,7 +5,10 @@
 import { readFileSync } from "node:fs";
 import { isX32CallUnknown } from "./libc.ts";
 
-/** Returns false if the answer cannot be found safely. `status` is the text of /proc/self/status. */
+/**
+ * Whether the kernel is known to lack x32. Returns false if it is unsafe to probe. `status` is the text of
+ * /proc/self/status.
+ */
 export function kernelLacksX32(status = readFileSync("/proc/self/status", "utf8"), probe = isX32CallUnknown): boolean {
   // A seccomp filter on the daemon itself, such as systemd's SystemCallArchitectures=, could kill it for the probe.
   return /^Seccomp:\s+0$/m.test(status) && probe();

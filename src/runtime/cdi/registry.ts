@@ -6,22 +6,24 @@ import type { CdiEdits, CdiSpec } from "./spec-file.ts";
 
 export interface CdiDevice {
   readonly path: string;
-  /** The edits of its file, which apply once to a container with any of the file's devices. */
+  /**
+   * The top-level edits of the device's spec file. They apply once to a container that has any of the file's devices.
+   */
   readonly common: CdiEdits | undefined;
   readonly own: CdiEdits;
 }
 
 export interface CdiRegistry {
-  /** By qualified name. */
+  /** The devices by qualified name, such as "vendor.com/class=name". */
   readonly devices: ReadonlyMap<string, CdiDevice>;
   /** Files that were skipped, and devices that two files of one directory define. */
   readonly problems: readonly string[];
 }
 
-/** A spec for eight GPUs has about 50 KiB. */
+/** The size limit of a spec file. For comparison, a spec for eight GPUs has about 50 KiB. */
 const MAX_FILE_BYTES = 8 << 20;
 
-/** The files of the last scan. `docker info` is polled, and parsing YAML is slow. */
+/** Caches the parsed files of the last scan, because clients poll `docker info` and parsing YAML is slow. */
 let parsed = new Map<string, { stamp: string; spec: Promise<CdiSpec> }>();
 
 async function load(path: string, next: typeof parsed): Promise<CdiSpec | undefined> {
@@ -38,7 +40,10 @@ async function load(path: string, next: typeof parsed): Promise<CdiSpec | undefi
   return await entry.spec;
 }
 
-/** A device in a later directory replaces one of the same name in an earlier one. Never rejects. */
+/**
+ * Reads the spec files in `dirs`. A device in a later directory replaces one of the same name in an earlier one. Never
+ * rejects.
+ */
 export async function scanCdi(dirs: readonly string[]): Promise<CdiRegistry> {
   const devices = new Map<string, CdiDevice>();
   const problems: string[] = [];

@@ -4,10 +4,13 @@ import { isObject } from "../../base/collections/object.ts";
 import { cdiKindPattern, cdiNamePattern } from "../../base/device-name.ts";
 import { invalid } from "../../base/errors.ts";
 
-/** Oldest first. */
+/** The supported versions of the specification, oldest first. */
 const versions = ["0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "1.0.0", "1.1.0"];
 
-/** Unknown fields are errors. As in the Go library that vendors test with, keys ignore case and null means absent. */
+/**
+ * The schema of an object. Unknown fields are errors. As in the Go library that vendors test with, keys ignore case and
+ * null means absent.
+ */
 function struct<Shape extends z.ZodRawShape>(shape: Shape) {
   const spellings = new Map(Object.keys(shape).map((key) => [key.toLowerCase(), key]));
   const respell = (value: unknown) =>
@@ -21,7 +24,9 @@ function struct<Shape extends z.ZodRawShape>(shape: Shape) {
   return z.preprocess(respell, z.strictObject(shape));
 }
 
-/** YAML's scalars arrive as strings. A leading zero means octal, as in file modes. */
+/**
+ * An unsigned integer. The YAML parser returns it as a string, in which a leading zero means octal, as in file modes.
+ */
 const uint = z.preprocess(
   (value) => (typeof value === "string" && value !== "" ? Number(value.replace(/^0(?=\d)/, "0o")) : value),
   z.number().int().min(0).max(0xffff_ffff),
@@ -62,7 +67,8 @@ const edits = struct({
     }),
   ),
   additionalGids: listOf(uint),
-  // Not supported. They are refused when a container asks for them, so that the file's other devices stay usable.
+  // These two edits are not supported. They are refused only when a container requests such a device, so that the
+  // file's other devices stay usable.
   intelRdt: z.record(z.string(), z.unknown()).optional(),
   netDevices: listOf(z.unknown()),
 });
@@ -82,6 +88,7 @@ const specFile = struct({
 export type CdiEdits = z.infer<typeof edits>;
 export type CdiSpec = z.infer<typeof specFile>;
 
+/** The oldest version of the specification that has all the features that a spec uses. */
 function requiredVersion({ annotations, containerEdits, devices, kind }: CdiSpec): string {
   const all = [containerEdits ?? [], devices.map((device) => device.containerEdits)].flat();
   const isAnnotated = [annotations, ...devices.map((device) => device.annotations)].some(

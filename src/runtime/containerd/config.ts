@@ -36,7 +36,10 @@ export function containerdPaths(options: { root: string; run: string }): Contain
   };
 }
 
-/** Everything Skein does not use: CRI and its servers, other snapshotters, tracing, metrics. Each version ignores the other's names. */
+/**
+ * The plugins that Skein does not use: CRI and its servers, other snapshotters, tracing and metrics. The list has the
+ * names of containerd 1 and 2, each of which ignores names that it does not know.
+ */
 const disabled = [
   // containerd 2 split CRI into these, and renamed the two monitors.
   "io.containerd.cri.v1.images",
@@ -71,7 +74,7 @@ const OOM_SCORE = -500;
  */
 export const containerdEnvironment = (binary: string): NodeJS.ProcessEnv => ({
   ...process.env,
-  // containerd looks for its shim in PATH first, where the host may have another version's.
+  // containerd looks for its shim in PATH first, so its own directory must precede a shim of another version.
   ...(binary.startsWith("/") &&
     binary !== findProgram("containerd") && { PATH: `${dirname(binary)}:${process.env.PATH ?? ""}` }),
   XDG_RUNTIME_DIR: undefined,

@@ -10,7 +10,7 @@ import { type Process, ProcessSchema, Status } from "#proto/containerd/v1/types/
 import { int, str, struct } from "../../base/go-json.ts";
 import { namesIn, readFileIfAny } from "../../base/storage/file.ts";
 
-/** As long as containerd waits for a shim. */
+/** The same time that containerd itself waits for a shim. */
 const TIMEOUT_MS = 2_000;
 /** A ttrpc frame begins with its length (4 bytes), stream (4), type and flags. */
 const HEADER_BYTES = 10;
@@ -18,7 +18,7 @@ const TYPE_REQUEST = 1;
 
 const bootstrap = struct({ version: int, address: str });
 
-/** The shims of containerd 1.6 have only the file `address`. */
+/** Reads a shim's API version and socket address from its bundle. containerd 1.6 writes only the file `address`. */
 function endpointOf(bundle: string): { version: number; address: string } {
   const text = readFileIfAny(join(bundle, "bootstrap.json"));
   if (text !== undefined) return bootstrap(JSON.parse(text), "");
@@ -46,7 +46,10 @@ async function stateOf(bundle: string, id: string): Promise<Process | undefined>
   return undefined;
 }
 
-/** By container. `state` is containerd's state directory. A shim that does not respond is left to containerd. */
+/**
+ * Returns the exited tasks with their container IDs. `state` is containerd's state directory. A shim that does not
+ * respond is left to containerd.
+ */
 export async function stoppedTasks(state: string, namespace: string): Promise<[id: string, task: Process][]> {
   const bundles = join(state, "io.containerd.runtime.v2.task", namespace);
   const found: [string, Process][] = [];

@@ -41,9 +41,12 @@ export class Supervisor implements AsyncDisposable {
   /** The identity of the file that containerd was started from. */
   #binary: string | undefined;
   #version = "";
-  /** containerd had died or was upgraded, and responds again. */
+  /** Called when containerd responds again after a crash or an upgrade. */
   onRestart: (() => void) | undefined;
-  /** The tasks that had exited when containerd was started, by container. Their reader removes them. */
+  /**
+   * The tasks that had already exited when containerd was started, by container ID. `Exits` removes each entry once it
+   * has reported the exit.
+   */
   readonly stopped = new Map<string, Process>();
 
   constructor(paths: ContainerdPaths, client: Containerd, log: Logger, clock: Clock = systemClock) {
@@ -79,7 +82,7 @@ export class Supervisor implements AsyncDisposable {
     });
   }
 
-  /** Before a shim is started: waits while an upgrade of containerd is pending. */
+  /** Waits for a pending upgrade of containerd. Call it before a shim is started. */
   async upToDate(): Promise<void> {
     const pending = this.#upgrades?.check();
     if (!pending) return;
@@ -112,7 +115,7 @@ export class Supervisor implements AsyncDisposable {
     rmSync(paths.socket, { force: true });
     writeFileSync(paths.config, containerdConfig(paths), { mode: 0o600 });
     const binary = this.#program.path() ?? "containerd";
-    // In a checkout, it may be an older substitute that nobody has chosen.
+    // In a checkout, the bundled containerd may be a substitute that is older than the running shims.
     if (binary === bundledProgram("containerd")) checkShims(binary, shims(paths.socket, this.#client.namespace));
     this.#binary = fileIdentity(binary);
     const command = [binary, "--config", paths.config];

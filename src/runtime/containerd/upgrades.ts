@@ -1,6 +1,6 @@
 /**
- * Restarts containerd when its binary is replaced, as by a package upgrade. The running one would start the new shim, whose
- * protocol it may not know, and would miss security fixes. Containers keep running under their shims.
+ * Restarts containerd when its binary is replaced, as by a package upgrade. The old containerd would start the new
+ * shim, whose protocol it may not know, and would miss security fixes. Containers keep running under their shims.
  */
 import { execFile } from "node:child_process";
 import { dirname, join } from "node:path";
@@ -12,7 +12,10 @@ import { fileIdentity, programVersion } from "../../base/process/programs.ts";
 import { SHIM_PROGRAM, type Shim } from "../tasks/shims.ts";
 
 const POLL_MS = 2_000;
-/** The binary must be unchanged for this long: it may still be written, and its shim may follow. */
+/**
+ * The binary must be unchanged for this long before a restart, because the package manager may still be writing it or
+ * its shim.
+ */
 const SETTLE_MS = 1_000;
 const VERSION_TIMEOUT_MS = 30_000;
 /** A binary that does not run is retried at this interval: a library that it needs may be installed later. */
@@ -24,7 +27,7 @@ export const installedVersion = async (binary: string): Promise<string> =>
 
 const majorOf = (version: string): number => Number(/(?:^|\s)v?(\d+)\.\d/.exec(version)?.[1]);
 
-/** Throws if this containerd would kill the containers of running shims, because they are of a newer major version. */
+/** Throws if a running shim has a newer major version than this containerd, which would kill the shim's container. */
 export function checkShims(binary: string, running: readonly Shim[]): void {
   const programs = new Map(running.map(({ pid }) => [fileIdentity(`/proc/${pid}/exe`), `/proc/${pid}/exe`]));
   programs.delete(fileIdentity(join(dirname(binary), SHIM_PROGRAM)));
@@ -62,7 +65,10 @@ export class Upgrades implements Disposable {
     this.#cancelPoll = options.clock.every(POLL_MS, () => void this.check());
   }
 
-  /** Undefined unless the binary has changed; otherwise resolves when containerd was restarted or is kept. Never rejects. */
+  /**
+   * Returns undefined if the binary is unchanged. Otherwise returns a promise that resolves once containerd has been
+   * restarted or the new binary refused. It never rejects.
+   */
   check(): Promise<void> | undefined {
     if (this.#pending || this.#candidate() === undefined) return this.#pending;
     this.#pending = this.#upgrade()
@@ -76,6 +82,7 @@ export class Upgrades implements Disposable {
     return this.#pending;
   }
 
+  /** Returns the identity of the installed binary if it differs from the running one and is not currently refused. */
   #candidate(): string | undefined {
     const { running, installed, clock } = this.#options;
     const current = running();
@@ -95,7 +102,7 @@ export class Upgrades implements Disposable {
       this.#disposed.signal.throwIfAborted();
       if (this.#candidate() !== binary) continue;
       if (to instanceof Error) this.#refuse(binary, `it does not run: ${to.message}`, RETRY_MS);
-      // The older one could not talk to the running containers' shims, and would kill them.
+      // An older containerd could not talk to the running containers' shims, and would kill them.
       else if (majorOf(to) < majorOf(from))
         this.#refuse(binary, `${to} is an older major version than ${from}`, Infinity);
       else {

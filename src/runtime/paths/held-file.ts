@@ -15,14 +15,17 @@ const { O_DIRECTORY, O_NOFOLLOW, O_NONBLOCK, O_RDONLY } = constants;
 const O_PATH = 0o10000000;
 /** A walk holds one descriptor for each level. No path that the kernel accepts is deeper. */
 const MAX_DEPTH = 2048;
-/** By default, the kernel breaks a lease after 45 s. */
+/**
+ * How long to retry opening a file on which another process holds a lease. By default, the kernel breaks a lease after
+ * 45 s.
+ */
 const leaseWait = { attempts: 600, intervalMs: 100 };
 const openLater = promisify(open);
 
 export class HeldFile implements Disposable {
   readonly fd: number;
   readonly #depth: number;
-  /** Valid only while the parent directory is open. */
+  /** The entry through which the file was opened. It is valid only while the parent directory is open. */
   readonly #origin: EntryPath | undefined;
   #stat: Stats | undefined;
 
@@ -76,21 +79,21 @@ export class HeldFile implements Disposable {
     return undefined;
   }
 
-  /** Takes one step of a walk. Returns undefined if the entry is no longer a directory. */
+  /** Opens a subdirectory during a walk. Returns undefined if the entry is no longer a directory. */
   async subdirectory(name: Raw): Promise<HeldFile | undefined> {
     if (this.#depth >= MAX_DEPTH) throw invalid(`directories are nested more than ${MAX_DEPTH} levels deep`);
     const fd = await openLater(this.entry(name), O_PATH | O_NOFOLLOW | O_DIRECTORY).catch(ignoreAbsence);
     return fd === undefined ? undefined : new HeldFile(fd, this.#depth + 1);
   }
 
-  /** Returns undefined unless this is a symlink. Its parent must still be open. */
+  /** Returns the target of this symlink, or undefined for other files. The parent directory must still be open. */
   linkTarget(): Raw | undefined {
     if (!this.#origin || !this.stat.isSymbolicLink()) return undefined;
     try {
       return readRawLink(this.#origin);
     } catch (error) {
       if (errnoOf(error) !== "EINVAL") ignoreAbsence(error);
-      // The link was just replaced. Its own name as the target makes the resolver look again.
+      // The link was just replaced. Returning its own name as the target makes the resolver look the name up again.
       return this.#origin.toString("latin1", this.#origin.lastIndexOf("/") + 1);
     }
   }

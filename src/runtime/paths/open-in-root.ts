@@ -18,7 +18,7 @@ interface OpenOptions extends Pick<ResolveOptions, "shown" | "beneath"> {
   readonly leaf?: boolean;
 }
 
-/** `path` may be a Buffer, because file names need not be UTF-8. */
+/** Opens `path` as if `root` were the root directory. `path` may be a Buffer, because file names need not be UTF-8. */
 export function openInRoot(root: string, path: string | Buffer, options: OpenOptions = {}): FileInRoot {
   const label = options.shown ?? path.toString();
   using held = new DisposableStack();

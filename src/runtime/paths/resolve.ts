@@ -5,14 +5,20 @@
 import { invalid } from "../../base/errors.ts";
 import { type Raw, displayPath } from "./byte-paths.ts";
 
-/** The kernel's limit. */
+/** The number of symlinks that one path may lead through, as in the kernel. */
 const MAX_LINKS = 40;
-/** A step is the lookup of one name in one layer. The longest path that the kernel accepts has 2,048 components. */
+/**
+ * Limits the work of resolving one path. A step is the lookup of one name in one layer. The longest path that the
+ * kernel accepts has 2,048 components.
+ */
 export const MAX_PATH_STEPS = 8192;
 
 export interface PathSource<Entry> {
   readonly root: Entry;
-  /** Returns undefined if there is none, or `parent` is no directory. `isLinked`: the name is from a link's target. */
+  /**
+   * Looks up a name. Returns undefined if it is missing or `parent` is not a directory. `isLinked` says that the name
+   * comes from a symlink's target.
+   */
   child(parent: Entry, name: Raw, isLinked: boolean): Entry | undefined;
   /** Returns undefined unless the entry is a symlink. */
   linkTarget(entry: Entry): Raw | undefined;
@@ -37,7 +43,10 @@ export interface ResolveOptions {
   readonly budget?: { steps: number };
 }
 
-/** The returned path is relative to the root and has no symlinks. Missing components are kept as they were written. */
+/**
+ * Resolves a path in a tree. The returned path is relative to the root and has no symlinks. Missing components are kept
+ * as they were written.
+ */
 export function resolvePath<Entry>(
   source: PathSource<Entry>,
   path: Raw,

@@ -30,7 +30,7 @@ export class Tree implements PathSource<Node> {
   /** True for an image, in which whiteouts apply. */
   readonly #merged: boolean;
 
-  /** `directories`: topmost first, as text. */
+  /** `directories` lists the layers, topmost first, as ordinary strings rather than `Raw` paths. */
   constructor(directories: readonly string[], merged: boolean) {
     const layers = directories.map(rawOf);
     this.directories = directories;

@@ -43,7 +43,7 @@ function getOrCreate<K, V>(map: Map<K, V>, key: K, make: () => V): V {
   return value;
 }
 
-/** Undefined selects Node's default agent. */
+/** Returns the agent for a URL, or undefined if Node's default agent will do. */
 export function agentFor(url: URL, insecure: boolean): HttpAgent | undefined {
   const proxy = proxyFor(url, proxies);
   const common = { keepAlive: true, timeout: IDLE_MS };

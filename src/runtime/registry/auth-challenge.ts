@@ -1,4 +1,4 @@
-/** WWW-Authenticate (RFC 9110, section 11.6.1) and the scopes of registry tokens. Pure. */
+/** Parses WWW-Authenticate headers (RFC 9110, section 11.6.1) and merges the scopes of registry tokens. Pure. */
 export interface Challenge {
   readonly scheme: string;
   readonly parameters: Record<string, string>;
@@ -28,7 +28,7 @@ export function parseChallenge(header: string): Challenge | undefined {
   );
 }
 
-/** One scope per resource, with the actions of all: "repository:a:pull" and "repository:a:push" give "repository:a:pull,push". */
+/** Merges the scopes of each resource: "repository:a:pull" and "repository:a:push" give "repository:a:pull,push". */
 export function mergeScopes(scopes: readonly string[]): string[] {
   const actions = new Map<string, Set<string>>();
   for (const scope of scopes.filter(Boolean)) {

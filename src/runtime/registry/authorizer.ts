@@ -52,7 +52,10 @@ export class RegistryAuthorizer {
     if (this.#token?.header === rejected) this.#token = undefined;
   }
 
-  /** Records the 401 of the API root. Its scope is about no repository: GHCR's is a placeholder. */
+  /**
+   * Records a 401 from the API root. The challenge's scope is dropped, because it names no real repository: GHCR sends
+   * a placeholder.
+   */
   pinged(response: Pick<Response, "headers">): void {
     this.challenged(response);
     this.#challenge &&= { ...this.#challenge, parameters: { ...this.#challenge.parameters, scope: "" } };
@@ -63,7 +66,10 @@ export class RegistryAuthorizer {
     return this.#challenge?.scheme === "bearer" || (this.#challenge !== undefined && !!this.#options.auth?.username);
   }
 
-  /** A transient failure of the token server is thrown as such, and retried with the request that needs the token. */
+  /**
+   * Returns the Authorization header, and fetches a token if necessary. A transient failure of the token server is
+   * thrown as a transient error, so that the caller retries the whole request.
+   */
   async header(): Promise<string | undefined> {
     const { auth, clock } = this.#options;
     if (this.#challenge?.scheme !== "bearer") return this.#challenge && basicHeader(auth);
@@ -87,7 +93,8 @@ export class RegistryAuthorizer {
         `the registry's token server ${url.origin} does not work: ${why}`,
         transientAfter(waitMs),
       );
-    // Quay creates a repository only for a token with `push`, which the challenge of a HEAD request does not name.
+    // Our own scopes are requested along with the challenge's. Quay creates a repository only for a token with `push`,
+    // which the challenge of a HEAD request does not name.
     const scopes = own.length > 0 ? mergeScopes([...own, ...scope.split(" ")]) : [];
     const response = await this.#requestToken(url, service, scopes).catch((error: unknown) => {
       signal?.throwIfAborted();

@@ -37,7 +37,10 @@ function filesFor(dir: string): string[] {
   return namesIn(dir).sort();
 }
 
-/** Cached until a file changes, because loading a CA bundle takes 50 ms. `host` includes the port unless it is 443. */
+/**
+ * Returns the TLS context for a host. It is cached until a file changes, because loading a CA bundle takes 50 ms.
+ * `host` includes the port unless it is 443.
+ */
 export function secureContextFor(host: string, certsDir = CERTS_DIR): SecureContext {
   // An image name may include port 443, which its URL omits.
   const dirs = [`${certsDir}/${host}`, `${certsDir}/${host}:443`];

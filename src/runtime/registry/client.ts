@@ -70,14 +70,17 @@ export class RegistryClient {
     return this.#connection.connect();
   }
 
-  /** A client that may also read another repository of the registry. It has tokens of its own, which may be refused. */
+  /**
+   * Returns a client that may also read the repository `path`. It requests separate tokens, so that a refusal of the
+   * wider scope does not affect this client.
+   */
   alsoReading(path: string): RegistryClient {
     const other = new RegistryClient(this.#reference, this.#options);
     other.#connection = this.#connection.withScopes([this.#scope, `repository:${path}:pull`]);
     return other;
   }
 
-  /** Retries a job of several requests as a whole. Those are sent `once`. */
+  /** Retries a job of several requests as a whole. The job should send each request with the option `once`. */
   retry<T>(job: () => Promise<T>): Promise<T> {
     return this.#connection.retry(job);
   }
@@ -115,7 +118,7 @@ export class RegistryClient {
   async *blob(digest: string, size: number, download: BlobDownload = {}): AsyncGenerator<Uint8Array> {
     const { attempts = ATTEMPTS, mirror } = this.#options;
     const { signal = this.#options.signal, onRetry } = download;
-    // The next endpoint is a better choice than waiting for a mirror.
+    // A mirror is not retried, because trying the next mirror or the registry itself is faster.
     const retries = { policy: mirror ? noRetries : layerRetries(attempts), onRetry };
     const request = { verified: true, retries, ...(signal && { signal }) };
     let offset = 0;

@@ -11,7 +11,9 @@ import { noRetries, type RetryOptions, requestRetries, retry, retryRequest } fro
 import { isInsecure, isInsecureAddress, noRules, type RegistryRules } from "./registry-config.ts";
 
 const DOCKER_HUB = "registry-1.docker.io";
-/** For one request: the registry's own, and those of the hosts that it redirects to. */
+/**
+ * The most authentication challenges that one request answers, from the registry and the hosts that it redirects to.
+ */
 const MAX_CHALLENGES = 4;
 
 export interface ConnectionOptions {
@@ -44,7 +46,7 @@ export class RegistryConnection {
   readonly #retries: RetryOptions;
   readonly #denied: (reason: string) => SkeinError;
   readonly #authorizer: RegistryAuthorizer;
-  /** For the registries that this one redirects to, by origin. They have no credentials. */
+  /** Authorizers without credentials for the hosts that this registry redirects to, by origin. */
   readonly #anonymous = new Map<string, RegistryAuthorizer>();
   readonly #scopes: readonly string[];
   #root: URL;
@@ -120,14 +122,18 @@ export class RegistryConnection {
         this.#root = new URL(preferred.href.replace("https:", "http:"));
         return await this.#send(this.#root, {});
       }
-      // Resolved only now, so that a registry with a valid certificate costs no second DNS query.
+      // The name may resolve into an insecure subnet. That is checked only after TLS has failed, so that a registry
+      // with a valid certificate costs no second DNS query.
       this.#security = await this.#securityOf(preferred);
       if (!this.insecure) throw error;
       return await this.#ping(preferred);
     }
   }
 
-  /** A name with an address in an insecure subnet is insecure at that address only: a later DNS response cannot widen it. */
+  /**
+   * Decides whether a host may be contacted insecurely. If its name resolves into an insecure subnet, connections are
+   * pinned to those addresses, so that a later DNS response cannot extend the exemption to others.
+   */
   async #securityOf({ host, hostname }: URL): Promise<Security> {
     if (isInsecure(host, this.#rules)) return { insecure: true };
     if (hostname === DOCKER_HUB) return {};
@@ -143,7 +149,7 @@ export class RegistryConnection {
 
   /** One request with the authorization that the registry requires. */
   async request(url: URL, request: RegistryRequest = {}): Promise<Response> {
-    /** The header of the last hop. */
+    /** The Authorization header of the latest request in the chain of redirects. */
     let sent: string | undefined;
     const authorizeRedirect = async ({ host, origin }: URL) => {
       if (host === this.#root.host) return undefined;
@@ -167,18 +173,24 @@ export class RegistryConnection {
     }
   }
 
-  /** Answers another host's challenge to a read. A login has no scopes, and must not succeed with an anonymous token. */
+  /**
+   * Returns an anonymous authorizer if another host has challenged a read. A login, which has no scopes, is excluded,
+   * because it must not succeed with an anonymous token.
+   */
   #anonymousFor({ method = "GET" }: RegistryRequest, { status, url, headers }: Response) {
     const isRead = ["GET", "HEAD"].includes(method) && this.#scopes.length > 0;
     if (status !== 401 || url.host === this.#root.host || !isRead) return undefined;
-    // The repository may have another name there.
+    // The challenge's scope is preferred, because the repository may have another name on that host.
     const scope = parseChallenge(headers["www-authenticate"] ?? "")?.parameters.scope;
     if (!this.#anonymous.has(url.origin))
       this.#anonymous.set(url.origin, this.#newAuthorizer(undefined, scope ? scope.split(" ") : this.#scopes));
     return this.#anonymous.get(url.origin);
   }
 
-  /** The target of a redirect cannot name the token server that receives the credentials. */
+  /**
+   * Whether a response is a challenge from the registry itself. The target of a redirect must not be able to choose the
+   * token server that receives the credentials.
+   */
   #isChallenge({ status, url }: Response): boolean {
     return status === 401 && url.host === this.#root.host && (url.protocol === "https:" || this.#allowsPlainHttp);
   }

@@ -19,7 +19,7 @@ const MAX_REDIRECTS = 10;
 const MAX_BODY = 8 * 1024 * 1024;
 
 export interface Response {
-  /** After redirects. */
+  /** The final URL, after redirects. */
   readonly url: URL;
   readonly status: number;
   readonly headers: IncomingMessage["headers"];
@@ -32,7 +32,7 @@ export interface RequestOptions {
   /** A function must return a fresh stream on each call, because the request may be resent. */
   readonly body?: string | Uint8Array | (() => Readable);
   readonly signal?: AbortSignal;
-  /** Loopback registries may have any certificate. */
+  /** Skips the verification of the server's certificate, for insecure registries. */
   readonly insecure?: boolean;
   /** Connect to these addresses of the URL's host instead of resolving it. */
   readonly addresses?: readonly LookupAddress[];

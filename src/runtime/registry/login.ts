@@ -15,7 +15,7 @@ function registryHost(address: string): string {
   return host === "index.docker.io" ? "docker.io" : host;
 }
 
-/** Throws `unauthorized` if the registry rejects them. */
+/** Throws `unauthorized` if the registry rejects the credentials. */
 export async function login(auth: RegistryAuth, signal?: AbortSignal, rules?: RegistryRules): Promise<void> {
   const denied = (reason: string) => new SkeinError("unauthorized", `Get "${connection.root.href}": ${reason}`);
   const root = apiRootOf(registryHost(auth.serveraddress ?? ""));

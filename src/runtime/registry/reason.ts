@@ -5,11 +5,11 @@ import { parseLimitedJson } from "../../base/budget.ts";
 
 const errorBody = z.object({
   errors: z.array(z.object({ code: z.string().nullish(), message: z.string().nullish() })).optional(),
-  /** Docker Hub's token server. */
+  /** Docker Hub's token server puts its reason here. */
   details: z.string().optional(),
 });
 
-/** Consumes the body. "denied: the account is locked"; undefined if it has no reason. */
+/** Consumes the body and returns a reason such as "denied: the account is locked", or undefined if it gives none. */
 export async function registryErrorReason(response: Response): Promise<string | undefined> {
   try {
     const { errors: [first] = [], details } = errorBody.parse(parseLimitedJson(await bodyOf(response)));

@@ -39,7 +39,10 @@ function mirrorOf(text: string): string {
   return url.href.endsWith("/") ? url.href : `${url.href}/`;
 }
 
-/** By the name alone, without resolving it. `host`: "name", "name:port", "[::1]:5000". */
+/**
+ * Whether a registry is insecure, judged without resolving its name. `host` is like "name", "name:port" or
+ * "[::1]:5000".
+ */
 export function isInsecure(host: string, rules: RegistryRules): boolean {
   const name = host.replace(/:\d+$/, "");
   if (isLoopback(name) || isInsecureAddress(unbracket(name), rules)) return true;

@@ -24,7 +24,7 @@ export function layerRetries(attempts: number): RetryPolicy {
 /** A longer `Retry-After`, such as the hours of Docker Hub's rate limit, is reported instead of waited for. */
 const MAX_RETRY_AFTER_MS = 60_000;
 
-/** An unknown host name or an untrusted certificate is not among these. */
+/** The errors that are worth a retry. An unknown host name or an untrusted certificate is permanent. */
 const transientCodes = new Set([
   "ECONNREFUSED",
   "ECONNRESET",
@@ -49,7 +49,10 @@ class Transient extends Error {
 export const transientAfter = (waitMs: number | undefined): ErrorOptions =>
   waitMs === undefined ? {} : { cause: new Transient(waitMs) };
 
-/** The `Retry-After` header: seconds, or a date. A date is compared with the response's own, since clocks may differ. */
+/**
+ * Converts the `Retry-After` header, seconds or a date, to a delay. A date is compared with the response's `Date`
+ * header, because the server's clock may differ from ours.
+ */
 export function retryAfterMs({ headers }: Pick<Response, "headers">): number | undefined {
   const text = headers["retry-after"]?.trim() ?? "";
   if (/^\d+$/.test(text)) return Number(text) * 1_000;
@@ -66,7 +69,7 @@ export function waitAfterResponse(response: Pick<Response, "status" | "headers">
   return (requested ?? 0) > MAX_RETRY_AFTER_MS ? undefined : (requested ?? 0);
 }
 
-/** The same for an error. */
+/** Like `waitAfterResponse`, for a thrown error. */
 export function waitAfterError(error: unknown): number | undefined {
   if (error instanceof Error && error.cause instanceof Transient) return error.cause.waitMs;
   return transientCodes.has(errnoOf(error) ?? "") ? 0 : undefined;

@@ -7,7 +7,10 @@ import type { Response } from "./http.ts";
 
 const isSuccess = ({ status }: Response): boolean => status >= 200 && status <= 299;
 
-/** A denied check is no error: the repository may not exist yet, and the upload reports a real denial with its reason. */
+/**
+ * Whether the repository has a blob. A denied check is no error: the repository may not exist yet, and the upload
+ * reports a real denial with its reason.
+ */
 export async function hasBlob(client: RegistryClient, digest: string): Promise<boolean> {
   const response = await client.request(client.url(`blobs/${digest}`), { method: "HEAD", verified: true });
   response.body.resume();

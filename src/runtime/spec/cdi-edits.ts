@@ -5,7 +5,7 @@ import type { CdiEdits } from "../cdi/spec-file.ts";
 import { deviceNumbers } from "./devices.ts";
 import type { OciDevice, OciMount, OciSpec, OciUser } from "./oci.ts";
 
-/** The groups that devices added, for processes that are started later as another user. */
+/** Records the groups that CDI devices added, so that a later exec gets them too, even as another user. */
 const GROUPS_ANNOTATION = "skein.cdi.gids";
 
 export function withDeviceGroups<User extends OciUser>({ annotations }: OciSpec, user: User): User {
@@ -13,14 +13,14 @@ export function withDeviceGroups<User extends OciUser>({ annotations }: OciSpec,
   return gids ? { ...user, additionalGids: [...new Set([...(user.additionalGids ?? []), ...gids])] } : user;
 }
 
-/** Takes what the spec leaves out from the host's node. */
+/** Converts a CDI device node to an OCI device. Values that the CDI spec omits are read from the host's device node. */
 function deviceFor(node: CdiEdits["deviceNodes"][number], user: OciUser): OciDevice {
   const source = node.hostPath || node.path;
   const stat = statSync(source, { bigint: true, throwIfNoEntry: false });
   const type = stat?.isBlockDevice() ? "b" : stat?.isCharacterDevice() ? "c" : stat?.isFIFO() ? "p" : undefined;
   const wanted = node.type === "u" ? "c" : node.type;
   const fileMode = node.fileMode ?? (stat && type && Number(stat.mode));
-  // A process that is not root must be able to open it.
+  // By default the container's user owns the device node, so that a process that is not root can open it.
   const common = {
     path: node.path,
     ...(fileMode !== undefined && { fileMode: fileMode & 0o7777 }),

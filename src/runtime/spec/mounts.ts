@@ -66,7 +66,8 @@ function defaultMounts(spec: ContainerSpec, shmPath: string | undefined): OciMou
     options: ["nosuid", "noexec", "nodev"],
   };
   if (spec.ipcMode === "host") {
-    // A bind also works where the IPC namespace is not ours, but not every host has message queues mounted.
+    // Bind-mounting the host's queues works even if we lack the privilege to mount them for its IPC namespace. A fresh
+    // mount is the fallback, because not every host has /dev/mqueue.
     const queues = existsSync("/dev/mqueue") ? bind("/dev/mqueue", "/dev/mqueue", []) : mqueue;
     return [...mounts, queues, bind("/dev/shm", "/dev/shm", [])];
   }

@@ -13,7 +13,7 @@ interface Account {
 interface Group {
   name: string;
   gid: number;
-  /** Each name has a comma on both sides. */
+  /** The members' names in the form ",alice,bob,", so that a substring search finds whole names. */
   members: string;
 }
 
@@ -21,7 +21,10 @@ const MAX_ID = 2 ** 31 - 1;
 const MAX_LINES = 100_000;
 const MAX_FIELDS = 7;
 
-/** Splits /etc/passwd or /etc/group. A container controls them, and each of its health checks reads them. */
+/**
+ * Splits /etc/passwd or /etc/group into rows of fields. The size is limited, because the container controls these files
+ * and each of its health checks may read them.
+ */
 export function accountRows(text: string): string[][] {
   const lines = text.split("\n", MAX_LINES + 1);
   if (lines.length > MAX_LINES) throw invalid(`/etc/passwd and /etc/group must have fewer than ${MAX_LINES} lines`);

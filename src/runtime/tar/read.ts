@@ -180,6 +180,9 @@ class Data implements AsyncIterableIterator<Uint8Array> {
   }
 }
 
+/**
+ * Reads the map of a sparse file, if the entry is one. `taken` is how many bytes of the entry's data the map occupied.
+ */
 async function holesOf(
   bytes: Bytes,
   raw: RawHeader,
@@ -209,6 +212,7 @@ async function holesOf(
 const padded = (size: number): number => Math.ceil(size / BLOCK) * BLOCK;
 const nonEmpty = (value: Buffer | undefined): Buffer | undefined => (value?.length ? value : undefined);
 
+/** Reads exactly `length` bytes, and throws at the end of the stream. */
 async function must(bytes: Bytes, length: number): Promise<Buffer> {
   if (length === 0) return Buffer.alloc(0);
   const found = await bytes.exactly(length);
@@ -216,6 +220,7 @@ async function must(bytes: Bytes, length: number): Promise<Buffer> {
   return found;
 }
 
+/** Converts errors that indicate a corrupt or truncated archive to `invalid`. Other errors are returned unchanged. */
 function blame(error: unknown): unknown {
   if (!(error instanceof Error) || error instanceof SkeinError) return error;
   const known = /incorrect|unexpected end|premature/i.test(error.message);

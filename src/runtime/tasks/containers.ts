@@ -50,7 +50,7 @@ import { checkBindTargets, checkCommand, checkKernelMounts } from "../start-chec
 
 export interface ContainersOptions {
   readonly run: string;
-  /** containerd's. */
+  /** The path of containerd's socket. */
   readonly socket: string;
   readonly cgroups: CgroupLocation;
   readonly ociRuntimes: () => readonly OciRuntime[];
@@ -204,7 +204,7 @@ export class TaskContainers {
         options: runcOptions(`${this.#options.run}/${oci.name}`, oci.path, this.#options.cgroups.driver),
       };
       const create = () => tasks.create(task, call);
-      // An earlier daemon left a task behind, which the shim may have partly deleted.
+      // If the task already exists, an earlier daemon left it behind, perhaps partly deleted. Delete it and try again.
       const waiting = (await allowExisting(create())) ?? (await this.#delete(id).then(create));
       created = true;
       if (isCrun && waiting) setOomScore(waiting.pid, record.process.oomScoreAdj ?? 0);
@@ -273,6 +273,7 @@ export class TaskContainers {
     });
   }
 
+  /** Registers a started container, and deletes its task and FIFOs after it has exited. */
   #track(
     id: string,
     pid: number,
@@ -347,7 +348,10 @@ export class TaskContainers {
     });
   }
 
-  /** containerd drops a task shortly after its shim has died. */
+  /**
+   * Deletes a task whose shim cannot do so. It kills the shim and waits, because containerd drops a task shortly after
+   * its shim has died.
+   */
   async #deleteWithoutShim(id: string): Promise<void> {
     await this.#endOrphan(id);
     const isGone = () =>
@@ -358,7 +362,7 @@ export class TaskContainers {
     await pollUntil(isGone, { clock: systemClock, delayMs: 50, timeoutMs: CALL_TIMEOUT_MS });
   }
 
-  /** For a container whose shim cannot call its runtime. */
+  /** Signals a container's processes with kill(2), for a container whose shim cannot call its OCI runtime. */
   async signalDirectly(id: string, signal: number, all: boolean): Promise<void> {
     const [spec, task] = await Promise.all([this.#stored.specOf(id), this.#queryTask(id)]);
     signalAll(
@@ -399,7 +403,8 @@ export class TaskContainers {
         this.#exits.forget(id);
         // The task was never started, or its FIFOs were lost in a reboot, so it cannot be adopted.
         if (process) await this.#end(id, process.status !== Status.STOPPED);
-        // Its FIFOs show that this engine started it since the last boot, and never saw it exit.
+        // containerd has no task, but the FIFOs show that this engine started the container since the last boot and
+        // never saw it exit. Its processes may still be running.
         else if (existsSync(this.#fifoDir(id))) await this.#endOrphan(id);
         return undefined;
       }
@@ -541,7 +546,7 @@ export class TaskContainers {
     });
   }
 
-  /** Includes exited containers whose cleanup is pending. */
+  /** Whether any container has a task, including exited containers whose cleanup is pending. */
   get runsAny(): boolean {
     return this.#live.size > 0;
   }

@@ -1,3 +1,4 @@
+/** Starts additional processes in running containers, for `docker exec` and health checks, and cleans up after them. */
 import { KeyedSemaphore } from "../../base/async.ts";
 import type { Logger } from "../../base/log.ts";
 import { removeTree } from "../../base/storage/remove-tree.ts";
@@ -44,7 +45,7 @@ export class Execs implements Disposable {
     const { containerd, exits, log } = options;
     const open = (id: string, execId: string, dir: string) => taskIo(containerd, id, execId, outputsIn(dir));
     this.#left = new OrphanedExecs({ containerd, exits, log, open });
-    // An earlier daemon may have exited during an exec's start.
+    // An earlier daemon may have exited during an exec's start, after crun had changed the owner of /dev/null.
     restoreNullDevice();
   }
 

@@ -23,7 +23,7 @@ interface Waiter {
   readonly id: string;
   readonly execId: string;
   readonly exit: Deferred<RawExit>;
-  /** 0 until it has started. */
+  /** The process's pid, or 0 until it has started. */
   pid: number;
   /** Exit events that arrived before the pid was known. */
   readonly early: { readonly pid: number; readonly exit: RawExit }[];
@@ -73,7 +73,10 @@ export class Exits {
     void this.#follow();
   }
 
-  /** Must be called before the process is started, because the exit event may arrive before the start returns. */
+  /**
+   * Returns a promise of a process's exit. It must be called before the process is started, because the exit event may
+   * arrive before the start returns.
+   */
   expect(id: string, execId = ""): Promise<RawExit> {
     const key = keyOf(id, execId);
     const known = this.#waiters.get(key);
@@ -96,7 +99,7 @@ export class Exits {
     if (earlyExit) this.settle(id, execId, earlyExit.exit);
   }
 
-  /** The process never started. */
+  /** Stops waiting for a process, for example because it failed to start. */
   forget(id: string, execId = ""): void {
     this.#waiters.delete(keyOf(id, execId));
   }
@@ -108,7 +111,7 @@ export class Exits {
     if (!execId) this.#stopped.delete(id);
   }
 
-  /** The container's task as its shim reported it, if it exited while containerd was down and that is not settled yet. */
+  /** Returns the container's task if it exited while containerd was down, and the exit has not been delivered yet. */
   stoppedTask(id: string): Process | undefined {
     return this.#stopped.get(id);
   }

@@ -1,10 +1,11 @@
 /**
  * Preserves the output of containers that exit while the daemon is down. The kernel discards a pipe's contents with its
- * last descriptor, and the shim closes its own when the container exits. So one idle process holds a descriptor of every
- * container's output FIFOs. It never reads them.
+ * last descriptor, and the shim closes its own when the container exits. So one idle process holds a descriptor of
+ * every container's output FIFOs. It never reads them.
  *
- * The process is `tail`, which follows an empty marker file by whose path it is recognized. When there are new FIFOs,
- * a new holder starts and the others are killed, including those of an earlier daemon.
+ * This holder is a `tail` that follows an empty marker file. The marker's path in its command line lets a later daemon
+ * find it. When there are new FIFOs, a new holder starts and the others are killed, including those of an earlier
+ * daemon.
  */
 import { spawn } from "node:child_process";
 import { closeSync, constants, fstatSync, mkdirSync, openSync, rmSync, writeFileSync } from "node:fs";
@@ -15,12 +16,12 @@ import { type ProcessRef, processesWhere, processRef, signal } from "../../base/
 import type { Clock } from "../../base/time/clock.ts";
 import { namesIn, readText } from "../../base/storage/file.ts";
 
-/** Batches changes. Each FIFO adds a millisecond, because an update opens them all. */
+/** The delay that batches changes. It grows by a millisecond for each FIFO, because an update opens them all. */
 const DELAY_MS = 100;
 const FOLLOW = "--follow=name";
 
 export interface FifoHolderOptions {
-  /** Has a directory with the FIFOs of each container. */
+  /** The directory that has a subdirectory of FIFOs for each container. */
   readonly fifos: string;
   /** The directory of the marker files. */
   readonly markers: string;
@@ -32,7 +33,7 @@ export class FifoHolder implements Disposable {
   readonly #options: FifoHolderOptions;
   /** The inodes that the current holder has open. */
   #held = new Set<number>();
-  /** Undefined until those of earlier daemons have been looked for. */
+  /** The running holder processes. Undefined until /proc has been searched for the holders of earlier daemons. */
   #holders: ProcessRef[] | undefined;
   #cancel: (() => void) | undefined;
   #isDisposed = false;
@@ -78,7 +79,7 @@ export class FifoHolder implements Disposable {
     }
   }
 
-  /** Returns the process if it has started. */
+  /** Starts a holder that inherits `fds`. Returns undefined if it could not be started. */
   #start(fds: readonly number[], inodes: Set<number>): ProcessRef | undefined {
     const { markers } = this.#options;
     const marker = `${markers}/${hexId()}`;

@@ -66,6 +66,7 @@ export class FifoReader {
     this.#socket.destroy();
   }
 
+  /** Reads a backlog in the turns of a bulk stream, until the pipe is empty or the reader is paused. */
   async #catchUp(): Promise<void> {
     this.#isBehind = true;
     this.#socket.pause();
@@ -78,7 +79,7 @@ export class FifoReader {
     }
   }
 
-  /** Returns whether there may be more. */
+  /** Reads once from the pipe, and adapts the size of the next read. Returns whether there may be more data. */
   #read(): boolean {
     const began = performance.now();
     let bytes = 0;

@@ -20,7 +20,7 @@ const run = promisify(execFile);
 
 export interface OrphanOptions {
   readonly run: string;
-  /** containerd's. */
+  /** The path of containerd's socket. */
   readonly socket: string;
   readonly namespace: string;
   readonly ociRuntimes: () => readonly OciRuntime[];
@@ -52,7 +52,10 @@ export class Orphans {
     this.#log = log;
   }
 
-  /** Resolves when the cgroup is empty, however long that takes: until then, its processes may write to their volumes. */
+  /**
+   * Sends SIGTERM to a cgroup's processes, and SIGKILL after the grace period. Resolves when the cgroup is empty,
+   * however long that takes, because until then the processes may write to their volumes.
+   */
   async endProcesses(id: string, cgroup: string): Promise<void> {
     const deadline = systemClock.steady() + GRACE_MS;
     let hasFailed = false;
@@ -77,7 +80,10 @@ export class Orphans {
     }
   }
 
-  /** Kills the container's shim and deletes the runtime's state. Either would fail its next start. */
+  /**
+   * Kills the container's shim and deletes the OCI runtime's state. Either leftover would fail the container's next
+   * start.
+   */
   async removeShim(id: string): Promise<void> {
     const { socket, namespace, ociRuntimes } = this.#options;
     for (const { pid } of shims(socket, namespace).filter((shim) => shim.id === id)) {

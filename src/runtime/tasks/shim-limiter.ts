@@ -6,7 +6,10 @@ import { availableParallelism } from "node:os";
 import { orAbort, Semaphore } from "../../base/async.ts";
 import { type Clock, systemClock, timeLimit } from "../../base/time/clock.ts";
 
-/** A slower call is blocked on something other than CPU, perhaps indefinitely. It continues, but releases its slot. */
+/**
+ * A call that takes longer than this is blocked on something other than CPU, perhaps indefinitely. It continues, but
+ * releases its slot.
+ */
 const SLOT_TIMEOUT_MS = 100;
 
 export class ShimLimiter {
