@@ -4,14 +4,14 @@ import { splitHostPort } from "../../base/net/host-port.ts";
 import { canonicalIp } from "../../base/net/address.ts";
 import { fromBytes, ipv4Bytes, ipv6Bytes } from "../../base/net/ip-bytes.ts";
 
-/** Text to bytes; throws RangeError when it is not an address. */
+/** Converts an IP address to bytes. Throws RangeError if the text is not an address. */
 export function addressBytes(text: string): Buffer {
   const address = canonicalIp(text.replace(/%.*/, ""));
   if (!address) throw new RangeError(`gossip: not an IP address: ${text}`);
   return isIPv4(address) ? ipv4Bytes(address) : ipv6Bytes(address);
 }
 
-/** Bytes to text, undefined for a wrong length. IPv4 in IPv6 becomes IPv4. */
+/** Converts bytes to an IP address, or undefined if the length is wrong. An IPv4-mapped address becomes plain IPv4. */
 export function addressText(bytes: Uint8Array): string | undefined {
   if (bytes.length !== 4 && bytes.length !== 16) return undefined;
   const text = fromBytes(Buffer.from(bytes));

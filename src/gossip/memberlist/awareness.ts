@@ -1,6 +1,6 @@
 /**
- * Lifeguard's local health multiplier. 0 is healthy; a higher score means that this node may be degraded itself, so it
- * waits longer before it suspects others.
+ * The local health multiplier from Lifeguard, HashiCorp's extension of the SWIM membership protocol. 0 is healthy; a
+ * higher score means that this node may be degraded itself, so it waits longer before it suspects others.
  */
 export class Awareness {
   readonly #max: number;

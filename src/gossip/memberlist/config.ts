@@ -1,3 +1,5 @@
+/** The timing and size parameters of memberlist, with Docker's values and Skein's. */
+
 /** Times in milliseconds. */
 export interface MemberlistConfig {
   readonly streamTimeoutMs: number;

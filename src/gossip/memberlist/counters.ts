@@ -1,6 +1,6 @@
 import type { dropReasons } from "../types.ts";
 
-/** Refuses a reason that is not listed. */
+/** Makes a counter name "dropped.REASON" or "ignored.REASON" a type error unless the reason is in `dropReasons`. */
 type Checked<Name> = Name extends `${"dropped" | "ignored"}.${infer Reason}`
   ? Reason extends (typeof dropReasons)[number]
     ? Name

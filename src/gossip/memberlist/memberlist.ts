@@ -222,7 +222,7 @@ export class Memberlist {
     );
   }
 
-  // Output.
+  // Output: executing the state machine's actions, and sending messages.
 
   #perform(actions: readonly Action[]): void {
     for (const action of actions) {
@@ -265,7 +265,7 @@ export class Memberlist {
     });
   }
 
-  /** Returns whether it sent anything. */
+  /** Runs one gossip round: sends queued broadcasts to a few random members. Returns whether it sent anything. */
   #gossip(): boolean {
     const { config, clock, random, name } = this.#options;
     const now = clock.now();
@@ -305,7 +305,7 @@ export class Memberlist {
     });
   }
 
-  // Input.
+  // Input: decoding received packets and dispatching their messages.
 
   #onPacket(packet: Buffer, address: string, port: number): void {
     if (this.#closed) return;

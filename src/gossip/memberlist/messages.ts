@@ -137,7 +137,7 @@ export function encodeMessage(message: MemberlistMessage): Buffer {
   }
 }
 
-/** Type byte and struct. */
+/** Encodes a message as its type byte followed by a msgpack struct. */
 export function typed(type: number, fields: Record<string, MsgField>): Buffer {
   return Buffer.concat([Uint8Array.of(type), encodeStruct(fields)]);
 }

@@ -46,7 +46,7 @@ export class Outbox {
     this.sendTo(address, port, [message, ...this.#broadcasts(space)]);
   }
 
-  /** A packet of queued broadcasts; false when there are none. */
+  /** Sends a packet of queued broadcasts. Returns false if there are none. */
   gossip(to: KnownMember): boolean {
     const messages = this.#broadcasts(packetCapacity(this.#options.config.packetBytes));
     if (messages.length === 0) return false;

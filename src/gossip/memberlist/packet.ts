@@ -21,7 +21,7 @@ const MAX_EXPANDED = 1 << 20;
 const MAX_MESSAGES = 4_096;
 const ALGORITHM_LZW = 0;
 
-/** Joins complete messages; more than 255 make several compounds. */
+/** Packs encoded messages into compound messages, each of which holds at most 255. */
 export function encodeCompounds(messages: readonly Uint8Array[]): Buffer[] {
   const compounds: Buffer[] = [];
   for (let at = 0; at < messages.length; at += MAX_PARTS) {
@@ -37,7 +37,7 @@ export function encodeCompounds(messages: readonly Uint8Array[]): Buffer[] {
   return compounds;
 }
 
-/** The parts of a compound; a truncated part drops the rest, which `truncated` counts. */
+/** Splits a compound message into its parts. If it is cut off, `truncated` is the number of parts that were lost. */
 export function decodeCompound(bytes: Buffer): { parts: Buffer[]; truncated: number } {
   const count = bytes[1] ?? 0;
   let at = COMPOUND_HEAD + COMPOUND_PART * count;
@@ -69,7 +69,7 @@ export function encodeCrc(bytes: Uint8Array): Buffer {
   return Buffer.concat([head, bytes]);
 }
 
-/** Encodes a message or compound for the wire. `checksum` is only for nodes whose pmax is 5 or more. */
+/** Encodes a message or compound for the wire. `checksum` is only for nodes that support protocol version 5. */
 export function encodePacket(keyring: Keyring, message: Uint8Array, checksum: boolean): Buffer {
   let body = message;
   if (message.length >= MIN_COMPRESS_BYTES) {

@@ -3,7 +3,7 @@
  * least transmitted go first; among those the largest that fits, then the newest.
  */
 export interface Broadcast {
-  /** A newer broadcast of the same key replaces this one; undefined is never replaced. */
+  /** A newer broadcast with the same key replaces this one. A broadcast without a key is never replaced. */
   readonly key: string | undefined;
   readonly message: Uint8Array;
   /** Called when the broadcast reaches its retransmit limit or is replaced. */
@@ -16,13 +16,13 @@ interface Item extends Broadcast {
   gone: boolean;
 }
 
-/** `multiplier` x ceil(log10(nodes + 1)). */
+/** How often a broadcast is sent. The limit grows with the logarithm of the cluster's size. */
 export function retransmitLimit(multiplier: number, nodes: number): number {
   return multiplier * Math.ceil(Math.log10(nodes + 1));
 }
 
 export class TransmitQueue {
-  /** By number of transmissions; a tier is sorted when it is read. */
+  /** The broadcasts, indexed by how often they have been sent. Each tier is sorted only when it is read. */
   #tiers: { items: Item[]; sorted: boolean }[] = [];
   #byKey = new Map<string, Item>();
   #serial = 0;

@@ -14,7 +14,9 @@ export interface KnownMember {
   readonly addr: Uint8Array;
   readonly port: number;
   readonly meta: Uint8Array;
-  /** pmin, pmax, pcur, dmin, dmax, dcur. */
+  /**
+   * The lowest, highest and current version of memberlist's protocol, followed by the same three for the delegate's.
+   */
   readonly vsn: Uint8Array;
   readonly incarnation: number;
   readonly state: NodeLiveness;
@@ -225,6 +227,7 @@ export class MemberState {
     }
   }
 
+  /** Handles an alive message about the local node, and refutes it unless it is older or matches the node's state. */
   #aliveSelf(message: Alive, now: number): Action[] {
     const self = this.#members.get(this.#options.name);
     if (!self || message.incarnation < self.incarnation) return [];
@@ -245,6 +248,7 @@ export class MemberState {
     return this.#absurd(accused, self) ? [{ kind: "ignored", reason: "badIncarnation" }] : this.#refute(accused, true);
   }
 
+  /** Announces that the local node is alive, with an incarnation above that of the accusation. */
   #refute(accused: number, dead = false): Action[] {
     const self = this.#members.get(this.#options.name);
     if (!self) return [];
@@ -264,6 +268,7 @@ export class MemberState {
     return new Suspicion(from, wanted, min, suspicionMaxMult * min, now);
   }
 
+  /** Whether an incarnation is implausibly high. Accepting it could leave no higher number with which to refute it. */
   #absurd(incarnation: number, known: KnownMember | undefined): boolean {
     return incarnation > (known?.incarnation ?? 0x7fffffff - MAX_INCARNATION_JUMP) + MAX_INCARNATION_JUMP;
   }

@@ -11,7 +11,7 @@ import { decodeCompress, encodeCompress } from "./packet.ts";
 const MAX_STREAM_BYTES = 20 << 20;
 const MAX_EXPANDED_BYTES = 48 << 20;
 const MAX_BYTES_PER_SENDER = 2 * MAX_STREAM_BYTES;
-/** The limit on the number of streams bounds the memory of messages up to this size. */
+/** Messages up to this size bypass `StreamBudget`, because the limit on the number of streams bounds their memory. */
 const SMALL_STREAM_BYTES = 256 << 10;
 const HEAD_SIZE = 5;
 /** Above this size, LZW costs more CPU time on both sides than it saves in transfer time. */
@@ -28,8 +28,8 @@ export class StreamError extends Error {
 }
 
 /**
- * Limits the total memory of the large streams that are being read. Announcing a length takes no key, so a sender gets
- * only a share, and small messages always pass.
+ * Limits the total memory of the large streams that are being read. Anyone can announce a large message without knowing
+ * the encryption key, so each sender gets only a share of the budget, and small messages always pass.
  */
 export class StreamBudget {
   #left: number;

@@ -34,6 +34,7 @@ export class Bootstrap {
   readonly #deps: BootstrapDeps;
   #targets: Target[] = [];
   #ticks = 0;
+  /** The number of ticks in which none of the addresses had an active node. */
   #alone = 0;
 
   constructor(deps: BootstrapDeps) {

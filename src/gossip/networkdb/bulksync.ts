@@ -64,7 +64,9 @@ interface Queued {
 export class BulkSyncer {
   readonly #deps: BulkSyncDeps;
   readonly #running = new Map<string, Exchange>();
+  /** The exchange that waits behind the running one, by peer. Further requests are merged into it. */
   readonly #next = new Map<string, Queued>();
+  /** The result of each peer's last exchange, running or queued. */
   readonly #tails = new Map<string, Promise<boolean>>();
   readonly #syncedAt = new Map<string, number>();
   /** Peers that are known to support digests. */
@@ -118,8 +120,9 @@ export class BulkSyncer {
   }
 
   /**
-   * A Docker node that gets a request while it waits for a response misses that response. It then waits for 30 seconds,
-   * and the network that it is joining with it. Requests that are only a precaution should be put off.
+   * Whether a peer may be a Docker node that is waiting for our response. If such a node gets a request meanwhile, it
+   * misses the response and waits for 30 seconds, which delays its joining the network. Callers should therefore
+   * postpone syncs that are only a precaution.
    */
   mayBeWaiting(peer: string): boolean {
     return !this.#comparing.has(peer) && this.#deps.clock.steady() < (this.#waitsUntil.get(peer) ?? 0);
@@ -180,6 +183,7 @@ export class BulkSyncer {
     }
   }
 
+  /** Starts a sync of the networks whose digest differs from the peer's. */
   #compare(peer: string, digests: ReadonlyMap<string, number>): void {
     const { digest, counters, isKnown } = this.#deps;
     if (!isKnown(peer)) return;

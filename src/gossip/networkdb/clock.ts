@@ -1,6 +1,8 @@
 /** A Lamport clock, as in Serf. */
 
-/** No correct peer is further ahead than this. Later times are rejected. */
+/**
+ * How far a received time may be ahead of the local clock. No correct peer exceeds this, so later times are rejected.
+ */
 const MAX_AHEAD = 1n << 40n;
 /** No cluster gets near the 64-bit limit in its lifetime. */
 const MAX_TIME = 1n << 63n;

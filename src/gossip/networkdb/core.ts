@@ -98,6 +98,7 @@ export class NetworkDbCore {
     return false;
   }
 
+  /** Returns the address of an entry's owner, and whether the owner is the local node. */
   place(owner: string): { ownerAddress: string; local: boolean } {
     const local = owner === this.options.name;
     return { local, ownerAddress: local ? this.options.address : (this.peers.get(owner)?.address ?? "") };
@@ -121,6 +122,7 @@ export class NetworkDbCore {
     this.list?.pushPull(member.address, member.port, false).catch((error) => this.noted("push/pull", name, error));
   }
 
+  /** Logs a failed exchange with a peer. */
   noted(what: string, peer: string, error: unknown): void {
     this.options.log.debug(`gossip ${what} failed`, { peer, error: messageOf(error) });
   }

@@ -55,7 +55,7 @@ export interface BulkSync {
    * Skein extension: digests of the networks to compare, usually empty. Absent if the sender does not support digests.
    */
   readonly digests?: ReadonlyMap<string, number>;
-  /** A compound. */
+  /** The events, as an encoded compound message. */
   readonly payload: Uint8Array;
 }
 
@@ -80,7 +80,7 @@ export interface TableMessage {
   readonly table: string;
   readonly key: string;
   readonly value: Uint8Array;
-  /** Seconds. */
+  /** The remaining lifetime of a tombstone, in seconds. */
   readonly residualReap: number;
 }
 

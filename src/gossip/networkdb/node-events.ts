@@ -102,6 +102,7 @@ export class NodeEventHandler {
     }
   }
 
+  /** Tries to rejoin one random failed peer, so that a partition heals. */
   #reconnect(): void {
     if (this.#reconnecting.size >= MAX_RECONNECTS) return;
     const { peers, options } = this.#core;

@@ -38,9 +38,10 @@ export class Refuter {
   }
 
   /**
-   * Checks another owner's event, and returns whether its key is a local entry's, which it must not replace. After a
-   * change of address, the previous instance counts as alive for a while, and its clock may be ahead. An entry is
-   * reclaimed only once, so that two live owners do not outbid each other for ever.
+   * Returns whether another node's event has the key of a live local entry, and must therefore be ignored. If the event
+   * is at least as new, the local entry is announced again. This happens after a restart at another address: the
+   * previous instance counts as alive for a while, and its clock may be ahead. An entry is reclaimed only once, so that
+   * two live owners do not override each other indefinitely.
    */
   reclaim(event: TableMessage): boolean {
     const mine = this.#core.tables.get(event.networkId, event.table, event.key);
@@ -71,6 +72,7 @@ export class Refuter {
     }
   }
 
+  /** Stores a local entry or tombstone with a new Lamport time and gossips it, which overrides the false event. */
   #say(
     at: Pick<TableMessage, "networkId" | "table" | "key">,
     value: Uint8Array,
@@ -89,6 +91,7 @@ export class Refuter {
     gossip.push(networkId, `${table}/${key}`, encodeDb(event), true);
   }
 
+  /** Counts a refutation against the rate limit. Returns false if the limit is reached. */
   #may(): boolean {
     const { counters } = this.#core.options;
     if (this.#left <= 0) {

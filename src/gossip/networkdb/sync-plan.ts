@@ -86,7 +86,9 @@ export class SyncPlan {
     });
   }
 
-  /** Called every 30 seconds. */
+  /**
+   * Compares the tables with random members. It is called every 30 seconds, and skips rounds if the tables are large.
+   */
   async periodic(): Promise<void> {
     if (this.#round++ % Math.max(1, Math.ceil(this.#tables.size / STEP_ENTRIES)) === 0)
       await this.#exchangeAll("verify");
@@ -101,7 +103,8 @@ export class SyncPlan {
       this.#cooldownUntil = this.#clock.now() + COOLDOWN_MS + this.#tables.size * COOLDOWN_PER_ENTRY_MS;
       learn();
       void this.#exchangeAll("sync");
-      // That member rebroadcasts our entries by gossip, which may miss some nodes.
+      // The members of the syncs above pass our entries on by gossip, which may miss some nodes. So send the entries to
+      // more members directly.
       const members = new Set([...this.#own.keys()].flatMap((networkId) => this.#peers.others(networkId)));
       for (const peer of sample([...members], this.#random, SETTLE_PEERS)) {
         if (!this.#bulk.mayBeWaiting(peer)) this.#bulk.sync(peer, this.#peers.common(peer), true);

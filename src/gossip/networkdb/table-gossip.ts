@@ -37,6 +37,7 @@ const EAGER_DELAY_MS = 5;
 /** Members beyond `eagerNodes` also get local events on streams, while the total stays below this limit. */
 const STREAM_BYTES = 64 << 20;
 
+/** A network's local events that wait to be sent directly to its members, ahead of the gossip rounds. */
 interface Eager {
   readonly messages: Uint8Array[];
   bytes: number;
@@ -77,12 +78,14 @@ export class TableGossip {
     return fits || eager !== undefined;
   }
 
-  /** Call when a network may have got a member, for the events that had no recipient. */
+  /**
+   * Resumes gossip. Call it when a network may have gained a member, because queued events may have had no recipient.
+   */
   resume(): void {
     this.#rounds.resume();
   }
 
-  /** Returns whether it sent anything. */
+  /** Runs one gossip round for every network. Returns whether it sent anything. */
   #round(): boolean {
     let hasSent = false;
     for (const [networkId, queue] of this.#queues) {

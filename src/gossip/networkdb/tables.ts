@@ -40,7 +40,7 @@ export interface Applied {
 export const REAP_ENTRY_MS = 30 * 60 * 1000;
 const REAP_MARGIN_MS = 6_000;
 
-/** By table, then by key. */
+/** A network's entries, by table and then by key. */
 type Network = Map<string, Map<string, Entry>>;
 
 interface Placed {
@@ -88,6 +88,7 @@ export class GossipTables {
     return this.#digests.get(networkId) ?? 0;
   }
 
+  /** Adds an entry to its network's digest or removes it, depending on `change`. */
   #tally(change: typeof withText, networkId: string, { table, key, entry }: Placed): void {
     if (entry.deleting) return;
     this.#digests.set(networkId, change(this.digest(networkId), `${table}/${key}/${entry.owner}/${entry.ltime}`));
