@@ -75,7 +75,7 @@ export function changeRoutes(target: EngineAddress): ConsoleRoute[] {
   }
 
   const both = (kind: Kind) => [
-    // `operate` is the minimum. `send` requires a higher role depending on the changed fields.
+    // The role `operate` is the minimum. `send` may require a higher one, depending on the changed fields.
     consoleRoute("operate", "POST", `/api/${kind}/:id/plan`, async (request) =>
       pageJson(await send(kind, request, true)),
     ),

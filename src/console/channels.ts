@@ -29,6 +29,7 @@ export interface ChannelOptions {
 
 const text = (value: unknown) => (typeof value === "string" ? value : "");
 const texts = (value: unknown) => (Array.isArray(value) ? value.filter((item) => typeof item === "string") : []);
+/** Validates a terminal's width or height. */
 const side = (value: unknown, otherwise: number) =>
   typeof value === "number" && value >= 1 && value <= 1_000 ? Math.floor(value) : otherwise;
 

@@ -1,3 +1,4 @@
+/** Reads one container's log from the Engine API, and converts it to the line records that the console's page shows. */
 import { type EngineAddress, sendRequest } from "../base/engine-client.ts";
 import { invalid } from "../base/errors.ts";
 
@@ -48,7 +49,7 @@ export class OutputCutter {
   #lineEnd(): number {
     const end = this.#pending.indexOf(10) + 1;
     if (end > 0 || this.#pending.length < MAX_PIECE_BYTES) return end;
-    // Each part of a long line begins with a timestamp, which the next piece needs too.
+    // Cut an overlong line where one of its log entries begins, so that the next piece starts with a timestamp too.
     const nextPart = this.#pending.toString("latin1", MAX_PIECE_BYTES / 2).search(/\d{4}-\d\d-\d\dT[\d:.]{18}Z /);
     return nextPart < 0 ? MAX_PIECE_BYTES : MAX_PIECE_BYTES / 2 + nextPart;
   }

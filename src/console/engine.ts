@@ -20,7 +20,10 @@ import { stackRemovalRoutes } from "./stack-removal.ts";
 import { stackRoutes } from "./stacks/routes.ts";
 import { storedEventsRoute } from "./events.ts";
 
-/** The engine's deadline covers only the other nodes. A busy host's own checks can outlast the default timeout. */
+/**
+ * The timeout of `doctor`. The engine limits only its wait for other nodes, and its own checks on a busy host can
+ * outlast the client's default timeout.
+ */
 const DOCTOR_TIMEOUT_MS = 120_000;
 
 interface EngineOptions {
@@ -30,7 +33,7 @@ interface EngineOptions {
 }
 
 export function engineRoutes({ target, clock, nodeAddress = "" }: EngineOptions): ConsoleRoute[] {
-  // A run asks every node, so concurrent requests share one.
+  // `doctor` queries every node, so concurrent requests share one run.
   let running: Promise<unknown> | undefined;
   const doctor = () => {
     running ??= call(target, { path: "/skein/v1/doctor", timeoutMs: DOCTOR_TIMEOUT_MS }).finally(() => {

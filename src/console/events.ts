@@ -1,4 +1,4 @@
-/** The route for the stored events. */
+/** The route that searches the engine's event history. Events are redacted for users who are not admins. */
 import { call, type EngineAddress } from "../base/engine-client.ts";
 import { anything, list } from "../base/go-json.ts";
 import { valueAt } from "./edit.ts";
@@ -17,7 +17,8 @@ export const storedEventsRoute = (target: EngineAddress): ConsoleRoute =>
     const readPage = () => call(target, { path: `/skein/v1/events?${selection}`, signal });
     if (hasRole(user, "own")) return pageJson(await readPage());
 
-    // The engine also searches the hidden values. Its matches would let a user guess them letter by letter.
+    // The engine also searches the values that are hidden from this user, who could guess them letter by letter from
+    // the results. So the search is repeated on the redacted events.
     const terms = about.toLowerCase().split(/\s+/);
     const matchesVisibly = (event: unknown) => {
       const text = JSON.stringify(event, replacerFor(user)).toLowerCase();

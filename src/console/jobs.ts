@@ -9,7 +9,7 @@ export const jobRunRoutes = (target: EngineAddress): ConsoleRoute[] =>
     consoleRoute("operate", "POST", `/api/services/:id/${action}`, async (request) => {
       const path = `/services/${encodeURIComponent(request.params.id ?? "")}`;
       const { ID, Spec } = (await call(target, { path })) as { ID: string; Spec: { Name: string } };
-      // Zero replicas keep a job such as a restore from running.
+      // Zero replicas are a safety catch on jobs such as a restore, so only an admin may run such a job.
       if (action === "run" && valueAt(Spec, ["Mode", "ReplicatedJob", "TotalCompletions"]) === 0)
         request.require("own");
       const result = await call(target, { method: "POST", path: `/skein/v1/jobs/${ID}/${action}` });

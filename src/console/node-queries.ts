@@ -20,7 +20,7 @@ export interface NodeQuery<T> {
   readonly run: (get: (path: string) => Promise<unknown>) => Promise<T>;
 }
 
-/** On a worker and outside a swarm, only the connected engine is queried. */
+/** Runs a query on the selected nodes. On a worker and outside a swarm, only the connected engine is queried. */
 export async function queryAcrossNodes<T>(target: EngineAddress, query: NodeQuery<T>): Promise<AcrossNodes<T>> {
   const { nodes, run, signal, timeoutMs = NODE_TIMEOUT_MS } = query;
   const { Name, Swarm } = infoShape(await call(target, { path: "/info", signal }), "");
@@ -55,7 +55,7 @@ export async function queryAcrossNodes<T>(target: EngineAddress, query: NodeQuer
   return { nodes: results, left: all.length - queried.length };
 }
 
-/** A node refuses a route that it does not know, or does not serve to managers. */
+/** Describes a node's error. A node refuses a route that it does not know, or does not serve to managers. */
 function reasonOf(error: unknown): string {
   const isUnknown = error instanceof SkeinError && (error.code === "forbidden" || error.code === "notFound");
   return isUnknown ? `its version of Skein does not report this (${error.message})` : messageOf(error);

@@ -1,4 +1,4 @@
-/** Routes for what each node has of its own: usage history, devices, volumes and images. */
+/** Routes for the resources of individual nodes: usage history, devices, volumes and images. */
 import { SkeinError } from "../base/errors.ts";
 import { anything, dict, int, list, optional, str, struct } from "../base/go-json.ts";
 import { recordAudit } from "./audit.ts";
@@ -9,7 +9,7 @@ import type { NodeImage, ListedVolume, NodeDevices, ResourceUsers } from "./type
 import { STACK_LABEL } from "../base/policy/identity.ts";
 
 const SERVICE_LABEL = "com.docker.swarm.service.name";
-/** Measuring reads every directory of every volume. */
+/** The timeout for measuring the sizes of a node's volumes, which reads all their directories. */
 const MEASURE_TIMEOUT_MS = 25_000;
 
 const containersShape = list(
@@ -124,7 +124,8 @@ async function imagesOf(get: Get): Promise<NodeImage[]> {
 export function nodeResourceRoutes(target: EngineAddress): ConsoleRoute[] {
   const across = async ({ query, signal }: PageRequest, run: (get: Get) => Promise<unknown>, timeoutMs?: number) =>
     pageJson(await queryAcrossNodes(target, { nodes: query.getAll("node"), signal, timeoutMs, run }));
-  // On the connected engine only, because nodes accept no removals from managers. Never forced.
+  // Removal works only on the connected engine, because other nodes do not accept it from a manager. It is never
+  // forced.
   const removal = (type: "volume" | "image") =>
     consoleRoute("own", "POST", `/api/${type}s/:name/remove`, async ({ params: { name = "" }, user }) => {
       await call(target, { method: "DELETE", path: `/${type}s/${encodeURIComponent(name)}` });

@@ -16,7 +16,7 @@ export const operationalFields: Readonly<Record<Kind, readonly (readonly string[
   nodes: [["Availability"]],
 };
 
-/** Returns the role needed for these edits. A restart and a rollback have none. */
+/** Returns the role needed for these edits. A restart and a rollback have no edits, and need only `operate`. */
 export function roleForEdits(kind: Kind, edits: readonly Edit[]): Role {
   const isOperational = ({ path }: Edit) => operationalFields[kind].some((field) => isDeepStrictEqual(field, path));
   return edits.every(isOperational) ? "operate" : "own";

@@ -10,7 +10,10 @@ import { type ConsoleUser, hasRole } from "./roles.ts";
 
 const HIDDEN = "…";
 const hide = () => HIDDEN;
-/** An entry without a value may be the end of a password that was split by mistake. */
+/**
+ * Returns the "NAME=" of an environment variable. An entry without "=" gives "", because it may be the end of a
+ * password that was split by mistake.
+ */
 const variableName = (entry: unknown): string => /^[\w.-]+=/.exec(String(entry))?.[0] ?? "";
 
 /** Keeps the names of labels or options, and the values that Skein itself reads. */
@@ -18,7 +21,7 @@ function options(map: unknown): unknown {
   if (!isObject(map)) return HIDDEN;
   return Object.fromEntries(
     Object.entries(map).map(([key, value]) => [
-      // A list entry such as "name: value" ends up in the name.
+      // A list entry that was mistyped as "name: value" becomes a key that contains the value, so keys are cut too.
       key.replace(/[\s:=].*/s, HIDDEN),
       isPublicOption(key, String(value)) ? value : HIDDEN,
     ]),
@@ -118,7 +121,10 @@ export function redactEvent(event: unknown): unknown {
 
 /** The engine appends a container's output to the reason of a failure, which appears in tasks, findings and events. */
 const quotedOutput = /\b(last log lines|health check (?:failed|exited with \d+)): ".*/s;
-/** These begin the error of a runtime, a driver, a template or a validation, which may repeat any part of a spec. */
+/**
+ * Patterns for the start of an error from a runtime, a driver, a template or a validation. The rest of such a message
+ * may quote any part of a spec.
+ */
 const specErrors = [
   "starting container failed",
   "OCI runtime(?: \\w+ failed)?",

@@ -8,7 +8,7 @@ import { call, type EngineAddress } from "../base/engine-client.ts";
 import { type ConsoleRoute, pageJson, consoleRoute } from "./routes.ts";
 import { STACK_LABEL } from "../base/policy/identity.ts";
 
-/** In the order of removal. */
+/** The kinds of objects in a stack, in the order in which they are removed. */
 const kinds = ["services", "secrets", "configs", "networks"] as const;
 /** A network is in use until the managers have marked the tasks of the removed services for shutdown. */
 const IN_USE_ATTEMPTS = 20;
@@ -32,7 +32,7 @@ export function stackRemovalRoutes(target: EngineAddress, clock: Clock): Console
     return lists.flat();
   }
 
-  /** Returns the error message if the object remains. */
+  /** Removes an object. Returns the error message if that fails. */
   async function remove(kind: string, id: string): Promise<string | undefined> {
     try {
       await retryOnError(() => call(target, { method: "DELETE", path: `/${kind}/${encodeURIComponent(id)}` }), {

@@ -35,8 +35,10 @@ interface Session {
   readonly target: EngineAddress;
   readonly socket: Duplex;
   readonly viewers: Set<Viewer>;
+  /** The recent output, which is replayed to each new viewer. */
   kept: Buffer[];
   bytes: number;
+  /** Cancels the timer that closes a session without viewers. */
   alone: () => void;
 }
 

@@ -23,7 +23,7 @@ export interface ResourceUsers {
   readonly containers: readonly string[];
 }
 
-/** Driver options are left out, because those of network file systems contain passwords. */
+/** A volume on a node. Driver options are left out, because those of network file systems contain passwords. */
 export interface ListedVolume extends ResourceUsers {
   readonly name: string;
   readonly driver: string;
@@ -31,7 +31,9 @@ export interface ListedVolume extends ResourceUsers {
   readonly created: number;
   /** The services whose spec mounts a volume of this name, on whichever node. */
   readonly mountedBy: readonly string[];
-  /** Set if it cannot be used because of a move or a restore. With `movedTo`, it is a tombstone. */
+  /**
+   * Set if a move or a restore has made the volume unusable. `movedTo` is set once its data has moved to another node.
+   */
   readonly sealed?: { readonly reason: string; readonly movedTo?: string };
   /** In bytes; present only if it was requested and could be measured. */
   readonly size?: number;
@@ -77,7 +79,10 @@ export interface ListedSecret {
 /** The names of the objects that removing a stack removes. */
 export type StackContents = Readonly<Record<"services" | "secrets" | "configs" | "networks", readonly string[]>>;
 
-/** `Plan` is the engine's dry run of an update, which the console only passes on. */
+/**
+ * What deploying a stack file would change. `Plan` is the engine's dry run of an update, which the console only passes
+ * on.
+ */
 export interface StackComparison<Plan = unknown> {
   readonly services: readonly {
     readonly name: string;
@@ -85,7 +90,10 @@ export interface StackComparison<Plan = unknown> {
     readonly before?: unknown;
     readonly after: unknown;
     readonly changed: boolean;
-    /** Tasks can be replaced without a change of the spec: a job runs again, and a rebuilt image rolls out. */
+    /**
+     * The dry run. It may be present even if the spec is unchanged, because a job runs again and a rebuilt image rolls
+     * out.
+     */
     readonly plan?: Plan;
   }[];
   /** The networks that would be created. */

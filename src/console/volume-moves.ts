@@ -14,7 +14,7 @@ const pathOf = (service: string, suffix: string, query: Record<string, string>) 
 
 export function consoleVolumeMoveRoutes(target: EngineAddress): ConsoleRoute[] {
   async function post(user: ConsoleUser, action: string, path: string) {
-    // The engine measures the volumes first, which takes as long as it takes.
+    // There is no timeout, because the engine first measures the volumes, which may be of any size.
     const move = await call(target, { method: "POST", path, timeoutMs: 0 });
     const { service, slot, from, to } = moveShape(move, "");
     const change = `the volumes of slot ${slot} from ${from} to ${to}`;

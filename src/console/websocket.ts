@@ -83,7 +83,8 @@ export function serveTab(socket: WebSocket, options: LiveOptions): void {
     else for (const line of lines) sendText(line);
   };
   const enqueue = (line: object) => {
-    // A node's line may not be serializable. Here that fails its topic; in the timer it would end the process.
+    // Serialize now, because a line from a node may not be serializable. An error here fails only the line's topic,
+    // whereas one in the flush timer would end the process.
     waiting.push(JSON.stringify(line, replacer));
     // Never delay a snapshot, because the page is waiting for it.
     const wait = paidUntil - BURST * BATCH_INTERVAL_MS - clock.steady();
@@ -188,7 +189,10 @@ export function serveTab(socket: WebSocket, options: LiveOptions): void {
   });
 }
 
-/** With any other field, a node could write to the page's terminals, logs and other topics. */
+/**
+ * Keeps only the fields of a table update in a node's line. With other fields, a node could write to the page's
+ * terminals, logs and other topics.
+ */
 const tableFields = (line: unknown): object =>
   Object.fromEntries(
     Object.entries(isObject(line) ? line : {}).filter(([key]) => ["at", "all", "set", "gone"].includes(key)),

@@ -37,7 +37,7 @@ function execute(
   });
 }
 
-/** The last directories are those of the CLI that Skein's package and `bin/setup` provide. */
+/** Finds a program in PATH, in /usr/sbin, or where Skein's package and `bin/setup` put the Docker CLI. */
 function program(name: string): string {
   const dirs = [...(process.env.PATH ?? "").split(delimiter), "/usr/sbin", "/usr/lib/skein", "/usr/local/lib/skein"];
   const found = dirs
@@ -63,12 +63,13 @@ export async function findDockerCli(): Promise<DockerCli> {
   return { path, libraries: linked.stdout.match(/(?<=^\s*|=> )\/\S+/gm) ?? [], isLegacy: Number(major) < 23 };
 }
 
-/** Later CLIs assume the newest format. The key goes last, so that errors keep their line numbers. */
+/** Adds the `version` key that a legacy CLI requires. It is appended, so that line numbers in errors stay correct. */
 function withVersion(file: string, cli: DockerCli): string {
   const needsVersion = cli.isLegacy && /^services\s*:/m.test(file) && !/^\uFEFF?["']?version["']?\s*:/m.test(file);
   return needsVersion ? `${file}${file.endsWith("\n") ? "" : "\n"}version: "3.9"\n` : file;
 }
 
+/** Fills the private root directory with the CLI, its libraries and the uploaded files. */
 async function populate(root: string, cli: DockerCli, upload: StackUpload): Promise<void> {
   const place = async (path: string) => {
     await mkdir(dirname(join(root, path)), { recursive: true });
@@ -85,7 +86,7 @@ async function populate(root: string, cli: DockerCli, upload: StackUpload): Prom
   const file = Buffer.from(withVersion(upload.file, cli));
   for (const [path, content] of [[join(upload.directory, STACK_FILE), file] as const, ...upload.files]) {
     try {
-      // Exclusive: some of the files above are hard links to the host's.
+      // Never overwrite a file: the CLI and its libraries may be hard links to the host's own files.
       await writeFile(await place(path), content, { flag: "wx", mode: 0o600 });
     } catch (error) {
       if (!["EEXIST", "EISDIR", "ENOTDIR", "ENAMETOOLONG"].includes(errnoOf(error) ?? "")) throw error;
@@ -96,7 +97,7 @@ async function populate(root: string, cli: DockerCli, upload: StackUpload): Prom
   }
 }
 
-/** Notices about the command line itself, which the user did not type. */
+/** Whether a line of the CLI's output is empty or a notice about its command line, which the user did not type. */
 export const isCliNotice = (line: string) => line.trim() === "" || /--detach/.test(line);
 
 export interface DeployRun {

@@ -47,7 +47,10 @@ export function differingPaths(a: unknown, b: unknown, path: readonly string[] =
   return [...keys].flatMap((key) => differingPaths(left[key], right[key], [...path, key]));
 }
 
-/** Removes what may differ without any effect. The CLI sends two references to one secret or config in random order. */
+/**
+ * Normalizes a spec for comparison. It drops the image label, and sorts the secrets and configs, because the CLI sends
+ * two references to the same one in random order.
+ */
 function comparable(spec: unknown): unknown {
   const fileOf = (reference: unknown) => String(valueAt(reference, ["File", "Name"]));
   let result = withValue(spec, ["Labels", IMAGE_LABEL], undefined);
@@ -58,6 +61,7 @@ function comparable(spec: unknown): unknown {
   return result;
 }
 
+/** Throws if a service mounts a relative path, and the upload names no directory to resolve it against. */
 function refuseUnanchoredBinds({ name, spec }: RecordedService): void {
   for (const mount of listAt(spec, ...containerPath, "Mounts")) {
     const source = String(valueAt(mount, ["Source"]) ?? "");
@@ -70,8 +74,9 @@ function refuseUnanchoredBinds({ name, spec }: RecordedService): void {
 }
 
 /**
- * The spec for the managers' dry run, which cannot refer to objects that do not exist yet. A new version of a secret or
- * config replaces the tasks as a forced update does. Undefined if there is no such substitute.
+ * Adapts a spec for the managers' dry run, which cannot refer to objects that do not exist yet. A new version of a
+ * secret or config is represented by the current version plus a forced update, which replaces the same tasks. Returns
+ * undefined if the spec uses an entirely new network, secret or config.
  */
 function plannable(spec: unknown, { networks, contents }: Recording): unknown {
   if (

@@ -6,9 +6,9 @@ import { type EngineAddress, exchange } from "../../base/engine-client.ts";
 
 export interface CliRequest {
   readonly method: "GET" | "POST";
-  /** With the API version and the query. */
+  /** The request's URL, with the API version and the query. */
   readonly url: string;
-  /** Without them. */
+  /** The path without the API version and the query. */
   readonly path: string;
   readonly body: unknown;
 }
@@ -16,7 +16,7 @@ export interface CliRequest {
 export interface CliResponse {
   readonly status: number;
   readonly body: string;
-  /** The CLI negotiates the API version by them. */
+  /** The engine's headers that the CLI needs, for example to negotiate the API version. */
   readonly headers?: Readonly<Record<string, string>>;
 }
 

@@ -1,6 +1,6 @@
 /**
  * Writes running services as a stack file: the inverse of the CLI's conversion. Pure. It need not be complete, because
- * `routes.ts` runs the CLI on the result and lists whatever did not come back.
+ * `routes.ts` runs the CLI on the result and reports the settings that were lost.
  */
 import { stringify } from "yaml";
 import { isObject } from "../../base/collections/object.ts";
@@ -33,7 +33,10 @@ function ownLabels(labels: unknown): Section {
   return own;
 }
 
-/** A top-level section. Each distinct declaration gets a key, which is the name without the stack's prefix if possible. */
+/**
+ * A top-level section of the stack file, such as `networks` or `volumes`. Each distinct declaration gets a key, which
+ * is the name without the stack's prefix if possible.
+ */
 class Declarations {
   readonly entries = new Map<string, Section>();
   readonly #prefix: string;
@@ -94,7 +97,7 @@ function attachment(value: unknown, service: string, { stack, declared, isModern
   const get = reader(value);
   const found = stack.networks.find(({ Id }) => Id === get("Target"));
   const network = reader(found);
-  // The engine adds this option, and chooses the subnets unless the file does.
+  // The VXLAN IDs are left out, because the engine adds that option itself.
   const { "com.docker.network.driver.overlay.vxlanid_list": _ids, ...options } = (network("Options") ?? {}) as Section;
   const declaration =
     valueAt(network("Labels"), [STACK_LABEL]) === stack.name
@@ -107,13 +110,13 @@ function attachment(value: unknown, service: string, { stack, declared, isModern
           labels: ownLabels(network("Labels")),
         })
       : { external: true };
-  // The CLI appends the service's name.
+  // Drop the last alias if it is the service's name, because the CLI appends that itself.
   const aliases = listAt(value, "Aliases").filter((alias, at, all) => alias !== service || at < all.length - 1);
   const key = declared.networks.keyOf(found?.Name ?? String(get("Target")), declaration);
   return [key, section({ aliases, driver_opts: isModern ? get("DriverOpts") : undefined })];
 }
 
-/** Their content stays in the swarm, so the file refers to them as external. */
+/** Converts a reference to a secret or config. The content stays in the swarm, so the file declares it as external. */
 function fileReference(value: unknown, kind: "Secret" | "Config", declarations: Declarations): Section {
   const get = reader(value);
   const unless = (standard: unknown, given: unknown) => (given === standard ? undefined : given);
@@ -191,7 +194,7 @@ function service(spec: unknown, name: string, context: Context): Section {
   const modern = (value: unknown) => (context.isModern ? value : undefined);
   const spelled = valueAt(spec, ["Labels", IMAGE_LABEL]);
   return section({
-    // With its digest, if it has one: the tag may have moved.
+    // The image keeps its digest, if it has one, because the tag may have moved since the deploy.
     image: get("Image") === `${spelled}:latest` ? spelled : get("Image"),
     entrypoint: get("Command"),
     command: get("Args"),

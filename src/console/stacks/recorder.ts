@@ -7,7 +7,7 @@ import { type CliHandler, forwardTo, jsonResponse } from "./endpoint.ts";
 
 export interface RecordedService {
   readonly name: string;
-  /** As the CLI sent it, with networks by name. */
+  /** The spec as the CLI sent it, which refers to networks by name. */
   readonly spec: unknown;
   /** The API version of the request, such as "/v1.41". */
   readonly prefix: string;
@@ -19,7 +19,7 @@ export interface RecordedContent {
   readonly name: string;
   /** The id of the present version. */
   readonly replaces: string | undefined;
-  /** Stands for the id that it would get. The page shows its first eight characters. */
+  /** A placeholder for the ID that the object would get. The page shows its first eight characters, "upcoming". */
   readonly id: string;
 }
 
@@ -36,7 +36,7 @@ export function recorder(target: EngineAddress): { recording: Recording; handle:
   const recording: Recording = { networks: [], contents: [], services: [] };
   const forward = forwardTo(target);
 
-  /** The CLI looks secrets and configs up by name after it has written them. */
+  /** Adds the recorded secrets or configs to the engine's list, because the CLI looks them up after writing them. */
   async function listing(kind: RecordedContent["kind"], ...[request]: Parameters<CliHandler>) {
     const response = await forward(request);
     if (response.status !== 200) return response;

@@ -13,9 +13,10 @@ import { parseUpload } from "./upload.ts";
 /** Room for dozens of configs of the largest size, in base64. */
 const MAX_UPLOAD_BYTES = 64 << 20;
 
+/** Lists what an exported file fails to express, given its comparison with the running stack. */
 function omissions({ services, networks, others }: StackComparison): string[] {
   const settings = services.flatMap(({ name, before, after }) => {
-    // Of a list, only the position would be known.
+    // List indexes are dropped from the paths, because a position tells the user little.
     const paths = before ? differingPaths(before, after).map((path) => path.replace(/\.\d+(?=\.|$)/g, "")) : [];
     return [...new Set(paths)].map((path) => `${name}: ${path.replace(/^TaskTemplate\.(?:ContainerSpec\.)?/, "")}`);
   });
@@ -55,7 +56,7 @@ export function stackRoutes(target: EngineAddress): ConsoleRoute[] {
     uploadRoute("deploy", async ({ body, params: { name = "" }, signal, user }) => {
       const upload = parseUpload(body);
       const [cli, stack] = await prepare(name);
-      // The CLI stops at the first error, so find the errors that a preview can before anything changes.
+      // The CLI stops at the first error, which would leave the stack half deployed. A preview finds most errors first.
       const { services } = await compareStack(target, cli, stack, upload, signal);
       const change = services.flatMap((service) => (service.changed || service.plan ? service.name : [])).join(", ");
       const audit = { type: "stack", action: "deploy", id: name, name } as const;

@@ -17,7 +17,9 @@ export interface StackUpload {
 export const TOOL_DIR = "/.docker-cli";
 
 const NO_DIRECTORY_ROOT = "/.upload";
-/** Used if the upload names no directory. It is deep, so that paths with `..` stay below its root. */
+/**
+ * The working directory if the upload names none. It is deep, so that paths with `..` stay below `NO_DIRECTORY_ROOT`.
+ */
 export const NO_DIRECTORY = `${NO_DIRECTORY_ROOT}${"/_".repeat(16)}`;
 
 /** Whether a path was relative in the file although the upload names no directory. */
@@ -28,7 +30,7 @@ export const withUserPaths = (text: string): string =>
   text.replace(/\/\.upload(?:\/_)*(?:\/|\b)/g, (found) => "../".repeat(16 - (found.split("/_").length - 1)) || "./");
 
 const MAX_FILES = 1_000;
-/** Files there, and these variables, would change what the CLI runs or where it connects. */
+/** Uploads may not use these paths and variables, which would change what the CLI runs or where it connects. */
 const reservedPaths = /^\/(?:\.docker-cli|(?:usr\/)?lib(?:32|64)?|etc\/ld[.-][^/]*)(?:\/|$)/;
 const reservedVariables =
   /^(?:LD_.*|GLIBC_TUNABLES|GCONV_PATH|LOCPATH|GODEBUG|DOCKER_(?:HOST|CONTEXT|CONFIG|CERT_PATH|TLS|TLS_VERIFY|API_VERSION|AUTH_CONFIG|CUSTOM_HEADERS|CLI_.*|CONTENT_TRUST.*|(?:STACK_)?ORCHESTRATOR))$/;
@@ -42,7 +44,7 @@ function checkedPath(what: string, directory: string, path: string): string {
   return absolute;
 }
 
-/** The body has the files in base64, by their paths as the stack file writes them. */
+/** Validates an upload. In `body`, the files are base64-encoded and keyed by the paths that the stack file uses. */
 export function parseUpload(body: unknown): StackUpload {
   const given = shape(body, "");
   if (given.file.trim() === "") throw invalid("expected a Compose file");

@@ -33,7 +33,7 @@ export class LoginRateLimiter {
     throw new SkeinError("unavailable", `too many wrong passwords: try again in ${Math.ceil(left / 60_000)} min`);
   }
 
-  /** `account` is empty for an unknown name. */
+  /** Records a failed sign-in. `account` is empty for an unknown name. */
   failed(from: string, account = ""): void {
     const now = this.#clock.steady();
     for (const [key, { until }] of this.#failures) if (until <= now) this.#failures.delete(key);
@@ -44,7 +44,10 @@ export class LoginRateLimiter {
       this.#failures.set(key, { accounts: [account], until: now + WINDOW_MS });
   }
 
-  /** Forgives only this account's failures. Otherwise a user could sign in between guesses at another's password. */
+  /**
+   * Forgets the address's failures for this account only. Otherwise a user could reset the limit by signing in between
+   * guesses at another user's password.
+   */
   clear(from: string, account: string): void {
     const known = this.#failures.get(networkOf(from));
     if (known) known.accounts = known.accounts.filter((name) => name !== account);

@@ -74,8 +74,9 @@ export class Oidc {
   }
 
   /**
-   * Discovery lists the methods of the provider, not the one that this client is registered for. So the other one is tried if
-   * the provider rejects the client, which it does before it consumes the code.
+   * Exchanges the authorization code for tokens. The client secret can be sent in two ways, and discovery does not say
+   * which one this client is registered for. So the second is tried if the provider rejects the client, which it does
+   * before it consumes the code.
    */
   async #exchangeCode(settings: OidcSettings, query: URLSearchParams, pending: PendingSignIn) {
     const known = this.#known(settings);
