@@ -44,8 +44,9 @@ async function extractAll(downloads: string, root: string): Promise<void> {
 }
 
 /**
- * Returns the path of a BusyBox that uses this machine's libraries. Its package is unpacked rather than installed, because it
- * conflicts with busybox-static, which Ubuntu needs. That one is no substitute: its shell prefers applets to an image's programs.
+ * Returns the path of a BusyBox that uses this machine's libraries. Its package is unpacked rather than installed,
+ * because it conflicts with busybox-static, which Ubuntu needs. busybox-static is no substitute: its shell prefers
+ * applets to an image's programs.
  */
 export async function dynamicBusybox(cache: string): Promise<string> {
   if (await areInstalled(["busybox"])) return "/bin/busybox";
