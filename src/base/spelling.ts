@@ -12,6 +12,7 @@ export function nearest(word: string, known: readonly string[], limit: 1 | 2 = 2
   return best;
 }
 
+/** The Levenshtein distance. It returns 3 early if the lengths alone rule out a distance of 2 or less. */
 function distance(a: string, b: string): number {
   if (Math.abs(a.length - b.length) > 2) return 3;
   let row = Array.from({ length: b.length + 1 }, (_, index) => index);

@@ -32,6 +32,7 @@ function goName(name: string): string {
     .join("");
 }
 
+/** Rewrites a connection error of grpc-js in Go's words. Other messages are unchanged. */
 function description(text: string): string {
   const lost = /Last error: (?:Error: )?(.*?)\. Resolution note/.exec(text)?.[1];
   if (lost === undefined) return text;

@@ -100,6 +100,7 @@ type ValueOf<Definition extends LabelDefinition> = Definition extends { value: i
   ? Exclude<ReturnType<(typeof parsers)[Name]>, Definition extends { default: string } ? undefined : never>
   : Definition["value"][number];
 
+/** Returns a label's parsed value, or its default if the label is missing or invalid. */
 export const labelValue = <Name extends Exclude<LabelName, `${string}[${string}`>>(
   labels: Labels | undefined,
   name: Name,

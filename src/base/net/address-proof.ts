@@ -17,6 +17,7 @@ const PROOF_LENGTH = 64;
 const TIMEOUT_MS = 4_000;
 const secret = randomBytes(16);
 
+/** The proof that this process sends on connections that arrive at `localAddress`. */
 export const proofAt = (localAddress: string): string =>
   createHash("sha256")
     .update(secret)
@@ -49,6 +50,7 @@ export async function listenForProofs(at: HostPort): Promise<AsyncDisposable> {
   };
 }
 
+/** Whether the daemon at an address responds with the expected proof. */
 export function givesProof(at: HostPort, proof: string): Promise<boolean> {
   return new Promise((resolve) => {
     let response = "";

@@ -3,6 +3,7 @@ import { Duplex, finished } from "node:stream";
 
 class End extends Duplex {
   other: End | undefined;
+  /** Completes the other end's pending write. It is called when this end's reader asks for more data. */
   #taken: (() => void) | undefined;
 
   override _read(): void {

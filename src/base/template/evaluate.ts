@@ -210,6 +210,7 @@ class Run {
     return value;
   }
 
+  /** Fails if arguments or a piped value are given to something that is not a function. */
   #notCalled(args: TemplateCommand["args"], final: Final): void {
     if (args.length > 1 || final !== missing) this.#fail(`can't give argument to non-function ${said(args[0])}`);
   }

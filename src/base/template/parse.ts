@@ -180,6 +180,7 @@ class Parser {
     return name ?? this.#unexpected(token, context);
   }
 
+  /** Parses the body of a named template, which has its own scope for variables and loops, and records it. */
   #own(name: string, body: () => Statement[]): void {
     const variables = this.#variables;
     const ranges = this.#ranges;

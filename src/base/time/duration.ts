@@ -20,6 +20,7 @@ export function parseDuration(text: string): number | undefined {
 /** Milliseconds as "2.5 s". */
 export const formatSeconds = (ms: number | bigint): string => `${Number((Number(ms) / 1000).toFixed(1))} s`;
 
+/** Formats an age in one rounded unit, such as "90 s", "5 min" or "3 d". */
 export function ago(ms: number): string {
   const seconds = Math.round(ms / 1000);
   if (seconds < 120) return `${seconds} s`;
