@@ -30,6 +30,7 @@ export function readDropCounters(ns: NetNs): DropCounters {
   return counters;
 }
 
+/** Returns the counters that have increased, each with its increase. */
 export const risenCounters = (before: DropCounters, after: DropCounters): DropCounters =>
   Object.fromEntries(
     Object.entries(after).flatMap(([name, value]) =>

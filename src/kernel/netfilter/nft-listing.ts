@@ -23,9 +23,11 @@ function keyOf(element: unknown): string {
 
 const hasRepeats = (keys: readonly string[]): boolean => new Set(keys).size < keys.length;
 
+/** Whether a JSON listing has a set that was resized while it was dumped. */
 export const isTorn = (listing: readonly unknown[]): boolean =>
   setsIn(listing).some(({ size, elem = [] }) => size === undefined && hasRepeats(elem.map(keyOf)));
 
+/** Like `isTorn`, for a listing in nft's text format. */
 export const isTornText = (listing: string): boolean =>
   (listing.match(/^\t(?:set|map) [\s\S]*?^\t\}$/gm) ?? []).some(
     (set) =>

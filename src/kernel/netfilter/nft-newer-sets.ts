@@ -45,6 +45,7 @@ function offsetsIn(message: Buffer, parent?: number): number[] {
   return offsets;
 }
 
+/** If the attribute at `at` holds a statement that the library cannot read, changes its type to one that is ignored. */
 function hideStatements(message: Buffer, at: number, [single, several]: readonly [number, number]): void {
   const type = typeAt(message, at);
   if (type !== single && type !== several) return;

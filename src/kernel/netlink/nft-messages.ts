@@ -22,10 +22,12 @@ export const families = { 4: AF_INET, 6: AF_INET6 } as const;
 const header = (family: number, resource = 0) => Buffer.from([family, 0, resource >> 8, resource & 0xff]);
 
 const bound = (type: number): NetlinkRequest => ({ type, flags: 0, builder: new MessageBuilder(header(0, NFTABLES)) });
+/** The messages that enclose a transaction: NFNL_MSG_BATCH_BEGIN and NFNL_MSG_BATCH_END. */
 export const batchBounds = { begin: bound(16), end: bound(17) } as const;
 
 const familyNumbers = new Map([...familyNames].map(([number, name]) => [name, number]));
 
+/** Starts a message with the family and name of a table. */
 export const messageAbout = (place: InTable | TableName): MessageBuilder =>
   "table" in place
     ? new MessageBuilder(header(families[place.family])).text(TABLE, place.table)

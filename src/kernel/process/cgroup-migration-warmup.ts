@@ -45,6 +45,7 @@ export function expectMove(): void {
   void withCgroupWarmup(async () => {});
 }
 
+/** Migrates this process to its own cgroup for as long as jobs are running. In `cgroup.procs`, "0" means the writer. */
 async function keepMoving(): Promise<void> {
   moving = true;
   try {

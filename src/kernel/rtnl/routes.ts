@@ -191,6 +191,7 @@ export function deleteRoute(socket: NetlinkSocket, route: NewRoute): void {
   }
 }
 
+/** Asks the kernel which route it would use for an address, like `ip route get`. Undefined if it is unreachable. */
 export function to(
   socket: NetlinkSocket,
   address: string,
