@@ -110,6 +110,10 @@ test("changed content is reported in one event and in the update of a service", 
   assert.deepEqual(await warnings("two"), [
     "the content of secret shop_key changed for service shop_web; its previous content is kept as shop_key.v1 for at least 30 days",
   ]);
+  const { spec, previousSpec } = world.control.service(world.web.id) ?? {};
+  assert.deepEqual(contentChanges(spec, previousSpec, world.control), [
+    "service shop_web gets the earlier content of secret shop_key that is kept as shop_key.v1; shop_key itself does not change",
+  ]);
   assert.deepEqual(await warnings("two"), []);
   assert.deepEqual(events, [["secret", { name: "shop_key", previous: "shop_key.v1" }]]);
 });

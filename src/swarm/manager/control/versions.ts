@@ -66,14 +66,18 @@ export function contentChanges(
     const has = dependenciesOf(after?.task)[`${kind}s`];
     const only = (ids: string[], others: string[]) =>
       ids.filter((id) => !others.includes(id)).flatMap((id) => control[kind](id) ?? []);
-    const added = new Set(only(has, had).map(familyOf));
-    return only(had, has)
-      .filter((old) => added.has(familyOf(old)))
-      .map(
-        (old) =>
-          `the content of ${kind} ${familyOf(old)} changed for service ${after?.annotations?.name}; ` +
-          `its previous content is kept as ${nameOf(old)}${old.versionOf ? ` for at least ${RETENTION_DAYS} days` : ""}`,
-      );
+    const added = new Map(only(has, had).map((object) => [familyOf(object), object]));
+    const service = after?.annotations?.name;
+    return only(had, has).flatMap((old) => {
+      const family = familyOf(old);
+      const next = added.get(family);
+      if (!next) return [];
+      return next.versionOf
+        ? `service ${service} gets the earlier content of ${kind} ${family} that is kept as ${nameOf(next)}; ` +
+            `${family} itself does not change`
+        : `the content of ${kind} ${family} changed for service ${service}; ` +
+            `its previous content is kept as ${nameOf(old)} for at least ${RETENTION_DAYS} days`;
+    });
   });
 }
 
