@@ -34,6 +34,8 @@ const RESPONSE_TIMEOUT_MS = 5_000;
  * which may be busy. Heartbeats detect a lost manager sooner.
  */
 const REPORT_MS = 60_000;
+/** A shorter delay is not worth a warning, even if the manager has asked for an early heartbeat. */
+const MIN_LATE_MS = 450;
 /** An ID that no session has. `whileRegistering` sends it to test whether the dispatcher responds. */
 const NO_SESSION = "registering";
 
@@ -162,7 +164,8 @@ async function heartbeats(
     const { period } = await heartbeat(dispatcher, request, clock, signal);
     const pause = period ? durationMs(period) : RESPONSE_TIMEOUT_MS;
     const receivedAt = clock.steady();
-    const warnIfLate = (text: string, ms: number) => ms > pause / 2 && log.warn(text, { lateMs: Math.round(ms) });
+    const warnIfLate = (text: string, ms: number) =>
+      ms > Math.max(pause / 2, MIN_LATE_MS) && log.warn(text, { lateMs: Math.round(ms) });
     warnIfLate("slow heartbeat response: the manager, the network or this daemon stalled", receivedAt - sentAt);
     // Measure the period from send to send. With a second of queueing delay, period plus round trip would look like two
     // missed heartbeats.

@@ -8,6 +8,7 @@ import type { ObjectStore } from "../store/store.ts";
 import { Allocator } from "./allocator/allocator.ts";
 import { RestoreReconciler } from "./allocator/restore.ts";
 import { VersionCollector } from "./control/versions.ts";
+import type { HasReported } from "./dispatcher/report-times.ts";
 import { Enforcer } from "./orchestrator/enforcer.ts";
 import type { CheckStart, FetchImage } from "./orchestrator/image-fetches.ts";
 import { Orchestrator } from "./orchestrator/orchestrator.ts";
@@ -25,7 +26,8 @@ export interface ControlLoops {
 
 /**
  * Starts the loops. Without `fetchImage`, replacements do not wait for their image, a start check or free capacity.
- * Without `callers`, the nodes are not searched for existing volumes before a slot is first pinned.
+ * Without `callers`, the nodes are not searched for existing volumes before a slot is first pinned. Without
+ * `hasReported`, the stored status of a task counts as current.
  */
 export function startControlLoops(
   store: ObjectStore,
@@ -35,13 +37,14 @@ export function startControlLoops(
   fetchImage?: FetchImage,
   checkStart?: CheckStart,
   callers?: NodeCallers,
+  hasReported?: HasReported,
 ): ControlLoops {
   const forecaster: Forecaster = new Forecaster(
     () => scheduler.nodes,
     () => scheduler.pendingTasks,
   );
   // Created in the order of a task's life cycle, which is the order in which simultaneous ticks run.
-  const orchestrator = new Orchestrator(store, clusterId, clock, log, forecaster, fetchImage, checkStart);
+  const orchestrator = new Orchestrator(store, clusterId, clock, log, forecaster, fetchImage, checkStart, hasReported);
   const allocator = new Allocator(store, clusterId, clock, log);
   const scheduler = new Scheduler(store, clock, log, callers);
   const loops = [

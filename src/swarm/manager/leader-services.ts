@@ -96,6 +96,7 @@ export function startLeaderServices(options: LeaderServicesOptions): LeaderServi
     nodes.fetchImage,
     updateCheck(nodes),
     nodes.caller,
+    dispatcher.reportTimes.hasReported,
   );
   const membership = new MembershipReconciler({ store, members, nodeId, addr, probe: options.probe, clock, log });
   const freshKeys = options.freshKeys();

@@ -30,6 +30,7 @@ export class SimHost {
   readonly lacksFeatures = new Set<string>();
   /** When a leader last received its heartbeat. */
   lastHeartbeatAt = 0;
+  lastSessionAt = 0;
   /** The end of its latest power loss or partition, and of its latest fault of any kind. They may lie in the future. */
   offlineUntil = 0;
   faultyUntil = 0;

@@ -85,7 +85,16 @@ export async function startLeader(cluster: SimCluster, host: SimHost): Promise<S
     cluster.imageRequests.emit({ nodeId, task });
     return nodes.fetchImage(nodeId, task, signal);
   };
-  const { allocator } = startControlLoops(store, CLUSTER, clock, log, fetchImage, updateCheck(nodes), nodes.caller);
+  const { allocator } = startControlLoops(
+    store,
+    CLUSTER,
+    clock,
+    log,
+    fetchImage,
+    updateCheck(nodes),
+    nodes.caller,
+    (...query) => dispatcher.reportTimes.hasReported(...query),
+  );
   new VolumeMover(store, moveNodesOf(cluster, clock), clock, log);
   const control = createControl({
     store,

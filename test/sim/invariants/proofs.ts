@@ -9,6 +9,8 @@ const MAX_PROOF_MS = 60_000;
 const MIN_RECOVERY_MS = 5_000;
 const MARGIN_MS = 1_000;
 const REPORT_MS = 5_000;
+/** A heartbeat that was sent before an exit may cross a slow network, and then counts for half a second. */
+const UNNOTICED_MS = 1_650;
 
 export const isSameRelease = (first: TaskSpec | undefined, second: TaskSpec | undefined): boolean =>
   releaseIn(first) === releaseIn(second) && first?.forceUpdate === second?.forceUpdate;
@@ -21,13 +23,19 @@ const tasksOfRelease = (swarm: Observer, { id }: Service, spec: TaskSpec | undef
 
 function runningMs(swarm: Observer, task: Task): number {
   const { running, ended, givenUp } = swarm.timesOf(task);
-  return Math.min(ended, givenUp, swarm.now) - running;
+  // The process counts, however long its node takes to report the exit.
+  const { exitedAt = Infinity } = swarm.containers.get(task.id) ?? {};
+  return Math.min(ended, givenUp, swarm.now, exitedAt + UNNOTICED_MS) - running;
 }
 
-/** Whether the task's node has reconnected since the task started, and still had time to report it at `at`. */
-function awaitsReport(swarm: Observer, task: Task, at = swarm.now): boolean {
+/** Whether the task's node has been disturbed or has reconnected since the task started, and may not have reported it at `at`. */
+export function awaitsReport(swarm: Observer, task: Task, at = swarm.now): boolean {
+  if (task.nodeId === "") return false;
   const connectedAt = swarm.nodes.lastBecame(task.nodeId, (node) => node?.status?.state === NodeStatus_State.READY);
-  return connectedAt > swarm.timesOf(task).running && at < connectedAt + REPORT_MS + MARGIN_MS;
+  const { faultyUntil, lastSessionAt } = swarm.cluster.host(task.nodeId);
+  const { running } = swarm.timesOf(task);
+  const resumedAt = Math.max(connectedAt, lastSessionAt, faultyUntil, swarm.cluster.slowUntil);
+  return resumedAt > running && at < resumedAt + REPORT_MS + 2 * MARGIN_MS;
 }
 
 /** Whether the rules for unproven versions apply to the service's spec. */

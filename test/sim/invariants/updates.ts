@@ -34,7 +34,7 @@ import {
   rolloutOf,
   wasJustWanted,
 } from "./specs.ts";
-import { mayAwaitProof } from "./proofs.ts";
+import { awaitsReport, mayAwaitProof } from "./proofs.ts";
 
 const { COMPLETED, ROLLBACK_COMPLETED, ROLLBACK_STARTED } = UpdateStatus_UpdateState;
 
@@ -152,7 +152,9 @@ const actionsHaveTheirFailures: Invariant = (swarm, fail) =>
     // A version that keeps crashing has lost its proof, and fails the update that waits for it.
     const exits = swarm.historyOf(service.id).filter((task) => hasExited(task) && !isOutdated(task, old));
     const hasLostProof = exits.length > 1 && mayAwaitProof(swarm, old);
-    if (ended > running + monitorMs + REACTION_MS && !hasLostProof && !culprit.status?.ending)
+    // So does one whose node was silent at the end of the period.
+    const wasUnconfirmed = awaitsReport(swarm, culprit, ended) && mayAwaitProof(swarm, old);
+    if (ended > running + monitorMs + REACTION_MS && !hasLostProof && !wasUnconfirmed && !culprit.status?.ending)
       return refuse("that task outlasted the monitor period");
     const tasks = swarm.historyOf(service.id).filter((task) => !swarm.predatesRestore(task));
     const failed = tasks.filter(

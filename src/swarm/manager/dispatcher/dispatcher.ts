@@ -34,6 +34,7 @@ import { claimantOf, SessionClaims } from "./claims.ts";
 import { Feeds } from "./feeds.ts";
 import { type AgentSession, Heartbeats, OWN_PERIOD_MS } from "./heartbeats.ts";
 import { NodeRecords } from "./node-records.ts";
+import { ReportTimes } from "./report-times.ts";
 import { awaitingSession, isKnown, StatusWriter } from "./status.ts";
 import { nodesWithPinsOf, pinnedResources } from "./pinned-resources.ts";
 import { validDescription, validTaskStatus } from "../reports/validate.ts";
@@ -65,6 +66,7 @@ export interface DispatcherOptions {
 }
 
 export class Dispatcher {
+  readonly reportTimes: ReportTimes;
   readonly #store: ObjectStore;
   readonly #clusterId: string;
   readonly #managerId: string;
@@ -94,6 +96,7 @@ export class Dispatcher {
     this.#clock = clock;
     this.#log = log;
     this.#statuses = new StatusWriter(store, managerId, clock, log);
+    this.reportTimes = new ReportTimes(clock, managerId);
     const period = () =>
       Math.max(durationMs(this.#cluster()?.spec?.dispatcher?.heartbeatPeriod, HEARTBEAT_PERIOD_MS), MIN_PERIOD_MS);
     const addrOf = (nodeId: string) => store.view.get("node", nodeId)?.status?.addr;
@@ -135,7 +138,7 @@ export class Dispatcher {
       session: (request, context) => this.#session(nodeOf(context), request, context),
       heartbeat: ({ sessionId, blockedPaths, heldNetworks }, context) => {
         const nodeId = nodeOf(context);
-        const ms = this.#liveness.beat(nodeId, sessionId);
+        const ms = this.reportTimes.beat(nodeId, this.#liveness.beat(nodeId, sessionId));
         const addr = this.#claims.beat(nodeId)?.addr;
         if (addr) this.#records.managerAddress(nodeId, addr);
         this.#records.blockedPaths(nodeId, blockedPaths);
@@ -160,7 +163,9 @@ export class Dispatcher {
           }
           return [{ taskId, report }];
         });
-        await Promise.all(changed.map(({ taskId, report }) => this.#statuses.task(taskId, report)));
+        const stored = Promise.all(changed.map(({ taskId, report }) => this.#statuses.task(taskId, report)));
+        this.reportTimes.recordReport(nodeId, stored);
+        await stored;
         return {};
       },
       updateVolumeStatus: () => {
@@ -215,6 +220,7 @@ export class Dispatcher {
 
   #lost(nodeId: string, message: string, returnWindowMs = 0, hasLeft = false): void {
     this.#claims.release(nodeId);
+    this.reportTimes.forget(nodeId);
     if (!this.#store.view.get("node", nodeId)) return;
     void this.#statuses.node(nodeId, { state: NodeStatus_State.DOWN, message, returnWindowMs, hasLeft });
     this.#orphanLater(nodeId);
@@ -264,6 +270,7 @@ export class Dispatcher {
     // Abort if leadership is lost. The write would then never finish, and the agent would keep waiting for this
     // session.
     await orAbort(this.#liveness.excuse(nodeId, ready), this.#closing.signal);
+    this.reportTimes.open(nodeId);
     this.#log.info("node session opened", { node: nodeId, name: description?.hostname, addr });
     let last: SessionMessage | undefined;
     do {
@@ -409,6 +416,7 @@ export class Dispatcher {
     const forget = () => {
       this.#orphans.delete(nodeId);
       this.#claims.release(nodeId);
+      this.reportTimes.forget(nodeId);
       this.#liveness.forget(nodeId, new GrpcError(status.NOT_FOUND, "node not found"));
     };
     this.#orphans.set(nodeId, this.#clock.after(REMOVAL_GRACE_MS, forget));

@@ -11,7 +11,7 @@ import { isDesiredRunning, isLost, isOver, isRefused, stateOf } from "../tasks.t
 import { isOutdated, isUp } from "./causes.ts";
 import { crashStreak, isInCrashLoop } from "./crashes.ts";
 import { mayStillRun } from "./failover.ts";
-import { hasPassed, mayBeStale, type OrchestratorInputs, stateSince } from "./inputs.ts";
+import { hasPassed, hasWorkedFor, type OrchestratorInputs } from "./inputs.ts";
 import { awaitsProof, findProof, isVersionProven, taskVersionKey } from "./proof.ts";
 import { isOccupied, type OccupiedSlot, type Slot } from "./slot.ts";
 import { createdAt } from "./task.ts";
@@ -78,8 +78,7 @@ export const needsProof = (slot: Slot, world: OrchestratorInputs): boolean =>
 export function overlapsForProof({ current, successor, cause }: OccupiedSlot, world: OrchestratorInputs): boolean {
   if (cause !== "update" || !successor || !awaitsProof(world.service) || !isOnTrial(successor, world)) return false;
   if (!isUp(current, world) || !isUp(successor, world) || isStateful(current) || isStateful(successor)) return false;
-  if (successor.status?.ending) return true;
-  return !hasPassed(stateSince(successor, world) + OVERLAP_MS, world) || mayBeStale(successor, world);
+  return !hasWorkedFor(successor, OVERLAP_MS, world);
 }
 
 /** Whether a stateless slot can do nothing until a lost node returns or is given up. */

@@ -4,12 +4,13 @@
  */
 import type { Cluster, Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import type { Reader } from "../../store/memory.ts";
-import { TASK_REPORT_MS, timestampMs } from "../defaults.ts";
-import { isReconnecting, stateOf } from "../tasks.ts";
+import { timestampMs } from "../defaults.ts";
+import type { HasReported } from "../dispatcher/report-times.ts";
+import { stateOf } from "../tasks.ts";
 import { RestartHistory } from "./restarts.ts";
 
-/** A reconnecting node is polled at this interval, because its reconnection does not trigger a new plan. */
-const RECONNECT_CHECK_MS = 500;
+/** A silent node is polled at this interval, because its next heartbeat does not trigger a new plan. */
+const REPORT_CHECK_MS = 500;
 
 export interface OrchestratorInputs {
   readonly service: Service;
@@ -25,6 +26,7 @@ export interface OrchestratorInputs {
   readonly isPrerequisite: () => boolean;
   /** Why this service cannot be rolled back; undefined if it can. */
   readonly rollbackObstacle: () => string | undefined;
+  readonly hasReported: HasReported;
   /** Monotonic milliseconds, for delays. */
   readonly now: number;
   /** Wall-clock milliseconds, for timestamps. */
@@ -58,17 +60,14 @@ export function hasPassed(at: number, world: TimeInputs): boolean {
 export const stateSince = (task: Task, world: TimeInputs): number =>
   world.since(`${task.id} ${stateOf(task)}`, timestampMs(task.status?.appliedAt ?? task.meta?.updatedAt));
 
-/** Whether the task may have ended while its node had no session, and the node has yet to report that. */
-export function mayBeStale(task: Task, world: OrchestratorInputs): boolean {
-  const node = world.node(task.nodeId);
-  if (!node) return true;
-  if (isReconnecting(node)) {
-    world.wake(world.now + RECONNECT_CHECK_MS);
-    return true;
-  }
-  const stamp = timestampMs(node.connectedAt);
-  const connectedAt = world.since(`${node.id} connected ${stamp}`, stamp);
-  return connectedAt > stateSince(task, world) && !hasPassed(connectedAt + TASK_REPORT_MS, world);
+/** Whether a RUNNING task is known to have worked for `ms`: its node would have reported a failure by now. */
+export function hasWorkedFor(task: Task, ms: number, world: OrchestratorInputs): boolean {
+  if (task.status?.ending) return false;
+  const since = stateSince(task, world);
+  const isReported = world.hasReported(task.nodeId, since, since + ms);
+  if (!hasPassed(since + ms, world)) return false;
+  if (!isReported) world.wake(world.now + REPORT_CHECK_MS);
+  return isReported;
 }
 
 /** The inputs for a single plan outside the orchestrator's loop, from the store alone. */
@@ -84,6 +83,7 @@ export function storedInputs(service: Service, view: Reader, wall: number): Orch
     waitingFor: () => undefined,
     isPrerequisite: () => false,
     rollbackObstacle: () => undefined,
+    hasReported: () => true,
     ...storedTimes(wall),
   };
 }

@@ -12,6 +12,7 @@ import type { Logger } from "../../../base/log.ts";
 import type { Clock } from "../../../base/time/clock.ts";
 import type { ObjectStore, StoreChange } from "../../store/store.ts";
 import { rollbackRefusal } from "../control/rollback-refusal.ts";
+import type { HasReported } from "../dispatcher/report-times.ts";
 import { isAccessTask } from "../../volumes/access.ts";
 import { ReconcileLoop } from "../loop.ts";
 import type { Forecaster } from "../scheduler/forecast.ts";
@@ -47,6 +48,7 @@ export class Orchestrator {
   /** The versions that had a running task in each service's last plan. */
   readonly #runningVersions = new Map<string, ReadonlySet<string> | undefined>();
   readonly #forecaster: Forecaster;
+  readonly #hasReported: HasReported;
   readonly #fetches: ImageFetches | undefined;
   readonly #fetching = new Map<string, FetchState & { readonly version: bigint | undefined }>();
   readonly #prerequisites: Prerequisites;
@@ -68,12 +70,14 @@ export class Orchestrator {
     forecaster: Forecaster,
     fetchImage?: FetchImage,
     checkStart: CheckStart = async () => [],
+    hasReported: HasReported = () => true,
   ) {
     this.#store = store;
     this.#clusterId = clusterId;
     this.#clock = clock;
     this.#log = log;
     this.#forecaster = forecaster;
+    this.#hasReported = hasReported;
     this.#fetches =
       fetchImage &&
       new ImageFetches(fetchImage, checkStart, clock, log, ({ nodeId, task }, result) => {
@@ -250,6 +254,7 @@ export class Orchestrator {
       },
       isPrerequisite: () => isPrerequisite(service, view),
       rollbackObstacle: () => rollbackRefusal(service, view),
+      hasReported: this.#hasReported,
       now,
       wall,
       since: (what, stamp) => {

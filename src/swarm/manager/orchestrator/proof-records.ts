@@ -11,11 +11,11 @@ import {
   VersionProofSchema,
 } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { maxOf, minOf } from "../../../base/collections/list.ts";
+import { maxOf } from "../../../base/collections/list.ts";
 import { isDesiredRunning, stateOf } from "../tasks.ts";
 import { isUp } from "./causes.ts";
 import { crashStreak, REPEATED_CRASHES, recoveryMs } from "./crashes.ts";
-import { hasPassed, mayBeStale, type OrchestratorInputs, stateSince } from "./inputs.ts";
+import { hasWorkedFor, type OrchestratorInputs, stateSince } from "./inputs.ts";
 import { mayComplete } from "./one-shot.ts";
 import { ESTABLISHED_MS, findProof, proofPeriodMs, specVersionKey, taskVersionKey } from "./proof.ts";
 import type { Slot } from "./slot.ts";
@@ -58,11 +58,8 @@ function judgeVersion(
 ): VersionProof {
   const { service } = world;
   const known = findProof(service, key);
-  // This is evaluated lazily, because it polls reconnecting nodes, which an established version does not need.
-  const hasRunFor = (ms: number) => {
-    const since = runningSince(tasks, world);
-    return Number.isFinite(since) && hasPassed(since + ms, world);
-  };
+  // This is evaluated lazily, because it polls silent nodes, which an established version does not need.
+  const hasRunFor = (ms: number) => hasAnyWorkedFor(tasks, ms, world);
   // Beside the running tasks of another version, an exit with status 0 is more likely a server that fails to start.
   const hasSucceeded = tasks.some(isSuccessfulOneShot) && runningVersions.values().every((other) => other === key);
 
@@ -86,13 +83,14 @@ function judgeVersion(
 const isSuccessfulOneShot = (task: Task): boolean =>
   stateOf(task) === TaskState.COMPLETE && mayComplete(task) && task.oneShot !== false;
 
-/** Since when the oldest of the tasks has been running; infinite if none is known to run. */
-function runningSince(tasks: readonly Task[], world: OrchestratorInputs): number {
-  const times: number[] = [];
-  for (const task of tasks) {
-    if (!isUp(task, world) || task.status?.ending) continue;
-    const since = stateSince(task, world);
-    if (!mayBeStale(task, world)) times.push(since);
+/** Goes from the oldest task to the first that is too young, so that only one node is asked for an early heartbeat. */
+function hasAnyWorkedFor(tasks: readonly Task[], ms: number, world: OrchestratorInputs): boolean {
+  const running = tasks
+    .filter((task) => isUp(task, world) && !task.status?.ending)
+    .map((task) => ({ task, since: stateSince(task, world) }));
+  for (const { task, since } of running.sort((a, b) => a.since - b.since)) {
+    if (hasWorkedFor(task, ms, world)) return true;
+    if (since + ms > world.now) break;
   }
-  return minOf(times);
+  return false;
 }
