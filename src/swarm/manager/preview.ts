@@ -112,7 +112,7 @@ export function previewNode(node: Node, view: Reader, clock: Clock): Preview {
   for (const service of view.all("service")) if (isGlobal(service)) concerned.add(service.id);
   const nodes = NodeSet.of(after);
   const placer = new PinnedPlacer(after);
-  const evicted = new Set(tasksToEvict(node, after));
+  const evicted = new Set(tasksToEvict(node, view.get("node", node.id) ?? node, after));
   const pace = { parallelism: 0, startFirst: false };
   const steps: PreviewStep[] = [];
   for (const id of concerned) {

@@ -32,9 +32,12 @@ export function isEvicted(swarm: Observer, task: Task): boolean {
     .recentServices(task.serviceId)
     .filter((service) => !awaitsItsData(swarm, task, service))
     .map((service) => service.spec?.task);
-  const isMisplaced = swarm
-    .recentNodes(task.nodeId)
-    .some((node) => specs.some((spec) => !meetsConstraints(spec, node)));
+  const nodes = swarm.recentNodes(task.nodeId);
+  // A replica that only a change of the spec has excluded waits for its turn.
+  const isUrgent = (spec: Task["spec"]) =>
+    swarm.intentOf(task).definition.mode !== undefined ||
+    nodes.some((node) => meetsConstraints(spec, node) || !meetsConstraints(task.spec, node));
+  const isMisplaced = specs.some((spec) => isUrgent(spec) && nodes.some((node) => !meetsConstraints(spec, node)));
   const isReleased = swarm.didSince(swarm.decidedSince, "release") && swarm.wasLost(task.nodeId, swarm.decidedSince);
   return isMisplaced || isReleased || task.evictionReason !== "";
 }

@@ -31,7 +31,7 @@ export function misplaced(
   node: Node,
   tasks: readonly Task[],
   service: (id: string) => Service | undefined,
-  staysWithData = (_task: Task) => false,
+  awaitsUpdate = (_task: Task) => false,
 ): Task[] {
   // The orchestrator handles drained nodes, and a paused node retains its tasks.
   if (isLost(node) || node.spec?.availability !== NodeSpec_Availability.ACTIVE) return [];
@@ -49,7 +49,7 @@ export function misplaced(
       (wants.nanoCpus <= cpus && wants.memoryBytes <= memory && stillHas(has.generic, generic, genericOf(task)));
     // A job's run keeps the spec that it began with.
     const current = task.jobIteration ? undefined : service(task.serviceId);
-    const isAllowed = meets(node, constraintsOf(current?.spec?.task ?? task.spec) ?? []) || staysWithData(task);
+    const isAllowed = meets(node, constraintsOf(current?.spec?.task ?? task.spec) ?? []) || awaitsUpdate(task);
     if (!fits || !isAllowed) {
       result.push(task);
       continue;
@@ -61,16 +61,21 @@ export function misplaced(
   return result;
 }
 
-/** The misplaced tasks, except those whose update waits. This function is pure. */
-export function tasksToEvict(node: Node, view: Reader): Task[] {
-  const staysWithData = (task: Task) => {
+/**
+ * The misplaced tasks, except those that are left to their update: a change of the spec has excluded them, and not the
+ * node's change from `before`. This function is pure.
+ */
+export function tasksToEvict(node: Node, before: Node, view: Reader): Task[] {
+  const awaitsUpdate = (task: Task) => {
     const service = view.get("service", task.serviceId);
-    return service !== undefined && dataWait(task, pinInputs(service, view)) !== undefined;
+    if (!service) return false;
+    if (dataWait(task, pinInputs(service, view))) return true;
+    return meets(node, constraintsOf(task.spec) ?? []) && !meets(before, constraintsOf(service.spec?.task) ?? []);
   };
   const tasks = view.tasksOfNode(node.id);
   const byOwnSpec = misplaced(node, tasks, () => undefined);
   // The constraints of a spec that waits for its prerequisites are not in force yet.
-  return misplaced(node, tasks, (service) => view.get("service", service), staysWithData).filter((task) => {
+  return misplaced(node, tasks, (service) => view.get("service", service), awaitsUpdate).filter((task) => {
     const service = view.get("service", task.serviceId);
     return byOwnSpec.includes(task) || !service || !awaitsPrerequisites(service, view);
   });
@@ -81,7 +86,8 @@ export class Enforcer {
   readonly #clock: Clock;
   readonly #loop: ReconcileLoop;
   readonly #stopWatching: () => void;
-  readonly #dirty = new Set<string>();
+  /** The nodes to check, each as it was before its changes. */
+  readonly #dirty = new Map<string, Node>();
 
   constructor(store: ObjectStore, clock: Clock, log: Logger) {
     this.#store = store;
@@ -94,7 +100,7 @@ export class Enforcer {
       work: () => this.#tick(),
     });
     this.#stopWatching = store.onCommit((changes) => this.#onCommit(changes));
-    for (const { id } of store.view.all("node")) this.#dirty.add(id);
+    for (const node of store.view.all("node")) this.#dirty.set(node.id, node);
     this.#loop.mark();
   }
 
@@ -107,16 +113,16 @@ export class Enforcer {
     for (const { kind, action, object, old } of changes) {
       if (kind !== "node" || action !== "update") continue;
       if (object.spec === old?.spec && object.description === old?.description && object.role === old?.role) continue;
-      this.#dirty.add(object.id);
+      if (!this.#dirty.has(object.id)) this.#dirty.set(object.id, old ?? object);
       this.#loop.mark();
     }
   }
 
   async #tick(): Promise<void> {
     const { view } = this.#store;
-    const tasks = [...this.#dirty].flatMap((id) => {
+    const tasks = [...this.#dirty].flatMap(([id, before]) => {
       const node = view.get("node", id);
-      return node ? tasksToEvict(node, view) : [];
+      return node ? tasksToEvict(node, before, view) : [];
     });
     this.#dirty.clear();
     await this.#store.batch(tasks, (tx, { id }) => {
