@@ -133,12 +133,10 @@ for (const [name, { stack, steps, result }] of Object.entries(cases)) {
         term = first;
         const elections: Step[] = Array(4).fill({ fault: "leader change", wait: 4 + wait });
         const begun = steps.map((step) => (step === steps.at(-1) ? { ...step, wait } : step));
-        const { violations, log } = await simulate({ seed, stack, steps: [...begun, ...elections] });
         // The older leader waits for no proof.
-        assert.deepEqual(
-          violations.filter(({ invariant }) => invariant !== "anUnprovenVersionGetsOneBatch"),
-          [],
-        );
+        const ignored = ["anUnprovenVersionGetsOneBatch"];
+        const { violations, log } = await simulate({ seed, stack, steps: [...begun, ...elections] }, ignored);
+        assert.deepEqual(violations, []);
         assert.equal(term - first, 5, "five leaders");
         assert.ok(
           log.some((line) => result.test(line)),

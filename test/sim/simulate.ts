@@ -18,17 +18,19 @@ export interface SimResult {
   readonly log: readonly string[];
 }
 
-export async function simulate(scenario: Scenario): Promise<SimResult> {
+/** A violation ends the run, unless its invariant is among the `ignored` ones. */
+export async function simulate(scenario: Scenario, ignored: readonly string[] = []): Promise<SimResult> {
   using world = new SimWorld(scenario);
-  const { cluster, swarm, violations } = world;
+  const { cluster, swarm } = world;
+  const violations = () => world.violations.filter(({ invariant }) => !ignored.includes(invariant));
   await world.start();
   const steps: Step[] = [{ do: "deploy" }, { do: "back up", wait: 0 }, ...scenario.steps];
-  for (const step of steps) if (violations.length === 0) await take(world, withHost(swarm, step));
+  for (const step of steps) if (violations().length === 0) await take(world, withHost(swarm, step));
   await cluster.time.advanceAsync(Math.max(0, cluster.faultyUntil - cluster.now));
-  const problem = await settle(swarm, () => violations.length > 0);
+  const problem = await settle(swarm, () => violations().length > 0);
   if (problem) world.violate("slotsAreFilled", problem);
   for (const error of cluster.errors) world.violate("nothingThrows", inspect(error));
-  return { violations, log: cluster.log };
+  return { violations: violations(), log: cluster.log };
 }
 
 /** Replaces a service's name, where a step expects a host, with a host on which that service runs. */
