@@ -4,7 +4,7 @@ import { test } from "node:test";
 import { inspect } from "node:util";
 import { isVersionCrashing, isVersionProven } from "../../src/swarm/manager/orchestrator/proof.ts";
 import { isUp, isWanted } from "./invariants/observer.ts";
-import { releaseIn } from "./invariants/specs.ts";
+import { releaseIn, zoneOf } from "./invariants/specs.ts";
 import { inject } from "./scenario/faults.ts";
 import type { Operation } from "./scenario/types.ts";
 import type { Definition } from "./scenario/workload.ts";
@@ -47,6 +47,18 @@ class ReleaseWorld extends SimWorld {
 
   release(change: Definition, seconds?: number): Promise<void> {
     return this.perform({ do: "edit and deploy", service: "a", change }, seconds);
+  }
+
+  async untilReleaseRuns(): Promise<void> {
+    const release = releaseIn(this.service.spec?.task);
+    const runs = () => this.tasks.some((task) => isUp(task) && releaseIn(task.spec) === release);
+    for (let step = 0; step < 300 && !runs(); step++) await this.pass(0.1);
+    assert.ok(runs());
+  }
+
+  async releaseUntilRunning(change: Definition): Promise<void> {
+    await this.release(change, 0);
+    await this.untilReleaseRuns();
   }
 
   async crash(task = this.original[0], seconds = 15): Promise<void> {
@@ -312,9 +324,7 @@ for (const startFirst of [false, true]) {
     `a task that crashed while its node was reconnecting proves nothing: ${startFirst ? "start-first" : "stop-first"}`,
     { replicas: 2, constraint: "node.hostname==w1", startFirst },
     async (world) => {
-      const isReleased = () => world.tasks.some((task) => isUp(task) && releaseIn(task.spec) !== FIRST);
-      await world.release(crashing, 0);
-      for (let step = 0; step < 100 && !isReleased(); step++) await world.pass(0.2);
+      await world.releaseUntilRunning(crashing);
       inject(world.cluster, { fault: "daemon restart", host: "w1", seconds: 6 });
       inject(world.cluster, { fault: "delay", host: "w1", seconds: 20 });
       inject(world.cluster, { fault: "leader change" });
@@ -330,3 +340,76 @@ scenario("repeated crashes give no slot to a release that keeps crashing too", {
   for (const _ of [1, 2, 3]) await world.crash(undefined, 8);
   assert.equal(world.original.length, 1);
 });
+
+for (const fault of ["daemon restart", "stall"] as const) {
+  for (const startFirst of [false, true]) {
+    scenario(
+      `a task that crashed during a ${fault} proves nothing: ${startFirst ? "start-first" : "stop-first"}`,
+      { replicas: 2, constraint: "node.hostname==w1", startFirst },
+      async (world) => {
+        await world.releaseUntilRunning(crashing);
+        inject(world.cluster, { fault, host: "w1", seconds: 8 });
+        for (let step = 0; step < 100; step++) {
+          await world.pass(0.2);
+          assert.equal(isVersionProven(world.service), false);
+        }
+        assert.equal(world.original.length, startFirst ? 2 : 1);
+        assert.match(world.message, /^update paused/);
+      },
+    );
+  }
+}
+
+scenario("the proof of a responding node is not late", { constraint: "node.hostname==w1" }, async (world) => {
+  for (const _ of [1, 2, 3, 4]) {
+    await world.releaseUntilRunning({});
+    await world.pass(5.1);
+    assert.equal(isVersionProven(world.service), true);
+  }
+});
+
+for (const definition of [{}, { mount: "volume per slot" }, { mount: "volume per slot", stay: true }] as const) {
+  scenario(
+    `scaling after a failed release keeps the working replica: ${inspect(definition)}`,
+    { replicas: 2, ...definition },
+    async (world) => {
+      await world.release(crashing);
+      const working = world.original.map(({ id }) => id);
+      await world.untilReleaseRuns();
+      for (const replicas of [1, 3, 1]) {
+        await world.perform({ do: "scale", service: "a", replicas });
+        assert.deepEqual([world.original.map(({ id }) => id), world.tasks.length], [working, replicas]);
+        assert.match(world.message, /^update paused/);
+      }
+      await world.release({ program: "server" });
+      assert.equal(world.message, "update completed");
+    },
+  );
+}
+
+scenario(
+  "new constraints stop tasks in their turns, also after a node change or an election",
+  { replicas: 3, constraint: "node.hostname==w1", delay: 60 },
+  async (world) => {
+    await world.release({ constraint: "node.role==manager" }, 10);
+    await world.perform({ do: "change zone", host: "w1" }, 5);
+    assert.equal(world.original.length, 2);
+    inject(world.cluster, { fault: "leader change" });
+    await world.pass(15);
+    assert.equal(world.original.length, 2);
+    await world.pass(120);
+    assert.equal(world.message, "update completed");
+  },
+);
+
+scenario(
+  "a node that stops meeting the new constraints loses its tasks at once",
+  { replicas: 9, delay: 60 },
+  async (world) => {
+    await world.release({ constraint: "node.labels.zone==east" }, 10);
+    const host = world.cluster.view.all("node").find((node) => zoneOf(node) === "east")?.id ?? "";
+    assert.ok(world.original.some(({ nodeId }) => nodeId === host));
+    await world.perform({ do: "change zone", host }, 2);
+    assert.ok(world.tasks.every(({ nodeId }) => nodeId !== host));
+  },
+);

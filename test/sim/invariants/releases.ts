@@ -1,4 +1,5 @@
 /** A version proves itself before the working one is given up. */
+import { isDeepStrictEqual } from "node:util";
 import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { isOnDrainedNode, isRebalanced, mustStopAtOnce, onReplacement, wasWorking } from "./causes.ts";
@@ -12,6 +13,7 @@ import {
   isUp,
   isWanted,
   type Observer,
+  replicasOf,
   stateOf,
   taskName,
 } from "./observer.ts";
@@ -185,6 +187,12 @@ export const thePauseHolds: Invariant = (swarm, fail) => {
   swarm.onService((service, old) => {
     if (old && isPaused(old) && !isPaused(service) && isSameVersion(service, old) && !isRollingBack(service)) {
       fail(`the paused update of ${service.spec?.annotations?.name} resumes by itself`);
+    }
+    if (!old || !isPaused(old) || service.updateStatus || [0, replicasOf(old)].includes(replicasOf(service))) return;
+    const isScaled = isDeepStrictEqual({ ...old.spec, mode: undefined }, { ...service.spec, mode: undefined });
+    const survivor = swarm.view.tasksOfService(service.id).find((task) => isUp(task) && isOutdated(task, service));
+    if (isScaled && survivor && isCautious(swarm, old) && isCertainlyUnproven(swarm, old)) {
+      fail(`scaling resumes a failed release, which ${taskName(survivor)} has survived`);
     }
   });
   onReplacement(swarm, (_, replaced, service) => {

@@ -3,6 +3,8 @@ import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { isGlobal, isJob } from "../scenario/workload.ts";
 import {
+  hasExited,
+  hasFailed,
   type Invariant,
   isActive,
   isLive,
@@ -14,7 +16,8 @@ import {
   stateOf,
   taskName,
 } from "./observer.ts";
-import { isFinal, meetsConstraints } from "./specs.ts";
+import { hasProvenItsVersion, isCertainlyUnproven } from "./proofs.ts";
+import { isFinal, isOutdated, isPaused, meetsConstraints } from "./specs.ts";
 
 /** The slots at any moment. `convergence.ts` checks at the end of a run that each runs, or has a true reason not to. */
 export const slotsAreFilled: Invariant = (swarm, fail) =>
@@ -61,7 +64,26 @@ export const scalingDownKeepsTheBestSlots: Invariant = (swarm, fail) =>
     );
     if (isReplacing || !swarm.isAvailable(task.nodeId) || stateOf(task) !== TaskState.RUNNING) return;
     if (!kept.flat().every(isLive)) return;
-    if (!kept.flat().every(isUp)) return refuse("another slot is not running");
+    const hasCrashed = (one: Task) => swarm.neighboursOf(one).before.some(hasExited);
+    const mayBeFailing = (one: Task) =>
+      hasCrashed(one) || (isPaused(service) && !hasProvenItsVersion(swarm, service, one));
+    const mayResume = (one: Task) => one.keptVersion && mayBeFailing(task);
+    if (!kept.flat().every((one) => isUp(one) || mayResume(one))) return refuse("another slot is not running");
+    if (mayBeFailing(task)) return;
+    const failing = kept.flat().find((one) => {
+      const crashes = swarm
+        .neighboursOf(one)
+        .before.slice(-2)
+        .filter((other) => hasFailed(other) && isSameVersion(other, one));
+      return (
+        crashes.length === 2 &&
+        !isOutdated(one, service) &&
+        isOutdated(task, service) &&
+        isCertainlyUnproven(swarm, service) &&
+        swarm.isWithin(5_000, swarm.timesOf(one).running)
+      );
+    });
+    if (failing) return refuse(`${taskName(failing)} keeps crashing`);
     const countOn = (id: string) => kept.flat().filter(({ nodeId }) => nodeId === id).length;
     const worse = kept
       .flat()

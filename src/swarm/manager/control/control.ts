@@ -47,6 +47,7 @@ import type { ExternalCaSource } from "../ca/external-cas.ts";
 import { generatesUnlockKey, unlockKeyOf } from "../keys/autolock.ts";
 import { rotationsDue } from "../keys/network-keys.ts";
 import type { LogBroker } from "../logs/log-broker.ts";
+import { scalesFailedRelease } from "../orchestrator/first-batch.ts";
 import { rollbackTargetAfter } from "../orchestrator/rollback-target.ts";
 import { endTask } from "../orchestrator/stops.ts";
 import { rolledBack } from "../orchestrator/update-status.ts";
@@ -332,7 +333,9 @@ function updatedService(service: Service, spec: ServiceSpec, tx: Reader, options
     spec: resolved,
     specVersion: create(VersionSchema, { index }),
     ...rollbackTargetAfter(service, resolved, tx),
-    updateStatus: undefined,
+    updateStatus: scalesFailedRelease(service, resolved, tx.tasksOfService(service.id))
+      ? service.updateStatus
+      : undefined,
   };
   return isJob(next) ? updatedJob(service, next, tx, options.clock.now()) : next;
 }

@@ -3,7 +3,9 @@
  * take a whole service down. Determines which slots are in that batch, and which must wait for the proof. This module
  * is pure.
  */
-import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
+import { isDeepStrictEqual } from "node:util";
+import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
+import type { ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { isStateful } from "../../volumes/storage.ts";
 import { wasRunning } from "../scheduler/data-location.ts";
@@ -12,9 +14,10 @@ import { isOutdated, isUp } from "./causes.ts";
 import { crashStreak, isInCrashLoop } from "./crashes.ts";
 import { mayStillRun } from "./failover.ts";
 import { hasPassed, hasWorkedFor, type OrchestratorInputs } from "./inputs.ts";
-import { awaitsProof, findProof, isVersionProven, taskVersionKey } from "./proof.ts";
+import { awaitsProof, findProof, isVersionProven, specVersionKey, taskVersionKey } from "./proof.ts";
 import { isOccupied, type OccupiedSlot, type Slot } from "./slot.ts";
 import { createdAt } from "./task.ts";
+import { isUpdatePaused } from "./update-status.ts";
 
 /** How long a stateless start-first predecessor keeps running beside an unproven successor. */
 const OVERLAP_MS = 5_000;
@@ -73,6 +76,32 @@ export function isResuming(slot: Slot, world: OrchestratorInputs): boolean {
 /** Whether the slot's update needs the proof, or a place in the first batch. */
 export const needsProof = (slot: Slot, world: OrchestratorInputs): boolean =>
   slot.update === "due" && awaitsProof(world.service) && isWorking(slot, world);
+
+const replicasIn = (spec: ServiceSpec | undefined): bigint =>
+  spec?.mode.case === "replicated" ? spec.mode.value.replicas : 0n;
+
+/** The settings, apart from the version, with which an operator may repair or force a failed release. */
+const rolloutSettings = (spec: ServiceSpec | undefined) => [
+  spec?.task?.placement?.constraints ?? [],
+  spec?.endpoint?.ports ?? [],
+  spec?.update?.failureAction ?? 0,
+  spec?.update?.maxFailureRatio ?? 0,
+];
+
+/**
+ * Whether `next` only scales a service whose unproven release has failed. Its update then stays paused: scaling down
+ * removes the failed batch, and a resumed update would take the working slots that remain.
+ */
+export function scalesFailedRelease(service: Service, next: ServiceSpec, tasks: readonly Task[]): boolean {
+  if (!isUpdatePaused(service) || !awaitsProof(service)) return false;
+  if (replicasIn(next) === 0n || replicasIn(next) === replicasIn(service.spec)) return false;
+  const key = specVersionKey(service.spec);
+  return (
+    key === specVersionKey(next) &&
+    isDeepStrictEqual(rolloutSettings(service.spec), rolloutSettings(next)) &&
+    tasks.some((task) => isDesiredRunning(task) && taskVersionKey(service, task) !== key)
+  );
+}
 
 /** Whether the handover of a start-first update waits, because the running successor may yet crash. */
 export function overlapsForProof({ current, successor, cause }: OccupiedSlot, world: OrchestratorInputs): boolean {

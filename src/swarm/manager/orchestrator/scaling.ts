@@ -2,12 +2,14 @@
 import { stays } from "../scheduler/pins.ts";
 import { isUp } from "./causes.ts";
 import { getsNewTask } from "./eligibility.ts";
+import { isResuming, isWorking, trialTask } from "./first-batch.ts";
 import type { OrchestratorInputs } from "./inputs.ts";
 import { slotHistory } from "./next-task.ts";
 import { readSlot } from "./read-slot.ts";
 import { isOccupied, type Slot, type SlotHistory, type TaskStop } from "./slot.ts";
 import { removalStops } from "./stops.ts";
 import { tasksBySlot } from "./task.ts";
+import { isUpdatePaused } from "./update-status.ts";
 
 /**
  * All slots of a service that is not a job. Those that it lacks are `empty`, and those that it does not need `removed`.
@@ -46,7 +48,16 @@ function removed({ key, place, tasks, data }: SlotHistory, stops: readonly TaskS
   return { key, place, tasks, data, phase: "removed", update: "none", stops };
 }
 
-/** The slots to remove: those that are not running first, then those on the fullest nodes, then the highest numbers. */
+/** Whether the slot keeps crashing, or has a release that failed. Its task may be running at the moment. */
+function isFailing(slot: Slot, world: OrchestratorInputs): boolean {
+  if (!isOccupied(slot) || slot.successor) return false;
+  return !isWorking(slot, world) || (isUpdatePaused(world.service) && trialTask(slot, world) === slot.current);
+}
+
+/**
+ * The slots to remove: those that are not running or are failing first, then those on the fullest nodes, then the
+ * highest numbers.
+ */
 function surplus(filled: readonly Slot[], keep: number, world: OrchestratorInputs): Slot[] {
   if (filled.length <= keep) return [];
   const byNumber = filled.toSorted((a, b) => Number(a.place.slot - b.place.slot));
@@ -54,12 +65,18 @@ function surplus(filled: readonly Slot[], keep: number, world: OrchestratorInput
   if (stays(world.service)) return byNumber.slice(keep);
 
   const running: { slot: Slot; lowerSlotsOnNode: number }[] = [];
+  const resuming: Slot[] = [];
+  const failing: Slot[] = [];
   const notRunning: Slot[] = [];
   const perNode = new Map<string, number>();
   for (const slot of byNumber) {
     const serving = isOccupied(slot) && [slot.current, slot.successor].find((task) => task && isUp(task, world));
     if (!serving) {
-      notRunning.push(slot);
+      (isResuming(slot, world) ? resuming : notRunning).push(slot);
+      continue;
+    }
+    if (isFailing(slot, world)) {
+      failing.push(slot);
       continue;
     }
     const lowerSlotsOnNode = perNode.get(serving.nodeId) ?? 0;
@@ -67,5 +84,5 @@ function surplus(filled: readonly Slot[], keep: number, world: OrchestratorInput
     running.push({ slot, lowerSlotsOnNode });
   }
   running.sort((a, b) => a.lowerSlotsOnNode - b.lowerSlotsOnNode);
-  return [...running.map(({ slot }) => slot), ...notRunning].slice(keep);
+  return [...running.map(({ slot }) => slot), ...resuming, ...failing, ...notRunning].slice(keep);
 }
