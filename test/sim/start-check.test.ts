@@ -2,7 +2,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { taskError } from "../../src/swarm/status/service-status.ts";
-import { isLive, isUp } from "./invariants/observer.ts";
+import { isLive, isPlaced, isUp } from "./invariants/observer.ts";
+import { mountSourceOf } from "./invariants/specs.ts";
 import { inject } from "./scenario/faults.ts";
 import type { Definition } from "./scenario/workload.ts";
 import { DATABASE, DatabaseWorld, database, VOLUME } from "./volume-moves/database.ts";
@@ -222,6 +223,24 @@ for (const isLost of [false, true]) {
   );
 }
 
+for (const fault of ["power loss", "partition"] as const) {
+  for (const { ago, delay } of [
+    { ago: 0, delay: 20 },
+    { ago: 30, delay: 3 },
+  ]) {
+    test(
+      `a ${fault} ${ago} s before a first pin delays it by at most ${delay} s`,
+      withSecond(newcomer, async (world) => {
+        inject(world.cluster, { fault, host: world.pinnedTo === "w1" ? "w2" : "w1", seconds: 90 });
+        await pass(world, ago);
+        await world.perform({ do: "scale", service: "b", replicas: 1 });
+        await pass(world, delay);
+        assert.ok(world.tasksOf(SECOND).some(isPlaced));
+      }),
+    );
+  }
+}
+
 test(
   "each copy serves one slot",
   withSecond(newcomer, async (world) => {
@@ -359,24 +378,124 @@ async function createCopy(world: DatabaseWorld, name: string, prefix: string, fi
   await world.call("POST", "/services/create", { ...Spec, Name: name });
 }
 
-async function reconfigureSecond(world: DatabaseWorld, fields: object): Promise<void> {
-  const { Spec, Version } = await world.call("GET", `/services/${SECOND}`);
+async function reconfigure(world: DatabaseWorld, name: string, fields: object, seconds = 30): Promise<void> {
+  const { Spec, Version } = await world.call("GET", `/services/${name}`);
   Object.assign(Spec.TaskTemplate.ContainerSpec, fields);
-  await world.call("POST", `/services/${SECOND}/update?version=${Version.Index}`, Spec);
-  await pass(world);
+  await world.call("POST", `/services/${name}/update?version=${Version.Index}`, Spec);
+  await pass(world, seconds);
 }
+
+async function reboot(world: DatabaseWorld, host = "w1"): Promise<void> {
+  inject(world.cluster, { fault: "power loss", host, seconds: 45 });
+  await pass(world, 90);
+}
+
+/** Leaves the cluster object as version 0.4 stores it. */
+async function forgetTwins(world: DatabaseWorld): Promise<void> {
+  const { store } = world.cluster.leader ?? assert.fail("there is no leader");
+  await world.finish(
+    store.update((tx) => {
+      for (const cluster of tx.all("cluster")) tx.update("cluster", { ...cluster, twinPairs: [] });
+    }),
+  );
+}
+
+const runningTwins = (world: DatabaseWorld) => [SECOND, "app_c"].filter((name) => runningOn(world, name).length > 0);
+
+test("an update onto a twin's volume keeps the old task until the twin has stopped", () =>
+  DatabaseWorld.run(1, { a: database, b: { ...twin, mount: "volume" } }, async (world) => {
+    world.isScripted = false;
+    await pass(world);
+    const volumes = () => world.tasksOf(SECOND).filter(isUp).map(mountSourceOf);
+    await world.perform({ do: "change the volume", service: "b" });
+    await pass(world, 90);
+    assert.match(warnings(world), /service app_b is waiting for service app_a/);
+    assert.match(shown(world), /waiting for service app_a/);
+    assert.deepEqual(volumes(), ["b_data"]);
+    await scale(world, 0, "a");
+    await pass(world);
+    assert.deepEqual(volumes(), [VOLUME]);
+  }));
+
+for (const origin of ["were declared safe", "predate the record of twins"]) {
+  test(
+    `twins that ${origin} restart, update and scale side by side`,
+    withSecond(onDirectory, async (world) => {
+      await createCopy(world, "app_c", "");
+      await world.call("POST", "/skein/v1/services/app_c/pin?multipleWriters=1");
+      await pass(world);
+      await world.call("POST", "/skein/v1/services/app_c/pin");
+      if (origin !== "were declared safe") await forgetTwins(world);
+      await reboot(world);
+      assert.deepEqual(runningTwins(world), [SECOND, "app_c"]);
+      for (const replicas of [0, 1]) await scale(world, replicas);
+      for (const name of [SECOND, "app_c"]) await reconfigure(world, name, { Env: ["TZ=UTC"] });
+      assert.equal(world.swarm.running.filter(({ request }) => request.config.Env?.includes("TZ=UTC")).length, 2);
+    }),
+  );
+}
+
+test(
+  "a twin that is not pinned starts with warnings, and does not lock the pinned one out",
+  withSecond({ ...onDirectory, stay: false }, async (world) => {
+    const { Spec } = await world.call("GET", `/services/${SECOND}`);
+    await scale(world, 0);
+    await world.call("POST", "/services/create", { ...Spec, Name: "app_c" });
+    await world.call("POST", "/skein/v1/services/app_c/pin");
+    await pass(world);
+    await scale(world, 1);
+    assert.match(warnings(world), /app_b is not pinned, so it does not wait for app_c/);
+    assert.match(shown(world), /^placed beside app_c\.1/);
+    await reboot(world);
+    assert.deepEqual(runningTwins(world), [SECOND, "app_c"]);
+  }),
+);
 
 for (const [path, prefix] of [
   ["the same path", ""],
   ["a symbolic link", "/link"],
 ] as const) {
   test(
+    `the old twin with ${path} waits when it is scaled up again, even if the new one was reconfigured`,
+    withSecond(onDirectory, async (world) => {
+      await createCopy(world, "app_c", prefix);
+      await scale(world, 0);
+      await pass(world, 90);
+      await reconfigure(world, "app_c", { Env: ["TZ=UTC"] });
+      await scale(world, 1);
+      await reboot(world);
+      assert.match(shown(world), /^waiting for service app_c/);
+      assert.deepEqual(runningTwins(world), ["app_c"]);
+      await world.call("DELETE", "/services/app_c");
+      await pass(world);
+      assert.deepEqual([runningOn(world), world.cluster.view.all("cluster")[0]?.twinPairs], [["w1"], []]);
+    }),
+  );
+
+  test(
+    `a twin with ${path} waits through deploys that change both, and starts once it differs`,
+    withSecond(onDirectory, async (world) => {
+      await createCopy(world, "app_c", prefix);
+      for (const order of [
+        [SECOND, "app_c"],
+        ["app_c", SECOND],
+      ]) {
+        for (const name of order) await reconfigure(world, name, { Env: [`FIRST=${order[0]}`] }, 10);
+        await pass(world, 90);
+        assert.deepEqual(runningTwins(world), [SECOND]);
+      }
+      await reconfigure(world, "app_c", { Env: ["ROLE=worker"] }, 70);
+      assert.deepEqual(runningTwins(world), [SECOND, "app_c"]);
+    }),
+  );
+
+  test(
     `a twin with ${path} keeps waiting when the running service is reconfigured later`,
     withSecond(onDirectory, async (world) => {
       await createCopy(world, "app_c", prefix);
       await pass(world, 90);
-      await reconfigureSecond(world, { Env: ["TZ=UTC"] });
-      await reconfigureSecond(world, { Command: ["nice"] });
+      await reconfigure(world, SECOND, { Env: ["TZ=UTC"] });
+      await reconfigure(world, SECOND, { Command: ["nice"] });
       inject(world.cluster, { fault: "power loss", host: "w1", seconds: 45 });
       await pass(world, 90);
       assert.match(shown(world, "app_c"), /^waiting for service app_b, .* and had the same image/);
@@ -392,7 +511,7 @@ for (const [path, prefix] of [
     withSecond(onDirectory, async (world) => {
       await createCopy(world, "app_c", prefix);
       await pass(world, 5);
-      await reconfigureSecond(world, { Env: ["ROLE=worker"] });
+      await reconfigure(world, SECOND, { Env: ["ROLE=worker"] }, 70);
       assert.deepEqual([runningOn(world), runningOn(world, "app_c")], [["w1"], ["w1"]]);
     }),
   );

@@ -34,7 +34,7 @@ import { specForApiVersion } from "./versions.ts";
 import { blockedUpdateWarnings } from "./blocked-update.ts";
 import { noRunWarnings, scheduleWarnings } from "../../swarm/manager/jobs/check.ts";
 import { skippedVersionWarnings } from "../../swarm/manager/orchestrator/rollback-target.ts";
-import { firstStartWarnings, otherVolumeWarnings } from "./start-warnings.ts";
+import { firstStartWarnings, otherVolumeWarnings, twinWarnings } from "./start-warnings.ts";
 
 const modeNames = {
   replicated: "replicated",
@@ -186,7 +186,7 @@ export function serviceRoutes(api: SwarmApi): ApiRoute[] {
       ];
       const before = { service, cluster: control.cluster() };
       const updated = await control.updateService(service.id, version, spec, rollback === "previous");
-      warnings.push(...dataWarnings(before, updated, control));
+      warnings.push(...dataWarnings(before, updated, control), ...twinWarnings(updated, control));
       warnings.push(...(await otherVolumeWarnings(api, control, service, updated)));
       return json({ Warnings: warnings.length ? warnings : null });
     }),

@@ -1,5 +1,5 @@
 /**
- * Warnings for the client that creates or pins a service, if its tasks might wait or use the wrong copy of a volume. A
+ * Warnings for the client that changes or pins a service, if its tasks might wait or use the wrong copy of a volume. A
  * pinned service keeps each slot on the node that has the slot's volumes.
  */
 import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
@@ -7,9 +7,18 @@ import { shown } from "../../base/text.ts";
 import { systemClock } from "../../base/time/clock.ts";
 import { nextTaskOf } from "../../swarm/manager/orchestrator/task.ts";
 import { canBePinned, stays } from "../../swarm/manager/scheduler/pins.ts";
-import { twinWait, writtenStorage } from "../../swarm/manager/scheduler/writers.ts";
+import {
+  allowsMultipleWriters,
+  commonMount,
+  modelTask,
+  needsSingleWriter,
+  twinWait,
+  writtenStorage,
+} from "../../swarm/manager/scheduler/writers.ts";
+import { isScaledToZero } from "../../swarm/manager/volume-moves/first-restore.ts";
 import { nameOf } from "../../swarm/status/names.ts";
 import type { ControlApi } from "../../swarm/types.ts";
+import { storageName } from "../../swarm/volumes/storage.ts";
 import { moveNodesOf } from "../../swarm/volumes/move-nodes.ts";
 import {
   candidateCopies,
@@ -19,9 +28,49 @@ import {
 } from "../../swarm/volumes/volume-search.ts";
 import type { SwarmApi } from "./lookup.ts";
 
+function waitWarnings(service: Service, control: ControlApi): string[] {
+  const { volumePins, twinPairs } = control.cluster();
+  const tasks = Map.groupBy(control.tasks(), ({ serviceId }) => serviceId);
+  const wait = twinWait(modelTask(service), service, {
+    pins: volumePins,
+    pairs: twinPairs,
+    services: () => control.services(),
+    tasks: (serviceId) => tasks.get(serviceId) ?? [],
+    nodes: () => control.nodes(),
+    node: (id) => control.node(id),
+  });
+  return wait ? [`service ${nameOf(service)} is ${wait}`] : [];
+}
+
+/** A service that is not pinned does not wait for its twin. */
+function overlapWarnings(service: Service, control: ControlApi): string[] {
+  if (stays(service) || !canBePinned(service) || allowsMultipleWriters(service)) return [];
+  return control.cluster().twinPairs.flatMap(({ firstId, secondId, sideBySide }) => {
+    const twin = secondId === service.id && !sideBySide && control.service(firstId);
+    const source = twin && needsSingleWriter(twin) && commonMount(modelTask(service), modelTask(twin));
+    if (!source) return [];
+    return (
+      `service ${nameOf(service)} is not pinned, so it does not wait for ${nameOf(twin)}, which writes to ` +
+      `${storageName(source)} with the same program: it can start on another node without that data, or as a second ` +
+      "writer. Two writers corrupt a database; scale one of the services to 0"
+    );
+  });
+}
+
+/** Warns if an updated service must wait for its twin, or may start beside it. */
+export function twinWarnings(service: Service, control: ControlApi): string[] {
+  const isPaired = control
+    .cluster()
+    .twinPairs.some(({ firstId, secondId }) => [firstId, secondId].includes(service.id));
+  if (!isPaired || isScaledToZero(service)) return [];
+  return [...overlapWarnings(service, control), ...waitWarnings(service, control)];
+}
+
 /** Warns if a new service writes to another service's pinned volume, must wait before it starts, or inherits a pin. */
 export function firstStartWarnings(service: Service, control: ControlApi): string[] {
   const pins = control.cluster().volumePins;
+  const overlaps = overlapWarnings(service, control);
+  if (overlaps.length > 0) return overlaps;
   if (!canBePinned(service) || (pins.length === 0 && !stays(service))) return [];
   const name = nameOf(service);
   const task = nextTaskOf(service, 1n);
@@ -34,16 +83,8 @@ export function firstStartWarnings(service: Service, control: ControlApi): strin
         `${pin.hostname}: it can start on another node without that data, or as a second writer`,
     ];
   }
-  const tasks = Map.groupBy(control.tasks(), ({ serviceId }) => serviceId);
-  const wait = twinWait(task, service, {
-    pins,
-    services: () => control.services(),
-    tasks: (serviceId) => tasks.get(serviceId) ?? [],
-    nodes: () => control.nodes(),
-    node: (id) => control.node(id),
-  });
-  const warnings = wait ? [`service ${name} is ${wait}`] : [];
-  if (service.pinned && (wait || pins.some((pin) => pin.serviceName === name && pin.inherited))) {
+  const warnings = waitWarnings(service, control);
+  if (service.pinned && (warnings.length > 0 || pins.some((pin) => pin.serviceName === name && pin.inherited))) {
     warnings.push(
       `service ${name} is pinned, because it continues a pinned service with the same program and mount; \`skein service unpin ${name}\` ends that`,
     );

@@ -16,6 +16,7 @@ import { Reaper } from "./orchestrator/reaper.ts";
 import { Forecaster } from "./scheduler/forecast.ts";
 import { Scheduler } from "./scheduler/scheduler.ts";
 import type { NodeCallers } from "../volumes/volume-search.ts";
+import { watchTwinPairs } from "./scheduler/twin-pairs.ts";
 import { watchHeldTasks } from "./scheduler/held-tasks.ts";
 import { LateAnswers } from "./scheduler/late-answers.ts";
 
@@ -56,6 +57,7 @@ export function startControlLoops(
     new VersionCollector(store, clock, log),
     new RestoreReconciler(store, clock, log),
     watchHeldTasks(store, clock, log),
+    watchTwinPairs(store, clock, log),
     ...(callers ? [new LateAnswers(store, clock, log, callers)] : []),
   ];
   return {

@@ -32,6 +32,7 @@ export interface SimLeader {
   readonly host: SimHost;
   readonly process: SimProcess;
   readonly isCurrentVersion: boolean;
+  readonly store: ObjectStore;
   readonly control: ControlApi;
   readonly dispatcher: Dispatcher;
   handlerOf(method: DescMethod): never;
@@ -111,6 +112,7 @@ export async function startLeader(cluster: SimCluster, host: SimHost): Promise<S
     host,
     process: clock,
     isCurrentVersion: ObjectStore === current.ObjectStore,
+    store,
     control,
     dispatcher,
     handlerOf: ({ localName }) => handlers[localName as never],

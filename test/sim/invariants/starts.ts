@@ -1,14 +1,17 @@
 /** A pinned task starts only on its own files, and alone. */
 import { isDeepStrictEqual } from "node:util";
+import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
 import type { SimContainer } from "../fakes/machine.ts";
 import { hasSingleWriter } from "../scenario/workload.ts";
-import { allOf, type Invariant, taskName } from "./observer.ts";
-import { meetsConstraints, mountSourceOf } from "./specs.ts";
+import { allOf, type Invariant, isLive, reasonOf, taskName } from "./observer.ts";
+import { containerSpecOf, meetsConstraints, mountSourceOf } from "./specs.ts";
 
 /** Longer than the runtime takes from the check to the start of the process. */
 const START_MS = 1_000;
 /** Longer than the result of a search is used. */
 const SEARCH_MS = 25_000;
+/** Twins that a deploy has made different are still twins for this long. */
+const DEPLOY_MS = 60_000;
 
 const pinnedTasksAwaitTheirDisk: Invariant = (swarm, fail) => {
   const find = () =>
@@ -21,33 +24,70 @@ const pinnedTasksAwaitTheirDisk: Invariant = (swarm, fail) => {
   swarm.onLasting(0, find, fail, () => true);
 };
 
+const repositoryOf = (image: string) => image.replace(/:\w+(@.*)?$/, "");
+
 const describeWork = ({ host, mounts, request: { config } }: SimContainer) => [
   host,
   mounts,
-  config.Image.replace(/:\w+(@.*)?$/, ""),
+  repositoryOf(config.Image),
   config.Cmd,
   config.Env,
 ];
 
-const firstStartsAwaitTheirTwins: Invariant = (swarm, fail) => {
-  const started = new Set<string>();
+/** Services that have once written side by side, for whatever reason, may go on doing so. */
+const twinsTakeTurns: Invariant = (swarm, fail) => {
+  const sideBySide = new Set<string>();
   const assignedAt = new Map<string, number>();
+  const pairOf = (...ids: (string | undefined)[]) => ids.sort().join();
+  const workOf = (service: Service) => {
+    const { image = "", args, env, mounts = [] } = containerSpecOf(service.spec?.task) ?? {};
+    return [repositoryOf(image), args, env, mounts.map(({ source }) => source)];
+  };
+  /** When each pair's specs were last identical. */
+  const identicalAt = new Map<string, number>();
+  swarm.onService((service, old) => {
+    for (const other of swarm.view.all("service")) {
+      if (old && isDeepStrictEqual(workOf(old), workOf(other)))
+        identicalAt.set(pairOf(service.id, other.id), swarm.now);
+    }
+  });
   swarm.onAssignment(({ id }) => assignedAt.set(id, swarm.now));
   swarm.onContainer("start", (container, task) => {
-    const isFirst = !started.has(task.serviceId);
-    started.add(task.serviceId);
-    if (!isFirst || !hasSingleWriter(swarm.intentOf(task).definition)) return;
-    const twin = swarm.running.find(
-      (other) => other !== container && isDeepStrictEqual(describeWork(other), describeWork(container)),
-    );
-    // A service that becomes a twin by a later update was a near twin when the task was placed.
-    const wasTwin = twin && swarm.timesOf(swarm.taskOf(twin)).created <= (assignedAt.get(task.id) ?? 0);
-    if (wasTwin) fail(`${taskName(task)} starts beside its twin ${taskName(swarm.taskOf(twin))}`);
+    for (const running of swarm.running) {
+      const other = swarm.taskOf(running);
+      const pair = pairOf(task.serviceId, other.serviceId);
+      if (other.serviceId === task.serviceId || running.host !== container.host || sideBySide.has(pair)) continue;
+      if (!isDeepStrictEqual(running.mounts, container.mounts)) continue;
+      sideBySide.add(pair);
+      if (![task, other].every((writer) => hasSingleWriter(swarm.intentOf(writer).definition))) continue;
+      const placedAt = assignedAt.get(task.id) ?? 0;
+      const changedAt = identicalAt.get(pair) ?? -Infinity;
+      // A service that becomes a twin by a later update was a near twin when the task was placed.
+      const isTwin =
+        isDeepStrictEqual(describeWork(running), describeWork(container)) && swarm.timesOf(other).created <= placedAt;
+      const isMidDeploy = changedAt <= placedAt && placedAt < changedAt + DEPLOY_MS;
+      if (isTwin || isMidDeploy) fail(`${taskName(task)} starts beside its twin ${taskName(other)}`);
+    }
   });
 };
 
+/** Twins never wait for each other. */
+const oneTwinRuns: Invariant = (swarm, fail) => {
+  const awaitedBy = (service: Service | undefined) => {
+    const tasks = swarm.view.tasksOfService(service?.id ?? "").filter(isLive);
+    const names = tasks.map((task) => /^waiting for service (\w+), which writes/.exec(reasonOf(task))?.[1]);
+    return names.includes(undefined) ? undefined : swarm.view.byName("service", names[0] ?? "");
+  };
+  const find = () =>
+    swarm.view
+      .all("service")
+      .filter((service) => awaitedBy(awaitedBy(service))?.id === service.id)
+      .map(({ spec }) => `${spec?.annotations?.name} and its twin wait for each other`);
+  swarm.onLasting(5_000, find, fail);
+};
+
 /** `noWriteIsLost` covers the current copy, and `oneWriter` the predecessor. */
-export const aPinnedTaskStartsOnItsOwnFilesAndAlone = allOf(pinnedTasksAwaitTheirDisk, firstStartsAwaitTheirTwins);
+export const aPinnedTaskStartsOnItsOwnFilesAndAlone = allOf(pinnedTasksAwaitTheirDisk, twinsTakeTurns, oneTwinRuns);
 
 export const firstPinsFindTheirVolume: Invariant = (swarm, fail) => {
   const filledAt = new Map<symbol | undefined, number>();

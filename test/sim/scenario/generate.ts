@@ -531,6 +531,33 @@ const starts = fc
     stack: { a: scenario.stack.a, ...(twin && { b: { ...scenario.stack.a, twin } }) },
   }));
 
+const eitherTwin = oneOf("a", "b");
+const stopAndReturn = fc
+  .tuple(eitherTwin, oneOf(0.05, 4, 15), fc.boolean())
+  .map(([service, wait, byFile]) => [
+    { do: "scale", service, replicas: 0, wait },
+    byFile ? { do: "deploy", wait: 15 } : { do: "scale", service, replicas: 1, wait: 15 },
+  ]);
+
+/** Twins that are scaled, reconfigured, and moved onto and off their common volume. */
+const twins = fc
+  .tuple(
+    oneOf({}, {}, { replicas: 0 }, { mount: "volume" }),
+    focused(
+      { mount: oneOf("shared volume"), stay: yes, onFailure: sometimes(30, oneOf("rollback")) },
+      [4, stopAndReturn],
+      [2, step({ do: oneOf("scale"), service: eitherTwin, replicas: oneOf(0, 1, 2) })],
+      [3, step({ do: oneOf("edit all and deploy", "deploy the first file") })],
+      [2, step({ do: oneOf("change the volume"), service: eitherTwin })],
+      [2, step({ do: oneOf("update --force", "rollback", "remove"), service: eitherTwin })],
+      [2, weighted([1, step({ fault: oneOf("container crash"), host: eitherTwin })], [1, outage], [1, election])],
+    ),
+  )
+  .map(([difference, scenario]) => ({
+    ...scenario,
+    stack: { a: scenario.stack.a, b: { ...scenario.stack.a, twin: true, ...difference } },
+  }));
+
 const prerequisites: Definition[] = [
   { healthCheck: true, replicas: 2 },
   { mode: "job", program: "slow one-shot" },
@@ -568,6 +595,7 @@ const kinds: fc.Arbitrary<object>[] = [
   demands,
   rollbacks,
   starts,
+  twins,
 ];
 
 /** Every other seed is a focused one. */

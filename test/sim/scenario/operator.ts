@@ -227,6 +227,9 @@ export class Operator {
       case "edit and deploy":
         this.#stack.set(name, { ...inFile, ...operation.change, release: this.history.length });
         return this.#deploy();
+      case "change the volume":
+        this.#stack.set(name, { ...inFile, mount: inFile.mount === "volume" ? "shared volume" : "volume" });
+        return this.#deploy();
       case "rebuild and deploy":
         return this.#deploy();
       case "build without pushing":

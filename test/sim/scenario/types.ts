@@ -6,7 +6,7 @@ export type ServiceOperation = { readonly service: ServiceName } & (
   | { readonly do: "edit and deploy"; readonly change: Definition }
   | { readonly do: "scale"; readonly replicas: number }
   /** `update --image` sends no credentials. */
-  | { readonly do: "rebuild and deploy" | "rebuild and update --image" | "build without pushing" }
+  | { readonly do: "change the volume" | "rebuild and deploy" | "rebuild and update --image" | "build without pushing" }
   | { readonly do: "update --force" | "rollback" | "remove" | "pin" | "unpin" }
   | { readonly do: "release"; readonly slot?: number; readonly hold?: boolean }
   /** These concern the volume of slot 1. Without `to`, the swarm chooses the node. */

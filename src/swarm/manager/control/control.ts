@@ -71,6 +71,7 @@ import { checkNetwork, checkService, resolveNetworks, usersOfNetwork } from "./v
 import { keepsRun } from "../jobs/record.ts";
 import { createdJob, runJob, stopJob, updatedJob } from "../jobs/transitions.ts";
 import { rollbackRefusal } from "./rollback-refusal.ts";
+import { recordTwins } from "../scheduler/twin-pairs.ts";
 import { adoptEarlierPins, passOnPins } from "./pin-inheritance.ts";
 import { isIngress } from "../../specs/ingress.ts";
 
@@ -176,6 +177,7 @@ export function createControl(options: ControlOptions): ControlApi {
         Object.assign(service, inheritPin(tx, service));
         tx.create("service", isJob(service) ? createdJob(service, options.clock.now()) : service);
         adoptEarlierPins(tx, service);
+        recordTwins(tx, undefined, service);
       });
       await creating("service", spec.annotations?.name ?? "", work);
       return current("service", id);

@@ -9,8 +9,11 @@ import { isBindPath } from "../../volumes/storage.ts";
 import { nextTaskOf } from "../orchestrator/task.ts";
 import { allPins, ownsVolume, stays, withinLimit } from "../scheduler/pins.ts";
 import {
+  allTwinPairs,
+  commonMount,
   hasEverStarted,
-  isWaitingFor,
+  modelTask,
+  twinPairOf,
   successorKey,
   twinStorage,
   writerInputs,
@@ -87,9 +90,8 @@ export function passOnPins(tx: Transaction, removed: Service): void {
     setSuccessorKeys(tx, nameOf(removed), ({ slot, source }) => successorKey(nextTaskOf(removed, slot), source));
   }
   for (const service of tx.all("service").filter(stays)) {
-    const isTwin =
-      twinStorage(nextTaskOf(service, 1n), nextTaskOf(removed, 1n)) !== undefined ||
-      tx.tasksOfService(service.id).some((task) => isWaitingFor(task, nameOf(removed)));
+    const sharedStorage = twinPairOf(allTwinPairs(tx), service.id, removed.id) ? commonMount : twinStorage;
+    const isTwin = sharedStorage(modelTask(service), modelTask(removed)) !== undefined;
     if (isTwin && !hasEverStarted(service, writerInputs(tx, allPins(tx)))) {
       inheritVolumePins(tx, service, nameOf(removed));
     }

@@ -30,6 +30,7 @@ import { isHeldPin } from "../volume-moves/access-site.ts";
 import { initialHeldPins, isScaledToZero } from "../volume-moves/first-restore.ts";
 import { allMoves, isMove, isUnderWay } from "../volume-moves/record.ts";
 import { rpcError } from "./errors.ts";
+import { recordTwins } from "../scheduler/twin-pairs.ts";
 import { renewStartChecks } from "../scheduler/start-checks.ts";
 
 /** Limits the released volumes that the cluster object remembers. Only an operator's commands add to them. */
@@ -65,6 +66,7 @@ export function confirmPins(tx: Transaction, task: Task): void {
 export function writeService(tx: Transaction, before: Service, after: Service, wall: number): void {
   tx.update("service", after);
   writePins(tx, pinsAfterUpdate(tx, before, after));
+  recordTwins(tx, before, after);
   if (stays(before) !== stays(after)) renewStartChecks(tx, tx.tasksOfService(after.id));
   if (stays(before) || !stays(after) || isJob(after)) return;
   const world = pinInputs(after, tx);

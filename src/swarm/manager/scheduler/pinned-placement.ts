@@ -30,7 +30,7 @@ import { dataNodeOf, placingMove } from "../volume-moves/unpinned.ts";
 import { constraintsOf, meets } from "./constraints.ts";
 import { chooseFirstPin, type FirstPinChoice, needsVolumeSearch } from "./first-pin.ts";
 import type { VolumeSearches } from "./volume-searches.ts";
-import { twinWait, writerInputs } from "./writers.ts";
+import { hasEverStarted, twinWaits, writerInputs } from "./writers.ts";
 import { serviceName, stays, storedPins, boundBy, allows, withPins, withinLimit, PINS_FULL } from "./pins.ts";
 
 /** The pins that a job with `skein.volume.access` follows, including those that a first restore adds. */
@@ -43,6 +43,13 @@ export interface PinnedPlacement extends Placed {
   /** Whether the task waits for another service or for a copy of its volume, rather than only for a suitable node. */
   readonly awaitsData?: boolean;
 }
+
+const awaitingData = (task: Task, explanation: string): PinnedPlacement => ({
+  placements: [],
+  unplaced: [task],
+  explanation,
+  awaitsData: true,
+});
 
 /** Schedules tasks. Those of pinned services are scheduled one at a time, so that each sees the earlier pins. */
 export class PinnedPlacer {
@@ -132,11 +139,23 @@ export class PinnedPlacer {
   }
 
   #placePinned(service: Service, task: Task, all: NodeInfo[], now: number): PinnedPlacement {
-    const wait = (explanation: string) => ({ placements: [], unplaced: [task], explanation, awaitsData: true });
-    const twin = twinWait(task, service, writerInputs(this.#view, this.#pins));
-    if (twin) return wait(twin);
+    const swarm = writerInputs(this.#view, this.#pins);
+    const waits = twinWaits(task, service, swarm);
+    const [reason] = waits.values();
+    if (reason === undefined) return this.#placeWithCopy(service, task, all, now, all);
+    // A new service probably replaces its twin, and would lack the data on another node.
+    if (!hasEverStarted(service, swarm)) return awaitingData(task, reason);
+    const free = all.filter(({ node }) => !waits.has(node.id));
+    const isHomeTaken = waits.has(task.dataLocation?.nodeId ?? "");
+    const placed = isHomeTaken ? undefined : this.#placeWithCopy(service, task, all, now, free);
+    return placed && (placed.unplaced.length === 0 || placed.awaitsData) ? placed : awaitingData(task, reason);
+  }
+
+  /** Before a slot's first pin, this looks for an existing copy of its volume. */
+  #placeWithCopy(service: Service, task: Task, all: NodeInfo[], now: number, among: NodeInfo[]): PinnedPlacement {
+    const wait = (explanation: string) => awaitingData(task, explanation);
     if (!this.#searches || !needsVolumeSearch(task, serviceName(service), this.#pins)) {
-      return this.#place(service, task, all, now);
+      return this.#place(service, task, all, now, among);
     }
     const result = this.#searches.resultFor(task);
     if (!result) {
@@ -147,7 +166,13 @@ export class PinnedPlacer {
     const choice = chooseFirstPin(task, service, result, this.#pins, this.#view);
     if (choice.wait) return wait(choice.wait);
     const { copy } = choice;
-    const placed = this.#place(service, task, all, now, copy && all.filter(({ node }) => node.id === copy.node.id));
+    const placed = this.#place(
+      service,
+      task,
+      all,
+      now,
+      among.filter(({ node }) => !copy || node.id === copy.node.id),
+    );
     if (!copy || placed.placements.length > 0) return { ...placed, remarks: choice };
     const volumes = copy.volumes.map(({ name }) => storageName(name)).join(" and ");
     return wait(
@@ -156,7 +181,7 @@ export class PinnedPlacer {
     );
   }
 
-  #place(service: Service, task: Task, all: NodeInfo[], now: number, among = all): Placed {
+  #place(service: Service, task: Task, all: NodeInfo[], now: number, among: NodeInfo[]): Placed {
     const name = serviceName(service);
     const refuse = (explanation: string): Placed => ({ placements: [], unplaced: [task], explanation });
     const bound = boundBy(this.#pins, name, task);

@@ -35,7 +35,7 @@ import { PinnedPlacer, type PinnedPlacement } from "./pinned-placement.ts";
 import { book, type Placement } from "./place.ts";
 import { hasFreedPlace, yieldingTasks } from "./precedence.ts";
 import { startCheckFor } from "./start-checks.ts";
-import { secondWriterWarning, twinWait, writerInputs } from "./writers.ts";
+import { hasEverStarted, secondWriterWarning, twinWaits, writerInputs } from "./writers.ts";
 import { SEARCH_LIFETIME_MS, VolumeSearches } from "./volume-searches.ts";
 import type { NodeCallers } from "../../volumes/volume-search.ts";
 import { withUnanswered } from "./late-answers.ts";
@@ -315,12 +315,15 @@ function pin(
   const service = tx.get("service", task.serviceId);
   if (holdOn(tx, task, node.id)) return undefined;
   if (isAccessTask(task)) return admitJob(tx, task, node.id, wall);
-  if (!service || !stays(service)) return {};
+  if (!service) return {};
+  if (!stays(service)) return { startWarning: secondWriterWarning(task, service, node.id, tx) };
   const name = serviceName(service);
   const before = storedPins(tx);
   const pins = allows(boundBy(before, name, task), node) && withinLimit(withPins(before, name, task, node), tx);
   // A twin may have been placed in the same pass.
-  if (!pins || twinWait(task, service, writerInputs(tx, before))) return undefined;
+  const swarm = writerInputs(tx, before);
+  const waits = twinWaits(task, service, swarm);
+  if (!pins || waits.has(node.id) || (waits.size > 0 && !hasEverStarted(service, swarm))) return undefined;
   writePins(tx, withUnanswered(pins, name, task, remarks?.unanswered ?? []));
   return {
     startCheck: startCheckFor(task, service, node, tx),

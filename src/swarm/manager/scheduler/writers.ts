@@ -1,6 +1,7 @@
 /**
  * Finds other writers of a pinned slot's storage. A "twin" is a task of another service with the same image repository,
- * command, environment and mount, as after a service is renamed in a stack file. This module is pure.
+ * command, environment and mount, as after a service is renamed in a stack file. `twin-pairs.ts` records which
+ * services are twins. This module is pure.
  *
  * The managers decide this, and not the node: only they know that a twin without a container is about to get one again,
  * after a crash, a reboot or a backup. If two sources have different names, the node compares them (`start-checks.ts`).
@@ -13,6 +14,7 @@ import {
   type Service,
   type Task,
   TaskSchema,
+  type TwinPair,
   type VolumePin,
 } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
@@ -22,14 +24,30 @@ import { labelValue } from "../../../base/labels/values.ts";
 import { containerOf } from "../../specs/image-pin.ts";
 import { nameOf, nodeNameOf } from "../../status/names.ts";
 import type { Reader } from "../../store/memory.ts";
-import { expandedSource, isBindPath, pinnableStorageOf, storageName, type TaskStorage } from "../../volumes/storage.ts";
+import {
+  deviceOf,
+  expandedSource,
+  isBindPath,
+  pinnableStorageOf,
+  storageName,
+  type TaskStorage,
+} from "../../volumes/storage.ts";
 import { isDesiredRunning, isJob, isLost, isOnNode, isOver } from "../tasks.ts";
 import { constraintsOf, meets } from "./constraints.ts";
 import { hasStarted } from "./data-location.ts";
 import { allPins, allows, boundBy, stays } from "./pins.ts";
 
-/** A service that is created this close to the start of another one's update belongs to the same deploy. */
-const SAME_DEPLOY_SECONDS = 60;
+/** A task of the service's first slot, to compare its program and mounts. It is never stored. */
+export const modelTask = memoize(
+  ({ id, spec }: Service): Task =>
+    create(TaskSchema, {
+      serviceId: id,
+      slot: 1n,
+      serviceAnnotations: spec?.annotations ?? {},
+      spec: spec?.task ?? {},
+      desiredState: TaskState.READY,
+    }),
+);
 
 export const writtenStorage = memoize((task: Task): TaskStorage[] =>
   pinnableStorageOf(task).filter(({ writable }) => writable),
@@ -40,11 +58,11 @@ export const allowsMultipleWriters = (service: Service): boolean =>
 
 /**
  * Whether a pinned service writes to storage and has not allowed multiple writers. It is then updated stop-first,
- * whatever its spec says, and its first start waits for its twins.
+ * whatever its spec says, and it waits for its twins.
  */
 export const needsSingleWriter = memoize((service: Service): boolean => {
   if (!stays(service) || allowsMultipleWriters(service)) return false;
-  return writtenStorage(create(TaskSchema, { spec: service.spec?.task ?? {} })).length > 0;
+  return writtenStorage(modelTask(service)).length > 0;
 });
 
 function imageRepository(image: string): string {
@@ -68,16 +86,30 @@ function environmentKey(task: Task): string {
   return JSON.stringify(variables.map((variable) => expandedSource(anyReplica, variable)).sort());
 }
 
+export const isSameWorkload = (task: Task, other: Task): boolean =>
+  programKey(task) === programKey(other) && environmentKey(task) === environmentKey(other);
+
 const targetOf = ({ mount }: TaskStorage): string => mount.target.replace(/\/+$/, "");
 
 const mountKey = (storage: TaskStorage): string =>
   JSON.stringify([storage.source, targetOf(storage), storage.mount.volumeOptions?.subpath ?? ""]);
 
 /** Returns the storage that both tasks write to through the same mount. */
-const commonMount = (task: Task, other: Task): string | undefined =>
+export const commonMount = (task: Task, other: Task): string | undefined =>
   writtenStorage(task).find((own) =>
     writtenStorage(other).some((theirs) => own.source === theirs.source && mountKey(own) === mountKey(theirs)),
   )?.source;
+
+const isHostPath = ({ source, mount }: TaskStorage): boolean => isBindPath(source) || deviceOf(mount) !== "";
+
+/** Identifies the task's mounts that `other` has too, or may have under another name. */
+export function possibleCommonMounts(task: Task, other: Task): string[] {
+  const mayBeSame = (own: TaskStorage, theirs: TaskStorage) =>
+    targetOf(own) === targetOf(theirs) && (mountKey(own) === mountKey(theirs) || isHostPath(own) || isHostPath(theirs));
+  return writtenStorage(task)
+    .filter((own) => writtenStorage(other).some((theirs) => mayBeSame(own, theirs)))
+    .map(mountKey);
+}
 
 /** Returns the storage that both tasks write to with the same program, through the same mount. */
 function commonStorage(task: Task, other: Task): string | undefined {
@@ -101,24 +133,16 @@ export function successorKey(task: Task, source: string): string {
   return hash("sha256", programKey(task) + mountKey(storage) + environment, "base64url");
 }
 
-const twinWaitPrefix = (twin: string): string => `waiting for service ${twin}, which writes to `;
+export const allTwinPairs = (view: Reader): readonly TwinPair[] => view.all("cluster")[0]?.twinPairs ?? [];
 
-/** Whether the scheduler or the node has reported that the task waits for this twin. */
-export const isWaitingFor = (task: Task, twin: string): boolean =>
-  task.status?.err.startsWith(twinWaitPrefix(twin)) === true;
-
-/**
- * An update of the twin does not end a wait, or a forgotten copy would start beside a database when that is reconfigured.
- * The exception is the deploy that created the task, which may give the old service another role.
- */
-function keepsWaiting(task: Task, twin: Service | undefined): boolean {
-  const updated = twin?.updateStatus?.startedAt;
-  const created = task.meta?.createdAt;
-  return !updated || !created || Math.abs(Number(updated.seconds - created.seconds)) > SAME_DEPLOY_SECONDS;
-}
+export const twinPairOf = (pairs: readonly TwinPair[], id: string, otherId: string): TwinPair | undefined =>
+  pairs.find(
+    ({ firstId, secondId }) => (firstId === id && secondId === otherId) || (firstId === otherId && secondId === id),
+  );
 
 const twinWaitText = (name: string, twin: string, storage: string, isIdentical: boolean): string =>
-  `${twinWaitPrefix(twin)}${storage} ${isIdentical ? "with" : "and had"} the same image, command and environment. ` +
+  `waiting for service ${twin}, which writes to ${storage} ` +
+  `${isIdentical ? "with" : "and had"} the same image, command and environment. ` +
   `If this service replaces it, run 'docker service rm ${twin}'. ` +
   `If several writers are safe, run 'skein service pin --multiple-writers ${name}'`;
 
@@ -135,6 +159,7 @@ const wasUsedBy = (pin: VolumePin, service: Service): boolean =>
 /** What these rules read of the swarm. */
 export interface WriterInputs {
   readonly pins: readonly VolumePin[];
+  readonly pairs: readonly TwinPair[];
   services(): readonly Service[];
   tasks(serviceId: string): readonly Task[];
   nodes(): readonly Node[];
@@ -143,6 +168,7 @@ export interface WriterInputs {
 
 export const writerInputs = (view: Reader, pins: readonly VolumePin[]): WriterInputs => ({
   pins,
+  pairs: allTwinPairs(view),
   services: () => view.all("service"),
   tasks: (serviceId) => view.tasksOfService(serviceId),
   nodes: () => view.all("node"),
@@ -182,43 +208,82 @@ function currentAndDueTasks(service: Service, swarm: WriterInputs): readonly Tas
     !filled.has(slot) &&
     !tasks.some((task) => task.slot === slot && task.nodeId === nodeId);
   const due = swarm.pins.filter((pin) => wasUsedBy(pin, service) && isDue(pin));
-  const template = create(TaskSchema, {
-    serviceId: service.id,
-    serviceAnnotations: service.spec?.annotations ?? {},
-    spec: service.spec?.task ?? {},
-    desiredState: TaskState.READY,
-  });
-  return [...tasks, ...due.map(({ slot }) => ({ ...template, slot }))];
+  return [...tasks, ...due.map(({ slot }) => ({ ...modelTask(service), slot }))];
 }
 
-/** Says which twin a service's first start waits for, on any node that the task could be placed on. */
-export function twinWait(task: Task, service: Service, swarm: WriterInputs): string | undefined {
-  if (!needsSingleWriter(service) || hasEverStarted(service, swarm)) return undefined;
+/** Decides which tasks of other services a task waits for, if they have the same mount. */
+class TwinRule {
+  readonly isFirstStart: boolean;
+  readonly #task: Task;
+  readonly #pairs: readonly TwinPair[];
+
+  constructor(task: Task, service: Service, swarm: WriterInputs) {
+    this.isFirstStart = !hasEverStarted(service, swarm);
+    this.#task = task;
+    this.#pairs = swarm.pairs.filter(({ firstId, secondId }) => firstId === service.id || secondId === service.id);
+  }
+
+  get mayWait(): boolean {
+    return this.isFirstStart || this.#pairs.some(({ sideBySide }) => !sideBySide);
+  }
+
+  /** `owner` is the service of `other`, unless that was removed. */
+  waitsFor(other: Task, owner: Service | undefined): boolean {
+    const pair = twinPairOf(this.#pairs, this.#task.serviceId, other.serviceId);
+    if (!pair) return this.isFirstStart && isSameWorkload(this.#task, other);
+    if (pair.sideBySide) return false;
+    if (this.isFirstStart || pair.firstId === other.serviceId) return true;
+    // A later twin that is not pinned never waits, and must not lock the earlier one out.
+    return isOnNode(other) && (!owner || stays(owner));
+  }
+}
+
+/** By node ID, why the task cannot start on the nodes that it could otherwise be placed on. */
+export function twinWaits(task: Task, service: Service, swarm: WriterInputs): Map<string, string> {
+  const waits = new Map<string, string>();
+  if (!needsSingleWriter(service)) return waits;
+  const rule = new TwinRule(task, service, swarm);
+  if (!rule.mayWait) return waits;
   const bound = boundBy(swarm.pins, nameOf(service), task);
   const isEligible = (node: Node) => allows(bound, node) && meets(node, constraintsOf(task.spec) ?? []);
+  // A twin that is only about to start is itself waiting for the tasks that this service has there.
+  const isAhead = (other: Task, node: Node) =>
+    !isOnNode(other) &&
+    swarm.tasks(service.id).some((own) => own.nodeId === node.id && isOnNode(own) && commonMount(own, other));
   for (const twin of swarm.services()) {
     if (!hasMounts(twin) || twin.id === service.id || allowsMultipleWriters(twin)) continue;
     for (const other of currentAndDueTasks(twin, swarm)) {
-      const isIdentical = twinStorage(task, other) !== undefined;
-      if (!isIdentical && !(isWaitingFor(task, nameOf(twin)) && keepsWaiting(task, twin))) continue;
       const source = commonMount(task, other);
-      const node = source && writingNodes(other, twin, source, swarm).find(isEligible);
-      if (!node) continue;
-      return twinWaitText(nameOf(service), nameOf(twin), `${storageName(source)} on ${nodeNameOf(node)}`, isIdentical);
+      if (!source || !rule.waitsFor(other, twin)) continue;
+      for (const node of writingNodes(other, twin, source, swarm)) {
+        if (!isEligible(node) || waits.has(node.id) || isAhead(other, node)) continue;
+        const storage = `${storageName(source)} on ${nodeNameOf(node)}`;
+        waits.set(node.id, twinWaitText(nameOf(service), nameOf(twin), storage, isSameWorkload(task, other)));
+      }
     }
   }
-  return undefined;
+  return waits;
 }
 
-/** Warns if another task on the node writes to the same storage with the same program. Returns "" if none does. */
+/** Says which twin the task waits for, on any node that it could be placed on. */
+export const twinWait = (task: Task, service: Service, swarm: WriterInputs): string | undefined =>
+  twinWaits(task, service, swarm).values().next().value;
+
+/**
+ * Warns if another task on the node writes to the same storage with the same program. Returns "" if none does. A service
+ * that is not pinned is warned only of a pinned twin.
+ */
 export function secondWriterWarning(task: Task, service: Service, nodeId: string, view: Reader): string {
-  if (!needsSingleWriter(service)) return "";
+  if (writtenStorage(task).length === 0 || allowsMultipleWriters(service)) return "";
+  if (!stays(service) && !allTwinPairs(view).some((pair) => [pair.firstId, pair.secondId].includes(service.id)))
+    return "";
   for (const other of view.tasksOfNode(nodeId)) {
     if (!isOnNode(other) || !isDesiredRunning(other)) continue;
     if (other.serviceId === task.serviceId && other.slot === task.slot) continue;
     const source = commonStorage(task, other);
     const owner = view.get("service", other.serviceId);
     if (source === undefined || !owner || allowsMultipleWriters(owner)) continue;
+    if (!stays(service) && !(stays(owner) && isSameWorkload(task, other))) continue;
     return secondWriterText(`${nameOf(owner)}.${other.slot}`, storageName(source));
   }
   return "";
@@ -237,15 +302,9 @@ export interface PossibleWriter {
 export function possibleWriters(task: Task, service: Service, nodeId: string, view: Reader): PossibleWriter[] {
   if (!needsSingleWriter(service)) return [];
   const swarm = writerInputs(view, allPins(view));
-  const isFirstStart = !hasEverStarted(service, swarm);
-  const mayReturn = isFirstStart ? swarm.services().filter(hasMounts) : [];
+  const rule = new TwinRule(task, service, swarm);
+  const mayReturn = rule.mayWait ? swarm.services().filter(hasMounts) : [];
   const others = [...view.tasksOfNode(nodeId), ...mayReturn.flatMap((twin) => currentAndDueTasks(twin, swarm))];
-  // A held task is replaced when its node goes down, and the replacement continues its wait.
-  const attempts = isFirstStart
-    ? swarm
-        .tasks(service.id)
-        .filter(({ slot, specVersion }) => slot === task.slot && specVersion?.index === task.specVersion?.index)
-    : [];
   const found = new Map<string, PossibleWriter>();
   for (const other of others) {
     if (other.serviceId === service.id) continue;
@@ -253,9 +312,7 @@ export function possibleWriters(task: Task, service: Service, nodeId: string, vi
     if ((owner && allowsMultipleWriters(owner)) || yieldsTo(other, service)) continue;
     const name = owner ? nameOf(owner) : (other.serviceAnnotations?.name ?? "");
     const isSameProgram = programKey(other) === programKey(task);
-    const isIdentical = isSameProgram && environmentKey(task) === environmentKey(other);
-    const wasTwin = attempts.some((attempt) => checksForTwin(attempt, other.serviceId) && keepsWaiting(attempt, owner));
-    const holds = isFirstStart && (isIdentical || wasTwin);
+    const holds = rule.waitsFor(other, owner);
     if (!isSameProgram && !holds) continue;
     for (const theirs of writtenStorage(other)) {
       const own = writtenStorage(task).find((storage) => targetOf(storage) === targetOf(theirs));
@@ -267,7 +324,7 @@ export function possibleWriters(task: Task, service: Service, nodeId: string, vi
       if (!writes) continue;
       const storage = `${storageName(own.source)} through ${storageName(theirs.source)}`;
       const message = holds
-        ? twinWaitText(nameOf(service), name, storage, isIdentical)
+        ? twinWaitText(nameOf(service), name, storage, isSameWorkload(task, other))
         : secondWriterText(`${name}.${other.slot}`, storage);
       found.set(message, { other, own, theirs, holds, message });
     }
