@@ -60,7 +60,7 @@ export function targetOf(host: string | undefined, env: Readonly<Record<string, 
 export function formatAddress(target: EngineAddress): string {
   if ("node" in target) return `node ${target.node}`;
   if (target.kind === "ssh") return target.address;
-  return target.kind === "unix" ? `unix://${target.path}` : `tcp://${target.host}:${target.port}`;
+  return target.kind === "unix" ? `unix://${target.path}` : `tcp://${formatHostPort(target)}`;
 }
 
 export interface EngineRequest {

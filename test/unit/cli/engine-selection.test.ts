@@ -8,7 +8,7 @@ import type { AddressInfo } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { test } from "node:test";
-import { call, formatAddress } from "../../../src/base/engine-client.ts";
+import { call, formatAddress, targetOf } from "../../../src/base/engine-client.ts";
 import { sshArguments } from "../../../src/base/net/ssh.ts";
 import { findProgram } from "../../../src/base/process/programs.ts";
 import { chooseEngine, type EngineFlags } from "../../../src/cli/engine-selection.ts";
@@ -77,4 +77,8 @@ test("no part of an SSH address becomes an option or a shell command", () => {
   );
   for (const rest of ["", "-v", "a;b", "h:port", "h?a", "h#a", "h/%zz", "user:secret@h"])
     assert.throws(() => sshArguments(`ssh://${rest}`), /invalid SSH address: (?!.*secret)/, rest);
+});
+
+test("an IPv6 address keeps its brackets, so that Docker's clients can use it", () => {
+  assert.equal(formatAddress(targetOf("tcp://[::1]:2376", {})), "tcp://[::1]:2376");
 });
