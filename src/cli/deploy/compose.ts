@@ -1,8 +1,8 @@
 /** Reads a project through `docker compose config`. */
-import { accessSync, constants, existsSync, statSync } from "node:fs";
+import { accessSync, constants, existsSync, readFileSync, statSync } from "node:fs";
 import { dirname, join, resolve } from "node:path";
 import { text } from "node:stream/consumers";
-import { dict, str } from "../../base/go-json.ts";
+import { bool, list, str, struct } from "../../base/go-json.ts";
 import { valueAt } from "../../console/edit.ts";
 import { writeStderr } from "../output.ts";
 import type { ClientRun, DockerClients } from "./clients.ts";
@@ -20,8 +20,10 @@ export interface ComposeFlags {
 export interface LoadedProject {
   readonly project: ComposeProject;
   readonly directory: string;
-  /** The Compose files, and the files with their variables. */
+  /** The Compose files, and the files with their variables and labels. */
   readonly files: readonly string[];
+  /** Whether `files` may be incomplete. Compose does not report what it reads for `include` and `extends`. */
+  readonly mayReadOthers: boolean;
   readonly variables: Readonly<Record<string, string>>;
   /** Runs a Compose command on the project, with `override` as the text of a last file. */
   compose(args: readonly string[], options?: ClientRun & { readonly override?: string }): Promise<string>;
@@ -86,25 +88,61 @@ export async function loadProject(
     });
     return stdout;
   };
+  // Compose cannot load every valid project without substituting its variables.
+  const referenced = await serviceFiles(project, compose).catch(() => undefined);
+  const paths = [...files, ...envFiles, ...(referenced ?? [])];
+  // A Compose file may also be a URL or a pipe.
+  const texts = files.map((file) => (inspectClientFile(file)?.isReadableFile ? readFileSync(file, "utf8") : input));
   return {
     project,
     directory,
-    files: [...files, ...envFiles].map((file) => (file === "-" ? "standard input" : resolve(file))),
+    files: [...new Set(paths.map((file) => (file === "-" ? "standard input" : resolve(file))))],
+    mayReadOthers: !referenced || /\b(?:include|extends)["']?\s*:/.test(texts.join("\n")),
     variables: await contentVariables(project, compose),
     compose,
   };
 }
 
-/**
- * Returns the values of the variables that secrets and configs refer to. Compose leaves them out of its output, so this
- * adds an extension field in which Compose substitutes them.
- */
+/** Lets Compose substitute the project's variables in these texts, which it gets in an extension field. */
+async function substituteVariables(
+  texts: readonly string[],
+  compose: LoadedProject["compose"],
+): Promise<readonly string[]> {
+  if (!texts.some((entry) => entry.includes("$"))) return texts;
+  const key = "x-skein-variables";
+  const config = await compose(["config", "--format=json"], { override: JSON.stringify({ [key]: texts }) });
+  return list(str)(valueAt(parseConfig(config), [key]), key);
+}
+
+/** Returns the values of the variables that secrets and configs refer to. Compose leaves them out of its output. */
 async function contentVariables({ secrets, configs }: ComposeProject, compose: LoadedProject["compose"]) {
   const names = [...Object.values(secrets), ...Object.values(configs)].flatMap(({ environment }) => environment || []);
-  if (names.length === 0) return {};
-  const key = "x-skein-variables";
-  const override = JSON.stringify({ [key]: Object.fromEntries(names.map((name) => [name, `\${${name}:-}`])) });
-  return dict(str)(valueAt(parseConfig(await compose(["config", "--format=json"], { override })), [key]), key);
+  const values = await substituteVariables(
+    names.map((name) => `\${${name}:-}`),
+    compose,
+  );
+  return Object.fromEntries(names.map((name, index) => [name, values[index] ?? ""]));
+}
+
+const fileReferences = struct({ env_file: list(struct({ path: str, required: bool })), label_file: list(str) });
+
+/** Returns the files under the enabled services' `env_file` and `label_file`, which only the raw model still names. */
+async function serviceFiles(project: ComposeProject, compose: LoadedProject["compose"]): Promise<string[]> {
+  const model: unknown = JSON.parse(await compose(["config", "--format=json", "--no-interpolate"]));
+  const entries = Object.keys(project.services).flatMap((name) => {
+    const { env_file, label_file } = fileReferences(valueAt(model, ["services", name]), name);
+    return [...env_file, ...label_file.map((path) => ({ path, required: true }))];
+  });
+  // Compose takes a path that begins with a variable for a relative one, and puts a directory before it.
+  const paths = await substituteVariables(
+    entries.map(({ path }) => path),
+    compose,
+  );
+  return entries.flatMap(({ path, required }, index) => {
+    const substituted = paths[index]?.replace(/^.*\/(?=\/)/, "") ?? path;
+    if (existsSync(substituted)) return substituted;
+    return required ? path : [];
+  });
 }
 
 export function inspectClientFile(path: string): ClientFile | undefined {
