@@ -21,7 +21,13 @@ import { filterQuery, readDecoded, surveySwarm, unknownSwarm } from "./survey.ts
 import { findConflicts } from "./translate/conflicts.ts";
 import type { StackDraft } from "./translate/draft.ts";
 import { DeployFindings } from "./translate/findings.ts";
-import { deployedService, type ServiceImage, type SwarmSurvey, surveyedNodeName } from "./translate/inputs.ts";
+import {
+  deployedService,
+  type ServiceImage,
+  type SwarmSurvey,
+  surveyedNodeName,
+  swarmServiceName,
+} from "./translate/inputs.ts";
 import { EXTENSION_KEY, renderStackFile } from "./translate/stack-file.ts";
 import { translateProject } from "./translate/translate.ts";
 
@@ -117,6 +123,8 @@ async function printTranslation(session: DeploySession): Promise<void> {
   }
   const stack = translate(session, swarm, images);
   findings.throwProblems();
+  for (const path of stack.inlineFiles.keys())
+    findings.note(path, "only skein deploy writes this file, with the content that the project specifies");
   writeStderr(asText(findings.notes));
   writeStdout(renderStackFile(stack));
 }
@@ -126,10 +134,11 @@ async function printTranslation(session: DeploySession): Promise<void> {
  * the project.
  */
 async function prunableServices({ loaded }: DeploySession, swarm: SwarmSurvey): Promise<string[]> {
-  const { name } = loaded.project;
-  const defined = (await loaded.compose(["--profile=*", "config", "--services"])).split("\n");
+  const { project } = loaded;
+  const names = (await loaded.compose(["--profile=*", "config", "--services"])).split("\n");
+  const defined = names.map((name) => swarmServiceName(project, name));
   return swarm.services
-    .filter(({ Spec }) => Spec.Labels[STACK_LABEL] === name && !defined.some((key) => Spec.Name === `${name}_${key}`))
+    .filter(({ Spec }) => Spec.Labels[STACK_LABEL] === project.name && !defined.includes(Spec.Name))
     .map(({ Spec }) => Spec.Name);
 }
 
@@ -152,7 +161,7 @@ async function showPlan(session: DeploySession, stack: StackDraft, running: Runn
     asText([
       `Stack: ${running.name}`,
       `Swarm: ${swarm.swarmId}, through ${surveyedNodeName(swarm, swarm.nodeId)} (${formatAddress(target)})`,
-      `Files: ${loaded.files.join(", ")}`,
+      `Files: ${loaded.files.join(", ")}${loaded.mayReadOthers ? ", and any others that these refer to" : ""}`,
       "",
       ...planLines(plan),
       ...(notes.length > 0 ? ["", "Notes:", ...notes] : []),

@@ -90,6 +90,11 @@ export function expandContainerSpec(spec: ContainerSpec, context: TemplateValue)
 
 /** Throws if a service's templates would fail to expand on every node. */
 export function checkTemplates(spec: ContainerSpec, service: Annotations | undefined): void {
+  expandContainerSpec(spec, sampleTemplateContext(service));
+}
+
+/** The data of an imaginary task, with which a service's templates are validated. */
+export function sampleTemplateContext(service: Annotations | undefined): TemplateValue {
   const serviceAnnotations = { name: service?.name ?? "", labels: service?.labels ?? {} };
   const task = create(TaskSchema, {
     id: "taskid",
@@ -98,7 +103,7 @@ export function checkTemplates(spec: ContainerSpec, service: Annotations | undef
     slot: 1n,
     serviceAnnotations,
   });
-  expandContainerSpec(spec, templateContext(task, create(NodeDescriptionSchema)));
+  return templateContext(task, create(NodeDescriptionSchema));
 }
 
 /** The data of a secret or config with `templating.name = "golang"`. */

@@ -70,7 +70,7 @@ function running(labels: object, spec: object = {}): Circumstances {
 
 test("all refusals are reported together, and --ignore drops only the key that it names", () => {
   const app = { cpuset: "0", privileged: false, security_opt: ["apparmor:own"], "x-own": 1, develop: {} };
-  const services = { app, "d.b": { novel: 1, networks: { default: { ipv4_address: "10.0.0.2" } } } };
+  const services = { app, db_: { novel: 1, networks: { default: { ipv4_address: "10.0.0.2" } } } };
   const places = (ignore: string[]) =>
     translate(services, { ignore })
       .problems.match(/(?<=^services\.)[\w.]+/gm)
@@ -78,11 +78,11 @@ test("all refusals are reported together, and --ignore drops only the key that i
   assert.deepEqual(places([]), [
     "app.cpuset",
     "app.security_opt",
-    "d.b",
-    "d.b.networks.default.ipv4_address",
-    "d.b.novel",
+    "db_",
+    "db_.networks.default.ipv4_address",
+    "db_.novel",
   ]);
-  assert.deepEqual(places(["cpuset", "networks.ipv4_address"]), ["app.security_opt", "d.b", "d.b.novel"]);
+  assert.deepEqual(places(["cpuset", "networks.ipv4_address"]), ["app.security_opt", "db_", "db_.novel"]);
   assert.match(translate(services, { ignore: ["cpuset"] }).notes, /cpuset: dropped.*\n.*develop: ignored/);
   assert.throws(() => places(["cpu"]), /no such key/);
 });
@@ -214,6 +214,45 @@ test("values are interpreted only once", () => {
     assert.equal(expand(written.replace(/\$(\$?)/g, "$1"), ""), value);
   }
   assert.equal(translateApp({ hostname: "{{.Node.ID}}", deploy: {} }).hostname, "{{.Node.ID}}");
+});
+
+test("an invalid template is reported with its place and a remedy that works, and without the value", () => {
+  const problems = (TEXT: string, app: object = { deploy: {} }, circumstances?: Circumstances) =>
+    translate({ app: { environment: { TEXT }, ...app } }, circumstances).problems;
+  for (const value of ["private {{name}}", "private {{ .Name }}", "private {{"]) {
+    assert.match(problems(value), /^services\.app\.environment\.TEXT: .*has a deploy section/);
+    assert.match(problems(value, {}, running({})), /did not create/);
+    assert.doesNotMatch(problems(value), /private/);
+    const escaped = value.replace("{{", problems(value).split(" ").at(-1));
+    assert.deepEqual([problems(escaped), expand(escaped, ""), problems(value, {})], ["", value, ""]);
+  }
+  assert.equal(problems("{{.Task.Slot}} {{.Service.Labels.tier}}", { deploy: { labels: { tier: "a" } } }), "");
+});
+
+test("a service with a dot in its name is renamed, and keeps its name as an alias", () => {
+  const { services, problems, stack } = translate({
+    "app.test": { networks: { default: null }, group_add: [4] },
+    proxy: { depends_on: { "app.test": { condition: "service_healthy" } } },
+  });
+  assert.equal(problems, "");
+  assert.deepEqual(services["app-test"].networks.default.aliases, ["app.test", "shop-app.test-1"]);
+  assert.equal(services.proxy.deploy.labels["skein.after"], "app-test");
+  assert.partialDeepStrictEqual(extendServiceSpec({ Name: "shop_app-test" }, stack), {
+    TaskTemplate: { ContainerSpec: { Groups: ["4"] } },
+  });
+  assert.match(translate({ "a.b": {}, "a-b": {} }).problems, /a-b has that name too/);
+});
+
+test("the name of Compose's only container becomes an alias, which scaling leaves unchanged", () => {
+  const aliases = (app: object, circumstances?: Circumstances) =>
+    translateApp({ networks: { default: null }, ...app }, circumstances).networks.default.aliases;
+  const deployed = (...Aliases: string[]) =>
+    running({ "skein.compose.node": HERE }, { TaskTemplate: { Networks: [{ Aliases }] } });
+  assert.deepEqual(aliases({}), ["shop-app-1"]);
+  assert.deepEqual(aliases({ container_name: "named" }), ["named"]);
+  assert.deepEqual(aliases({ scale: 2 }, deployed("app", "shop-app-1")), ["shop-app-1"]);
+  for (const app of [{ scale: 2 }, { deploy: { mode: "global" } }]) assert.equal(aliases(app), undefined);
+  for (const circumstances of [deployed("app"), running({})]) assert.equal(aliases({}, circumstances), undefined);
 });
 
 test("small read-only files of the project travel, and other paths keep the service on its first node", () => {

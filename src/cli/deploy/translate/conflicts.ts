@@ -3,7 +3,7 @@ import { containerLabelProblem, labelProblem } from "../../../base/labels/valida
 import { STACK_LABEL } from "../../../base/policy/identity.ts";
 import { shellWord } from "../../../base/quoting.ts";
 import type { StackDraft } from "./draft.ts";
-import { surveyedNodeName } from "./inputs.ts";
+import { surveyedNodeName, swarmServiceName } from "./inputs.ts";
 import { isPredefinedNetwork } from "./networks.ts";
 
 /** Adds all conflicts to the stack's findings. `removed` names the services that the deploy removes first. */
@@ -53,7 +53,7 @@ function checkNames({ project, services, objects, findings }: StackDraft): void 
     if (!external) checkName(`networks.${key}`, String(name));
   }
   for (const { name, place, existing, source, labels } of services) {
-    checkName(place, `${project.name}_${name}`);
+    checkName(place, swarmServiceName(project, name));
     if (existing && existing.Labels[STACK_LABEL] !== project.name)
       findings.fail(place, `the service ${existing.Name} exists outside this stack; choose another name`);
     // The managers repeat this check, but only after the builds.
@@ -76,7 +76,7 @@ function checkPorts({ project, services, swarm, findings }: StackDraft, removed:
     );
   const uses = Map.groupBy(running, ({ port }) => port);
   for (const { name, place, ports } of services) {
-    const owner = `${project.name}_${name}`;
+    const owner = swarmServiceName(project, name);
     for (const { published, protocol, mode } of ports) {
       if (!published) continue;
       const port = `${published}/${protocol}`;

@@ -18,6 +18,7 @@ export const deployedSpec = struct({
   TaskTemplate: struct({
     ContainerSpec: struct({ Image: str, Mounts: list(mount), Secrets: list(struct({ File: struct({ Name: str }) })) }),
     Placement: struct({ Constraints: list(str) }),
+    Networks: list(struct({ Aliases: list(str) })),
   }),
 });
 export const deployedService = struct({ ID: str, Spec: deployedSpec, PreviousSpec: deployedSpec, Endpoint: endpoint });
@@ -90,9 +91,15 @@ export interface TranslationInputs {
 export const surveyedNodeName = ({ nodes }: SwarmSurvey, nodeId: string): string =>
   nodes.find(({ id }) => id === nodeId)?.name ?? nodeId;
 
+/** A service's key in the stack file. Compose allows dots in a service's name, but a swarm does not. */
+export const stackServiceKey = (name: string): string => name.replaceAll(".", "-");
+
+export const swarmServiceName = (project: ComposeProject, name: string): string =>
+  `${project.name}_${stackServiceKey(name)}`;
+
 /** Finds the deployed spec of a service in the Compose file, and determines `ServiceDraft.isMarked` for it. */
 export function deployedState(project: ComposeProject, swarm: SwarmSurvey, name: string) {
-  const existing = swarm.services.find(({ Spec }) => Spec.Name === `${project.name}_${name}`)?.Spec;
+  const existing = swarm.services.find(({ Spec }) => Spec.Name === swarmServiceName(project, name))?.Spec;
   const mark = project.services[name]?.deploy.labels[COMPOSE_MARK] ?? existing?.Labels[COMPOSE_MARK];
   return { existing, mark, isMarked: !existing || mark !== undefined };
 }

@@ -7,6 +7,7 @@ import {
   type StackDraft,
   type StackFields,
 } from "./draft.ts";
+import { stackServiceKey } from "./inputs.ts";
 
 /** The engine's default monitoring period. The CLI sends 0 instead for any `update_config` that does not set one. */
 const DEFAULT_MONITOR = "5s";
@@ -25,7 +26,7 @@ export function translateLifecycle(service: ServiceDraft, stack: StackDraft): vo
   const policy = source.deploy.restart_policy ?? restartPolicy(service, runsOnce, stack);
   deploy.restart_policy = policy;
 
-  const names = [...prerequisites(service, policy?.condition === "none", stack)].sort();
+  const names = [...prerequisites(service, policy?.condition === "none", stack)].map(stackServiceKey).sort();
   const stackName = stack.project.name;
   // The label would take a name that begins with the stack's prefix as a full name, so qualify it as STACK/NAME.
   const entries = names.map((name) => (name.startsWith(`${stackName}_`) ? `${stackName}/${name}` : name));

@@ -1,6 +1,7 @@
 /** Translates a project's networks, and the names that services have on them. */
 import { STACK_LABEL } from "../../../base/policy/identity.ts";
 import { derivedName, type ServiceDraft, type StackDraft } from "./draft.ts";
+import { stackServiceKey } from "./inputs.ts";
 
 export const isPredefinedNetwork = (name: string): boolean => name === "host" || name === "bridge";
 
@@ -48,7 +49,10 @@ export function translateAttachments(service: ServiceDraft, stack: StackDraft): 
   const linkedAs = stack.services
     .flatMap((client) => client.source.links.map((link) => link.split(":")))
     .flatMap(([target, alias]) => (target === service.name && alias ? alias : []));
-  const added = [source.container_name, ...linkedAs].filter((alias) => alias !== "" && alias !== service.name);
+  // The CLI adds the service's key itself.
+  const added = [service.name, source.container_name || defaultContainerName(service, stack), ...linkedAs].filter(
+    (alias) => alias !== "" && alias !== stackServiceKey(service.name),
+  );
   fields.networks = Object.fromEntries(
     Object.entries(source.networks).map(([key, { raw, aliases }]) => {
       const hasNames = !isPredefinedNetwork(stack.project.networks[key]?.name ?? "");
@@ -56,4 +60,19 @@ export function translateAttachments(service: ServiceDraft, stack: StackDraft): 
       return [key, { ...raw, ...(names.length > 0 && { aliases: names }) }];
     }),
   );
+}
+
+/**
+ * Returns the name that Compose gives a service's only container, or "". An alias cannot name one of several replicas.
+ * The first deploy decides, because a change of aliases would replace the tasks of a service that is only scaled.
+ */
+function defaultContainerName(
+  { name, existing, isMarked, replicas, source }: ServiceDraft,
+  { project }: StackDraft,
+): string {
+  const alias = `${project.name}-${name}-1`;
+  const applies = existing
+    ? isMarked && existing.TaskTemplate.Networks.some(({ Aliases }) => Aliases.includes(alias))
+    : replicas <= 1 && !source.deploy.mode.startsWith("global");
+  return applies ? alias : "";
 }

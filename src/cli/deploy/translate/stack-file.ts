@@ -4,6 +4,7 @@ import { isObject } from "../../../base/collections/object.ts";
 import { printableText } from "../../../base/quoting.ts";
 import { valueAt, withValue } from "../../../console/edit.ts";
 import type { ServiceDraft, StackDraft, StackFields } from "./draft.ts";
+import { stackServiceKey, swarmServiceName } from "./inputs.ts";
 
 export const EXTENSION_KEY = "x-skein-container-spec";
 
@@ -26,9 +27,11 @@ export function renderStackFile({ services, objects }: StackDraft): string {
     Object.fromEntries(Object.entries(byKey).map(([key, fields]) => [key, withoutEmpty(fields)])),
   ]);
   const document = withoutEmpty({
-    services: Object.fromEntries(services.map((service) => [service.name, serviceFields(service)])),
+    services: Object.fromEntries(services.map((service) => [stackServiceKey(service.name), serviceFields(service)])),
     ...Object.fromEntries(sections),
-    [EXTENSION_KEY]: withoutEmpty(Object.fromEntries(services.map(({ name, extension }) => [name, extension]))),
+    [EXTENSION_KEY]: withoutEmpty(
+      Object.fromEntries(services.map(({ name, extension }) => [stackServiceKey(name), extension])),
+    ),
   });
   // The CLI substitutes variables in values, but not in keys.
   const escapeDollars = (_key: unknown, value: unknown) =>
@@ -55,6 +58,6 @@ function mergeFields(base: unknown, added: unknown): unknown {
 
 /** Adds the settings that the stack format lacks to a service spec that the CLI has sent. */
 export function extendServiceSpec(spec: unknown, { project, services }: StackDraft): unknown {
-  const service = services.find(({ name }) => `${project.name}_${name}` === valueAt(spec, ["Name"]));
+  const service = services.find(({ name }) => swarmServiceName(project, name) === valueAt(spec, ["Name"]));
   return mergeFields(spec, { TaskTemplate: { ContainerSpec: service?.extension } });
 }

@@ -4,7 +4,7 @@ import { translateContainer } from "./container.ts";
 import { translateContents } from "./contents.ts";
 import type { ServiceDraft, StackDraft } from "./draft.ts";
 import type { DeployFindings } from "./findings.ts";
-import { COMPOSE_MARK, deployedState, type TranslationInputs } from "./inputs.ts";
+import { COMPOSE_MARK, deployedState, stackServiceKey, swarmServiceName, type TranslationInputs } from "./inputs.ts";
 import { keyRules } from "./key-table.ts";
 import { translateLifecycle } from "./lifecycle.ts";
 import { translateMounts, translateVolumes } from "./mounts.ts";
@@ -12,6 +12,7 @@ import { translateAttachments, translateNetworks } from "./networks.ts";
 import { translatePlacement } from "./placement.ts";
 import { translatePorts } from "./ports.ts";
 import type { ComposeProject, ComposeService } from "./project.ts";
+import { checkValueTemplates } from "./templates.ts";
 
 export const composeImageName = (project: ComposeProject, service: string): string =>
   project.services[service]?.image || `${project.name}-${service}`.toLowerCase();
@@ -32,6 +33,7 @@ export function translateProject(inputs: TranslationInputs, findings: DeployFind
   for (const service of stack.services) {
     if (!service.isMarked)
       findings.note(service.place, "skein deploy did not create this service, so it gets no added defaults");
+    reportRenaming(service, stack);
     translateContainer(service, stack);
     translateAttachments(service, stack);
     translatePorts(service, stack);
@@ -46,7 +48,17 @@ export function translateProject(inputs: TranslationInputs, findings: DeployFind
     }
   }
   translatePlacement(stack);
+  for (const service of stack.services) checkValueTemplates(service, stack);
   return stack;
+}
+
+function reportRenaming({ name, place }: ServiceDraft, { project, services, findings }: StackDraft): void {
+  const key = stackServiceKey(name);
+  if (key === name) return;
+  const renamed = `becomes ${swarmServiceName(project, name)}, because a swarm allows no dot in a service's name`;
+  const rival = services.find((service) => service.name !== name && stackServiceKey(service.name) === key);
+  if (rival) findings.fail(place, `${renamed}, and ${rival.name} has that name too; rename one of them`);
+  else findings.note(place, `${renamed}; other services still reach it as ${name}`);
 }
 
 function firstDeployNode({ project, swarm }: TranslationInputs): string {
