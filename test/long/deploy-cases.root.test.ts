@@ -1,18 +1,45 @@
-/** `skein deploy` beside `stack deploy`, from a remote client, with a registry, and with shared or anonymous volumes. */
+/**
+ * `skein deploy` beside `stack deploy`, over TLS, with a registry, with shared or anonymous volumes, and through the loss
+ * of a node. `--with case=PATTERN` selects.
+ */
 import assert from "node:assert/strict";
 import { once } from "node:events";
-import { type AddressInfo, connect, createServer } from "node:net";
+import { readFileSync } from "node:fs";
+import { type AddressInfo, connect } from "node:net";
 import { pipeline } from "node:stream";
-import { after, before, describe, test } from "node:test";
+import { after, before, describe, test as defineTest } from "node:test";
+import { createServer } from "node:tls";
+import { terminate } from "../../src/base/process/process.ts";
 import { hostOf } from "../../src/lab/lab.ts";
+import { writeCertificates } from "../support/certificates.ts";
 import { LabProject } from "../support/compose-project.ts";
+import { flags } from "../support/flags.ts";
 import { TestLab } from "../support/lab.ts";
+import { powerOff, powerOn } from "../support/machines.ts";
 import { startRegistry } from "../support/registry.ts";
 import { Terminal } from "../support/terminal.ts";
-import { eventually } from "../support/wait.ts";
+import { eventually, HANG_TIMEOUT_MS } from "../support/wait.ts";
 
 const sleeper = { image: "busybox", init: true, command: "sleep 9999", restart: "always" };
+const onNode = (name: string) => ({ deploy: { placement: { constraints: [`node.hostname==${name}`] } } });
 let lab: TestLab;
+
+function test(name: string, body: () => Promise<void>): void {
+  if (new RegExp(flags.with.case ?? "").test(name)) defineTest(name, body);
+}
+
+/** Serves the manager's API on loopback with mutual TLS, and writes a client's files to `directory`. */
+async function serveOverTls(directory: string, scope: DisposableStack): Promise<string> {
+  const { server } = await writeCertificates(directory, ["server", "client"], ["127.0.0.1"]);
+  const pems = { ca: readFileSync(server.ca), cert: readFileSync(server.cert), key: readFileSync(server.key) };
+  const proxy = createServer({ ...pems, requestCert: true, allowHalfOpen: true }, (client) => {
+    scope.defer(() => client.destroy());
+    pipeline(client, connect(lab.host("manager").socket), client, () => {});
+  });
+  scope.defer(() => proxy.close());
+  await once(proxy.listen(0, "127.0.0.1"), "listening");
+  return `tcp://127.0.0.1:${(proxy.address() as AddressInfo).port}`;
+}
 
 before(async () => {
   lab = await TestLab.up("deploys", "10.198.2.0/24", { hosts: 2 });
@@ -56,15 +83,7 @@ describe("skein deploy", { concurrency: true }, () => {
     assert.equal(await names(), "old_kept\nold_optional\n");
   });
 
-  test("sends builds, files and secrets from a remote client, and refuses its directories", async () => {
-    using sockets = new DisposableStack();
-    const proxy = createServer({ allowHalfOpen: true }, (client) => {
-      sockets.defer(() => client.destroy());
-      pipeline(client, connect(lab.host("manager").socket), client, () => {});
-    });
-    sockets.defer(() => proxy.close());
-    await once(proxy.listen(0, "127.0.0.1"), "listening");
-    const host = `--host=tcp://127.0.0.1:${(proxy.address() as AddressInfo).port}`;
+  test("sends builds, files and secrets over TLS, and refuses the client's directories", async () => {
     const build = { dockerfile_inline: "FROM busybox\nRUN echo built >/built" };
     const file = (volumes: string[]) => ({
       "production.yaml": {
@@ -76,13 +95,21 @@ describe("skein deploy", { concurrency: true }, () => {
       },
     });
     await using project = await LabProject.create(lab, "remote", { ...file([".:/src"]), values: "TOKEN='a$b\nc\n'" });
-    const args = [host, "-f", "production.yaml", "-p", "far", "--profile", "web", "--env-file", "values", "--yes"];
-    assert.match((await project.tryDeploy(...args)).stderr, /is on this machine, and not on the nodes/);
+    using scope = new DisposableStack();
+    const host = await serveOverTls(project.directory, scope);
+    await project.shell(`mkdir certs && mv ca.pem certs && cd certs && mv ../client-cert.pem cert.pem && mv ../client-key.pem key.pem &&
+      docker context create far --docker host=${host},ca=ca.pem,cert=cert.pem,key=key.pem`);
+    const deploy = "skein deploy -f production.yaml -p far --profile web --env-file values --yes";
+    const commands = {
+      first: `DOCKER_TLS_VERIFY=1 DOCKER_CERT_PATH=certs ${deploy} -H ${host}`,
+      second: `${deploy} --context far`,
+    };
+    assert.match(await project.shell(`! ${commands.first} 2>&1`), /is on this machine, and not on the nodes/);
 
-    for (const key of ["first", "second"]) {
+    for (const [key, command] of Object.entries(commands)) {
       project.write({ ...file(["./key:/etc/key:ro"]), key }, 0o600);
       assert.match(
-        await project.deploy(...args),
+        await project.shell(command),
         key === "first" ? /create +secret far_key/ : /restart +service far_app/,
       );
       const read = "docker exec far_app.1 sh -c 'stat -c %a /etc/key; cat /built /run/secrets/token /motd /etc/key'";
@@ -93,11 +120,82 @@ describe("skein deploy", { concurrency: true }, () => {
   test("reports what the managers would refuse before it creates anything", async () => {
     const services = {
       first: { ...sleeper, deploy: { placement: { constraints: ["nonsense"] } } },
-      second: { ...sleeper, hostname: "{{.Nothing}}", deploy: { replicas: 1 } },
+      second: { ...sleeper, ports: ["8203:80"], deploy: { endpoint_mode: "dnsrr" } },
     };
     await using project = await LabProject.create(lab, "bad", { "compose.yaml": { services } });
     assert.match((await project.tryDeploy("--yes")).stderr, /service bad_first: .*\nservice bad_second: /);
     assert.doesNotMatch(await project.shell("docker network ls; docker service ls"), /bad_/);
+  });
+
+  test("resolves Compose's names from another node", async () => {
+    const services = {
+      "app.test": { ...sleeper, command: "httpd -f -h /etc", hostname: "inner", ...onNode("worker-1") },
+      client: { ...sleeper, ...onNode("manager") },
+    };
+    await using project = await LabProject.create(lab, "names", { "compose.yaml": { services } });
+    await project.deploy("--yes");
+    for (const name of ["app.test", "names-app.test-1", "inner"])
+      await eventually(
+        `${name} responds`,
+        async () => (await project.shell(`docker exec names_client.1 wget -qO- ${name}/hostname`)) === "inner\n",
+      );
+    assert.match(await project.deploy("--prune"), /Nothing needs to change/);
+  });
+
+  test("lists the files that Compose reports, and admits that there are others", async () => {
+    const env_file = ["$STAGE.env", "$ABSOLUTE", ".env", { path: "missing.env", required: false }];
+    const services = {
+      app: { ...sleeper, env_file, label_file: "labels", ports: ["$PORT:80"] },
+      off: { ...sleeper, env_file: "off.env", profiles: ["off"] },
+    };
+    await using project = await LabProject.create(lab, "files", { "compose.yaml": { services } });
+    project.write({ ".env": `STAGE=live\nPORT=8204\nABSOLUTE=${project.directory}/full.env` });
+    for (const name of ["live.env", "full.env", "off.env", "labels", "part/db.env"]) project.write({ [name]: "A=1" });
+    const listed = async () =>
+      /^Files: (.*)/m.exec(await project.deploy("--dry-run"))?.[1]?.replaceAll(`${project.directory}/`, "");
+    const own = "compose.yaml, .env, live.env, full.env, labels";
+    assert.equal(await listed(), own);
+    project.write({
+      "compose.yaml": { services, include: ["part/db.yaml"] },
+      "part/db.yaml": { services: { db: { ...sleeper, env_file: "db.env" } } },
+    });
+    assert.equal(await listed(), `${own}, part/db.env, and any others that these refer to`);
+  });
+
+  test("prints the file that it would deploy, also without a swarm", async () => {
+    const app = { ...sleeper, environment: { TEXT: "$$a {{b}}" }, volumes: ["/data", "./motd:/motd:ro"] };
+    await using project = await LabProject.create(lab, "printed", { "compose.yaml": { services: { app } }, motd: "m" });
+    project.write({ "stack.yaml": await project.deploy("--print") });
+    assert.doesNotMatch(await project.shell("docker network ls; docker config ls; docker service ls"), /printed_/);
+    await project.shell("docker stack deploy --resolve-image never -c stack.yaml printed");
+    assert.match(await project.deploy(), /Nothing needs to change/);
+    assert.equal(await project.shell("docker exec printed_app.1 sh -c 'echo $TEXT; cat /motd'"), "$a {{b}}\nm");
+
+    project.write({
+      "compose.yaml": { services: { app: { build: ".", configs: ["motd"] } }, configs: { motd: { content: "m" } } },
+    });
+    const { code, stdout, stderr } = await project.tryDeploy("--print", `--host=unix://${project.directory}/none`);
+    assert.equal(code, 0, stderr);
+    assert.match(stdout, /image: "printed-app"/);
+    assert.match(stderr, /placeholder.*image was not read.*configs-motd: only skein deploy writes/s);
+  });
+
+  test("runs a private image on a worker", async () => {
+    const { host, state } = hostOf(lab.lab, "manager");
+    await using registry = await startRegistry({ scratch: host.stateDir, state }, 5001, {
+      address: host.address,
+      password: true,
+    });
+    const image = `${registry.address}/private:1`;
+    await using project = await LabProject.create(lab, "private", {
+      "compose.yaml": { services: { app: { ...sleeper, image, ...onNode("worker-1") } } },
+      Dockerfile: "FROM busybox\nRUN echo private >/version",
+    });
+    await project.shell(`echo secret | docker login --username anna --password-stdin ${registry.address}`);
+    await project.shell(`docker build -t ${image} . && docker push ${image} && docker rmi ${image}`);
+    await project.shell("skein deploy --yes");
+    assert.equal(await project.shell("docker exec private_app.1 cat /version"), "private\n");
+    assert.match(await project.shell("skein deploy"), /Nothing needs to change/);
   });
 
   test("runs twins on one node, and a failed job once for each deploy", async () => {
@@ -172,4 +270,38 @@ describe("skein deploy", { concurrency: true }, () => {
     await project.deploy("--yes");
     assert.equal(await project.shell("docker exec pulled_app.1 cat /data/version /version"), "1\n2\n");
   });
+});
+
+test("without restart, a server fails over and survives a reboot, and a script is not repeated", async () => {
+  // Like most servers, this one exits with 0 when its host shuts down.
+  const server = { image: "busybox", command: ["sh", "-c", "trap 'exit 0' TERM; httpd -f -h /etc & wait"] };
+  const services = {
+    free: { ...server, ports: ["8205:80"] },
+    pinned: { ...server, ports: ["8206:80"], volumes: ["data:/data"] },
+    script: { image: "busybox", command: "sh -c 'echo run >>/data/runs'", volumes: ["data:/data"] },
+  };
+  await using project = await LabProject.create(lab, "boot", { "compose.yaml": { services, volumes: { data: {} } } });
+  const runsOn = (node: string, service: string) =>
+    eventually(`${service} runs on ${node}`, async () => (await lab.ok(node, "ps")).includes(`boot_${service}.`));
+  const shutDown = async (node: string) => {
+    const { daemon } = hostOf(lab.lab, node).state;
+    assert.ok(daemon && (await terminate(daemon, "SIGPWR", HANG_TIMEOUT_MS)));
+    await powerOff(lab, node);
+  };
+  await project.shell("docker node update --availability pause manager");
+  await project.deploy("--yes");
+  await project.shell("docker node update --availability active manager");
+
+  await powerOff(lab, "worker-1");
+  await runsOn("manager", "free");
+  await powerOn(lab, "worker-1");
+  await runsOn("worker-1", "pinned");
+
+  for (const nodes of [["worker-1"], ["manager", "worker-1"]]) {
+    for (const node of nodes) await shutDown(node);
+    for (const node of nodes) await powerOn(lab, node);
+    for (const port of [8205, 8206]) await lab.serves(port);
+  }
+  assert.match(await project.deploy(), /Nothing needs to change/);
+  assert.equal(await project.shell("docker exec boot_pinned.1 cat /data/runs"), "run\n");
 });

@@ -58,9 +58,12 @@ export class LabProject implements AsyncDisposable {
     return succeed(this.deployCommand(...args));
   }
 
-  /** Runs a command line with the release's `docker` and Compose. */
+  /** Runs a command line with `skein`, and the release's `docker` and Compose. */
   shell(line: string): Promise<string> {
-    const variables = [`DOCKER_CONFIG=${this.#root}/config`, `PATH=${dirname(this.#docker)}:${process.env.PATH}`];
+    const variables = [
+      `DOCKER_CONFIG=${this.#root}/config`,
+      `PATH=${dirname(this.#docker)}:${packageRoot}/bin:${process.env.PATH}`,
+    ];
     return succeed(this.#command(...variables, "sh", "-c", line));
   }
 
