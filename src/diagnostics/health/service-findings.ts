@@ -1,5 +1,5 @@
 /** Builds the finding of an unhealthy service: what is wrong, why, and which version is still serving. Pure. */
-import { AFTER_LABEL } from "../../swarm/specs/start-order.ts";
+import { hasWaitingText } from "../../swarm/specs/start-order.ts";
 import type { ServiceState } from "../rows/rows.ts";
 import { causeTexts, servingText } from "../rows/verdict-text.ts";
 import { aboutService, finding } from "./findings.ts";
@@ -75,7 +75,7 @@ function taskFinding(service: ServiceState): Finding | undefined {
   const crashReason = crashes && !isShort ? (service.lastFailure ?? "") : "";
   const why = service.why || releaseReason || crashReason;
   const waitsForNode = Boolean(service.waitsFor?.nodes.length);
-  const isStarting = failures === 0 && !waitsForNode && !release && (why === "" || why.includes(`(${AFTER_LABEL})`));
+  const isStarting = failures === 0 && !waitsForNode && !release && (why === "" || hasWaitingText(why));
   const lacking = running > 0 ? `${running} of ${wanted} tasks run` : isStarting ? "is starting" : "does not run";
   const problems = [isShort && lacking, release, crashes].filter(Boolean).join(", ");
   const what = verdict.serving.length > 0 ? `${problems}; serving: ${servingText(verdict)}` : problems;

@@ -19,6 +19,7 @@ import {
 } from "../../swarm/manager/orchestrator/update-status.ts";
 import { failedAttempt, lackOfRoom } from "../../swarm/manager/orchestrator/wait-texts.ts";
 import { exitReason, isDesiredRunning, isLost, isOver, isRefused, stateOf } from "../../swarm/manager/tasks.ts";
+import { hasWaitingText } from "../../swarm/specs/start-order.ts";
 import { familiarImage, taskImage } from "./image-name.ts";
 import type { JobView, ServiceVerdict, VerdictCause } from "./types.ts";
 import { causeTexts } from "./verdict-text.ts";
@@ -200,7 +201,8 @@ function proof({ service, time, done }: Rollout): Judgement {
 function obstacle({ service, standing }: Rollout): Judgement {
   if (service.startHold !== "") return pending("prerequisite", service.startHold);
   if (isUpdateWaiting(service)) return pending("prerequisite", service.updateStatus?.message);
-  const live = standing.filter((task) => isDesiredRunning(task) && !isOver(task));
+  // A task keeps the text of a hold that has ended until the scheduler's next pass.
+  const live = standing.filter((task) => isDesiredRunning(task) && !isOver(task) && !hasWaitingText(task.status?.err));
   const refusal = live.map(lackOfRoom).find(Boolean) ?? live.find(isRefused)?.status?.err;
   if (refusal) return pending("blocked", refusal);
   return pending("starting", live.map(({ status, waitReason }) => status?.err || waitReason).find(Boolean));

@@ -38,6 +38,7 @@ export function cycleThrough(
 }
 
 export const waitingText = (what: string): string => `waiting for ${what} (${AFTER_LABEL})`;
+export const hasWaitingText = (text = ""): boolean => text.includes(`(${AFTER_LABEL})`);
 
 /** The first value of `Service.startHold`, until the orchestrator has checked the prerequisites. */
 export function initialHold(spec: ServiceSpec): string {

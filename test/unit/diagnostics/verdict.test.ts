@@ -14,6 +14,7 @@ import { watchRelease } from "../../../src/cli/release-watch.ts";
 import { serviceFinding } from "../../../src/diagnostics/health/service-findings.ts";
 import { serviceStates } from "../../../src/diagnostics/health/swarm-findings.ts";
 import { taskImage } from "../../../src/diagnostics/rows/image-name.ts";
+import { serviceVerdict } from "../../../src/diagnostics/rows/verdict.ts";
 import { containerOf, swarmOf } from "../swarm/support/changes.ts";
 import { container } from "../swarm/support/moves.ts";
 import { type Fate, service } from "../swarm/support/world.ts";
@@ -158,6 +159,18 @@ test("an update without room is a finding, and times out after ten minutes", asy
   assert.deepEqual([result, cause, Math.round(seconds / 60)], ["timeout", "blocked", 10]);
   assert.equal(world.finding()?.code, "update-blocked");
   assert.match(world.finding()?.why ?? "", /insufficient resources/);
+});
+
+test("a service whose prerequisite has just become ready is starting, not blocked", async (t) => {
+  const world = await swarm(t);
+  const { id } = await world.create("web", 1, running("app:1"), { "skein.after": "db" });
+  await world.run(5_000);
+  const tasks = world.control.tasks();
+  assert.match(tasks[0]?.status?.err ?? "", /skein\.after/);
+  const held = world.control.services().find((candidate) => candidate.id === id) ?? assert.fail();
+  const lookups = { node: () => undefined, nodes: () => [], now: world.clock.now() };
+  const { cause, reason } = serviceVerdict({ ...held, startHold: "" }, tasks, undefined, lookups);
+  assert.deepEqual([cause, reason], ["starting", ""]);
 });
 
 test("progress renews the timeout, and the wait outlasts a manager's outage", async (t) => {
