@@ -76,7 +76,10 @@ export function serviceVerdict(
   if (job) return jobVerdict(service, tasks, job);
   const hasSpec = (task: Task) => !isDirty(service, task, lookups.node(task.nodeId));
   const isUp = (task: Task) =>
-    isDesiredRunning(task) && stateOf(task) === TaskState.RUNNING && !isLost(lookups.node(task.nodeId));
+    isDesiredRunning(task) &&
+    stateOf(task) === TaskState.RUNNING &&
+    !task.status?.ending &&
+    !isLost(lookups.node(task.nodeId));
 
   const { slots, wanted } = wantedSlots(service, tasks, lookups);
   const bySlot = slots.map((slot) => (slot.some(isDesiredRunning) ? slot.filter(isDesiredRunning) : slot.slice(-1)));

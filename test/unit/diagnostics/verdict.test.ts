@@ -214,3 +214,18 @@ for (const repair of ["a rollback", "a fix"]) {
     assert.equal((await world.wait(60_000)).result, "ready");
   });
 }
+
+test("a release does not pass while one of its tasks is being stopped as unhealthy", async (t) => {
+  const world = await swarm(t);
+  const web = await world.create("web", 2, running("app:1"));
+  await world.wait();
+  await world.release(web, "app:2");
+  await world.run(7_000);
+  const last = world.running(web.id).find(({ slot }) => slot === 2n) ?? assert.fail("the last slot does not run");
+  assert.equal(taskImage(last), "app:2");
+  await world.store.update((tx) =>
+    tx.update("task", { ...last, status: last.status && { ...last.status, ending: true } }),
+  );
+  world.clock.after(20_000, () => world.exit(last.id, 137));
+  assert.ok((await world.wait()).seconds >= 20);
+});
