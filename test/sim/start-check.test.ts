@@ -436,6 +436,20 @@ for (const origin of ["were declared safe", "predate the record of twins"]) {
 }
 
 test(
+  "twins that predate the record of twins change to another directory together",
+  withSecond(onDirectory, async (world) => {
+    await createCopy(world, "app_c", "");
+    await world.call("POST", "/skein/v1/services/app_c/pin?multipleWriters=1");
+    await pass(world);
+    await world.call("POST", "/skein/v1/services/app_c/pin");
+    await forgetTwins(world);
+    const Mounts = [{ Type: "bind", Source: "/other/srv/b", Target: "/data" }];
+    for (const name of [SECOND, "app_c"]) await reconfigure(world, name, { Mounts });
+    assert.equal(world.swarm.running.filter(({ mounts }) => mounts[0]?.source === "/other/srv/b").length, 2);
+  }),
+);
+
+test(
   "a twin that is not pinned starts with warnings, and does not lock the pinned one out",
   withSecond({ ...onDirectory, stay: false }, async (world) => {
     const { Spec } = await world.call("GET", `/services/${SECOND}`);

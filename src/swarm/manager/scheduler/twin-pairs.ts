@@ -24,6 +24,7 @@ import {
   modelTask,
   possibleCommonMounts,
   twinPairOf,
+  twinStorage,
   writerInputs,
   writtenStorage,
 } from "./writers.ts";
@@ -66,7 +67,8 @@ function pairAfter(before: Service | undefined, after: Service, other: Service, 
   const old = before && modelTask(before);
   const own = modelTask(after);
   const isTwin = (task: Task) =>
-    possibleCommonMounts(own, task).length > 0 && (isSameWorkload(own, task) || (old && isSameWorkload(old, task)));
+    (old && twinStorage(old, task)) ||
+    (possibleCommonMounts(own, task).length > 0 && (isSameWorkload(own, task) || (old && isSameWorkload(old, task))));
   const theirs = pair ? modelTask(other) : versionsOf(other, view).find(isTwin);
   if (!theirs) return undefined;
   const gainsStorage = gainsStorageOf(theirs, old, own);
@@ -75,7 +77,9 @@ function pairAfter(before: Service | undefined, after: Service, other: Service, 
   const arrives = !before || gainsStorage || isScaledToZero(before);
   if (!pair && !arrives && isInUse(before, view)) {
     if (!isInUse(other, view)) return create(TwinPairSchema, { ...comesFirst, unsettledChanges: 1 });
-    return commonMount(own, theirs) ? create(TwinPairSchema, { ...comesLast, sideBySide: true }) : undefined;
+    return commonMount(modelTask(before), theirs)
+      ? create(TwinPairSchema, { ...comesLast, sideBySide: true })
+      : undefined;
   }
   const keepsOrder = pair && !arrives && !isScaledToZero(after);
   const { firstId, secondId } = keepsOrder ? pair : isScaledToZero(other) ? comesFirst : comesLast;
