@@ -2,13 +2,14 @@
 import assert from "node:assert/strict";
 import { execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
-import { chownSync, globSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { chownSync, existsSync, globSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { type AddressInfo, createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { basename, dirname, join } from "node:path";
 import { createInterface } from "node:readline";
 import { after, before, test } from "node:test";
 import { bundles } from "../../packaging/tree.ts";
+import { bundledDir } from "../../src/base/process/programs.ts";
 import { runCommand } from "../../src/lab/process.ts";
 import { TestLab } from "../support/lab.ts";
 import { programsDir } from "../support/programs.ts";
@@ -23,9 +24,9 @@ let logins = 0;
 
 function asUser(...command: string[]): [string, ...string[]] {
   const script = `set -e; cd "$1"; mount --bind "$2" bin/node; mount --bind "$3" programs; mount --bind "$4" "it's here"
-    mount --bind passwd /etc/passwd; mount --rbind . /mnt; cd /mnt; shift 4
+    mount --bind "$5" clients; mount --bind passwd /etc/passwd; mount --rbind . /mnt; cd /mnt; shift 5
     exec setpriv --reuid ${UID} --regid ${UID} --clear-groups env -i HOME=/mnt PATH=/mnt/bin:/usr/local/bin:/usr/bin:/bin "$@"`;
-  const mounts = [home, process.execPath, programsDir, dirname(lab.host("manager").socket)];
+  const mounts = [home, process.execPath, programsDir, dirname(lab.host("manager").socket), bundledDir()];
   return ["unshare", "--mount", "sh", "-c", script, "sh", ...mounts, ...command];
 }
 
@@ -49,6 +50,7 @@ const json = async (line: string) => JSON.parse(await ok(`${line} --json`));
 const docker = (line: string) => lab.ok("manager", ...line.split(" "));
 
 before(async () => {
+  assert.ok(existsSync(join(programsDir, "bin/sshd")), "sshd is missing; npm test -- long/remote-client unpacks it");
   lab = await TestLab.up("laptop", "10.236.0.0/24", { hosts: 2 });
   await lab.swarm();
   await once(sshd.listen(0, "127.0.0.1"), "listening");
@@ -56,7 +58,7 @@ before(async () => {
   const { socket } = lab.host("manager");
   address = `ssh://user@127.0.0.1:${port}/mnt/it's%20here/${basename(socket)}`;
   bundles(join(home, "skein"));
-  for (const dir of ["bin", "programs", ".ssh", "it's here"]) mkdirSync(join(home, dir));
+  for (const dir of ["bin", "programs", "clients", ".ssh", "it's here"]) mkdirSync(join(home, dir));
   execFileSync("ssh-keygen", ["-q", "-t", "ed25519", "-N", "", "-f", join(home, ".ssh/id_ed25519")]);
   const key = readFileSync(join(home, ".ssh/id_ed25519.pub"), "utf8");
   // Since OpenSSH 9.8, sshd consists of several programs.
@@ -158,4 +160,30 @@ test("a drain is previewed, and a drain, a rebalance and a move each print one J
   assert.equal((await json("rebalance")).moves[0].state, "moved");
   const move = await json("service move db worker-1");
   assert.deepEqual([move.slot, move.to, move.finished], [1, "worker-1", true]);
+});
+
+test("a Compose project that no node can see is built and deployed", async () => {
+  const write = (name: string, text: string) => writeFileSync(join(home, "shop", name), text);
+  const deploy = (volume: string, ...args: string[]) => {
+    const app = { build: ".", init: true, ports: ["8080:80"], volumes: [volume], deploy: { mode: "global" } };
+    write("compose.yaml", JSON.stringify({ services: { app } }));
+    const command = asUser("env", "-C", "shop", "SKEIN_PROGRAMS=/mnt/clients", "/mnt/skein/bin/skein", ...args);
+    return runCommand(command, { timeoutMs: 300_000 });
+  };
+  mkdirSync(join(home, "shop"));
+  write("Dockerfile", "FROM busybox\nCOPY built /www/\nCMD exec httpd -f -h /www");
+  for (const name of ["built", "mounted"]) write(name, `${name}\n`);
+  assert.match((await deploy(".:/www", "-H", address, "deploy", "--yes")).stderr, /and not on the nodes/);
+
+  const file = "./mounted:/www/mounted:ro";
+  const unconfirmed = await deploy(file, "-H", address, "deploy");
+  assert.match(unconfirmed.stderr, /--yes/);
+  assert.doesNotMatch(`${await docker("images")}${await docker("service ls")}`, /shop|skein-deploy/);
+
+  const first = await deploy(file, "-H", address, "deploy", "--yes");
+  assert.match(first.stdout, /through manager \(ssh:.*shop_app is published at [\d.]+:8080/s, first.stderr);
+  await lab.serves(8080);
+  assert.equal((await lab.in("worker-1", "curl", "-s", "127.0.0.1:8080/{built,mounted}")).stdout, "built\nmounted\n");
+  const second = await deploy(file, "--context", "prod", "deploy");
+  assert.match(second.stdout, /Nothing needs to change/, second.stderr);
 });
