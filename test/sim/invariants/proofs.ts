@@ -34,7 +34,9 @@ export function awaitsReport(swarm: Observer, task: Task, at = swarm.now): boole
   const connectedAt = swarm.nodes.lastBecame(task.nodeId, (node) => node?.status?.state === NodeStatus_State.READY);
   const { faultyUntil, lastSessionAt } = swarm.cluster.host(task.nodeId);
   const { running } = swarm.timesOf(task);
-  const resumedAt = Math.max(connectedAt, lastSessionAt, faultyUntil, swarm.cluster.slowUntil);
+  // Its heartbeats pass through a manager, whose network may be the slow one.
+  const managerFaults = swarm.cluster.managers.map((manager) => manager.faultyUntil);
+  const resumedAt = Math.max(connectedAt, lastSessionAt, faultyUntil, ...managerFaults, swarm.cluster.slowUntil);
   return resumedAt > running && at < resumedAt + REPORT_MS + 2 * MARGIN_MS;
 }
 
