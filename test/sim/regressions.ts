@@ -800,4 +800,19 @@ export const regressions: Record<string, Scenario> = {
       { do: "scale", service: "b", replicas: 1 },
     ],
   },
+  "an update does not complete while its last slots restart their earlier version": {
+    seed: 801172,
+    stack: { a: { replicas: 3, mount: "volume", rollback: { startFirst: true, parallelism: 2, failureRatio: 0.25 } } },
+    steps: [
+      { do: "update --force", service: "a", wait: 0 },
+      { do: "drain", host: "a" },
+      { do: "edit and deploy", service: "a", change: { mistyped: true }, wait: 40 },
+      { do: "deploy", wait: 4 },
+      { do: "edit and deploy", service: "a", change: { program: "never healthy" }, wait: 15 },
+      { do: "deploy" },
+      { do: "edit and deploy", service: "a", change: { program: "server", mistyped: false }, wait: 4 },
+      { fault: "power loss", host: "a", seconds: 10, wait: 0 },
+      { do: "rollback", service: "a" },
+    ],
+  },
 };

@@ -56,7 +56,8 @@ export function planService(
   for (const step of steps) if (step.do === "create") history.followVersion(service, step.task);
   actions.finish(service, view.tasksOfService(service.id));
 
-  const status = run?.status(slots, world);
+  const keepsVersion = steps.some((step) => step.do === "create" && step.task.keptVersion);
+  const status = run?.status(slots, keepsVersion, world);
   actions.service = (status ? status.edit : renewedStartHold(slots, world)) ?? promotedTarget(service);
   if (run && !status?.isOver) return { actions, run, fetching, followsProgress: true };
   const isReplaced = (slot: Slot) =>

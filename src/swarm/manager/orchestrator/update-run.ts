@@ -214,13 +214,21 @@ export class UpdateRun {
     }
   }
 
-  /** The update's status at the end of a plan. It is over once every slot is replaced and has been monitored. */
-  status(slots: readonly Slot[], world: OrchestratorInputs): { isOver: boolean; edit: ServiceEdit | undefined } {
+  /**
+   * The update's status at the end of a plan. It is over once every slot is replaced and has been monitored.
+   * `keepsVersion` says that this plan refills a slot with an earlier version, which `slots` does not show yet.
+   */
+  status(
+    slots: readonly Slot[],
+    keepsVersion: boolean,
+    world: OrchestratorInputs,
+  ): { isOver: boolean; edit: ServiceEdit | undefined } {
     const { service, wall } = world;
     // If no replica runs at all, the update has achieved nothing yet.
     const isServing = slots.some((slot) => isOccupied(slot) && isUp(slot.current, world));
     const unplaced = new Set(isServing ? slots.filter(hasNoPlace).map(({ key }) => key) : []);
     if (
+      keepsVersion ||
       slots.some(isPending) ||
       this.#fetching.size > 0 ||
       this.#turns.entries().some(([key, { state }]) => state !== "over" && !unplaced.has(key))
