@@ -788,6 +788,20 @@ export const regressions: Record<string, Scenario> = {
       { do: "rebuild and deploy", service: "a", wait: 4 },
     ],
   },
+  "a twin waits for the task of a twin that was just removed": {
+    seed: 2750,
+    stack: {
+      a: { mount: "shared volume", stay: true, onFailure: "rollback" },
+      b: { mount: "shared volume", stay: true, onFailure: "rollback", twin: true },
+    },
+    secondWorker: true,
+    steps: [
+      { do: "prune", host: "m1", wait: 4 },
+      { do: "scale", service: "a", replicas: 0, wait: 4 },
+      { do: "deploy", wait: 15 },
+      { do: "remove", service: "b", wait: 1 },
+    ],
+  },
   "a restore is not the first start of twins without replicas": {
     seed: 1,
     stack: {

@@ -223,8 +223,14 @@ class TwinRule {
     this.#pairs = swarm.pairs.filter(({ firstId, secondId }) => firstId === service.id || secondId === service.id);
   }
 
+  /** The services that the task's service takes turns with. */
+  get twinIds(): string[] {
+    const ids = this.#pairs.flatMap(({ firstId, secondId, sideBySide }) => (sideBySide ? [] : [firstId, secondId]));
+    return ids.filter((id) => id !== this.#task.serviceId);
+  }
+
   get mayWait(): boolean {
-    return this.isFirstStart || this.#pairs.some(({ sideBySide }) => !sideBySide);
+    return this.isFirstStart || this.twinIds.length > 0;
   }
 
   /** `owner` is the service of `other`, unless that was removed. */
@@ -261,6 +267,13 @@ export function twinWaits(task: Task, service: Service, swarm: WriterInputs): Ma
         waits.set(node.id, twinWaitText(nameOf(service), nameOf(twin), storage, isSameWorkload(task, other)));
       }
     }
+  }
+  // A node waits for a task that is stopping, but it may get this task before it is told to stop a removed twin's.
+  const existing = new Set(swarm.services().map(({ id }) => id));
+  for (const other of rule.twinIds.flatMap((id) => (existing.has(id) ? [] : swarm.tasks(id)))) {
+    const node = swarm.node(other.nodeId);
+    if (!node || isLost(node) || !isEligible(node) || !isOnNode(other) || !commonMount(task, other)) continue;
+    waits.set(node.id, `waiting for the removed service ${other.serviceAnnotations?.name} to stop`);
   }
   return waits;
 }
