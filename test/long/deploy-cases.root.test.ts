@@ -83,6 +83,38 @@ describe("skein deploy", { concurrency: true }, () => {
     assert.equal(await names(), "old_kept\nold_optional\n");
   });
 
+  test("lets a running migration finish when the deploy is repeated", async () => {
+    const migrate = {
+      image: "busybox",
+      init: true,
+      command: ["sh", "-c", "until [ -e /project/done ]; do sleep 1; done"],
+      volumes: [".:/project"],
+    };
+    const file = (VERSION: string) => {
+      const app = {
+        ...sleeper,
+        environment: { VERSION },
+        depends_on: { migrate: { condition: "service_completed_successfully" } },
+      };
+      return { "compose.yaml": { services: { migrate, app } } };
+    };
+    await using project = await LabProject.create(lab, "again", file("1"));
+    await project.tryDeploy("--yes", "--timeout=1s");
+    const untilRunning = (name: string) =>
+      eventually(`${name} runs`, async () =>
+        (await project.shell(`docker service ps --format '{{.CurrentState}}' ${name}`)).includes("Running"),
+      );
+    await untilRunning("again_migrate");
+    const tasks = () => project.shell("docker service ps --quiet again_migrate");
+    const first = await tasks();
+    project.write(file("2"));
+    const { stdout } = await project.tryDeploy("--yes", "--timeout=1s");
+    project.write({ done: "" });
+    await untilRunning("again_app");
+    assert.equal(await tasks(), first);
+    assert.match(stdout, /continue +job again_migrate/);
+  });
+
   test("sends builds, files and secrets over TLS, and refuses the client's directories", async () => {
     const build = { dockerfile_inline: "FROM busybox\nRUN echo built >/built" };
     const file = (volumes: string[]) => ({

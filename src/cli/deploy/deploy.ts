@@ -14,8 +14,8 @@ import { ProjectBuilds } from "./builds.ts";
 import { DockerClients } from "./clients.ts";
 import { type ComposeFlags, inspectClientFile, type LoadedProject, loadProject } from "./compose.ts";
 import { chooseServiceImage, describeServiceImage, findManagerImage } from "./images.ts";
-import { addressLine, type DeployPlan, planHasChanges, planLines } from "./plan.ts";
-import { runStackCli } from "./stack-cli.ts";
+import { addressLine, continuingJobs, type DeployPlan, planHasChanges, planLines } from "./plan.ts";
+import { runStackCli, withoutUpdates } from "./stack-cli.ts";
 import { servicesToStart } from "./stopped.ts";
 import { filterQuery, readDecoded, surveySwarm, unknownSwarm } from "./survey.ts";
 import { findConflicts } from "./translate/conflicts.ts";
@@ -155,6 +155,7 @@ async function showPlan(session: DeploySession, stack: StackDraft, running: Runn
     removed,
     started,
     failed: verdicts.filter(({ state }) => state === "failed").map(({ name }) => name),
+    completing: verdicts.filter(({ cause }) => cause === "completing").map(({ name }) => name),
   };
   const notes = [...findings.notes, ...comparison.warnings].map((note) => `  ${note}`);
   writeStdout(
@@ -171,7 +172,8 @@ async function showPlan(session: DeploySession, stack: StackDraft, running: Runn
   return plan;
 }
 
-async function applyPlan({ target, clients }: DeploySession, stack: StackDraft, { removed, started }: DeployPlan) {
+async function applyPlan({ target, clients }: DeploySession, stack: StackDraft, plan: DeployPlan) {
+  const { removed, started } = plan;
   writeStdout(`Deploying ${stack.project.name}\n`);
   try {
     // Each anonymous volume that is taken over from Compose is recorded in a config. These configs are outside the
@@ -182,7 +184,9 @@ async function applyPlan({ target, clients }: DeploySession, stack: StackDraft, 
       await call(target, { method: "POST", path: "/configs/create", body });
     }
     for (const name of removed) await call(target, { method: "DELETE", path: `/services/${name}` });
-    writeStderr(asText(await runStackCli(clients, stack, started, forwardTo(target))));
+    writeStderr(
+      asText(await runStackCli(clients, stack, started, withoutUpdates(continuingJobs(plan), forwardTo(target)))),
+    );
   } catch (error) {
     const hint = "a part of the plan may have been applied; deploy again to complete it";
     throw new SkeinError("unavailable", messageOf(error), { hint });

@@ -24,6 +24,8 @@ export interface DeployPlan {
   readonly started: readonly string[];
   /** The services whose latest deploy or run has failed. */
   readonly failed: readonly string[];
+  /** The services whose running tasks have yet to complete. */
+  readonly completing: readonly string[];
 }
 
 const isJobSpec = (spec: unknown): boolean =>
@@ -40,6 +42,12 @@ export function planHasChanges({ comparison, removed, failed }: DeployPlan): boo
   const { networks, contents, services } = comparison;
   return removed.length + networks.length + contents.length > 0 || services.some(needsDeploy);
 }
+
+/** Returns the unchanged jobs that are in the middle of a run. An update would kill that run, so they get none. */
+export const continuingJobs = ({ comparison, completing }: DeployPlan): string[] =>
+  comparison.services.flatMap(({ name, changed, after }) =>
+    !changed && runsAtDeploy(after) && completing.includes(name) ? name : [],
+  );
 
 const row = (action: string, text: string): string => `  ${action.padEnd(10)} ${text}`;
 const detail = (text: string): string => row("", `  ${text}`);
@@ -87,19 +95,23 @@ function volumeLines({ comparison: { services }, swarm }: DeployPlan): string[] 
         ? row("use", `volume ${name} on ${[...new Set(nodes)].join(", ")}`)
         : row("create", `volume ${name}`);
     });
-  return [
-    ...added,
-    ...[...before].filter((name) => !after.has(name)).map((name) => row("left over", `volume ${name}`)),
-  ];
+  // When a service gains replicas, its volume becomes the first branch of a template.
+  const isKept = (name: string) => after.has(name) || after.values().some((source) => source.includes(`}}${name}{{`));
+  return [...added, ...[...before].filter((name) => !isKept(name)).map((name) => row("left over", `volume ${name}`))];
 }
 
-function serviceLines(service: ComparedService, isDeployed: boolean, { networks, started }: DeployPlan): string[] {
+function serviceLines(service: ComparedService, isDeployed: boolean, deploy: DeployPlan): string[] {
+  const { networks, started, completing } = deploy;
   const { name, before, after, changed, plan } = service;
   const title = `${isJobSpec(after) ? "job" : "service"} ${name}`;
   if (!before) return [row("create", `${title} (${deployedSpec(after, "").TaskTemplate.ContainerSpec.Image})`)];
   const withNames = (line: string) => networks.reduce((text, { Id, Name }) => text.replaceAll(Id, Name), line);
   const changes = specChanges(before, after).map((line) => detail(withNames(line)));
-  if (isDeployed && runsAtDeploy(after)) return [row("run again", title), ...changes];
+  if (continuingJobs(deploy).includes(name)) return [row("continue", `${title}, which is still running`)];
+  if (isDeployed && runsAtDeploy(after)) {
+    const warning = completing.includes(name) ? [detail("warning: this stops the run that is in progress")] : [];
+    return [row("run again", title), ...changes, ...warning];
+  }
   if (isJobSpec(after) || (!changed && !plan)) return [row(changed ? "update" : "unchanged", title), ...changes];
   // There is no plan if the spec refers to a network, secret or config that does not exist yet. Such a change always
   // replaces the tasks.

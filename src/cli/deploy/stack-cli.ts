@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { valueAt } from "../../console/edit.ts";
 import { isCliNotice } from "../../console/stacks/cli.ts";
 import { withForcedUpdate } from "../../console/stacks/compare.ts";
-import { type CliHandler, listenerOf } from "../../console/stacks/endpoint.ts";
+import { type CliHandler, jsonResponse, listenerOf } from "../../console/stacks/endpoint.ts";
 import type { DockerClients } from "./clients.ts";
 import type { StackDraft } from "./translate/draft.ts";
 import { extendServiceSpec, renderStackFile } from "./translate/stack-file.ts";
@@ -42,4 +42,13 @@ export async function runStackCli(
     server.close();
     server.closeAllConnections();
   }
+}
+
+/** Acknowledges the updates of the named services without applying them, and passes all other requests to `engine`. */
+export function withoutUpdates(services: readonly string[], engine: CliHandler): CliHandler {
+  return async (request) => {
+    const isUpdate = /^\/services\/[^/]+\/update$/.test(request.path);
+    const isSkipped = isUpdate && services.includes(String(valueAt(request.body, ["Name"])));
+    return isSkipped ? jsonResponse({}) : await engine(request);
+  };
 }

@@ -5,7 +5,7 @@
 import { Semaphore } from "../../base/async.ts";
 import { call, type EngineAddress, engineRequest } from "../../base/engine-client.ts";
 import { messageOf } from "../../base/errors.ts";
-import { bool, type Decoder, dict, list, str, struct } from "../../base/go-json.ts";
+import { anything, bool, type Decoder, dict, list, str, struct } from "../../base/go-json.ts";
 import type { StatefulSlotList } from "../../swarm/volumes/slot-views.ts";
 import type { DeployFindings } from "./translate/findings.ts";
 import { type ComposeContainer, deployedService, type SwarmSurvey } from "./translate/inputs.ts";
@@ -19,7 +19,13 @@ const PLACEHOLDER_NODE = "0".repeat(25);
 const COMPOSE_LABEL = "com.docker.compose";
 
 const info = struct({ Swarm: struct({ NodeID: str, Cluster: struct({ ID: str }) }) });
-const node = struct({ ID: str, Description: struct({ Hostname: str }), Status: struct({ Addr: str }) });
+const node = struct({
+  ID: str,
+  Description: struct({ Hostname: str }),
+  Spec: struct({ Availability: str }),
+  Status: struct({ Addr: str, State: str }),
+});
+const volume = struct({ Name: str, Status: dict(anything) });
 const network = struct({ Name: str, Scope: str, Internal: bool, Labels: dict(str) });
 const config = struct({ Spec: struct({ Name: str, Data: str }) });
 const container = struct({
@@ -41,7 +47,7 @@ export async function readDecoded<T>(target: EngineAddress, path: string, decode
 export const unknownSwarm: SwarmSurvey = {
   swarmId: "",
   nodeId: PLACEHOLDER_NODE,
-  nodes: [{ id: PLACEHOLDER_NODE, name: "the manager", address: "" }],
+  nodes: [{ id: PLACEHOLDER_NODE, name: "the manager", address: "", acceptsTasks: true }],
   services: [],
   networks: [],
   contents: { secrets: [], configs: [] },
@@ -67,6 +73,7 @@ export async function surveySwarm(
   };
 
   const limit = new Semaphore(() => PARALLEL_NODES);
+  const unsearched = new Map<string, string>();
   const reports = await Promise.all(
     nodes.map(async ({ ID, Description }) => {
       if (ID === swarm.NodeID) return await surveyNode(target, ID, project.name);
@@ -74,9 +81,14 @@ export async function surveySwarm(
         return await limit.run(() => surveyNode({ kind: "node", via: target, node: ID }, ID, project.name));
       } catch (error) {
         findings.note(`node ${Description.Hostname}`, `not searched for the project's data: ${messageOf(error)}`);
+        unsearched.set(Description.Hostname, ID);
         return { containers: [], volumes: [] };
       }
     }),
+  );
+  const stored = locateVolumes(
+    reports.flatMap(({ volumes }) => volumes),
+    unsearched,
   );
   const inUse = slots.flatMap(({ volumes }) =>
     volumes.flatMap(({ source, node: owner }) => (owner ? { name: source, nodeId: owner.id } : [])),
@@ -88,14 +100,33 @@ export async function surveySwarm(
   return {
     swarmId: swarm.Cluster.ID,
     nodeId: swarm.NodeID,
-    nodes: nodes.map(({ ID, Description, Status }) => ({ id: ID, name: Description.Hostname, address: Status.Addr })),
+    nodes: nodes.map(({ ID, Description, Spec, Status }) => ({
+      id: ID,
+      name: Description.Hostname,
+      address: Status.Addr,
+      acceptsTasks: Status.State === "ready" && Spec.Availability === "active",
+    })),
     services: await readDecoded(target, "/services", list(deployedService)),
     networks: await readDecoded(target, "/networks", list(network)),
     contents: { secrets: await externalNames("secrets"), configs: await externalNames("configs") },
     containers: reports.flatMap(({ containers }) => containers),
-    volumeNodes: new Map([...nodesByName(reports.flatMap(({ volumes }) => volumes)), ...nodesByName(inUse)]),
+    volumeNodes: new Map([...nodesByName(stored), ...nodesByName(inUse)]),
     adoptedVolumes: new Map(records.map(({ Spec }) => [Spec.Name, Buffer.from(Spec.Data, "base64").toString()])),
   };
+}
+
+/**
+ * Returns where the listed volumes have their data. A node still lists a volume that has moved away. That entry counts
+ * for the move's target if the target could not be searched. `unsearched` maps such nodes' names to their IDs.
+ */
+export function locateVolumes(
+  listed: readonly { name: string; nodeId: string; movedTo?: unknown }[],
+  unsearched: ReadonlyMap<string, string>,
+): { name: string; nodeId: string }[] {
+  return listed.flatMap(({ name, nodeId, movedTo }) => {
+    const holder = typeof movedTo === "string" ? unsearched.get(movedTo) : nodeId;
+    return holder ? { name, nodeId: holder } : [];
+  });
 }
 
 async function surveyNode(target: EngineAddress, nodeId: string, project: string) {
@@ -116,6 +147,6 @@ async function surveyNode(target: EngineAddress, nodeId: string, project: string
       volumes: new Map(Mounts.filter(({ Type }) => Type === "volume").map((mount) => [mount.Destination, mount.Name])),
     });
   }
-  const { Volumes } = await readDecoded(target, "/volumes", struct({ Volumes: list(struct({ Name: str })) }));
-  return { containers, volumes: Volumes.map(({ Name }) => ({ name: Name, nodeId })) };
+  const { Volumes } = await readDecoded(target, "/volumes", struct({ Volumes: list(volume) }));
+  return { containers, volumes: Volumes.map(({ Name, Status }) => ({ name: Name, nodeId, movedTo: Status.movedTo })) };
 }

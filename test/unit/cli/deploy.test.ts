@@ -4,9 +4,9 @@ import { spawnSync } from "node:child_process";
 import { test } from "node:test";
 import { parse } from "yaml";
 import { expand } from "../../../src/base/template.ts";
-import { specChanges } from "../../../src/cli/deploy/plan.ts";
+import { planLines, specChanges } from "../../../src/cli/deploy/plan.ts";
 import { servicesToStart } from "../../../src/cli/deploy/stopped.ts";
-import { unknownSwarm } from "../../../src/cli/deploy/survey.ts";
+import { locateVolumes, unknownSwarm } from "../../../src/cli/deploy/survey.ts";
 import { findConflicts } from "../../../src/cli/deploy/translate/conflicts.ts";
 import { DeployFindings } from "../../../src/cli/deploy/translate/findings.ts";
 import { deployedService, type SwarmSurvey } from "../../../src/cli/deploy/translate/inputs.ts";
@@ -17,8 +17,8 @@ import { translateProject } from "../../../src/cli/deploy/translate/translate.ts
 const HERE = "a".repeat(25);
 const THERE = "b".repeat(25);
 const nodes = [
-  { id: HERE, name: "here", address: "" },
-  { id: THERE, name: "there", address: "" },
+  { id: HERE, name: "here", address: "", acceptsTasks: true },
+  { id: THERE, name: "there", address: "", acceptsTasks: true },
 ];
 const publicFile = { isReadableFile: true, size: 9, mode: 0o755, uid: 7, gid: 8 };
 const files = new Map([
@@ -316,8 +316,115 @@ test("an image's volume gets a lasting name, or continues Compose's once that ha
 test("ports in use, missing external objects and unusable contents are problems", () => {
   const external = { shared: { name: "shared", external: true } };
   const top = { networks: external, volumes: external, configs: external, secrets: { key: { file: "/shop/empty" } } };
-  const { problems } = translate({ app: server, other: server }, { top });
+  const { problems } = translate({ app: { ...server, secrets: [{ source: "key" }] }, other: server }, { top });
   assert.match(problems, /is empty.*already publishes 80.*no network shared.*swarm's configs.*the volume shared/s);
+});
+
+test("an external volume on one node keeps its users there, even if it shows no files", () => {
+  const top = { volumes: { data: { name: "share", external: true } } };
+  const app = { volumes: [volume("data")] };
+  const constraints = (holders: string[], { swarm }: Circumstances = {}) =>
+    translateApp(app, { top, swarm: { ...swarm, volumeNodes: new Map([["share", holders]]) } }).deploy.placement
+      ?.constraints;
+  const deployed = (Constraints: string[]) =>
+    running(
+      { "skein.compose.node": HERE },
+      { TaskTemplate: { ContainerSpec: { Mounts: [{ Source: "share" }] }, Placement: { Constraints } } },
+    );
+  const there = [`node.id==${THERE}`];
+  assert.deepEqual(constraints([THERE]), there);
+  assert.deepEqual(constraints([THERE], deployed(there)), there);
+  assert.equal(constraints([THERE], deployed([])), undefined);
+  assert.equal(constraints([HERE, THERE]), undefined);
+  const spread = { ...app, deploy: { placement: { max_replicas_per_node: 1 } } };
+  assert.match(
+    translate({ spread }, { top, swarm: { volumeNodes: new Map([["share", [THERE]]]) } }).notes,
+    /warning: share was found on there/,
+  );
+});
+
+test("new shared volumes avoid a drained manager", () => {
+  const swarm = { nodes: nodes.map((node) => ({ ...node, acceptsTasks: node.id !== HERE })) };
+  const { deploy } = translateApp({ volumes: [volume("data")], scale: 2 }, { swarm });
+  assert.deepEqual(deploy.placement.constraints, [`node.id==${THERE}`]);
+});
+
+test("a volume that has moved counts only on its new node", () => {
+  const left = { name: "data", nodeId: HERE, movedTo: "there" };
+  const current = { name: "data", nodeId: THERE };
+  assert.deepEqual(locateVolumes([left, current], new Map()), [current]);
+  assert.deepEqual(locateVolumes([left], new Map([["there", THERE]])), [current]);
+});
+
+test("a plain dependency fills a new shared volume first", () => {
+  const waits = (mount: object, swarm: Partial<SwarmSurvey> = {}) => {
+    const app = { volumes: [mount], depends_on: { origin: { condition: "service_started" } } };
+    return translate({ app, origin: { volumes: [volume("data")] } }, { swarm }).services.app.deploy.labels[
+      "skein.after"
+    ];
+  };
+  const volumeNodes = new Map([["shop_data", [HERE]]]);
+  const { swarm } = running({ "skein.compose.node": HERE, "skein.after": "origin" });
+  assert.equal(waits(volume("data", true)), "origin");
+  assert.equal(waits(volume("data"), { ...swarm, volumeNodes }), "origin");
+  assert.equal(waits(volume("data"), { volumeNodes }), undefined);
+  assert.equal(waits(volume("logs")), undefined);
+  assert.equal(waits({ ...volume("data"), volume: { nocopy: true } }), undefined);
+});
+
+test("secrets and configs keep their files' permissions", () => {
+  const top = { secrets: { key: { file: "/shop/private" } }, configs: { script: { file: "/shop/public" } } };
+  const [key, script] = [{ source: "key" }, { source: "script" }];
+  const references = (app: object, circumstances?: Circumstances) => {
+    const { secrets, configs } = translateApp({ secrets: [key], configs: [script], ...app }, { top, ...circumstances });
+    return [...secrets, ...configs];
+  };
+  const executable = { ...script, mode: 0o555 };
+  assert.deepEqual(references({}), [{ ...key, mode: 0o440, uid: "7", gid: "8" }, executable]);
+  assert.deepEqual(references({ secrets: [{ ...key, mode: "0444" }] }), [{ ...key, mode: 0o444 }, executable]);
+  assert.deepEqual(references({ deploy: {} }), [key, executable]);
+  assert.deepEqual(references({}, running({})), [key, script]);
+});
+
+test("a build's secret is not stored in the swarm", () => {
+  const app = { build: { secrets: [{ source: "token" }] } };
+  assert.equal(translate({ app }, { top: { secrets: { token: { file: "/shop/private" } } } }).secrets, undefined);
+});
+
+test("a job that nothing waits for gets a note on how to make it a server", () => {
+  const job = running({ "skein.compose.node": HERE }, { Mode: { ReplicatedJob: {} } });
+  assert.match(translate({ app: server }, job).notes, /remains a job.*service rm shop_app/);
+});
+
+function planText(before: object, after: object, completing: string[] = []): string {
+  const services = [{ name: "app", before, after, changed: before !== after }];
+  const comparison = { services, networks: ["new"], contents: [], others: [], warnings: [] };
+  return planLines({
+    comparison,
+    swarm: unknownSwarm,
+    networks: [],
+    removed: [],
+    started: [],
+    failed: [],
+    completing,
+  }).join("\n");
+}
+
+test("the plan continues a running job unless the job has changed", () => {
+  const job = { Mode: { ReplicatedJob: {} } };
+  assert.match(planText(job, job), /run again +job app$/);
+  assert.match(planText(job, job, ["app"]), /continue +job app/);
+  assert.match(planText(job, { ...job, Labels: { version: "2" } }, ["app"]), /run again.*stops the run/s);
+});
+
+test("the plan does not call the first replica's volume left over", () => {
+  const spec = (scale: number) => {
+    const { volumes } = translate({ app: { scale } }, { imageVolumes: ["/data"] }).stack.objects;
+    const Mounts = Object.values<{ name: string }>(volumes).map(({ name }) => ({ Type: "volume", Source: name }));
+    return { TaskTemplate: { ContainerSpec: { Mounts } } };
+  };
+  assert.doesNotMatch(planText(spec(1), spec(2)), /left over/);
+  assert.match(planText(spec(1), {}), /left over/);
 });
 
 test("a proxy that reads container labels gets a warning", () => {

@@ -1,6 +1,7 @@
 /** Translates secrets and configs, and turns mounted files of the project into them. */
 import { relative } from "node:path";
-import { derivedName, type ServiceDraft, type StackDraft } from "./draft.ts";
+import { derivedName, followsCompose, type ServiceDraft, type StackDraft, type StackFields } from "./draft.ts";
+import type { ClientFile } from "./inputs.ts";
 import type { ComposeMount } from "./project.ts";
 
 /** The managers accept only contents that are smaller than this, and not empty. */
@@ -13,6 +14,8 @@ export function translateContents(stack: StackDraft): void {
   const { project, objects, findings } = stack;
   for (const kind of ["secrets", "configs"] as const) {
     for (const [key, { raw, name, external, file, content, environment }] of Object.entries(project[kind])) {
+      // A secret that only builds use must not be stored in the swarm.
+      if (!stack.services.some(({ fields }) => fields[kind].some(({ source }) => source === key))) continue;
       if (external) {
         objects[kind][key] = { name, external };
         continue;
@@ -28,6 +31,30 @@ export function translateContents(stack: StackDraft): void {
       if (!found?.isReadableFile) fail("is not a readable file");
       else if (found.size === 0) fail(`is empty, and a swarm has no empty ${kind}`);
       else if (found.size >= sizeLimits[kind]) fail(`must be smaller than ${sizeLimits[kind] / 1024} KiB; mount it`);
+    }
+  }
+}
+
+/**
+ * Only a private file keeps its owner. For a world-readable file the owner makes no difference, and it would restart
+ * the service whenever another user deploys.
+ */
+const permissionsOf = ({ mode, uid, gid }: ClientFile): StackFields => ({
+  mode: mode & 0o555,
+  ...(!(mode & 0o004) && { uid: String(uid), gid: String(gid) }),
+});
+
+/** Compose mounts the file of a secret or config, so a script is executable and a key is private. A swarm's default is 0444. */
+export function keepFilePermissions(service: ServiceDraft, stack: StackDraft): void {
+  if (!service.isMarked) return;
+  for (const kind of ["secrets", "configs"] as const) {
+    for (const reference of service.fields[kind]) {
+      const path = stack.project[kind][String(reference.source)]?.file;
+      const file = path && stack.fileAt(path);
+      if (!file || (reference.mode ?? reference.uid ?? reference.gid) !== undefined) continue;
+      // A service that was written for a swarm may rely on reading a private file as any user.
+      if (followsCompose(service)) Object.assign(reference, permissionsOf(file));
+      else if (file.mode & 0o100) reference.mode = 0o555;
     }
   }
 }
@@ -50,9 +77,6 @@ export function mountAsContent({ source, target, read_only }: ComposeMount, serv
 
   const name = derivedName(stack.project.name, relative(stack.directory, source));
   stack.objects[kind][name] = { name, file: source };
-  // Only a secret gets its file's owner. For a world-readable file the owner makes no difference, and it would restart
-  // the service whenever another user deploys.
-  const owner = kind === "secrets" && { uid: String(file.uid), gid: String(file.gid) };
-  service.fields[kind].push({ source: name, target, mode: file.mode & 0o555, ...owner });
+  service.fields[kind].push({ source: name, target, ...permissionsOf(file) });
   return true;
 }

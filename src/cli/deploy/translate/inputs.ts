@@ -41,6 +41,8 @@ export interface SurveyedNode {
   readonly id: string;
   readonly name: string;
   readonly address: string;
+  /** Whether the node is ready, and neither drained nor paused. */
+  readonly acceptsTasks: boolean;
 }
 
 export interface SwarmSurvey {

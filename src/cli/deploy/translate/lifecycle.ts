@@ -20,6 +20,11 @@ export function translateLifecycle(service: ServiceDraft, stack: StackDraft): vo
   const mayBeJob = !source.deploy.mode && !source.deploy.update_config && !source.deploy.rollback_config;
   const wantsJob = existing ? "ReplicatedJob" in existing.Mode : mustComplete(service, stack);
   if (isMarked && mayBeJob && wantsJob) deploy.mode = "replicated-job";
+  if (isMarked && mayBeJob && wantsJob && existing && !mustComplete(service, stack))
+    stack.findings.note(
+      service.place,
+      `remains a job; to make it a server, first run docker service rm ${existing.Name}`,
+    );
   if (source.scale !== undefined) deploy.replicas = service.replicas;
 
   const runsOnce = isMarked && (mustComplete(service, stack) || (mayBeJob && wantsJob));
@@ -27,9 +32,7 @@ export function translateLifecycle(service: ServiceDraft, stack: StackDraft): vo
   deploy.restart_policy = policy;
 
   const names = [...prerequisites(service, policy?.condition === "none", stack)].map(stackServiceKey).sort();
-  const stackName = stack.project.name;
-  // The label would take a name that begins with the stack's prefix as a full name, so qualify it as STACK/NAME.
-  const entries = names.map((name) => (name.startsWith(`${stackName}_`) ? `${stackName}/${name}` : name));
+  const entries = names.map((name) => afterEntry(name, stack));
   if (entries.length > 0) service.labels["skein.after"] = entries.join(",");
 
   if (isMarked && !runsOnce && !source.deploy.mode.endsWith("-job") && canOverlap(service)) {
@@ -38,6 +41,10 @@ export function translateLifecycle(service: ServiceDraft, stack: StackDraft): vo
       deploy[key] = { order, ...(source.deploy[key] ?? { monitor: DEFAULT_MONITOR }) };
   }
 }
+
+/** `skein.after` would take a name that begins with the stack's prefix as a full name, so qualify it as STACK/NAME. */
+const afterEntry = (name: string, { project }: StackDraft): string =>
+  name.startsWith(`${project.name}_`) ? `${project.name}/${name}` : name;
 
 function restartPolicy(service: ServiceDraft, runsOnce: boolean, { findings }: StackDraft): StackFields | undefined {
   const { restart } = service.source;
@@ -74,10 +81,28 @@ function prerequisites(service: ServiceDraft, hasOneAttempt: boolean, stack: Sta
         startedFirst.add(dependency);
         // A service that is never restarted cannot recover from starting too early.
         if (hasOneAttempt && !hasHealthCheck(dependency)) names.add(name);
+        if (mustFillVolumeFirst(dependency, service, stack)) names.add(name);
       }
     }
   }
   return names;
+}
+
+/**
+ * Whether the two services would race to fill a new volume. It gets its files and its owner from the image of the first
+ * container, which under Compose is the dependency's. The wait remains afterwards, so the next deploy changes nothing.
+ */
+function mustFillVolumeFirst(dependency: ServiceDraft, service: ServiceDraft, stack: StackDraft): boolean {
+  const filledBy = ({ source: { volumes } }: ServiceDraft) =>
+    volumes.flatMap(
+      ({ type, source, volume }) => (type === "volume" && !volume.nocopy && stack.project.volumes[source]?.name) || [],
+    );
+  const alreadyWaits = service.existing?.Labels["skein.after"]
+    ?.split(",")
+    .includes(afterEntry(stackServiceKey(dependency.name), stack));
+  return filledBy(service).some(
+    (name) => filledBy(dependency).includes(name) && (alreadyWaits || !stack.swarm.volumeNodes.has(name)),
+  );
 }
 
 /** Whether an old and a new task can run in parallel, and clients gain from that. */

@@ -4,7 +4,7 @@
  */
 import { splitReference } from "../../../base/image-reference.ts";
 import { choosesItsNodes, isSocketMount, type ServiceDraft, type StackDraft } from "./draft.ts";
-import { COMPOSE_MARK, surveyedNodeName } from "./inputs.ts";
+import { COMPOSE_MARK, type SwarmSurvey, surveyedNodeName } from "./inputs.ts";
 import { networkFileSystems } from "../../../base/storage/network-file-systems.ts";
 
 /** Nodes report their architecture as `uname` does. */
@@ -113,9 +113,11 @@ function placeGroup(group: readonly ServiceDraft[], stack: StackDraft): void {
       Object.keys(deploy.placement.raw).length > 0 || deploy.labels["skein.placement.stay"] === "false",
   );
   const [first] = movable;
-  if (!first || volumes.length === 0 || arePinsEnough || hasOwnPlacement) return;
+  if (!first || volumes.length === 0) return;
+  const needsItsNode = checkExternalVolumes(group, volumes, hasOwnPlacement, stack);
+  if ((arePinsEnough && !needsItsNode) || hasOwnPlacement) return;
   const dataNodes = [...new Set(volumes.flatMap((name) => swarm.volumeNodes.get(name) ?? []))];
-  if (dataNodes.length <= 1) constrain(`node.id==${dataNodes[0] ?? swarm.nodeId}`);
+  if (dataNodes.length <= 1) constrain(`node.id==${dataNodes[0] ?? nodeForNewVolumes(swarm)}`);
   else {
     const nodes = dataNodes.map((id) => surveyedNodeName(swarm, id)).join(", ");
     findings.fail(
@@ -124,6 +126,43 @@ function placeGroup(group: readonly ServiceDraft[], stack: StackDraft): void {
         "bring it together with skein service move, or choose nodes under deploy.placement",
     );
   }
+}
+
+function nodeForNewVolumes({ nodes, nodeId }: SwarmSurvey): string {
+  const candidates = nodes.flatMap(({ id, acceptsTasks }) => (acceptsTasks ? id : [])).sort();
+  return candidates.includes(nodeId) ? nodeId : (candidates[0] ?? nodeId);
+}
+
+/**
+ * Returns whether an external volume ties the group to one node, and warns if several nodes remain possible. A pin
+ * follows only files, so it misses a volume that is still empty or not mounted, such as an NFS share. Any other node
+ * would create a plain volume of that name, because the file has neither its driver nor its options.
+ */
+function checkExternalVolumes(
+  group: readonly ServiceDraft[],
+  volumes: readonly string[],
+  hasOwnPlacement: boolean,
+  { project, swarm, findings }: StackDraft,
+): boolean {
+  const deployed = group.flatMap(({ existing }) => existing?.TaskTemplate ?? []);
+  let needsItsNode = false;
+  for (const [key, { name, external }] of Object.entries(project.volumes)) {
+    if (!external || !volumes.includes(name)) continue;
+    const holders = [...new Set(swarm.volumeNodes.get(name))];
+    const users = deployed.filter(({ ContainerSpec }) => ContainerSpec.Mounts.some(({ Source }) => Source === name));
+    // A constraint that was removed for a move does not return.
+    if (users.length > 0)
+      needsItsNode ||= users.some(({ Placement }) => Placement.Constraints.includes(`node.id==${holders[0]}`));
+    else if (holders.length === 1 && !hasOwnPlacement) needsItsNode = true;
+    else if (holders.length > 0 && holders.length < swarm.nodes.length) {
+      const names = holders.map((id) => surveyedNodeName(swarm, id)).join(", ");
+      findings.note(
+        `volumes.${key}`,
+        `warning: ${name} was found on ${names}; a task on a node without it gets an empty local volume`,
+      );
+    }
+  }
+  return needsItsNode;
 }
 
 function checkHomeNode(service: ServiceDraft, volumes: readonly string[], stack: StackDraft): void {

@@ -1,7 +1,7 @@
 /** Translates a Compose project into a stack file. This file does no I/O. */
 import { STACK_LABEL } from "../../../base/policy/identity.ts";
 import { translateContainer } from "./container.ts";
-import { translateContents } from "./contents.ts";
+import { keepFilePermissions, translateContents } from "./contents.ts";
 import type { ServiceDraft, StackDraft } from "./draft.ts";
 import type { DeployFindings } from "./findings.ts";
 import { COMPOSE_MARK, deployedState, stackServiceKey, swarmServiceName, type TranslationInputs } from "./inputs.ts";
@@ -35,6 +35,7 @@ export function translateProject(inputs: TranslationInputs, findings: DeployFind
       findings.note(service.place, "skein deploy did not create this service, so it gets no added defaults");
     reportRenaming(service, stack);
     translateContainer(service, stack);
+    keepFilePermissions(service, stack);
     translateAttachments(service, stack);
     translatePorts(service, stack);
     translateMounts(service, stack);
