@@ -165,8 +165,12 @@ export const lostNodesBlockNoUpdate: Invariant = (swarm, fail) =>
     const isOnLostNode = (task: Task) => task.nodeId !== "" && isDown(swarm.view.get("node", task.nodeId));
     const isStuck = (slot: Task[]) => {
       const last = slot.at(-1) as Task;
-      const isAwaited = (task: Task) => isOnLostNode(task) && stateOf(task) === TaskState.RUNNING;
-      return isOnLostNode(last) || (last.desiredState === TaskState.READY && slot.some(isAwaited));
+      // A slot whose task is stopping on a responding node has an ordinary turn.
+      const running = slot.filter((task) => stateOf(task) === TaskState.RUNNING);
+      return (
+        isOnLostNode(last) ||
+        (last.desiredState === TaskState.READY && running.length > 0 && running.every(isOnLostNode))
+      );
     };
     const slots = swarm.slotsOf(service);
     const others = slots.filter((slot) => !isStuck(slot));

@@ -13,7 +13,15 @@ import {
   REACTION_MS,
   taskName,
 } from "./observer.ts";
-import { differsFromSpec, fits, isRollingOut, isStateful, missingBindSource, obstacleOn } from "./specs.ts";
+import {
+  differsFromSpec,
+  fits,
+  isRollingOut,
+  isStateful,
+  meetsConstraints,
+  missingBindSource,
+  obstacleOn,
+} from "./specs.ts";
 
 /** Reports each working task that an update stops before its replacement runs. */
 function onCheckedStop(swarm: Observer, listener: (task: Task, replaced: Task, service: Service) => void): void {
@@ -33,6 +41,8 @@ const withSpec = (task: Task, { spec, endpoint }: Service): Task => ({
 
 const replacementsHaveRoom: Invariant = (swarm, fail) =>
   onCheckedStop(swarm, (task, replaced, service) => {
+    // A task that the new constraints exclude stops in its turn, with or without room.
+    if (swarm.recentNodes(replaced.nodeId).some((node) => !meetsConstraints(service.spec?.task, node))) return;
     const isLeaving = (other: Task) =>
       other.serviceId !== service.id &&
       swarm.recentServices(other.serviceId).some((recent) => differsFromSpec(other, recent));
