@@ -148,6 +148,9 @@ function cannotFindData(swarm: Observer, task: Task, reason: string): boolean {
   );
 }
 
+const wasStoppedAfterStartBegan = (task: Task): boolean =>
+  stateOf(task) === TaskState.SHUTDOWN && task.status?.startedAt !== undefined;
+
 function hasTrueReason(swarm: Observer, service: Service, task: Task): boolean {
   const reason = reasonOf(task);
   if (reason.includes("skein.after")) return hasUnreadyPrerequisite(swarm, service);
@@ -168,9 +171,15 @@ function hasTrueReason(swarm: Observer, service: Service, task: Task): boolean {
   if (host) {
     // As in Docker, a job's slot 0 expands to the node's id, which a pin leaves out.
     const isNamed = (mount: { source: string }) => [source, `${source}${host}`].includes(mount.source);
+    // A start that was cancelled may have run the process, so it pins the slot too.
     const hasData = swarm.containers
       .values()
-      .some((one) => one.host === host && one.startedAt && one.mounts.some(isNamed));
+      .some(
+        (one) =>
+          one.host === host &&
+          (one.startedAt || wasStoppedAfterStartBegan(swarm.taskOf(one))) &&
+          one.mounts.some(isNamed),
+      );
     const { nodeId, machine } = swarm.cluster.host(host);
     return (hasData || machine.volumes.has(source ?? "")) && !fits(swarm, task, nodeId);
   }
