@@ -413,3 +413,17 @@ scenario(
     assert.ok(world.tasks.every(({ nodeId }) => nodeId !== host));
   },
 );
+
+scenario(
+  "a slot that is released for its update starts its empty volume with the new version",
+  { mount: "volume", stay: true, constraint: "node.role==manager" },
+  async (world) => {
+    await world.release({ constraint: "node.hostname==w1" });
+    await world.perform({ do: "release", service: "a" });
+    const onNewNode = world.swarm.historyOf(world.service.id).filter(({ nodeId }) => nodeId === "w1");
+    assert.deepEqual(
+      onNewNode.map(({ spec }) => releaseIn(spec)),
+      [releaseIn(world.service.spec?.task)],
+    );
+  },
+);

@@ -18,7 +18,7 @@ import { isDesiredRunning, isGlobal, isJob, slotOf, stateOf } from "../tasks.ts"
 import { isOutdated, isToLeaveNode, updateObstacle } from "./causes.ts";
 import { isInCrashLoop } from "./crashes.ts";
 import { isEligible } from "./eligibility.ts";
-import { constraintsWithData } from "./excluded-data.ts";
+import { constraintsWithData, isReleasedForUpdate } from "./excluded-data.ts";
 import { byDigest } from "./fetch-rules.ts";
 import type { OrchestratorInputs } from "./inputs.ts";
 import { awaitsProof, findProof, isVersionCrashing, isVersionProven, specVersionKey, taskVersionKey } from "./proof.ts";
@@ -82,6 +82,8 @@ function whileProofIsAwaited(model: Task, world: OrchestratorInputs): EarlierVer
   if (!awaitsProof(service) || model.desiredState === TaskState.REMOVE) return undefined;
   if (taskVersionKey(service, model) === specVersionKey(service.spec)) return undefined;
   if (!isWorthKeeping(model, world) || !canRunAgain(model, world)) return undefined;
+  // The earlier version would initialize the empty volume, perhaps in a format that the new one cannot open.
+  if (!isUpdatePaused(service) && isReleasedForUpdate(model, world)) return undefined;
   const staysOnNode =
     isGlobal(service) ||
     stays(service) ||

@@ -84,6 +84,15 @@ export function dataWait(task: Task, world: PinInputs): ExcludedData | undefined
   );
 }
 
+/** Whether the task's slot was released from its data while the spec has a constraint that the task lacks. */
+export function isReleasedForUpdate(task: Task, { service, cluster }: PinInputs): boolean {
+  if (!stays(service) || task.slot === 0n || pinnedSources(task).length === 0) return false;
+  const pins = cluster && pinsBySlot(cluster.volumePins).get(`${nameOf(service)}.${task.slot}`);
+  if (pins?.some(({ nodeId }) => nodeId !== "")) return false;
+  const own = task.spec?.placement?.constraints ?? [];
+  return (service.spec?.task?.placement?.constraints ?? []).some((constraint) => !own.includes(constraint));
+}
+
 /** The tasks that keep their version because the new constraints exclude the node with their data. */
 export function tasksKeptWithData(service: Service, view: Reader): Task[] {
   if (!stays(service)) return [];
