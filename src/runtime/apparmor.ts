@@ -15,7 +15,7 @@ const run = promisify(execFile);
 const PROFILE = "skein-default";
 const UNCONFINED = "unconfined";
 /** Profile names that select the default profile. */
-const own = ["", "docker-default", PROFILE];
+const defaultProfileNames = ["", "docker-default", PROFILE];
 
 const ENABLED = "/sys/module/apparmor/parameters/enabled";
 const PROFILES = "/sys/kernel/security/apparmor/profiles";
@@ -49,11 +49,11 @@ profile "${PROFILE}" flags=(attach_disconnected,mediate_deleted) {
   signal (receive) peer="${peer}",
   signal (send,receive) peer="${PROFILE}",
   ptrace (trace,tracedby,read,readby) peer="${PROFILE}",
-  # With no-new-privileges, crun 1.14 and later stack this profile on their own.
+  # With no-new-privileges, crun 1.14 and later stack this profile on top of crun's profile.
   signal (send,receive) peer="crun//&${PROFILE}",
   ptrace (trace,tracedby,read,readby) peer="crun//&${PROFILE}",
 
-  # /proc: a process's own directory, and shm* of /proc/sys/kernel.
+  # Deny writes in /proc, except in /proc/PID and to /proc/sys/kernel/shm*.
   deny @{PROC}/* w,
   deny @{PROC}/{[^1-9/],[^1-9/][^0-9/],[^1-9s/][^0-9y/][^0-9s/],[^1-9/][^0-9/][^0-9/][^0-9/]*}/** w,
   deny @{PROC}/sys/[^k]** w,
@@ -63,7 +63,7 @@ profile "${PROFILE}" flags=(attach_disconnected,mediate_deleted) {
 
   deny mount,
 
-  # /sys: cgroups alone.
+  # Deny writes in /sys, except in /sys/fs/cgroup.
   deny /sys/[^f]*/** wklx,
   deny /sys/f[^s]*/** wklx,
   deny /sys/fs/[^c]*/** wklx,
@@ -84,7 +84,7 @@ interface ProfileRequest {
 /** The profile that applies to a container; "" if AppArmor is unavailable. */
 export function profileOf({ apparmorProfile, privileged }: ProfileRequest, state: AppArmorState): string {
   if (!state.enabled) return "";
-  if (apparmorProfile !== undefined && !own.includes(apparmorProfile)) return apparmorProfile;
+  if (apparmorProfile !== undefined && !defaultProfileNames.includes(apparmorProfile)) return apparmorProfile;
   return privileged && !apparmorProfile ? UNCONFINED : state.profile;
 }
 
@@ -116,7 +116,7 @@ export class AppArmor implements AppArmorState {
   async ready(request: ProfileRequest): Promise<string | undefined> {
     const { apparmorProfile = "" } = request;
     if (!this.enabled) {
-      if (apparmorProfile === UNCONFINED || own.includes(apparmorProfile)) return undefined;
+      if (apparmorProfile === UNCONFINED || defaultProfileNames.includes(apparmorProfile)) return undefined;
       throw invalid(`--security-opt apparmor=${apparmorProfile}: ${this.#missing}`);
     }
     await this.#loading;

@@ -16,7 +16,7 @@ const directive = /%([-+# 0]*)(\d+|\*)?(?:\.(\d+|\*)?)?(?:\[(\d+)\])?([\s\S]|$)/
 /** Go rejects larger widths too. */
 const MAX_WIDTH = 1_000_000;
 
-interface Flags {
+interface FormatSpec {
   readonly flags: string;
   readonly width: number;
   /** -1 if unspecified. */
@@ -28,34 +28,35 @@ export function sprintf(format: string, args: readonly TemplateValue[]): string 
   let reordered = false;
   const out = format.replace(
     directive,
-    (all, said: string, width: string, precision: string, index: string | undefined, verb: string) => {
-      let flags = said;
-      let trouble = "";
-      const number = (given: string | undefined, bad: string): number => {
+    (all, givenFlags: string, width: string, precision: string, index: string | undefined, verb: string) => {
+      let flags = givenFlags;
+      let errorMarks = "";
+      const readNumber = (given: string | undefined, bad: string): number => {
         if (given !== "*") return given === undefined ? -1 : Number(given);
         const value = args[next++];
         if (typeof value === "bigint" && value >= -BigInt(MAX_WIDTH) && value <= BigInt(MAX_WIDTH))
           return Number(value);
-        trouble += bad;
+        errorMarks += bad;
         return -1;
       };
-      let wide = number(width, "%!(BADWIDTH)");
-      if (width === "*" && wide < -1) {
+      let fieldWidth = readNumber(width, "%!(BADWIDTH)");
+      if (width === "*" && fieldWidth < -1) {
         flags += "-";
-        wide = -wide;
+        fieldWidth = -fieldWidth;
       }
-      const digits = all.slice(0, -1).includes(".") && precision === undefined ? 0 : number(precision, "%!(BADPREC)");
-      if (wide > MAX_WIDTH || digits > MAX_WIDTH) return `${trouble}%!(BADWIDTH)`;
+      const digits =
+        all.slice(0, -1).includes(".") && precision === undefined ? 0 : readNumber(precision, "%!(BADPREC)");
+      if (fieldWidth > MAX_WIDTH || digits > MAX_WIDTH) return `${errorMarks}%!(BADWIDTH)`;
       if (index !== undefined) {
         reordered = true;
         next = Number(index) - 1;
-        if (next < 0 || next >= args.length) return `${trouble}%!${verb}(BADINDEX)`;
+        if (next < 0 || next >= args.length) return `${errorMarks}%!${verb}(BADINDEX)`;
       }
-      if (verb === "") return `${trouble}%!(NOVERB)`;
-      if (verb === "%") return `${trouble}%`;
-      if (next >= args.length) return `${trouble}%!${verb}(MISSING)`;
+      if (verb === "") return `${errorMarks}%!(NOVERB)`;
+      if (verb === "%") return `${errorMarks}%`;
+      if (next >= args.length) return `${errorMarks}%!${verb}(MISSING)`;
       const value = args[next++] ?? null;
-      return trouble + formatOperand(verb, value, { flags, width: Math.max(wide, 0), precision: digits });
+      return errorMarks + formatOperand(verb, value, { flags, width: Math.max(fieldWidth, 0), precision: digits });
     },
   );
   const rest = args.slice(next);
@@ -64,26 +65,26 @@ export function sprintf(format: string, args: readonly TemplateValue[]): string 
   return `${out}%!(EXTRA ${extra.join(", ")})`;
 }
 
-function formatOperand(verb: string, value: TemplateValue, how: Flags): string {
-  if (verb === "T") return pad(typeOf(value), how);
-  if (verb === "v" && how.flags.includes("#")) return pad(source(value), how);
+function formatOperand(verb: string, value: TemplateValue, spec: FormatSpec): string {
+  if (verb === "T") return pad(typeOf(value), spec);
+  if (verb === "v" && spec.flags.includes("#")) return pad(goSyntax(value), spec);
   const bad = () => (value === null ? `%!${verb}(<nil>)` : `%!${verb}(${typeOf(value)}=${show(value)})`);
-  if (value === null) return verb === "v" ? pad("<nil>", how) : bad();
-  if (typeof value === "string") return ofString(verb, value, how) ?? bad();
-  if (typeof value === "boolean") return verb === "t" || verb === "v" ? pad(String(value), how) : bad();
-  if (typeof value === "bigint") return ofInt(verb, value, how) ?? bad();
-  if (typeof value === "number") return ofFloat(verb, value, how) ?? bad();
-  if (verb === "v") return pad(how.flags.includes("+") ? named(value) : show(value), how);
+  if (value === null) return verb === "v" ? pad("<nil>", spec) : bad();
+  if (typeof value === "string") return formatString(verb, value, spec) ?? bad();
+  if (typeof value === "boolean") return verb === "t" || verb === "v" ? pad(String(value), spec) : bad();
+  if (typeof value === "bigint") return formatInt(verb, value, spec) ?? bad();
+  if (typeof value === "number") return formatFloat(verb, value, spec) ?? bad();
+  if (verb === "v") return pad(spec.flags.includes("+") ? withFieldNames(value) : show(value), spec);
   if (value instanceof GoMap && (verb === "s" || verb === "q")) {
     const entries = [...value.entries].map(([key, each]) =>
       verb === "q" ? `${quote(key)}:${quote(each)}` : `${key}:${each}`,
     );
     return `map[${entries.join(" ")}]`;
   }
-  return verb === "s" ? pad(show(value), how) : bad();
+  return verb === "s" ? pad(show(value), spec) : bad();
 }
 
-function pad(text: string, { flags, width }: Flags, zeros = false): string {
+function pad(text: string, { flags, width }: FormatSpec, zeros = false): string {
   const missing = width - [...text].length;
   if (missing <= 0) return text;
   if (flags.includes("-")) return text + " ".repeat(missing);
@@ -92,26 +93,26 @@ function pad(text: string, { flags, width }: Flags, zeros = false): string {
   return sign + "0".repeat(missing) + text.slice(sign.length);
 }
 
-function ofString(verb: string, value: string, how: Flags): string | undefined {
-  const cut = how.precision >= 0 ? [...value].slice(0, how.precision).join("") : value;
+function formatString(verb: string, value: string, spec: FormatSpec): string | undefined {
+  const cut = spec.precision >= 0 ? [...value].slice(0, spec.precision).join("") : value;
   switch (verb) {
     case "s":
     case "v":
-      return pad(cut, how, true);
+      return pad(cut, spec, true);
     case "q":
       return pad(
-        how.flags.includes("#") && !/[`\p{Cc}]/u.test(cut) ? `\`${cut}\`` : quote(cut, how.flags.includes("+")),
-        how,
+        spec.flags.includes("#") && !/[`\p{Cc}]/u.test(cut) ? `\`${cut}\`` : quote(cut, spec.flags.includes("+")),
+        spec,
         true,
       );
     case "x":
     case "X": {
-      const hex = Buffer.from(how.precision >= 0 ? Buffer.from(value).subarray(0, how.precision) : value).toString(
+      const hex = Buffer.from(spec.precision >= 0 ? Buffer.from(value).subarray(0, spec.precision) : value).toString(
         "hex",
       );
-      const spaced = how.flags.includes(" ") ? hex.replace(/..(?=.)/g, "$& ") : hex;
-      const text = how.flags.includes("#") && hex !== "" ? `0x${spaced}` : spaced;
-      return pad(verb === "X" ? text.toUpperCase() : text, how, true);
+      const spaced = spec.flags.includes(" ") ? hex.replace(/..(?=.)/g, "$& ") : hex;
+      const text = spec.flags.includes("#") && hex !== "" ? `0x${spaced}` : spaced;
+      return pad(verb === "X" ? text.toUpperCase() : text, spec, true);
     }
   }
   return undefined;
@@ -127,52 +128,52 @@ const bases = new Map([
   ["X", 16],
 ]);
 
-function ofInt(verb: string, value: bigint, how: Flags): string | undefined {
+function formatInt(verb: string, value: bigint, spec: FormatSpec): string | undefined {
   const size = value < 0n ? -value : value;
-  const sign = value < 0n ? "-" : how.flags.includes("+") ? "+" : how.flags.includes(" ") ? " " : "";
+  const sign = value < 0n ? "-" : spec.flags.includes("+") ? "+" : spec.flags.includes(" ") ? " " : "";
   if (verb === "c" || verb === "q" || verb === "U") {
     const code = value >= 0n && value <= 0x10ffffn ? Number(value) : 0xfffd;
     const char = String.fromCodePoint(code >= 0xd800 && code < 0xe000 ? 0xfffd : code);
-    if (verb === "c") return pad(char, how);
-    if (verb === "q") return pad(`'${char === "'" ? "\\'" : char === '"' ? char : quote(char).slice(1, -1)}'`, how);
+    if (verb === "c") return pad(char, spec);
+    if (verb === "q") return pad(`'${char === "'" ? "\\'" : char === '"' ? char : quote(char).slice(1, -1)}'`, spec);
     const hex = `U+${value.toString(16).toUpperCase().padStart(4, "0")}`;
-    return pad(how.flags.includes("#") ? unicodeOf(char) : hex, how);
+    return pad(spec.flags.includes("#") ? unicodeOf(char) : hex, spec);
   }
   const base = bases.get(verb);
   if (base === undefined) return undefined;
   let digits = size.toString(base);
   if (verb === "X") digits = digits.toUpperCase();
-  if (how.precision >= 0) digits = how.precision === 0 && size === 0n ? "" : digits.padStart(how.precision, "0");
-  const sharp = how.flags.includes("#");
+  if (spec.precision >= 0) digits = spec.precision === 0 && size === 0n ? "" : digits.padStart(spec.precision, "0");
+  const sharp = spec.flags.includes("#");
   const prefix =
     verb === "O" ? "0o" : !sharp ? "" : base === 16 ? `0${verb}` : base === 2 ? "0b" : base === 8 ? "0" : "";
   // Zero padding goes between the sign or prefix and the digits.
-  if (how.precision < 0 && how.flags.includes("0") && !how.flags.includes("-")) {
-    digits = digits.padStart(how.width - sign.length - (prefix === "0b" ? 0 : 0), "0");
+  if (spec.precision < 0 && spec.flags.includes("0") && !spec.flags.includes("-")) {
+    digits = digits.padStart(spec.width - sign.length, "0");
   }
-  return pad(sign + prefix + digits, how);
+  return pad(sign + prefix + digits, spec);
 }
 
-function ofFloat(verb: string, value: number, how: Flags): string | undefined {
-  const { precision } = how;
-  const plus = how.flags.includes("+") && value >= 0 ? "+" : how.flags.includes(" ") && value >= 0 ? " " : "";
+function formatFloat(verb: string, value: number, spec: FormatSpec): string | undefined {
+  const { precision } = spec;
+  const plus = spec.flags.includes("+") && value >= 0 ? "+" : spec.flags.includes(" ") && value >= 0 ? " " : "";
   const numeric = Number.isFinite(value);
-  const said = (text: string) => pad(plus + (numeric ? text : showFloat(value).replace("+", "")), how, numeric);
+  const signAndPad = (text: string) => pad(plus + (numeric ? text : showFloat(value).replace("+", "")), spec, numeric);
   switch (verb) {
     case "v":
-      return said(precision < 0 ? showFloat(value) : general(value, precision));
+      return signAndPad(precision < 0 ? showFloat(value) : general(value, precision));
     case "g":
     case "G": {
       const text = precision < 0 ? showFloat(value) : general(value, precision);
-      return said(verb === "G" ? text.toUpperCase() : text);
+      return signAndPad(verb === "G" ? text.toUpperCase() : text);
     }
     case "f":
     case "F":
-      return said(fixed(value, precision < 0 ? 6 : precision));
+      return signAndPad(fixed(value, precision < 0 ? 6 : precision));
     case "e":
     case "E": {
       const text = exponent(value.toExponential(Math.min(precision < 0 ? 6 : precision, 100)));
-      return said(verb === "E" ? text.toUpperCase() : text);
+      return signAndPad(verb === "E" ? text.toUpperCase() : text);
     }
   }
   return undefined;
@@ -202,14 +203,14 @@ function general(value: number, digits: number): string {
 }
 
 /** `%+v`: with the names of fields. */
-function named(value: TemplateValue): string {
+function withFieldNames(value: TemplateValue): string {
   if (!(value instanceof GoStruct)) return show(value);
-  const fields = Object.entries(value.fields).map(([name, each]) => `${name}:${named(each)}`);
+  const fields = Object.entries(value.fields).map(([name, each]) => `${name}:${withFieldNames(each)}`);
   return `${value.type.startsWith("*") ? "&" : ""}{${fields.join(" ")}}`;
 }
 
 /** Formats a value in Go syntax, as `%#v` does. */
-function source(value: TemplateValue): string {
+function goSyntax(value: TemplateValue): string {
   if (value === null) return "<nil>";
   if (typeof value === "string") return quote(value);
   if (value instanceof GoMap) {
@@ -217,7 +218,7 @@ function source(value: TemplateValue): string {
   }
   if (value instanceof GoSlice) return `[]string{${value.items.map((item) => quote(item)).join(", ")}}`;
   if (typeof value === "object") {
-    const fields = Object.entries(value.fields).map(([name, each]) => `${name}:${source(each)}`);
+    const fields = Object.entries(value.fields).map(([name, each]) => `${name}:${goSyntax(each)}`);
     return `${value.type.replace(/^\*/, "&")}{${fields.join(", ")}}`;
   }
   return show(value);

@@ -63,14 +63,19 @@ export class ProjectBuilds implements AsyncDisposable {
   }
 
   /** Returns the service's own build, or that of another service whose image it names. */
-  async imageFor({ name, image: { reference }, existing, isMarked }: ServiceDraft): Promise<ServiceImage | undefined> {
+  async imageFor({
+    name,
+    image: { reference },
+    existing,
+    getsDefaults,
+  }: ServiceDraft): Promise<ServiceImage | undefined> {
     const isSame = (candidate: string) => normalise(candidate) === normalise(reference);
     const build =
       this.#builds.find(({ service }) => service === name) ?? this.#builds.find(({ names }) => names.some(isSame));
     if (!build) return undefined;
     const { image } = build;
     // A new tag for the same image would restart a service that `stack deploy` has created.
-    const keepsName = !isMarked && existing && isSame(existing.TaskTemplate.ContainerSpec.Image);
+    const keepsName = !getsDefaults && existing && isSame(existing.TaskTemplate.ContainerSpec.Image);
     if (keepsName && (await findManagerImage(this.#target, reference))?.Id === image.Id)
       return describeServiceImage(reference, false, image);
     const tag = `${splitReference(reference).repository}:skein-${image.Id.replace("sha256:", "").slice(0, 12)}`;

@@ -85,7 +85,7 @@ export async function chooseServiceImage(
   const pull = (reference: string) => pullToManager(target, clients, reference, platform);
   try {
     if (alwaysPulls(service)) return (await pull(name)).chosen;
-    if (!service.isMarked) return service.image;
+    if (!service.getsDefaults) return service.image;
     const local = await findManagerImage(target, name);
     const running = service.existing?.Labels["com.docker.stack.image"] ?? "";
     if (running.startsWith(`${name}@`)) {

@@ -17,7 +17,7 @@ export function servicesToStart(stack: StackDraft, verdicts: readonly NamedVerdi
     if (!hasFailed && !hasExited) return [];
     // An image's health check is no evidence, because scripts often share the image of a server.
     const isServer = source.ports.length > 0 || (source.healthcheck.test.length > 0 && hasHealthCheck(service));
-    if (service.isMarked && running === 0 && (hasFailed || isServer)) return verdict.name;
+    if (service.getsDefaults && running === 0 && (hasFailed || isServer)) return verdict.name;
     stack.findings.note(
       service.place,
       `a task has ended and is not restarted; to run it again unchanged, use docker service update --force ${verdict.name}`,

@@ -14,7 +14,7 @@ export function translateContainer(service: ServiceDraft, stack: StackDraft): vo
   );
   if (source.hostname) fields.hostname = literalText(service, source.hostname);
   // To clear the entrypoint, a service needs [""]. An empty list would select the image's entrypoint.
-  if (source.entrypoint?.length === 0 && service.isMarked) fields.entrypoint = [""];
+  if (source.entrypoint?.length === 0 && service.getsDefaults) fields.entrypoint = [""];
   if (source.healthcheck.disable) fields.healthcheck = { disable: true };
   fields.extra_hosts = source.extra_hosts.map((entry) => entry.replace("=", ":"));
   // Compose omits a limit of 0.

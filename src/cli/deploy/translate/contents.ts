@@ -46,7 +46,7 @@ const permissionsOf = ({ mode, uid, gid }: ClientFile): StackFields => ({
 
 /** Compose mounts the file of a secret or config, so a script is executable and a key is private. A swarm's default is 0444. */
 export function keepFilePermissions(service: ServiceDraft, stack: StackDraft): void {
-  if (!service.isMarked) return;
+  if (!service.getsDefaults) return;
   for (const kind of ["secrets", "configs"] as const) {
     for (const reference of service.fields[kind]) {
       const path = stack.project[kind][String(reference.source)]?.file;

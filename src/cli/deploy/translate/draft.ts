@@ -21,10 +21,10 @@ export interface ServiceDraft {
   readonly source: ComposeService;
   readonly existing: DeployedService["Spec"] | undefined;
   /**
-   * True for a service that is new or has the label `COMPOSE_MARK`. Only such services get the defaults that `skein
-   * deploy` adds, so a service that `docker stack deploy` created keeps its behaviour.
+   * True for a service that is new or has the label `DEPLOY_NODE_LABEL`. Only such services get the defaults that
+   * `skein deploy` adds, so a service that `docker stack deploy` created keeps its behaviour.
    */
-  readonly isMarked: boolean;
+  readonly getsDefaults: boolean;
   readonly homeNodeId: string;
   readonly image: ServiceImage;
   readonly replicas: number;
@@ -57,7 +57,7 @@ export interface StackDraft extends TranslationInputs {
  * Whether to interpret the service as Compose would. A service that has a `deploy` section, or that `stack deploy`
  * created, may have been written for a swarm instead.
  */
-export const followsCompose = ({ isMarked, source }: ServiceDraft): boolean => isMarked && !source.raw.deploy;
+export const followsCompose = ({ getsDefaults, source }: ServiceDraft): boolean => getsDefaults && !source.raw.deploy;
 
 /** Escapes a value that nodes would expand as a template. */
 export const literalText = (service: ServiceDraft, text: string): string =>

@@ -3,7 +3,7 @@ import { bool, type Decoded, dict, int, list, str, struct, anything } from "../.
 import type { ComposeProject } from "./project.ts";
 
 /** The label of the services that `skein deploy` has created. Its value is the ID of the node of the first deploy. */
-export const COMPOSE_MARK = "skein.compose.node";
+export const DEPLOY_NODE_LABEL = "skein.compose.node";
 
 const endpoint = struct({
   Ports: list(struct({ Protocol: str, PublishedPort: int, TargetPort: int, PublishMode: str })),
@@ -99,9 +99,10 @@ export const stackServiceKey = (name: string): string => name.replaceAll(".", "-
 export const swarmServiceName = (project: ComposeProject, name: string): string =>
   `${project.name}_${stackServiceKey(name)}`;
 
-/** Finds the deployed spec of a service in the Compose file, and determines `ServiceDraft.isMarked` for it. */
+/** Finds the deployed spec of a service in the Compose file, and determines `ServiceDraft.getsDefaults` for it. */
 export function deployedState(project: ComposeProject, swarm: SwarmSurvey, name: string) {
   const existing = swarm.services.find(({ Spec }) => Spec.Name === swarmServiceName(project, name))?.Spec;
-  const mark = project.services[name]?.deploy.labels[COMPOSE_MARK] ?? existing?.Labels[COMPOSE_MARK];
-  return { existing, mark, isMarked: !existing || mark !== undefined };
+  const recordedNodeId =
+    project.services[name]?.deploy.labels[DEPLOY_NODE_LABEL] ?? existing?.Labels[DEPLOY_NODE_LABEL];
+  return { existing, recordedNodeId, getsDefaults: !existing || recordedNodeId !== undefined };
 }

@@ -14,20 +14,20 @@ const DEFAULT_MONITOR = "5s";
 
 /** Runs after the mounts and ports have been translated. */
 export function translateLifecycle(service: ServiceDraft, stack: StackDraft): void {
-  const { source, deploy, existing, isMarked } = service;
+  const { source, deploy, existing, getsDefaults } = service;
   // A service that others wait to complete becomes a job where possible. An existing service cannot change its mode,
   // and a job cannot have update settings. Those stay services that run once, which `skein.after` can wait for too.
   const mayBeJob = !source.deploy.mode && !source.deploy.update_config && !source.deploy.rollback_config;
   const wantsJob = existing ? "ReplicatedJob" in existing.Mode : mustComplete(service, stack);
-  if (isMarked && mayBeJob && wantsJob) deploy.mode = "replicated-job";
-  if (isMarked && mayBeJob && wantsJob && existing && !mustComplete(service, stack))
+  if (getsDefaults && mayBeJob && wantsJob) deploy.mode = "replicated-job";
+  if (getsDefaults && mayBeJob && wantsJob && existing && !mustComplete(service, stack))
     stack.findings.note(
       service.place,
       `remains a job; to make it a server, first run docker service rm ${existing.Name}`,
     );
   if (source.scale !== undefined) deploy.replicas = service.replicas;
 
-  const runsOnce = isMarked && (mustComplete(service, stack) || (mayBeJob && wantsJob));
+  const runsOnce = getsDefaults && (mustComplete(service, stack) || (mayBeJob && wantsJob));
   const policy = source.deploy.restart_policy ?? restartPolicy(service, runsOnce, stack);
   deploy.restart_policy = policy;
 
@@ -35,7 +35,7 @@ export function translateLifecycle(service: ServiceDraft, stack: StackDraft): vo
   const entries = names.map((name) => afterEntry(name, stack));
   if (entries.length > 0) service.labels["skein.after"] = entries.join(",");
 
-  if (isMarked && !runsOnce && !source.deploy.mode.endsWith("-job") && canOverlap(service)) {
+  if (getsDefaults && !runsOnce && !source.deploy.mode.endsWith("-job") && canOverlap(service)) {
     const order = source.deploy.update_config?.order ?? "start-first";
     for (const key of ["update_config", "rollback_config"] as const)
       deploy[key] = { order, ...(source.deploy[key] ?? { monitor: DEFAULT_MONITOR }) };
@@ -54,7 +54,7 @@ function restartPolicy(service: ServiceDraft, runsOnce: boolean, { findings }: S
   if (onFailure) return { condition: "on-failure", ...(onFailure[1] && { max_attempts: Number(onFailure[1]) }) };
   if (restart !== "" && restart !== "no")
     findings.fail(place, `expected no, always, unless-stopped or on-failure[:N], not ${restart}`);
-  if (!service.isMarked) return undefined;
+  if (!service.getsDefaults) return undefined;
   if (runsOnce) return { condition: "none" };
   // The loss or the reboot of a node counts as a failure, whatever the exit status.
   if (restart === "") return { condition: "on-failure" };
@@ -77,7 +77,7 @@ function prerequisites(service: ServiceDraft, hasOneAttempt: boolean, stack: Sta
         names.add(name);
         if (required === false)
           stack.findings.note(`${dependent.place}.depends_on.${name}`, "is awaited although it is optional");
-      } else if (service.isMarked) {
+      } else if (service.getsDefaults) {
         startedFirst.add(dependency);
         // A service that is never restarted cannot recover from starting too early.
         if (hasOneAttempt && !hasHealthCheck(dependency)) names.add(name);

@@ -41,7 +41,7 @@ export function translateMounts(service: ServiceDraft, stack: StackDraft): void 
     addTmpfs(service, target, options.split(",").filter(Boolean));
   }
   if (source.shm_size > 0 && !targets.has("/dev/shm")) addTmpfs(service, "/dev/shm", [`size=${source.shm_size}`]);
-  if (!service.isMarked) return;
+  if (!service.getsDefaults) return;
 
   const imageVolumes =
     image.config?.volumes ?? existingMounts(service).flatMap(({ Type, Target }) => (Type === "volume" ? Target : []));
@@ -91,10 +91,10 @@ function translateMount(mount: ComposeMount, service: ServiceDraft, stack: Stack
     return;
   }
   if (type === "bind") {
-    if (service.isMarked && mountAsContent(mount, service, stack)) return;
+    if (service.getsDefaults && mountAsContent(mount, service, stack)) return;
     prepareBind(mount, place, service, stack);
   }
-  const source = mount.source || (service.isMarked ? nameAnonymousVolume(cleanPath(target), service, stack) : "");
+  const source = mount.source || (service.getsDefaults ? nameAnonymousVolume(cleanPath(target), service, stack) : "");
   if (volume.subpath) extendMount(service, target, { VolumeOptions: { Subpath: volume.subpath } });
   service.storage.push({ type, source, target, isWritable: !read_only });
   service.fields.volumes.push({
@@ -112,7 +112,7 @@ function prepareBind(mount: ComposeMount, place: string, service: ServiceDraft, 
   const { source, read_only } = mount;
   const existing = existingMounts(service).find(({ Source }) => Source === literalText(service, source));
   const file = stack.fileAt(source);
-  if (stack.isRemote && isPathWithin(stack.directory, source) && (service.isMarked || !existing)) {
+  if (stack.isRemote && isPathWithin(stack.directory, source) && (service.getsDefaults || !existing)) {
     const remedy = file?.isReadableFile && !read_only ? "add :ro to send it as a config" : "copy it in a build";
     stack.findings.fail(
       place,
@@ -120,7 +120,7 @@ function prepareBind(mount: ComposeMount, place: string, service: ServiceDraft, 
     );
   }
   // If only the client has the path, the task must fail instead of getting an empty directory.
-  const isNew = !file && !(stack.isRemote && read_only) && service.isMarked && !choosesItsNodes(service);
+  const isNew = !file && !(stack.isRemote && read_only) && service.getsDefaults && !choosesItsNodes(service);
   if (mount.bind.create_host_path && (existing?.BindOptions.CreateMountpoint ?? isNew))
     extendMount(service, mount.target, { BindOptions: { CreateMountpoint: true } });
 }

@@ -67,12 +67,12 @@ export function translateAttachments(service: ServiceDraft, stack: StackDraft): 
  * The first deploy decides, because a change of aliases would replace the tasks of a service that is only scaled.
  */
 function defaultContainerName(
-  { name, existing, isMarked, replicas, source }: ServiceDraft,
+  { name, existing, getsDefaults, replicas, source }: ServiceDraft,
   { project }: StackDraft,
 ): string {
   const alias = `${project.name}-${name}-1`;
   const applies = existing
-    ? isMarked && existing.TaskTemplate.Networks.some(({ Aliases }) => Aliases.includes(alias))
+    ? getsDefaults && existing.TaskTemplate.Networks.some(({ Aliases }) => Aliases.includes(alias))
     : replicas <= 1 && !source.deploy.mode.startsWith("global");
   return applies ? alias : "";
 }

@@ -4,7 +4,7 @@
  */
 import { splitReference } from "../../../base/image-reference.ts";
 import { choosesItsNodes, isSocketMount, type ServiceDraft, type StackDraft } from "./draft.ts";
-import { COMPOSE_MARK, type SwarmSurvey, surveyedNodeName } from "./inputs.ts";
+import { DEPLOY_NODE_LABEL, type SwarmSurvey, surveyedNodeName } from "./inputs.ts";
 import { networkFileSystems } from "../../../base/storage/network-file-systems.ts";
 
 /** Nodes report their architecture as `uname` does. */
@@ -30,7 +30,7 @@ const isBackupJob = ({ source }: ServiceDraft): boolean =>
   (source.deploy.labels["skein.volume.access"] ?? "none") !== "none";
 
 const canPin = (service: ServiceDraft): boolean =>
-  service.isMarked && !service.source.deploy.mode.startsWith("global") && !isBackupJob(service);
+  service.getsDefaults && !service.source.deploy.mode.startsWith("global") && !isBackupJob(service);
 
 /**
  * Whether two services run the same program on the same writable mount. Unless multiple writers are allowed, the
@@ -84,12 +84,12 @@ const usesHostPath = ({ storage }: ServiceDraft, { project }: StackDraft): boole
 
 function placeGroup(group: readonly ServiceDraft[], stack: StackDraft): void {
   const { swarm, findings } = stack;
-  const movable = group.filter((service) => service.isMarked && !choosesItsNodes(service));
+  const movable = group.filter((service) => service.getsDefaults && !choosesItsNodes(service));
   const constrain = (...constraints: string[]) => {
     for (const service of movable) service.constraints.push(...constraints);
   };
   for (const service of group) {
-    if (!service.isMarked || !choosesItsNodes(service)) continue;
+    if (!service.getsDefaults || !choosesItsNodes(service)) continue;
     if (usesHostPath(service, stack))
       findings.note(service.place, "its mounted paths must exist on every node that its deploy section allows");
     if (!service.existing && localVolumes(service, stack).some((name) => swarm.volumeNodes.has(name)))
@@ -107,7 +107,7 @@ function placeGroup(group: readonly ServiceDraft[], stack: StackDraft): void {
 
   // Pins are enough if whichever task is placed first finds all the data. Unlike a constraint, they allow a move.
   const sharesAll = volumes.every((name) => group.every((service) => localVolumes(service, stack).includes(name)));
-  const arePinsEnough = sharesAll && group.every(({ replicas, isMarked }) => replicas <= 1 && isMarked);
+  const arePinsEnough = sharesAll && group.every(({ replicas, getsDefaults }) => replicas <= 1 && getsDefaults);
   const hasOwnPlacement = group.some(
     ({ source: { deploy } }) =>
       Object.keys(deploy.placement.raw).length > 0 || deploy.labels["skein.placement.stay"] === "false",
@@ -169,13 +169,13 @@ function checkHomeNode(service: ServiceDraft, volumes: readonly string[], stack:
   const { homeNodeId, place } = service;
   const { swarm, findings } = stack;
   const home = surveyedNodeName(swarm, homeNodeId);
-  const choose = `set the label ${COMPOSE_MARK} under deploy.labels to the ID of the node that has the paths`;
+  const choose = `set the label ${DEPLOY_NODE_LABEL} under deploy.labels to the ID of the node that has the paths`;
   if (swarm.nodes.some(({ id }) => id === homeNodeId)) findings.note(place, `stays on ${home}, whose paths it mounts`);
   else findings.fail(place, `it mounts paths of the node ${home}, which is not in the swarm; ${choose}`);
   const earlier = swarm.containers
     .filter((container) => container.service === service.name)
     .map(({ nodeId }) => nodeId);
-  const isChosen = service.existing || COMPOSE_MARK in service.source.deploy.labels;
+  const isChosen = service.existing || DEPLOY_NODE_LABEL in service.source.deploy.labels;
   if (!isChosen && earlier[0] && !earlier.includes(homeNodeId))
     findings.fail(
       place,

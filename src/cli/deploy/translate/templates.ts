@@ -25,7 +25,7 @@ export function checkValueTemplates(service: ServiceDraft, { project, findings }
   const context = sampleTemplateContext(
     create(AnnotationsSchema, { name: swarmServiceName(project, service.name), labels }),
   );
-  const cause = service.isMarked ? "the service has a deploy section" : "skein deploy did not create the service";
+  const cause = service.getsDefaults ? "the service has a deploy section" : "skein deploy did not create the service";
   const check = (key: string, value = "") => {
     try {
       if (value.includes("{{")) expand(value, context);

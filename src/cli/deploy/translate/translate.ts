@@ -4,7 +4,13 @@ import { translateContainer } from "./container.ts";
 import { keepFilePermissions, translateContents } from "./contents.ts";
 import type { ServiceDraft, StackDraft } from "./draft.ts";
 import type { DeployFindings } from "./findings.ts";
-import { COMPOSE_MARK, deployedState, stackServiceKey, swarmServiceName, type TranslationInputs } from "./inputs.ts";
+import {
+  DEPLOY_NODE_LABEL,
+  deployedState,
+  stackServiceKey,
+  swarmServiceName,
+  type TranslationInputs,
+} from "./inputs.ts";
 import { keyRules } from "./key-table.ts";
 import { translateLifecycle } from "./lifecycle.ts";
 import { translateMounts, translateVolumes } from "./mounts.ts";
@@ -31,7 +37,7 @@ export function translateProject(inputs: TranslationInputs, findings: DeployFind
   translateVolumes(stack);
   translateContents(stack);
   for (const service of stack.services) {
-    if (!service.isMarked)
+    if (!service.getsDefaults)
       findings.note(service.place, "skein deploy did not create this service, so it gets no added defaults");
     reportRenaming(service, stack);
     translateContainer(service, stack);
@@ -62,17 +68,18 @@ function reportRenaming({ name, place }: ServiceDraft, { project, services, find
   else findings.note(place, `${renamed}; other services still reach it as ${name}`);
 }
 
+/** The ID of the node on which the stack was first deployed, or of the current node if that is unknown or gone. */
 function firstDeployNode({ project, swarm }: TranslationInputs): string {
-  const marks = swarm.services.map(
-    ({ Spec: { Labels } }) => Labels[STACK_LABEL] === project.name && Labels[COMPOSE_MARK],
+  const recordedNodeIds = swarm.services.map(
+    ({ Spec: { Labels } }) => Labels[STACK_LABEL] === project.name && Labels[DEPLOY_NODE_LABEL],
   );
-  return swarm.nodes.find(({ id }) => marks.includes(id))?.id ?? swarm.nodeId;
+  return swarm.nodes.find(({ id }) => recordedNodeIds.includes(id))?.id ?? swarm.nodeId;
 }
 
 function startDraft(name: string, source: ComposeService, inputs: TranslationInputs): ServiceDraft {
   const { project } = inputs;
-  const { existing, mark, isMarked } = deployedState(project, inputs.swarm, name);
-  const homeNodeId = mark ?? firstDeployNode(inputs);
+  const { existing, recordedNodeId, getsDefaults } = deployedState(project, inputs.swarm, name);
+  const homeNodeId = recordedNodeId ?? firstDeployNode(inputs);
   const image = inputs.images.get(name) ?? { reference: composeImageName(project, name), isBuilt: !!source.build };
   const passed = Object.entries(source.raw).filter(
     ([key]) => keyRules.get(`services.${key}`)?.treatment === "passed on",
@@ -90,7 +97,7 @@ function startDraft(name: string, source: ComposeService, inputs: TranslationInp
     place: `services.${name}`,
     source,
     existing,
-    isMarked,
+    getsDefaults,
     homeNodeId,
     image,
     replicas: source.deploy.replicas ?? source.scale ?? 1,
@@ -106,7 +113,7 @@ function startDraft(name: string, source: ComposeService, inputs: TranslationInp
     },
     deploy: { ...source.deploy.raw },
     labels: {
-      ...(isMarked && { [COMPOSE_MARK]: homeNodeId }),
+      ...(getsDefaults && { [DEPLOY_NODE_LABEL]: homeNodeId }),
       ...(image.isBuilt && { "skein.image.source": "swarm" }),
     },
     constraints: [...source.deploy.placement.constraints],

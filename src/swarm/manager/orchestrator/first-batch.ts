@@ -26,7 +26,8 @@ const MAX_RESTART_MS = 60_000;
 
 /**
  * Computes `Task.displaces` for the replacement of `last`: whether it takes the slot from an outdated task that had a
- * node. Restarts inherit the flag until the slot has worked.
+ * node. Only such tasks count towards the batch. The flag passes from `last` to its replacement, unless `last` is
+ * running a proven version, or ran an established one (see `ESTABLISHED_MS`).
  */
 export function displacesAfter(last: Task | undefined, task: Task, world: OrchestratorInputs): boolean {
   const { service } = world;
@@ -41,7 +42,7 @@ export function displacesAfter(last: Task | undefined, task: Task, world: Orches
 /** Whether the scheduler finds no node for the task, and its slot had no node before the update either. */
 export const isStillUnplaced = (task: Task): boolean => task.displaces === false && isRefused(task);
 
-/** Whether a release gave the task its slot, and has yet to show that it works. */
+/** Whether the task has displaced an outdated one, and either has an unproven version or fits on no node. */
 const isOnTrial = (task: Task, { service }: OrchestratorInputs): boolean =>
   task.displaces === true && (isRefused(task) || !isVersionProven(service, taskVersionKey(service, task)));
 
@@ -49,12 +50,12 @@ const isOnTrial = (task: Task, { service }: OrchestratorInputs): boolean =>
 export function trialTask(slot: Slot, world: OrchestratorInputs): Task | undefined {
   if (slot.phase === "empty" || slot.phase === "removed") return undefined;
   const task = isOccupied(slot) ? (slot.successor ?? slot.retry?.task ?? slot.current) : slot.last;
-  // The update could never repair a slot that it skips, such as one on a paused node.
+  // A slot that the update skips, such as one on a paused node, does not count: it would block the batch forever.
   const isSkipped = () => slot.phase !== "interrupted" && slot.update !== "due" && isOutdated(task, world);
   return isOnTrial(task, world) && !isSkipped() ? task : undefined;
 }
 
-/** Whether the slot's current task runs, or is about to continue an earlier version that did. */
+/** Whether the slot's current task is running, or is restarting an earlier version, and does not keep crashing. */
 export function isWorking(slot: Slot, world: OrchestratorInputs): boolean {
   if (!isOccupied(slot)) return false;
   const { current } = slot;
@@ -73,7 +74,7 @@ export function isResuming(slot: Slot, world: OrchestratorInputs): boolean {
   return !hasPassed(world.since(current.id, createdAt(current)) + MAX_RESTART_MS, world);
 }
 
-/** Whether the slot's update needs the proof, or a place in the first batch. */
+/** Whether the slot may be updated only as part of the first batch, or once the new version is proven. */
 export const needsProof = (slot: Slot, world: OrchestratorInputs): boolean =>
   slot.update === "due" && awaitsProof(world.service) && isWorking(slot, world);
 
@@ -90,7 +91,7 @@ const rolloutSettings = (spec: ServiceSpec | undefined) => [
 
 /**
  * Whether `next` only scales a service whose unproven release has failed. Its update then stays paused: scaling down
- * removes the failed batch, and a resumed update would take the working slots that remain.
+ * removes the failed batch, and a resumed update would take down the working slots that remain.
  */
 export function scalesFailedRelease(service: Service, next: ServiceSpec, tasks: readonly Task[]): boolean {
   if (!isUpdatePaused(service) || !awaitsProof(service)) return false;

@@ -13,7 +13,7 @@ import { reasonToCancelMove } from "./move-cancellation.ts";
 import { hasExitedByItself, shouldRestart } from "./restarts.ts";
 import type { OccupiedSlot, PacedCause, Slot, SlotHistory, TaskWait, VacantSlot } from "./slot.ts";
 import { decideStart } from "./starts.ts";
-import { nodeReturnedStop, type OwnStop, ownStop, placelessStops } from "./stops.ts";
+import { nodeReturnedStop, type OwnStop, ownStop, surplusStops } from "./stops.ts";
 import { isOfVersion } from "./task.ts";
 import { isRollingBack, isUpdatePaused } from "./update-status.ts";
 import { cannotFollowData } from "./excluded-data.ts";
@@ -37,7 +37,7 @@ export function readSlot(history: SlotHistory, world: OrchestratorInputs, stopOf
   return readFailover(current, found, world) ?? readOccupied(current, found, world);
 }
 
-interface SortedTasks {
+interface ClassifiedTasks {
   readonly history: SlotHistory;
   /** The tasks that should run and can continue, oldest first. */
   readonly live: readonly Task[];
@@ -45,22 +45,22 @@ interface SortedTasks {
   readonly ended: OwnStop | undefined;
 }
 
-function readVacant({ history, stops, ended }: SortedTasks, world: OrchestratorInputs): VacantSlot {
+function readVacant({ history, stops, ended }: ClassifiedTasks, world: OrchestratorInputs): VacantSlot {
   const empty: VacantSlot = { ...history, phase: "empty", update: "none", stops };
   if (ended?.reason === "removed") return empty;
   if (ended && isReplaced(ended, world)) {
     const { task: last, reason: cause } = ended;
     const update = updateOf(last, world);
-    // A slot that has lost its task normally gets the next one outside the update. Two cases count as its update turn:
-    // a rollback, which begins with the failed task, and a volume move that the update has waited for.
-    const isTurn = (cause === "restart" && isRollingBack(world.service)) || cannotFollowData(last, world);
+    // Replacing an ended task is normally not a step of the rolling update, even if the task is outdated. It is one if
+    // the task exited during a rollback, or if its volume has moved to a node that only the new spec allows.
+    const isUpdateStep = (cause === "restart" && isRollingBack(world.service)) || cannotFollowData(last, world);
     return {
       ...history,
       phase: "interrupted",
       last,
       cause,
       stops,
-      update: update === "due" && !isTurn ? "none" : update,
+      update: update === "due" && !isUpdateStep ? "none" : update,
     };
   }
   const last = history.tasks.at(-1);
@@ -89,7 +89,7 @@ export function hasExitedForGood(task: Task, world: OrchestratorInputs): boolean
  * Reads a slot that is failing over while its node may still return, or whose node has just returned. Returns undefined
  * for any other slot, including one whose successor was created for another reason.
  */
-function readFailover(current: Task, found: SortedTasks, world: OrchestratorInputs): OccupiedSlot | undefined {
+function readFailover(current: Task, found: ClassifiedTasks, world: OrchestratorInputs): OccupiedSlot | undefined {
   const { history, live, stops, ended } = found;
   let successor = live.findLast((task) => task !== current);
   if (successor && successor.failoverOf !== current.id) return undefined;
@@ -115,12 +115,12 @@ function readFailover(current: Task, found: SortedTasks, world: OrchestratorInpu
     retry: ended && !successor && isReplaced(ended, world) ? ended : undefined,
     update: updateOf(current, world),
     cancelledMove: undefined,
-    stops: [...stops, ...placelessStops(live, current, successor)],
+    stops: [...stops, ...surplusStops(live, current, successor)],
   } as const;
   return { ...slot, ...readWaits(slot, world) };
 }
 
-function readOccupied(current: Task, found: SortedTasks, world: OrchestratorInputs): OccupiedSlot {
+function readOccupied(current: Task, found: ClassifiedTasks, world: OrchestratorInputs): OccupiedSlot {
   const { history, live, ended } = found;
   const candidate = successorAmong(live, current, world);
   const restart = ended && !candidate && isReplaced(ended, world) ? ended : undefined;
@@ -158,7 +158,7 @@ function readOccupied(current: Task, found: SortedTasks, world: OrchestratorInpu
     cause,
     update,
     cancelledMove,
-    stops: [...found.stops, ...placelessStops(live, current, successor)],
+    stops: [...found.stops, ...surplusStops(live, current, successor)],
   };
   return { ...slot, ...readWaits(slot, world) };
 }

@@ -2,7 +2,7 @@
  * Decides that a task stops. This module is pure. No other module makes a `TaskStop`, or writes a desired state that
  * ends a task.
  *
- * A task stops for a reason of its own (`ownStop`), because its slot has no place for it (`placelessStops`), in its
+ * A task stops for a reason of its own (`ownStop`), because its slot has no place for it (`surplusStops`), in its
  * slot's turn (`turnStops`, `handoverStop`), on request (`requestedStop`), or with its slot (`removalStops`).
  */
 import { timestampFromMs } from "@bufbuild/protobuf/wkt";
@@ -90,7 +90,7 @@ export const nodeReturnedStop = (task: Task): TaskStop => ({ task, reason: "node
 export const removalStops = (tasks: readonly Task[]): TaskStop[] => tasks.map((task) => ({ task, reason: "removed" }));
 
 /** Stops all of a slot's tasks except the current one and its successor. */
-export function placelessStops(live: readonly Task[], current: Task, successor: Task | undefined): TaskStop[] {
+export function surplusStops(live: readonly Task[], current: Task, successor: Task | undefined): TaskStop[] {
   const reason = hasBegunMove(current) ? "move cancelled" : "superseded";
   return live.filter((task) => task !== current && task !== successor).map((task) => ({ task, reason }));
 }

@@ -17,8 +17,8 @@ import { judgeSplit, type SplitEvidence, type SplitReport, type StateSummary } f
 
 const POLL_MS = 3_000;
 /**
- * Managers that were forced out are polled rarely. They are usually lost permanently, and one that returns calls this
- * one.
+ * Managers that were forced out are polled rarely. They are usually lost permanently, and any that returns
+ * contacts this manager by itself.
  */
 const FORCED_OUT_POLL_MS = 30_000;
 /** A warning ends when no report has confirmed it for this long. */
@@ -27,18 +27,18 @@ const COPY_RETRY_MS = 60_000;
 
 type Peer = { readonly nodeId: string; readonly addr: string };
 type Store = { readonly revision: bigint; readonly view: Reader };
-type Heard = Peer & { readonly report: SplitReport; readonly isAtKnownAddress: boolean };
+type PeerReport = Peer & { readonly report: SplitReport; readonly isAtKnownAddress: boolean };
 
 export interface SplitDetectorOptions {
   readonly forks: Pick<ForkRecord, "forkOf" | "removed">;
-  /** The other managers. A suspect is unreachable, or there is no leader. */
+  /** The other managers. `suspect` is set for those that are unreachable, and for all while there is no leader. */
   readonly members: () => readonly (Peer & { readonly suspect: boolean })[];
   /** Undefined until the store is open, which needs a quorum. */
   readonly store: () => Store | undefined;
   /** Reads this manager's data without a quorum. Expensive. */
   readonly readCopy: () => Promise<Store>;
   readonly hasLeader: () => boolean;
-  /** Whether a quorum responds now. If so, the store has all its changes. */
+  /** Waits until the local store has every committed change. Returns false if no quorum responds in time. */
   readonly confirmQuorum: () => Promise<boolean>;
   /** Rejects unless the host at the address has that node's manager certificate. */
   readonly exchange: (peer: Peer, report: SplitReport) => Promise<SplitReport>;
@@ -54,8 +54,8 @@ export class SplitDetector {
   readonly #options: SplitDetectorOptions;
   readonly #rounds = new Mutex();
   readonly #stopPolling: () => void;
-  /** The reports of callers since the last round. */
-  readonly #received = new Map<string, Heard>();
+  /** The reports that other managers have sent to this one since the last round. */
+  readonly #received = new Map<string, PeerReport>();
   readonly #warnings = new Map<string, { readonly text: string; readonly at: number }>();
   #forcedOutPolledAt = Number.NEGATIVE_INFINITY;
   #copy: { readonly state: StateSummary | undefined; readonly at: number } | undefined;
@@ -106,7 +106,7 @@ export class SplitDetector {
     return { hasQuorum, listsPeer, fork: forks.forkOf(nodeId), warns: this.#warnings.has(nodeId) };
   }
 
-  #run(extra: readonly Peer[]): Promise<Heard[]> {
+  #run(extra: readonly Peer[]): Promise<PeerReport[]> {
     return this.#rounds
       .run(() => (this.#isOver ? [] : this.#round(extra)))
       .catch((error) => {
@@ -115,7 +115,7 @@ export class SplitDetector {
       });
   }
 
-  async #round(extra: readonly Peer[]): Promise<Heard[]> {
+  async #round(extra: readonly Peer[]): Promise<PeerReport[]> {
     const { clock, confirmQuorum, forks, members, stepDown } = this.#options;
     const now = clock.steady();
     for (const [nodeId, { at }] of this.#warnings) if (now - at > WARNING_TTL_MS) this.#warnings.delete(nodeId);
@@ -189,7 +189,7 @@ export class SplitDetector {
   }
 
   /** Exchanges reports with the peers, and returns the responses of those that are reachable. */
-  async #ask(peers: readonly Peer[]): Promise<Heard[]> {
+  async #ask(peers: readonly Peer[]): Promise<PeerReport[]> {
     if (peers.length === 0) return [];
     const { confirmQuorum, exchange, log } = this.#options;
     const hasQuorum = await confirmQuorum();
