@@ -62,10 +62,11 @@ export async function deployProject(target: EngineAddress, flags: DeployFlags): 
   const { name } = session.loaded.project;
   const swarm = await surveySwarm(target, session.loaded.project, findings);
   const running = await loadStack(target, name);
-  const removed = flags.prune ? await prunableServices(session, swarm) : [];
+  const prunable = await prunableServices(session, swarm);
+  const removed = flags.prune ? prunable : [];
   // A first translation without the images finds most problems before the slow steps.
   const outline = translate(session, swarm, new Map());
-  findConflicts(outline, removed);
+  findConflicts(outline, removed, flags.prune ? [] : prunable);
   findings.throwProblems();
 
   await using builds = new ProjectBuilds(target);
@@ -133,13 +134,20 @@ async function printTranslation(session: DeploySession): Promise<void> {
  * Returns the services that `--prune` removes. As in Compose, a service whose profile is not enabled still belongs to
  * the project.
  */
-async function prunableServices({ loaded }: DeploySession, swarm: SwarmSurvey): Promise<string[]> {
+async function prunableServices({ loaded, flags }: DeploySession, swarm: SwarmSurvey): Promise<string[]> {
   const { project } = loaded;
-  const names = (await loaded.compose(["--profile=*", "config", "--services"])).split("\n");
-  const defined = names.map((name) => swarmServiceName(project, name));
-  return swarm.services
-    .filter(({ Spec }) => Spec.Labels[STACK_LABEL] === project.name && !defined.includes(Spec.Name))
-    .map(({ Spec }) => Spec.Name);
+  const deployed = swarm.services.flatMap(({ Spec }) => (Spec.Labels[STACK_LABEL] === project.name ? Spec.Name : []));
+  const except = (keys: readonly string[]) =>
+    deployed.filter((name) => !keys.some((key) => swarmServiceName(project, key) === name));
+  const notEnabled = except(Object.keys(project.services));
+  if (notEnabled.length === 0) return [];
+  try {
+    return except((await loaded.compose(["--profile=*", "config", "--services"])).split("\n"));
+  } catch (error) {
+    // An error in another profile must not stop a deploy that removes nothing.
+    if (flags.prune) throw error;
+    return notEnabled;
+  }
 }
 
 async function showPlan(session: DeploySession, stack: StackDraft, running: RunningStack, removed: readonly string[]) {

@@ -36,9 +36,13 @@ interface Circumstances {
   readonly ignore?: string[];
   readonly isRemote?: boolean;
   readonly imageVolumes?: string[];
+  readonly leftOver?: string[];
 }
 
-function translate(services: object, { swarm, top, ignore, isRemote = false, imageVolumes = [] }: Circumstances = {}) {
+function translate(
+  services: object,
+  { swarm, top, ignore, isRemote = false, imageVolumes = [], leftOver = [] }: Circumstances = {},
+) {
   const findings = new DeployFindings(ignore);
   const volumes = { data: { name: "shop_data" }, logs: { name: "shop_logs" } };
   const networks = { default: { name: "shop_default" } };
@@ -53,7 +57,7 @@ function translate(services: object, { swarm, top, ignore, isRemote = false, ima
     fileAt: (path: string) => files.get(path),
   };
   const stack = translateProject(inputs, findings);
-  findConflicts(stack, []);
+  findConflicts(stack, [], leftOver);
   const text = { problems: [...findings.problems].join("\n"), notes: [...findings.notes].join("\n") };
   return { ...parse(renderStackFile(stack)), ...text, stack };
 }
@@ -290,6 +294,37 @@ test("services that share volumes share a node, and never leave the data behind"
   const anchored = { app, backup: { volumes: [volume("data"), bind("/srv")] } };
   assert.deepEqual(translate(anchored).services.app.deploy.placement.constraints, [`node.id==${HERE}`]);
   assert.match(translate(anchored, { swarm }).problems, /paths of here, but the volume shop_data is on there/);
+});
+
+test("a renamed service is not deployed beside its former self, whatever its image", () => {
+  const Mount = { Type: "volume", Source: "shop_data", Target: "/data/" };
+  const deployed = (Name: string, Replicas = 1, mount: object = {}) => {
+    const TaskTemplate = { ContainerSpec: { Image: Name, Mounts: [{ ...Mount, ...mount }] } };
+    const Labels = { "com.docker.stack.namespace": "shop", "skein.compose.node": HERE };
+    return deployedService({ Spec: { Name, Labels, Mode: { Replicated: { Replicas } }, TaskTemplate } }, "");
+  };
+  const old = deployed("shop_db");
+  const problems = (services: SwarmSurvey["services"], pg: object = {}, leftOver = ["shop_db"]) =>
+    translate({ pg: { volumes: [volume("data")], ...pg } }, { swarm: { services }, leftOver }).problems;
+  const refusal = /^services\.pg: shop_db has left the file, but still writes to .*--prune/;
+  assert.match(problems([old]), refusal);
+  assert.match(problems([old, deployed("shop_pg", 0)]), refusal);
+  assert.match(problems([old, deployed("shop_pg", 1, { Source: "other" })]), refusal);
+  const bound = deployed("shop_db", 1, { Type: "bind", Source: "/srv/", Target: "/target" });
+  assert.match(problems([bound], { volumes: [bind("/srv", false)] }), refusal);
+
+  assert.equal(problems([old], {}, []), "");
+  assert.equal(problems([old, deployed("shop_pg")]), "");
+  assert.equal(problems([deployed("shop_db", 0)]), "");
+  for (const mount of [{ ReadOnly: true }, { Target: "/backup" }, { VolumeOptions: { Subpath: "part" } }])
+    assert.equal(problems([deployed("shop_db", 1, mount)]), "");
+  for (const pg of [
+    { scale: 0 },
+    { volumes: [volume("data", true)] },
+    { deploy: { labels: { "skein.placement.writers": "multiple" } } },
+    { deploy: { labels: { "skein.placement.stay": "false" } } },
+  ])
+    assert.equal(problems([old], pg), "");
 });
 
 test("an image's volume gets a lasting name, or continues Compose's once that has stopped", () => {

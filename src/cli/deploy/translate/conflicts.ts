@@ -4,11 +4,16 @@ import { STACK_LABEL } from "../../../base/policy/identity.ts";
 import { shellWord } from "../../../base/quoting.ts";
 import type { StackDraft } from "./draft.ts";
 import { surveyedNodeName, swarmServiceName } from "./inputs.ts";
+import { checkLeftOverWriters } from "./left-over-writers.ts";
 import { isPredefinedNetwork } from "./networks.ts";
 
-/** Adds all conflicts to the stack's findings. `removed` names the services that the deploy removes first. */
-export function findConflicts(stack: StackDraft, removed: readonly string[]): void {
+/**
+ * Adds all conflicts to the stack's findings. Of the services that have left the file, the deploy first removes those in
+ * `removed`, and keeps those in `leftOver`.
+ */
+export function findConflicts(stack: StackDraft, removed: readonly string[], leftOver: readonly string[]): void {
   checkComposeRemains(stack);
+  checkLeftOverWriters(stack, leftOver);
   checkNames(stack);
   checkPorts(stack, removed);
   checkExternalObjects(stack);

@@ -8,7 +8,14 @@ export const DEPLOY_NODE_LABEL = "skein.compose.node";
 const endpoint = struct({
   Ports: list(struct({ Protocol: str, PublishedPort: int, TargetPort: int, PublishMode: str })),
 });
-const mount = struct({ Type: str, Source: str, Target: str, BindOptions: struct({ CreateMountpoint: bool }) });
+const mount = struct({
+  Type: str,
+  Source: str,
+  Target: str,
+  ReadOnly: bool,
+  VolumeOptions: struct({ Subpath: str }),
+  BindOptions: struct({ CreateMountpoint: bool }),
+});
 
 export const deployedSpec = struct({
   Name: str,

@@ -1,0 +1,57 @@
+/**
+ * Refuses to start a pinned service on the mount of one that has left the file but still runs, as after a rename. The
+ * managers recognize a renamed service only by its program, and a built image is named after its service.
+ */
+import { posix } from "node:path";
+import { int, optional, struct } from "../../../base/go-json.ts";
+import { labelValue, type Labels } from "../../../base/labels/values.ts";
+import { isSocketMount, type StackDraft } from "./draft.ts";
+import type { DeployedService } from "./inputs.ts";
+
+type Spec = DeployedService["Spec"];
+
+const serviceMode = struct({ Replicated: optional(struct({ Replicas: int })) });
+const keepsRunning = ({ Mode }: Spec): boolean =>
+  "Global" in Mode || (serviceMode(Mode, "").Replicated?.Replicas ?? 0) > 0;
+
+const allowsOtherWriters = (labels: Labels): boolean => labelValue(labels, "skein.placement.writers") === "multiple";
+
+const mountKey = (type: string, ...paths: string[]): string =>
+  JSON.stringify([type, ...paths.map((path) => posix.resolve("/", path))]);
+
+const writesTo = (spec: Spec, key: string): boolean =>
+  keepsRunning(spec) &&
+  spec.TaskTemplate.ContainerSpec.Mounts.some(
+    ({ Type, Source, Target, ReadOnly, VolumeOptions }) =>
+      !ReadOnly && mountKey(Type, Source, Target, VolumeOptions.Subpath) === key,
+  );
+
+export function checkLeftOverWriters(
+  { services, swarm, objects, findings }: StackDraft,
+  leftOver: readonly string[],
+): void {
+  const others = swarm.services
+    .map(({ Spec }) => Spec)
+    .filter(({ Name, Labels }) => leftOver.includes(Name) && !allowsOtherWriters(Labels));
+  for (const service of services) {
+    const labels = { ...service.labels, ...service.source.deploy.labels };
+    const isPinned = labelValue(labels, "skein.placement.stay") === "true";
+    if (!isPinned || allowsOtherWriters(labels) || service.replicas === 0) continue;
+    for (const mount of service.storage) {
+      const source = mount.type === "volume" ? objects.volumes[mount.source]?.name : mount.source;
+      if (typeof source !== "string" || !mount.isWritable || isSocketMount(mount)) continue;
+      // Such a template gives each service its own storage.
+      if (/\{\{[^}]*\.(?:Service\.|Task\.(?:ID|Name))/.test(source)) continue;
+      const subpath = service.source.volumes.find(({ target }) => target === mount.target)?.volume.subpath ?? "";
+      const key = mountKey(mount.type, source, mount.target, subpath);
+      const writer = others.find((other) => writesTo(other, key));
+      if (!writer || (service.existing && writesTo(service.existing, key))) continue;
+      findings.fail(
+        service.place,
+        `${writer.Name} has left the file, but still writes to ${source}, and two writers corrupt a database. ` +
+          "If this service replaces it, deploy with --prune. " +
+          "If several writers are safe, set skein.placement.writers=multiple under deploy.labels",
+      );
+    }
+  }
+}
