@@ -15,6 +15,7 @@ import { hostAddresses } from "../../base/net/publish-labels.ts";
 import { taskContainerName } from "../../swarm/specs/templates.ts";
 import { decodeTmpfsOptions } from "../../swarm/specs/tmpfs-options.ts";
 import { TaskRejected } from "../../swarm/types.ts";
+import { stopsVolumeUsers } from "../../swarm/volumes/access.ts";
 import {
   type ContainerConfig,
   containerConfig,
@@ -32,6 +33,8 @@ const LABEL = "com.docker.swarm";
 export const NODE_LABEL = `${LABEL}.node.id`;
 export const SERVICE_ID_LABEL = `${LABEL}.service.id`;
 export const SERVICE_NAME_LABEL = `${LABEL}.service.name`;
+/** Marks the container of a job for which the other users of its volumes are stopped. */
+export const EXCLUSIVE_JOB_LABEL = `${LABEL}.task.exclusive`;
 
 /** Returns "" for a standalone container, even if it inherited a task's labels from a committed image. */
 export const taskIdOf = (record: ContainerRecord | undefined): string =>
@@ -51,6 +54,7 @@ function taskLabels(task: Task, spec: ContainerSpec): Record<string, string> {
     [NODE_LABEL]: task.nodeId,
     [SERVICE_ID_LABEL]: task.serviceId,
     [SERVICE_NAME_LABEL]: task.serviceAnnotations?.name ?? "",
+    ...(stopsVolumeUsers(task) && { [EXCLUSIVE_JOB_LABEL]: "true" }),
   };
 }
 

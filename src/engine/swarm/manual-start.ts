@@ -1,6 +1,6 @@
 /**
- * Refuses `docker start` and `docker restart` of a pinned task's container if its data is missing or unreadable, or if
- * the service allows one writer and another container of the slot may be writing.
+ * Refuses `docker start` and `docker restart` of a pinned task's container if its data is missing or unreadable, if it
+ * is stopped for a job, or if the service allows one writer and another container of the slot may be writing.
  */
 import { posix } from "node:path";
 import { conflict } from "../../base/errors.ts";
@@ -8,12 +8,17 @@ import { shortId } from "../../base/id.ts";
 import type { EngineContext } from "../context.ts";
 import type { Container } from "../store/container.ts";
 import type { DirectoryRecords } from "../volumes/directory-records.ts";
-import { NODE_LABEL, SERVICE_ID_LABEL, SERVICE_NAME_LABEL } from "./container.ts";
+import { EXCLUSIVE_JOB_LABEL, NODE_LABEL, SERVICE_ID_LABEL, SERVICE_NAME_LABEL } from "./container.ts";
 import { examinePinnedFiles } from "./start-check.ts";
 
 const labelOf = ({ record }: Container, name: string): string => (record.task && record.config.Labels[name]) ?? "";
 /** A task's name is SERVICE.SLOT.ID. */
 const slotOf = (container: Container) => labelOf(container, "com.docker.swarm.task.name").split(".").at(-2);
+/** A job stops nobody for a volume with a device, such as a shared backup repository. */
+const volumesOf = ({ record }: Container): string[] =>
+  record.hostConfig.Mounts.flatMap(({ Type, Source, VolumeOptions }) =>
+    Type === "volume" && Source && !VolumeOptions?.DriverConfig?.Options.device ? Source : [],
+  );
 
 export async function checkManualStart(
   ctx: EngineContext,
@@ -48,6 +53,17 @@ export async function checkManualStart(
     );
   }
   if (container.up) return;
+  const sharesVolume = (other: Container) => volumesOf(other).some((volume) => volumesOf(container).includes(volume));
+  const job = ctx.registry
+    .all()
+    .find((other) => labelOf(other, EXCLUSIVE_JOB_LABEL) && mayWrite(other) && sharesVolume(other));
+  if (job) {
+    const jobName = labelOf(job, SERVICE_NAME_LABEL);
+    throw conflict(
+      `${refusal}: it is stopped for the job ${jobName}, and starts by itself afterwards. ` +
+        `To end the job, run 'skein job stop ${jobName}'`,
+    );
+  }
   for (const warning of warnings)
     ctx.log.warn("a pinned task's directory has changed", { container: container.id, warning });
 }

@@ -4,7 +4,9 @@ import { mkdirSync, mkdtempSync, readdirSync, renameSync, rmSync, symlinkSync, w
 import { dirname, join } from "node:path";
 import { test } from "node:test";
 import { create } from "@bufbuild/protobuf";
-import { PossibleTwinSchema, StartCheckSchema } from "#proto/docker/swarmkit/objects_pb.js";
+import { PossibleTwinSchema, StartCheckSchema, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
+import { ContainerSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
+import { containerCreate } from "../../../src/engine/swarm/container.ts";
 import { checkPinnedFiles } from "../../../src/engine/swarm/start-check.ts";
 import { eventually } from "../../support/wait.ts";
 import { request, type TestHost, testHost } from "./fakes.ts";
@@ -215,4 +217,25 @@ test("docker start and docker restart pass the check, also before the node has r
   await assert.rejects(containers.start("db.3.a"), /which is empty/);
   pinnedDirectories.watch([], []);
   await containers.start("db.3.a");
+});
+
+test("docker start fails while a job needs the volume's users stopped", async () => {
+  await using host = await testHost({}, ON_DISK);
+  const { containers, pinnedDirectories } = host.engine;
+  const mounts = (Source: string) => [{ Type: "volume", Source, Target: "/data", VolumeOptions: { NoCopy: true } }];
+  const startJob = async (name: string, access: string, volume: string) => {
+    const job = create(TaskSchema, { serviceAnnotations: { name, labels: { "skein.volume.access": access } } });
+    const task = { attachments: [], files: [] };
+    const { Labels } = containerCreate(job, create(ContainerSpecSchema), task).config;
+    await containers.create({ ...request({ name, config: { Labels }, host: { Mounts: mounts(volume) } }), task });
+    await containers.start(name);
+  };
+  pinnedDirectories.watch([], [{ id: "db", needsSingleWriter: false }]);
+  await createTaskContainer(host, "db.1.a", mounts("data"));
+  await startJob("dump", "live", "data");
+  await startJob("unrelated", "stopped", "other");
+  await startJob("backup", "stopped", "data");
+  await assert.rejects(containers.start("db.1.a"), /it is stopped for the job backup/);
+  await containers.remove("backup", { force: true, volumes: false });
+  await containers.start("db.1.a");
 });
