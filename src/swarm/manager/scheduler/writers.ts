@@ -79,6 +79,21 @@ const programKey = memoize(({ spec }: Task): string => {
   return JSON.stringify([imageRepository(image), command, args]);
 });
 
+/** The digests and IDs that the task's image is known by. */
+const imageDigests = memoize(({ spec }: Task): string[] => {
+  const { image = "", imagePin, registryImage } = containerOf(spec) ?? {};
+  const named = /(?:^|@)(sha256:[0-9a-f]{64})$/.exec(image)?.[1];
+  const pinned = imagePin?.variants.map(({ id }) => id) ?? [];
+  return [named, registryImage?.digest, registryImage?.id, ...pinned].flatMap((digest) => digest || []);
+});
+
+const commandKey = ({ spec }: Task): string => JSON.stringify([containerOf(spec)?.command, containerOf(spec)?.args]);
+
+/** One image may have several names, such as a mirror's or its ID. */
+const isSameProgram = (task: Task, other: Task): boolean =>
+  programKey(task) === programKey(other) ||
+  (imageDigests(task).some((digest) => imageDigests(other).includes(digest)) && commandKey(task) === commandKey(other));
+
 /** Templates are expanded, because `{{.Service.Name}}` gives each service another value. */
 function environmentKey(task: Task): string {
   const variables = containerOf(task.spec)?.env ?? [];
@@ -87,7 +102,7 @@ function environmentKey(task: Task): string {
 }
 
 export const isSameWorkload = (task: Task, other: Task): boolean =>
-  programKey(task) === programKey(other) && environmentKey(task) === environmentKey(other);
+  isSameProgram(task, other) && environmentKey(task) === environmentKey(other);
 
 const targetOf = ({ mount }: TaskStorage): string => mount.target.replace(/\/+$/, "");
 
@@ -114,7 +129,7 @@ export function possibleCommonMounts(task: Task, other: Task): string[] {
 /** Returns the storage that both tasks write to with the same program, through the same mount. */
 function commonStorage(task: Task, other: Task): string | undefined {
   const source = commonMount(task, other);
-  return source !== undefined && programKey(task) === programKey(other) ? source : undefined;
+  return source !== undefined && isSameProgram(task, other) ? source : undefined;
 }
 
 export function twinStorage(task: Task, other: Task): string | undefined {
@@ -324,9 +339,8 @@ export function possibleWriters(task: Task, service: Service, nodeId: string, vi
     const owner = view.get("service", other.serviceId);
     if ((owner && allowsMultipleWriters(owner)) || yieldsTo(other, service)) continue;
     const name = owner ? nameOf(owner) : (other.serviceAnnotations?.name ?? "");
-    const isSameProgram = programKey(other) === programKey(task);
     const holds = rule.waitsFor(other, owner);
-    if (!isSameProgram && !holds) continue;
+    if (!isSameProgram(task, other) && !holds) continue;
     for (const theirs of writtenStorage(other)) {
       const own = writtenStorage(task).find((storage) => targetOf(storage) === targetOf(theirs));
       if (!own || mountKey(own) === mountKey(theirs)) continue;
