@@ -1,6 +1,7 @@
 /** What a pinned task waits for before it starts: its files, its twin, or the choice of an existing volume. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { containerOf } from "../../src/swarm/specs/image-pin.ts";
 import { taskError } from "../../src/swarm/status/service-status.ts";
 import { isLive, isPlaced, isUp } from "./invariants/observer.ts";
 import { mountSourceOf } from "./invariants/specs.ts";
@@ -628,3 +629,55 @@ for (const mount of ["volume", "directory"] as const) {
     );
   }
 }
+
+test(
+  "a twin waits although its image has another name",
+  withSecond(onDirectory, async (world) => {
+    const { Image } = (await world.call("GET", `/services/${SECOND}`)).Spec.TaskTemplate.ContainerSpec;
+    const digest = containerOf(world.tasksOf(SECOND)[0]?.spec)?.registryImage?.digest ?? Image.split("@")[1];
+    await createCopy(world, "app_c", "", { Image: `${Image.split("/")[0]}/mirror@${digest}` });
+    await pass(world);
+    assert.match(shown(world, "app_c"), /^waiting for service app_b/);
+  }),
+);
+
+test("a task that waits for its disk does not start when one update ends its pin and scales it to 0", () =>
+  DatabaseWorld.run(1, { a: database }, async (world) => {
+    await pass(world);
+    inject(world.cluster, { fault: "late disk", host: world.pinnedTo, seconds: 300 });
+    await pass(world, 60);
+    assert.match(shown(world, DATABASE), /^waiting for its files/);
+    const { Spec, Version } = await world.call("GET", `/services/${DATABASE}`);
+    const unchecked: string[] = [];
+    world.cluster.leader?.store.onCommit(() => {
+      unchecked.push(...world.tasksOf(DATABASE).flatMap((task) => (isLive(task) && !task.startCheck ? task.id : [])));
+    });
+    const Labels = { ...Spec.Labels, "skein.placement.stay": "false" };
+    const stopped = { ...Spec, Labels, Mode: { Replicated: { Replicas: 0 } } };
+    await world.call("POST", `/services/${DATABASE}/update?version=${Version.Index}`, stopped);
+    await pass(world);
+    assert.deepEqual(unchecked, []);
+  }));
+
+test(
+  "a slot keeps its node when its directory is mounted under another name",
+  withSecond({ stay: true, mount: "directory" }, async (world) => {
+    const [home] = runningOn(world);
+    const [bind] = (await world.call("GET", `/services/${SECOND}`)).Spec.TaskTemplate.ContainerSpec.Mounts;
+    const { Spec, Version } = await world.call("GET", `/nodes/${home}`);
+    await world.call("POST", `/nodes/${home}/update?version=${Version.Index}`, { ...Spec, Availability: "drain" });
+    await pass(world);
+    const mountAs = (Source: string, device: string) => {
+      const VolumeOptions = { DriverConfig: { Options: { type: "none", o: "bind", device } } };
+      return reconfigure(world, SECOND, { Mounts: [{ Type: "volume", Source, Target: bind.Target, VolumeOptions }] });
+    };
+    for (const name of ["first", "second"]) {
+      await mountAs(name, `${bind.Source}/`);
+      assert.equal(shown(world), `waiting for node ${home}, which has volume ${name}`);
+    }
+    assert.doesNotMatch(warnings(world), /stays behind|returns to/);
+    await mountAs("third", "/elsewhere");
+    assert.equal(runningOn(world).length, 1);
+    assert.match(warnings(world), /stays behind in volume second/);
+  }),
+);

@@ -8,7 +8,7 @@ import { nextTaskOf } from "../manager/orchestrator/task.ts";
 import { stays } from "../manager/scheduler/pins.ts";
 import { isDesiredRunning } from "../manager/tasks.ts";
 import { nameOf } from "../status/names.ts";
-import { anonymousPaths, pinnableStorageOf, storageName, type TaskStorage } from "./storage.ts";
+import { anonymousPaths, hasSameHostPath, pinnableStorageOf, storageName, type TaskStorage } from "./storage.ts";
 
 const slotStorage = (service: Service, slot: bigint): TaskStorage[] => pinnableStorageOf(nextTaskOf(service, slot));
 const dataText = ({ source, hostname }: VolumePin): string => `${storageName(source)} on ${hostname}`;
@@ -19,16 +19,19 @@ function mountText({ mount }: TaskStorage): string {
   return `${posix.resolve("/", mount.target)}${subpath && ` (subpath ${subpath})`}`;
 }
 
-const mountTexts = (storage: readonly TaskStorage[], pin: VolumePin): string[] =>
-  storage.filter(({ source }) => source === pin.source).map(mountText);
-
 function updateWarnings(before: Service, after: Service, slot: bigint, pins: readonly VolumePin[]): string[] {
   const name = `${nameOf(after)}.${slot}`;
   const oldStorage = slotStorage(before, slot);
   const newStorage = slotStorage(after, slot);
   return pins.flatMap((pin) => {
-    const oldMounts = mountTexts(oldStorage, pin);
-    const newMounts = mountTexts(newStorage, pin);
+    const own = [...oldStorage, ...newStorage].find(({ source }) => source === pin.source);
+    const isSameData = (storage: TaskStorage) =>
+      storage.source === pin.source ||
+      (own &&
+        hasSameHostPath(own, storage) &&
+        pins.some(({ source, nodeId }) => source === storage.source && nodeId === pin.nodeId));
+    const oldMounts = oldStorage.filter(isSameData).map(mountText);
+    const newMounts = newStorage.filter(isSameData).map(mountText);
     if (oldMounts.length === 0 && newMounts.length > 0) {
       return `${name} returns to ${dataText(pin)}, which lacks what the slot has written since it last used that`;
     }
@@ -50,7 +53,7 @@ function creationWarnings(service: Service, slot: bigint, pins: readonly VolumeP
   const storage = slotStorage(service, slot);
   if (storage.length > 0 && storage.every(({ source }) => pins.some((pin) => pin.source === source))) return [];
   return pins
-    .filter((pin) => mountTexts(storage, pin).length === 0)
+    .filter((pin) => !storage.some(({ source }) => source === pin.source))
     .map((pin) => `the data of an earlier ${nameOf(service)}.${slot} stays behind in ${dataText(pin)}`);
 }
 

@@ -133,6 +133,16 @@ export const isPluginVolume = ({ type, volumeOptions }: Mount): boolean =>
 
 export const isBindPath = (source: string): boolean => source.startsWith("/");
 
+/** The path on the host behind a bind mount or a local volume's device. It is empty for other storage. */
+function hostPathOf({ source, mount, isLocalVolume }: TaskStorage): string {
+  const path = isLocalVolume ? deviceOf(mount) : source;
+  return isBindPath(path) ? posix.resolve(path) : "";
+}
+
+/** Whether two mounts lead to one path of a host, perhaps under different names. */
+export const hasSameHostPath = (a: TaskStorage, b: TaskStorage): boolean =>
+  hostPathOf(a) !== "" && hostPathOf(a) === hostPathOf(b);
+
 /** "volume data" or "bind mount /srv/data", for messages. */
 export const storageName = (source: string): string => `${isBindPath(source) ? "bind mount" : "volume"} ${source}`;
 

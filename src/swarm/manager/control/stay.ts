@@ -1,13 +1,15 @@
 /** Changes of volume pins after scheduling: a task's first start, pinning or renaming a service, and a release. */
-import type { Service, Task, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
+import { create } from "@bufbuild/protobuf";
+import { type Service, type Task, type VolumePin, VolumePinSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { isBindPath, storageName } from "../../volumes/storage.ts";
+import { hasSameHostPath, isBindPath, pinnableStorageOf, storageName } from "../../volumes/storage.ts";
 import type { Reader } from "../../store/memory.ts";
 import type { Transaction } from "../../store/transaction.ts";
 import { taskContainerName } from "../../specs/templates.ts";
 import { evict } from "../orchestrator/evict.ts";
 import { dataWait, mountedPins, pinInputs, tasksKeptWithData } from "../orchestrator/excluded-data.ts";
 import { awaitsPrerequisites } from "../orchestrator/prerequisites.ts";
+import { constraintsOf, meets } from "../scheduler/constraints.ts";
 import { hasStarted } from "../scheduler/data-location.ts";
 import { lastStarted, nextTaskOf } from "../orchestrator/task.ts";
 import {
@@ -67,7 +69,11 @@ export function writeService(tx: Transaction, before: Service, after: Service, w
   tx.update("service", after);
   writePins(tx, pinsAfterUpdate(tx, before, after));
   recordTwins(tx, before, after);
-  if (stays(before) !== stays(after)) renewStartChecks(tx, tx.tasksOfService(after.id));
+  // A waiting task that is about to be scaled away keeps its check, or it would start just before it is removed.
+  const keepsChecks = (service: Service) => stays(service) || isScaledToZero(service);
+  if (stays(after) ? !stays(before) : keepsChecks(before) && !keepsChecks(after)) {
+    renewStartChecks(tx, tx.tasksOfService(after.id));
+  }
   if (stays(before) || !stays(after) || isJob(after)) return;
   const world = pinInputs(after, tx);
   for (const task of tx.tasksOfService(after.id)) {
@@ -78,6 +84,33 @@ export function writeService(tx: Transaction, before: Service, after: Service, w
 }
 
 /**
+ * Adds pins for the new names of pinned directories, as when a bind mount becomes a volume with that path as its device.
+ * A slot whose new constraints exclude its node gets none, because the operator has chosen another node.
+ */
+function withRenamedDirectories(
+  pins: readonly VolumePin[],
+  before: Service,
+  after: Service,
+  view: Reader,
+): readonly VolumePin[] {
+  let result = pins;
+  for (const pin of pins) {
+    if (pin.serviceName !== serviceName(after) || pin.provisional || isHeldPin(pin)) continue;
+    const { slot, nodeId, hostname, checkId } = pin;
+    const next = nextTaskOf(after, slot);
+    const old = pinnableStorageOf(nextTaskOf(before, slot)).find(({ source }) => source === pin.source);
+    const source = old && pinnableStorageOf(next).find((storage) => hasSameHostPath(old, storage))?.source;
+    if (!source || boundBy(result, pin.serviceName, next).some(([bound]) => bound?.source === source)) continue;
+    const node = view.get("node", nodeId);
+    if (node && !meets(node, constraintsOf(next.spec) ?? [])) continue;
+    const shared = result.find((other) => other.source === source && other.nodeId === nodeId);
+    const place = { serviceName: pin.serviceName, slot, nodeId, hostname };
+    result = [...result, create(VolumePinSchema, { ...place, source, checkId: shared?.checkId ?? checkId })];
+  }
+  return result;
+}
+
+/**
  * Returns the pins after a service update. If the service was just pinned, the slots are pinned to their current nodes
  * in the same transaction, because the update may also replace their tasks.
  */
@@ -85,7 +118,7 @@ export function pinsAfterUpdate(view: Reader, before: Service, after: Service): 
   let pins = renamedPins(storedPins(view), before, after);
   if (!stays(after)) return pins;
   const name = serviceName(after);
-  if (stays(before)) return pins;
+  if (stays(before)) return withinLimit(withRenamedDirectories(pins, before, after, view), view) ?? pins;
   for (const slot of Map.groupBy(view.tasksOfService(after.id), (task) => task.slot).values()) {
     const current = slot.filter((task) => isDesiredRunning(task) && isOnNode(task));
     const task = lastStarted(current) ?? lastStarted(slot) ?? current[0];
