@@ -35,7 +35,7 @@ import {
 import { toIpv4 } from "../../../base/net/dual-stack.ts";
 import { pushAll } from "../../../base/collections/list.ts";
 import type { Reader } from "../../store/memory.ts";
-import { isLost } from "../tasks.ts";
+import { isLost, isDesiredRunning } from "../tasks.ts";
 import { driverName, isAllocated, isNodeLocal, VNI_OPTION } from "./drivers.ts";
 import { networkDualStack, ipv6Twin, isIpv6Config, planIpv6 } from "./ipv6.ts";
 import { type AllocatorState, nodeOwner, taskOwner, vipOwner } from "./state.ts";
@@ -182,10 +182,30 @@ function withEndpoint(service: Service, store: Reader, state: AllocatorState, no
     .map(({ network }) => {
       const kept = old?.virtualIps.find(({ networkId }) => networkId === network.id);
       if (kept) return { networkId: network.id, addr: kept.addr };
-      return { networkId: network.id, addr: allocate(state, network, owner, now) };
+      const addr = reclaimVip(service, network, store, state, now) ?? allocate(state, network, owner, now);
+      return { networkId: network.id, addr };
     });
   const endpoint = create(EndpointSchema, { ...(spec ? { spec } : {}), ports, virtualIps });
   return old && equals(EndpointSchema, old, endpoint) ? undefined : { ...service, endpoint };
+}
+
+/**
+ * Claims the virtual IP that the service's tasks still have on a network that it returns to, as in a rollback, if that
+ * address is free. Any other address would make those tasks outdated.
+ */
+function reclaimVip(
+  service: Service,
+  network: Network,
+  store: Reader,
+  state: AllocatorState,
+  now: number,
+): string | undefined {
+  checkRestoreWait(state);
+  for (const task of store.tasksOfService(service.id).filter(isDesiredRunning)) {
+    const vip = task.endpoint?.virtualIps.find(({ networkId }) => networkId === network.id);
+    if (vip && state.claimStatic(network.id, vip.addr, vipOwner(service.id), now)) return vip.addr;
+  }
+  return undefined;
 }
 
 /** `spare` is the number of addresses that must remain free. */

@@ -142,7 +142,7 @@ const endpointOf = memoize(({ spec, endpoint }: Service) =>
 
 /**
  * Whether a task has its service's networks, virtual IPs and ports. The spec is not enough: the task got the
- * allocations that the service had at the time, and a rollback does not restore previous addresses.
+ * allocations that the service had at the time, and a rollback cannot always restore them.
  */
 function hasSameEndpoint(service: Service, task: Task): boolean {
   if (stateOf(task) < TaskState.PENDING || isOver(task)) return true;
