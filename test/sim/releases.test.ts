@@ -427,3 +427,34 @@ scenario(
     );
   },
 );
+
+for (const operation of [{ do: "deploy" }, { do: "scale", service: "a", replicas: 2 }] as const) {
+  for (const hasElection of [false, true]) {
+    scenario(
+      `a release is still monitored after "${operation.do}"${hasElection ? " and an election" : ""}`,
+      { monitor: 50, onFailure: "rollback" },
+      async (world) => {
+        await world.pass(30);
+        await world.releaseUntilRunning({});
+        const [released] = world.tasks;
+        await world.perform(operation, 2);
+        if (hasElection) inject(world.cluster, { fault: "leader change" });
+        await world.pass(15);
+        await world.crash(released, 30);
+        assert.deepEqual([world.message, world.original.length], ["rollback completed", 1]);
+      },
+    );
+  }
+}
+
+for (const startFirst of [false, true]) {
+  scenario(
+    `a rollback that restores a network keeps the working task: ${startFirst ? "start-first" : "stop-first"}`,
+    { network: true, onFailure: "rollback", startFirst },
+    async (world) => {
+      const [before] = world.original;
+      await world.release({ mistyped: true, network: false }, 40);
+      assert.deepEqual([world.message, world.original[0]?.id], ["rollback completed", before?.id]);
+    },
+  );
+}

@@ -27,7 +27,7 @@ import {
 } from "./update-status.ts";
 import { dataWait, dataWaitText } from "./excluded-data.ts";
 import { isStillUnplaced, needsProof, trialTask } from "./first-batch.ts";
-import { proofPeriodMs } from "./proof.ts";
+import { awaitsProof, proofPeriodMs, specVersionKey } from "./proof.ts";
 import { skippedVersionWarnings } from "./rollback-target.ts";
 import { maxOf } from "../../../base/collections/list.ts";
 
@@ -82,15 +82,19 @@ export class UpdateRun {
     // A spec that only cancels an earlier update's successors is reported as an update too, as on Docker.
     const cancelsSuccessor = ({ stops }: Slot) =>
       stops.some(({ task, reason }) => reason === "superseded" && isOutdated(task, world));
-    const isNeeded = slots.some(isPending) || (!service.updateStatus && slots.some(cancelsSuccessor));
+    const needsStatus = (slot: Slot) => cancelsSuccessor(slot) || undecidedTrial(slot, world) !== undefined;
+    const isNeeded = slots.some(isPending) || (!service.updateStatus && slots.some(needsStatus));
     return isNeeded || isUpdateUnderWay(service) ? new UpdateRun(slots, world) : undefined;
   }
 
   private constructor(slots: readonly Slot[], world: OrchestratorInputs) {
     this.#version = versionOf(world.service);
     this.#isRollback = isRollingBack(world.service);
-    for (const slot of isUpdateUnderWay(world.service) ? slots : []) {
-      const task = begunTask(slot, world.service);
+    // While other slots await their update, `#failedTrials` watches the first batch.
+    const adoptsTrials = !slots.some(isPending);
+    for (const slot of slots) {
+      const begun = isUpdateUnderWay(world.service) ? begunTask(slot, world.service) : undefined;
+      const task = begun ?? (adoptsTrials ? undecidedTrial(slot, world) : undefined);
       if (!task) continue;
       if (stateOf(task) !== TaskState.RUNNING) this.beginTurn(task);
       else this.#turns.set(slot.key, { state: "monitored", taskId: task.id, endedAt: stateSince(task, world) });
@@ -257,6 +261,18 @@ function begunTask({ tasks }: Slot, service: Service): Task | undefined {
   const task = own.findLast(isDesiredRunning);
   // An additional replica that cannot be scheduled does not block the update.
   return task && (tasks.length > 1 || stateOf(task) >= TaskState.ASSIGNED) ? task : undefined;
+}
+
+/**
+ * The slot's task of the current version, if it has neither proven that version nor crashed. A change that replaces no
+ * task, such as a repeated deploy, clears the update's status, but must not exempt this task from the failure action.
+ */
+function undecidedTrial(slot: Slot, world: OrchestratorInputs): Task | undefined {
+  const { service } = world;
+  // A rollback to the same version would only undo that change.
+  if (!awaitsProof(service) || specVersionKey(service.previousSpec) === specVersionKey(service.spec)) return undefined;
+  const task = trialTask(slot, world);
+  return task && !task.crashes && !isOver(task) && !isOutdated(task, world) ? task : undefined;
 }
 
 /** A turn's next state, and its task if that has exited too early. */
