@@ -24,3 +24,9 @@ export function watchStolen(read = () => readFileSync("/proc/stat", "utf8")): ()
     return (now.stolen - before.stolen) / Math.max(1, now.wanted - before.wanted);
   };
 }
+
+/** The CPU time that the whole machine has used since its boot, in ms. A tick is a hundredth of a second. */
+export function machineCpuMs(): number {
+  const { wanted, stolen } = ticks(readFileSync("/proc/stat", "utf8"));
+  return 10 * (wanted - stolen);
+}
