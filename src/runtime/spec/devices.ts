@@ -32,7 +32,13 @@ export function ociDevices(spec: Pick<ContainerSpec, "privileged" | "devices" | 
   devices: OciDevice[];
   rules: OciDeviceRule[];
 } {
-  if (spec.privileged) return { devices: hostDevices("/dev"), rules: [{ allow: true, access: "rwm" }] };
+  if (spec.privileged) {
+    // The container has all of the host's devices. As in Docker, only a mapping to another path adds one.
+    const renamed = (spec.devices ?? []).flatMap(({ pathOnHost, pathInContainer }) =>
+      pathOnHost === pathInContainer ? [] : devicesAt(pathOnHost, pathInContainer),
+    );
+    return { devices: [...hostDevices("/dev"), ...renamed], rules: [{ allow: true, access: "rwm" }] };
+  }
   const devices: OciDevice[] = [];
   const rules = [...defaultRules];
   for (const wanted of spec.devices ?? []) {

@@ -56,6 +56,15 @@ describe("OCI spec", () => {
     assert.deepEqual(kinds(spec({ cgroupnsMode: "private", privileged: true })).at(-1), "cgroup");
   });
 
+  test("a privileged container gets a device under the other name that it asks for", () => {
+    const devices = [
+      { pathOnHost: "/dev/null", pathInContainer: "/dev/zigbee", permissions: "rwm" },
+      { pathOnHost: "/dev/unplugged", pathInContainer: "/dev/unplugged", permissions: "rwm" },
+    ];
+    const { linux } = ociSpec(spec({ privileged: true, devices }), around);
+    assert.partialDeepStrictEqual(linux.devices?.at(-1), { path: "/dev/zigbee", major: 1, minor: 3 });
+  });
+
   test("privileged: everything open; else Docker's masks", () => {
     const open = ociSpec(spec({ privileged: true }), around);
     assert.deepEqual([open.linux.maskedPaths, open.linux.readonlyPaths, open.linux.seccomp], [[], [], undefined]);
