@@ -101,13 +101,14 @@ export function teamAuthenticator({
         const { users: known } = users.file;
         const user = Object.hasOwn(known, name) ? known[name] : undefined;
         const other = Object.values(known).find(({ password }) => password !== undefined)?.password ?? "";
-        if (!(await passwords.verify(textIn(body, "password"), user?.password, other))) {
+        const hash = user?.password;
+        if (!(await passwords.verify(textIn(body, "password"), hash, other)) || hash === undefined) {
           rateLimiter.failed(from, user ? name : "");
           log(`sign-in from ${from} failed: wrong name or password`);
           throw new SkeinError("unauthorized", "name or password is wrong");
         }
         rateLimiter.clear(from, name);
-        return pageJson({}, { "Set-Cookie": openSession({ by: "password", name }, request) });
+        return pageJson({}, { "Set-Cookie": openSession({ by: "password", name, hash }, request) });
       }),
       openRoute("POST", "/sign-out", ({ request }) => {
         sessions.end(cookieIn(request, SESSION));

@@ -60,7 +60,12 @@ export function parseUsers(text: string, path: string): UsersFile {
 
 /** The identity that a user proved at sign-in. */
 export type TeamIdentity =
-  | { readonly by: "password"; readonly name: string }
+  | {
+      readonly by: "password";
+      readonly name: string;
+      /** The hash that the password matched. The identity is valid only while the users file has that hash. */
+      readonly hash: string;
+    }
   | {
       readonly by: "oidc";
       readonly name: string;
@@ -74,7 +79,7 @@ export function roleIn({ groups, oidc, users }: UsersFile, identity: TeamIdentit
   const own = (name: string) => (Object.hasOwn(users, name) ? users[name] : undefined);
   if (identity.by === "password") {
     const user = own(identity.name);
-    return user?.password === undefined ? undefined : user.role;
+    return user?.password === identity.hash ? user.role : undefined;
   }
   if (!oidc) return undefined;
   const named = identity.names.flatMap((name) => {

@@ -129,8 +129,8 @@ test("signing in does not forgive guesses at another user's password", () => {
 
 test("a user's sign-ins end only that user's sessions", () => {
   const sessions = new SessionStore(new VirtualClock(0), 12);
-  const admin = sessions.open({ by: "password", name: "admin" });
-  const keys = Array.from({ length: 600 }, () => sessions.open({ by: "password", name: "viewer" }));
+  const admin = sessions.open({ by: "password", name: "admin", hash: "" });
+  const keys = Array.from({ length: 600 }, () => sessions.open({ by: "password", name: "viewer", hash: "" }));
   assert.deepEqual(
     keys.filter((key) => sessions.find(key, false)),
     keys.slice(-500),

@@ -355,7 +355,7 @@ test("user-editable claims grant no role", () => {
     undefined,
     "a local account",
   );
-  assert.equal(roleIn(file, { by: "password", name: "dora@example.org" }), undefined);
+  assert.equal(roleIn(file, { by: "password", name: "dora@example.org", hash: "" }), undefined);
 });
 
 test("an invalid users file is rejected with the path of the error", () => {
@@ -410,8 +410,14 @@ test("the users file accepts viewer and admin as well as look and own", () => {
       "users.yaml",
     );
     assert.equal(file.groups.g, file.users.a?.role);
-    return roleIn(file, { by: "password", name: "a" });
+    return roleIn(file, { by: "password", name: "a", hash });
   };
   assert.deepEqual(["viewer", "look", "admin", "own"].map(roleOf), ["look", "look", "own", "own"]);
   assert.throws(() => roleOf("root"), /users\.a\.role: expected one of viewer, logs, operate, admin/);
+});
+
+test("a session has no role once its user's password has changed", () => {
+  const file = parseUsers(`users: { a: { role: admin, password: "${hash}" } }`, "users.yaml");
+  assert.equal(roleIn(file, { by: "password", name: "a", hash }), "own");
+  assert.equal(roleIn(file, { by: "password", name: "a", hash: "an earlier hash" }), undefined);
 });

@@ -184,7 +184,7 @@ export const consoleSessions: AgingRule = ({ clock }) => {
       opened = [];
     },
     live(today) {
-      const open = () => sessions.open({ by: "password", name: "ada" });
+      const open = () => sessions.open({ by: "password", name: "ada", hash: "" });
       opened = [...opened.slice(-7), { day: today, busy: open(), idle: open() }];
       for (const { day, busy, idle } of opened) {
         assert.equal(sessions.find(busy, true) !== undefined, today - day < 7);
