@@ -59,6 +59,9 @@ test("constraints", () => {
   assert.ok(
     ok("node.platform.os==linux", "node.platform.arch==x86_64", "node.ip==10.1.0.0/16", "node.ip!=10.2.0.0/16"),
   );
+  assert.ok(ok("node.ip!=2001:db8::/32") && !ok("node.ip==2001:db8::/32") && !ok("node.ip!=nonsense"));
+  const ipv6 = { ...n, status: n.status && { ...n.status, addr: "2001:db8::1" } };
+  assert.ok(meets(ipv6, parseConstraints(["node.ip==2001:db8::/32", "node.ip==2001:DB8:0::1", "node.ip!=10.0.0.0/8"])));
   assert.ok(!ok("node.labels.zone!=east"));
   assert.ok(ok("node.labels.none!=x"));
   assert.ok(!ok("node.something==x"));

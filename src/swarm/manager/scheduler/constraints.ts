@@ -1,9 +1,10 @@
 /** Parses and evaluates placement constraints, such as `node.labels.zone==east`. */
-import { isIP } from "node:net";
+import { isDeepStrictEqual } from "node:util";
 import type { Node } from "#proto/docker/swarmkit/objects_pb.js";
 import type { TaskSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import { NodeRole } from "#proto/docker/swarmkit/types_pb.js";
 import { invalid } from "../../../base/errors.ts";
+import { contains, parseCidr, parseIp } from "../../../base/net/address.ts";
 
 export interface Constraint {
   readonly key: string;
@@ -63,13 +64,13 @@ function attribute(node: Node, key: string): string | undefined {
   }
 }
 
+/** Whether a node's address is the given one, or in the given subnet. Returns undefined if the value is neither. */
 function matchesIp(value: string, addr: string): boolean | undefined {
-  if (isIP(value) !== 0) return value === addr;
-  const [network, bits] = value.split("/");
-  const number = (ip: string) => ip.split(".").reduce((sum, part) => sum * 256 + Number(part), 0);
-  if (isIP(network ?? "") !== 4 || isIP(addr) !== 4 || !bits?.match(/^\d{1,2}$/)) return undefined;
-  const size = 2 ** (32 - Number(bits));
-  return Math.floor(number(network ?? "") / size) === Math.floor(number(addr) / size);
+  const address = parseIp(addr);
+  const single = parseIp(value);
+  if (single) return isDeepStrictEqual(single, address);
+  const subnet = parseCidr(value)?.subnet;
+  return subnet && address !== undefined && contains(subnet, address);
 }
 
 /** True when the node meets all constraints. */
