@@ -121,3 +121,12 @@ export function familiar(full: string): string {
   if (full.startsWith("docker.io/")) return full.slice("docker.io/".length);
   return full;
 }
+
+export function imageRepository(image: string): string {
+  try {
+    return repositoryOf(parseReference(image));
+  } catch {
+    // An image ID names no repository.
+    return image;
+  }
+}

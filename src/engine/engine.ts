@@ -52,6 +52,7 @@ import { PruneExemptions } from "./store/prune-exemptions.ts";
 import { findVolumes, localDirectoryDisk } from "./volumes/directory-contents.ts";
 import { DirectoryRecords } from "./volumes/directory-records.ts";
 import { checkManualStart } from "./swarm/manual-start.ts";
+import { standaloneTwins } from "./swarm/standalone-twins.ts";
 
 interface EngineOptions {
   readonly runtime: Runtime;
@@ -157,9 +158,10 @@ export async function createEngine(options: EngineOptions): Promise<Engine & { r
     context: ctx,
     runtime,
     network,
-    containers: ctx.counters.timedContainers(
-      createContainers(ctx, (container) => checkManualStart(ctx, pinnedDirectories, container)),
-    ),
+    containers: ctx.counters.timedContainers({
+      ...createContainers(ctx, (container) => checkManualStart(ctx, pinnedDirectories, container)),
+      standaloneTwins: (ref, check) => standaloneTwins(ctx, ctx.registry.get(ref).record, check),
+    }),
     images: ctx.counters.timedImages(createImages(ctx, () => pinnedByServices(ctx))),
     volumes: createVolumes(ctx),
     transfers: createTransfers(ctx),

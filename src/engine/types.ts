@@ -4,7 +4,7 @@
  * is a name, a full id or an unambiguous id prefix; an unknown one throws Docker's "No such …".
  */
 import type { Readable, Writable } from "node:stream";
-import type { Task, PinnedDirectory, PossibleTwin } from "#proto/docker/swarmkit/objects_pb.js";
+import type { Task, PinnedDirectory, PossibleTwin, StartCheck } from "#proto/docker/swarmkit/objects_pb.js";
 import type { Emitter } from "../base/async.ts";
 import type { Platform } from "../base/platform.ts";
 import type { EndpointRequest, NetworkController, NetworkSpec, TaskGeneration } from "../network/types.ts";
@@ -221,6 +221,8 @@ export interface Containers {
   check(request: ContainerCreate, options: ContainerCheck): Promise<string[]>;
   /** Lists the running tasks' anonymous volumes that hold files meant for another mount. */
   nestedVolumes(): Promise<NestedVolume[]>;
+  /** The standalone containers that run the program of a task's container, with a mount at a pinned directory's target. */
+  standaloneTwins(ref: string, check: StartCheck): Promise<PossibleTwin[]>;
   create(request: ContainerCreate): Promise<{ Id: string; Warnings: string[] }>;
   /**
    * `isChecked` skips the check of a pinned task's data. The swarm agent sets it, because it runs that check itself.

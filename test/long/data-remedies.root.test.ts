@@ -187,6 +187,27 @@ test("a twin behind a link, a docker restart and a task without its files start 
   await prints(restart, /^\w+$/);
 });
 
+test("a first start waits for a standalone twin, also after an update, and a later start warns", async () => {
+  for (const [index, name] of ["replaced", "shared"].entries()) {
+    const rest = `--mount src=${name},dst=/data alpine sleep 9999`;
+    await shell(
+      `docker run -d --init --name old-${name} ${rest} # on worker-1`,
+      `${CREATE} ${name} ${PINNED} ${ON_WORKER} ${rest}`,
+    );
+    const remedies = printedCommands(await prints(errorsOf(name), /waiting for container old-/));
+    await shell(`docker service update -d --no-resolve-image --force ${name}`);
+    await prints(`docker service ps --no-trunc ${name}`, /Running +Preparing.*waiting for container.*\n.*Shutdown/);
+    await shell(index === 0 ? `${remedies[0]} # on worker-1` : `${remedies[1]}`);
+    await prints(`docker service ps ${name}`, /Running +Running/);
+  }
+  await shell(
+    "docker start old-replaced # on worker-1",
+    "docker service update -d --no-resolve-image --force replaced",
+  );
+  await prints(errorsOf("replaced"), /started beside container old-replaced/);
+  await shell("docker service rm replaced shared", "docker rm -f old-replaced old-shared # on worker-1");
+});
+
 test("a restore whose node is lost succeeds after the command that it prints", async () => {
   await createJob("import", "replace", "content", "echo restored >/data/upload");
   cable(lab, "worker-1", false);

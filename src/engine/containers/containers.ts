@@ -41,7 +41,10 @@ import { waitForContainer } from "./lifecycle/wait.ts";
 import { checkContainer } from "./lifecycle/check.ts";
 import { nestedVolumes } from "./files/nested-volumes.ts";
 
-export function createContainers(ctx: EngineContext, checkStart: ManualStartCheck): Containers {
+export function createContainers(
+  ctx: EngineContext,
+  checkStart: ManualStartCheck,
+): Omit<Containers, "standaloneTwins"> {
   const get = (ref: string) => linked(ctx, ref) ?? ctx.registry.get(ref);
   return {
     check: (request, options) => checkContainer(ctx, request, options),

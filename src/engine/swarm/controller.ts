@@ -126,7 +126,10 @@ export class ContainerController implements TaskController {
       return requirePinnedFiles(this.#host.pinnedDirectories, startCheck);
     }
     const missing = await missingVolumes(this.#host.volumes, this.#task, this.#spec);
-    return checkPinnedFiles(this.#host.pinnedDirectories, startCheck, missing);
+    const container = startCheck.needsSingleWriter && this.#find();
+    const standalone = container ? await this.#host.containers.standaloneTwins(container.id, startCheck) : [];
+    const possibleTwins = [...startCheck.possibleTwins, ...standalone];
+    return checkPinnedFiles(this.#host.pinnedDirectories, { ...startCheck, possibleTwins }, missing);
   }
 
   #noteWrittenFiles(): void {

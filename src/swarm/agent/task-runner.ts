@@ -238,7 +238,13 @@ export class TaskRunner {
         if (hold !== undefined) return { kind: "held", error: hold };
       }
       const result = await this.controller[step.call](signal, (ending) => this.#setEnding(ending));
-      if (step.call === "prepare") await orAbort(this.#inspectMounts(), signal);
+      if (step.call === "prepare") {
+        await orAbort(this.#inspectMounts(), signal);
+        // A standalone twin is found only once the container exists. The task must wait before STARTING, or its
+        // replacement would not count as a first start.
+        const hold = this.#task.startCheck?.isFirstStart ? await this.#checkStart(step.call, signal) : undefined;
+        if (hold !== undefined) return { kind: "held", error: hold };
+      }
       return { kind: result === "completed" ? result : "done" };
     } catch (error) {
       if (error instanceof TaskRetry) return { kind: "retry", error: error.message };

@@ -83,6 +83,7 @@ function containersOf(machine: SimMachine, clock: Clock, events: Emitter<EngineE
   const timeOf = (ms: number | undefined) => (ms === undefined ? "0001-01-01T00:00:00Z" : new Date(ms).toISOString());
   return {
     check: async (request) => machine.check(request),
+    standaloneTwins: async () => [],
     nestedVolumes: async () =>
       machine.running.flatMap(({ taskId, mounts }) => {
         const nested = mounts.find(({ target }) => target === NESTED_PATH);

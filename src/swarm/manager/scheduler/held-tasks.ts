@@ -8,6 +8,7 @@ import type { ObjectStore } from "../../store/store.ts";
 import { ReconcileLoop } from "../loop.ts";
 import { isDesiredRunning } from "../tasks.ts";
 import { possibleTwins } from "./start-checks.ts";
+import { needsSingleWriter } from "./writers.ts";
 
 const DEBOUNCE_MS = 500;
 
@@ -20,7 +21,11 @@ function withCurrentTwins(id: string, view: Reader): Task | undefined {
   const service = view.get("service", task.serviceId);
   const node = view.get("node", task.nodeId);
   if (!service || !node) return undefined;
-  const startCheck = { ...task.startCheck, possibleTwins: possibleTwins(task, service, node, view) };
+  const startCheck = {
+    ...task.startCheck,
+    possibleTwins: possibleTwins(task, service, node, view),
+    needsSingleWriter: needsSingleWriter(service),
+  };
   return equals(StartCheckSchema, startCheck, task.startCheck) ? undefined : { ...task, startCheck };
 }
 

@@ -24,7 +24,7 @@ import { deviceOf, expandedSource, isBindPath, nodeStorageOf, type TaskStorage }
 import { isDesiredRunning, isOnNode, stateOf } from "../tasks.ts";
 import { referenceTo } from "../volume-copies/advice.ts";
 import { allPins, stays } from "./pins.ts";
-import { possibleWriters } from "./writers.ts";
+import { hasEverStarted, needsSingleWriter, possibleWriters, writerInputs } from "./writers.ts";
 
 /** Bounds a task on a node with many databases of one image. Those that would hold the task are never left out. */
 const MAX_NEAR_TWINS = 16;
@@ -68,6 +68,8 @@ export const startCheckFor = (task: Task, service: Service, node: Node, view: Re
   create(StartCheckSchema, {
     directories: pinnedDirectories(task, node, allPins(view)),
     possibleTwins: possibleTwins(task, service, node, view),
+    needsSingleWriter: needsSingleWriter(service),
+    isFirstStart: !hasEverStarted(service, writerInputs(view, allPins(view))),
     override: `skein service repin --force ${nameOf(service)}.${task.slot} ${referenceTo(node, view)}`,
   });
 

@@ -19,7 +19,7 @@ import {
 } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { memoize } from "../../../base/collections/memo.ts";
-import { parseReference, repositoryOf } from "../../../base/image-reference.ts";
+import { imageRepository } from "../../../base/image-reference.ts";
 import { labelValue } from "../../../base/labels/values.ts";
 import { containerOf } from "../../specs/image-pin.ts";
 import { nameOf, nodeNameOf } from "../../status/names.ts";
@@ -64,15 +64,6 @@ export const needsSingleWriter = memoize((service: Service): boolean => {
   if (!stays(service) || allowsMultipleWriters(service)) return false;
   return writtenStorage(modelTask(service)).length > 0;
 });
-
-function imageRepository(image: string): string {
-  try {
-    return repositoryOf(parseReference(image));
-  } catch {
-    // An image ID names no repository.
-    return image;
-  }
-}
 
 const programKey = memoize(({ spec }: Task): string => {
   const { image = "", command = [], args = [] } = containerOf(spec) ?? {};
