@@ -45,7 +45,8 @@ export async function standaloneTwins(
       const writer = `container ${record.name}, which writes to ${storageName(own.source)} with the same`;
       const problem = holds
         ? `waiting for ${writer} image, command and environment. ` +
-          `If this service replaces it, run 'docker stop ${record.name}' on the task's node, and the task starts by itself`
+          `If this service replaces it, run 'docker stop ${record.name}' on the task's node, and the task starts by itself. ` +
+          "Then remove the container, so that it cannot restart"
         : `started beside ${writer} program. Two writers corrupt a database`;
       return create(PossibleTwinSchema, {
         own,
