@@ -829,4 +829,12 @@ export const regressions: Record<string, Scenario> = {
       { do: "rollback", service: "a" },
     ],
   },
+  "a disconnected node does not start a first task whose slot has been pinned elsewhere": {
+    seed: 820287,
+    stack: {
+      a: { mode: "global", download: 12, healthCheck: true, mount: "volume" },
+      b: { image: "built on a manager", mount: "volume", stay: true, after: true },
+    },
+    steps: [{ fault: "partition", host: "w1", seconds: 45, wait: 0 }],
+  },
 };

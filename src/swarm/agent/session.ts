@@ -206,7 +206,7 @@ async function watchAssignments(
       for await (const message of messages) {
         const broken = !follows(held, message);
         held = message.resultsIn;
-        await worker.apply(message);
+        await worker.apply(message, signal);
         if (broken) {
           log.warn("missed an assignment message; requesting the complete set", { appliesTo: message.appliesTo });
           break;

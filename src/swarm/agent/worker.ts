@@ -60,6 +60,8 @@ export class Worker {
   #dependencies = new DependencyStore();
   /** Resolves with the first complete assignment set. From then on, a missing secret is an error. */
   #synced = deferred<void>();
+  /** The session that delivered the latest assignments. Once it has ended, they may be outdated. */
+  #session: AbortSignal | undefined;
   #mutex = new Mutex();
   #closing = new AbortController();
   /** The task objects that are already on disk and need not be written again. */
@@ -87,10 +89,11 @@ export class Worker {
     });
   }
 
-  /** Applies an assignment message. Resolves when its tasks have runners. */
-  apply(message: AssignmentsMessage): Promise<void> {
+  /** Applies an assignment message. Resolves when its tasks have runners. `session` aborts when the session ends. */
+  apply(message: AssignmentsMessage, session?: AbortSignal): Promise<void> {
     return this.#change(async () => {
       if (this.#closing.signal.aborted) return;
+      this.#session = session;
       const { complete, secrets, configs, tasks, volumes } = assignmentChanges(message);
       const dependencies = this.#dependencies;
       if (complete) dependencies.reset();
@@ -147,6 +150,8 @@ export class Worker {
 
   #startBlocker(task: Task): string | undefined {
     if (this.#isPartial) return "";
+    // The managers may have pinned the slot to another node meanwhile, and what this task wrote would then be lost.
+    if (task.startCheck?.isProvisional && (!this.#session || this.#session.aborted)) return "";
     for (const entries of [this.#leaving, this.#entries.values()]) {
       for (const entry of entries) {
         const { runner } = entry;

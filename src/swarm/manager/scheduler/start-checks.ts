@@ -20,7 +20,14 @@ import { Mount_BindOptions_Propagation, TaskState } from "#proto/docker/swarmkit
 import { nameOf } from "../../status/names.ts";
 import type { Reader } from "../../store/memory.ts";
 import type { Transaction } from "../../store/transaction.ts";
-import { deviceOf, expandedSource, isBindPath, nodeStorageOf, type TaskStorage } from "../../volumes/storage.ts";
+import {
+  deviceOf,
+  expandedSource,
+  isBindPath,
+  nodeStorageOf,
+  pinnableStorageOf,
+  type TaskStorage,
+} from "../../volumes/storage.ts";
 import { isDesiredRunning, isOnNode, stateOf } from "../tasks.ts";
 import { referenceTo } from "../volume-copies/advice.ts";
 import { allPins, stays } from "./pins.ts";
@@ -64,11 +71,22 @@ export function possibleTwins(task: Task, service: Service, node: Node, view: Re
   );
 }
 
+function hasOnlyProvisionalPins(task: Task, node: Node, pins: readonly VolumePin[]): boolean {
+  const sources = pinnableStorageOf(task).map(({ source }) => source);
+  const name = task.serviceAnnotations?.name;
+  const own = pins.filter(
+    (pin) =>
+      pin.serviceName === name && pin.slot === task.slot && pin.nodeId === node.id && sources.includes(pin.source),
+  );
+  return own.length > 0 && own.every(({ provisional }) => provisional);
+}
+
 export const startCheckFor = (task: Task, service: Service, node: Node, view: Reader): StartCheck =>
   create(StartCheckSchema, {
     directories: pinnedDirectories(task, node, allPins(view)),
     possibleTwins: possibleTwins(task, service, node, view),
     needsSingleWriter: needsSingleWriter(service),
+    isProvisional: hasOnlyProvisionalPins(task, node, allPins(view)),
     isFirstStart: !hasEverStarted(service, writerInputs(view, allPins(view))),
     override: `skein service repin --force ${nameOf(service)}.${task.slot} ${referenceTo(node, view)}`,
   });
