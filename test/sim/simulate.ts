@@ -1,5 +1,6 @@
 /** Runs one scenario, and returns the invariants that it violated. Only one may run at a time in a process. */
 import { inspect } from "node:util";
+import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { describeChange } from "./event-log.ts";
 import { isLooping, remainingProblems } from "./invariants/convergence.ts";
 import type { Observer } from "./invariants/observer.ts";
@@ -54,6 +55,9 @@ async function settle(swarm: Observer, hasFailed: () => boolean): Promise<string
   /** The last write for each service; "" for other objects. */
   const writes = new Map<string, { at: number; what: string }>();
   cluster.changes.on((change) => {
+    // A task that waits for the operator's choice shows the current sizes and ages of the copies.
+    const awaitsChoice = (task?: Task) => task?.status?.err.startsWith("waiting for a choice between");
+    if (change.kind === "task" && awaitsChoice(change.old) && awaitsChoice(change.object)) return;
     const owner = change.kind === "task" ? change.object.serviceId : change.kind === "service" ? change.object.id : "";
     writes.set(owner, { at: cluster.now, what: describeChange(change) });
   });
