@@ -57,9 +57,18 @@ export async function loadProject(
   findings: DeployFindings,
 ): Promise<LoadedProject> {
   const input = flags.file?.includes("-") ? await text(process.stdin) : undefined;
+  // Compose runs several times, but a pipe can be read only once.
+  const isPipe = (file: string) => existsSync(file) && statSync(file).isFIFO();
+  const rereadable = flags.file?.map((file, index) =>
+    isPipe(file) ? clients.writeFile(`pipe-${index}.yaml`, readFileSync(file, "utf8")) : file,
+  );
+  // Compose takes the project's directory from the first path, which must not be that of a temporary file.
+  const firstPath = flags.file && (flags.file.find((file) => file !== "-") ?? "-");
+  const needsDirectory = firstPath !== undefined && (firstPath === "-" || isPipe(firstPath));
   const start = [
     "compose",
-    ...repeatFlag("file", flags.file),
+    ...(needsDirectory ? [`--project-directory=${dirname(resolve(firstPath))}`] : []),
+    ...repeatFlag("file", rereadable),
     ...repeatFlag("profile", flags.profile),
     ...repeatFlag("env-file", flags.envFile),
     ...(flags.projectName === undefined ? [] : [`--project-name=${flags.projectName}`]),
