@@ -18,7 +18,7 @@ import { addressLine, continuingJobs, type DeployPlan, planHasChanges, planLines
 import { runStackCli, withoutUpdates } from "./stack-cli.ts";
 import { servicesToStart } from "./stopped.ts";
 import { filterQuery, readDecoded, surveySwarm, unknownSwarm } from "./survey.ts";
-import { findConflicts } from "./translate/conflicts.ts";
+import { checkComposeRemains, findConflicts } from "./translate/conflicts.ts";
 import type { StackDraft } from "./translate/draft.ts";
 import { DeployFindings } from "./translate/findings.ts";
 import {
@@ -67,6 +67,8 @@ export async function deployProject(target: EngineAddress, flags: DeployFlags): 
   // A first translation without the images finds most problems before the slow steps.
   const outline = translate(session, swarm, new Map());
   findConflicts(outline, removed, flags.prune ? [] : prunable);
+  // Unless the deploy ends here anyway, Compose keeps serving during the builds and pulls, which are slow and may fail.
+  if (findings.problems.size > 0) checkComposeRemains(outline);
   findings.throwProblems();
 
   await using builds = new ProjectBuilds(target);
@@ -78,6 +80,7 @@ export async function deployProject(target: EngineAddress, flags: DeployFlags): 
       (await builds.imageFor(service)) ?? (await chooseServiceImage(target, clients, service, outline)),
     );
   const stack = translate(session, swarm, images);
+  checkComposeRemains(stack);
   findings.throwProblems();
 
   const plan = await showPlan(session, stack, running, removed);

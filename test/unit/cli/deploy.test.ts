@@ -7,7 +7,7 @@ import { expand } from "../../../src/base/template.ts";
 import { planLines, specChanges } from "../../../src/cli/deploy/plan.ts";
 import { servicesToStart } from "../../../src/cli/deploy/stopped.ts";
 import { locateVolumes, unknownSwarm } from "../../../src/cli/deploy/survey.ts";
-import { findConflicts } from "../../../src/cli/deploy/translate/conflicts.ts";
+import { checkComposeRemains, findConflicts } from "../../../src/cli/deploy/translate/conflicts.ts";
 import { DeployFindings } from "../../../src/cli/deploy/translate/findings.ts";
 import { deployedService, type SwarmSurvey } from "../../../src/cli/deploy/translate/inputs.ts";
 import { decodeProject } from "../../../src/cli/deploy/translate/project.ts";
@@ -57,6 +57,7 @@ function translate(
     fileAt: (path: string) => files.get(path),
   };
   const stack = translateProject(inputs, findings);
+  checkComposeRemains(stack);
   findConflicts(stack, [], leftOver);
   const text = { problems: [...findings.problems].join("\n"), notes: [...findings.notes].join("\n") };
   return { ...parse(renderStackFile(stack)), ...text, stack };
@@ -483,4 +484,49 @@ test("without Docker's clients, the command says what to install", () => {
   const env = { PATH: "/nowhere", SKEIN_PROGRAMS: "/nowhere", DOCKER_HOST: "unix:///nowhere" };
   const { stderr } = spawnSync(process.execPath, ["src/cli/main.ts", "deploy"], { env, encoding: "utf8" });
   assert.match(stderr, /needs the docker command.*\n.*docker-ce-cli/);
+});
+
+test("a service that uses its own name as an address gets it as its host name, or a warning", () => {
+  const checked = { healthcheck: { test: ["CMD", "pg_isready", "-h", "app"] } };
+  for (const app of [checked, { command: ["--listen=app:80"] }, { environment: { URL: "http://app/" } }])
+    assert.equal(translateApp(app).hostname, "app");
+  assert.equal(translateApp({ container_name: "broker", command: ["broker:9092"] }).hostname, "broker");
+  for (const word of ["app", "http://app.example", "my-app:80", "postgres://app:secret@db"])
+    assert.equal(translateApp({ command: [word] }).hostname, undefined);
+  for (const Hostname of ["app", undefined]) {
+    const deployed = running({ "skein.compose.node": HERE }, { TaskTemplate: { ContainerSpec: { Hostname } } });
+    assert.equal(translateApp(checked, deployed).hostname, Hostname);
+  }
+  assert.match(translate({ app: { ...checked, scale: 2 } }).notes, /resolves only once/);
+});
+
+test("services that share only a tmpfs volume share a node", () => {
+  const app = { volumes: [volume("data")] };
+  const top = { volumes: { data: { name: "shop_data", driver_opts: { type: "tmpfs" } } } };
+  const { services } = translate({ app, proxy: app }, { top });
+  assert.deepEqual(services.proxy.deploy.placement, { constraints: [`node.id==${HERE}`] });
+  assert.equal(translateApp(app, { top }).deploy.placement, undefined);
+});
+
+test("the plan warns of split volumes, of an arbitrary host, and of volume options that do not apply", () => {
+  const volumes = [volume("data")];
+  const notes = (app: object, ...constraints: string[]) =>
+    translate({ app: { ...app, deploy: { replicas: 2, placement: { constraints } } } }).notes;
+  assert.match(notes({ volumes }, "node.role==worker"), /separate copies of shop_data/);
+  assert.match(notes({ network_mode: "host" }), /any node/);
+  assert.equal(notes({ volumes, network_mode: "host" }, "node.hostname == here"), "");
+  for (const Options of [undefined, { device: ":/old" }]) {
+    const Mounts = [{ Source: "shop_data", VolumeOptions: { DriverConfig: { Options } } }];
+    const deployed = running({}, { TaskTemplate: { ContainerSpec: { Mounts } } });
+    assert.equal(translate({ app: { volumes } }, deployed).notes.includes("old options"), !!Options);
+  }
+});
+
+test("a profile that is enabled after Compose's containers are gone finds its anonymous volume", () => {
+  const name = "f".repeat(64);
+  const stopped = { name: "shop-app-1", nodeId: HERE, isRunning: false, startsAtBoot: false };
+  const containers = [{ ...stopped, service: "app", replica: 1, volumes: new Map([["/data", name]]) }];
+  const { stack } = translate({ web: {} }, { swarm: { containers } });
+  const later = translate({ app: {} }, { swarm: { adoptedVolumes: stack.adoptions }, imageVolumes: ["/data"] });
+  assert.deepEqual(Object.values(later.volumes), [{ name }]);
 });

@@ -8,18 +8,17 @@ import { checkLeftOverWriters } from "./left-over-writers.ts";
 import { isPredefinedNetwork } from "./networks.ts";
 
 /**
- * Adds all conflicts to the stack's findings. Of the services that have left the file, the deploy first removes those in
+ * Adds the swarm's conflicts to the findings. Of the services that have left the file, the deploy first removes those in
  * `removed`, and keeps those in `leftOver`.
  */
 export function findConflicts(stack: StackDraft, removed: readonly string[], leftOver: readonly string[]): void {
-  checkComposeRemains(stack);
   checkLeftOverWriters(stack, leftOver);
   checkNames(stack);
   checkPorts(stack, removed);
   checkExternalObjects(stack);
 }
 
-function checkComposeRemains({ project, swarm, findings }: StackDraft): void {
+export function checkComposeRemains({ project, swarm, findings }: StackDraft): void {
   const declared = Object.values(project.volumes).map(({ name }) => name);
   const ownNetworks = Object.values(project.networks).flatMap(({ name, external }) => (external ? [] : name));
   const isLocal = (name: string) => swarm.networks.some(({ Name, Scope }) => Name === name && Scope === "local");

@@ -13,7 +13,7 @@ const mount = struct({
   Source: str,
   Target: str,
   ReadOnly: bool,
-  VolumeOptions: struct({ Subpath: str }),
+  VolumeOptions: struct({ Subpath: str, DriverConfig: struct({ Options: dict(str) }) }),
   BindOptions: struct({ CreateMountpoint: bool }),
 });
 
@@ -23,7 +23,12 @@ export const deployedSpec = struct({
   Mode: dict(anything),
   EndpointSpec: endpoint,
   TaskTemplate: struct({
-    ContainerSpec: struct({ Image: str, Mounts: list(mount), Secrets: list(struct({ File: struct({ Name: str }) })) }),
+    ContainerSpec: struct({
+      Image: str,
+      Hostname: str,
+      Mounts: list(mount),
+      Secrets: list(struct({ File: struct({ Name: str }) })),
+    }),
     Placement: struct({ Constraints: list(str) }),
     Networks: list(struct({ Aliases: list(str) })),
   }),

@@ -1,5 +1,6 @@
 /** Translates volumes, bind mounts and tmpfs mounts. */
 import { posix } from "node:path";
+import { isDeepStrictEqual } from "node:util";
 import { isPathWithin, mountAsContent } from "./contents.ts";
 import {
   choosesItsNodes,
@@ -10,6 +11,7 @@ import {
   type StackDraft,
   type StackFields,
 } from "./draft.ts";
+import { deployedState } from "./inputs.ts";
 import { type ComposeMount, volumeAt } from "./project.ts";
 
 /** The name prefix of the configs that record which anonymous volume a service has taken over from Compose. */
@@ -18,13 +20,19 @@ export const ADOPTION_PREFIX = "adopted-volume";
 const cleanPath = (path: string): string => posix.resolve("/", path);
 const existingMounts = ({ existing }: ServiceDraft) => existing?.TaskTemplate.ContainerSpec.Mounts ?? [];
 
-export function translateVolumes({ project, services, objects }: StackDraft): void {
+export function translateVolumes({ project, services, objects, findings }: StackDraft): void {
   for (const [key, { raw, name, external, labels, driver_opts }] of Object.entries(project.volumes)) {
     const users = services.filter(({ source }) => source.volumes.some((mount) => mount.source === key));
     const user = users.find((service) => !followsCompose(service)) ?? users[0];
     if (!user) continue;
     const literal = (values: Record<string, string>) =>
       Object.fromEntries(Object.entries(values).map(([option, value]) => [option, literalText(user, value)]));
+    const deployed = users.flatMap(existingMounts).find(({ Source }) => Source === name)?.VolumeOptions.DriverConfig;
+    if (!external && deployed && !isDeepStrictEqual({ ...deployed.Options }, literal(driver_opts)))
+      findings.note(
+        `volumes.${key}.driver_opts`,
+        `warning: a node that has ${name} keeps its old options; to apply the new ones, give the volume another name`,
+      );
     objects.volumes[key] = external
       ? { name, external }
       : { ...raw, labels: literal(labels), driver_opts: literal(driver_opts) };
@@ -132,14 +140,7 @@ function prepareBind(mount: ComposeMount, place: string, service: ServiceDraft, 
 function nameAnonymousVolume(target: string, service: ServiceDraft, stack: StackDraft): string {
   const { project, swarm } = stack;
   const key = derivedName(project.name, service.name, target);
-  const perSlot = (names: readonly (readonly [number, string])[]) => {
-    const cases = names.map(([slot, name]) => `if eq .Task.Slot "${slot}"}}${name}{{else`);
-    return `{{${cases.join(" ")}}}${key}-{{.Task.Slot}}{{end}}`;
-  };
-  const inCompose = swarm.containers.flatMap(({ service: owner, replica, volumes }) => {
-    const name = owner === service.name && replica > 0 && volumes.get(target);
-    return name ? [[replica, name] as const] : [];
-  });
+  const inCompose = composeVolumes(service.name, target, stack);
   const record = derivedName(ADOPTION_PREFIX, key);
   let name = existingMounts(service).find(
     ({ Type, Target }) => Type === "volume" && cleanPath(Target) === target,
@@ -148,11 +149,44 @@ function nameAnonymousVolume(target: string, service: ServiceDraft, stack: Stack
     const place = `${service.place}.volumes (${target})`;
     if (new Map(inCompose).size < inCompose.length)
       stack.findings.fail(place, "Compose has containers on several nodes; remove those whose data is outdated");
-    name = inCompose.length === 1 ? inCompose[0][1] : perSlot(inCompose);
+    name = adoptedName(key, inCompose);
     stack.adoptions.set(record, name);
     stack.findings.note(place, "continues with the anonymous volume of Compose's container");
   }
   name ||= swarm.adoptedVolumes.get(record) ?? key;
-  stack.objects.volumes[key] = { name: service.replicas > 1 && !name.includes("{{") ? perSlot([[1, name]]) : name };
+  stack.objects.volumes[key] = {
+    name: service.replicas > 1 && !name.includes("{{") ? perSlot(key, [[1, name]]) : name,
+  };
   return key;
+}
+
+type ReplicaVolumes = readonly (readonly [replica: number, name: string])[];
+
+const composeVolumes = (owner: string, target: string, { swarm }: StackDraft): ReplicaVolumes =>
+  swarm.containers.flatMap(({ service, replica, volumes }) => {
+    const name = service === owner && replica > 0 && volumes.get(target);
+    return name ? [[replica, name] as const] : [];
+  });
+
+function perSlot(key: string, names: ReplicaVolumes): string {
+  const cases = names.map(([slot, name]) => `if eq .Task.Slot "${slot}"}}${name}{{else`);
+  return `{{${cases.join(" ")}}}${key}-{{.Task.Slot}}{{end}}`;
+}
+
+const adoptedName = (key: string, names: ReplicaVolumes): string =>
+  names.length === 1 && names[0] ? names[0][1] : perSlot(key, names);
+
+/** Records the anonymous volumes of services that are not enabled, whose containers may be gone by the time they are. */
+export function adoptForDisabledServices(stack: StackDraft): void {
+  const { project, swarm, findings } = stack;
+  for (const { service, replica, volumes } of swarm.containers) {
+    if (replica === 0 || service in project.services || deployedState(project, swarm, service).existing) continue;
+    findings.note(`services.${service}`, "ran under Compose, but is not deployed; if it has a profile, add --profile");
+    for (const [target, name] of volumes) {
+      const key = derivedName(project.name, service, target);
+      const inCompose = composeVolumes(service, target, stack);
+      if (/^[0-9a-f]{64}$/.test(name) && new Map(inCompose).size === inCompose.length)
+        stack.adoptions.set(derivedName(ADOPTION_PREFIX, key), adoptedName(key, inCompose));
+    }
+  }
 }

@@ -60,6 +60,33 @@ export function translateAttachments(service: ServiceDraft, stack: StackDraft): 
       return [key, { ...raw, ...(names.length > 0 && { aliases: names }) }];
     }),
   );
+  const declared = Object.values(source.networks).flatMap(({ aliases }) => aliases);
+  resolveOwnName(service, [service.name, ...added, ...declared], stack);
+}
+
+const namedHosts = (words: readonly string[]): string[] =>
+  words.join(" ").match(/(?<=:\/\/|\s-h ?|host[= ])[\w.-]+(?![\w.-]|:[^\s/]*@)|(?<![\w./-])[\w.-]+(?=:\d)/gi) ?? [];
+
+/**
+ * Under Compose, a container can listen on its service's name and check its health through it. On a swarm, the name is
+ * a virtual IP that resolves only once a task is healthy. As the host name, it gets the task's address in `/etc/hosts`.
+ */
+function resolveOwnName(service: ServiceDraft, names: readonly string[], { findings }: StackDraft): void {
+  const { source, existing, place } = service;
+  if (!service.getsDefaults || service.usesHostNetwork) return;
+  const ownName = (hosts: readonly string[]) => hosts.find((host) => names.includes(host) && host.length < 64);
+  const checked = ownName(namedHosts(source.healthcheck.test));
+  const variables = Object.entries(source.environment).map((entry) => entry.join("="));
+  const used = checked ?? ownName(namedHosts([...(source.entrypoint ?? []), ...source.command, ...variables]));
+  // Replicas may rely on distinct host names, and a new host name would restart a service that has not changed.
+  const isSingle = service.replicas <= 1 && !source.deploy.mode.startsWith("global");
+  const keepsHostname = existing && existing.TaskTemplate.ContainerSpec.Hostname !== used;
+  if (used && isSingle && !source.hostname && !keepsHostname) service.fields.hostname = used;
+  else if (checked && checked !== source.hostname)
+    findings.note(
+      `${place}.healthcheck`,
+      `warning: ${checked} resolves only once a task is healthy; check localhost, or set hostname: ${checked}`,
+    );
 }
 
 /**

@@ -22,7 +22,26 @@ export function translatePlacement(stack: StackDraft): void {
       service.labels["skein.placement.writers"] = "multiple";
   }
   for (const group of volumeGroups(stack)) placeGroup(group, stack);
-  for (const service of stack.services) constrainPlatform(service, stack);
+  for (const service of stack.services) {
+    warnOfAnyHost(service, stack);
+    constrainPlatform(service, stack);
+  }
+}
+
+/** Warns of settings that mean one particular host under Compose. A constraint would cost the service its failover. */
+function warnOfAnyHost(service: ServiceDraft, { swarm, findings }: StackDraft): void {
+  const { source, place, constraints, homeNodeId } = service;
+  if (!service.getsDefaults || choosesItsNodes(service) || constraints.length > 0 || swarm.nodes.length < 2) return;
+  const usesItsHost =
+    service.usesHostNetwork ||
+    source.ports.some(({ mode }) => mode === "host") ||
+    source.extra_hosts.some((entry) => entry.endsWith("host-gateway"));
+  if (!usesItsHost) return;
+  findings.note(
+    place,
+    "warning: it uses its host's addresses, and may run on any node; to choose one, add a constraint such as " +
+      `node.hostname==${surveyedNodeName(swarm, homeNodeId)} under deploy.placement`,
+  );
 }
 
 /** A backup job needs no placement, because the managers run it on the node that has the volumes. */
@@ -82,6 +101,9 @@ const usesHostPath = ({ storage }: ServiceDraft, { project }: StackDraft): boole
     ({ type, source }) => type === "bind" || /^\/(?!\/)/.test(project.volumes[source]?.driver_opts.device ?? ""),
   );
 
+const isTmpfsVolume = (name: string, { project }: StackDraft): boolean =>
+  Object.values(project.volumes).some((volume) => volume.name === name && volume.driver_opts.type === "tmpfs");
+
 function placeGroup(group: readonly ServiceDraft[], stack: StackDraft): void {
   const { swarm, findings } = stack;
   const movable = group.filter((service) => service.getsDefaults && !choosesItsNodes(service));
@@ -107,17 +129,29 @@ function placeGroup(group: readonly ServiceDraft[], stack: StackDraft): void {
 
   // Pins are enough if whichever task is placed first finds all the data. Unlike a constraint, they allow a move.
   const sharesAll = volumes.every((name) => group.every((service) => localVolumes(service, stack).includes(name)));
-  const arePinsEnough = sharesAll && group.every(({ replicas, getsDefaults }) => replicas <= 1 && getsDefaults);
+  // A tmpfs volume has no data that a pin could follow.
+  const sharesOnlyMemory = group.length > 1 && volumes.every((name) => isTmpfsVolume(name, stack));
+  const arePinsEnough =
+    sharesAll && !sharesOnlyMemory && group.every(({ replicas, getsDefaults }) => replicas <= 1 && getsDefaults);
   const hasOwnPlacement = group.some(
     ({ source: { deploy } }) =>
       Object.keys(deploy.placement.raw).length > 0 || deploy.labels["skein.placement.stay"] === "false",
   );
+  const namesOneNode = chosen.values().some((constraint) => /^node\.(?:id|hostname)\s*==/.test(constraint));
+  const sharer = group.find(canPin);
+  if (sharer && volumes.length > 0 && hasOwnPlacement && !arePinsEnough && !namesOneNode)
+    findings.note(
+      sharer.place,
+      `warning: tasks on different nodes get separate copies of ${volumes.join(", ")}; ` +
+        "to share the files, allow only one node under deploy.placement",
+    );
   const [first] = movable;
   if (!first || volumes.length === 0) return;
   const needsItsNode = checkExternalVolumes(group, volumes, hasOwnPlacement, stack);
   if ((arePinsEnough && !needsItsNode) || hasOwnPlacement) return;
   const dataNodes = [...new Set(volumes.flatMap((name) => swarm.volumeNodes.get(name) ?? []))];
-  if (dataNodes.length <= 1) constrain(`node.id==${dataNodes[0] ?? nodeForNewVolumes(swarm)}`);
+  if (dataNodes.length <= 1 || sharesOnlyMemory)
+    constrain(`node.id==${dataNodes.sort()[0] ?? nodeForNewVolumes(swarm)}`);
   else {
     const nodes = dataNodes.map((id) => surveyedNodeName(swarm, id)).join(", ");
     findings.fail(

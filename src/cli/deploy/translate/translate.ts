@@ -13,7 +13,7 @@ import {
 } from "./inputs.ts";
 import { keyRules } from "./key-table.ts";
 import { translateLifecycle } from "./lifecycle.ts";
-import { translateMounts, translateVolumes } from "./mounts.ts";
+import { adoptForDisabledServices, translateMounts, translateVolumes } from "./mounts.ts";
 import { translateAttachments, translateNetworks } from "./networks.ts";
 import { translatePlacement } from "./placement.ts";
 import { translatePorts } from "./ports.ts";
@@ -54,6 +54,7 @@ export function translateProject(inputs: TranslationInputs, findings: DeployFind
       );
     }
   }
+  adoptForDisabledServices(stack);
   translatePlacement(stack);
   for (const service of stack.services) checkValueTemplates(service, stack);
   return stack;
