@@ -281,6 +281,33 @@ describe("skein deploy", { concurrency: true }, () => {
     }
   });
 
+  test("builds with files from standard input and from a pipe", async () => {
+    await using project = await LabProject.create(lab, "piped", {
+      "base.yaml": { name: "piped", services: { app: { ...sleeper, image: undefined, build: "." } } },
+      "override.yaml": { services: { app: { build: { args: { VERSION: "2" } } } } },
+      Dockerfile: "FROM busybox\nARG VERSION=1\nRUN echo $VERSION >/version",
+    });
+    const version = () => project.shell("docker exec piped_app.1 cat /version");
+    await project.shell("skein deploy --yes -f - <base.yaml");
+    assert.equal(await version(), "1\n");
+    await project.shell("bash -c 'skein deploy --yes -f base.yaml -f <(cat override.yaml)'");
+    assert.equal(await version(), "2\n");
+  });
+
+  test("builds before it asks to stop Compose", async () => {
+    await using project = await LabProject.create(lab, "early", {
+      "compose.yaml": { services: { app: { ...sleeper, image: undefined, build: "." } } },
+      Dockerfile: "FROM busybox",
+    });
+    await project.shell("docker compose up --detach");
+    project.write({ Dockerfile: "FROM busybox\nRUN exit 42" });
+    const { code, stdout, stderr } = await project.tryDeploy("--yes");
+    assert.equal(code, 1);
+    assert.match(stdout + stderr, /exit code: 42/);
+    assert.doesNotMatch(stderr, /still runs under Compose/);
+    await project.shell("docker compose down");
+  });
+
   test("keeps a registry's image until the file asks for a pull", async () => {
     const { host, state } = hostOf(lab.lab, "manager");
     await using registry = await startRegistry({ scratch: host.stateDir, state }, 5000, { address: host.address });
