@@ -90,7 +90,7 @@ export class Worker {
   }
 
   /** Applies an assignment message. Resolves when its tasks have runners. `session` aborts when the session ends. */
-  apply(message: AssignmentsMessage, session?: AbortSignal): Promise<void> {
+  apply(message: AssignmentsMessage, session = this.#closing.signal): Promise<void> {
     return this.#change(async () => {
       if (this.#closing.signal.aborted) return;
       this.#session = session;
