@@ -24,6 +24,8 @@ import { type Placement, placeTasks } from "./place.ts";
 const EARLY_FAILURE_MS = FAILURE_WINDOW_MS / MAX_FAILURES;
 /** Without a health check, even a release that crashes on startup is RUNNING for a moment. */
 const STARTUP_MS = 10_000;
+/** A task's status may still have been on its way to the store when its successor was planned. */
+const STATUS_LAG_MS = 5_000;
 
 const byCreation = (a: Task, b: Task): number => timestampMs(a.meta?.createdAt) - timestampMs(b.meta?.createdAt);
 
@@ -103,6 +105,11 @@ export function withCurrentLocation(task: Task, slotOf: (task: Task) => readonly
   const before = slotOf(task)
     .filter((other) => byCreation(other, task) < 0)
     .sort(byCreation);
+  // The task's location already reflects the predecessors that had ended. It may also reflect a later one that has
+  // since been deleted with its node, so computing it again would bring an older location back.
+  const plannedAt = timestampMs(task.meta?.createdAt) - STATUS_LAG_MS;
+  const hadEnded = (other: Task) => isOver(other) && timestampMs(other.meta?.updatedAt) < plannedAt;
+  if (task.dataLocation && before.every(hadEnded)) return task;
   const dataLocation = locationForVersion(dataLocationOf(before, wall), task, before);
   return dataLocation && dataLocation.nodeId !== task.dataLocation?.nodeId ? { ...task, dataLocation } : task;
 }
