@@ -59,9 +59,10 @@ export const scalingDownKeepsTheBestSlots: Invariant = (swarm, fail) =>
       return;
     const refuse = (why: string) => fail(`scaling down removes ${taskName(task)}, although ${why}`);
     if (stay) return kept.flat().some(({ slot }) => slot > task.slot) && refuse("a higher slot remains");
-    const isReplacing = kept.some(
-      (slot) => slot.length > 1 || slot.some((one) => swarm.timesOf(one).created === swarm.now),
-    );
+    const beginsOrHandsOver = (other: Task) =>
+      swarm.timesOf(other).created === swarm.now ||
+      swarm.neighboursOf(other).before.some((earlier) => swarm.timesOf(earlier).givenUp === swarm.now);
+    const isReplacing = kept.some((slot) => slot.length > 1 || slot.some(beginsOrHandsOver));
     if (isReplacing || !swarm.isAvailable(task.nodeId) || stateOf(task) !== TaskState.RUNNING) return;
     if (!kept.flat().every(isLive)) return;
     const hasCrashed = (one: Task) => swarm.neighboursOf(one).before.some(hasExited);
