@@ -87,6 +87,9 @@ function pairAfter(before: Service | undefined, after: Service, other: Service, 
   // A change of the first service alone causes no comparison, or a forgotten copy would start beside a database when
   // that is reconfigured.
   const isReconfigured = old && !isSameWorkload(old, own) && (arrives || secondId === after.id || earlier > 0);
+  // The deploy has reached both twins. A comparison after the running one's automatic rollback would end the wait.
+  if (pair && isReconfigured && !gainsStorage && isSameWorkload(own, theirs))
+    return create(TwinPairSchema, { firstId, secondId });
   const unsettledChanges = earlier + (!pair || gainsStorage || isReconfigured ? 1 : 0);
   return create(TwinPairSchema, { firstId, secondId, unsettledChanges });
 }
