@@ -872,4 +872,34 @@ export const regressions: Record<string, Scenario> = {
       { do: "rejoin", host: "w1" },
     ],
   },
+  "a release that fails after its node was lost does not complete": {
+    seed: 840520,
+    stack: {
+      a: { program: "server", healthCheck: true, stay: true, label: "skein.failover.delay=0s", parallelism: 0 },
+    },
+    fastClock: "m2",
+    steps: [
+      { do: "scale", service: "a", replicas: 5, wait: 0.05 },
+      { do: "edit and deploy", service: "a", change: { program: "never healthy" }, wait: 4 },
+      { fault: "partition", host: "a", seconds: 20 },
+      { fault: "leader change", wait: 0.05 },
+      { fault: "partition", host: "a", seconds: 4, wait: 1 },
+      { do: "edit and deploy", service: "a", change: { program: "crashes later" }, wait: 4 },
+    ],
+  },
+  "a twin keeps waiting after the running one has rolled back": {
+    seed: 840540,
+    stack: {
+      a: { mount: "shared volume", stay: true, onFailure: "rollback" },
+      b: { mount: "shared volume", stay: true, onFailure: "rollback", twin: true },
+    },
+    steps: [
+      { do: "edit all and deploy", wait: 0 },
+      { do: "edit all and deploy", wait: 4 },
+      { fault: "late disk", host: "a", seconds: 45, wait: 4 },
+      { do: "scale", service: "a", replicas: 1, wait: 0 },
+      { do: "update --force", service: "a" },
+      { fault: "late disk", host: "a", seconds: 10 },
+    ],
+  },
 };

@@ -293,6 +293,10 @@ function advance(
   if (turn.state === "monitored") return { next: task && !isOver(task) ? turn : over };
 
   if (task && isDesiredRunning(task)) {
+    // A task on a lost node is not stopped until its successor runs, so that successor's failure must end the turn.
+    const successors = slot.tasks.slice(slot.tasks.indexOf(task) + 1);
+    const exited = successors.find((other) => hasExitedByItself(other) && !isOutdated(other, world));
+    if (exited) return { next: over, exited };
     const runs = stateOf(task) === TaskState.RUNNING && !slot.stops.some((stop) => stop.task === task);
     return runs ? advance({ state: "monitored", taskId: task.id, endedAt: world.now }, slot, world) : { next: turn };
   }
