@@ -15,6 +15,7 @@ import {
   mountSourceOf,
   neverRestarts,
   rolloutOf,
+  isOutdated,
 } from "./specs.ts";
 
 /** A volume move or a backup job has needed the task's volume since then. */
@@ -109,7 +110,9 @@ export function onReplacement(swarm: Observer, listener: (task: Task, replaced: 
   swarm.onTask((task, old) => {
     const service = !old && !task.jobIteration && swarm.view.get("service", task.serviceId);
     if (!service || !isSameVersion(task, service)) return;
-    const replaced = swarm.neighboursOf(task).before.findLast((one) => swarm.timesOf(one).givenUp >= swarm.now);
+    const candidates = swarm.neighboursOf(task).before.filter((other) => swarm.timesOf(other).givenUp >= swarm.now);
+    // A move replaces the task that keeps serving, even if a rollback cancels that task's successor at the same moment.
+    const replaced = candidates.findLast((other) => isUp(other) && !isOutdated(other, service)) ?? candidates.at(-1);
     if (replaced && replaced.desiredState !== TaskState.REMOVE && !swarm.predatesRestore(replaced))
       listener(task, replaced, service);
   });

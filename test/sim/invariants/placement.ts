@@ -149,6 +149,8 @@ export const refusalsAreTrue: Invariant = (swarm, fail) =>
             .match(/\b(?:cpu|memory|gpu)/g) ?? [];
         if (lacking.some((one) => one !== reservationOf(task)))
           return `${taskName(task)} has not reserved all of this: ${reasonOf(task)}`;
+        // The search before a first pin waits 4 s for the host's former node, and the task keeps its status meanwhile.
+        if (swarm.intentOf(task).definition.stay && swarm.didSince(swarm.now - 8_000, "rejoin")) return [];
         const node = swarm.view.all("node").find(({ id }) => (task.nodeId || id) === id && fits(swarm, task, id));
         return node ? `${taskName(task)} has ${reasonOf(task)}, although ${node.id} could take it` : [];
       }),

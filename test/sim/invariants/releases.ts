@@ -214,9 +214,6 @@ export const rollbacksFollowTheirConfig: Invariant = (swarm, fail) => {
   );
   onTurn(swarm, (task, replaced, service) => {
     if (!isRollingBack(service) || swarm.neighboursOf(replaced).after.length > 1) return;
-    // A drain's successor does not count, even if it takes the place of one that the rollback has cancelled.
-    const isOnlyMoving = (other: Task) => isUp(other) && !isOutdated(other, service) && isOnDrainedNode(swarm, other);
-    if (swarm.neighboursOf(replaced).before.some(isOnlyMoving)) return;
     const config = rolloutOf(swarm, service, true);
     if (!isStateful(replaced) && isWanted(replaced) !== config.startFirst) {
       fail(`the rollback of ${taskName(replaced)} does not have the order of rollback_config`);
