@@ -86,7 +86,7 @@ const isSuccessfulOneShot = (task: Task): boolean =>
 /** Goes from the oldest task to the first that is too young, so that only one node is asked for an early heartbeat. */
 function hasAnyWorkedFor(tasks: readonly Task[], ms: number, world: OrchestratorInputs): boolean {
   const running = tasks
-    .filter((task) => isUp(task, world) && !task.status?.ending)
+    .filter((task) => isDesiredRunning(task) && isUp(task, world) && !task.status?.ending)
     .map((task) => ({ task, since: stateSince(task, world) }));
   for (const { task, since } of running.sort((a, b) => a.since - b.since)) {
     if (hasWorkedFor(task, ms, world)) return true;
