@@ -467,6 +467,8 @@ describe("hostile peers of a manager", { skip }, () => {
     const token = createToken(cluster.root.certPem);
     secrets.add(token);
     const refused = forgers.ask<number>("forged", { addr, rootPem: cluster.root.certPem, token });
+    // If the test fails first, the end of the child process must not hide that error.
+    refused.catch(() => {});
     let joined = 0;
     let over = false;
     const joining = (async () => {
