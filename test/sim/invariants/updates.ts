@@ -33,6 +33,7 @@ import {
   releaseIn,
   rolloutOf,
   wasJustWanted,
+  neverRestarts,
 } from "./specs.ts";
 import { awaitsReport, mayAwaitProof } from "./proofs.ts";
 
@@ -133,6 +134,8 @@ const actionsHaveTheirFailures: Invariant = (swarm, fail) =>
     if (message === old.updateStatus?.message) return;
     const { monitorMs, onFailure, failureRatio } = rolloutOf(swarm, old);
     const refuse = (why: string) => fail(`"${message}", although ${why}`);
+    // A first batch that was stopped and is not restarted can never prove its version.
+    if (!hasExited(culprit) && !isWanted(culprit) && neverRestarts(culprit) && mayAwaitProof(swarm, old)) return;
     if (!hasExited(culprit)) return refuse("that task has not exited by itself");
     // A replica that keeps its old task, because the new one is not restarted, ends the update as paused.
     if (

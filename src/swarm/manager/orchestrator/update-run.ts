@@ -190,8 +190,10 @@ export class UpdateRun {
     if (!awaitsBatch(slots, world)) return [];
     return slots.flatMap((slot) => {
       const task = !this.hasFailed(slot) && trialTask(slot, world);
-      if (!task || !hasExitedByItself(task) || isOutdated(task, world)) return [];
-      return slot.phase !== "finished" && this.#earlierFailures.has(task.id) ? [] : task;
+      if (!task || isOutdated(task, world)) return [];
+      // A task that is not restarted can prove nothing, even if a drain has stopped it.
+      if (slot.phase === "finished") return isOver(task) ? task : [];
+      return hasExitedByItself(task) && !this.#earlierFailures.has(task.id) ? task : [];
     });
   }
 
@@ -235,7 +237,9 @@ export class UpdateRun {
       keepsVersion ||
       slots.some(isPending) ||
       this.#fetching.size > 0 ||
-      this.#turns.entries().some(([key, { state }]) => state !== "over" && !unplaced.has(key))
+      this.#turns
+        .entries()
+        .some(([key, { state }]) => state === "monitored" || (state !== "over" && !unplaced.has(key)))
     ) {
       const waitingFor = slots.some(({ update }) => update === "waiting") ? updateObstacle(world) : undefined;
       const otherWait = firstDataWait(slots, world) ?? this.#proofWait(slots, world);
