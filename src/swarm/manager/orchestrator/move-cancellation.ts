@@ -27,7 +27,9 @@ export function reasonToCancelMove(
   if (update === "due") {
     // A start-first successor may already be starting, and the update takes it over.
     const isSuccessorIdle = hasBegunMove(current) && !movesStartFirst(world.service, current);
-    return isSuccessorIdle ? "its service is being updated" : undefined;
+    // An update whose tasks keep failing would otherwise keep the rebalance waiting forever.
+    const isStalledRebalance = move.to !== "" && !isDrained(world.node(current.nodeId)) && hasStalled(world);
+    return isSuccessorIdle || isStalledRebalance ? "its service is being updated" : undefined;
   }
   if (isDrained(world.node(current.nodeId))) return undefined;
   if (!move.to) return "its node is no longer drained";
