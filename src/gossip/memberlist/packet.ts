@@ -37,7 +37,7 @@ export function encodeCompounds(messages: readonly Uint8Array[]): Buffer[] {
   return compounds;
 }
 
-/** Splits a compound message into its parts. If it is cut off, `truncated` is the number of parts that were lost. */
+/** Splits a compound message into its parts. If it is incomplete, `truncated` is the number of parts that were lost. */
 export function decodeCompound(bytes: Buffer): { parts: Buffer[]; truncated: number } {
   const count = bytes[1] ?? 0;
   let at = COMPOUND_HEAD + COMPOUND_PART * count;

@@ -1,6 +1,6 @@
 /**
  * Tracks up to what time each node's task statuses are current. A task stays RUNNING in the store while its daemon is
- * stalled, restarting or cut off, so only a heartbeat shows that no failure was left unreported.
+ * stalled, restarting or partitioned, so only a heartbeat shows that no failure was left unreported.
  *
  * The response to a heartbeat sets the time of the next one, also on a Docker node. So a heartbeat is requested just
  * before each time of interest, and a responding node causes no wait.
