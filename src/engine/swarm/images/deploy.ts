@@ -19,6 +19,7 @@ import { shortId } from "../../../base/id.ts";
 import { containerOf } from "../../../swarm/specs/image-pin.ts";
 import { createdAt } from "../../../swarm/manager/orchestrator/task.ts";
 import { isOnNode, stateOf } from "../../../swarm/manager/tasks.ts";
+import { isScaledToZero } from "../../../swarm/manager/volume-moves/first-restore.ts";
 import type { ControlApi } from "../../../swarm/types.ts";
 import { type ClockOffsets, managerTimes } from "./clocks.ts";
 import { hasCredentials } from "./credentials.ts";
@@ -180,9 +181,6 @@ async function chooseBuild(context: Context, isForced: boolean): Promise<Choice>
   const needsTransfer = isForced || (await reliesOnTransfer(context));
   return { imagePin: create(ImagePinSchema, { variants, needsTransfer }) };
 }
-
-const isScaledToZero = ({ spec }: Service): boolean =>
-  spec?.mode.case === "replicated" && spec.mode.value.replicas === 0n;
 
 /**
  * Whether an update that keeps the tasks changes nothing else either, like `service update --image` with the same tag.
