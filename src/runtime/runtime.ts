@@ -380,7 +380,7 @@ class ContainerdRuntime implements Runtime {
   }
 
   /**
-   * Tells systemd about limits that are already set in the cgroup. A failure is only logged, because the limits still
+   * Notifies systemd of limits that are already set in the cgroup. A failure is only logged, because the limits still
    * apply until systemd reloads its units.
    */
   async #setScopeProperties(scope: string, assignments: readonly string[]): Promise<void> {

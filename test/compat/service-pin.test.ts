@@ -17,7 +17,7 @@ test("a removed service's pin and node are still known", () => {
   assert.equal(volumePins.find(({ serviceName }) => serviceName === "removed")?.nodeId, "n1");
 });
 
-test("stored twins keep their order, and whether they run side by side", () => {
+test("stored twins keep their order, and whether they run in parallel", () => {
   const { twinPairs } = decodeObject("cluster", read("twin-pairs-1.pb"), 1n);
   assert.deepEqual(
     twinPairs.map((pair) => [pair.firstId, pair.secondId, pair.sideBySide, pair.unsettledChanges]),

@@ -420,7 +420,7 @@ test("an update onto a twin's volume keeps the old task until the twin has stopp
 
 for (const origin of ["were declared safe", "predate the record of twins"]) {
   test(
-    `twins that ${origin} restart, update and scale side by side`,
+    `twins that ${origin} restart, update and scale in parallel`,
     withSecond(onDirectory, async (world) => {
       await createCopy(world, "app_c", "");
       await world.call("POST", "/skein/v1/services/app_c/pin?multipleWriters=1");

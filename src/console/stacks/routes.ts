@@ -16,7 +16,7 @@ const MAX_UPLOAD_BYTES = 64 << 20;
 /** Lists what an exported file fails to express, given its comparison with the running stack. */
 function omissions({ services, networks, others }: StackComparison): string[] {
   const settings = services.flatMap(({ name, before, after }) => {
-    // List indexes are dropped from the paths, because a position tells the user little.
+    // List indexes are dropped from the paths, because a position is of little use to the user.
     const paths = before ? differingPaths(before, after).map((path) => path.replace(/\.\d+(?=\.|$)/g, "")) : [];
     return [...new Set(paths)].map((path) => `${name}: ${path.replace(/^TaskTemplate\.(?:ContainerSpec\.)?/, "")}`);
   });

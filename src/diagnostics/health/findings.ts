@@ -68,7 +68,7 @@ export const finding = <Code extends ProblemCode>(
 
 /**
  * Derives a stable key from a problem's text. Counts are masked, because they change while the problem persists.
- * Addresses are kept, because they tell problems apart.
+ * Addresses are kept, because they distinguish problems.
  */
 const keyOf = ({ code, text }: HostProblem): string =>
   code === "disk-full" ? "" : text.replace(/(?<![\w.:])\d+(?![\w.:])/g, "N");

@@ -34,7 +34,7 @@ const describeWork = ({ host, mounts, request: { config } }: SimContainer) => [
   config.Env,
 ];
 
-/** Services that have once written side by side, for whatever reason, may go on doing so. */
+/** Services that have once written in parallel, for whatever reason, may go on doing so. */
 const twinsTakeTurns: Invariant = (swarm, fail) => {
   const sideBySide = new Set<string>();
   const assignedAt = new Map<string, number>();

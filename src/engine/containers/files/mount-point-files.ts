@@ -1,5 +1,5 @@
 /**
- * Tells mount points apart from real data. To mount a single file, the OCI runtime creates an empty file as the mount
+ * Distinguishes mount points from real data. To mount a single file, the OCI runtime creates an empty file as the mount
  * point. If that file lies inside a volume or bind mount, it stays there and makes the directory look used.
  */
 import { posix } from "node:path";

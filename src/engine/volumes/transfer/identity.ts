@@ -1,6 +1,6 @@
 /**
  * Reads and writes the identities in this node's volume records. An identity consists of a data ID, which all copies of
- * a volume share, and a generation, which each move or restore raises. The managers use it to tell the current copy
+ * a volume share, and a generation, which each move or restore raises. The managers use it to distinguish the current copy
  * from stale ones. An identity that another swarm assigned is not reported, and can be replaced.
  */
 import type { CopyReport, CopySync, DataIdentity, IdentitySet, ProvenCopy } from "../../../swarm/volumes/transfers.ts";

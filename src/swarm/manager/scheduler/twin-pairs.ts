@@ -1,6 +1,6 @@
 /**
  * Records which services are twins, so that a later change of either does not put two writers on one volume. Twins take
- * turns unless they already run side by side; `writers.ts` enforces that. The pairs are in the cluster object, because a
+ * turns unless they already run in parallel; `writers.ts` enforces that. The pairs are in the cluster object, because a
  * write to the other service would fail a deploy that is about to update it.
  */
 import { create, equals } from "@bufbuild/protobuf";

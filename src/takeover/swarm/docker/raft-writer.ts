@@ -56,6 +56,6 @@ export function writeRaftState(dockerDir: string, { dataKey, index, member, obje
   ]);
   const segment = join(dockerDir, WAL_DIR, `${fileName(0n, 0n)}.wal`);
   writeFileAtomic(segment, bytes);
-  // Extend the segment to the size that Docker allocates, so that a reader can tell a torn write from a truncated file.
+  // Extend the segment to the size that Docker allocates, so that a torn write differs from a truncated file.
   truncateSync(segment, SEGMENT_BYTES);
 }
