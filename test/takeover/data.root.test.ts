@@ -1,6 +1,6 @@
 /** Data in unusual places survives a takeover, Docker's removal, and a return without skeind. */
 import assert from "node:assert/strict";
-import { readFileSync, writeFileSync } from "node:fs";
+import { mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, describe, test } from "node:test";
 import { hostOf } from "../../src/lab/lab.ts";
@@ -21,8 +21,17 @@ function stepsOf(heading: string, stateDir: string): string {
     .map((page) => readFileSync(new URL(`../../docs/${page}`, import.meta.url), "utf8"))
     .join("\n");
   const steps = /```sh\n(.*?)```/s.exec(manual.slice(manual.indexOf(`## ${heading}`)))?.[1] ?? assert.fail(heading);
-  const dirs: Record<string, string> = { "/var/lib/docker": "/docker", "/var/lib/skein": "", "/srv/disk": "/disk" };
-  return steps.replace(/^systemctl.*\n/gm, "").replace(/\/var\/lib\/\w+|\/srv\/disk/g, (dir) => stateDir + dirs[dir]);
+  const dirs: Record<string, string> = {
+    "/var/lib/docker": "/docker",
+    "/var/lib/skein": "",
+    "/srv/disk": "/disk",
+    "/etc/systemd/system": "/units",
+  };
+  // Every absolute path must be redirected, or the commands would change the machine that runs the test.
+  return steps.replace(/^systemctl.*\n/gm, "").replace(/(?<=[\s"'=>])\/\S*/g, (path) => {
+    const dir = Object.keys(dirs).find((known) => path.startsWith(known)) ?? assert.fail(`${path} is outside the lab`);
+    return stateDir + dirs[dir] + path.slice(dir.length);
+  });
 }
 
 describe("a host that has grown over the years", () => {
@@ -208,7 +217,12 @@ test("the manual's emergency procedure gives Docker the volumes", async () => {
   await convert(lab, "host", "run");
   await host.docker("exec web", "echo later >/data/later");
   await powerOff(lab, "host");
-  assert.equal((await runCommand(["sh", "-ec", stepsOf("If skeind is down", lab.host("host").stateDir)])).stderr, "");
+  const { stateDir } = lab.host("host");
+  const dropIns = join(stateDir, "units/docker.service.d");
+  mkdirSync(dropIns, { recursive: true });
+  for (const name of ["own.conf", "zzzz-skein.conf"]) writeFileSync(join(dropIns, name), "");
+  assert.equal((await runCommand(["sh", "-ec", stepsOf("If skeind is down", stateDir)])).stderr, "");
+  assert.deepEqual(readdirSync(dropIns), ["own.conf"]);
   lab.lab.state.engines.host = "dockerd";
   await powerOn(lab, "host");
   await host.docker("start web");
