@@ -1120,4 +1120,44 @@ export const regressions: Record<string, Scenario> = {
       { do: "rollback", service: "c", wait: 0.05 },
     ],
   },
+  "a task that cannot move keeps running while another service's move is retried": {
+    seed: 880096,
+    stack: {
+      a: { replicas: 4, image: "built on a manager", download: 6, startFirst: true, parallelism: 2 },
+      b: { replicas: 3, download: 6, maxPerNode: 1, spreadOverZones: true, delay: 8, monitor: 1 },
+    },
+    fastClock: "m1",
+    steps: [
+      { do: "rebuild and update --image", service: "a", wait: 4 },
+      { do: "rollback", service: "a", wait: 0 },
+      { do: "edit and deploy", service: "a", change: { mistyped: false }, wait: 15 },
+      { do: "rebuild and update --image", service: "a", wait: 0 },
+      { do: "drain", host: "a", wait: 4 },
+      { do: "edit and deploy", service: "a", change: { mistyped: true }, wait: 4 },
+    ],
+  },
+  "a slot that is not restarted gets one more task after a start-first rollback": {
+    seed: 881282,
+    stack: {
+      a: { replicas: 2, healthCheck: true, startFirst: true, onFailure: "rollback", restart: "none" },
+      b: { replicas: 2, healthCheck: true, failureRatio: 0.5, onFailure: "continue", restart: "none" },
+    },
+    secondWorker: true,
+    steps: [
+      { do: "edit and deploy", service: "a", change: { program: "server" }, wait: 40 },
+      { do: "edit and deploy", service: "a", change: { program: "cannot start" }, wait: 15 },
+      { do: "edit and deploy", service: "a", change: { program: "cannot start" }, wait: 15 },
+      { do: "rollback", service: "a", wait: 4 },
+      { fault: "daemon restart", host: "m1", seconds: 10, wait: 0.05 },
+      { do: "rollback", service: "a", wait: 0.05 },
+      {
+        do: "edit and deploy",
+        service: "a",
+        change: { program: "server", healthCheck: true, startFirst: false },
+        wait: 1,
+      },
+      { do: "drain", host: "w1" },
+      { do: "activate", host: "w1" },
+    ],
+  },
 };

@@ -30,6 +30,7 @@ import {
 } from "./observer.ts";
 import {
   awaitsItsData,
+  differsFromSpec,
   isOutdated,
   isRollingBack,
   isRollingOut,
@@ -82,10 +83,13 @@ export const everyStopHasACause: Invariant = (swarm, fail) => {
     if (isTimedOutLiveJob(swarm, task)) return;
     fail(`${taskName(task)} is stopped without a cause, or too early`);
   });
-  onReplacement(swarm, (_, replaced) => {
+  onReplacement(swarm, (_, replaced, service) => {
     if (!wasWorking(swarm, replaced) || isUpdated(swarm, replaced) || isNeededForVolume(swarm, replaced)) return;
     const isReleased = swarm.didSince(swarm.decidedSince, "release");
-    if (neverRestarts(replaced) && !isReleased)
+    // The slot's last attempt was a release that has been withdrawn, so the slot is still due for the current spec.
+    const lastAttempt = swarm.neighboursOf(replaced).after.at(-2);
+    const isDue = lastAttempt !== undefined && !isWanted(replaced) && differsFromSpec(lastAttempt, service);
+    if (neverRestarts(replaced) && !isReleased && !isDue)
       fail(`${taskName(replaced)} is replaced under the restart condition none`);
     if (!mustStopAtOnce(swarm, replaced) && !isOnDrainedNode(swarm, replaced) && !isRebalanced(replaced))
       fail(`${taskName(replaced)} gets a successor without a cause`);

@@ -2,7 +2,17 @@
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import type { SimContainer } from "../fakes/machine.ts";
-import { awaitsImage, hasFailed, type Invariant, isLive, isUp, reasonOf, stateOf, taskName } from "./observer.ts";
+import {
+  awaitsImage,
+  hasFailed,
+  type Invariant,
+  isLive,
+  isUp,
+  isWanted,
+  reasonOf,
+  stateOf,
+  taskName,
+} from "./observer.ts";
 
 const written = (container: SimContainer | undefined): string[] =>
   container?.mounts.flatMap(({ kind, source, writable }) => (writable && kind !== "socket" ? source : [])) ?? [];
@@ -71,7 +81,10 @@ export const drainsDoNotWaitInVain: Invariant = (swarm, fail) => {
   /** A task that cannot move may outlast these, because they may need it to start or to finish their work. */
   const isMoving = (task: Task) => {
     const status = swarm.containers.get(task.id)?.status;
-    const next = swarm.neighboursOf(task).after.find((one) => isLive(one) && one.nodeId !== "");
+    const { after } = swarm.neighboursOf(task);
+    // A drain keeps trying until its deadline, so the move continues while a failed successor awaits its restart.
+    if (isUp(task) && after.some((successor) => isWanted(successor) && hasFailed(successor))) return true;
+    const next = after.find((one) => isLive(one) && one.nodeId !== "");
     const waits = isUp(task) && /^waiting for the (?:service's update|drain's deadline)/.test(reasonOf(task));
     return next ? status === "running" || !isUp(next) : isQueued(task) || waits || awaitsImage(task);
   };
