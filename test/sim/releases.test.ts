@@ -458,3 +458,16 @@ for (const startFirst of [false, true]) {
     },
   );
 }
+
+scenario(
+  "a task that waits for its predecessor's host port takes another node after a minute",
+  { replicas: 2, port: "host", grace: 70, monitor: 1, network: true, serves: "clients" },
+  async (world) => {
+    await world.release({}, 100);
+    const pending = world.tasks.find((task) => !isUp(task));
+    assert.match(pending?.status?.err ?? "", /^waiting for an earlier task to stop on node /);
+    await world.pass(25);
+    assert.equal(world.tasks.filter(isUp).length, 2);
+    assert.equal(world.swarm.running.length, 3, "the predecessor is still stopping");
+  },
+);

@@ -1,10 +1,12 @@
 /** The scheduler assigns a node to each PENDING task, or records in its status why none is suitable. */
 import { timestampFromMs } from "@bufbuild/protobuf/wkt";
 import type { Node, Task, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
-import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
+import { Mount_Type, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { pushAll } from "../../../base/collections/list.ts";
 import type { Logger } from "../../../base/log.ts";
 import type { Clock } from "../../../base/time/clock.ts";
+import { containerOf } from "../../specs/image-pin.ts";
+import { nodeNameOf } from "../../status/names.ts";
 import { isStateful } from "../../volumes/storage.ts";
 import type { Reader } from "../../store/memory.ts";
 import type { ObjectStore, StoreChange } from "../../store/store.ts";
@@ -120,7 +122,7 @@ export class Scheduler {
       if (change.action === "remove" || !isWaiting(change.object)) {
         this.#waiting.delete(id);
         this.#searches?.forget(id);
-      } else if (!this.#waiting.has(id)) {
+      } else if (!this.#waiting.has(id) || change.old?.desiredState !== change.object.desiredState) {
         this.#waiting.set(id, {});
         this.#untried.add(id);
       }
@@ -189,6 +191,8 @@ export class Scheduler {
         placements.push({ ...book(task, info), message });
       } else if (task.nodeId === "" && !(info && awaitsVacancy(task, info))) free.push(task);
       else if (hold) refuse(task, hold.reason);
+      else if (info && task.nodeId === "")
+        refuse(task, `waiting for an earlier task to stop on node ${nodeNameOf(info.node)}`);
       else refuse(task, pipeline.explain(), pipeline.cause());
     }
     const groups = Map.groupBy(split(free, hasFreedPlace).flat(), (task) =>
@@ -280,7 +284,13 @@ const changesSlots = ({ kind, object }: StoreChange): boolean => kind === "servi
  */
 function awaitsVacancy(task: Task, { node, tasks }: NodeInfo): boolean {
   if (isInvalid(node) || task.origin || followsDataTo(task, node.id)) return false;
-  return tasks.values().some((other) => other.serviceId === task.serviceId && !isDesiredRunning(other));
+  const stopping = [...tasks.values()].filter(
+    (other) => other.serviceId === task.serviceId && !isDesiredRunning(other),
+  );
+  // The orchestrator has given up waiting for the predecessor, so waiting for its room would keep the slot down.
+  const isOverdue = task.desiredState === TaskState.RUNNING && stopping.some(({ slot }) => slot === task.slot);
+  if (isOverdue) return (containerOf(task.spec)?.mounts ?? []).some(({ type }) => type === Mount_Type.BIND);
+  return stopping.length > 0;
 }
 
 /**
