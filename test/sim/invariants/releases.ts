@@ -27,6 +27,7 @@ import {
   wasCutOff,
 } from "./proofs.ts";
 import {
+  awaitsItsData,
   containerSpecOf,
   isOutdated,
   isPaused,
@@ -58,6 +59,7 @@ const batchesAreLimited: Invariant = (swarm, fail) => {
       if (!isWanted(last) || wasCutOff(swarm, last) || since.some((later) => later.desiredState === TaskState.REMOVE))
         return false;
       if (last.nodeId !== "" && !swarm.isAvailable(last.nodeId)) return false;
+      if (awaitsItsData(swarm, last, service)) return false;
       return since.every((later) => isCertainlyUnproven(swarm, service, later.spec));
     };
     const { turns, failureRatio } = rolloutOf(swarm, service);

@@ -27,7 +27,13 @@ export const slotsAreFilled: Invariant = (swarm, fail) =>
     const slots = swarm.slotsOf(service);
     const unreplaced = slots.flat().find((task) => task.desiredState === TaskState.RUNNING && !isLive(task));
     if (unreplaced) return [`${taskName(unreplaced)} has ended, and nothing is done about it`];
-    const filled = slots.filter((slot) => slot.some(isWanted) || isFinal(swarm, slot.at(-1) as Task));
+    // A pause cancels a start-first successor, which leaves the slot to its predecessor.
+    const isFinished = (slot: Task[]) =>
+      isFinal(swarm, slot.at(-1) as Task) ||
+      (isPaused(service) &&
+        slot.at(-1)?.startFirst &&
+        slot.some((task) => isOutdated(task, service) && isFinal(swarm, task)));
+    const filled = slots.filter((slot) => slot.some(isWanted) || isFinished(slot));
     if (isGlobal(definition)) {
       return swarm.view
         .all("node")

@@ -4,6 +4,7 @@
  */
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
+import { wasRunning } from "../scheduler/data-location.ts";
 import { hasBegunMove, isDesiredRunning, isGlobal, isOver, stateOf } from "../tasks.ts";
 import { handoverOf, isOutdated, isUp, moveCause, updateCause, updateObstacle, updateOf } from "./causes.ts";
 import { standingInDrain } from "./drain.ts";
@@ -67,7 +68,19 @@ function readVacant({ history, stops, ended }: ClassifiedTasks, world: Orchestra
   if (!last || last.desiredState >= TaskState.REMOVE) return empty;
   // A global service starts again on a node that returns, whatever its restart condition.
   const isFinished = hasExitedForGood(last, world) || (neverRestarts(last) && !isGlobal(world.service));
-  return isFinished ? { ...history, phase: "finished", last, stops, update: updateOf(last, world) } : empty;
+  const finished = isFinished ? last : finishedDuringPause(history, world);
+  if (!finished) return empty;
+  return { ...history, phase: "finished", last: finished, stops, update: updateOf(finished, world) };
+}
+
+/**
+ * The task that kept its slot when a paused update cancelled its successor, if it has exited since and is not restarted.
+ * Filling that slot would start the failed release again.
+ */
+function finishedDuringPause({ tasks }: SlotHistory, world: OrchestratorInputs): Task | undefined {
+  if (!isUpdatePaused(world.service) || !tasks.at(-1)?.startFirst) return undefined;
+  const predecessor = tasks.findLast((task) => wasRunning(task) && isOutdated(task, world));
+  return predecessor && hasExitedForGood(predecessor, world) ? predecessor : undefined;
 }
 
 /** Whether a task that cannot continue gets a replacement. */
