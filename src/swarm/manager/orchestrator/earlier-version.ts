@@ -129,7 +129,7 @@ const knownStarts = memoize(({ service, view }: OrchestratorInputs) =>
 function isOvertaken(task: Task, nodeId: string, world: OrchestratorInputs): boolean {
   const key = taskVersionKey(world.service, task);
   return knownStarts(world).some((start) => {
-    if (start.key === key) return false;
+    if (start.key === key || start.specVersion < (task.specVersion?.index ?? 0n)) return false;
     const mayBeSameNode = nodeId === "" || nodeId === start.nodeId;
     return (
       start.slot === slotOf(task) ||

@@ -35,7 +35,9 @@ export function unprovenStarts(service: Service, tasks: readonly Task[]): Versio
     // Ignore versions that were rolled back, because a rollback accepts whatever they did to the data.
     if (start.specVersion <= service.undoneVersion) continue;
     const id = `${start.key} ${start.slot} ${start.nodeId}`;
-    if (!starts.has(id) && !isVersionProven(service, start.key)) starts.set(id, start);
+    // A release can be deployed repeatedly, and only its latest start shows which versions it has followed.
+    const isLatest = start.specVersion > (starts.get(id)?.specVersion ?? 0n);
+    if (isLatest && !isVersionProven(service, start.key)) starts.set(id, start);
   }
   return [...starts.values()];
 }
