@@ -6,6 +6,7 @@ import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 import { flags } from "../support/flags.ts";
 import { driver, SystemdHost } from "../support/systemd-host.ts";
+import { eventually } from "../support/wait.ts";
 
 const skip = flags.with.debian !== undefined && flags.with.debian !== "bookworm";
 let host: SystemdHost;
@@ -56,7 +57,8 @@ test("limits, stats, pause and container exit", { skip }, async () => {
   await sh("systemctl restart skeind");
   assert.match(await stats(), /\/ 32MiB 1$/);
   await sh("docker stop -t 0 limited");
-  assert.equal(await unitProperty("ActiveState"), "inactive");
+  // A stop returns when the processes have exited. The runtime deletes the container's cgroup afterwards.
+  await eventually("the scope is inactive", async () => (await unitProperty("ActiveState")) === "inactive");
   // Pages of a tmpfs cannot be reclaimed, so the OOM killer ends the container.
   await host.machine.attempt(
     "docker run --name greedy --memory 16m --memory-swap 16m --shm-size 64m box:1 sh -c 'cat /dev/zero >/dev/shm/all'",
