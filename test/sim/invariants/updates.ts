@@ -134,8 +134,8 @@ const actionsHaveTheirFailures: Invariant = (swarm, fail) =>
     if (message === old.updateStatus?.message) return;
     const { monitorMs, onFailure, failureRatio } = rolloutOf(swarm, old);
     const refuse = (why: string) => fail(`"${message}", although ${why}`);
-    // A first batch that was stopped and is not restarted can never prove its version.
-    if (!hasExited(culprit) && !isWanted(culprit) && neverRestarts(culprit) && mayAwaitProof(swarm, old)) return;
+    // A first batch that was stopped or orphaned, and is not restarted, can never prove its version.
+    if (!hasExited(culprit) && !isLive(culprit) && neverRestarts(culprit) && mayAwaitProof(swarm, old)) return;
     if (!hasExited(culprit)) return refuse("that task has not exited by itself");
     // A replica that keeps its old task, because the new one is not restarted, ends the update as paused.
     if (
