@@ -165,7 +165,17 @@ export async function runMigration(
     await eventually(`${host} is drained`, async () => (await attempt(host, "ps -q")) === "", SETTLE_MS);
     const before = (await containersElsewhere(host)).join("\n").split("\n");
     log(`${verb} on ${host}`);
-    await takeover(host, verb);
+    // A demoted manager may not have a worker's certificate yet. Follow that refusal's remedy, and fail on any other.
+    let failure: unknown;
+    const hasItsRole = async () => {
+      failure = await takeover(host, verb).then(
+        () => undefined,
+        (error) => error,
+      );
+      return !String(failure).includes("Docker is still changing its role");
+    };
+    await eventually(`${host} has its role`, hasItsRole, SETTLE_MS);
+    assert.ifError(failure);
     const isReady = async () => (await attempt(first, `node inspect --format '{{.Status.State}}' ${host}`)) === "ready";
     await eventually(`${host} is ready`, isReady, SETTLE_MS);
     await node("update --availability active", host);

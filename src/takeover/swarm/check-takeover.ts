@@ -35,11 +35,12 @@ export async function checkSwarmTakeover(options: SwarmCheckOptions, now = Date.
   try {
     const membership = dockerMembership(dockerDir);
     if (!membership) return [];
-    const isPromoting = membership.role === "manager" && !existsSync(join(dockerDir, WAL_DIR));
-    if (isJoining(dockerDir) || membership.nodeId === "" || isPromoting) {
-      return [
-        refuse("this node", "it is joining the swarm or its managers", "wait until `docker info` shows it as active"),
-      ];
+    if (isJoining(dockerDir) || membership.nodeId === "") {
+      return [refuse("this node", "it is joining the swarm", "wait until `docker info` shows it as active")];
+    }
+    // A demoted manager deletes its Raft log before it gets a worker's certificate. `docker info` does not show this.
+    if (membership.role === "manager" && !existsSync(join(dockerDir, WAL_DIR))) {
+      return [refuse("this node", "Docker is still changing its role", "try again in a minute")];
     }
     node = readTwice(options);
   } catch (error) {

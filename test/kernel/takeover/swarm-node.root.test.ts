@@ -186,6 +186,12 @@ test("a wrong key, an expired certificate, a kernel without ESP and a damaged lo
   assert.match(await check(), /^refuse: failed to read \S+\.wal at offset 0: the file is truncated$/);
 });
 
+test("a demoted manager is refused until it has a worker's certificate", async (t) => {
+  const { location } = await dockerNode(t, true);
+  rmSync(join(location.dockerDir, WAL_DIR), { recursive: true });
+  assert.equal(problems(await checkSwarmTakeover(location)), "refuse: Docker is still changing its role");
+});
+
 test("a worker keeps its identity and its managers, also after an interrupted renewal", async (t) => {
   const { dir, location, nodeId } = await dockerNode(t, false);
   const paths = certificatePaths(location.dockerDir);
