@@ -1313,4 +1313,18 @@ export const regressions: Record<string, Scenario> = {
       { do: "prune", host: "m2", wait: 0 },
     ],
   },
+  "a release ends a slot's wait for its disk": {
+    seed: 887612,
+    stack: { a: { mount: "shared volume", stay: true, startFirst: true, onFailure: "rollback" } },
+    fastClock: "m1",
+    steps: [
+      { do: "pin", service: "b", wait: 0 },
+      { fault: "late disk", host: "a", seconds: 45 },
+      { do: "build without pushing", service: "a", wait: 4 },
+      { do: "release", service: "a" },
+      { do: "edit all and deploy", wait: 1 },
+      { do: "update --force", service: "a", wait: 0.05 },
+      { fault: "late disk", host: "a", seconds: 4, wait: 0 },
+    ],
+  },
 };
