@@ -17,7 +17,7 @@ import {
   taskName,
 } from "./observer.ts";
 import { hasProvenItsVersion, isCertainlyUnproven } from "./proofs.ts";
-import { isFinal, isOutdated, isPaused, meetsConstraints } from "./specs.ts";
+import { differsFromSpec, isFinal, isOutdated, isPaused, meetsConstraints } from "./specs.ts";
 
 /** The slots at any moment. `convergence.ts` checks at the end of a run that each runs, or has a true reason not to. */
 export const slotsAreFilled: Invariant = (swarm, fail) =>
@@ -32,7 +32,7 @@ export const slotsAreFilled: Invariant = (swarm, fail) =>
       isFinal(swarm, slot.at(-1) as Task) ||
       (isPaused(service) &&
         slot.at(-1)?.startFirst &&
-        slot.some((task) => isOutdated(task, service) && isFinal(swarm, task)));
+        slot.some((task) => differsFromSpec(task, service) && isFinal(swarm, task)));
     const filled = slots.filter((slot) => slot.some(isWanted) || isFinished(slot));
     if (isGlobal(definition)) {
       return swarm.view

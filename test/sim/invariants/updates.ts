@@ -229,7 +229,7 @@ function isUnready(swarm: Observer, other: Service): boolean {
   if (completed.length > 0 || replicasOf(other) === 0) return false;
   const mayRun = (task: Task) => swarm.timesOf(task).running <= swarm.now && wasJustWanted(swarm, task);
   const isStarting = (slot: Task[]) =>
-    !slot.some(mayRun) &&
+    !slot.some((task) => mayRun(task) || swarm.wasJustRefused(task)) &&
     slot.some((task) => isLive(task) && (swarm.containers.get(task.id)?.startedAt ?? Infinity) < swarm.decidedSince);
   return (
     recent.every((one) => one && (isRollingOut(one) || isPaused(one))) ||

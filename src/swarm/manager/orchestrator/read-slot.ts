@@ -4,6 +4,7 @@
  */
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
+import { timestampMs } from "../defaults.ts";
 import { wasRunning } from "../scheduler/data-location.ts";
 import { hasBegunMove, isDesiredRunning, isGlobal, isOver, stateOf } from "../tasks.ts";
 import { handoverOf, isOutdated, isUp, moveCause, updateCause, updateObstacle, updateOf } from "./causes.ts";
@@ -15,7 +16,7 @@ import { hasExitedByItself, shouldRestart } from "./restarts.ts";
 import type { OccupiedSlot, PacedCause, Slot, SlotHistory, TaskWait, VacantSlot } from "./slot.ts";
 import { decideStart } from "./starts.ts";
 import { nodeReturnedStop, type OwnStop, ownStop, surplusStops } from "./stops.ts";
-import { isOfVersion } from "./task.ts";
+import { createdAt, isOfVersion } from "./task.ts";
 import { isRollingBack, isUpdatePaused } from "./update-status.ts";
 import { cannotFollowData } from "./excluded-data.ts";
 
@@ -78,9 +79,11 @@ function readVacant({ history, stops, ended }: ClassifiedTasks, world: Orchestra
  * Filling that slot would start the failed release again.
  */
 function finishedDuringPause({ tasks }: SlotHistory, world: OrchestratorInputs): Task | undefined {
-  if (!isUpdatePaused(world.service) || !tasks.at(-1)?.startFirst) return undefined;
+  const successor = tasks.at(-1);
+  if (!isUpdatePaused(world.service) || !successor?.startFirst) return undefined;
   const predecessor = tasks.findLast((task) => wasRunning(task) && isOutdated(task, world));
-  return predecessor && hasExitedForGood(predecessor, world) ? predecessor : undefined;
+  if (!predecessor || !hasExitedForGood(predecessor, world)) return undefined;
+  return timestampMs(predecessor.status?.appliedAt) > createdAt(successor) ? predecessor : undefined;
 }
 
 /** Whether a task that cannot continue gets a replacement. */
