@@ -1428,4 +1428,17 @@ export const regressions: Record<string, Scenario> = {
       { do: "rollback", service: "b" },
     ],
   },
+  "an earlier unproven release holds the batch while its slot waits for room": {
+    seed: 889272,
+    stack: { a: { mode: "global", replicas: 1, mount: "tmpfs", reserve: "cpu", onFailure: "rollback" } },
+    steps: [
+      { do: "deploy the first file" },
+      { fault: "leader change", wait: 1 },
+      { do: "edit and deploy", service: "a", change: { reserve: "memory", port: "host" }, wait: 40 },
+      { do: "edit and deploy", service: "a", change: { reserve: "cpu", port: "host" }, wait: 40 },
+      { do: "edit all and deploy", wait: 1 },
+      { do: "edit and deploy", service: "a", change: { reserve: "cpu", port: "ingress", platform: "arm64" }, wait: 40 },
+      { do: "edit all and deploy" },
+    ],
+  },
 };

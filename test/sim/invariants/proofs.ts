@@ -2,7 +2,16 @@
 import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import type { TaskSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import { NodeStatus_State, TaskState, UpdateStatus_UpdateState } from "#proto/docker/swarmkit/types_pb.js";
-import { hasExited, isPlaced, isSameVersion, isUp, type Observer, REACTION_MS, stateOf } from "./observer.ts";
+import {
+  awaitsRoom,
+  hasExited,
+  isPlaced,
+  isSameVersion,
+  isUp,
+  type Observer,
+  REACTION_MS,
+  stateOf,
+} from "./observer.ts";
 import { isStateful, releaseIn, rolloutOf } from "./specs.ts";
 
 const MAX_PROOF_MS = 60_000;
@@ -74,7 +83,10 @@ export function hasProvenItsVersion(swarm: Observer, service: Service, task: Tas
 /** Whether the update has begun, and may be waiting for its version's proof. */
 export function mayAwaitProof(swarm: Observer, service: Service): boolean {
   const tasks = tasksOfRelease(swarm, service, service.spec?.task);
-  if (!isCautious(swarm, service) || tasks.length === 0) return false;
+  if (!isCautious(swarm, service)) return false;
+  // An earlier unproven release may fill the batch with a slot that has no room for this one.
+  const holdsBatch = (task: Task) => awaitsRoom(task) && !hasProvenItsVersion(swarm, service, task);
+  if (tasks.length === 0) return swarm.view.tasksOfService(service.id).some(holdsBatch);
   const recoveries = tasks.filter(hasExited).map((task) => {
     const { created, ended } = swarm.timesOf(task);
     return Math.max(MIN_RECOVERY_MS, 2 * (ended - created));
