@@ -1441,4 +1441,19 @@ export const regressions: Record<string, Scenario> = {
       { do: "edit all and deploy" },
     ],
   },
+  "releasing a slot from its data waits for no proof": {
+    seed: 890770,
+    stack: {
+      a: { mount: "directory", stay: true, replicas: 3 },
+      b: { mount: "directory", stay: true, constraint: "node.hostname!=m1", onFailure: "rollback" },
+    },
+    steps: [
+      { do: "edit and deploy", service: "a", change: { constraint: "node.hostname!=m1" }, wait: 4 },
+      { do: "release", service: "a", wait: 1 },
+      { do: "rejoin", host: "w1", wait: 1 },
+      { do: "edit and deploy", service: "a", change: { constraint: "node.role==manager", stay: false }, wait: 40 },
+      { do: "release", service: "a" },
+      { do: "move", service: "a", wait: 4 },
+    ],
+  },
 };

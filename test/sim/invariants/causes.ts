@@ -39,7 +39,8 @@ export function isEvicted(swarm: Observer, task: Task): boolean {
     swarm.intentOf(task).definition.mode !== undefined ||
     nodes.some((node) => meetsConstraints(spec, node) || !meetsConstraints(task.spec, node));
   const isMisplaced = specs.some((spec) => isUrgent(spec) && nodes.some((node) => !meetsConstraints(spec, node)));
-  const isReleased = swarm.didSince(swarm.decidedSince, "release") && swarm.wasLost(task.nodeId, swarm.decidedSince);
+  const needsRelease = swarm.wasLost(task.nodeId, swarm.decidedSince) || task.waitReason.includes("moved or released");
+  const isReleased = needsRelease && swarm.didSince(swarm.decidedSince, "release");
   return isMisplaced || isReleased || task.evictionReason !== "";
 }
 
