@@ -15,7 +15,7 @@ export interface ProcessRef {
   readonly startTime: string;
 }
 
-/** The fields of /proc/<pid>/stat from the third on: state first, start time at 19. */
+/** The fields of /proc/<pid>/stat from the third on: state first, number of threads at 17, start time at 19. */
 function statFields(pid: number): string[] | undefined {
   try {
     const text = readFileSync(`/proc/${pid}/stat`, "utf8");
@@ -25,10 +25,13 @@ function statFields(pid: number): string[] | undefined {
   }
 }
 
-/** Returns undefined if the process does not exist or is a zombie. */
+/** Returns undefined if the process does not exist, or if all of its threads have exited. */
 export function processRef(pid: number): ProcessRef | undefined {
   const fields = statFields(pid);
-  return fields && fields[0] !== "Z" && fields[0] !== "X" ? { pid, startTime: fields[19] ?? "" } : undefined;
+  if (!fields) return undefined;
+  // The state is the main thread's. Until the other threads have exited too, the process keeps its locks and sockets.
+  const hasExited = fields[0] === "X" || (fields[0] === "Z" && Number(fields[17]) <= 1);
+  return hasExited ? undefined : { pid, startTime: fields[19] ?? "" };
 }
 
 /**
