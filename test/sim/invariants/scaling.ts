@@ -28,11 +28,13 @@ export const slotsAreFilled: Invariant = (swarm, fail) =>
     const unreplaced = slots.flat().find((task) => task.desiredState === TaskState.RUNNING && !isLive(task));
     if (unreplaced) return [`${taskName(unreplaced)} has ended, and nothing is done about it`];
     // A pause cancels a start-first successor, which leaves the slot to its predecessor.
-    const isFinished = (slot: Task[]) =>
-      isFinal(swarm, slot.at(-1) as Task) ||
-      (isPaused(service) &&
-        slot.at(-1)?.startFirst &&
-        slot.some((task) => differsFromSpec(task, service) && isFinal(swarm, task)));
+    const isFinished = (slot: Task[]) => {
+      const last = slot.at(-1) as Task;
+      if (isFinal(swarm, last)) return true;
+      const overlapping = slot.filter((task) => swarm.timesOf(task).ended >= swarm.timesOf(last).created);
+      const hasEnded = overlapping.some((task) => differsFromSpec(task, service) && isFinal(swarm, task));
+      return isPaused(service) && last.startFirst && hasEnded;
+    };
     const filled = slots.filter((slot) => slot.some(isWanted) || isFinished(slot));
     if (isGlobal(definition)) {
       return swarm.view
