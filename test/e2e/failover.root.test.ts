@@ -12,10 +12,10 @@ import { tcpConnectIn } from "../../src/kernel/sockets/socket.ts";
 import { hostOf } from "../../src/lab/lab.ts";
 import { setLink } from "../../src/lab/switch.ts";
 import { dnatTargets } from "../support/consistency.ts";
-import { soonStable, TestLab } from "../support/lab.ts";
-import { Talk } from "../support/open-connections.ts";
 import { ensureDaemon, killDaemon } from "../support/faults.ts";
+import { soonStable, TestLab } from "../support/lab.ts";
 import { longOnly } from "../support/long-form.ts";
+import { Talk } from "../support/open-connections.ts";
 import { consistently, eventually, HANG_TIMEOUT_MS, hold } from "../support/wait.ts";
 
 /** More than the two heartbeat periods after which a host that does not respond is down. */
@@ -154,6 +154,33 @@ test("a link goes down and comes back: connections to the lost task are closed, 
   }
   setLink(host, true);
   await assertNoDuplicates();
+});
+
+test("a host that is cut off resolves a container's name for as long as it has a route to it", async () => {
+  const host = lab.host("worker-2");
+  await lab.ok("worker-2", "run", "--detach", "--name=cut", "--network=net", "skein/box", "sleep", "1000");
+  const mac = await lab.ok("manager", "inspect", "--format={{.NetworkSettings.Networks.net.MacAddress}}", "box");
+  const id = await lab.ok("manager", "network", "inspect", "--format={{.Id}}", "net");
+  const overlay = `--net=/run/docker/netns/1-${id.slice(0, 10)}`;
+  const hasRoute = async () =>
+    (await lab.in("worker-2", "nsenter", overlay, "bridge", "fdb")).stdout.includes(`${mac} dev vxlan0 dst`);
+  const resolves = async () =>
+    /^Name:/m.test((await lab.try("worker-2", "exec", "cut", "timeout", "3", "nslookup", "-type=a", "box.")).stdout);
+  await eventually("the name and the route are known", async () => (await resolves()) && (await hasRoute()));
+  setLink(host, false);
+  try {
+    await consistently("the name resolves while its host is only suspected", resolves, 4_000);
+    await eventually("the name is gone", async () => !(await resolves()));
+    await eventually("the route is gone", async () => !(await hasRoute()));
+  } finally {
+    setLink(host, true);
+  }
+  await eventually(
+    "it is reached by name",
+    async () => (await lab.try("worker-2", "exec", "cut", "ping", "-c1", "-W1", "box")).code === 0,
+  );
+  await eventually("all nodes are ready", areNodesReady);
+  await lab.ok("worker-2", "rm", "--force", "cut");
 });
 
 test("a host that is silent for 5 s keeps a task whose replacement is still starting", async () => {

@@ -1,10 +1,12 @@
 /**
  * Keeps the endpoints of an unresponsive node in use when there is no alternative. Endpoints of a suspected or dead
  * node are removed from DNS and the load balancers. If nothing replaces them, that would turn a stalled daemon into an
- * outage, so they stay in use as long as their host's kernel responds.
+ * outage, so they stay in use as long as their host's kernel responds. A container's own names stay as long as the
+ * route to it, so that they resolve as soon as a lost link returns.
  */
-import type { Clock } from "../../base/time/clock.ts";
+
 import { memoizeLast } from "../../base/collections/memo.ts";
+import type { Clock } from "../../base/time/clock.ts";
 import type { Participant } from "./records.ts";
 
 const PROBE_INTERVAL_MS = 1_000;
@@ -51,7 +53,8 @@ export class LastResort {
 
   /**
    * Returns the `doubtful` participants (those of suspected or dead nodes) that stay in use. One whose service has had
-   * a `healthy` backend leaves the service, and keeps only the names that no healthy participant has.
+   * a `healthy` backend, or whose host does not respond, leaves the service. It keeps only the names that no healthy
+   * participant has.
    */
   select(networkId: string, doubtful: readonly Participant[], healthy: () => readonly Participant[]): Participant[] {
     if (doubtful.length === 0) {
@@ -70,9 +73,11 @@ export class LastResort {
     this.#networks.set(networkId, { hosts: new Set(doubtful.map(({ hostAddress }) => hostAddress)), displaced });
     this.#followHosts();
     return doubtful
-      .filter(({ hostAddress, address }) => this.#hosts.get(hostAddress)?.responds && !addresses.has(address))
+      .filter(({ address }) => !addresses.has(address))
       .map((participant) =>
-        participant.service && !displaced.has(participant.endpointId)
+        participant.service &&
+        !displaced.has(participant.endpointId) &&
+        this.#hosts.get(participant.hostAddress)?.responds
           ? participant
           : namesOnly(participant, ...participant.aliases.filter((alias) => !names.has(alias))),
       );

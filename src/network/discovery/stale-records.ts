@@ -5,10 +5,9 @@
  */
 import type { Clock } from "../../base/time/clock.ts";
 import type { Gossip, NodeEvent, TableEvent } from "../../gossip/types.ts";
-import type { EntryNodes } from "./ingress-nodes.ts";
 import type { HostProbes, HostStatus } from "./host-probes.ts";
-import { ENDPOINT_TABLE } from "./records.ts";
-import type { Changed, NetworkTables, StaleRecord } from "./tables.ts";
+import type { EntryNodes } from "./ingress-nodes.ts";
+import type { Changed, NetworkTables } from "./tables.ts";
 
 /** How often stale records are checked while there are any. */
 const CHECK_INTERVAL_MS = 200;
@@ -39,10 +38,15 @@ export interface StaleRecordsOptions {
 export class StaleRecords {
   readonly #options: StaleRecordsOptions;
   /**
-   * Nodes that gossip declared dead. They leave DNS and the load balancers, but the routes to their containers stay:
-   * most likely only the daemon is down, and existing connections continue. Addresses have a cooldown before reuse.
+   * Nodes that gossip declared dead. They leave DNS and the load balancers, but the routes to their containers stay
+   * while the host responds, so that existing connections continue. Addresses have a cooldown before reuse.
    */
   readonly #lost = new Set<string>();
+  /**
+   * When each dead node's host was last found to be down. This outlasts the node's records, because the connections to
+   * its tasks are closed after the records were dropped.
+   */
+  readonly #downAt = new Map<string, number>();
   /** Old names of nodes that rejoined under a new one. Their records are stale, not deleted. */
   readonly #replaced = new Set<string>();
   /**
@@ -67,7 +71,10 @@ export class StaleRecords {
 
   /** Handles a node event. The database deletes a failed node's entries itself, one event each. */
   node({ kind, name }: NodeEvent): void {
-    if (kind === "join") this.#replaced.delete(name);
+    if (kind === "join") {
+      this.#replaced.delete(name);
+      this.#downAt.delete(name);
+    }
     if (kind !== "failed" && kind !== "replaced") return;
     (kind === "failed" ? this.#lost : this.#replaced).add(name);
     this.#judgeSoon();
@@ -79,7 +86,7 @@ export class StaleRecords {
   }
 
   isLost(owner: string): boolean {
-    return this.#lost.has(owner);
+    return this.#lost.has(owner) || this.#downAt.has(owner);
   }
 
   /** Keeps a record whose delete event `covers` accepted. */
@@ -95,6 +102,7 @@ export class StaleRecords {
   clear(): void {
     this.close();
     this.#lost.clear();
+    this.#downAt.clear();
     this.#replaced.clear();
   }
 
@@ -125,7 +133,6 @@ export class StaleRecords {
     const behind = new Set<string>();
     const sights: HostStates = new Map();
     const probed = new Set<string>();
-    const down = new Set<string>();
     for (const [networkId, network] of tables) {
       const members = new Map(gossip.peers(networkId).map((peer) => [peer.address, peer.name]));
       for (const record of network.staleRecords()) {
@@ -133,7 +140,7 @@ export class StaleRecords {
         const hasSynced = host !== undefined && gossip.synced(host, networkId);
         const status = alive.has(record.ownerAddress) ? undefined : probes.status(record.ownerAddress);
         if (status) probed.add(record.ownerAddress);
-        if (status === "down") down.add(record.owner);
+        if (status === "down" && this.#lost.has(record.owner)) this.#downAt.set(record.owner, now);
         let as: HostState;
         if (host !== undefined) as = "syncing";
         else if (alive.has(record.ownerAddress)) as = "joining";
@@ -147,7 +154,7 @@ export class StaleRecords {
         // This daemon started while the other one was down, so gossip never reported the failure.
         if (status === "up" && age >= timeoutMs[as]) this.#lost.add(record.owner);
         if (status && this.#isWithheld(record.owner)) changed(networkId, record.key, network.withhold(record));
-        if (!hasSynced && age < lifetimeMs(record, as, status)) behind.add(record.owner);
+        if (!hasSynced && age < lifetimeMs(as, status)) behind.add(record.owner);
         else changed(networkId, record.key, network.drop(record));
       }
     }
@@ -156,13 +163,14 @@ export class StaleRecords {
     // A mesh entry is useless without its node, and expires with that node's records.
     const names = new Set(there.map((peer) => peer.name));
     for (const owner of entryNodes.byNode().keys()) {
-      if (names.has(owner) || (behind.has(owner) && !(down.has(owner) && this.#lost.has(owner)))) continue;
+      if (names.has(owner) || behind.has(owner)) continue;
       entryNodes.drop(owner);
       closed();
     }
     for (const nodes of [this.#replaced, this.#lost]) {
       for (const name of nodes) if (!behind.has(name)) nodes.delete(name);
     }
+    for (const [name, at] of this.#downAt) if (now - at > timeoutMs.lost) this.#downAt.delete(name);
     if (behind.size > 0) this.#judgeSoon();
   }
 }
@@ -170,10 +178,12 @@ export class StaleRecords {
 /**
  * Returns how long a stale record is kept. `status` is the result of probing its host, and is undefined for a host that
  * takes part in gossip.
+ *
+ * The routes to a host's containers expire together with their names. Otherwise connections would work before names
+ * resolve when a partition heals, and a cluster member such as Redis Sentinel could not look up the leader that its
+ * peers tell it about.
  */
-function lifetimeMs({ table }: StaleRecord, as: HostState, status: HostStatus | undefined): number {
+function lifetimeMs(as: HostState, status: HostStatus | undefined): number {
   if (status === "up") return ORPHANED_MS;
-  if (as !== "lost") return timeoutMs[as];
-  if (table !== ENDPOINT_TABLE) return timeoutMs.lost;
-  return status === "down" ? 0 : timeoutMs.lost;
+  return as === "lost" && status === "down" ? 0 : timeoutMs[as];
 }

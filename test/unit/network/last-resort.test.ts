@@ -41,7 +41,7 @@ test("a service's only backend stays while its host responds, and probing ends w
   assert.deepEqual([beside(), state.changes], [[doubtful], 0]);
   state.responds = false;
   await clock.advanceAsync(2_000);
-  assert.deepEqual([beside(), state.changes], [[], 1]);
+  assert.deepEqual([beside(), state.changes], [[{ ...doubtful, service: undefined }], 1], "only its names stay");
   state.responds = true;
   await clock.advanceAsync(2_000);
   assert.deepEqual([beside(), state.changes], [[doubtful], 2]);

@@ -1,8 +1,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { TableEvent } from "../../../src/gossip/types.ts";
-import { EntryNodes } from "../../../src/network/discovery/ingress-nodes.ts";
 import { HostProbes } from "../../../src/network/discovery/host-probes.ts";
+import { EntryNodes } from "../../../src/network/discovery/ingress-nodes.ts";
 import { encodeEntryNode } from "../../../src/network/discovery/mesh-record.ts";
 import { ENDPOINT_TABLE, encodeEndpoint, encodePeer, PEER_TABLE } from "../../../src/network/discovery/records.ts";
 import { StaleRecords } from "../../../src/network/discovery/stale-records.ts";
@@ -83,7 +83,7 @@ test("a delete is final while the owner's node is present", () => {
   assert.equal(stale.covers(event("delete")), false);
 });
 
-test("routes to a dead host's containers stay for ten minutes", () => {
+test("a dead node's records stay for ten minutes if no probe of its host finishes", () => {
   const { stale, lasts, entryNodes } = setUp();
   stale.node({ kind: "failed", name: "old", address: host });
   assert.equal(stale.covers(event("delete")), true);
@@ -160,14 +160,18 @@ function failed(responds: boolean) {
 }
 
 test("a dead host's tasks get no new connections, and are gone after five seconds", async () => {
-  const { clock, state, entryNodes, tables } = failed(false);
+  const { clock, stale, state, entryNodes, tables } = failed(false);
   assert.deepEqual(state(), { serving: 0, running: 1 });
   await clock.advanceAsync(4_000);
   assert.deepEqual(state(), { serving: 0, running: 1 });
   await clock.advanceAsync(1_000);
   assert.deepEqual(state(), { serving: 0, running: 0 });
   assert.equal(entryNodes.byNode().size, 0);
-  assert.equal(tables.peers().length, 1);
+  assert.equal(tables.peers().length, 0, "no route outlasts the names");
+  await clock.advanceAsync(5_000);
+  assert.ok(stale.isLost("old"), "connections to its tasks are closed without a grace period");
+  stale.node({ kind: "join", name: "old", address: host });
+  assert.equal(stale.isLost("old"), false);
 });
 
 test("while a host's kernel responds its tasks keep their connections; a short outage does not count, a death does", async () => {
