@@ -139,7 +139,6 @@ export class StaleRecords {
         const host = members.get(record.ownerAddress);
         const hasSynced = host !== undefined && gossip.synced(host, networkId);
         const status = alive.has(record.ownerAddress) ? undefined : probes.status(record.ownerAddress);
-        if (status) probed.add(record.ownerAddress);
         if (status === "down" && this.#lost.has(record.owner)) this.#downAt.set(record.owner, now);
         let as: HostState;
         if (host !== undefined) as = "syncing";
@@ -149,13 +148,17 @@ export class StaleRecords {
         const id = `${networkId} ${record.ownerAddress}`;
         const had = sights.get(id) ?? this.#hostStates.get(id);
         const sight = had?.as === as ? had : { as, since: had ? now : record.since };
-        sights.set(id, sight);
         const age = now - Math.max(record.since, sight.since);
         // This daemon started while the other one was down, so gossip never reported the failure.
         if (status === "up" && age >= timeoutMs[as]) this.#lost.add(record.owner);
         if (status && this.#isWithheld(record.owner)) changed(networkId, record.key, network.withhold(record));
-        if (!hasSynced && age < lifetimeMs(as, status)) behind.add(record.owner);
-        else changed(networkId, record.key, network.drop(record));
+        if (!hasSynced && age < lifetimeMs(as, status)) {
+          behind.add(record.owner);
+          if (status) probed.add(record.ownerAddress);
+          sights.set(id, sight);
+        } else {
+          changed(networkId, record.key, network.drop(record));
+        }
       }
     }
     probes.retain(probed);

@@ -174,6 +174,18 @@ test("a dead host's tasks get no new connections, and are gone after five second
   assert.equal(stale.isLost("old"), false);
 });
 
+test("a host's earlier outage does not count when only its daemon stops later", async () => {
+  const { clock, stale, state, tables, kernel } = failed(false);
+  await clock.advanceAsync(40_000);
+  kernel.responds = true;
+  stale.node({ kind: "join", name: "old", address: host });
+  for (const creation of [named("create"), event("create")]) tables.apply(creation);
+  stale.node({ kind: "failed", name: "old", address: host });
+  for (const deletion of [named("delete"), event("delete")]) stale.keep(deletion);
+  await clock.advanceAsync(10_000);
+  assert.deepEqual(state(), { serving: 0, running: 1 });
+});
+
 test("while a host's kernel responds its tasks keep their connections; a short outage does not count, a death does", async () => {
   const { clock, state, entryNodes, kernel } = failed(true);
   await clock.advanceAsync(660_000);
