@@ -139,9 +139,16 @@ export class BulkSyncer {
 
   forget(peer: string): void {
     for (const key of this.#syncedAt.keys()) if (key.startsWith(`${peer}/`)) this.#syncedAt.delete(key);
-    this.#comparing.delete(peer);
     this.#waitsUntil.delete(peer);
     this.#running.get(peer)?.done(false);
+  }
+
+  /**
+   * Forgets which of the peers that cannot return support digests. This must outlast a peer's failure, or the syncs
+   * after a partition would be postponed as for a Docker node (see `mayBeWaiting`).
+   */
+  reap(mayReturn: (peer: string) => boolean): void {
+    for (const peer of this.#comparing) if (!mayReturn(peer)) this.#comparing.delete(peer);
   }
 
   /** Fails all exchanges that are waiting for a response. */

@@ -261,6 +261,7 @@ export class NetworkDb implements Delegate {
     const { bulk, peers, tables, own } = this.#core;
     const now = this.#options.clock.now();
     tables.reap(now);
+    bulk.reap((name) => peers.get(name) !== undefined);
     for (const networkId of peers.reap(now)) {
       if (own.has(networkId)) continue;
       tables.dropNetwork(networkId);

@@ -56,6 +56,7 @@ export class NodeEventHandler {
     // The node was declared dead and its networks and entries were dropped, possibly without its knowledge, so sync
     // with it. It may also have declared us dead.
     this.#announcer.reannounce();
+    this.#core.plan.awaitReturningPeers();
     later.run(`learn/${name}`, 300 + options.random() * 700, () => {
       if (peers.networks(name).length === 0) this.#core.exchange(name);
     });

@@ -17,6 +17,8 @@ export interface OwnNetwork {
 const JOIN_TIMEOUT_MS = 10_000;
 /** How long after a join peers may still be unaware of it. */
 export const SETTLE_MS = 2_000;
+/** After a partition, all peers are usually known to be alive within this time of the first. */
+const RETURN_MS = 500;
 const SETTLE_PEERS = 32;
 /** A joining node fetches all entries from this many members, and only their own entries from the others. */
 const FULL_PEERS = 1;
@@ -95,8 +97,16 @@ export class SyncPlan {
   }
 
   /**
-   * Resyncs after a network outage too short for any node to be declared dead. `learn` refreshes network membership. A
-   * cooldown limits the cost on a flapping network.
+   * Call when a dead peer returns. The next catch-up waits for the other peers to return too, so that their entries
+   * arrive together. Otherwise a container could hear from one peer about another whose name does not resolve yet.
+   */
+  awaitReturningPeers(): void {
+    this.#cooldownUntil = Math.max(this.#cooldownUntil, this.#clock.now() + RETURN_MS);
+  }
+
+  /**
+   * Resyncs after the local node was cut off. `learn` refreshes network membership. A cooldown limits the cost on a
+   * flapping network.
    */
   catchUp(learn: () => void): void {
     this.#later.run("catch up", Math.max(0, this.#cooldownUntil - this.#clock.now()), () => {
