@@ -8,8 +8,8 @@ import { readStream, StreamBudget } from "../../../src/gossip/memberlist/stream-
 import { BulkSyncer } from "../../../src/gossip/networkdb/bulksync.ts";
 import { decodeDb, encodeDb } from "../../../src/gossip/networkdb/messages.ts";
 import { GossipTables } from "../../../src/gossip/networkdb/tables.ts";
-import { VirtualClock } from "../../support/virtual-clock.ts";
 import { random } from "../../support/random.ts";
+import { VirtualClock } from "../../support/virtual-clock.ts";
 import { ring, setUp } from "./fake-peer.ts";
 import { Cluster, picture } from "./harness.ts";
 
@@ -92,7 +92,9 @@ test("a peer without digest support, such as Docker, gets a full sync", async ()
   for (const peer of ["docker", "ours"]) await bulk.verify(peer, ["n"]);
   bulk.forget("ours");
   await bulk.verify("ours", ["n"]);
-  assert.deepEqual(sent, ["requests n", "sends n,7", "requests n"]);
+  bulk.reap(() => false);
+  await bulk.verify("ours", ["n"]);
+  assert.deepEqual(sent, ["requests n", "sends n,7", "sends n,7", "requests n"]);
 });
 
 test("a precautionary sync waits while a Docker node may be waiting for a response", async () => {
