@@ -471,3 +471,13 @@ scenario(
     assert.equal(world.swarm.running.length, 3, "the predecessor is still stopping");
   },
 );
+
+scenario(
+  "a task with a bind mount keeps waiting for its predecessor's host port on the node that was checked",
+  { replicas: 2, port: "host", grace: 70, monitor: 1, network: true, serves: "clients", mount: "socket" },
+  async (world) => {
+    await world.release({}, 125);
+    const pending = world.tasks.find((task) => !isUp(task));
+    assert.match(pending?.status?.err ?? "", /^waiting for an earlier task to stop on node /);
+  },
+);

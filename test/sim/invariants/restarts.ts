@@ -38,6 +38,8 @@ function restartedBy(swarm: Observer, task: Task): Task | undefined {
   const last = before.at(-1);
   if (!last || !hasExited(last) || swarm.predatesRestore(last) || last.nodeId === "") return undefined;
   const [{ created, ended, givenUp }, replacedAt] = [swarm.timesOf(last), swarm.timesOf(task).created];
+  // A successor that existed before the exit takes over, as in a rebalance.
+  if (replacedAt < ended) return undefined;
   const wasSuccessor = before.some((one) => one !== last && swarm.timesOf(one).givenUp >= replacedAt);
   if (ended >= givenUp || wasSuccessor || isNeededForVolume(swarm, last, created)) return undefined;
   const isUnchanged = swarm.services.since(task.serviceId, created).every((service) => isSameVersion(last, service));

@@ -19,7 +19,14 @@ const pinnedTasksAwaitTheirDisk: Invariant = (swarm, fail) => {
       const task = swarm.taskOf(container);
       const lostAt = swarm.cluster.host(container.host).machine.unmounted.get(mountSourceOf(task)) ?? Infinity;
       // A release gives up the slot's data, and resets the node's record.
-      if (swarm.didSince(lostAt - START_MS, "release")) return [];
+      const isReleased = swarm.operator.history.some(
+        (operation) =>
+          operation.do === "release" &&
+          operation.at >= lostAt - START_MS &&
+          task.serviceAnnotations?.name === `app_${operation.service}` &&
+          task.slot === BigInt(operation.slot ?? 1),
+      );
+      if (isReleased) return [];
       const isBare = swarm.intentOf(task).definition.stay && (container.startedAt ?? 0) > lostAt + START_MS;
       return isBare ? `${taskName(task)} runs on the bare mount point of ${mountSourceOf(task)}` : [];
     });

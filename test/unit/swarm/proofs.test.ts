@@ -2,9 +2,12 @@
 import assert from "node:assert/strict";
 import { type TestContext, test } from "node:test";
 import { create } from "@bufbuild/protobuf";
+import { ServiceSchema, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { SecretSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
+import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { eventOf } from "../../../src/engine/swarm/events.ts";
 import { isVersionProven } from "../../../src/swarm/manager/orchestrator/proof.ts";
+import { unprovenStarts } from "../../../src/swarm/manager/orchestrator/unproven-starts.ts";
 import { containerOf as containerIn } from "../../../src/swarm/specs/image-pin.ts";
 import { containerOf, swarmOf } from "./support/changes.ts";
 import { container } from "./support/moves.ts";
@@ -59,4 +62,16 @@ test("a version whose secret was deleted is not kept", async (t) => {
   const { world, secret, restartSecond } = await afterFailedRelease(t);
   await world.control.removeSecret(secret.id);
   assert.equal(containerIn((await restartSecond()).spec)?.image, "broken");
+});
+
+test("a release that has started twice in a slot is remembered with its later deploy", () => {
+  const service = create(ServiceSchema, { specVersion: { index: 9n }, previousSpecVersion: { index: 1n } });
+  const tasks = [2n, 5n].map((index) =>
+    create(TaskSchema, { slot: 1n, nodeId: "n1", specVersion: { index }, status: { state: TaskState.FAILED } }),
+  );
+  for (const ordered of [tasks, tasks.toReversed()])
+    assert.deepEqual(
+      unprovenStarts(service, ordered).map(({ specVersion }) => specVersion),
+      [5n],
+    );
 });
