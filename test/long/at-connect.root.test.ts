@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { terminate } from "../../src/base/process/process.ts";
+import { TIMEOUT_SCALE } from "../../src/lab/host.ts";
 import { hostOf } from "../../src/lab/lab.ts";
 import { runCommand } from "../../src/lab/process.ts";
 import { hasUnified, restartAtConnect, showUnified, unifiedOptions } from "../support/at-connect.ts";
@@ -69,8 +70,10 @@ test("virtual IPs at connect()", { skip }, async (t) => {
     );
     assert.deepEqual(await peers((await named("web", "AAAA"))[0] ?? ""), await named("tasks.web", "AAAA"));
     assert.match(await docker("exec", "client", "curl", "-s", "-m", "30", "http://web/"), /^Hello from/);
-    const ways = await runCommand(["bin/skein", "trace", "--host", `unix://${lab.host("a").socket}`, "client", "web"]);
-    assert.match(ways.stdout, /connect\(\): TCP to \S+ goes directly to a task of web/);
+    const ways = await runCommand(["bin/skein", "trace", "--host", `unix://${lab.host("a").socket}`, "client", "web"], {
+      timeoutMs: HANG_TIMEOUT_MS * TIMEOUT_SCALE,
+    });
+    assert.match(ways.stdout, /connect\(\): TCP to \S+ goes directly to a task of web/, ways.stdout + ways.stderr);
   });
 
   await t.test("other protocols use the nftables load balancer", async () => {
