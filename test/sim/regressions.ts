@@ -1496,4 +1496,27 @@ export const regressions: Record<string, Scenario> = {
     secondWorker: true,
     steps: [{ do: "drain", host: "m1" }, { do: "activate", host: "m1" }, { do: "rebalance" }],
   },
+  "a task starts on another node after two successors were created without a node": {
+    seed: 896470,
+    stack: {
+      a: {
+        replicas: 1,
+        mount: "volume per slot",
+        maxPerNode: 1,
+        startFirst: true,
+        parallelism: 0,
+        delay: 3,
+        rollback: { parallelism: 1, delay: 8, monitor: 1 },
+      },
+    },
+    fastClock: "m2",
+    steps: [
+      { do: "drain", host: "a" },
+      { do: "edit and deploy", service: "a", change: { program: "server", mistyped: false }, wait: 40 },
+      { fault: "partition", host: "a", seconds: 45 },
+      { do: "rollback", service: "a", wait: 1 },
+      { do: "edit and deploy", service: "a", change: { program: "crashes later" }, wait: 4 },
+      { do: "rebuild and deploy", service: "a", wait: 4 },
+    ],
+  },
 };

@@ -11,8 +11,8 @@ import {
   VolumeMove_Phase,
 } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { isBindPath, nodeStorageOf, storageName } from "../../volumes/storage.ts";
 import type { Reader } from "../../store/memory.ts";
+import { isBindPath, nodeStorageOf, storageName } from "../../volumes/storage.ts";
 import { timestampMs } from "../defaults.ts";
 import { isDesiredRunning, isOver, stateOf } from "../tasks.ts";
 import { FAILURE_WINDOW_MS, MAX_FAILURES, type NodeInfo } from "./nodes.ts";
@@ -82,10 +82,24 @@ function locationAfter(task: Task, known: DataLocation | undefined, wall: number
   return { ...known, sources: written, failures: known.failures + (hasFailed ? 1 : 0) };
 }
 
+/**
+ * Whether the tasks `before` had ended when `task` was planned, so that its inherited location reflects them. It may also
+ * reflect a task that has since been deleted with its node, and computing it again would bring an older location back.
+ */
+function hadAllEnded(before: readonly Task[], task: Task): boolean {
+  const plannedAt = timestampMs(task.meta?.createdAt) - STATUS_LAG_MS;
+  return before.every((other) => isOver(other) && timestampMs(other.meta?.updatedAt) < plannedAt);
+}
+
 /** Where a slot with these tasks, oldest first, has its data. */
 export function dataLocationOf(tasks: readonly Task[], wall: number): DataLocation | undefined {
   let location: DataLocation | undefined;
-  for (const task of tasks) location = locationAfter(task, task.dataLocation ?? location, wall);
+  for (const [index, task] of tasks.entries()) {
+    // The scheduler updates a location only when it places the task. Until then, a predecessor may start elsewhere.
+    const mayBeOutdated = task.nodeId === "" && location && location.nodeId !== task.dataLocation?.nodeId;
+    if (mayBeOutdated && !hadAllEnded(tasks.slice(0, index), task)) continue;
+    location = locationAfter(task, task.dataLocation ?? location, wall);
+  }
   return location;
 }
 
@@ -105,11 +119,7 @@ export function withCurrentLocation(task: Task, slotOf: (task: Task) => readonly
   const before = slotOf(task)
     .filter((other) => byCreation(other, task) < 0)
     .sort(byCreation);
-  // The task's location already reflects the predecessors that had ended. It may also reflect a later one that has
-  // since been deleted with its node, so computing it again would bring an older location back.
-  const plannedAt = timestampMs(task.meta?.createdAt) - STATUS_LAG_MS;
-  const hadEnded = (other: Task) => isOver(other) && timestampMs(other.meta?.updatedAt) < plannedAt;
-  if (task.dataLocation && before.every(hadEnded)) return task;
+  if (task.dataLocation && hadAllEnded(before, task)) return task;
   const dataLocation = locationForVersion(dataLocationOf(before, wall), task, before);
   return dataLocation && dataLocation.nodeId !== task.dataLocation?.nodeId ? { ...task, dataLocation } : task;
 }
