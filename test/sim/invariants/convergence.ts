@@ -34,7 +34,11 @@ const LOOP_MS = 120_000;
 
 function mayLackImage(swarm: Observer, object: Task | Service): boolean {
   const { image, label } = swarm.intentOf(object).definition;
-  if (containerSpecOf("slot" in object ? object.spec : object.spec?.task)?.image.endsWith(MISTYPED_TAG)) return true;
+  const container = containerSpecOf("slot" in object ? object.spec : object.spec?.task);
+  if (container?.image.endsWith(MISTYPED_TAG)) return true;
+  const warning = `did not respond; a newer ${container?.image} there is not used`;
+  const isUnrecorded = !container?.imagePin && !container?.registryImage;
+  if (isUnrecorded && swarm.operator.warnings.values().some((text) => text.endsWith(warning))) return true;
   const needsManager =
     image === "built on a manager" || image === "pulled on a manager" || label === "skein.image.source=swarm";
   return needsManager && (swarm.didSince(0, "prune", "keep pruning") || label === "skein.image.source=node");

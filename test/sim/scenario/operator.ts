@@ -55,6 +55,7 @@ export class Operator {
   /** What each prune has deleted. */
   readonly prunes: Emitter<{ nodeId: string; volumes: string[]; imageIds: string[] }>;
   /** Each operation so far, with the time at which it began. */
+  readonly warnings = new Set<string>();
   readonly history: (Operation & { readonly at: number })[] = [];
   /** The drains and rebalances whose commands have not returned. */
   readonly waiting = new Set<{ readonly path: string }>();
@@ -110,7 +111,10 @@ export class Operator {
     const response = await orAbort(sent, limit.signal).catch((error) => {
       throw limit.signal.aborted ? unavailable(`no response to ${url}`) : error;
     });
-    for (const warning of response?.Warnings ?? []) this.#cluster.record(`warning: ${warning}`);
+    for (const warning of response?.Warnings ?? []) {
+      this.warnings.add(warning);
+      this.#cluster.record(`warning: ${warning}`);
+    }
     return response;
   }
 

@@ -16,10 +16,12 @@ import {
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { sameList } from "../../../base/collections/list.ts";
 import { shortId } from "../../../base/id.ts";
-import { containerOf } from "../../../swarm/specs/image-pin.ts";
+import { labelValue } from "../../../base/labels/values.ts";
 import { createdAt } from "../../../swarm/manager/orchestrator/task.ts";
-import { isOnNode, stateOf } from "../../../swarm/manager/tasks.ts";
+import { isLost, isOnNode, stateOf } from "../../../swarm/manager/tasks.ts";
 import { isScaledToZero } from "../../../swarm/manager/volume-moves/first-restore.ts";
+import { containerOf } from "../../../swarm/specs/image-pin.ts";
+import { nodeNameById } from "../../../swarm/status/names.ts";
 import type { ControlApi } from "../../../swarm/types.ts";
 import { type ClockOffsets, managerTimes } from "./clocks.ts";
 import { hasCredentials } from "./credentials.ts";
@@ -36,8 +38,6 @@ import {
 } from "./survey.ts";
 import type { ImageHost } from "./types.ts";
 import { referenceOf } from "./uses.ts";
-import { nodeNameById } from "../../../swarm/status/names.ts";
-import { labelValue } from "../../../base/labels/values.ts";
 
 export interface Deployment {
   readonly control: ControlApi;
@@ -83,13 +83,19 @@ export async function pinImage(host: ImageHost, deployment: Deployment): Promise
     return [];
   }
   const { copies, offsets, unresponsive } = await surveyManagers(host, control, name);
-  const warnings = unresponsive.map(
-    (id) => `manager ${nodeNameById(control, id)} did not respond; a newer ${container.image} there is not used`,
-  );
+  const warningAbout = (id: string) =>
+    `manager ${nodeNameById(control, id)} did not respond; a newer ${container.image} there is not used`;
+  const warnings = unresponsive.map(warningAbout);
   const context = { ...deployment, host, container, name, kept, keepsTasks, copies, offsets, warnings };
   const choice = await (source === "swarm" ? chooseBuild(context, true) : choose(context));
   Object.assign(container, choice);
-  if (!choice.imagePin) return choice.registryImage ? warnings : [];
+  if (!choice.imagePin) {
+    if (choice.registryImage) return warnings;
+    if (!wasLookedUp || copies.length > 0) return [];
+    // The image was found nowhere, so a manager that could not be asked may have the only copy.
+    const down = control.nodes().filter((node) => node.managerStatus && isLost(node));
+    return [...new Set([...unresponsive, ...down.map(({ id }) => id)])].map(warningAbout);
+  }
   if (!wasLookedUp) return warnings;
   const builds = choice.imagePin.variants.map(
     ({ id, nodeId }) => `${shortId(id.slice(7))} from ${nodeNameById(control, nodeId)}`,
