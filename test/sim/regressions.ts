@@ -1576,4 +1576,19 @@ export const regressions: Record<string, Scenario> = {
       { do: "edit all and deploy" },
     ],
   },
+  "a drain during a volume move sends the task to a node that rejects it": {
+    seed: 899406,
+    stack: { a: { mount: "volume", healthCheck: true } },
+    steps: [
+      { do: "move volumes off", host: "a" },
+      { do: "run a job", service: "a", access: "live", consents: true },
+      { do: "move volumes off", host: "a" },
+      { fault: "daemon restart", host: "m2", seconds: 1, wait: 1 },
+      { do: "move volumes off", host: "a", consents: true },
+      { do: "run a job", service: "a", access: "replace", consents: true },
+      { do: "activate", host: "m2" },
+      { do: "move volumes off", host: "a", consents: true, wait: 0.05 },
+      { do: "drain", host: "m1" },
+    ],
+  },
 };

@@ -31,6 +31,7 @@ import {
   slotKey,
   usersOf,
 } from "./record.ts";
+import { isPlacedAfter } from "./unpinned.ts";
 
 const { COPYING, STOPPING, FINAL, COMMITTED, ABORTED, RECOVERING } = VolumeMove_Phase;
 const { STOP, REPLACE } = VolumeMove_Kind;
@@ -149,7 +150,7 @@ function placements(move: VolumeMove, view: Reader): MoveStep[] {
   const slots = move.unplacedSlots.filter((key) => {
     const [serviceId = ""] = key.split(".");
     const live = view.tasksOfService(serviceId).filter((task) => slotKey(task) === key && isDesiredRunning(task));
-    return live.every(({ nodeId }) => nodeId !== "");
+    return live.every((task) => isPlacedAfter(move, task));
   });
   return slots.length > 0 ? [{ do: "let go", slots }] : [];
 }

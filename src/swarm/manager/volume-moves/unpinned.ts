@@ -9,6 +9,7 @@ import { managersLacking } from "../../specs/features.ts";
 import { nodeNameOf } from "../../status/names.ts";
 import type { Reader } from "../../store/memory.ts";
 import { byAge, lastStarted } from "../orchestrator/task.ts";
+import { hasStarted } from "../scheduler/data-location.ts";
 import { isDesiredRunning } from "../tasks.ts";
 import { allMoves, slotKey, volumeUsedBy } from "./record.ts";
 
@@ -24,6 +25,16 @@ export const placingMove = (task: Task, view: Reader): VolumeMove | undefined =>
     ({ unplacedSlots, volumes }) =>
       unplacedSlots.length > 0 && unplacedSlots.includes(slotKey(task)) && volumeUsedBy(task, volumes) !== undefined,
   );
+
+/**
+ * Whether the task's slot no longer needs the move's record to find its data. A task that was sent to a third node during
+ * the copy knows only the source, and would pass that on to its replacement if it is rejected there.
+ */
+export function isPlacedAfter(move: VolumeMove, task: Task): boolean {
+  if (task.nodeId === "") return false;
+  const knowsData = [task.nodeId, task.dataLocation?.nodeId].includes(dataNodeOf(move));
+  return knowsData || hasStarted(task) || volumeUsedBy(task, move.volumes) === undefined;
+}
 
 /** The node on which the slot with these tasks has its volumes; undefined if it has finished, or never started. */
 export function unpinnedHome(tasks: readonly Task[], view: Reader): string | undefined {
