@@ -1591,4 +1591,16 @@ export const regressions: Record<string, Scenario> = {
       { do: "drain", host: "m1" },
     ],
   },
+  "a node is drained and lost while it fetches an image ahead of a turn": {
+    seed: 900906,
+    stack: { a: { replicas: 2, spreadOverZones: true, reserve: "memory", mount: "volume" } },
+    secondWorker: true,
+    steps: [
+      { do: "change zone", host: "w1", wait: 4 },
+      { do: "pause", host: "w1", wait: 0 },
+      { do: "edit and deploy", service: "a", change: { constraint: "node.role==manager" }, wait: 1 },
+      { do: "drain", host: "m2", wait: 0 },
+      { fault: "power loss", host: "m2", seconds: 10 },
+    ],
+  },
 };

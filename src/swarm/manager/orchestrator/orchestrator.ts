@@ -11,26 +11,26 @@ import { messageOf } from "../../../base/errors.ts";
 import type { Logger } from "../../../base/log.ts";
 import type { Clock } from "../../../base/time/clock.ts";
 import type { ObjectStore, StoreChange } from "../../store/store.ts";
+import { isAccessTask } from "../../volumes/access.ts";
 import { rollbackRefusal } from "../control/rollback-refusal.ts";
 import type { HasReported } from "../dispatcher/report-times.ts";
-import { isAccessTask } from "../../volumes/access.ts";
 import { ReconcileLoop } from "../loop.ts";
 import type { Forecaster } from "../scheduler/forecast.ts";
+import { stays } from "../scheduler/pins.ts";
 import { isGlobal, isInvalid, isLost, isOver, isRefused, stateOf } from "../tasks.ts";
 import { Actions } from "./actions.ts";
 import type { FetchInputs, FetchState } from "./fetch-first.ts";
 import { type CheckStart, type FetchImage, ImageFetches } from "./image-fetches.ts";
 import type { OrchestratorInputs } from "./inputs.ts";
 import { isPrerequisite, Prerequisites } from "./prerequisites.ts";
+import { taskVersionKey } from "./proof.ts";
 import { RestartHistory } from "./restarts.ts";
 import { planService } from "./service.ts";
-import { hasOutdatedPolicy } from "./task.ts";
 import { stop } from "./steps.ts";
 import { removalStops } from "./stops.ts";
+import { hasOutdatedPolicy } from "./task.ts";
 import type { UpdateRun } from "./update-run.ts";
 import { isUpdatePaused, isUpdateUnderWay } from "./update-status.ts";
-import { stays } from "../scheduler/pins.ts";
-import { taskVersionKey } from "./proof.ts";
 
 const DEBOUNCE_MS = 1;
 
@@ -124,6 +124,10 @@ export class Orchestrator {
       ) {
         for (const task of this.#store.view.tasksOfNode(change.object.id)) {
           if (task.serviceId) this.#dirty.add(task.serviceId);
+        }
+        // A node that fetches a service's image may have none of its tasks yet.
+        for (const [id, { requests }] of this.#fetching) {
+          if (requests.some(({ nodeId }) => nodeId === change.object.id)) this.#dirty.add(id);
         }
         affectsGlobal = true;
       }
