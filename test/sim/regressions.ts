@@ -1603,4 +1603,31 @@ export const regressions: Record<string, Scenario> = {
       { fault: "power loss", host: "m2", seconds: 10 },
     ],
   },
+  "a deploy during a failover whose successor has no attempts left": {
+    seed: 902486,
+    stack: {
+      a: {
+        replicas: 1,
+        healthCheck: true,
+        attempts: 1,
+        startFirst: true,
+        delay: 3,
+        onFailure: "continue",
+        rollback: { parallelism: 0, delay: 3 },
+      },
+    },
+    secondWorker: true,
+    steps: [
+      { do: "edit and deploy", service: "a", change: { program: "cannot start" }, wait: 15 },
+      { do: "scale", service: "a", replicas: 3 },
+      { do: "edit and deploy", service: "a", change: { mistyped: true }, wait: 40 },
+      { fault: "power loss", host: "a", seconds: 45, wait: 0.05 },
+      { do: "edit and deploy", service: "a", change: { mistyped: true }, wait: 40 },
+      { do: "drain", host: "a", deadline: 8, wait: 0.05 },
+      { do: "edit and deploy", service: "a", change: { program: "crashes while starting", mistyped: false }, wait: 40 },
+      { fault: "container crash", host: "a", wait: 1 },
+      { do: "edit and deploy", service: "a", change: { mistyped: true, constraint: "node.hostname!=m1" }, wait: 15 },
+      { do: "rollback", service: "a" },
+    ],
+  },
 };

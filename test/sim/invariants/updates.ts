@@ -10,6 +10,7 @@ import {
   hasExited,
   hasFailed,
   type Invariant,
+  isDown,
   isLive,
   isSameVersion,
   isUp,
@@ -20,22 +21,23 @@ import {
   stateOf,
   taskName,
 } from "./observer.ts";
+import { awaitsReport, mayAwaitProof } from "./proofs.ts";
 import {
   awaitsData,
   awaitsItsData,
-  isFinal,
   differsFromSpec,
+  isFinal,
   isOutdated,
   isPaused,
   isRollingBack,
   isRollingOut,
   meetsConstraints,
+  neverRestarts,
+  RETURN_MS,
   releaseIn,
   rolloutOf,
   wasJustWanted,
-  neverRestarts,
 } from "./specs.ts";
-import { awaitsReport, mayAwaitProof } from "./proofs.ts";
 
 const { COMPLETED, ROLLBACK_COMPLETED, ROLLBACK_STARTED } = UpdateStatus_UpdateState;
 
@@ -97,6 +99,12 @@ export const updatesEndAfterTheMonitorPeriod: Invariant = (swarm, fail) => {
     if (awaitsData(swarm, service) && !tasks.some(isDue)) return [];
     if (tasks.some((task) => awaitsImage(task) || awaitsRoom(task) || (!swarm.isCalm() && task.waitReason !== "")))
       return [];
+    // A failover takes precedence over the update for as long as the node may still return.
+    const isFailingOver = ({ nodeId }: Task) =>
+      nodeId !== "" &&
+      isDown(swarm.view.get("node", nodeId)) &&
+      swarm.isWithin(RETURN_MS, swarm.nodes.lastBecame(nodeId, isDown));
+    if (tasks.some((task) => isDue(task) && isFailingOver(task))) return [];
     return isQuiet && tasks.filter(isWanted).every(isUp) ? [`the update of ${name} does not end`] : [];
   }, fail);
 };
