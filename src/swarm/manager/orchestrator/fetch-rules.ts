@@ -5,7 +5,7 @@
 import type { Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { labelValue } from "../../../base/labels/values.ts";
-import { hasFeature, allManagersSupport } from "../../specs/features.ts";
+import { allManagersSupport, hasFeature } from "../../specs/features.ts";
 import { containerOf, isImmutable } from "../../specs/image-pin.ts";
 import type { Reader } from "../../store/memory.ts";
 import { isDrained, isJob, isOnNode, stateOf } from "../tasks.ts";
@@ -15,6 +15,10 @@ import { isUpdateUnderWay } from "./update-status.ts";
 
 export const fetchesFirst = (service: Service): boolean =>
   !isJob(service) && labelValue(service.spec?.annotations?.labels, "skein.image.prefetch") === "true";
+
+/** Whether the task only records a failed fetch or check. The leader wrote its status, and it never held its slot. */
+export const recordsFailedFetch = ({ status }: Task): boolean =>
+  status?.state === TaskState.REJECTED && status.message === "preparing" && status.appliedBy === "";
 
 export const canPrefetch = (node: Node): boolean => hasFeature(node, "image-prefetch");
 

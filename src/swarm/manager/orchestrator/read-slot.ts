@@ -9,7 +9,9 @@ import { wasRunning } from "../scheduler/data-location.ts";
 import { hasBegunMove, isDesiredRunning, isGlobal, isOver, stateOf } from "../tasks.ts";
 import { handoverOf, isOutdated, isUp, moveCause, updateCause, updateObstacle, updateOf } from "./causes.ts";
 import { standingInDrain } from "./drain.ts";
+import { cannotFollowData } from "./excluded-data.ts";
 import { isFailingOver, isInReturnWindow, neverRestarts } from "./failover.ts";
+import { recordsFailedFetch } from "./fetch-rules.ts";
 import { type OrchestratorInputs, stateSince } from "./inputs.ts";
 import { reasonToCancelMove } from "./move-cancellation.ts";
 import { hasExitedByItself, shouldRestart } from "./restarts.ts";
@@ -18,7 +20,6 @@ import { decideStart } from "./starts.ts";
 import { nodeReturnedStop, type OwnStop, ownStop, surplusStops } from "./stops.ts";
 import { createdAt, isOfVersion } from "./task.ts";
 import { isRollingBack, isUpdatePaused } from "./update-status.ts";
-import { cannotFollowData } from "./excluded-data.ts";
 
 /** `stopOf` decides whether a task that should be running has to stop. Evictions and previews supply their own. */
 export function readSlot(history: SlotHistory, world: OrchestratorInputs, stopOf = ownStop): Slot {
@@ -65,7 +66,7 @@ function readVacant({ history, stops, ended }: ClassifiedTasks, world: Orchestra
       update: update === "due" && !isUpdateStep ? "none" : update,
     };
   }
-  const last = history.tasks.at(-1);
+  const last = history.tasks.findLast((task) => !recordsFailedFetch(task));
   if (!last || last.desiredState >= TaskState.REMOVE) return empty;
   // A global service starts again on a node that returns, whatever its restart condition.
   const isFinished = hasExitedForGood(last, world) || (neverRestarts(last) && !isGlobal(world.service));
