@@ -46,12 +46,15 @@ for (const runtime of ["crun", "runc"]) {
       sh(`for name in MemoryMax MemoryLow CPUQuotaPerSecUSec CPUWeight TasksMax; do
         systemctl show --value -p $name ${scope}; done | tr '\\n' ,`);
     const stats = () => sh(`docker stats --no-stream --format '{{.MemUsage}} {{.PIDs}}' ${runtime}`);
-    assert.equal(await files(), "67108864,67108864,33554432,50000 100000,20,50,");
-    assert.equal(await unitProperties(), "67108864,33554432,500ms,20,50,");
+    // The runtime converts shares to a weight: linearly, or since runc 1.3.2 so that the two defaults correspond.
+    const weight = await sh(`cat /sys/fs/cgroup/system.slice/${scope}/cpu.weight`);
+    assert.match(weight, /^(20|59)$/);
+    assert.equal(await files(), `67108864,67108864,33554432,50000 100000,${weight},50,`);
+    assert.equal(await unitProperties(), `67108864,33554432,500ms,${weight},50,`);
     assert.match(await stats(), /^[\d.]+[KM]iB \/ 64MiB 1$/);
     await sh(`docker update --memory 48m --memory-swap 48m --cpus 0.8 --pids-limit 70 ${runtime}`);
-    assert.equal(await files(), "50331648,0,33554432,80000 100000,20,70,");
-    assert.equal(await unitProperties(), "50331648,33554432,800ms,20,70,");
+    assert.equal(await files(), `50331648,0,33554432,80000 100000,${weight},70,`);
+    assert.equal(await unitProperties(), `50331648,33554432,800ms,${weight},70,`);
     await sh(`docker update --pids-limit -1 ${runtime}`);
     assert.match(await files(), /,max,$/);
     assert.match(await unitProperties(), /,infinity,$/);
