@@ -184,7 +184,7 @@ export class StaleRecords {
  *
  * The routes to a host's containers expire together with their names. Otherwise connections would work before names
  * resolve when a partition heals, and a cluster member such as Redis Sentinel could not look up the leader that its
- * peers tell it about.
+ * peers announce.
  */
 function lifetimeMs(as: HostState, status: HostStatus | undefined): number {
   if (status === "up") return ORPHANED_MS;
