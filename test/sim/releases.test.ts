@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { inspect } from "node:util";
-import { isVersionCrashing, isVersionProven } from "../../src/swarm/manager/orchestrator/proof.ts";
+import { isVersionCrashing, isVersionProven } from "../../src/swarm/manager/orchestrator/rollouts/proof.ts";
 import { isUp, isWanted } from "./invariants/observer.ts";
 import { releaseIn, zoneOf } from "./invariants/specs.ts";
 import { inject } from "./scenario/faults.ts";

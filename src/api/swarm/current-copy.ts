@@ -8,7 +8,7 @@ import { conflict, invalid, notFound } from "../../base/errors.ts";
 import { shortId, swarmId } from "../../base/id.ts";
 import { stays } from "../../swarm/manager/scheduler/pins.ts";
 import { isLost } from "../../swarm/manager/tasks.ts";
-import { nextTaskOf } from "../../swarm/manager/orchestrator/task.ts";
+import { nextTaskOf } from "../../swarm/manager/orchestrator/tasks/task.ts";
 import { nameOf, nodeNameOf } from "../../swarm/status/names.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 import { KnownCopies, reportsCopies } from "../../swarm/volumes/copies.ts";

@@ -33,7 +33,7 @@ import {
 import { specForApiVersion } from "./versions.ts";
 import { blockedUpdateWarnings } from "./blocked-update.ts";
 import { noRunWarnings, scheduleWarnings } from "../../swarm/manager/jobs/check.ts";
-import { skippedVersionWarnings } from "../../swarm/manager/orchestrator/rollback-target.ts";
+import { skippedVersionWarnings } from "../../swarm/manager/orchestrator/rollouts/rollback-target.ts";
 import { firstStartWarnings, otherVolumeWarnings, twinWarnings } from "./start-warnings.ts";
 
 const modeNames = {

@@ -5,7 +5,7 @@
 import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
 import { shown } from "../../base/text.ts";
 import { systemClock } from "../../base/time/clock.ts";
-import { nextTaskOf } from "../../swarm/manager/orchestrator/task.ts";
+import { nextTaskOf } from "../../swarm/manager/orchestrator/tasks/task.ts";
 import { canBePinned, stays } from "../../swarm/manager/scheduler/pins.ts";
 import {
   allowsMultipleWriters,

@@ -5,7 +5,7 @@ import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { conflict, invalid, notFound } from "../../base/errors.ts";
 import { swarmId } from "../../base/id.ts";
 import { parseDuration } from "../../base/time/duration.ts";
-import { newTask } from "../../swarm/manager/orchestrator/task.ts";
+import { newTask } from "../../swarm/manager/orchestrator/tasks/task.ts";
 import { pinnedSources, placeOfPin, stays } from "../../swarm/manager/scheduler/pins.ts";
 import { hasJob, isMove } from "../../swarm/manager/volume-moves/record.ts";
 import { moveNodesOf } from "../../swarm/volumes/move-nodes.ts";

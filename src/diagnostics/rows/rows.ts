@@ -14,13 +14,13 @@ import {
 import { failuresOf, troubledTasks } from "../../swarm/status/failures.ts";
 import { containerOf } from "../../swarm/specs/image-pin.ts";
 import { isSkeinNode } from "../../swarm/manager/control/roles.ts";
-import { isDirty, tasksBySlot } from "../../swarm/manager/orchestrator/task.ts";
+import { isDirty, tasksBySlot } from "../../swarm/manager/orchestrator/tasks/task.ts";
 import { isOver, isDesiredRunning, stateOf, isJob, isLost } from "../../swarm/manager/tasks.ts";
 import { serviceStatuses, taskError } from "../../swarm/status/service-status.ts";
 import type { NetworkRow, NodeRow, PortRow, ServiceRow, TaskRow } from "./types.ts";
 import { STACK_LABEL } from "../../base/policy/identity.ts";
 import { nameOf, nodeNameOf } from "../../swarm/status/names.ts";
-import { mayComplete } from "../../swarm/manager/orchestrator/one-shot.ts";
+import { mayComplete } from "../../swarm/manager/orchestrator/tasks/one-shot.ts";
 import { jobView } from "../../swarm/manager/jobs/status.ts";
 import { keepsRun } from "../../swarm/manager/jobs/record.ts";
 import type { JobView } from "../../swarm/manager/jobs/types.ts";

@@ -4,7 +4,12 @@
  */
 import type { Cluster, Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
-import { dataWait, excludedData, mountedPins, type PinInputs } from "../../swarm/manager/orchestrator/excluded-data.ts";
+import {
+  dataWait,
+  excludedData,
+  mountedPins,
+  type PinInputs,
+} from "../../swarm/manager/orchestrator/updates/excluded-data.ts";
 import { stays } from "../../swarm/manager/scheduler/pins.ts";
 import { isDesiredRunning, isJob, isLost, isRefused } from "../../swarm/manager/tasks.ts";
 import { isHeldPin } from "../../swarm/manager/volume-moves/access-site.ts";

@@ -2,8 +2,8 @@
 import type { Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { isDirty, tasksBySlot } from "../../swarm/manager/orchestrator/task.ts";
-import { isUpdateWaiting } from "../../swarm/manager/orchestrator/update-status.ts";
+import { isDirty, tasksBySlot } from "../../swarm/manager/orchestrator/tasks/task.ts";
+import { isUpdateWaiting } from "../../swarm/manager/orchestrator/updates/update-status.ts";
 import { meets, parseConstraints } from "../../swarm/manager/scheduler/constraints.ts";
 import {
   exitReason,

@@ -3,21 +3,21 @@ import type { Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState, UpdateStatus_UpdateState } from "#proto/docker/swarmkit/types_pb.js";
 import { hasAttemptFailed } from "../../swarm/manager/jobs/outcome.ts";
 import { isOfCurrentRun } from "../../swarm/manager/jobs/record.ts";
-import { isInCrashLoop, REPEATED_CRASHES } from "../../swarm/manager/orchestrator/crashes.ts";
-import { getsNewTask } from "../../swarm/manager/orchestrator/eligibility.ts";
+import { isInCrashLoop, REPEATED_CRASHES } from "../../swarm/manager/orchestrator/tasks/crashes.ts";
+import { getsNewTask } from "../../swarm/manager/orchestrator/slots/eligibility.ts";
 import { stateSince, storedTimes, type TimeInputs } from "../../swarm/manager/orchestrator/inputs.ts";
-import { completionWindowMs, mayComplete } from "../../swarm/manager/orchestrator/one-shot.ts";
-import { isVersionCrashing, isVersionProven, proofPeriodMs } from "../../swarm/manager/orchestrator/proof.ts";
-import { hasExitedByItself } from "../../swarm/manager/orchestrator/restarts.ts";
-import { byAge, isDirty, tasksBySlot } from "../../swarm/manager/orchestrator/task.ts";
+import { completionWindowMs, mayComplete } from "../../swarm/manager/orchestrator/tasks/one-shot.ts";
+import { isVersionCrashing, isVersionProven, proofPeriodMs } from "../../swarm/manager/orchestrator/rollouts/proof.ts";
+import { hasExitedByItself } from "../../swarm/manager/orchestrator/tasks/restarts.ts";
+import { byAge, isDirty, tasksBySlot } from "../../swarm/manager/orchestrator/tasks/task.ts";
 import {
   isRolledBack,
   isRollingBack,
   isUpdatePaused,
   isUpdateUnderWay,
   isUpdateWaiting,
-} from "../../swarm/manager/orchestrator/update-status.ts";
-import { failedAttempt, lackOfRoom } from "../../swarm/manager/orchestrator/wait-texts.ts";
+} from "../../swarm/manager/orchestrator/updates/update-status.ts";
+import { failedAttempt, lackOfRoom } from "../../swarm/manager/orchestrator/slots/wait-texts.ts";
 import { exitReason, isDesiredRunning, isLost, isOver, isRefused, stateOf } from "../../swarm/manager/tasks.ts";
 import { hasWaitingText } from "../../swarm/specs/start-order.ts";
 import { familiarImage, taskImage } from "./image-name.ts";

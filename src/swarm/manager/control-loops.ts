@@ -10,7 +10,7 @@ import { RestoreReconciler } from "./allocator/restore.ts";
 import { VersionCollector } from "./control/versions.ts";
 import type { HasReported } from "./dispatcher/report-times.ts";
 import { Enforcer } from "./orchestrator/enforcer.ts";
-import type { CheckStart, FetchImage } from "./orchestrator/image-fetches.ts";
+import type { CheckStart, FetchImage } from "./orchestrator/fetching/image-fetches.ts";
 import { Orchestrator } from "./orchestrator/orchestrator.ts";
 import { Reaper } from "./orchestrator/reaper.ts";
 import { Forecaster } from "./scheduler/forecast.ts";

@@ -4,7 +4,7 @@
  */
 import { posix } from "node:path";
 import type { Service, Task, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
-import { nextTaskOf } from "../manager/orchestrator/task.ts";
+import { nextTaskOf } from "../manager/orchestrator/tasks/task.ts";
 import { stays } from "../manager/scheduler/pins.ts";
 import { isDesiredRunning } from "../manager/tasks.ts";
 import { nameOf } from "../status/names.ts";

@@ -9,7 +9,7 @@ import {
   exclusionText,
   mountedPins,
   type PinInputs,
-} from "../manager/orchestrator/excluded-data.ts";
+} from "../manager/orchestrator/updates/excluded-data.ts";
 import { canBePinned, pinnedBy, stays } from "../manager/scheduler/pins.ts";
 import { isDesiredRunning } from "../manager/tasks.ts";
 import { nameOf, nodeNameOf } from "../status/names.ts";

@@ -5,7 +5,7 @@
 import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
 import type { ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import { UpdateConfig_UpdateOrder } from "#proto/docker/swarmkit/types_pb.js";
-import { isDirty } from "../manager/orchestrator/task.ts";
+import { isDirty } from "../manager/orchestrator/tasks/task.ts";
 import { isDesiredRunning, isJob, isOnNode } from "../manager/tasks.ts";
 import { storageName, storageOf } from "./storage.ts";
 import type { ControlApi } from "../types.ts";

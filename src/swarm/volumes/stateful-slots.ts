@@ -5,7 +5,7 @@
 import type { DataLocation, Node, Service, Task, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
 import { NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { byAge, nextTaskOf } from "../manager/orchestrator/task.ts";
+import { byAge, nextTaskOf } from "../manager/orchestrator/tasks/task.ts";
 import { dataLocationOf, hasStarted } from "../manager/scheduler/data-location.ts";
 import { boundBy, pinnedBy, pinnedSources, stays } from "../manager/scheduler/pins.ts";
 import { isDesiredRunning, isDrained, isGlobal, isLost, stateOf } from "../manager/tasks.ts";

@@ -3,7 +3,7 @@ import { join } from "node:path";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { messageOf } from "../../base/errors.ts";
 import { readAssignedTasks } from "../../swarm/agent/task-db.ts";
-import { newTask } from "../../swarm/manager/orchestrator/task.ts";
+import { newTask } from "../../swarm/manager/orchestrator/tasks/task.ts";
 import { runningEtcd } from "../../swarm/store/etcd/supervisor.ts";
 import type { Reader } from "../../swarm/store/memory.ts";
 import { isLiveTask, taskName } from "./convert.ts";

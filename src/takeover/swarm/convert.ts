@@ -12,7 +12,7 @@ import {
   type Version,
 } from "#proto/docker/swarmkit/types_pb.js";
 import { UNLOCK_SUBSYSTEM } from "../../swarm/manager/keys/autolock.ts";
-import { isDirty } from "../../swarm/manager/orchestrator/task.ts";
+import { isDirty } from "../../swarm/manager/orchestrator/tasks/task.ts";
 import { isDesiredRunning, isOver, stateOf } from "../../swarm/manager/tasks.ts";
 import { ObjectTables, type Reader } from "../../swarm/store/memory.ts";
 import { objectKinds, withVersion } from "../../swarm/store/objects.ts";

@@ -4,7 +4,7 @@ import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { createLogger } from "../../base/log.ts";
 import { VirtualClock } from "../../base/time/virtual-clock.ts";
 import { startControlLoops } from "../../swarm/manager/control-loops.ts";
-import { isDirty } from "../../swarm/manager/orchestrator/task.ts";
+import { isDirty } from "../../swarm/manager/orchestrator/tasks/task.ts";
 import { isOnNode } from "../../swarm/manager/tasks.ts";
 import type { Reader } from "../../swarm/store/memory.ts";
 import { MemoryBackend } from "../../swarm/store/memory-backend.ts";

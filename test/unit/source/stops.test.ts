@@ -9,9 +9,11 @@ const filesWith = (pattern: RegExp) =>
   globSync("**/*.ts", { cwd: manager }).filter((file) => pattern.test(readFileSync(join(manager, file), "utf8")));
 
 test("other files than stops.ts only compare with the desired states that end a task", () => {
-  assert.deepEqual(filesWith(/(?<!(?:[<>]=?|[!=]==)\s+)TaskState\.(SHUTDOWN|REMOVE)\b/), ["orchestrator/stops.ts"]);
+  assert.deepEqual(filesWith(/(?<!(?:[<>]=?|[!=]==)\s+)TaskState\.(SHUTDOWN|REMOVE)\b/), [
+    "orchestrator/slots/stops.ts",
+  ]);
 });
 
 test("only stops.ts gives a task a reason to stop", () => {
-  assert.deepEqual(filesWith(/\{ task(: [\w.]+)?, reason: "/), ["orchestrator/stops.ts"]);
+  assert.deepEqual(filesWith(/\{ task(: [\w.]+)?, reason: "/), ["orchestrator/slots/stops.ts"]);
 });

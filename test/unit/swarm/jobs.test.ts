@@ -28,7 +28,7 @@ import { exposition } from "../../../src/diagnostics/metrics/text.ts";
 import { markRestored } from "../../../src/swarm/manager/allocator/holdings.ts";
 import { checkPromotable, managerPlugin } from "../../../src/swarm/manager/control/roles.ts";
 import { listJobs } from "../../../src/swarm/manager/jobs/status.ts";
-import { byAge } from "../../../src/swarm/manager/orchestrator/task.ts";
+import { byAge } from "../../../src/swarm/manager/orchestrator/tasks/task.ts";
 import { failJob } from "../../../src/swarm/manager/volume-moves/access.ts";
 import { writeMove } from "../../../src/swarm/manager/volume-moves/record.ts";
 import { taskError } from "../../../src/swarm/status/service-status.ts";

@@ -6,8 +6,8 @@ import { ServiceSchema, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js"
 import { SecretSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { eventOf } from "../../../src/engine/swarm/events.ts";
-import { isVersionProven } from "../../../src/swarm/manager/orchestrator/proof.ts";
-import { unprovenStarts } from "../../../src/swarm/manager/orchestrator/unproven-starts.ts";
+import { isVersionProven } from "../../../src/swarm/manager/orchestrator/rollouts/proof.ts";
+import { unprovenStarts } from "../../../src/swarm/manager/orchestrator/rollouts/unproven-starts.ts";
 import { containerOf as containerIn } from "../../../src/swarm/specs/image-pin.ts";
 import { containerOf, swarmOf } from "./support/changes.ts";
 import { container } from "./support/moves.ts";

@@ -26,7 +26,7 @@ import {
 } from "#proto/docker/swarmkit/types_pb.js";
 import { containerOf } from "../../../src/swarm/specs/image-pin.ts";
 import { unlockKeyOf } from "../../../src/swarm/manager/keys/autolock.ts";
-import { newTask } from "../../../src/swarm/manager/orchestrator/task.ts";
+import { newTask } from "../../../src/swarm/manager/orchestrator/tasks/task.ts";
 import { ObjectTables, type Reader } from "../../../src/swarm/store/memory.ts";
 import { MemoryBackend } from "../../../src/swarm/store/memory-backend.ts";
 import { swarmReturnFindings } from "../../../src/takeover/swarm/check-return.ts";

@@ -17,7 +17,7 @@ import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { sameList } from "../../../base/collections/list.ts";
 import { shortId } from "../../../base/id.ts";
 import { labelValue } from "../../../base/labels/values.ts";
-import { createdAt } from "../../../swarm/manager/orchestrator/task.ts";
+import { createdAt } from "../../../swarm/manager/orchestrator/tasks/task.ts";
 import { isLost, isOnNode, stateOf } from "../../../swarm/manager/tasks.ts";
 import { isScaledToZero } from "../../../swarm/manager/volume-moves/first-restore.ts";
 import { containerOf } from "../../../swarm/specs/image-pin.ts";

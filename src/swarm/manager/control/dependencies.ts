@@ -26,7 +26,7 @@ import { atVersion, canonicalMessage, creating } from "./preconditions.ts";
 import { checkFileName } from "./validate.ts";
 import { isFromOwnStack, type VersionedKind, versionName } from "./versions.ts";
 import { specsInUse } from "../jobs/record.ts";
-import { tasksKeptWithData } from "../orchestrator/excluded-data.ts";
+import { tasksKeptWithData } from "../orchestrator/updates/excluded-data.ts";
 
 const MAX_SECRET_BYTES = 500 * 1024;
 const MAX_CONFIG_BYTES = 1000 * 1024;

@@ -6,7 +6,7 @@ import type { Service, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
 import { nameOf } from "../../status/names.ts";
 import type { Transaction } from "../../store/transaction.ts";
 import { isBindPath } from "../../volumes/storage.ts";
-import { nextTaskOf } from "../orchestrator/task.ts";
+import { nextTaskOf } from "../orchestrator/tasks/task.ts";
 import { allPins, ownsVolume, stays, withinLimit } from "../scheduler/pins.ts";
 import {
   allTwinPairs,

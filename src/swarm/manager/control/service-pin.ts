@@ -5,7 +5,7 @@
 import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
 import { nameOf, nodeNameOf } from "../../status/names.ts";
 import type { Transaction } from "../../store/transaction.ts";
-import { nextTaskOf } from "../orchestrator/task.ts";
+import { nextTaskOf } from "../orchestrator/tasks/task.ts";
 import { allPins, canBePinned, MAX_PINS, pinnedBy, stays } from "../scheduler/pins.ts";
 import { twinWait, writerInputs } from "../scheduler/writers.ts";
 import { isGlobal } from "../tasks.ts";

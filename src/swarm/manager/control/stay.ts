@@ -7,11 +7,11 @@ import type { Reader } from "../../store/memory.ts";
 import type { Transaction } from "../../store/transaction.ts";
 import { taskContainerName } from "../../specs/templates.ts";
 import { evict } from "../orchestrator/evict.ts";
-import { dataWait, mountedPins, pinInputs, tasksKeptWithData } from "../orchestrator/excluded-data.ts";
-import { awaitsPrerequisites } from "../orchestrator/prerequisites.ts";
+import { dataWait, mountedPins, pinInputs, tasksKeptWithData } from "../orchestrator/updates/excluded-data.ts";
+import { awaitsPrerequisites } from "../orchestrator/updates/prerequisites.ts";
 import { constraintsOf, meets } from "../scheduler/constraints.ts";
 import { hasStarted } from "../scheduler/data-location.ts";
-import { lastStarted, nextTaskOf } from "../orchestrator/task.ts";
+import { lastStarted, nextTaskOf } from "../orchestrator/tasks/task.ts";
 import {
   allPins,
   boundBy,

@@ -25,7 +25,7 @@ import { sleep } from "../../../base/time/clock.ts";
 import type { ObjectStore, StoreChange } from "../../store/store.ts";
 import { isSkeinNode } from "../control/roles.ts";
 import { durationMs, HEARTBEAT_PERIOD_MS } from "../defaults.ts";
-import { endTask } from "../orchestrator/stops.ts";
+import { endTask } from "../orchestrator/slots/stops.ts";
 import { concernsWireguard, wireguardHosts } from "../overlay/wireguard.ts";
 import { type Authorizer, anyNode } from "../server/auth.ts";
 import { isOnNode } from "../tasks.ts";

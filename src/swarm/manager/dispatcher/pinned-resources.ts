@@ -19,7 +19,7 @@ import { nameOf } from "../../status/names.ts";
 import type { Reader } from "../../store/memory.ts";
 import { expandedSource, isBindPath, pinnableStorageOf } from "../../volumes/storage.ts";
 import { specsInUse } from "../jobs/record.ts";
-import { isUpdatePaused, isUpdateUnderWay } from "../orchestrator/update-status.ts";
+import { isUpdatePaused, isUpdateUnderWay } from "../orchestrator/updates/update-status.ts";
 import { allPins, stays } from "../scheduler/pins.ts";
 import { isDesiredRunning, isLost } from "../tasks.ts";
 import { allMoves, isUnderWay } from "../volume-moves/record.ts";

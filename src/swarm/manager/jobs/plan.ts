@@ -3,11 +3,11 @@
  * a scheduled time (a "tick") has come. This module is pure.
  */
 import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
-import { RECHECK_MS } from "../orchestrator/drain.ts";
-import { mayStillRun } from "../orchestrator/failover.ts";
+import { RECHECK_MS } from "../orchestrator/moves/drain.ts";
+import { mayStillRun } from "../orchestrator/moves/failover.ts";
 import { hasPassed, type OrchestratorInputs, stateSince } from "../orchestrator/inputs.ts";
-import { shouldRestart } from "../orchestrator/restarts.ts";
-import type { ServiceEdit } from "../orchestrator/update-status.ts";
+import { shouldRestart } from "../orchestrator/tasks/restarts.ts";
+import type { ServiceEdit } from "../orchestrator/updates/update-status.ts";
 import { awaitsCommit, currentRun, endedRun, jobFactsOf } from "./outcome.ts";
 import { cronOf, isOfCurrentRun, isRunActive, recordOf, withRuns } from "./record.ts";
 import { alignedTicks, takeTicks } from "./ticks.ts";

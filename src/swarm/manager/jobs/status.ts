@@ -4,14 +4,14 @@ import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { nameOf } from "../../status/names.ts";
 import type { ControlApi } from "../../types.ts";
 import { accessedVolumes, accessOf } from "../../volumes/access.ts";
-import { byAge } from "../orchestrator/task.ts";
+import { byAge } from "../orchestrator/tasks/task.ts";
 import { isDesiredRunning, isJob, isOnNode, isRefused, stateOf } from "../tasks.ts";
 import { blocksAccess, isUnderWay, jobWaitText } from "../volume-moves/record.ts";
 import { currentRun, failureText, hasAttemptFailed, type JobFacts, placeKey } from "./outcome.ts";
 import { cronOf, isOfCurrentRun, isRunActive, scheduleOf } from "./record.ts";
 import { nextTick } from "./ticks.ts";
 import type { JobProgress, JobRunView, JobView, NamedJobView } from "./types.ts";
-import { neverRestarts } from "../orchestrator/failover.ts";
+import { neverRestarts } from "../orchestrator/moves/failover.ts";
 
 const { NONE, ACTIVE, STOPPING, SUCCEEDED, FAILED, STOPPED } = JobRun_State;
 

@@ -12,7 +12,7 @@ import { nameOf } from "../../status/names.ts";
 import { initialHold } from "../../specs/start-order.ts";
 import type { Reader } from "../../store/memory.ts";
 import type { Transaction } from "../../store/transaction.ts";
-import { INTERRUPTED_BY_UPDATE } from "../orchestrator/stops.ts";
+import { INTERRUPTED_BY_UPDATE } from "../orchestrator/slots/stops.ts";
 import { isJob } from "../tasks.ts";
 import { currentRun, jobFactsOf, unrecordedRun } from "./outcome.ts";
 import { cronOf, hasNoReplicas, isRunActive, iterationOf, keepsRun, recordOf, scheduleOf, withRuns } from "./record.ts";

@@ -19,8 +19,8 @@ import { nameOf, nodeNameOf } from "../../status/names.ts";
 import type { Reader } from "../../store/memory.ts";
 import type { StoreChange } from "../../store/store.ts";
 import { recordOf } from "../jobs/record.ts";
-import { isVersionCrashing, isVersionProven, specVersionKey } from "../orchestrator/proof.ts";
-import { isRolledBack } from "../orchestrator/update-status.ts";
+import { isVersionCrashing, isVersionProven, specVersionKey } from "../orchestrator/rollouts/proof.ts";
+import { isRolledBack } from "../orchestrator/updates/update-status.ts";
 import { exitReason, hasBegunMove, isJob, isLost, isRefused, stateOf } from "../tasks.ts";
 
 export interface JournalEntry {

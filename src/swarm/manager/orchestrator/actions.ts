@@ -6,11 +6,11 @@ import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { relabelled } from "../../policy/specs.ts";
 import type { Transaction } from "../../store/transaction.ts";
 import { isToMove, slotOf } from "../tasks.ts";
-import type { StoreStep } from "./steps.ts";
-import { desiredStateAfter, endIfUnassigned } from "./stops.ts";
-import { datedBefore, hasOutdatedPolicy } from "./task.ts";
-import type { ServiceEdit } from "./update-status.ts";
-import { waitText } from "./wait-texts.ts";
+import type { StoreStep } from "./slots/steps.ts";
+import { desiredStateAfter, endIfUnassigned } from "./slots/stops.ts";
+import { datedBefore, hasOutdatedPolicy } from "./tasks/task.ts";
+import type { ServiceEdit } from "./updates/update-status.ts";
+import { waitText } from "./slots/wait-texts.ts";
 import { allPins, renamedPins } from "../scheduler/pins.ts";
 
 /** Once a transaction has this many writes, the remaining slots are left for the next transaction. */

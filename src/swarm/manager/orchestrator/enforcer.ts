@@ -16,10 +16,10 @@ import { HeldResources, stillHas } from "../scheduler/generic.ts";
 import { genericOf } from "../scheduler/nodes.ts";
 import { isDesiredRunning, isLost, isOnNode } from "../tasks.ts";
 import { evict } from "./evict.ts";
-import { awaitsPrerequisites } from "./prerequisites.ts";
-import { endTask } from "./stops.ts";
-import { byAge } from "./task.ts";
-import { dataWait, pinInputs } from "./excluded-data.ts";
+import { awaitsPrerequisites } from "./updates/prerequisites.ts";
+import { endTask } from "./slots/stops.ts";
+import { byAge } from "./tasks/task.ts";
+import { dataWait, pinInputs } from "./updates/excluded-data.ts";
 
 const DEBOUNCE_MS = 100;
 

@@ -6,13 +6,13 @@ import { initialHold } from "../../specs/start-order.ts";
 import type { Transaction } from "../../store/transaction.ts";
 import { Actions } from "./actions.ts";
 import { storedInputs } from "./inputs.ts";
-import { slotHistory } from "./next-task.ts";
-import { awaitsPrerequisites } from "./prerequisites.ts";
-import { readSlot } from "./read-slot.ts";
-import type { EvictionCause } from "./slot.ts";
-import { type SlotStep, slotSteps, stop } from "./steps.ts";
-import { requestedStop } from "./stops.ts";
-import { byAge } from "./task.ts";
+import { slotHistory } from "./tasks/next-task.ts";
+import { awaitsPrerequisites } from "./updates/prerequisites.ts";
+import { readSlot } from "./slots/read-slot.ts";
+import type { EvictionCause } from "./slots/slot.ts";
+import { type SlotStep, slotSteps, stop } from "./slots/steps.ts";
+import { requestedStop } from "./slots/stops.ts";
+import { byAge } from "./tasks/task.ts";
 
 /** `reason` is shown with the task in `service ps`. */
 export function evict(tx: Transaction, task: Task, cause: EvictionCause, wall: number, reason?: string): void {

@@ -7,7 +7,7 @@ import type { Reader } from "../../store/memory.ts";
 import { timestampMs } from "../defaults.ts";
 import type { HasReported } from "../dispatcher/report-times.ts";
 import { stateOf } from "../tasks.ts";
-import { RestartHistory } from "./restarts.ts";
+import { RestartHistory } from "./tasks/restarts.ts";
 
 /** A silent node is polled at this interval, because its next heartbeat does not trigger a new plan. */
 const REPORT_CHECK_MS = 500;

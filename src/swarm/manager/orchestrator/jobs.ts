@@ -10,14 +10,14 @@ import { TASK_HISTORY } from "../defaults.ts";
 import { hasAttemptFailed, type JobPlace, placeKey, placesToFill, takesNewTasks } from "../jobs/outcome.ts";
 import { asRun, hasNoReplicas, isOfCurrentRun, recordOf } from "../jobs/record.ts";
 import { isDesiredRunning, isGlobal, isOnNode, isOver } from "../tasks.ts";
-import { mayStillRun } from "./failover.ts";
+import { mayStillRun } from "./moves/failover.ts";
 import { hasPassed, type OrchestratorInputs, stateSince } from "./inputs.ts";
-import { nextTask, slotHistory } from "./next-task.ts";
-import { restartDelayMs, shouldRestart } from "./restarts.ts";
-import { decideStart } from "./starts.ts";
-import { type SlotStep, stop } from "./steps.ts";
-import { isOverdueLiveJob, jobStop, removalStops } from "./stops.ts";
-import { byAge } from "./task.ts";
+import { nextTask, slotHistory } from "./tasks/next-task.ts";
+import { restartDelayMs, shouldRestart } from "./tasks/restarts.ts";
+import { decideStart } from "./slots/starts.ts";
+import { type SlotStep, stop } from "./slots/steps.ts";
+import { isOverdueLiveJob, jobStop, removalStops } from "./slots/stops.ts";
+import { byAge } from "./tasks/task.ts";
 
 export function jobSteps(inputs: OrchestratorInputs): SlotStep[] {
   const world = { ...inputs, service: asRun(inputs.service) };

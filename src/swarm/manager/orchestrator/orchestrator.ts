@@ -19,18 +19,18 @@ import type { Forecaster } from "../scheduler/forecast.ts";
 import { stays } from "../scheduler/pins.ts";
 import { isGlobal, isInvalid, isLost, isOver, isRefused, stateOf } from "../tasks.ts";
 import { Actions } from "./actions.ts";
-import type { FetchInputs, FetchState } from "./fetch-first.ts";
-import { type CheckStart, type FetchImage, ImageFetches } from "./image-fetches.ts";
+import type { FetchInputs, FetchState } from "./fetching/fetch-first.ts";
+import { type CheckStart, type FetchImage, ImageFetches } from "./fetching/image-fetches.ts";
 import type { OrchestratorInputs } from "./inputs.ts";
-import { isPrerequisite, Prerequisites } from "./prerequisites.ts";
-import { taskVersionKey } from "./proof.ts";
-import { RestartHistory } from "./restarts.ts";
+import { isPrerequisite, Prerequisites } from "./updates/prerequisites.ts";
+import { taskVersionKey } from "./rollouts/proof.ts";
+import { RestartHistory } from "./tasks/restarts.ts";
 import { planService } from "./service.ts";
-import { stop } from "./steps.ts";
-import { removalStops } from "./stops.ts";
-import { hasOutdatedPolicy } from "./task.ts";
-import type { UpdateRun } from "./update-run.ts";
-import { isUpdatePaused, isUpdateUnderWay } from "./update-status.ts";
+import { stop } from "./slots/steps.ts";
+import { removalStops } from "./slots/stops.ts";
+import { hasOutdatedPolicy } from "./tasks/task.ts";
+import type { UpdateRun } from "./updates/update-run.ts";
+import { isUpdatePaused, isUpdateUnderWay } from "./updates/update-status.ts";
 
 const DEBOUNCE_MS = 1;
 

@@ -12,9 +12,9 @@ import type { StoreChange, ObjectStore } from "../../store/store.ts";
 import { TASK_HISTORY } from "../defaults.ts";
 import { ReconcileLoop } from "../loop.ts";
 import { isOver, slotOf, stateOf } from "../tasks.ts";
-import { taskVersionKey } from "./proof.ts";
-import { historyLimit } from "./restarts.ts";
-import { byAge } from "./task.ts";
+import { taskVersionKey } from "./rollouts/proof.ts";
+import { historyLimit } from "./tasks/restarts.ts";
+import { byAge } from "./tasks/task.ts";
 import { asRun, isOfCurrentRun } from "../jobs/record.ts";
 
 const DEBOUNCE_MS = 100;

@@ -4,17 +4,17 @@
  */
 import { Actions } from "./actions.ts";
 import { isJob } from "../tasks.ts";
-import { isToLeaveNode } from "./causes.ts";
-import { type FetchInputs, type FetchState, stepsAfterFetching } from "./fetch-first.ts";
+import { isToLeaveNode } from "./slots/causes.ts";
+import { type FetchInputs, type FetchState, stepsAfterFetching } from "./fetching/fetch-first.ts";
 import type { OrchestratorInputs } from "./inputs.ts";
 import { jobSteps } from "./jobs.ts";
-import { readSlots } from "./scaling.ts";
-import { isOccupied, type Slot } from "./slot.ts";
-import { UpdateRun } from "./update-run.ts";
-import type { ServiceEdit } from "./update-status.ts";
+import { readSlots } from "./slots/scaling.ts";
+import { isOccupied, type Slot } from "./slots/slot.ts";
+import { UpdateRun } from "./updates/update-run.ts";
+import type { ServiceEdit } from "./updates/update-status.ts";
 import { judgeJob } from "../jobs/plan.ts";
-import { planProofs } from "./proof-records.ts";
-import { promotedTarget } from "./rollback-target.ts";
+import { planProofs } from "./rollouts/proof-records.ts";
+import { promotedTarget } from "./rollouts/rollback-target.ts";
 
 export interface ServicePlan {
   readonly actions: Actions;

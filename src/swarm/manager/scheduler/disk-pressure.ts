@@ -6,7 +6,7 @@ import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { hasDiskPressure } from "../../status/conditions.ts";
 import { nodeStorageOf } from "../../volumes/storage.ts";
 import type { Reader } from "../../store/memory.ts";
-import { lastStarted } from "../orchestrator/task.ts";
+import { lastStarted } from "../orchestrator/tasks/task.ts";
 import type { NodeInfo } from "./nodes.ts";
 import { type Placed, placeTasks } from "./place.ts";
 

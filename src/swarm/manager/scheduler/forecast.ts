@@ -6,7 +6,7 @@ import { create } from "@bufbuild/protobuf";
 import { NetworkAttachmentSchema, type Service, type Task } from "#proto/docker/swarmkit/objects_pb.js";
 import type { Reader } from "../../store/memory.ts";
 import { attachmentConfigs, hasIngressPort } from "../allocator/plan.ts";
-import { asShutDown } from "../orchestrator/stops.ts";
+import { asShutDown } from "../orchestrator/slots/stops.ts";
 import { isDesiredRunning } from "../tasks.ts";
 import { FilterPipeline } from "./filters.ts";
 import type { NodeInfo, NodeSet } from "./nodes.ts";

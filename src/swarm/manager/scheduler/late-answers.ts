@@ -30,7 +30,7 @@ import {
 } from "../../volumes/volume-search.ts";
 import { writePins } from "../control/stay.ts";
 import { ReconcileLoop } from "../loop.ts";
-import { nextTaskOf } from "../orchestrator/task.ts";
+import { nextTaskOf } from "../orchestrator/tasks/task.ts";
 import { isDesiredRunning, isLost } from "../tasks.ts";
 import { referenceTo } from "../volume-copies/advice.ts";
 import { allPins, stays } from "./pins.ts";

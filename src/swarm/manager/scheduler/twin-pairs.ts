@@ -12,7 +12,7 @@ import type { Reader } from "../../store/memory.ts";
 import type { ObjectStore } from "../../store/store.ts";
 import type { Transaction } from "../../store/transaction.ts";
 import { ReconcileLoop } from "../loop.ts";
-import { isUpdateUnderWay } from "../orchestrator/update-status.ts";
+import { isUpdateUnderWay } from "../orchestrator/updates/update-status.ts";
 import { isOnNode, stateOf } from "../tasks.ts";
 import { isScaledToZero } from "../volume-moves/first-restore.ts";
 import { allPins, stays } from "./pins.ts";

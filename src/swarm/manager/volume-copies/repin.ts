@@ -11,7 +11,7 @@ import type { Reader } from "../../store/memory.ts";
 import type { Transaction } from "../../store/transaction.ts";
 import { claimKey, KnownCopies } from "../../volumes/copies.ts";
 import { isBindPath, storageName } from "../../volumes/storage.ts";
-import { nextTaskOf } from "../orchestrator/task.ts";
+import { nextTaskOf } from "../orchestrator/tasks/task.ts";
 import {
   allPins,
   boundBy,

@@ -28,7 +28,7 @@ import type { NodeSurvey } from "../../volumes/transfers.ts";
 import { writePins } from "../control/stay.ts";
 import { recordOf } from "../jobs/record.ts";
 import { evict } from "../orchestrator/evict.ts";
-import { endTask } from "../orchestrator/stops.ts";
+import { endTask } from "../orchestrator/slots/stops.ts";
 import { allPins, stays, storedPins } from "../scheduler/pins.ts";
 import { pinsForJob } from "../scheduler/pinned-placement.ts";
 import { checkBeforeCopy } from "../scheduler/start-checks.ts";

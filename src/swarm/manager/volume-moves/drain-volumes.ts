@@ -6,7 +6,7 @@ import type { Reader } from "../../store/memory.ts";
 import { accessedVolumes, isAccessTask } from "../../volumes/access.ts";
 import type { DrainVolumes } from "../../volumes/move-views.ts";
 import { anonymousPaths, nodeStorageOf, storageName } from "../../volumes/storage.ts";
-import { lastStarted } from "../orchestrator/task.ts";
+import { lastStarted } from "../orchestrator/tasks/task.ts";
 import { stays } from "../scheduler/pins.ts";
 import { isDesiredRunning, isGlobal, isJob, isLost, isOver } from "../tasks.ts";
 import { unpinnedMembers } from "./members.ts";

@@ -8,7 +8,7 @@ import { type Service, type Task, type VolumePin, VolumePinSchema } from "#proto
 import { nameOf } from "../../status/names.ts";
 import type { Reader } from "../../store/memory.ts";
 import { accessedVolumes, accessOf } from "../../volumes/access.ts";
-import { nextTaskOf } from "../orchestrator/task.ts";
+import { nextTaskOf } from "../orchestrator/tasks/task.ts";
 
 export const isScaledToZero = ({ spec }: Service): boolean =>
   spec?.mode.case === "replicated" && spec.mode.value.replicas === 0n;

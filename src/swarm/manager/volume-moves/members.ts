@@ -10,7 +10,7 @@ import type { Reader } from "../../store/memory.ts";
 import { accessedVolumes } from "../../volumes/access.ts";
 import { isBindPath } from "../../volumes/storage.ts";
 import { attachmentConfigs, hasIngressPort } from "../allocator/plan.ts";
-import { byAge, newTask } from "../orchestrator/task.ts";
+import { byAge, newTask } from "../orchestrator/tasks/task.ts";
 import { boundBy, stays, storedPins } from "../scheduler/pins.ts";
 import { isDesiredRunning } from "../tasks.ts";
 import { slotKey } from "./record.ts";

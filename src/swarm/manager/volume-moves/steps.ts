@@ -15,7 +15,7 @@ import type { Reader } from "../../store/memory.ts";
 import { explicitTimeoutMs } from "../../volumes/access.ts";
 import { isGone } from "../../volumes/copies.ts";
 import { timestampMs } from "../defaults.ts";
-import { byAge, createdAt } from "../orchestrator/task.ts";
+import { byAge, createdAt } from "../orchestrator/tasks/task.ts";
 import { stays } from "../scheduler/pins.ts";
 import { exitReason, isDesiredRunning, isLost, isOnNode, isOver, isRefused, stateOf } from "../tasks.ts";
 import { awaitedNode } from "../volume-copies/awaited.ts";

@@ -8,7 +8,7 @@ import { VolumeMove_Phase } from "#proto/docker/swarmkit/objects_pb.js";
 import { managersLacking } from "../../specs/features.ts";
 import { nodeNameOf } from "../../status/names.ts";
 import type { Reader } from "../../store/memory.ts";
-import { byAge, lastStarted } from "../orchestrator/task.ts";
+import { byAge, lastStarted } from "../orchestrator/tasks/task.ts";
 import { hasStarted } from "../scheduler/data-location.ts";
 import { isDesiredRunning } from "../tasks.ts";
 import { allMoves, slotKey, volumeUsedBy } from "./record.ts";

@@ -19,7 +19,7 @@ import { createControl } from "../../../../src/swarm/manager/control/control.ts"
 import { LogBroker } from "../../../../src/swarm/manager/logs/log-broker.ts";
 import { startControlLoops } from "../../../../src/swarm/manager/control-loops.ts";
 import { StatusWriter } from "../../../../src/swarm/manager/dispatcher/status.ts";
-import type { CheckStart, FetchImage } from "../../../../src/swarm/manager/orchestrator/image-fetches.ts";
+import type { CheckStart, FetchImage } from "../../../../src/swarm/manager/orchestrator/fetching/image-fetches.ts";
 import { isDesiredRunning, stateOf } from "../../../../src/swarm/manager/tasks.ts";
 import { ObjectStore } from "../../../../src/swarm/store/store.ts";
 import type { ControlApi } from "../../../../src/swarm/types.ts";

@@ -1,0 +1,334 @@
+/**
+ * Tracks one update or rollback: which slots have had their turn to be replaced, which new tasks have failed, and the
+ * resulting `UpdateStatus`. It replaces no task itself. The state is kept in the leader's memory, and a new leader
+ * rebuilds it from the tasks.
+ */
+import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
+import { TaskState, UpdateConfig_FailureAction } from "#proto/docker/swarmkit/types_pb.js";
+import { durationMs, timestampMs, UPDATE_MONITOR_MS } from "../../defaults.ts";
+import { isDesiredRunning, isOver, slotOf, stateOf } from "../../tasks.ts";
+import { isOutdated, isUp, updateObstacle } from "../slots/causes.ts";
+import { hasPassed, type OrchestratorInputs, stateSince } from "../inputs.ts";
+import { hasCompletedAsExpected } from "../tasks/one-shot.ts";
+import { hasExitedByItself } from "../tasks/restarts.ts";
+import { isOccupied, type Slot } from "../slots/slot.ts";
+import { createdAt, isOfVersion } from "../tasks/task.ts";
+import {
+  completed,
+  inProgress,
+  isRollingBack,
+  isUpdatePaused,
+  isUpdateUnderWay,
+  paused,
+  rolledBack,
+  type ServiceEdit,
+  updateConfigOf,
+  withFailure,
+} from "./update-status.ts";
+import { dataWait, dataWaitText } from "./excluded-data.ts";
+import { isStillUnplaced, needsProof, trialTask } from "../rollouts/first-batch.ts";
+import { awaitsProof, proofPeriodMs, specVersionKey } from "../rollouts/proof.ts";
+import { skippedVersionWarnings } from "../rollouts/rollback-target.ts";
+import { maxOf } from "../../../../base/collections/list.ts";
+
+/** The status explains a wait for the proof once it has lasted this long. */
+const EXPLAIN_PROOF_MS = 15_000;
+
+/** A turn ends when its task runs or fails. The delay and the monitor period begin then. */
+type UpdateTurn =
+  | { readonly state: "starting"; readonly taskId: string }
+  | { readonly state: "rejected"; readonly task: Task }
+  | { readonly state: "monitored"; readonly taskId: string; readonly endedAt: number }
+  | { readonly state: "over"; readonly endedAt: number };
+
+const isPending = ({ update }: Slot): boolean => update === "due" || update === "waiting";
+
+const hasNoPlace = (slot: Slot): boolean => isOccupied(slot) && isStillUnplaced(slot.successor ?? slot.current);
+
+const awaitsBatch = (slots: readonly Slot[], world: OrchestratorInputs): boolean =>
+  slots.some((slot) => needsProof(slot, world));
+
+const dueTo = ({ id }: Task): string => `due to failure or early termination of task ${id}`;
+
+const versionOf = ({ specVersion }: Service): bigint => specVersion?.index ?? 0n;
+
+export class UpdateRun {
+  readonly #version: bigint;
+  readonly #isRollback: boolean;
+  /** The number of slots that had to be updated when the run began. */
+  readonly #total: number;
+  /** Each slot's latest turn, by its key. */
+  readonly #turns = new Map<string, UpdateTurn>();
+  /** The slots whose turn has come, and waits for the image. */
+  readonly #fetching = new Set<string>();
+  readonly #rejectedSlots = new Set<string>();
+  /** The keys of the slots that have waited for their data, and have not had a turn since. */
+  readonly #awaitedData = new Set<string>();
+  readonly #failedTasks = new Set<string>();
+  readonly #failedSlots = new Set<string>();
+  /**
+   * The tasks that had failed before this deploy, and awaited their restart. Their cause may have been removed since.
+   */
+  readonly #earlierFailures: ReadonlySet<string>;
+  readonly #begunAt: number;
+
+  /** Continues `previous`, or begins a run. Undefined if the service is not being updated. */
+  static of(previous: UpdateRun | undefined, slots: readonly Slot[], world: OrchestratorInputs): UpdateRun | undefined {
+    const { service } = world;
+    if (service.startHold !== "" || isUpdatePaused(service)) return undefined;
+    if (previous && previous.#version === versionOf(service) && previous.#isRollback === isRollingBack(service)) {
+      return previous;
+    }
+    // A spec that only cancels an earlier update's successors is reported as an update too, as on Docker.
+    const cancelsSuccessor = ({ stops }: Slot) =>
+      stops.some(({ task, reason }) => reason === "superseded" && isOutdated(task, world));
+    const needsStatus = (slot: Slot) => cancelsSuccessor(slot) || undecidedTrial(slot, world) !== undefined;
+    const isNeeded = slots.some(isPending) || (!service.updateStatus && slots.some(needsStatus));
+    return isNeeded || isUpdateUnderWay(service) ? new UpdateRun(slots, world) : undefined;
+  }
+
+  private constructor(slots: readonly Slot[], world: OrchestratorInputs) {
+    this.#version = versionOf(world.service);
+    this.#isRollback = isRollingBack(world.service);
+    // While other slots await their update, `#failedTrials` watches the first batch.
+    const adoptsTrials = !slots.some(isPending);
+    for (const slot of slots) {
+      const begun = isUpdateUnderWay(world.service) ? begunTask(slot, world.service) : undefined;
+      const task = begun ?? (adoptsTrials ? undecidedTrial(slot, world) : undefined);
+      if (!task) continue;
+      if (stateOf(task) !== TaskState.RUNNING) this.beginTurn(task);
+      else this.#turns.set(slot.key, { state: "monitored", taskId: task.id, endedAt: stateSince(task, world) });
+    }
+    this.#total = slots.filter((slot) => isPending(slot) || this.hasHadTurn(slot) || trialTask(slot, world)).length;
+    const failed = slots.flatMap(({ tasks }) => tasks.filter((task) => isOver(task) && isDesiredRunning(task)));
+    this.#earlierFailures = new Set(failed.map(({ id }) => id));
+    this.#begunAt = world.now;
+  }
+
+  beginTurn(task: Task): void {
+    this.#fetching.delete(slotOf(task));
+    this.#turns.set(slotOf(task), { state: "starting", taskId: task.id });
+  }
+
+  awaitImage(current: Task): void {
+    this.#fetching.add(slotOf(current));
+  }
+
+  /**
+   * Records a turn whose fetch or start check failed. `task` is kept here, since the reaper may delete it before the
+   * next plan.
+   */
+  reject(task: Task): void {
+    this.#turns.set(slotOf(task), { state: "rejected", task });
+    this.#rejectedSlots.add(slotOf(task));
+  }
+
+  /** Whether a failed fetch or check was already counted for the slot. Its retries do not count as further failures. */
+  wasRejected({ key }: Slot): boolean {
+    return this.#rejectedSlots.has(key);
+  }
+
+  /**
+   * Monitors the replacements of tasks that ended while their slot waited for the image, so that their failures count.
+   */
+  #adoptReplacements(slots: ReadonlyMap<string, Slot>, world: OrchestratorInputs): void {
+    for (const key of this.#fetching) {
+      const slot = slots.get(key);
+      if (slot && isOccupied(slot) && !isOutdated(slot.current, world)) this.beginTurn(slot.current);
+      else if (!slot || !(isPending(slot) || slot.phase === "interrupted")) this.#fetching.delete(key);
+    }
+  }
+
+  hasHadTurn({ key }: Slot): boolean {
+    return this.#turns.has(key);
+  }
+
+  hasFailed({ key }: Slot): boolean {
+    return this.#failedSlots.has(key);
+  }
+
+  /** How the slot's turn still counts against the parallelism, if it does. */
+  turnOf(slot: Slot, world: OrchestratorInputs): "starting" | "delay" | undefined {
+    const turn = this.#turns.get(slot.key);
+    if (!turn || hasNoPlace(slot)) return undefined;
+    if (turn.state === "starting" || turn.state === "rejected") return "starting";
+    return hasPassed(turn.endedAt + durationMs(updateConfigOf(world.service)?.delay, 0), world) ? undefined : "delay";
+  }
+
+  /** Takes note of what the new tasks did since the last plan. Returns the failure action, if that ends the run. */
+  observe(slots: readonly Slot[], world: OrchestratorInputs): ServiceEdit | undefined {
+    this.#followDataWaits(slots, world);
+    const byKey = new Map(slots.map((slot) => [slot.key, slot]));
+    this.#adoptReplacements(byKey, world);
+    let failed: Task | undefined;
+    for (const [key, turn] of this.#turns) {
+      if (turn.state === "over") continue;
+      const { next, exited } = advance(turn, byKey.get(key), world);
+      this.#turns.set(key, next);
+      if (!exited || isSuccessfulMigration(exited, slots, world)) continue;
+      this.#failedTasks.add(exited.id);
+      this.#failedSlots.add(key);
+      failed = exited;
+    }
+    for (const exited of this.#failedTrials(slots, world)) {
+      this.#failedTasks.add(exited.id);
+      this.#failedSlots.add(slotOf(exited));
+      failed = exited;
+    }
+    // The limit is a 32-bit float, in which 0.7 is slightly less than 7/10.
+    const ratio = Math.fround(this.#failedTasks.size / this.#total);
+    if (!failed || ratio <= (updateConfigOf(world.service)?.maxFailureRatio ?? 0)) return undefined;
+    const action = failureAction(failed, world);
+    return action && withFailure(action, failed);
+  }
+
+  /**
+   * While working slots wait for the proof, every exit in the first batch is a failure, also outside a turn of this
+   * run. A release that is deployed again would otherwise wait forever.
+   */
+  #failedTrials(slots: readonly Slot[], world: OrchestratorInputs): Task[] {
+    if (!awaitsBatch(slots, world)) return [];
+    return slots.flatMap((slot) => {
+      const task = !this.hasFailed(slot) && trialTask(slot, world);
+      if (!task || isOutdated(task, world)) return [];
+      // A task that is not restarted can prove nothing, even if a drain has stopped it.
+      if (slot.phase === "finished") return isOver(task) ? task : [];
+      return hasExitedByItself(task) && !this.#earlierFailures.has(task.id) ? task : [];
+    });
+  }
+
+  #proofWait(slots: readonly Slot[], world: OrchestratorInputs): string | undefined {
+    const isTrying = (slot: Slot) => trialTask(slot, world) && this.turnOf(slot, world) !== "starting";
+    if (!awaitsBatch(slots, world) || !slots.some(isTrying)) return undefined;
+    const periodMs = proofPeriodMs(world.service);
+    const lastTurnAt = maxOf(
+      [...this.#turns.values()].flatMap((turn) => ("endedAt" in turn ? turn.endedAt : [])),
+      this.#begunAt,
+    );
+    if (periodMs < EXPLAIN_PROOF_MS && !hasPassed(lastTurnAt + EXPLAIN_PROOF_MS, world)) return undefined;
+    return `in progress: waiting for a task of the new version to keep running for ${periodMs / 1000} s`;
+  }
+
+  /**
+   * Releasing a pin replaces the waiting task outside the orchestrator. Count that as the slot's turn, and monitor it.
+   */
+  #followDataWaits(slots: readonly Slot[], world: OrchestratorInputs): void {
+    for (const slot of slots.filter(isOccupied)) {
+      if (slot.update === "waiting" && dataWait(slot.current, world)) this.#awaitedData.add(slot.key);
+      if (slot.update !== "none" || !this.#awaitedData.delete(slot.key)) continue;
+      if (!this.hasHadTurn(slot) && isOfVersion(world.service, slot.current)) this.beginTurn(slot.current);
+    }
+  }
+
+  /**
+   * The update's status at the end of a plan. It is over once every slot is replaced and has been monitored.
+   * `keepsVersion` says that this plan refills a slot with an earlier version, which `slots` does not show yet.
+   */
+  status(
+    slots: readonly Slot[],
+    keepsVersion: boolean,
+    world: OrchestratorInputs,
+  ): { isOver: boolean; edit: ServiceEdit | undefined } {
+    const { service, wall } = world;
+    // If no replica runs at all, the update has achieved nothing yet.
+    const isServing = slots.some((slot) => isOccupied(slot) && isUp(slot.current, world));
+    const unplaced = new Set(isServing ? slots.filter(hasNoPlace).map(({ key }) => key) : []);
+    if (
+      keepsVersion ||
+      slots.some(isPending) ||
+      this.#fetching.size > 0 ||
+      this.#turns
+        .entries()
+        .some(([key, { state }]) => state === "monitored" || (state !== "over" && !unplaced.has(key)))
+    ) {
+      const waitingFor = slots.some(({ update }) => update === "waiting") ? updateObstacle(world) : undefined;
+      const otherWait = firstDataWait(slots, world) ?? this.#proofWait(slots, world);
+      return { isOver: false, edit: inProgress(service, waitingFor, wall, otherWait) };
+    }
+    const failed = slots.find(({ update }) => update === "failed")?.tasks.at(-1);
+    return { isOver: true, edit: failed ? paused(service, dueTo(failed), wall) : completed(service, wall) };
+  }
+}
+
+function firstDataWait(slots: readonly Slot[], world: OrchestratorInputs): string | undefined {
+  const waiting = slots.filter(({ update }) => update === "waiting");
+  const [slot] = waiting.sort((a, b) => Number(a.place.slot - b.place.slot));
+  const task = slot && (isOccupied(slot) ? slot.current : slot.tasks.at(-1));
+  return task && dataWaitText(task, world);
+}
+
+/** The task that a previous leader created for this update. Failures that it handled are left to the restart policy. */
+function begunTask({ tasks }: Slot, service: Service): Task | undefined {
+  const startedAt = timestampMs(service.updateStatus?.startedAt);
+  const own = tasks.filter((task) => isOfVersion(service, task) && createdAt(task) >= startedAt);
+  if (own.some((task) => hasExitedByItself(task) && !isDesiredRunning(task))) return undefined;
+  const task = own.findLast(isDesiredRunning);
+  // An additional replica that cannot be scheduled does not block the update.
+  return task && (tasks.length > 1 || stateOf(task) >= TaskState.ASSIGNED) ? task : undefined;
+}
+
+/**
+ * The slot's task of the current version, if it has neither proven that version nor crashed. A change that replaces no
+ * task, such as a repeated deploy, clears the update's status, but must not exempt this task from the failure action.
+ */
+function undecidedTrial(slot: Slot, world: OrchestratorInputs): Task | undefined {
+  const { service } = world;
+  // A rollback to the same version would only undo that change.
+  if (!awaitsProof(service) || specVersionKey(service.previousSpec) === specVersionKey(service.spec)) return undefined;
+  const task = trialTask(slot, world);
+  return task && !task.crashes && !isOver(task) && !isOutdated(task, world) ? task : undefined;
+}
+
+/** A turn's next state, and its task if that has exited too early. */
+function advance(
+  turn: Exclude<UpdateTurn, { state: "over" }>,
+  slot: Slot | undefined,
+  world: OrchestratorInputs,
+): { next: UpdateTurn; exited?: Task } {
+  if (turn.state === "rejected") return { next: { state: "over", endedAt: world.now }, exited: turn.task };
+  const task = slot?.tasks.find(({ id }) => id === turn.taskId);
+  const over: UpdateTurn = { state: "over", endedAt: turn.state === "monitored" ? turn.endedAt : world.now };
+  const monitorMs = durationMs(updateConfigOf(world.service)?.monitor, UPDATE_MONITOR_MS);
+  // A task that stops working within the period has failed, however long its stop and its cleanup take.
+  const hasOutlasted =
+    turn.state === "monitored" && !task?.status?.ending && hasPassed(turn.endedAt + monitorMs, world);
+  if (!slot || hasOutlasted) return { next: over };
+  if (task && hasExitedByItself(task)) return { next: over, exited: task };
+  if (turn.state === "monitored") return { next: task && !isOver(task) ? turn : over };
+
+  if (task && isDesiredRunning(task)) {
+    // A task on a lost node is not stopped until its successor runs, so that successor's failure must end the turn.
+    const successors = slot.tasks.slice(slot.tasks.indexOf(task) + 1);
+    const exited = successors.find((other) => hasExitedByItself(other) && !isOutdated(other, world));
+    if (exited) return { next: over, exited };
+    const runs = stateOf(task) === TaskState.RUNNING && !slot.stops.some((stop) => stop.task === task);
+    return runs ? advance({ state: "monitored", taskId: task.id, endedAt: world.now }, slot, world) : { next: turn };
+  }
+  // The task was stopped before it ran, as in a failover. The turn passes to its replacement.
+  const replacement = slot.tasks.findLast(isDesiredRunning);
+  if (!replacement || isOutdated(replacement, world)) return { next: over };
+  return advance({ state: "starting", taskId: replacement.id }, slot, world);
+}
+
+/**
+ * Whether the task is a one-shot that has completed as expected. Docker counts every early exit as a failure, which
+ * would pause or roll back a migration that other services wait for.
+ */
+function isSuccessfulMigration(task: Task, slots: readonly Slot[], world: OrchestratorInputs): boolean {
+  if (!hasCompletedAsExpected(task)) return false;
+  const endangersOthers = slots.some((slot) => isPending(slot) && isOccupied(slot));
+  return !endangersOthers && world.isPrerequisite();
+}
+
+function failureAction(failed: Task, world: OrchestratorInputs): ServiceEdit | undefined {
+  const { service, wall } = world;
+  const action = updateConfigOf(service)?.failureAction;
+  if (action === UpdateConfig_FailureAction.CONTINUE) return undefined;
+  if (action !== UpdateConfig_FailureAction.ROLLBACK || isRollingBack(service) || !service.previousSpec) {
+    return paused(service, dueTo(failed), wall);
+  }
+  const obstacle = world.rollbackObstacle();
+  if (obstacle !== undefined) return paused(service, `${dueTo(failed)}; it cannot be rolled back: ${obstacle}`, wall);
+  return (current) =>
+    rolledBack(current, [`update rolled back ${dueTo(failed)}`, ...skippedVersionWarnings(service)].join("; "), wall);
+}
