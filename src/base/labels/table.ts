@@ -270,6 +270,17 @@ export const labelTable = {
       "*": "The job runs on the schedule {value}, and on request.",
     },
   },
+  "skein.update.trial": {
+    scopes: ["service"],
+    value: ["true", "false"],
+    change: "at once",
+    help: "Whether a release must pass a trial in one batch of replicas before it replaces the others.",
+    page: "internals/slots.md",
+    meanings: {
+      true: "A release replaces one batch of working replicas, and the others once it has passed its trial.",
+      false: "As in Docker, a release has no trial, and every restart gets the latest spec.",
+    },
+  },
   "skein.volume.access": {
     scopes: ["service"],
     value: ["none", "live", "stopped", "replace"],

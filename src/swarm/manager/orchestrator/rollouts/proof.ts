@@ -9,7 +9,7 @@ import type { Service, Task, VersionProof } from "#proto/docker/swarmkit/objects
 import { type ServiceSpec, type TaskSpec, TaskSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
 import { type Annotations, UpdateConfig_FailureAction } from "#proto/docker/swarmkit/types_pb.js";
 import { memoize } from "../../../../base/collections/memo.ts";
-import { taskLabelsKey } from "../../../../base/labels/values.ts";
+import { labelValue, taskLabelsKey } from "../../../../base/labels/values.ts";
 import { containerOf } from "../../../specs/image-pin.ts";
 import { durationMs, UPDATE_MONITOR_MS } from "../../defaults.ts";
 import { isJob } from "../../tasks.ts";
@@ -73,5 +73,6 @@ export const isVersionCrashing = (service: Service, key = specVersionKey(service
 export const awaitsProof = (service: Service): boolean =>
   !isJob(service) &&
   !isRolledBack(service) &&
+  labelValue(service.spec?.annotations?.labels, "skein.update.trial") === "true" &&
   service.spec?.update?.failureAction !== UpdateConfig_FailureAction.CONTINUE &&
   !isVersionProven(service);
