@@ -192,6 +192,10 @@ test("a global service runs on the nodes that match its constraint, and stays on
   assert.equal(await docker("node", "inspect", "--format", "{{.Spec.Availability}}", "worker-1"), "pause");
   assert.equal(await nodes(), "manager worker-1");
   await docker("node", "update", "--availability", "active", "worker-1");
+  const before = await running("everywhere", "{{.ID}}");
+  await docker("service", "update", "-q", "--force", "--update-monitor", "1s", "--update-delay", "3s", "everywhere");
+  const outdated = (await running("everywhere", "{{.ID}}")).filter((id) => before.includes(id));
+  assert.deepEqual(outdated, [], "the CLI returns only when the update has reached both nodes");
   assert.match(await refusal("service", "scale", "everywhere=2"), /scale can only be used with replicated/);
   await eventually("two of two", async () => {
     const shown = await docker(

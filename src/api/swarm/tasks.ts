@@ -2,7 +2,6 @@
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import type { Filters } from "../../engine/types.ts";
-import { isDirty } from "../../swarm/manager/orchestrator/tasks/task.ts";
 import { isLost } from "../../swarm/manager/tasks.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 import { json } from "../http/reply.ts";
@@ -12,38 +11,32 @@ import { asListed, failedOverAmong } from "./failed-over.ts";
 import { acceptFilters, byEnum, byLabels, byPrefix, values } from "./filters.ts";
 import { logsReply } from "./logs.ts";
 import { controlOf, findNode, findService, findTask, type SwarmApi, swarmRoute } from "./lookup.ts";
+import { upToDateTasks } from "./up-to-date.ts";
 import { taskContainerName } from "../../swarm/specs/templates.ts";
 
 const knownFilters = ["name", "id", "label", "service", "node", "desired-state", "_up-to-date", "runtime"];
-
-/** Returns whether the task matches its service's current spec, regardless of the spec version that created it. */
-function isUpToDate(control: ControlApi, task: Task): boolean {
-  const service = control.service(task.serviceId);
-  return service !== undefined && !isDirty(service, task, control.node(task.nodeId));
-}
 
 /** Lists the tasks that match Docker's filters. Service and node names in filters are resolved to IDs. */
 export function listTasks(control: ControlApi, filters: Filters): Task[] {
   acceptFilters(filters, knownFilters);
   const services = new Set(values(filters, "service").map((ref) => findService(control, ref).id));
   const nodes = new Set(values(filters, "node").map((ref) => findNode(control, ref).id));
-  const upToDate = values(filters, "_up-to-date").length > 0;
   // Network attachment tasks (standalone containers on overlay networks) are only listed on request.
   const runtimes = values(filters, "runtime").length > 0 ? values(filters, "runtime") : ["container"];
   const stored = control.tasks();
   const failedOver = failedOverAmong(stored);
   const tasks = failedOver.size === 0 ? stored : stored.map((task) => asListed(task, control, failedOver));
-  return tasks.filter(
+  const ofServices = services.size === 0 ? tasks : tasks.filter(({ serviceId }) => services.has(serviceId));
+  const candidates = values(filters, "_up-to-date").length > 0 ? upToDateTasks(ofServices, control) : ofServices;
+  return candidates.filter(
     (task) =>
       runtimes.includes(task.spec?.runtime.case === "attachment" ? "attachment" : "container") &&
-      (services.size === 0 || services.has(task.serviceId)) &&
       (nodes.size === 0 || nodes.has(task.nodeId)) &&
       byPrefix(filters, "name", taskContainerName(task)) &&
       byPrefix(filters, "id", task.id) &&
       // Tasks also match their service's labels, which `docker stack ps` filters by.
       byLabels(filters, "label", { ...task.serviceAnnotations?.labels, ...task.annotations?.labels }) &&
-      byEnum(filters, "desired-state", TaskState, task.desiredState) &&
-      (!upToDate || isUpToDate(control, task)),
+      byEnum(filters, "desired-state", TaskState, task.desiredState),
   );
 }
 
