@@ -163,8 +163,28 @@ for (const [name, definition, text] of sharers) {
       await pass(world, 10);
       assert.deepEqual(runningOn(world), Array(definition.replicas ?? 1).fill(world.pinnedTo));
       assert.match(shown(world), text);
+      const inResponses = () => warnings(world).match(/app_b can start beside .* Two writers/g)?.length ?? 0;
+      const expected = text.test("") ? 0 : 1;
+      assert.equal(inResponses(), expected);
+      await world.perform({ do: "update --force", service: "b" });
+      assert.equal(inResponses(), expected, "an update that adds no writer is not warned again");
     }),
   );
+}
+
+for (const multipleWriters of [false, true]) {
+  test(`the response warns of a renamed and reconfigured service${multipleWriters ? ", unless that is declared safe" : ""}`, () =>
+    DatabaseWorld.run(1, { a: database }, async (world) => {
+      world.isScripted = false;
+      const { Spec } = await world.call("GET", `/services/${DATABASE}`);
+      Spec.TaskTemplate.ContainerSpec.Env.push("TZ=UTC");
+      if (multipleWriters) Spec.Labels["skein.placement.writers"] = "multiple";
+      const { Warnings = [] } = await world.call("POST", "/services/create", { ...Spec, Name: SECOND });
+      const warning = new RegExp(
+        `^service app_b can start beside app_a, which writes to volume ${VOLUME} on ${world.pinnedTo}`,
+      );
+      assert.match(Warnings.join("\n"), multipleWriters ? /^$/ : warning);
+    }));
 }
 
 test(

@@ -34,7 +34,7 @@ import { specForApiVersion } from "./versions.ts";
 import { blockedUpdateWarnings } from "./blocked-update.ts";
 import { noRunWarnings, scheduleWarnings } from "../../swarm/manager/jobs/check.ts";
 import { skippedVersionWarnings } from "../../swarm/manager/orchestrator/rollouts/rollback-target.ts";
-import { firstStartWarnings, otherVolumeWarnings, twinWarnings } from "./start-warnings.ts";
+import { firstStartWarnings, otherVolumeWarnings, secondWriterWarnings, twinWarnings } from "./start-warnings.ts";
 
 const modeNames = {
   replicated: "replicated",
@@ -156,7 +156,7 @@ export function serviceRoutes(api: SwarmApi): ApiRoute[] {
       ];
       const service = await control.createService(spec);
       warnings.push(...dataWarnings({ cluster: control.cluster() }, service, control));
-      warnings.push(...firstStartWarnings(service, control));
+      warnings.push(...firstStartWarnings(service, control), ...secondWriterWarnings(undefined, service, control));
       return json({ ID: service.id, ...(warnings.length && { Warnings: warnings }) }, 201);
     }),
 
@@ -187,6 +187,7 @@ export function serviceRoutes(api: SwarmApi): ApiRoute[] {
       const before = { service, cluster: control.cluster() };
       const updated = await control.updateService(service.id, version, spec, rollback === "previous");
       warnings.push(...dataWarnings(before, updated, control), ...twinWarnings(updated, control));
+      warnings.push(...secondWriterWarnings(service, updated, control));
       warnings.push(...(await otherVolumeWarnings(api, control, service, updated)));
       return json({ Warnings: warnings.length ? warnings : null });
     }),

@@ -2,21 +2,24 @@
  * Warnings for the client that changes or pins a service, if its tasks might wait or use the wrong copy of a volume. A
  * pinned service keeps each slot on the node that has the slot's volumes.
  */
-import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
+import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { shown } from "../../base/text.ts";
 import { systemClock } from "../../base/time/clock.ts";
 import { nextTaskOf } from "../../swarm/manager/orchestrator/tasks/task.ts";
-import { canBePinned, stays } from "../../swarm/manager/scheduler/pins.ts";
+import { constraintsOf, meets } from "../../swarm/manager/scheduler/constraints.ts";
+import { allows, boundBy, canBePinned, stays } from "../../swarm/manager/scheduler/pins.ts";
 import {
   allowsMultipleWriters,
   commonMount,
+  commonStorage,
   modelTask,
   needsSingleWriter,
   twinWait,
   writtenStorage,
 } from "../../swarm/manager/scheduler/writers.ts";
+import { isDesiredRunning, isInvalid, isOver } from "../../swarm/manager/tasks.ts";
 import { isScaledToZero } from "../../swarm/manager/volume-moves/first-restore.ts";
-import { nameOf } from "../../swarm/status/names.ts";
+import { nameOf, nodeNameOf } from "../../swarm/status/names.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 import { storageName } from "../../swarm/volumes/storage.ts";
 import { moveNodesOf } from "../../swarm/volumes/move-nodes.ts";
@@ -55,6 +58,45 @@ function overlapWarnings(service: Service, control: ControlApi): string[] {
       "writer. Two writers corrupt a database; scale one of the services to 0"
     );
   });
+}
+
+/** The second writers that a pinned service's tasks will not wait for, each with the storage that it writes to. */
+function secondWriters(service: Service, control: ControlApi): string[] {
+  if (!needsSingleWriter(service) || isScaledToZero(service)) return [];
+  const mode = service.spec?.mode;
+  const replicas = mode?.case === "replicated" ? mode.value.replicas : 1n;
+  const first = nextTaskOf(service, 1n);
+  const last = nextTaskOf(service, replicas);
+  const nodesFor = (task: Task) => {
+    const bound = boundBy(control.cluster().volumePins, nameOf(service), task);
+    const constraints = constraintsOf(task.spec) ?? [];
+    return control.nodes().filter((node) => !isInvalid(node) && allows(bound, node) && meets(node, constraints));
+  };
+  const nodes = new Map([...nodesFor(first), ...nodesFor(last)].map((node) => [node.id, node]));
+  const found = new Map<string, string>();
+  for (const other of control.tasks()) {
+    const node = nodes.get(other.nodeId);
+    if (!node || other.serviceId === service.id || !isDesiredRunning(other) || isOver(other)) continue;
+    const source = commonStorage(first, other);
+    const owner = control.service(other.serviceId);
+    if (source === undefined || !owner || allowsMultipleWriters(owner)) continue;
+    found.set(owner.id, `${nameOf(owner)}, which writes to ${storageName(source)} on ${nodeNameOf(node)}`);
+  }
+  const mustShareNodes = nodes.size > 0 && replicas > nodes.size && first.spec?.placement?.maxReplicas !== 1n;
+  const shared = mustShareNodes ? commonStorage(first, last) : undefined;
+  return [...found.values(), ...(shared ? [`its own replicas, which write to ${storageName(shared)}`] : [])];
+}
+
+/** Warns of the second writers that the change from `before` has added. A wait has its own warning. */
+export function secondWriterWarnings(before: Service | undefined, service: Service, control: ControlApi): string[] {
+  const known = before ? secondWriters(before, control) : [];
+  const added = secondWriters(service, control).filter((writer) => !known.includes(writer));
+  if (added.length === 0 || waitWarnings(service, control).length > 0) return [];
+  return added.map(
+    (writer) =>
+      `service ${nameOf(service)} can start beside ${writer} with the same program. Two writers corrupt a database; ` +
+      "if they are safe here, set the label skein.placement.writers=multiple",
+  );
 }
 
 /** Warns if an updated service must wait for its twin, or may start beside it. */

@@ -118,7 +118,7 @@ export function possibleCommonMounts(task: Task, other: Task): string[] {
 }
 
 /** Returns the storage that both tasks write to with the same program, through the same mount. */
-function commonStorage(task: Task, other: Task): string | undefined {
+export function commonStorage(task: Task, other: Task): string | undefined {
   const source = commonMount(task, other);
   return source !== undefined && isSameProgram(task, other) ? source : undefined;
 }
