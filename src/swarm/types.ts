@@ -31,6 +31,7 @@ import type {
 import type { EncryptionKey, MountStatus, NodeDescription, PortConfig } from "#proto/docker/swarmkit/types_pb.js";
 import type { StoredMovePlan } from "./volumes/move-status.ts";
 import type { DrainVolumes } from "./volumes/move-views.ts";
+import type { InternalSecret } from "./store/internal-secrets.ts";
 
 /** Secrets and configs that were assigned to this node. */
 export interface Dependencies {
@@ -350,6 +351,13 @@ export interface ControlApi {
   createSecret(spec: SecretSpec): Promise<Secret>;
   updateSecret(id: string, version: bigint, spec: SecretSpec): Promise<Secret>;
   removeSecret(id: string): RemoveResult;
+  /** The managers' own secrets whose names start with `prefix`. No other method returns or reports them. */
+  internalSecrets(prefix: string): InternalSecret[];
+  /**
+   * Creates or replaces an internal secret, or removes it if there is no `data`. With `version`, fails unless the secret
+   * has that version; 0 means that it must not exist.
+   */
+  putInternalSecret(name: string, data: Uint8Array | undefined, version?: bigint): Promise<void>;
 
   configs(): Config[];
   config(id: string): Config | undefined;

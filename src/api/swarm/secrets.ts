@@ -44,7 +44,7 @@ export function secretRoutes(api: SwarmApi): ApiRoute[] {
       return json(
         control
           .secrets()
-          .filter((secret) => !secret.internal && matches(filters, secret))
+          .filter((secret) => matches(filters, secret))
           .map(secretToJson),
       );
     }),

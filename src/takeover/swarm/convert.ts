@@ -102,6 +102,8 @@ export function swarmStateForDocker(source: Reader, index: bigint, dockerVersion
     objects.put("cluster", withUnlockSubsystem(cluster, UNLOCK_SUBSYSTEM, DOCKER_UNLOCK_SUBSYSTEM));
   }
   for (const node of source.all("node")) objects.put("node", { ...node, managerStatus: undefined });
+  // Docker would let any service mount them.
+  for (const { id, internal } of source.all("secret")) if (internal) objects.remove("secret", id);
   for (const service of source.all("service")) {
     // Docker gives the next spec the service's version, which therefore must differ from every task's spec version.
     const [spec, previousSpec] = [service.spec, service.previousSpec].map(

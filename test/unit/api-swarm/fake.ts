@@ -282,6 +282,8 @@ export class FakeSwarm {
         secret.spec = spec;
       }),
     removeSecret: async (id) => void this.secrets.delete(id),
+    internalSecrets: () => [],
+    putInternalSecret: () => Promise.reject(new Error("the fake has no internal secrets")),
     configs: () => [...this.configs.values()],
     config: (id) => this.configs.get(id),
     createConfig: async (spec) => {

@@ -74,6 +74,7 @@ import { rollbackRefusal } from "./rollback-refusal.ts";
 import { recordTwins } from "../scheduler/twin-pairs.ts";
 import { adoptEarlierPins, passOnPins } from "./pin-inheritance.ts";
 import { isIngress } from "../../specs/ingress.ts";
+import { isInternalSecret } from "../../store/internal-secrets.ts";
 
 interface ControlOptions {
   readonly store: ObjectStore;
@@ -106,7 +107,7 @@ export function createControl(options: ControlOptions): ControlApi {
     warnings: () => [],
     named: (kind, name) => {
       const found = store.view.byName(kind, name);
-      return found?.spec?.annotations?.name === name ? found : undefined;
+      return found?.spec?.annotations?.name === name && !isInternalSecret(found) ? found : undefined;
     },
     unlockKey: async () => {
       const key = unlockKeyOf(current("cluster", clusterId));
@@ -262,7 +263,7 @@ export function createControl(options: ControlOptions): ControlApi {
     onChange: (listener) =>
       store.onCommit((changes) => {
         for (const { action, kind, object, old } of changes)
-          listener({ action, kind, object, ...(old ? { old } : {}) });
+          if (!isInternalSecret(object)) listener({ action, kind, object, ...(old ? { old } : {}) });
       }),
   };
 }

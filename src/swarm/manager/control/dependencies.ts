@@ -21,12 +21,13 @@ import type { ObjectStore } from "../../store/store.ts";
 import type { Transaction } from "../../store/transaction.ts";
 import type { ControlApi } from "../../types.ts";
 import { dependenciesOf } from "../dispatcher/assignments.ts";
-import { rpcError } from "./errors.ts";
+import { outOfSequence, rpcError } from "./errors.ts";
 import { atVersion, canonicalMessage, creating } from "./preconditions.ts";
 import { checkFileName } from "./validate.ts";
 import { isFromOwnStack, type VersionedKind, versionName } from "./versions.ts";
 import { specsInUse } from "../jobs/record.ts";
 import { tasksKeptWithData } from "../orchestrator/updates/excluded-data.ts";
+import { internalSecret, internalSecrets, putInternalSecret, visibleObject } from "../../store/internal-secrets.ts";
 
 const MAX_SECRET_BYTES = 500 * 1024;
 const MAX_CONFIG_BYTES = 1000 * 1024;
@@ -49,6 +50,8 @@ type Half = Pick<
   | "createSecret"
   | "updateSecret"
   | "removeSecret"
+  | "internalSecrets"
+  | "putInternalSecret"
   | "configs"
   | "config"
   | "createConfig"
@@ -75,8 +78,8 @@ export function dependencyApi(store: ObjectStore): Half {
       tx.remove(kind, id);
     });
   return {
-    secrets: () => store.view.all("secret"),
-    secret: (id) => store.view.get("secret", id),
+    secrets: () => store.view.all("secret").filter(({ internal }) => !internal),
+    secret: (id) => visibleObject(store.view, "secret", id),
     createSecret: async (given) => {
       const spec = canonicalMessage(SecretSpecSchema, given);
       const name = checkFileName(spec.annotations);
@@ -96,6 +99,13 @@ export function dependencyApi(store: ObjectStore): Half {
       return get("secret", id);
     },
     removeSecret: remove("secret"),
+    internalSecrets: (prefix) => internalSecrets(store.view, prefix),
+    putInternalSecret: (name, data, version) =>
+      store.update((tx) => {
+        if (data) checkSize("secret", data, MAX_SECRET_BYTES);
+        if (version !== undefined && version !== (internalSecret(tx, name)?.version ?? 0n)) throw outOfSequence();
+        putInternalSecret(tx, name, data);
+      }),
     configs: () => store.view.all("config"),
     config: (id) => store.view.get("config", id),
     createConfig: async (given) => {

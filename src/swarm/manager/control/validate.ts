@@ -49,6 +49,7 @@ import { rpcError } from "./errors.ts";
 import { scheduleProblem } from "../jobs/check.ts";
 import { hasNoReplicas, keepsRun, specsInUse } from "../jobs/record.ts";
 import { isIngress } from "../../specs/ingress.ts";
+import { visibleObject } from "../../store/internal-secrets.ts";
 
 const dnsName = /^[a-zA-Z0-9](?:[-_a-zA-Z0-9]*[a-zA-Z0-9])?$/;
 const fileName = /^[a-zA-Z0-9]+(?:[a-zA-Z0-9\-_.]*[a-zA-Z0-9])?$/;
@@ -229,7 +230,7 @@ function checkDependencies(spec: ServiceSpec, store: Reader): void {
   if (spec.task?.runtime.case !== "container") return;
   const { secrets, configs } = spec.task.runtime.value;
   const missing = (kind: "secret" | "config", references: { id: string; name: string }[]) => {
-    const names = references.filter(({ id }) => !store.get(kind, id)).map(({ name }) => name);
+    const names = references.filter(({ id }) => !visibleObject(store, kind, id)).map(({ name }) => name);
     if (names.length === 1) throw invalidArgument(`${kind} not found: ${names[0]}`);
     if (names.length > 1) throw invalidArgument(`${kind}s not found: ${names.join(", ")}`);
   };

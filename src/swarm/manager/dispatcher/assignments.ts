@@ -21,6 +21,7 @@ import type { Reader } from "../../store/memory.ts";
 import { versionOf } from "../../store/objects.ts";
 import { isSkeinNode } from "../control/roles.ts";
 import { stateOf, isOver } from "../tasks.ts";
+import { visibleObject } from "../../store/internal-secrets.ts";
 
 const { UPDATE, REMOVE } = AssignmentChange_AssignmentAction;
 
@@ -155,7 +156,7 @@ export class AssignmentSet {
   }
 
   #sendDependency(store: Reader, kind: Dependency, id: string): AssignmentChange[] {
-    const object = store.get(kind, id);
+    const object = visibleObject(store, kind, id);
     if (!object || this.#sent[kind].get(id) === versionOf(object)) return [];
     this.#sent[kind].set(id, versionOf(object));
     return [change(UPDATE, { case: kind, value: object } as Item)];

@@ -3,6 +3,7 @@
  * are defined here.
  */
 import { create } from "@bufbuild/protobuf";
+import { SecretSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
 import {
   type WriteRequest,
   WriteRequestSchema,
@@ -38,6 +39,7 @@ type Writes = Pick<
   | "createSecret"
   | "updateSecret"
   | "removeSecret"
+  | "putInternalSecret"
   | "createConfig"
   | "updateConfig"
   | "removeConfig"
@@ -85,6 +87,8 @@ const perform: Record<WriteMethod, (control: Writes, request: WriteRequest) => P
   createSecret: (control, request) => control.createSecret(specOf(request, "secret")),
   updateSecret: (control, request) => control.updateSecret(request.id, request.version, specOf(request, "secret")),
   removeSecret: (control, { id }) => control.removeSecret(id),
+  putInternalSecret: (control, { id, spec, flags, version }) =>
+    control.putInternalSecret(id, spec.case === "secret" ? spec.value.data : undefined, flags[0] ? version : undefined),
   createConfig: (control, request) => control.createConfig(specOf(request, "config")),
   updateConfig: (control, request) => control.updateConfig(request.id, request.version, specOf(request, "config")),
   removeConfig: (control, { id }) => control.removeConfig(id),
@@ -181,6 +185,11 @@ export function forwardedWrites(send: (request: WriteRequest) => Promise<string>
     updateSecret: (id, version, value) =>
       object("secret", request("updateSecret", { id, version, spec: { case: "secret", value } }), read.secret),
     removeSecret: (id) => remove("removeSecret", id),
+    putInternalSecret: async (id, data, version) => {
+      const spec = data && ({ case: "secret", value: create(SecretSpecSchema, { data }) } as const);
+      const flags = [version !== undefined];
+      await request("putInternalSecret", { id, version: version ?? 0n, flags, ...(spec && { spec }) });
+    },
     createConfig: (value) =>
       object("config", request("createConfig", { spec: { case: "config", value } }), read.config),
     updateConfig: (id, version, value) =>

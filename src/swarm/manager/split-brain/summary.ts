@@ -29,8 +29,9 @@ export function summarizeState({ revision, view }: { readonly revision: bigint; 
   for (const { id, spec } of view.all("node")) add(id, NodeSpecSchema, spec);
   for (const { id, spec } of view.all("service")) add(id, ServiceSpecSchema, spec);
   for (const { id, spec } of view.all("network")) add(id, NetworkSpecSchema, spec);
-  // The data of secrets and configs is immutable, so their IDs and annotations are enough.
-  for (const { id, spec } of [...view.all("secret"), ...view.all("config")]) {
+  // The data of secrets and configs is immutable, so their IDs and annotations are enough. The leader writes
+  // internal secrets by itself, so they are no sign of a user's change.
+  for (const { id, spec } of [...view.all("secret").filter(({ internal }) => !internal), ...view.all("config")]) {
     add(id, AnnotationsSchema, spec?.annotations);
   }
   return { revision, digest: createHash("sha256").update(parts.sort().join("\n")).digest("hex") };
