@@ -2,13 +2,14 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { mkdtempSync, rmSync, statSync } from "node:fs";
 import { request as httpRequest, type IncomingMessage, type Server } from "node:http";
+import { performServerHandshake } from "node:http2";
 import { type AddressInfo, connect } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { text as textOf } from "node:stream/consumers";
 import { after, before, test } from "node:test";
 import { listenUnix } from "../../../src/api/http/listen.ts";
-import { empty, hijack, json, jsonStream, RAW_STREAM, webSocket } from "../../../src/api/http/reply.ts";
+import { empty, hijack, json, jsonStream, RAW_STREAM, upgrade, webSocket } from "../../../src/api/http/reply.ts";
 import { parseFilters } from "../../../src/api/http/request.ts";
 import { Router, route } from "../../../src/api/http/router.ts";
 import { createHttpServer } from "../../../src/api/http/server.ts";
@@ -92,6 +93,7 @@ before(async () => {
       if (params.how === "badly") throw conflict("busy");
       return json("late");
     }),
+    route("POST", "/grpc", () => upgrade("h2c", (socket) => void performServerHandshake(socket))),
     route("POST", "/deaf", () => hijack(RAW_STREAM, (stream) => stream.write(Buffer.from("bye")))),
   ]);
   server = createHttpServer({ router, log: nullLogger, headers: () => ({ Ostype: "linux" }) });
@@ -491,4 +493,12 @@ test("cross-origin requests are refused on every route", async (t) => {
   const upgrade = ["Connection: Upgrade", "Upgrade: tcp", "Content-Length: 0", "Origin: https://other.example"];
   const refused = await raw(["POST /shout HTTP/1.1", "Host: d", ...upgrade, "", ""].join("\r\n"), false, port);
   assert.match(refused, /^HTTP\/1\.1 403 [\s\S]*cross-origin request from https:\/\/other\.example is not allowed/);
+});
+
+test("an HTTP/2 connection is closed when the client closes its side", async () => {
+  const socket = connect({ path: socketPath, allowHalfOpen: true });
+  socket.write("POST /grpc HTTP/1.1\r\nHost: d\r\nConnection: Upgrade\r\nUpgrade: h2c\r\nContent-Length: 0\r\n\r\n");
+  assert.match(String(await once(socket, "data")), /^HTTP\/1.1 101/);
+  socket.end().resume();
+  await eventually("the server closes", () => socket.closed);
 });
