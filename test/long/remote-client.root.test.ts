@@ -46,6 +46,9 @@ async function ok(line: string): Promise<string> {
   return stdout;
 }
 
+const nothingIsLeft = () =>
+  eventually("the user has no process", async () => (await runCommand(["pgrep", "-U", String(UID)])).stdout === "");
+
 const json = async (line: string) => JSON.parse(await ok(`${line} --json`));
 const docker = (line: string) => lab.ok("manager", ...line.split(" "));
 
@@ -180,10 +183,46 @@ test("a Compose project that no node can see is built and deployed", async () =>
   assert.match(unconfirmed.stderr, /--yes/);
   assert.doesNotMatch(`${await docker("images")}${await docker("service ls")}`, /shop|skein-deploy/);
 
+  logins = 0;
   const first = await deploy(file, "-H", address, "deploy", "--yes");
+  assert.equal(logins, 1, first.stderr);
+  await nothingIsLeft();
   assert.match(first.stdout, /through manager \(ssh:.*shop_app is published at [\d.]+:8080/s, first.stderr);
   await lab.serves(8080);
   assert.equal((await lab.in("worker-1", "curl", "-s", "127.0.0.1:8080/{built,mounted}")).stdout, "built\nmounted\n");
   const second = await deploy(file, "--context", "prod", "deploy");
   assert.match(second.stdout, /Nothing needs to change/, second.stderr);
+});
+
+test("a deploy with many builds works with ControlMaster, and uses a master that is running", async () => {
+  const build = (n: number) => ({ build: { dockerfile_inline: `FROM busybox\nENV N=${n}` }, scale: 0 });
+  const services = Object.fromEntries(Array.from({ length: 10 }, (_, n) => [`s${n}`, build(n)]));
+  mkdirSync(join(home, "many"));
+  writeFileSync(join(home, "many/compose.yaml"), JSON.stringify({ services }));
+  writeFileSync(join(home, ".ssh/config"), "ControlMaster auto\nControlPath /mnt/.ssh/master\nControlPersist 5m\n");
+  const run = async (...command: string[]) => {
+    logins = 0;
+    const { code, stderr } = await runCommand(asUser(...command), { timeoutMs: 300_000 });
+    assert.equal(code, 0, stderr);
+    return logins;
+  };
+  const skeinIn = (directory: string) => [
+    "env",
+    "-C",
+    directory,
+    "SKEIN_PROGRAMS=/mnt/clients",
+    "/mnt/skein/bin/skein",
+  ];
+  // Each build needs a session, and sshd allows ten in one login.
+  assert.ok((await run(...skeinIn("many"), "-c", "prod", "deploy", "--dry-run")) <= 2, `${logins} logins`);
+  await nothingIsLeft();
+
+  const ssh = `ssh -p ${new URL(address).port} 127.0.0.1`;
+  assert.equal(await run("sh", "-c", `${ssh} true >/dev/null 2>&1`), 1);
+  try {
+    assert.equal(await run(...skeinIn("shop"), "-c", "prod", "deploy"), 0);
+  } finally {
+    await run("sh", "-c", `${ssh} -O exit`);
+  }
+  await nothingIsLeft();
 });

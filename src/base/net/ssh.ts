@@ -1,7 +1,9 @@
 /** Reaches an engine as the Docker CLI does for `ssh://`: the user's `ssh` runs `docker system dial-stdio` on its host. */
 import { type ChildProcessWithoutNullStreams, spawn } from "node:child_process";
+import { once } from "node:events";
 import { Agent } from "node:http";
 import { Socket } from "node:net";
+import { join } from "node:path";
 import { Duplex } from "node:stream";
 import { Semaphore } from "../async.ts";
 import { errnoOf, invalid } from "../errors.ts";
@@ -23,6 +25,8 @@ const LOGIN_MS = 5_000;
  */
 const IDLE_MS = 60_000;
 const MAX_STDERR = 2_000;
+/** By default sshd allows ten sessions in one login (`MaxSessions`), and the master process uses one of them. */
+const SESSIONS_PER_LOGIN = 9;
 
 /** Returns the arguments of `ssh` for `ssh://[USER@]HOST[:PORT][/SOCKET]`. */
 export function sshArguments(address: string): string[] {
@@ -118,19 +122,107 @@ class SshConnection extends Duplex {
   }
 }
 
+/**
+ * An `ssh` process through which others open their sessions without a login. It has a session with the engine too, so
+ * it works with a key that allows no other command, and it exits when this process dies and its input closes.
+ */
+class ControlMaster {
+  readonly connection = new SshConnection({ allowHalfOpen: false });
+  /** The arguments with which `ssh` uses this master. */
+  readonly options: readonly string[];
+  readonly loggedIn: Promise<unknown>;
+  sessions = 0;
+
+  constructor(args: readonly string[], socket: string) {
+    const { connection } = this;
+    this.options = ["-S", socket.replaceAll("%", "%%")];
+    // The first response shows that the login has succeeded, and later requests keep the engine from closing.
+    const ping = () => connection.write("HEAD /_ping HTTP/1.1\r\nHost: skein\r\n\r\n");
+    const timer = setInterval(ping, IDLE_MS).unref();
+    ping();
+    this.loggedIn = Promise.race([once(connection, "data"), once(connection, "close")]);
+    connection.on("error", () => {}).on("close", () => clearInterval(timer));
+    void connection.logIn([...this.options, "-oControlMaster=yes", "-oControlPersist=no", ...args]);
+  }
+}
+
+/** Opens connections as sessions of one login. */
+class SharedLogin implements Disposable {
+  readonly #args: readonly string[];
+  readonly #directory: string;
+  readonly #masters: ControlMaster[] = [];
+  readonly #connections = new Set<SshConnection>();
+  #hasUsersMaster: Promise<boolean> | undefined;
+
+  constructor(args: readonly string[], directory: string) {
+    this.#args = args;
+    this.#directory = directory;
+  }
+
+  async open(connection: SshConnection): Promise<void> {
+    this.#connections.add(connection.once("close", () => this.#connections.delete(connection)));
+    // A master that the user already has running needs no login at all.
+    this.#hasUsersMaster ??= once(spawn("ssh", ["-O", "check", ...this.#args], { stdio: "ignore" }), "close").then(
+      ([code]) => code === 0,
+      () => false,
+    );
+    const needsMaster = !(await this.#hasUsersMaster) && !connection.destroyed;
+    const master = needsMaster ? this.#reserveSession(connection) : undefined;
+    await master?.loggedIn;
+    await connection.logIn([...(master?.options ?? []), "-oControlMaster=no", ...this.#args]);
+  }
+
+  #reserveSession(user: SshConnection): ControlMaster {
+    const master =
+      this.#masters.find(({ connection, sessions }) => !connection.destroyed && sessions < SESSIONS_PER_LOGIN) ??
+      new ControlMaster(this.#args, join(this.#directory, `ssh${this.#masters.length}`));
+    if (!this.#masters.includes(master)) this.#masters.push(master);
+    master.sessions++;
+    user.once("close", () => master.sessions--);
+    return master;
+  }
+
+  [Symbol.dispose](): void {
+    for (const connection of this.#connections) connection.destroy();
+    for (const { connection } of this.#masters) connection.destroy();
+  }
+}
+
 /** Reuses connections, so that a command that polls logs in only once. */
 export class SshAgent extends Agent {
   readonly #args: readonly string[];
   readonly #logins = new Semaphore(() => MAX_LOGINS);
+  #shared: SharedLogin | undefined;
 
   constructor(address: string) {
     super({ keepAlive: true });
     this.#args = sshArguments(address);
   }
 
+  /**
+   * Makes concurrent connections share a login too, until the result is disposed, which closes them all. `directory`
+   * must be private to the user.
+   */
+  shareLogin(directory: string): Disposable {
+    const shared = new SharedLogin(this.#args, directory);
+    this.#shared = shared;
+    return {
+      [Symbol.dispose]: () => {
+        this.#shared = undefined;
+        shared[Symbol.dispose]();
+      },
+    };
+  }
+
+  /** Closes the connections that are kept for later requests, because each occupies a session. */
+  closeIdleConnections(): void {
+    for (const connection of Object.values(this.freeSockets).flat()) connection?.destroy();
+  }
+
   override createConnection(): Duplex {
     const connection = new SshConnection({ allowHalfOpen: false });
-    this.#logins.run(() => connection.logIn(this.#args)).catch((error) => connection.destroy(error));
+    const opened = this.#shared?.open(connection) ?? this.#logins.run(() => connection.logIn(this.#args));
+    opened.catch((error) => connection.destroy(error));
     return connection;
   }
 

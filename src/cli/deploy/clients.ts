@@ -5,11 +5,13 @@
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { existsSync, mkdirSync, mkdtempSync, readdirSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
+import { createServer } from "node:net";
 import { homedir, tmpdir } from "node:os";
 import { join, resolve } from "node:path";
 import { text } from "node:stream/consumers";
 import { type EngineAddress, formatAddress } from "../../base/engine-client.ts";
 import { invalid, SkeinError } from "../../base/errors.ts";
+import type { SshAgent } from "../../base/net/ssh.ts";
 import { bundledDir, compareVersions, locateProgram } from "../../base/process/programs.ts";
 import { writeStderr } from "../output.ts";
 
@@ -31,14 +33,20 @@ export class DockerClients implements Disposable {
   /** A private directory, which may hold secrets. */
   readonly scratch = mkdtempSync(join(tmpdir(), "skein-deploy-"));
   readonly #config = join(this.scratch, "config");
+  readonly #sshRelay = join(this.scratch, "engine");
   readonly #ended = new AbortController();
+  readonly #resources = new DisposableStack();
   readonly #onSignal = (signal: NodeJS.Signals) => {
     this[Symbol.dispose]();
     process.kill(process.pid, signal);
   };
 
-  /** Creates a configuration directory with the user's settings and credentials. Bundled plugins take precedence. */
-  constructor() {
+  /**
+   * Creates a configuration directory with the user's settings and credentials. Bundled plugins take precedence. Over
+   * SSH, the clients and this process share one login to `target` until this object is disposed.
+   */
+  constructor(target: EngineAddress) {
+    if (target.kind === "ssh") this.#relayTo(target.agent);
     for (const signal of endingSignals) process.on(signal, this.#onSignal);
     const own = resolve(process.env.DOCKER_CONFIG || join(homedir(), ".docker"));
     const plugins = join(this.#config, "cli-plugins");
@@ -46,6 +54,21 @@ export class DockerClients implements Disposable {
     linkMissing(join(bundledDir(), "cli-plugins"), plugins);
     linkMissing(join(own, "cli-plugins"), plugins);
     linkMissing(own, this.#config);
+  }
+
+  /** Serves the engine on a private socket. Given an `ssh://` address, a client would log in for each connection. */
+  #relayTo(agent: SshAgent): void {
+    this.#resources.use(agent.shareLogin(this.scratch));
+    const relay = createServer({ allowHalfOpen: true }, (client) => {
+      agent.closeIdleConnections();
+      const engine = agent.createConnection();
+      client.on("error", () => {}).on("close", () => engine.destroy());
+      // A client that has only closed its input still reads. An empty write fails if it has closed both directions.
+      client.on("end", () => client.writable && client.write(Buffer.alloc(0)));
+      engine.on("error", (error) => writeStderr(`${error.message}\n`)).on("close", () => client.destroySoon());
+      client.pipe(engine).pipe(client);
+    });
+    this.#resources.adopt(relay.listen(this.#sshRelay), () => relay.close());
   }
 
   async require(client: keyof typeof requirements): Promise<void> {
@@ -80,7 +103,7 @@ export class DockerClients implements Disposable {
     const env = {
       ...Object.fromEntries(inherited),
       DOCKER_CONFIG: this.#config,
-      DOCKER_HOST: formatAddress(target),
+      DOCKER_HOST: target.kind === "ssh" ? `unix://${this.#sshRelay}` : formatAddress(target),
       BUILDX_BUILDER: "default",
       // An attestation contains a timestamp, so with one every build would produce a new image.
       BUILDX_NO_DEFAULT_ATTESTATIONS: "1",
@@ -105,6 +128,7 @@ export class DockerClients implements Disposable {
   [Symbol.dispose](): void {
     for (const signal of endingSignals) process.off(signal, this.#onSignal);
     this.#ended.abort();
+    this.#resources.dispose();
     rmSync(this.scratch, { recursive: true, force: true });
   }
 }

@@ -53,7 +53,7 @@ export async function deployProject(target: EngineAddress, flags: DeployFlags): 
   // An empty name most likely comes from an unset shell variable, and Compose's default name could be another stack.
   if (flags.projectName === "") throw invalid("the project's name is empty");
   const findings = new DeployFindings(flags.ignore);
-  using clients = new DockerClients();
+  using clients = new DockerClients(target);
   await clients.require("the docker command");
   await clients.require("Docker Compose");
   const session = { target, flags, clients, findings, loaded: await loadProject(clients, flags, findings) };
