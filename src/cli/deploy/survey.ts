@@ -21,8 +21,12 @@ const COMPOSE_LABEL = "com.docker.compose";
 const info = struct({ Swarm: struct({ NodeID: str, Cluster: struct({ ID: str }) }) });
 const node = struct({
   ID: str,
-  Description: struct({ Hostname: str }),
-  Spec: struct({ Availability: str }),
+  Description: struct({
+    Hostname: str,
+    Engine: struct({ Labels: dict(str) }),
+    Platform: struct({ OS: str, Architecture: str }),
+  }),
+  Spec: struct({ Availability: str, Role: str, Labels: dict(str) }),
   Status: struct({ Addr: str, State: str }),
 });
 const volume = struct({ Name: str, Status: dict(anything) });
@@ -105,6 +109,12 @@ export async function surveySwarm(
       name: Description.Hostname,
       address: Status.Addr,
       acceptsTasks: Status.State === "ready" && Spec.Availability === "active",
+      traits: {
+        role: Spec.Role,
+        labels: Spec.Labels,
+        engineLabels: Description.Engine.Labels,
+        platform: { os: Description.Platform.OS, architecture: Description.Platform.Architecture },
+      },
     })),
     services: await readDecoded(target, "/services", list(deployedService)),
     networks: await readDecoded(target, "/networks", list(network)),

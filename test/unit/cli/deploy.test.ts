@@ -80,14 +80,8 @@ test("all refusals are reported together, and --ignore drops only the key that i
     translate(services, { ignore })
       .problems.match(/(?<=^services\.)[\w.]+/gm)
       .sort();
-  assert.deepEqual(places([]), [
-    "app.cpuset",
-    "app.security_opt",
-    "db_",
-    "db_.networks.default.ipv4_address",
-    "db_.novel",
-  ]);
-  assert.deepEqual(places(["cpuset", "networks.ipv4_address"]), ["app.security_opt", "db_", "db_.novel"]);
+  assert.deepEqual(places([]), ["app.cpuset", "app.security_opt", "db_.networks.default.ipv4_address", "db_.novel"]);
+  assert.deepEqual(places(["cpuset", "networks.ipv4_address"]), ["app.security_opt", "db_.novel"]);
   assert.match(translate(services, { ignore: ["cpuset"] }).notes, /cpuset: dropped.*\n.*develop: ignored/);
   assert.throws(() => places(["cpu"]), /no such key/);
 });
@@ -329,7 +323,7 @@ test("a renamed service is not deployed beside its former self, whatever its ima
 });
 
 test("an image's volume gets a lasting name, or continues Compose's once that has stopped", () => {
-  const volumes = new Map([["/data", "0abc"]]);
+  const volumes = new Map([["/data", "0abc".repeat(16)]]);
   const stopped = {
     name: "shop-app-1",
     nodeId: THERE,
@@ -342,7 +336,10 @@ test("an image's volume gets a lasting name, or continues Compose's once that ha
   const beside = (...containers: (typeof stopped)[]) =>
     translate({ app: {} }, { imageVolumes: ["/data/"], swarm: { containers } });
   assert.deepEqual(Object.values(beside().volumes), [{ name: "shop_app_data-75d4be79" }]);
-  assert.deepEqual([Object.values(beside(stopped).volumes), beside(stopped).problems], [[{ name: "0abc" }], ""]);
+  assert.deepEqual(
+    [Object.values(beside(stopped).volumes), beside(stopped).problems],
+    [[{ name: "0abc".repeat(16) }], ""],
+  );
   assert.match(beside({ ...stopped, isRunning: true }).problems, /Compose on there.*anonymous.*docker stop shop-app-1/);
   assert.match(beside({ ...stopped, startsAtBoot: true }).problems, /docker update --restart=no shop-app-1/);
   const withPath = translate({ app: { volumes: [bind("/srv", false)] } }, { swarm: { containers: [stopped] } });
@@ -529,4 +526,81 @@ test("a profile that is enabled after Compose's containers are gone finds its an
   const { stack } = translate({ web: {} }, { swarm: { containers } });
   const later = translate({ app: {} }, { swarm: { adoptedVolumes: stack.adoptions }, imageVolumes: ["/data"] });
   assert.deepEqual(Object.values(later.volumes), [{ name }]);
+});
+
+test("names that a swarm cannot use are changed, and stay distinct", () => {
+  const long = `worker-${"0".repeat(60)}`;
+  const names = [`${long}1`, `${long}2`, "db_", "db-", "db"];
+  const networks = { "a.b": { name: "shop_a.b" }, "a-b": { name: "shop_a-b" }, [long]: { name: `shop_${long}` } };
+  const services = Object.fromEntries(names.map((name) => [name, { networks: { "a.b": null } }]));
+  const app = { depends_on: { [`${long}1`]: { condition: "service_healthy" } } };
+  const result = translate({ ...services, app }, { top: { networks } });
+  const keys = Object.keys(result.services);
+  const networkNames = Object.values<{ name: string }>(result.networks).map(({ name }) => name);
+  assert.deepEqual([result.problems, keys.length, new Set(networkNames).size], ["", 6, 3]);
+  for (const name of [...keys.map((key) => `shop_${key}`), ...networkNames])
+    assert.match(name, /^[a-z0-9][\w-]{0,61}[a-z0-9]$/);
+  // Later versions must find the same objects.
+  assert.deepEqual([keys[2], networkNames[0]], ["db_-a5176ff7", "shop_a-b-5e5e4756"]);
+  assert.ok(result.services[keys[0] ?? ""].networks["a.b"].aliases.includes(`${long}1`));
+  assert.equal(result.services.app.deploy.labels["skein.after"], keys[0]);
+  assert.match(translate({ app: {} }, { top: { name: long } }).problems, /shorten it with -p/);
+});
+
+test("options without an effect are accepted", () => {
+  const security_opt = ["label=disable", "label:type:svirt_t", "apparmor=docker-default", "seccomp:builtin"];
+  const { problems, notes, stack } = translate({ app: { security_opt, userns_mode: "host", ipc: "shareable" } });
+  assert.deepEqual([problems, stack.services[0].extension], ["", { Privileges: {} }]);
+  assert.match(notes, /label=disable\): ignored/);
+  assert.match(translate({ app: { ipc: "host" } }).problems, /share no namespaces/);
+});
+
+test("a path that every node has ties no new service, and a deployed one keeps its placement", () => {
+  const tie = { constraints: [`node.id==${HERE}`] };
+  const deploy = (mount: object, circumstances?: Circumstances) =>
+    translateApp({ volumes: [mount] }, circumstances).deploy;
+  const deployed = (Constraints: string[], ...paths: string[]) => {
+    const Mounts = paths.map((Source) => ({ Type: "bind", Source }));
+    return running(
+      { "skein.compose.node": HERE },
+      { TaskTemplate: { ContainerSpec: { Mounts }, Placement: { Constraints } } },
+    );
+  };
+  for (const path of ["/etc/localtime", "/etc/timezone", "/usr/share/zoneinfo/UTC", "/dev/urandom", "/lib/modules"]) {
+    assert.deepEqual(deploy(bind(path, false)), deploy({ type: "tmpfs", target: "/tmp" }));
+    assert.deepEqual(deploy(bind(path), deployed(tie.constraints, path)).placement, tie);
+    assert.equal(deploy(bind(path), deployed([], path)).placement, undefined);
+    assert.equal(deploy(bind(path), deployed(tie.constraints, path, "/srv")).placement, undefined);
+    assert.deepEqual(deploy(bind(path), { swarm: { partlyMissingPaths: [path] } }).placement, tie);
+  }
+  for (const path of ["/var/run/docker.sock", "/etc/passwd", "/proc", "/etc/localtime.old"])
+    assert.deepEqual(deploy(bind(path)).placement, tie);
+});
+
+test("only the anonymous volumes of the reporting node are adopted", () => {
+  const anonymous = "e".repeat(64);
+  const outcome = (name: string, holders: string[], app: object = {}, adoptedVolumes = new Map()) => {
+    const stopped = { name: "planted", nodeId: THERE, isRunning: false, startsAtBoot: false, replica: 1 };
+    const containers = ["app", "disabled"].map((service) => ({
+      ...stopped,
+      service,
+      volumes: new Map([["/data", name]]),
+    }));
+    const swarm = { containers, adoptedVolumes, volumeNodes: new Map([[name, holders]]) };
+    return translate({ app }, { swarm, imageVolumes: ["/data"] });
+  };
+  const adopted = outcome(anonymous, [THERE]);
+  assert.deepEqual([adopted.problems, adopted.stack.adoptions.size], ["", 2]);
+  for (const [name, holders, problem] of [
+    ["vault", [THERE], /not anonymous/],
+    [anonymous, [THERE, HERE], /also on here/],
+  ] as const) {
+    const { problems, stack, volumes } = outcome(name, [...holders]);
+    assert.match(problems, problem);
+    assert.deepEqual([stack.adoptions.size, Object.values(volumes)], [0, [{ name: "shop_app_data-75d4be79" }]]);
+  }
+  const elsewhere = { deploy: { placement: { constraints: ["node.hostname != there"] } } };
+  assert.match(outcome(anonymous, [THERE], elsewhere).problems, /exclude that node/);
+  const moved = outcome(anonymous, [HERE], {}, adopted.stack.adoptions);
+  assert.deepEqual([moved.problems, Object.values(moved.volumes)], ["", [{ name: anonymous }]]);
 });

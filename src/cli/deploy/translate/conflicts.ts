@@ -5,6 +5,7 @@ import { shellWord } from "../../../base/quoting.ts";
 import type { StackDraft } from "./draft.ts";
 import { surveyedNodeName, swarmServiceName } from "./inputs.ts";
 import { checkLeftOverWriters } from "./left-over-writers.ts";
+import { swarmNetworkName } from "./names.ts";
 import { isPredefinedNetwork } from "./networks.ts";
 
 /**
@@ -48,16 +49,8 @@ export function checkComposeRemains({ project, swarm, findings }: StackDraft): v
   }
 }
 
-function checkNames({ project, services, objects, findings }: StackDraft): void {
-  const checkName = (place: string, name: string) => {
-    if (!/^[a-z0-9](?:[\w-]{0,61}[a-z0-9])?$/i.test(name))
-      findings.fail(place, `a swarm cannot use the name ${name}; use up to 63 letters, digits, and inner - or _`);
-  };
-  for (const [key, { name, external }] of Object.entries(objects.networks)) {
-    if (!external) checkName(`networks.${key}`, String(name));
-  }
-  for (const { name, place, existing, source, labels } of services) {
-    checkName(place, swarmServiceName(project, name));
+function checkNames({ project, services, findings }: StackDraft): void {
+  for (const { place, existing, source, labels } of services) {
     if (existing && existing.Labels[STACK_LABEL] !== project.name)
       findings.fail(place, `the service ${existing.Name} exists outside this stack; choose another name`);
     // The managers repeat this check, but only after the builds.
@@ -98,7 +91,8 @@ function checkPorts({ project, services, swarm, findings }: StackDraft, removed:
 }
 
 function checkExternalObjects({ project, swarm, services, findings }: StackDraft): void {
-  for (const [key, { name, external }] of Object.entries(project.networks)) {
+  for (const [key, { name: declared, external }] of Object.entries(project.networks)) {
+    const name = swarmNetworkName(declared);
     const exists = swarm.networks.some(({ Name, Scope }) => Name === name && Scope === "swarm");
     if (!external || exists || isPredefinedNetwork(name)) continue;
     const remedy = `docker network create --driver overlay --attachable ${shellWord(name)}`;

@@ -57,6 +57,9 @@ const securityOptions = new Map<string, StackFields>([
   ["no-new-privileges", { NoNewPrivileges: true }],
   ["no-new-privileges=true", { NoNewPrivileges: true }],
   ["no-new-privileges=false", {}],
+  ["apparmor=docker-default", {}],
+  ["seccomp=builtin", {}],
+  ["writable-cgroups=false", {}],
   ["seccomp=unconfined", { Seccomp: { Mode: "unconfined" } }],
   ["apparmor=unconfined", { AppArmor: { Mode: "disabled" } }],
 ]);
@@ -65,6 +68,8 @@ function translateSecurityOptions({ source, extension, place }: ServiceDraft, { 
   for (const option of source.security_opt) {
     const privileges = securityOptions.get(option.replace(":", "="));
     if (privileges) extension.Privileges = Object.assign({}, extension.Privileges, privileges);
+    else if (/^(?:label[=:]|disable$)/.test(option))
+      findings.note(`${place}.security_opt (${option})`, "ignored, because tasks get no SELinux label");
     else {
       const remedy = "stacks lack this option; run this container with `docker compose`";
       findings.refuse(`${place}.security_opt (${option})`, "services.security_opt", remedy);

@@ -66,6 +66,10 @@ export const literalText = (service: ServiceDraft, text: string): string =>
 export const choosesItsNodes = ({ source: { deploy } }: ServiceDraft): boolean =>
   deploy.mode.startsWith("global") || deploy.placement.constraints.length > 0;
 
+/** A backup job needs no placement, because the managers run it on the node that has the volumes. */
+export const isBackupJob = ({ source }: ServiceDraft): boolean =>
+  (source.deploy.labels["skein.volume.access"] ?? "none") !== "none";
+
 export const mustComplete = ({ name }: ServiceDraft, { services }: StackDraft): boolean =>
   services.some(({ source }) => source.depends_on[name]?.condition === "service_completed_successfully");
 
@@ -75,6 +79,21 @@ export function hasHealthCheck({ source: { healthcheck }, image }: ServiceDraft)
 }
 
 export const isSocketMount = ({ type, source }: DraftMount): boolean => type === "bind" && source.endsWith(".sock");
+
+/** Paths that serve the same purpose on every node, and hold no data. */
+const commonPaths =
+  /^\/(?:etc\/(?:localtime|timezone)|dev\/(?:null|zero|u?random)|(?:usr\/share\/zoneinfo|(?:usr\/)?lib\/modules)(?:\/.*)?)$/;
+
+export const isCommonPath = (path: string): boolean => commonPaths.test(path);
+
+/** Whether a bind mount works on any node. A deployed service that only such paths tie to its node remains there. */
+export function isPortableMount({ type, source }: DraftMount, service: ServiceDraft, { swarm }: StackDraft): boolean {
+  if (type !== "bind" || !isCommonPath(source)) return false;
+  const { Placement, ContainerSpec } = service.existing?.TaskTemplate ?? {};
+  const deployed = ContainerSpec?.Mounts.flatMap(({ Type, Source }) => (Type === "bind" ? Source : [])) ?? [];
+  if (!deployed.includes(source)) return !swarm.partlyMissingPaths?.includes(source);
+  return !(Placement?.Constraints.includes(`node.id==${service.homeNodeId}`) && deployed.every(isCommonPath));
+}
 
 /**
  * Derives a valid name for a volume, secret or config. Later deploys find their data by this name, so the algorithm

@@ -1,5 +1,6 @@
 /** The inputs for translating a Compose project: what is known about the swarm, the images and the client's files. */
 import { bool, type Decoded, dict, int, list, str, struct, anything } from "../../../base/go-json.ts";
+import { stackServiceKey } from "./names.ts";
 import type { ComposeProject } from "./project.ts";
 
 /** The label of the services that `skein deploy` has created. Its value is the ID of the node of the first deploy. */
@@ -55,6 +56,13 @@ export interface SurveyedNode {
   readonly address: string;
   /** Whether the node is ready, and neither drained nor paused. */
   readonly acceptsTasks: boolean;
+  /** What else constraints can refer to. */
+  readonly traits?: {
+    readonly role: string;
+    readonly labels: Readonly<Record<string, string>>;
+    readonly engineLabels: Readonly<Record<string, string>>;
+    readonly platform: { readonly os: string; readonly architecture: string };
+  };
 }
 
 export interface SwarmSurvey {
@@ -73,6 +81,8 @@ export interface SwarmSurvey {
   readonly volumeNodes: ReadonlyMap<string, readonly string[]>;
   /** The anonymous volumes that earlier deploys took over from Compose, keyed by the name of the recording config. */
   readonly adoptedVolumes: ReadonlyMap<string, string>;
+  /** The mounted paths that nodes usually have, such as `/etc/timezone`, but that one of them lacks. */
+  readonly partlyMissingPaths?: readonly string[];
 }
 
 export interface ServiceImage {
@@ -105,11 +115,8 @@ export interface TranslationInputs {
 export const surveyedNodeName = ({ nodes }: SwarmSurvey, nodeId: string): string =>
   nodes.find(({ id }) => id === nodeId)?.name ?? nodeId;
 
-/** A service's key in the stack file. Compose allows dots in a service's name, but a swarm does not. */
-export const stackServiceKey = (name: string): string => name.replaceAll(".", "-");
-
 export const swarmServiceName = (project: ComposeProject, name: string): string =>
-  `${project.name}_${stackServiceKey(name)}`;
+  `${project.name}_${stackServiceKey(project, name)}`;
 
 /** Finds the deployed spec of a service in the Compose file, and determines `ServiceDraft.getsDefaults` for it. */
 export function deployedState(project: ComposeProject, swarm: SwarmSurvey, name: string) {

@@ -7,7 +7,7 @@ import {
   type StackDraft,
   type StackFields,
 } from "./draft.ts";
-import { stackServiceKey } from "./inputs.ts";
+import { stackServiceKey } from "./names.ts";
 
 /** The engine's default monitoring period. The CLI sends 0 instead for any `update_config` that does not set one. */
 const DEFAULT_MONITOR = "5s";
@@ -31,7 +31,9 @@ export function translateLifecycle(service: ServiceDraft, stack: StackDraft): vo
   const policy = source.deploy.restart_policy ?? restartPolicy(service, runsOnce, stack);
   deploy.restart_policy = policy;
 
-  const names = [...prerequisites(service, policy?.condition === "none", stack)].map(stackServiceKey).sort();
+  const names = [...prerequisites(service, policy?.condition === "none", stack)]
+    .map((name) => stackServiceKey(stack.project, name))
+    .sort();
   const entries = names.map((name) => afterEntry(name, stack));
   if (entries.length > 0) service.labels["skein.after"] = entries.join(",");
 
@@ -99,7 +101,7 @@ function mustFillVolumeFirst(dependency: ServiceDraft, service: ServiceDraft, st
     );
   const alreadyWaits = service.existing?.Labels["skein.after"]
     ?.split(",")
-    .includes(afterEntry(stackServiceKey(dependency.name), stack));
+    .includes(afterEntry(stackServiceKey(stack.project, dependency.name), stack));
   return filledBy(service).some(
     (name) => filledBy(dependency).includes(name) && (alreadyWaits || !stack.swarm.volumeNodes.has(name)),
   );

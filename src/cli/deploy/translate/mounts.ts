@@ -11,7 +11,8 @@ import {
   type StackDraft,
   type StackFields,
 } from "./draft.ts";
-import { deployedState } from "./inputs.ts";
+import { type ComposeContainer, deployedState, surveyedNodeName } from "./inputs.ts";
+import { allowedNodeIds } from "./nodes.ts";
 import { type ComposeMount, volumeAt } from "./project.ts";
 
 /** The name prefix of the configs that record which anonymous volume a service has taken over from Compose. */
@@ -145,8 +146,11 @@ function nameAnonymousVolume(target: string, service: ServiceDraft, stack: Stack
   let name = existingMounts(service).find(
     ({ Type, Target }) => Type === "volume" && cleanPath(Target) === target,
   )?.Source;
-  if (!name && inCompose[0]) {
-    const place = `${service.place}.volumes (${target})`;
+  const place = `${service.place}.volumes (${target})`;
+  if (!name) checkReportedVolumes(target, place, swarm.adoptedVolumes.get(record), service, stack);
+  // A recorded volume may have moved away from its container's node since.
+  const hasMoved = inCompose.length < reportedVolumes(service.name, target, stack).length;
+  if (!name && inCompose[0] && !hasMoved) {
     if (new Map(inCompose).size < inCompose.length)
       stack.findings.fail(place, "Compose has containers on several nodes; remove those whose data is outdated");
     name = adoptedName(key, inCompose);
@@ -162,11 +166,50 @@ function nameAnonymousVolume(target: string, service: ServiceDraft, stack: Stack
 
 type ReplicaVolumes = readonly (readonly [replica: number, name: string])[];
 
-const composeVolumes = (owner: string, target: string, { swarm }: StackDraft): ReplicaVolumes =>
-  swarm.containers.flatMap(({ service, replica, volumes }) => {
-    const name = service === owner && replica > 0 && volumes.get(target);
-    return name ? [[replica, name] as const] : [];
+const reportedVolumes = (owner: string, target: string, { swarm }: StackDraft) =>
+  swarm.containers.flatMap((container) => {
+    const name = container.service === owner && container.replica > 0 && container.volumes.get(target);
+    return name ? { container, name } : [];
   });
+
+const isAnonymousName = (name: string): boolean => /^[0-9a-f]{64}$/.test(name);
+
+/** A node's report speaks only for that node, so it cannot claim a volume that another node has. */
+const otherHolders = (name: string, { nodeId }: ComposeContainer, { swarm }: StackDraft): string[] =>
+  (swarm.volumeNodes.get(name) ?? []).filter((id) => id !== nodeId);
+
+const composeVolumes = (owner: string, target: string, stack: StackDraft): ReplicaVolumes =>
+  reportedVolumes(owner, target, stack).flatMap(({ container, name }) =>
+    isAnonymousName(name) && otherHolders(name, container, stack).length === 0
+      ? [[container.replica, name] as const]
+      : [],
+  );
+
+/** Refuses a volume of Compose's container that cannot be adopted, because the service would silently start empty. */
+function checkReportedVolumes(
+  target: string,
+  place: string,
+  recorded: string | undefined,
+  service: ServiceDraft,
+  stack: StackDraft,
+): void {
+  const { swarm, findings } = stack;
+  for (const { container, name } of reportedVolumes(service.name, target, stack)) {
+    if (isAnonymousName(name) && recorded?.includes(name)) continue;
+    const others = otherHolders(name, container, stack).map((id) => surveyedNodeName(swarm, id));
+    const obstacle = [
+      !isAnonymousName(name) && "which is not anonymous",
+      others.length > 0 && `which is also on ${others.join(", ")}`,
+      !allowedNodeIds(service.source, swarm).includes(container.nodeId) && "but the constraints exclude that node",
+    ].find(Boolean);
+    if (!obstacle) continue;
+    findings.fail(
+      place,
+      `Compose's container ${container.name} on ${surveyedNodeName(swarm, container.nodeId)} has the volume ${name} ` +
+        `there, ${obstacle}. To use it, mount it by name as an external volume; to start without it, remove the container`,
+    );
+  }
+}
 
 function perSlot(key: string, names: ReplicaVolumes): string {
   const cases = names.map(([slot, name]) => `if eq .Task.Slot "${slot}"}}${name}{{else`);
@@ -182,10 +225,10 @@ export function adoptForDisabledServices(stack: StackDraft): void {
   for (const { service, replica, volumes } of swarm.containers) {
     if (replica === 0 || service in project.services || deployedState(project, swarm, service).existing) continue;
     findings.note(`services.${service}`, "ran under Compose, but is not deployed; if it has a profile, add --profile");
-    for (const [target, name] of volumes) {
+    for (const target of volumes.keys()) {
       const key = derivedName(project.name, service, target);
       const inCompose = composeVolumes(service, target, stack);
-      if (/^[0-9a-f]{64}$/.test(name) && new Map(inCompose).size === inCompose.length)
+      if (inCompose.length > 0 && new Map(inCompose).size === inCompose.length)
         stack.adoptions.set(derivedName(ADOPTION_PREFIX, key), adoptedName(key, inCompose));
     }
   }

@@ -1,14 +1,16 @@
 /** Translates a project's networks, and the names that services have on them. */
 import { STACK_LABEL } from "../../../base/policy/identity.ts";
 import { derivedName, type ServiceDraft, type StackDraft } from "./draft.ts";
-import { stackServiceKey } from "./inputs.ts";
+import { stackServiceKey, swarmNetworkName } from "./names.ts";
 
 export const isPredefinedNetwork = (name: string): boolean => name === "host" || name === "bridge";
 
 export function translateNetworks({ project, swarm, objects, findings }: StackDraft): void {
   for (const [key, network] of Object.entries(project.networks)) {
-    const { name, driver } = network;
+    const { driver } = network;
+    const name = swarmNetworkName(network.name);
     const place = `networks.${key}`;
+    if (name !== network.name) findings.note(place, `becomes ${name}, because a swarm cannot use its name`);
     const existing = swarm.networks.find(({ Name, Scope }) => Name === name && Scope === "swarm");
     if (existing && network.internal && !existing.Internal) {
       const reason = `${name} exists and is not internal, which cannot be changed; give the network another name`;
@@ -29,7 +31,7 @@ export function translateNetworks({ project, swarm, objects, findings }: StackDr
       findings.refuse(`${place}.driver_opts (${option})`, "networks.driver_opts", reason);
       return false;
     });
-    objects.networks[key] = { ...network.raw, driver: "overlay", driver_opts: Object.fromEntries(options) };
+    objects.networks[key] = { ...network.raw, name, driver: "overlay", driver_opts: Object.fromEntries(options) };
   }
 }
 
@@ -51,7 +53,7 @@ export function translateAttachments(service: ServiceDraft, stack: StackDraft): 
     .flatMap(([target, alias]) => (target === service.name && alias ? alias : []));
   // The CLI adds the service's key itself.
   const added = [service.name, source.container_name || defaultContainerName(service, stack), ...linkedAs].filter(
-    (alias) => alias !== "" && alias !== stackServiceKey(service.name),
+    (alias) => alias !== "" && alias !== stackServiceKey(stack.project, service.name),
   );
   fields.networks = Object.fromEntries(
     Object.entries(source.networks).map(([key, { raw, aliases }]) => {

@@ -3,7 +3,15 @@
  * written for a single host, where all containers see the same volumes and paths.
  */
 import { splitReference } from "../../../base/image-reference.ts";
-import { choosesItsNodes, isSocketMount, type ServiceDraft, type StackDraft } from "./draft.ts";
+import {
+  choosesItsNodes,
+  isBackupJob,
+  isCommonPath,
+  isPortableMount,
+  isSocketMount,
+  type ServiceDraft,
+  type StackDraft,
+} from "./draft.ts";
 import { DEPLOY_NODE_LABEL, type SwarmSurvey, surveyedNodeName } from "./inputs.ts";
 import { networkFileSystems } from "../../../base/storage/network-file-systems.ts";
 
@@ -13,8 +21,11 @@ const nodeArchitectures: Readonly<Record<string, string>> = { amd64: "x86_64", a
 /** Runs after all services' mounts have been translated. */
 export function translatePlacement(stack: StackDraft): void {
   for (const service of stack.services) {
+    const wasPinned = service.existing?.Labels["skein.placement.stay"] === "true";
     const hasData = service.storage.some(
-      (mount) => mount.type === "volume" || (mount.isWritable && !isSocketMount(mount)),
+      (mount) =>
+        mount.type === "volume" ||
+        (mount.isWritable && !isSocketMount(mount) && (wasPinned || !isCommonPath(mount.source))),
     );
     if (!hasData || !canPin(service)) continue;
     service.labels["skein.placement.stay"] = "true";
@@ -43,10 +54,6 @@ function warnOfAnyHost(service: ServiceDraft, { swarm, findings }: StackDraft): 
       `node.hostname==${surveyedNodeName(swarm, homeNodeId)} under deploy.placement`,
   );
 }
-
-/** A backup job needs no placement, because the managers run it on the node that has the volumes. */
-const isBackupJob = ({ source }: ServiceDraft): boolean =>
-  (source.deploy.labels["skein.volume.access"] ?? "none") !== "none";
 
 const canPin = (service: ServiceDraft): boolean =>
   service.getsDefaults && !service.source.deploy.mode.startsWith("global") && !isBackupJob(service);
@@ -96,9 +103,11 @@ function volumeGroups(stack: StackDraft): ServiceDraft[][] {
 }
 
 /** Whether the service mounts a path of the host, as a bind mount or through a local volume's `device` option. */
-const usesHostPath = ({ storage }: ServiceDraft, { project }: StackDraft): boolean =>
-  storage.some(
-    ({ type, source }) => type === "bind" || /^\/(?!\/)/.test(project.volumes[source]?.driver_opts.device ?? ""),
+const usesHostPath = (service: ServiceDraft, stack: StackDraft): boolean =>
+  service.storage.some((mount) =>
+    mount.type === "bind"
+      ? !isPortableMount(mount, service, stack)
+      : /^\/(?!\/)/.test(stack.project.volumes[mount.source]?.driver_opts.device ?? ""),
   );
 
 const isTmpfsVolume = (name: string, { project }: StackDraft): boolean =>

@@ -4,7 +4,8 @@ import { isObject } from "../../../base/collections/object.ts";
 import { printableText } from "../../../base/quoting.ts";
 import { valueAt, withValue } from "../../../console/edit.ts";
 import type { ServiceDraft, StackDraft, StackFields } from "./draft.ts";
-import { stackServiceKey, swarmServiceName } from "./inputs.ts";
+import { swarmServiceName } from "./inputs.ts";
+import { stackServiceKey } from "./names.ts";
 
 export const EXTENSION_KEY = "x-skein-container-spec";
 
@@ -21,16 +22,18 @@ function serviceFields({ fields, ports, deploy, labels, constraints, source }: S
   });
 }
 
-export function renderStackFile({ services, objects }: StackDraft): string {
+export function renderStackFile({ project, services, objects }: StackDraft): string {
   const sections = Object.entries(objects).map(([section, byKey]) => [
     section,
     Object.fromEntries(Object.entries(byKey).map(([key, fields]) => [key, withoutEmpty(fields)])),
   ]);
   const document = withoutEmpty({
-    services: Object.fromEntries(services.map((service) => [stackServiceKey(service.name), serviceFields(service)])),
+    services: Object.fromEntries(
+      services.map((service) => [stackServiceKey(project, service.name), serviceFields(service)]),
+    ),
     ...Object.fromEntries(sections),
     [EXTENSION_KEY]: withoutEmpty(
-      Object.fromEntries(services.map(({ name, extension }) => [stackServiceKey(name), extension])),
+      Object.fromEntries(services.map(({ name, extension }) => [stackServiceKey(project, name), extension])),
     ),
   });
   // The CLI substitutes variables in values, but not in keys.

@@ -4,16 +4,11 @@ import { translateContainer } from "./container.ts";
 import { keepFilePermissions, translateContents } from "./contents.ts";
 import type { ServiceDraft, StackDraft } from "./draft.ts";
 import type { DeployFindings } from "./findings.ts";
-import {
-  DEPLOY_NODE_LABEL,
-  deployedState,
-  stackServiceKey,
-  swarmServiceName,
-  type TranslationInputs,
-} from "./inputs.ts";
+import { DEPLOY_NODE_LABEL, deployedState, swarmServiceName, type TranslationInputs } from "./inputs.ts";
 import { keyRules } from "./key-table.ts";
 import { translateLifecycle } from "./lifecycle.ts";
 import { adoptForDisabledServices, translateMounts, translateVolumes } from "./mounts.ts";
+import { isSwarmName, stackServiceKey } from "./names.ts";
 import { translateAttachments, translateNetworks } from "./networks.ts";
 import { translatePlacement } from "./placement.ts";
 import { translatePorts } from "./ports.ts";
@@ -61,11 +56,13 @@ export function translateProject(inputs: TranslationInputs, findings: DeployFind
 }
 
 function reportRenaming({ name, place }: ServiceDraft, { project, services, findings }: StackDraft): void {
-  const key = stackServiceKey(name);
+  const key = stackServiceKey(project, name);
   if (key === name) return;
-  const renamed = `becomes ${swarmServiceName(project, name)}, because a swarm allows no dot in a service's name`;
-  const rival = services.find((service) => service.name !== name && stackServiceKey(service.name) === key);
-  if (rival) findings.fail(place, `${renamed}, and ${rival.name} has that name too; rename one of them`);
+  const renamed = `becomes ${swarmServiceName(project, name)}, because a swarm cannot use its name`;
+  const rival = services.find((service) => service.name !== name && stackServiceKey(project, service.name) === key);
+  if (!isSwarmName(swarmServiceName(project, name)))
+    findings.fail(`project ${project.name}`, "its name leaves no room for its services' names; shorten it with -p");
+  else if (rival) findings.fail(place, `${renamed}, and ${rival.name} has that name too; rename one of them`);
   else findings.note(place, `${renamed}; other services still reach it as ${name}`);
 }
 
