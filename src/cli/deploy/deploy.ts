@@ -7,6 +7,7 @@ import { STACK_LABEL } from "../../base/policy/identity.ts";
 import { printableLine } from "../../base/quoting.ts";
 import { compareDeploy, loadStack, type RunningStack } from "../../console/stacks/compare.ts";
 import { forwardTo } from "../../console/stacks/endpoint.ts";
+import type { NamedVerdict } from "../../diagnostics/rows/types.ts";
 import { confirmChange } from "../confirm.ts";
 import { writeStderr, writeStdout } from "../output.ts";
 import { readVerdicts, type WaitFlags, waitForRelease } from "../wait.ts";
@@ -14,6 +15,7 @@ import { ProjectBuilds } from "./builds.ts";
 import { DockerClients } from "./clients.ts";
 import { type ComposeFlags, inspectClientFile, type LoadedProject, loadProject } from "./compose.ts";
 import { chooseServiceImage, describeServiceImage, findManagerImage } from "./images.ts";
+import { servicesReplacedAnyway } from "./new-defaults.ts";
 import { addressLine, continuingJobs, type DeployPlan, planHasChanges, planLines } from "./plan.ts";
 import { runStackCli, withoutUpdates } from "./stack-cli.ts";
 import { servicesToStart } from "./stopped.ts";
@@ -79,11 +81,12 @@ export async function deployProject(target: EngineAddress, flags: DeployFlags): 
       service.name,
       (await builds.imageFor(service)) ?? (await chooseServiceImage(target, clients, service, outline)),
     );
-  const stack = translate(session, swarm, images);
-  checkComposeRemains(stack);
+  const draft = translate(session, swarm, images);
+  checkComposeRemains(draft);
   findings.throwProblems();
 
-  const plan = await showPlan(session, stack, running, removed);
+  const { stack, plan } = await planWithNewDefaults(session, draft, running, removed);
+  showPlan(session, plan, running);
   const hasChanges = planHasChanges(plan);
   if (!hasChanges) writeStdout("Nothing needs to change.\n");
   if (flags.dryRun) return;
@@ -153,13 +156,35 @@ async function prunableServices({ loaded, flags }: DeploySession, swarm: SwarmSu
   }
 }
 
-async function showPlan(session: DeploySession, stack: StackDraft, running: RunningStack, removed: readonly string[]) {
-  const { target, clients, loaded, findings } = session;
+/** Plans the deploy, and plans it again if services that it replaces anyway gain defaults that they lack. */
+async function planWithNewDefaults(
+  session: DeploySession,
+  draft: StackDraft,
+  running: RunningStack,
+  removed: readonly string[],
+) {
+  const verdicts = running.services.length > 0 ? await readVerdicts(session.target, running.name) : [];
+  const plan = await makePlan(session, draft, running, removed, verdicts);
+  const stack = translateProject(
+    { ...draft, replacedAnyway: servicesReplacedAnyway(plan, verdicts) },
+    session.findings,
+  );
+  session.findings.throwProblems();
+  const isSame = renderStackFile(stack) === renderStackFile(draft);
+  return { stack, plan: isSame ? plan : await makePlan(session, stack, running, removed, verdicts) };
+}
+
+async function makePlan(
+  { target, clients }: DeploySession,
+  stack: StackDraft,
+  running: RunningStack,
+  removed: readonly string[],
+  verdicts: readonly NamedVerdict[],
+): Promise<DeployPlan> {
   const { swarm } = stack;
-  const verdicts = running.services.length > 0 ? await readVerdicts(target, running.name) : [];
   const started = servicesToStart(stack, verdicts);
   const comparison = await compareDeploy(target, running, (engine) => runStackCli(clients, stack, started, engine));
-  const plan: DeployPlan = {
+  return {
     comparison: comparison as DeployPlan["comparison"],
     swarm,
     networks: running.networks,
@@ -168,6 +193,10 @@ async function showPlan(session: DeploySession, stack: StackDraft, running: Runn
     failed: verdicts.filter(({ state }) => state === "failed").map(({ name }) => name),
     completing: verdicts.filter(({ cause }) => cause === "completing").map(({ name }) => name),
   };
+}
+
+function showPlan({ target, loaded, findings }: DeploySession, plan: DeployPlan, running: RunningStack): void {
+  const { swarm, comparison } = plan;
   const notes = [...findings.notes, ...comparison.warnings].map((note) => `  ${note}`);
   writeStdout(
     asText([
@@ -180,7 +209,6 @@ async function showPlan(session: DeploySession, stack: StackDraft, running: Runn
       "",
     ]),
   );
-  return plan;
 }
 
 async function applyPlan({ target, clients }: DeploySession, stack: StackDraft, plan: DeployPlan) {

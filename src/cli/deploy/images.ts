@@ -1,7 +1,7 @@
 /** Chooses the images that the project does not build, and reads what they declare. */
 import { call, type EngineAddress, EngineRefusal } from "../../base/engine-client.ts";
 import { messageOf } from "../../base/errors.ts";
-import { anything, type Decoded, dict, list, str, struct } from "../../base/go-json.ts";
+import { anything, type Decoded, dict, int, list, str, struct } from "../../base/go-json.ts";
 import { parseReference, repositoryOf, splitReference } from "../../base/image-reference.ts";
 import { writeStderr } from "../output.ts";
 import type { DockerClients } from "./clients.ts";
@@ -13,7 +13,10 @@ const inspectedImage = struct({
   Id: str,
   Created: str,
   RepoDigests: list(str),
-  Config: struct({ Volumes: dict(anything), Healthcheck: struct({ Test: list(str) }) }),
+  Config: struct({
+    Volumes: dict(anything),
+    Healthcheck: struct({ Test: list(str), StartPeriod: int, StartInterval: int }),
+  }),
 });
 export type ManagerImage = Decoded<typeof inspectedImage>;
 
@@ -36,7 +39,8 @@ export function describeServiceImage(reference: string, isBuilt: boolean, image?
   if (!image) return { reference, isBuilt };
   const { Volumes, Healthcheck } = image.Config;
   const hasHealthCheck = (Healthcheck.Test[0] ?? "NONE") !== "NONE";
-  return { reference, isBuilt, config: { volumes: Object.keys(Volumes), hasHealthCheck } };
+  const start = { hasStartPeriod: Healthcheck.StartPeriod > 0, hasStartInterval: Healthcheck.StartInterval > 0 };
+  return { reference, isBuilt, config: { volumes: Object.keys(Volumes), hasHealthCheck, ...start } };
 }
 
 /**

@@ -1,6 +1,7 @@
 /** Translates the settings of a service's process: its values, limits, devices and security options. */
 import { isObject } from "../../../base/collections/object.ts";
 import { literalText, type ServiceDraft, type StackDraft, type StackFields } from "./draft.ts";
+import { translateHealthCheck } from "./health.ts";
 
 const DEFAULT_CPU_PERIOD = 100_000;
 
@@ -15,7 +16,6 @@ export function translateContainer(service: ServiceDraft, stack: StackDraft): vo
   if (source.hostname) fields.hostname = literalText(service, source.hostname);
   // To clear the entrypoint, a service needs [""]. An empty list would select the image's entrypoint.
   if (source.entrypoint?.length === 0 && service.getsDefaults) fields.entrypoint = [""];
-  if (source.healthcheck.disable) fields.healthcheck = { disable: true };
   fields.extra_hosts = source.extra_hosts.map((entry) => entry.replace("=", ":"));
   // Compose omits a limit of 0.
   fields.ulimits = Object.fromEntries(
@@ -34,6 +34,7 @@ export function translateContainer(service: ServiceDraft, stack: StackDraft): vo
     labels["skein.devices"] = devices.join(",");
     stack.findings.note(`${service.place}.devices`, "runs only on nodes whose setting allowed-devices lists them");
   }
+  translateHealthCheck(service, stack);
   translateResources(service);
   translateSecurityOptions(service, stack);
 }

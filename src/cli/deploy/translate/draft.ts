@@ -25,6 +25,11 @@ export interface ServiceDraft {
    * `skein deploy` adds, so a service that `docker stack deploy` created keeps its behaviour.
    */
   readonly getsDefaults: boolean;
+  /**
+   * Whether a default that the deployed service lacks may be added, because the service is new or its tasks are replaced
+   * anyway. Otherwise it must keep what its spec has, so that an upgrade of Skein restarts nothing.
+   */
+  readonly takesNewDefaults: boolean;
   readonly homeNodeId: string;
   readonly image: ServiceImage;
   readonly replicas: number;

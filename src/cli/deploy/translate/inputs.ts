@@ -27,6 +27,7 @@ export const deployedSpec = struct({
     ContainerSpec: struct({
       Image: str,
       Hostname: str,
+      Healthcheck: struct({ StartPeriod: int, StartInterval: int }),
       Mounts: list(mount),
       Secrets: list(struct({ File: struct({ Name: str }) })),
     }),
@@ -89,7 +90,12 @@ export interface ServiceImage {
   readonly reference: string;
   readonly isBuilt: boolean;
   /** Absent if the image has not been read. */
-  readonly config?: { readonly volumes: readonly string[]; readonly hasHealthCheck: boolean };
+  readonly config?: {
+    readonly volumes: readonly string[];
+    readonly hasHealthCheck: boolean;
+    readonly hasStartPeriod?: boolean;
+    readonly hasStartInterval?: boolean;
+  };
 }
 
 export interface ClientFile {
@@ -109,6 +115,8 @@ export interface TranslationInputs {
   readonly swarm: SwarmSurvey;
   /** The images, keyed by the services' names in the Compose file. */
   readonly images: ReadonlyMap<string, ServiceImage>;
+  /** The deployed services whose tasks this deploy replaces even without new defaults. */
+  readonly replacedAnyway?: ReadonlySet<string>;
   readonly fileAt: (path: string) => ClientFile | undefined;
 }
 

@@ -78,7 +78,7 @@ const service = withRaw({
   environment: dict(optional(str)),
   hostname: str,
   labels: dict(str),
-  healthcheck: struct({ test: list(str), disable: bool }),
+  healthcheck: withRaw({ test: list(str), disable: bool }),
   depends_on: dict(struct({ condition: str, required: optional(bool) })),
   restart: str,
   scale: optional(quantity),

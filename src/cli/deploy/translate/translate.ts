@@ -96,6 +96,7 @@ function startDraft(name: string, source: ComposeService, inputs: TranslationInp
     source,
     existing,
     getsDefaults,
+    takesNewDefaults: getsDefaults && (!existing || inputs.replacedAnyway?.has(existing.Name) === true),
     homeNodeId,
     image,
     replicas: source.deploy.replicas ?? source.scale ?? 1,
