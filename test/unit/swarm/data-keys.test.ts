@@ -225,6 +225,30 @@ async function checkAll(world: World): Promise<void> {
   assert.deepEqual([...new Set(names)], [current]);
 }
 
+test("a rotation succeeds while the previous one is being marked as settled", async () => {
+  const world = await withSecrets();
+  const manager = await world.start("a");
+  const fresh = await manager.lead();
+  const { backend, keys } = manager;
+  const putRing = backend.putRing.bind(backend);
+  let second: Promise<void> | undefined;
+  backend.putRing = async (ring) => {
+    if (!ring.changing) second ??= fresh.use(async () => {});
+    // The request is applied some time before its response arrives.
+    const follow = keys.follow;
+    keys.follow = (...given) => void world.clock.after(20, () => follow.apply(keys, given));
+    const isWritten = await putRing(ring).finally(() => Object.assign(keys, { follow }));
+    await sleep(world.clock, 30);
+    return isWritten;
+  };
+  await world.finish(fresh.use(async () => {}));
+  await world.until("the second rotation begins", () => second !== undefined);
+  assert.equal(await world.finish(second ?? Promise.reject()), undefined);
+  await world.until("it is settled", () => keys.ring?.generation === 2 && !keys.ring.changing);
+  fresh.close();
+  manager.close();
+});
+
 test("after a crash at any step of a key rotation, the next leader finishes it and no write is lost", async () => {
   let changed = 0;
   for (let crashAt = 1; ; crashAt += stride) {

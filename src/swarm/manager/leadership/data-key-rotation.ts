@@ -49,7 +49,8 @@ export class DataKeyRotation {
       clock,
       log,
       debounceMs: 50,
-      work: () => this.#reencrypt(),
+      // A rotation must not overlap with this: both write the keyring, and this changes the objects' versions.
+      work: () => this.#changes.run(() => this.#reencrypt()),
     });
     this.#stopFollowing = keys.onRing(() => this.#loop.mark());
     this.#loop.mark();
@@ -91,8 +92,6 @@ export class DataKeyRotation {
 
   async #reencrypt(): Promise<void> {
     const { backend, client, clock, keys, log } = this.#options;
-    // Re-encryption changes object versions, so let pending writes finish first.
-    await this.#changes.run(() => {});
     const { revision, ring } = keys;
     if (!ring?.changing) return;
     const signal = this.#closing.signal;
