@@ -1,5 +1,10 @@
-/** Structured logging: one `key=value` line per event. Callers must not log secrets. */
+/**
+ * Structured logging: one `key=value` line per event. Callers must not log secrets. A task's error may be logged,
+ * because the container's output is removed from it here.
+ */
 import { printableLine } from "./quoting.ts";
+import { withoutTaskContent } from "./redaction/container-output.ts";
+
 export type Level = "debug" | "info" | "warn" | "error";
 const rank: Record<Level, number> = { debug: 0, info: 1, warn: 2, error: 3 };
 export type Fields = Record<string, unknown>;
@@ -14,8 +19,9 @@ export interface Logger {
 }
 
 function text(value: unknown): string {
-  const raw =
-    value instanceof Error ? value.message : typeof value === "object" ? JSON.stringify(value) : String(value);
+  const raw = withoutTaskContent(
+    value instanceof Error ? value.message : typeof value === "object" ? JSON.stringify(value) : String(value),
+  );
   return /^[\w.:/@+-]+$/.test(raw) ? raw : JSON.stringify(raw);
 }
 
@@ -30,7 +36,7 @@ export function createLogger(
 ): Logger {
   const emit = (at: Level, message: string, fields?: Fields) => {
     if (rank[at] < rank[typeof level === "function" ? level() : level]) return;
-    let line = `time=${new Date().toISOString()} level=${at} msg=${JSON.stringify(message)}`;
+    let line = `time=${new Date().toISOString()} level=${at} msg=${JSON.stringify(withoutTaskContent(message))}`;
     for (const [key, value] of Object.entries({ ...bound, ...fields })) {
       if (value !== undefined) line += ` ${key}=${text(value)}`;
     }

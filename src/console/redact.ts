@@ -4,6 +4,7 @@
  */
 import { isObject } from "../base/collections/object.ts";
 import { isPublicOption, keepFields, redact, type RedactionRule } from "../base/redaction/allow-list.ts";
+import { quotedOutput } from "../base/redaction/container-output.ts";
 import { redactToErrorCodes } from "../base/redaction/error-codes.ts";
 import { valueAt, withValue } from "./edit.ts";
 import { type ConsoleUser, hasRole } from "./roles.ts";
@@ -119,8 +120,6 @@ export function redactEvent(event: unknown): unknown {
   });
 }
 
-/** The engine appends a container's output to the reason of a failure, which appears in tasks, findings and events. */
-const quotedOutput = /\b(last log lines|health check (?:failed|exited with \d+)): ".*/s;
 /**
  * Patterns for the start of an error from a runtime, a driver, a template or a validation. The rest of such a message
  * may quote any part of a spec.
