@@ -5,7 +5,7 @@ import { withEdits, parseEdits, valueAt } from "./edit.ts";
 import { recordAudit } from "./audit.ts";
 import { type Kind, roleForEdits, describeChange } from "./permissions.ts";
 import { type PageRequest, type ConsoleRoute, pageJson, consoleRoute } from "./routes.ts";
-import { jobRunRoutes } from "./jobs.ts";
+import { isAdminJob, jobRunRoutes } from "./jobs.ts";
 
 const forceUpdatePath = ["TaskTemplate", "ForceUpdate"];
 /** Attempts per change. The managers also write to a service during an update, which causes version conflicts. */
@@ -57,6 +57,7 @@ export function changeRoutes(target: EngineAddress): ConsoleRoute[] {
     const { signal } = request;
     for (let attempt = 1; ; attempt++) {
       const found = (await call(target, { path: at(kind, request.params.id), signal })) as SwarmObject;
+      if (isAdminJob(found.Spec)) request.require("own");
       const spec = specOf(found, change);
       const query = new URLSearchParams({ version: String(found.Version.Index) });
       if (change.act === "rollback") query.set("rollback", "previous");

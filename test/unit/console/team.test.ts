@@ -216,6 +216,24 @@ test("the required role depends on the edited fields, for plans and changes alik
   );
 });
 
+test("an operator neither rolls back nor restarts a job with zero replicas", async (t) => {
+  const { Mode } = spec;
+  t.after(() => Object.assign(spec, { Mode }));
+  const statusOf = async (role: "operate" | "own", act: string) => {
+    const request = { method: "POST", headers: { cookie: await signIn(role) }, body: { act } };
+    return (await fetchPath("/api/services/web/apply", request)).status;
+  };
+  for (const TotalCompletions of [0, 1]) {
+    Object.assign(spec, { Mode: { ReplicatedJob: { TotalCompletions } } });
+    for (const act of ["rollback", "force"]) {
+      assert.deepEqual(
+        [await statusOf("operate", act), await statusOf("own", act)],
+        [TotalCompletions ? 200 : 403, 200],
+      );
+    }
+  }
+});
+
 test("an operator runs a job, unless it has zero replicas like a restore", async (t) => {
   const request = { method: "POST", headers: { cookie: await signIn("operate") }, body: {} };
   const { Mode } = spec;
