@@ -12,7 +12,7 @@ export function buildFactsOf(
 ): BuildFacts {
   const stages = plans.flatMap((plan) => plan.stages);
   const images = new Map(stages.flatMap((stage) => imagesOf(stage).map((image) => [image.manifest, image] as const)));
-  const remotes = [...new Set(stages.flatMap(remoteSources))].map((uri): Material => ({ uri: withoutLogin(uri) }));
+  const remotes = [...new Set(stages.flatMap(remoteSources))].map((uri): Material => ({ uri }));
   const used = new Set(plans.flatMap((plan) => [...plan.used.keys()]));
   const others = [...used].flatMap((name) => (namedContexts.get(name)?.kind === "files" ? [name] : []));
   const locals = context.kind === "files" ? ["context", "dockerfile", ...others] : others;
@@ -24,7 +24,7 @@ export function buildFactsOf(
     // The list is complete only if every input has a digest. Client files have none, and remote sources only a URL.
     complete: locals.length === 0 && context.kind !== "archive" && context.kind !== "remote" && remotes.length === 0,
     locals,
-    context: context.kind === "remote" ? { uri: withoutLogin(context.url) } : undefined,
+    context: context.kind === "remote" ? { uri: context.url } : undefined,
   };
 }
 
@@ -44,6 +44,3 @@ function materialOf({ reference, manifest, platform }: FoundImage): Material {
   const [algorithm = "", hex = ""] = manifest.split(":");
   return { uri: packageUrl(reference, platform), digest: { [algorithm]: hex } };
 }
-
-/** Strips credentials from a URL. */
-const withoutLogin = (url: string): string => url.replace(/^(\w+:\/\/)[^/@]*@/, "$1");

@@ -76,8 +76,18 @@ export function provenanceOf(subject: Subject, options: Provenance, facts: Build
     })),
     predicate,
   };
-  return { predicateType, bytes: Buffer.from(JSON.stringify(statement)) };
+  const text = JSON.stringify(statement, (_key, value) => (typeof value === "string" ? masked(value) : value));
+  return { predicateType, bytes: Buffer.from(text) };
 }
+
+/**
+ * Masks the logins in URLs as BuildKit does. A user name may be a token. The "@" before the digest in
+ * `docker-image://NAME@sha256:…` ends no login.
+ */
+const masked = (text: string): string =>
+  text.replace(/:\/\/([^\s/]+)@(?!sha\d+:[\da-f]{64})/g, (_, login: string) =>
+    login.includes(":") ? "://xxxxx:xxxxx@" : "://xxxxx@",
+  );
 
 interface Known {
   readonly request: object;
@@ -92,7 +102,7 @@ interface Known {
 const sourceOf = ({ dockerfile: { path, text } }: BuildFacts) => ({
   filename: path,
   language: "Dockerfile",
-  data: Buffer.from(text).toString("base64"),
+  data: Buffer.from(masked(text)).toString("base64"),
 });
 
 const time = (at: number): string => new Date(at).toISOString();

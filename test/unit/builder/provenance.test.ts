@@ -54,6 +54,31 @@ test("provenance is only generated on request, and other attestations are refuse
   assert.throws(() => frontendOptions({ "attest:other": "" }), /unknown attestation type "other"/);
 });
 
+test("provenance masks the login of every URL, and leaves digests alone", () => {
+  const url = "https://user:hu@sh@example.com/lib.git";
+  const image = `docker-image://alpine:3@${manifest}`;
+  const given = {
+    "context:lib": url,
+    "context:base": image,
+    "vcs:source": "https://hush@example.com/app.git",
+    "build-arg:A": `x ${url}`,
+  };
+  const withUrls = {
+    ...facts,
+    context: { uri: url },
+    materials: [{ uri: url }],
+    dockerfile: { path: "D", text: `ADD ${url} /` },
+  };
+  for (const attest of ["mode=min", "mode=max", "mode=max,version=v1"]) {
+    const { provenance } = frontendOptions({ ...given, "attest:provenance": attest });
+    assert.ok(provenance);
+    const text = provenanceOf({ names: [], platform, manifest }, provenance, withUrls).bytes.toString();
+    const dockerfile = Buffer.from(/"data":"(.*?)"/.exec(text)?.[1] ?? "", "base64").toString();
+    assert.doesNotMatch(text + dockerfile, /hush|sh@|user/);
+    assert.ok(text.includes('"context:lib":"https://xxxxx:xxxxx@example.com/lib.git"') && text.includes(image));
+  }
+});
+
 test("images have package URLs", () => {
   assert.equal(packageUrl("docker.io/library/alpine:3", platform), "pkg:docker/alpine@3?platform=linux%2Farm64");
   assert.equal(
