@@ -27,6 +27,7 @@ export async function joinAs(executor: Executor, { addr, token, rootPem, log, he
     rootPem,
     token,
     ...common,
+    managerAddr: () => addr,
     connect: () => anonymousConnection(addr, rootPem),
   });
   const { subject, publicKey } = issuerOf(rootPem);

@@ -5,9 +5,12 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, before, describe, it } from "node:test";
 import { createLogger } from "../../src/base/log.ts";
+import { parseUnlockKey } from "../../src/swarm/ca/encryption-at-rest.ts";
+import { hasLockedKeys, unlockKeys } from "../../src/swarm/ca/files.ts";
 import { createSwarmNode } from "../../src/swarm/node/node.ts";
 import type { SwarmNode } from "../../src/swarm/types.ts";
 import { flags } from "../support/flags.ts";
+import { watchKeyWrites } from "../support/key-writes.ts";
 import { despiteErrors, eventually } from "../support/wait.ts";
 import { Dockerd, dockerdMissing } from "../interop/support/dockerd.ts";
 import { ScriptedExecutor, type ScriptedTask } from "../interop/support/scripted-executor.ts";
@@ -21,6 +24,7 @@ describe("a real dockerd as manager", { skip }, () => {
   let node: SwarmNode;
   let token: string;
   const stateDir = mkdtempSync(join(tmpdir(), "ag-node-"));
+  const keyWrites = watchKeyWrites(stateDir);
   let executor = new ScriptedExecutor(hostname);
 
   const join_ = (joinToken: string) =>
@@ -233,6 +237,14 @@ describe("a real dockerd as manager", { skip }, () => {
     assert.equal(node.local().isManager, false);
   });
 
+  it("locks the manager's certificate that a CA rotation then gives it", async () => {
+    const unlockKey = /SWMKEY-\S+/.exec(await docker("swarm", "update", "--autolock"))?.[0] ?? "";
+    await docker("swarm", "ca", "--rotate", "--detach");
+    await eventually("it is locked", () => hasLockedKeys(stateDir));
+    assert.deepEqual(keyWrites.exposed, []);
+    assert.ok(unlockKeys(stateDir, parseUnlockKey(unlockKey)));
+  });
+
   it("leaves", async () => {
     const { nodeId } = node.local();
     const scripts = [...executor.tasks.values()];
@@ -248,5 +260,11 @@ describe("a real dockerd as manager", { skip }, () => {
     );
     // Force is needed: Docker refuses to demote a promoted node that never joined Raft.
     await docker("node", "rm", "--force", nodeId);
+  });
+
+  it("writes no unencrypted key before its join as manager is refused", async () => {
+    const before = keyWrites.locked;
+    await assert.rejects(join_(await docker("swarm", "join-token", "-q", "manager")), /managed by Docker/);
+    assert.deepEqual([keyWrites.exposed, keyWrites.locked > before], [[], true]);
   });
 });

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
 import { X509Certificate } from "node:crypto";
 import { once } from "node:events";
-import { mkdtempSync, readFileSync, rmSync } from "node:fs";
+import { mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
 import http2 from "node:http2";
 import { createConnection } from "node:net";
 import { tmpdir } from "node:os";
@@ -38,7 +38,7 @@ import {
   signCsr,
   verifyChain,
 } from "../../src/swarm/ca/certificates.ts";
-import { certificatePaths, readCredentials, writeCredentials } from "../../src/swarm/ca/files.ts";
+import { readCredentials, writeCredentials } from "../../src/swarm/ca/files.ts";
 import { parseToken, rootDigest } from "../../src/swarm/ca/token.ts";
 import { bootstrapCluster, startManager } from "../../src/swarm/manager/manager.ts";
 import type { Manager, ManagerOptions } from "../../src/swarm/manager/types.ts";
@@ -62,10 +62,10 @@ const options = (): ManagerOptions => ({
 
 before(async () => {
   stateDir = mkdtempSync(join(tmpdir(), "skein-manager-"));
-  await bootstrapCluster(stateDir);
+  const keys = await bootstrapCluster(stateDir);
   const clusterSpec = create(ClusterSpecSchema);
   const rest = { defaultAddressPool: [], subnetSize: 0, dataPathPort: 0, forceNewCluster: false };
-  manager = await startManager({ ...options(), bootstrap: { clusterSpec, ...rest } });
+  manager = await startManager({ ...options(), bootstrap: { clusterSpec, keys, ...rest } });
 });
 
 after(async () => {
@@ -123,10 +123,9 @@ test("the first objects are there: cluster, this node, ingress at 10.0.0.0/24, b
     "the node has an ingress address",
     () => control.node(manager.nodeId)?.attachments[0]?.addresses[0] === "10.0.0.2/24",
   );
-  assert.throws(
-    () => readFileSync(certificatePaths(stateDir).rootKey),
-    /ENOENT/,
-    "the root's key is in the store only",
+  assert.deepEqual(
+    readdirSync(join(stateDir, "certificates")).filter((name) => name.endsWith(".key")),
+    ["swarm-node.key"],
   );
 });
 
@@ -394,10 +393,10 @@ test("a manager that is killed finds everything again", async () => {
     const { ClusterSpecSchema, SecretSpecSchema } = await import("#proto/docker/swarmkit/specs_pb.js");
     const { systemClock } = await import("./src/base/time/clock.ts");
     const { nullLogger } = await import("./src/base/log.ts");
-    await bootstrapCluster(${JSON.stringify(dir)});
+    const keys = await bootstrapCluster(${JSON.stringify(dir)});
     const manager = await startManager({
       stateDir: ${JSON.stringify(dir)}, listenAddr: "127.0.0.1:0", advertiseAddr: "127.0.0.1:0", log: nullLogger, clock: systemClock,
-      bootstrap: { clusterSpec: create(ClusterSpecSchema), defaultAddressPool: [], subnetSize: 0, dataPathPort: 0, forceNewCluster: false },
+      bootstrap: { keys, clusterSpec: create(ClusterSpecSchema), defaultAddressPool: [], subnetSize: 0, dataPathPort: 0, forceNewCluster: false },
     });
     await manager.control.createSecret(create(SecretSpecSchema, { annotations: { name: "kept" }, data: new Uint8Array([1]) }));
     process.kill(process.pid, "SIGKILL");

@@ -6,20 +6,18 @@
  *
  * A new key's certificate is first staged in `.swarm-node.crt`, as in Docker. Replacing the key file commits both.
  */
-import { renameSync, rmSync } from "node:fs";
+import { existsSync, renameSync } from "node:fs";
 import { join } from "node:path";
 import { unavailable } from "../../base/errors.ts";
 import { readFileIfAny, writeFileAtomic } from "../../base/storage/file.ts";
-import { type Identity, identityOf, keyMatches } from "./certificates.ts";
+import { type Identity, identityOf, keyMatches, MANAGER_OU } from "./certificates.ts";
 import { decryptAtRest, encryptAtRest } from "./encryption-at-rest.ts";
 
 /** Paths of the certificate files below the swarm's state directory. */
-export function certificatePaths(stateDir: string): { root: string; rootKey: string; cert: string; key: string } {
+export function certificatePaths(stateDir: string): { root: string; cert: string; key: string } {
   const dir = join(stateDir, "certificates");
   return {
     root: join(dir, "swarm-root-ca.crt"),
-    /** This file exists only from `bootstrapCluster` until the manager's first start moves the key into the store. */
-    rootKey: join(dir, "swarm-root-ca.key"),
     cert: join(dir, "swarm-node.crt"),
     key: join(dir, "swarm-node.key"),
   };
@@ -90,6 +88,8 @@ function writeKeys(stateDir: string, { dataKeys, keyPem }: Keys, unlockKey: Uint
   const plain = keyPem + blocks.join("");
   const text = unlockKey ? block("SKEIN LOCKED KEYS", encryptAtRest(unlockKey, Buffer.from(plain), CONTEXT)) : plain;
   writeFileAtomic(certificatePaths(stateDir).key, text, 0o600);
+  if (unlockKey) held.set(stateDir, unlockKey);
+  else held.delete(stateDir);
 }
 
 const stagedPath = (stateDir: string) => join(stateDir, "certificates", ".swarm-node.crt");
@@ -125,14 +125,19 @@ export function readUncheckedCredentials(stateDir: string): NodeCredentials | un
   return { rootPem, certPem, keyPem, identity: identityOf(certPem), dataKeys };
 }
 
-/** Writes the given files, each atomically. A key and its certificate change together. Locked keys stay locked. */
+/** While this file exists, no user has seen the swarm's current unlock key. See `unlock-key-delivery.ts`. */
+export const unreadKeyMarker = (stateDir: string): string => join(stateDir, "unlock-key-unread");
+
+/**
+ * Writes the given files, each atomically. A key and its certificate change together. Locked keys stay locked.
+ * `unlockKey` is the swarm's current one: the keys are locked with it in the same write, unless no user has seen it.
+ */
 export function writeCredentials(
   stateDir: string,
-  what: { rootPem?: string; rootKeyPem?: string; certPem?: string; keyPem?: string; dataKeys?: readonly DataKey[] },
+  what: Partial<Omit<NodeCredentials, "identity">> & { readonly unlockKey?: Uint8Array | undefined },
 ): void {
   const paths = certificatePaths(stateDir);
   if (what.rootPem !== undefined) writeFileAtomic(paths.root, what.rootPem, 0o644);
-  if (what.rootKeyPem !== undefined) writeFileAtomic(paths.rootKey, what.rootKeyPem, 0o600);
   if (what.certPem !== undefined) {
     finishRenewal(stateDir);
     writeFileAtomic(stagedPath(stateDir), what.certPem, 0o644);
@@ -140,7 +145,8 @@ export function writeCredentials(
   if (what.keyPem !== undefined || what.dataKeys !== undefined) {
     const last = readKeys(stateDir);
     const keyPem = what.keyPem ?? last?.keyPem ?? "";
-    writeKeys(stateDir, { keyPem, dataKeys: what.dataKeys ?? last?.dataKeys ?? [] }, held.get(stateDir));
+    const unlockKey = what.unlockKey && !existsSync(unreadKeyMarker(stateDir)) ? what.unlockKey : held.get(stateDir);
+    writeKeys(stateDir, { keyPem, dataKeys: what.dataKeys ?? last?.dataKeys ?? [] }, unlockKey);
   }
   if (what.certPem !== undefined) renameSync(stagedPath(stateDir), paths.cert);
 }
@@ -160,28 +166,19 @@ export function unlockKeys(stateDir: string, unlockKey: Uint8Array): boolean {
 export function lockKeysWith(stateDir: string, unlockKey: Uint8Array | undefined): void {
   const keys = readKeys(stateDir);
   if (keys) writeKeys(stateDir, keys, unlockKey);
-  if (unlockKey) held.set(stateDir, unlockKey);
+  else if (unlockKey) held.set(stateDir, unlockKey);
   else held.delete(stateDir);
 }
 
-/** Deletes the data keys and unlocks the node key, for a node that is no longer a manager. */
+/** Deletes the data keys. The node's key is unlocked once its certificate is no longer a manager's. */
 export function forgetDataKeys(stateDir: string): void {
-  const keys = readKeys(stateDir);
-  if (keys) writeKeys(stateDir, { keyPem: keys.keyPem, dataKeys: [] }, undefined);
-  held.delete(stateDir);
+  const credentials = readUncheckedCredentials(stateDir);
+  if (!credentials) return;
+  const unlockKey = credentials.identity.ou === MANAGER_OU ? held.get(stateDir) : undefined;
+  writeKeys(stateDir, { keyPem: credentials.keyPem, dataKeys: [] }, unlockKey);
 }
 
 /** Drops the unlock key from memory when the directory is removed or closed. */
 export function forgetUnlockKey(stateDir: string): void {
   held.delete(stateDir);
-}
-
-/** The root key that `bootstrapCluster` wrote, until the manager has moved it into the store. */
-export function readRootKey(stateDir: string): string | undefined {
-  return readFileIfAny(certificatePaths(stateDir).rootKey);
-}
-
-/** Deletes the root key from disk, leaving it only in the replicated store. */
-export function dropRootKey(stateDir: string): void {
-  rmSync(certificatePaths(stateDir).rootKey, { force: true });
 }

@@ -22,26 +22,31 @@ import { type Clock, systemClock } from "../../base/time/clock.ts";
 import { unavailable } from "../../base/errors.ts";
 import { swarmId } from "../../base/id.ts";
 import { createCsr, createRootCa, MANAGER_OU, signCsr } from "../ca/certificates.ts";
-import { type NodeCredentials, readRootKey, writeCredentials } from "../ca/files.ts";
+import { type NodeCredentials, writeCredentials } from "../ca/files.ts";
 import { KEY_BYTES } from "../ca/encryption-at-rest.ts";
 import { createToken } from "../ca/token.ts";
 import type { ObjectStore } from "../store/store.ts";
 import { unlockKeysFor } from "./keys/autolock.ts";
 import { firstKeys } from "./keys/network-keys.ts";
-import type { BootstrapOptions, BootstrapResult } from "./types.ts";
+import type { BootstrapKeys, BootstrapOptions } from "./types.ts";
 
 const DAY_S = 86_400n;
 
 /** Creates a new swarm's root CA and this node's certificate in `<stateDir>/certificates`. */
-export async function bootstrapCluster(stateDir: string, clock: Clock = systemClock): Promise<BootstrapResult> {
+export async function bootstrapCluster(
+  stateDir: string,
+  clock: Clock = systemClock,
+  spec?: ClusterSpec,
+): Promise<BootstrapKeys> {
   const nodeId = swarmId();
   const clusterId = swarmId();
   const root = await createRootCa(clock.now());
   const { csrPem, keyPem } = await createCsr();
   const certPem = await signCsr({ root, csrPem, cn: nodeId, ou: MANAGER_OU, o: clusterId, now: clock.now() });
   const dataKeys = [{ generation: 0, key: randomBytes(KEY_BYTES) }];
-  writeCredentials(stateDir, { rootPem: root.certPem, rootKeyPem: root.keyPem, keyPem, certPem, dataKeys });
-  return { nodeId, clusterId };
+  const unlockKeys = spec ? unlockKeysFor(spec, [], false) : [];
+  writeCredentials(stateDir, { rootPem: root.certPem, keyPem, certPem, dataKeys, unlockKey: unlockKeys[0]?.key });
+  return { rootKeyPem: root.keyPem, unlockKeys };
 }
 
 /**
@@ -100,13 +105,12 @@ function ingress(): Network {
 /** Writes the initial objects: the cluster with its tokens and keys, this node, ingress and the predefined networks. */
 export async function createFirstObjects(
   store: ObjectStore,
-  stateDir: string,
   node: NodeCredentials,
   options: BootstrapOptions,
   advertiseAddr: string,
 ): Promise<void> {
-  const keyPem = readRootKey(stateDir);
-  if (keyPem === undefined) throw unavailable("the swarm's root CA key is missing: bootstrapCluster was not called");
+  const { keys } = options;
+  if (!keys) throw unavailable("the swarm's root CA key is missing: bootstrapCluster was not called");
   const bytes = (text: string) => new TextEncoder().encode(text);
   const { cn: nodeId, o: clusterId } = node.identity;
   const ring = firstKeys();
@@ -114,14 +118,14 @@ export async function createFirstObjects(
     id: clusterId,
     spec: withClusterDefaults(options.clusterSpec),
     rootCa: {
-      caKey: bytes(keyPem),
+      caKey: bytes(keys.rootKeyPem),
       caCert: bytes(node.rootPem),
       caCertHash: `sha256:${createHash("sha256").update(node.rootPem).digest("hex")}`,
       joinTokens: { worker: createToken(node.rootPem), manager: createToken(node.rootPem) },
     },
     networkBootstrapKeys: ring.keys,
     encryptionKeyLamportClock: ring.clock,
-    unlockKeys: unlockKeysFor(options.clusterSpec, [], false),
+    unlockKeys: keys.unlockKeys,
     defaultAddressPool: options.defaultAddressPool,
     subnetSize: options.subnetSize,
     VXLANUDPPort: options.dataPathPort,

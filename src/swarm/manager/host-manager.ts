@@ -2,7 +2,7 @@
 import { NodeRole } from "#proto/docker/swarmkit/types_pb.js";
 import { type SkeinError, unavailable } from "../../base/errors.ts";
 import { sleep } from "../../base/time/clock.ts";
-import { dropRootKey, type NodeCredentials } from "../ca/files.ts";
+import type { NodeCredentials } from "../ca/files.ts";
 import type { ObjectStore } from "../store/store.ts";
 import type { ControlApi } from "../types.ts";
 import { serveBackups } from "./backup/server.ts";
@@ -225,7 +225,7 @@ export class HostManager implements Manager {
   }
 
   async #openStore(): Promise<void> {
-    const { bootstrap, log, stateDir } = this.#options;
+    const { bootstrap, log } = this.#options;
     const opened = await this.#loadStore();
     const maintenance = this.#startMaintenance();
     this.#serveBackups();
@@ -237,7 +237,6 @@ export class HostManager implements Manager {
     this.#onLeaderChange();
     await this.#role.leadership.open(opened);
     if (bootstrap && !this.#role.isLeader) throw unavailable("the new swarm's manager failed to become the leader");
-    dropRootKey(stateDir);
     this.#applyCredentials();
     this.#keys.unlockKey.follow();
     this.#state.changes.emit();

@@ -12,23 +12,27 @@ import { existsSync } from "node:fs";
 import type { Socket } from "node:net";
 import { join } from "node:path";
 import type { ClusterSpec, NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
+import type { EncryptionKey } from "#proto/docker/swarmkit/types_pb.js";
 import type { SkeinError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import { removeTree } from "../../base/storage/remove-tree.ts";
 import type { Clock } from "../../base/time/clock.ts";
+import { unreadKeyMarker } from "../ca/files.ts";
 import { BACKUP_DIR } from "./backup/protocol.ts";
 import type { ControlApi } from "../types.ts";
 import { finishStepDown, type Successor, supersededData } from "./split-brain/superseded.ts";
 
-/** The identity that `bootstrapCluster` wrote to `<stateDir>/certificates`. */
-export interface BootstrapResult {
-  readonly nodeId: string;
-  readonly clusterId: string;
+/** The keys of a new swarm that belong in its store. Until they are there, they exist only in memory. */
+export interface BootstrapKeys {
+  readonly rootKeyPem: string;
+  readonly unlockKeys: EncryptionKey[];
 }
 
 /** The settings of a new cluster. */
 export interface BootstrapOptions {
   readonly clusterSpec: ClusterSpec;
+  /** The result of `bootstrapCluster`; undefined with `forceNewCluster`. */
+  readonly keys?: BootstrapKeys | undefined;
   /** CIDRs of the default address pool; empty = 10.0.0.0/8. */
   readonly defaultAddressPool: string[];
   /** Prefix length of the subnets cut from the pool; 0 = 24. */
@@ -110,7 +114,7 @@ export interface Manager extends AsyncDisposable {
   close(): Promise<void>;
 }
 
-export type BootstrapCluster = (stateDir: string, clock?: Clock) => Promise<BootstrapResult>;
+export type BootstrapCluster = (stateDir: string, clock?: Clock, spec?: ClusterSpec) => Promise<BootstrapKeys>;
 export type StartManager = (options: ManagerOptions) => Promise<Manager>;
 
 /** Whether this host has a manager's data, including damaged or superseded data that was moved aside. */
@@ -125,7 +129,7 @@ export const restoreMarker = (stateDir: string): string => join(stateDir, "etcd"
  */
 export function removeManagerData(stateDir: string): void {
   finishStepDown(stateDir);
-  removeTree(join(stateDir, "unlock-key-unread"));
+  removeTree(unreadKeyMarker(stateDir));
   removeTree(join(stateDir, "etcd"));
   removeTree(join(stateDir, "managers.json"));
   removeTree(join(stateDir, BACKUP_DIR));

@@ -11,9 +11,10 @@ import { SkeinError } from "../../base/errors.ts";
 import { type CallOptions, type Channel, grpcCodeOf, status } from "../../base/grpc/grpc.ts";
 import type { Logger } from "../../base/log.ts";
 import { rpcErrorText } from "../../base/grpc/rpc-error.ts";
-import { createCsr, keyMatches, splitPem, verifyChain } from "../ca/certificates.ts";
+import { createCsr, identityOf, keyMatches, MANAGER_OU, splitPem, verifyChain } from "../ca/certificates.ts";
 import { parseToken, rootDigest } from "../ca/token.ts";
-import { unverifiedConnection } from "../ca/transport.ts";
+import { nodeConnection, unverifiedConnection } from "../ca/transport.ts";
+import { fetchUnlockKey } from "../ca/unlock-key.ts";
 
 const CALL_MS = 5_000;
 const ATTEMPTS = 5;
@@ -24,6 +25,8 @@ export interface IssuedCertificate {
   readonly nodeId: string;
   readonly certPem: string;
   readonly keyPem: string;
+  /** With autolock, the key that a manager's `keyPem` must be locked with. */
+  readonly unlockKey?: Uint8Array | undefined;
 }
 
 interface Common {
@@ -67,8 +70,12 @@ export interface CertificateRequest extends Common {
   /** The join token. It is empty for a renewal. */
   readonly token: string;
   readonly availability?: NodeSpec_Availability;
-  /** Opens a connection to any manager. This module closes it. */
-  connect(): Channel;
+  /** The address of any manager. */
+  managerAddr(): string;
+  /** Opens a connection to a manager. This module closes it. */
+  connect(addr: string): Channel;
+  /** Whether this node's manager follows the unlock key in the store, so that the key need not be fetched. */
+  knowsUnlockKey?(): boolean;
   /** Sends the signing request instead of `IssueNodeCertificate`; returns the node's ID. */
   submit?(channel: Channel, csr: Uint8Array, call: CallOptions): Promise<string>;
 }
@@ -79,7 +86,7 @@ export async function requestCertificate(request: CertificateRequest): Promise<I
   const csr = Buffer.from(csrPem);
   const { signal } = request;
   const nodeId = await withRetries("failed to submit the certificate request", request, async () => {
-    const channel = request.connect();
+    const channel = request.connect(request.managerAddr());
     try {
       if (request.submit) return await request.submit(channel, csr, { timeoutMs: CALL_MS, signal });
       const { token, availability } = request;
@@ -93,13 +100,19 @@ export async function requestCertificate(request: CertificateRequest): Promise<I
   const reason = verifyChain(certPem, request.rootPem);
   if (reason) throw new SkeinError("internal", `the issued certificate is invalid: ${reason}`);
   if (!keyMatches(certPem, keyPem)) throw new SkeinError("internal", "the issued certificate is for another key");
-  return { nodeId, certPem, keyPem };
+  if (identityOf(certPem).ou !== MANAGER_OU || request.knowsUnlockKey?.()) return { nodeId, certPem, keyPem };
+  // Only a manager's certificate may ask for the unlock key, so it is used before it is stored.
+  const unlockKey = await withRetries("failed to fetch the unlock key", request, async () => {
+    const channel = nodeConnection(request.managerAddr(), { rootPem: request.rootPem, certPem, keyPem });
+    return await fetchUnlockKey(channel, signal).finally(() => channel.close());
+  });
+  return { nodeId, certPem, keyPem, unlockKey };
 }
 
 async function issued(request: CertificateRequest, nodeId: string, csr: Buffer): Promise<string> {
   const { clock, log, signal } = request;
   let wait = pollMs.first;
-  let channel = request.connect();
+  let channel = request.connect(request.managerAddr());
   try {
     for (;;) {
       try {
@@ -120,7 +133,7 @@ async function issued(request: CertificateRequest, nodeId: string, csr: Buffer):
         if (grpcCodeOf(error) !== status.DEADLINE_EXCEEDED) {
           log.warn("failed to poll the certificate status", { error });
           channel.close();
-          channel = request.connect();
+          channel = request.connect(request.managerAddr());
         }
       }
       await sleep(clock, wait, signal);

@@ -32,8 +32,8 @@ export class NodeIdentity {
 
   /** Stores the credentials obtained by a join. */
   static create(stateDir: string, rootPem: string, issued: IssuedCertificate): NodeIdentity {
-    writeCredentials(stateDir, { rootPem, certPem: issued.certPem, keyPem: issued.keyPem });
-    const { certPem, keyPem } = issued;
+    const { certPem, keyPem, unlockKey } = issued;
+    writeCredentials(stateDir, { rootPem, certPem, keyPem, unlockKey });
     return new NodeIdentity(stateDir, { rootPem, certPem, keyPem, identity: identityOf(certPem), dataKeys: [] });
   }
 
@@ -71,8 +71,8 @@ export class NodeIdentity {
   }
 
   /** Installs a renewed certificate. New connections use it. */
-  replaceCertificate({ certPem, keyPem }: Pick<IssuedCertificate, "certPem" | "keyPem">): void {
-    writeCredentials(this.#stateDir, { certPem, keyPem });
+  replaceCertificate({ certPem, keyPem, unlockKey }: Omit<IssuedCertificate, "nodeId">): void {
+    writeCredentials(this.#stateDir, { certPem, keyPem, unlockKey });
     this.#credentials = { ...this.#credentials, certPem, keyPem, identity: identityOf(certPem) };
   }
 

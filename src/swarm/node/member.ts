@@ -287,11 +287,15 @@ export class SwarmMember implements AsyncDisposable {
   }
 
   #connect(): Channel {
+    return this.identity.connect(this.#managerAddr());
+  }
+
+  #managerAddr(): string {
     const { random } = this.#options;
     const local = this.#manager?.serves() ? this.#manager.localAddr : undefined;
     const addr = local ?? this.remotes.select(random)?.addr;
     if (!addr) throw new Error("no manager is known");
-    return this.identity.connect(addr);
+    return addr;
   }
 
   async #renew(signal: AbortSignal): Promise<void> {
@@ -302,7 +306,9 @@ export class SwarmMember implements AsyncDisposable {
     const issued = await requestCertificate({
       rootPem,
       token: "",
-      connect: () => this.#connect(),
+      managerAddr: () => this.#managerAddr(),
+      connect: (addr) => this.identity.connect(addr),
+      knowsUnlockKey: () => this.#manager?.serves() === true,
       clock,
       log,
       signal,

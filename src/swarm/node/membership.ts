@@ -8,9 +8,9 @@ import type { HostPort } from "../../base/net/host-port.ts";
 import { Backoff } from "../../base/time/backoff.ts";
 import { type Clock, sleep } from "../../base/time/clock.ts";
 import { validityOf } from "../ca/certificates.ts";
-import { forgetUnlockKey } from "../ca/files.ts";
+import { forgetDataKeys, forgetUnlockKey, heldUnlockKey } from "../ca/files.ts";
 import type { Manager } from "../manager/types.ts";
-import type { InitRequest, LocalNode } from "../types.ts";
+import type { LocalNode } from "../types.ts";
 import { parseHostPort } from "./addresses.ts";
 import { findDuplicateManager, reportDuplicate } from "./duplicate.ts";
 import { withoutJoin } from "./enrol.ts";
@@ -286,9 +286,14 @@ export class Membership {
    */
   async #finishInterrupted(identity: NodeIdentity): Promise<void> {
     if (this.state?.join) this.persist(withoutJoin(this.state));
-    if (!this.state?.manager || identity.isManager) return;
-    await stopLeftoverEtcd(this.#options);
-    this.persist(followRole(this.#options.stateDir, this.state, identity));
+    if (identity.isManager) return;
+    const { stateDir } = this.#options;
+    if (this.state?.manager) {
+      await stopLeftoverEtcd(this.#options);
+      this.persist(followRole(stateDir, this.state, identity));
+    }
+    // The node may have been demoted before its manager had started.
+    if (heldUnlockKey(stateDir)) forgetDataKeys(stateDir);
   }
 
   /** Restarts the member from the state on disk after its manager has failed. */
@@ -304,7 +309,7 @@ export class Membership {
   async startMember(
     identity: NodeIdentity,
     state: StoredNode,
-    how: { restored: boolean; init?: InitRequest; signal?: AbortSignal },
+    how: { restored: boolean; init?: ManagerStart["init"]; signal?: AbortSignal },
   ): Promise<SwarmMember> {
     const { clock, executor, log, random, stateDir } = this.#options;
     this.state = state;

@@ -123,11 +123,11 @@ class HostNode implements SwarmNode {
       let member: SwarmMember | undefined;
       try {
         if (!forced) beginState(stateDir);
-        if (!forced) await managers.bootstrapCluster(stateDir, clock);
+        const keys = forced ? undefined : await managers.bootstrapCluster(stateDir, clock, request.spec);
         const identity = NodeIdentity.read(stateDir);
         if (!identity) throw new SkeinError("internal", "the new swarm's certificates are missing");
         if (forced) writeState(stateDir, state);
-        member = await membership.startMember(identity, state, { restored: false, init: request });
+        member = await membership.startMember(identity, state, { restored: false, init: { ...request, keys } });
         // A new swarm can be resumed only once its store has the first objects.
         if (!forced) writeState(stateDir, membership.state ?? state);
         const { agent } = member;

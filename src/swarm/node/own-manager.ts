@@ -4,7 +4,7 @@ import { RaftMemberStatus_Reachability } from "#proto/docker/swarmkit/types_pb.j
 import type { Logger } from "../../base/log.ts";
 import type { Clock } from "../../base/time/clock.ts";
 import type { StoreCopyOptions } from "../manager/store-copy.ts";
-import type { BootstrapCluster, Manager, StartManager } from "../manager/types.ts";
+import type { BootstrapCluster, BootstrapOptions, Manager, StartManager } from "../manager/types.ts";
 import { stopOrphanedEtcd } from "../store/etcd/orphans.ts";
 import type { Executor, InitRequest } from "../types.ts";
 import type { StoredNode } from "./state-file.ts";
@@ -43,7 +43,7 @@ export const stopLeftoverEtcd = ({ clock, stateDir }: Pick<ManagerParts, "clock"
 
 export interface ManagerStart {
   /** Set for `swarm init`, with or without --force-new-cluster. */
-  readonly init?: InitRequest | undefined;
+  readonly init?: (InitRequest & Pick<BootstrapOptions, "keys">) | undefined;
   /** The managers to join through, as "host:port". */
   readonly remotes: () => readonly string[];
   readonly signal?: AbortSignal | undefined;

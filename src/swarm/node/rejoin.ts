@@ -44,6 +44,7 @@ export async function readmit(
       ...options,
       rootPem,
       token,
+      managerAddr: () => addr,
       connect: () => anonymousConnection(addr, rootPem),
       submit: async (channel, csr, call) => {
         const request = { token, csr, certificate: Buffer.from(identity.certPem), signature: identity.sign(csr) };

@@ -13,6 +13,7 @@ import { managerPlugin } from "../../../src/swarm/manager/control/roles.ts";
 import { createSwarmNode } from "../../../src/swarm/node/node.ts";
 import { beforeDiskSteps } from "../../support/disk-steps.ts";
 import { flags } from "../../support/flags.ts";
+import { watchKeyWrites } from "../../support/key-writes.ts";
 import { DurableState } from "../../support/power-loss.ts";
 import { FakeExecutor } from "../../unit/swarm-agent/support.ts";
 
@@ -29,6 +30,19 @@ let node = createNode();
 const addresses = { listenAddr: addr, advertiseAddr: addr, dataPathAddr: "", availability: 0 };
 let observer: Disposable | undefined;
 let durable: DurableState | undefined;
+
+const keyWrites = watchKeyWrites(stateDir);
+
+const init = (forceNewCluster: boolean, autoLock: boolean) =>
+  node.init({
+    ...addresses,
+    autoLock,
+    dataPathPort: 0,
+    forceNewCluster,
+    defaultAddressPool: [],
+    subnetSize: 0,
+    spec: create(ClusterSpecSchema, { encryptionConfig: { autoLockManagers: autoLock } }),
+  });
 
 function crash(step: string): void {
   observer?.[Symbol.dispose]();
@@ -63,16 +77,10 @@ answer(
     log: () => lines,
     warnings: () => node.control().warnings(),
     unlockKey: () => node.control().unlockKey(),
-    init: (forceNewCluster = false) =>
-      node.init({
-        ...addresses,
-        autoLock: false,
-        dataPathPort: 0,
-        forceNewCluster,
-        defaultAddressPool: [],
-        subnetSize: 0,
-        spec: create(ClusterSpecSchema),
-      }),
+    init: (forceNewCluster = false) => init(forceNewCluster, false),
+    initLocked: () => init(false, true),
+    exposedKeys: () => keyWrites.exposed,
+    lockedWrites: () => keyWrites.locked,
     join: (request: { remoteAddrs: string[]; joinToken: string }) => node.join({ ...addresses, ...request }),
     dataKeyCount: () => readCredentials(stateDir)?.dataKeys.length,
     cluster: () => node.control().cluster(),

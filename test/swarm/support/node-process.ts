@@ -16,13 +16,16 @@ export class NodeProcess implements AsyncDisposable {
   /** The last one that the user has seen. */
   unlockKey = "";
   #child: Child | undefined;
+  readonly #program: string;
 
-  constructor(addr: string) {
+  /** `checkout` is the version of Skein to run. */
+  constructor(addr: string, checkout = "../..") {
     this.addr = addr;
+    this.#program = `${checkout}/test/swarm/support/crashing-child.ts`;
   }
 
   ask<T>(method: string, given?: unknown): Promise<T> {
-    this.#child ??= new Child("../../test/swarm/support/crashing-child.ts", [this.dir, this.addr]);
+    this.#child ??= new Child(this.#program, [this.dir, this.addr]);
     return this.#child.ask(method, given);
   }
 
@@ -50,11 +53,15 @@ export class NodeProcess implements AsyncDisposable {
   }
 
   async restart(): Promise<void> {
+    await this.restartLocked();
+    if ((await this.local()).state === "locked") await this.ask("unlock", this.unlockKey);
+  }
+
+  async restartLocked(): Promise<void> {
     await this.stop();
     rmSync(join(this.dir, "crashed"), { force: true });
     if (existsSync(`${this.dir}-remains`)) await this.#losePower();
     await this.ask("restore");
-    if ((await this.local()).state === "locked") await this.ask("unlock", this.unlockKey);
   }
 
   /** Replaces the directory with the remains. etcd's data stays as it is, since etcd syncs it. */

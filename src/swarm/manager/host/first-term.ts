@@ -34,7 +34,7 @@ export class FirstTerm {
     const { bootstrap, stateDir } = this.#options;
     const { clusterId, forks, nodeId, peers, transport } = this.#dependencies;
     if (bootstrap && !this.#hasBegun && !store.view.get("cluster", clusterId)) {
-      await createFirstObjects(store, stateDir, transport.credentials, bootstrap, transport.advertisedAddr);
+      await createFirstObjects(store, transport.credentials, bootstrap, transport.advertisedAddr);
     }
     if (forks.isPending) {
       await forgetOtherManagers(store, nodeId);

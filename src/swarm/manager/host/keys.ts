@@ -1,13 +1,13 @@
 /** A manager's data keys, their exchange with the other managers, and the unlock key under which they are stored. */
 import type { Cluster } from "#proto/docker/swarmkit/objects_pb.js";
-import { heldUnlockKey, writeCredentials } from "../../ca/files.ts";
+import { writeCredentials } from "../../ca/files.ts";
 import { DataKeys } from "../../store/data-keys.ts";
 import type { EtcdClient } from "../../store/etcd/client.ts";
 import { pushKey, receivedKeys, requestKey } from "../keys/key-exchange.ts";
 import { KeyPurge } from "../keys/key-purge.ts";
 import { UnlockKeyDelivery } from "../keys/unlock-key-delivery.ts";
 import { DataKeyRotation } from "../leadership/data-key-rotation.ts";
-import type { requestJoin } from "../leadership/join.ts";
+import type { JoinResult } from "../leadership/join.ts";
 import type { Members } from "../leadership/members.ts";
 import type { ForkRecord } from "../split-brain/fork-record.ts";
 import type { OpenStore } from "../store-member.ts";
@@ -44,11 +44,10 @@ export class ManagerKeys {
     this.unlockKey = new UnlockKeyDelivery({ stateDir, clock, log, cluster: dependencies.cluster });
   }
 
-  onJoined(join: Awaited<ReturnType<typeof requestJoin>>): void {
+  onJoined(join: JoinResult): void {
     const first = join.dataKey.length > 0 ? [{ generation: 0, key: join.dataKey }] : [];
     this.dataKeys.add([...first, ...receivedKeys(join.dataKeys)]);
-    // A rebuilt manager's keys may be locked with a former unlock key; they are saved once the current one is known.
-    if (!heldUnlockKey(this.#options.stateDir)) this.dataKeys.save();
+    writeCredentials(this.#options.stateDir, { dataKeys: this.dataKeys.list, unlockKey: join.unlockKey });
   }
 
   onStoreOpen(): void {

@@ -5,13 +5,12 @@
  * preserves this state across a crash.
  */
 import { existsSync } from "node:fs";
-import { join } from "node:path";
 import type { Cluster } from "#proto/docker/swarmkit/objects_pb.js";
 import type { Logger } from "../../../base/log.ts";
 import { syncDirectory, writeFileAtomic } from "../../../base/storage/file.ts";
 import { removeTree } from "../../../base/storage/remove-tree.ts";
 import type { Clock } from "../../../base/time/clock.ts";
-import { heldUnlockKey } from "../../ca/files.ts";
+import { heldUnlockKey, unreadKeyMarker } from "../../ca/files.ts";
 import type { ControlApi } from "../../types.ts";
 import { applyAutolock } from "../cluster-watch.ts";
 import { generatesUnlockKey, unlockKeyOf } from "./autolock.ts";
@@ -40,7 +39,7 @@ export class UnlockKeyDelivery {
 
   constructor(options: UnlockKeyDeliveryOptions) {
     this.#options = options;
-    this.#marker = join(options.stateDir, "unlock-key-unread");
+    this.#marker = unreadKeyMarker(options.stateDir);
     this.#state = existsSync(this.#marker) ? "interrupted" : "idle";
   }
 

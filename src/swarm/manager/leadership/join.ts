@@ -5,6 +5,7 @@ import { SkeinError } from "../../../base/errors.ts";
 import { type Channel, grpcCodeOf, grpcMessageOf, status } from "../../../base/grpc/grpc.ts";
 import type { Logger } from "../../../base/log.ts";
 import { Backoff } from "../../../base/time/backoff.ts";
+import { fetchUnlockKey } from "../../ca/unlock-key.ts";
 
 const CALL_MS = 10_000;
 const joinBackoff = { firstMs: 200, maxMs: 2_000 };
@@ -20,11 +21,14 @@ export interface JoinOptions {
   readonly signal: AbortSignal;
 }
 
+/** With autolock, `unlockKey` is the key that the received data keys must be locked with. */
+export type JoinResult = JoinResponse & { readonly unlockKey: Uint8Array | undefined };
+
 /**
  * Tries the managers round-robin, with backoff, until this one is a member. Refusals are transient: only one manager
  * joins at a time, and the swarm may briefly have no leader.
  */
-export async function requestJoin(options: JoinOptions): Promise<JoinResponse> {
+export async function requestJoin(options: JoinOptions): Promise<JoinResult> {
   const { addr, clock, connect, log, remotes, signal } = options;
   const backoff = new Backoff(clock, joinBackoff);
   for (let turn = 0; ; turn++) {
@@ -34,7 +38,9 @@ export async function requestJoin(options: JoinOptions): Promise<JoinResponse> {
       throw new SkeinError("unavailable", "failed to join the managers: no other manager is known");
     const channel = connect(remote);
     try {
-      return await channel.client(Managers).join({ addr }, { timeoutMs: CALL_MS, signal });
+      const response = await channel.client(Managers).join({ addr }, { timeoutMs: CALL_MS, signal });
+      // Autolock may have changed since the certificate was issued.
+      return { ...response, unlockKey: await fetchUnlockKey(channel, signal) };
     } catch (error) {
       signal.throwIfAborted();
       const code = grpcCodeOf(error);
