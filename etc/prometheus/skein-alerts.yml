@@ -2,6 +2,21 @@
 groups:
   - name: skein
     rules:
+      # These two cover every code of skein_problems. The range bridges the gaps of a problem that comes and goes.
+      - alert: SkeinError
+        expr: max by (instance, code) (max_over_time(skein_problems{level="bad"}[2m])) > 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} reports {{ $labels.code }}; skein doctor shows the cause and the remedy"
+      - alert: SkeinProblem
+        expr: >-
+          max by (instance, code) (max_over_time(skein_problems[2m])) > 0
+          unless on (instance, code) ALERTS{alertname="SkeinError", alertstate="firing"}
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} reports {{ $labels.code }}; skein doctor shows the cause and the remedy"
       - alert: SkeinEngineAway
         expr: up{job="skein"} == 0
         for: 2m

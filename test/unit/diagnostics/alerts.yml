@@ -155,3 +155,21 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, service: backup }
             exp_annotations: { summary: "job backup has not succeeded for two ticks of its schedule" }
+  - interval: 1m
+    input_series:
+      # A good release, and then an outage with a drained node.
+      - { series: 'skein_problems{instance="one",code="service-tasks",level="bad"}', values: "1 1 stale _x17 1x20" }
+      - { series: 'skein_problems{instance="one",code="node-inactive",level="warn"}', values: "1 1 stale _x17 1x20" }
+    alert_rule_test:
+      - { eval_time: 5m, alertname: SkeinError }
+      - { eval_time: 5m, alertname: SkeinProblem }
+      - eval_time: 30m
+        alertname: SkeinError
+        exp_alerts:
+          - exp_labels: { severity: critical, instance: one, code: service-tasks }
+            exp_annotations: { summary: "one reports service-tasks; skein doctor shows the cause and the remedy" }
+      - eval_time: 30m
+        alertname: SkeinProblem
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: one, code: node-inactive }
+            exp_annotations: { summary: "one reports node-inactive; skein doctor shows the cause and the remedy" }

@@ -1,7 +1,8 @@
 /** Prometheus metrics: the text format, an engine's values, the alert rules, the dashboard and the documentation. */
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
-import { globSync, readFileSync, writeFileSync } from "node:fs";
+import { globSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { test } from "node:test";
 import { fileURLToPath } from "node:url";
@@ -10,6 +11,7 @@ import * as z from "zod";
 import { Histogram } from "../../../src/base/collections/histogram.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import { serveMetrics } from "../../../src/daemon/metrics.ts";
+import { trackedKinds } from "../../../src/diagnostics/health/kinds.ts";
 import { exposition } from "../../../src/diagnostics/metrics/text.ts";
 import { flags } from "../../support/flags.ts";
 import { request, testHost } from "../engine/fakes.ts";
@@ -175,4 +177,42 @@ test("each alert fires when it should, and no other does", { skip }, () => {
     /alert: (\w+)/g,
   ))
     assert.equal(tried.split(`alertname: ${name}`).length, 3, `${name} is raised once and silent once`);
+});
+
+test("every kind of problem fires a rule if it lasts, comes and goes, or changes its level", { skip }, (t) => {
+  const codes = Object.entries(trackedKinds).flatMap(([code, { level }]) => (level === "info" ? [] : code));
+  const histories = {
+    error: { bad: "1x40" },
+    warning: { warn: "1x40" },
+    intermittent: { bad: "1 stale _ _ _ ".repeat(8).trim() },
+    alternating: {
+      bad: "1 stale _ _ _ _ _ _ _ _ ".repeat(4).trim(),
+      warn: "_ _ _ _ _ 1 stale _ _ _ ".repeat(4).trim(),
+    },
+  };
+  const series = Object.entries(histories).flatMap(([instance, levels]) =>
+    Object.entries(levels).flatMap(([level, values]) =>
+      codes.map((code) => ({
+        series: `skein_problems{instance="${instance}",code="${code}",level="${level}"}`,
+        values,
+      })),
+    ),
+  );
+  const firing = {
+    expr: 'count by (instance) (ALERTS{alertstate="firing"})',
+    eval_time: "6m",
+    exp_samples: Object.keys(histories).map((instance) => ({
+      labels: `{instance="${instance}"}`,
+      value: codes.length,
+    })),
+  };
+  const dir = mkdtempSync(join(tmpdir(), "skein-rules-"));
+  t.after(() => rmSync(dir, { recursive: true }));
+  const tests = [{ interval: "20s", input_series: series, promql_expr_test: [firing] }];
+  const ruleFiles = [join(root, "etc/prometheus/skein-alerts.yml")];
+  writeFileSync(join(dir, "test.yml"), JSON.stringify({ rule_files: ruleFiles, evaluation_interval: "20s", tests }));
+  const { status, stdout, stderr } = spawnSync("promtool", ["test", "rules", join(dir, "test.yml")], {
+    encoding: "utf8",
+  });
+  assert.equal(status, 0, `${stdout}${stderr}`);
 });
