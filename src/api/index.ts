@@ -31,6 +31,7 @@ import { showRoutes } from "./show.ts";
 import { streamRoutes } from "./streams.ts";
 import { ImagePins, imageTransferRoutes } from "./swarm/image-transfer.ts";
 import { allSwarmRoutes, currentIfPossible, swarmHeader } from "./swarm/index.ts";
+import { moveCheckRoutes, type TaskChecker } from "./swarm/move-checks.ts";
 import { withRemoteTasks } from "./swarm/remote-tasks.ts";
 import { taskImageRoutes } from "./swarm/task-image.ts";
 import { volumeTransferRoutes } from "./swarm/volume-transfer.ts";
@@ -38,7 +39,6 @@ import { systemRoutes } from "./system.ts";
 import { unsupportedRoutes } from "./unsupported.ts";
 import { volumeRoutes } from "./volumes.ts";
 import { watchRoutes } from "./watch.ts";
-import { moveCheckRoutes, type TaskChecker } from "./swarm/move-checks.ts";
 
 export interface ApiOptions {
   readonly engine: Engine;
@@ -84,6 +84,7 @@ export function apiRoutes(options: ApiOptions): ApiRoute[] {
       pinImage: (deployment) => imagePins.pin(deployment),
       localNetwork: (ref) => engine.networks.find(ref),
       tracer: diagnostics.tracer,
+      sendAlert: diagnostics.sendAlert,
       oldCopies: (timeoutMs) => listOldCopies(engine, systemClock, timeoutMs),
     }),
     ...showRoutes(diagnostics),

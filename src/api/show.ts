@@ -1,13 +1,15 @@
 /** /skein/v1: views of engine internals that Docker's API lacks, for `skein show` and `skein trace`. */
 import { anything } from "../base/go-json.ts";
+import type { Diagnostics } from "../diagnostics/diagnostics.ts";
 import { json } from "./http/reply.ts";
 import { type ApiRoute, remoteRoute } from "./http/router.ts";
-import type { Diagnostics } from "../diagnostics/diagnostics.ts";
 
-export function showRoutes({ views, tracer }: Diagnostics): ApiRoute[] {
+export function showRoutes({ views, tracer, hostProblems }: Diagnostics): ApiRoute[] {
   return [
     // This host's state and problems, as in `skein show`.
     remoteRoute("GET", "/skein/v1/status", async () => json(await views.status())),
+    // The problems of this host alone, which the leader collects for alerts.
+    remoteRoute("GET", "/skein/v1/problems", async () => json({ problems: await hostProblems() })),
     // The networks on this host.
     remoteRoute("GET", "/skein/v1/networks", async () => json(await views.networks())),
     // One network, with its endpoints and kernel state.

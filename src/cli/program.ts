@@ -2,6 +2,7 @@
 import { Command } from "commander";
 import { invalid } from "../base/errors.ts";
 import { VERSION_TEXT } from "../engine/version.ts";
+import { alertsCommand } from "./alerts.ts";
 import { addUsageHints } from "./args.ts";
 import { completionCommand } from "./completion.ts";
 import { consoleCommand } from "./console.ts";
@@ -10,12 +11,13 @@ import { doctorCommand } from "./doctor/command.ts";
 import { contextOption, type EngineFlags, hostOption } from "./engine-selection.ts";
 import { addExamples } from "./examples.ts";
 import { flowsCommand } from "./flows.ts";
+import { jobCommand } from "./jobs.ts";
 import { labCommand } from "./lab.ts";
 import { logsCommand } from "./logs.ts";
 import { manCommand } from "./man.ts";
-import { policyCommand } from "./policy.ts";
 import { nodeCommand, rebalanceCommand } from "./moves.ts";
 import { oldCopyCommand } from "./old-copies.ts";
+import { policyCommand } from "./policy.ts";
 import { serviceCommand } from "./service.ts";
 import { showCommand, statusCommand } from "./show/command.ts";
 import { startCommand } from "./start.ts";
@@ -25,7 +27,6 @@ import { traceCommand } from "./trace.ts";
 import { versionCommand } from "./version.ts";
 import { waitCommand } from "./wait.ts";
 import { watchCommand } from "./watch.ts";
-import { jobCommand } from "./jobs.ts";
 
 /** These commands act on the host where they run, whichever engine is selected. */
 const localCommands = ["start", "lab", "swarm", "takeover"];
@@ -59,6 +60,7 @@ export function createProgram(): Command {
     .addCommand(deployCommand())
     .addCommand(statusCommand())
     .addCommand(doctorCommand())
+    .addCommand(alertsCommand())
     .addCommand(waitCommand())
     .addCommand(logsCommand())
     .addCommand(consoleCommand())

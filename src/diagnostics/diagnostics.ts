@@ -1,5 +1,6 @@
 /** Assembles the diagnostics of one engine; start reading here. */
 import type { EngineContext } from "../engine/context.ts";
+import { createAlerts } from "./alerts/alerts.ts";
 import { createDoctor } from "./doctor/doctor.ts";
 import { SwarmFlowLog } from "./flows/flow-log.ts";
 import { currentFindings } from "./health/health.ts";
@@ -20,9 +21,12 @@ export function createDiagnostics(ctx: EngineContext, setupProblems: () => HostP
   const flows = new SwarmFlowLog(ctx);
   const usageHistory = new UsageHistory(ctx.clock, readHost);
   const findings = async () => currentFindings(ctx, await hostProblems(ctx));
+  const alerts = createAlerts(ctx);
   let tracer: Promise<Tracer> | undefined;
   return {
     findings,
+    hostProblems: () => hostProblems(ctx),
+    sendAlert: alerts.send,
     flows,
     usageHistory,
     views: createViews(ctx),
@@ -36,6 +40,7 @@ export function createDiagnostics(ctx: EngineContext, setupProblems: () => HostP
       return tracer;
     },
     async [Symbol.asyncDispose]() {
+      alerts[Symbol.dispose]();
       usageHistory[Symbol.dispose]();
       await flows[Symbol.asyncDispose]();
     },

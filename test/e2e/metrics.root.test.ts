@@ -9,6 +9,7 @@ import * as z from "zod";
 import { startDetached } from "../../src/base/process/process.ts";
 import { inside } from "../../src/lab/host.ts";
 import { hostOf } from "../../src/lab/lab.ts";
+import { alertReceiver, skeinAlerts } from "../support/alerts.ts";
 import { soonStable, TestLab } from "../support/lab.ts";
 import { eventually } from "../support/wait.ts";
 
@@ -95,6 +96,22 @@ test("external changes to a host's network are counted", async () => {
       .filter((line) => line.startsWith("skein_repairs_total{"))
       .reduce((sum, line) => sum + Number(line.split(" ").at(-1)), 0);
   await eventually("a repair is counted", async () => (await total()) > 0);
+});
+
+test("skein alerts delivers a test message, and keeps the URL secret", async () => {
+  await using receiver = await alertReceiver(lab);
+  const alerts = (...args: string[]) => skeinAlerts(lab, "one", ...args);
+  const { stdout } = await alerts("add", `${receiver.url}/token`);
+  const [, id = ""] = /^added (\w+) \(json, /.exec(stdout) ?? assert.fail(stdout);
+  assert.equal((await alerts("test")).code, 0);
+  assert.match(receiver.bodies("/token").join(), /This is a test/);
+  receiver.status = 404;
+  const failed = await alerts("test", id);
+  assert.deepEqual([failed.code, /failed: HTTP status 404/.test(failed.stdout)], [1, true]);
+  assert.doesNotMatch((await alerts("ls", "--json")).stdout, /token/);
+  assert.equal(await lab.ok("one", "secret", "ls", "-q"), "");
+  assert.equal((await alerts("rm", id)).code, 0);
+  assert.equal((await alerts("ls")).stdout.trim(), "no receivers");
 });
 
 const queryResponse = z.object({ status: z.literal("success"), data: z.object({ result: z.array(z.unknown()) }) });

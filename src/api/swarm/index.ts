@@ -2,25 +2,26 @@
 import { sleepWhile, systemClock } from "../../base/time/clock.ts";
 import type { SwarmNode } from "../../swarm/types.ts";
 import type { ApiRoute } from "../http/router.ts";
+import { alertRoutes } from "./alerts.ts";
 import { currentCopyRoutes } from "./current-copy.ts";
 import { planRoutes } from "./dry-run.ts";
+import { jobRoutes } from "./jobs.ts";
 import { searchRoutes } from "./log-search.ts";
 import type { SwarmApi } from "./lookup.ts";
 import { moveRoutes } from "./moves.ts";
 import { nodeRoutes } from "./nodes.ts";
 import { policyRoutes } from "./policy.ts";
 import { caughtUp } from "./read-barrier.ts";
-import { servicePinRoutes } from "./service-pin.ts";
 import { releaseRoutes } from "./release.ts";
 import { configRoutes, secretRoutes } from "./secrets.ts";
+import { servicePinRoutes } from "./service-pin.ts";
 import { serviceRoutes } from "./services.ts";
 import { slotRoutes } from "./slots.ts";
 import { stackPreviewRoutes } from "./stack-preview.ts";
 import { swarmRoutes } from "./swarm.ts";
 import { taskRoutes } from "./tasks.ts";
-import { volumeMoveRoutes } from "./volume-moves.ts";
 import { verdictRoutes } from "./verdicts.ts";
-import { jobRoutes } from "./jobs.ts";
+import { volumeMoveRoutes } from "./volume-moves.ts";
 
 export { swarmHeader } from "./info.ts";
 export type { SwarmApi } from "./lookup.ts";
@@ -45,6 +46,7 @@ export function allSwarmRoutes(api: SwarmApi): ApiRoute[] {
     ...releaseRoutes(api),
     ...servicePinRoutes(api),
     ...jobRoutes(api),
+    ...(api.sendAlert ? alertRoutes(api, api.sendAlert) : []),
     ...verdictRoutes(api),
     ...moveRoutes(api),
     ...volumeMoveRoutes(api),

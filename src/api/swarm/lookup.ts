@@ -2,17 +2,18 @@
 import type { Config, Network, Node, Secret, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { type ErrorCode, invalid, notFound, SkeinError, unavailable } from "../../base/errors.ts";
 import { grpcCodeOf, grpcMessageOf, status } from "../../base/grpc/grpc.ts";
+import type { Clock } from "../../base/time/clock.ts";
+import type { AlerterOptions } from "../../diagnostics/alerts/alerter.ts";
 import type { Tracer } from "../../diagnostics/trace/types.ts";
 import type { Deployment } from "../../engine/swarm/images/deploy.ts";
-import { nameOf } from "../../swarm/status/names.ts";
 import { taskContainerName } from "../../swarm/specs/templates.ts";
+import { nameOf } from "../../swarm/status/names.ts";
 import type { ControlApi, SwarmNode } from "../../swarm/types.ts";
 import type { MoveNodes } from "../../swarm/volumes/move-status.ts";
 import type { OldCopyList } from "../../swarm/volumes/transfers.ts";
 import type { Reply } from "../http/reply.ts";
 import type { ApiRequest } from "../http/request.ts";
 import { type ApiRoute, type Method, type ParamsOf, route } from "../http/router.ts";
-import type { Clock } from "../../base/time/clock.ts";
 
 /** Host dependencies of the swarm routes. */
 export interface SwarmApi {
@@ -29,6 +30,8 @@ export interface SwarmApi {
   readonly tracer: () => Promise<Pick<Tracer, "check">>;
   /** Asks the nodes for their old copies of volumes. */
   readonly oldCopies?: (timeoutMs: number) => Promise<OldCopyList>;
+  /** Sends a message to a receiver of alerts. */
+  readonly sendAlert?: AlerterOptions["send"];
   /** How to reach the nodes of a volume move. Default: their reverse tunnels. */
   readonly moveNodes?: (control: ControlApi) => MoveNodes;
   /** Defaults to the system clock. */

@@ -5,10 +5,10 @@
  */
 import { isObject } from "../../base/collections/object.ts";
 import { parseIp } from "../../base/net/address.ts";
+import { isPublicOption, keepFields as keep, type RedactionRule, redact } from "../../base/redaction/allow-list.ts";
+import { MASK, redactToErrorCodes } from "../../base/redaction/error-codes.ts";
 import type { DoctorReport } from "../../diagnostics/doctor/types.ts";
-import type { CheckName } from "../../diagnostics/health/types.ts";
-import { redactToErrorCodes, MASK } from "../../base/redaction/error-codes.ts";
-import { isPublicOption, keepFields as keep, redact, type RedactionRule } from "../../base/redaction/allow-list.ts";
+import { hasSafeDescription, safeChecks } from "../../diagnostics/health/redaction.ts";
 
 const mask = (value: unknown) => (value === "" ? "" : MASK);
 const code = (value: unknown) => redactToErrorCodes(String(value));
@@ -88,29 +88,10 @@ const serviceSpec: RedactionRule = {
   TaskTemplate: taskSpec,
 };
 
-/** The checks whose findings need no redaction, because their texts contain only names, addresses and numbers. */
-const safeChecks = new Set<unknown>([
-  "manager-port",
-  "gossip",
-  "data-path",
-  "mtu",
-  "forwarding",
-  "dns",
-  "certificates",
-  "clocks",
-  "disks",
-  "versions",
-  "listeners",
-  "kernel",
-  "packages",
-] satisfies CheckName[]);
-const safeCodes =
-  /^(?:node-(?:down|inactive)|manager-unreachable|managers-even|conntrack-full|vxlan-\w+|policy-unenforced)$/;
-
 /** Redacts a finding or a host's problem. The reason is reduced to error codes, since it may quote a task's error. */
 function problem(value: unknown): unknown {
   if (!isObject(value) || safeChecks.has(value.check)) return value;
-  const text = value.kind === "service" || safeCodes.test(String(value.code)) ? true : code;
+  const text = hasSafeDescription(value) ? true : code;
   const id = () => `${value.code}/${value.name}`;
   return redact(value, { ...keep("code check kind about name level remedy"), id, what: text, text, why: code });
 }

@@ -7,11 +7,13 @@ import { NodeStatus_State } from "#proto/docker/swarmkit/types_pb.js";
 import { orAbort } from "../../base/async.ts";
 import { messageOf } from "../../base/errors.ts";
 import { timeLimit } from "../../base/time/clock.ts";
+import { parseIfMatching } from "../../base/untrusted-schema.ts";
+import type { EngineContext } from "../../engine/context.ts";
+import { NodeFailure, queryNode, queryNodes } from "../../engine/swarm/node-query.ts";
 import { validityOf } from "../../swarm/ca/certificates.ts";
 import type { ControlApi, SwarmNode } from "../../swarm/types.ts";
-import type { EngineContext } from "../../engine/context.ts";
+import { alertFindings } from "../health/alert-findings.ts";
 import { dataPathPortOf, ownSubject } from "../health/blocked-paths.ts";
-import { NodeFailure, queryNode, queryNodes } from "../../engine/swarm/node-query.ts";
 import { subjectOf } from "../health/findings.ts";
 import {
   type CheckedNode,
@@ -21,7 +23,6 @@ import {
   type SwarmFacts,
   type UncheckedNode,
 } from "./facts.ts";
-import { parseIfMatching } from "../../base/untrusted-schema.ts";
 
 const QUORUM_TIMEOUT_MS = 5_000;
 /**
@@ -125,6 +126,7 @@ function swarmFacts(control: ControlApi): SwarmFacts {
     networks: control.networks(),
     moves: control.cluster().volumeMoves,
     pins: control.cluster().volumePins,
+    undeliveredAlerts: alertFindings(control),
     rootExpiresAt: validity(control.cluster().rootCa?.caCert)?.notAfter,
     certificates: new Map(issued),
   };

@@ -1,19 +1,19 @@
 /** Runs the doctor's checks on the collected facts and assembles the report. Pure. */
 import { shown } from "../../base/text.ts";
+import { worstLevel } from "../health/cause-order.ts";
 import { copyFindings } from "../health/copy-findings.ts";
-import { hostFindings, distinctFindings } from "../health/findings.ts";
+import { distinctFindings, hostFindings } from "../health/findings.ts";
 import { doctorKinds } from "../health/kinds.ts";
+import { type SwarmSnapshot, serviceStates, storeFindings, swarmFindings } from "../health/swarm-findings.ts";
 import type { CheckName, Finding } from "../health/types.ts";
+import { countServices, type ServiceCounts } from "../rows/degraded.ts";
+import { checkDns, checkForwardingProbes } from "./container-checks.ts";
 import { checkNames, checkTitles, type DoctorFacts, type UncheckedNode } from "./facts.ts";
 import { checkDisks, checkKernel, checkPackages } from "./host-checks.ts";
 import { checkDataPath, checkGossip, checkManagerPort, checkMtu } from "./network-checks.ts";
 import { checkListeners, checkServices, checkVolumes } from "./service-checks.ts";
 import { checkCertificates, checkClocks, checkNodes, checkQuorum, checkVersions } from "./swarm-checks.ts";
 import type { CheckOutcome, CheckResult, DoctorReport } from "./types.ts";
-import { serviceStates, storeFindings, type SwarmSnapshot, swarmFindings } from "../health/swarm-findings.ts";
-import { checkDns, checkForwardingProbes } from "./container-checks.ts";
-import { worstLevel } from "../health/cause-order.ts";
-import { countServices, type ServiceCounts } from "../rows/degraded.ts";
 
 const hostsOf = ({ checked }: DoctorFacts) => checked.map(({ subject, facts }) => ({ subject, ...facts }));
 
@@ -74,6 +74,7 @@ function trackedState({ checked, swarm, manager, at }: DoctorFacts): { tracked: 
     ...own,
     ...swarmFindings(snapshot, services),
     ...copyFindings(swarm.nodes, swarm.pins ?? []),
+    ...(swarm.undeliveredAlerts ?? []),
     ...ofStore,
   ];
   return { tracked, counts: countServices(services) };

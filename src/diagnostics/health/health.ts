@@ -2,15 +2,16 @@
  * The one list of current problems that `docker info`, `skein show`, `skein watch`, the metrics and the console show.
  */
 import type { EngineContext } from "../../engine/context.ts";
+import { isLost } from "../../swarm/manager/tasks.ts";
 import { controlIfAny } from "../../swarm/optional-control.ts";
 import type { ServiceState } from "../rows/rows.ts";
+import { alertFindings } from "./alert-findings.ts";
 import { blockedPathFindings, ownSubject } from "./blocked-paths.ts";
 import { copyFindings } from "./copy-findings.ts";
 import { distinctFindings, hostFindings } from "./findings.ts";
+import { gossipDeadText } from "./host-problems.ts";
 import { serviceStates, storeFindings, swarmFindings } from "./swarm-findings.ts";
 import type { Finding, HostProblem } from "./types.ts";
-import { isLost } from "../../swarm/manager/tasks.ts";
-import { gossipDeadText } from "./host-problems.ts";
 
 /** `own` is the result of `hostProblems`. A caller that already has the services' states can pass them to save work. */
 export function currentFindings(
@@ -34,6 +35,7 @@ export function currentFindings(
     ...blockedPathFindings(ctx),
     ...(control ? swarmFindings(control, services ?? serviceStates(control, control.cluster(), ctx.clock.now())) : []),
     ...(control ? copyFindings(control.nodes(), control.cluster().volumePins) : []),
+    ...(control ? alertFindings(control) : []),
     ...storeFindings(control?.warnings() ?? []),
   ]);
 }

@@ -70,6 +70,11 @@ export const trackedKinds = {
     "Keep an odd number of managers: `docker node promote NODE` or `docker node demote NODE`.",
   ),
   "manager-store": kind("quorum", "warn", `See ${DAEMON_LOG} on the managers.`),
+  "alert-undelivered": kind(
+    "nodes",
+    "warn",
+    "Check that the leader reaches that host, and run `skein alerts test {id}`. If the URL is no longer valid, run `skein alerts rm {id}` and add a new one.",
+  ),
   "gossip-keys": kind("gossip", "warn", "Check that a manager is reachable."),
   "gossip-dead": kind(
     "gossip",

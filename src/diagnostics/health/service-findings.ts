@@ -7,7 +7,7 @@ import { jobFinding } from "./job-findings.ts";
 import type { Finding } from "./types.ts";
 
 /** This many failures within an hour indicate a crash loop. */
-const CRASH_LOOP_FAILURES = 3;
+export const CRASH_LOOP_FAILURES = 3;
 
 const dataCodes = {
   inactive: "service-data-inactive",

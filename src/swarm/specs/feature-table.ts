@@ -81,6 +81,9 @@ export const featureTable = {
       return `cannot read the schedule of job ${nameOf(service)}, and would run it at every update instead`;
     },
   },
+  alerts: {
+    help: "as a manager, posts the alerts of `skein alerts` and keeps their URLs secret",
+  },
   "service-pin": {
     help: "as a manager, honours `skein service pin`",
     managerHazard: (service) =>

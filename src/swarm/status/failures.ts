@@ -22,6 +22,20 @@ function recent({ status, earlierFailures }: Task, now: number): Pick<FailureCou
 export const failuresOf = (tasks: readonly Task[], now: number): number =>
   tasks.flatMap((task) => recent(task, now)).reduce((sum, { count }) => sum + count, 0);
 
+/** The period within the window in which the tasks certainly failed. Of an inherited failure, only the minute is known. */
+export function failureSpan(tasks: readonly Task[], now: number): { firstAt: number; lastAt: number } {
+  const span = { firstAt: now, lastAt: 0 };
+  for (const task of tasks) {
+    for (const failure of recent(task, now)) {
+      const isOwn = !task.earlierFailures.some((inherited) => inherited === failure);
+      const at = isOwn ? Number(task.status?.timestamp?.seconds) * 1000 : failure.minute * MINUTE_MS;
+      span.firstAt = Math.min(span.firstAt, isOwn ? at : at + MINUTE_MS);
+      span.lastAt = Math.max(span.lastAt, at);
+    }
+  }
+  return span;
+}
+
 /** The tasks that have an error or a failure to report. Those of a version that has been replaced no longer count. */
 export function troubledTasks(service: Service, tasks: readonly Task[]): readonly Task[] {
   const troubled = tasks.filter((task) => task.status?.err || exitReason(task) || task.earlierFailures.length > 0);

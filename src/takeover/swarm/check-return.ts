@@ -13,13 +13,14 @@ import { localDataFindings } from "./local-data.ts";
 import { readSkeinNode, skeinMembership } from "./skein-node.ts";
 import {
   exclusiveDevices,
+  jobThatWouldStart,
+  lostAlerts,
+  pinByCommand,
   skeinOnlyInNetwork,
   skeinOnlyInTask,
-  jobThatWouldStart,
-  pinByCommand,
 } from "./skein-only.ts";
 import { expiredCertificate, swarmHealth } from "./swarm-health.ts";
-import type { LocalData, TakeoverFinding, ReturnCheckOptions } from "./types.ts";
+import type { LocalData, ReturnCheckOptions, TakeoverFinding } from "./types.ts";
 
 export async function checkSwarmReturn(
   { skeinDir, unlockKey, local }: ReturnCheckOptions,
@@ -76,6 +77,7 @@ export function swarmReturnFindings(objects: Reader, ownId: string): TakeoverFin
       return [...skeinOnlyInTask(newTask(slot, [], { cluster, wall: 0 })), ...jobThatWouldStart(service, objects)];
     }),
     ...objects.all("service").flatMap(pinByCommand),
+    ...lostAlerts(objects),
     ...objects.all("task").flatMap((task) => (isLiveTask(task) ? exclusiveDevices(task) : [])),
     ...held.map((task) =>
       confirm(

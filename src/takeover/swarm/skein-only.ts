@@ -1,19 +1,21 @@
 /** Finds what only Skein has: Docker would accept these objects, and run them wrongly or unprotected. Pure. */
 import type { Network, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { isCdiDevice, isDevicePath } from "../../base/device-name.ts";
+import { findLabel } from "../../base/labels/table.ts";
+import { labelFeatures } from "../../base/labels/values.ts";
+import { RECEIVER_PREFIX } from "../../swarm/alert-records.ts";
+import { networkDualStack } from "../../swarm/manager/allocator/ipv6.ts";
+import { placesToFill } from "../../swarm/manager/jobs/outcome.ts";
+import { isOfCurrentRun, recordOf, scheduleOf } from "../../swarm/manager/jobs/record.ts";
+import { requiredEncryptionOf } from "../../swarm/manager/overlay/encryption.ts";
+import { isDesiredRunning } from "../../swarm/manager/tasks.ts";
 import { requiredFeatures } from "../../swarm/specs/features.ts";
 import { containerOf } from "../../swarm/specs/image-pin.ts";
-import { networkDualStack } from "../../swarm/manager/allocator/ipv6.ts";
-import { requiredEncryptionOf } from "../../swarm/manager/overlay/encryption.ts";
+import { internalSecrets } from "../../swarm/store/internal-secrets.ts";
+import type { Reader } from "../../swarm/store/memory.ts";
 import { taskName } from "./convert.ts";
 import { confirm, nameIn, refuse, warn } from "./findings.ts";
 import type { TakeoverFinding } from "./types.ts";
-import { findLabel } from "../../base/labels/table.ts";
-import { labelFeatures } from "../../base/labels/values.ts";
-import { isOfCurrentRun, recordOf, scheduleOf } from "../../swarm/manager/jobs/record.ts";
-import { placesToFill } from "../../swarm/manager/jobs/outcome.ts";
-import { isDesiredRunning } from "../../swarm/manager/tasks.ts";
-import type { Reader } from "../../swarm/store/memory.ts";
 
 /** Features that the checks of labels and images already report. */
 const handledFeatures = new Set([...labelFeatures, "image-transfer"]);
@@ -61,6 +63,13 @@ export function skeinOnlyInTask(task: Task, remedy?: string): TakeoverFinding[] 
     findings.push(refuse(object, problem, remedy ?? "update the service to do without it"));
   }
   return findings;
+}
+
+export function lostAlerts(objects: Reader): TakeoverFinding[] {
+  if (internalSecrets(objects, RECEIVER_PREFIX).length === 0) return [];
+  return [
+    warn("swarm", "Docker sends no alerts or heartbeats, and their receivers are deleted", "use another monitor"),
+  ];
 }
 
 export function pinByCommand(service: Service): TakeoverFinding[] {

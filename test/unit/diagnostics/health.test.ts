@@ -5,16 +5,16 @@ import { test } from "node:test";
 import { create } from "@bufbuild/protobuf";
 import { NodeSchema, ServiceSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
-import { NodeStatus_State, RaftMemberStatus_Reachability, NodeRole } from "#proto/docker/swarmkit/types_pb.js";
+import { NodeRole, NodeStatus_State, RaftMemberStatus_Reachability } from "#proto/docker/swarmkit/types_pb.js";
 import { createApi } from "../../../src/api/index.ts";
 import { call } from "../../../src/base/engine-client.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import { warningOf } from "../../../src/diagnostics/health/findings.ts";
 import { doctorKinds, trackedKinds } from "../../../src/diagnostics/health/kinds.ts";
-import { diskPressurePlugin } from "../../../src/swarm/status/conditions.ts";
-import { fakeBuilder, fakeBuildkit, testHost } from "../engine/fakes.ts";
-import { eventually } from "../../support/wait.ts";
 import { knownFeatures } from "../../../src/swarm/specs/feature-table.ts";
+import { diskPressurePlugin } from "../../../src/swarm/status/conditions.ts";
+import { eventually } from "../../support/wait.ts";
+import { fakeBuilder, fakeBuildkit, testHost } from "../engine/fakes.ts";
 
 const quiet = {
   members: [],
@@ -47,6 +47,7 @@ async function hostWith(faults: Record<string, object>) {
     configs: () => [],
     cluster: () => ({ volumePins: [], volumeMoves: [] }),
     warnings: () => store,
+    internalSecrets: () => [],
     isLeader: () => true,
     catchUp: async () => {},
     onChange: () => () => {},
