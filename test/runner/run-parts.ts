@@ -12,6 +12,7 @@ import { compileAhead } from "./compiled.ts";
 import { execute } from "./execute.ts";
 import { checks, jobsOf } from "./jobs.ts";
 import { removeLeftovers, removeRun } from "./leftovers.ts";
+import type { Progress } from "./progress.ts";
 import { Report } from "./report.ts";
 import { schedule, type Work } from "./scheduler.ts";
 import { makeScratch } from "./scratch.ts";
@@ -25,6 +26,7 @@ interface RunOptions {
   readonly withChecks: boolean;
   readonly slots: number;
   readonly signal: AbortSignal;
+  readonly progress?: Progress | undefined;
 }
 
 /** Builds the images in advance, so that labs do not race to build them. */
@@ -37,7 +39,7 @@ async function prepareImages(labs: number, report: Report): Promise<void> {
   }
 }
 
-async function runPart(part: Part, { withChecks, slots, signal }: RunOptions): Promise<Report> {
+async function runPart(part: Part, { withChecks, slots, signal, progress }: RunOptions): Promise<Report> {
   const report = new Report(part.name, console.log, flags.verbose);
   const { files = [], denied = [] } = Object.groupBy(part.files, (file) =>
     withoutLabPrivileges && needsRoot(file) ? "denied" : "files",
@@ -55,9 +57,11 @@ async function runPart(part: Part, { withChecks, slots, signal }: RunOptions): P
       slots: job.slots,
       after: job.needsImages ? images : undefined,
       async run() {
-        if (signal.aborted) return;
+        if (signal.aborted || progress?.fits(part.name, job) === false) return;
+        const hasSucceeded = await execute(job, partFlags, report, signal);
+        progress?.record(job, report);
         // A process that was killed could not clean up.
-        if (!(await execute(job, partFlags, report, signal)) && !flags.keep) await removeLeftovers();
+        if (!hasSucceeded && !flags.keep) await removeLeftovers();
       },
     }),
   );

@@ -1,4 +1,4 @@
-/** The flags of a test run that the tests themselves read. CONTRIBUTING.md describes them. */
+/** The flags of a test run that the tests themselves read. test/README.md describes them. */
 import { parseArgs } from "node:util";
 
 /** Carries the flags from the runner to every process of the run. */
