@@ -40,9 +40,26 @@ jobs:
       - name: Check that nothing in the clone belongs to root
         run: test -z "$(find . -user root -print -quit)"
 
+  integration:
+    if: github.ref_type == 'tag'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    container:
+      image: node:22-bookworm
+      options: --privileged --init --cgroupns=host
+      volumes: [/var/lib/skein, /tmp, "/lib/modules:/lib/modules:ro"]
+    steps:
+      # The compatibility tests build earlier commits.
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: npm run test:integration
+
   packages:
     if: github.ref_type == 'tag'
-    needs: [test, start]
+    needs: [test, start, integration]
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     container: node:22-bookworm

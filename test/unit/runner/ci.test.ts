@@ -1,12 +1,14 @@
 /** Which skipped tests `.ci/run` accepts. npm is a stub that prints the runner's summary. */
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
-import { mkdtempDisposableSync, symlinkSync, writeFileSync } from "node:fs";
+import { mkdtempDisposableSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { test } from "node:test";
+import { parse } from "yaml";
 import { findProgram } from "../../../src/base/process/programs.ts";
 import { Report, summarize } from "../../runner/report.ts";
+import { select } from "../../runner/selection.ts";
 import { root } from "../../runner/tiers.ts";
 import { privilegeSkip } from "../../support/privileges.ts";
 
@@ -34,4 +36,13 @@ test("a test that lacks a privilege fails the run, and is named", () => {
   const { status, stdout } = runWithSkip(String(privilegeSkip("CAP_SYS_ADMIN")));
   assert.match(stdout, /\nfailed: b\.test\.ts: .*CAP_SYS_ADMIN\)\n2 passed, 2 failed\n$/);
   assert.equal(status, 1);
+});
+
+test("the scheduled workflow runs every extended part, and a release waits for the integration tier", () => {
+  const jobsIn = (name: string) => parse(readFileSync(join(root, ".github/workflows", name), "utf8")).jobs;
+  const parts = select("extended", []).map(({ name }) => name);
+  assert.deepEqual(jobsIn("extended.yml").part.strategy.matrix.part, parts);
+  const { integration, packages } = jobsIn("ci.yml");
+  assert.equal(integration.steps.at(-1).run, "npm run test:integration");
+  assert.ok(packages.needs.includes("integration"));
 });
