@@ -88,7 +88,7 @@ export const labelTable = {
     scopes: ["service"],
     value: "node",
     change: "at once",
-    help: "Marks a service that `skein deploy` has created, and names the node for its bind mounts. Only that command reads it.",
+    help: "Marks a service that `skein deploy` has created, and names the node for its bind mounts. Its pinned replicas keep their host names.",
     page: "reference/compose.md",
     meanings: { "*": "skein deploy adds its defaults to this service, and expects mounted paths on the node {value}." },
   },

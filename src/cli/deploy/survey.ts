@@ -35,7 +35,7 @@ const config = struct({ Spec: struct({ Name: str, Data: str }) });
 const container = struct({
   Name: str,
   State: struct({ Running: bool }),
-  Config: struct({ Labels: dict(str) }),
+  Config: struct({ Labels: dict(str), Hostname: str }),
   HostConfig: struct({ RestartPolicy: struct({ Name: str }) }),
   Mounts: list(struct({ Type: str, Name: str, Destination: str })),
 });
@@ -152,6 +152,7 @@ async function surveyNode(target: EngineAddress, nodeId: string, project: string
       nodeId,
       service: label("service"),
       replica: label("oneoff") === "True" ? 0 : Number(label("container-number")),
+      hostname: Config.Hostname,
       isRunning: State.Running,
       startsAtBoot: ["always", "on-failure"].includes(HostConfig.RestartPolicy.Name),
       volumes: new Map(Mounts.filter(({ Type }) => Type === "volume").map((mount) => [mount.Destination, mount.Name])),

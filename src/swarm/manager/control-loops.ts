@@ -18,6 +18,7 @@ import { Scheduler } from "./scheduler/scheduler.ts";
 import type { NodeCallers } from "../volumes/volume-search.ts";
 import { watchTwinPairs } from "./scheduler/twin-pairs.ts";
 import { watchHeldTasks } from "./scheduler/held-tasks.ts";
+import { watchHostnames } from "./scheduler/host-names.ts";
 import { LateAnswers } from "./scheduler/late-answers.ts";
 
 export interface ControlLoops {
@@ -58,6 +59,7 @@ export function startControlLoops(
     new RestoreReconciler(store, clock, log),
     watchHeldTasks(store, clock, log),
     watchTwinPairs(store, clock, log),
+    watchHostnames(store, clock, log),
     ...(callers ? [new LateAnswers(store, clock, log, callers)] : []),
   ];
   return {

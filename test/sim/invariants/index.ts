@@ -4,6 +4,7 @@ import * as clients from "./clients.ts";
 import * as data from "./data.ts";
 import * as failover from "./failover.ts";
 import * as health from "./health.ts";
+import { pinnedSlotsKeepTheirHostNames } from "./host-names.ts";
 import * as images from "./images.ts";
 import * as nodes from "./nodes.ts";
 import type { Invariant } from "./observer.ts";
@@ -26,6 +27,7 @@ export const invariants: Record<string, Invariant> = {
   ...data,
   ...failover,
   ...health,
+  pinnedSlotsKeepTheirHostNames,
   ...images,
   ...nodes,
   ...pins,

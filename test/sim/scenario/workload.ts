@@ -219,7 +219,7 @@ export function specOf(name: ServiceName, definition: Definition, Image: string,
     Name: fullName(name),
     Labels: {
       ...stackLabels,
-      ...(definition.stay && { "skein.placement.stay": "true" }),
+      ...(definition.stay && { "skein.placement.stay": "true", "skein.compose.node": "0".repeat(25) }),
       ...(definition.multipleWriters && { "skein.placement.writers": "multiple" }),
       ...(after && { "skein.after": after }),
       ...(definition.label && Object.fromEntries([definition.label.split("=")])),

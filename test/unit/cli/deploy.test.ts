@@ -2,7 +2,10 @@
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
 import { test } from "node:test";
+import { create } from "@bufbuild/protobuf";
 import { parse } from "yaml";
+import { TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
+import { NodeDescriptionSchema } from "#proto/docker/swarmkit/types_pb.js";
 import { expand } from "../../../src/base/template.ts";
 import { planLines, specChanges } from "../../../src/cli/deploy/plan.ts";
 import { servicesToStart } from "../../../src/cli/deploy/stopped.ts";
@@ -13,6 +16,7 @@ import { deployedService, type SwarmSurvey } from "../../../src/cli/deploy/trans
 import { decodeProject } from "../../../src/cli/deploy/translate/project.ts";
 import { extendServiceSpec, renderStackFile } from "../../../src/cli/deploy/translate/stack-file.ts";
 import { translateProject } from "../../../src/cli/deploy/translate/translate.ts";
+import { templateContext } from "../../../src/swarm/specs/templates.ts";
 
 const HERE = "a".repeat(25);
 const THERE = "b".repeat(25);
@@ -331,6 +335,7 @@ test("an image's volume gets a lasting name, or continues Compose's once that ha
     replica: 1,
     isRunning: false,
     startsAtBoot: false,
+    hostname: "",
     volumes,
   };
   const beside = (...containers: (typeof stopped)[]) =>
@@ -341,7 +346,10 @@ test("an image's volume gets a lasting name, or continues Compose's once that ha
     [[{ name: "0abc".repeat(16) }], ""],
   );
   assert.match(beside({ ...stopped, isRunning: true }).problems, /Compose on there.*anonymous.*docker stop shop-app-1/);
-  assert.match(beside({ ...stopped, startsAtBoot: true }).problems, /docker update --restart=no shop-app-1/);
+  assert.match(
+    beside({ ...stopped, startsAtBoot: true, hostname: "" }).problems,
+    /docker update --restart=no shop-app-1/,
+  );
   const withPath = translate({ app: { volumes: [bind("/srv", false)] } }, { swarm: { containers: [stopped] } });
   assert.match(withPath.problems, /mounted paths of there, not of here/);
 });
@@ -521,7 +529,7 @@ test("the plan warns of split volumes, of an arbitrary host, and of volume optio
 
 test("a profile that is enabled after Compose's containers are gone finds its anonymous volume", () => {
   const name = "f".repeat(64);
-  const stopped = { name: "shop-app-1", nodeId: HERE, isRunning: false, startsAtBoot: false };
+  const stopped = { name: "shop-app-1", nodeId: HERE, isRunning: false, startsAtBoot: false, hostname: "" };
   const containers = [{ ...stopped, service: "app", replica: 1, volumes: new Map([["/data", name]]) }];
   const { stack } = translate({ web: {} }, { swarm: { containers } });
   const later = translate({ app: {} }, { swarm: { adoptedVolumes: stack.adoptions }, imageVolumes: ["/data"] });
@@ -580,7 +588,7 @@ test("a path that every node has ties no new service, and a deployed one keeps i
 test("only the anonymous volumes of the reporting node are adopted", () => {
   const anonymous = "e".repeat(64);
   const outcome = (name: string, holders: string[], app: object = {}, adoptedVolumes = new Map()) => {
-    const stopped = { name: "planted", nodeId: THERE, isRunning: false, startsAtBoot: false, replica: 1 };
+    const stopped = { name: "planted", nodeId: THERE, isRunning: false, startsAtBoot: false, hostname: "", replica: 1 };
     const containers = ["app", "disabled"].map((service) => ({
       ...stopped,
       service,
@@ -603,4 +611,34 @@ test("only the anonymous volumes of the reporting node are adopted", () => {
   assert.match(outcome(anonymous, [THERE], elsewhere).problems, /exclude that node/);
   const moved = outcome(anonymous, [HERE], {}, adopted.stack.adoptions);
   assert.deepEqual([moved.problems, Object.values(moved.volumes)], ["", [{ name: anonymous }]]);
+});
+
+test("pinned replicas keep the host names of Compose's containers, unless the file or the service needs another", () => {
+  const container = (replica: number, hostname: string, nodeId = HERE) =>
+    ({ name: `shop-app-${replica}`, nodeId, service: "app", replica, hostname, volumes: new Map() }) as never;
+  const [first, second] = ["0123456789ab", "ba9876543210"];
+  const containers = [container(2, second), container(1, first), container(0, "aaaaaaaaaaaa")];
+  const pinned = { volumes: [volume("data")] };
+  const { services, notes } = translate({ app: pinned }, { swarm: { containers } });
+  const template = services.app.hostname;
+  const nameOfSlot = (slot: bigint) =>
+    expand(template, templateContext(create(TaskSchema, { slot }), create(NodeDescriptionSchema)));
+  assert.deepEqual([1n, 2n, 3n].map(nameOfSlot), [first, second, ""]);
+  assert.match(notes, /keeps the host name that it had under Compose: 0123456789ab, ba9876543210/);
+
+  const hostnameOf = (app: object, swarm: object = { containers }) => translateApp(app, { swarm }).hostname;
+  const deployed = (Hostname: string) =>
+    running({ "skein.compose.node": HERE }, { TaskTemplate: { ContainerSpec: { Hostname } } }).swarm;
+  assert.equal(hostnameOf(pinned, deployed(template)), template);
+  assert.equal(hostnameOf({ ...pinned, hostname: "own" }, deployed(template)), "own");
+  assert.equal(hostnameOf(pinned, deployed("removed-from-the-file")), undefined);
+  assert.equal(hostnameOf(pinned, { ...deployed(""), containers }), undefined);
+  assert.equal(hostnameOf({}), undefined);
+  assert.equal(hostnameOf({ volumes: [volume("data"), bind("/var/run/docker.sock")] }), undefined);
+  assert.equal(hostnameOf(pinned, { containers: [container(1, "{{.Node.ID}}")] }), undefined);
+
+  const warningOf = (app: object, containers: never[]) => translate({ app }, { swarm: { containers } }).notes;
+  assert.match(warningOf(pinned, [container(1, first), container(1, second, THERE)]), /warning.*on several nodes/);
+  const checksItself = { ...pinned, healthcheck: { test: ["CMD", "check", "app:80"] }, networks: { default: null } };
+  assert.match(warningOf(checksItself, [container(1, first)]), /warning: its host name changes from 0123456789ab/);
 });

@@ -45,6 +45,7 @@ export interface ComposeContainer {
   readonly service: string;
   /** The replica's number, from 1; 0 for a container of `compose run`. */
   readonly replica: number;
+  readonly hostname: string;
   readonly isRunning: boolean;
   readonly startsAtBoot: boolean;
   /** The names of its volumes, by their targets. */

@@ -4,6 +4,7 @@ import { translateContainer } from "./container.ts";
 import { keepFilePermissions, translateContents } from "./contents.ts";
 import type { ServiceDraft, StackDraft } from "./draft.ts";
 import type { DeployFindings } from "./findings.ts";
+import { adoptHostnames } from "./host-names.ts";
 import { DEPLOY_NODE_LABEL, deployedState, swarmServiceName, type TranslationInputs } from "./inputs.ts";
 import { keyRules } from "./key-table.ts";
 import { translateLifecycle } from "./lifecycle.ts";
@@ -51,6 +52,7 @@ export function translateProject(inputs: TranslationInputs, findings: DeployFind
   }
   adoptForDisabledServices(stack);
   translatePlacement(stack);
+  for (const service of stack.services) adoptHostnames(service, stack);
   for (const service of stack.services) checkValueTemplates(service, stack);
   return stack;
 }

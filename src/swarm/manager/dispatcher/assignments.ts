@@ -139,7 +139,7 @@ export class AssignmentSet {
       left.push(sent);
     }
     if (!sent || !sameForAgent(sent, task)) {
-      const value = supportsIpv6(store.get("node", this.#nodeId)) ? task : withoutIpv6(task);
+      const value = withKeptHostname(supportsIpv6(store.get("node", this.#nodeId)) ? task : withoutIpv6(task));
       changes.push(change(UPDATE, { case: "task", value }));
     }
     return changes;
@@ -197,6 +197,13 @@ function withoutIpv6(task: Task): Task {
     return { ...attachment, network: { ...network, spec, ipam }, addresses: addresses.filter(isIpv4) };
   });
   return { ...task, networks };
+}
+
+/** Puts a slot's kept host name into the spec, where the agents of Docker and of earlier versions find it too. */
+function withKeptHostname(task: Task): Task {
+  const { spec, keptHostname: hostname } = task;
+  if (hostname === "" || spec?.runtime.case !== "container") return task;
+  return { ...task, spec: { ...spec, runtime: { case: "container", value: { ...spec.runtime.value, hostname } } } };
 }
 
 type Item = NonNullable<AssignmentChange["assignment"]>["item"];

@@ -17,6 +17,7 @@ import type { Clock } from "../../../base/time/clock.ts";
 import type { ObjectStore } from "../../store/store.ts";
 import type { Transaction } from "../../store/transaction.ts";
 import { confirmPins } from "../control/stay.ts";
+import { recordHostnames } from "../scheduler/host-names.ts";
 import { ReconcileLoop } from "../loop.ts";
 import { withWireguardTimes } from "../overlay/wireguard.ts";
 
@@ -122,6 +123,7 @@ export class StatusWriter {
         const status = { ...report, appliedBy: managerId, appliedAt: timestampFromMs(clock.now()) };
         tx.update("task", { ...task, status });
         confirmPins(tx, { ...task, status });
+        recordHostnames(tx, task.serviceId);
       }),
     );
   }

@@ -20,6 +20,7 @@ import { admitJob, failJob, lostRestore } from "../volume-moves/access.ts";
 import { holdsAgainst, volumeHolds } from "../volume-moves/holds.ts";
 import { followsDataTo, moveWarning, withCurrentLocation } from "./data-location.ts";
 import { FilterPipeline } from "./filters.ts";
+import { keptHostnameFor } from "./host-names.ts";
 import { type NodeInfo, NodeSet } from "./nodes.ts";
 import {
   allows,
@@ -336,6 +337,7 @@ function pin(
   if (!pins || waits.has(node.id) || (waits.size > 0 && !hasEverStarted(service, swarm))) return undefined;
   writePins(tx, withUnanswered(pins, name, task, remarks?.unanswered ?? []));
   return {
+    keptHostname: keptHostnameFor(task, service, tx),
     startCheck: startCheckFor(task, service, node, tx),
     startNote: remarks?.note ?? "",
     startWarning: [remarks?.warning, secondWriterWarning(task, service, node.id, tx)].filter(Boolean).join("; "),
