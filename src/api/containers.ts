@@ -14,6 +14,7 @@ import { bytes, empty, json, jsonStream, type Reply } from "./http/reply.ts";
 import type { ApiRequest } from "./http/request.ts";
 import { type ApiRoute, route, remoteRoute } from "./http/router.ts";
 import { containerSince152 } from "./removed-fields.ts";
+import { composeWarnings } from "./swarm/compose-warning.ts";
 
 /** The container configuration is at the top level of the body, next to HostConfig and NetworkingConfig. */
 const createBody: Decoder<{
@@ -101,7 +102,10 @@ export function containerRoutes(engine: Engine): ApiRoute[] {
       const hostConfig = { ...body.hostConfig, ...ipc };
       const flatReadOnly = !request.atLeast("1.44");
       const made = await containers.create({ name, ...(platform && { platform }), ...body, hostConfig, flatReadOnly });
-      return json(made, 201);
+      return json(
+        { ...made, Warnings: [...made.Warnings, ...(await composeWarnings(engine, body.config.Labels))] },
+        201,
+      );
     }),
     route("POST", "/containers/prune", async ({ query }) => json(await containers.prune(query.filters()))),
     remoteRoute("GET", "/containers/:name*/json", async (request) => {

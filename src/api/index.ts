@@ -32,6 +32,7 @@ import { streamRoutes } from "./streams.ts";
 import { ImagePins, imageTransferRoutes } from "./swarm/image-transfer.ts";
 import { allSwarmRoutes, currentIfPossible, swarmHeader } from "./swarm/index.ts";
 import { moveCheckRoutes, type TaskChecker } from "./swarm/move-checks.ts";
+import { oneOffNodeRoutes } from "./swarm/one-offs.ts";
 import { withRemoteTasks } from "./swarm/remote-tasks.ts";
 import { taskImageRoutes } from "./swarm/task-image.ts";
 import { volumeTransferRoutes } from "./swarm/volume-transfer.ts";
@@ -64,6 +65,7 @@ export function apiRoutes(options: ApiOptions): ApiRoute[] {
     // Streams and execs precede containers: `:name*` matches slashes, and the more specific pattern must win.
     ...streamRoutes(engine),
     ...execRoutes(engine),
+    ...oneOffNodeRoutes(engine),
     ...archiveRoutes(engine),
     ...containerRoutes(engine),
     ...imageRoutes(engine),

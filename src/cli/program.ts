@@ -5,6 +5,7 @@ import { VERSION_TEXT } from "../engine/version.ts";
 import { alertsCommand } from "./alerts.ts";
 import { addUsageHints } from "./args.ts";
 import { completionCommand } from "./completion.ts";
+import { composeCommand } from "./compose/command.ts";
 import { consoleCommand } from "./console.ts";
 import { deployCommand } from "./deploy/command.ts";
 import { doctorCommand } from "./doctor/command.ts";
@@ -58,6 +59,7 @@ export function createProgram(): Command {
     .hook("preAction", applyGlobalOptions)
     .commandsGroup("Daily work:")
     .addCommand(deployCommand())
+    .addCommand(composeCommand())
     .addCommand(statusCommand())
     .addCommand(doctorCommand())
     .addCommand(alertsCommand())

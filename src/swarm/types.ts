@@ -307,6 +307,12 @@ export interface ControlApi {
   /** A dry run of `updateService`: returns its effect on tasks, and throws the same errors. */
   previewService(id: string, version: bigint, spec: ServiceSpec, rollback: boolean): Preview;
   removeService(id: string): RemoveResult;
+  /** Stops a service until `startService`. Its tasks end afterwards. The timeout replaces their stop grace period. */
+  stopService(id: string, timeoutSeconds?: number): Promise<void>;
+  /** Ends a stop. Finished slots run again, and so does a job without a schedule. */
+  startService(id: string): Promise<void>;
+  /** Replaces all of a service's tasks at once, and then acts like `startService`. */
+  restartService(id: string, timeoutSeconds?: number): Promise<void>;
   /** Starts a run of a job. Throws while one is active. */
   runJob(id: string): Promise<Service>;
   /** Ends a job's active run. Its tasks stop afterwards. */

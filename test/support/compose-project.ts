@@ -60,11 +60,19 @@ export class LabProject implements AsyncDisposable {
 
   /** Runs a command line with `skein`, and the release's `docker` and Compose. */
   shell(line: string): Promise<string> {
+    return succeed(this.shellCommand(line));
+  }
+
+  tryShell(line: string): Promise<ProcessOutput> {
+    return runCommand(this.shellCommand(line), { timeoutMs: TIMEOUT_MS });
+  }
+
+  shellCommand(line: string): string[] {
     const variables = [
       `DOCKER_CONFIG=${this.#root}/config`,
       `PATH=${dirname(this.#docker)}:${packageRoot}/bin:${process.env.PATH}`,
     ];
-    return succeed(this.#command(...variables, "sh", "-c", line));
+    return this.#command(...variables, "sh", "-c", line);
   }
 
   /** Runs the commands that a refused deploy prints. */

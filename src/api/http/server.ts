@@ -171,7 +171,7 @@ async function send(
       }
       socket.write(`HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: ${reply.protocol}\r\n\r\n`);
       // HTTP/2 has no use for a half-closed connection, and `docker system dial-stdio` waits until both sides close.
-      socket.once("end", () => socket.destroy());
+      if (reply.protocol === "h2c") socket.once("end", () => socket.destroy());
       await reply.run(socket);
       return;
     case "empty":

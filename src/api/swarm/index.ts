@@ -22,6 +22,8 @@ import { swarmRoutes } from "./swarm.ts";
 import { taskRoutes } from "./tasks.ts";
 import { verdictRoutes } from "./verdicts.ts";
 import { volumeMoveRoutes } from "./volume-moves.ts";
+import { oneOffRoutes } from "./one-offs.ts";
+import { serviceStopRoutes } from "./service-stop.ts";
 
 export { swarmHeader } from "./info.ts";
 export type { SwarmApi } from "./lookup.ts";
@@ -45,6 +47,8 @@ export function allSwarmRoutes(api: SwarmApi): ApiRoute[] {
     ...stackPreviewRoutes(api),
     ...releaseRoutes(api),
     ...servicePinRoutes(api),
+    ...serviceStopRoutes(api),
+    ...oneOffRoutes(api),
     ...jobRoutes(api),
     ...(api.sendAlert ? alertRoutes(api, api.sendAlert) : []),
     ...verdictRoutes(api),

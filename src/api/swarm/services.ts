@@ -35,6 +35,7 @@ import { blockedUpdateWarnings } from "./blocked-update.ts";
 import { noRunWarnings, scheduleWarnings } from "../../swarm/manager/jobs/check.ts";
 import { skippedVersionWarnings } from "../../swarm/manager/orchestrator/rollouts/rollback-target.ts";
 import { firstStartWarnings, otherVolumeWarnings, secondWriterWarnings, twinWarnings } from "./start-warnings.ts";
+import { nameOf, stoppedText } from "../../swarm/status/names.ts";
 
 const modeNames = {
   replicated: "replicated",
@@ -184,6 +185,7 @@ export function serviceRoutes(api: SwarmApi): ApiRoute[] {
         ...scheduleWarnings(rollback === "previous" ? service.previousSpec : spec),
         ...noRunWarnings(service.spec, rollback === "previous" ? service.previousSpec : spec),
       ];
+      if (service.stopped) warnings.push(`${nameOf(service)} gets no running task, because ${stoppedText}`);
       const before = { service, cluster: control.cluster() };
       const updated = await control.updateService(service.id, version, spec, rollback === "previous");
       warnings.push(...dataWarnings(before, updated, control), ...twinWarnings(updated, control));

@@ -28,10 +28,10 @@ export function listVerdicts(control: ControlApi, name: string, now: number): Ve
   services.sort((first, second) => (nameOf(first) < nameOf(second) ? -1 : 1));
   const states = serviceStates(control, control.cluster(), now, services);
   return {
-    services: states.map(({ id, name, verdict }, index) => {
+    services: states.map(({ id, name, verdict, stopped }, index) => {
       const service = services[index];
       const delayMs = durationMs(service && updateConfigOf(service)?.delay, 0);
-      return { id, name, version: specVersionKey(service?.spec), delayMs, ...verdict };
+      return { id, name, version: specVersionKey(service?.spec), delayMs, ...verdict, ...(stopped && { stopped }) };
     }),
   };
 }

@@ -15,6 +15,7 @@ export interface LabelDefinition {
     | "services"
     | "devices"
     | "node"
+    | "name"
     | "addresses"
     | "callers"
     | "destinations";
@@ -60,6 +61,8 @@ const policy = {
   restrictsAccess: true,
   page: "policy.md",
 } as const;
+
+const oneOff = { scopes: ["service"], change: "new tasks", page: "reference/compose-commands.md" } as const;
 
 /** `[PORT.]` is optional, and limits a label to one port. */
 export const labelTable = {
@@ -257,6 +260,32 @@ export const labelTable = {
       none: "Connections to {port|its ports} have no PROXY protocol header.",
       v2: "Connections to {port|its ports} start with a PROXY protocol header.",
     },
+  },
+  "skein.run.service": {
+    ...oneOff,
+    value: "name",
+    help: "Marks a one-off, and names its service. Network policy treats it as that service. `skein compose run` sets the `skein.run` labels.",
+    meanings: { "*": "This is a one-off command of the service {value}." },
+  },
+  "skein.run.stack": {
+    ...oneOff,
+    value: "name",
+    help: "The stack of a one-off's service.",
+    meanings: { "*": "Network policy treats this one-off as a member of the stack {value}." },
+  },
+  "skein.run.attach": {
+    ...oneOff,
+    value: ["false", "true"],
+    help: "Whether a one-off's command waits for its client.",
+    meanings: { true: "The command starts once its client has attached.", false: "The command starts at once." },
+  },
+  "skein.run.keep": {
+    ...oneOff,
+    value: "duration",
+    default: "1h",
+    change: "at once",
+    help: "How long a one-off remains after its command has ended, or while it finds no node.",
+    meanings: { "*": "The one-off is removed {value} after its command has ended." },
   },
   "skein.schedule": {
     scopes: ["service"],

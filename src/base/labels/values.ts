@@ -54,6 +54,8 @@ function parseMs(value: string): number | undefined {
 
 const parseNodeId = (value: string) => (/^[a-z0-9]{25}$/.test(value) ? value : undefined);
 
+const parseName = (value: string) => (/^[a-zA-Z0-9][\w.-]*$/.test(value) ? value : undefined);
+
 const parseSchedule = (value: string) => (value === "manual" ? ("manual" as const) : parseCron(value));
 
 /**
@@ -66,6 +68,7 @@ const parsers = {
   services: parseServices,
   devices: parseDevices,
   node: parseNodeId,
+  name: parseName,
 };
 
 const syntaxes: Record<LabelDefinition["value"] & string, string> = {
@@ -75,6 +78,7 @@ const syntaxes: Record<LabelDefinition["value"] & string, string> = {
   services: "service names separated by commas, such as db,migrate",
   devices: "a list of /dev/PATH[:PATH][:rwm] or VENDOR/CLASS=NAME, separated by commas",
   node: "the full ID of a node",
+  name: "the full name of a service or stack",
   addresses: "IP addresses and subnets, separated by commas",
   callers: "none, or a list of callers such as api, monitoring/prometheus, monitoring/*, /name, container:name or *",
   destinations:

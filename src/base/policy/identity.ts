@@ -6,6 +6,9 @@
  */
 
 export const STACK_LABEL = "com.docker.stack.namespace";
+/** A one-off of `skein compose run` has the identity of the service and stack that these labels name. */
+export const ONE_OFF_LABEL = "skein.run.service";
+export const ONE_OFF_STACK_LABEL = "skein.run.stack";
 
 export type Workload =
   /** `name` is the full name, such as shop_api. `stack` is "" outside stacks. */
@@ -13,10 +16,13 @@ export type Workload =
   /** Attached to an overlay by `docker run` or `docker network connect`. */
   | { readonly kind: "container"; readonly name: string };
 
-export const serviceWorkload = (name: string, labels: Readonly<Record<string, string>> = {}): Workload => ({
+export const serviceWorkload = (
+  name: string,
+  labels: Readonly<Record<string, string>> = {},
+): Extract<Workload, { kind: "service" }> => ({
   kind: "service",
-  name,
-  stack: labels[STACK_LABEL] ?? "",
+  name: labels[ONE_OFF_LABEL] || name,
+  stack: labels[STACK_LABEL] ?? labels[ONE_OFF_STACK_LABEL] ?? "",
 });
 
 /** `shop_api` or `container:backup`. */

@@ -4,7 +4,7 @@
  */
 import { contains, type Ip } from "../net/address.ts";
 import { canonicalName, type PolicyDestination, isPublic, matchesName } from "./destinations.ts";
-import { ANY_CALLER, callersMatching, serviceWorkload, STACK_LABEL, type Workload, workloadName } from "./identity.ts";
+import { ANY_CALLER, callersMatching, serviceWorkload, type Workload, workloadName } from "./identity.ts";
 import {
   formatPorts,
   isDenyNetwork,
@@ -23,10 +23,10 @@ export interface PolicySubject {
   readonly policy: Policy;
 }
 
-export const serviceSubject = (name: string, labels: Labels = {}): PolicySubject => ({
-  workload: serviceWorkload(name, labels),
-  policy: parsePolicy(labels, labels[STACK_LABEL] ?? ""),
-});
+export const serviceSubject = (name: string, labels: Labels = {}): PolicySubject => {
+  const workload = serviceWorkload(name, labels);
+  return { workload, policy: parsePolicy(labels, workload.stack) };
+};
 
 /** "other" stands for IP protocols without ports, which only a rule for all ports allows. */
 export type PolicyPort =

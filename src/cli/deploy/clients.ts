@@ -119,6 +119,11 @@ export class DockerClients implements Disposable {
     return { ...env, [mode]: "1", DOCKER_CERT_PATH: this.scratch };
   }
 
+  /** Leaves a signal to the caller's own handler. */
+  outlast(signal: NodeJS.Signals): void {
+    process.off(signal, this.#onSignal);
+  }
+
   writeFile(name: string, content: string | Buffer): string {
     const path = join(this.scratch, name);
     writeFileSync(path, content, { mode: 0o600 });

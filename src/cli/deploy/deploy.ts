@@ -17,6 +17,7 @@ import { type ComposeFlags, inspectClientFile, type LoadedProject, loadProject }
 import { chooseServiceImage, describeServiceImage, findManagerImage } from "./images.ts";
 import { servicesReplacedAnyway } from "./new-defaults.ts";
 import { addressLine, continuingJobs, type DeployPlan, planHasChanges, planLines } from "./plan.ts";
+import { resumeServices } from "./resume.ts";
 import { runStackCli, withoutUpdates } from "./stack-cli.ts";
 import { servicesToStart } from "./stopped.ts";
 import { filterQuery, readDecoded, surveySwarm, unknownSwarm } from "./survey.ts";
@@ -48,6 +49,11 @@ interface DeploySession {
   readonly loaded: LoadedProject;
   readonly findings: DeployFindings;
 }
+
+const FIRST_DEPLOY_HINT = `
+docker compose no longer controls this project: its stop and down would do nothing. Use skein compose run, stop,
+start and restart. "Daily commands" in the manual's deploy.md lists the other equivalents, and the way back.
+`;
 
 const asText = (lines: Iterable<string>): string => [...lines].map((line) => `${printableLine(line)}\n`).join("");
 
@@ -98,6 +104,7 @@ export async function deployProject(target: EngineAddress, flags: DeployFlags): 
   }
   await builds.setTags();
   if (hasChanges) await applyPlan(session, stack, plan);
+  await resumeServices(target, stack.project, plan.resumed ?? []);
 
   const services = plan.comparison.services.map((service) => service.name);
   if ((await waitForRelease(target, name, flags, services)).result !== "ready") {
@@ -106,6 +113,7 @@ export async function deployProject(target: EngineAddress, flags: DeployFlags): 
   }
   await builds.removeUnusedTags(name);
   for (const service of services) await printAddresses(target, service, swarm);
+  if (running.services.length === 0) writeStdout(FIRST_DEPLOY_HINT);
 }
 
 function translate({ target, loaded, findings }: DeploySession, swarm: SwarmSurvey, images: Map<string, ServiceImage>) {
@@ -190,6 +198,9 @@ async function makePlan(
     networks: running.networks,
     removed,
     started,
+    resumed: comparison.services.flatMap(({ name }) =>
+      verdicts.some((own) => own.name === name && own.stopped) ? name : [],
+    ),
     failed: verdicts.filter(({ state }) => state === "failed").map(({ name }) => name),
     completing: verdicts.filter(({ cause }) => cause === "completing").map(({ name }) => name),
   };

@@ -22,6 +22,8 @@ export interface DeployPlan {
   readonly removed: readonly string[];
   /** The stopped services that a forced update starts again. */
   readonly started: readonly string[];
+  /** The file's services that `skein compose stop` has stopped, and that the deploy starts. */
+  readonly resumed?: readonly string[];
   /** The services whose latest deploy or run has failed. */
   readonly failed: readonly string[];
   /** The services whose running tasks have yet to complete. */
@@ -36,7 +38,8 @@ const runsAtDeploy = (spec: unknown): boolean => isJobSpec(spec) && !valueAt(spe
  * Whether anything needs to be deployed. Every deploy runs the jobs again, but an unchanged job counts as a reason to
  * deploy only if it has failed.
  */
-export function planHasChanges({ comparison, removed, failed }: DeployPlan): boolean {
+export function planHasChanges({ comparison, removed, failed, resumed = [] }: DeployPlan): boolean {
+  if (resumed.length > 0) return true;
   const needsDeploy = ({ name, changed, plan, after }: ComparedService) =>
     changed || (isJobSpec(after) ? failed.includes(name) : plan !== undefined);
   const { networks, contents, services } = comparison;
@@ -61,6 +64,7 @@ export function planLines(plan: DeployPlan): string[] {
     ...comparison.contents.map(({ kind, name, isNew }) => row(isNew ? "create" : "change", `${kind} ${name}`)),
     ...volumeLines(plan),
     ...comparison.services.flatMap((service) => serviceLines(service, isDeployed, plan)),
+    ...(plan.resumed ?? []).map((name) => row("start", `${name}, which skein compose stop has stopped`)),
     ...specs.flatMap(({ Name, Labels, EndpointSpec }) =>
       EndpointSpec.Ports.map((port) => {
         const addresses = boundAddresses(Labels, port)?.join(", ") ?? "all addresses";

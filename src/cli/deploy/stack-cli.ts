@@ -9,6 +9,7 @@ import { type CliHandler, jsonResponse, listenerOf } from "../../console/stacks/
 import type { DockerClients } from "./clients.ts";
 import type { StackDraft } from "./translate/draft.ts";
 import { extendServiceSpec, renderStackFile } from "./translate/stack-file.ts";
+import { stoppedText } from "../../swarm/status/names.ts";
 
 /**
  * Runs the CLI against a private socket whose requests go to `engine`, which either previews or applies them. Returns
@@ -37,7 +38,8 @@ export async function runStackCli(
     const deploy = ["stack", "deploy", "--detach", "--resolve-image=never", `--compose-file=${file}`];
     // The environment is empty, because the CLI would use it to fill in a service's variables that have no value.
     const { stderr } = await clients.run([`--host=unix://${socket}`, ...deploy, stack.project.name], { env: {} });
-    return stderr.split("\n").filter((line) => !isCliNotice(line));
+    // The deploy starts the stopped services afterwards.
+    return stderr.split("\n").filter((line) => !isCliNotice(line) && !line.endsWith(stoppedText));
   } finally {
     server.close();
     server.closeAllConnections();

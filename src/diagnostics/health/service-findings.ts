@@ -48,6 +48,7 @@ function releaseText(service: ServiceState): string {
 }
 
 export function serviceFinding(service: ServiceState): Finding | undefined {
+  if (service.stopped || service.oneOff) return undefined;
   const found = service.job ? jobFinding(service.job, aboutService(service.id, service.name)) : taskFinding(service);
   return found && { ...found, id: `service/${service.id}` };
 }

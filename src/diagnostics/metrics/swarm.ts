@@ -49,7 +49,11 @@ export function swarmMetrics(node: SwarmNode | undefined): MetricFamily[] {
   if (!control) return own;
   const nodes = control.nodes().map(({ status }) => status?.state ?? NodeStatus_State.UNKNOWN);
   const tasks = control.tasks().map(({ status }) => status?.state ?? TaskState.NEW);
-  const desired = control.tasks().filter(({ desiredState }) => desiredState === TaskState.RUNNING);
+  const desired = control
+    .tasks()
+    .filter(
+      ({ desiredState, serviceId }) => desiredState === TaskState.RUNNING && !control.service(serviceId)?.stopped,
+    );
   const missing = desired.filter(({ status }) => (status?.state ?? TaskState.NEW) !== TaskState.RUNNING).length;
   return [
     ...own,

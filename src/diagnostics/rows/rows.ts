@@ -28,6 +28,7 @@ import { taskImage } from "./image-name.ts";
 import { serviceVerdict } from "./verdict.ts";
 import { serviceData, type VolumeRecords } from "./service-data.ts";
 import { serviceWaits, withUnmetConstraints } from "./service-waits.ts";
+import { exemptionOf } from "./exempt-services.ts";
 
 const VNIS = "com.docker.network.driver.overlay.vxlanid_list";
 
@@ -115,6 +116,7 @@ export function serviceState(service: Service, tasks: readonly Task[], lookups: 
   const failures = failuresOf(troubled, lookups.now);
   const lastFailure = failures > 0 ? newestTaskError(troubled.filter((task) => isOver(task) && task.status?.err)) : "";
   const error = running + completed < wanted ? newestTaskError(tasks, troubled) : "";
+  const verdict = serviceVerdict(service, tasks, job, lookups);
   return {
     id: service.id,
     name: nameOf(service),
@@ -125,7 +127,7 @@ export function serviceState(service: Service, tasks: readonly Task[], lookups: 
     failures,
     ...(lastFailure && { lastFailure }),
     why: job ? jobReason(job) : withUnmetConstraints(error, service, lookups),
-    verdict: serviceVerdict(service, tasks, job, lookups),
+    verdict,
     ...(job && { job }),
     ...data,
     ...serviceWaits(service, tasks, data.dataWait, lookups),
@@ -133,6 +135,7 @@ export function serviceState(service: Service, tasks: readonly Task[], lookups: 
       state: service.updateStatus ? enumName(UpdateStatus_UpdateState, service.updateStatus.state) : "",
       message: service.updateStatus?.message ?? "",
     },
+    ...exemptionOf(service, running, verdict),
   };
 }
 

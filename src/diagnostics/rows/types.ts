@@ -14,6 +14,10 @@ export interface ServiceRow {
   /** The completed tasks of a job's current run, or the replicas that exited with 0 and are not restarted. */
   readonly completed: number;
   readonly job?: JobView;
+  /** Set from `skein compose stop` until the next start. `wanted` is then 0. */
+  readonly stopped?: boolean;
+  /** Set for the temporary service of `skein compose run`. */
+  readonly oneOff?: boolean;
   readonly image: string;
   readonly networks: readonly { readonly id: string; readonly name: string; readonly vip: string }[];
   readonly ports: readonly PortRow[];
@@ -85,6 +89,8 @@ export interface NamedVerdict extends ServiceVerdict {
   readonly name: string;
   /** Identifies the deployed version. It changes whenever the service's tasks must run something different. */
   readonly version: string;
+  /** Set from `skein compose stop` until the next start. */
+  readonly stopped?: boolean;
   /** The pause between the batches of its update. */
   readonly delayMs: number;
 }

@@ -4,7 +4,7 @@ import { type PortConfig, PortConfig_Protocol, PortConfig_PublishMode } from "#p
 import { formatIp, lastOf, parseCidr } from "../../base/net/address.ts";
 import { invalid } from "../../base/errors.ts";
 import { type PublishOptions, publishOptions } from "../../base/net/publish-labels.ts";
-import { STACK_LABEL } from "../../base/policy/identity.ts";
+import { serviceWorkload } from "../../base/policy/identity.ts";
 import { liveLabels, labelValue } from "../../base/labels/values.ts";
 import type { ServiceBinding } from "../../network/types.ts";
 import { taskContainerName } from "../../swarm/specs/templates.ts";
@@ -22,11 +22,10 @@ export const taskPublishOptions = (task: Task, port: PortConfig): PublishOptions
     publishedPort: port.publishedPort,
   });
 
-export const taskPolicy = ({ serviceAnnotations: service }: Task): TaskPolicy => ({
-  service: service?.name ?? "",
-  stack: service?.labels[STACK_LABEL] ?? "",
-  labels: liveLabels(service?.labels),
-});
+export const taskPolicy = ({ serviceAnnotations: service }: Task): TaskPolicy => {
+  const { name, stack } = serviceWorkload(service?.name ?? "", service?.labels);
+  return { service: name, stack, labels: liveLabels(service?.labels) };
+};
 
 const plain = (cidr: string): string => cidr.split("/")[0] ?? "";
 

@@ -28,6 +28,7 @@ import type { ContainerRecord } from "../store/container-record.ts";
 import type { ContainerCreate, TaskExtras } from "../types.ts";
 import { taskPublishOptions, predefinedNetwork, protocolName } from "./attachments.ts";
 import { TASK_LABEL } from "./task-label.ts";
+import { awaitsClient, isOneOff } from "../../swarm/specs/one-off.ts";
 
 const LABEL = "com.docker.swarm";
 export const NODE_LABEL = `${LABEL}.node.id`;
@@ -35,6 +36,7 @@ export const SERVICE_ID_LABEL = `${LABEL}.service.id`;
 export const SERVICE_NAME_LABEL = `${LABEL}.service.name`;
 /** Marks the container of a job for which the other users of its volumes are stopped. */
 export const EXCLUSIVE_JOB_LABEL = `${LABEL}.task.exclusive`;
+export const ONE_OFF_CONTAINER_LABEL = `${LABEL}.task.oneoff`;
 
 /** Returns "" for a standalone container, even if it inherited a task's labels from a committed image. */
 export const taskIdOf = (record: ContainerRecord | undefined): string =>
@@ -55,6 +57,7 @@ function taskLabels(task: Task, spec: ContainerSpec): Record<string, string> {
     [SERVICE_ID_LABEL]: task.serviceId,
     [SERVICE_NAME_LABEL]: task.serviceAnnotations?.name ?? "",
     ...(stopsVolumeUsers(task) && { [EXCLUSIVE_JOB_LABEL]: "true" }),
+    ...(isOneOff(task.serviceAnnotations) && { [ONE_OFF_CONTAINER_LABEL]: "true" }),
   };
 }
 
@@ -157,6 +160,7 @@ function configOf(task: Task, spec: ContainerSpec): ContainerConfig {
       StopTimeout: spec.stopGracePeriod && Math.ceil(nanoseconds(spec.stopGracePeriod) / 1e9),
       Tty: spec.tty,
       OpenStdin: spec.openStdin,
+      ...(awaitsClient(task.serviceAnnotations) && { StdinOnce: true }),
       User: spec.user,
       Env: [...spec.env, ...resourceEnv(task)],
       Hostname: spec.hostname,

@@ -61,6 +61,8 @@ import type { TaskCheck } from "../../swarm/calls/check-calls.ts";
 import { isAccessTask } from "../../swarm/volumes/access.ts";
 import { checkPinnedFiles, requirePinnedFiles } from "./start-check.ts";
 import { TASK_LABEL } from "./task-label.ts";
+import { awaitsClient } from "../../swarm/specs/one-off.ts";
+import { awaitClient } from "./await-client.ts";
 
 /** The parts of the engine that the controller uses. */
 export interface TaskHost extends TrafficHost {
@@ -189,6 +191,7 @@ export class ContainerController implements TaskController {
     const before = this.#state();
     if (!before) throw new TaskFailed(`No such container: ${this.#name}`);
     if (before.status === "created") {
+      if (awaitsClient(this.#task.serviceAnnotations)) await awaitClient(this.#host, before.id, signal);
       using _ = await networks.renew(this.#task, signal);
       try {
         // The labels may have changed while the container was being created.
@@ -323,7 +326,8 @@ export class ContainerController implements TaskController {
     const state = this.#find();
     if (!state || state.status === "created" || state.status === "exited" || state.status === "dead") return;
     const grace = this.#spec.stopGracePeriod;
-    const timeout = grace ? Math.ceil(Number(grace.seconds) + grace.nanos / 1e9) : this.#host.defaults.stopTimeout;
+    const usual = grace ? Math.ceil(Number(grace.seconds) + grace.nanos / 1e9) : this.#host.defaults.stopTimeout;
+    const timeout = this.#task.stopTimeoutSeconds ?? usual;
     const container = {
       id: state.id,
       hostname: this.#spec.hostname,

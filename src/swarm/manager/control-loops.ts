@@ -7,6 +7,7 @@ import type { Clock } from "../../base/time/clock.ts";
 import type { ObjectStore } from "../store/store.ts";
 import { Allocator } from "./allocator/allocator.ts";
 import { RestoreReconciler } from "./allocator/restore.ts";
+import { collectOneOffs } from "./control/one-offs.ts";
 import { VersionCollector } from "./control/versions.ts";
 import type { HasReported } from "./dispatcher/report-times.ts";
 import { Enforcer } from "./orchestrator/enforcer.ts";
@@ -57,6 +58,7 @@ export function startControlLoops(
     new Enforcer(store, clock, log),
     new VersionCollector(store, clock, log),
     new RestoreReconciler(store, clock, log),
+    collectOneOffs(store, clock, log),
     watchHeldTasks(store, clock, log),
     watchTwinPairs(store, clock, log),
     watchHostnames(store, clock, log),

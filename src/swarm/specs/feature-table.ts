@@ -9,6 +9,7 @@ import { needsPolicy } from "../policy/specs.ts";
 import { nameOf } from "../status/names.ts";
 import { accessOf } from "../volumes/access.ts";
 import { containerOf } from "./image-pin.ts";
+import { isOneOff } from "./one-off.ts";
 
 export interface FeatureDefinition {
   /** Completes the sentence "A node with this feature…". */
@@ -83,6 +84,15 @@ export const featureTable = {
   },
   alerts: {
     help: "as a manager, posts the alerts of `skein alerts` and keeps their URLs secret",
+  },
+  "service-stop": {
+    help: "as a manager, honours `skein compose stop`",
+    managerHazard: (service) =>
+      service.stopped ? `ignores skein compose stop, and would start ${nameOf(service)}` : undefined,
+  },
+  "one-off": {
+    help: "runs the commands of `skein compose run`; as a manager, removes them afterwards",
+    taskObstacle: (task) => (isOneOff(task.serviceAnnotations) ? "skein compose run not supported" : undefined),
   },
   "service-pin": {
     help: "as a manager, honours `skein service pin`",

@@ -8,6 +8,7 @@ import { type ContainerSpec, ContainerSpecSchema } from "#proto/docker/swarmkit/
 import { type Annotations, type NodeDescription, NodeDescriptionSchema } from "#proto/docker/swarmkit/types_pb.js";
 import { messageOf, SkeinError } from "../../base/errors.ts";
 import { expand, GoMap, GoStruct, type TemplateFunctions, type TemplateValue } from "../../base/template.ts";
+import { oneOffOrigin } from "./one-off.ts";
 
 /** The container's name: `<service>.<slot or node id>.<task id>`, unless the managers gave another. */
 export function taskContainerName(task: Task): string {
@@ -21,7 +22,8 @@ export function templateContext(task: Task, node: NodeDescription): TemplateValu
   return new GoStruct("*template.Context", {
     Service: new GoStruct("struct { ID string; Name string; Labels map[string]string }", {
       ID: task.serviceId,
-      Name: task.serviceAnnotations?.name ?? "",
+      // A one-off must get the volumes and variables of its service.
+      Name: oneOffOrigin(task.serviceAnnotations) || (task.serviceAnnotations?.name ?? ""),
       Labels: new GoMap(task.serviceAnnotations?.labels ?? {}),
     }),
     Node: new GoStruct("struct { ID string; Hostname string; Platform template.Platform }", {

@@ -8,3 +8,6 @@ export const nodeNameOf = (node: Node | undefined): string =>
   node === undefined ? "" : nameOf(node) || node.description?.hostname || node.id;
 export const nodeNameById = (swarm: { node(id: string): Node | undefined }, id: string): string =>
   nodeNameOf(swarm.node(id)) || id;
+
+/** What `service ps` shows for the pending tasks of a stopped service. */
+export const stoppedText = "the service is stopped; skein compose start or skein deploy starts it";

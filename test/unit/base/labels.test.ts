@@ -21,6 +21,7 @@ const samples = {
   duration: "1m",
   services: "db",
   node: "k3v0d1m8x2q7c5n9b4t6w1z8r",
+  name: "shop_db",
   devices: "/dev/fuse",
   addresses: "::1",
   callers: "api",

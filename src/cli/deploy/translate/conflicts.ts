@@ -5,7 +5,7 @@ import { shellWord } from "../../../base/quoting.ts";
 import type { StackDraft } from "./draft.ts";
 import { surveyedNodeName, swarmServiceName } from "./inputs.ts";
 import { checkLeftOverWriters } from "./left-over-writers.ts";
-import { swarmNetworkName } from "./names.ts";
+import { swarmNetworkName } from "../../../base/compose-names.ts";
 import { isPredefinedNetwork } from "./networks.ts";
 
 /**

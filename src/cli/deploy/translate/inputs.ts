@@ -1,6 +1,6 @@
 /** The inputs for translating a Compose project: what is known about the swarm, the images and the client's files. */
 import { bool, type Decoded, dict, int, list, str, struct, anything } from "../../../base/go-json.ts";
-import { stackServiceKey } from "./names.ts";
+import { stackServiceKey } from "../../../base/compose-names.ts";
 import type { ComposeProject } from "./project.ts";
 
 /** The label of the services that `skein deploy` has created. Its value is the ID of the node of the first deploy. */

@@ -7,7 +7,7 @@ import {
   type StackDraft,
   type StackFields,
 } from "./draft.ts";
-import { stackServiceKey } from "./names.ts";
+import { stackServiceKey } from "../../../base/compose-names.ts";
 
 /** The engine's default monitoring period. The CLI sends 0 instead for any `update_config` that does not set one. */
 const DEFAULT_MONITOR = "5s";

@@ -1,7 +1,7 @@
 /** Translates a project's networks, and the names that services have on them. */
 import { STACK_LABEL } from "../../../base/policy/identity.ts";
 import { derivedName, type ServiceDraft, type StackDraft } from "./draft.ts";
-import { stackServiceKey, swarmNetworkName } from "./names.ts";
+import { stackServiceKey, swarmNetworkName } from "../../../base/compose-names.ts";
 
 export const isPredefinedNetwork = (name: string): boolean => name === "host" || name === "bridge";
 

@@ -5,7 +5,7 @@ import { printableText } from "../../../base/quoting.ts";
 import { valueAt, withValue } from "../../../console/edit.ts";
 import type { ServiceDraft, StackDraft, StackFields } from "./draft.ts";
 import { swarmServiceName } from "./inputs.ts";
-import { stackServiceKey } from "./names.ts";
+import { stackServiceKey } from "../../../base/compose-names.ts";
 
 export const EXTENSION_KEY = "x-skein-container-spec";
 

@@ -9,7 +9,7 @@ import { DEPLOY_NODE_LABEL, deployedState, swarmServiceName, type TranslationInp
 import { keyRules } from "./key-table.ts";
 import { translateLifecycle } from "./lifecycle.ts";
 import { adoptForDisabledServices, translateMounts, translateVolumes } from "./mounts.ts";
-import { isSwarmName, stackServiceKey } from "./names.ts";
+import { isSwarmName, stackServiceKey } from "../../../base/compose-names.ts";
 import { translateAttachments, translateNetworks } from "./networks.ts";
 import { translatePlacement } from "./placement.ts";
 import { translatePorts } from "./ports.ts";

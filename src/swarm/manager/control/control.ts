@@ -65,6 +65,8 @@ import { dependencyApi } from "./dependencies.ts";
 import { rpcError } from "./errors.ts";
 import { atSpecVersion, atVersion, canonicalMessage, creating } from "./preconditions.ts";
 import { checkDemotable, checkPromotable } from "./roles.ts";
+import { removeOneOffsOf } from "./one-offs.ts";
+import { serviceStopApi } from "./service-stop.ts";
 import { inheritPin, pinService, rememberPin, unpinService } from "./service-pin.ts";
 import { releaseSlot, writeService } from "./stay.ts";
 import { checkNetwork, checkService, resolveNetworks, usersOfNetwork } from "./validate.ts";
@@ -210,7 +212,9 @@ export function createControl(options: ControlOptions): ControlApi {
         tx.remove("service", id);
         rememberPin(tx, service);
         passOnPins(tx, service);
+        removeOneOffsOf(tx, service);
       }),
+    ...serviceStopApi(store, options.clock),
     runJob: async (id) => {
       await store.update((tx) => runJob(tx, id, options.clock.now()));
       return current("service", id);

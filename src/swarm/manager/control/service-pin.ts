@@ -20,7 +20,7 @@ export function pinService(tx: Transaction, id: string, wall: number, multipleWr
   if (!canBePinned(service)) {
     const why = isGlobal(service)
       ? "it is global, so its tasks never change their node"
-      : "a job with skein.volume.access follows the pin of the service whose volumes it uses";
+      : "a one-off or a job with skein.volume.access follows the pin of the service whose volumes it uses";
     throw rpcError("InvalidArgument", `service ${nameOf(service)} cannot be pinned: ${why}`);
   }
   const older = managersLacking(tx.all("node"), "service-pin").map(nodeNameOf);

@@ -1,7 +1,7 @@
 /** Builds the status of jobs and their runs that the API reports. This module is pure. */
 import { type JobRun, JobRun_State, type Service, type Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { nameOf } from "../../status/names.ts";
+import { nameOf, stoppedText } from "../../status/names.ts";
 import type { ControlApi } from "../../types.ts";
 import { accessedVolumes, accessOf } from "../../volumes/access.ts";
 import { byAge } from "../orchestrator/tasks/task.ts";
@@ -23,6 +23,7 @@ const stateNames: Partial<Record<JobRun_State, JobRunView["state"]>> = {
 };
 
 function activity(service: Service, facts: JobFacts): Pick<JobRunView, "state" | "reason"> {
+  if (service.stopped) return { state: "waiting", reason: stoppedText };
   if (service.startHold !== "") return { state: "waiting", reason: service.startHold };
   const tasks = facts.tasks.filter((task) => isOfCurrentRun(task, service)).sort(byAge);
   const restore = facts.moves.find(

@@ -23,6 +23,9 @@ type Writes = Pick<
   | "createService"
   | "updateService"
   | "removeService"
+  | "stopService"
+  | "startService"
+  | "restartService"
   | "runJob"
   | "stopJob"
   | "pinService"
@@ -68,6 +71,9 @@ const perform: Record<WriteMethod, (control: Writes, request: WriteRequest) => P
     return control.updateService(id, version, specOf(request, "service"), flags[0] ?? false);
   },
   removeService: (control, { id }) => control.removeService(id),
+  stopService: (control, { id, timeoutSeconds }) => control.stopService(id, timeoutSeconds),
+  startService: (control, { id }) => control.startService(id),
+  restartService: (control, { id, timeoutSeconds }) => control.restartService(id, timeoutSeconds),
   runJob: (control, { id }) => control.runJob(id),
   stopJob: (control, { id }) => control.stopJob(id),
   pinService: (control, { id, flags }) => control.pinService(id, flags[0]),
@@ -155,6 +161,15 @@ export function forwardedWrites(send: (request: WriteRequest) => Promise<string>
       return object("service", sent, read.service);
     },
     removeService: (id) => remove("removeService", id),
+    stopService: async (id, timeoutSeconds) => {
+      await request("stopService", { id, timeoutSeconds });
+    },
+    startService: async (id) => {
+      await request("startService", { id });
+    },
+    restartService: async (id, timeoutSeconds) => {
+      await request("restartService", { id, timeoutSeconds });
+    },
     runJob: (id) => object("service", request("runJob", { id }), read.service),
     stopJob: (id) => object("service", request("stopJob", { id }), read.service),
     pinService: (id, multipleWriters = false) =>

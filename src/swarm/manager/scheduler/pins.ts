@@ -24,15 +24,16 @@ import type { Reader } from "../../store/memory.ts";
 import { accessOf } from "../../volumes/access.ts";
 import { isDesiredRunning, isGlobal, isLost, isOnNode } from "../tasks.ts";
 import { hasStarted } from "./data-location.ts";
+import { isOneOff } from "../../specs/one-off.ts";
 
 /** Bounds the cluster object, which is rewritten with each new pin. */
 export const MAX_PINS = 5_000;
 
 export const serviceName = (service: Service): string => service.spec?.annotations?.name ?? "";
 
-/** A global service's tasks never move, and a job with `skein.volume.access` only follows the pins of others. */
+/** A global service's tasks never move, and a one-off or a job with `skein.volume.access` only follows the pins of others. */
 export const canBePinned = (service: Service): boolean =>
-  !isGlobal(service) && accessOf(service.spec?.annotations) === "none";
+  !isGlobal(service) && accessOf(service.spec?.annotations) === "none" && !isOneOff(service.spec?.annotations);
 
 /** How a service was pinned: by `skein service pin`, or by the label `skein.placement.stay`. */
 export type PinOrigin = "command" | "label";

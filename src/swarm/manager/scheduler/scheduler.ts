@@ -1,12 +1,12 @@
 /** The scheduler assigns a node to each PENDING task, or records in its status why none is suitable. */
 import { timestampFromMs } from "@bufbuild/protobuf/wkt";
-import type { Node, Task, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
+import type { Node, Service, Task, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
 import { Mount_Type, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { pushAll } from "../../../base/collections/list.ts";
 import type { Logger } from "../../../base/log.ts";
 import type { Clock } from "../../../base/time/clock.ts";
 import { containerOf } from "../../specs/image-pin.ts";
-import { nodeNameOf } from "../../status/names.ts";
+import { nodeNameOf, stoppedText } from "../../status/names.ts";
 import { isStateful } from "../../volumes/storage.ts";
 import type { Reader } from "../../store/memory.ts";
 import type { ObjectStore, StoreChange } from "../../store/store.ts";
@@ -54,6 +54,9 @@ const DEBOUNCE_MS = 1;
 type Decision = Placement & { readonly message: string; readonly remarks?: PinnedPlacement["remarks"] };
 
 const isWaiting = (task: Task) => task.status?.state === TaskState.PENDING && task.desiredState <= TaskState.COMPLETE;
+
+/** Why none of a service's tasks is assigned; "" if they are. */
+const serviceHold = (service: Service | undefined) => (service?.stopped ? stoppedText : (service?.startHold ?? ""));
 
 export class Scheduler {
   readonly #store: ObjectStore;
@@ -116,7 +119,7 @@ export class Scheduler {
       if (this.#nodes.apply(change, this.#store.view, this.#clock.steady())) this.#retryAll = true;
       if (freesPinned(change)) this.#retryAll = true;
       if (change.kind === "cluster" || changesSlots(change) || lostBy(change)) this.#retryAccessJobs();
-      if (change.kind === "service" && change.old && change.old.startHold !== change.object.startHold)
+      if (change.kind === "service" && change.old && serviceHold(change.old) !== serviceHold(change.object))
         this.#retryAll = true;
       if (change.kind !== "task") continue;
       const { id } = change.object;
@@ -172,7 +175,7 @@ export class Scheduler {
       if (status?.err === reason) return;
       if (!isSameCause || newAmounts++ < MAX_NEW_AMOUNTS) reasons.set(id, reason);
     };
-    const holdOf = (task: Task) => this.#store.view.get("service", task.serviceId)?.startHold ?? "";
+    const holdOf = (task: Task) => serviceHold(this.#store.view.get("service", task.serviceId));
     const failures = new Map<string, string>();
     const due = this.#due().filter((task) => {
       const reason = lostRestore(task, this.#store.view);
@@ -324,7 +327,7 @@ function pin(
   remarks: Decision["remarks"],
 ): Partial<Task> | undefined {
   const service = tx.get("service", task.serviceId);
-  if (holdOn(tx, task, node.id)) return undefined;
+  if (service?.stopped || holdOn(tx, task, node.id)) return undefined;
   if (isAccessTask(task)) return admitJob(tx, task, node.id, wall);
   if (!service) return {};
   if (!stays(service)) return { startWarning: secondWriterWarning(task, service, node.id, tx) };

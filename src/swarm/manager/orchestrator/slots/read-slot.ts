@@ -20,6 +20,7 @@ import { decideStart } from "./starts.ts";
 import { nodeReturnedStop, type OwnStop, ownStop, surplusStops } from "./stops.ts";
 import { createdAt, isOfVersion } from "../tasks/task.ts";
 import { isRollingBack, isUpdatePaused } from "../updates/update-status.ts";
+import { isOneOff } from "../../../specs/one-off.ts";
 
 /** `stopOf` decides whether a task that should be running has to stop. Evictions and previews supply their own. */
 export function readSlot(history: SlotHistory, world: OrchestratorInputs, stopOf = ownStop): Slot {
@@ -92,7 +93,7 @@ function isReplaced({ task, reason }: OwnStop, world: OrchestratorInputs): boole
   if (reason === "restart") return shouldRestart(world.service, task, world.history, world.now);
   if (reason === "removed" || isGlobal(world.service)) return false;
   // What an operator has requested overrides the restart condition, as an update does.
-  if (reason === "volume move") return true;
+  if (reason === "volume move" || reason === "request") return !isOneOff(task.serviceAnnotations);
   return !neverRestarts(task) || task.desiredState < TaskState.RUNNING;
 }
 

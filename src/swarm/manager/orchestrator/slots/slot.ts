@@ -7,7 +7,7 @@
 import type { DataLocation, Task } from "#proto/docker/swarmkit/objects_pb.js";
 
 /** The causes that other parts of the manager supply (`evict.ts`). */
-export type EvictionCause = "volume move" | "eviction";
+export type EvictionCause = "volume move" | "eviction" | "request";
 /** The causes that replace a task immediately, regardless of the service's parallelism. */
 export type UrgentCause = EvictionCause | "failover" | "restart";
 /** A move takes a slot to another node, without its volumes. */

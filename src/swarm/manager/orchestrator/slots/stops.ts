@@ -9,7 +9,7 @@ import { timestampFromMs } from "@bufbuild/protobuf/wkt";
 import { JobRun_State, type Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import type { Transaction } from "../../../store/transaction.ts";
-import { hasBegunMove, isGlobal, isInvalid, isOver, isRefused, stateOf, isLost } from "../../tasks.ts";
+import { hasBegunMove, isGlobal, isInvalid, isOnNode, isOver, isRefused, stateOf, isLost } from "../../tasks.ts";
 import {
   handoverOf,
   hasReached,
@@ -43,6 +43,7 @@ export function ownStop(task: Task, world: OrchestratorInputs): OwnStop | undefi
   if (service.startHold !== "" && stateOf(task) < TaskState.ASSIGNED && isOutdated(task, world)) {
     return { task, reason: "removed" };
   }
+  if (service.stopped && isOnNode(task)) return { task, reason: "request" };
   if (hasInvalidNode(task, world)) {
     const mayStay = awaitsNode(task, world) || standingInDrain(task, world) !== undefined;
     return mayStay ? undefined : { task, reason: "failover" };
@@ -73,6 +74,7 @@ export function jobStop(task: Task, world: OrchestratorInputs): TaskStop | undef
   if (run && (run.state !== JobRun_State.ACTIVE || (run.restored && stateOf(task) < TaskState.RUNNING))) {
     return { task, reason: "run ended", note: run.reason };
   }
+  if (world.service.stopped && isOnNode(task)) return { task, reason: "request" };
   if (isOverdueLiveJob(task, world)) return { task, reason: "volume move", note: LIVE_JOB_TIMED_OUT };
   if (!hasInvalidNode(task, world) || awaitsNode(task, world)) return undefined;
   // Wait while the node may return, because an early replacement would do the job's work a second time.

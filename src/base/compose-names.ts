@@ -3,7 +3,6 @@
  * their objects by these names, so the algorithms must never change.
  */
 import { createHash } from "node:crypto";
-import type { ComposeProject } from "./project.ts";
 
 const MAX_LENGTH = 63;
 const HASH_LENGTH = 8;
@@ -18,7 +17,7 @@ function hashedName(name: string, length: number): string {
 }
 
 /** A service's key in the stack file. The CLI puts the project's name before it. */
-export function stackServiceKey(project: Pick<ComposeProject, "name">, name: string): string {
+export function stackServiceKey(project: { readonly name: string }, name: string): string {
   const key = name.replaceAll(".", "-");
   return isSwarmName(`${project.name}_${key}`) ? key : hashedName(name, MAX_LENGTH - project.name.length - 1);
 }

@@ -1,0 +1,45 @@
+/** `skein compose stop`, `start` and `restart`. */
+import type { EngineAddress } from "../../base/engine-client.ts";
+import { DockerClients } from "../deploy/clients.ts";
+import type { ComposeFlags } from "../deploy/compose.ts";
+import { editedFiles } from "./edited-files.ts";
+import { namedMembers, withDependencies, withRestartedDependents } from "./members.ts";
+import { findProject, isStoppable, requireDeployed } from "./project.ts";
+import { type ControlFlags, serviceControl } from "./service-control.ts";
+import { startAndWait, stopInOrder } from "./transitions.ts";
+
+export interface LifecycleFlags extends ControlFlags {
+  readonly deps?: boolean;
+}
+
+export async function changeProject(
+  target: EngineAddress,
+  action: "stop" | "start" | "restart",
+  keys: readonly string[],
+  flags: ComposeFlags & LifecycleFlags,
+): Promise<void> {
+  using clients = new DockerClients(target);
+  const project = await findProject(target, clients, flags, keys, action === "restart");
+  const control = serviceControl(target, flags);
+  const named = namedMembers(project.members, keys);
+  if (keys.length > 0) for (const member of named) requireDeployed(project, member);
+  const extend = action === "start" ? withDependencies : withRestartedDependents;
+  const chosen = action === "stop" || flags.deps === false ? named : extend(project.members, named);
+  // The engine explains why a backup job that is named cannot be handled.
+  const members = chosen.filter((member) => keys.includes(member.key) || isStoppable(project, member));
+
+  if (keys.length === 0) {
+    for (const { Spec } of project.stack.services) {
+      if (members.some(({ name }) => name === Spec.Name)) continue;
+      const isKnown = project.members.some(({ name }) => name === Spec.Name);
+      const why = isKnown ? "it is a backup or restore job" : "it is not among the file's enabled services";
+      control.say(`${Spec.Name} is left as it is, because ${why}`);
+    }
+  }
+  if (action === "stop") return await stopInOrder(control, members);
+  if (action === "restart") {
+    for (const { path, name } of await editedFiles(project, members))
+      control.say(`warning: ${path} differs from the copy that ${name} has; run skein deploy to apply it`);
+  }
+  await startAndWait(control, members, action);
+}
