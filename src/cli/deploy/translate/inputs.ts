@@ -50,6 +50,23 @@ export interface ComposeContainer {
   readonly startsAtBoot: boolean;
   /** The names of its volumes, by their targets. */
   readonly volumes: ReadonlyMap<string, string>;
+  /** The sources of its bind mounts, by their targets. */
+  readonly binds?: ReadonlyMap<string, string>;
+  /** The project's directory when Compose created it. */
+  readonly directory?: string;
+}
+
+/** What earlier deploys have stored about the project's paths. */
+export interface ProjectRecord {
+  readonly version: number;
+  readonly labels: Readonly<Record<string, string>>;
+  readonly nodeId: string;
+  /** Empty if the project has used only absolute paths. */
+  readonly directory: string;
+  /** The nodes' paths, by their form in the file. */
+  readonly paths: ReadonlyMap<string, string>;
+  /** The services whose tasks may still use files that an interrupted deploy has replaced. */
+  readonly pendingRestarts: readonly string[];
 }
 
 export interface SurveyedNode {
@@ -85,6 +102,9 @@ export interface SwarmSurvey {
   readonly adoptedVolumes: ReadonlyMap<string, string>;
   /** The mounted paths that nodes usually have, such as `/etc/timezone`, but that one of them lacks. */
   readonly partlyMissingPaths?: readonly string[];
+  /** Whether the manager lacks the client's directory, as it does if its socket is mounted into a CI container. */
+  readonly lacksClientFiles?: boolean;
+  readonly record?: ProjectRecord | undefined;
 }
 
 export interface ServiceImage {
@@ -112,7 +132,12 @@ export interface TranslationInputs {
   readonly directory: string;
   /** The values of the variables that secrets and configs name. */
   readonly variables: Readonly<Record<string, string>>;
+  /** Whether the client's paths mean nothing on the manager. */
   readonly isRemote: boolean;
+  /** The mounted paths of the client, with their form in the file. */
+  readonly writtenPaths?: ReadonlyMap<string, string>;
+  /** The value of `--node-directory`. */
+  readonly nodeDirectory?: string;
   readonly swarm: SwarmSurvey;
   /** The images, keyed by the services' names in the Compose file. */
   readonly images: ReadonlyMap<string, ServiceImage>;
