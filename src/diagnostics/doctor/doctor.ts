@@ -17,6 +17,9 @@ export function createDoctor(ctx: EngineContext, setupProblems: () => HostProble
   };
   return {
     facts,
+    listeners: async () => (await import("./node-facts.ts")).listenersOf(ctx),
+    refusedPorts: async (serviceIds: readonly string[]) =>
+      (await import("./refused-ports.ts")).refusedPorts(ctx, serviceIds),
     async report(signal: AbortSignal) {
       const [{ collectFacts }, { reportOf }] = await Promise.all([import("./collect.ts"), import("./report.ts")]);
       return reportOf(await collectFacts(ctx, facts, signal));

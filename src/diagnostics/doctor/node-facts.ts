@@ -117,7 +117,7 @@ async function disksOf({ paths, clock }: EngineContext): Promise<NodeFacts["disk
   return disks;
 }
 
-function listenersOf({ network, registry }: EngineContext): NodeFacts["listeners"] {
+export function listenersOf({ network, registry }: EngineContext): NodeFacts["listeners"] {
   const running = network.view.listeners().flatMap((entry) => {
     const container = registry.byId(entry.sandbox);
     const isReady = container?.record.state.status === "running" && container.health?.status !== "starting";

@@ -5,6 +5,7 @@ import { formatHostPort } from "../../base/net/host-port.ts";
 import { count, shown } from "../../base/text.ts";
 import { stays } from "../../swarm/manager/scheduler/pins.ts";
 import { storageName, storageOf } from "../../swarm/volumes/storage.ts";
+import { withComposeRemedy } from "../health/compose-remedies.ts";
 import { finding, type FindingSubject, aboutService } from "../health/findings.ts";
 import { nameOf } from "../../swarm/status/names.ts";
 import type { Finding } from "../health/types.ts";
@@ -47,16 +48,20 @@ function listenerFinding([first, ...rest]: readonly Failing[], key: string): Fin
   return [finding(code, service ? aboutService(service.id, service.name) : host, observed)];
 }
 
-export function checkListeners({ checked }: DoctorFacts): CheckOutcome {
-  const failing = checked.flatMap(({ subject, facts }) =>
-    facts.listeners.failing.map((listener) => ({ ...listener, host: subject })),
-  );
+export function listenerFindings(failing: readonly Failing[]): Finding[] {
   const groups = Map.groupBy(failing, ({ service, container, host, protocol, unserved }) =>
     [service?.name ?? `${host.name}/${container}`, protocol, unserved[0]?.published].join("/"),
   );
+  return [...groups].flatMap(([key, group]) => listenerFinding(group, key));
+}
+
+export function checkListeners({ checked, swarm }: DoctorFacts): CheckOutcome {
+  const failing = checked.flatMap(({ subject, facts }) =>
+    facts.listeners.failing.map((listener) => ({ ...listener, host: subject })),
+  );
   const published = checked.reduce((sum, { facts }) => sum + facts.listeners.published, 0);
   return {
-    findings: [...groups].flatMap(([key, group]) => listenerFinding(group, key)),
+    findings: listenerFindings(failing).map((found) => withComposeRemedy(found, swarm?.services ?? [])),
     observed: published > 0 ? `${count(published, "container port")} compared with the listening sockets` : "",
     skipped: "no running container publishes a port",
   };
@@ -129,7 +134,7 @@ export function checkVolumes({ swarm, checked }: DoctorFacts): CheckOutcome {
     if (allowed < 2) return moved;
     const what = `its tasks may move away from local volume ${shown([...new Set(tasks.flatMap(localVolumes))])}`;
     const why = `${allowed} nodes may run them, and on another node the volume is empty or different`;
-    return [...moved, finding("volume-unpinned", subject, { what, why })];
+    return [...moved, withComposeRemedy(finding("volume-unpinned", subject, { what, why }), [service])];
   });
   const observed = byService.size > 0 ? `${count(byService.size, "service")} with local volumes` : "";
   return {

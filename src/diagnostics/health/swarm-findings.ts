@@ -13,6 +13,7 @@ import { scheduleWarnings } from "../../swarm/manager/jobs/check.ts";
 import { nameOf } from "../../swarm/status/names.ts";
 import { aboutService, finding, subjectOf, theSwarm } from "./findings.ts";
 import type { Finding } from "./types.ts";
+import { withComposeRemedy } from "./compose-remedies.ts";
 import { serviceFinding } from "./service-findings.ts";
 import { hasFeature, hazardWithout, managersLacking } from "../../swarm/specs/features.ts";
 import { withServiceCauses } from "./causes.ts";
@@ -57,6 +58,7 @@ export function serviceStates(
 
 export function swarmFindings(swarm: SwarmSnapshot, services: readonly ServiceState[]): Finding[] {
   const nodes = swarm.nodes();
+  const specs = swarm.services();
   const { managers, spare } = quorumOf(nodes);
   const even = `${managers} managers tolerate no more failures than ${managers - 1}`;
   const unfit = { encryption: skippedNodes(swarm.networks(), nodes), ipv6: nodesWithoutIpv6Warning(nodes) };
@@ -92,7 +94,7 @@ export function swarmFindings(swarm: SwarmSnapshot, services: readonly ServiceSt
           finding("job-schedule-ambiguous", aboutService(service.id, nameOf(service)), { what, key: "schedule" }),
         ),
       ),
-    ...services.flatMap((service) => serviceFinding(service) ?? []),
+    ...services.flatMap((service) => serviceFinding(service) ?? []).map((found) => withComposeRemedy(found, specs)),
     ...enforcementWarnings(swarm, swarm.services()).map((what) =>
       finding("policy-unenforced", theSwarm, { what, key: what }),
     ),

@@ -9,6 +9,7 @@ import { resolveTaskName } from "../../swarm/status/task-names.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 import { newestTaskError } from "../rows/rows.ts";
 import { nameOf, nodeNameOf } from "../../swarm/status/names.ts";
+import { composeAdvice, isComposeService } from "../../swarm/specs/compose-services.ts";
 import { listOf } from "./listeners.ts";
 import { broken, type TraceVerdict } from "./types.ts";
 
@@ -104,7 +105,10 @@ export function noTask(
   const problem = `${label} has no healthy task`;
   const mode = service.spec?.mode;
   if (mode?.case === "replicated" && mode.value.replicas === 0n) {
-    return broken("no-task", `${problem}, because it is scaled to 0`, `run \`docker service scale ${name}=1\``);
+    const remedy = isComposeService(service)
+      ? composeAdvice("set `deploy.replicas`")
+      : `run \`docker service scale ${name}=1\``;
+    return broken("no-task", `${problem}, because it is scaled to 0`, remedy);
   }
   const running = wanted.filter(isRunning);
   if (running.length > 0) {

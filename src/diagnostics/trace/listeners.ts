@@ -3,6 +3,7 @@ import { formatHostPort } from "../../base/net/host-port.ts";
 import { HOST_PLACE } from "../../network/trace/protocol.ts";
 import { portLabel } from "./destination.ts";
 import { deliveryOf, pathEndLabel, type ProbedPath } from "./path.ts";
+import { composeAdvice } from "../../swarm/specs/compose-services.ts";
 import { broken, type TraceVerdict } from "./types.ts";
 import { isLoopback } from "../../base/net/address.ts";
 import { shellWord } from "../../base/quoting.ts";
@@ -69,9 +70,11 @@ export function listenerFault(path: ProbedPath): TraceVerdict | undefined {
   return broken(
     "wrong-target-port",
     `Published port ${published.port} leads to port ${wanted} of ${name}, which listens on port ${ports}`,
-    published.isMesh
-      ? `run \`docker service update ${change} ${shellWord(published.owner)}\``
-      : `publish it as ${published.port}:${first.port}${udp}`,
+    published.isCompose
+      ? composeAdvice(`set the entry of \`ports\` to ${published.port}:${first.port}${udp}`)
+      : published.isMesh
+        ? `run \`docker service update ${change} ${shellWord(published.owner)}\``
+        : `publish it as ${published.port}:${first.port}${udp}`,
   );
 }
 

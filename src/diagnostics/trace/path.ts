@@ -44,7 +44,13 @@ export interface ProbedPath {
   /** The host at whose published port the probe enters. */
   readonly entry?: ObservedHost | undefined;
   readonly published?:
-    | { readonly port: number; readonly owner: string; readonly isMesh: boolean; readonly proxied: boolean }
+    | {
+        readonly port: number;
+        readonly owner: string;
+        readonly isMesh: boolean;
+        readonly proxied: boolean;
+        readonly isCompose?: boolean;
+      }
     | undefined;
   readonly target: PathEnd & { readonly address: string; readonly port: number };
   /** The network of the last hop; undefined if the target is reached by routing. */

@@ -7,6 +7,7 @@ import { nameOf } from "../../swarm/status/names.ts";
 import { type TraceNode, whyFailed } from "./agents.ts";
 import { portLabel, type TraceDestination } from "./destination.ts";
 import { isRunning, noTask, serviceNamed } from "./directory.ts";
+import { composeAdvice, isComposeService } from "../../swarm/specs/compose-services.ts";
 import { listOf } from "./listeners.ts";
 import { type DeadEnd, routeWay, type TraceRoute } from "./route.ts";
 import type { TraceScope } from "./scope.ts";
@@ -64,7 +65,9 @@ export async function findEntry(
     const remedy =
       candidates.length > 0
         ? `connect to ${listOf(candidates.map(portLabel))}, which it publishes`
-        : `add one with ${service ? "`docker service update --publish-add`" : "`docker run --publish`"}`;
+        : service && isComposeService(service)
+          ? composeAdvice("add one to `ports`")
+          : `add one with ${service ? "`docker service update --publish-add`" : "`docker run --publish`"}`;
     return { steps: [], verdict: broken("not-published", problem, remedy) };
   }
   const { port, protocol } = chosen;
@@ -159,6 +162,7 @@ export async function throughNode(
     );
   }
   const ways = port.ways.map((way) => routeWay(scope, way, node, port.network));
+  const isCompose = swarm?.services().some((owner) => nameOf(owner) === port.owner && isComposeService(owner)) ?? false;
   const leads = port.isMesh
     ? `the routing mesh of ${port.owner}: one of ${ways.length}, ${port.choice}`
     : `DNAT to ${ways[0]?.name}`;
@@ -171,7 +175,7 @@ export async function throughNode(
     ],
     ways,
     front: way.address,
-    entry: { node, port },
+    entry: { node, port: { ...port, isCompose } },
     tunnel: { dataPath: found.host.dataPath, port: found.host.dataPathPort },
   };
 }

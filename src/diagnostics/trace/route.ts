@@ -28,6 +28,7 @@ import {
   taskLabel,
   tasksNamed,
 } from "./directory.ts";
+import { composeAdvice, isComposeService } from "../../swarm/specs/compose-services.ts";
 import { listOf } from "./listeners.ts";
 import type { TraceScope, TraceSource } from "./scope.ts";
 import { broken, type TraceStep, type TraceVerdict } from "./types.ts";
@@ -46,7 +47,7 @@ export interface TraceRoute {
   /** The virtual IP or the node's address that leads to the ways; "" if they are addressed directly. */
   readonly front: string;
   /** The published port at `front`. */
-  readonly entry?: { readonly node: TraceNode; readonly port: TracedPort };
+  readonly entry?: { readonly node: TraceNode; readonly port: TracedPort & { readonly isCompose: boolean } };
   /** The data path address and port of the host at which the VXLAN tunnels to the targets begin. */
   readonly tunnel: { readonly dataPath: string; readonly port: number };
   readonly notes: readonly string[];
@@ -160,10 +161,14 @@ function otherNetwork(
   if (networkIdsOf(service.spec).some((id) => own.some((network) => network.id === id))) return undefined;
   const theirs = networkNamesOf(swarm, service);
   const caller = swarm.service(source.service ?? "");
+  const attach = (member: Service, network: string) =>
+    isComposeService(member)
+      ? composeAdvice(`add the network ${network} to the \`networks\` of ${nameOf(member)}`)
+      : `run \`docker service update --network-add ${shellWord(network)} ${nameOf(member)}\``;
   const remedy = !theirs[0]
-    ? `run \`docker service update --network-add ${shellWord(own.find(({ driver }) => driver === "overlay")?.name ?? "NETWORK")} ${nameOf(service)}\``
+    ? attach(service, own.find(({ driver }) => driver === "overlay")?.name ?? "NETWORK")
     : caller
-      ? `run \`docker service update --network-add ${shellWord(theirs[0] ?? "NETWORK")} ${nameOf(caller)}\``
+      ? attach(caller, theirs[0])
       : source.place === HOST_PLACE
         ? "connect to a published port instead"
         : `run \`docker network connect ${shellWord(theirs[0] ?? "NETWORK")} ${shellWord(source.name)}\``;

@@ -5,6 +5,7 @@ import { isDeepStrictEqual } from "node:util";
 import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
 import type { ContainerSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import { containerOf } from "../../specs/image-pin.ts";
+import { composeAdvice, isComposeService } from "../../specs/compose-services.ts";
 import { stackOf } from "../../specs/start-order.ts";
 import { nameOf } from "../../status/names.ts";
 import type { Reader } from "../../store/memory.ts";
@@ -20,6 +21,7 @@ export function rollbackRefusal(service: Service, view: Reader): string | undefi
 function remedy(service: Service): string {
   const name = nameOf(service);
   const stack = stackOf(service.spec);
+  if (isComposeService(service)) return composeAdvice("undo the change");
   if (stack !== "") return `deploy the previous stack file instead: docker stack deploy -c FILE ${stack}`;
   const previous = containerOf(service.previousSpec?.task);
   const current = containerOf(service.spec?.task);

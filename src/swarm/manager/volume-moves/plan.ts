@@ -6,6 +6,7 @@ import type { Node, Task, VolumeMove, VolumePin } from "#proto/docker/swarmkit/o
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
 import { Mount_Type, NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { notFound } from "../../../base/errors.ts";
+import { composeAdvice, isComposeService } from "../../specs/compose-services.ts";
 import { hasFeature, managersLacking } from "../../specs/features.ts";
 import { nameOf, nodeNameOf } from "../../status/names.ts";
 import { anonymousPaths, isBindPath, mountsOf } from "../../volumes/storage.ts";
@@ -20,7 +21,7 @@ import { book } from "../scheduler/place.ts";
 import { isDesiredRunning, isGlobal, isJob, isLost, isOnNode, isReconnecting } from "../tasks.ts";
 import { allMoves, blocksAccess, isMove, isReinstate, isUnderWay, volumeUsedBy } from "./record.ts";
 import { reinstatedTasks } from "./reinstate.ts";
-import { placementRemedies, convertBind, pinCommandLine } from "./remedies.ts";
+import { placementAdvice, placementRemedies, convertBind, pinCommandLine } from "./remedies.ts";
 import { groupOf, memberLabel, type Member, memberOf, unpinnedVolumes } from "./members.ts";
 import { hasOneReplica, olderManager, unpinnedHome } from "./unpinned.ts";
 
@@ -107,7 +108,8 @@ export function planVolumeMove(subject: MoveSubject, view: Reader): StoredMovePl
     ...[...group].flatMap(([member, sources]) =>
       sources.filter(isBindPath).map((path) => {
         const reason = `${memberLabel(member)} writes to the bind mount ${path}: only volumes can be moved`;
-        return refusal(reason, ...convertBind(member, path, source, pins));
+        const { advice, commands } = convertBind(member, path, source, pins);
+        return refusal(`${reason}${advice}`, ...commands);
       }),
     ),
     ...unpinnedRefusals(members, sourceNodeId, view),
@@ -156,6 +158,10 @@ function otherUsers(
     if (!service || !task || stays(service) || isAccessTask(task)) return [];
     if (members.some((member) => member.service.id === id)) return [];
     const uses = `${nameOf(service)} also uses volume ${volumeUsedBy(task, volumes)}`;
+    if (isGlobal(service) && isComposeService(service))
+      return refusal(
+        `the global service ${uses}; ${composeAdvice(`add node.id!=${nodeId} to its deploy.placement.constraints`)}`,
+      );
     return isGlobal(service)
       ? refusal(
           `the global service ${uses}`,
@@ -231,9 +237,9 @@ function targetRefusals(
     const pipeline = new FilterPipeline(member.next, nodes.all());
     if (!pipeline.check(info)) {
       const why = pipeline.explain().replace(/^no suitable node \((.*?)( on 1 node)?\)/, "$1");
-      refusals.push(
-        refusal(`${memberLabel(member)} cannot run on ${name}: ${why}`, ...placementRemedies(member.service, target)),
-      );
+      const commands = placementRemedies(member.service, target);
+      const advice = placementAdvice(member.service, commands);
+      refusals.push(refusal(`${memberLabel(member)} cannot run on ${name}: ${why}${advice}`, ...commands));
     } else if (!isJob(member.service) && member.tasks.some(isDesiredRunning)) {
       booked.set(member, { ...member.next, assignedGenericResources: [...book(member.next, info).generic] });
     }

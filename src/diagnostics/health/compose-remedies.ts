@@ -1,0 +1,20 @@
+/** The remedies that change a service's spec, worded for a service of a Compose project. Pure. */
+import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
+import { composeAdvice, isComposeService } from "../../swarm/specs/compose-services.ts";
+import type { ProblemCode } from "./findings.ts";
+import type { Finding } from "./types.ts";
+
+const edits: ReadonlyMap<string, string> = new Map<ProblemCode, string>([
+  ["service-memory", "Raise `mem_limit` or `deploy.resources.limits.memory`"],
+  ["service-rerun", "A server must stay in the foreground. If it is meant to run once, set `restart: on-failure`"],
+  ["service-resources", "Add a node, or lower `mem_reservation` or `deploy.resources.reservations`"],
+  ["service-placement", "Add a node that fits it, or change `deploy.placement`"],
+  ["listener-missing", "Make the program listen on the target port, or correct `ports`"],
+  ["volume-unpinned", "Set `skein.placement.stay=true` under `deploy.labels`"],
+]);
+
+export function withComposeRemedy(found: Finding, services: readonly Service[]): Finding {
+  const edit = found.kind === "service" && edits.get(found.code);
+  const service = edit && services.find(({ id }) => id === found.about);
+  return service && isComposeService(service) ? { ...found, remedy: `${composeAdvice(edit)}.` } : found;
+}
