@@ -9,5 +9,11 @@ export function doctorRoutes({ doctor }: Diagnostics): ApiRoute[] {
     route("GET", "/skein/v1/doctor", async ({ signal }) => json(await doctor.report(signal))),
     // What this node contributes to a manager's report.
     remoteRoute("GET", "/skein/v1/doctor/facts", async () => json(await doctor.facts())),
+    // The report's findings about the published ports of `services`, a list of IDs with commas. `skein wait` prints them.
+    route("GET", "/skein/v1/doctor/ports", async ({ query }) =>
+      json({ findings: await doctor.refusedPorts(query.string("services").split(",")) }),
+    ),
+    // What this node contributes to those findings.
+    remoteRoute("GET", "/skein/v1/doctor/listeners", async () => json(await doctor.listeners())),
   ];
 }

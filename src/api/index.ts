@@ -19,6 +19,7 @@ import { distributionRoutes } from "./distribution.ts";
 import { doctorRoutes } from "./doctor.ts";
 import { execRoutes } from "./exec.ts";
 import { flowRoutes } from "./flows.ts";
+import { hostPathRoutes } from "./host-paths.ts";
 import type { ApiTlsFiles } from "./http/endpoint.ts";
 import type { ApiRequest } from "./http/request.ts";
 import { type ApiRoute, Router } from "./http/router.ts";
@@ -78,6 +79,7 @@ export function apiRoutes(options: ApiOptions): ApiRoute[] {
     ...volumeTransferRoutes(engine),
     ...currentIfPossible(() => engine.swarm, networkRoutes(engine)),
     ...volumeRoutes(engine),
+    ...hostPathRoutes,
     ...pluginRoutes(engine),
     ...allSwarmRoutes({
       node: () => engine.swarm,

@@ -6,6 +6,7 @@ import { printableLine, withPrintableLines } from "../base/quoting.ts";
 import { systemClock } from "../base/time/clock.ts";
 import { parseDuration } from "../base/time/duration.ts";
 import { OutputCutter } from "../console/container-logs.ts";
+import type { Finding } from "../diagnostics/health/types.ts";
 import type { NamedVerdict, VerdictList } from "../diagnostics/rows/types.ts";
 import { servingText } from "../diagnostics/rows/verdict-text.ts";
 import { contextOption, type EngineFlags, engineOf, hostOption } from "./engine-selection.ts";
@@ -24,6 +25,8 @@ export interface WaitFlags extends OutputFlags {
 interface ReportedService extends NamedVerdict {
   readonly lastLines?: readonly string[];
   readonly logError?: string;
+  /** About published ports that refuse connections. They do not change the result. */
+  readonly warnings?: readonly string[];
 }
 
 export interface WaitReport {
@@ -68,6 +71,24 @@ async function withLastLines(target: EngineAddress, service: NamedVerdict): Prom
   } catch (error) {
     return { ...service, lastLines, logError: messageOf(error) };
   }
+}
+
+/** The release has its result already, so a manager that cannot check the ports only leaves the warnings out. */
+async function withPortWarnings(target: EngineAddress, services: readonly ReportedService[]) {
+  const ids = services.flatMap(({ id, state }) => (state === "ready" ? id : []));
+  const response = await call(target, { path: `/skein/v1/doctor/ports?services=${ids.join(",")}` }).catch(
+    () => undefined,
+  );
+  const { findings = [] } = (response ?? {}) as { findings?: readonly Finding[] };
+  return services.map((service) => {
+    const warnings = findings
+      .filter(({ about }) => about === service.id)
+      .map(({ code, what, why, remedy }) => {
+        const patience = code === "listener-missing" ? " If it is only slow to start, give it a health check." : "";
+        return `${what}: ${why}. ${remedy}${patience}`;
+      });
+    return warnings.length > 0 ? { ...service, warnings } : service;
+  });
 }
 
 function progressLine({ name, done, wanted, cause, summary, reason }: NamedVerdict): string {
@@ -124,8 +145,13 @@ export async function waitForRelease(
   const outcome = {
     name,
     result,
-    services: await Promise.all(services.map((service) => withLastLines(target, service))),
+    services: await withPortWarnings(
+      target,
+      await Promise.all(services.map((service) => withLastLines(target, service))),
+    ),
   };
+  for (const { name: service, warnings = [] } of outcome.services)
+    for (const warning of warnings) report(flags, printableLine(`warning: service ${service}: ${warning}`));
   report(flags, reportText(outcome));
   return outcome;
 }

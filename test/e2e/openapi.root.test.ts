@@ -4,6 +4,7 @@ import { readFileSync } from "node:fs";
 import { test } from "node:test";
 import * as z from "zod";
 import { call, hijackConnection, lines } from "../../src/base/engine-client.ts";
+import { emptyDirectoryArchive } from "../../src/cli/deploy/path-archive.ts";
 import { TestLab } from "../support/lab.ts";
 import { eventually } from "../support/wait.ts";
 
@@ -53,6 +54,12 @@ test("every route responds as described", async () => {
   }
   const plain = "status networks gossip services ports usage events flows doctor doctor/facts rebalance rebalance/plan";
   for (const path of [...plain.split(" "), "swarm/networks", "images/clock"]) await check(`GET ${path}`);
+  await check("GET doctor/listeners");
+  await check("GET doctor/ports", `doctor/ports?services=${await docker("service inspect -f {{.ID}} s_web")}`);
+  await check("POST services/warnings", "", web.Spec);
+  const root = `${lab.host("manager").stateDir}/copied`;
+  await check("PUT paths/content", `paths/content?root=${root}`, emptyDirectoryArchive());
+  await check("POST paths/summaries", "", { paths: [{ path: root, withFiles: true }] });
   await check("GET networks/{name}", "networks/net");
   await check("GET services/{name}", "services/s_web");
   await check("GET ports/{port}", "ports/8080");

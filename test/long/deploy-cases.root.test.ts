@@ -115,7 +115,7 @@ describe("skein deploy", { concurrency: true }, () => {
     assert.match(stdout, /continue +job again_migrate/);
   });
 
-  test("sends builds, files and secrets over TLS, and refuses the client's directories", async () => {
+  test("sends builds, files and secrets over TLS, and asks before it sends a writable directory", async () => {
     const build = { dockerfile_inline: "FROM busybox\nRUN echo built >/built" };
     const file = (volumes: string[]) => ({
       "production.yaml": {
@@ -136,7 +136,7 @@ describe("skein deploy", { concurrency: true }, () => {
       first: `DOCKER_TLS_VERIFY=1 DOCKER_CERT_PATH=certs ${deploy} -H ${host}`,
       second: `${deploy} --context far`,
     };
-    assert.match(await project.shell(`! ${commands.first} 2>&1`), /is on this machine, and not on the nodes/);
+    assert.match(await project.shell(`! ${commands.first} 2>&1`), /copy it with --copy \./);
 
     for (const [key, command] of Object.entries(commands)) {
       project.write({ ...file(["./key:/etc/key:ro"]), key }, 0o600);

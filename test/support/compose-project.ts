@@ -26,10 +26,11 @@ export class LabProject implements AsyncDisposable {
     this.directory = join(this.#root, name);
   }
 
-  static async create(lab: TestLab, name: string, files: ProjectFiles): Promise<LabProject> {
+  /** With `isLaptop`, the manager does not see the project either. */
+  static async create(lab: TestLab, name: string, files: ProjectFiles, { isLaptop = false } = {}): Promise<LabProject> {
     const project = new LabProject(lab, name);
     project.write(files);
-    for (const { name: worker } of lab.lab.spec.hosts.slice(1))
+    for (const { name: worker } of lab.lab.spec.hosts.slice(isLaptop ? 0 : 1))
       assert.equal((await lab.in(worker, "mount", "-n", "-t", "tmpfs", "hidden", project.#root)).code, 0);
     return project;
   }

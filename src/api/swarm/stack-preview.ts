@@ -4,6 +4,7 @@ import { ServiceSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { withDefaults } from "../../swarm/specs/defaults.ts";
 import { hasContent } from "../../swarm/manager/control/dependencies.ts";
 import { checkSpecAlone } from "../../swarm/manager/control/validate.ts";
+import { dataWarnings } from "../../swarm/volumes/pin-warnings.ts";
 import { json } from "../http/reply.ts";
 import type { ApiRoute } from "../http/router.ts";
 import { configSpec, configSpecToProto, secretSpec, secretSpecToProto } from "./convert/secret.ts";
@@ -24,6 +25,16 @@ export function stackPreviewRoutes(api: SwarmApi): ApiRoute[] {
       const spec = serviceSpecToProto(body);
       if (request.query.bool("check")) checkSpecAlone(spec, control.named("service", body.Name));
       return json(serviceToJson(withDefaults(create(ServiceSchema, { spec }))).Spec);
+    }),
+    // The warnings about pins and data that creating or updating the service with this spec would give.
+    swarmRoute("POST", "/skein/v1/services/warnings", async (request) => {
+      const body = specForApiVersion(await request.json(serviceSpec), request);
+      const control = controlOf(api);
+      const service = control.named("service", body.Name);
+      const changed = { ...(service ?? create(ServiceSchema)), spec: serviceSpecToProto(body) };
+      return json({
+        warnings: dataWarnings({ ...(service && { service }), cluster: control.cluster() }, changed, control),
+      });
     }),
     // Whether a secret's spec has other content than the stored one.
     swarmRoute("POST", "/skein/v1/secrets/:id/plan", async (request) => {

@@ -16,6 +16,14 @@ export function deployCommand(): Command {
     .option("--profile <name>", "a profile to enable; may be repeated", collect)
     .option("--env-file <path>", "a file of variables to use instead of .env; may be repeated", collect)
     .option("--ignore <key>", "deploy without a key that would be refused; may be repeated", collect)
+    .option("--node-directory <path>", "the project's directory on its node; later deploys remember it")
+    .option("--copy <path>", "copy a mounted path to a node that has nothing there; may be repeated", collect)
+    .option("--use-node <path>", "use what the node has at a mounted path; may be repeated", collect)
+    .option(
+      "--overwrite <path>",
+      "replace a file or directory of the node, which keeps the old one; may be repeated",
+      collect,
+    )
     .option("--prune", "remove the stack's services that are no longer in the project")
     .option("--dry-run", "build and show the plan, but deploy nothing")
     .addOption(new Option("--print", "only print the translated stack file").conflicts("dryRun"))

@@ -1,4 +1,4 @@
-/** The steps of `skein deploy`. Nothing in the swarm changes before `applyPlan`. */
+/** The steps of `skein deploy`. Nothing in the swarm changes before the plan is accepted. */
 import { isDeepStrictEqual } from "node:util";
 import { call, type EngineAddress, formatAddress } from "../../base/engine-client.ts";
 import { conflict, invalid, messageOf, SkeinError } from "../../base/errors.ts";
@@ -14,10 +14,18 @@ import { readVerdicts, type WaitFlags, waitForRelease } from "../wait.ts";
 import { ProjectBuilds } from "./builds.ts";
 import { DockerClients } from "./clients.ts";
 import { type ComposeFlags, inspectClientFile, type LoadedProject, loadProject } from "./compose.ts";
+import { readDataWarnings } from "./data-warnings.ts";
 import { chooseServiceImage, describeServiceImage, findManagerImage } from "./images.ts";
 import { servicesReplacedAnyway } from "./new-defaults.ts";
 import { addressLine, continuingJobs, type DeployPlan, planHasChanges, planLines } from "./plan.ts";
 import { resumeServices } from "./resume.ts";
+import {
+  chosenNodeDirectory,
+  type PathFlags,
+  type PathPlan,
+  planProjectPaths,
+  withProjectPaths,
+} from "./project-paths.ts";
 import { runStackCli, withoutUpdates } from "./stack-cli.ts";
 import { servicesToStart } from "./stopped.ts";
 import { filterQuery, readDecoded, surveySwarm, unknownSwarm } from "./survey.ts";
@@ -33,8 +41,9 @@ import {
 } from "./translate/inputs.ts";
 import { EXTENSION_KEY, renderStackFile } from "./translate/stack-file.ts";
 import { translateProject } from "./translate/translate.ts";
+import { readWrittenPaths } from "./written-paths.ts";
 
-export interface DeployFlags extends ComposeFlags, WaitFlags {
+export interface DeployFlags extends ComposeFlags, PathFlags, WaitFlags {
   readonly ignore?: readonly string[];
   readonly prune?: boolean;
   readonly dryRun?: boolean;
@@ -48,12 +57,15 @@ interface DeploySession {
   readonly clients: DockerClients;
   readonly loaded: LoadedProject;
   readonly findings: DeployFindings;
+  readonly writtenPaths: ReadonlyMap<string, string>;
 }
 
 const FIRST_DEPLOY_HINT = `
 docker compose no longer controls this project: its stop and down would do nothing. Use skein compose run, stop,
 start and restart. "Daily commands" in the manual's deploy.md lists the other equivalents, and the way back.
 `;
+
+type PlanningSession = DeploySession & { readonly paths: PathPlan };
 
 const asText = (lines: Iterable<string>): string => [...lines].map((line) => `${printableLine(line)}\n`).join("");
 
@@ -64,17 +76,20 @@ export async function deployProject(target: EngineAddress, flags: DeployFlags): 
   using clients = new DockerClients(target);
   await clients.require("the docker command");
   await clients.require("Docker Compose");
-  const session = { target, flags, clients, findings, loaded: await loadProject(clients, flags, findings) };
+  const loaded = await loadProject(clients, flags, findings);
+  const writtenPaths = await readWrittenPaths(loaded, clients.scratch);
+  const session = { target, flags, clients, findings, loaded, writtenPaths };
   if (flags.print) return await printTranslation(session);
 
   const { name } = session.loaded.project;
-  const swarm = await surveySwarm(target, session.loaded.project, findings);
+  const swarm = await surveySwarm(target, loaded.project, findings, loaded.directory);
   const running = await loadStack(target, name);
   const prunable = await prunableServices(session, swarm);
   const removed = flags.prune ? prunable : [];
   // A first translation without the images finds most problems before the slow steps.
   const outline = translate(session, swarm, new Map());
   findConflicts(outline, removed, flags.prune ? [] : prunable);
+  const paths = await planProjectPaths(target, outline, flags);
   // Unless the deploy ends here anyway, Compose keeps serving during the builds and pulls, which are slow and may fail.
   if (findings.problems.size > 0) checkComposeRemains(outline);
   findings.throwProblems();
@@ -91,7 +106,7 @@ export async function deployProject(target: EngineAddress, flags: DeployFlags): 
   checkComposeRemains(draft);
   findings.throwProblems();
 
-  const { stack, plan } = await planWithNewDefaults(session, draft, running, removed);
+  const { stack, plan } = await planWithNewDefaults({ ...session, paths }, draft, running, removed);
   showPlan(session, plan, running);
   const hasChanges = planHasChanges(plan);
   if (!hasChanges) writeStdout("Nothing needs to change.\n");
@@ -103,7 +118,9 @@ export async function deployProject(target: EngineAddress, flags: DeployFlags): 
       throw conflict(`the stack ${name} has changed since the plan was made, so nothing was deployed; deploy again`);
   }
   await builds.setTags();
-  if (hasChanges) await applyPlan(session, stack, plan);
+  await withProjectPaths(target, stack, paths, async () => {
+    if (hasChanges) await applyPlan(session, stack, plan);
+  });
   await resumeServices(target, stack.project, plan.resumed ?? []);
 
   const services = plan.comparison.services.map((service) => service.name);
@@ -116,15 +133,17 @@ export async function deployProject(target: EngineAddress, flags: DeployFlags): 
   if (running.services.length === 0) writeStdout(FIRST_DEPLOY_HINT);
 }
 
-function translate({ target, loaded, findings }: DeploySession, swarm: SwarmSurvey, images: Map<string, ServiceImage>) {
-  const isRemote = target.kind !== "unix";
-  return translateProject({ ...loaded, swarm, images, isRemote, fileAt: inspectClientFile }, findings);
+function translate(session: DeploySession, swarm: SwarmSurvey, images: Map<string, ServiceImage>) {
+  const { target, flags, loaded, findings, writtenPaths } = session;
+  const isRemote = target.kind !== "unix" || swarm.lacksClientFiles === true;
+  const paths = { isRemote, writtenPaths, ...chosenNodeDirectory(flags, isRemote) };
+  return translateProject({ ...loaded, ...paths, swarm, images, fileAt: inspectClientFile }, findings);
 }
 
 /** Prints the stack file for `--print`. It neither builds nor pulls images, and works without a swarm. */
 async function printTranslation(session: DeploySession): Promise<void> {
   const { target, loaded, findings } = session;
-  const swarm = await surveySwarm(target, loaded.project, findings).catch((error) => {
+  const swarm = await surveySwarm(target, loaded.project, findings, loaded.directory).catch((error) => {
     findings.note("swarm", `${messageOf(error)}; this is the file for a first deploy, with a placeholder as its node`);
     return unknownSwarm;
   });
@@ -166,7 +185,7 @@ async function prunableServices({ loaded, flags }: DeploySession, swarm: SwarmSu
 
 /** Plans the deploy, and plans it again if services that it replaces anyway gain defaults that they lack. */
 async function planWithNewDefaults(
-  session: DeploySession,
+  session: PlanningSession,
   draft: StackDraft,
   running: RunningStack,
   removed: readonly string[],
@@ -183,7 +202,7 @@ async function planWithNewDefaults(
 }
 
 async function makePlan(
-  { target, clients }: DeploySession,
+  { target, clients, paths }: PlanningSession,
   stack: StackDraft,
   running: RunningStack,
   removed: readonly string[],
@@ -191,7 +210,9 @@ async function makePlan(
 ): Promise<DeployPlan> {
   const { swarm } = stack;
   const started = servicesToStart(stack, verdicts);
-  const comparison = await compareDeploy(target, running, (engine) => runStackCli(clients, stack, started, engine));
+  const comparison = await compareDeploy(target, running, (engine) =>
+    runStackCli(clients, stack, [...started, ...paths.restarts], engine),
+  );
   return {
     comparison: comparison as DeployPlan["comparison"],
     swarm,
@@ -201,6 +222,8 @@ async function makePlan(
     resumed: comparison.services.flatMap(({ name }) =>
       verdicts.some((own) => own.name === name && own.stopped) ? name : [],
     ),
+    paths,
+    warnings: await readDataWarnings(target, comparison),
     failed: verdicts.filter(({ state }) => state === "failed").map(({ name }) => name),
     completing: verdicts.filter(({ cause }) => cause === "completing").map(({ name }) => name),
   };
@@ -214,6 +237,7 @@ function showPlan({ target, loaded, findings }: DeploySession, plan: DeployPlan,
       `Stack: ${running.name}`,
       `Swarm: ${swarm.swarmId}, through ${surveyedNodeName(swarm, swarm.nodeId)} (${formatAddress(target)})`,
       `Files: ${loaded.files.join(", ")}${loaded.mayReadOthers ? ", and any others that these refer to" : ""}`,
+      ...(plan.paths?.heading ?? []),
       "",
       ...planLines(plan),
       ...(notes.length > 0 ? ["", "Notes:", ...notes] : []),
@@ -223,7 +247,9 @@ function showPlan({ target, loaded, findings }: DeploySession, plan: DeployPlan,
 }
 
 async function applyPlan({ target, clients }: DeploySession, stack: StackDraft, plan: DeployPlan) {
-  const { removed, started } = plan;
+  const { removed } = plan;
+  const forced = [...plan.started, ...(plan.paths?.restarts ?? [])];
+  const planned = [...(plan.warnings?.values() ?? [])].flat();
   writeStdout(`Deploying ${stack.project.name}\n`);
   try {
     // Each anonymous volume that is taken over from Compose is recorded in a config. These configs are outside the
@@ -234,9 +260,8 @@ async function applyPlan({ target, clients }: DeploySession, stack: StackDraft, 
       await call(target, { method: "POST", path: "/configs/create", body });
     }
     for (const name of removed) await call(target, { method: "DELETE", path: `/services/${name}` });
-    writeStderr(
-      asText(await runStackCli(clients, stack, started, withoutUpdates(continuingJobs(plan), forwardTo(target)))),
-    );
+    const warnings = await runStackCli(clients, stack, forced, withoutUpdates(continuingJobs(plan), forwardTo(target)));
+    writeStderr(asText(warnings.filter((warning) => !planned.includes(warning))));
   } catch (error) {
     const hint = "a part of the plan may have been applied; deploy again to complete it";
     throw new SkeinError("unavailable", messageOf(error), { hint });

@@ -9,7 +9,10 @@ import { redactService } from "../../console/redact.ts";
 import { differingPaths, listAt, type RunningStack } from "../../console/stacks/compare.ts";
 import type { StackComparison } from "../../console/types.ts";
 import type { PlanView } from "../../diagnostics/inspect/types.ts";
+import { hostAccess, newTies } from "./access.ts";
+import type { PathPlan } from "./project-paths.ts";
 import { type DeployedService, deployedSpec, type SwarmSurvey, surveyedNodeName } from "./translate/inputs.ts";
+import { deployedMounts } from "./translate/paths.ts";
 
 type ComparedService = StackComparison<PlanView>["services"][number];
 type ServicePort = DeployedService["Endpoint"]["Ports"][number];
@@ -28,6 +31,9 @@ export interface DeployPlan {
   readonly failed: readonly string[];
   /** The services whose running tasks have yet to complete. */
   readonly completing: readonly string[];
+  readonly paths?: PathPlan;
+  /** The managers' warnings about data, by service. */
+  readonly warnings?: ReadonlyMap<string, readonly string[]>;
 }
 
 const isJobSpec = (spec: unknown): boolean =>
@@ -38,12 +44,14 @@ const runsAtDeploy = (spec: unknown): boolean => isJobSpec(spec) && !valueAt(spe
  * Whether anything needs to be deployed. Every deploy runs the jobs again, but an unchanged job counts as a reason to
  * deploy only if it has failed.
  */
-export function planHasChanges({ comparison, removed, failed, resumed = [] }: DeployPlan): boolean {
+export function planHasChanges({ comparison, removed, failed, paths, resumed = [] }: DeployPlan): boolean {
   if (resumed.length > 0) return true;
   const needsDeploy = ({ name, changed, plan, after }: ComparedService) =>
     changed || (isJobSpec(after) ? failed.includes(name) : plan !== undefined);
   const { networks, contents, services } = comparison;
-  return removed.length + networks.length + contents.length > 0 || services.some(needsDeploy);
+  return (
+    removed.length + networks.length + contents.length + (paths?.steps.length ?? 0) > 0 || services.some(needsDeploy)
+  );
 }
 
 /** Returns the unchanged jobs that are in the middle of a run. An update would kill that run, so they get none. */
@@ -63,7 +71,11 @@ export function planLines(plan: DeployPlan): string[] {
     ...comparison.networks.map((name) => row("create", `network ${name}`)),
     ...comparison.contents.map(({ kind, name, isNew }) => row(isNew ? "create" : "change", `${kind} ${name}`)),
     ...volumeLines(plan),
-    ...comparison.services.flatMap((service) => serviceLines(service, isDeployed, plan)),
+    ...pathLines(plan),
+    ...comparison.services.flatMap((service) => [
+      ...serviceLines(service, isDeployed, plan),
+      ...consequenceLines(service, plan),
+    ]),
     ...(plan.resumed ?? []).map((name) => row("start", `${name}, which skein compose stop has stopped`)),
     ...specs.flatMap(({ Name, Labels, EndpointSpec }) =>
       EndpointSpec.Ports.map((port) => {
@@ -102,6 +114,29 @@ function volumeLines({ comparison: { services }, swarm }: DeployPlan): string[] 
   // When a service gains replicas, its volume becomes the first branch of a template.
   const isKept = (name: string) => after.has(name) || after.values().some((source) => source.includes(`}}${name}{{`));
   return [...added, ...[...before].filter((name) => !isKept(name)).map((name) => row("left over", `volume ${name}`))];
+}
+
+function pathLines({ comparison: { services }, paths }: DeployPlan): string[] {
+  const mounts = (side: "before" | "after") =>
+    services.flatMap((service) => deployedMounts(deployedSpec(service[side], "")));
+  const kept = mounts("after").map(({ path }) => path);
+  const left = mounts("before").filter(
+    ({ path, isWritable }) => isWritable && !kept.includes(path) && !path.endsWith(".sock"),
+  );
+  return [
+    ...(paths?.rows ?? []).map(([action, text]) => row(action, text)),
+    ...new Set(left.map(({ path }) => row("left over", `host path ${path}`))),
+  ];
+}
+
+function consequenceLines({ name, before, after, changed }: ComparedService, plan: DeployPlan): string[] {
+  if (!changed) return [];
+  return [
+    ...(plan.paths?.restarts.includes(name) ? ["needs new tasks to see the copied files"] : []),
+    ...newTies(before, after, plan.swarm),
+    ...hostAccess(after, plan.networks).map((access) => `host access: ${access}`),
+    ...(plan.warnings?.get(name) ?? []).map((warning) => `warning: ${warning}`),
+  ].map(detail);
 }
 
 function serviceLines(service: ComparedService, isDeployed: boolean, deploy: DeployPlan): string[] {

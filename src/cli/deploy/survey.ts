@@ -3,10 +3,13 @@
  * containers that Compose has created on any node.
  */
 import { Semaphore } from "../../base/async.ts";
-import { call, type EngineAddress, engineRequest } from "../../base/engine-client.ts";
-import { messageOf } from "../../base/errors.ts";
+import { call, type EngineAddress, EngineRefusal, engineRequest } from "../../base/engine-client.ts";
+import { messageOf, unavailable } from "../../base/errors.ts";
 import { anything, bool, type Decoder, dict, list, str, struct } from "../../base/go-json.ts";
+import { type PathSummary, summarizePath } from "../../base/storage/path-summary.ts";
 import type { StatefulSlotList } from "../../swarm/volumes/slot-views.ts";
+import { readProjectRecord } from "./project-record.ts";
+import { isCommonPath } from "./translate/draft.ts";
 import type { DeployFindings } from "./translate/findings.ts";
 import { type ComposeContainer, deployedService, type SwarmSurvey } from "./translate/inputs.ts";
 import { ADOPTION_PREFIX } from "./translate/mounts.ts";
@@ -37,7 +40,7 @@ const container = struct({
   State: struct({ Running: bool }),
   Config: struct({ Labels: dict(str), Hostname: str }),
   HostConfig: struct({ RestartPolicy: struct({ Name: str }) }),
-  Mounts: list(struct({ Type: str, Name: str, Destination: str })),
+  Mounts: list(struct({ Type: str, Name: str, Source: str, Destination: str })),
 });
 
 export const filterQuery = (filters: object): string => `filters=${encodeURIComponent(JSON.stringify(filters))}`;
@@ -45,6 +48,33 @@ export const filterQuery = (filters: object): string => `filters=${encodeURIComp
 export async function readDecoded<T>(target: EngineAddress, path: string, decode: Decoder<T>): Promise<T> {
   const signal = target.kind === "node" ? AbortSignal.timeout(NODE_TIMEOUT_MS) : undefined;
   return decode(await call(target, { path, signal }), "");
+}
+
+const pathSummary = struct({
+  kind: str,
+  identity: str,
+  files: list(struct({ name: str, signature: str })),
+  isListed: bool,
+  isRead: bool,
+});
+
+export async function summarizeOnNode(
+  target: EngineAddress,
+  paths: readonly { path: string; withFiles?: boolean }[],
+): Promise<readonly PathSummary[]> {
+  try {
+    const response = await call(target, { method: "POST", path: "/skein/v1/paths/summaries", body: { paths } });
+    return struct({ summaries: list(pathSummary) })(response, "").summaries;
+  } catch (error) {
+    const isOlder = error instanceof EngineRefusal && error.code === "notFound";
+    throw isOlder ? unavailable("the node runs an earlier version of Skein") : error;
+  }
+}
+
+/** Only a definite response counts, so the client of an earlier manager's socket remains a local one. */
+async function lacksDirectory(target: EngineAddress, path: string): Promise<boolean> {
+  const [found] = await summarizeOnNode(target, [{ path }]).catch(() => []);
+  return found !== undefined && found.identity !== (await summarizePath(path, false)).identity;
 }
 
 /** A placeholder for the survey when the swarm cannot be queried. */
@@ -64,6 +94,7 @@ export async function surveySwarm(
   target: EngineAddress,
   project: ComposeProject,
   findings: DeployFindings,
+  directory?: string,
 ): Promise<SwarmSurvey> {
   // This request comes first, because it gives a clear error if the engine is not Skein or not a manager.
   const { slots } = (await engineRequest(target, "/skein/v1/slots")) as StatefulSlotList;
@@ -80,13 +111,13 @@ export async function surveySwarm(
   const unsearched = new Map<string, string>();
   const reports = await Promise.all(
     nodes.map(async ({ ID, Description }) => {
-      if (ID === swarm.NodeID) return await surveyNode(target, ID, project.name);
+      if (ID === swarm.NodeID) return await surveyNode(target, ID, project);
       try {
-        return await limit.run(() => surveyNode({ kind: "node", via: target, node: ID }, ID, project.name));
+        return await limit.run(() => surveyNode({ kind: "node", via: target, node: ID }, ID, project));
       } catch (error) {
         findings.note(`node ${Description.Hostname}`, `not searched for the project's data: ${messageOf(error)}`);
         unsearched.set(Description.Hostname, ID);
-        return { containers: [], volumes: [] };
+        return { containers: [], volumes: [], missingPaths: [] };
       }
     }),
   );
@@ -122,6 +153,9 @@ export async function surveySwarm(
     containers: reports.flatMap(({ containers }) => containers),
     volumeNodes: new Map([...nodesByName(stored), ...nodesByName(inUse)]),
     adoptedVolumes: new Map(records.map(({ Spec }) => [Spec.Name, Buffer.from(Spec.Data, "base64").toString()])),
+    partlyMissingPaths: reports.flatMap(({ missingPaths }) => missingPaths),
+    lacksClientFiles: target.kind === "unix" && directory !== undefined && (await lacksDirectory(target, directory)),
+    record: await readProjectRecord(target, project.name),
   };
 }
 
@@ -139,9 +173,9 @@ export function locateVolumes(
   });
 }
 
-async function surveyNode(target: EngineAddress, nodeId: string, project: string) {
+async function surveyNode(target: EngineAddress, nodeId: string, project: ComposeProject) {
   // Filter by two labels. Tasks inherit `project` from images that Compose has built, but they never have `oneoff`.
-  const filters = filterQuery({ label: [`${COMPOSE_LABEL}.project=${project}`, `${COMPOSE_LABEL}.oneoff`] });
+  const filters = filterQuery({ label: [`${COMPOSE_LABEL}.project=${project.name}`, `${COMPOSE_LABEL}.oneoff`] });
   const containers: ComposeContainer[] = [];
   for (const { Id } of await readDecoded(target, `/containers/json?all=1&${filters}`, list(struct({ Id: str })))) {
     const path = `/containers/${encodeURIComponent(Id)}/json`;
@@ -156,8 +190,18 @@ async function surveyNode(target: EngineAddress, nodeId: string, project: string
       isRunning: State.Running,
       startsAtBoot: ["always", "on-failure"].includes(HostConfig.RestartPolicy.Name),
       volumes: new Map(Mounts.filter(({ Type }) => Type === "volume").map((mount) => [mount.Destination, mount.Name])),
+      binds: new Map(Mounts.filter(({ Type }) => Type === "bind").map((mount) => [mount.Destination, mount.Source])),
+      directory: label("project.working_dir"),
     });
   }
   const { Volumes } = await readDecoded(target, "/volumes", struct({ Volumes: list(volume) }));
-  return { containers, volumes: Volumes.map(({ Name, Status }) => ({ name: Name, nodeId, movedTo: Status.movedTo })) };
+  const sources = Object.values(project.services).flatMap(({ volumes }) => volumes.map(({ source }) => source));
+  const common = [...new Set(sources)].filter(isCommonPath).map((path) => ({ path }));
+  const found = common.length > 0 ? await summarizeOnNode(target, common).catch(() => []) : [];
+  const missingPaths = common.flatMap(({ path }, index) => (found[index]?.kind === "missing" ? path : []));
+  return {
+    containers,
+    missingPaths,
+    volumes: Volumes.map(({ Name, Status }) => ({ name: Name, nodeId, movedTo: Status.movedTo })),
+  };
 }

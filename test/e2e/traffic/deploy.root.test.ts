@@ -33,3 +33,22 @@ test("a project is built and deployed, and a second deploy restarts nothing", as
   assert.match(await project.deploy(), /Nothing needs to change/);
   assert.deepEqual(await project.taskIds(), tasks);
 });
+
+test("a laptop's settings reach the node, and the verdict names a port that refuses connections", async () => {
+  const lab = await useLab();
+  await lab.swarm();
+  const web = {
+    image: "busybox",
+    init: true,
+    command: "httpd -f -p 127.0.0.1:80 -h /www",
+    volumes: ["./www:/www:ro"],
+    ports: ["8481:80"],
+    deploy: { placement: { constraints: ["node.hostname==worker-1"] }, update_config: { monitor: "1s" } },
+  };
+  const files = { "compose.yaml": { services: { web } }, "www/index.html": "copied" };
+  await using project = await LabProject.create(lab, "afar", files, { isLaptop: true });
+  const warning = /warning: service afar_web: nothing receives connections to port 80.* listens on 127\.0\.0\.1:80/;
+  assert.match(await project.deploy("--yes", `--node-directory=${project.directory}-node`), warning);
+  assert.match(await project.shell("skein wait afar"), warning);
+  assert.equal(await project.shell("docker exec afar_web.1 wget -qO- 127.0.0.1"), "copied");
+});

@@ -268,8 +268,8 @@ test("small read-only files of the project travel, and other paths keep the serv
     assert.deepEqual(mounting(mount, running({ "skein.compose.node": THERE })).deploy.placement.constraints, [
       `node.id==${THERE}`,
     ]);
-    const { problems } = translate({ app: { volumes: [mount] } }, { isRemote: true });
-    assert.equal(problems.includes("not on the nodes"), mount.source !== "/shopping");
+    const [{ source }] = mounting(mount, { isRemote: true }).volumes;
+    assert.equal(source, mount.source === "/shopping" ? "/shopping" : `/srv/skein${mount.source}`);
   }
   assert.equal(
     translate({ app: { volumes: [bind("/shop/public")] }, writer: { volumes: [bind("/shop", false)] } }).configs,

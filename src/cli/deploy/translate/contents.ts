@@ -27,6 +27,11 @@ export function translateContents(stack: StackDraft): void {
 
       const found = file ? stack.fileAt(file) : { isReadableFile: true, size: Buffer.byteLength(text) };
       const origin = file || (environment ? `the variable ${environment}` : "its content");
+      if (file && !isPathWithin(stack.directory, file))
+        findings.note(
+          `${kind}.${key}`,
+          `warning: ${file} is outside the project's directory, and is sent to the swarm`,
+        );
       const fail = (problem: string) => findings.fail(`${kind}.${key}`, `${origin} ${problem}`);
       if (!found?.isReadableFile) fail("is not a readable file");
       else if (found.size === 0) fail(`is empty, and a swarm has no empty ${kind}`);

@@ -2,6 +2,7 @@
 import { createHash } from "node:crypto";
 import type { DeployFindings } from "./findings.ts";
 import type { DeployedService, ServiceImage, TranslationInputs } from "./inputs.ts";
+import type { PathUse, ProjectLocation } from "./paths.ts";
 import type { ComposeService } from "./project.ts";
 
 export type StackFields = Record<string, unknown>;
@@ -49,6 +50,8 @@ export interface ServiceDraft {
 export interface StackDraft extends TranslationInputs {
   readonly findings: DeployFindings;
   readonly services: readonly ServiceDraft[];
+  readonly location: ProjectLocation;
+  readonly paths: PathUse[];
   readonly objects: Record<"networks" | "volumes" | "secrets" | "configs", Record<string, StackFields>>;
   /** Contents that must be written beside the stack file, by file name. */
   readonly inlineFiles: Map<string, string>;
@@ -91,13 +94,15 @@ const commonPaths =
 
 export const isCommonPath = (path: string): boolean => commonPaths.test(path);
 
-/** Whether a bind mount works on any node. A deployed service that only such paths tie to its node remains there. */
+/** Whether a bind mount works on any node. A deployed service loses its tie only when its tasks are replaced. */
 export function isPortableMount({ type, source }: DraftMount, service: ServiceDraft, { swarm }: StackDraft): boolean {
   if (type !== "bind" || !isCommonPath(source)) return false;
   const { Placement, ContainerSpec } = service.existing?.TaskTemplate ?? {};
   const deployed = ContainerSpec?.Mounts.flatMap(({ Type, Source }) => (Type === "bind" ? Source : [])) ?? [];
-  if (!deployed.includes(source)) return !swarm.partlyMissingPaths?.includes(source);
-  return !(Placement?.Constraints.includes(`node.id==${service.homeNodeId}`) && deployed.every(isCommonPath));
+  const isEverywhere = !swarm.partlyMissingPaths?.includes(source);
+  if (!deployed.includes(source)) return isEverywhere;
+  if (!Placement?.Constraints.includes(`node.id==${service.homeNodeId}`)) return true;
+  return isEverywhere && (service.takesNewDefaults || !deployed.every(isCommonPath));
 }
 
 /**

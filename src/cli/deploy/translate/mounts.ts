@@ -1,7 +1,7 @@
 /** Translates volumes, bind mounts and tmpfs mounts. */
 import { posix } from "node:path";
 import { isDeepStrictEqual } from "node:util";
-import { isPathWithin, mountAsContent } from "./contents.ts";
+import { mountAsContent } from "./contents.ts";
 import {
   choosesItsNodes,
   derivedName,
@@ -13,6 +13,7 @@ import {
 } from "./draft.ts";
 import { type ComposeContainer, deployedState, surveyedNodeName } from "./inputs.ts";
 import { allowedNodeIds } from "./nodes.ts";
+import { bindDevice, usePath } from "./paths.ts";
 import { type ComposeMount, volumeAt } from "./project.ts";
 
 /** The name prefix of the configs that record which anonymous volume a service has taken over from Compose. */
@@ -21,11 +22,18 @@ export const ADOPTION_PREFIX = "adopted-volume";
 const cleanPath = (path: string): string => posix.resolve("/", path);
 const existingMounts = ({ existing }: ServiceDraft) => existing?.TaskTemplate.ContainerSpec.Mounts ?? [];
 
-export function translateVolumes({ project, services, objects, findings }: StackDraft): void {
-  for (const [key, { raw, name, external, labels, driver_opts }] of Object.entries(project.volumes)) {
+export function translateVolumes(stack: StackDraft): void {
+  const { project, services, objects, findings } = stack;
+  for (const [key, { raw, name, external, labels, driver_opts: options }] of Object.entries(project.volumes)) {
     const users = services.filter(({ source }) => source.volumes.some((mount) => mount.source === key));
     const user = users.find((service) => !followsCompose(service)) ?? users[0];
     if (!user) continue;
+    const clientPath = bindDevice(options);
+    const [device] = (clientPath ? users : []).map((service) => {
+      const isWritable = service.source.volumes.some((mount) => mount.source === key && !mount.read_only);
+      return usePath({ clientPath, service, isWritable, mayCreate: false }, stack);
+    });
+    const driver_opts = { ...options, ...(device && { device }) };
     const literal = (values: Record<string, string>) =>
       Object.fromEntries(Object.entries(values).map(([option, value]) => [option, literalText(user, value)]));
     const deployed = users.flatMap(existingMounts).find(({ Source }) => Source === name)?.VolumeOptions.DriverConfig;
@@ -99,11 +107,9 @@ function translateMount(mount: ComposeMount, service: ServiceDraft, stack: Stack
     stack.findings.fail(place, `tasks have no mounts of the type ${type}; use a volume, or copy the files in a build`);
     return;
   }
-  if (type === "bind") {
-    if (service.getsDefaults && mountAsContent(mount, service, stack)) return;
-    prepareBind(mount, place, service, stack);
-  }
-  const source = mount.source || (service.getsDefaults ? nameAnonymousVolume(cleanPath(target), service, stack) : "");
+  if (type === "bind" && service.getsDefaults && mountAsContent(mount, service, stack)) return;
+  const named = type === "bind" ? prepareBind(mount, service, stack) : mount.source;
+  const source = named || (service.getsDefaults ? nameAnonymousVolume(cleanPath(target), service, stack) : "");
   if (volume.subpath) extendMount(service, target, { VolumeOptions: { Subpath: volume.subpath } });
   service.storage.push({ type, source, target, isWritable: !read_only });
   service.fields.volumes.push({
@@ -117,21 +123,20 @@ function translateMount(mount: ComposeMount, service: ServiceDraft, stack: Stack
   });
 }
 
-function prepareBind(mount: ComposeMount, place: string, service: ServiceDraft, stack: StackDraft): void {
-  const { source, read_only } = mount;
+/** Returns the path on the node. */
+function prepareBind(mount: ComposeMount, service: ServiceDraft, stack: StackDraft): string {
+  const { source: clientPath, read_only } = mount;
+  const source = usePath(
+    { clientPath, service, isWritable: !read_only, mayCreate: mount.bind.create_host_path },
+    stack,
+  );
   const existing = existingMounts(service).find(({ Source }) => Source === literalText(service, source));
-  const file = stack.fileAt(source);
-  if (stack.isRemote && isPathWithin(stack.directory, source) && (service.getsDefaults || !existing)) {
-    const remedy = file?.isReadableFile && !read_only ? "add :ro to send it as a config" : "copy it in a build";
-    stack.findings.fail(
-      place,
-      `${source} is on this machine, and not on the nodes; ${remedy}, use a named volume, or deploy on a manager`,
-    );
-  }
+  const file = stack.fileAt(clientPath);
   // If only the client has the path, the task must fail instead of getting an empty directory.
   const isNew = !file && !(stack.isRemote && read_only) && service.getsDefaults && !choosesItsNodes(service);
   if (mount.bind.create_host_path && (existing?.BindOptions.CreateMountpoint ?? isNew))
     extendMount(service, mount.target, { BindOptions: { CreateMountpoint: true } });
+  return source;
 }
 
 /**

@@ -15,6 +15,9 @@ const asObject = ({ id, name, address, traits }: SurveyedNode) =>
     status: { addr: address },
   });
 
+export const isManagerNode = (nodeId: string, swarm: SwarmSurvey): boolean =>
+  nodeId === swarm.nodeId || swarm.nodes.some(({ id, traits }) => id === nodeId && traits?.role === "manager");
+
 export function allowedNodeIds({ deploy }: ComposeService, { nodes }: SwarmSurvey): string[] {
   try {
     const constraints = parseConstraints(deploy.placement.constraints);

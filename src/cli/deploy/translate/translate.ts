@@ -11,6 +11,8 @@ import { translateLifecycle } from "./lifecycle.ts";
 import { adoptForDisabledServices, translateMounts, translateVolumes } from "./mounts.ts";
 import { isSwarmName, stackServiceKey } from "../../../base/compose-names.ts";
 import { translateAttachments, translateNetworks } from "./networks.ts";
+import { isManagerNode } from "./nodes.ts";
+import { locateProject } from "./paths.ts";
 import { translatePlacement } from "./placement.ts";
 import { translatePorts } from "./ports.ts";
 import type { ComposeProject, ComposeService } from "./project.ts";
@@ -20,10 +22,13 @@ export const composeImageName = (project: ComposeProject, service: string): stri
   project.services[service]?.image || `${project.name}-${service}`.toLowerCase();
 
 export function translateProject(inputs: TranslationInputs, findings: DeployFindings): StackDraft {
+  const services = Object.entries(inputs.project.services).map(([name, source]) => startDraft(name, source, inputs));
   const stack: StackDraft = {
     ...inputs,
     findings,
-    services: Object.entries(inputs.project.services).map(([name, source]) => startDraft(name, source, inputs)),
+    services,
+    location: locateProject(services, inputs),
+    paths: [],
     objects: { networks: {}, volumes: {}, secrets: {}, configs: {} },
     inlineFiles: new Map(),
     adoptions: new Map(),
@@ -68,12 +73,18 @@ function reportRenaming({ name, place }: ServiceDraft, { project, services, find
   else findings.note(place, `${renamed}; other services still reach it as ${name}`);
 }
 
-/** The ID of the node on which the stack was first deployed, or of the current node if that is unknown or gone. */
+/**
+ * The ID of the node on which the stack was first deployed, or else of the manager on which it ran under Compose, or else
+ * of the current node.
+ */
 function firstDeployNode({ project, swarm }: TranslationInputs): string {
-  const recordedNodeIds = swarm.services.map(
+  const labelled = swarm.services.map(
     ({ Spec: { Labels } }) => Labels[STACK_LABEL] === project.name && Labels[DEPLOY_NODE_LABEL],
   );
-  return swarm.nodes.find(({ id }) => recordedNodeIds.includes(id))?.id ?? swarm.nodeId;
+  const inCompose = swarm.containers.map(({ nodeId }) => nodeId).filter((id) => isManagerNode(id, swarm));
+  const candidates = [labelled, [swarm.record?.nodeId], inCompose.includes(swarm.nodeId) ? [] : inCompose];
+  const [node] = candidates.flatMap((ids) => swarm.nodes.filter(({ id }) => ids.includes(id)));
+  return node?.id ?? swarm.nodeId;
 }
 
 function startDraft(name: string, source: ComposeService, inputs: TranslationInputs): ServiceDraft {
