@@ -97,9 +97,9 @@ export interface TaskController {
   mounts?(): Promise<MountStatus | undefined>;
   /**
    * Resolves when running, and healthy where there is a health check. If the process exits before that, resolves with
-   * "completed" on a clean exit and throws `TaskFailed` otherwise.
+   * "completed" on a clean exit and throws `TaskFailed` otherwise. Meanwhile it reports the result of a failing check.
    */
-  start(signal: AbortSignal): Promise<"completed" | undefined> | Promise<void>;
+  start(signal: AbortSignal, report?: (failingCheck: string) => void): Promise<"completed" | undefined> | Promise<void>;
   /**
    * Resolves on a clean exit, and throws `TaskFailed` otherwise. Before that, it calls `setEnding` with true as soon as
    * the task stops working, and with false if the task continues after all.

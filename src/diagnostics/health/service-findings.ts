@@ -80,7 +80,8 @@ function taskFinding(service: ServiceState): Finding | undefined {
   const lacking = running > 0 ? `${running} of ${wanted} tasks run` : isStarting ? "is starting" : "does not run";
   const problems = [isShort && lacking, release, crashes].filter(Boolean).join(", ");
   const what = verdict.serving.length > 0 ? `${problems}; serving: ${servingText(verdict)}` : problems;
+  const startReason = verdict.cause === "starting" ? verdict.reason : "";
   const isBroken = verdict.cause.endsWith("paused") || verdict.cause === "stopped";
   const isMild = !isBroken && (!isShort || (failures === 0 && (running > 0 || isStarting)));
-  return finding(serviceCode(service, why, isShort), subject, { what, why, isMild, ...place });
+  return finding(serviceCode(service, why, isShort), subject, { what, why: why || startReason, isMild, ...place });
 }

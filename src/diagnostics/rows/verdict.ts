@@ -20,6 +20,7 @@ import {
 import { failedAttempt, lackOfRoom } from "../../swarm/manager/orchestrator/slots/wait-texts.ts";
 import { exitReason, isDesiredRunning, isLost, isOver, isRefused, stateOf } from "../../swarm/manager/tasks.ts";
 import { hasWaitingText } from "../../swarm/specs/start-order.ts";
+import { failingCheckOf } from "../../swarm/status/service-status.ts";
 import { familiarImage, taskImage } from "./image-name.ts";
 import type { JobView, ServiceVerdict, VerdictCause } from "./types.ts";
 import { causeTexts } from "./verdict-text.ts";
@@ -208,7 +209,8 @@ function obstacle({ service, standing }: Rollout): Judgement {
   const live = standing.filter((task) => isDesiredRunning(task) && !isOver(task) && !hasWaitingText(task.status?.err));
   const refusal = live.map(lackOfRoom).find(Boolean) ?? live.find(isRefused)?.status?.err;
   if (refusal) return pending("blocked", refusal);
-  return pending("starting", live.map(({ status, waitReason }) => status?.err || waitReason).find(Boolean));
+  const reasons = live.map(({ status, waitReason }) => status?.err || waitReason || failingCheckOf(status));
+  return pending("starting", reasons.find(Boolean));
 }
 
 /** Judges a job by its latest run. A scheduled job is always ready, because deploying it starts no run. */

@@ -39,10 +39,10 @@ import type {
 } from "../types.ts";
 import { taskAttachments, taskPolicy } from "./attachments.ts";
 import { containerCreate } from "./container.ts";
-import { UNHEALTHY } from "./failure-reason.ts";
+import { probeResult, secretTexts, UNHEALTHY } from "./failure-reason.ts";
 import { secretFiles, secretOf } from "./secret-files.ts";
 import { taskFailure } from "./task-failure.ts";
-import { type Verdict, verdict } from "./task-health.ts";
+import { type Verdict, verdict, watchFailingCheck } from "./task-health.ts";
 import type { SwarmNetworks } from "./networks.ts";
 import { type DevicePolicy, withDevices } from "./task-devices.ts";
 import { ensureImage, exactImage, type PeerImages } from "./task-image.ts";
@@ -97,6 +97,7 @@ export class ContainerController implements TaskController {
   #cause = "";
   /** The current run of the container is known to be in service discovery. */
   #isAdmitted = false;
+  #neverPassed = false;
   #failedProbe: ContainerStatus["lastProbe"];
   #last: ReturnType<TaskController["status"]>;
 
@@ -186,7 +187,7 @@ export class ContainerController implements TaskController {
     return state && mountStatus(this.#task, this.#spec, await this.#host.containers.mounts(state.id));
   }
 
-  async start(signal: AbortSignal): Promise<"completed" | undefined> {
+  async start(signal: AbortSignal, report?: (failingCheck: string) => void): Promise<"completed" | undefined> {
     const { containers, networks } = this.#host;
     const before = this.#state();
     if (!before) throw new TaskFailed(`No such container: ${this.#name}`);
@@ -202,7 +203,7 @@ export class ContainerController implements TaskController {
       }
     }
     do {
-      await this.#healthy(signal);
+      await this.#healthy(signal, report);
       if (hasServiceDiscovery(this.#task) && this.isRunning())
         await announceWhenReady(this.#host, this.#task, before.id, () => this.isRunning(), signal);
       this.#isAdmitted = true;
@@ -227,10 +228,23 @@ export class ContainerController implements TaskController {
   }
 
   /** Resolves when the container is healthy, has no health check, or has exited. */
-  async #healthy(signal: AbortSignal): Promise<void> {
+  async #healthy(signal: AbortSignal, report?: (failingCheck: string) => void): Promise<void> {
     const health = this.#state()?.health;
     if (health === undefined || health === "healthy") return;
-    if ((await this.#verdict(() => true, signal)) === "unhealthy") await this.#stopUnhealthy(signal);
+    using _ = watchFailingCheck(
+      this.#host.clock,
+      () => this.#state(),
+      (probe) => {
+        try {
+          report?.(probeResult(probe, secretTexts(this.#secrets(), this.#spec.env)));
+        } catch (error) {
+          // Output is left out unless the task's secrets can be redacted from it.
+          this.#host.log.debug("failed to report a health check's output", { error });
+        }
+      },
+    );
+    this.#neverPassed = (await this.#verdict(() => true, signal)) === "unhealthy";
+    if (this.#neverPassed) await this.#stopUnhealthy(signal);
   }
 
   #verdict(accepts: (verdict: Verdict) => boolean, signal: AbortSignal): Promise<Verdict> {
@@ -250,17 +264,23 @@ export class ContainerController implements TaskController {
     this.#failedProbe = this.#state()?.lastProbe;
   }
 
+  #secrets(): Uint8Array[] {
+    return this.#spec.secrets.map(
+      ({ secretId }) => secretOf(this.#task, this.#dependencies, secretId).spec?.data ?? new Uint8Array(),
+    );
+  }
+
   #failure(code: number, cause: string): Promise<TaskFailed> {
     const task = this.#task;
     const spec = this.#spec;
-    const secrets = () =>
-      spec.secrets.map(({ secretId }) => secretOf(task, this.#dependencies, secretId).spec?.data ?? new Uint8Array());
+    const secrets = () => this.#secrets();
     return taskFailure(this.#host, {
       task,
       spec,
       container: this.#state(),
       code,
       cause,
+      wasStarting: this.#neverPassed,
       probe: this.#failedProbe,
       secrets,
     });

@@ -15,7 +15,6 @@ const SIGKILL_EXIT = 137;
 /** Shorter secrets are not redacted. They occur inside ordinary words, where a redaction would give them away. */
 const MIN_SECRET = 4;
 const REDACTED = "[redacted]";
-const PROBE_MARK = "; health check ";
 const LOG_MARK = "; last log lines: ";
 
 export interface TaskExit {
@@ -25,24 +24,37 @@ export interface TaskExit {
   /** Set if the kernel killed one of the task's processes for lack of memory. 0 means that the task has no limit. */
   readonly memoryLimit?: bigint | undefined;
   readonly probe?: { readonly exitCode: number; readonly output: string } | undefined;
+  /** The container became unhealthy before its check had ever passed. */
+  readonly wasStarting?: boolean | undefined;
   readonly logLines?: readonly string[] | undefined;
   /** The texts to redact from the health check's output and the log lines. */
   readonly secrets: readonly string[];
 }
 
-export function failureReason({ code, cause, memoryLimit, probe, logLines = [], secrets }: TaskExit): string {
+export function failureReason({
+  code,
+  cause,
+  memoryLimit,
+  probe,
+  wasStarting,
+  logLines = [],
+  secrets,
+}: TaskExit): string {
   const causes = [cause, memoryLimit === undefined ? "" : outOfMemory(code, memoryLimit)].filter(Boolean).join(", ");
   let reason = `task: non-zero exit (${code})${causes && `: ${causes}`}`;
-  if (probe) {
-    const output = shortened(sanitized(probe.output, secrets), MAX_PROBE);
-    // The exit code is -1 if the check timed out or could not be started. Its output then gives the reason.
-    reason += `${PROBE_MARK}${probe.exitCode < 0 ? "failed" : `exited with ${probe.exitCode}`}`;
-    reason += output ? `: ${JSON.stringify(output)}` : " and printed nothing";
-  }
+  if (probe) reason += `; ${probeResult(probe, secrets)}`;
+  if (probe && wasStarting) reason += "; it never passed: if the task needs longer to start, raise its start_period";
   const lines = logLines.map((line) => shortened(sanitized(line, secrets), MAX_LINE)).filter(Boolean);
   const quoted = lines.slice(-LOG_LINES).map((line) => JSON.stringify(line));
   while (quoted.join(" ").length > MAX_LOG) quoted.shift();
   return quoted.length > 0 ? `${reason}${LOG_MARK}${quoted.join(" ")}` : reason;
+}
+
+export function probeResult({ exitCode, output }: NonNullable<TaskExit["probe"]>, secrets: readonly string[]): string {
+  const text = shortened(sanitized(output, secrets), MAX_PROBE);
+  // The exit code is -1 if the check timed out or could not be started. Its output then gives the reason.
+  const result = `health check ${exitCode < 0 ? "failed" : `exited with ${exitCode}`}`;
+  return `${result}${text ? `: ${JSON.stringify(text)}` : " and printed nothing"}`;
 }
 
 function outOfMemory(code: number, limit: bigint): string {

@@ -19,6 +19,7 @@ export interface FailedTask {
   readonly cause: string;
   /** The health check's result that made the container unhealthy. */
   readonly probe: ContainerStatus["lastProbe"];
+  readonly wasStarting?: boolean;
   /** Returns the contents of the task's secrets, for redaction. May throw. */
   readonly secrets: () => Uint8Array[];
 }
@@ -31,13 +32,13 @@ interface FailureHost {
 
 /** Never rejects. If the secrets are unknown, the container's output is left out, because it cannot be redacted. */
 export async function taskFailure(host: FailureHost, failed: FailedTask): Promise<TaskFailed> {
-  const { task, spec, container, code, cause, probe } = failed;
+  const { task, spec, container, code, cause, probe, wasStarting } = failed;
   const memoryLimit = container?.oomKilled ? (task.spec?.resources?.limits?.memoryBytes ?? 0n) : undefined;
   const exit = { code, cause, memoryLimit };
   try {
     const secrets = secretTexts(failed.secrets(), spec.env);
     const logLines = container && cause !== UNHEALTHY ? await lastLines(host, container.id) : [];
-    return new TaskFailed(failureReason({ ...exit, probe, logLines, secrets }), code);
+    return new TaskFailed(failureReason({ ...exit, probe, wasStarting, logLines, secrets }), code);
   } catch (error) {
     host.log.debug("failed to read the output of a failed task", { error });
     return new TaskFailed(failureReason({ ...exit, secrets: [] }), code);

@@ -237,7 +237,9 @@ export class TaskRunner {
         const hold = await this.#checkStart(step.call, signal);
         if (hold !== undefined) return { kind: "held", error: hold };
       }
-      const result = await this.controller[step.call](signal, (ending) => this.#setEnding(ending));
+      const result = await (step.call === "start"
+        ? this.controller.start(signal, (result) => this.#setFailingCheck(result))
+        : this.controller[step.call](signal, (ending) => this.#setEnding(ending)));
       if (step.call === "prepare") {
         await orAbort(this.#inspectMounts(), signal);
         // A standalone twin is found only once the container exists. The task must wait before STARTING, or its
@@ -254,6 +256,13 @@ export class TaskRunner {
     } finally {
       this.#running = undefined;
     }
+  }
+
+  #setFailingCheck(failingCheck: string): void {
+    const before = status(this.#task);
+    if (before.state !== TaskState.STARTING || before.failingCheck === failingCheck) return;
+    this.#task = { ...this.#task, status: { ...before, failingCheck } };
+    this.#options.report(this.#task);
   }
 
   #setEnding(ending: boolean): void {

@@ -140,6 +140,7 @@ function moved(
     message: change.message ?? status.message,
     err: change.err ?? status.err,
     held: false,
+    failingCheck: "",
     timestamp: timestampFromMs(at.nowMs),
   };
   if (next.state < status.state) throw new Error(`task state would go back from ${status.state} to ${next.state}`);

@@ -3,6 +3,10 @@ import type { Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { isJob } from "../manager/tasks.ts";
 
+/** The result of a starting task's health check. The managers retain it when they end the task of a lost node. */
+export const failingCheckOf = (status: Task["status"]): string =>
+  status?.state === TaskState.STARTING ? status.failingCheck : "";
+
 /** The ERROR column of a task: what its node or the scheduler reported, and what the managers add. */
 export function taskError({
   status,
@@ -14,7 +18,8 @@ export function taskError({
   lateCopyWarning,
 }: Task): string {
   const aboutStart = [lateCopyWarning, status?.warning, startWarning, startNote];
-  return [status?.err || waitReason, volumeWarning, ...aboutStart, evictionReason].filter(Boolean).join("; ");
+  const parts = [status?.err || waitReason, volumeWarning, ...aboutStart, evictionReason, failingCheckOf(status)];
+  return parts.filter(Boolean).join("; ");
 }
 
 export interface ServiceStatus {

@@ -13,7 +13,7 @@ export interface ResolvedTaskName {
   readonly service: Service;
   /** What follows the service's name: a slot, a node, or `any`. */
   readonly selector: string;
-  /** The matching tasks, best first: running ones, on nodes that are up, that are meant to stay; then the newest. */
+  /** The matching tasks, best first: running ones, then starting ones, on nodes that are up, that are meant to stay; then the newest. */
   readonly tasks: readonly Task[];
 }
 
@@ -30,7 +30,7 @@ export function resolveTaskName(name: string, directory: TaskDirectory): Resolve
   const selector = name.slice(dot + 1);
   if (!service || selector === "") return undefined;
   const matches = (task: Task): boolean => {
-    if (selector === ANY) return task.status?.state === TaskState.RUNNING;
+    if (selector === ANY) return task.status?.state === TaskState.RUNNING || task.status?.state === TaskState.STARTING;
     if (task.slot > 0n) return selector === String(task.slot);
     // A node ID takes precedence, because a node chooses its own host name and could choose another node's ID.
     if (directory.node(selector)) return task.nodeId === selector;
@@ -38,7 +38,7 @@ export function resolveTaskName(name: string, directory: TaskDirectory): Resolve
     return [task.nodeId, node?.description?.hostname, node?.spec?.annotations?.name].includes(selector);
   };
   const rank = (task: Task): number =>
-    (task.status?.state === TaskState.RUNNING ? 0 : 4) +
+    (task.status?.state === TaskState.RUNNING ? 0 : task.status?.state === TaskState.STARTING ? 4 : 8) +
     (directory.node(task.nodeId)?.status?.state === NodeStatus_State.READY ? 0 : 2) +
     (task.desiredState <= TaskState.RUNNING ? 0 : 1);
   const tasks = directory

@@ -234,6 +234,28 @@ test("a container that never becomes healthy fails its task", async () => {
   await assert.rejects(start, /^TaskFailed: task: non-zero exit \(143\): unhealthy container$/);
 });
 
+test("a starting task reports its failing check at a limited rate, and its failure names start_period", async () => {
+  const fake = new FakeHost();
+  fake.startHealth = "starting";
+  const controller = fake.controller(makeTask());
+  await controller.prepare(never);
+  const reports: string[] = [];
+  const start = controller.start(never, (result) => reports.push(result));
+  start.catch(() => {});
+  await settle();
+  for (let second = 0; second < 20; second++) {
+    Object.assign(fake.find("web.1.task1"), { lastProbe: { exitCode: 1, output: `pg://u:hunter2@db: try ${second}` } });
+    await fake.clock.advanceAsync(1000);
+  }
+  const result = (second: number) => `health check exited with 1: "pg://u:[redacted]@db: try ${second}"`;
+  assert.deepEqual(reports, [result(0), result(15)]);
+  fake.health("web.1.task1", "unhealthy");
+  await settle();
+  await fake.clock.advanceAsync(60_000);
+  await assert.rejects(start, /unhealthy container; health check exited with 1: .*raise its start_period$/);
+  assert.equal(reports.length, 2);
+});
+
 test("start reports an exit before the container became healthy", async () => {
   const fake = new FakeHost();
   fake.startHealth = "starting";
