@@ -2,7 +2,7 @@
 import { PassThrough } from "node:stream";
 import { invalid, notImplemented } from "../base/errors.ts";
 import { optional, str, struct } from "../base/go-json.ts";
-import { splitReference, withTag } from "../base/image-reference.ts";
+import { KEEP_TAG_HEADER, splitReference, withTag } from "../base/image-reference.ts";
 import { normalPlatform, type Platform, parsePlatform } from "../base/platform.ts";
 import { applyChanges } from "../builder/plan/changes.ts";
 import { openUrl } from "../builder/run/fetch.ts";
@@ -51,7 +51,11 @@ function createImage(engine: Engine, request: ApiRequest): Reply {
     const auth = registryAuthFromHeader(request.headers["x-registry-auth"]);
     const options = { ...(auth && { auth }), ...(platform && { platform }), signal: request.signal };
     const { tag: own, digest } = splitReference(reference);
-    const items = own || digest ? engine.images.pull(reference, options) : engine.images.pullAll(reference, options);
+    const keepsTag = request.headers[KEEP_TAG_HEADER] === "1";
+    const items =
+      own || digest
+        ? engine.images.pull(reference, { ...options, keepsTag })
+        : engine.images.pullAll(reference, options);
     return jsonStream(items, { patient: true });
   }
   const source = query.string("fromSrc");
@@ -157,6 +161,7 @@ export function imageRoutes(engine: Engine): ApiRoute[] {
       }
       return json((await images.list(options)).map((image) => sizesAsOf(version, image)));
     }),
+    // With the header `X-Skein-Keep-Tag: 1`, a pull names the image only by its digest.
     route("POST", "/images/create", (request) => createImage(engine, request)),
     route("POST", "/images/load", (request) => {
       const options = { quiet: request.query.bool("quiet"), platforms: platformsIn(request) };

@@ -68,6 +68,8 @@ export interface EngineRequest {
   readonly path: string;
   /** A stream is sent as a tar archive, and anything else as JSON. */
   readonly body?: unknown;
+  /** The header `X-Registry-Auth`. */
+  readonly registryAuth?: string | undefined;
   readonly signal?: AbortSignal | undefined;
   /** How long the response's headers may take; 0 for no limit. */
   readonly timeoutMs?: number;
@@ -109,7 +111,7 @@ async function transportOf(target: EngineAddress, signal = new AbortController()
 /** Resolves when the response's headers arrive, whatever its status. `socket` is set if the engine upgraded. */
 export async function exchange(
   target: EngineAddress,
-  { method = "GET", path, body, signal, timeoutMs = RESPONSE_TIMEOUT_MS, upgrade }: EngineRequest,
+  { method = "GET", path, body, signal, timeoutMs = RESPONSE_TIMEOUT_MS, upgrade, registryAuth }: EngineRequest,
 ): Promise<{ readonly response: IncomingMessage; readonly socket?: Duplex }> {
   const json = body === undefined || body instanceof Readable ? undefined : JSON.stringify(body);
   const headers = {
@@ -117,6 +119,7 @@ export async function exchange(
     host: target.kind === "tcp" ? formatHostPort(target) : "skein",
     ...(body instanceof Readable && { "content-type": "application/x-tar" }),
     ...(json !== undefined && { "content-type": "application/json", "content-length": Buffer.byteLength(json) }),
+    ...(registryAuth && { "x-registry-auth": registryAuth }),
     ...(upgrade && { connection: "Upgrade", upgrade: "tcp" }),
   };
   const certs = target.kind === "tcp" ? target.certs : undefined;

@@ -16,6 +16,9 @@ const pathPattern = new RegExp(`^${COMPONENT}(?:/${COMPONENT})*$`);
 const domainPattern =
   /^(?:[a-zA-Z0-9]|[a-zA-Z0-9][a-zA-Z0-9-]*[a-zA-Z0-9])(?:\.(?:[a-zA-Z0-9]|[a-zA-Z0-9][a-zA-Z0-9-]*[a-zA-Z0-9]))*(?::\d+)?$|^\[[a-fA-F0-9:]+\](?::\d+)?$/;
 const tagPattern = /^\w[\w.-]{0,127}$/;
+/** With this header, a pull stores an image under its digest only, and leaves the tag as it is. */
+export const KEEP_TAG_HEADER = "x-skein-keep-tag";
+
 export const digestPattern = /^sha256:[a-f0-9]{64}$/;
 const anyDigestPattern = /^([A-Za-z][A-Za-z0-9]*(?:[-_+.][A-Za-z][A-Za-z0-9]*)*):([0-9a-fA-F]{32,})$/;
 const hexLengths = new Map([

@@ -360,7 +360,14 @@ export interface Images {
    */
   pull(
     reference: string,
-    options: { auth?: RegistryAuth; platform?: string; patient?: boolean; forTask?: boolean; signal?: AbortSignal },
+    options: {
+      auth?: RegistryAuth;
+      platform?: string;
+      patient?: boolean;
+      forTask?: boolean;
+      keepsTag?: boolean;
+      signal?: AbortSignal;
+    },
   ): AsyncIterable<Progress>;
   /** Like `pull`, for every tag of a repository. */
   pullAll(

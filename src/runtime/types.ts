@@ -56,6 +56,8 @@ export interface TaggedImage {
   readonly taggedMs: number;
   /** The image was pulled from or pushed to the tag's repository. */
   readonly fromRegistry: boolean;
+  /** The platforms that the name stands for. For a digest, they include those that only the registry has. */
+  readonly platforms?: readonly string[];
   /** Its digests in that repository, the latest first. */
   readonly digests?: readonly string[];
 }
@@ -253,6 +255,8 @@ export interface ImageStore {
       patient?: boolean;
       /** Do not move the name to the pulled image. */
       unnamed?: boolean;
+      /** Name the image only by its digest. */
+      keepsTag?: boolean;
       /** See `Image.fetched`. */
       forTask?: boolean;
       signal?: AbortSignal;

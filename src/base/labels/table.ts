@@ -16,6 +16,7 @@ export interface LabelDefinition {
     | "devices"
     | "node"
     | "name"
+    | "image record"
     | "addresses"
     | "callers"
     | "destinations";
@@ -94,6 +95,14 @@ export const labelTable = {
     help: "Marks a service that `skein deploy` has created, and names the node for its bind mounts. Its pinned replicas keep their host names.",
     page: "reference/compose.md",
     meanings: { "*": "skein deploy adds its defaults to this service, and expects mounted paths on the node {value}." },
+  },
+  "skein.deployed.image": {
+    scopes: ["service"],
+    value: "image record",
+    change: "at once",
+    help: "Records the image that `skein deploy` gave the service, and when, so that an older tag does not replace it. Only that command reads it.",
+    page: "reference/compose.md",
+    meanings: { "*": "skein deploy has recorded the service's image and the time of its deploy: {value}." },
   },
   "skein.devices": {
     scopes: ["service"],

@@ -56,6 +56,12 @@ const parseNodeId = (value: string) => (/^[a-z0-9]{25}$/.test(value) ? value : u
 
 const parseName = (value: string) => (/^[a-zA-Z0-9][\w.-]*$/.test(value) ? value : undefined);
 
+function parseImageRecord(value: string) {
+  const [, id, time = ""] = /^([0-9a-f]{12}) (\d{4}-\S+Z)$/.exec(value) ?? [];
+  const atMs = Date.parse(time);
+  return id && !Number.isNaN(atMs) ? { id, atMs } : undefined;
+}
+
 const parseSchedule = (value: string) => (value === "manual" ? ("manual" as const) : parseCron(value));
 
 /**
@@ -69,12 +75,14 @@ const parsers = {
   devices: parseDevices,
   node: parseNodeId,
   name: parseName,
+  "image record": parseImageRecord,
 };
 
 const syntaxes: Record<LabelDefinition["value"] & string, string> = {
   duration: "a duration such as 30s or 5m, at most 576h",
   schedule:
     "manual, or a cron expression of five fields that matches some date, such as '0 3 * * *' or 'CRON_TZ=Europe/Berlin 30 2 * * MON-FRI'",
+  "image record": "a short image ID and a time, such as '5d1c0e7a9b42 2026-01-31T12:00:00Z'",
   services: "service names separated by commas, such as db,migrate",
   devices: "a list of /dev/PATH[:PATH][:rwm] or VENDOR/CLASS=NAME, separated by commas",
   node: "the full ID of a node",

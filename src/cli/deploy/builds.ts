@@ -3,89 +3,180 @@
  * accepted. Services then run it under a tag made from its ID, so that a spec changes exactly when its image does.
  */
 import { randomUUID } from "node:crypto";
+import { isDeepStrictEqual } from "node:util";
 import { call, type EngineAddress } from "../../base/engine-client.ts";
 import { notFound } from "../../base/errors.ts";
 import { list, str, struct } from "../../base/go-json.ts";
 import { normalise, splitReference } from "../../base/image-reference.ts";
+import { parsePlatform } from "../../base/platform.ts";
+import { withValue } from "../../console/edit.ts";
 import { writeStderr } from "../output.ts";
 import type { DockerClients } from "./clients.ts";
 import type { LoadedProject } from "./compose.ts";
-import { describeServiceImage, findManagerImage, type ManagerImage, tagManagerImage } from "./images.ts";
+import { findManagerImage, type ManagerImage, tagManagerImage } from "./manager-images.ts";
+import { type ImageFlags, isPullRequested } from "./pull-policy.ts";
 import { filterQuery, readDecoded } from "./survey.ts";
-import type { ServiceDraft } from "./translate/draft.ts";
-import { deployedService, deployedSpec, type ServiceImage } from "./translate/inputs.ts";
+import type { ServiceDraft, StackDraft } from "./translate/draft.ts";
+import { deployedImage, nodeArchitecture } from "./translate/images.ts";
+import { deployedService, deployedSpec } from "./translate/inputs.ts";
 
 const TEMPORARY_REPOSITORY = "skein-deploy-build";
 /** A temporary tag that is older than this is left over from an interrupted deploy. */
 const ABANDONED_MS = 24 * 3_600_000;
+/** With this build argument, the builder takes the base images that it last resolved for the project. */
+const KEEP_BASES = "SKEIN_KEEP_BASES";
 const releaseTag = /:skein-[0-9a-f]{12}(?=@|$)/;
 
+export const isBuildTag = (reference: string): boolean => releaseTag.test(reference);
+export const shortImageId = (id: string): string => id.replace("sha256:", "").slice(0, 12);
+
+export interface ChosenImage {
+  readonly reference: string;
+  /** Absent if the manager lacks the image. */
+  readonly image?: ManagerImage | undefined;
+  readonly isPulled?: boolean;
+}
+
 interface FinishedBuild {
-  readonly service: string;
-  /** The tags that `docker compose build` would set. */
-  readonly names: readonly string[];
+  readonly service: ServiceDraft;
+  /** A name of the image on the manager. */
+  readonly tag: string;
   readonly image: ManagerImage;
 }
 
+/** The tags that `docker compose build` would set. */
+const buildNames = ({ source, image }: ServiceDraft): string[] =>
+  source.build ? [image.reference, ...source.build.tags] : [];
+const isSameName = (first: string, second: string): boolean => normalise(first) === normalise(second);
+
+/** What decides how an image runs. Compose labels its builds with its own version, which must not restart them. */
+const contentOf = (image: ManagerImage | undefined) =>
+  image && [
+    image.Architecture,
+    image.RootFS,
+    withValue(image.Config, ["Labels", "com.docker.compose.version"], undefined),
+  ];
+
 export class ProjectBuilds implements AsyncDisposable {
   readonly #target: EngineAddress;
+  readonly #flags: ImageFlags;
+  readonly #outline: StackDraft;
   readonly #temporaryTags: string[] = [];
   readonly #builds: FinishedBuild[] = [];
-  /** The IDs of the images, by the tags that services refer to. */
+  /** For each tag that services will refer to, a name that its image has now. */
   readonly #releaseTags = new Map<string, string>();
 
-  constructor(target: EngineAddress) {
+  constructor(target: EngineAddress, flags: ImageFlags, outline: StackDraft) {
     this.#target = target;
+    this.#flags = flags;
+    this.#outline = outline;
   }
 
   async build(clients: DockerClients, loaded: LoadedProject, services: readonly ServiceDraft[]): Promise<void> {
-    const wanted = services
-      .filter(({ source }) => source.build)
-      .map((service) => ({ service, tag: `${TEMPORARY_REPOSITORY}:${Date.now()}-${randomUUID().slice(0, 8)}` }));
-    if (wanted.length === 0) return;
+    if (services.length === 0) return;
     await clients.require("Docker Buildx");
-    writeStderr(`Building ${wanted.map(({ service }) => service.name).join(", ")}\n`);
-    this.#temporaryTags.push(...wanted.map(({ tag }) => tag));
-    const overrides = wanted.map(
-      ({ service, tag }) => `  ${JSON.stringify(service.name)}: { image: "${tag}", build: { tags: !override [] } }\n`,
+    const names = services.map(({ name }) => name);
+    writeStderr(`Building ${names.join(", ")}\n`);
+    // The other services get temporary tags too, because Compose builds those that serve as a build's context.
+    const buildable = this.#outline.services.filter(({ source }) => source.build);
+    const tags = new Map(
+      buildable.map((service) => [service, `${TEMPORARY_REPOSITORY}:${Date.now()}-${randomUUID().slice(0, 8)}`]),
     );
-    await loaded.compose(["--progress=plain", "build"], {
+    this.#temporaryTags.push(...tags.values());
+    const project = loaded.project.name;
+    // The builder would remember the newer bases of a preview.
+    const previewsPull = this.#flags.dryRun && this.#flags.pull;
+    const overrides = [...tags].map(([service, tag]) => {
+      const pulls = isPullRequested(this.#flags, service.name);
+      const settings = [
+        "tags: !override []",
+        `platforms: !override ${JSON.stringify(this.#platforms(service))}`,
+        pulls && "pull: true",
+        previewsPull && !pulls && `args: { ${KEEP_BASES}: "${project}" }`,
+      ];
+      return `  ${JSON.stringify(service.name)}: { image: "${tag}", build: { ${settings.filter(Boolean).join(", ")} } }\n`;
+    });
+    const options = [
+      ...(previewsPull ? [] : [`--build-arg=${KEEP_BASES}=${project}`]),
+      ...(this.#flags.pull === true ? ["--pull"] : []),
+    ];
+    await loaded.compose(["--progress=plain", "build", ...options, "--", ...names], {
       override: `services:\n${overrides.join("")}`,
       env: clients.environmentFor(this.#target),
       showsProgress: true,
     });
-    for (const { service, tag } of wanted) {
+    for (const service of services) {
+      const tag = tags.get(service) ?? "";
       const image = await findManagerImage(this.#target, tag);
       if (!image) throw notFound(`the build of ${service.name} has left no image on the manager`);
-      const names = [service.image.reference, ...(service.source.build?.tags ?? [])];
-      this.#builds.push({ service: service.name, names, image });
+      const build = { service, tag, image };
+      this.#builds.push((await this.#deployedEquivalent(build)) ?? build);
     }
   }
 
+  /** The entries of `build.platforms` that a node may run. Without any, the builder chooses its own platform. */
+  #platforms({ source }: ServiceDraft): readonly string[] {
+    const listed = source.build?.platforms ?? [];
+    if (listed.includes(source.platform)) return [source.platform];
+    if (listed.length <= 1 || source.platform) return listed;
+    const present = this.#outline.swarm.nodes.map(nodeArchitecture);
+    return listed.filter((platform) => present.includes(parsePlatform(platform).architecture));
+  }
+
+  /** Returns the deployed image in place of a build with the same content for all of its platforms. */
+  async #deployedEquivalent({ service, tag, image }: FinishedBuild): Promise<FinishedBuild | undefined> {
+    const deployed = deployedImage(service.existing).reference;
+    if (!isBuildTag(deployed) && deployed !== service.image.reference) return undefined;
+    const running = await findManagerImage(this.#target, deployed);
+    if (!running || !isDeepStrictEqual(contentOf(running), contentOf(image))) return undefined;
+    const platforms = this.#platforms(service);
+    for (const platform of platforms.length > 1 ? platforms : []) {
+      const [before, after] = await Promise.all(
+        [deployed, tag].map((name) => findManagerImage(this.#target, name, platform)),
+      );
+      if (!isDeepStrictEqual(contentOf(before), contentOf(after))) return undefined;
+    }
+    return { service, tag: deployed, image: running };
+  }
+
+  /** Whether building `services` gives `service` its image. */
+  isNamedBy(services: readonly ServiceDraft[], { image }: ServiceDraft): boolean {
+    return services.flatMap(buildNames).some((name) => isSameName(name, image.reference));
+  }
+
   /** Returns the service's own build, or that of another service whose image it names. */
-  async imageFor({
-    name,
-    image: { reference },
-    existing,
-    getsDefaults,
-  }: ServiceDraft): Promise<ServiceImage | undefined> {
-    const isSame = (candidate: string) => normalise(candidate) === normalise(reference);
+  async imageFor(service: ServiceDraft): Promise<ChosenImage | undefined> {
+    const { existing, getsDefaults } = service;
+    const { reference } = service.image;
     const build =
-      this.#builds.find(({ service }) => service === name) ?? this.#builds.find(({ names }) => names.some(isSame));
+      this.#builds.find((candidate) => candidate.service === service) ??
+      this.#builds.find((candidate) => this.isNamedBy([candidate.service], service));
     if (!build) return undefined;
     const { image } = build;
     // A new tag for the same image would restart a service that `stack deploy` has created.
-    const keepsName = !getsDefaults && existing && isSame(existing.TaskTemplate.ContainerSpec.Image);
-    if (keepsName && (await findManagerImage(this.#target, reference))?.Id === image.Id)
-      return describeServiceImage(reference, false, image);
-    const tag = `${splitReference(reference).repository}:skein-${image.Id.replace("sha256:", "").slice(0, 12)}`;
-    this.#releaseTags.set(tag, image.Id);
-    return describeServiceImage(tag, true, image);
+    const keepsName = !getsDefaults && existing && isSameName(existing.TaskTemplate.ContainerSpec.Image, reference);
+    if (keepsName && (await findManagerImage(this.#target, reference))?.Id === image.Id) return { reference, image };
+    return this.release(reference, image, build.tag);
+  }
+
+  /** Returns the tag under which a service runs a build of the image `name`, which the manager knows as `source`. */
+  release(name: string, image: ManagerImage, source = name): ChosenImage {
+    const reference = `${splitReference(name).repository}:skein-${shortImageId(image.Id)}`;
+    this.#releaseTags.set(reference, source);
+    return { reference, image };
+  }
+
+  /** Returns a name that the manager has for `reference` before the tags are set. */
+  sourceOf(reference: string): string {
+    return this.#releaseTags.get(reference) ?? reference;
   }
 
   async setTags(): Promise<void> {
-    const composeTags = this.#builds.flatMap(({ names, image }) => names.map((name) => [name, image.Id] as const));
-    for (const [name, id] of [...this.#releaseTags, ...composeTags]) await tagManagerImage(this.#target, id, name);
+    const composeTags = this.#builds.flatMap(({ service, tag }) =>
+      buildNames(service).map((name) => [name, tag] as const),
+    );
+    for (const [name, source] of [...this.#releaseTags, ...composeTags])
+      if (name !== source) await tagManagerImage(this.#target, source, name);
   }
 
   /** Removes the tags of the project's earlier builds, unless a service, a rollback or a task refers to them. */

@@ -4,21 +4,42 @@
  */
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { existsSync, mkdirSync, mkdtempSync, readdirSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
+import {
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from "node:fs";
 import { createServer } from "node:net";
 import { homedir, tmpdir } from "node:os";
 import { join, resolve } from "node:path";
 import { text } from "node:stream/consumers";
+import { parseJsonIfValid } from "../../base/collections/object.ts";
 import { type EngineAddress, formatAddress } from "../../base/engine-client.ts";
 import { invalid, SkeinError } from "../../base/errors.ts";
 import type { SshAgent } from "../../base/net/ssh.ts";
 import { bundledDir, compareVersions, locateProgram } from "../../base/process/programs.ts";
+import { valueAt } from "../../console/edit.ts";
 import { writeStderr } from "../output.ts";
 
 const requirements = {
-  "the docker command": { args: ["--version"], version: "27", packageName: "docker-ce-cli" },
-  "Docker Compose": { args: ["compose", "version"], version: "2.30", packageName: "docker-compose-plugin" },
-  "Docker Buildx": { args: ["buildx", "version"], version: "0.17", packageName: "docker-buildx-plugin" },
+  "the docker command": { args: ["--version"], version: "27", packageName: "docker-ce-cli", bundledAs: "docker-cli" },
+  "Docker Compose": {
+    args: ["compose", "version"],
+    version: "2.30",
+    packageName: "docker-compose-plugin",
+    bundledAs: "docker-compose",
+  },
+  "Docker Buildx": {
+    args: ["buildx", "version"],
+    version: "0.17",
+    packageName: "docker-buildx-plugin",
+    bundledAs: "docker-buildx",
+  },
 };
 const endingSignals = ["SIGINT", "SIGTERM", "SIGHUP"] as const;
 
@@ -27,6 +48,8 @@ export interface ClientRun {
   readonly input?: string | undefined;
   /** Passes the output on to standard error while the client runs. */
   readonly showsProgress?: boolean;
+  /** Marks a Compose command that uses no engine. */
+  readonly isLocal?: boolean;
 }
 
 export class DockerClients implements Disposable {
@@ -72,25 +95,37 @@ export class DockerClients implements Disposable {
   }
 
   async require(client: keyof typeof requirements): Promise<void> {
-    const { args, version, packageName } = requirements[client];
+    const { args, version, packageName, bundledAs } = requirements[client];
+    if (valueAt(readJson(join(bundledDir(), "versions.json")), [bundledAs])) return;
     const { stdout } = await this.run(args).catch(() => ({ stdout: "" }));
     const found = /\d+\.\d+[\d.]*/.exec(stdout)?.[0];
-    if (found && compareVersions(found, version) >= 0) return;
+    // Some distributions' builds report no version, as "dev" or 0.0.0.
+    const isUnnumbered = stdout !== "" && (found ?? "0.0.0") === "0.0.0";
+    if (isUnnumbered || (found && compareVersions(found, version) >= 0)) return;
     throw new SkeinError("unavailable", `skein deploy needs ${client} ${version} or later; found ${found ?? "none"}`, {
       hint: `install Docker's package ${packageName}, Docker Desktop, or Skein's release package`,
     });
   }
 
   /** Runs `docker` with these arguments. If it fails, this throws with the client's error message. */
-  async run(args: readonly string[], { env, input, showsProgress }: ClientRun = {}) {
-    const options = { env, signal: this.#ended.signal };
-    const child = spawn(locateProgram("docker") ?? "docker", ["--config", this.#config, ...args], options);
+  async run(args: readonly string[], { env, input, showsProgress, isLocal }: ClientRun = {}) {
+    const { signal } = this.#ended;
+    // The docker command would start the plugin twice, and Compose needs nothing from it to read a project.
+    const plugin = join(this.#config, "cli-plugins/docker-compose");
+    const child =
+      isLocal && existsSync(plugin)
+        ? spawn(plugin, args.slice(1), { env: { ...(env ?? process.env), DOCKER_CONFIG: this.#config }, signal })
+        : spawn(locateProgram("docker") ?? "docker", ["--config", this.#config, ...args], { env, signal });
     // Ignore a broken pipe, since the exit status reports the failure behind it.
     child.stdin.on("error", () => {}).end(input);
     const read = (stream: typeof child.stdout) => {
       if (!showsProgress) return text(stream);
-      stream.setEncoding("utf8").on("data", (part: string) => writeStderr(part.replace(/\r\n?/g, "\n")));
-      return "";
+      let shown = "";
+      stream.setEncoding("utf8").on("data", (part: string) => {
+        writeStderr(part.replace(/\r\n?/g, "\n"));
+        if (stream === child.stdout) shown += part;
+      });
+      return once(stream, "end").then(() => shown);
     };
     const [stdout, stderr, [code]] = await Promise.all([read(child.stdout), read(child.stderr), once(child, "close")]);
     if (code !== 0) throw invalid(stderr.trim() || `docker ${args[0]} failed; its output is above`);
@@ -124,6 +159,13 @@ export class DockerClients implements Disposable {
     process.off(signal, this.#onSignal);
   }
 
+  /** Whether the user has logged in to this registry. */
+  hasLogin(registry: string): boolean {
+    const config = readJson(join(this.#config, "config.json"));
+    const hosts = ["auths", "credHelpers"].flatMap((key) => Object.keys(valueAt(config, [key]) ?? {}));
+    return hosts.some((host) => host.replace(/^https?:\/\/(?:index\.(?=docker\.io))?|\/.*/g, "") === registry);
+  }
+
   writeFile(name: string, content: string | Buffer): string {
     const path = join(this.scratch, name);
     writeFileSync(path, content, { mode: 0o600 });
@@ -137,6 +179,9 @@ export class DockerClients implements Disposable {
     rmSync(this.scratch, { recursive: true, force: true });
   }
 }
+
+const readJson = (path: string): unknown =>
+  existsSync(path) ? parseJsonIfValid(readFileSync(path, "utf8")) : undefined;
 
 function linkMissing(from: string, to: string): void {
   const present = readdirSync(to);

@@ -24,9 +24,12 @@ export function deployCommand(): Command {
       "replace a file or directory of the node, which keeps the old one; may be repeated",
       collect,
     )
+    .option("--pull [service...]", "pull newer images, and newer bases for builds, for these services or all")
+    .option("--no-build", "build nothing; use the manager's images, or pull them")
+    .option("--with-registry-auth", "store your registry credentials in the services, so that nodes pull with them")
     .option("--prune", "remove the stack's services that are no longer in the project")
     .option("--dry-run", "build and show the plan, but deploy nothing")
-    .addOption(new Option("--print", "only print the translated stack file").conflicts("dryRun"))
+    .addOption(new Option("--print", "only print the translated stack file").conflicts(["dryRun", "pull"]))
     .option("-y, --yes", "do not ask for confirmation")
     .option(...waitTimeoutOption)
     .option(...hostOption)

@@ -1,7 +1,9 @@
 /** Reads a project through `docker compose config`. */
+import { randomUUID } from "node:crypto";
 import { accessSync, constants, existsSync, readFileSync, statSync } from "node:fs";
 import { dirname, join, resolve } from "node:path";
 import { text } from "node:stream/consumers";
+import { isObject } from "../../base/collections/object.ts";
 import { bool, list, str, struct } from "../../base/go-json.ts";
 import { valueAt } from "../../console/edit.ts";
 import { writeStderr } from "../output.ts";
@@ -73,14 +75,16 @@ export async function loadProject(
     ...repeatFlag("env-file", flags.envFile),
     ...(flags.projectName === undefined ? [] : [`--project-name=${flags.projectName}`]),
   ];
-  const config = await clients.run([...start, "config", "--format=json"], { input });
+  const config = await clients.run([...start, "config", "--format=json"], { input, isLocal: true });
   // These warnings name variables that are not set.
   writeStderr(config.stderr);
-  const project = decodeProject(parseConfig(config.stdout), findings);
+  const project = decodeProject(await withBindDefaults(parseConfig(config.stdout), clients), findings);
 
   // Compose does not report its files, so its documented search is repeated. `.env` may configure that search.
-  const environment = await clients.run([...start, "config", "--environment"], { input });
-  const setting = (name: string) => new RegExp(`^COMPOSE_${name}=(.+)$`, "m").exec(environment.stdout)?.[1];
+  const environment = mayConfigureSearch(flags)
+    ? (await clients.run([...start, "config", "--environment"], { input, isLocal: true })).stdout
+    : "";
+  const setting = (name: string) => new RegExp(`^COMPOSE_${name}=(.+)$`, "m").exec(environment)?.[1];
   const separator = setting("PATH_SEPARATOR") ?? ":";
   const files = flags.file ?? setting("FILE")?.split(separator) ?? findDefaultFiles(resolve());
   const directory = dirname(resolve(files.find((file) => file !== "-") ?? "-"));
@@ -88,28 +92,64 @@ export async function loadProject(
   const envFiles = flags.envFile ?? setting("ENV_FILES")?.split(",") ?? defaultEnvFiles.filter(existsSync);
 
   const compose: LoadedProject["compose"] = async (args, { override, env = process.env, ...options } = {}) => {
-    const added = override === undefined ? [] : [clients.writeFile("override.yaml", override)];
+    const added = override === undefined ? [] : [clients.writeFile(`override-${randomUUID()}.yaml`, override)];
     // If the user gave no `--file`, pass the files in COMPOSE_FILE. The flag would change where Compose finds `.env`.
     const { stdout } = await clients.run([...start, ...repeatFlag("file", flags.file && added), ...args], {
       ...options,
       input,
+      isLocal: args.find((word) => !word.startsWith("-")) === "config",
       env: flags.file ? env : { ...env, COMPOSE_FILE: [...files, ...added].join(separator) },
     });
     return stdout;
   };
-  // Compose cannot load every valid project without substituting its variables.
-  const referenced = await serviceFiles(project, compose).catch(() => undefined);
-  const paths = [...files, ...envFiles, ...(referenced ?? [])];
   // A Compose file may also be a URL or a pipe.
   const texts = files.map((file) => (inspectClientFile(file)?.isReadableFile ? readFileSync(file, "utf8") : input));
+  const mayReferToFiles = texts.some((content) => /env_file|label_file|include|extends/.test(content ?? "include"));
+  const [referenced, variables] = await Promise.all([
+    // Compose cannot load every valid project without substituting its variables.
+    mayReferToFiles ? serviceFiles(project, compose).catch(() => undefined) : [],
+    contentVariables(project, compose),
+  ]);
+  const paths = [...files, ...envFiles, ...(referenced ?? [])];
   return {
     project,
     directory,
     files: [...new Set(paths.map((file) => (file === "-" ? "standard input" : resolve(file))))],
     mayReadOthers: !referenced || /\b(?:include|extends)["']?\s*:/.test(texts.join("\n")),
-    variables: await contentVariables(project, compose),
+    variables,
     compose,
   };
+}
+
+/** Whether the environment or a file of variables may change which files Compose reads. */
+function mayConfigureSearch({ file, envFile }: ComposeFlags): boolean {
+  const directories = (file ?? findDefaultFiles(resolve())).map((path) => dirname(resolve(path)));
+  const paths = [...(envFile ?? []), ...[resolve(), ...directories].map((directory) => join(directory, ".env"))];
+  const texts = paths.map((path) => (inspectClientFile(path)?.isReadableFile ? readFileSync(path, "utf8") : ""));
+  return [...Object.keys(process.env), ...texts].some((content) =>
+    /COMPOSE_(?:FILE|PATH_SEPARATOR|ENV_FILES|DISABLE_ENV_FILE)/.test(content),
+  );
+}
+
+/**
+ * Spells out `create_host_path`. Compose 2 omits it if it is false, and Compose 5 if it is true. A build may not know its
+ * version, so a mount whose value is known shows which applies.
+ */
+async function withBindDefaults(config: unknown, clients: DockerClients): Promise<unknown> {
+  const bindsOf = (model: unknown) =>
+    Object.values(valueAt(model, ["services"]) ?? {})
+      .flatMap((service) => valueAt(service, ["volumes"]) ?? [])
+      .map((mount) => valueAt(mount, ["bind"]))
+      .filter(isObject);
+  const binds = bindsOf(config);
+  const isShownIfTrue = (bind: Record<string, unknown>) => bind.create_host_path === true;
+  if (binds.length === 0 || binds.some(isShownIfTrue)) return config;
+  const input = JSON.stringify({ name: "sample", services: { sample: { image: "sample", volumes: ["/a:/a"] } } });
+  const args = ["compose", `--project-directory=${clients.scratch}`, "--file=-", "config", "--format=json"];
+  const { stdout } = await clients.run(args, { input, isLocal: true });
+  if (!bindsOf(JSON.parse(stdout)).some(isShownIfTrue))
+    for (const bind of binds) Object.assign(bind, { create_host_path: bind.create_host_path ?? true });
+  return config;
 }
 
 /** Lets Compose substitute the project's variables in these texts, which it gets in an extension field. */

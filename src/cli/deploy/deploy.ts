@@ -11,13 +11,14 @@ import type { NamedVerdict } from "../../diagnostics/rows/types.ts";
 import { confirmChange } from "../confirm.ts";
 import { writeStderr, writeStdout } from "../output.ts";
 import { readVerdicts, type WaitFlags, waitForRelease } from "../wait.ts";
-import { ProjectBuilds } from "./builds.ts";
 import { DockerClients } from "./clients.ts";
 import { type ComposeFlags, inspectClientFile, type LoadedProject, loadProject } from "./compose.ts";
 import { readDataWarnings } from "./data-warnings.ts";
-import { chooseServiceImage, describeServiceImage, findManagerImage } from "./images.ts";
+import { ProjectImages } from "./images.ts";
+import { describeServiceImage, findManagerImage } from "./manager-images.ts";
 import { servicesReplacedAnyway } from "./new-defaults.ts";
 import { addressLine, continuingJobs, type DeployPlan, planHasChanges, planLines } from "./plan.ts";
+import { checkPullFlag, type ImageFlags } from "./pull-policy.ts";
 import { resumeServices } from "./resume.ts";
 import {
   chosenNodeDirectory,
@@ -26,7 +27,7 @@ import {
   planProjectPaths,
   withProjectPaths,
 } from "./project-paths.ts";
-import { runStackCli, withoutUpdates } from "./stack-cli.ts";
+import { runStackCli, storeCredentials, withoutUpdates } from "./stack-cli.ts";
 import { servicesToStart } from "./stopped.ts";
 import { filterQuery, readDecoded, surveySwarm, unknownSwarm } from "./survey.ts";
 import { checkComposeRemains, findConflicts } from "./translate/conflicts.ts";
@@ -43,10 +44,9 @@ import { EXTENSION_KEY, renderStackFile } from "./translate/stack-file.ts";
 import { translateProject } from "./translate/translate.ts";
 import { readWrittenPaths } from "./written-paths.ts";
 
-export interface DeployFlags extends ComposeFlags, PathFlags, WaitFlags {
+export interface DeployFlags extends ComposeFlags, ImageFlags, PathFlags, WaitFlags {
   readonly ignore?: readonly string[];
   readonly prune?: boolean;
-  readonly dryRun?: boolean;
   readonly print?: boolean;
   readonly yes?: boolean;
 }
@@ -82,6 +82,7 @@ export async function deployProject(target: EngineAddress, flags: DeployFlags): 
   if (flags.print) return await printTranslation(session);
 
   const { name } = session.loaded.project;
+  checkPullFlag(flags, loaded.project);
   const swarm = await surveySwarm(target, loaded.project, findings, loaded.directory);
   const running = await loadStack(target, name);
   const prunable = await prunableServices(session, swarm);
@@ -94,15 +95,8 @@ export async function deployProject(target: EngineAddress, flags: DeployFlags): 
   if (findings.problems.size > 0) checkComposeRemains(outline);
   findings.throwProblems();
 
-  await using builds = new ProjectBuilds(target);
-  await builds.build(clients, session.loaded, outline.services);
-  const images = new Map<string, ServiceImage>();
-  for (const service of outline.services)
-    images.set(
-      service.name,
-      (await builds.imageFor(service)) ?? (await chooseServiceImage(target, clients, service, outline)),
-    );
-  const draft = translate(session, swarm, images);
+  await using images = new ProjectImages(target, clients, flags, outline);
+  const draft = translate(session, swarm, await images.choose(session.loaded));
   checkComposeRemains(draft);
   findings.throwProblems();
 
@@ -117,9 +111,10 @@ export async function deployProject(target: EngineAddress, flags: DeployFlags): 
     if (!isDeepStrictEqual(specs(running), specs(await loadStack(target, name))))
       throw conflict(`the stack ${name} has changed since the plan was made, so nothing was deployed; deploy again`);
   }
-  await builds.setTags();
+  await images.setTags();
   await withProjectPaths(target, stack, paths, async () => {
     if (hasChanges) await applyPlan(session, stack, plan);
+    else if (flags.withRegistryAuth) await storeCredentials(target, clients, stack, plan);
   });
   await resumeServices(target, stack.project, plan.resumed ?? []);
 
@@ -128,7 +123,7 @@ export async function deployProject(target: EngineAddress, flags: DeployFlags): 
     process.exitCode = 1;
     return;
   }
-  await builds.removeUnusedTags(name);
+  await images.builds.removeUnusedTags(name);
   for (const service of services) await printAddresses(target, service, swarm);
   if (running.services.length === 0) writeStdout(FIRST_DEPLOY_HINT);
 }
@@ -246,7 +241,7 @@ function showPlan({ target, loaded, findings }: DeploySession, plan: DeployPlan,
   );
 }
 
-async function applyPlan({ target, clients }: DeploySession, stack: StackDraft, plan: DeployPlan) {
+async function applyPlan({ target, clients, flags }: DeploySession, stack: StackDraft, plan: DeployPlan) {
   const { removed } = plan;
   const forced = [...plan.started, ...(plan.paths?.restarts ?? [])];
   const planned = [...(plan.warnings?.values() ?? [])].flat();
@@ -260,7 +255,13 @@ async function applyPlan({ target, clients }: DeploySession, stack: StackDraft, 
       await call(target, { method: "POST", path: "/configs/create", body });
     }
     for (const name of removed) await call(target, { method: "DELETE", path: `/services/${name}` });
-    const warnings = await runStackCli(clients, stack, forced, withoutUpdates(continuingJobs(plan), forwardTo(target)));
+    const warnings = await runStackCli(
+      clients,
+      stack,
+      forced,
+      withoutUpdates(continuingJobs(plan), forwardTo(target)),
+      flags,
+    );
     writeStderr(asText(warnings.filter((warning) => !planned.includes(warning))));
   } catch (error) {
     const hint = "a part of the plan may have been applied; deploy again to complete it";

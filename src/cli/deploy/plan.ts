@@ -38,7 +38,7 @@ export interface DeployPlan {
 
 const isJobSpec = (spec: unknown): boolean =>
   Object.keys(deployedSpec(spec, "").Mode).some((mode) => mode.endsWith("Job"));
-const runsAtDeploy = (spec: unknown): boolean => isJobSpec(spec) && !valueAt(spec, ["Labels", "skein.schedule"]);
+export const runsAtDeploy = (spec: unknown): boolean => isJobSpec(spec) && !valueAt(spec, ["Labels", "skein.schedule"]);
 
 /**
  * Whether anything needs to be deployed. Every deploy runs the jobs again, but an unchanged job counts as a reason to
@@ -187,6 +187,7 @@ export function specChanges(before: unknown, after: unknown): string[] {
       return [...keys].flatMap((key) => visit([...path, key]));
     }
     const setting = path.join(".").replace(/^TaskTemplate\.(?:ContainerSpec\.)?/, "");
+    if (setting === "Labels.skein.deployed.image") return [];
     if (setting === "Env") return variableChanges(listAt(before, ...path), listAt(after, ...path));
     const [oldText, newText] = masked.map((spec) => JSON.stringify(valueAt(spec, path), withoutIds) ?? "none");
     return [oldText === newText ? `${setting}: changed` : `${setting}: ${oldText} -> ${newText}`];

@@ -2,11 +2,16 @@
 import { once } from "node:events";
 import { createServer } from "node:http";
 import { join } from "node:path";
+import type { EngineAddress } from "../../base/engine-client.ts";
 import { valueAt } from "../../console/edit.ts";
 import { isCliNotice } from "../../console/stacks/cli.ts";
 import { withForcedUpdate } from "../../console/stacks/compare.ts";
-import { type CliHandler, jsonResponse, listenerOf } from "../../console/stacks/endpoint.ts";
+import { type CliHandler, forwardTo, jsonResponse, listenerOf } from "../../console/stacks/endpoint.ts";
+import { writeStdout } from "../output.ts";
+import { isBuildTag } from "./builds.ts";
 import type { DockerClients } from "./clients.ts";
+import { type DeployPlan, runsAtDeploy } from "./plan.ts";
+import type { ImageFlags } from "./pull-policy.ts";
 import type { StackDraft } from "./translate/draft.ts";
 import { extendServiceSpec, renderStackFile } from "./translate/stack-file.ts";
 import { stoppedText } from "../../swarm/status/names.ts";
@@ -20,6 +25,7 @@ export async function runStackCli(
   stack: StackDraft,
   forced: readonly string[],
   engine: CliHandler,
+  { withRegistryAuth }: ImageFlags = {},
 ): Promise<string[]> {
   for (const [name, content] of stack.inlineFiles) clients.writeFile(name, content);
   const file = clients.writeFile("stack.yaml", renderStackFile(stack));
@@ -36,14 +42,42 @@ export async function runStackCli(
   await once(server.listen(socket), "listening");
   try {
     const deploy = ["stack", "deploy", "--detach", "--resolve-image=never", `--compose-file=${file}`];
-    // The environment is empty, because the CLI would use it to fill in a service's variables that have no value.
-    const { stderr } = await clients.run([`--host=unix://${socket}`, ...deploy, stack.project.name], { env: {} });
+    if (withRegistryAuth) deploy.push("--with-registry-auth");
+    const env = withRegistryAuth ? environmentForCredentials(stack) : {};
+    const { stderr } = await clients.run([`--host=unix://${socket}`, ...deploy, stack.project.name], { env });
     // The deploy starts the stopped services afterwards.
     return stderr.split("\n").filter((line) => !isCliNotice(line) && !line.endsWith(stoppedText));
   } finally {
     server.close();
     server.closeAllConnections();
   }
+}
+
+/**
+ * Credential helpers need the user's environment. The CLI otherwise gets none, because it would use it to fill in a
+ * service's variables that have no value.
+ */
+function environmentForCredentials({ services }: StackDraft): NodeJS.ProcessEnv {
+  const isUnset = (name: string) =>
+    services.some(({ source: { environment } }) => name in environment && environment[name] === undefined);
+  const selectsEngine = (name: string) => /^DOCKER_(?:HOST|CONTEXT|TLS|CERT_PATH|API_VERSION)/.test(name);
+  return Object.fromEntries(Object.entries(process.env).filter(([name]) => !isUnset(name) && !selectsEngine(name)));
+}
+
+/** Gives an unchanged stack the user's registry credentials. Jobs are left out, because an update would run them. */
+export async function storeCredentials(
+  target: EngineAddress,
+  clients: DockerClients,
+  stack: StackDraft,
+  plan: DeployPlan,
+) {
+  const skipped = plan.comparison.services.flatMap(({ name, after }) => {
+    const isBuilt = isBuildTag(String(valueAt(after, ["TaskTemplate", "ContainerSpec", "Image"])));
+    return isBuilt || runsAtDeploy(after) ? name : [];
+  });
+  if (skipped.length === plan.comparison.services.length) return;
+  writeStdout("Storing the registry credentials, which restarts nothing\n");
+  await runStackCli(clients, stack, [], withoutUpdates(skipped, forwardTo(target)), { withRegistryAuth: true });
 }
 
 /** Acknowledges the updates of the named services without applying them, and passes all other requests to `engine`. */

@@ -26,7 +26,7 @@ const node = struct({
   ID: str,
   Description: struct({
     Hostname: str,
-    Engine: struct({ Labels: dict(str) }),
+    Engine: struct({ Labels: dict(str), Plugins: list(struct({ Type: str, Name: str })) }),
     Platform: struct({ OS: str, Architecture: str }),
   }),
   Spec: struct({ Availability: str, Role: str, Labels: dict(str) }),
@@ -140,6 +140,7 @@ export async function surveySwarm(
       name: Description.Hostname,
       address: Status.Addr,
       acceptsTasks: Status.State === "ready" && Spec.Availability === "active",
+      runsDocker: !Description.Engine.Plugins.some(({ Type, Name }) => Type === "Manager" && Name === "skein"),
       traits: {
         role: Spec.Role,
         labels: Spec.Labels,

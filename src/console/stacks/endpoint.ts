@@ -11,6 +11,8 @@ export interface CliRequest {
   /** The path without the API version and the query. */
   readonly path: string;
   readonly body: unknown;
+  /** The credentials that `--with-registry-auth` sends. */
+  readonly registryAuth?: string | undefined;
 }
 
 export interface CliResponse {
@@ -30,8 +32,8 @@ export const jsonResponse = (value: unknown, status = 200): CliResponse => ({ st
 /** Passes each request on to the engine. */
 export const forwardTo =
   (target: EngineAddress): CliHandler =>
-  async ({ method, url, body }) => {
-    const { response } = await exchange(target, { method, path: url, body });
+  async ({ method, url, body, registryAuth }) => {
+    const { response } = await exchange(target, { method, path: url, body, registryAuth });
     const passed = Object.entries(response.headers).filter(([name]) =>
       ["api-version", "ostype", "swarm"].includes(name),
     );
@@ -51,7 +53,8 @@ export const listenerOf =
         throw forbidden(`the console does not pass on ${method} ${path}`);
       }
       const body = await text(request);
-      reply = await handle({ method, url, path, body: body === "" ? undefined : JSON.parse(body) });
+      const registryAuth = request.headers["x-registry-auth"]?.toString();
+      reply = await handle({ method, url, path, registryAuth, body: body === "" ? undefined : JSON.parse(body) });
     } catch (error) {
       reply = jsonResponse({ message: messageOf(error) }, error instanceof SkeinError ? error.status : 500);
     }

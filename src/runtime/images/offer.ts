@@ -12,8 +12,9 @@ import type { Containerd } from "../containerd/client.ts";
 import type { ImageOffer, TaggedImage } from "../types.ts";
 import { knownCompressed } from "./compressed-layers.ts";
 import { readBlob, readBytes } from "./content.ts";
+import { parseLimitedJson } from "../../base/budget.ts";
 import { gzipped } from "./gzip.ts";
-import { parseManifest } from "./manifest.ts";
+import { parseIndex, parseManifest } from "./manifest.ts";
 import { membersOf } from "./multi-platform.ts";
 import type { Records, StoredImage } from "./records.ts";
 
@@ -46,6 +47,15 @@ const named = (all: readonly StoredImage[], name: string): StoredImage | undefin
 
 const digestIn = (name: string): string => name.slice(name.indexOf("@") + 1);
 
+/** The Linux platforms that a pulled document lists: none if it is not stored, and undefined if it is not an index. */
+async function listedPlatforms(containerd: Containerd, digest: string): Promise<string[] | undefined> {
+  const bytes = await readBytes(containerd, digest);
+  if (!bytes) return [];
+  if (!(parseLimitedJson(bytes) as { manifests?: unknown }).manifests) return undefined;
+  const platforms = parseIndex(bytes).manifests.map(({ platform }) => normalPlatform(platform ?? {}));
+  return platforms.filter(({ os, architecture }) => os === "linux" && architecture).map(formatPlatform);
+}
+
 export async function taggedImage(
   containerd: Containerd,
   records: Records,
@@ -64,11 +74,14 @@ export async function taggedImage(
       at: (await records.taggedMs(reference, image.id)) ?? 0,
     })),
   );
+  const variants = [
+    { id: image.id, platform: formatPlatform(normalPlatform(image)) },
+    ...others.map(({ id, platform }) => ({ id, platform })),
+  ];
+  const listed = name.includes("@") ? await listedPlatforms(containerd, digestIn(name)) : undefined;
   return {
-    variants: [
-      { id: image.id, platform: formatPlatform(normalPlatform(image)) },
-      ...others.map(({ id, platform }) => ({ id, platform })),
-    ],
+    variants,
+    platforms: listed ?? variants.map(({ platform }) => platform),
     taggedMs: (await records.taggedMs(name, image.id)) ?? (Date.parse(image.created) || 0),
     fromRegistry: isFetched(name) || published.length > 0,
     digests: dated.sort((a, b) => b.at - a.at).map(({ digest }) => digest),

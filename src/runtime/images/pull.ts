@@ -30,6 +30,8 @@ export interface PullOptions {
   readonly patient?: boolean;
   /** Do not tag the image. */
   readonly unnamed?: boolean;
+  /** Name the image only by its digest. */
+  readonly keepsTag?: boolean;
   /** See `Image.fetched`. */
   readonly forTask?: boolean;
   /** Limits concurrent layer downloads across all pulls. */
@@ -59,7 +61,10 @@ async function pullFrom(
   const tag = reference.digest ?? reference.tag ?? "latest";
   const name = fullName(reference);
   const before = await records.get(name);
-  const current = before && (await client.digestOf(tag));
+  const isOfRepository = (repoDigest: string) => repoDigest.startsWith(`${repositoryOf(reference)}@`);
+  const mayBeStored =
+    before || (options.keepsTag && (await records.list()).some(({ repoDigests }) => repoDigests.some(isOfRepository)));
+  const current = mayBeStored ? await client.digestOf(tag) : undefined;
   const kept = current && (await storedManifest(containerd, records, `${repositoryOf(reference)}@${current}`, options));
   const top = kept || (await client.manifest(tag));
   const digest = kept ? current : top.digest;
@@ -69,7 +74,9 @@ async function pullFrom(
     throw invalid("image manifests of schema 1 are not supported any more");
   }
   // The repo digest is that of the tag's target, which may be an index.
-  const names = options.unnamed ? [] : [...new Set([name, `${repositoryOf(reference)}@${digest}`])];
+  const names = options.unnamed
+    ? []
+    : [...new Set([...(options.keepsTag ? [] : [name]), `${repositoryOf(reference)}@${digest}`])];
   const id = await takeImage(containerd, records, client, top, names, options);
   report({ status: `Digest: ${digest}` });
   const known = before?.id === id ? "Image is up to date" : "Downloaded newer image";

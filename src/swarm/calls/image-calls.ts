@@ -17,6 +17,7 @@ const tagResponse = z
     ageMs: z.number().min(-1e14).max(1e14),
     fromRegistry: z.boolean(),
     digests: z.array(digest).default([]),
+    platforms: z.array(z.string()).optional(),
     createdMs: z.number(),
   })
   .nullable();

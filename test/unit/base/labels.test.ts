@@ -22,6 +22,7 @@ const samples = {
   services: "db",
   node: "k3v0d1m8x2q7c5n9b4t6w1z8r",
   name: "shop_db",
+  "image record": "5d1c0e7a9b42 2026-01-31T12:00:00Z",
   devices: "/dev/fuse",
   addresses: "::1",
   callers: "api",

@@ -40,6 +40,8 @@ export interface ServiceDraft {
   /** The labels that the translation adds. Labels in the Compose file take precedence. */
   readonly labels: Record<string, string>;
   readonly constraints: string[];
+  /** The platforms of the image, for the API's `Placement`. The stack format lacks them. */
+  readonly platforms: { Architecture: string; OS: string }[];
   readonly ports: { target: number; published: number | undefined; protocol: string; mode: string }[];
   /** The volumes and bind mounts among `fields.volumes`. */
   readonly storage: DraftMount[];

@@ -31,11 +31,17 @@ export const deployedSpec = struct({
       Mounts: list(mount),
       Secrets: list(struct({ File: struct({ Name: str }) })),
     }),
-    Placement: struct({ Constraints: list(str) }),
+    Placement: struct({ Constraints: list(str), Platforms: list(struct({ Architecture: str, OS: str })) }),
     Networks: list(struct({ Aliases: list(str) })),
   }),
 });
-export const deployedService = struct({ ID: str, Spec: deployedSpec, PreviousSpec: deployedSpec, Endpoint: endpoint });
+export const deployedService = struct({
+  ID: str,
+  UpdatedAt: str,
+  Spec: deployedSpec,
+  PreviousSpec: deployedSpec,
+  Endpoint: endpoint,
+});
 export type DeployedService = Decoded<typeof deployedService>;
 
 /** A container that `docker compose` has created for the project. */
@@ -75,6 +81,7 @@ export interface SurveyedNode {
   readonly address: string;
   /** Whether the node is ready, and neither drained nor paused. */
   readonly acceptsTasks: boolean;
+  readonly runsDocker?: boolean;
   /** What else constraints can refer to. */
   readonly traits?: {
     readonly role: string;
@@ -110,6 +117,14 @@ export interface SwarmSurvey {
 export interface ServiceImage {
   readonly reference: string;
   readonly isBuilt: boolean;
+  /** Set if this deploy gives the service another image, at this time by the manager's clock. */
+  readonly change?: {
+    readonly id: string;
+    readonly atMs: number;
+    readonly platforms: readonly string[];
+    /** The user is logged in to the image's registry, but the nodes do not get those credentials. */
+    readonly needsCredentials: boolean;
+  };
   /** Absent if the image has not been read. */
   readonly config?: {
     readonly volumes: readonly string[];

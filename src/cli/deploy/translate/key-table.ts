@@ -59,7 +59,7 @@ export const keyRows: readonly (readonly [parent: string, keys: string, rule: Ke
     translated("`no-new-privileges` and `unconfined`; `label` and the defaults have no effect, and others are refused"),
   ],
   ["services", "attach develop", ignored("it concerns only Compose's own commands")],
-  ["services", "pull_refresh_after", ignored("a periodic `pull_policy` asks the registry at every deploy")],
+  ["services", "pull_refresh_after", ignored("`pull_policy` sets the period, as in `every_12h`")],
   ["services", "cpu_count cpu_percent credential_spec isolation", ignored("it applies only to Windows")],
   ["services", "annotations", refused("tasks have no annotations; use `labels`")],
   ["services", "cpu_rt_period cpu_rt_runtime cpu_shares cpuset", refused("tasks lack this CPU setting; use `cpus`")],

@@ -70,7 +70,7 @@ const contentReference = withRaw({ mode: fileMode });
 
 const service = withRaw({
   image: str,
-  build: optional(struct({ tags: list(str) })),
+  build: optional(struct({ tags: list(str), platforms: list(str) })),
   pull_policy: str,
   platform: str,
   command: list(str),

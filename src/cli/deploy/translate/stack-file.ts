@@ -62,5 +62,7 @@ function mergeFields(base: unknown, added: unknown): unknown {
 /** Adds the settings that the stack format lacks to a service spec that the CLI has sent. */
 export function extendServiceSpec(spec: unknown, { project, services }: StackDraft): unknown {
   const service = services.find(({ name }) => swarmServiceName(project, name) === valueAt(spec, ["Name"]));
-  return mergeFields(spec, { TaskTemplate: { ContainerSpec: service?.extension } });
+  const extended = mergeFields(spec, { TaskTemplate: { ContainerSpec: service?.extension } });
+  const platforms = service?.platforms ?? [];
+  return platforms.length > 0 ? withValue(extended, ["TaskTemplate", "Placement", "Platforms"], platforms) : extended;
 }

@@ -5,6 +5,7 @@ import { keepFilePermissions, translateContents } from "./contents.ts";
 import type { ServiceDraft, StackDraft } from "./draft.ts";
 import type { DeployFindings } from "./findings.ts";
 import { adoptHostnames } from "./host-names.ts";
+import { translateImage } from "./images.ts";
 import { DEPLOY_NODE_LABEL, deployedState, swarmServiceName, type TranslationInputs } from "./inputs.ts";
 import { keyRules } from "./key-table.ts";
 import { translateLifecycle } from "./lifecycle.ts";
@@ -58,6 +59,7 @@ export function translateProject(inputs: TranslationInputs, findings: DeployFind
   adoptForDisabledServices(stack);
   translatePlacement(stack);
   for (const service of stack.services) adoptHostnames(service, stack);
+  for (const service of stack.services) translateImage(service, stack);
   for (const service of stack.services) checkValueTemplates(service, stack);
   return stack;
 }
@@ -129,6 +131,7 @@ function startDraft(name: string, source: ComposeService, inputs: TranslationInp
       ...(image.isBuilt && { "skein.image.source": "swarm" }),
     },
     constraints: [...source.deploy.placement.constraints],
+    platforms: [],
     ports: [],
     storage: [],
     extension: {},

@@ -31,8 +31,15 @@ export async function describeTag({ store, clock }: ImageHost, name: string): Pr
   const tagged = await store.tagged(name);
   if (!tagged) return null;
   const createdMs = Date.parse((await store.find(name))?.created ?? "") || 0;
-  const { digests = [], fromRegistry, taggedMs, variants } = tagged;
-  return { variants: [...variants], ageMs: clock.now() - taggedMs, fromRegistry, digests: [...digests], createdMs };
+  const { digests = [], fromRegistry, platforms = [], taggedMs, variants } = tagged;
+  return {
+    variants: [...variants],
+    ageMs: clock.now() - taggedMs,
+    fromRegistry,
+    digests: [...digests],
+    platforms: [...platforms],
+    createdMs,
+  };
 }
 
 export const canTransfer = (node: Node): boolean => hasFeature(node, "image-transfer");
