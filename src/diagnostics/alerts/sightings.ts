@@ -2,6 +2,8 @@
 import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
+import { STOPPED_ON_REQUEST } from "../../swarm/manager/orchestrator/slots/stops.ts";
+import { byAge } from "../../swarm/manager/orchestrator/tasks/task.ts";
 import { stateOf } from "../../swarm/manager/tasks.ts";
 import { hasWaitingText } from "../../swarm/specs/start-order.ts";
 import { failureSpan, troubledTasks } from "../../swarm/status/failures.ts";
@@ -84,7 +86,12 @@ function serviceSightings(
   // The finding recalls crashes for an hour, although the service works again.
   if (!isShort) return isAboutTasks && !hasFailed ? [] : all;
   if (isAboutTasks && !hasFailed && (why === "" || hasWaitingText(why))) {
-    const wasUp = tasks.some((task) => stateOf(task) >= TaskState.RUNNING);
+    const last = tasks
+      .filter((task) => stateOf(task) >= TaskState.RUNNING)
+      .sort(byAge)
+      .at(-1);
+    // The start after a requested stop is no outage, and gets as long as a first start.
+    const wasUp = last !== undefined && last.evictionReason !== STOPPED_ON_REQUEST;
     const starting = { delayMs: running === 0 && wasUp ? LASTING_MS : SLOW_MS, progress: verdict.done };
     return all.map((sighting) => ({ ...sighting, ...starting }));
   }

@@ -367,3 +367,21 @@ for (const seed of seedRange(10, 1000)) {
     assert.deepEqual(storedAlertState(world.control).state.problems, []);
   });
 }
+
+test("a requested stop, a slow start after it and a restart send nothing, but a start that hangs does", async (t) => {
+  const world = await swarm(t);
+  const { id } = await world.deploy("db", 1);
+  await world.run(MINUTE);
+  world.startMs = 4 * MINUTE;
+  await world.control.stopService(id);
+  await world.run(60 * MINUTE);
+  await world.control.startService(id);
+  await world.run(10 * MINUTE);
+  await world.control.restartService(id);
+  await world.run(10 * MINUTE);
+  assert.deepEqual([world.messages(), world.running(id).length], [[], 1]);
+  world.startMs = 60 * MINUTE;
+  await world.control.restartService(id);
+  await world.run(20 * MINUTE);
+  assert.deepEqual(world.messages(), ["+db"]);
+});

@@ -21,6 +21,7 @@ import { runJob } from "../jobs/transitions.ts";
 import { evict } from "../orchestrator/evict.ts";
 import { storedInputs } from "../orchestrator/inputs.ts";
 import { readSlots } from "../orchestrator/slots/scaling.ts";
+import { STOPPED_ON_REQUEST } from "../orchestrator/slots/stops.ts";
 import { nextTask } from "../orchestrator/tasks/next-task.ts";
 import { isDesiredRunning, isJob, isOnNode, isOver } from "../tasks.ts";
 
@@ -77,7 +78,8 @@ export function serviceStopApi(
         await setTimeouts(id, timeoutSeconds);
         await store.batch(assignedTasks(id), (tx, { id: taskId }) => {
           const task = tx.get("task", taskId);
-          if (task && isOnNode(task) && isDesiredRunning(task)) evict(tx, task, "request", clock.now());
+          if (task && isOnNode(task) && isDesiredRunning(task))
+            evict(tx, task, "request", clock.now(), STOPPED_ON_REQUEST);
         });
       }
       await store.update((tx) => startService(tx, id, clock.now()));

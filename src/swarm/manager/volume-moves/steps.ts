@@ -169,7 +169,7 @@ function resumption(move: VolumeMove, inputs: MoveInputs): MoveStep[] {
   return error || results.every((result) => result === "") ? [{ do: "resume", error: error ?? "" }] : [];
 }
 
-/** Returns "" if the slot runs or is gone, the error if it has failed to start, and undefined while it is starting. */
+/** Returns "" if the slot runs, is stopped or is gone, the error if it has failed to start, and undefined while it is starting. */
 function startResult(move: VolumeMove, key: string, { view, elapsed }: MoveInputs): string | undefined {
   const [serviceId = ""] = key.split(".");
   const tasks = view
@@ -177,6 +177,7 @@ function startResult(move: VolumeMove, key: string, { view, elapsed }: MoveInput
     .filter((task) => slotKey(task) === key && task.desiredState < TaskState.REMOVE);
   const last = tasks.sort(byAge).at(-1);
   if (!last || [TaskState.RUNNING, TaskState.COMPLETE].includes(stateOf(last))) return "";
+  if (view.get("service", serviceId)?.stopped) return "";
   const name = `${last.serviceAnnotations?.name}.${last.slot}`;
   const ended = tasks.findLast(isOver);
   const isNew = ended && (ended.nodeId === move.targetNodeId || createdAt(ended) >= timestampMs(move.stoppedAt));

@@ -34,6 +34,9 @@ export interface OwnStop extends TaskStop {
   readonly reason: UrgentCause | "removed";
 }
 
+/** What `service ps` shows for a task that `skein compose stop` or `restart` has ended. */
+export const STOPPED_ON_REQUEST = "stopped on request";
+
 const hasInvalidNode = ({ nodeId }: Task, world: OrchestratorInputs): boolean =>
   nodeId !== "" && isInvalid(world.node(nodeId));
 
@@ -43,7 +46,7 @@ export function ownStop(task: Task, world: OrchestratorInputs): OwnStop | undefi
   if (service.startHold !== "" && stateOf(task) < TaskState.ASSIGNED && isOutdated(task, world)) {
     return { task, reason: "removed" };
   }
-  if (service.stopped && isOnNode(task)) return { task, reason: "request" };
+  if (service.stopped && isOnNode(task)) return { task, reason: "request", note: STOPPED_ON_REQUEST };
   if (hasInvalidNode(task, world)) {
     const mayStay = awaitsNode(task, world) || standingInDrain(task, world) !== undefined;
     return mayStay ? undefined : { task, reason: "failover" };
@@ -74,7 +77,7 @@ export function jobStop(task: Task, world: OrchestratorInputs): TaskStop | undef
   if (run && (run.state !== JobRun_State.ACTIVE || (run.restored && stateOf(task) < TaskState.RUNNING))) {
     return { task, reason: "run ended", note: run.reason };
   }
-  if (world.service.stopped && isOnNode(task)) return { task, reason: "request" };
+  if (world.service.stopped && isOnNode(task)) return { task, reason: "request", note: STOPPED_ON_REQUEST };
   if (isOverdueLiveJob(task, world)) return { task, reason: "volume move", note: LIVE_JOB_TIMED_OUT };
   if (!hasInvalidNode(task, world) || awaitsNode(task, world)) return undefined;
   // Wait while the node may return, because an early replacement would do the job's work a second time.
