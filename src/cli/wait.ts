@@ -97,7 +97,7 @@ function progressLine({ name, done, wanted, cause, summary, reason }: NamedVerdi
 }
 
 function failureLines(service: ReportedService): string[] {
-  const { name, summary, reason, failedTask, logError, serving } = withPrintableLines(service);
+  const { name, summary, reason, failedTask, logError, serving, heldBack } = withPrintableLines(service);
   // Stack traces are indented with tabs.
   const lastLines = (service.lastLines ?? []).map((line) => printableLine(line.replaceAll("\t", "    ")));
   const lines = ["", `service ${name}: ${summary}`];
@@ -105,6 +105,7 @@ function failureLines(service: ReportedService): string[] {
   if (lastLines.length > 0)
     lines.push(`  Last lines of task ${failedTask}:`, ...lastLines.map((line) => `    ${line}`));
   if (logError) lines.push(`  The log of task ${failedTask} could not be read: ${logError}`);
+  if (heldBack && heldBack !== reason) lines.push(`  Held back: ${heldBack}`);
   return [...lines, `  Serving now: ${servingText({ serving })}`];
 }
 
@@ -158,7 +159,7 @@ export async function waitForRelease(
 
 export function waitCommand(): Command {
   return new Command("wait")
-    .description("wait until the latest deploy runs everywhere and is proven; exit with 1 if it fails")
+    .description("wait until the latest deploy runs everywhere and has passed its trial; exit with 1 if it fails")
     .argument("<name>", "a stack or a service")
     .option(...waitTimeoutOption)
     .option("--json", "print the result as JSON, and the progress on standard error")

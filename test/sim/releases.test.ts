@@ -2,7 +2,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { inspect } from "node:util";
-import { isVersionCrashing, isVersionProven } from "../../src/swarm/manager/orchestrator/rollouts/proof.ts";
 import { isUp, isWanted } from "./invariants/observer.ts";
 import { releaseIn, zoneOf } from "./invariants/specs.ts";
 import { inject } from "./scenario/faults.ts";
@@ -30,6 +29,10 @@ class ReleaseWorld extends SimWorld {
 
   get message(): string {
     return this.service.updateStatus?.message ?? "";
+  }
+
+  get hasPassed() {
+    return this.service.rollout?.passed;
   }
 
   get target() {
@@ -104,7 +107,7 @@ scenario("failed releases share one batch, and a rollback passes over them", { r
 });
 
 scenario(
-  "the proof takes at most a minute, and overlaps the delay",
+  "the trial takes at most a minute, and overlaps the delay",
   { replicas: 2, monitor: 300, delay: 30 },
   async (world) => {
     await world.release({}, 55);
@@ -123,12 +126,12 @@ scenario("max_failure_ratio allows its failures, once", { replicas: 4, failureRa
   assert.match(world.message, /^update paused/);
 });
 
-scenario("continue waits for no proof", { replicas: 3, monitor: 60, onFailure: "continue" }, async (world) => {
+scenario("continue waits for no trial", { replicas: 3, monitor: 60, onFailure: "continue" }, async (world) => {
   await world.release(crashing);
   assert.equal(world.original.length, 0);
 });
 
-scenario("broken slots are repaired without a proof", { replicas: 3, monitor: 60, ...crashing }, async (world) => {
+scenario("broken slots are repaired without a trial", { replicas: 3, monitor: 60, ...crashing }, async (world) => {
   await world.release({ program: "server" });
   assert.deepEqual([world.tasks.filter(isUp).length, world.original.length], [3, 0]);
 });
@@ -158,40 +161,30 @@ for (const limit of [{ maxPerNode: 1 }, { port: "host" }, { port: "host", parall
   );
 }
 
-scenario("a version that keeps crashing loses its proof", {}, async (world) => {
-  await world.release({ program: "crashes later" }, 12);
-  assert.equal(isVersionProven(world.service), true);
-  await world.pass(40);
-  assert.deepEqual([isVersionProven(world.service), isVersionCrashing(world.service)], [false, true]);
+scenario("passing is final, also for a version that crashes later", {}, async (world) => {
+  await world.release({ program: "crashes later" }, 52);
+  const second = releaseIn(world.service.spec?.task);
   await world.perform({ do: "deploy" });
-  assert.equal(world.target, FIRST);
+  assert.deepEqual([world.hasPassed, world.target], [true, second]);
 });
 
-scenario("ten minutes make a proof last", {}, async (world) => {
-  await world.pass(600);
-  for (const _ of [1, 2, 3]) await world.crash(undefined, 8);
-  assert.deepEqual([isVersionProven(world.service), isVersionCrashing(world.service)], [true, true]);
-  await world.pass(20);
-  assert.equal(isVersionCrashing(world.service), false);
+scenario("a one-shot passes by its success", { program: "quick one-shot", restart: "on-failure" }, async (world) => {
+  assert.equal(world.hasPassed, true);
 });
 
-scenario("a one-shot is proven by its success", { program: "quick one-shot", restart: "on-failure" }, async (world) => {
-  assert.equal(isVersionProven(world.service), true);
-});
-
-scenario("an unchanged deploy of a proven version overwrites the target", {}, async (world) => {
+scenario("an unchanged deploy of a release that has passed overwrites the target", {}, async (world) => {
   await world.release({});
   assert.equal(world.target, FIRST);
   await world.perform({ do: "deploy" });
   assert.equal(world.target, releaseIn(world.service.spec?.task));
 });
 
-scenario("an earlier version that still runs earns its proof", { monitor: 20 }, async (world) => {
+scenario("a release that has begun and not failed becomes the target", { monitor: 20 }, async (world) => {
   await world.release({}, 8);
   const second = releaseIn(world.service.spec?.task);
+  await world.perform({ do: "deploy" }, 1);
+  assert.deepEqual([world.hasPassed, world.target], [false, FIRST]);
   await world.release({ mistyped: true }, 1);
-  assert.equal(world.target, FIRST);
-  await world.pass(20);
   assert.equal(world.target, second);
 });
 
@@ -207,10 +200,7 @@ scenario("a rollback warns of a skipped version that ran on a volume", { mount: 
   await world.release(crashing);
   await world.release(crashing);
   await world.perform(rollback);
-  assert.match(
-    world.cluster.log.join("\n"),
-    /warning: the rollback skips an unproven version that ran on volume a_data/,
-  );
+  assert.match(world.cluster.log.join("\n"), /warning: the rollback skips a release that ran on volume a_data/);
 });
 
 scenario(
@@ -286,7 +276,7 @@ scenario(
 
 for (const startFirst of [false, true]) {
   scenario(
-    `an unhealthy task proves nothing during its grace period: ${startFirst ? "start-first" : "stop-first"}`,
+    `an unhealthy task passes no trial during its grace period: ${startFirst ? "start-first" : "stop-first"}`,
     { replicas: 2, healthCheck: true, grace: 20, monitor: 10, startFirst },
     async (world) => {
       const released = () => world.tasks.find((task) => isUp(task) && releaseIn(task.spec) !== FIRST);
@@ -295,7 +285,7 @@ for (const startFirst of [false, true]) {
       const container = world.swarm.containers.get(released()?.id ?? "") ?? assert.fail("no new task runs");
       world.cluster.host(container.host).machine.setHealth(container, "unhealthy");
       await world.pass(15);
-      assert.equal(isVersionProven(world.service), false);
+      assert.equal(world.hasPassed, false);
       await world.pass(10);
       assert.match(world.message, /^update paused/);
       assert.equal(world.original.length, startFirst ? 2 : 1);
@@ -305,7 +295,7 @@ for (const startFirst of [false, true]) {
 
 scenario("a rollback keeps the replicas of the spec that it passes over", { replicas: 2 }, async (world) => {
   await world.perform({ do: "scale", service: "a", replicas: 0 });
-  await world.release({ ...crashing, replicas: 3 });
+  await world.release({ program: "cannot start", replicas: 3 });
   await world.release(crashing);
   await world.perform(rollback, 40);
   assert.equal(world.original.length, 3);
@@ -321,7 +311,7 @@ scenario("a rollback has its own parallelism", ownRollback, async (world) => {
 
 for (const startFirst of [false, true]) {
   scenario(
-    `a task that crashed while its node was reconnecting proves nothing: ${startFirst ? "start-first" : "stop-first"}`,
+    `a task that crashed while its node was reconnecting passes no trial: ${startFirst ? "start-first" : "stop-first"}`,
     { replicas: 2, constraint: "node.hostname==w1", startFirst },
     async (world) => {
       await world.releaseUntilRunning(crashing);
@@ -335,23 +325,25 @@ for (const startFirst of [false, true]) {
   );
 }
 
-scenario("repeated crashes give no slot to a release that keeps crashing too", { replicas: 2 }, async (world) => {
+scenario("a kept version gets the spec if it ends within a minute", { replicas: 2 }, async (world) => {
   await world.release(crashing, 30);
-  for (const _ of [1, 2, 3]) await world.crash(undefined, 8);
+  for (const seconds of [70, 70, 15]) await world.crash(undefined, seconds);
   assert.equal(world.original.length, 1);
+  await world.crash();
+  assert.equal(world.original.length, 0);
 });
 
 for (const fault of ["daemon restart", "stall"] as const) {
   for (const startFirst of [false, true]) {
     scenario(
-      `a task that crashed during a ${fault} proves nothing: ${startFirst ? "start-first" : "stop-first"}`,
+      `a task that crashed during a ${fault} passes no trial: ${startFirst ? "start-first" : "stop-first"}`,
       { replicas: 2, constraint: "node.hostname==w1", startFirst },
       async (world) => {
         await world.releaseUntilRunning(crashing);
         inject(world.cluster, { fault, host: "w1", seconds: 8 });
         for (let step = 0; step < 100; step++) {
           await world.pass(0.2);
-          assert.equal(isVersionProven(world.service), false);
+          assert.equal(world.hasPassed, false);
         }
         assert.equal(world.original.length, startFirst ? 2 : 1);
         assert.match(world.message, /^update paused/);
@@ -360,11 +352,11 @@ for (const fault of ["daemon restart", "stall"] as const) {
   }
 }
 
-scenario("the proof of a responding node is not late", { constraint: "node.hostname==w1" }, async (world) => {
+scenario("the trial on a responding node does not end late", { constraint: "node.hostname==w1" }, async (world) => {
   for (const _ of [1, 2, 3, 4]) {
     await world.releaseUntilRunning({});
     await world.pass(5.1);
-    assert.equal(isVersionProven(world.service), true);
+    assert.equal(world.hasPassed, true);
   }
 });
 
@@ -428,20 +420,20 @@ scenario(
   },
 );
 
-for (const operation of [{ do: "deploy" }, { do: "scale", service: "a", replicas: 2 }] as const) {
+for (const operation of [{ do: "deploy" }, { do: "scale", service: "a", replicas: 3 }] as const) {
   for (const hasElection of [false, true]) {
     scenario(
-      `a release is still monitored after "${operation.do}"${hasElection ? " and an election" : ""}`,
-      { monitor: 50, onFailure: "rollback" },
+      `an exit in the batch is still a failure after "${operation.do}"${hasElection ? " and an election" : ""}`,
+      { replicas: 2, monitor: 50, onFailure: "rollback" },
       async (world) => {
         await world.pass(30);
         await world.releaseUntilRunning({});
-        const [released] = world.tasks;
+        const released = world.tasks.find((task) => releaseIn(task.spec) !== FIRST);
         await world.perform(operation, 2);
         if (hasElection) inject(world.cluster, { fault: "leader change" });
         await world.pass(15);
         await world.crash(released, 30);
-        assert.deepEqual([world.message, world.original.length], ["rollback completed", 1]);
+        assert.deepEqual([world.message, world.original.length], ["rollback completed", 2]);
       },
     );
   }

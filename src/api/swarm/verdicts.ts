@@ -5,7 +5,7 @@ import { systemClock } from "../../base/time/clock.ts";
 import { serviceStates } from "../../diagnostics/health/swarm-findings.ts";
 import type { VerdictList } from "../../diagnostics/rows/types.ts";
 import { durationMs } from "../../swarm/manager/defaults.ts";
-import { specVersionKey } from "../../swarm/manager/orchestrator/rollouts/proof.ts";
+import { specVersionKey } from "../../swarm/manager/orchestrator/rollouts/version.ts";
 import { updateConfigOf } from "../../swarm/manager/orchestrator/updates/update-status.ts";
 import { stackOf } from "../../swarm/specs/start-order.ts";
 import { nameOf } from "../../swarm/status/names.ts";

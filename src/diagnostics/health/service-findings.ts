@@ -41,7 +41,7 @@ function releaseText(service: ServiceState): string {
   if (verdict.cause === "crashing" && failures >= CRASH_LOOP_FAILURES) return "";
   if (verdict.state === "failed" || isRollback(service)) return verdict.summary;
   if (isUpdateBlocked(service)) return `${update.state === "updating" ? "update" : "rollback"} cannot proceed`;
-  // The service's tasks may have recovered, but a paused update still blocks the services that start after it.
+  // The service's tasks may have recovered, but the update is still paused.
   return update.state.endsWith("paused")
     ? causeTexts[update.state === "paused" ? "update-paused" : "rollback-paused"]
     : "";
@@ -81,7 +81,8 @@ function taskFinding(service: ServiceState): Finding | undefined {
   const problems = [isShort && lacking, release, crashes].filter(Boolean).join(", ");
   const what = verdict.serving.length > 0 ? `${problems}; serving: ${servingText(verdict)}` : problems;
   const startReason = verdict.cause === "starting" ? verdict.reason : "";
+  const reasons = new Set([why || startReason, verdict.heldBack].filter(Boolean));
   const isBroken = verdict.cause.endsWith("paused") || verdict.cause === "stopped";
   const isMild = !isBroken && (!isShort || (failures === 0 && (running > 0 || isStarting)));
-  return finding(serviceCode(service, why, isShort), subject, { what, why: why || startReason, isMild, ...place });
+  return finding(serviceCode(service, why, isShort), subject, { what, why: [...reasons].join("; "), isMild, ...place });
 }

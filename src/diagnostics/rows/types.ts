@@ -68,7 +68,7 @@ export type VerdictCause =
 
 /** The outcome of a service's latest deploy. */
 export interface ServiceVerdict {
-  /** `ready` means that the spec runs in every slot and has proven stable, or that nothing is left to run. */
+  /** `ready` means that the spec runs in every slot and has passed its trial, or that nothing is left to run. */
   readonly state: "ready" | "pending" | "failed";
   readonly cause: VerdictCause;
   /** The cause in words. */
@@ -77,6 +77,8 @@ export interface ServiceVerdict {
   readonly reason: string;
   /** The ID of the task whose log may say more. */
   readonly failedTask?: string;
+  /** Set while the trial keeps the deploy from other slots. It names the way forward. */
+  readonly heldBack?: string;
   /** How many of the `wanted` slots run the service's spec, or have completed with it. */
   readonly done: number;
   readonly wanted: number;

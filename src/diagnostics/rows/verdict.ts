@@ -7,7 +7,6 @@ import { isInCrashLoop, REPEATED_CRASHES } from "../../swarm/manager/orchestrato
 import { getsNewTask } from "../../swarm/manager/orchestrator/slots/eligibility.ts";
 import { stateSince, storedTimes, type TimeInputs } from "../../swarm/manager/orchestrator/inputs.ts";
 import { completionWindowMs, mayComplete } from "../../swarm/manager/orchestrator/tasks/one-shot.ts";
-import { isVersionCrashing, isVersionProven, proofPeriodMs } from "../../swarm/manager/orchestrator/rollouts/proof.ts";
 import { hasExitedByItself } from "../../swarm/manager/orchestrator/tasks/restarts.ts";
 import { byAge, isDirty, tasksBySlot } from "../../swarm/manager/orchestrator/tasks/task.ts";
 import {
@@ -17,13 +16,15 @@ import {
   isUpdateUnderWay,
   isUpdateWaiting,
 } from "../../swarm/manager/orchestrator/updates/update-status.ts";
-import { failedAttempt, lackOfRoom } from "../../swarm/manager/orchestrator/slots/wait-texts.ts";
+import { failedAttempt, lackOfRoom, trialWait } from "../../swarm/manager/orchestrator/slots/wait-texts.ts";
 import { exitReason, isDesiredRunning, isLost, isOver, isRefused, stateOf } from "../../swarm/manager/tasks.ts";
 import { hasWaitingText } from "../../swarm/specs/start-order.ts";
 import { failingCheckOf } from "../../swarm/status/service-status.ts";
 import { familiarImage, taskImage } from "./image-name.ts";
 import type { JobView, ServiceVerdict, VerdictCause } from "./types.ts";
 import { causeTexts } from "./verdict-text.ts";
+import { storedRollout, trialMs } from "../../swarm/manager/orchestrator/rollouts/record.ts";
+import { runTimeMs } from "../../swarm/manager/scheduler/data-location.ts";
 
 /** Extra time for the leader to mark an update as completed after its monitor period has ended. */
 const COMPLETION_MS = 1_000;
@@ -98,8 +99,10 @@ export function serviceVerdict(
 
   // After an automatic rollback, the current spec is the earlier version, and not the one that was deployed last.
   const isLatest = (task: Task) => hasSpec(task) !== wasRolledBackByItself(service);
+  const heldBack = standing.map(trialWait).find(Boolean);
   return {
     ...judgement,
+    ...(heldBack && { heldBack }),
     done: Math.min(done.length, wanted),
     wanted,
     serving: versionsIn(tasks.filter(isUp), isLatest),
@@ -129,11 +132,13 @@ function versionsIn(running: readonly Task[], isLatest: (task: Task) => boolean)
 }
 
 /**
- * Whether the rollback was automatic. Leaders before 0.5.0 record neither `failure` nor `proofs`. Their automatic
- * rollbacks are recognized by the missing previous spec, which a manual rollback would have kept.
+ * Whether the rollback was automatic. Leaders before 0.5.0 record no `failure`, `proofs` or `rollout`. Their
+ * automatic rollbacks are recognized by the missing previous spec, which a manual rollback would have kept.
  */
 const wasRolledBackByItself = (service: Service): boolean =>
-  isRolledBack(service) && (service.updateStatus?.failure !== undefined || (!service.proofs && !service.previousSpec));
+  isRolledBack(service) &&
+  (service.updateStatus?.failure !== undefined ||
+    (!service.proofs && !storedRollout(service) && !service.previousSpec));
 
 function judge(rollout: Rollout): Judgement {
   const { service, wanted, done } = rollout;
@@ -163,8 +168,9 @@ function updateFailure(cause: "rolled-back" | "update-paused", { service, lastEx
 }
 
 function taskFailure({ service, time, standing, latest, lastExit }: Rollout): Judgement | undefined {
-  // Exit status 0 is no success if the task replaced a long-running server and its version is still unproven.
-  const hasSucceeded = (task: Task) => isFinished(task) && (task.oneShot !== false || isVersionProven(service));
+  // Exit status 0 is no success if the task replaced a long-running server and ended within the trial.
+  const hasSucceeded = (task: Task) =>
+    isFinished(task) && (task.oneShot !== false || runTimeMs(task, time.wall) >= trialMs(service));
   const ended = latest.find((task) => {
     if (isFinished(task)) return !hasSucceeded(task);
     // A global task (slot 0) that was shut down is no failure, because a new one starts when its node returns.
@@ -174,7 +180,7 @@ function taskFailure({ service, time, standing, latest, lastExit }: Rollout): Ju
     return failed("stopped", ended, exitReason(ended) || "it was shut down, and its restart condition is none");
 
   const looping = latest.find((task) => isInCrashLoop(task, time));
-  if (looping || (isVersionCrashing(service) && !latest.every(isFinished))) {
+  if (looping) {
     const exited = lastExit(looping);
     return failed(exited && stateOf(exited) === TaskState.COMPLETE ? "rerunning" : "crashing", exited);
   }
@@ -195,10 +201,10 @@ function proof({ service, time, done }: Rollout): Judgement {
       ? pending("completing")
       : pending("proving", "it has no health check or port, and its restart condition suits a one-shot");
   }
-  const periodMs = proofPeriodMs(service);
-  const isProven = service.proofs ? isVersionProven(service) : running.some((task) => ageMs(task) >= periodMs);
+  const periodMs = trialMs(service);
+  const hasPassed = storedRollout(service)?.passed ?? running.some((task) => ageMs(task) >= periodMs);
   const isMonitored = isUpdateUnderWay(service) && running.some((task) => ageMs(task) < periodMs + COMPLETION_MS);
-  return isProven && !isMonitored ? ready : pending("proving");
+  return hasPassed && !isMonitored ? ready : pending("proving");
 }
 
 /** Explains what a deploy that has not reached every slot is waiting for. */

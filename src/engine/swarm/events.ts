@@ -111,9 +111,10 @@ export function eventOf(
     const isSameSpec = action === "update" && before?.specVersion?.index === object.specVersion?.index;
     if (isSameSpec && recordOf(object)) return undefined;
     const attributes = serviceAttributes(object, before);
-    // Recording that a version has proven stable is not reported as an update either.
-    const isProof = isSameSpec && !isDeepStrictEqual(before?.proofs, object.proofs);
-    return isProof && Object.keys(attributes).length === 1 ? undefined : about("service", attributes);
+    // Nor is the progress of a rollout's trial.
+    const recordOfTrial = (service?: typeof object) => [service?.rollout, service?.proofs];
+    const isProgress = isSameSpec && !isDeepStrictEqual(recordOfTrial(before), recordOfTrial(object));
+    return isProgress && Object.keys(attributes).length === 1 ? undefined : about("service", attributes);
   }
   if (is(object, "docker.swarmkit.v1.Node")) {
     const attributes = nodeAttributes(object, is(old, "docker.swarmkit.v1.Node") ? old : undefined);

@@ -5,7 +5,7 @@
 import { create } from "@bufbuild/protobuf";
 import { type FailureCount, FailureCountSchema, type Service, type Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { specVersionKey, taskVersionKey } from "../manager/orchestrator/rollouts/proof.ts";
+import { specVersionKey, taskVersionKey } from "../manager/orchestrator/rollouts/version.ts";
 import { exitReason, isDesiredRunning, isJob } from "../manager/tasks.ts";
 
 const MINUTE_MS = 60_000;

@@ -110,7 +110,16 @@ export function swarmStateForDocker(source: Reader, index: bigint, dockerVersion
       (version) => version && asDockerStores(version, source, major),
     );
     const exported = withVersion(
-      { ...service, spec, previousSpec, jobRuns: undefined, proofs: undefined, skipped: undefined, undoneVersion: 0n },
+      {
+        ...service,
+        spec,
+        previousSpec,
+        jobRuns: undefined,
+        proofs: undefined,
+        rollout: undefined,
+        skipped: undefined,
+        undoneVersion: 0n,
+      },
       index,
     );
     objects.put("service", exported);

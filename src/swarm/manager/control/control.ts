@@ -47,10 +47,9 @@ import type { ExternalCaSource } from "../ca/external-cas.ts";
 import { generatesUnlockKey, unlockKeyOf } from "../keys/autolock.ts";
 import { rotationsDue } from "../keys/network-keys.ts";
 import type { LogBroker } from "../logs/log-broker.ts";
-import { scalesFailedRelease } from "../orchestrator/rollouts/first-batch.ts";
-import { rollbackTargetAfter } from "../orchestrator/rollouts/rollback-target.ts";
+import { nextRollout, rolloutAfterDeploy } from "../orchestrator/rollouts/record.ts";
+import { rollbackTargetAfter, rolledBack } from "../orchestrator/rollouts/rollback-target.ts";
 import { endTask } from "../orchestrator/slots/stops.ts";
-import { rolledBack } from "../orchestrator/updates/update-status.ts";
 import { previewNode, previewService } from "../preview.ts";
 import { possibleReplacements } from "../orchestrator/fetching/fetch-rules.ts";
 import { planRebalance } from "../scheduler/rebalance.ts";
@@ -175,7 +174,7 @@ export function createControl(options: ControlOptions): ControlApi {
           spec: resolved,
           specVersion: version,
           startHold: initialHold(spec),
-          ...(!isJob({ spec }) && { proofs: {} }),
+          ...(!isJob({ spec }) && { rollout: nextRollout(version.index) }),
         });
         Object.assign(service, inheritPin(tx, service));
         tx.create("service", isJob(service) ? createdJob(service, options.clock.now()) : service);
@@ -340,9 +339,7 @@ function updatedService(service: Service, spec: ServiceSpec, tx: Reader, options
     spec: resolved,
     specVersion: create(VersionSchema, { index }),
     ...rollbackTargetAfter(service, resolved, tx),
-    updateStatus: scalesFailedRelease(service, resolved, tx.tasksOfService(service.id))
-      ? service.updateStatus
-      : undefined,
+    ...rolloutAfterDeploy(service, resolved, index, tx),
   };
   return isJob(next) ? updatedJob(service, next, tx, options.clock.now()) : next;
 }
@@ -356,9 +353,9 @@ function rolled(service: Service, tx: Reader, options: ControlOptions): Service 
   const obstacle = rollbackRefusal(service, tx);
   if (obstacle) throw rpcError("FailedPrecondition", `service ${service.id} cannot be rolled back: ${obstacle}`);
   if (isJob(service)) return updatedService(service, service.previousSpec, tx, options);
-  // A second rollback undoes the first, unless that was automatic or left an unproven version for a proven one.
+  // A second rollback undoes the first, unless that was automatic or left the target unchanged.
   return {
-    ...rolledBack(service, "manually requested rollback", options.clock.now()),
+    ...rolledBack(service, "manually requested rollback", options.clock.now(), tx),
     ...rollbackTargetAfter(service, service.previousSpec, tx),
     skipped: undefined,
   };

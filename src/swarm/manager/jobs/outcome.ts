@@ -19,7 +19,7 @@ import { LIVE_JOB_TIMED_OUT, stopsVolumeUsers } from "../../volumes/access.ts";
 import { timestampMs } from "../defaults.ts";
 import { getsNewTask } from "../orchestrator/slots/eligibility.ts";
 import { neverRestarts } from "../orchestrator/moves/failover.ts";
-import { RestartHistory, shouldRestart } from "../orchestrator/tasks/restarts.ts";
+import { shouldRestart } from "../orchestrator/tasks/restarts.ts";
 import { byAge } from "../orchestrator/tasks/task.ts";
 import { isDesiredRunning, isGlobal, isOver, stateOf } from "../tasks.ts";
 import { allMoves, isUnderWay } from "../volume-moves/record.ts";
@@ -141,7 +141,5 @@ export function currentRun(service: Service, facts: JobFacts): JobRun {
   const recorded = recordOf(service);
   const run = recorded ?? unrecordedRun(service);
   if (recorded || run.state === NONE) return run;
-  const history = new RestartHistory();
-  history.recall(service, facts.tasks, 0);
-  return endedRun(run, service, facts, (task) => shouldRestart(service, task, history, changedAt(task))) ?? run;
+  return endedRun(run, service, facts, (task) => shouldRestart(service, task, () => facts.tasks)) ?? run;
 }

@@ -5,7 +5,7 @@
 import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
 import { RECHECK_MS } from "../orchestrator/moves/drain.ts";
 import { mayStillRun } from "../orchestrator/moves/failover.ts";
-import { hasPassed, type OrchestratorInputs, stateSince } from "../orchestrator/inputs.ts";
+import { hasPassed, type OrchestratorInputs } from "../orchestrator/inputs.ts";
 import { shouldRestart } from "../orchestrator/tasks/restarts.ts";
 import type { ServiceEdit } from "../orchestrator/updates/update-status.ts";
 import { awaitsCommit, currentRun, endedRun, jobFactsOf } from "./outcome.ts";
@@ -28,15 +28,13 @@ export function judgeJob(world: OrchestratorInputs): ServiceEdit | undefined {
 }
 
 function withEndedRun(world: OrchestratorInputs): Service | undefined {
-  const { service, view, history } = world;
+  const { service, view } = world;
   const run = recordOf(service);
   if (!run || !isRunActive(run)) return undefined;
   const facts = jobFactsOf(service, view);
   if (facts.tasks.some((task) => isOfCurrentRun(task, service) && mayStillRun(task, world))) return undefined;
   if (awaitsCommit(facts)) world.wake(world.now + RECHECK_MS);
-  const current = endedRun(run, service, facts, (task) =>
-    shouldRestart(service, task, history, stateSince(task, world)),
-  );
+  const current = endedRun(run, service, facts, (task) => shouldRestart(service, task, () => facts.tasks));
   return current && withRuns({ ...service, startHold: "" }, { current });
 }
 

@@ -19,9 +19,10 @@ import { nameOf, nodeNameOf } from "../../status/names.ts";
 import type { Reader } from "../../store/memory.ts";
 import type { StoreChange } from "../../store/store.ts";
 import { recordOf } from "../jobs/record.ts";
-import { isVersionCrashing, isVersionProven, specVersionKey } from "../orchestrator/rollouts/proof.ts";
+import { specVersionKey } from "../orchestrator/rollouts/version.ts";
 import { isRolledBack } from "../orchestrator/updates/update-status.ts";
 import { exitReason, hasBegunMove, isJob, isLost, isRefused, stateOf } from "../tasks.ts";
+import { REPEATED_CRASHES } from "../orchestrator/tasks/crashes.ts";
 
 export interface JournalEntry {
   readonly level: "info" | "warn";
@@ -60,7 +61,8 @@ export function journalEntries(change: StoreChange, view: Reader): Iterable<Jour
     case "node":
       return isRemoval ? [info("node removed", nodeFields(change.object))] : nodeEntries(change.object, change.old);
     case "task":
-      return isRemoval || !change.old ? [] : taskEntries(change.object, change.old, view);
+      if (isRemoval) return [];
+      return change.old ? taskEntries(change.object, change.old, view) : crashLoopEntries(change.object, view);
     case "cluster":
       return volumeMoveEntries(change.object, change.old);
     default:
@@ -79,9 +81,7 @@ function* serviceEntries(service: Service, old: Service | undefined): Generator<
     yield info("service scaled", { service: fields.service, from: replicaCount(old), to: replicaCount(service) });
   if (specVersionKey(service.spec) !== specVersionKey(old.spec)) {
     if (!isRolledBack(service)) yield info("new version deployed", fields);
-  } else if (isVersionCrashing(service) && !isVersionCrashing(old)) {
-    yield warning("version keeps exiting", fields);
-  } else if (isVersionProven(service) && !isVersionProven(old)) {
+  } else if (service.rollout?.passed && old.rollout?.passed === false) {
     yield info("version has proven itself", fields);
   }
 
@@ -123,6 +123,13 @@ function* nodeEntries(node: Node, old: Node | undefined): Generator<JournalEntry
     const availability = NodeSpec_Availability[node.spec.availability]?.toLowerCase();
     yield info("node availability changed", { ...fields, availability });
   }
+}
+
+/** Reports the restart with which a slot enters a crash loop. */
+function* crashLoopEntries(task: Task, view: Reader): Generator<JournalEntry> {
+  const service = task.crashes?.count === REPEATED_CRASHES && view.get("service", task.serviceId);
+  if (service)
+    yield warning("version keeps exiting", { service: nameOf(service), image: containerOf(task.spec)?.image });
 }
 
 function* taskEntries(task: Task, old: Task, view: Reader): Generator<JournalEntry> {

@@ -1,7 +1,13 @@
 /** Collects the store writes for the steps of one service's plan, and applies them in transactions of limited size. */
-import { create } from "@bufbuild/protobuf";
+import { create, equals } from "@bufbuild/protobuf";
 import { timestampFromMs } from "@bufbuild/protobuf/wkt";
-import { type Service, type ServiceProofs, type Task, TaskMoveSchema } from "#proto/docker/swarmkit/objects_pb.js";
+import {
+  type Rollout,
+  RolloutSchema,
+  type Service,
+  type Task,
+  TaskMoveSchema,
+} from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { relabelled } from "../../policy/specs.ts";
 import type { Transaction } from "../../store/transaction.ts";
@@ -12,6 +18,7 @@ import { datedBefore, hasOutdatedPolicy } from "./tasks/task.ts";
 import type { ServiceEdit } from "./updates/update-status.ts";
 import { waitText } from "./slots/wait-texts.ts";
 import { allPins, renamedPins } from "../scheduler/pins.ts";
+import { storedRollout } from "./rollouts/record.ts";
 
 /** Once a transaction has this many writes, the remaining slots are left for the next transaction. */
 const MAX_WRITES = 1000;
@@ -29,10 +36,19 @@ export class Actions {
   readonly #waitReasons = new Map<string, string>();
   /** A change to the service itself. */
   service: ServiceEdit | undefined;
-  /**
-   * The new `Service.proofs`. It records what tasks did, so it is written even if a user changes the spec meanwhile.
-   */
-  proofs: ServiceProofs | undefined;
+  /** The new `Service.rollout`, without the slots in `#joining`. */
+  #rollout: Rollout | undefined;
+  readonly #joining: string[] = [];
+
+  setRollout(service: Service, rollout: Rollout): void {
+    const stored = storedRollout(service);
+    if (!stored || (stored !== rollout && !equals(RolloutSchema, stored, rollout))) this.#rollout = rollout;
+  }
+
+  /** A slot joins the batch in the transaction that begins its update. */
+  addToBatch(key: string): void {
+    this.#joining.push(key);
+  }
 
   add(step: StoreStep, wall: number): void {
     const { task } = step;
@@ -49,6 +65,7 @@ export class Actions {
         break;
       case "stop":
         this.#raiseDesiredState(task, desiredStateAfter(step));
+        if (step.isCancelled) this.#edit(task, (stored) => ({ ...stored, neverHeldSlot: true }));
         if (step.note) this.#edit(task, (stored) => ({ ...stored, evictionReason: step.note ?? "" }));
         if (step.reason === "run ended") this.#write(task, (tx) => endIfUnassigned(tx, task.id, wall));
         break;
@@ -77,11 +94,14 @@ export class Actions {
   }
 
   get isEmpty(): boolean {
-    return this.#writes.size === 0 && this.service === undefined && this.proofs === undefined;
+    return (
+      this.#writes.size === 0 && this.service === undefined && this.#rollout === undefined && this.#joining.length === 0
+    );
   }
 
   /** Writes as much as fits into one transaction and returns the rest. `planned` is the service as the plan saw it. */
   apply(tx: Transaction, planned: Service | undefined): Actions {
+    if (planned) this.#writeRollout(tx, planned);
     const service = planned && tx.get("service", planned.id);
     const left = new Actions();
     let written = 0;
@@ -99,9 +119,17 @@ export class Actions {
       const pins = renamedPins(allPins(tx), service, edited);
       if (cluster && pins !== cluster.volumePins) tx.update("cluster", { ...cluster, volumePins: [...pins] });
     }
-    const latest = this.proofs && service && tx.get("service", service.id);
-    if (latest) tx.update("service", { ...latest, proofs: this.proofs });
     return left;
+  }
+
+  /** If a user has deployed meanwhile, the newer record gets only the slots that this plan takes. */
+  #writeRollout(tx: Transaction, planned: Service): void {
+    const service = (this.#rollout || this.#joining.length > 0) && tx.get("service", planned.id);
+    if (!service) return;
+    const rollout = (service.spec === planned.spec && this.#rollout) || service.rollout;
+    if (!rollout) return;
+    const batch = rollout.passed ? [] : [...new Set([...rollout.batch, ...this.#joining])];
+    tx.update("service", { ...service, proofs: undefined, rollout: { ...rollout, batch } });
   }
 
   /** A desired state never decreases. */

@@ -2,24 +2,24 @@
  * The inputs for planning one service: the store, the time and the leader's in-memory state. Planners get them as
  * `world`.
  */
-import type { Cluster, Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
+import type { Cluster, Node, Rollout, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import type { Reader } from "../../store/memory.ts";
 import { timestampMs } from "../defaults.ts";
 import type { HasReported } from "../dispatcher/report-times.ts";
 import { stateOf } from "../tasks.ts";
-import { RestartHistory } from "./tasks/restarts.ts";
+import { rolloutOf } from "./rollouts/record.ts";
 
 /** A silent node is polled at this interval, because its next heartbeat does not trigger a new plan. */
 const REPORT_CHECK_MS = 500;
 
 export interface OrchestratorInputs {
   readonly service: Service;
+  readonly rollout: Rollout;
   readonly view: Reader;
   readonly cluster: Cluster | undefined;
   readonly node: (id: string) => Node | undefined;
   /** A preview shows the result of a change, without its waits. */
   readonly isPreview?: boolean;
-  readonly history: RestartHistory;
   /** What the service's start or update is waiting for (`skein.after`), if anything. */
   readonly waitingFor: () => string | undefined;
   /** Whether another service starts after this one. */
@@ -72,14 +72,12 @@ export function hasWorkedFor(task: Task, ms: number, world: OrchestratorInputs):
 
 /** The inputs for a single plan outside the orchestrator's loop, from the store alone. */
 export function storedInputs(service: Service, view: Reader, wall: number): OrchestratorInputs {
-  const history = new RestartHistory();
-  history.recall(service, view.tasksOfService(service.id), 0);
   return {
     service,
+    rollout: rolloutOf(service, view),
     view,
     cluster: view.all("cluster")[0],
     node: (id) => view.get("node", id),
-    history,
     waitingFor: () => undefined,
     isPrerequisite: () => false,
     rollbackObstacle: () => undefined,

@@ -13,7 +13,7 @@ import { isDesiredRunning, isGlobal, isOnNode, isOver } from "../tasks.ts";
 import { mayStillRun } from "./moves/failover.ts";
 import { hasPassed, type OrchestratorInputs, stateSince } from "./inputs.ts";
 import { nextTask, slotHistory } from "./tasks/next-task.ts";
-import { restartDelayMs, shouldRestart } from "./tasks/restarts.ts";
+import { restartDelayMs, shouldRestart, withAttempt } from "./tasks/restarts.ts";
 import { decideStart } from "./slots/starts.ts";
 import { type SlotStep, stop } from "./slots/steps.ts";
 import { isOverdueLiveJob, jobStop, removalStops } from "./slots/stops.ts";
@@ -65,17 +65,14 @@ function fill(place: JobPlace, tasks: readonly Task[], world: OrchestratorInputs
   const before = tasks.filter((task) => isOfCurrentRun(task, service));
   const writer = (isGlobal(service) ? before : tasks).find((task) => isStateful(task) && mayStillRun(task, world));
   if (writer && !world.isPreview) return [{ do: "wait", task: writer, reason: { for: "own stop" } }];
-  const steps: SlotStep[] = [];
   const last = before.at(-1);
   // Wait until the last task's stop is stored, because only then is it known whether it counts as a failure.
   const mayCountAsFailure = last && isDesiredRunning(last) && (recordOf(service) || isOverdueLiveJob(last, world));
   if (mayCountAsFailure && !world.isPreview) return [];
-  if (last && hasAttemptFailed(last, service)) {
-    const endedAt = stateSince(last, world);
-    if (!shouldRestart(service, last, world.history, endedAt)) return [];
-    if (!hasPassed(endedAt + restartDelayMs(service), world)) return [];
-    steps.push({ do: "count restart", task: last });
-  }
+  const isRestart = last && hasAttemptFailed(last, service);
+  if (isRestart && !shouldRestart(service, last, () => before)) return [];
+  if (isRestart && !hasPassed(stateSince(last, world) + restartDelayMs(service), world)) return [];
   const task = nextTask(slotHistory(place, before, world.wall), last, TaskState.COMPLETE, world);
-  return [...steps, { do: "create", task }];
+  if (isRestart && task.restarts) task.restarts = withAttempt(task.restarts, last);
+  return [{ do: "create", task }];
 }

@@ -23,14 +23,13 @@ import type { FetchInputs, FetchState } from "./fetching/fetch-first.ts";
 import { type CheckStart, type FetchImage, ImageFetches } from "./fetching/image-fetches.ts";
 import type { OrchestratorInputs } from "./inputs.ts";
 import { isPrerequisite, Prerequisites } from "./updates/prerequisites.ts";
-import { taskVersionKey } from "./rollouts/proof.ts";
-import { RestartHistory } from "./tasks/restarts.ts";
 import { planService } from "./service.ts";
 import { stop } from "./slots/steps.ts";
 import { removalStops } from "./slots/stops.ts";
 import { hasOutdatedPolicy } from "./tasks/task.ts";
 import type { UpdateRun } from "./updates/update-run.ts";
 import { isUpdatePaused, isUpdateUnderWay } from "./updates/update-status.ts";
+import { rolloutOf } from "./rollouts/record.ts";
 
 const DEBOUNCE_MS = 1;
 
@@ -41,12 +40,11 @@ export class Orchestrator {
   readonly #log: Logger;
   readonly #loop: ReconcileLoop;
   readonly #stopWatching: () => void;
-  readonly #history = new RestartHistory();
   readonly #runs = new Map<string, UpdateRun>();
   /** The services whose tasks are being updated or moved. */
   readonly #followed = new Set<string>();
-  /** The versions that had a running task in each service's last plan. */
-  readonly #runningVersions = new Map<string, ReadonlySet<string> | undefined>();
+  /** The services whose trial begins with their next running task. */
+  readonly #awaitingTrial = new Set<string>();
   readonly #forecaster: Forecaster;
   readonly #hasReported: HasReported;
   readonly #fetches: ImageFetches | undefined;
@@ -94,11 +92,7 @@ export class Orchestrator {
       work: () => this.#tick(),
     });
     this.#stopWatching = store.onCommit((changes) => this.#onCommit(changes));
-    const age = clock.now() - clock.steady();
-    for (const service of store.view.all("service")) {
-      this.#history.recall(service, store.view.tasksOfService(service.id), age);
-      this.#dirty.add(service.id);
-    }
+    for (const { id } of store.view.all("service")) this.#dirty.add(id);
     for (const { serviceId } of store.view.all("task")) if (serviceId) this.#dirty.add(serviceId);
     this.#loop.mark();
   }
@@ -164,9 +158,7 @@ export class Orchestrator {
     if (isOver(object) || isFollowed) return true;
     // The timeout of a live backup begins when its task starts.
     if (isAccessTask(object)) return true;
-    // The proof of a version begins with its first running task.
-    const running = this.#runningVersions.get(service.id);
-    return stateOf(object) === TaskState.RUNNING && running?.has(taskVersionKey(service, object)) === false;
+    return stateOf(object) === TaskState.RUNNING && this.#awaitingTrial.has(service.id);
   }
 
   async #tick(): Promise<void> {
@@ -217,9 +209,14 @@ export class Orchestrator {
   }
 
   #planRemoval(id: string): Actions {
-    this.#history.forget(id);
-    this.#runningVersions.delete(id);
-    for (const byService of [this.#runs, this.#fetching, this.#followed, this.#wakeAt, this.#since])
+    for (const byService of [
+      this.#runs,
+      this.#fetching,
+      this.#followed,
+      this.#awaitingTrial,
+      this.#wakeAt,
+      this.#since,
+    ])
       byService.delete(id);
     const actions = new Actions();
     const wall = this.#clock.now();
@@ -248,10 +245,10 @@ export class Orchestrator {
     this.#wakeAt.delete(id);
     const world: OrchestratorInputs = {
       service,
+      rollout: rolloutOf(service, view),
       view,
       cluster: view.get("cluster", this.#clusterId),
       node: (nodeId) => view.get("node", nodeId),
-      history: this.#history,
       waitingFor: () => {
         prerequisites ??= { waitingFor: this.#prerequisites.waitingFor(world) };
         return prerequisites.waitingFor;
@@ -269,8 +266,13 @@ export class Orchestrator {
       wake: (at) => this.#wakeAt.set(id, Math.min(at, this.#wakeAt.get(id) ?? at)),
     };
     const images = this.#fetchInputs(service, now);
-    const { actions, run, fetching, followsProgress, runningVersions } = planService(this.#runs.get(id), world, images);
-    this.#runningVersions.set(id, runningVersions);
+    const { actions, run, fetching, followsProgress, awaitsRunningTask } = planService(
+      this.#runs.get(id),
+      world,
+      images,
+    );
+    if (awaitsRunningTask) this.#awaitingTrial.add(id);
+    else this.#awaitingTrial.delete(id);
     if (fetching) this.#fetching.set(id, { ...fetching, version: service.specVersion?.index });
     else this.#fetching.delete(id);
     if (run) this.#runs.set(id, run);

@@ -12,9 +12,9 @@ import type { StoreChange, ObjectStore } from "../../store/store.ts";
 import { TASK_HISTORY } from "../defaults.ts";
 import { ReconcileLoop } from "../loop.ts";
 import { isOver, slotOf, stateOf } from "../tasks.ts";
-import { taskVersionKey } from "./rollouts/proof.ts";
+import { taskVersionKey } from "./rollouts/version.ts";
 import { historyLimit } from "./tasks/restarts.ts";
-import { byAge } from "./tasks/task.ts";
+import { byAge, lastHolder } from "./tasks/task.ts";
 import { asRun, isOfCurrentRun } from "../jobs/record.ts";
 
 const DEBOUNCE_MS = 100;
@@ -32,11 +32,13 @@ function isReapable(task: Task): boolean {
   return task.desiredState === TaskState.REMOVE && isInactive(task);
 }
 
-/** The tasks of one slot beyond the history limit, oldest first. Running tasks are never included. */
+/** The tasks of one slot beyond the history limit, oldest first. Running tasks and the slot's last are never included. */
 function surplusHistory(slot: readonly Task[], limit: number): Task[] {
   if (limit < 0 || slot.length <= limit) return [];
-  const past = [...slot].sort(byAge).filter((task) => task.desiredState > TaskState.COMPLETE && isInactive(task));
-  // Retain the last task: its exit status determines the restart delay of its replacement.
+  const sorted = slot.toSorted(byAge);
+  const last = lastHolder(sorted);
+  const past = sorted.filter((task) => task !== last && task.desiredState > TaskState.COMPLETE && isInactive(task));
+  // Retain the task before a waiting one: its exit status determines the restart delay of its replacement.
   if (slot.some(isWaiting)) past.pop();
   return past.slice(0, slot.length - limit);
 }

@@ -3,18 +3,21 @@
  * replacements within the parallelism, and collects the steps of each slot that is not waiting for an image.
  */
 import { Actions } from "./actions.ts";
-import { isJob } from "../tasks.ts";
-import { isToLeaveNode } from "./slots/causes.ts";
+import { isJob, slotOf } from "../tasks.ts";
+import { isOutdated, isToLeaveNode } from "./slots/causes.ts";
 import { type FetchInputs, type FetchState, stepsAfterFetching } from "./fetching/fetch-first.ts";
 import type { OrchestratorInputs } from "./inputs.ts";
 import { jobSteps } from "./jobs.ts";
 import { readSlots } from "./slots/scaling.ts";
 import { isOccupied, type Slot } from "./slots/slot.ts";
 import { UpdateRun } from "./updates/update-run.ts";
-import type { ServiceEdit } from "./updates/update-status.ts";
+import { isUpdatePaused, type ServiceEdit } from "./updates/update-status.ts";
 import { judgeJob } from "../jobs/plan.ts";
-import { planProofs } from "./rollouts/proof-records.ts";
-import { promotedTarget } from "./rollouts/rollback-target.ts";
+import { isInBatch, isWorking, slotsAwaitingTrial } from "./rollouts/batch.ts";
+import { isOnTrial } from "./rollouts/record.ts";
+import { observeTrial } from "./rollouts/trial.ts";
+import type { SlotStep } from "./slots/steps.ts";
+import { nameOf } from "../../status/names.ts";
 
 export interface ServicePlan {
   readonly actions: Actions;
@@ -23,7 +26,8 @@ export interface ServicePlan {
   readonly fetching?: FetchState | undefined;
   /** Whether the service must be planned again whenever one of its tasks changes its state. */
   readonly followsProgress: boolean;
-  readonly runningVersions?: ReadonlySet<string> | undefined;
+  /** Whether it must be planned again when one of its tasks becomes RUNNING. */
+  readonly awaitsRunningTask?: boolean;
 }
 
 export function planService(
@@ -31,12 +35,11 @@ export function planService(
   world: OrchestratorInputs,
   images?: FetchInputs,
 ): ServicePlan {
-  const { service, view, history, now, wall } = world;
+  const { service, view, wall } = world;
   const actions = new Actions();
   const slots = isJob(service) ? [] : readSlots(world);
-  const proofs = isJob(service) ? undefined : planProofs(slots, world);
-  const runningVersions = proofs?.runningVersions;
-  actions.proofs = proofs?.changed;
+  const { rollout, awaitsRunningTask } = observeTrial(slots, world);
+  if (!isJob(service)) actions.setRollout(service, rollout);
   const run = isJob(service) ? undefined : UpdateRun.of(previous, slots, world);
 
   // A pause, a rollback or a change to a job's run affects every slot. Store it first, and act on it in the next plan.
@@ -46,26 +49,44 @@ export function planService(
   const { steps, fetching } = isJob(service)
     ? { steps: jobSteps(world) }
     : stepsAfterFetching(slots, run, images, world);
-  for (const step of steps) {
-    if (step.do === "count restart") history.record(service, step.task, now);
-    else if (step.do === "monitor") run?.beginTurn(step.task);
+  const byKey = new Map(slots.map((slot) => [slot.key, slot]));
+  for (const step of [...steps, ...trialWaits(slots, run, world)]) {
+    if (step.do === "monitor") run?.beginTurn(step.task);
     else if (step.do === "await image") run?.awaitImage(step.task);
     else if (step.do === "count rejection") run?.reject(step.task);
     else actions.add(step, wall);
+
+    const slot = (step.do === "monitor" || step.do === "count rejection") && byKey.get(slotOf(step.task));
+    if (!slot || isInBatch(slot, world)) continue;
+    if (!isWorking(slot, world)) run?.excuse(slot);
+    else if (step.do === "monitor" && isOnTrial(world)) actions.addToBatch(slot.key);
   }
-  for (const step of steps) if (step.do === "create") history.followVersion(service, step.task);
   actions.finish(service, view.tasksOfService(service.id));
 
   const keepsVersion = steps.some((step) => step.do === "create" && step.task.keptVersion);
   const status = run?.status(slots, keepsVersion, world);
-  actions.service = (status ? status.edit : renewedStartHold(slots, world)) ?? promotedTarget(service);
+  actions.service = status ? status.edit : renewedStartHold(slots, world);
   if (run && !status?.isOver) return { actions, run, fetching, followsProgress: true };
   const isReplaced = (slot: Slot) =>
     isOccupied(slot) &&
     (slot.cause !== undefined ||
       (slot.current.keptVersion && slot.phase !== "running") ||
       isToLeaveNode(slot.current, world));
-  return { actions, fetching, runningVersions, followsProgress: slots.some(isReplaced) };
+  return { actions, fetching, awaitsRunningTask, followsProgress: slots.some(isReplaced) };
+}
+
+/** Shows the way forward while the trial holds the release back. One task is enough, which saves writes. */
+function trialWaits(slots: readonly Slot[], run: UpdateRun | undefined, world: OrchestratorInputs): SlotStep[] {
+  if (!isOnTrial(world)) return [];
+  const isPaused = isUpdatePaused(world.service);
+  const isHeld = (slot: Slot) =>
+    isOccupied(slot) &&
+    isOutdated(slot.current, world) &&
+    (slot.current.keptVersion || (!isInBatch(slot, world) && world.rollout.batch.length > 0));
+  const held = isPaused ? slots.filter(isHeld) : run?.showsTrial(slots, world) ? slotsAwaitingTrial(slots, world) : [];
+  const [first] = held.filter(isOccupied).sort((a, b) => a.key.localeCompare(b.key, "en", { numeric: true }));
+  const reason = { for: isPaused ? "failed trial" : "trial", service: nameOf(world.service) } as const;
+  return first ? [{ do: "wait", task: first.current, reason }] : [];
 }
 
 /** The scheduler leaves a service's first tasks pending until `startHold` is cleared. */

@@ -6,7 +6,7 @@ import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { hasDiskPressure } from "../../status/conditions.ts";
 import { nodeStorageOf } from "../../volumes/storage.ts";
 import type { Reader } from "../../store/memory.ts";
-import { lastStarted } from "../orchestrator/tasks/task.ts";
+import { byAge, lastStarted } from "../orchestrator/tasks/task.ts";
 import type { NodeInfo } from "./nodes.ts";
 import { type Placed, placeTasks } from "./place.ts";
 
@@ -14,7 +14,8 @@ import { type Placed, placeTasks } from "./place.ts";
 function nodesWithData(task: Task, view: Pick<Reader, "tasksOfService">): Set<string> {
   const hasLocalData = nodeStorageOf(task).length > 0;
   const slots = Map.groupBy(hasLocalData ? view.tasksOfService(task.serviceId) : [], ({ slot }) => slot);
-  return new Set([...slots.values()].flatMap((slot) => lastStarted(slot)?.nodeId ?? []));
+  const homeOf = (slot: Task[]) => lastStarted(slot)?.nodeId ?? slot.toSorted(byAge).at(-1)?.dataLocation?.nodeId;
+  return new Set([...slots.values()].flatMap((slot) => homeOf(slot) ?? []));
 }
 
 /** Like `placeTasks`, but tries the nodes without disk pressure first. */

@@ -359,6 +359,7 @@ function rejectedTask(slot: OccupiedSlot, node: Node, err: string, world: Orches
   return {
     ...asShutDown(nextTask(slot, undefined, TaskState.READY, world)),
     nodeId: node.id,
+    neverHeldSlot: true,
     dataLocation: slot.current.dataLocation,
     status: create(TaskStatusSchema, {
       state: TaskState.REJECTED,

@@ -16,10 +16,6 @@ import { isUpdateUnderWay } from "../updates/update-status.ts";
 export const fetchesFirst = (service: Service): boolean =>
   !isJob(service) && labelValue(service.spec?.annotations?.labels, "skein.image.prefetch") === "true";
 
-/** Whether the task only records a failed fetch or check. The leader wrote its status, and it never held its slot. */
-export const recordsFailedFetch = ({ status }: Task): boolean =>
-  status?.state === TaskState.REJECTED && status.message === "preparing" && status.appliedBy === "";
-
 export const canPrefetch = (node: Node): boolean => hasFeature(node, "image-prefetch");
 
 /**

@@ -60,7 +60,8 @@ const hasStalled = memoize((world: OrchestratorInputs): boolean => {
   const { service, view } = world;
   const stamps = view
     .tasksOfService(service.id)
-    .flatMap(({ move }) => (move?.to ? timestampMs(move.begunAt ?? move.requestedAt) : []));
+    .flatMap(({ move, origin }) => [move?.to ? move : [], origin?.requestedAt ? origin : []].flat())
+    .map(({ begunAt, requestedAt }) => timestampMs(begunAt ?? requestedAt));
   const latest = maxOf(stamps, 0);
   const delayMs = durationMs(service.spec?.update?.delay, 0);
   return hasPassed(world.since(`rebalance ${latest}`, latest) + delayMs + STALL_MS, world);

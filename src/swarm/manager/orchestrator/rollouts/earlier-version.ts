@@ -1,7 +1,7 @@
 /**
  * Decides when a slot's next task keeps an earlier version instead of getting the service's spec. There are three
- * reasons: the update waits for a pinned slot's data, it waits for `skein.after`, or the new version is unproven, which
- * means that it has not yet run for long enough (see `proof.ts`). This module is pure.
+ * reasons: the update waits for a pinned slot's data, it waits for `skein.after`, or the rollout has not passed its trial.
+ * This module is pure.
  */
 import { create } from "@bufbuild/protobuf";
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
@@ -10,21 +10,24 @@ import { PlacementSchema, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { memoize } from "../../../../base/collections/memo.ts";
 import { containerOf } from "../../../specs/image-pin.ts";
 import { prerequisitesOf } from "../../../specs/start-order.ts";
-import { storageOf } from "../../../volumes/storage.ts";
 import { dependenciesOf } from "../../dispatcher/assignments.ts";
-import { wasRunning } from "../../scheduler/data-location.ts";
+import { runTimeMs, wasRunning } from "../../scheduler/data-location.ts";
 import { stays } from "../../scheduler/pins.ts";
-import { isDesiredRunning, isGlobal, isJob, slotOf, stateOf } from "../../tasks.ts";
+import { isDesiredRunning, isGlobal, isJob, isOnNode, stateOf } from "../../tasks.ts";
 import { isOutdated, isToLeaveNode, updateObstacle } from "../slots/causes.ts";
-import { isInCrashLoop } from "../tasks/crashes.ts";
 import { isEligible } from "../slots/eligibility.ts";
 import { constraintsWithData, isReleasedForUpdate } from "../updates/excluded-data.ts";
 import { byDigest } from "../fetching/fetch-rules.ts";
 import type { OrchestratorInputs } from "../inputs.ts";
-import { awaitsProof, findProof, isVersionCrashing, isVersionProven, specVersionKey, taskVersionKey } from "./proof.ts";
 import type { SlotHistory } from "../slots/slot.ts";
-import { unprovenStarts } from "./unproven-starts.ts";
 import { isUpdatePaused } from "../updates/update-status.ts";
+import { hasExitedByItself } from "../tasks/restarts.ts";
+import { isOnTrial } from "./record.ts";
+import { isOvertaken, startsOf, withStarts } from "./started-data.ts";
+import { specVersionKey, taskVersionKey } from "./version.ts";
+
+/** A kept version that ends sooner than this is taken to have stopped working. */
+const MIN_KEPT_RUN_MS = 60_000;
 
 interface EarlierVersion {
   readonly model: Task;
@@ -44,7 +47,7 @@ export function withEarlierVersion(
   world: OrchestratorInputs,
 ): Task {
   const awaited = (replaced && whileDataIsAwaited(replaced, world)) ?? whilePrerequisiteIsAwaited(slot, world);
-  const earlier = awaited ?? (replaced && whileProofIsAwaited(replaced, world));
+  const earlier = awaited ?? (replaced && duringTrial(replaced, world));
   // Refer to the image by digest, because its tag may point to the new version by now.
   const spec = earlier && (byDigest(earlier.model) ?? earlier.model).spec;
   if (!earlier || !spec) return task;
@@ -77,34 +80,23 @@ function whilePrerequisiteIsAwaited(slot: SlotHistory, world: OrchestratorInputs
   return model && updateObstacle(world) !== undefined ? { model, constraints: constraintsIn(model.spec) } : undefined;
 }
 
-function whileProofIsAwaited(model: Task, world: OrchestratorInputs): EarlierVersion | undefined {
+function duringTrial(model: Task, world: OrchestratorInputs): EarlierVersion | undefined {
   const { service } = world;
-  if (!awaitsProof(service) || model.desiredState === TaskState.REMOVE) return undefined;
+  if (!isOnTrial(world) || model.desiredState === TaskState.REMOVE) return undefined;
   if (taskVersionKey(service, model) === specVersionKey(service.spec)) return undefined;
-  if (!isWorthKeeping(model, world) || !canRunAgain(model, world)) return undefined;
+  if (hasStoppedWorking(model, world) || !canRunAgain(model, world)) return undefined;
   // The earlier version would initialize the empty volume, perhaps in a format that the new one cannot open.
   if (!isUpdatePaused(service) && isReleasedForUpdate(model, world)) return undefined;
   const staysOnNode =
     isGlobal(service) ||
     stays(service) ||
     (isEligible(world.node(model.nodeId), service) && !isToLeaveNode(model, world));
-  if (isOvertaken(model, staysOnNode ? model.nodeId : "", world)) return undefined;
+  if (isOvertaken(model, staysOnNode ? model.nodeId : "", knownStarts(world), service)) return undefined;
   return { model, constraints: constraintsIn(service.spec?.task) };
 }
 
-function isWorthKeeping(task: Task, world: OrchestratorInputs): boolean {
-  const { service } = world;
-  const key = taskVersionKey(service, task);
-  if (isInCrashLoop(task, world)) {
-    // Repeated rejections show that the image, or something else that the version needs, is gone.
-    if (stateOf(task) === TaskState.REJECTED) return false;
-    // If both versions keep crashing, the one that has worked before is more likely to recover.
-    return isVersionProven(service, key) || (isVersionCrashing(service) && findProof(service, key)?.passed === true);
-  }
-  if (task.keptVersion || findProof(service, key)?.passed) return true;
-  // A version that has had no time for its proof is still better than one that has failed.
-  return isUpdatePaused(service) && wasRunning(task) && !task.displaces;
-}
+const hasStoppedWorking = (task: Task, { wall }: OrchestratorInputs): boolean =>
+  task.keptVersion && hasExitedByItself(task) && (!wasRunning(task) || runTimeMs(task, wall) < MIN_KEPT_RUN_MS);
 
 function canRunAgain(task: Task, { service, view }: OrchestratorInputs): boolean {
   const spec = service.spec?.task;
@@ -121,31 +113,18 @@ function canRunAgain(task: Task, { service, view }: OrchestratorInputs): boolean
   );
 }
 
-const knownStarts = memoize(({ service, view }: OrchestratorInputs) =>
-  unprovenStarts(service, view.tasksOfService(service.id)),
-);
+/** The record lacks the tasks of a rollout that has passed, and those that have started since the last plan. */
+const knownStarts = memoize(({ service, rollout, view }: OrchestratorInputs) => {
+  const live = view.tasksOfService(service.id).filter((task) => isDesiredRunning(task) || isOnNode(task));
+  return withStarts(rollout.started, startsOf(live, service));
+});
 
-/** Whether a later version has started in the task's slot, or on its data. An empty `nodeId` stands for any node. */
-function isOvertaken(task: Task, nodeId: string, world: OrchestratorInputs): boolean {
-  const key = taskVersionKey(world.service, task);
-  return knownStarts(world).some((start) => {
-    if (start.key === key || start.specVersion < (task.specVersion?.index ?? 0n)) return false;
-    const mayBeSameNode = nodeId === "" || nodeId === start.nodeId;
-    return (
-      start.slot === slotOf(task) ||
-      storageOf(task).some(
-        ({ source, isLocalVolume }) => start.sources.includes(source) && (mayBeSameNode || !isLocalVolume),
-      )
-    );
-  });
-}
+/** Whether the task keeps an earlier version for no other reason than the trial. */
+export const isKeptForTrial = (task: Task, world: OrchestratorInputs): boolean =>
+  task.keptVersion && isOnTrial(world) && !constraintsWithData(task, world) && updateObstacle(world) === undefined;
 
-/**
- * Whether a task that keeps an earlier version must not start after all, because the unproven new version has meanwhile
- * run on its data and may have migrated it.
- */
+/** Whether a kept task must not start after all, because a new process has meanwhile started on its data. */
 export function isKeptTooLate(task: Task, world: OrchestratorInputs): boolean {
-  if (!task.keptVersion || task.nodeId === "" || stateOf(task) >= TaskState.STARTING) return false;
-  if (!awaitsProof(world.service) || constraintsWithData(task, world)) return false;
-  return isOvertaken(task, task.nodeId, world) && updateObstacle(world) === undefined;
+  if (task.nodeId === "" || stateOf(task) >= TaskState.STARTING || !isKeptForTrial(task, world)) return false;
+  return isOvertaken(task, task.nodeId, knownStarts(world), world.service);
 }

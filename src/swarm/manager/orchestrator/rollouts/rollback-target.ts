@@ -1,20 +1,19 @@
 /**
- * Chooses the spec that a rollback restores (`Service.previousSpec`, the "target"). A deploy does not replace a working
- * target with a version that is unproven (see `proof.ts`), and records that version as skipped. This module is pure.
+ * Chooses the spec that a rollback restores (`Service.previousSpec`, the "target"), and restores it. This module is
+ * pure.
  */
 import { create } from "@bufbuild/protobuf";
+import { timestampFromMs } from "@bufbuild/protobuf/wkt";
 import { type Service, SkippedVersionsSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import type { ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
-import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
+import { UpdateStatus_UpdateState, UpdateStatusSchema } from "#proto/docker/swarmkit/types_pb.js";
 import type { Reader } from "../../../store/memory.ts";
 import { storageName } from "../../../volumes/storage.ts";
-import { isDesiredRunning, isJob, isRefused, stateOf } from "../../tasks.ts";
+import { isDesiredRunning } from "../../tasks.ts";
+import { isOfVersion } from "../tasks/task.ts";
 import { tasksKeptWithData } from "../updates/excluded-data.ts";
 import { awaitsPrerequisites } from "../updates/prerequisites.ts";
-import { isVersionProven, specVersionKey, taskVersionKey } from "./proof.ts";
-import { isDirty, isOfVersion } from "../tasks/task.ts";
-import { unprovenStarts } from "./unproven-starts.ts";
-import { isUpdatePaused, isUpdateUnderWay, type ServiceEdit } from "../updates/update-status.ts";
+import { continuesRollout, hasTrials, nextRollout, rolloutOf } from "./record.ts";
 
 const MAX_NAMED_SOURCES = 5;
 
@@ -22,20 +21,17 @@ const MAX_NAMED_SOURCES = 5;
 export function rollbackTargetAfter(service: Service, next: ServiceSpec, view: Reader): Partial<Service> {
   const { spec, specVersion, previousSpec, previousSpecVersion, skipped } = service;
   if (isHeldBack(service, view)) return {};
-  if (!isWorseThanTarget(service, view)) {
+  const { passed, begun, failed, started } = rolloutOf(service, view);
+  const continues = continuesRollout(spec, next);
+  if (passed || (begun && !failed && !continues) || !previousSpec || !hasTrials(service)) {
     return { previousSpec: spec, previousSpecVersion: specVersion, skipped: undefined };
   }
-  const key = specVersionKey(spec);
-  const written = unprovenStarts(service, view.tasksOfService(service.id)).flatMap(({ sources }) => sources);
-  const mayBeProven = key !== specVersionKey(next) && !isVersionProven(service) && stillRuns(service, key, view);
+  const written = started.filter((start) => !continues && start.specVersion > (previousSpecVersion?.index ?? 0n));
+  const sources = new Set([...(skipped?.sources ?? []), ...written.map(({ source }) => source)]);
   return {
     previousSpec: next === previousSpec ? previousSpec : withEnoughReplicas(previousSpec, spec),
     previousSpecVersion,
-    skipped: {
-      ...(skipped ?? create(SkippedVersionsSchema)),
-      ...(mayBeProven && { spec, specVersion }),
-      sources: [...new Set([...(skipped?.sources ?? []), ...written])].slice(0, MAX_NAMED_SOURCES),
-    },
+    skipped: create(SkippedVersionsSchema, { sources: [...sources].slice(0, MAX_NAMED_SOURCES) }),
   };
 }
 
@@ -59,47 +55,27 @@ function isHeldBack(service: Service, view: Reader): boolean {
   return awaitsData || awaitsPrerequisites(service, view);
 }
 
-const stillRuns = (service: Service, key: string, view: Reader): boolean =>
-  view
-    .tasksOfService(service.id)
-    .some(
-      (task) => isDesiredRunning(task) && stateOf(task) === TaskState.RUNNING && taskVersionKey(service, task) === key,
-    );
-
-function isWorseThanTarget(service: Service, view: Reader): boolean {
-  if (isJob(service) || !service.previousSpec) return false;
-  const target = specVersionKey(service.previousSpec);
-  if (isVersionProven(service, target)) return !isVersionProven(service) || hasFoundNoNode(service, view);
-  // The target has had no time for its proof, but this version has failed.
-  const hasFailed = isUpdatePaused(service) && !isVersionProven(service) && target !== specVersionKey(service.spec);
-  return hasFailed && stillRuns(service, target, view);
-}
-
-/**
- * Whether no updated task has found a node. A mistyped constraint leaves the version proven, but useless as a target.
- */
-function hasFoundNoNode(service: Service, view: Reader): boolean {
-  if (!isUpdateUnderWay(service)) return false;
-  const updated = view
-    .tasksOfService(service.id)
-    .filter((task) => isDesiredRunning(task) && !isDirty(service, task, view.get("node", task.nodeId)));
-  return updated.length > 0 && updated.every(isRefused);
-}
-
-/** A version that was replaced before its proof becomes the target once its remaining tasks have proven it. */
-export function promotedTarget(service: Service): ServiceEdit | undefined {
-  const { spec, specVersion } = service.skipped ?? {};
-  if (!spec || !specVersion || specVersion.index <= (service.previousSpecVersion?.index ?? specVersion.index)) {
-    return undefined;
-  }
-  const key = specVersionKey(spec);
-  if (key === specVersionKey(service.spec) || !isVersionProven(service, key)) return undefined;
-  return (latest) => ({ ...latest, previousSpec: spec, previousSpecVersion: specVersion, skipped: undefined });
+/** The service with its target as the spec. */
+export function rolledBack(service: Service, message: string, wall: number, view: Reader): Service {
+  const left = service.specVersion?.index ?? 0n;
+  const state = UpdateStatus_UpdateState.ROLLBACK_STARTED;
+  return {
+    ...service,
+    spec: service.previousSpec,
+    specVersion: service.previousSpecVersion,
+    previousSpec: undefined,
+    previousSpecVersion: undefined,
+    skipped: undefined,
+    undoneVersion: left > service.undoneVersion ? left : service.undoneVersion,
+    proofs: undefined,
+    rollout: nextRollout(service.previousSpecVersion?.index ?? 0n, rolloutOf(service, view), left + 1n),
+    updateStatus: create(UpdateStatusSchema, { state, message, startedAt: timestampFromMs(wall) }),
+  };
 }
 
 /** What a rollback of this service has to report. */
 export function skippedVersionWarnings({ skipped }: Service): string[] {
   if (!skipped?.sources.length) return [];
   const storage = skipped.sources.map(storageName).join(", ");
-  return [`the rollback skips an unproven version that ran on ${storage} and may have changed the data`];
+  return [`the rollback skips a release that ran on ${storage} and may have changed the data`];
 }

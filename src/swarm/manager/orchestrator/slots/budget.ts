@@ -11,27 +11,19 @@ import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState, type UpdateConfig } from "#proto/docker/swarmkit/types_pb.js";
 import { isStateful } from "../../../volumes/storage.ts";
 import { durationMs } from "../../defaults.ts";
-import { exitReason, isDrained, isOver, isRefused, stateOf } from "../../tasks.ts";
+import { isDrained, isOver, isRefused, stateOf } from "../../tasks.ts";
 import { handoverOf, isOutdated, isToLeaveNode, isUp, updatesStartFirst } from "./causes.ts";
 import { leftInDrain } from "../moves/drain.ts";
 import { hasPassed, type OrchestratorInputs, stateSince } from "../inputs.ts";
-import { isMoveCause, isOccupied, type OccupiedSlot, type Slot } from "./slot.ts";
+import { isMoveCause, isOccupied, type OccupiedSlot, type Slot, taskOf } from "./slot.ts";
 import { isFirstOfMove } from "./starts.ts";
 import { handoverStop, turnStops } from "./stops.ts";
 import { createdAt, moveMonitorMs } from "../tasks/task.ts";
 import type { UpdateRun } from "../updates/update-run.ts";
 import { updateConfigOf } from "../updates/update-status.ts";
-import {
-  awaitsLostNode,
-  isResuming,
-  isWorking,
-  needsProof,
-  overlapsForProof,
-  trialTask,
-} from "../rollouts/first-batch.ts";
-
-/** A slot counts as broken after this many failures in a row. After a single failure, the restart usually succeeds. */
-const FAILURES_OF_BROKEN_SLOT = 2;
+import { awaitsLostNode, isInBatch, isWorking, overlapsInTrial } from "../rollouts/batch.ts";
+import { isOnTrial } from "../rollouts/record.ts";
+import { isInCrashLoop } from "../tasks/crashes.ts";
 
 /** The decision on a slot's request for a turn: either "admitted", or what the slot has to wait for. */
 export type Admission = "admitted" | "turn" | "delay" | "update";
@@ -121,23 +113,19 @@ function admitUpdates(
   const lost = new Set(slots.filter((slot) => awaitsLostNode(slot, world)));
   const lostTurns = [...lost].filter((slot) => run.turnOf(slot, world)).length;
   const areOthersQueued = queue.some((slot) => !lost.has(slot));
-  // If the update is still running, it tolerates its failures (`max_failure_ratio`), so failed slots leave the batch.
-  const isInBatch = (slot: Slot) => !lost.has(slot) && !run.hasFailed(slot) && trialTask(slot, world) !== undefined;
-  const batch = new Set(slots.filter(isInBatch));
-  // An earlier unproven release may be working in more slots than one batch. Those slots count as taken only once this
-  // update has given them a turn.
-  const taken = new Set([...batch].filter((slot) => !needsProof(slot, world) || run.hasHadTurn(slot)));
+  // If the update is still running, it tolerates its failures (`max_failure_ratio`), so failed slots make room.
+  let taken = slots.filter((slot) => isInBatch(slot, world) && !lost.has(slot) && !run.hasFailed(slot)).length;
 
   for (const slot of queue) {
     const hasTurn = lost.has(slot)
       ? !areOthersQueued && budget.used.byUpdate + lostTurns < parallelism
       : budget.used.byUpdate < parallelism;
-    const hasPlaceInBatch = taken.has(slot) || (batch.has(slot) ? taken : batch).size < parallelism;
-    const fits = hasTurn && (hasPlaceInBatch || !needsProof(slot, world));
+    const joinsBatch = isOnTrial(world) && isWorking(slot, world) && !isInBatch(slot, world);
+    const fits = hasTurn && (!joinsBatch || taken < parallelism);
     admissions.set(slot, fits ? "admitted" : "update");
     if (!fits) continue;
     budget.set(slot, { state: servesDuringUpdate(slot, world) ? "replacing" : "down", delaysUpdate: true });
-    if (isWorking(slot, world)) for (const members of [batch, taken]) members.add(slot);
+    if (joinsBatch) taken++;
   }
   return admissions;
 }
@@ -177,13 +165,10 @@ function hasJustMoved(task: Task, world: OrchestratorInputs): boolean {
 
 /** Whether a slot keeps failing for a reason other than a drain. */
 function keepsFailing(slot: Slot, world: OrchestratorInputs): boolean {
-  if (slot.phase === "interrupted" && isDrained(world.node(slot.last.nodeId))) return false;
-  const { tasks } = slot;
-  const latest = tasks.filter((task) => stateOf(task) >= TaskState.RUNNING).slice(-FAILURES_OF_BROKEN_SLOT);
-  if (latest.filter(exitReason).length < FAILURES_OF_BROKEN_SLOT) return false;
-  return !tasks.some(
-    (task) => task.origin && isDrained(world.node(task.origin.nodeId)) && leftInDrain(task, world, task.origin.nodeId),
-  );
+  const task = taskOf(slot);
+  if (!task || !isInCrashLoop(task, world)) return false;
+  if (slot.phase === "interrupted" && isDrained(world.node(task.nodeId))) return false;
+  return !(task.origin && isDrained(world.node(task.origin.nodeId)) && leftInDrain(task, world, task.origin.nodeId));
 }
 
 /** The slots that are waiting to be updated, in the order in which they get their turns. */
@@ -193,6 +178,7 @@ function updateQueue(slots: readonly Slot[], run: UpdateRun, world: Orchestrator
   const onTrial: Slot[] = [];
   const drained: Slot[] = [];
   const others: Slot[] = [];
+  const restarting: Slot[] = [];
   const repeated: Slot[] = [];
   for (const slot of slots) {
     if (slot.update !== "due" || run.turnOf(slot, world)) continue;
@@ -201,7 +187,9 @@ function updateQueue(slots: readonly Slot[], run: UpdateRun, world: Orchestrator
     if (run.hasHadTurn(slot)) repeated.push(slot);
     else if (isOccupied(slot) && isInMove(slot)) downForMove.push(slot);
     else if (!isWorking(slot, world)) broken.push(slot);
-    else if (trialTask(slot, world)) onTrial.push(slot);
+    else if (isInBatch(slot, world)) onTrial.push(slot);
+    // The checks that precede a stop (`fetch-first.ts`) protect only a running task.
+    else if (stateOf(task) !== TaskState.RUNNING) restarting.push(slot);
     else if (isDrained(world.node(task.nodeId))) drained.push(slot);
     else others.push(slot);
   }
@@ -211,6 +199,7 @@ function updateQueue(slots: readonly Slot[], run: UpdateRun, world: Orchestrator
     ...oldestMemberLast(onTrial),
     ...drained,
     ...oldestMemberLast(others),
+    ...restarting,
     ...repeated,
   ];
 }
@@ -226,13 +215,13 @@ function oldestMemberLast(slots: Slot[]): Slot[] {
 }
 
 /**
- * An update cannot begin in a slot that is failing over or restarting its earlier version, or whose successor is about
- * to take over, or already has the right version and awaits its restart.
+ * An update cannot begin in a slot that is failing over, or whose successor is about to take over, or already
+ * has the right version and awaits its restart.
  */
 function canBeginUpdate(slot: OccupiedSlot, world: OrchestratorInputs): boolean {
   const { successor, retry } = slot;
-  if (slot.cause === "failover" || isResuming(slot, world)) return false;
-  if (successor && !isOutdated(successor, world) && overlapsForProof(slot, world)) return false;
+  if (slot.cause === "failover") return false;
+  if (successor && !isOutdated(successor, world) && overlapsInTrial(slot, world)) return false;
   if (retry || (successor && isOver(successor) && !isOutdated(successor, world))) return false;
   return !handoverStop(slot, world);
 }

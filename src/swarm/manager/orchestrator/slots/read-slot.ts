@@ -4,21 +4,18 @@
  */
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { timestampMs } from "../../defaults.ts";
-import { wasRunning } from "../../scheduler/data-location.ts";
 import { hasBegunMove, isDesiredRunning, isGlobal, isOver, stateOf } from "../../tasks.ts";
 import { handoverOf, isOutdated, isUp, moveCause, updateCause, updateObstacle, updateOf } from "./causes.ts";
 import { standingInDrain } from "../moves/drain.ts";
 import { cannotFollowData } from "../updates/excluded-data.ts";
 import { isFailingOver, isInReturnWindow, neverRestarts } from "../moves/failover.ts";
-import { recordsFailedFetch } from "../fetching/fetch-rules.ts";
-import { type OrchestratorInputs, stateSince } from "../inputs.ts";
+import type { OrchestratorInputs } from "../inputs.ts";
 import { reasonToCancelMove } from "../moves/move-cancellation.ts";
 import { hasExitedByItself, shouldRestart } from "../tasks/restarts.ts";
 import type { OccupiedSlot, PacedCause, Slot, SlotHistory, TaskWait, VacantSlot } from "./slot.ts";
 import { decideStart } from "./starts.ts";
 import { nodeReturnedStop, type OwnStop, ownStop, surplusStops } from "./stops.ts";
-import { createdAt, isOfVersion } from "../tasks/task.ts";
+import { byAge, isOfVersion, lastHolder } from "../tasks/task.ts";
 import { isRollingBack, isUpdatePaused } from "../updates/update-status.ts";
 import { isOneOff } from "../../../specs/one-off.ts";
 
@@ -38,7 +35,10 @@ export function readSlot(history: SlotHistory, world: OrchestratorInputs, stopOf
   const current = live.find(hasBegunMove) ?? live.find((task) => stateOf(task) === TaskState.RUNNING) ?? live[0];
   const found = { history, live, stops, ended };
   if (!current) return readVacant(found, world);
-  return readFailover(current, found, world) ?? readOccupied(current, found, world);
+  const slot = readFailover(current, found, world) ?? readOccupied(current, found, world);
+  // A successor that has used up its restart attempts is not cancelled: it remains the reason why the slot gets no other.
+  const isCancelled = (task: Task) => byAge(current, task) < 0 && !hasExitedForGood(task, world);
+  return { ...slot, stops: slot.stops.map((stop) => ({ ...stop, isCancelled: isCancelled(stop.task) })) };
 }
 
 interface ClassifiedTasks {
@@ -67,30 +67,19 @@ function readVacant({ history, stops, ended }: ClassifiedTasks, world: Orchestra
       update: update === "due" && !isUpdateStep ? "none" : update,
     };
   }
-  const last = history.tasks.findLast((task) => !recordsFailedFetch(task));
+  const last = lastHolder(history.tasks);
   if (!last || last.desiredState >= TaskState.REMOVE) return empty;
   // A global service starts again on a node that returns, whatever its restart condition.
   const isFinished = hasExitedForGood(last, world) || (neverRestarts(last) && !isGlobal(world.service));
-  const finished = isFinished ? last : finishedDuringPause(history, world);
-  if (!finished) return empty;
-  return { ...history, phase: "finished", last: finished, stops, update: updateOf(finished, world) };
+  return isFinished ? { ...history, phase: "finished", last, stops, update: updateOf(last, world) } : empty;
 }
 
-/**
- * The task that kept its slot when a paused update cancelled its successor, if it has exited since and is not restarted.
- * Filling that slot would start the failed release again.
- */
-function finishedDuringPause({ tasks }: SlotHistory, world: OrchestratorInputs): Task | undefined {
-  const successor = tasks.at(-1);
-  if (!isUpdatePaused(world.service) || !successor?.startFirst) return undefined;
-  const predecessor = tasks.findLast((task) => wasRunning(task) && isOutdated(task, world));
-  if (!predecessor || !hasExitedForGood(predecessor, world)) return undefined;
-  return timestampMs(predecessor.status?.appliedAt) > createdAt(successor) ? predecessor : undefined;
-}
+const restarts = (task: Task, { service, view }: OrchestratorInputs): boolean =>
+  shouldRestart(service, task, () => view.tasksOfService(service.id));
 
 /** Whether a task that cannot continue gets a replacement. */
 function isReplaced({ task, reason }: OwnStop, world: OrchestratorInputs): boolean {
-  if (reason === "restart") return shouldRestart(world.service, task, world.history, world.now);
+  if (reason === "restart") return restarts(task, world);
   if (reason === "removed" || isGlobal(world.service)) return false;
   // What an operator has requested overrides the restart condition, as an update does.
   if (reason === "volume move" || reason === "request") return !isOneOff(task.serviceAnnotations);
@@ -100,7 +89,7 @@ function isReplaced({ task, reason }: OwnStop, world: OrchestratorInputs): boole
 /** Whether the task exited by itself and must not be restarted. */
 export function hasExitedForGood(task: Task, world: OrchestratorInputs): boolean {
   if (!hasExitedByItself(task) || task.desiredState >= TaskState.REMOVE) return false;
-  return !shouldRestart(world.service, task, world.history, stateSince(task, world));
+  return !restarts(task, world);
 }
 
 /**
@@ -144,7 +133,7 @@ function readOccupied(current: Task, found: ClassifiedTasks, world: Orchestrator
   const restart = ended && !candidate && isReplaced(ended, world) ? ended : undefined;
 
   let update = updateOf(current, world);
-  const last = history.tasks.at(-1) ?? current;
+  const last = lastHolder(history.tasks) ?? current;
   if (update !== "none" && !candidate && !restart && last !== current) {
     if (isOfVersion(world.service, last) && hasExitedForGood(last, world)) update = "failed";
   }

@@ -1,8 +1,10 @@
 /** Which slots a service has: one for each replica, or one on each eligible node. This module is pure. */
+import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
+import { stateOf } from "../../tasks.ts";
 import { stays } from "../../scheduler/pins.ts";
-import { isUp } from "./causes.ts";
+import { isOutdated, isUp } from "./causes.ts";
 import { getsNewTask } from "./eligibility.ts";
-import { isResuming, isWorking, trialTask } from "../rollouts/first-batch.ts";
+import { isInBatch, isWorking, withBatchRetried } from "../rollouts/batch.ts";
 import type { OrchestratorInputs } from "../inputs.ts";
 import { slotHistory } from "../tasks/next-task.ts";
 import { readSlot } from "./read-slot.ts";
@@ -10,6 +12,7 @@ import { isOccupied, type Slot, type SlotHistory, type TaskStop } from "./slot.t
 import { removalStops } from "./stops.ts";
 import { tasksBySlot } from "../tasks/task.ts";
 import { isUpdatePaused } from "../updates/update-status.ts";
+import { isInCrashLoop } from "../tasks/crashes.ts";
 
 /**
  * All slots of a service that is not a job. Those that it lacks are `empty`, and those that it does not need `removed`.
@@ -38,25 +41,32 @@ export function readSlots(world: OrchestratorInputs): Slot[] {
   }
 
   const others = [...slots.values()].filter(({ key }) => !toFill.has(key));
-  return [
+  const all = [
     ...others.map((slot) => (slot.phase === "empty" ? removed(slot, slot.stops) : slot)),
     ...[...toFill].map((key) => slots.get(key) ?? readSlot(slotHistory(placeOf(key), [], wall), world)),
   ];
+  return withBatchRetried(all, world);
 }
 
 function removed({ key, place, tasks, data }: SlotHistory, stops: readonly TaskStop[]): Slot {
   return { key, place, tasks, data, phase: "removed", update: "none", stops };
 }
 
-/** Whether the slot keeps crashing, or has a release that failed. Its task may be running at the moment. */
-function isFailing(slot: Slot, world: OrchestratorInputs): boolean {
-  if (!isOccupied(slot) || slot.successor) return false;
-  return !isWorking(slot, world) || (isUpdatePaused(world.service) && trialTask(slot, world) === slot.current);
+/** How little a slot is worth keeping, and the node on which it serves if there is nothing wrong with it. */
+function standingOf(slot: Slot, world: OrchestratorInputs): { rank: number; nodeId?: string } {
+  const up = isOccupied(slot) ? [slot.current, slot.successor ?? []].flat().filter((task) => isUp(task, world)) : [];
+  const serving = up.find((task) => !isInCrashLoop(task, world) && !task.status?.ending);
+  if (!serving) {
+    const isRestarting = isOccupied(slot) && stateOf(slot.current) < TaskState.RUNNING && isWorking(slot, world);
+    return { rank: isRestarting ? 2 : up.length > 0 ? 3 : 4 };
+  }
+  const hasFailedRelease = isUpdatePaused(world.service) && isInBatch(slot, world) && !isOutdated(serving, world);
+  return hasFailedRelease ? { rank: 1 } : { rank: 0, nodeId: serving.nodeId };
 }
 
 /**
- * The slots to remove: those that are not running or are failing first, then those on the fullest nodes, then the
- * highest numbers.
+ * The slots to remove, in this order: those that do not run, keep crashing, are restarting an earlier version, or have a
+ * release that failed; then those on the fullest nodes, then the highest numbers.
  */
 function surplus(filled: readonly Slot[], keep: number, world: OrchestratorInputs): Slot[] {
   if (filled.length <= keep) return [];
@@ -64,25 +74,13 @@ function surplus(filled: readonly Slot[], keep: number, world: OrchestratorInput
   // Volumes are pinned by slot number, and a redeployed service counts from 1.
   if (stays(world.service)) return byNumber.slice(keep);
 
-  const running: { slot: Slot; lowerSlotsOnNode: number }[] = [];
-  const resuming: Slot[] = [];
-  const failing: Slot[] = [];
-  const notRunning: Slot[] = [];
   const perNode = new Map<string, number>();
-  for (const slot of byNumber) {
-    const serving = isOccupied(slot) && [slot.current, slot.successor].find((task) => task && isUp(task, world));
-    if (!serving) {
-      (isResuming(slot, world) ? resuming : notRunning).push(slot);
-      continue;
-    }
-    if (isFailing(slot, world)) {
-      failing.push(slot);
-      continue;
-    }
-    const lowerSlotsOnNode = perNode.get(serving.nodeId) ?? 0;
-    perNode.set(serving.nodeId, lowerSlotsOnNode + 1);
-    running.push({ slot, lowerSlotsOnNode });
-  }
-  running.sort((a, b) => a.lowerSlotsOnNode - b.lowerSlotsOnNode);
-  return [...running.map(({ slot }) => slot), ...resuming, ...failing, ...notRunning].slice(keep);
+  const ranked = byNumber.map((slot) => {
+    const { rank, nodeId } = standingOf(slot, world);
+    const lowerSlotsOnNode = nodeId ? (perNode.get(nodeId) ?? 0) : 0;
+    if (nodeId) perNode.set(nodeId, lowerSlotsOnNode + 1);
+    return { slot, rank, lowerSlotsOnNode };
+  });
+  ranked.sort((a, b) => a.rank - b.rank || a.lowerSlotsOnNode - b.lowerSlotsOnNode);
+  return ranked.slice(keep).map(({ slot }) => slot);
 }

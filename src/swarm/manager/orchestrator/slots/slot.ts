@@ -38,6 +38,8 @@ export interface TaskStop {
   readonly reason: StopReason;
   /** What `service ps` shows with the task from then on. */
   readonly note?: string;
+  /** Whether it is a successor that is given up, so that its slot stays with the task before it. */
+  readonly isCancelled?: boolean;
 }
 
 export type WaitReason =
@@ -45,6 +47,8 @@ export type WaitReason =
   | { readonly for: "prerequisite"; readonly text: string }
   /** `error` is why the last attempt failed. */
   | { readonly for: "image" | "check"; readonly node: string; readonly error?: string }
+  /** The rollout's trial holds the update back. `service` is the service's name. */
+  | { readonly for: "trial" | "failed trial"; readonly service: string }
   | { readonly for: "room"; readonly refusal: string }
   | { readonly for: "turn" | "delay" | "update" | "rest of the drain" | "drain deadline" | "own stop" }
   | { readonly for: "successor to run" | "successor's node" | "successor's image" };
@@ -111,3 +115,7 @@ export interface OccupiedSlot extends SlotBase {
 export type Slot = VacantSlot | OccupiedSlot;
 
 export const isOccupied = (slot: Slot): slot is OccupiedSlot => "current" in slot;
+
+/** The slot's current task, or the one that has just ended or finished. */
+export const taskOf = (slot: Slot): Task | undefined =>
+  isOccupied(slot) ? slot.current : "last" in slot ? slot.last : undefined;

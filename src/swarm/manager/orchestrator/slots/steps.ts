@@ -18,7 +18,7 @@ import { handoverOf, isLeavingWriter, isOutdated, isToLeaveNode, updateObstacle,
 import type { OrchestratorInputs } from "../inputs.ts";
 import { nextTask, updatedTask } from "../tasks/next-task.ts";
 import { hasExitedForGood } from "./read-slot.ts";
-import { hasExitedByItself } from "../tasks/restarts.ts";
+import { hasExitedByItself, sharesAttempts, withAttempt } from "../tasks/restarts.ts";
 import {
   isMoveCause,
   isOccupied,
@@ -32,6 +32,8 @@ import {
 } from "./slot.ts";
 import { handoverStop, turnStops } from "./stops.ts";
 import { dataWaitText } from "../updates/excluded-data.ts";
+import { isKeptForTrial } from "../rollouts/earlier-version.ts";
+import { lastHolder } from "../tasks/task.ts";
 
 const { READY, RUNNING } = TaskState;
 
@@ -45,10 +47,7 @@ export type StoreStep =
 
 export type SlotStep =
   | StoreStep
-  /**
-   * These steps change only the leader's memory: the restart count for `max_attempts`, and the progress of an update.
-   */
-  | { readonly do: "count restart"; readonly task: Task }
+  /** These steps change only the progress of an update. */
   | { readonly do: "await image"; readonly task: Task }
   | { readonly do: "count rejection"; readonly task: Task }
   | { readonly do: "monitor"; readonly task: Task };
@@ -70,11 +69,11 @@ function vacantSteps(slot: VacantSlot, admission: Admission | undefined, world: 
     case "empty": {
       // Scaled down and up again: the earlier task may still write a volume that other nodes mount too.
       const hasWriter = slot.tasks.some((task) => isOnNode(task) && isStateful(task));
-      return [{ do: "create", task: nextTask(slot, slot.tasks.at(-1), hasWriter ? READY : RUNNING, world) }];
+      return [{ do: "create", task: nextTask(slot, lastHolder(slot.tasks), hasWriter ? READY : RUNNING, world) }];
     }
     case "interrupted":
       if (slot.update === "due") return createForUpdate(slot, slot.last, world);
-      return replaceEnded(slot.last, slot.cause, nextTask(slot, slot.last, READY, world));
+      return replaceEnded(slot.last, slot.cause, nextTask(slot, slot.last, READY, world), world);
     case "finished":
       return admission === "admitted"
         ? createForUpdate(slot, slot.last, world)
@@ -105,7 +104,7 @@ function replacementSteps(slot: OccupiedSlot, admission: Admission | undefined, 
   const handover = handoverStop(slot, world);
   if (handover) return admission === "turn" ? [wait(current, { for: "turn" })] : [stop(handover)];
 
-  const steps = retry ? replaceEnded(retry.task, retry.reason, nextTask(slot, retry.task, READY, world)) : [];
+  const steps = retry ? replaceEnded(retry.task, retry.reason, nextTask(slot, retry.task, READY, world), world) : [];
   if (slot.phase === "replacing" && isMoveCause(cause)) return [...steps, ...continueMove(slot, world)];
 
   steps.push(...awaitPrerequisite(slot, current, world));
@@ -119,16 +118,17 @@ function continueFailover(slot: OccupiedSlot, world: OrchestratorInputs): SlotSt
   const { current, successor, retry } = slot;
   const handover = handoverStop(slot, world);
   if (handover) return [stop(handover)];
-  const last = slot.tasks.at(-1) ?? current;
+  const last = lastHolder(slot.tasks) ?? current;
   if (successor || (!retry && last.failoverOf === current.id && hasExitedForGood(last, world))) return [];
   const task = { ...nextTask(slot, retry?.task ?? current, READY, world), failoverOf: current.id };
-  return retry ? replaceEnded(retry.task, retry.reason, task) : [{ do: "create", task }];
+  return retry ? replaceEnded(retry.task, retry.reason, task, world) : [{ do: "create", task }];
 }
 
-function replaceEnded(ended: Task, reason: StopReason, task: Task): SlotStep[] {
-  const steps: SlotStep[] = [{ do: "create", task }];
-  const isAttempt = reason === "restart" && hasExitedByItself(ended);
-  return isAttempt ? [...steps, { do: "count restart", task: ended }] : steps;
+/** A restart that keeps its version for the trial uses no attempt, so that one is left for the service's spec. */
+function replaceEnded(ended: Task, reason: StopReason, task: Task, world: OrchestratorInputs): SlotStep[] {
+  const isAttempt = reason === "restart" && hasExitedByItself(ended) && sharesAttempts(ended, task);
+  if (isAttempt && task.restarts && !isKeptForTrial(task, world)) task.restarts = withAttempt(task.restarts, ended);
+  return [{ do: "create", task }];
 }
 
 /** Begins the slot's update. An existing successor is reused if it already has the right version. */
@@ -163,7 +163,7 @@ function beginMove(slot: OccupiedSlot, world: OrchestratorInputs): SlotStep[] {
 function continueMove(slot: OccupiedSlot, world: OrchestratorInputs): SlotStep[] {
   const { current, successor, retry, cause } = slot;
   if (successor || retry) return [wait(current, { for: handoverOf(cause, current, world.service).wait })];
-  if (hasExitedForGood(slot.tasks.at(-1) ?? current, world)) return [wait(current, { for: "drain deadline" })];
+  if (hasExitedForGood(lastHolder(slot.tasks) ?? current, world)) return [wait(current, { for: "drain deadline" })];
   return beginMove(slot, world);
 }
 

@@ -28,7 +28,7 @@ import { isOfCurrentRun, recordOf } from "../../jobs/record.ts";
 import { accessOf, explicitTimeoutMs, LIVE_JOB_TIMED_OUT, stopsVolumeUsers } from "../../../volumes/access.ts";
 import { cannotFollowData } from "../updates/excluded-data.ts";
 import { isKeptTooLate } from "../rollouts/earlier-version.ts";
-import { overlapsForProof } from "../rollouts/first-batch.ts";
+import { overlapsInTrial } from "../rollouts/batch.ts";
 
 export interface OwnStop extends TaskStop {
   readonly reason: UrgentCause | "removed";
@@ -104,7 +104,7 @@ export function surplusStops(live: readonly Task[], current: Task, successor: Ta
 export function handoverStop(slot: OccupiedSlot, world: OrchestratorInputs): TaskStop | undefined {
   const { current, successor, cause } = slot;
   if (!successor || !hasReached(successor, handoverOf(cause, current, world.service).state, world)) return undefined;
-  if (overlapsForProof(slot, world)) return undefined;
+  if (overlapsInTrial(slot, world)) return undefined;
   return { task: current, reason: cause ?? "superseded" };
 }
 

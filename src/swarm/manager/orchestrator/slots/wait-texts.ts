@@ -26,7 +26,20 @@ const FAILED_ATTEMPT = "; the last attempt failed: ";
 export const failedAttempt = ({ waitReason }: { readonly waitReason: string }): string | undefined =>
   waitReason.split(FAILED_ATTEMPT)[1];
 
+const TRIAL_WAITS = {
+  trial: "update waiting for the new version to pass its trial",
+  "failed trial": "the new version has failed its trial; deploy a fix or roll back",
+};
+
+/** The text that names the way forward, if the task keeps an earlier version because of a trial. */
+export const trialWait = ({ waitReason }: { readonly waitReason: string }): string | undefined =>
+  Object.values(TRIAL_WAITS).some((text) => waitReason.startsWith(text)) ? waitReason : undefined;
+
 export function waitText(reason: WaitReason): string {
+  if ("service" in reason) {
+    const command = `docker service update --label-add skein.update.trial=false ${reason.service}`;
+    return `${TRIAL_WAITS[reason.for]}. To update without a trial, run: ${command}`;
+  }
   if (reason.for === "room") return ROOM_WAIT + reason.refusal;
   if (reason.for === "image" || reason.for === "check") {
     const waiting = `waiting for node ${reason.node} to ${reason.for === "image" ? "fetch the image" : "check the new task"}`;

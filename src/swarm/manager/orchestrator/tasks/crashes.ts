@@ -9,15 +9,15 @@ import { runTimeMs, wasRunning } from "../../scheduler/data-location.ts";
 import { stateOf } from "../../tasks.ts";
 import { hasPassed, type TimeInputs, stateSince } from "../inputs.ts";
 import { mayComplete } from "./one-shot.ts";
-import { ESTABLISHED_MS } from "../rollouts/proof.ts";
 import { hasExitedByItself } from "./restarts.ts";
 
 /** This many crashes in a row are a crash loop. After a single crash, the restart usually succeeds. */
 export const REPEATED_CRASHES = 2;
 const MIN_RECOVERY_MS = 5_000;
+const MAX_RECOVERY_MS = 600_000;
 
 /** How long a task must run to show that it does not crash as its predecessor did after `ranMs`. */
-export const recoveryMs = (ranMs: number): number => Math.min(Math.max(2 * ranMs, MIN_RECOVERY_MS), ESTABLISHED_MS);
+const recoveryMs = (ranMs: number): number => Math.min(Math.max(2 * ranMs, MIN_RECOVERY_MS), MAX_RECOVERY_MS);
 
 /** The crashes of the task's slot, including its own. Undefined if the slot has recovered. */
 export function crashStreak(task: Task, world: TimeInputs): CrashStreak | undefined {

@@ -4,20 +4,21 @@
  */
 import { create } from "@bufbuild/protobuf";
 import { timestampFromMs } from "@bufbuild/protobuf/wkt";
-import { type Task, type TaskOrigin, TaskOriginSchema } from "#proto/docker/swarmkit/objects_pb.js";
+import { RestartsSchema, type Task, type TaskOrigin, TaskOriginSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { timestampMs } from "../../defaults.ts";
-import { dataLocationOf, locationForVersion } from "../../scheduler/data-location.ts";
+import { dataLocationOf, locationForVersion, runTimeMs, wasRunning } from "../../scheduler/data-location.ts";
 import { exitReason, isDesiredRunning, isJob, isOnNode, isToMove, slotOf, stateOf } from "../../tasks.ts";
-import { isToLeaveNode } from "../slots/causes.ts";
+import { isOutdated, isToLeaveNode } from "../slots/causes.ts";
 import type { OrchestratorInputs } from "../inputs.ts";
 import { oneShotAfter } from "./one-shot.ts";
 import type { SlotHistory } from "../slots/slot.ts";
 import { newTask } from "./task.ts";
 import { withEarlierVersion } from "../rollouts/earlier-version.ts";
-import { displacesAfter } from "../rollouts/first-batch.ts";
 import { crashStreak } from "./crashes.ts";
-import { isVersionProven, taskVersionKey } from "../rollouts/proof.ts";
+import { taskVersionKey } from "../rollouts/version.ts";
+import { trialMs } from "../rollouts/record.ts";
+import { restartsOf, sharesAttempts } from "./restarts.ts";
 
 /** Builds a slot's history from its tasks, which must be ordered oldest first. */
 export function slotHistory(place: SlotHistory["place"], tasks: readonly Task[], wall: number): SlotHistory {
@@ -52,10 +53,14 @@ export function updatedTask(
 function inheriting(task: Task, slot: SlotHistory, replaced: Task | undefined, world: OrchestratorInputs): Task {
   if (slot.place.nodeId === "") task.dataLocation = locationForVersion(slot.data(), task, slot.tasks);
   task.origin = replaced && originAfter(replaced, world);
-  task.oneShot = replaced && hasQuitUnproven(replaced, task, world) ? undefined : oneShotAfter(replaced, world.wall);
+  task.oneShot = replaced && hasQuitEarly(replaced, task, world) ? undefined : oneShotAfter(replaced, world.wall);
   const { service } = world;
+  if (task.spec?.restart?.maxAttempts) {
+    const inherits = replaced && sharesAttempts(replaced, task);
+    task.restarts = inherits ? restartsOf(replaced, service, () => slot.tasks) : create(RestartsSchema);
+  }
   if (isJob(service)) return task;
-  task.displaces = displacesAfter(replaced, task, world);
+  task.displaces = takesPlaceOf(replaced, task, world);
   if (replaced && taskVersionKey(service, replaced) === taskVersionKey(service, task)) {
     task.crashes = crashStreak(replaced, world);
   }
@@ -66,10 +71,17 @@ function inheriting(task: Task, slot: SlotHistory, replaced: Task | undefined, w
  * Whether `last` belongs to another version, which exited with status 0 where a server was expected. That does not make
  * `next` a one-shot. A prerequisite is excepted, because its dependents must not overtake a slow migration.
  */
-function hasQuitUnproven(last: Task, next: Task, { service, isPrerequisite }: OrchestratorInputs): boolean {
-  if (isJob(service) || stateOf(last) !== TaskState.COMPLETE || last.oneShot === true) return false;
-  const key = taskVersionKey(service, last);
-  return key !== taskVersionKey(service, next) && !isVersionProven(service, key) && !isPrerequisite();
+function hasQuitEarly(last: Task, next: Task, { service, isPrerequisite, wall }: OrchestratorInputs): boolean {
+  if (isJob(service) || stateOf(last) !== TaskState.COMPLETE || last.oneShot !== false) return false;
+  const isOtherVersion = taskVersionKey(service, last) !== taskVersionKey(service, next);
+  return isOtherVersion && runTimeMs(last, wall) < trialMs(service) && !isPrerequisite();
+}
+
+/** Computes `Task.displaces`: whether an update has taken the slot from a task that had a node. */
+function takesPlaceOf(last: Task | undefined, task: Task, world: OrchestratorInputs): boolean {
+  if (!last || last.desiredState === TaskState.REMOVE) return false;
+  if (!task.keptVersion && stateOf(last) >= TaskState.ASSIGNED && isOutdated(last, world)) return true;
+  return last.displaces === true && !(world.rollout.passed && wasRunning(last));
 }
 
 /** The `Task.origin` for the replacement of `last`: the drain or rebalance that it results from, if any. */

@@ -1,9 +1,10 @@
-/** Restart policies, and the restart history of each slot. */
-import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
+/** Restart policies. Each task inherits the attempts that its slot has used (`Task.restarts`). This module is pure. */
+import { create } from "@bufbuild/protobuf";
+import { type Restarts, RestartsSchema, type Service, type Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { RestartPolicy_RestartCondition, TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { durationMs, RESTART_DELAY_MS } from "../../defaults.ts";
+import { durationMs, RESTART_DELAY_MS, timestampMs } from "../../defaults.ts";
 import { slotOf, stateOf } from "../../tasks.ts";
-import { byAge, createdAt } from "./task.ts";
+import { byAge } from "./task.ts";
 
 export const restartDelayMs = (service: Service) => durationMs(service.spec?.task?.restart?.delay, RESTART_DELAY_MS);
 
@@ -14,91 +15,56 @@ const maxAttempts = ({ spec }: Pick<Task, "spec">) => Number(spec?.restart?.maxA
 const placeOf = (service: Service, task: Task) =>
   service.spec?.mode.case === "replicatedJob" ? String(task.slot) : slotOf(task);
 
-/** Each run of a job has its own attempts, also if the spec is the same. */
-const versionOf = (task: Task) => (task.jobIteration ?? task.specVersion)?.index ?? 0n;
+/** Attempts count from zero when this changes. Each run of a job has its own, also if the spec is the same. */
+const versionOf = (task: Task): bigint => (task.jobIteration ?? task.specVersion)?.index ?? 0n;
+
+export const sharesAttempts = (a: Task, b: Task): boolean => versionOf(a) === versionOf(b);
 
 export const hasExitedByItself = (task: Task) =>
   [TaskState.COMPLETE, TaskState.FAILED, TaskState.REJECTED].includes(stateOf(task));
 
-/**
- * The restart times of each slot, for `max_attempts` and `window`. It covers only the version of the slot's newest
- * task, and only policies with a limit.
- */
-export class RestartHistory {
-  readonly #services = new Map<string, Map<string, { readonly version: bigint; times: number[] }>>();
+const endedAt = ({ status, meta }: Task): number => timestampMs(status?.appliedAt ?? meta?.updatedAt);
 
-  /**
-   * Rebuilds the history after a leader change from the retained tasks; the reaper retains enough of them. `ahead` is
-   * the wall clock minus the monotonic clock.
-   */
-  recall(service: Service, tasks: readonly Task[], ahead: number): void {
-    for (const place of Map.groupBy(tasks, (task) => placeOf(service, task)).values()) {
-      let before: Task | undefined;
-      for (const task of place.sort(byAge)) {
-        if (before && hasExitedByItself(before) && versionOf(before) === versionOf(task)) {
-          this.record(service, before, createdAt(task) - ahead);
-        }
-        this.followVersion(service, task);
-        before = task;
-      }
-    }
-  }
-
-  /** Records that `task` exited and is replaced at `now`. */
-  record(service: Service, task: Task, now: number): void {
-    if (maxAttempts(task) === 0) return;
-    const places = this.#services.get(service.id) ?? new Map<string, { version: bigint; times: number[] }>();
-    this.#services.set(service.id, places);
-    const place = placeOf(service, task);
-    const version = versionOf(task);
-    const known = places.get(place);
-    if (known?.version === version) known.times = [...within(task, known.times, now), now];
-    else places.set(place, { version, times: [now] });
-  }
-
-  /**
-   * Call for each new task. A version that returns in a rollback counts from zero, because its earlier tasks may be
-   * reaped.
-   */
-  followVersion(service: Service, task: Task): void {
-    const places = this.#services.get(service.id);
-    const place = placeOf(service, task);
-    if (places?.get(place)?.version !== versionOf(task)) places?.delete(place);
-  }
-
-  attempts(service: Service, task: Task, now: number): number {
-    const known = this.#services.get(service.id)?.get(placeOf(service, task));
-    return known?.version === versionOf(task) ? within(task, known.times, now).length : 0;
-  }
-
-  forget(serviceId: string): void {
-    this.#services.delete(serviceId);
-  }
+/** The attempts that count when `task` ends. Within a window, the policy forgets the older ones. */
+function stillCounted(restarts: Restarts, task: Task): Restarts {
+  const windowMs = durationMs(task.spec?.restart?.window, 0);
+  if (windowMs === 0) return restarts;
+  const timesMs = restarts.timesMs.filter((at) => endedAt(task) - at < windowMs);
+  return { ...restarts, count: timesMs.length, timesMs };
 }
 
-function within({ spec }: Task, times: readonly number[], now: number): readonly number[] {
-  const windowMs = durationMs(spec?.restart?.window, 0);
-  return windowMs > 0 ? times.filter((at) => now - at < windowMs) : times;
+/** Adds the attempt that restarts `ended`. */
+export function withAttempt(restarts: Restarts, ended: Task): Restarts {
+  const { count, timesMs } = stillCounted(restarts, ended);
+  const hasWindow = durationMs(ended.spec?.restart?.window, 0) > 0;
+  return { ...restarts, count: count + 1, timesMs: hasWindow ? [...timesMs, endedAt(ended)] : [] };
+}
+
+/** The attempts that led to `task`. Docker and managers before 0.6.0 do not store them, so `others` must show them. */
+export function restartsOf(task: Task, service: Service, others: () => readonly Task[]): Restarts {
+  if (task.restarts) return task.restarts;
+  return others()
+    .filter((other) => placeOf(service, other) === placeOf(service, task) && byAge(other, task) < 0)
+    .filter((other) => hasExitedByItself(other) && sharesAttempts(other, task))
+    .sort(byAge)
+    .reduce(withAttempt, create(RestartsSchema));
 }
 
 /**
  * Whether an exited task should be replaced, under the policy that it was created with. A new policy takes effect
  * through an update.
  */
-export function shouldRestart(service: Service, task: Task, history: RestartHistory, now: number): boolean {
+export function shouldRestart(service: Service, task: Task, others: () => readonly Task[]): boolean {
   const condition = task.spec?.restart?.condition ?? RestartPolicy_RestartCondition.ANY;
   if (condition === RestartPolicy_RestartCondition.NONE || task.noRetry) return false;
   if (condition === RestartPolicy_RestartCondition.ON_FAILURE && stateOf(task) === TaskState.COMPLETE) return false;
   const max = maxAttempts(task);
-  return max === 0 || history.attempts(service, task, now) < max;
+  return max === 0 || stillCounted(restartsOf(task, service, others), task).count < max;
 }
 
-/** How many tasks to retain per slot: at least enough to decide whether and when to restart. Negative means all. */
+/** How many tasks to retain per slot; negative means all. An older leader counts a slot's attempts from them. */
 export function historyLimit(service: Service | undefined, limit: number): number {
   if (!service || limit < 0) return limit;
-  const policy = service.spec?.task?.restart;
-  const condition = policy?.condition ?? RestartPolicy_RestartCondition.ANY;
-  const isJob = service.jobStatus !== undefined;
-  if (policy && policy.maxAttempts > 0n) return Math.max(limit, Number(policy.maxAttempts) + 1);
-  return condition === RestartPolicy_RestartCondition.ANY && !isJob ? limit : Math.max(limit, 1);
+  const attempts = Number(service.spec?.task?.restart?.maxAttempts ?? 0n);
+  return attempts > 0 ? Math.max(limit, attempts + 1) : limit;
 }

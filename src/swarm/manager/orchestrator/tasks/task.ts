@@ -163,7 +163,7 @@ function hasSameEndpoint(service: Service, task: Task): boolean {
 const portsOf = ({ ports }: Pick<Endpoint, "ports">): string[] =>
   ports.map((port) => `${port.protocol} ${port.targetPort} ${port.publishedPort} ${port.publishMode}`).sort();
 
-const isSameEndpointSpec = (a = noEndpoint, b = noEndpoint): boolean =>
+export const isSameEndpointSpec = (a = noEndpoint, b = noEndpoint): boolean =>
   a.mode === b.mode && sameList(portsOf(a), portsOf(b));
 
 /** Policy labels change in the task itself, without a replacement. */
@@ -202,6 +202,10 @@ export function tasksBySlot(tasks: readonly Task[]): Map<string, Task[]> {
   for (const slot of slots.values()) if (slot.length > 1) slot.sort(byAge);
   return slots;
 }
+
+/** The newest task that has held the slot, or was about to. It is the slot's state, so it is never deleted as history. */
+export const lastHolder = (oldestFirst: readonly Task[]): Task | undefined =>
+  oldestFirst.findLast(({ neverHeldSlot }) => !neverHeldSlot);
 
 /** The newest of a slot's tasks that was started on a node. */
 export const lastStarted = (slot: readonly Task[]): Task | undefined => slot.filter(hasStarted).sort(byAge).at(-1);

@@ -14,6 +14,7 @@ import { isDirty, tasksBySlot } from "../tasks/task.ts";
 import { isUpdateWaiting } from "./update-status.ts";
 import { isOfCurrentRun, isRunActive, recordOf } from "../../jobs/record.ts";
 import { nameOf } from "../../../status/names.ts";
+import { storedRollout } from "../rollouts/record.ts";
 
 /**
  * `docker stack deploy` sends a stack's services one by one in random order, and does not say when it is done. Until
@@ -108,7 +109,8 @@ function problemOf(service: Service | undefined, view: Reader, world: Orchestrat
     const isRolledBack = (state === ROLLBACK_COMPLETED || state === ROLLBACK_PAUSED) && !service.previousSpec;
     return isRolledBack ? "was rolled back" : undefined;
   }
-  if (state === PAUSED || state === ROLLBACK_PAUSED) return "has a paused update";
+  const hasRecovered = isCurrent && storedRollout(service)?.passed;
+  if ((state === PAUSED || state === ROLLBACK_PAUSED) && !hasRecovered) return "has a paused update";
   // A task is RUNNING only once its health check has passed.
   const running = tasks.filter(
     (task) => isDesiredRunning(task) && stateOf(task) === TaskState.RUNNING && !isLost(world.node(task.nodeId)),

@@ -11,8 +11,8 @@ import { isOutdated, isUp, updateObstacle } from "../slots/causes.ts";
 import { hasPassed, type OrchestratorInputs, stateSince } from "../inputs.ts";
 import { hasCompletedAsExpected } from "../tasks/one-shot.ts";
 import { hasExitedByItself } from "../tasks/restarts.ts";
-import { isOccupied, type Slot } from "../slots/slot.ts";
-import { createdAt, isOfVersion } from "../tasks/task.ts";
+import { isOccupied, type Slot, taskOf } from "../slots/slot.ts";
+import { createdAt, isOfVersion, lastHolder } from "../tasks/task.ts";
 import {
   completed,
   inProgress,
@@ -20,19 +20,18 @@ import {
   isUpdatePaused,
   isUpdateUnderWay,
   paused,
-  rolledBack,
   type ServiceEdit,
   updateConfigOf,
   withFailure,
 } from "./update-status.ts";
 import { dataWait, dataWaitText } from "./excluded-data.ts";
-import { isStillUnplaced, needsProof, trialTask } from "../rollouts/first-batch.ts";
-import { awaitsProof, proofPeriodMs, specVersionKey } from "../rollouts/proof.ts";
-import { skippedVersionWarnings } from "../rollouts/rollback-target.ts";
+import { rolledBack, skippedVersionWarnings } from "../rollouts/rollback-target.ts";
 import { maxOf } from "../../../../base/collections/list.ts";
+import { isInBatch, isStillUnplaced, isWorkingAndOutdated, slotsAwaitingTrial } from "../rollouts/batch.ts";
+import { isGuarded, isOnTrial, trialMs } from "../rollouts/record.ts";
 
-/** The status explains a wait for the proof once it has lasted this long. */
-const EXPLAIN_PROOF_MS = 15_000;
+/** The status explains a wait for the trial once it has lasted this long. */
+const EXPLAIN_TRIAL_MS = 15_000;
 
 /** A turn ends when its task runs or fails. The delay and the monitor period begin then. */
 type UpdateTurn =
@@ -44,9 +43,6 @@ type UpdateTurn =
 const isPending = ({ update }: Slot): boolean => update === "due" || update === "waiting";
 
 const hasNoPlace = (slot: Slot): boolean => isOccupied(slot) && isStillUnplaced(slot.successor ?? slot.current);
-
-const awaitsBatch = (slots: readonly Slot[], world: OrchestratorInputs): boolean =>
-  slots.some((slot) => needsProof(slot, world));
 
 const dueTo = ({ id }: Task): string => `due to failure or early termination of task ${id}`;
 
@@ -66,6 +62,10 @@ export class UpdateRun {
   readonly #awaitedData = new Set<string>();
   readonly #failedTasks = new Set<string>();
   readonly #failedSlots = new Set<string>();
+  /** The keys of the slots outside the batch that did not work when their turn came. */
+  readonly #alreadyBroken = new Set<string>();
+  /** The failures in those slots, which do not count yet. */
+  readonly #deferred = new Map<string, Task>();
   /**
    * The tasks that had failed before this deploy, and awaited their restart. Their cause may have been removed since.
    */
@@ -82,24 +82,21 @@ export class UpdateRun {
     // A spec that only cancels an earlier update's successors is reported as an update too, as on Docker.
     const cancelsSuccessor = ({ stops }: Slot) =>
       stops.some(({ task, reason }) => reason === "superseded" && isOutdated(task, world));
-    const needsStatus = (slot: Slot) => cancelsSuccessor(slot) || undecidedTrial(slot, world) !== undefined;
-    const isNeeded = slots.some(isPending) || (!service.updateStatus && slots.some(needsStatus));
+    const isNeeded = slots.some(isPending) || (!service.updateStatus && slots.some(cancelsSuccessor));
     return isNeeded || isUpdateUnderWay(service) ? new UpdateRun(slots, world) : undefined;
   }
 
   private constructor(slots: readonly Slot[], world: OrchestratorInputs) {
     this.#version = versionOf(world.service);
     this.#isRollback = isRollingBack(world.service);
-    // While other slots await their update, `#failedTrials` watches the first batch.
-    const adoptsTrials = !slots.some(isPending);
     for (const slot of slots) {
-      const begun = isUpdateUnderWay(world.service) ? begunTask(slot, world.service) : undefined;
-      const task = begun ?? (adoptsTrials ? undecidedTrial(slot, world) : undefined);
+      const task = isUpdateUnderWay(world.service) ? begunTask(slot, world.service) : undefined;
       if (!task) continue;
+      if (isOnTrial(world) && !isInBatch(slot, world)) this.#alreadyBroken.add(slot.key);
       if (stateOf(task) !== TaskState.RUNNING) this.beginTurn(task);
       else this.#turns.set(slot.key, { state: "monitored", taskId: task.id, endedAt: stateSince(task, world) });
     }
-    this.#total = slots.filter((slot) => isPending(slot) || this.hasHadTurn(slot) || trialTask(slot, world)).length;
+    this.#total = slots.filter((slot) => isPending(slot) || this.hasHadTurn(slot) || isInBatch(slot, world)).length;
     const failed = slots.flatMap(({ tasks }) => tasks.filter((task) => isOver(task) && isDesiredRunning(task)));
     this.#earlierFailures = new Set(failed.map(({ id }) => id));
     this.#begunAt = world.now;
@@ -108,6 +105,11 @@ export class UpdateRun {
   beginTurn(task: Task): void {
     this.#fetching.delete(slotOf(task));
     this.#turns.set(slotOf(task), { state: "starting", taskId: task.id });
+  }
+
+  /** Notes that the slot does not work at the beginning of its turn, so that the release may not be to blame. */
+  excuse({ key }: Slot): void {
+    this.#alreadyBroken.add(key);
   }
 
   awaitImage(current: Task): void {
@@ -160,21 +162,25 @@ export class UpdateRun {
     this.#followDataWaits(slots, world);
     const byKey = new Map(slots.map((slot) => [slot.key, slot]));
     this.#adoptReplacements(byKey, world);
-    let failed: Task | undefined;
+    const exits = this.#exitsInBatch(slots, world);
     for (const [key, turn] of this.#turns) {
       if (turn.state === "over") continue;
       const { next, exited } = advance(turn, byKey.get(key), world);
       this.#turns.set(key, next);
       if (!exited || isSuccessfulMigration(exited, slots, world)) continue;
-      this.#failedTasks.add(exited.id);
+      if (this.#alreadyBroken.has(key)) this.#deferred.set(key, exited);
+      else exits.set(key, exited);
+    }
+    const defers = () => isGuarded(world.service) && slots.some((slot) => isWorkingAndOutdated(slot, world));
+    if (this.#deferred.size > 0 && !defers()) {
+      for (const [key, exited] of this.#deferred) if (!exits.has(key)) exits.set(key, exited);
+      this.#deferred.clear();
+    }
+    for (const [key, { id }] of exits) {
+      this.#failedTasks.add(id);
       this.#failedSlots.add(key);
-      failed = exited;
     }
-    for (const exited of this.#failedTrials(slots, world)) {
-      this.#failedTasks.add(exited.id);
-      this.#failedSlots.add(slotOf(exited));
-      failed = exited;
-    }
+    const [failed] = exits.values();
     // The limit is a 32-bit float, in which 0.7 is slightly less than 7/10.
     const ratio = Math.fround(this.#failedTasks.size / this.#total);
     if (!failed || ratio <= (updateConfigOf(world.service)?.maxFailureRatio ?? 0)) return undefined;
@@ -183,30 +189,33 @@ export class UpdateRun {
   }
 
   /**
-   * While working slots wait for the proof, every exit in the first batch is a failure, also outside a turn of this
-   * run. A release that is deployed again would otherwise wait forever.
+   * While working slots wait, every exit in the batch is a failure, also outside a turn of this run. A release that is
+   * deployed again would otherwise wait forever.
    */
-  #failedTrials(slots: readonly Slot[], world: OrchestratorInputs): Task[] {
-    if (!awaitsBatch(slots, world)) return [];
-    return slots.flatMap((slot) => {
-      const task = !this.hasFailed(slot) && trialTask(slot, world);
-      if (!task || isOutdated(task, world)) return [];
-      // A task that is not restarted can prove nothing, even if a drain has stopped it.
-      if (slot.phase === "finished") return isOver(task) ? task : [];
-      return hasExitedByItself(task) && !this.#earlierFailures.has(task.id) ? task : [];
-    });
+  #exitsInBatch(slots: readonly Slot[], world: OrchestratorInputs): Map<string, Task> {
+    const exits = new Map<string, Task>();
+    for (const slot of slotsAwaitingTrial(slots, world).length > 0 ? slots : []) {
+      if (this.hasFailed(slot) || !isInBatch(slot, world)) continue;
+      // A task that is not restarted can pass no trial, even if a drain has stopped it.
+      const isFinal = slot.update === "failed" || (slot.phase === "finished" && slot.update === "none");
+      const task = isFinal ? lastHolder(slot.tasks) : isOccupied(slot) ? slot.retry?.task : undefined;
+      const ended = task ?? (slot.phase === "finished" ? undefined : taskOf(slot));
+      if (!ended || isOutdated(ended, world)) continue;
+      const hasFailed = isFinal ? isOver(ended) : hasExitedByItself(ended) && !this.#earlierFailures.has(ended.id);
+      if (hasFailed) exits.set(slot.key, ended);
+    }
+    return exits;
   }
 
-  #proofWait(slots: readonly Slot[], world: OrchestratorInputs): string | undefined {
-    const isTrying = (slot: Slot) => trialTask(slot, world) && this.turnOf(slot, world) !== "starting";
-    if (!awaitsBatch(slots, world) || !slots.some(isTrying)) return undefined;
-    const periodMs = proofPeriodMs(world.service);
+  /** Whether working slots have waited for the trial for long enough, or will, to tell the user. */
+  showsTrial(slots: readonly Slot[], world: OrchestratorInputs): boolean {
+    const isTrying = (slot: Slot) => isInBatch(slot, world) && this.turnOf(slot, world) !== "starting";
+    if (!slots.some(isTrying) || slotsAwaitingTrial(slots, world).length === 0) return false;
     const lastTurnAt = maxOf(
       [...this.#turns.values()].flatMap((turn) => ("endedAt" in turn ? turn.endedAt : [])),
       this.#begunAt,
     );
-    if (periodMs < EXPLAIN_PROOF_MS && !hasPassed(lastTurnAt + EXPLAIN_PROOF_MS, world)) return undefined;
-    return `in progress: waiting for a task of the new version to keep running for ${periodMs / 1000} s`;
+    return trialMs(world.service) >= EXPLAIN_TRIAL_MS || hasPassed(lastTurnAt + EXPLAIN_TRIAL_MS, world);
   }
 
   /**
@@ -242,10 +251,11 @@ export class UpdateRun {
         .some(([key, { state }]) => state === "monitored" || (state !== "over" && !unplaced.has(key)))
     ) {
       const waitingFor = slots.some(({ update }) => update === "waiting") ? updateObstacle(world) : undefined;
-      const otherWait = firstDataWait(slots, world) ?? this.#proofWait(slots, world);
+      const trial = `in progress: waiting for a task of the new version to keep running for ${trialMs(service) / 1000} s`;
+      const otherWait = firstDataWait(slots, world) ?? (this.showsTrial(slots, world) ? trial : undefined);
       return { isOver: false, edit: inProgress(service, waitingFor, wall, otherWait) };
     }
-    const failed = slots.find(({ update }) => update === "failed")?.tasks.at(-1);
+    const failed = lastHolder(slots.find(({ update }) => update === "failed")?.tasks ?? []);
     return { isOver: true, edit: failed ? paused(service, dueTo(failed), wall) : completed(service, wall) };
   }
 }
@@ -253,7 +263,7 @@ export class UpdateRun {
 function firstDataWait(slots: readonly Slot[], world: OrchestratorInputs): string | undefined {
   const waiting = slots.filter(({ update }) => update === "waiting");
   const [slot] = waiting.sort((a, b) => Number(a.place.slot - b.place.slot));
-  const task = slot && (isOccupied(slot) ? slot.current : slot.tasks.at(-1));
+  const task = slot && taskOf(slot);
   return task && dataWaitText(task, world);
 }
 
@@ -265,18 +275,6 @@ function begunTask({ tasks }: Slot, service: Service): Task | undefined {
   const task = own.findLast(isDesiredRunning);
   // An additional replica that cannot be scheduled does not block the update.
   return task && (tasks.length > 1 || stateOf(task) >= TaskState.ASSIGNED) ? task : undefined;
-}
-
-/**
- * The slot's task of the current version, if it has neither proven that version nor crashed. A change that replaces no
- * task, such as a repeated deploy, clears the update's status, but must not exempt this task from the failure action.
- */
-function undecidedTrial(slot: Slot, world: OrchestratorInputs): Task | undefined {
-  const { service } = world;
-  // A rollback to the same version would only undo that change.
-  if (!awaitsProof(service) || specVersionKey(service.previousSpec) === specVersionKey(service.spec)) return undefined;
-  const task = trialTask(slot, world);
-  return task && !task.crashes && !isOver(task) && !isOutdated(task, world) ? task : undefined;
 }
 
 /** A turn's next state, and its task if that has exited too early. */
@@ -330,5 +328,10 @@ function failureAction(failed: Task, world: OrchestratorInputs): ServiceEdit | u
   const obstacle = world.rollbackObstacle();
   if (obstacle !== undefined) return paused(service, `${dueTo(failed)}; it cannot be rolled back: ${obstacle}`, wall);
   return (current) =>
-    rolledBack(current, [`update rolled back ${dueTo(failed)}`, ...skippedVersionWarnings(service)].join("; "), wall);
+    rolledBack(
+      current,
+      [`update rolled back ${dueTo(failed)}`, ...skippedVersionWarnings(service)].join("; "),
+      wall,
+      world.view,
+    );
 }

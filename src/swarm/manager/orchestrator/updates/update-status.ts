@@ -27,6 +27,9 @@ export const isUpdateUnderWay = (service: Service): boolean =>
 export const isUpdatePaused = ({ updateStatus }: Service): boolean =>
   updateStatus?.state === PAUSED || updateStatus?.state === ROLLBACK_PAUSED;
 
+export const isUpdateCompleted = ({ updateStatus }: Service): boolean =>
+  updateStatus?.state === COMPLETED || updateStatus?.state === ROLLBACK_COMPLETED;
+
 /** Whether the update waits for a prerequisite. Managers before 0.4.0 stored that only in the message. */
 export const isUpdateWaiting = ({ updateStatus }: Service): boolean =>
   updateStatus?.state === UPDATING && (updateStatus.waiting ?? updateStatus.message.startsWith("update waiting"));
@@ -89,20 +92,5 @@ export function withFailure(action: ServiceEdit, task: Task): ServiceEdit {
     const edited = action(service);
     if (isRollingBack(service) || !edited.updateStatus) return edited;
     return { ...edited, updateStatus: { ...edited.updateStatus, failure } };
-  };
-}
-
-/** The service as it was before its last update. */
-export function rolledBack(service: Service, message: string, wall: number): Service {
-  const left = service.specVersion?.index ?? 0n;
-  return {
-    ...service,
-    spec: service.previousSpec,
-    specVersion: service.previousSpecVersion,
-    previousSpec: undefined,
-    previousSpecVersion: undefined,
-    skipped: undefined,
-    undoneVersion: left > service.undoneVersion ? left : service.undoneVersion,
-    updateStatus: create(UpdateStatusSchema, { state: ROLLBACK_STARTED, message, startedAt: timestampFromMs(wall) }),
   };
 }

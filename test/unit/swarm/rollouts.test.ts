@@ -1,29 +1,25 @@
-/** Proven versions, in the cases that the simulation does not generate. */
+/** Rollouts, in the cases that the simulation does not generate. */
 import assert from "node:assert/strict";
 import { type TestContext, test } from "node:test";
 import { create } from "@bufbuild/protobuf";
-import { ServiceSchema, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { SecretSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
-import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { eventOf } from "../../../src/engine/swarm/events.ts";
-import { isVersionProven } from "../../../src/swarm/manager/orchestrator/rollouts/proof.ts";
-import { unprovenStarts } from "../../../src/swarm/manager/orchestrator/rollouts/unproven-starts.ts";
 import { containerOf as containerIn } from "../../../src/swarm/specs/image-pin.ts";
 import { containerOf, swarmOf } from "./support/changes.ts";
 import { container } from "./support/moves.ts";
 
 const DIGEST = `sha256:${"1".repeat(64)}`;
 
-test("a service from Docker or an earlier release is proven if it runs, which causes no event", async (t) => {
+test("a service from Docker or an earlier release has passed if no update is unfinished, which causes no event", async (t) => {
   const world = await swarmOf(t, ["n1"]);
   const { id } = await world.deploy("web", 1, { update: { monitor: { seconds: 60n } } });
   const stored = () => world.control.service(id) ?? assert.fail("no such service");
-  assert.equal(isVersionProven(stored()), false);
-  await world.store.update((tx) => tx.update("service", { ...stored(), proofs: undefined }));
+  assert.equal(stored().rollout?.passed, false);
+  await world.store.update((tx) => tx.update("service", { ...stored(), rollout: undefined }));
   const events: unknown[] = [];
   world.control.onChange((change) => void events.push(eventOf(change)));
   await world.run(100);
-  assert.equal(isVersionProven(stored()), true);
+  assert.equal(stored().rollout?.passed, true);
   assert.deepEqual(events, [undefined]);
 });
 
@@ -62,16 +58,4 @@ test("a version whose secret was deleted is not kept", async (t) => {
   const { world, secret, restartSecond } = await afterFailedRelease(t);
   await world.control.removeSecret(secret.id);
   assert.equal(containerIn((await restartSecond()).spec)?.image, "broken");
-});
-
-test("a release that has started twice in a slot is remembered with its later deploy", () => {
-  const service = create(ServiceSchema, { specVersion: { index: 9n }, previousSpecVersion: { index: 1n } });
-  const tasks = [2n, 5n].map((index) =>
-    create(TaskSchema, { slot: 1n, nodeId: "n1", specVersion: { index }, status: { state: TaskState.FAILED } }),
-  );
-  for (const ordered of [tasks, tasks.toReversed()])
-    assert.deepEqual(
-      unprovenStarts(service, ordered).map(({ specVersion }) => specVersion),
-      [5n],
-    );
 });
