@@ -82,7 +82,7 @@ function whilePrerequisiteIsAwaited(slot: SlotHistory, world: OrchestratorInputs
 
 function duringTrial(model: Task, world: OrchestratorInputs): EarlierVersion | undefined {
   const { service } = world;
-  if (!isOnTrial(world) || model.desiredState === TaskState.REMOVE) return undefined;
+  if (!isOnTrial(world) || service.startHold !== "" || model.desiredState === TaskState.REMOVE) return undefined;
   if (taskVersionKey(service, model) === specVersionKey(service.spec)) return undefined;
   if (hasStoppedWorking(model, world) || !canRunAgain(model, world)) return undefined;
   // The earlier version would initialize the empty volume, perhaps in a format that the new one cannot open.

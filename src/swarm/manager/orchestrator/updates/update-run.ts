@@ -270,11 +270,10 @@ function firstDataWait(slots: readonly Slot[], world: OrchestratorInputs): strin
 /** The task that a previous leader created for this update. Failures that it handled are left to the restart policy. */
 function begunTask({ tasks }: Slot, service: Service): Task | undefined {
   const startedAt = timestampMs(service.updateStatus?.startedAt);
-  const own = tasks.filter((task) => isOfVersion(service, task) && createdAt(task) >= startedAt);
-  if (own.some((task) => hasExitedByItself(task) && !isDesiredRunning(task))) return undefined;
-  const task = own.findLast(isDesiredRunning);
+  const task = tasks.findLast((one) => isDesiredRunning(one) && isOfVersion(service, one));
+  if (!task || createdAt(task) < startedAt || task.crashes) return undefined;
   // An additional replica that cannot be scheduled does not block the update.
-  return task && (tasks.length > 1 || stateOf(task) >= TaskState.ASSIGNED) ? task : undefined;
+  return (task.displaces ?? tasks.length > 1) || stateOf(task) >= TaskState.ASSIGNED ? task : undefined;
 }
 
 /** A turn's next state, and its task if that has exited too early. */
