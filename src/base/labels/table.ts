@@ -313,7 +313,7 @@ export const labelTable = {
     value: ["true", "false"],
     change: "at once",
     help: "Whether a release must pass a trial in one batch of replicas before it replaces the others.",
-    page: "internals/slots.md",
+    page: "reference/rollouts.md",
     meanings: {
       true: "A release replaces one batch of working replicas, and the others once it has passed its trial.",
       false: "As in Docker, a release has no trial, and every restart gets the latest spec.",

@@ -61,7 +61,7 @@ async function swarm(t: TestContext) {
   });
 }
 
-test("a release passes once it runs everywhere and is proven", async (t) => {
+test("a release passes once it runs everywhere and has passed its trial", async (t) => {
   const world = await swarm(t);
   const web = await world.create("web", 3, {
     ...running("app:1"),
@@ -228,4 +228,14 @@ test("a release does not pass while one of its tasks is being stopped as unhealt
   );
   world.clock.after(20_000, () => world.exit(last.id, 137));
   assert.ok((await world.wait()).seconds >= 20);
+});
+
+test("a release that its trial holds back names the way forward", async (t) => {
+  const world = await swarm(t);
+  const web = await world.create("web", 2, running("app:1"));
+  await world.wait();
+  await world.release(web, "broken");
+  const command = /docker service update --label-add skein\.update\.trial=false web$/;
+  assert.match((await world.wait()).heldBack ?? "", command);
+  assert.match(world.finding()?.why ?? "", command);
 });

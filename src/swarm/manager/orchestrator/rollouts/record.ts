@@ -1,6 +1,6 @@
 /**
  * The stored record of a service's rollout (`Service.rollout`): how to read it, and what a deploy does to it.
- * docs/rollouts.md has the rules. This module is pure.
+ * docs/reference/rollouts.md has the rules. This module is pure.
  */
 import { isDeepStrictEqual } from "node:util";
 import { create } from "@bufbuild/protobuf";

@@ -32,7 +32,7 @@ export function observeTrial(slots: readonly Slot[], world: OrchestratorInputs):
     isRolledBack(service) ? createdAt(task) >= timestampMs(service.updateStatus?.startedAt) : isSinceFirst(task);
   // A task from before the rollout may match its spec, but does not show that this spec can still start. It counts only
   // where no new task is to be expected.
-  const replacesNothing = isEverywhere && !isUpdateUnderWay(service);
+  const replacesNothing = isEverywhere && rollout.batch.length === 0 && !isUpdateUnderWay(service);
   const tasks = slots.flatMap((slot) =>
     tasksIn(slot).filter(
       (task) => !isOutdated(task, world) && (isNew(task) || replacesNothing || isInBatch(slot, world)),
