@@ -49,17 +49,15 @@ export function planService(
   const { steps, fetching } = isJob(service)
     ? { steps: jobSteps(world) }
     : stepsAfterFetching(slots, run, images, world);
-  const byKey = new Map(slots.map((slot) => [slot.key, slot]));
+  const isBroken = (slot: Slot) => !isWorking(slot, world) && !isInBatch(slot, world);
+  const broken = new Set(run && slots.filter(isBroken).map(({ key }) => key));
   for (const step of [...steps, ...trialWaits(slots, run, world)]) {
-    if (step.do === "monitor") run?.beginTurn(step.task);
+    const key = slotOf(step.task);
+    if (step.do === "monitor") run?.beginTurn(step.task, broken.has(key));
     else if (step.do === "await image") run?.awaitImage(step.task);
-    else if (step.do === "count rejection") run?.reject(step.task);
+    else if (step.do === "count rejection") run?.reject(step.task, broken.has(key));
     else actions.add(step, wall);
-
-    const slot = (step.do === "monitor" || step.do === "count rejection") && byKey.get(slotOf(step.task));
-    if (!slot || isInBatch(slot, world)) continue;
-    if (!isWorking(slot, world)) run?.excuse(slot);
-    else if (step.do === "monitor" && isOnTrial(world)) actions.addToBatch(slot.key);
+    if (step.do === "monitor" && isOnTrial(world) && !broken.has(key)) actions.addToBatch(key);
   }
   actions.finish(service, view.tasksOfService(service.id));
 

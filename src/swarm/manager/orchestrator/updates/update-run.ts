@@ -92,24 +92,22 @@ export class UpdateRun {
     for (const slot of slots) {
       const task = isUpdateUnderWay(world.service) ? begunTask(slot, world.service) : undefined;
       if (!task) continue;
-      if (isOnTrial(world) && !isInBatch(slot, world)) this.#alreadyBroken.add(slot.key);
-      if (stateOf(task) !== TaskState.RUNNING) this.beginTurn(task);
-      else this.#turns.set(slot.key, { state: "monitored", taskId: task.id, endedAt: stateSince(task, world) });
+      this.beginTurn(task, isOnTrial(world) && !isInBatch(slot, world));
+      if (stateOf(task) !== TaskState.RUNNING) continue;
+      this.#turns.set(slot.key, { state: "monitored", taskId: task.id, endedAt: stateSince(task, world) });
     }
     this.#total = slots.filter((slot) => isPending(slot) || this.hasHadTurn(slot) || isInBatch(slot, world)).length;
-    const failed = slots.flatMap(({ tasks }) => tasks.filter((task) => isOver(task) && isDesiredRunning(task)));
+    const restarted = slots.filter(({ phase, update }) => phase !== "finished" && update !== "failed");
+    const failed = restarted.flatMap(({ tasks }) => tasks.filter(isOver));
     this.#earlierFailures = new Set(failed.map(({ id }) => id));
     this.#begunAt = world.now;
   }
 
-  beginTurn(task: Task): void {
+  /** `wasBroken` says that the slot did not work before, so that a failure may not be the release's fault. */
+  beginTurn(task: Task, wasBroken = false): void {
     this.#fetching.delete(slotOf(task));
     this.#turns.set(slotOf(task), { state: "starting", taskId: task.id });
-  }
-
-  /** Notes that the slot does not work at the beginning of its turn, so that the release may not be to blame. */
-  excuse({ key }: Slot): void {
-    this.#alreadyBroken.add(key);
+    this.#alreadyBroken[wasBroken ? "add" : "delete"](slotOf(task));
   }
 
   awaitImage(current: Task): void {
@@ -120,7 +118,8 @@ export class UpdateRun {
    * Records a turn whose fetch or start check failed. `task` is kept here, since the reaper may delete it before the
    * next plan.
    */
-  reject(task: Task): void {
+  reject(task: Task, wasBroken: boolean): void {
+    this.#alreadyBroken[wasBroken ? "add" : "delete"](slotOf(task));
     this.#turns.set(slotOf(task), { state: "rejected", task });
     this.#rejectedSlots.add(slotOf(task));
   }
@@ -193,16 +192,14 @@ export class UpdateRun {
    * deployed again would otherwise wait forever.
    */
   #exitsInBatch(slots: readonly Slot[], world: OrchestratorInputs): Map<string, Task> {
+    const batch = slotsAwaitingTrial(slots, world).length > 0 ? slots.filter((slot) => isInBatch(slot, world)) : [];
     const exits = new Map<string, Task>();
-    for (const slot of slotsAwaitingTrial(slots, world).length > 0 ? slots : []) {
-      if (this.hasFailed(slot) || !isInBatch(slot, world)) continue;
+    for (const slot of batch) {
+      const task = lastHolder(slot.tasks);
+      if (!task || this.hasFailed(slot) || isOutdated(task, world) || this.#earlierFailures.has(task.id)) continue;
       // A task that is not restarted can pass no trial, even if a drain has stopped it.
-      const isFinal = slot.update === "failed" || (slot.phase === "finished" && slot.update === "none");
-      const task = isFinal ? lastHolder(slot.tasks) : isOccupied(slot) ? slot.retry?.task : undefined;
-      const ended = task ?? (slot.phase === "finished" ? undefined : taskOf(slot));
-      if (!ended || isOutdated(ended, world)) continue;
-      const hasFailed = isFinal ? isOver(ended) : hasExitedByItself(ended) && !this.#earlierFailures.has(ended.id);
-      if (hasFailed) exits.set(slot.key, ended);
+      const hasEnded = slot.phase === "finished" ? slot.update === "none" && isOver(task) : hasExitedByItself(task);
+      if (hasEnded) exits.set(slot.key, task);
     }
     return exits;
   }
@@ -326,11 +323,6 @@ function failureAction(failed: Task, world: OrchestratorInputs): ServiceEdit | u
   }
   const obstacle = world.rollbackObstacle();
   if (obstacle !== undefined) return paused(service, `${dueTo(failed)}; it cannot be rolled back: ${obstacle}`, wall);
-  return (current) =>
-    rolledBack(
-      current,
-      [`update rolled back ${dueTo(failed)}`, ...skippedVersionWarnings(service)].join("; "),
-      wall,
-      world.view,
-    );
+  const message = [`update rolled back ${dueTo(failed)}`, ...skippedVersionWarnings(service)].join("; ");
+  return (current) => rolledBack(current, message, wall, world.view);
 }
