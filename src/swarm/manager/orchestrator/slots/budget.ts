@@ -166,7 +166,8 @@ function hasJustMoved(task: Task, world: OrchestratorInputs): boolean {
 /** Whether a slot keeps failing for a reason other than a drain. */
 function keepsFailing(slot: Slot, world: OrchestratorInputs): boolean {
   const task = taskOf(slot);
-  if (!task || !isInCrashLoop(task, world)) return false;
+  // A move's first task has taken the place of one that was running.
+  if (!task || !isInCrashLoop(task, world) || (isFirstOfMove(task) && !isOver(task))) return false;
   if (slot.phase === "interrupted" && isDrained(world.node(task.nodeId))) return false;
   return !(task.origin && isDrained(world.node(task.origin.nodeId)) && leftInDrain(task, world, task.origin.nodeId));
 }
