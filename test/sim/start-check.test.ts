@@ -181,7 +181,7 @@ for (const multipleWriters of [false, true]) {
       if (multipleWriters) Spec.Labels["skein.placement.writers"] = "multiple";
       const { Warnings = [] } = await world.call("POST", "/services/create", { ...Spec, Name: SECOND });
       const warning = new RegExp(
-        `^service app_b can start beside app_a, which writes to volume ${VOLUME} on ${world.pinnedTo}`,
+        `^service app_b can start beside app_a, which writes to volume ${VOLUME} with the same program`,
       );
       assert.match(Warnings.join("\n"), multipleWriters ? /^$/ : warning);
     }));

@@ -17,9 +17,9 @@ import {
   twinWait,
   writtenStorage,
 } from "../../swarm/manager/scheduler/writers.ts";
-import { isDesiredRunning, isInvalid, isOver } from "../../swarm/manager/tasks.ts";
+import { isDesiredRunning, isInvalid, isJob, isOver } from "../../swarm/manager/tasks.ts";
 import { isScaledToZero } from "../../swarm/manager/volume-moves/first-restore.ts";
-import { nameOf, nodeNameOf } from "../../swarm/status/names.ts";
+import { nameOf } from "../../swarm/status/names.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 import { storageName } from "../../swarm/volumes/storage.ts";
 import { moveNodesOf } from "../../swarm/volumes/move-nodes.ts";
@@ -72,15 +72,19 @@ function secondWriters(service: Service, control: ControlApi): string[] {
     const constraints = constraintsOf(task.spec) ?? [];
     return control.nodes().filter((node) => !isInvalid(node) && allows(bound, node) && meets(node, constraints));
   };
-  const nodes = new Map([...nodesFor(first), ...nodesFor(last)].map((node) => [node.id, node]));
+  const nodes = new Set([...nodesFor(first), ...nodesFor(last)].map(({ id }) => id));
+  const placed = control.tasks().filter((task) => task.nodeId !== "" && isDesiredRunning(task) && !isOver(task));
+  const placedServices = new Set(placed.map(({ serviceId }) => serviceId));
+  // One deploy may create both services, and the first has no task yet.
+  const due = control
+    .services()
+    .filter((other) => !placedServices.has(other.id) && !isJob(other) && !isScaledToZero(other));
   const found = new Map<string, string>();
-  for (const other of control.tasks()) {
-    const node = nodes.get(other.nodeId);
-    if (!node || other.serviceId === service.id || !isDesiredRunning(other) || isOver(other)) continue;
-    const source = commonStorage(first, other);
-    const owner = control.service(other.serviceId);
-    if (source === undefined || !owner || allowsMultipleWriters(owner)) continue;
-    found.set(owner.id, `${nameOf(owner)}, which writes to ${storageName(source)} on ${nodeNameOf(node)}`);
+  for (const other of [...placed.filter(({ nodeId }) => nodes.has(nodeId)), ...due.map((other) => modelTask(other))]) {
+    const source = other.serviceId === service.id ? undefined : commonStorage(first, other);
+    const owner = source === undefined ? undefined : control.service(other.serviceId);
+    if (!source || !owner || allowsMultipleWriters(owner)) continue;
+    found.set(owner.id, `${nameOf(owner)}, which writes to ${storageName(source)}`);
   }
   const mustShareNodes = nodes.size > 0 && replicas > nodes.size && first.spec?.placement?.maxReplicas !== 1n;
   const shared = mustShareNodes ? commonStorage(first, last) : undefined;
