@@ -1,90 +1,18 @@
-/** Leadership passes back and forth between this version and 0.3.0, in the middle of each kind of replacement. */
+/** Leadership passes back and forth between this version and earlier releases, in the middle of each kind of replacement. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
-import { Dispatcher } from "#proto/docker/swarmkit/dispatcher_pb.js";
-import { forwardedWrites } from "../../src/swarm/manager/leadership/writes.ts";
-import type { Entry, StoreBackend } from "../../src/swarm/store/backend.ts";
-import { decodeObject, encode } from "../../src/swarm/store/objects.ts";
 import { leaderCode } from "../sim/cluster/leader.ts";
+import { isUp, type Observer } from "../sim/invariants/observer.ts";
+import { releaseIn } from "../sim/invariants/specs.ts";
 import type { Scenario, Step } from "../sim/scenario/types.ts";
 import type { Definition } from "../sim/scenario/workload.ts";
 import { simulate } from "../sim/simulate.ts";
-import { earlierCheckout } from "../support/earlier-version.ts";
-import { VirtualClock } from "../support/virtual-clock.ts";
+import { current, leaderCodeOf } from "./older-leader.ts";
 
-const files = [
-  "store/objects",
-  "store/store",
-  "manager/dispatcher/dispatcher",
-  "manager/volume-moves/mover",
-  "manager/control-loops",
-  "manager/control/control",
-];
-const checkout = earlierCheckout("08460eeb");
-const modules = await Promise.all(files.map((file) => import(`${checkout}/src/swarm/${file}.ts`)));
-const older = Object.assign({}, ...modules);
-const olderProtocol = await import(`${checkout}/gen/docker/swarmkit/dispatcher_pb.js`);
+const releases = { "0.5": "2274cd1c", "0.4": "98cdb596", "0.3": "08460eeb" };
 
-/** The simulated network passes objects. Only decoding gives an older leader's messages the defaults of newer fields. */
-class EncodingDispatcher extends older.Dispatcher {
-  handlers() {
-    const handlers = super.handlers();
-    const encoded = (name: "session" | "assignments") =>
-      async function* (...call: unknown[]) {
-        const { output } = olderProtocol.Dispatcher.method[name];
-        for await (const message of handlers[name](...call))
-          yield fromBinary(Dispatcher.method[name].output, toBinary(output, create(output, message)));
-      };
-    return { ...handlers, session: encoded("session"), assignments: encoded("assignments") };
-  }
-}
-
-/** So does the simulated store. With this, the older leader sees newer fields as unknown ones. */
-function encoding(backend: StoreBackend): StoreBackend {
-  const toOlder = (entry: Entry): Entry => {
-    const { kind, revision } = entry;
-    const stored = entry.object();
-    return { ...entry, object: () => stored && older.decode(kind, encode(kind, stored), revision) };
-  };
-  return {
-    load: () => backend.load().then((all) => ({ ...all, entries: all.entries.map(toOlder) })),
-    watch: (revision, onEntries) =>
-      backend.watch(revision, (entries, ...rest) => onEntries(entries.map(toOlder), ...rest)),
-    commit: (writes) =>
-      backend.commit(
-        writes.map((one) => ({
-          ...one,
-          object: one.object && decodeObject(one.kind, older.encode(one.kind, one.object), one.base),
-        })),
-      ),
-  };
-}
-
-const current = leaderCode.next();
-let followerStore: unknown;
-const ObjectStore = {
-  async open(backend: StoreBackend, clock: never, log: never) {
-    followerStore = await current.ObjectStore.open(backend, clock, log);
-    return older.ObjectStore.open(encoding(backend), clock, log);
-  },
-};
-
-/** The routes are this version's, so they are a follower's: it reads its own copy of the store, and forwards writes. */
-function createControl(options: object) {
-  const leader = older.createControl(options);
-  const follower = current.createControl({ ...options, store: followerStore } as never);
-  const writes = Object.keys(forwardedWrites(async () => "", follower));
-  return { ...follower, ...Object.fromEntries(writes.map((name) => [name, leader[name]])) };
-}
-
-const versions = [current, { ...older, createControl, ObjectStore, Dispatcher: EncodingDispatcher }];
-
-// Timestamps can be encoded only if the wall clock has whole milliseconds, like the real one.
-const { now } = VirtualClock.prototype;
-VirtualClock.prototype.now = function () {
-  return Math.floor(now.call(this));
-};
+/** Each leader applies its own rules to a rollout. The tests of failed releases below assert what must hold regardless. */
+const ignored = ["theTrialHolds", "aRolloutGetsOneBatch", "brokenSlotsGoFirst", "theRollbackTargetHolds"];
 
 const web: Definition = { replicas: 4, healthCheck: true, delay: 3 };
 const release = (change: Definition = {}): Step => ({ do: "edit and deploy", service: "a", change });
@@ -124,25 +52,163 @@ const cases: Record<string, Pick<Scenario, "stack" | "steps"> & { result: RegExp
   },
 };
 
-for (const [name, { stack, steps, result }] of Object.entries(cases)) {
-  test(`${name} keeps every invariant and ends`, async (t) => {
-    let term = 0;
-    t.mock.method(leaderCode, "next", () => versions[term++ % 2]);
-    for (const first of [0, 1]) {
-      for (const [seed, wait] of [0, 0.5, 2, 4].entries()) {
-        term = first;
-        const elections: Step[] = Array(4).fill({ fault: "leader change", wait: 4 + wait });
-        const begun = steps.map((step) => (step === steps.at(-1) ? { ...step, wait } : step));
-        // The older leader waits for no proof.
-        const ignored = ["anUnprovenVersionGetsOneBatch"];
-        const { violations, log } = await simulate({ seed, stack, steps: [...begun, ...elections] }, ignored);
-        assert.deepEqual(violations, []);
-        assert.equal(term - first, 5, "five leaders");
-        assert.ok(
-          log.some((line) => result.test(line)),
-          log.slice(-20).join("\n"),
-        );
+for (const [version, commit] of Object.entries(releases)) {
+  for (const [name, { stack, steps, result }] of Object.entries(cases)) {
+    test(`${version}: ${name} keeps every invariant and ends`, async (t) => {
+      const versions = [current, await leaderCodeOf(commit)];
+      let term = 0;
+      t.mock.method(leaderCode, "next", () => versions[term++ % 2]);
+      for (const first of [0, 1]) {
+        for (const [seed, wait] of [0, 0.5, 2, 4].entries()) {
+          term = first;
+          const elections: Step[] = Array(4).fill({ fault: "leader change", wait: 4 + wait });
+          const begun = steps.map((step) => (step === steps.at(-1) ? { ...step, wait } : step));
+          const { violations, log } = await simulate({ seed, stack, steps: [...begun, ...elections] }, { ignored });
+          assert.deepEqual(violations, []);
+          assert.equal(term - first, 5, "five leaders");
+          assert.ok(
+            log.some((line) => result.test(line)),
+            log.slice(-20).join("\n"),
+          );
+        }
       }
-    }
-  });
+    });
+  }
+}
+
+const FIRST = "RELEASE=0";
+const election: Step = { fault: "leader change" };
+const crashing = release({ program: "crashes while starting" });
+const unstartable = release({ program: "cannot start" });
+const deploy: Step = { do: "deploy" };
+const rollback: Step = { do: "rollback", service: "a", wait: 40 };
+const crashes: Step = { outside: "a dependency is down", service: "a", seconds: 0.1 };
+
+interface Handover {
+  readonly with: readonly (keyof typeof releases)[];
+  /** Who leads first. Each election changes that. */
+  readonly first: "older" | "current";
+  readonly service?: Definition;
+  readonly steps: readonly Step[];
+  /** At the end, how many of the three replicas run the first release, and the update's message. */
+  readonly expected: [number, RegExp];
+}
+
+const paused = /^update paused/;
+const rolledBack = /^rollback completed/;
+const nfs = { mount: "nfs" } as const;
+
+const handovers: Record<string, Handover> = {
+  "the batch of an older leader's failed release is inherited": {
+    with: ["0.5", "0.4"],
+    first: "older",
+    steps: [unstartable, election, deploy, crashing],
+    expected: [2, paused],
+  },
+  "an older leader inherits the batch, and returns it": {
+    with: ["0.5"],
+    first: "current",
+    steps: [crashing, election, deploy, crashing, election, deploy, crashing],
+    expected: [2, paused],
+  },
+  "a trial that an older leader has begun ends as a failure": {
+    with: ["0.5"],
+    first: "older",
+    service: { monitor: 20 },
+    steps: [
+      { ...release({ program: "crashes later" }), wait: 4 },
+      { ...election, wait: 40 },
+    ],
+    expected: [2, paused],
+  },
+  "a trial that this version has begun ends as a failure": {
+    with: ["0.5"],
+    first: "current",
+    service: { monitor: 20 },
+    steps: [
+      { ...release({ program: "crashes later" }), wait: 4 },
+      { ...election, wait: 40 },
+    ],
+    expected: [2, paused],
+  },
+  "the rollback target survives failed releases under both": {
+    with: ["0.5"],
+    first: "older",
+    steps: [crashing, election, crashing, election, crashing, election, rollback],
+    expected: [3, rolledBack],
+  },
+  "the target of an older leader's failed release is kept": {
+    with: ["0.5", "0.4"],
+    first: "older",
+    steps: [unstartable, election, crashing, rollback],
+    expected: [3, rolledBack],
+  },
+  "a spec that an older leader has deployed since the record is on trial": {
+    with: ["0.5", "0.4"],
+    first: "current",
+    steps: [election, unstartable, election, deploy, crashes],
+    expected: [2, paused],
+  },
+  "an older leader keeps the versions of unreached slots": {
+    with: ["0.5"],
+    first: "current",
+    steps: [crashing, election, crashes],
+    expected: [2, paused],
+  },
+  "no earlier version starts on data that an older leader's release has opened": {
+    with: ["0.5", "0.4"],
+    first: "older",
+    service: { ...nfs, healthCheck: true },
+    steps: [{ ...crashing, wait: 8 }, election, crashes],
+    expected: [0, paused],
+  },
+  "an older leader starts no earlier version on data that this version's release has opened": {
+    with: ["0.5"],
+    first: "current",
+    service: nfs,
+    steps: [crashing, election, crashes],
+    expected: [0, paused],
+  },
+  "the stored starts show that the data was not opened": {
+    with: ["0.5"],
+    first: "older",
+    service: nfs,
+    steps: [release({ mistyped: true }), election, crashes],
+    expected: [3, paused],
+  },
+  "without stored starts, the data counts as opened": {
+    with: ["0.4"],
+    first: "older",
+    service: nfs,
+    steps: [release({ mistyped: true }), election, crashes],
+    expected: [0, paused],
+  },
+};
+
+for (const [name, handover] of Object.entries(handovers)) {
+  for (const version of handover.with) {
+    test(`${version}: ${name}`, async (t) => {
+      const versions = [current, await leaderCodeOf(releases[version])];
+      let term = handover.first === "current" ? 0 : 1;
+      t.mock.method(leaderCode, "next", () => versions[term++ % 2]);
+      let found = { serving: -1, message: "" };
+      const afterStep = ({ view }: Observer) => {
+        const service = view.byName("service", "app_a") ?? assert.fail("the service is missing");
+        const serving = view.tasksOfService(service.id).filter((task) => isUp(task) && releaseIn(task.spec) === FIRST);
+        found = { serving: serving.length, message: service.updateStatus?.message ?? "" };
+      };
+      const scenario = { seed: 1, stack: { a: { replicas: 3, ...handover.service } }, steps: handover.steps };
+      const { violations, log } = await simulate(scenario, { ignored, afterStep });
+      assert.deepEqual(violations, []);
+      assert.equal(
+        found.serving,
+        handover.expected[0],
+        log
+          .filter((line) => /STEP|service|: start/.test(line))
+          .slice(0, 60)
+          .join("\n"),
+      );
+      assert.match(found.message, handover.expected[1]);
+    });
+  }
 }

@@ -71,13 +71,9 @@ const cases: Record<string, { service: Definition; operations: Operation[]; upda
 
 for (const [name, { service, operations, updated, result = "success" }] of Object.entries(cases)) {
   test(`the CLI waits for every eligible node: ${name}`, async () => {
-    using world = new SimWorld({ seed: 1, stack: { a: { mode: "global", ...service } } });
+    // With a history, the tasks of an earlier version would stand in for their nodes in a rollback.
+    using world = new SimWorld({ seed: 1, historyLimit: 0, stack: { a: { mode: "global", ...service } } });
     await world.start();
-    await world.finish(world.operator.call("GET", "/swarm")).then(async ({ Spec, Version }) => {
-      // The tasks of an earlier version would stand in for their nodes in a rollback.
-      Spec.Orchestration.TaskHistoryRetentionLimit = 0;
-      await world.finish(world.operator.call("POST", `/swarm/update?version=${Version.Index}`, Spec));
-    });
     for (const [at, operation] of [{ do: "deploy" } as const, ...operations].entries()) {
       if (at > 0) await world.cluster.time.advanceAsync(60_000);
       await world.finish(world.operator.perform(operation));

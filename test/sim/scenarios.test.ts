@@ -32,7 +32,7 @@ test("a seed gives the same event log in a new process, whatever ran before it",
 });
 
 test("invariants use none of the product's code", () => {
-  const files = globSync(`${import.meta.dirname}/invariants/*.ts`);
+  const files = globSync(`${import.meta.dirname}/invariants/**/*.ts`);
   assert.ok(files.length > 0);
   for (const file of files) assert.doesNotMatch(readFileSync(file, "utf8"), /from ".*\/src\//, file);
 });

@@ -2,7 +2,7 @@
 import { inspect } from "node:util";
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { describeChange } from "./event-log.ts";
-import { isLooping, remainingProblems } from "./invariants/convergence.ts";
+import { isLooping, remainingProblems, slotsThatCouldWork } from "./invariants/convergence.ts";
 import type { Observer } from "./invariants/observer.ts";
 import { inject } from "./scenario/faults.ts";
 import { DEFAULT_WAIT_S, type Scenario, type Step } from "./scenario/types.ts";
@@ -19,17 +19,27 @@ export interface SimResult {
   readonly log: readonly string[];
 }
 
-/** A violation ends the run, unless its invariant is among the `ignored` ones. */
-export async function simulate(scenario: Scenario, ignored: readonly string[] = []): Promise<SimResult> {
+interface SimOptions {
+  /** A violation ends the run, unless its invariant is among these. */
+  readonly ignored?: readonly string[];
+  /** Called when the wait of each of the scenario's steps is over. */
+  readonly afterStep?: (swarm: Observer) => void;
+}
+
+export async function simulate(scenario: Scenario, { ignored = [], afterStep }: SimOptions = {}): Promise<SimResult> {
   using world = new SimWorld(scenario);
   const { cluster, swarm } = world;
   const violations = () => world.violations.filter(({ invariant }) => !ignored.includes(invariant));
   await world.start();
   const steps: Step[] = [{ do: "deploy" }, { do: "back up", wait: 0 }, ...scenario.steps];
-  for (const step of steps) if (violations().length === 0) await take(world, withHost(swarm, step));
-  await cluster.time.advanceAsync(Math.max(0, cluster.faultyUntil - cluster.now));
+  for (const step of steps) {
+    if (violations().length > 0) break;
+    await take(world, withHost(swarm, step));
+    if (scenario.steps.includes(step)) afterStep?.(swarm);
+  }
+  await cluster.time.advanceAsync(Math.max(cluster.faultyUntil, world.outside.changesUntil, cluster.now) - cluster.now);
   const problem = await settle(swarm, () => violations().length > 0);
-  if (problem) world.violate("slotsAreFilled", problem);
+  if (problem) world.violate(problem.invariant, problem.message);
   for (const error of cluster.errors) world.violate("nothingThrows", inspect(error));
   return { violations: violations(), log: cluster.log };
 }
@@ -45,12 +55,13 @@ async function take(world: SimWorld, step: Step): Promise<void> {
   const { cluster, operator } = world;
   cluster.record(`STEP ${JSON.stringify(step)}`);
   if ("fault" in step) inject(cluster, step);
+  else if ("outside" in step) world.outside.apply(step);
   else await world.finish(operator.perform(step));
   await cluster.time.advanceAsync((step.wait ?? DEFAULT_WAIT_S) * 1000);
 }
 
 /** Waits until the swarm has converged and stopped writing. Otherwise returns what is wrong. */
-async function settle(swarm: Observer, hasFailed: () => boolean): Promise<string | undefined> {
+async function settle(swarm: Observer, hasFailed: () => boolean): Promise<Violation | undefined> {
   const { cluster } = swarm;
   /** The last write for each service; "" for other objects. */
   const writes = new Map<string, { at: number; what: string }>();
@@ -71,7 +82,10 @@ async function settle(swarm: Observer, hasFailed: () => boolean): Promise<string
   while (!hasFailed()) {
     const write = [...writes].find(([owner, { at, what }]) => cluster.now - at < QUIET_MS && !isExpected(owner, what));
     const [problem = write && `the swarm keeps writing: ${write[1].what}`] = remainingProblems(swarm);
-    if (!problem || cluster.now > deadline) return problem;
+    const [broken] = slotsThatCouldWork(swarm);
+    if (!problem && !broken) return undefined;
+    if (broken && cluster.now > deadline) return { invariant: "aWorkingSpecEndsUpWorking", message: broken };
+    if (problem && cluster.now > deadline) return { invariant: "slotsAreFilled", message: problem };
     await cluster.time.advanceAsync(CHECK_MS);
   }
   return undefined;

@@ -5,8 +5,9 @@ import { replaceAmbient } from "./fakes/ambient.ts";
 import { invariants } from "./invariants/index.ts";
 import { Observer } from "./invariants/observer.ts";
 import { Operator } from "./scenario/operator.ts";
+import { Outside } from "./scenario/outside.ts";
 import type { Scenario } from "./scenario/types.ts";
-import { programOf, special } from "./scenario/workload.ts";
+import { special } from "./scenario/workload.ts";
 
 export interface Violation {
   readonly invariant: string;
@@ -16,20 +17,23 @@ export interface Violation {
 export class SimWorld implements Disposable {
   readonly cluster: SimCluster;
   readonly operator: Operator;
+  readonly outside = new Outside(() => this.cluster);
   readonly swarm: Observer;
   /** The first violation of each invariant. */
   readonly violations: Violation[] = [];
   readonly #ambient: Disposable;
 
-  constructor({ seed, stack, secondWorker, fastClock }: Omit<Scenario, "steps">) {
-    const cluster = new SimCluster(seed, [...hostNames, ...(secondWorker ? ["w2"] : [])], programOf);
+  constructor({ seed, stack, secondWorker, fastClock, historyLimit }: Omit<Scenario, "steps">) {
+    const names = [...hostNames, ...(secondWorker ? ["w2"] : [])];
+    const cluster = new SimCluster(seed, names, (container) => this.outside.programOf(container));
+    cluster.historyLimit = historyLimit ?? cluster.historyLimit;
     for (const { name, machine, timing } of cluster.hosts) {
       if (name !== special.host) machine.missingPaths.add(special.path);
       if (name === fastClock) timing.skewMs = 120_000;
     }
     this.cluster = cluster;
     this.operator = new Operator(cluster, stack);
-    this.swarm = new Observer(cluster, this.operator);
+    this.swarm = new Observer(cluster, this.operator, this.outside);
     this.#ambient = replaceAmbient(cluster.random, () => Math.floor(cluster.now));
   }
 

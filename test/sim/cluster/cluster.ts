@@ -45,6 +45,8 @@ export class SimCluster {
   readonly points = new Emitter<string>((error) => this.errors.push(error));
   backend = new LoggedBackend();
   leader: SimLeader | undefined;
+  /** The swarm is created with this `--task-history-limit`. */
+  historyLimit = 5;
   /** The longest that a write to the store takes. */
   commitMs = COMMIT_MS;
   /** The end of the latest fault or election. It may lie in the future. */
@@ -103,7 +105,7 @@ export class SimCluster {
   }
 
   async start(): Promise<void> {
-    await (await this.#observe()).update((tx) => createSwarm(tx, this.hosts));
+    await (await this.#observe()).update((tx) => createSwarm(tx, this.hosts, this.historyLimit));
     this.leader = await startLeader(this, this.host("m1"));
     for (const host of this.hosts) host.reconcile();
     this.time.every(WRITE_MS, () => {

@@ -3,7 +3,7 @@ import { create } from "@bufbuild/protobuf";
 import { ClusterSchema, NetworkSchema, NodeSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { ClusterSpecSchema, NodeSpec_Membership } from "#proto/docker/swarmkit/specs_pb.js";
 import { NodeRole } from "#proto/docker/swarmkit/types_pb.js";
-import { withClusterDefaults } from "../../../src/swarm/manager/bootstrap.ts";
+import { PREDEFINED_LABEL, withClusterDefaults } from "../../../src/swarm/manager/bootstrap.ts";
 import { MemoryBackend } from "../../../src/swarm/store/memory-backend.ts";
 import type { Transaction, Write } from "../../../src/swarm/store/transaction.ts";
 import { firstZoneOf } from "../fakes/hardware.ts";
@@ -23,16 +23,20 @@ export class LoggedBackend extends MemoryBackend {
 }
 
 /** The objects of a swarm that these hosts have joined. */
-export function createSwarm(tx: Transaction, hosts: readonly SimHost[]): void {
+export function createSwarm(tx: Transaction, hosts: readonly SimHost[], historyLimit: number): void {
   const rootCa = { caKey: Buffer.from("the key of the CA") };
-  tx.create(
-    "cluster",
-    create(ClusterSchema, { id: CLUSTER, rootCa, spec: withClusterDefaults(create(ClusterSpecSchema)) }),
-  );
+  const settings = withClusterDefaults(create(ClusterSpecSchema));
+  Object.assign(settings.orchestration ?? {}, { taskHistoryRetentionLimit: BigInt(historyLimit) });
+  tx.create("cluster", create(ClusterSchema, { id: CLUSTER, rootCa, spec: settings }));
   for (const name of ["ingress", "backend"]) {
     const spec = { annotations: { name }, driverConfig: { name: "overlay" }, ingress: name === "ingress" };
     tx.create("network", create(NetworkSchema, { id: name, spec }));
   }
+  const hostNetwork = {
+    annotations: { name: "host", labels: { [PREDEFINED_LABEL]: "true" } },
+    driverConfig: { name: "host" },
+  };
+  tx.create("network", create(NetworkSchema, { id: "host", spec: hostNetwork }));
   for (const host of hosts) createNode(tx, host);
 }
 

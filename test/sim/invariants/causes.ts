@@ -1,6 +1,7 @@
 /** The table of causes in `docs/internals/slots.md`: whether each may have applied to a task when the leader decided. */
 import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
+import { JOB } from "../scenario/workload.ts";
 import { hasExited, isDown, isDraining, isSameVersion, isUp, type Observer } from "./observer.ts";
 import {
   awaitsItsData,
@@ -10,6 +11,7 @@ import {
   failoverDelayOf,
   isHeldBack,
   isPaused,
+  isRollingOut,
   isStateful,
   meetsConstraints,
   mountSourceOf,
@@ -41,8 +43,26 @@ export function isEvicted(swarm: Observer, task: Task): boolean {
   const isMisplaced = specs.some((spec) => isUrgent(spec) && nodes.some((node) => !meetsConstraints(spec, node)));
   const needsRelease = swarm.wasLost(task.nodeId, swarm.decidedSince) || task.waitReason.includes("moved or released");
   const isReleased = needsRelease && swarm.didSince(swarm.decidedSince, "release");
-  return isMisplaced || isReleased || task.evictionReason !== "";
+  return isMisplaced || isReleased || hasSupersededCopy(swarm, task) || hasLostItsVolumeAccess(swarm, task);
 }
+
+/** Whether the slot's pin has followed its volume away from the task's node. */
+const hasSupersededCopy = (swarm: Observer, task: Task): boolean =>
+  swarm.intentOf(task).definition.stay === true &&
+  (swarm.view.all("cluster")[0]?.volumePins ?? []).some(
+    ({ serviceName, slot, source, nodeId, displaced }) =>
+      serviceName === task.serviceAnnotations?.name &&
+      slot === task.slot &&
+      source === mountSourceOf(task) &&
+      (displaced ? nodeId === task.nodeId : nodeId !== task.nodeId),
+  );
+
+/** Whether the task is a backup job's, and the transfer that gave it the volume has failed or was cancelled. */
+const hasLostItsVolumeAccess = (swarm: Observer, task: Task): boolean =>
+  swarm.intentOf(task).name === JOB &&
+  swarm.volumeMoves
+    .since("", swarm.decidedSince)
+    .some((moves) => moves?.some(({ error, volumes }) => error !== "" && volumes.includes(mountSourceOf(task))));
 
 export function failsOver(swarm: Observer, task: Task): boolean {
   const nodes = swarm.recentNodes(task.nodeId);
@@ -116,5 +136,13 @@ export function onReplacement(swarm: Observer, listener: (task: Task, replaced: 
     const replaced = candidates.findLast((other) => isUp(other) && !isOutdated(other, service)) ?? candidates.at(-1);
     if (replaced && replaced.desiredState !== TaskState.REMOVE && !swarm.predatesRestore(replaced))
       listener(task, replaced, service);
+  });
+}
+
+/** Reports each turn of an update or a rollback in which a working task gets a replacement. */
+export function onTurn(swarm: Observer, listener: (task: Task, replaced: Task, service: Service) => void): void {
+  onReplacement(swarm, (task, replaced, service) => {
+    if (!isRollingOut(service) || !isOutdated(replaced, service) || swarm.isFailedFetch(task)) return;
+    if (wasWorking(swarm, replaced) && !mustStopAtOnce(swarm, replaced)) listener(task, replaced, service);
   });
 }

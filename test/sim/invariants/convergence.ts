@@ -3,16 +3,7 @@ import { isDeepStrictEqual } from "node:util";
 import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeStatus_State, TaskState, UpdateStatus_UpdateState } from "#proto/docker/swarmkit/types_pb.js";
 import { hostNameOf } from "../fakes/hardware.ts";
-import {
-  fullName,
-  isGlobal,
-  isJob,
-  JOB,
-  MISTYPED_TAG,
-  prerequisiteOf,
-  programOf,
-  special,
-} from "../scenario/workload.ts";
+import { fullName, isGlobal, isJob, JOB, MISTYPED_TAG, prerequisiteOf, special } from "../scenario/workload.ts";
 import {
   awaitsImage,
   awaitsRoom,
@@ -20,13 +11,23 @@ import {
   isLive,
   isPlaced,
   isUp,
+  isWanted,
   type Observer,
   reasonOf,
   replicasOf,
   stateOf,
   taskName,
 } from "./observer.ts";
-import { awaitsData, containerSpecOf, fits, isFinal, meetsConstraints, mountSourceOf } from "./specs.ts";
+import {
+  awaitsData,
+  containerSpecOf,
+  fits,
+  isFinal,
+  isOutdated,
+  meetsConstraints,
+  mountSourceOf,
+  releaseIn,
+} from "./specs.ts";
 
 const { UPDATING, PAUSED, ROLLBACK_STARTED, ROLLBACK_PAUSED, ROLLBACK_COMPLETED } = UpdateStatus_UpdateState;
 /** Longer than one round of any restart loop. */
@@ -38,7 +39,9 @@ function mayLackImage(swarm: Observer, object: Task | Service): boolean {
   if (container?.image.endsWith(MISTYPED_TAG)) return true;
   const warning = `did not respond; a newer ${container?.image} there is not used`;
   const isUnrecorded = !container?.imagePin && !container?.registryImage;
-  if (isUnrecorded && swarm.operator.warnings.values().some((text) => text.endsWith(warning))) return true;
+  // The warning counts only if a manager really was out of reach at the deploy.
+  const wasWarned = swarm.operator.warnings.values().some((text) => text.endsWith(warning));
+  if (isUnrecorded && wasWarned && swarm.intentOf(object).wasDisturbed) return true;
   const needsManager =
     image === "built on a manager" || image === "pulled on a manager" || label === "skein.image.source=swarm";
   return needsManager && (swarm.didSince(0, "prune", "keep pruning") || label === "skein.image.source=node");
@@ -57,7 +60,7 @@ function wasDoomed(swarm: Observer, task: Task): boolean {
   const hasPin = stay && swarm.neighboursOf(task).before.some(({ id }) => swarm.containers.has(id));
   if (isOldCopy && (!hasPin || swarm.didSince(0, "restore", "release"))) return true;
   if (!container) return stay === true && wasPruned && reason.includes("volume");
-  const { exit, failsAt, health } = programOf(container);
+  const { exit, failsAt, health } = swarm.outside.programOf(container);
   return (
     exit !== undefined || failsAt !== undefined || (health?.result === "unhealthy" && container.health !== undefined)
   );
@@ -202,7 +205,7 @@ function* problemsOfService(swarm: Observer, service: Service): Iterable<string>
   for (const task of slots.flat().filter(isUp)) {
     const container = swarm.containers.get(task.id);
     if (container?.status !== "running") yield `${taskName(task)} is Running without a container`;
-    else if (programOf(container).exit) yield `${taskName(task)} has not exited yet`;
+    else if (swarm.outside.programOf(container).exit) yield `${taskName(task)} has not exited yet`;
   }
   const filled = slots.filter((slot) => slot.some(isLive) || isFinal(swarm, slot.at(-1) as Task));
   const isHeld = hasUnreadyPrerequisite(swarm, service);
@@ -226,6 +229,37 @@ function* problemsOfService(swarm: Observer, service: Service): Iterable<string>
     ? isHeld
     : waiting.length > 0 || slots.flat().some(awaitsRoom) || awaitsData(swarm, service);
   if ((state === UPDATING || state === ROLLBACK_STARTED) && !isExplained) yield `${name} stays at "${message}"`;
+}
+
+/** Whether no missing image, path or volume, and no `skein.after`, can keep a slot from running the spec. */
+function canRunAnywhere(swarm: Observer, service: Service): boolean {
+  const { name, definition } = swarm.intentOf(service);
+  const { mount, readsHostPath } = definition;
+  if (mount === "directory of one node" || (mount && readsHostPath) || prerequisiteOf(name, definition)) return false;
+  return !mayLackImage(swarm, service) && !awaitsData(swarm, service);
+}
+
+/** If the current spec works on every node and restarts are unlimited, every slot ends up working, unless it has no place. */
+export function* slotsThatCouldWork(swarm: Observer): Iterable<string> {
+  for (const service of swarm.view.all("service")) {
+    const { restart, attempts } = swarm.intentOf(service).definition;
+    if (service.jobStatus || restart || attempts || !canRunAnywhere(swarm, service)) continue;
+    if (!swarm.outside.worksEverywhere(service.spec?.annotations?.name ?? "", service.spec?.task)) continue;
+    for (const slot of swarm.slotsOf(service)) {
+      const wanted = slot.filter(isWanted);
+      const task = wanted.at(-1);
+      if (!task || wanted.some((other) => isUp(other) && swarm.outside.keepsRunning(swarm.containers.get(other.id))))
+        continue;
+      // `remainingProblems` checks the reasons of these.
+      const hasNoPlace = stateOf(task) === TaskState.PENDING || reasonOf(task).startsWith("waiting for its files");
+      const lacksData = swarm
+        .neighboursOf(task)
+        .before.slice(-1)
+        .some((last) => !isOutdated(last, service) && stateOf(last) === TaskState.REJECTED);
+      if ((hasNoPlace && reasonOf(task) !== "") || lacksData) continue;
+      yield `${taskName(task)} does not work, although ${releaseIn(service.spec?.task)} would`;
+    }
+  }
 }
 
 /** Empty once the swarm has converged. */

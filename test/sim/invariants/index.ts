@@ -13,6 +13,10 @@ import * as placement from "./placement.ts";
 import * as releases from "./releases.ts";
 import * as reports from "./reports.ts";
 import * as restarts from "./restarts.ts";
+import * as batch from "./rules/batch.ts";
+import * as keptVersions from "./rules/kept-versions.ts";
+import * as rollbackTarget from "./rules/rollback-target.ts";
+import * as trial from "./rules/trial.ts";
 import * as scaling from "./scaling.ts";
 import * as starts from "./starts.ts";
 import * as stops from "./stops.ts";
@@ -22,6 +26,7 @@ import * as waits from "./waits.ts";
 import * as writes from "./writes.ts";
 
 export const invariants: Record<string, Invariant> = {
+  ...batch,
   ...checks,
   ...clients,
   ...data,
@@ -29,15 +34,18 @@ export const invariants: Record<string, Invariant> = {
   ...health,
   pinnedSlotsKeepTheirHostNames,
   ...images,
+  ...keptVersions,
   ...nodes,
   ...pins,
   ...placement,
   ...releases,
   ...reports,
   ...restarts,
+  ...rollbackTarget,
   ...scaling,
   ...starts,
   ...stops,
+  ...trial,
   ...updateChecks,
   ...updates,
   ...waits,

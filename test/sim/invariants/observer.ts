@@ -8,6 +8,7 @@ import { NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js"
 import type { SimCluster } from "../cluster/cluster.ts";
 import type { ContainerEvent, SimContainer } from "../fakes/machine.ts";
 import type { Intent, Operator } from "../scenario/operator.ts";
+import type { Outside } from "../scenario/outside.ts";
 import { isGlobal } from "../scenario/workload.ts";
 import { Versions } from "./versions.ts";
 
@@ -55,6 +56,7 @@ type TaskTimes = Record<"created" | "running" | "ended" | "givenUp", number>;
 export class Observer {
   readonly cluster: SimCluster;
   readonly operator: Operator;
+  readonly outside: Outside;
   /** The last version of every task that has existed, oldest task first. */
   readonly tasks = new Map<string, Task>();
   /** The latest container of every task, by the task's id. After a restore, a task can be placed a second time. */
@@ -63,12 +65,15 @@ export class Observer {
   readonly services = new Versions<Service>();
   /** The records of volume moves and backup jobs, under the ID "". */
   readonly volumeMoves = new Versions<readonly VolumeMove[]>();
+  readonly #byService = new Map<string, Map<string, Task>>();
   readonly #refusedUntil = new Map<string, number>();
   readonly #times = new Map<string, TaskTimes>();
   readonly #everySecond: (() => void)[] = [];
+  readonly #slowAt: number[] = [];
   #promptAt = 0;
 
-  constructor(cluster: SimCluster, operator: Operator) {
+  constructor(cluster: SimCluster, operator: Operator, outside: Outside) {
+    this.outside = outside;
     this.cluster = cluster;
     this.operator = operator;
   }
@@ -95,6 +100,7 @@ export class Observer {
     );
     cluster.time.every(1_000, () => {
       if (this.isPrompt()) this.#promptAt = this.now;
+      else this.#slowAt.push(this.now);
       for (const check of this.#everySecond) check();
     });
   }
@@ -114,6 +120,7 @@ export class Observer {
     else if (this.#refusedUntil.get(task.id) === Infinity) this.#refusedUntil.set(task.id, this.now);
     this.#times.set(task.id, times);
     this.tasks.set(task.id, task);
+    this.#byService.set(task.serviceId, (this.#byService.get(task.serviceId) ?? new Map()).set(task.id, task));
   }
 
   timesOf({ id }: Task): Readonly<TaskTimes> {
@@ -139,6 +146,13 @@ export class Observer {
   /** Whether there has been one leader since then, and nothing has slowed it down. */
   isPrompt(since = this.now): boolean {
     return since > this.cluster.slowUntil + 4_000;
+  }
+
+  /** Whether the leader may have been slow or new at any time in that period. */
+  wasSlow(since: number, until: number): boolean {
+    if (since > until) return false;
+    const isRecent = until > this.now - 1_000 && !this.isPrompt();
+    return isRecent || this.#slowAt.some((at) => at > since - 1_000 && at < until + 1_000);
   }
 
   /** A decision that is written now was taken since then. It is right if it was right at any moment in between. */
@@ -274,7 +288,13 @@ export class Observer {
 
   /** All tasks that the service has had, oldest first. */
   historyOf(serviceId: string): Task[] {
-    return [...this.tasks.values()].filter((task) => task.serviceId === serviceId);
+    return [...(this.#byService.get(serviceId)?.values() ?? [])];
+  }
+
+  /** All tasks that each slot has had, oldest first. */
+  slotHistoriesOf(service: Service): Task[][] {
+    const tasks = this.historyOf(service.id).filter((task) => !this.isFailedFetch(task));
+    return [...Map.groupBy(tasks, (task) => this.slotOf(task)).values()];
   }
 
   /** The stored tasks of each slot that the user still wants, oldest first. */

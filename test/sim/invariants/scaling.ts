@@ -3,8 +3,8 @@ import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { isGlobal, isJob } from "../scenario/workload.ts";
 import {
+  allOf,
   hasExited,
-  hasFailed,
   type Invariant,
   isActive,
   isLive,
@@ -16,8 +16,8 @@ import {
   stateOf,
   taskName,
 } from "./observer.ts";
-import { hasProvenItsVersion, isCertainlyUnproven } from "./proofs.ts";
-import { differsFromSpec, isFinal, isOutdated, isPaused, meetsConstraints } from "./specs.ts";
+import { differsFromSpec, isFinal, isPaused, meetsConstraints } from "./specs.ts";
+import { hasCertainlyPassed, wasBroken, workedAt } from "./trials.ts";
 
 /** The slots at any moment. `convergence.ts` checks at the end of a run that each runs, or has a true reason not to. */
 export const slotsAreFilled: Invariant = (swarm, fail) =>
@@ -52,7 +52,25 @@ export const slotsAreFilled: Invariant = (swarm, fail) =>
     return isRight ? [] : [`${name} has ${filled.length} of ${replicasOf(service)} slots`];
   }, fail);
 
-export const scalingDownKeepsTheBestSlots: Invariant = (swarm, fail) =>
+/** Pins aside, no working replica is removed while a broken one stays. */
+const workingSlotsAreKept: Invariant = (swarm, fail) =>
+  swarm.onTask((task, old) => {
+    const service = swarm.view.get("service", task.serviceId);
+    if (!service || !old || !isUp(old) || task.desiredState !== TaskState.REMOVE) return;
+    const { mode, stay } = swarm.intentOf(service).definition;
+    if (mode || stay || !workedAt(swarm, task, swarm.decidedSince) || !swarm.isAvailable(task.nodeId)) return;
+    const broken = swarm.slotHistoriesOf(service).find((slot) => {
+      const last = slot.at(-1) as Task;
+      const isKept = last.desiredState < TaskState.REMOVE && swarm.view.get("task", last.id) !== undefined;
+      const isNew = slot.every(
+        (other) => swarm.timesOf(other).created >= swarm.decidedSince || other.desiredState === TaskState.REMOVE,
+      );
+      return isKept && !isNew && last.slot !== task.slot && wasBroken(swarm, slot, swarm.decidedSince);
+    });
+    if (broken) fail(`scaling down removes ${taskName(task)}, and keeps the broken ${taskName(broken.at(-1) as Task)}`);
+  });
+
+const removalsFollowTheOrder: Invariant = (swarm, fail) =>
   swarm.onTask((task, old) => {
     const service = swarm.view.get("service", task.serviceId);
     if (!service || !old || !isUp(old) || task.desiredState !== TaskState.REMOVE || !swarm.isPrompt()) return;
@@ -72,33 +90,17 @@ export const scalingDownKeepsTheBestSlots: Invariant = (swarm, fail) =>
       swarm.neighboursOf(other).before.some((earlier) => swarm.timesOf(earlier).givenUp === swarm.now);
     const isReplacing = kept.some((slot) => slot.length > 1 || slot.some(beginsOrHandsOver));
     if (isReplacing || !swarm.isAvailable(task.nodeId) || stateOf(task) !== TaskState.RUNNING) return;
-    if (!kept.flat().every(isLive)) return;
-    const hasCrashed = (one: Task) => swarm.neighboursOf(one).before.some(hasExited);
-    const mayBeFailing = (one: Task) =>
-      hasCrashed(one) || (isPaused(service) && !hasProvenItsVersion(swarm, service, one));
-    const mayResume = (one: Task) => one.keptVersion && mayBeFailing(task);
-    if (!kept.flat().every((one) => isUp(one) || mayResume(one))) return refuse("another slot is not running");
-    if (mayBeFailing(task)) return;
-    const failing = kept.flat().find((one) => {
-      const crashes = swarm
-        .neighboursOf(one)
-        .before.slice(-2)
-        .filter((other) => hasFailed(other) && isSameVersion(other, one));
-      return (
-        crashes.length === 2 &&
-        !isOutdated(one, service) &&
-        isOutdated(task, service) &&
-        isCertainlyUnproven(swarm, service) &&
-        swarm.isWithin(5_000, swarm.timesOf(one).running)
-      );
-    });
-    if (failing) return refuse(`${taskName(failing)} keeps crashing`);
+    if (!kept.flat().every(isUp) || swarm.neighboursOf(task).before.some(hasExited)) return;
+    // The batch of a failed release goes before the slots that have survived it.
+    if (isPaused(service) && !hasCertainlyPassed(swarm, service)) return;
     const countOn = (id: string) => kept.flat().filter(({ nodeId }) => nodeId === id).length;
     const worse = kept
       .flat()
       .find(({ nodeId, slot }) => (countOn(nodeId) - countOn(task.nodeId) - 1 || slot - task.slot) > 0);
     if (worse) refuse(`${taskName(worse)} is on a fuller node, or has a higher number`);
   });
+
+export const scalingDownKeepsTheBestSlots = allOf(workingSlotsAreKept, removalsFollowTheOrder);
 
 export const jobsKeepToTheirCounts: Invariant = (swarm, fail) => {
   const limitsOf = (service: Service) => {
@@ -122,10 +124,8 @@ export const jobsKeepToTheirCounts: Invariant = (swarm, fail) => {
   }, fail);
 };
 
-/** Docker's default. */
-const TASK_HISTORY = 5;
-
 export const historyIsKeptAndBounded: Invariant = (swarm, fail) => {
+  const limit = () => Number(swarm.view.all("cluster")[0]?.spec?.orchestration?.taskHistoryRetentionLimit);
   swarm.cluster.changes.on(({ kind, action, object: task }) => {
     if (kind !== "task" || action !== "remove" || !swarm.view.get("service", task.serviceId)) return;
     if (isPlaced(task)) fail(`${taskName(task)} is deleted before it has stopped`);
@@ -136,18 +136,24 @@ export const historyIsKeptAndBounded: Invariant = (swarm, fail) => {
       .filter((one) => one.id !== task.id && swarm.isFailedFetch(one) && swarm.slotOf(one) === swarm.slotOf(task));
     if (
       failedFetches.length + after.length + before.filter(({ id }) => swarm.view.get("task", id)).length <
-        TASK_HISTORY - 1 &&
+        limit() - 1 &&
       swarm.isPrompt()
     )
       fail(`${taskName(task)} is deleted from a short history`);
   });
+  // As in Docker, a slot keeps a task for each restart attempt, and its last one under any limit.
+  const mostKept = ([task]: Task[]) =>
+    Math.max(
+      limit(),
+      Number(swarm.view.get("service", task?.serviceId ?? "")?.spec?.task?.restart?.maxAttempts ?? 0) + 1,
+    );
   const find = () => {
     const past = swarm.view.all("task").filter((task) => !isPlaced(task) && !isWanted(task));
     // As in Docker, slot 0 has a history on each node.
     const slots = [...Map.groupBy(past, (task) => `${task.serviceId} ${task.slot || task.nodeId}`).values()];
     return [
       ...past.filter((task) => task.desiredState === TaskState.REMOVE),
-      ...slots.flatMap((slot) => (slot.length > TASK_HISTORY ? slot : [])),
+      ...slots.flatMap((slot) => (slot.length > mostKept(slot) ? slot : [])),
     ].map((task) => `${taskName(task)} is not deleted`);
   };
   swarm.onLasting(5_000, find, fail);

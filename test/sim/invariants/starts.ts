@@ -1,6 +1,6 @@
 /** A pinned task starts only on its own files, and alone. */
 import { isDeepStrictEqual } from "node:util";
-import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
+import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import type { SimContainer } from "../fakes/machine.ts";
 import { hasSingleWriter } from "../scenario/workload.ts";
 import { allOf, type Invariant, isLive, reasonOf, taskName } from "./observer.ts";
@@ -79,6 +79,25 @@ const twinsTakeTurns: Invariant = (swarm, fail) => {
     }
   });
 };
+
+/**
+ * Independent of what counts as a twin, and for how long: no pinned service starts beside another one with the same
+ * program and mounts, unless a response has told the operator about the two.
+ */
+export const secondWritersAreAnnounced: Invariant = (swarm, fail) =>
+  swarm.onContainer("start", (container, task) => {
+    const isSingle = (writer: Task) =>
+      hasSingleWriter(swarm.operator.intentOf(writer.serviceAnnotations?.labels).definition);
+    const programOf = (writer: SimContainer) => describeWork(writer).slice(0, -1);
+    for (const running of isSingle(task) ? swarm.running : []) {
+      const other = swarm.taskOf(running);
+      if (other.serviceId === task.serviceId || !isSingle(other)) continue;
+      if (!isDeepStrictEqual(programOf(running), programOf(container))) continue;
+      const names = [task, other].map(({ serviceAnnotations }) => serviceAnnotations?.name ?? "");
+      if (!swarm.operator.warnings.values().some((text) => names.every((name) => text.includes(name))))
+        fail(`${taskName(task)} starts beside ${taskName(other)}, and no response has warned of that`);
+    }
+  });
 
 /** Twins never wait for each other. */
 const oneTwinRuns: Invariant = (swarm, fail) => {

@@ -40,7 +40,7 @@ import {
   STOP_WAIT_MS,
   wasJustWanted,
 } from "./specs.ts";
-import { mayAwaitProof, wasCutOff } from "./proofs.ts";
+import { mayAwaitTrial, wasCutOff } from "./trials.ts";
 
 function isRemoved(swarm: Observer, task: Task): boolean {
   if (!swarm.view.get("service", task.serviceId)) return true;
@@ -155,7 +155,7 @@ export const theBudgetIsUsed: Invariant = (swarm, fail) =>
           !swarm.wasLost(task.nodeId, swarm.now);
     if (service.jobStatus || !swarm.view.tasksOfService(service.id).some((task) => isUp(task) && isDue(task)))
       return [];
-    if (isUpdate && mayAwaitProof(swarm, service)) return [];
+    if (isUpdate && mayAwaitTrial(swarm, service)) return [];
     const { turns, delayMs, monitorMs } = rolloutOf(swarm, service);
     const isFetching = (task: Task) =>
       awaitsImage(task) || (!swarm.isCalm() && reasonOf(task).endsWith("to get a node"));

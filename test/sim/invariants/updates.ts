@@ -21,7 +21,6 @@ import {
   stateOf,
   taskName,
 } from "./observer.ts";
-import { awaitsReport, mayAwaitProof } from "./proofs.ts";
 import {
   awaitsData,
   awaitsItsData,
@@ -38,6 +37,7 @@ import {
   rolloutOf,
   wasJustWanted,
 } from "./specs.ts";
+import { isCautious, mayAwaitTrial, workedAt } from "./trials.ts";
 
 const { COMPLETED, ROLLBACK_COMPLETED, ROLLBACK_STARTED } = UpdateStatus_UpdateState;
 
@@ -50,7 +50,9 @@ function trackMonitored(swarm: Observer): (service: Service) => Task[] {
   const ids = new Set<string>();
   onReplacement(swarm, (task, replaced, service) => {
     const isTurn = isRollingOut(service) && isOutdated(replaced, service) && wasWorking(swarm, replaced);
-    if (isTurn && !mustStopAtOnce(swarm, replaced)) ids.add(task.id);
+    // The failure of a slot that was broken before counts only later.
+    const counts = !isCautious(swarm, service) || workedAt(swarm, replaced, changedAt(swarm, service) - REACTION_MS);
+    if (isTurn && counts && !mustStopAtOnce(swarm, replaced)) ids.add(task.id);
   });
   return (service) =>
     swarm
@@ -95,7 +97,7 @@ export const updatesEndAfterTheMonitorPeriod: Invariant = (swarm, fail) => {
       isUp(task) && isOutdated(task, service) && !awaitsItsData(swarm, task, service) && !hasHadTurn(task);
     // A rebuilt image is a new version too, and `isOutdated` does not compare images.
     const mayBeDue = (task: Task) => isUp(task) && differsFromSpec(task, service) && !hasHadTurn(task);
-    if (tasks.some(mayBeDue) && mayAwaitProof(swarm, service)) return [];
+    if (tasks.some(mayBeDue) && mayAwaitTrial(swarm, service)) return [];
     if (awaitsData(swarm, service) && !tasks.some(isDue)) return [];
     if (tasks.some((task) => awaitsImage(task) || awaitsRoom(task) || (!swarm.isCalm() && task.waitReason !== "")))
       return [];
@@ -142,8 +144,8 @@ const actionsHaveTheirFailures: Invariant = (swarm, fail) =>
     if (message === old.updateStatus?.message) return;
     const { monitorMs, onFailure, failureRatio } = rolloutOf(swarm, old);
     const refuse = (why: string) => fail(`"${message}", although ${why}`);
-    // A first batch that was stopped or orphaned, and is not restarted, can never prove its version.
-    if (!hasExited(culprit) && !isLive(culprit) && neverRestarts(culprit) && mayAwaitProof(swarm, old)) return;
+    // A first batch that was stopped or orphaned, and is not restarted, can never pass its trial.
+    if (!hasExited(culprit) && !isLive(culprit) && neverRestarts(culprit) && mayAwaitTrial(swarm, old)) return;
     if (!hasExited(culprit)) return refuse("that task has not exited by itself");
     // A replica that keeps its old task, because the new one is not restarted, ends the update as paused.
     if (
@@ -160,12 +162,8 @@ const actionsHaveTheirFailures: Invariant = (swarm, fail) =>
     const since = changedAt(swarm, old);
     if (!swarm.isPrompt(since)) return;
     const { running, ended } = swarm.timesOf(culprit);
-    // A version that keeps crashing has lost its proof, and fails the update that waits for it.
-    const exits = swarm.historyOf(service.id).filter((task) => hasExited(task) && !isOutdated(task, old));
-    const hasLostProof = exits.length > 1 && mayAwaitProof(swarm, old);
-    // So does one whose node was silent at the end of the period.
-    const wasUnconfirmed = awaitsReport(swarm, culprit, ended) && mayAwaitProof(swarm, old);
-    if (ended > running + monitorMs + REACTION_MS && !hasLostProof && !wasUnconfirmed && !culprit.status?.ending)
+    // Every exit in the batch is a failure while working slots wait.
+    if (ended > running + monitorMs + REACTION_MS && !mayAwaitTrial(swarm, old) && !culprit.status?.ending)
       return refuse("that task outlasted the monitor period");
     const tasks = swarm.historyOf(service.id).filter((task) => !swarm.predatesRestore(task));
     const failed = tasks.filter(

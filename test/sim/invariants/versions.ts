@@ -16,6 +16,12 @@ export class Versions<T> {
     return all.slice(all.findLastIndex(({ at }) => at < time)).map(({ value }) => value);
   }
 
+  /** The version at `since`, and the later ones up to `until`. */
+  between(id: string, since: number, until: number): (T | undefined)[] {
+    const all = this.#of(id).filter(({ at }) => at <= until);
+    return all.slice(all.findLastIndex(({ at }) => at < since)).map(({ value }) => value);
+  }
+
   /** When the latest period began in which `holds` was true; infinite if there was none. */
   lastBecame(id: string, holds: (value: T | undefined) => boolean): number {
     return (

@@ -1,6 +1,8 @@
 /** Generates scenarios. Each optional part shrinks to its absence, so a counterexample names only what matters. */
 import fc from "fast-check";
 import { hostNames } from "../cluster/cluster.ts";
+import { oneOf, sometimes, weighted, yes } from "./choices.ts";
+import { changingWorlds } from "./changing-worlds.ts";
 import type { Scenario, Step } from "./types.ts";
 import {
   constraints,
@@ -12,19 +14,6 @@ import {
   reservations,
   serviceNames,
 } from "./workload.ts";
-
-const oneOf = fc.constantFrom;
-const yes = fc.constant(true);
-
-const sometimes = <T>(percent: number, arbitrary: fc.Arbitrary<T>) =>
-  fc.oneof(
-    { withCrossShrink: true },
-    { weight: 100 - percent, arbitrary: fc.constant(undefined) },
-    { weight: percent, arbitrary },
-  );
-
-const weighted = (...choices: [number, fc.Arbitrary<unknown>][]) =>
-  fc.oneof(...choices.map(([weight, arbitrary]) => ({ weight, arbitrary })));
 
 const host = oneOf(...hostNames);
 const service = oneOf(...serviceNames);
@@ -74,6 +63,7 @@ const traits = fc.record({
   stay: sometimes(20, yes),
   after: sometimes(30, yes),
   label: sometimes(25, label),
+  trial: sometimes(8, oneOf(false)),
 });
 
 /** Combinations that are common in real stacks, and too rare among independent traits. */
@@ -164,8 +154,22 @@ const routine = fc.oneof(
 const stepsOf = (one: fc.Arbitrary<unknown>) =>
   fc.array(weighted([14, one], [1, routine]), { maxLength: 18, size: "max" }).map((steps) => steps.flat());
 
-const anyStep = weighted([3, operation], [2, fault]);
-const swarm = { secondWorker: sometimes(20, yes), fastClock: sometimes(20, host) };
+const outsideChange = weighted(
+  [
+    2,
+    step({ outside: oneOf("the old versions stop working"), service, how: sometimes(40, oneOf("is never healthy")) }),
+  ],
+  [1, step({ outside: oneOf("the new version starts to work"), service })],
+  [2, step({ outside: oneOf("a dependency is down"), service, seconds })],
+  [2, step({ outside: oneOf("a node is sick"), service, host, seconds: sometimes(60, seconds) })],
+);
+
+const anyStep = weighted([12, operation], [8, fault], [1, outsideChange]);
+const swarm = {
+  secondWorker: sometimes(20, yes),
+  fastClock: sometimes(20, host),
+  historyLimit: sometimes(60, oneOf(0, 1)),
+};
 
 /** Some have no faults, because a fault excuses much that is wrong in a healthy swarm. */
 const mixed = fc.record({
@@ -598,8 +602,11 @@ const kinds: fc.Arbitrary<object>[] = [
   twins,
 ];
 
-/** Every other seed is a focused one. */
+/** Every other seed is a focused one. The others take turns between rollouts in a changing world and a mix of everything. */
+function kindOf(seed: number): fc.Arbitrary<object> {
+  if (seed % 2 === 0) return kinds[(seed / 2) % kinds.length] ?? mixed;
+  return seed % 4 === 1 ? mixed : changingWorlds(anyStep);
+}
+
 export const scenarios = (seed: number): fc.Arbitrary<Scenario> =>
-  ((seed % 2 === 0 && kinds[(seed / 2) % kinds.length]) || mixed).map((fields) =>
-    JSON.parse(JSON.stringify({ seed, ...fields })),
-  );
+  kindOf(seed).map((fields) => JSON.parse(JSON.stringify({ seed, ...fields })));

@@ -26,6 +26,7 @@ import {
 
 const REQUEST_TIMEOUT_MS = 60_000;
 const POLL_MS = 500;
+const RECONNECT_MS = 20_000;
 const CLONE_MS = 10_000;
 const PRUNING_MS = 20_000;
 const PRUNE_EVERY_MS = 330;
@@ -39,6 +40,8 @@ export interface Intent {
   readonly name: ServiceName | typeof JOB;
   readonly definition: Definition;
   readonly acceptsImage: (image: SimImage) => boolean;
+  /** Whether a fault may have kept a manager from responding when it was deployed. */
+  readonly wasDisturbed?: boolean;
 }
 
 /** The final report of a drain of `nodeId`, or of a rebalance with this `plan`. */
@@ -300,7 +303,8 @@ export class Operator {
     const found = await this.tolerate(this.call("GET", `/distribution/${tag}/json`, undefined, headers));
     const image = found ? `${tag}@${found.Descriptor.digest}` : tag;
     const acceptsImage = this.#releases.expectation(name, definition, image, this.#manager);
-    return { image, label: this.#labelOf({ name, definition, acceptsImage }) };
+    const wasDisturbed = this.#cluster.now < this.#cluster.faultyUntil + RECONNECT_MS;
+    return { image, label: this.#labelOf({ name, definition, acceptsImage, wasDisturbed }) };
   }
 
   async #deploy(stack: ReadonlyMap<ServiceName, Definition> = this.#stack): Promise<void> {

@@ -45,11 +45,23 @@ export type Fault =
   | { readonly fault: "registry refuses" | "registry hangs" | "slow store"; readonly seconds: number }
   | { readonly fault: "leader change" };
 
+/** How a version fails once it has stopped working. Without a health check, one that is never healthy exits. */
+export type Breakage = "exits" | "exits with 0" | "is never healthy";
+
+/** A change of the world that a service's processes depend on. It is no fault of the swarm, and excuses nothing. */
+export type OutsideChange = { readonly service: ServiceName } & (
+  | { readonly outside: "the old versions stop working"; readonly how?: Breakage }
+  | { readonly outside: "the new version starts to work" }
+  | { readonly outside: "a dependency is down"; readonly seconds: number }
+  /** Without `seconds`, it stays sick. */
+  | { readonly outside: "a node is sick"; readonly host: string; readonly seconds?: number }
+);
+
 /**
  * `wait` is the number of seconds until the next step; `DEFAULT_WAIT_S` if absent. A service's name as the `host` means a
  * host on which that service runs.
  */
-export type Step = (Operation | Fault) & { readonly wait?: number };
+export type Step = (Operation | Fault | OutsideChange) & { readonly wait?: number };
 
 export const DEFAULT_WAIT_S = 15;
 
@@ -61,5 +73,7 @@ export interface Scenario {
   readonly secondWorker?: boolean;
   /** This host's wall clock is two minutes ahead. */
   readonly fastClock?: string;
+  /** `--task-history-limit`; Docker's default of 5 if absent. */
+  readonly historyLimit?: number;
   readonly steps: readonly Step[];
 }

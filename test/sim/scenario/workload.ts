@@ -1,6 +1,6 @@
 /** Services as a user describes them, their Engine API specs, and what their containers do. */
 import { SHARED_DEVICE } from "../fakes/engine.ts";
-import { PLUGIN, type Program, type SimContainer } from "../fakes/machine.ts";
+import { PLUGIN, type Program } from "../fakes/machine.ts";
 import { REGISTRY } from "../fakes/registry.ts";
 import { WRITES_NOTHING } from "../fakes/disk.ts";
 
@@ -46,6 +46,7 @@ export const programs = {
   "crashes later": () => ({ ...healthy, exit: { atMs: 14_000, code: 1 } }),
   "quick one-shot": () => ({ exit: { atMs: 300, code: 0 } }),
   "slow one-shot": () => ({ exit: { atMs: 20_000, code: 0 } }),
+  worker: () => ({ ...healthy, exit: { atMs: 8_000, code: 0 } }),
   "slow to start": () => ({ health: { atMs: 25_000, result: "healthy" } }),
   "never healthy": () => ({ health: { atMs: 9_000, result: "unhealthy" } }),
   "cannot start": () => ({ failsAt: "start" }),
@@ -138,7 +139,8 @@ export interface Definition extends Rollout {
   readonly reserve?: keyof typeof reservations;
   readonly platform?: "amd64" | "arm64";
   readonly port?: "host" | "ingress";
-  readonly network?: boolean;
+  /** An overlay network, or the host's. */
+  readonly network?: boolean | "host";
   readonly serves?: Program["serves"];
   readonly secret?: boolean;
   readonly stay?: boolean;
@@ -147,6 +149,8 @@ export interface Definition extends Rollout {
   readonly twin?: boolean;
   /** `skein.after` the preceding service. */
   readonly after?: boolean;
+  /** `skein.update.trial`. */
+  readonly trial?: boolean;
   readonly label?: (typeof otherLabels)[number];
   /** An environment variable that each edit of the stack file changes. */
   readonly release?: number;
@@ -221,6 +225,7 @@ export function specOf(name: ServiceName, definition: Definition, Image: string,
       ...stackLabels,
       ...(definition.stay && { "skein.placement.stay": "true", "skein.compose.node": "0".repeat(25) }),
       ...(definition.multipleWriters && { "skein.placement.writers": "multiple" }),
+      ...(definition.trial === false && { "skein.update.trial": "false" }),
       ...(after && { "skein.after": after }),
       ...(definition.label && Object.fromEntries([definition.label.split("=")])),
     },
@@ -243,7 +248,7 @@ export function specOf(name: ServiceName, definition: Definition, Image: string,
         ...(definition.spreadOverZones && { Preferences: [{ Spread: { SpreadDescriptor: "node.labels.zone" } }] }),
         Platforms: definition.platform && [{ OS: "linux", Architecture: definition.platform }],
       },
-      ...(definition.network && { Networks: [{ Target: "backend" }] }),
+      ...(definition.network && { Networks: [{ Target: definition.network === "host" ? "host" : "backend" }] }),
     },
     EndpointSpec: port && { Ports: [{ TargetPort: 80, PublishMode: port, PublishedPort: port === "host" ? 8080 : 0 }] },
     ...(!isJob(definition) && {
@@ -277,15 +282,5 @@ export function jobSpecOf({ access, program, volume, labels, writesNothing }: Vo
       ContainerSpec: { Image: JOB_IMAGE, Args: [program], Env: writesNothing ? [WRITES_NOTHING] : [], Mounts },
       RestartPolicy: { Condition: "none" },
     },
-  };
-}
-
-export function programOf({ request: { config }, host }: SimContainer): Program {
-  const stopMs = config.StopTimeout ? 3_600_000 : 800;
-  return {
-    startMs: 150,
-    stopMs,
-    serves: config.Cmd?.[1] as Program["serves"],
-    ...programs[config.Cmd?.[0] as keyof typeof programs](host),
   };
 }

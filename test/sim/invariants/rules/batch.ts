@@ -1,0 +1,172 @@
+/** Rules 2 and 3: a rollout on trial replaces one batch of working slots, and the broken ones before those. */
+import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
+import { TaskState, UpdateStatus_UpdateState } from "#proto/docker/swarmkit/types_pb.js";
+import { onTurn } from "../causes.ts";
+import {
+  allOf,
+  hasExited,
+  hasFailed,
+  type Invariant,
+  isSameVersion,
+  isUp,
+  isWanted,
+  type Observer,
+  REACTION_MS,
+  replicasOf,
+  taskName,
+} from "../observer.ts";
+import { awaitsItsData, isOutdated, isRollingOut, rolloutOf } from "../specs.ts";
+import { hasCertainlyPassed, isCautious, rolloutBeganAt, serviceBefore, wasBroken, wasCutOff } from "../trials.ts";
+import { BatchMembers, hasKeptWorking, isProtected } from "./batch-members.ts";
+
+const deployedAt = (swarm: Observer, service: Service): number =>
+  swarm.services.lastBecame(service.id, (stored) => isSameVersion(service, stored));
+
+const isInReach = (swarm: Observer, task: Task, service: Service): boolean =>
+  swarm.isAvailable(task.nodeId, swarm.now - deployedAt(swarm, service)) && !awaitsItsData(swarm, task, service);
+
+/** The outdated tasks that certainly work, and whose turn has not come. */
+const waitingTasks = (swarm: Observer, service: Service): Task[] =>
+  swarm.view
+    .tasksOfService(service.id)
+    .filter((task) => isUp(task) && isOutdated(task, service) && hasKeptWorking(swarm, task, service))
+    .filter((task) => isInReach(swarm, task, service) && swarm.neighboursOf(task).after.length === 0);
+
+const batchesAreLimited: Invariant = (swarm, fail) => {
+  const batch = new BatchMembers(swarm, (replaced, service) => {
+    const { turns, failureRatio } = rolloutOf(swarm, service);
+    const members = batch.of(service);
+    const isRetry = members.has(swarm.slotOf(replaced)) || swarm.neighboursOf(replaced).after.length > 1;
+    // An earlier rollout may have taken the slot without this observer being certain.
+    const before = serviceBefore(swarm, service);
+    const mayBeMember =
+      before &&
+      !isOutdated(replaced, before) &&
+      !hasCertainlyPassed(swarm, before) &&
+      swarm.neighboursOf(replaced).before.length > 0;
+    if (!isRetry && !mayBeMember && batch.isFull(service, turns, failureRatio))
+      fail(
+        `${taskName(replaced)} is replaced during a trial, although the batch has ${[...members.keys()].join(", ")}`,
+      );
+  });
+};
+
+/** While working slots wait, every exit of a new task in the batch is a failure, and each deploy retries the batch. */
+const batchesFailOrRetry: Invariant = (swarm, fail) => {
+  const batch = new BatchMembers(swarm);
+  swarm.onOverdue((service) => {
+    if (!isRollingOut(service) || !isCautious(swarm, service) || hasCertainlyPassed(swarm, service)) return [];
+    const since = deployedAt(swarm, service);
+    const [waiting] = waitingTasks(swarm, service);
+    if (!waiting || !swarm.isPrompt(since) || !isProtected(swarm, service)) return [];
+    const members = [...batch.of(service).values()];
+    const hasJustExited = (task: Task) => {
+      const { created, ended, givenUp } = swarm.timesOf(task);
+      return created >= since && hasExited(task) && ended < givenUp && !isOutdated(task, service);
+    };
+    const failed = members.flatMap((tasks) => tasks.find(hasJustExited) ?? []);
+    const slots = Math.max(replicasOf(service), swarm.slotHistoriesOf(service).length);
+    if (failed.length / slots > rolloutOf(swarm, service).failureRatio)
+      return [`the update goes on after the exit of ${failed.map(taskName).join(", ")} in its batch`];
+    const isIdle = (tasks: Task[]) => tasks.every((task) => !isWanted(task) && swarm.timesOf(task).created < since);
+    return members.length > 0 && members.every(isIdle) && swarm.now > since + rolloutOf(swarm, service).delayMs
+      ? [`the deploy does not retry the batch, for which ${taskName(waiting)} waits`]
+      : [];
+  }, fail);
+};
+
+export const aRolloutGetsOneBatch = allOf(batchesAreLimited, batchesFailOrRetry);
+
+/**
+ * The slots that were broken from the beginning of the rollout until it reached them, each with all its tasks. None if
+ * the rollout may have inherited a batch. A slot that waits for a lost node holds up no other, so it is left out.
+ */
+function brokenSlots(swarm: Observer, service: Service): Task[][] {
+  const before = serviceBefore(swarm, service);
+  const since = rolloutBeganAt(swarm, service);
+  if (!before || !hasCertainlyPassed(swarm, before) || !swarm.isPrompt(since)) return [];
+  if (since !== deployedAt(swarm, service) || !isCautious(swarm, service)) return [];
+  return swarm.slotHistoriesOf(service).filter((slot) => {
+    const old = slot.filter((task) => isOutdated(task, service));
+    const last = old.at(-1);
+    const isPresent =
+      last &&
+      swarm.timesOf(last).created < since &&
+      slot.every(({ id, desiredState }) => desiredState < TaskState.REMOVE || id !== slot.at(-1)?.id);
+    if (!isPresent || last.desiredState === TaskState.REMOVE || !swarm.view.get("task", (slot.at(-1) as Task).id))
+      return false;
+    const reachedAt = Math.min(
+      swarm.now,
+      ...slot.slice(slot.indexOf(last) + 1).map((task) => swarm.timesOf(task).created),
+    );
+    return (
+      isInReach(swarm, last, service) &&
+      !wasCutOff(swarm, last, since) &&
+      wasBroken(swarm, slot.slice(0, slot.indexOf(last) + 1), since, reachedAt)
+    );
+  });
+}
+
+const isReached = (slot: Task[], service: Service): boolean => !isOutdated(slot.at(-1) as Task, service);
+
+const brokenSlotsComeFirst: Invariant = (swarm, fail) =>
+  onTurn(swarm, (_, replaced, service) => {
+    // Turns that have come together begin in any order. A slot that has no room for its update leaves its turn to others.
+    if (rolloutOf(swarm, service).turns > 1 || !hasKeptWorking(swarm, replaced, service)) return;
+    const hasHadTurn = (slot: Task[]) =>
+      isReached(slot, service) ||
+      swarm
+        .historyOf(service.id)
+        .some((task) => swarm.isFailedFetch(task) && swarm.slotOf(task) === swarm.slotOf(slot[0] as Task));
+    const last = brokenSlots(swarm, service)
+      .find((slot) => !hasHadTurn(slot))
+      ?.at(-1);
+    if (last && last.waitReason === "") fail(`${taskName(replaced)} is updated before the broken ${taskName(last)}`);
+  });
+
+/** They do not join the batch, and their failures count only once no working slot is outdated. */
+const brokenSlotsHoldUpNoOther: Invariant = (swarm, fail) => {
+  swarm.onService((service, old) => {
+    const culprit = swarm.tasks.get(/termination of task (\w+)/.exec(service.updateStatus?.message ?? "")?.[1] ?? "");
+    if (!old || !culprit || old.updateStatus?.state !== UpdateStatus_UpdateState.UPDATING) return;
+    const isBroken = brokenSlots(swarm, old).some((slot) => swarm.slotOf(slot[0] as Task) === swarm.slotOf(culprit));
+    const [waiting] = isBroken ? waitingTasks(swarm, old) : [];
+    if (waiting) fail(`the failure of the broken ${taskName(culprit)} keeps the update from ${taskName(waiting)}`);
+  });
+  const find = () =>
+    swarm.view.all("service").flatMap((service) => {
+      if (!isRollingOut(service) || hasCertainlyPassed(swarm, service)) return [];
+      const broken = brokenSlots(swarm, service);
+      const hasEndedItsTurn = (slot: Task[]) => slot.some((task) => !isOutdated(task, service) && hasExited(task));
+      if (broken.length === 0 || !broken.every(hasEndedItsTurn)) return [];
+      const waiting = waitingTasks(swarm, service);
+      const isOnlyObstacle =
+        waiting.length + broken.length === swarm.slotsOf(service).length &&
+        waiting.every((task) => !/fetch|check|can take/.test(task.waitReason));
+      return isOnlyObstacle ? waiting.slice(0, 1).map((task) => `${taskName(task)} waits for broken slots`) : [];
+    });
+  swarm.onLasting(15_000, find, fail);
+};
+
+/** Then the failure action applies. */
+const brokenSlotsFailTheUpdate: Invariant = (swarm, fail) =>
+  swarm.onService((service, old) => {
+    if (!old || !isRollingOut(old) || service.updateStatus?.state !== UpdateStatus_UpdateState.COMPLETED) return;
+    const { failureRatio, monitorMs } = rolloutOf(swarm, old);
+    const failsEarly = (task: Task) =>
+      hasFailed(task) &&
+      swarm.timesOf(task).ended <
+        Math.min(swarm.timesOf(task).givenUp, swarm.timesOf(task).running + monitorMs - REACTION_MS);
+    const failed = brokenSlots(swarm, old).find((slot) => {
+      const first = slot.find(
+        (task) => !isOutdated(task, old) && swarm.timesOf(task).created >= rolloutBeganAt(swarm, old),
+      );
+      return (
+        first && failsEarly(first) && !slot.some((task) => swarm.outside.keepsRunning(swarm.containers.get(task.id)))
+      );
+    });
+    if (failed && failureRatio === 0)
+      fail(`the update completes, although ${taskName(failed.at(-1) as Task)} still fails`);
+  });
+
+export const brokenSlotsGoFirst = allOf(brokenSlotsComeFirst, brokenSlotsHoldUpNoOther, brokenSlotsFailTheUpdate);

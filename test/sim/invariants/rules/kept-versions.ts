@@ -1,0 +1,183 @@
+/** Rule 4: a slot that a rollout on trial has not reached keeps its version, as long as that works and is safe. */
+import { isDeepStrictEqual } from "node:util";
+import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
+import type { SimContainer, SimMount } from "../../fakes/machine.ts";
+import { prerequisiteOf } from "../../scenario/workload.ts";
+import { onReplacement } from "../causes.ts";
+import { allOf, hasExited, type Invariant, isSameVersion, type Observer, REACTION_MS, taskName } from "../observer.ts";
+import { containerSpecOf, isOutdated, isPaused, isStateful, mountSourceOf, rolloutOf } from "../specs.ts";
+import {
+  continuesRollout,
+  hasCertainlyPassed,
+  isCautious,
+  MARGIN_MS,
+  passedAt,
+  rolloutBeganAt,
+  runningMs,
+  workedAt,
+} from "../trials.ts";
+import { BatchMembers, isProtected } from "./batch-members.ts";
+
+/** A restart with the kept version must be `Running` for this long. */
+const RECOVERY_MS = 60_000;
+
+/** The states of its service that the task's creation may have been decided in. */
+const servicesAtCreation = (swarm: Observer, task: Task): (Service | undefined)[] =>
+  swarm.services.between(task.serviceId, swarm.timesOf(task).created - REACTION_MS, swarm.timesOf(task).created);
+
+/** Whether the task was created with another version than the spec's. */
+const isKept = (swarm: Observer, task: Task): boolean =>
+  servicesAtCreation(swarm, task).every((service) => service && isOutdated(task, service));
+
+/** `skein.after` and the wait for a pinned slot's data keep earlier versions by their own rules. */
+function mayKeepForOtherReason(swarm: Observer, task: Task, service: Service): boolean {
+  const { name, definition } = swarm.intentOf(service);
+  const hasOwnConstraints = !isDeepStrictEqual(
+    task.spec?.placement?.constraints ?? [],
+    service.spec?.task?.placement?.constraints ?? [],
+  );
+  return prerequisiteOf(name, definition) !== undefined || (definition.stay === true && hasOwnConstraints);
+}
+
+function canRunAgain(swarm: Observer, task: Task, service: Service): boolean {
+  const { image = "", imagePin, registryImage, secrets = [] } = containerSpecOf(task.spec) ?? {};
+  const networks = service.spec?.task?.networks.map(({ target }) => target) ?? [];
+  return (
+    Boolean(image.includes("@") || imagePin || registryImage?.digest) &&
+    secrets.every(({ secretId }) => swarm.view.get("secret", secretId)) &&
+    (task.spec?.networks ?? []).every(({ target }) => networks.includes(target))
+  );
+}
+
+/** Whether a later version may have started on data that the task writes, or that its successor would. */
+function mayBeOvertaken(swarm: Observer, task: Task, service: Service): boolean {
+  const { mount, stay, mode } = swarm.intentOf(task).definition;
+  const staysOnNode = hasExited(task) && (stay || mode) && swarm.isAvailable(task.nodeId);
+  const isLocal = staysOnNode && (mount === "volume" || mount === "shared volume");
+  return swarm.historyOf(service.id).some((other) => {
+    const isLater = (other.specVersion?.index ?? 0n) > (task.specVersion?.index ?? 0n) || !isOutdated(other, service);
+    if (!isLater || !swarm.containers.has(other.id) || !isStateful(task) || !isStateful(other)) return false;
+    return mountSourceOf(other) === mountSourceOf(task) && (!isLocal || other.nodeId === task.nodeId);
+  });
+}
+
+const unreachedSlotsContinue: Invariant = (swarm, fail) => {
+  const batch = new BatchMembers(swarm);
+  /** The versions of each service that have passed their trials. */
+  const passed = new Set<string>();
+  swarm.onService(
+    (_, old) => old && hasCertainlyPassed(swarm, old) && passed.add(`${old.id} ${old.specVersion?.index}`),
+  );
+  onReplacement(swarm, (task, replaced, service) => {
+    if (!isOutdated(replaced, service) || swarm.isFailedFetch(task) || !isCautious(swarm, service)) return;
+    if (!passed.has(`${service.id} ${replaced.specVersion?.index}`) || !isProtected(swarm, service)) return;
+    const { before, after } = swarm.neighboursOf(replaced);
+    const since = swarm.timesOf(before.findLast((other) => !isSameVersion(other, replaced)) ?? replaced).created;
+    const isReached =
+      after.length > 1 ||
+      swarm
+        .historyOf(service.id)
+        .some(
+          (other) =>
+            other.id !== task.id &&
+            swarm.slotOf(other) === swarm.slotOf(task) &&
+            swarm.timesOf(other).created >= since &&
+            (other.specVersion?.index ?? 0n) > (replaced.specVersion?.index ?? 0n),
+        );
+    if (isReached || !swarm.recentServices(service.id).every((recent) => isSameVersion(recent, service))) return;
+    const { turns, failureRatio } = rolloutOf(swarm, service);
+    const others = batch.of(service);
+    others.delete(swarm.slotOf(task));
+    const hasNoTurn =
+      failureRatio === 0 &&
+      others.size >= turns &&
+      workedAt(swarm, replaced, rolloutBeganAt(swarm, service) - REACTION_MS);
+    if (!hasNoTurn && !swarm.recentServices(service.id).every(isPaused)) return;
+    const mayHaveRelapsed =
+      !servicesAtCreation(swarm, replaced).every((stored) => stored && isSameVersion(replaced, stored)) &&
+      hasExited(replaced) &&
+      !(runningMs(swarm, replaced) > RECOVERY_MS + 2 * MARGIN_MS && swarm.isPrompt(swarm.timesOf(replaced).running));
+    if (mayHaveRelapsed || swarm.didSince(swarm.decidedSince, "release")) return;
+    if (canRunAgain(swarm, replaced, service) && !mayBeOvertaken(swarm, replaced, service))
+      fail(`${taskName(replaced)} loses its version to ${taskName(task)}, outside its turn`);
+  });
+};
+
+/** No slot keeps its version without the rules, after the trial, or after a restart that did not last. */
+const keptVersionsAreJustified: Invariant = (swarm, fail) =>
+  swarm.onTask((task, old) => {
+    const service = !old && swarm.view.get("service", task.serviceId);
+    if (!service || service.jobStatus || !isOutdated(task, service) || mayKeepForOtherReason(swarm, task, service))
+      return;
+    const recent = swarm.recentServices(service.id);
+    if (
+      !recent.every(
+        (stored) => isSameVersion(stored, service) && isCautious(swarm, stored) === isCautious(swarm, service),
+      )
+    )
+      return;
+    const refuse = (why: string) => fail(`${taskName(task)} keeps its version ${why}`);
+    if (!isCautious(swarm, service)) return refuse("in a rollback, under continue or with the label");
+    if (passedAt(swarm, service) < swarm.decidedSince) return refuse("although the rollout has passed");
+    const [crashed, restart] = swarm.neighboursOf(task).before.slice(-2);
+    if (!crashed || !restart || !hasExited(crashed) || !hasExited(restart) || swarm.predatesRestore(crashed)) return;
+    const { created, running, ended, givenUp } = swarm.timesOf(restart);
+    const isRestart =
+      isKept(swarm, restart) && swarm.timesOf(crashed).ended <= created && created > rolloutBeganAt(swarm, service);
+    if (isRestart && ended < givenUp && ended - running < RECOVERY_MS - 2 * MARGIN_MS && swarm.isPrompt(created))
+      refuse(`although its restart ${taskName(restart)} did not last`);
+  });
+
+const isLocal = ({ kind }: SimMount): boolean => kind === "volume" || kind === "bind";
+
+/** A local volume or a directory on another node is other data. */
+const sharesData = (first: SimContainer, second: SimContainer): boolean =>
+  first.mounts.some(
+    (mount) =>
+      mount.writable &&
+      mount.kind !== "socket" &&
+      second.mounts.some(({ source, writable }) => writable && source === mount.source) &&
+      (!isLocal(mount) || first.host === second.host),
+  );
+
+/** Only a rollback or a deploy starts an earlier version on data that a new process has started on. This covers pinned services. */
+const slotsNeverGoBack: Invariant = (swarm, fail) => {
+  /** By service, since when the starts of new processes count: a rollout inherits them from one that has not passed. */
+  const countedSince = new Map<string, number>();
+  swarm.onService((service, old) => {
+    const isInherited =
+      old && isCautious(swarm, service) && (continuesRollout(old, service) || isProtected(swarm, old));
+    if (!isInherited && !isSameVersion(service, old)) countedSince.set(service.id, swarm.now);
+  });
+  swarm.onContainer("start", (container, task) => {
+    const service = swarm.view.get("service", task.serviceId);
+    if (!service || !isCautious(swarm, service) || !isOutdated(task, service) || !isKept(swarm, task)) return;
+    const { created } = swarm.timesOf(task);
+    if (!swarm.isPrompt(created) || swarm.didSince(0, "restore")) return;
+    const { name, definition } = swarm.intentOf(service);
+    if (prerequisiteOf(name, definition)) return;
+    const newer = swarm.historyOf(service.id).find((other) => {
+      const process = swarm.containers.get(other.id);
+      const times = swarm.timesOf(other);
+      if (process?.startedAt === undefined || times.created < (countedSince.get(service.id) ?? 0)) return false;
+      const isNewer = (other.specVersion?.index ?? 0n) > (task.specVersion?.index ?? 0n) && !isKept(swarm, other);
+      // The managers must have heard of the start.
+      const isKnown = Math.min(times.running, times.ended) < created - MARGIN_MS;
+      if (
+        !isNewer ||
+        !isKnown ||
+        !isOutdated(task, { ...service, spec: service.spec && { ...service.spec, task: other.spec } })
+      )
+        return false;
+      const hasTakenSlot =
+        other.id === swarm.neighboursOf(task).before.at(-1)?.id &&
+        !rolloutOf(swarm, service).startFirst &&
+        !other.startFirst &&
+        times.givenUp >= created;
+      return hasTakenSlot || sharesData(container, process);
+    });
+    if (newer) fail(`${taskName(task)} returns to an earlier version after ${taskName(newer)} has started`);
+  });
+};
+
+export const unreachedSlotsKeepTheirVersion = allOf(unreachedSlotsContinue, keptVersionsAreJustified, slotsNeverGoBack);

@@ -1,0 +1,133 @@
+/** One deliberate fault for each clause of the rules of a rollout. `mutate.ts --rules` checks that a default seed finds each. */
+
+export interface RuleMutation {
+  readonly clause: string;
+  /** Below `src/swarm/manager/orchestrator`. */
+  readonly file: string;
+  /** An expression without side effects, and what replaces its first occurrence. */
+  readonly from: string;
+  readonly to: string;
+  /** The seed that found it last time, which is tried first. A negative one is that of a comparison. */
+  readonly seed?: number;
+}
+
+const RECORD = "rollouts/record.ts";
+const TRIAL = "rollouts/trial.ts";
+const BATCH = "rollouts/batch.ts";
+const KEPT = "rollouts/earlier-version.ts";
+const STARTED = "rollouts/started-data.ts";
+const TARGET = "rollouts/rollback-target.ts";
+const BUDGET = "slots/budget.ts";
+const RUN = "updates/update-run.ts";
+
+const mutation = (clause: string, file: string, from: string, to: string, seed?: number): RuleMutation => ({
+  clause,
+  file,
+  from,
+  to,
+  ...(seed && { seed }),
+});
+
+export const ruleMutations: readonly RuleMutation[] = [
+  mutation("1: a task must run for the monitor period", TRIAL, "trialMs(world.service)", "500"),
+  mutation(
+    "1: at most 60 s",
+    RECORD,
+    "Math.min(durationMs(spec?.update?.monitor, UPDATE_MONITOR_MS), MAX_TRIAL_MS)",
+    "durationMs(spec?.update?.monitor, UPDATE_MONITOR_MS)",
+  ),
+  mutation(
+    "1: even while paused",
+    TRIAL,
+    "hasAnyPassed(running, world)",
+    "service.updateStatus?.state !== 2 && actual",
+  ),
+  mutation("1: it passes if it completes", RECORD, "isUpdateCompleted(service)", "false"),
+  mutation("1: it passes if a task exits with 0", TRIAL, "stateOf(task) === TaskState.COMPLETE", "false"),
+  mutation(
+    "1: but only if no slot is outdated",
+    TRIAL,
+    "isEverywhere && tasks.some((task) => stateOf(task) === TaskState.COMPLETE)",
+    "tasks.some((task) => stateOf(task) === TaskState.COMPLETE)",
+  ),
+  mutation("1: passing is final", RECORD, "{ ...last, specVersion }", "{ ...actual, passed: false }"),
+  mutation("1: passing ends rules 2 and 4", RECORD, "!rollout.passed", "true"),
+  mutation("2: the batch holds parallelism slots", BUDGET, "taken < parallelism", "taken <= parallelism"),
+  mutation("2: plus tolerated failures", BUDGET, "!run.hasFailed(slot)", "true"),
+  mutation(
+    "2: the next rollout inherits the batch",
+    RECORD,
+    "{ ...last, specVersion, begun: false, failed: false }",
+    "{ ...actual, batch: [] }",
+  ),
+  mutation("2: every exit in the batch is a failure", RUN, "slotsAwaitingTrial(slots, world).length > 0", "false"),
+  mutation("2: each deploy retries the batch", BATCH, "!slots.some(isRetried)", "true"),
+  mutation("2: scaling resumes nothing", RECORD, "onlyScales(service, next, view)", "false"),
+  mutation(
+    "2: a slot out of reach leaves the batch",
+    BATCH,
+    "getsNewTask(world.node(slot.place.nodeId), world.service)",
+    "true",
+  ),
+  mutation("3: broken slots go first", BUDGET, "!isWorking(slot, world)", "false"),
+  mutation("3: they do not join the batch", "service.ts", "!isWorking(slot, world)", "false"),
+  mutation("3: their failures wait for the working slots", RUN, "this.#alreadyBroken.has(key)", "false"),
+  mutation("3: and then count", RUN, "this.#deferred.size > 0", "false"),
+  mutation("4: an unreached slot keeps its version", KEPT, "hasStoppedWorking(model, world)", "true"),
+  mutation("4: its restarts use no attempt", "slots/steps.ts", "!isKeptForTrial(task, world)", "true"),
+  mutation("4: a restart that ends early gets the spec", KEPT, "hasStoppedWorking(model, world)", "false"),
+  mutation(
+    "4: so does one that never runs",
+    KEPT,
+    "!wasRunning(task) || runTimeMs(task, wall) < MIN_KEPT_RUN_MS",
+    "wasRunning(task) && actual",
+  ),
+  mutation("4: one that has run for a minute does not", KEPT, "runTimeMs(task, wall) < MIN_KEPT_RUN_MS", "true"),
+  mutation("4: its networks must exist", KEPT, "networks.has(target)", "true"),
+  mutation(
+    "4: it keeps nothing on data that a new process has started on",
+    STARTED,
+    "start.versionKey !== key",
+    "false",
+  ),
+  mutation(
+    "4: also if it is pinned",
+    STARTED,
+    "start.versionKey !== key",
+    'actual && !service.spec.annotations.labels["skein.placement.stay"]',
+  ),
+  mutation(
+    "4: that fact is inherited",
+    RECORD,
+    "{ ...last, specVersion, begun: false, failed: false }",
+    "{ ...actual, started: [] }",
+  ),
+  mutation("4: a local volume on another node is other data", STARTED, "nodeId === start.nodeId", "true"),
+  mutation(
+    "5: a rollout that has passed is the target",
+    TARGET,
+    "passed || (begun && !failed && !continues)",
+    "begun && !failed && !continues",
+  ),
+  mutation("5: so is one that has begun", TARGET, "begun && !failed && !continues", "false"),
+  mutation("5: not one that has failed", TARGET, "!failed", "true"),
+  mutation("5: nor one that has never begun", TARGET, "begun && !failed", "!failed"),
+  mutation("5: nor one that the deploy continues", TARGET, "!continues", "true"),
+  mutation("rollbacks skip rules 2 to 4", RECORD, "!isRolledBack(service)", "true"),
+  mutation(
+    "so does continue",
+    RECORD,
+    "service.spec?.update?.failureAction !== UpdateConfig_FailureAction.CONTINUE",
+    "true",
+  ),
+  mutation("a start-first predecessor overlaps", BATCH, "!hasWorkedFor(successor, OVERLAP_MS, world)", "false"),
+  mutation("but only for 5 s", BATCH, "!hasWorkedFor(successor, OVERLAP_MS, world)", "true"),
+  mutation("and not on the host's network", BATCH, "!usesHostNetwork(task)", "true"),
+  mutation(
+    "the label turns the rules off",
+    RECORD,
+    'labelValue(spec?.annotations?.labels, "skein.update.trial") === "true"',
+    "true",
+  ),
+  mutation("scaling down keeps the working slots", "slots/scaling.ts", "a.rank - b.rank", "0"),
+];

@@ -1,0 +1,15 @@
+/** The building blocks of the generators. */
+import fc from "fast-check";
+
+export const oneOf = fc.constantFrom;
+export const yes = fc.constant(true);
+
+export const sometimes = <T>(percent: number, arbitrary: fc.Arbitrary<T>) =>
+  fc.oneof(
+    { withCrossShrink: true },
+    { weight: 100 - percent, arbitrary: fc.constant(undefined) },
+    { weight: percent, arbitrary },
+  );
+
+export const weighted = (...choices: [number, fc.Arbitrary<unknown>][]) =>
+  fc.oneof(...choices.map(([weight, arbitrary]) => ({ weight, arbitrary })));
