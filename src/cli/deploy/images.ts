@@ -23,7 +23,7 @@ import {
 import { type ImageFlags, isPullRequested, mayPull, prefersBuild, refreshAgeMs } from "./pull-policy.ts";
 import type { ServiceDraft, StackDraft } from "./translate/draft.ts";
 import { deployedImage, nodeArchitecture } from "./translate/images.ts";
-import { DEPLOY_NODE_LABEL, type DeployedService, type ServiceImage } from "./translate/inputs.ts";
+import { type DeployedService, type ServiceImage } from "./translate/inputs.ts";
 
 const namesImage = (reference: string, name: string): boolean => reference === name || reference.startsWith(`${name}@`);
 const pullKey = ({ source, image }: ServiceDraft, name = image.reference) => `${normalise(name)} ${source.platform}`;
@@ -180,10 +180,7 @@ export class ProjectImages implements AsyncDisposable {
     const ageMs = (await findManagerTag(this.#target, name))?.ageMs ?? Number.POSITIVE_INFINITY;
     if ((await readManagerClock(this.#target)) - ageMs > (record?.atMs ?? Date.parse(deployed.UpdatedAt)))
       return tagged;
-    // Without a record, the service's last update may have been an unrelated one that followed the pull.
-    const isHome = deployed.Spec.Labels[DEPLOY_NODE_LABEL] === this.#outline.swarm.nodeId;
-    if (!record && isHome && Date.parse(local.Created) > Date.parse(kept.image?.Created ?? "")) return tagged;
-    const text = `keeps its image, because this manager's ${name} was set before that was deployed`;
+    const text = `keeps its image, because this manager's ${name} was set before that was deployed; --pull upgrades it`;
     this.#outline.findings.note(`${service.place}.image`, text);
     return kept;
   }
