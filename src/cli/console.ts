@@ -9,7 +9,6 @@ import { createInterface } from "node:readline";
 import { Command, InvalidArgumentError } from "commander";
 import { invalid } from "../base/errors.ts";
 import { splitHostPort } from "../base/net/host-port.ts";
-import { startConsole } from "../console/single-user.ts";
 import { call, type EngineAddress } from "../base/engine-client.ts";
 import { hashPassword } from "../console/team/passwords.ts";
 import { contextOption, type EngineFlags, engineOf, hostOption } from "./engine-selection.ts";
@@ -109,6 +108,7 @@ const untilSignal = () =>
 
 async function serveSingleUser(target: EngineAddress, options: ConsoleFlags): Promise<void> {
   const { change = false, nodeAddress, port = PORT } = options;
+  const { startConsole } = await import("../console/single-user.ts");
   await using console = await startConsole({ target, files, port, change, nodeAddress });
   print(console.link());
   print(`${change ? "Changes are enabled." : "The console is read-only."} The link works once, for five minutes.`);
