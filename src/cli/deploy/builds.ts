@@ -17,7 +17,7 @@ import { findManagerImage, type ManagerImage, tagManagerImage } from "./manager-
 import { type ImageFlags, isPullRequested } from "./pull-policy.ts";
 import { filterQuery, readDecoded } from "./survey.ts";
 import type { ServiceDraft, StackDraft } from "./translate/draft.ts";
-import { deployedImage, nodeArchitecture } from "./translate/images.ts";
+import { imageOfLastDeploy, nodeArchitecture } from "./translate/images.ts";
 import { deployedService, deployedSpec } from "./translate/inputs.ts";
 
 const TEMPORARY_REPOSITORY = "skein-deploy-build";
@@ -125,7 +125,7 @@ export class ProjectBuilds implements AsyncDisposable {
 
   /** Returns the deployed image in place of a build with the same content for all of its platforms. */
   async #deployedEquivalent({ service, tag, image }: FinishedBuild): Promise<FinishedBuild | undefined> {
-    const deployed = deployedImage(service.existing).reference;
+    const deployed = imageOfLastDeploy(service.existing).reference;
     if (!isBuildTag(deployed) && deployed !== service.image.reference) return undefined;
     const running = await findManagerImage(this.#target, deployed);
     if (!running || !isDeepStrictEqual(contentOf(running), contentOf(image))) return undefined;

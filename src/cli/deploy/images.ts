@@ -22,8 +22,8 @@ import {
 } from "./manager-images.ts";
 import { type ImageFlags, isPullRequested, mayPull, prefersBuild, refreshAgeMs } from "./pull-policy.ts";
 import type { ServiceDraft, StackDraft } from "./translate/draft.ts";
-import { deployedImage, nodeArchitecture } from "./translate/images.ts";
-import { type DeployedService, type ServiceImage } from "./translate/inputs.ts";
+import { imageOfLastDeploy, nodeArchitecture } from "./translate/images.ts";
+import type { DeployedService, ServiceImage } from "./translate/inputs.ts";
 
 const namesImage = (reference: string, name: string): boolean => reference === name || reference.startsWith(`${name}@`);
 const pullKey = ({ source, image }: ServiceDraft, name = image.reference) => `${normalise(name)} ${source.platform}`;
@@ -79,7 +79,7 @@ export class ProjectImages implements AsyncDisposable {
 
   /** Up to 0.5, a service with `build` was built whatever its policy. An upgrade of Skein must not replace that build. */
   #keepsBuild({ name, place, source, existing }: ServiceDraft): boolean {
-    const { reference, record } = deployedImage(existing);
+    const { reference, record } = imageOfLastDeploy(existing);
     if (!source.build || record || !isBuildTag(reference) || refreshAgeMs(source) === undefined) return false;
     if (this.#flags.build === false || isPullRequested(this.#flags, name)) return false;
     const text = `applies once the deployed build has changed; to run the registry's image now, add --pull ${name}`;
@@ -110,7 +110,7 @@ export class ProjectImages implements AsyncDisposable {
     const pulled = name.replace(/@.*|$/, `@${splitReference(await this.#pull(service)).digest}`);
     const image = await findManagerImage(this.#target, pulled);
     // A tag's digest also changes with its images for other architectures, which may concern no node.
-    const { reference: own, record } = deployedImage(service.existing);
+    const { reference: own, record } = imageOfLastDeploy(service.existing);
     const isUniform = new Set(this.#outline.swarm.nodes.map(nodeArchitecture)).size === 1;
     const isSame = isUniform && own.startsWith(`${name}@`) && record?.id === shortImageId(image?.Id ?? "");
     return { reference: isSame ? own : pulled, image, isPulled: true };
@@ -127,7 +127,7 @@ export class ProjectImages implements AsyncDisposable {
   async #find(service: ServiceDraft): Promise<ChosenImage> {
     const { source, existing, place } = service;
     const name = service.image.reference;
-    const own = deployedImage(existing).reference;
+    const own = imageOfLastDeploy(existing).reference;
     // A service from `stack deploy` takes no pull that was meant for another service.
     if (!service.getsDefaults && !source.build && !(await this.#isPullDue(service)))
       return { reference: namesImage(own, name) ? own : name };
@@ -159,16 +159,17 @@ export class ProjectImages implements AsyncDisposable {
 
   /** The swarm's services that were deployed with this name, the latest first. */
   #deployedWith(name: string): DeployedService[] {
-    const since = ({ Spec, UpdatedAt }: DeployedService) => deployedImage(Spec).record?.atMs ?? Date.parse(UpdatedAt);
+    const since = ({ Spec, UpdatedAt }: DeployedService) =>
+      imageOfLastDeploy(Spec).record?.atMs ?? Date.parse(UpdatedAt);
     return this.#outline.swarm.services
-      .filter(({ Spec }) => namesImage(deployedImage(Spec).reference, name))
+      .filter(({ Spec }) => namesImage(imageOfLastDeploy(Spec).reference, name))
       .sort((first, second) => since(second) - since(first));
   }
 
   /** Keeps the deployed image, unless this manager's tag was set after the service got it. */
   async #deployedOrNewer(service: ServiceDraft, deployed: DeployedService, local: ManagerImage | undefined) {
     const name = service.image.reference;
-    const { reference, record } = deployedImage(deployed.Spec);
+    const { reference, record } = imageOfLastDeploy(deployed.Spec);
     const kept = reference.includes("@") ? await this.#withDigest(service, reference) : { reference };
     if (!local) return kept;
     if (shortImageId(local.Id) === (record?.id ?? shortImageId(kept.image?.Id ?? "")))
@@ -189,7 +190,7 @@ export class ProjectImages implements AsyncDisposable {
   async #latest(service: ServiceDraft, local: ManagerImage | undefined): Promise<ChosenImage | undefined> {
     const name = service.image.reference;
     if (name.includes("@")) return local && { reference: name, image: local };
-    const own = deployedImage(service.existing).reference;
+    const own = imageOfLastDeploy(service.existing).reference;
     const isBuildable = this.builds.isNamedBy(this.#outline.services, service);
     const newer = await this.#newerTag(name, local);
     const newerId = shortImageId(newer?.variants[0]?.id ?? "");
@@ -205,7 +206,7 @@ export class ProjectImages implements AsyncDisposable {
       return reference === name && isBuildable ? this.builds.release(name, local) : { reference, image: local };
     }
     // Up to 0.5, a deploy set no tag, so only the services of other stacks may remember the pull.
-    const other = deployedImage(this.#deployedWith(name)[0]?.Spec).reference;
+    const other = imageOfLastDeploy(this.#deployedWith(name)[0]?.Spec).reference;
     return other.includes("@") ? await this.#withDigest(service, other) : undefined;
   }
 
@@ -232,7 +233,7 @@ export class ProjectImages implements AsyncDisposable {
       isBuildTag(reference) && reference !== service.source.image,
       image,
     );
-    const { reference: own, record } = deployedImage(service.existing);
+    const { reference: own, record } = imageOfLastDeploy(service.existing);
     const isPublished = reference.includes("@");
     const isUnpublished = !isPublished && !described.isBuilt;
     const id = shortImageId(image?.Id ?? "");
@@ -263,10 +264,12 @@ export class ProjectImages implements AsyncDisposable {
   async #shouldRemember(service: ServiceDraft, reference: string, image: ManagerImage): Promise<boolean> {
     const name = service.image.reference;
     const planned = new Map([...this.#chosen].map(([{ existing }, chosen]) => [existing, chosen.reference]));
-    const references = this.#deployedWith(name).map(({ Spec }) => planned.get(Spec) ?? deployedImage(Spec).reference);
+    const references = this.#deployedWith(name).map(
+      ({ Spec }) => planned.get(Spec) ?? imageOfLastDeploy(Spec).reference,
+    );
     if (references.some((other) => namesImage(other, name) && other !== reference)) return false;
     const local = await findManagerImage(this.#target, name);
-    return !local || (local.Id === image.Id && reference !== deployedImage(service.existing).reference);
+    return !local || (local.Id === image.Id && reference !== imageOfLastDeploy(service.existing).reference);
   }
 
   [Symbol.asyncDispose](): Promise<void> {

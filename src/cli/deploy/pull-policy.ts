@@ -33,7 +33,7 @@ export const prefersBuild = (source: ComposeService, flags: ImageFlags): boolean
 
 /** The age of the manager's tag at which the file asks for another pull, or undefined if it never does. */
 export function refreshAgeMs({ pull_policy: policy }: ComposeService): number | undefined {
-  if (policy === "always") return 0;
+  if (policy === "always" || policy === "refresh") return 0;
   const period = periods[policy] ?? /^every_(.+)/.exec(policy)?.[1];
   const inSeconds = (_: string, count: string, unit: string) =>
     `${(Number(count) * (unit === "w" ? 7 : 1) * DAY_MS) / 1000}s`;

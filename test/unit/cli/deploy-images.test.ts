@@ -43,7 +43,7 @@ function translate(app: object, image: object, deployed?: { Labels?: object; Pla
 }
 
 test("a periodic pull_policy pulls once its period has passed", () => {
-  const hours = { always: 0, daily: 24, weekly: 168, every_90m: 1.5, every_1w2d3h: 219 };
+  const hours = { always: 0, refresh: 0, daily: 24, weekly: 168, every_90m: 1.5, every_1w2d3h: 219 };
   for (const [pull_policy, count] of Object.entries(hours))
     assert.equal(refreshAgeMs(sourceOf({ pull_policy })), count * HOUR_MS, pull_policy);
   for (const pull_policy of ["", "missing", "if_not_present", "never", "build"])

@@ -8,7 +8,7 @@ import type { DeployedService, SurveyedNode } from "./inputs.ts";
 const RECORD_LABEL = "skein.deployed.image";
 
 /** The image that the last deploy gave a service, as the stack file spelled it, and the record of that if it has one. */
-export function deployedImage(spec: DeployedService["Spec"] | undefined) {
+export function imageOfLastDeploy(spec: DeployedService["Spec"] | undefined) {
   const record = labelValue(spec?.Labels, RECORD_LABEL);
   return { reference: spec?.Labels["com.docker.stack.image"] ?? "", record };
 }
@@ -46,7 +46,7 @@ function warnOfUpgrade({ image, existing, labels, source, storage, place }: Serv
   const name = withoutDigest(image.reference);
   const isPinned = labelValue({ ...labels, ...source.deploy.labels }, "skein.placement.stay") === "true";
   const hasData = isPinned || storage.some((mount) => mount.isWritable && !isSocketMount(mount));
-  if (!hasData || name !== withoutDigest(deployedImage(existing).reference)) return;
+  if (!hasData || name !== withoutDigest(imageOfLastDeploy(existing).reference)) return;
   findings.note(
     `${place}.image`,
     `warning: ${name} now names another image, which will open this service's data. It may be a new major version, ` +
