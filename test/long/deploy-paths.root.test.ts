@@ -65,6 +65,7 @@ describe("a project's paths", { concurrency: 2 }, () => {
     assert.match(unchanged, /different: \.\/conf\/site.*Nothing needs to change/s);
     assert.deepEqual(await first.taskIds(), tasks);
 
+    assert.match(await second.shell("skein compose restart 2>&1"), /--overwrite \S+\/conf\/site\n/);
     const replaced = await second.deploy("--yes", "--overwrite=conf/site");
     assert.equal(await inTask("cat /data/rows /conf/*; ls -A /conf"), "livetwosite\n");
     assert.equal(await onHost("manager", `cat ${/is kept as (\S+)/.exec(replaced)?.[1]}`), "one");

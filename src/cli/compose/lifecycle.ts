@@ -1,7 +1,9 @@
 /** `skein compose stop`, `start` and `restart`. */
+import { shellWord } from "../../base/quoting.ts";
 import type { EngineAddress } from "../../base/engine-client.ts";
 import { DockerClients } from "../deploy/clients.ts";
 import type { ComposeFlags } from "../deploy/compose.ts";
+import { editedCopies } from "./edited-copies.ts";
 import { editedFiles } from "./edited-files.ts";
 import { namedMembers, withDependencies, withRestartedDependents } from "./members.ts";
 import { findProject, isStoppable, requireDeployed } from "./project.ts";
@@ -40,6 +42,10 @@ export async function changeProject(
   if (action === "restart") {
     for (const { path, name } of await editedFiles(project, members))
       control.say(`warning: ${path} differs from the copy that ${name} has; run skein deploy to apply it`);
+    for (const { path, name } of await editedCopies(project, members))
+      control.say(
+        `warning: ${path} differs from the copy that ${name} has; to apply it, run skein deploy --overwrite ${shellWord(path)}`,
+      );
   }
   await startAndWait(control, members, action);
 }

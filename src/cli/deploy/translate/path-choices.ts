@@ -80,7 +80,7 @@ const isWritable = ({ uses }: ProjectPath): boolean => uses.some((use) => use.is
 const contains = (outer: ProjectPath, inner: ProjectPath): boolean =>
   outer !== inner && isPathWithin(outer.nodePath, inner.nodePath);
 
-function differences(local: PathSummary, node: PathSummary) {
+export function fileDifferences(local: PathSummary, node: PathSummary) {
   const ours = new Map(local.files.map(({ name, signature }) => [name, signature]));
   const theirs = new Map(node.files.map(({ name, signature }) => [name, signature]));
   return {
@@ -95,7 +95,7 @@ function differences(local: PathSummary, node: PathSummary) {
 const isIdentical = (local: PathSummary, node: PathSummary): boolean =>
   local.kind === node.kind &&
   [local, node].every(({ isListed, isRead }) => isListed && isRead) &&
-  Object.values(differences(local, node)).flat().length === 0;
+  Object.values(fileDifferences(local, node)).flat().length === 0;
 
 /** What the decision about one path depends on. */
 interface PathCase {
@@ -211,7 +211,7 @@ function keepNodeContent({ path, choice, isSettled, needsChoice, nodes, add, fai
 
 function differenceNotes(path: ExaminedPath, found: PathSummary, where: string): string[] {
   const { key, local } = path;
-  const { changed, onlyHere, onlyThere } = differences(local, found);
+  const { changed, onlyHere, onlyThere } = fileDifferences(local, found);
   const named = (names: readonly string[]) => shown(names.map((name) => (name ? `${key}/${name}` : key)));
   // A service's own files in a writable directory are no difference in settings.
   const surplus = isWritable(path) ? [] : onlyThere;
