@@ -45,7 +45,10 @@ describe("a project's paths", { concurrency: 2 }, () => {
     await first.shell("chown -R 70:71 data && chmod 700 data && ln -s /etc/passwd data/link");
     const refused = await first.tryDeploy("--yes");
     assert.match(refused.stderr, /2 problems.*--copy \.\/data.*--copy \.\/app\.ini/s);
-    assert.match(await first.deploy("--dry-run", "--copy=."), /Directory: \/srv\/skein\/shop on manager/);
+    assert.match(
+      await first.shell("ln -s shop ../link && cd ../link && skein deploy -p shop --dry-run --copy ."),
+      /Directory: \/srv\/skein\/shop on manager.*copy +\.\/data/s,
+    );
     await onHost("manager", "test ! -e /srv/skein/shop");
 
     const plan = await first.deploy("--yes", "--copy=data", "--copy=./app.ini");

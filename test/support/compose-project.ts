@@ -4,6 +4,7 @@ import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import { packageRoot } from "../../src/base/installation.ts";
+import { projectRecordName } from "../../src/cli/deploy/project-record.ts";
 import { type ProcessOutput, runCommand } from "../../src/lab/process.ts";
 import type { TestLab } from "./lab.ts";
 import { newerCli } from "./newer-clients.ts";
@@ -89,6 +90,7 @@ export class LabProject implements AsyncDisposable {
 
   async [Symbol.asyncDispose](): Promise<void> {
     await this.#lab.try("manager", "stack", "rm", this.#name);
+    await this.#lab.try("manager", "config", "rm", projectRecordName(this.#name));
     rmSync(this.#root, { recursive: true, force: true });
   }
 }

@@ -23,7 +23,7 @@ import {
   type PathChoices,
   type PathStep,
 } from "./translate/path-choices.ts";
-import { isRelativeKey, nodesOfService } from "./translate/paths.ts";
+import { isRelativeKey, nodesOfService, spelledDirectory } from "./translate/paths.ts";
 
 export interface PathFlags {
   readonly nodeDirectory?: string;
@@ -104,7 +104,7 @@ async function examinePaths(target: EngineAddress, stack: StackDraft, choices: P
 /** Adds its problems and notes to the stack's findings. */
 export async function planProjectPaths(target: EngineAddress, stack: StackDraft, flags: PathFlags): Promise<PathPlan> {
   const { swarm, findings, location } = stack;
-  const choices = parseChoices(flags, stack.directory);
+  const choices = parseChoices(flags, spelledDirectory(stack));
   const { own, foreign } = await examinePaths(target, stack, choices);
   const steps = [
     ...own

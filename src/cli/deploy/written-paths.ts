@@ -24,7 +24,8 @@ const mountedPaths = ({ services, volumes }: ComposeProject): string[] =>
  */
 export async function readWrittenPaths(loaded: LoadedProject, scratch: string): Promise<Map<string, string>> {
   const { project, directory } = loaded;
-  if (mountedPaths(project).length === 0) return new Map();
+  const originals = mountedPaths(project);
+  if (originals.length === 0) return new Map();
   const root = join(scratch, "root");
   const home = join(scratch, "home");
   using links = new DisposableStack();
@@ -41,13 +42,14 @@ export async function readWrittenPaths(loaded: LoadedProject, scratch: string): 
     .compose([`--project-directory=${join(root, directory)}`, "config", "--format=json"], { env })
     .catch(() => "{}");
   const linked = mountedPaths(decodeProject(JSON.parse(config.split("$$").join("$")), new DeployFindings()));
-  const written = new Map(linked.map((path) => [resolve(path), resolve(path)]));
-  for (const path of linked) {
-    if (isPathWithin(home, path)) written.set(join(homedir(), relative(home, path)), join("~", relative(home, path)));
-  }
-  for (const path of linked.filter((candidate) => isPathWithin(root, candidate))) {
-    const original = join("/", relative(root, path));
-    written.set(original, relativeKey(directory, original));
+  const written = new Map<string, string>();
+  // The two lists are paired by position. Compose may have reached the directory by another name than this process.
+  for (const [index, original] of originals.length === linked.length ? originals.entries() : []) {
+    const path = linked[index] ?? original;
+    if (isPathWithin(root, path)) written.set(resolve(original), relativeKey(join(root, directory), path));
+    else if (written.get(resolve(original))?.startsWith(".")) continue;
+    else if (isPathWithin(home, path)) written.set(resolve(original), join("~", relative(home, path)));
+    else if (!written.has(resolve(original))) written.set(resolve(original), resolve(original));
   }
   return written;
 }

@@ -103,6 +103,7 @@ test("an existing project keeps its paths from any client, and new paths join th
   for (const swarm of [deployed(earlier), deployed(earlier, "shop_former"), { containers: [container] }, record])
     for (const isRemote of [true, false])
       assert.deepEqual(sources(mounts, { swarm, isRemote }), [...earlier, "/opt/shop/new", "/root/b"]);
+  assert.deepEqual(sources(["./data"], { swarm: deployed(["/opt/./data/"]) }), ["/opt/./data/"]);
   const reported = { containers: [{ ...container, nodeId: THERE, directory: "/etc" }] };
   assert.deepEqual(sources(["./data"], { swarm: reported }), ["/srv/skein/shop/data"]);
   assert.deepEqual(translate(["./data"], { swarm: recorded("/opt", {}, THERE) }).services[0]?.constraints, [
@@ -189,7 +190,12 @@ test("empty directories need nothing, settings are copied, and differences are n
     "create ./a\ncreate ./b\ncopy ./c",
   );
   assert.equal(await decide(["./a"], { "a/sub/": "" }, {}), "copy ./a");
-  assert.match(await decide(["./c:ro"], {}, {}), /REFUSED.*neither/);
+  assert.equal(await decide(["./c:ro"], {}, {}), "create ./c");
+  const Spec = { Name: "shop_app", TaskTemplate: { ContainerSpec: { Configs: [{ File: { Name: "/0" } }] } } };
+  assert.equal(
+    translate(["./c:ro"], { swarm: { services: [deployedService({ Spec }, "")] } }).paths[0]?.mayCreate,
+    false,
+  );
   assert.match(await decide(["./c:ro"], { "c/f": "1" }, undefined), /REFUSED.*it is down/);
   assert.doesNotMatch(await decide(["./c:ro"], { "c/f": "1" }, undefined, {}, true), /REFUSED/);
   assert.match(

@@ -30,6 +30,7 @@ export const deployedSpec = struct({
       Healthcheck: struct({ StartPeriod: int, StartInterval: int }),
       Mounts: list(mount),
       Secrets: list(struct({ File: struct({ Name: str }) })),
+      Configs: list(struct({ File: struct({ Name: str }) })),
     }),
     Placement: struct({ Constraints: list(str), Platforms: list(struct({ Architecture: str, OS: str })) }),
     Networks: list(struct({ Aliases: list(str) })),

@@ -126,10 +126,11 @@ function translateMount(mount: ComposeMount, service: ServiceDraft, stack: Stack
 /** Returns the path on the node. */
 function prepareBind(mount: ComposeMount, service: ServiceDraft, stack: StackDraft): string {
   const { source: clientPath, read_only } = mount;
-  const source = usePath(
-    { clientPath, service, isWritable: !read_only, mayCreate: mount.bind.create_host_path },
-    stack,
-  );
+  // An empty directory must not take the place of a deployed file that this client lacks.
+  const { Configs = [], Secrets = [] } = service.existing?.TaskTemplate.ContainerSpec ?? {};
+  const mayCreate =
+    mount.bind.create_host_path && ![...Configs, ...Secrets].some(({ File }) => File.Name === mount.target);
+  const source = usePath({ clientPath, service, isWritable: !read_only, mayCreate }, stack);
   const existing = existingMounts(service).find(({ Source }) => Source === literalText(service, source));
   const file = stack.fileAt(clientPath);
   // If only the client has the path, the task must fail instead of getting an empty directory.

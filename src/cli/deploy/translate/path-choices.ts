@@ -261,7 +261,7 @@ function fillVacantPath(decision: PathCase, { isRemote }: StackDraft): void {
     // A path that has disappeared under a service may be on a disk that is not mounted, so it is not created again.
     addEach(() => "empty");
     if (hasContent(local)) note(`${where} is empty, unlike on this machine; to fill it, add --copy ${word}`);
-  } else if (local.kind === "empty" || choice === "--use-node" || uses.some((use) => use.isWritable && use.mayCreate)) {
+  } else if (local.kind === "empty" || choice === "--use-node" || uses.some((use) => use.mayCreate)) {
     addEach(() => "create");
   } else {
     fail(

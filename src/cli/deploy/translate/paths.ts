@@ -53,6 +53,12 @@ function splitKey(key: string): { base: string; rest: string } {
 
 export const isRelativeKey = (key: string): boolean => !key.startsWith("/");
 
+/** The client's directory as Compose spells it, which may lead through a symbolic link. */
+export function spelledDirectory({ paths, directory }: StackDraft): string {
+  const use = paths.find(({ key }) => splitKey(key).base === ".");
+  return use ? use.clientPath.slice(0, use.clientPath.length - splitKey(use.key).rest.length) || "/" : directory;
+}
+
 export function nodesOfService(service: ServiceDraft, { swarm }: TranslationInputs): string[] {
   const isTied = service.getsDefaults && !choosesItsNodes(service) && !isBackupJob(service);
   return isTied ? [service.homeNodeId] : allowedNodeIds(service.source, swarm);
@@ -138,21 +144,21 @@ function defaultDirectory(keys: readonly string[], { project, directory, isRemot
 }
 
 /** Returns the path that a client's path stands for on the nodes. */
-function nodePathOf(clientPath: string, stack: StackDraft): string {
+function nodePathOf(clientPath: string, service: ServiceDraft, stack: StackDraft): string {
   const { location, project, isRemote, findings } = stack;
   const key = pathKeyOf(clientPath, stack);
   if (!isRelativeKey(key)) return clientPath;
   const { base, rest } = splitKey(key);
   const home = location.home ?? (isRemote ? posix.join(location.directory, HOME_DIRECTORY) : undefined);
-  const fresh = base === "~" ? (home ? posix.join(home, rest) : clientPath) : posix.resolve(location.directory, key);
-  const path = location.known.get(key) ?? fresh;
+  const isOwnDirectory = !isRemote && location.directory === stack.directory;
+  const mapped = base === "~" ? home && posix.join(home, rest) : !isOwnDirectory && posix.join(location.directory, key);
+  const path = location.known.get(key) ?? posix.resolve(mapped || clientPath);
   const own = posix.join(PROJECTS_DIRECTORY, project.name);
   if (!location.known.has(key) && base !== "~" && isPathWithin(own, location.directory) && !isPathWithin(own, path))
     findings.fail(key, `it would lead out of ${own} to ${path}; use an absolute path, or a path within the project`);
-  // The deployed spelling stays, such as with a final slash, because another would restart the service.
-  const spelled = clientPath.endsWith("/") ? `${path}/` : path;
-  const deployed = stack.services.flatMap(({ existing }) => deployedMounts(existing));
-  return deployed.some((mount) => mount.spelled === spelled) ? spelled : path;
+  // The deployed spelling stays, such as one with a final slash, because another would restart the service.
+  const spellings = deployedMounts(service.existing).flatMap((mount) => (mount.path === path ? mount.spelled : []));
+  return spellings.includes(clientPath) ? clientPath : (spellings[0] ?? path);
 }
 
 /** Refuses to start at a new path while a worker's container, which does not decide, shows the data at another. */
@@ -173,7 +179,7 @@ function checkUnbelievedMounts(key: string, nodePath: string, service: ServiceDr
 
 /** Registers a use of a client's path, and returns the path to mount. */
 export function usePath(use: Omit<PathUse, "key" | "nodePath" | "isDeployed">, stack: StackDraft): string {
-  const path = nodePathOf(use.clientPath, stack);
+  const path = nodePathOf(use.clientPath, use.service, stack);
   const key = pathKeyOf(use.clientPath, stack);
   const nodePath = posix.resolve(path);
   checkUnbelievedMounts(key, nodePath, use.service, stack);
