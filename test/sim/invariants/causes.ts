@@ -1,7 +1,7 @@
 /** The table of causes in `docs/internals/slots.md`: whether each may have applied to a task when the leader decided. */
 import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { JOB } from "../scenario/workload.ts";
+import { fullName, JOB } from "../scenario/workload.ts";
 import { hasExited, isDown, isDraining, isSameVersion, isUp, type Observer } from "./observer.ts";
 import {
   awaitsItsData,
@@ -21,7 +21,7 @@ import {
 } from "./specs.ts";
 
 /** A volume move or a backup job has needed the task's volume since then. */
-export const isNeededForVolume = (swarm: Observer, task: Task, since = swarm.decidedSince): boolean =>
+const isNeededForVolume = (swarm: Observer, task: Task, since = swarm.decidedSince): boolean =>
   swarm.volumeMoves
     .since("", since)
     .flatMap((moves) => moves ?? [])
@@ -29,6 +29,17 @@ export const isNeededForVolume = (swarm: Observer, task: Task, since = swarm.dec
       ({ sourceNodeId, stoppedAt, resumedAt, volumes }) =>
         sourceNodeId === task.nodeId && stoppedAt && !resumedAt && volumes.includes(mountSourceOf(task)),
     );
+
+/** `skein compose stop` or `restart` has named the task's service since then. */
+const wasStoppedOnRequest = (swarm: Observer, task: Task, since = swarm.decidedSince): boolean =>
+  swarm.services.since(task.serviceId, since).some((service) => service?.stopped) ||
+  swarm.operator.history.some(
+    (one) => one.do === "restart" && one.at >= since && fullName(one.service) === task.serviceAnnotations?.name,
+  );
+
+/** Whether the operator has asked for something that replaces the task, whatever its restart policy. */
+export const isStopRequested = (swarm: Observer, task: Task, since = swarm.decidedSince): boolean =>
+  isNeededForVolume(swarm, task, since) || wasStoppedOnRequest(swarm, task, since);
 
 export function isEvicted(swarm: Observer, task: Task): boolean {
   const specs = swarm
@@ -105,7 +116,7 @@ function mayNotStay(swarm: Observer, task: Task): boolean {
 
 /** Whether a cause applies that waits for no turn. */
 export const mustStopAtOnce = (swarm: Observer, task: Task): boolean =>
-  isNeededForVolume(swarm, task) || isEvicted(swarm, task) || failsOver(swarm, task) || mayNotStay(swarm, task);
+  isStopRequested(swarm, task) || isEvicted(swarm, task) || failsOver(swarm, task) || mayNotStay(swarm, task);
 
 export const isUpdated = (swarm: Observer, task: Task): boolean =>
   swarm

@@ -1,7 +1,7 @@
 /** A node that is silent for less than Docker's timeout loses a task only to a replacement that is ready to take over. */
 import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { isEvicted, isNeededForVolume, isOnDrainedNode, isRebalanced, isUpdated, wasWorking } from "./causes.ts";
+import { isEvicted, isStopRequested, isOnDrainedNode, isRebalanced, isUpdated, wasWorking } from "./causes.ts";
 import {
   type Invariant,
   isDown,
@@ -17,7 +17,7 @@ import { isStateful, RETURN_MS } from "./specs.ts";
 
 const hasOtherCause = (swarm: Observer, task: Task): boolean =>
   isRebalanced(task) ||
-  [isEvicted, isNeededForVolume, isOnDrainedNode, isUpdated].some((applies) => applies(swarm, task));
+  [isEvicted, isStopRequested, isOnDrainedNode, isUpdated].some((applies) => applies(swarm, task));
 
 export const silentNodesKeepTheirTasks: Invariant = (swarm, fail) =>
   swarm.onTask((task, old) => {

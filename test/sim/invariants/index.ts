@@ -18,6 +18,7 @@ import * as keptVersions from "./rules/kept-versions.ts";
 import * as rollbackTarget from "./rules/rollback-target.ts";
 import * as trial from "./rules/trial.ts";
 import * as scaling from "./scaling.ts";
+import * as serviceStop from "./service-stop.ts";
 import * as starts from "./starts.ts";
 import * as stops from "./stops.ts";
 import * as updateChecks from "./update-checks.ts";
@@ -43,6 +44,7 @@ export const invariants: Record<string, Invariant> = {
   ...restarts,
   ...rollbackTarget,
   ...scaling,
+  ...serviceStop,
   ...starts,
   ...stops,
   ...trial,

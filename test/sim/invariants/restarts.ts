@@ -2,7 +2,7 @@
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { isJob } from "../scenario/workload.ts";
-import { isNeededForVolume } from "./causes.ts";
+import { isStopRequested } from "./causes.ts";
 import {
   hasExited,
   hasFailed,
@@ -41,12 +41,12 @@ function restartedBy(swarm: Observer, task: Task): Task | undefined {
   // A successor that existed before the exit takes over, as in a rebalance.
   if (replacedAt < ended) return undefined;
   const wasSuccessor = before.some((one) => one !== last && swarm.timesOf(one).givenUp >= replacedAt);
-  if (ended >= givenUp || wasSuccessor || isNeededForVolume(swarm, last, created)) return undefined;
+  if (ended >= givenUp || wasSuccessor || isStopRequested(swarm, last, created)) return undefined;
   const isUnchanged = swarm.services.since(task.serviceId, created).every((service) => isSameVersion(last, service));
   const isSuitable = swarm.nodes
     .since(last.nodeId, created)
     .every((node) => !isDown(node) && !isDraining(node) && meetsConstraints(last.spec, node));
-  return isUnchanged && isSuitable && !swarm.didSince(created, "release") ? last : undefined;
+  return isUnchanged && isSuitable && !swarm.didSince(created, "release", "start", "restart") ? last : undefined;
 }
 
 export const restartsFollowThePolicy: Invariant = (swarm, fail) =>

@@ -3,7 +3,7 @@ import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import {
   failsOver,
-  isNeededForVolume,
+  isStopRequested,
   isOnDrainedNode,
   isRebalanced,
   isUpdated,
@@ -84,7 +84,7 @@ export const everyStopHasACause: Invariant = (swarm, fail) => {
     fail(`${taskName(task)} is stopped without a cause, or too early`);
   });
   onReplacement(swarm, (_, replaced, service) => {
-    if (!wasWorking(swarm, replaced) || isUpdated(swarm, replaced) || isNeededForVolume(swarm, replaced)) return;
+    if (!wasWorking(swarm, replaced) || isUpdated(swarm, replaced) || isStopRequested(swarm, replaced)) return;
     const isReleased = swarm.didSince(swarm.decidedSince, "release");
     // The slot's last attempt was a release that has been withdrawn, so the slot is still due for the current spec.
     const lastAttempt = swarm.neighboursOf(replaced).after.at(-2);

@@ -55,6 +55,8 @@ export interface MoveReport {
 export class Operator {
   readonly reports: Emitter<MoveReport>;
   readonly plans: Emitter<RebalanceView>;
+  /** The ID of each service for which `skein compose stop` would return. */
+  readonly confirmedStops = new Emitter<string>((error) => this.#cluster.errors.push(error));
   /** What each prune has deleted. */
   readonly prunes: Emitter<{ nodeId: string; volumes: string[]; imageIds: string[] }>;
   /** Each operation so far, with the time at which it began. */
@@ -248,6 +250,11 @@ export class Operator {
         this.#moveId = (await this.call("POST", `/skein/v1${path}/move?slot=1&node=${node}`)).id;
         return;
       }
+      case "stop":
+        await this.call("POST", `/skein/v1${path}/stop`);
+        return void this.#followStop((await this.call("GET", path)).ID);
+      case "start":
+      case "restart":
       case "pin":
       case "unpin":
         return this.call("POST", `/skein/v1${path}/${operation.do}`);
@@ -344,6 +351,14 @@ export class Operator {
     const volumes = [...machine.volumes.keys()].filter((name) => !used.includes(name) && !machine.isSealed(name));
     for (const name of volumes) machine.volumes.delete(name);
     this.prunes.emit({ nodeId, volumes, imageIds });
+  }
+
+  async #followStop(id: string): Promise<void> {
+    for (; this.#cluster.view.get("service", id)?.stopped; await sleep(this.#cluster.time, POLL_MS)) {
+      const activity = await this.tolerate(this.call("GET", `/skein/v1/services/${id}/activity`));
+      if (activity?.stopped && activity.tasks.length === 0 && this.#cluster.view.get("service", id)?.stopped)
+        return this.confirmedStops.emit(id);
+    }
   }
 
   /** Polls in the background, as `skein node drain` and `skein rebalance` do. */

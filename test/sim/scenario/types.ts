@@ -18,6 +18,8 @@ export type ServiceOperation = { readonly service: ServiceName } & (
       readonly writesNothing?: boolean;
       readonly consents?: boolean;
     }
+  /** As with `skein compose`. */
+  | { readonly do: "stop" | "start" | "restart" }
   | { readonly do: "restore an old copy" }
   /** To the host that its pin names, which may have rejoined. */
   | { readonly do: "repin" }
