@@ -1,4 +1,5 @@
 # A database with a nightly backup, retention and a manual restore; docs/backups.md explains them.
+# The database is stopped during each backup; pg-dump.yml avoids that.
 # Create the repository first. No job does, so that a backup fails if the share is not mounted.
 version: "3.9"
 

@@ -55,7 +55,7 @@ test("a new database is backed up", async () => {
   const example = readFileSync(new URL("../../docs/examples/restic.yml", import.meta.url), "utf8");
   writeFileSync(join(scratch, "restic.yml"), adapted(example));
   await replaceHosts();
-  const [setUp = []] = manualBlocks("backups.md", "Backing up and restoring volumes");
+  const [setUp = []] = manualBlocks("backups.md", "Copying a volume");
   await shell(...setUp.filter((line) => !line.startsWith("skein")));
   await sql("create table notes as select 'saved' as text");
   await shell(...setUp.filter((line) => line.startsWith("skein")));
@@ -64,7 +64,7 @@ test("a new database is backed up", async () => {
 
 test("new hosts restore it before its first start, and continue its snapshots", async () => {
   await replaceHosts();
-  const [recover = [], setPassword = []] = manualBlocks("backups.md", "After losing every host");
+  const [, recover = [], setPassword = []] = manualBlocks("backups.md", "Copying a volume");
   await shell(...recover);
   assert.equal(await sql("select text from notes"), "saved");
   assert.match(await shell("docker service ps -q shop_db"), /^\w+$/);
@@ -75,7 +75,7 @@ test("new hosts restore it before its first start, and continue its snapshots", 
 test("the backup of a database that started empty is not restored unasked, and expires nothing", async () => {
   const [real = ""] = snapshots();
   await replaceHosts();
-  const [setUp = []] = manualBlocks("backups.md", "Backing up and restoring volumes");
+  const [setUp = []] = manualBlocks("backups.md", "Copying a volume");
   await shell(...setUp.filter((line) => /secret create|stack deploy/.test(line)));
   await sql("select 1");
   await shell("skein job run shop_backup", "skein job run shop_retention");
@@ -84,6 +84,6 @@ test("the backup of a database that started empty is not restored unasked, and e
   assert.match(output, new RegExp(`${real.slice(0, 8)} .* created-[^]*Set SNAPSHOT`));
   assert.equal(code, 1);
   const [, byId = []] = manualBlocks("backups.md", "Restoring");
-  await shell(...byId.map((line) => line.replace("=ID", `=${real}`)));
+  await shell(...byId.slice(1).map((line) => line.replace("=ID", `=${real}`)));
   assert.equal(await sql("select text from notes"), "saved");
 });

@@ -30,6 +30,7 @@ test("every stack file in the guide is run by a test", () => {
 test("every example stack is run by a test", () => {
   const deployedBy: Record<string, string> = {
     "patroni.yml": "support/applications/stacks.ts",
+    "pg-dump.yml": "long/dump-backups.root.test.ts",
     "redis.yml": "support/applications/stacks.ts",
     "restic.yml": "long/disaster-recovery.root.test.ts",
     "traefik.yml": "e2e/networking/traefik.root.test.ts",

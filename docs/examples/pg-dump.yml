@@ -1,0 +1,113 @@
+# A database whose nightly dump goes to S3-compatible storage while it runs; docs/backups.md explains the jobs.
+version: "3.9"
+
+x-job: &job
+  image: postgres-restic # the database's image with restic 0.17 or later
+  entrypoint: [bash, -eo, pipefail, -c]
+  environment:
+    RESTIC_REPOSITORY: ${REPOSITORY:?such as s3:https://s3.example.com/BUCKET}
+    RESTIC_PASSWORD_FILE: /run/secrets/restic_password
+    AWS_SHARED_CREDENTIALS_FILE: /run/secrets/s3_credentials
+    # The host of this stack's snapshots, which separates them from all others in the repository.
+    SERIES: 'dump-{{index .Service.Labels "com.docker.stack.namespace"}}'
+    PGUSER: postgres
+    PGDATABASE: shop
+  secrets: [db_password, restic_password, s3_credentials]
+
+x-manual: &manual
+  mode: replicated-job
+  replicas: 0 # only `skein job run` starts it
+  restart_policy: { condition: none }
+
+services:
+  app:
+    image: adminer # stands for your application
+    deploy:
+      replicas: ${REPLICAS:-1} # 0 on new hosts, until the restore has succeeded
+
+  db:
+    image: postgres:17
+    environment:
+      POSTGRES_DB: shop
+      POSTGRES_PASSWORD_FILE: /run/secrets/db_password
+    secrets: [db_password]
+    volumes: [data:/var/lib/postgresql/data]
+    stop_grace_period: 2m
+    deploy:
+      replicas: ${REPLICAS:-1}
+      labels:
+        skein.placement.stay: "true"
+
+  # Creates the repository if there is none, and lists this stack's snapshots.
+  repository:
+    <<: *job
+    command:
+      - |
+        restic cat config >/dev/null || restic init
+        restic snapshots --host $$SERIES
+    deploy:
+      <<: *manual
+      labels: { skein.schedule: manual }
+
+  backup:
+    <<: *job
+    command:
+      - |
+        export PGHOST=db PGPASSWORD=$$(cat /run/secrets/db_password)
+        tables=$$(psql -Atc "select count(*) from pg_stat_user_tables")
+        [ $$tables -gt 0 ] || { echo "The database $$PGDATABASE has no tables, so nothing was saved." >&2; exit 1; }
+        # The tag is stored in the database, so a restored one keeps it and a new one gets another.
+        tag=$$(psql -Atc "select current_setting('backup.tag', true)")
+        if [ -z "$$tag" ]; then
+          tag=$$(date -u +since-%Y-%m-%dT%H:%M:%SZ)
+          psql -qc "alter database \"$$PGDATABASE\" set backup.tag = '$$tag'"
+        fi
+        restic unlock # only stale locks
+        # pg_dumpall saves the roles, and runs pg_dump for each database. If it fails, restic stores no snapshot.
+        restic backup --retry-lock 1h --host $$SERIES --tag $$tag --stdin-filename all.sql --stdin-from-command -- pg_dumpall
+        restic forget --retry-lock 1h --host $$SERIES --group-by host,tags --prune \
+          --keep-within 7d --keep-daily 7 --keep-weekly 4 --keep-monthly 12
+    deploy:
+      mode: replicated-job
+      restart_policy: { condition: none }
+      labels:
+        skein.schedule: "0 3 * * *"
+
+  # Loads the dump into a new server in an empty directory, which replaces the volume only if this succeeds.
+  restore:
+    <<: *job
+    command:
+      - |
+        groups=$$(restic snapshots --host $$SERIES --group-by tags --json)
+        if [ -z "$$SNAPSHOT" ] && [[ $$groups == *group_key*group_key* ]]; then
+          restic snapshots --host $$SERIES
+          echo "These snapshots have different tags, so the latest may be of a new database. Set SNAPSHOT to an ID." >&2
+          exit 1
+        fi
+        chown postgres: $$PGDATA
+        gosu postgres initdb --auth trust
+        echo "host all all all scram-sha-256" >>$$PGDATA/pg_hba.conf
+        gosu postgres pg_ctl start -o "-c listen_addresses="
+        # initdb has created the role postgres.
+        restic dump --retry-lock 1h --host $$SERIES $${SNAPSHOT:-latest} /all.sql |
+          sed '0,/^CREATE ROLE postgres;$$/{//d}' | psql -q -o /dev/null -v ON_ERROR_STOP=1 postgres
+        # The backups log in with this swarm's password.
+        psql -q -v ON_ERROR_STOP=1 <<'SQL'
+        \set password `cat /run/secrets/db_password`
+        alter role postgres password :'password';
+        SQL
+        gosu postgres pg_ctl stop --timeout 3600
+    volumes: [data:/var/lib/postgresql/data]
+    deploy:
+      <<: *manual
+      labels:
+        skein.schedule: manual
+        skein.volume.access: replace
+
+volumes:
+  data:
+
+secrets:
+  db_password: { external: true }
+  restic_password: { external: true }
+  s3_credentials: { external: true }
