@@ -3,12 +3,14 @@ import { Command, InvalidArgumentError } from "commander";
 import { call, type EngineAddress, EngineRefusal, formatAddress, sendRequest } from "../base/engine-client.ts";
 import { invalid, messageOf, SkeinError } from "../base/errors.ts";
 import { printableLine, withPrintableLines } from "../base/quoting.ts";
+import { TRACE_SEARCH_LINES, tailWithError } from "../base/stack-trace.ts";
 import { systemClock } from "../base/time/clock.ts";
 import { parseDuration } from "../base/time/duration.ts";
 import { OutputCutter } from "../console/container-logs.ts";
 import type { Finding } from "../diagnostics/health/types.ts";
 import type { NamedVerdict, VerdictList } from "../diagnostics/rows/types.ts";
 import { servingText } from "../diagnostics/rows/verdict-text.ts";
+import { withoutLogLines, withoutOutput } from "../engine/swarm/failure-reason.ts";
 import { contextOption, type EngineFlags, engineOf, hostOption } from "./engine-selection.ts";
 import { type OutputFlags, printJson, report } from "./follow.ts";
 import { type ReleaseOutcome, watchRelease } from "./release-watch.ts";
@@ -61,15 +63,16 @@ export async function readVerdicts(target: EngineAddress, name: string): Promise
 
 async function withLastLines(target: EngineAddress, service: NamedVerdict): Promise<ReportedService> {
   if (!service.failedTask) return service;
-  const path = `/tasks/${encodeURIComponent(service.failedTask)}/logs?stdout=1&stderr=1&tail=${LOG_LINES}`;
+  const path = `/tasks/${encodeURIComponent(service.failedTask)}/logs?stdout=1&stderr=1&tail=${TRACE_SEARCH_LINES}`;
   const lastLines: string[] = [];
   try {
     const response = await sendRequest(target, { path, signal: AbortSignal.timeout(LOG_TIMEOUT_MS) });
     const cutter = new OutputCutter(String(response.headers["content-type"]).includes("multiplexed"));
     for await (const part of response) lastLines.push(...cutter.add(part).map(({ text }) => text));
-    return { ...service, lastLines };
+    const { error, tail } = tailWithError(lastLines, LOG_LINES);
+    return { ...service, lastLines: [...error, ...tail] };
   } catch (error) {
-    return { ...service, lastLines, logError: messageOf(error) };
+    return { ...service, lastLines: lastLines.slice(-LOG_LINES), logError: messageOf(error) };
   }
 }
 
@@ -92,8 +95,10 @@ async function withPortWarnings(target: EngineAddress, services: readonly Report
 }
 
 function progressLine({ name, done, wanted, cause, summary, reason }: NamedVerdict): string {
+  // The report at the end has the output of a task that has exited.
+  const shortReason = reason.includes("task: non-zero exit") ? withoutOutput(reason) : reason;
   const tasks = wanted > 0 && cause !== "rolled-back" ? ` (${done}/${wanted})` : "";
-  return `${name}: ${summary}${tasks}${reason && `: ${reason}`}`;
+  return `${name}: ${summary}${tasks}${reason && `: ${shortReason}`}`;
 }
 
 function failureLines(service: ReportedService): string[] {
@@ -101,7 +106,7 @@ function failureLines(service: ReportedService): string[] {
   // Stack traces are indented with tabs.
   const lastLines = (service.lastLines ?? []).map((line) => printableLine(line.replaceAll("\t", "    ")));
   const lines = ["", `service ${name}: ${summary}`];
-  if (reason) lines.push(`  Reason: ${reason}`);
+  if (reason) lines.push(`  Reason: ${lastLines.length > 0 ? withoutLogLines(reason) : reason}`);
   if (lastLines.length > 0)
     lines.push(`  Last lines of task ${failedTask}:`, ...lastLines.map((line) => `    ${line}`));
   if (logError) lines.push(`  The log of task ${failedTask} could not be read: ${logError}`);

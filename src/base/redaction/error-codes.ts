@@ -10,6 +10,7 @@ const phrases = [
   "^task: non-zero exit \\(\\d{1,3}\\)",
   "out of memory(?: \\(limit [\\d.]{1,7} [KMGT]?i?B\\))?",
   "unhealthy container",
+  "(?:has CRLF line ends|is built for another architecture)",
   "no suitable node",
   "(?:insufficient resources|scheduling constraints not satisfied|unsupported platform|host-mode port already in use)",
   "(?:max replicas per node limit exceed|missing plugin|network policy not supported)",

@@ -5,9 +5,10 @@
  */
 import { stripVTControlCharacters } from "node:util";
 import { formatSize } from "../../base/size.ts";
+import { tailWithError } from "../../base/stack-trace.ts";
 
 export const UNHEALTHY = "unhealthy container";
-export const LOG_LINES = 10;
+const LOG_LINES = 10;
 const MAX_LINE = 200;
 const MAX_LOG = 700;
 const MAX_PROBE = 400;
@@ -15,6 +16,7 @@ const SIGKILL_EXIT = 137;
 /** Shorter secrets are not redacted. They occur inside ordinary words, where a redaction would give them away. */
 const MIN_SECRET = 4;
 const REDACTED = "[redacted]";
+const PROBE_MARK = "; health check ";
 const LOG_MARK = "; last log lines: ";
 
 export interface TaskExit {
@@ -44,11 +46,27 @@ export function failureReason({
   let reason = `task: non-zero exit (${code})${causes && `: ${causes}`}`;
   if (probe) reason += `; ${probeResult(probe, secrets)}`;
   if (probe && wasStarting) reason += "; it never passed: if the task needs longer to start, raise its start_period";
-  const lines = logLines.map((line) => shortened(sanitized(line, secrets), MAX_LINE)).filter(Boolean);
-  const quoted = lines.slice(-LOG_LINES).map((line) => JSON.stringify(line));
-  while (quoted.join(" ").length > MAX_LOG) quoted.shift();
-  return quoted.length > 0 ? `${reason}${LOG_MARK}${quoted.join(" ")}` : reason;
+  const quoted = quotedLines(logLines, secrets);
+  return quoted ? `${reason}${LOG_MARK}${quoted}` : reason;
 }
+
+/** Quotes as many of the last lines as fit, after the error of a stack trace. */
+function quotedLines(logLines: readonly string[], secrets: readonly string[]): string {
+  const lines = logLines.filter((line) => sanitized(line, []) !== "");
+  const quote = (line: string) => JSON.stringify(shortened(sanitized(line, secrets), MAX_LINE));
+  for (let count = LOG_LINES; count > 0; count--) {
+    const { error, tail } = tailWithError(lines, count);
+    const quoted = [...error, ...tail].map(quote).join(" ");
+    if (quoted.length <= MAX_LOG) return quoted;
+  }
+  return lines.slice(-1).map(quote).join("");
+}
+
+/** A task's error without the log lines that it quotes. */
+export const withoutLogLines = (reason: string): string => reason.split(LOG_MARK)[0] ?? "";
+
+/** A task's error without any output of its container or health check. */
+export const withoutOutput = (reason: string): string => withoutLogLines(reason).split(PROBE_MARK)[0] ?? "";
 
 export function probeResult({ exitCode, output }: NonNullable<TaskExit["probe"]>, secrets: readonly string[]): string {
   const text = shortened(sanitized(output, secrets), MAX_PROBE);

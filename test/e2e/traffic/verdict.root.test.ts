@@ -36,6 +36,7 @@ test("releases that cannot start stop nothing, and skein wait says why", async (
   const crashed = await wait("app");
   assert.equal(crashed.code, 1);
   assert.match(crashed.stdout, /Last lines of task \w+:\n {4}first\n {4}second\n {2}Serving now: 1 task of an earlier/);
+  assert.equal(crashed.stdout.split("second").length, 2, "the output is printed once");
 
   assert.match((await wait("ap")).stderr, /no stack or service is named ap/);
   assert.match((await wait("app", "--timeout=soon")).stderr, /expected a duration/);

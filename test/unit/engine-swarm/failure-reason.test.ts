@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { executableFault } from "../../../src/engine/swarm/entrypoint-fault.ts";
 import { failureReason, secretTexts, UNHEALTHY } from "../../../src/engine/swarm/failure-reason.ts";
 
 const exit = { code: 137, cause: "", secrets: [] };
@@ -39,4 +40,63 @@ test("secrets are redacted before a line is shortened", () => {
   const logLines = ["second-line hunter22 database", "pg://me:other@db/x", `${"x".repeat(195)}first-line`];
   const reason = failureReason({ ...exit, logLines, secrets });
   assert.match(reason, /"\[redacted\] \[redacted\] database" "pg:\/\/me:\[redacted\]@db\/x" "x+\[red…"$/);
+});
+
+const frames = (frame: (at: number) => string[]) => Array.from({ length: 40 }, (_, at) => frame(at)).flat();
+const traces: Record<string, [error: string, below: string[]]> = {
+  node: [
+    "Error: Cannot find module 'express'",
+    [
+      "Require stack:",
+      "- /app/a.js",
+      ...frames((at) => [`    at load (loader:${at})`]),
+      "  code: 'X',",
+      "}",
+      "",
+      "Node.js v22",
+    ],
+  ],
+  java: [
+    "Caused by: java.net.ConnectException: refused",
+    [...frames((at) => [`\tat a.B.c(B.java:${at})`]), "\t... 9 more"],
+  ],
+  go: [
+    "panic: runtime error: nil pointer dereference",
+    [
+      "[signal SIGSEGV: code=0x1]",
+      "",
+      "goroutine 1 [running]:",
+      ...frames((at) => ["main.(*S).f(0x0)", `\t/a/main.go:${at} +0x1d`]),
+    ],
+  ],
+  php: [
+    "PHP Fatal error: Uncaught PDOException: no driver",
+    ["Stack trace:", ...frames((at) => [`#${at} /a.php(1): f()`])],
+  ],
+  ruby: ["a.rb:1:in 'f': no database (RuntimeError)", frames((at) => [`\tfrom a.rb:${at}:in 'g'`])],
+  "long frames": ["TypeError: x is undefined", Array.from({ length: 6 }, () => `    at ${"path/".repeat(35)}`)],
+};
+for (const [name, [error, below]] of Object.entries(traces)) {
+  test(`the error above a stack trace comes first: ${name}`, () => {
+    const reason = failureReason({ ...exit, logLines: ["listening", error, ...below] });
+    assert.ok(reason.includes(`last log lines: ${JSON.stringify(error)} "…" `), reason);
+    assert.ok(reason.endsWith(JSON.stringify(below.at(-1)?.trim())) && reason.length < 760, reason);
+  });
+}
+
+test("an earlier stack trace is not quoted, and an error's secrets are redacted", () => {
+  const trace = ["Error: bad password hunter2", ...frames((at) => [`    at f (a:${at})`])];
+  assert.doesNotMatch(failureReason({ ...exit, logLines: [...trace, ...frames(() => ["GET /"])] }), /Error/);
+  assert.match(failureReason({ ...exit, logLines: trace, secrets: ["hunter2"] }), /"Error: bad password \[redacted\]"/);
+});
+
+test("only CRLF in a script, and a foreign ELF header, are faults of an executable", () => {
+  const elf = (machine: number) =>
+    Buffer.from(`\x7fELF\x02\x01${"\0".repeat(12)}${String.fromCharCode(machine)}\0`, "latin1");
+  const fault = (head: Buffer | string, path = "/start") => executableFault(path, Buffer.from(head), "amd64");
+  assert.match(fault("#!/bin/sh\r\n"), /^\/start has CRLF/);
+  assert.match(fault("set -e\r\n", "/start.sh"), /CRLF/);
+  assert.equal(fault(elf(183)), "/start is built for another architecture (arm64, but this node is amd64)");
+  for (const head of [elf(62), elf(3), "#!/bin/sh\nprintf 'a\r\n'", "data\r\n", "\x7fELF", ""])
+    assert.equal(fault(head), "");
 });
