@@ -563,6 +563,8 @@ export interface StartedProcess {
   readonly pid: number;
   readonly io: ProcessIo;
   readonly exit: Promise<ExitStatus>;
+  /** For a container's main process: reports each OOM kill of any process in the container, until this one exits. */
+  readonly onOomKill?: (listener: () => void) => void;
 }
 
 export interface ExecSpec {

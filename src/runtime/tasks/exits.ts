@@ -7,9 +7,9 @@ import { type Timestamp, timestampDate } from "@bufbuild/protobuf/wkt";
 import { TaskExitSchema, TaskOOMSchema } from "#proto/containerd/events/task_pb.js";
 import { type Process, Status } from "#proto/containerd/v1/types/task_pb.js";
 import { type Deferred, deferred } from "../../base/async.ts";
-import { type Clock, sleep, systemClock } from "../../base/time/clock.ts";
 import { errnoOf, messageOf } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
+import { type Clock, sleep, systemClock } from "../../base/time/clock.ts";
 import type { Containerd } from "../containerd/client.ts";
 import { ifFound } from "../containerd/errors.ts";
 import type { ExitStatus } from "../types.ts";
@@ -57,6 +57,7 @@ export class Exits {
   #clock: Clock;
   #waiters = new Map<string, Waiter>();
   #oom = new Set<string>();
+  #oomListeners = new Map<string, () => void>();
   #abort = new AbortController();
   #cancelPoll: () => void;
   /** Waiters whose process was gone at the previous poll. */
@@ -108,7 +109,9 @@ export class Exits {
     const key = keyOf(id, execId);
     this.#waiters.get(key)?.exit.resolve(exit);
     this.#waiters.delete(key);
-    if (!execId) this.#stopped.delete(id);
+    if (execId) return;
+    this.#stopped.delete(id);
+    this.#oomListeners.delete(id);
   }
 
   /** Returns the container's task if it exited while containerd was down, and the exit has not been delivered yet. */
@@ -119,7 +122,13 @@ export class Exits {
   /** Forgets a container that has been removed. */
   drop(id: string): void {
     this.#oom.delete(id);
+    this.#oomListeners.delete(id);
     this.#stopped.delete(id);
+  }
+
+  /** Sets the listener for OOM kills in a container, until it exits. */
+  onOomKill(id: string, listener: () => void): void {
+    if (this.#waiters.has(keyOf(id, ""))) this.#oomListeners.set(id, listener);
   }
 
   wasOomKilled(id: string): boolean {
@@ -156,7 +165,9 @@ export class Exits {
 
   #onEvent(topic: string, bytes: Uint8Array): void {
     if (topic === "/tasks/oom") {
-      this.#oom.add(fromBinary(TaskOOMSchema, bytes).containerId);
+      const { containerId } = fromBinary(TaskOOMSchema, bytes);
+      this.#oom.add(containerId);
+      this.#oomListeners.get(containerId)?.();
       return;
     }
     const event = fromBinary(TaskExitSchema, bytes);

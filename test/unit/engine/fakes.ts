@@ -50,6 +50,11 @@ export class FakeProcess implements StartedProcess {
     this.#output.emit({ stream, data: Buffer.from(text), at });
   }
 
+  killChild = () => {};
+  readonly onOomKill = (listener: () => void) => {
+    this.killChild = listener;
+  };
+
   /** Exits with output left in its pipes, until `end`. */
   exitUndrained(exitCode: number): void {
     this.#exit.resolve({ exitCode, exitedAt: "2024-01-01T00:00:00Z", oomKilled: false });

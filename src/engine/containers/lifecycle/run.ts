@@ -10,32 +10,32 @@
 import { deferred, orAbort } from "../../../base/async.ts";
 import { conflict, messageOf, SkeinError } from "../../../base/errors.ts";
 import { timeLimit } from "../../../base/time/clock.ts";
-import type { ExitStatus, StartedProcess } from "../../../runtime/types.ts";
 import { scanCdi } from "../../../runtime/cdi/registry.ts";
-import { resolveDeviceRequests } from "../config/device-requests.ts";
+import type { ExitStatus, StartedProcess } from "../../../runtime/types.ts";
 import type { EngineContext } from "../../context.ts";
-import { LogWriteBuffer } from "../../logs/write-buffer.ts";
-import { parseRfc3339, rfc3339Nano } from "../../time.ts";
-import { mountVolumes, emitVolumeEvents, unmountVolumes } from "../files/volume-mounts.ts";
-import { openParts } from "../files/volume-subpath.ts";
-import { emitContainer } from "../event-attributes.ts";
-import { awaitsCopyUp, copyUp } from "../files/copyup.ts";
-import { provideSources } from "../files/binds.ts";
-import type { Container, ContainerRun } from "../../store/container.ts";
-import { ipcOf, pidOf, withSharedNamespaces } from "../config/shared-namespaces.ts";
-import { updateEtc } from "../network/etc-files.ts";
-import { startExitCode } from "../io/exec.ts";
 import { Backpressure } from "../../logs/backpressure.ts";
+import { LogWriteBuffer } from "../../logs/write-buffer.ts";
+import type { Container, ContainerRun } from "../../store/container.ts";
 import { HealthMonitor, probeCommand } from "../../store/container-health.ts";
+import { next } from "../../store/container-states.ts";
+import { parseRfc3339, rfc3339Nano } from "../../time.ts";
+import { resolveDeviceRequests } from "../config/device-requests.ts";
+import { ipcOf, pidOf, withSharedNamespaces } from "../config/shared-namespaces.ts";
+import { runtimeSpec } from "../config/spec.ts";
+import { emitContainer } from "../event-attributes.ts";
+import { provideSources } from "../files/binds.ts";
+import { awaitsCopyUp, copyUp } from "../files/copyup.ts";
+import { checkPropagation } from "../files/propagation.ts";
+import { emitVolumeEvents, mountVolumes, unmountVolumes } from "../files/volume-mounts.ts";
+import { openParts } from "../files/volume-subpath.ts";
+import { startExitCode } from "../io/exec.ts";
+import { updateEtc } from "../network/etc-files.ts";
 import { linkEnv, linkersOf } from "../network/links.ts";
 import { administers, delegateNetwork, hostNames } from "../network/network-owner.ts";
 import { joinNetworks, leaveNetworks } from "../network/networking.ts";
 import { runProbe } from "./probe.ts";
-import { checkPropagation } from "../files/propagation.ts";
 import { removeNow } from "./remove.ts";
 import { restartDelay, restarts } from "./restart-policy.ts";
-import { runtimeSpec } from "../config/spec.ts";
-import { next } from "../../store/container-states.ts";
 import { cancelRestart } from "./stop.ts";
 
 /** A runtime that hangs delays `inspect` by no more than this. */
@@ -181,6 +181,14 @@ export function watch(ctx: EngineContext, container: Container, process: Started
     run.logBuffer.take(chunk);
     container.output.emit(chunk);
   });
+  process.onOomKill?.(() => {
+    run.oomKills = { count: (run.oomKills?.count ?? 0) + 1, lastAt: ctx.clock.steady() };
+    if (!container.record.state.oomKilled) {
+      container.record.state.oomKilled = true;
+      ctx.registry.saveInBackground(container);
+    }
+    emitContainer(ctx, container, "oom");
+  });
   container.runs.emit("begin");
   if (container.size && container.record.config.Tty) {
     void ctx.runtime.resize(container.id, container.size.width, container.size.height).catch(() => {});
@@ -249,13 +257,13 @@ async function settle(ctx: EngineContext, container: Container, run: ContainerRu
   state.status = next(state.status, delay === undefined ? "exit" : "exitToRestart");
   state.pid = 0;
   state.exitCode = status.exitCode;
-  state.oomKilled = status.oomKilled;
+  state.oomKilled ||= status.oomKilled;
   state.finishedAt = parseRfc3339(status.exitedAt) === undefined ? rfc3339Nano(ctx.clock.now()) : status.exitedAt;
   record.restartDelay = delay ?? 0;
   container.run = undefined;
   const unmounted = unmountVolumes(ctx, container);
   container.runs.emit("end");
-  if (status.oomKilled) emitContainer(ctx, container, "oom");
+  if (status.oomKilled && !run.oomKills) emitContainer(ctx, container, "oom");
   emitContainer(ctx, container, "die", {
     exitCode: String(status.exitCode),
     execDuration: String(Math.max(0, Math.floor(ran / 1000))),
