@@ -2,6 +2,7 @@
 import { useEffect, useReducer, useState } from "preact/hooks";
 import { connection, onOpen, onDisconnect } from "./subscriptions.ts";
 import { currentSession, whenInSession } from "./session.ts";
+import { useLoading } from "./loading.tsx";
 
 const RETRY_MS = 1_000;
 
@@ -69,6 +70,7 @@ export interface Loadable<T> {
  */
 export function useApi<T>(path: string, when: unknown = 0): Loadable<T> {
   const [result, set] = useState<Loadable<T>>({ value: undefined, error: "" });
+  useLoading(path !== "" && result.value === undefined && result.error === "");
   const [losses, refetch] = useReducer<number, void>((n) => n + 1, 0);
   useEffect(() => {
     if (path === "") return;

@@ -25,6 +25,7 @@ import { Drawer } from "./components/terminals.tsx";
 import { navigate, type PageLocation, useLocation } from "./router.ts";
 import { useAbout, usePermission } from "./capabilities.ts";
 import { type SessionStart, beginSession, hasLink, isTeam, signOut, whenInSession } from "./session.ts";
+import { Loading } from "./loading.tsx";
 
 const sections = [
   { at: "", title: "Overview" },
@@ -156,6 +157,7 @@ function Frame() {
         </div>
       </header>
       <main ref={main} tabIndex={-1}>
+        {!isLost && <Loading />}
         <Page place={place} />
       </main>
       <Drawer />

@@ -6,6 +6,7 @@ import { useLayoutEffect, useReducer } from "preact/hooks";
 import type { WatchRows, WatchLine } from "../src/diagnostics/watch/types.ts";
 import { fetchWithRetry, pause } from "./retry.ts";
 import { currentSession, dropSession, onSession } from "./session.ts";
+import { useLoading } from "./loading.tsx";
 
 type RowOf<L extends string> = L extends keyof WatchRows
   ? WatchRows[L]
@@ -323,6 +324,8 @@ function tableOf(topic: string): TableState {
 export function useTopics<const L extends string>(topics: readonly L[]): readonly LiveTable<RowOf<L>>[] {
   const [, draw] = useReducer<number, void>(tick, 0);
   const known = topics.map(tableOf);
+  // A topic of another node only adds to a page, and that node may never respond.
+  useLoading(topics.some((topic, at) => topic !== "" && !topic.includes("@") && !known[at]?.ready));
   // Subscribe in a layout effect, so that the data is requested as early as possible.
   useLayoutEffect(() => {
     const redraw = () => draw();

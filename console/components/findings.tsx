@@ -125,7 +125,9 @@ function withLiveState(result: CheckResult, { services, nodes }: Summary, findin
   };
   const detail = live[result.check];
   if (detail === undefined) return result;
-  return { ...result, detail, status: worstLevel(findings.filter(({ check }) => check === result.check)) ?? "ok" };
+  // A manager that is down has its finding under the quorum.
+  const otherwise = result.check === "nodes" && nodes && nodes.ready < nodes.total ? "warn" : "ok";
+  return { ...result, detail, status: worstLevel(findings.filter(({ check }) => check === result.check)) ?? otherwise };
 }
 
 export function DoctorChecks({ doctor: { result, busy, run }, summary, findings }: DoctorChecksProps) {

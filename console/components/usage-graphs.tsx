@@ -34,22 +34,35 @@ export function UsageGraphs({ history: { results, spanMs, error }, node }: Usage
   const { samples, cpuTotal, memoryTotal } = result.value;
   const percent = (share: number) => `${Math.round(100 * share)} %`;
   return (
-    <div class="graphs">
-      <Graph
-        title="CPU"
-        points={samples.map(({ ageMs, cpu }) => ({ ageMs, share: Math.min(1, cpu / Math.max(1, cpuTotal)) }))}
-        spanMs={spanMs}
-        format={percent}
-        total={count(Math.round(cpuTotal / 1e9), "CPU")}
-      />
-      <Graph
-        title="Memory"
-        points={samples.map(({ ageMs, memory }) => ({ ageMs, share: memory / Math.max(1, memoryTotal) }))}
-        spanMs={spanMs}
-        format={(share) => bytes(share * memoryTotal)}
-        total={bytes(memoryTotal)}
-      />
-    </div>
+    <>
+      <div class="graphs">
+        <Graph
+          title="CPU"
+          points={samples.map(({ ageMs, cpu }) => ({ ageMs, share: Math.min(1, cpu / Math.max(1, cpuTotal)) }))}
+          spanMs={spanMs}
+          format={percent}
+          total={count(Math.round(cpuTotal / 1e9), "CPU")}
+        />
+        <Graph
+          title="Memory"
+          points={samples.map(({ ageMs, memory }) => ({ ageMs, share: memory / Math.max(1, memoryTotal) }))}
+          spanMs={spanMs}
+          format={(share) => bytes(share * memoryTotal)}
+          total={bytes(memoryTotal)}
+        />
+      </div>
+      <FreeDisk disk={result.value.disk} />
+    </>
+  );
+}
+
+/** Older engines do not report their disk. */
+export function FreeDisk({ disk }: Pick<HostUsageHistory, "disk">) {
+  if (!disk) return null;
+  return (
+    <span class={`disk ${disk.free < (1 - FULL) * disk.total ? "warn" : "soft"}`} title={disk.path}>
+      Disk: {bytes(disk.free)} free of {bytes(disk.total)}
+    </span>
   );
 }
 

@@ -15,7 +15,7 @@ import { Findings } from "../components/findings.tsx";
 import { DrainProgress } from "../components/moves.tsx";
 import { NodeLabels } from "../components/node-actions.tsx";
 import { Opener } from "../components/action.tsx";
-import { UsageGraphs, useUsageHistory } from "../components/usage-graphs.tsx";
+import { FreeDisk, UsageGraphs, useUsageHistory } from "../components/usage-graphs.tsx";
 import { serviceAt } from "../router.ts";
 import { usePermission } from "../capabilities.ts";
 import { bytes, count } from "../format.ts";
@@ -84,6 +84,7 @@ function Known({ node }: { readonly node: NodeRow }) {
             <dt>In use</dt>
             <dd>
               <InUse node={node} usage={own} />; containers {traffic(own)}
+              <FreeDisk disk={own.disk} />
             </dd>
           </>
         )}

@@ -15,6 +15,7 @@ import { Filter, Table } from "../components/common.tsx";
 import { isHealthy, Tiles } from "../components/tiles.tsx";
 import { nodeAt, useLocation } from "../router.ts";
 import { byName, bytes, number } from "../format.ts";
+import { FreeDisk } from "../components/usage-graphs.tsx";
 
 const columnsOf = (node: NodeRow) => ({
   name: node.name,
@@ -114,7 +115,10 @@ const Line = memo(({ node, usage }: { readonly node: NodeRow; readonly usage: Us
         {node.tasks.wanted > node.tasks.running && <span class="warn"> of {node.tasks.wanted}</span>}
         <span class="narrow"> tasks</span>
       </td>
-      <td class="tight">{usage && <InUse node={node} usage={usage} />}</td>
+      <td class="tight">
+        {usage && <InUse node={node} usage={usage} />}
+        <FreeDisk disk={usage?.disk} />
+      </td>
       <td class="soft tight">
         {reserved.length > 0 && <span class="narrow">reserved </span>}
         {reserved.join(", ")}

@@ -1,4 +1,5 @@
 /** The Overview page: the status, the problems and their remedies, the nodes' load, endpoints and recent changes. */
+
 import type { StoredEvent } from "../../src/engine/event-types.ts";
 import type { Summary } from "../../src/diagnostics/watch/types.ts";
 import type { Finding } from "../../src/diagnostics/health/types.ts";
@@ -34,11 +35,14 @@ export function summaryOf(summary: Summary, findings: readonly Finding[]): strin
       ? "No containers are running on this host."
       : `${count(summary.containers.running, "container is running", "containers are running")} on this host.`;
   }
-  const degraded = services.total - services.well;
-  if (services.total === 0) return "The swarm has no services yet.";
-  if (degraded > 0) {
-    if (services.total === 1) return "The service is degraded.";
-    return `${degraded} of ${services.total} services ${degraded === 1 ? "is" : "are"} degraded.`;
+  const { down = 0, well, total } = services;
+  const degraded = total - well - down;
+  if (total === 0) return "The swarm has no services yet.";
+  if (well < total) {
+    const [affected, state] = down > 0 ? [down, "down"] : [degraded, "degraded"];
+    if (total === 1) return `The service is ${state}.`;
+    const others = down > 0 && degraded > 0 ? `, and ${degraded} degraded` : "";
+    return `${affected} of ${total} services ${affected === 1 ? "is" : "are"} ${state}${others}.`;
   }
   const all = services.total === 1 ? "The service is healthy" : `All ${services.total} services are healthy`;
   return findings.some(({ level }) => level === "bad") ? `${all}, but there are errors.` : `${all}.`;

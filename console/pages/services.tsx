@@ -12,7 +12,7 @@ import { Filter, Port, Table, ReplicaBar, serviceTrouble } from "../components/c
 import { serviceAt, stackAt, useLocation } from "../router.ts";
 import { usePermission, usePortHost, useSwarmAdmin } from "../capabilities.ts";
 import { byName, count, number } from "../format.ts";
-import { isDegraded } from "../../src/diagnostics/rows/degraded.ts";
+import { isDegraded, isServiceDown } from "../../src/diagnostics/rows/degraded.ts";
 
 const columnsOf = (service: ServiceRow) => ({
   name: service.name,
@@ -23,7 +23,7 @@ const columnsOf = (service: ServiceRow) => ({
   published: service.ports.length > 0 ? "yes" : "no",
   mode: service.mode,
   // Saved filter URLs may use the older names.
-  state: isDegraded(service) ? "degraded lacking" : "healthy well",
+  state: isDegraded(service) ? `degraded lacking${isServiceDown(service) ? " down" : ""}` : "healthy well",
   why: serviceTrouble(service),
   stateful: service.data ? "yes" : "no",
   pinned: service.data === "pinned" ? "yes" : "no",

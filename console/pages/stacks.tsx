@@ -9,7 +9,7 @@ import { RemoveStack } from "../components/remove-stack.tsx";
 import { networkAt, serviceAt, stackAt } from "../router.ts";
 import { usePermission, usePortHost } from "../capabilities.ts";
 import { byName, count } from "../format.ts";
-import { isDegraded } from "../../src/diagnostics/rows/degraded.ts";
+import { countServices, isDegraded, isServiceDown, troubleCounts } from "../../src/diagnostics/rows/degraded.ts";
 
 export function StacksPage() {
   const { rows, ready } = useTopic("services");
@@ -30,10 +30,12 @@ export function StacksPage() {
       )}
       <ul class="lines">
         {[...stacks].sort().map(([name, services]) => {
-          const degraded = services.filter(isDegraded).length;
-          const isFailing = services.some((service) => isDegraded(service) && service.failures > 0);
+          const troubles = troubleCounts(countServices(services)).join(", ");
+          const isFailing = services.some(
+            (service) => isServiceDown(service) || (isDegraded(service) && service.failures > 0),
+          );
           const isIdle = services.every(({ running }) => running === 0);
-          const tone = isFailing ? "bad" : degraded > 0 ? "warn" : isIdle ? "skipped" : "ok";
+          const tone = isFailing ? "bad" : troubles ? "warn" : isIdle ? "skipped" : "ok";
           return (
             <li key={name}>
               <a href={stackAt(name)} class={`status is-${tone}`} data-row>
@@ -41,7 +43,7 @@ export function StacksPage() {
               </a>
               <span class="soft">
                 {count(services.length, "service")}
-                {degraded > 0 && <span class={tone}>, {degraded} degraded</span>}
+                {troubles && <span class={tone}>, {troubles}</span>}
               </span>
             </li>
           );

@@ -3,17 +3,17 @@ import { Command, InvalidArgumentError } from "commander";
 import { call, type EngineAddress, EngineRefusal, formatAddress, sendRequest } from "../base/engine-client.ts";
 import { invalid, messageOf, SkeinError } from "../base/errors.ts";
 import { printableLine, withPrintableLines } from "../base/quoting.ts";
-import { TRACE_SEARCH_LINES, tailWithError } from "../base/stack-trace.ts";
 import { systemClock } from "../base/time/clock.ts";
 import { parseDuration } from "../base/time/duration.ts";
 import { OutputCutter } from "../console/container-logs.ts";
 import type { Finding } from "../diagnostics/health/types.ts";
 import type { NamedVerdict, VerdictList } from "../diagnostics/rows/types.ts";
 import { servingText } from "../diagnostics/rows/verdict-text.ts";
-import { withoutLogLines, withoutOutput } from "../engine/swarm/failure-reason.ts";
 import { contextOption, type EngineFlags, engineOf, hostOption } from "./engine-selection.ts";
 import { type OutputFlags, printJson, report } from "./follow.ts";
 import { type ReleaseOutcome, watchRelease } from "./release-watch.ts";
+import { TRACE_SEARCH_LINES, tailWithError } from "../base/stack-trace.ts";
+import { withoutLogLines, withoutOutput } from "../engine/swarm/failure-reason.ts";
 
 const LOG_LINES = 20;
 /** The timeout for reading a failed task's log. Its node may be down. */

@@ -13,6 +13,7 @@ import type { Tracer } from "./trace/types.ts";
 import { readHost } from "./watch/usage.ts";
 import { UsageHistory } from "./watch/usage-history.ts";
 import { WatchHub } from "./watch/watch.ts";
+import type { HostUsageHistory } from "./watch/types.ts";
 
 export type Diagnostics = ReturnType<typeof createDiagnostics>;
 
@@ -28,7 +29,7 @@ export function createDiagnostics(ctx: EngineContext, setupProblems: () => HostP
     hostProblems: () => hostProblems(ctx),
     sendAlert: alerts.send,
     flows,
-    usageHistory,
+    usageHistory: { read: (): HostUsageHistory => ({ ...usageHistory.read(), disk: ctx.diskPressure.fullest }) },
     views: createViews(ctx),
     doctor: createDoctor(ctx, setupProblems),
     watch: new WatchHub(ctx, flows),

@@ -29,6 +29,13 @@ export interface DiskUsage {
   readonly ffree: number;
 }
 
+/** The size of the file system that has `path`, and how much of it is available, in bytes. */
+export interface DataDisk {
+  readonly path: string;
+  readonly free: number;
+  readonly total: number;
+}
+
 /** Describes the shortage, if any. A file system that reports no total, as btrfs does for inodes, has no threshold. */
 function shortageOf({ bsize, blocks, bavail, files, ffree }: DiskUsage, factor: number): string | undefined {
   const bytes = Math.min(MIN_BYTES, blocks * bsize * MIN_SHARE);
@@ -48,6 +55,7 @@ export class DiskPressure implements Disposable {
   readonly #cancelPoll: () => void;
   #pressure: { readonly problem: string; readonly seenAt: number } | undefined;
   #isChecking = false;
+  #disks: readonly DataDisk[] = [];
 
   /** `dirs` may be on different file systems. */
   constructor(
@@ -67,6 +75,16 @@ export class DiskPressure implements Disposable {
   /** Undefined without pressure. */
   get problem(): string | undefined {
     return this.#pressure?.problem;
+  }
+
+  /** The result of the last check. File systems are told apart by their size. */
+  get disks(): readonly DataDisk[] {
+    return this.#disks;
+  }
+
+  /** The file system with the smallest share of free space. */
+  get fullest(): DataDisk | undefined {
+    return this.#disks.toSorted((first, second) => first.free / first.total - second.free / second.total)[0];
   }
 
   /** Called when the pressure begins or ends. */
@@ -91,13 +109,20 @@ export class DiskPressure implements Disposable {
   }
 
   async #findShortage(factor: number): Promise<string | undefined> {
+    const disks: DataDisk[] = [];
+    let found: string | undefined;
     for (const dir of this.#dirs) {
       // A directory may not exist, such as containerd's when an external containerd is used.
       const usage = await this.#usageOf(dir).catch(() => undefined);
-      const shortage = usage && shortageOf(usage, factor);
-      if (shortage) return `${dir}: ${shortage}`;
+      if (!usage) continue;
+      const total = usage.blocks * usage.bsize;
+      if (total > 0 && !disks.some((disk) => disk.total === total))
+        disks.push({ path: dir, free: usage.bavail * usage.bsize, total });
+      const shortage = shortageOf(usage, factor);
+      found ??= shortage && `${dir}: ${shortage}`;
     }
-    return undefined;
+    this.#disks = disks;
+    return found;
   }
 
   [Symbol.dispose](): void {

@@ -3,13 +3,12 @@ import { execFile } from "node:child_process";
 import { mkdirSync, rmdirSync } from "node:fs";
 import { promisify } from "node:util";
 import { KeyedMutex } from "../base/async.ts";
+import { sleep, systemClock } from "../base/time/clock.ts";
 import { conflict, messageOf } from "../base/errors.ts";
+import { makeDirectory } from "../base/storage/file.ts";
 import { grpcCodeOf, status } from "../base/grpc/grpc.ts";
 import type { Logger } from "../base/log.ts";
 import { fileIdentity } from "../base/process/programs.ts";
-import { makeDirectory } from "../base/storage/file.ts";
-import { sleep, systemClock } from "../base/time/clock.ts";
-import { mountWith, unmountAll, unmountAsync, withRootOf } from "../kernel/mounts/mount.ts";
 import {
   cgroupTrees,
   hasMixedControllers,
@@ -18,11 +17,12 @@ import {
   removeCgroups,
 } from "../kernel/process/cgroup.ts";
 import { expectMove } from "../kernel/process/cgroup-migration-warmup.ts";
+import { mountWith, unmountAll, unmountAsync, withRootOf } from "../kernel/mounts/mount.ts";
 import { OomLog } from "../kernel/process/oom.ts";
 import { AppArmor } from "./apparmor.ts";
-import { type CgroupDriver, type CgroupLocation, cgroupLocation, cgroupOf, scopeNamed, scopeOf } from "./cgroups.ts";
+import { type CgroupDriver, type CgroupLocation, cgroupOf, cgroupLocation, scopeNamed, scopeOf } from "./cgroups.ts";
 import { changesOf } from "./container-diff.ts";
-import { type Containerd, connectContainerd, RECONNECT_TIMEOUT_MS } from "./containerd/client.ts";
+import { RECONNECT_TIMEOUT_MS, type Containerd, connectContainerd } from "./containerd/client.ts";
 import { containerdPaths } from "./containerd/config.ts";
 import { translate } from "./containerd/errors.ts";
 import { Supervisor } from "./containerd/supervisor.ts";
@@ -30,7 +30,6 @@ import { clearIncoming } from "./images/blob-files.ts";
 import { diskSpaceAt } from "./images/disk-space.ts";
 import { ContainerdImages } from "./images/store.ts";
 import { viewOf } from "./images/view.ts";
-import { initFilesIn } from "./init-files.ts";
 import { updateIoRules } from "./io-rules.ts";
 import { mountReadOnly, mountSnapshot } from "./layer-mount.ts";
 import { layerSize } from "./layer-size.ts";
@@ -40,9 +39,9 @@ import { ociResources } from "./spec/resources.ts";
 import { scopeAssignments, scopeCpus } from "./spec/systemd-scope.ts";
 import { readStats } from "./stats.ts";
 import { TaskContainers } from "./tasks/containers.ts";
-import { holdFifos, unmountRootfs } from "./tasks/crash-cleanup.ts";
 import { resourcesAny } from "./tasks/encode.ts";
 import { Exits } from "./tasks/exits.ts";
+import { holdFifos, unmountRootfs } from "./tasks/crash-cleanup.ts";
 import { isRuntimeMissing } from "./tasks/orphans.ts";
 import { ShimLimiter } from "./tasks/shim-limiter.ts";
 import { StoredContainers } from "./tasks/stored.ts";
@@ -61,6 +60,7 @@ import type {
   RuntimeVersion,
   StartedProcess,
 } from "./types.ts";
+import { initFilesIn } from "./init-files.ts";
 
 const run = promisify(execFile);
 

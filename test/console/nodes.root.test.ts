@@ -413,10 +413,7 @@ test("a lost node leads Overview, and its page, its removal and the logs name wh
     .filter({ hasText: /^bank .*follows from worker-1/ })
     .waitFor();
   assert.match(await page.locator(".marks li").first().innerText(), /^worker-1 node is down/);
-  assert.match(
-    await page.locator("main").innerText(),
-    /(\d+) of (\d+) services \w+ degraded.* of \2 healthy, \1 degraded/s,
-  );
+  assert.match(await page.locator("main").innerText(), /(\d+) of (\d+) services \w+ down.* of \2 healthy, \1 down/s);
   await open("/nodes/worker-1");
   await page.getByText("bank.1: gold").waitFor();
   assert.deepEqual(await accessibilityViolations(page), []);

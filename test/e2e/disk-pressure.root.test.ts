@@ -38,6 +38,11 @@ test("a full disk is reported, an update avoids its node, and the node gets task
   assert.match((await warning("worker-1")) ?? "", /^WARNING: disk pressure on \S+: \d+ MiB free, 30 MiB needed$/);
   // The figure is from the last poll, which may have run while the disk was still filling.
   await eventually("the worker reports a full disk", async () => (await warning("worker-1"))?.includes(": 0 MiB free"));
+  await eventually("the worker names what takes the space", async () =>
+    /MiB are in the build cache and files outside of Skein/.test(
+      await lab.ok("worker-1", "info", "-f", "{{.Warnings}}"),
+    ),
+  );
   assert.equal(await lab.ok("worker-1", "ps", "--quiet"), container);
   assert.deepEqual(await update(), ["manager", "manager"]);
   assert.doesNotMatch(await manager("service", "ps", "--format", "{{.CurrentState}}", "web"), /Rejected|Failed/);

@@ -7,7 +7,7 @@ import { redactedTexts } from "../health/redaction.ts";
 import type { Finding } from "../health/types.ts";
 
 const MAX_REPORTS = 30;
-const MAX_FIELD_LENGTH = 400;
+const MAX_FIELD_LENGTH = 800;
 /** Slack advises at most 4,000 characters, Discord allows 2,000, and ntfy 4,096 bytes. */
 const maxBytes = { json: 4_000, slack: 4_000, discord: 2_000, ntfy: 4_000 };
 const DISCORD_SUPPRESS_EMBEDS = 4;

@@ -72,7 +72,7 @@ export const nodeFacts = z.object({
       remedy: z.string(),
     }),
   ),
-  disks: z.array(z.object({ path: z.string(), free: z.number(), total: z.number() })),
+  disks: z.array(z.object({ path: z.string(), free: z.number(), total: z.number(), consumers: z.string().optional() })),
   /** The old copies that volume moves and restores left behind. `bytes` is absent while they are being measured. */
   oldCopies: z.object({ count: z.number(), bytes: z.number().optional() }).optional(),
   nestedVolumes: nestedVolumeList.optional(),

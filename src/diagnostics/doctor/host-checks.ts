@@ -6,6 +6,7 @@ import { finding, type FindingSubject } from "../health/findings.ts";
 import type { Finding } from "../health/types.ts";
 import type { DoctorFacts, NodeFacts } from "./facts.ts";
 import type { CheckOutcome } from "./types.ts";
+import { isNearlyFull } from "../health/disk-consumers.ts";
 
 type Host = Pick<NodeFacts, "host" | "isManager" | "problems"> & { readonly subject: FindingSubject };
 
@@ -80,17 +81,12 @@ export function checkPackages(hosts: readonly Host[]): CheckOutcome {
   return { findings, observed: Object.keys(packages).join(", ") };
 }
 
-/** The thresholds of an early warning that precedes disk pressure. Free space must be below both. */
-const lowDisk = { share: 0.1, bytes: 2 * 2 ** 30 };
-
 export function checkDisks({ checked }: DoctorFacts): CheckOutcome {
   const disks = checked.flatMap(({ subject, facts }) => facts.disks.map((disk) => ({ subject, ...disk })));
-  const low = disks
-    .filter(({ free, total }) => free < lowDisk.bytes && free < total * lowDisk.share)
-    .map(({ subject, path, free, total }) => {
-      const what = `${path} is nearly full: ${formatSize(free)} of ${formatSize(total)} free`;
-      return finding("disk-full", subject, { what });
-    });
+  const low = disks.filter(isNearlyFull).map(({ subject, path, free, total, consumers = "" }) => {
+    const what = `${path} is nearly full: ${formatSize(free)} of ${formatSize(total)} free`;
+    return finding("disk-full", subject, { what, consumers });
+  });
   const oldCopies = checked.flatMap(({ subject, facts: { oldCopies } }) => {
     if (!oldCopies?.count) return [];
     const size = oldCopies.bytes === undefined ? "not measured yet" : formatSize(oldCopies.bytes);

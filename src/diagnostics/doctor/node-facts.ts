@@ -2,8 +2,6 @@
  * Collects this host's facts for `skein doctor`. The probes are sent only to Skein's own listeners, on hosts that are
  * known members of the swarm.
  */
-import { statfs } from "node:fs/promises";
-import { join } from "node:path";
 import { orAbort } from "../../base/async.ts";
 import { splitHostPort } from "../../base/net/host-port.ts";
 import { probePort } from "../../base/net/tcp-probe.ts";
@@ -19,6 +17,7 @@ import { problem } from "../health/findings.ts";
 import { hostProblems } from "../health/host-problems.ts";
 import type { HostProblem } from "../health/types.ts";
 import { nestedVolumes, writtenAnonymousVolumes } from "../../engine/containers/files/nested-volumes.ts";
+import { diskSurvey, isNearlyFull } from "../health/disk-consumers.ts";
 
 const DISK_TIMEOUT_MS = 5_000;
 const VERSION_TIMEOUT_MS = 5_000;
@@ -30,10 +29,11 @@ export async function collectNodeFacts(ctx: EngineContext, setupProblems: () => 
   const local = member?.state === "inactive" ? undefined : member;
   const others = local?.remoteManagers.filter(({ nodeId }) => nodeId !== local.nodeId) ?? [];
   const support = supportNote(ctx);
+  const measured = disksOf(ctx);
   const [host, problems, disks, managers, gossip, dataPaths, forwarding, resolvers, volumes] = await Promise.all([
     hostRequirements(["containerd", "runc"]),
-    Promise.resolve(ctx.swarm()?.node.testAddress?.()).then(() => hostProblems(ctx)),
-    disksOf(ctx),
+    Promise.all([ctx.swarm()?.node.testAddress?.(), measured]).then(() => hostProblems(ctx)),
+    measured,
     probeManagers(others),
     ctx.network.view.gossipPorts(others.map(({ addr }) => addr)),
     ctx.network.dataPaths.survey(),
@@ -104,17 +104,17 @@ async function anonymousVolumeFacts(
   return { nestedVolumes: nested, anonymousVolumes: written };
 }
 
-/** Returns the usage of each file system in the data root. File systems are told apart by their total size. */
-async function disksOf({ paths, clock }: EngineContext): Promise<NodeFacts["disks"]> {
-  using limit = timeLimit(clock, DISK_TIMEOUT_MS);
-  const disks: NodeFacts["disks"] = [];
-  for (const path of [paths.root, join(paths.root, "containerd"), paths.volumes]) {
-    const usage = await orAbort(statfs(path), limit.signal).catch(() => undefined);
-    const total = usage ? usage.blocks * usage.bsize : 0;
-    if (usage && !disks.some((disk) => disk.total === total))
-      disks.push({ path, total, free: usage.bavail * usage.bsize });
-  }
-  return disks;
+/** Returns the usage of each file system in the data root, after measuring what fills one that is nearly full. */
+async function disksOf(ctx: EngineContext): Promise<NodeFacts["disks"]> {
+  using limit = timeLimit(ctx.clock, DISK_TIMEOUT_MS);
+  await orAbort(
+    ctx.diskPressure.check().then(() => diskSurvey(ctx, 0).done),
+    limit.signal,
+  ).catch(() => {});
+  const { disks, fullest } = ctx.diskPressure;
+  return disks.map((disk) =>
+    disk === fullest && isNearlyFull(disk) ? { ...disk, consumers: diskSurvey(ctx).text } : disk,
+  );
 }
 
 export function listenersOf({ network, registry }: EngineContext): NodeFacts["listeners"] {

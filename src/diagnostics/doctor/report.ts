@@ -118,8 +118,9 @@ export function assembleReport(
   notes: readonly string[] = [],
 ): DoctorReport {
   const findings = distinctFindings(outcomes.flatMap(([, outcome]) => outcome.findings));
-  const results = outcomes.map(([check, { observed, skipped }]): CheckResult => {
-    const status = worstLevel(findings.filter((found) => found.check === check)) ?? (observed ? "ok" : "skipped");
+  const results = outcomes.map(([check, { observed, skipped, isImpaired }]): CheckResult => {
+    const otherwise = isImpaired ? "warn" : observed ? "ok" : "skipped";
+    const status = worstLevel(findings.filter((found) => found.check === check)) ?? otherwise;
     return { check, title: checkTitles[check], status, detail: observed || (skipped ?? "") };
   });
   return {

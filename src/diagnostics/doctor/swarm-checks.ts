@@ -25,7 +25,7 @@ export function checkNodes({ swarm, unchecked }: DoctorFacts): CheckOutcome {
     .filter(({ reason }) => reason === "failed" || reason === "timeout")
     .map(({ subject, message: why }) => finding("node-unchecked", subject, { what, why, key: "unchecked" }));
   const ready = swarm.nodes.filter(({ status }) => status?.state === NodeStatus_State.READY).length;
-  return { findings, observed: `${ready} of ${swarm.nodes.length} ready` };
+  return { findings, observed: `${ready} of ${swarm.nodes.length} ready`, isImpaired: ready < swarm.nodes.length };
 }
 
 export function checkQuorum({ manager, swarm }: DoctorFacts): CheckOutcome {

@@ -34,4 +34,6 @@ export interface CheckOutcome {
   readonly observed: string;
   readonly skipped?: string;
   readonly notes?: readonly string[];
+  /** The check has not passed, even if another check lists the finding. */
+  readonly isImpaired?: boolean;
 }

@@ -9,6 +9,8 @@ import type { LocalNode } from "../../swarm/types.ts";
 import { problem } from "./findings.ts";
 import { platformProblems } from "./platform-problems.ts";
 import type { HostProblem } from "./types.ts";
+import { formatSize } from "../../base/size.ts";
+import { diskSurvey } from "./disk-consumers.ts";
 
 export async function hostProblems(ctx: EngineContext): Promise<HostProblem[]> {
   const cdi = await scanCdi(ctx.defaults.cdiSpecDirs);
@@ -23,6 +25,7 @@ export async function hostProblems(ctx: EngineContext): Promise<HostProblem[]> {
     ...networkProblems(ctx.network),
     ...settingProblems(ctx),
     ...storageProblems(ctx),
+    ...memoryProblems(ctx),
     ...(profile === "" ? [problem("apparmor-missing", { what: unconfined, isMild: !enabled })] : []),
     ...cdi.problems.map((text) => problem("cdi-invalid", { what: `CDI: ${text}` })),
   ];
@@ -157,8 +160,22 @@ function storageProblems(ctx: EngineContext): HostProblem[] {
   return [
     ...(outer ? [problem("data-root-nested", { what: nested })] : []),
     ...ctx.unshownDockerPaths.map((what) => problem("docker-paths", { what, root })),
-    ...(ctx.diskPressure.problem ? [problem("disk-full", { what: ctx.diskPressure.problem })] : []),
+    ...(ctx.diskPressure.problem
+      ? [problem("disk-full", { what: ctx.diskPressure.problem, consumers: diskSurvey(ctx).text })]
+      : []),
     ...[...unreadable, ...ctx.plugins.unread].map((what) => problem("record-unreadable", { what })),
     ...ctx.leftovers.list().map((what) => problem("removal-failed", { what })),
   ];
+}
+
+const OOM_KILL_LISTED_MS = 3_600_000;
+
+/** Reports containers that keep running although the kernel has recently killed one of their processes. */
+function memoryProblems({ registry, clock }: EngineContext): HostProblem[] {
+  return registry.all().flatMap(({ name, record, run }) => {
+    if (!run?.oomKills || clock.steady() - run.oomKills.lastAt > OOM_KILL_LISTED_MS) return [];
+    const { Memory: limit } = record.hostConfig;
+    const facts = `${limit > 0 ? `limit ${formatSize(limit)}` : "no limit"}, kills since its start: ${run.oomKills.count}`;
+    return problem("container-memory", { what: `a process in ${name} was killed: out of memory (${facts})` });
+  });
 }

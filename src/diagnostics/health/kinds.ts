@@ -12,8 +12,6 @@ const FIREWALLS = "in the hosts' firewalls and in any firewall or security group
 const START_NODE = `Start it and see ${DAEMON_LOG} there; it must reach the managers on TCP port 2377.` as const;
 const REJOIN = "run the command from `docker swarm join-token` on it again, without leaving,";
 const TASKS = "`docker service ps --no-trunc {name}`";
-const FREE_SPACE =
-  "Free up space on it, or enlarge the disk. `docker system prune` deletes stopped containers, unused networks, dangling images and the build cache.";
 
 const kind = <const Remedy extends string, Level extends HostProblem["level"]>(
   check: CheckName,
@@ -93,7 +91,7 @@ export const trackedKinds = {
     "Overlay networks have adapted. Set the interface's MTU to {mtu}, or raise it along the path.",
   ),
   "path-mtu-unknown": kind("mtu", "info", ""),
-  "disk-full": kind("disks", "warn", FREE_SPACE),
+  "disk-full": kind("disks", "warn", "Free up space on it, or enlarge the disk. {consumers}"),
   "data-root-nested": kind(
     "disks",
     "warn",
@@ -174,6 +172,11 @@ export const trackedKinds = {
   "kernel-outdated": kind("kernel", "bad", kernelRemedies.kernel),
   "nftables-outdated": kind("kernel", "bad", kernelRemedies.library),
   "conntrack-full": kind("host", "bad", "Raise the limit: `sysctl -w net.netfilter.nf_conntrack_max={limit}`."),
+  "container-memory": kind(
+    "host",
+    "warn",
+    "Give it more memory, as with `docker service update --limit-memory SIZE SERVICE`, or let it run fewer workers.",
+  ),
   "resolver-failed": kind("host", "bad", `It is restarted automatically; see ${DAEMON_LOG}.`),
   "host-firewall": kind("host", "bad", "Let the host's firewall pass container traffic."),
   "firewall-stricter": kind(

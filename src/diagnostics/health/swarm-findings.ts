@@ -17,6 +17,7 @@ import { withComposeRemedy } from "./compose-remedies.ts";
 import { serviceFinding } from "./service-findings.ts";
 import { hasFeature, hazardWithout, managersLacking } from "../../swarm/specs/features.ts";
 import { withServiceCauses } from "./causes.ts";
+import { UNMEASURED } from "./disk-consumers.ts";
 
 /** Counts all managers and the reachable managers. `spare` is how many more may fail without a loss of quorum. */
 export function quorumOf(nodes: readonly Node[]) {
@@ -74,7 +75,9 @@ export function swarmFindings(swarm: SwarmSnapshot, services: readonly ServiceSt
     ...(managers > 0 && managers % 2 === 0 ? [finding("managers-even", theSwarm, { what: even, key: "even" })] : []),
     ...Object.entries(unfit).flatMap(([key, what]) => (what ? finding("node-unfit", theSwarm, { what, key }) : [])),
     // A host's own report of disk pressure has the same finding ID, so the problem is listed once.
-    ...nodesWithDiskPressure(nodes).map((node) => finding("disk-full", subjectOf(node), { what: DISK_PRESSURE })),
+    ...nodesWithDiskPressure(nodes).map((node) =>
+      finding("disk-full", subjectOf(node), { what: DISK_PRESSURE, consumers: UNMEASURED }),
+    ),
     ...managersLacking(nodes, "service-pin").flatMap((node) => {
       const what = hazardWithout("service-pin", swarm.services());
       return what ? finding("pin-manager-outdated", subjectOf(node), { what, key: "pin" }) : [];

@@ -26,6 +26,7 @@ export function engineMetrics(ctx: EngineContext): MetricFamily[] {
     unhealthy += health?.status === "unhealthy" ? 1 : 0;
   }
   const { containerActions, events, failedProbes, probes } = ctx.counters;
+  const { disks } = ctx.diskPressure;
   const info = {
     architecture: archNames[arch()] ?? arch(),
     commit: COMMIT,
@@ -60,6 +61,20 @@ export function engineMetrics(ctx: EngineContext): MetricFamily[] {
       restarts,
     ),
     gauge("skein_containers_unhealthy", "Number of unhealthy containers.", unhealthy),
+    byLabel(
+      "gauge",
+      "skein_disk_free_bytes",
+      "Available space on each file system of the data root.",
+      "path",
+      new Map(disks.map(({ path, free }) => [path, free])),
+    ),
+    byLabel(
+      "gauge",
+      "skein_disk_size_bytes",
+      "Size of each file system of the data root.",
+      "path",
+      new Map(disks.map(({ path, total }) => [path, total])),
+    ),
   ];
 }
 

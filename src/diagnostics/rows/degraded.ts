@@ -18,15 +18,28 @@ export function isDegraded({ mode, job, running, completed, wanted, verdict, sto
   return job?.last?.state === "failed" || ["unschedulable", "retrying"].includes(job?.active?.state ?? "");
 }
 
+/** A degraded service that should run tasks, and runs none. */
+export const isServiceDown = ({ mode, running, completed, wanted }: Judged): boolean =>
+  !mode.endsWith("job") && running === 0 && completed < wanted;
+
 export interface ServiceCounts {
   readonly well: number;
+  /** How many of the others run no task. Older engines do not send it. */
+  readonly down?: number;
   readonly total: number;
 }
 
 export const countServices = (services: readonly Judged[]): ServiceCounts => ({
   well: services.filter((service) => !isDegraded(service)).length,
+  down: services.filter(isServiceDown).length,
   total: services.length,
 });
 
-export const serviceCountsText = ({ well, total }: ServiceCounts): string =>
-  `${well} of ${total} healthy${well < total ? `, ${total - well} degraded` : ""}`;
+/** The counts of the unhealthy services, such as "1 down" and "2 degraded". */
+export const troubleCounts = ({ well, down = 0, total }: ServiceCounts): string[] => [
+  ...(down > 0 ? [`${down} down`] : []),
+  ...(total - well > down ? [`${total - well - down} degraded`] : []),
+];
+
+export const serviceCountsText = (counts: ServiceCounts): string =>
+  [`${counts.well} of ${counts.total} healthy`, ...troubleCounts(counts)].join(", ");

@@ -3,9 +3,11 @@
  * ids. Field names are a stable interface. Rows contain no secrets, environment variables or service labels other than
  * the stack's.
  */
+
 import type { Flow, FlowReport } from "../../base/policy/flows.ts";
 import type { NetworkRow, NodeRow, ServiceRow, TaskRow } from "../rows/types.ts";
 import type { Finding } from "../health/types.ts";
+import type { DataDisk } from "../../engine/disk-pressure.ts";
 
 export interface EngineWatch {
   /**
@@ -84,10 +86,14 @@ export interface UsageRow {
   /** Bytes per second. For the host, the sum over its containers; 0 in the `load` topic. */
   readonly received: number;
   readonly sent: number;
+  /** For the host: the fullest file system of its data root. */
+  readonly disk?: DataDisk | undefined;
 }
 
 /** The response of `GET /skein/v1/usage`. */
 export interface HostUsageHistory {
+  /** The fullest file system of the data root. */
+  readonly disk?: DataDisk | undefined;
   /** The period that the history covers once the daemon has run for that long. */
   readonly spanMs: number;
   /** The host's capacity, in nanoCPUs and bytes. */
@@ -114,7 +120,7 @@ export interface Summary {
   readonly managers: readonly string[];
   readonly containers: { readonly running: number; readonly total: number };
   /** This and the following fields are present on managers only. */
-  readonly services?: { readonly well: number; readonly total: number };
+  readonly services?: { readonly well: number; readonly down?: number; readonly total: number };
   readonly tasks?: { readonly running: number; readonly wanted: number };
   readonly nodes?: { readonly ready: number; readonly total: number };
 }

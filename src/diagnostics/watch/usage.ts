@@ -108,7 +108,9 @@ export function usageSource(ctx: EngineContext, withContainers: boolean): RowSou
       const own = sampled.filter(({ id }) => id !== HOST);
       const sum = (name: "received" | "sent") => own.reduce((total, row) => total + row[name], 0);
       const all = sampled.map((row) =>
-        row.id === HOST ? { ...row, received: sum("received"), sent: sum("sent") } : row,
+        row.id === HOST
+          ? { ...row, received: sum("received"), sent: sum("sent"), disk: ctx.diskPressure.fullest }
+          : row,
       );
       before = now;
       rows = new Map(all.map((row) => [row.id, row]));

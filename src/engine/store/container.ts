@@ -7,13 +7,13 @@
  */
 import { type Deferred, Emitter } from "../../base/async.ts";
 import type { OutputChunk, StartedProcess } from "../../runtime/types.ts";
-import type { Backpressure } from "../logs/backpressure.ts";
 import type { LoggedRun } from "../logs/follow-notifier.ts";
-import type { ContainerLog } from "../logs/log.ts";
 import type { LogWriteBuffer } from "../logs/write-buffer.ts";
+import type { ContainerLog } from "../logs/log.ts";
 import type { ExecConfig } from "../request-schemas.ts";
 import { parseRfc3339 } from "../time.ts";
 import type { ContainerStatus } from "../types.ts";
+import type { Backpressure } from "../logs/backpressure.ts";
 import type { HealthMonitor } from "./container-health.ts";
 import type { ContainerRecord } from "./container-record.ts";
 import { isRunningOrPaused } from "./container-states.ts";

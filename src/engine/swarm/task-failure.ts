@@ -1,16 +1,16 @@
 /** Collects the facts about a failed task's container for `failure-reason.ts`. */
 
-import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import type { ContainerSpec } from "#proto/docker/swarmkit/specs_pb.js";
+import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { orAbort } from "../../base/async.ts";
 import type { Logger } from "../../base/log.ts";
-import { printableLine } from "../../base/quoting.ts";
-import { TRACE_SEARCH_LINES } from "../../base/stack-trace.ts";
 import { type Clock, timeLimit } from "../../base/time/clock.ts";
 import { TaskFailed } from "../../swarm/types.ts";
 import type { ContainerStatus, Containers } from "../types.ts";
-import { entrypointFault, mayBeExecError } from "./entrypoint-fault.ts";
 import { failureReason, secretTexts, UNHEALTHY } from "./failure-reason.ts";
+import { printableLine } from "../../base/quoting.ts";
+import { TRACE_SEARCH_LINES } from "../../base/stack-trace.ts";
+import { entrypointFault, mayBeExecError } from "./entrypoint-fault.ts";
 
 /** The timeout for reading the last log lines. It is short, because the task is replaced only after its report. */
 const READ_TIMEOUT_MS = 500;

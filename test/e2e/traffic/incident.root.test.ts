@@ -89,7 +89,7 @@ test("a lost host is the first finding of status and doctor, and the logs name i
     );
     const [status, doctor, logs] = await Promise.all([skein("status"), skein("doctor"), skein("logs", "shop")]);
     for (const { stdout } of [status, doctor]) {
-      assert.match(stdout, /1 of 2 healthy, 1 degraded/);
+      assert.match(stdout, /1 of 2 healthy, 1 down/);
       assert.deepEqual(
         stdout.match(/^ *(?:ERROR|WARNING) {2}[^:]+/gm)?.slice(0, 2),
         ["ERROR  node worker-1", "    ERROR  service shop_db"],

@@ -62,7 +62,7 @@ for (const [name, fault] of Object.entries({
     await world.deploy("new", 1, onNode("n2"));
     await world.run(10_000);
     assert.deepEqual(world.story(), ["n2", "db < n2", "app < db", "new < n2", "crashing", "misplaced"]);
-    assert.deepEqual(countServices(world.states()), { well: 1, total: 6 });
+    assert.deepEqual(countServices(world.states()), { well: 1, down: 5, total: 6 });
   });
 }
 

@@ -255,7 +255,7 @@ test("a completed job has no missing tasks", async () => {
   assert.deepEqual(
     [summary?.services, summary?.tasks],
     [
-      { well: 1, total: 1 },
+      { well: 1, down: 0, total: 1 },
       { running: 0, wanted: 0 },
     ],
   );

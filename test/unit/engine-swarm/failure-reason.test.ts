@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { executableFault } from "../../../src/engine/swarm/entrypoint-fault.ts";
 import { failureReason, secretTexts, UNHEALTHY } from "../../../src/engine/swarm/failure-reason.ts";
+import { executableFault } from "../../../src/engine/swarm/entrypoint-fault.ts";
 
 const exit = { code: 137, cause: "", secrets: [] };
 
