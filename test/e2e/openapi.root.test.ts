@@ -5,6 +5,7 @@ import { test } from "node:test";
 import * as z from "zod";
 import { call, hijackConnection, lines } from "../../src/base/engine-client.ts";
 import { emptyDirectoryArchive } from "../../src/cli/deploy/path-archive.ts";
+import { alertReceiver } from "../support/alerts.ts";
 import { TestLab } from "../support/lab.ts";
 import { eventually } from "../support/wait.ts";
 
@@ -94,6 +95,13 @@ test("every route responds as described", async () => {
   });
   for (const kind of ["secrets", "configs"])
     await check(`POST ${kind}/{id}/plan`, `${kind}/one/plan`, { Name: "one", Data: "eQ==" });
+  await using receiver = await alertReceiver(lab);
+  await check("POST alerts", "", { url: receiver.url });
+  await check("GET alerts");
+  const { receivers } = (await docked("/skein/v1/alerts")) as { receivers: { id: string }[] };
+  await check("POST alerts/{id}/test", `alerts/${receivers[0]?.id}/test`);
+  await check("DELETE alerts/{id}", `alerts/${receivers[0]?.id}`);
+  await check("GET problems");
   await check("POST rebalance");
   await check("POST images/fetch", "", { Spec: btoa("\n\x09skein/box") });
   const job = "--name s_job --mode replicated-job --label skein.schedule=manual --constraint node.labels.a==b";
