@@ -208,7 +208,7 @@ test("each refusal leaves the task running", async () => {
     await refuses("app_b/move?slot=1&node=w2", /not pinned.*\n +skein service pin app_b$/);
     await refuses(
       "app_c/move?slot=1",
-      /bind mount \/srv\/c: only volumes can be moved\n +docker service scale app_c=0\n/,
+      /bind mount \/srv\/c: only volumes can be moved\..* in the Compose file, .*\n +docker service scale app_c=0\n/,
     );
     await refuses("app_a/move?slot=2&node=w2", /has no slot 2/);
     await refuses("app_a/move?slot=x&node=w2", /invalid slot 'x'/);
@@ -220,7 +220,7 @@ test("each refusal leaves the task running", async () => {
     await refuses(`${toW2}&verify=yes`, /must be quick or full/);
     await refuses(
       toW2,
-      /constraints not satisfied\n +docker service update --constraint-rm node.hostname==w1 --detach app_a$/,
+      /constraints not satisfied\. Also remove the cause from the Compose file.*\n +docker service update --constraint-rm node.hostname==w1 --detach app_a$/,
     );
     world.disk("w2").freeBytes = 500 << 20;
     await refuses(toW2, /w2 has 500 MiB free, and needs 541 MiB/);

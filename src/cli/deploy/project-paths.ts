@@ -19,7 +19,7 @@ import {
   choosePathSteps,
   type ExaminedPath,
   listProjectPaths,
-  type PathChoice,
+  type PathFlag,
   type PathChoices,
   type PathStep,
 } from "./translate/path-choices.ts";
@@ -43,7 +43,7 @@ export interface PathPlan {
 }
 
 function parseChoices({ copy, useNode, overwrite }: PathFlags, directory: string): PathChoices {
-  const choices = new Map<string, PathChoice>();
+  const choices = new Map<string, PathFlag>();
   for (const [flag, paths = []] of [
     ["--copy", copy],
     ["--use-node", useNode],

@@ -2,7 +2,6 @@
 import { createHash } from "node:crypto";
 import type { DeployFindings } from "./findings.ts";
 import type { DeployedService, ServiceImage, TranslationInputs } from "./inputs.ts";
-import type { PathUse, ProjectLocation } from "./paths.ts";
 import type { ComposeService } from "./project.ts";
 
 export type StackFields = Record<string, unknown>;
@@ -47,6 +46,27 @@ export interface ServiceDraft {
   readonly storage: DraftMount[];
   /** Fields of the API's `ContainerSpec` that the stack format lacks. `Mounts` is keyed by target. */
   readonly extension: StackFields & { Mounts?: Record<string, StackFields> };
+}
+
+/** A service's use of a path, as a bind mount or as a volume's device. */
+export interface PathUse {
+  readonly key: string;
+  readonly clientPath: string;
+  readonly nodePath: string;
+  readonly service: ServiceDraft;
+  readonly isWritable: boolean;
+  /** Whether Compose would create a missing directory. */
+  readonly mayCreate: boolean;
+  /** Whether the deployed service mounts this path of the node. */
+  readonly isDeployed: boolean;
+}
+
+export interface ProjectLocation {
+  /** The project's directory on its nodes. */
+  readonly directory: string;
+  /** The paths that the project has used before, by key. */
+  readonly known: ReadonlyMap<string, string>;
+  readonly home: string | undefined;
 }
 
 export interface StackDraft extends TranslationInputs {

@@ -7,13 +7,13 @@ import { shellWord } from "../../../base/quoting.ts";
 import { type PathSummary, signaturesDiffer } from "../../../base/storage/path-summary.ts";
 import { shown } from "../../../base/text.ts";
 import { isPathWithin } from "./contents.ts";
-import type { StackDraft } from "./draft.ts";
+import type { PathUse, StackDraft } from "./draft.ts";
 import { surveyedNodeName } from "./inputs.ts";
-import { isRelativeKey, nodesOfService, type PathUse } from "./paths.ts";
+import { isRelativeKey, nodesOfService } from "./paths.ts";
 
-export type PathChoice = "--copy" | "--use-node" | "--overwrite";
+export type PathFlag = "--copy" | "--use-node" | "--overwrite";
 /** The user's choices, by the client's absolute path. */
-export type PathChoices = ReadonlyMap<string, PathChoice>;
+export type PathChoices = ReadonlyMap<string, PathFlag>;
 
 /** A mounted path, or a path within one that a flag names. */
 export interface ProjectPath {
@@ -103,7 +103,7 @@ interface PathCase {
   readonly all: readonly ExaminedPath[];
   readonly choices: PathChoices;
   /** The flag that names the path, or else the nearest directory around it. */
-  readonly choice: PathChoice | undefined;
+  readonly choice: PathFlag | undefined;
   /** Whether the project has used the node's path before, so that the choice has been made. */
   readonly isSettled: boolean;
   /** Whether the content is too valuable or too private to copy without being asked. */

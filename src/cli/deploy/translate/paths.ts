@@ -5,7 +5,14 @@
 import { posix } from "node:path";
 import { STACK_LABEL } from "../../../base/policy/identity.ts";
 import { isPathWithin } from "./contents.ts";
-import { choosesItsNodes, isBackupJob, type ServiceDraft, type StackDraft } from "./draft.ts";
+import {
+  choosesItsNodes,
+  isBackupJob,
+  type PathUse,
+  type ProjectLocation,
+  type ServiceDraft,
+  type StackDraft,
+} from "./draft.ts";
 import { type DeployedService, surveyedNodeName, type TranslationInputs } from "./inputs.ts";
 import { allowedNodeIds, isManagerNode } from "./nodes.ts";
 
@@ -13,27 +20,6 @@ import { allowedNodeIds, isManagerNode } from "./nodes.ts";
 const PROJECTS_DIRECTORY = "/srv/skein";
 /** What `~` means in such a project. A client's home directory means nothing on a node. */
 const HOME_DIRECTORY = ".home";
-
-/** A service's use of a path, as a bind mount or as a volume's device. */
-export interface PathUse {
-  readonly key: string;
-  readonly clientPath: string;
-  readonly nodePath: string;
-  readonly service: ServiceDraft;
-  readonly isWritable: boolean;
-  /** Whether Compose would create a missing directory. */
-  readonly mayCreate: boolean;
-  /** Whether the deployed service mounts this path of the node. */
-  readonly isDeployed: boolean;
-}
-
-export interface ProjectLocation {
-  /** The project's directory on its nodes. */
-  readonly directory: string;
-  /** The paths that the project has used before, by key. */
-  readonly known: ReadonlyMap<string, string>;
-  readonly home: string | undefined;
-}
 
 export function relativeKey(directory: string, path: string): string {
   const relative = posix.relative(directory, path);
