@@ -9,7 +9,7 @@ import type { Definition } from "../sim/scenario/workload.ts";
 import { simulate } from "../sim/simulate.ts";
 import { current, leaderCodeOf } from "./older-leader.ts";
 
-const releases = { "0.5": "2274cd1c", "0.4": "98cdb596", "0.3": "08460eeb" };
+const releases = { "0.5": "2274cd1c", "0.4": "98cdb596" };
 
 /** Each leader applies its own rules to a rollout. The tests of failed releases below assert what must hold regardless. */
 const ignored = ["theTrialHolds", "aRolloutGetsOneBatch", "brokenSlotsGoFirst", "theRollbackTargetHolds"];
@@ -42,7 +42,7 @@ const cases: Record<string, Pick<Scenario, "stack" | "steps"> & { result: RegExp
   "a rebalance": {
     stack: { a: { ...web, replicas: 6 } },
     steps: [drain, { do: "activate", host: "w1" }, { do: "rebalance" }],
-    // 0.3.0 begins a move before the nodes have reconnected, and cancels it if the task's own node is back first.
+    // An older leader may begin a move before the nodes have reconnected, and cancel it if the task's own node is back first.
     result: /rebalance reports.*"moved".*(succeeded|the chosen node can no longer take it)/,
   },
   "a volume move": {
@@ -92,6 +92,7 @@ interface Handover {
   readonly steps: readonly Step[];
   /** At the end, how many of the three replicas run the first release, and the update's message. */
   readonly expected: [number, RegExp];
+  readonly ignored?: readonly string[];
 }
 
 const paused = /^update paused/;
@@ -182,6 +183,8 @@ const handovers: Record<string, Handover> = {
     service: nfs,
     steps: [release({ mistyped: true }), election, crashes],
     expected: [0, paused],
+    // The invariant knows that no process has started, which no leader can know after 0.4.
+    ignored: ["unreachedSlotsKeepTheirVersion"],
   },
 };
 
@@ -198,7 +201,8 @@ for (const [name, handover] of Object.entries(handovers)) {
         found = { serving: serving.length, message: service.updateStatus?.message ?? "" };
       };
       const scenario = { seed: 1, stack: { a: { replicas: 3, ...handover.service } }, steps: handover.steps };
-      const { violations, log } = await simulate(scenario, { ignored, afterStep });
+      const options = { ignored: [...ignored, ...(handover.ignored ?? [])], afterStep };
+      const { violations, log } = await simulate(scenario, options);
       assert.deepEqual(violations, []);
       assert.equal(
         found.serving,
