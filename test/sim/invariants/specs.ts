@@ -183,6 +183,16 @@ export function fits(
   return swarm.recentNodes(nodeId).every((node) => !obstacleOn(node, task, others, (one) => wasJustWanted(swarm, one)));
 }
 
+/** Whether the task certainly continues an earlier version because a rollout is on trial. Such a restart uses no attempt. */
+function wasKeptForTrial(swarm: Observer, task: Task): boolean {
+  const { created } = swarm.timesOf(task);
+  return swarm.services.between(task.serviceId, created - REACTION_MS, created).every((service) => {
+    if (!service || service.jobStatus || !isOutdated(task, service)) return false;
+    const { after, stay } = swarm.intentOf(service).definition;
+    return !after && !stay;
+  });
+}
+
 /** Whether the task's slot may stay empty: by its restart condition, or because its attempts are used up. */
 export function isFinal(swarm: Observer, task: Task): boolean {
   if (neverRestarts(task)) return !isLive(task);
@@ -199,6 +209,7 @@ export function isFinal(swarm: Observer, task: Task): boolean {
     (one, at) =>
       hasExited(one) &&
       isSameVersion(one, task) &&
+      !wasKeptForTrial(swarm, before[at + 1] ?? task) &&
       Math.max(swarm.timesOf(one).givenUp, swarm.timesOf(before[at + 1] ?? task).created) >= since,
   );
   return restarted.length >= maxAttempts;

@@ -2,6 +2,7 @@
 import fc from "fast-check";
 import { hostNames } from "../cluster/cluster.ts";
 import { oneOf, sometimes, weighted, yes } from "./choices.ts";
+import { stories } from "./stories.ts";
 
 const service = oneOf("a");
 const wait = oneOf(0.5, 2, 4, 8, 15, 30);
@@ -76,15 +77,21 @@ const episode = weighted(
   [3, fc.tuple(sickNode, weighted([3, goodRelease], [1, badRelease], [1, reaction]), sometimes(30, reaction))],
 );
 
-/** `anyStep` generates the operations and faults of the other scenarios. */
-export const changingWorlds = (anyStep: fc.Arbitrary<unknown>) =>
-  fc.record({
-    stack: fc.record({ a: definition }),
-    historyLimit: sometimes(60, oneOf(0, 1)),
+/**
+ * `anyStep` generates the operations and faults of the other scenarios. Of successive `turn`s, half begin with a story,
+ * and continue at random.
+ */
+export function changingWorlds(turn: number, anyStep: fc.Arbitrary<unknown>): fc.Arbitrary<object> {
+  const story = stories[turn % (2 * stories.length)];
+  const episodes = story ? 1 : 3;
+  return fc.record({
+    stack: fc.record({ a: story ? fc.constant(story.service) : definition }),
+    historyLimit: story?.historyLimit === undefined ? sometimes(60, oneOf(0, 1)) : fc.constant(story.historyLimit),
     steps: fc
-      .array(sometimes(90, weighted([8, episode], [1, anyStep])), { minLength: 3, maxLength: 3 })
-      .map((chosen) => chosen.flat().filter(Boolean)),
+      .array(sometimes(90, weighted([8, episode], [1, anyStep])), { minLength: episodes, maxLength: episodes })
+      .map((chosen) => [...(story?.steps ?? []), ...chosen.flat().filter(Boolean)]),
   });
+}
 
 const settled = oneOf(50);
 

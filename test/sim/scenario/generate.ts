@@ -605,7 +605,7 @@ const kinds: fc.Arbitrary<object>[] = [
 /** Every other seed is a focused one. The others take turns between rollouts in a changing world and a mix of everything. */
 function kindOf(seed: number): fc.Arbitrary<object> {
   if (seed % 2 === 0) return kinds[(seed / 2) % kinds.length] ?? mixed;
-  return seed % 4 === 1 ? mixed : changingWorlds(anyStep);
+  return seed % 4 === 1 ? mixed : changingWorlds(Math.floor(seed / 4), anyStep);
 }
 
 export const scenarios = (seed: number): fc.Arbitrary<Scenario> =>

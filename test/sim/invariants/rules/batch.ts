@@ -4,6 +4,8 @@ import { TaskState, UpdateStatus_UpdateState } from "#proto/docker/swarmkit/type
 import { onTurn } from "../causes.ts";
 import {
   allOf,
+  awaitsImage,
+  awaitsRoom,
   hasExited,
   hasFailed,
   type Invariant,
@@ -15,12 +17,16 @@ import {
   replicasOf,
   taskName,
 } from "../observer.ts";
-import { awaitsItsData, isOutdated, isRollingOut, rolloutOf } from "../specs.ts";
+import { awaitsItsData, isOutdated, isPaused, isRollingOut, rolloutOf } from "../specs.ts";
 import { hasCertainlyPassed, isCautious, rolloutBeganAt, serviceBefore, wasBroken, wasCutOff } from "../trials.ts";
 import { BatchMembers, hasKeptWorking, isProtected } from "./batch-members.ts";
 
 const deployedAt = (swarm: Observer, service: Service): number =>
   swarm.services.lastBecame(service.id, (stored) => isSameVersion(service, stored));
+
+/** The task that the failure action has applied to. */
+const culpritOf = (swarm: Observer, { updateStatus }: Service): Task | undefined =>
+  swarm.tasks.get(/termination of task (\w+)/.exec(updateStatus?.message ?? "")?.[1] ?? "");
 
 const isInReach = (swarm: Observer, task: Task, service: Service): boolean =>
   swarm.isAvailable(task.nodeId, swarm.now - deployedAt(swarm, service)) && !awaitsItsData(swarm, task, service);
@@ -54,6 +60,14 @@ const batchesAreLimited: Invariant = (swarm, fail) => {
 /** While working slots wait, every exit of a new task in the batch is a failure, and each deploy retries the batch. */
 const batchesFailOrRetry: Invariant = (swarm, fail) => {
   const batch = new BatchMembers(swarm);
+  swarm.onService((service, old) => {
+    const culprit = culpritOf(swarm, service);
+    if (!old || !culprit || isPaused(old) || !isPaused(service) || !isProtected(swarm, old)) return;
+    const since = deployedAt(swarm, old);
+    const isLeftOver = swarm.timesOf(culprit).givenUp < since - REACTION_MS && swarm.isPrompt(since);
+    if (isLeftOver && batch.of(old).has(swarm.slotOf(culprit)) && waitingTasks(swarm, old).length > 0)
+      fail(`the deploy fails because of ${taskName(culprit)}, without retrying its slot`);
+  });
   swarm.onOverdue((service) => {
     if (!isRollingOut(service) || !isCautious(swarm, service) || hasCertainlyPassed(swarm, service)) return [];
     const since = deployedAt(swarm, service);
@@ -75,7 +89,34 @@ const batchesFailOrRetry: Invariant = (swarm, fail) => {
   }, fail);
 };
 
-export const aRolloutGetsOneBatch = allOf(batchesAreLimited, batchesFailOrRetry);
+/**
+ * Working slots wait only for a slot that may yet pass the trial. One that has failed either ends the update or makes
+ * room, and one that was broken or is out of reach takes none.
+ */
+const trialsDoNotStall: Invariant = (swarm, fail) => {
+  const stalled = (service: Service): string[] => {
+    const since = deployedAt(swarm, service);
+    if (!isRollingOut(service) || !isCautious(swarm, service) || !swarm.isPrompt(since)) return [];
+    const waiting = waitingTasks(swarm, service).filter((task) => !awaitsImage(task) && !awaitsRoom(task));
+    const hasFailedSince = (task: Task) => {
+      const { created, ended, givenUp } = swarm.timesOf(task);
+      return created >= since && hasExited(task) && ended < givenUp && !isOutdated(task, service);
+    };
+    const isOutOfReach = ({ slot, nodeId }: Task) => slot === 0n && !swarm.isAvailable(nodeId, 0);
+    const holdsNothingUp = (slot: Task[]) => {
+      const last = slot.at(-1) as Task;
+      if (waiting.some(({ id }) => id === last.id) || last.desiredState === TaskState.REMOVE) return true;
+      const hasRecovered = swarm.outside.keepsRunning(swarm.containers.get(last.id));
+      return isOutOfReach(last) || (slot.some(hasFailedSince) && !hasRecovered);
+    };
+    const isStalled = waiting.length > 0 && swarm.slotHistoriesOf(service).every(holdsNothingUp);
+    return isStalled ? [`${taskName(waiting[0] as Task)} waits, although no slot is on trial`] : [];
+  };
+  // Longer than any delay.
+  swarm.onLasting(12_000, () => swarm.view.all("service").flatMap(stalled), fail);
+};
+
+export const aRolloutGetsOneBatch = allOf(batchesAreLimited, batchesFailOrRetry, trialsDoNotStall);
 
 /**
  * The slots that were broken from the beginning of the rollout until it reached them, each with all its tasks. None if
@@ -124,28 +165,15 @@ const brokenSlotsComeFirst: Invariant = (swarm, fail) =>
     if (last && last.waitReason === "") fail(`${taskName(replaced)} is updated before the broken ${taskName(last)}`);
   });
 
-/** They do not join the batch, and their failures count only once no working slot is outdated. */
+/** Their failures count only once no working slot is outdated. */
 const brokenSlotsHoldUpNoOther: Invariant = (swarm, fail) => {
   swarm.onService((service, old) => {
-    const culprit = swarm.tasks.get(/termination of task (\w+)/.exec(service.updateStatus?.message ?? "")?.[1] ?? "");
+    const culprit = culpritOf(swarm, service);
     if (!old || !culprit || old.updateStatus?.state !== UpdateStatus_UpdateState.UPDATING) return;
     const isBroken = brokenSlots(swarm, old).some((slot) => swarm.slotOf(slot[0] as Task) === swarm.slotOf(culprit));
     const [waiting] = isBroken ? waitingTasks(swarm, old) : [];
     if (waiting) fail(`the failure of the broken ${taskName(culprit)} keeps the update from ${taskName(waiting)}`);
   });
-  const find = () =>
-    swarm.view.all("service").flatMap((service) => {
-      if (!isRollingOut(service) || hasCertainlyPassed(swarm, service)) return [];
-      const broken = brokenSlots(swarm, service);
-      const hasEndedItsTurn = (slot: Task[]) => slot.some((task) => !isOutdated(task, service) && hasExited(task));
-      if (broken.length === 0 || !broken.every(hasEndedItsTurn)) return [];
-      const waiting = waitingTasks(swarm, service);
-      const isOnlyObstacle =
-        waiting.length + broken.length === swarm.slotsOf(service).length &&
-        waiting.every((task) => !/fetch|check|can take/.test(task.waitReason));
-      return isOnlyObstacle ? waiting.slice(0, 1).map((task) => `${taskName(task)} waits for broken slots`) : [];
-    });
-  swarm.onLasting(15_000, find, fail);
 };
 
 /** Then the failure action applies. */

@@ -39,13 +39,15 @@ function mayKeepForOtherReason(swarm: Observer, task: Task, service: Service): b
   return prerequisiteOf(name, definition) !== undefined || (definition.stay === true && hasOwnConstraints);
 }
 
+const hasItsNetworks = (task: Task, { spec }: Service): boolean =>
+  (task.spec?.networks ?? []).every(({ target }) => spec?.task?.networks.some((network) => network.target === target));
+
 function canRunAgain(swarm: Observer, task: Task, service: Service): boolean {
   const { image = "", imagePin, registryImage, secrets = [] } = containerSpecOf(task.spec) ?? {};
-  const networks = service.spec?.task?.networks.map(({ target }) => target) ?? [];
   return (
     Boolean(image.includes("@") || imagePin || registryImage?.digest) &&
     secrets.every(({ secretId }) => swarm.view.get("secret", secretId)) &&
-    (task.spec?.networks ?? []).every(({ target }) => networks.includes(target))
+    hasItsNetworks(task, service)
   );
 }
 
@@ -94,7 +96,7 @@ const unreachedSlotsContinue: Invariant = (swarm, fail) => {
       workedAt(swarm, replaced, rolloutBeganAt(swarm, service) - REACTION_MS);
     if (!hasNoTurn && !swarm.recentServices(service.id).every(isPaused)) return;
     const mayHaveRelapsed =
-      !servicesAtCreation(swarm, replaced).every((stored) => stored && isSameVersion(replaced, stored)) &&
+      !isSameVersion(replaced, servicesAtCreation(swarm, replaced).at(-1)) &&
       hasExited(replaced) &&
       !(runningMs(swarm, replaced) > RECOVERY_MS + 2 * MARGIN_MS && swarm.isPrompt(swarm.timesOf(replaced).running));
     if (mayHaveRelapsed || swarm.didSince(swarm.decidedSince, "release")) return;
@@ -119,6 +121,8 @@ const keptVersionsAreJustified: Invariant = (swarm, fail) =>
     const refuse = (why: string) => fail(`${taskName(task)} keeps its version ${why}`);
     if (!isCautious(swarm, service)) return refuse("in a rollback, under continue or with the label");
     if (passedAt(swarm, service) < swarm.decidedSince) return refuse("although the rollout has passed");
+    const last = swarm.neighboursOf(task).before.findLast((other) => isSameVersion(other, task));
+    if (last && !hasItsNetworks(last, service)) return refuse("although the service has left one of its networks");
     const [crashed, restart] = swarm.neighboursOf(task).before.slice(-2);
     if (!crashed || !restart || !hasExited(crashed) || !hasExited(restart) || swarm.predatesRestore(crashed)) return;
     const { created, running, ended, givenUp } = swarm.timesOf(restart);
