@@ -7,6 +7,7 @@ import { readFileSync } from "node:fs";
 import { after, before, describe, test } from "node:test";
 import { flags } from "../support/flags.ts";
 import { newerDocker } from "../support/newer-docker.ts";
+import { changingWorlds } from "./scenarios/changing-worlds.ts";
 import { data } from "./scenarios/data.ts";
 import { deploys } from "./scenarios/deploys.ts";
 import { images } from "./scenarios/images.ts";
@@ -17,7 +18,9 @@ import { objections } from "./support/verdict.ts";
 
 const manual = readFileSync(new URL("../../docs/reference/differences.md", import.meta.url), "utf8");
 const pattern = new RegExp(flags.with.scenario ?? "");
-const scenarios = [...deploys, ...data, ...images, ...nodes].filter(({ name }) => pattern.test(name));
+const scenarios = [...deploys, ...changingWorlds, ...data, ...images, ...nodes].filter(({ name }) =>
+  pattern.test(name),
+);
 assert.ok(scenarios.length > 0, `no scenario matches ${pattern}`);
 
 const cleanup = new AsyncDisposableStack();

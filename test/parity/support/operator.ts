@@ -118,6 +118,12 @@ export class Operator {
     );
   }
 
+  async seesNoReadyTask(): Promise<void> {
+    await eventually(`no task is ready on ${this.swarm.engine}`, () =>
+      this.#own([...this.swarm.observer.tasks.values()]).every(({ state }) => state !== "ready"),
+    );
+  }
+
   settle(): Promise<void> {
     return settled(this.swarm, this.#stack);
   }
