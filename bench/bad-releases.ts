@@ -1,10 +1,13 @@
 /**
- * Deploys bad releases on both engines, while a client asks every task in DNS twice a second. Only a few services run at
+ * Deploys bad releases, and good ones in a changing world, on both engines, while a client asks every task in DNS twice a second. Only a few services run at
  * a time, because load slows a rollout down and so hides its faults. Exits with 1 if a requirement is missed.
  *
  * Usage: `npm run bench -- bad-releases [FAULT…] [SETTING…] [1|3] [--at-once 3] [--subnet 10.234]`. The names are in
  * `support/release-matrix.ts`. Only the whole matrix updates the table.
  */
+import { chmodSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
 import { setTimeout as delay } from "node:timers/promises";
 import { parseArgs } from "node:util";
 import { inParallel } from "../src/base/async.ts";
@@ -13,13 +16,23 @@ import { TestLab } from "../test/support/lab.ts";
 import { eventually } from "../test/support/wait.ts";
 import { ask } from "./support/api.ts";
 import { checkNames, positiveInteger, selected } from "./support/options.ts";
-import { faults, type MatrixCell, mustKeepServing, SERVER, settings } from "./support/release-matrix.ts";
+import {
+  changes,
+  DEPENDENT_SERVER,
+  faults,
+  isChange,
+  isMeaningful,
+  type MatrixCell,
+  mustKeepServing,
+  SERVER,
+  settings,
+} from "./support/release-matrix.ts";
 import { row } from "./support/rows.ts";
 
 const hosts = ["manager", "worker-1", "worker-2"];
 const IMAGE = "127.0.0.1:9/app:1";
 /** The first version has run for longer than the default monitor period. */
-const PROOF_MS = 6_000;
+const TRIAL_MS = 6_000;
 /** Longer than a restart delay or a monitor period. */
 const QUIET_MS = 8_000;
 /** An update that is still in progress gets this long for its next step, and a late crash to show. */
@@ -31,14 +44,17 @@ const { values, positionals } = parseArgs({
   options: { "at-once": { type: "string", default: "3" }, subnet: { type: "string", default: "10.234" } },
 });
 const atOnce = positiveInteger("--at-once", values["at-once"]);
-const faultNames = Object.keys(faults) as MatrixCell["fault"][];
+const faultNames = Object.keys({ ...faults, ...changes }) as MatrixCell["fault"][];
 const settingNames = Object.keys(settings) as MatrixCell["setting"][];
 checkNames(positionals, [...faultNames, ...settingNames, "1", "3"]);
-const cells = selected(positionals, faultNames).flatMap((fault) =>
-  selected(positionals, settingNames).flatMap((setting) =>
-    selected(positionals, ["1", "3"]).map((replicas) => ({ fault, setting, replicas: Number(replicas) })),
-  ),
-);
+const cells = selected(positionals, faultNames)
+  .flatMap((fault) =>
+    selected(positionals, settingNames).flatMap((setting) =>
+      selected(positionals, ["1", "3"]).map((replicas) => ({ fault, setting, replicas: Number(replicas) })),
+    ),
+  )
+  .filter(isMeaningful);
+if (cells.length === 0) throw new Error("no case has all of these names");
 
 interface CellResult {
   /** The replicas of the working version that respond at the end. */
@@ -64,12 +80,21 @@ async function measureCell(lab: TestLab, { fault, setting, replicas }: MatrixCel
     const lines = (await get(`/containers/${client}/logs?stdout=1`)).match(/round.*(?=\r?\n)/g) ?? [];
     return lines.map((line) => line.split(" ").slice(1));
   };
-  const working = (round: readonly string[] = []) => round.filter((version) => version === "good").length;
+  const responding = (wanted: string, round: readonly string[] = []) =>
+    round.filter((version) => version === wanted).length;
+  const working = (round?: readonly string[]) => responding(isChange(fault) ? "new" : "good", round);
+  const updateState = async (): Promise<string> => JSON.parse(await get(`/services/${name}`)).UpdateStatus?.State ?? "";
+  const update = (...args: string[]) => docker("service", "update", "-d", "--no-resolve-image", ...args, name);
+  using cleanup = new DisposableStack();
+  const world = cleanup.adopt(mkdtempSync(join(tmpdir(), "skein-world-")), (dir) => rmSync(dir, { recursive: true }));
+  chmodSync(world, 0o755);
 
   const files = ["--secret=source=good,target=key", "--config=source=good,target=/setting"];
   const spec = [
     `--name=${name}`,
-    `--replicas=${replicas}`,
+    // A replicated task would leave the sick node.
+    fault === "sick-node" ? "--mode=global" : `--replicas=${replicas}`,
+    ...(isChange(fault) ? ["--hostname={{.Node.Hostname}}", `--mount=type=bind,src=${world},dst=/world,ro`] : []),
     "--init",
     "--network=net",
     "--endpoint-mode=dnsrr",
@@ -86,22 +111,36 @@ async function measureCell(lab: TestLab, { fault, setting, replicas }: MatrixCel
     IMAGE,
     "sh",
     "-c",
-    SERVER,
+    isChange(fault) ? DEPENDENT_SERVER : SERVER,
   );
   await docker("run", "-dt", "--init", `--name=${client}`, "--network=net", IMAGE, "sh", "-c", clientScript(name));
-  await eventually(`${name} serves`, async () => working((await rounds()).at(-1)) === replicas);
-  await delay(PROOF_MS);
+  await eventually(`${name} serves`, async () => responding("good", (await rounds()).at(-1)) === replicas);
+  await delay(TRIAL_MS);
 
   const skipped = (await rounds()).length;
-  await docker("service", "update", "-d", "--no-resolve-image", ...faults[fault](replicas), name);
+  if (!isChange(fault)) await update(...faults[fault](replicas));
+  else {
+    await changes[fault]({
+      world,
+      update,
+      set: (...files) => {
+        for (const file of files) writeFileSync(join(world, file), "");
+      },
+      clear: (file) => rmSync(join(world, file)),
+      decided: () => eventually(`${name} is decided`, async () => /paused|completed/.test(await updateState())),
+      pause: delay,
+    });
+  }
   const startedAt = performance.now();
   let last = { state: "", at: startedAt };
   while (performance.now() - startedAt < MAX_CELL_MS) {
     await delay(1_000);
-    const update: string = JSON.parse(await get(`/services/${name}`)).UpdateStatus?.State ?? "";
-    const state = `${update} ${working((await rounds()).at(-1))}`;
+    const status = await updateState();
+    const state = `${status} ${working((await rounds()).at(-1))}`;
     if (state !== last.state) last = { state, at: performance.now() };
-    const isDecided = /paused|completed/.test(update) && fault !== "crash-after-20s";
+    const isDecided = /paused|completed/.test(status) && fault !== "crash-after-20s";
+    // Recovery takes several restarts in which nothing seems to change, so only its end cuts the wait short.
+    if (isChange(fault) && working((await rounds()).at(-1)) < replicas - Number(fault === "sick-node")) continue;
     if (performance.now() - last.at > (isDecided ? QUIET_MS : LONG_QUIET_MS)) break;
   }
 
@@ -132,7 +171,9 @@ async function prepare(resources: AsyncDisposableStack, name: string, subnet: st
 function missedRequirement(cell: MatrixCell, ours: CellResult, theirs: CellResult): string | undefined {
   if (mustKeepServing(cell) && (ours.wasDown || ours.kept === 0)) return "the service must keep serving";
   // Where only a crashing version is left on both engines, it is chance whether its replicas are down together.
-  const isWorse = ours.kept < theirs.kept || (ours.wasDown && !theirs.wasDown && theirs.kept > 0);
+  // So it is where the world has stopped every task.
+  const comparesOutages = theirs.kept > 0 && (!isChange(cell.fault) || cell.fault === "sick-node");
+  const isWorse = ours.kept < theirs.kept || (comparesOutages && ours.wasDown && !theirs.wasDown);
   return isWorse ? "worse than Docker" : undefined;
 }
 

@@ -45,7 +45,10 @@ export async function leaderCodeOf(commit: string): Promise<typeof current> {
     const toOlder = (entry: Entry): Entry => {
       const { kind, revision } = entry;
       const stored = entry.object();
-      return { ...entry, object: () => stored && (older.decodeObject ?? older.decode)(kind, encode(kind, stored), revision) };
+      return {
+        ...entry,
+        object: () => stored && (older.decodeObject ?? older.decode)(kind, encode(kind, stored), revision),
+      };
     };
     return {
       load: () => backend.load().then((all) => ({ ...all, entries: all.entries.map(toOlder) })),
