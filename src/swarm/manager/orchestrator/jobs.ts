@@ -13,7 +13,7 @@ import { isDesiredRunning, isGlobal, isOnNode, isOver } from "../tasks.ts";
 import { mayStillRun } from "./moves/failover.ts";
 import { hasPassed, type OrchestratorInputs, stateSince } from "./inputs.ts";
 import { nextTask, slotHistory } from "./tasks/next-task.ts";
-import { restartDelayMs, shouldRestart, withAttempt } from "./tasks/restarts.ts";
+import { restartDelayMs, shouldRestart, withRestart } from "./tasks/restarts.ts";
 import { decideStart } from "./slots/starts.ts";
 import { type SlotStep, stop } from "./slots/steps.ts";
 import { isOverdueLiveJob, jobStop, removalStops } from "./slots/stops.ts";
@@ -73,6 +73,6 @@ function fill(place: JobPlace, tasks: readonly Task[], world: OrchestratorInputs
   if (isRestart && !shouldRestart(service, last, () => before)) return [];
   if (isRestart && !hasPassed(stateSince(last, world) + restartDelayMs(service), world)) return [];
   const task = nextTask(slotHistory(place, before, world.wall), last, TaskState.COMPLETE, world);
-  if (isRestart && task.restarts) task.restarts = withAttempt(task.restarts, last);
+  if (isRestart && task.restarts) task.restarts = withRestart(task.restarts, last);
   return [{ do: "create", task }];
 }

@@ -18,7 +18,7 @@ import { handoverOf, isLeavingWriter, isOutdated, isToLeaveNode, updateObstacle,
 import type { OrchestratorInputs } from "../inputs.ts";
 import { nextTask, updatedTask } from "../tasks/next-task.ts";
 import { hasExitedForGood } from "./read-slot.ts";
-import { hasExitedByItself, sharesAttempts, withAttempt } from "../tasks/restarts.ts";
+import { hasExitedByItself, sharesAttempts, withRestart } from "../tasks/restarts.ts";
 import {
   isMoveCause,
   isOccupied,
@@ -127,7 +127,7 @@ function continueFailover(slot: OccupiedSlot, world: OrchestratorInputs): SlotSt
 /** A restart that keeps its version for the trial uses no attempt, so that one is left for the service's spec. */
 function replaceEnded(ended: Task, reason: StopReason, task: Task, world: OrchestratorInputs): SlotStep[] {
   const isAttempt = reason === "restart" && hasExitedByItself(ended) && sharesAttempts(ended, task);
-  if (isAttempt && task.restarts && !isKeptForTrial(task, world)) task.restarts = withAttempt(task.restarts, ended);
+  if (isAttempt && task.restarts && !isKeptForTrial(task, world)) task.restarts = withRestart(task.restarts, ended);
   return [{ do: "create", task }];
 }
 

@@ -34,7 +34,7 @@ function stillCounted(restarts: Restarts, task: Task): Restarts {
 }
 
 /** Adds the attempt that restarts `ended`. */
-export function withAttempt(restarts: Restarts, ended: Task): Restarts {
+export function withRestart(restarts: Restarts, ended: Task): Restarts {
   const { count, timesMs } = stillCounted(restarts, ended);
   const hasWindow = durationMs(ended.spec?.restart?.window, 0) > 0;
   return { ...restarts, count: count + 1, timesMs: hasWindow ? [...timesMs, endedAt(ended)] : [] };
@@ -47,7 +47,7 @@ export function restartsOf(task: Task, service: Service, others: () => readonly 
     .filter((other) => placeOf(service, other) === placeOf(service, task) && byAge(other, task) < 0)
     .filter((other) => hasExitedByItself(other) && sharesAttempts(other, task))
     .sort(byAge)
-    .reduce(withAttempt, create(RestartsSchema));
+    .reduce(withRestart, create(RestartsSchema));
 }
 
 /**

@@ -267,7 +267,7 @@ function firstDataWait(slots: readonly Slot[], world: OrchestratorInputs): strin
 /** The task that a previous leader created for this update. Failures that it handled are left to the restart policy. */
 function begunTask({ tasks }: Slot, service: Service): Task | undefined {
   const startedAt = timestampMs(service.updateStatus?.startedAt);
-  const task = tasks.findLast((one) => isDesiredRunning(one) && isOfVersion(service, one));
+  const task = tasks.findLast((task) => isDesiredRunning(task) && isOfVersion(service, task));
   if (!task || createdAt(task) < startedAt || task.crashes) return undefined;
   // An additional replica that cannot be scheduled does not block the update.
   return (task.displaces ?? tasks.length > 1) || stateOf(task) >= TaskState.ASSIGNED ? task : undefined;
