@@ -23,7 +23,7 @@ const manifestTypes = [
 
 const tagsResponse = z.object({ tags: z.array(z.string()).nullish() });
 
-/** Default number of times that an interrupted download is resumed. */
+/** Default number of times that an interrupted download is resumed without progress. */
 const ATTEMPTS = 5;
 const resumeBackoff = { firstMs: 100, maxMs: 10_000 };
 
@@ -89,9 +89,12 @@ export class RegistryClient {
   async manifest(tagOrDigest: string): Promise<FetchedManifest> {
     const verified = tagOrDigest.startsWith("sha256:");
     const headers = { accept: manifestTypes };
-    const response = await this.request(this.url(`manifests/${tagOrDigest}`), { headers, verified });
-    if (response.status !== 200) throw await this.refusal(response, tagOrDigest);
-    const bytes = await bodyOf(response);
+    // The body is read within the attempt, because the connection may also break after the headers.
+    const { response, bytes } = await this.retry(async () => {
+      const response = await this.request(this.url(`manifests/${tagOrDigest}`), { headers, verified, once: true });
+      if (response.status !== 200) throw await this.refusal(response, tagOrDigest);
+      return { response, bytes: await bodyOf(response) };
+    });
     checkJsonValues(bytes);
     const digest = sha256(bytes);
     if (verified && digest !== tagOrDigest) {
@@ -127,7 +130,7 @@ export class RegistryClient {
       try {
         const headers: Record<string, string> = offset > 0 ? { range: `bytes=${offset}-` } : {};
         response = await this.request(this.url(`blobs/${digest}`), { ...request, headers });
-        if (response.status !== 200 && response.status !== 206) throw await this.refusal(response, digest);
+        if (response.status !== 200 && response.status !== 206) throw await this.refusal(response, digest, "blob");
         // A registry without range support restarts at offset 0.
         let skip = response.status === 206 ? 0 : offset;
         for await (const part of response.body) {
@@ -135,7 +138,10 @@ export class RegistryClient {
           skip = Math.max(0, skip - (part as Buffer).length);
           offset += chunk.length;
           if (offset > size) throw new SkeinError("internal", `blob ${digest} is larger than its descriptor says`);
-          if (chunk.length > 0) yield chunk;
+          if (chunk.length === 0) continue;
+          // As in containerd, only attempts without progress count.
+          attempt = 0;
+          yield chunk;
         }
         if (offset < size) throw new Error("unexpected EOF");
         return;
@@ -188,7 +194,11 @@ export class RegistryClient {
   }
 
   /** Converts an error response to Docker's message. `what` is undefined for a request about the whole repository. */
-  async refusal(response: Response, what: string | undefined, doing: "pull" | "push" = "pull"): Promise<SkeinError> {
+  async refusal(
+    response: Response,
+    what: string | undefined,
+    doing: "manifest" | "blob" | "push" = "manifest",
+  ): Promise<SkeinError> {
     const reason = await describe(response);
     const name = familiar(repositoryOf(this.#reference));
     const transient = transientAfter(waitAfterResponse(response));
@@ -207,10 +217,10 @@ export class RegistryClient {
       case 404: {
         if (what === undefined) return notFound(`repository ${name} not found: ${reason}`);
         const separator = what.startsWith("sha256:") ? "@" : ":";
-        return notFound(`manifest for ${name}${separator}${what} not found: ${reason}`);
+        return notFound(`${doing} for ${name}${separator}${what} not found: ${reason}`);
       }
       case 429:
-        return new SkeinError("internal", reason);
+        return new SkeinError("internal", reason, transient);
       default:
         return new SkeinError("internal", `error pulling ${name}: ${reason}`, transient);
     }

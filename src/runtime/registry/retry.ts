@@ -63,10 +63,9 @@ export function retryAfterMs({ headers }: Pick<Response, "headers">): number | u
 
 /** The minimum wait before a request with this response is retried; undefined if the response is final. */
 export function waitAfterResponse(response: Pick<Response, "status" | "headers">): number | undefined {
-  const requested = retryAfterMs(response);
-  const isServerError = [500, 502, 503, 504].includes(response.status);
-  if (!isServerError && (response.status !== 429 || requested === undefined)) return undefined;
-  return (requested ?? 0) > MAX_RETRY_AFTER_MS ? undefined : (requested ?? 0);
+  if (![408, 429, 500, 502, 503, 504].includes(response.status)) return undefined;
+  const requested = retryAfterMs(response) ?? 0;
+  return requested > MAX_RETRY_AFTER_MS ? undefined : requested;
 }
 
 /** Like `waitAfterResponse`, for a thrown error. */

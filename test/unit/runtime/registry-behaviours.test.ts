@@ -409,11 +409,13 @@ describe("outages and rate limits", () => {
     );
   });
 
-  test("Retry-After is honoured, in seconds or as a date, by every kind of request", async () => {
+  test("every kind of request is retried after a rate limit, and honours Retry-After in seconds or as a date", async () => {
     const date = { date: "Wed, 01 Jan 2020 00:00:00 GMT", "retry-after": "Wed, 01 Jan 2020 00:00:07 GMT" };
     for (const response of [
       { status: 429, headers: { "retry-after": "7" } },
       { status: 503, headers: date },
+      { status: 429 },
+      { status: 408 },
     ]) {
       for (const request of [
         /token/,
@@ -432,27 +434,28 @@ describe("outages and rate limits", () => {
         await push(client);
         await client.manifest("1");
         assert.deepEqual(await download(client), layer);
-        assert.deepEqual(clock.waits, [7_000], `${response.status} ${request}`);
+        assert.deepEqual(clock.waits, [response.headers ? 7_000 : 250], `${response.status} ${request}`);
       }
     }
   });
 
-  test("a rate limit without a near end is reported immediately, with its prefix once", async () => {
+  test("a rate limit that lasts is reported with its prefix once, and immediately if its end is far", async () => {
     await using registry = await stocked({ public: true });
     const clock = new SkippingClock();
     const client = await clientOf(registry, { clock });
     const limit = "You have reached your pull rate limit.";
-    for (const [response, message] of [
-      [errorResponse(429, "TOOMANYREQUESTS", limit), `toomanyrequests: ${limit}`],
+    for (const [response, message, attempts] of [
+      [errorResponse(429, "TOOMANYREQUESTS", limit), `toomanyrequests: ${limit}`, 5],
       [
         errorResponse(429, "TOOMANYREQUESTS", limit, { "retry-after": "21600" }),
         `toomanyrequests: ${limit} (retry after 21600 s)`,
+        1,
       ],
-      [{ status: 429, headers: { "retry-after": "-1" } }, "toomanyrequests: status 429"],
+      [{ status: 429, headers: { "retry-after": "-1" } }, "toomanyrequests: status 429", 5],
     ] as const) {
-      failing(registry, /manifests/, 1, response);
+      failing(registry, /manifests/, attempts, response);
       await assert.rejects(client.manifest("1"), { message });
+      assert.equal(clock.waits.splice(0).length, attempts - 1);
     }
-    assert.deepEqual(clock.waits, []);
   });
 });

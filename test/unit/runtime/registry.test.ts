@@ -52,6 +52,33 @@ test("a transient 5xx response is retried; a refusal is not", async () => {
   await assert.rejects(hasty.manifest("1"), /error pulling .*: status 500/);
 });
 
+test("a download survives any number of interruptions while it makes progress, but not without", async () => {
+  const content = "0123456789abcdefghij";
+  let step = 1;
+  await using there = await registry((request, response) => {
+    const from = Number(/\d+/.exec(request.headers.range ?? "")?.[0] ?? 0);
+    response.writeHead(from ? 206 : 200, { "content-length": content.length - from }).flushHeaders();
+    response.write(content.slice(from, from + step), () => response.socket?.end());
+  });
+  const download = async () =>
+    Buffer.concat(await Array.fromAsync(there.client({ attempts: 2 }).blob("sha256:a", content.length)));
+  assert.equal(String(await download()), content);
+  step = 0;
+  there.asked.length = 0;
+  await assert.rejects(download(), /aborted|EOF/);
+  assert.equal(there.asked.length, 3);
+});
+
+test("a manifest that is cut off is fetched again, and a missing blob is called a blob", async () => {
+  await using there = await registry((request, response) => {
+    if (request.url?.includes("/blobs/")) response.writeHead(404).end();
+    else if (there.asked.length > 1) response.end(manifest);
+    else response.writeHead(200, { "content-length": manifest.length }).write("{", () => response.socket?.end());
+  });
+  assert.equal((await there.client().manifest("1")).bytes.toString(), manifest);
+  await assert.rejects(Array.fromAsync(there.client().blob("sha256:a", 1)), /blob for \S+@sha256:a not found/);
+});
+
 test("an unreachable registry is retried until the caller cancels", async (t) => {
   const first = await registry((_, response) => void response.end("{}"));
   await first[Symbol.asyncDispose]();
