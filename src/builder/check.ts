@@ -37,16 +37,17 @@ export function findings(job: CheckJob, stages: readonly StagePlan[]): Dockerfil
   const { isEnabled } = checkOptionsOf(job);
   const patterns = new Patterns(job.ignored);
   const budget = matchingBudget();
-  const found = checkDockerfile({
+  return checkDockerfile({
     parsed,
     text,
     globals: globalArgsOf(parsed, platform, request.target, (name) => request.buildArgs.get(name)),
     defaults: defaultArgsOf(parsed, platform, request.target),
     stageBases: new Map(stages.map((stage) => [stage.index, stageBaseOf(parsed, stage, platform)])),
     given: (name) => request.buildArgs.get(name),
-    ignores: job.ignored.length === 0 ? undefined : (path) => isIgnored(patterns, path, budget),
+    ignores:
+      job.ignored.length === 0 || patterns.hasExceptions ? undefined : (path) => isIgnored(patterns, path, budget),
+    isEnabled,
   });
-  return found.filter(({ rule }) => isEnabled(rule));
 }
 
 /** Returns the error message for a Dockerfile whose findings are fatal. */

@@ -95,6 +95,14 @@ function provenanceIn(attributes: FrontendAttributes): Provenance | undefined {
 
 export const isTrueAttribute = (text = ""): boolean => /^(?:1|t|true)$/i.test(text);
 
+const numericLimits = {
+  memory: "memory",
+  memswap: "memorySwap",
+  cpushares: "cpuShares",
+  cpuperiod: "cpuPeriod",
+  cpuquota: "cpuQuota",
+} as const satisfies Record<string, keyof BuildLimits>;
+
 function limitsOf(attributes: FrontendAttributes): BuildLimits {
   const { "shm-size": shm, "cgroup-parent": cgroupParent } = attributes;
   const shmSize = Number(shm ?? 0);
@@ -104,7 +112,18 @@ function limitsOf(attributes: FrontendAttributes): BuildLimits {
     if (name === undefined) throw invalid(`failed to parse ulimit: ${entry}`);
     return { name, soft: Number(soft), hard: Number(hard) };
   });
+  const numbers = Object.entries(numericLimits).flatMap(([attribute, name]) => {
+    const text = attributes[attribute];
+    if (!text) return [];
+    const isValid = /^[1-9]\d{0,14}$/.test(text) || (name === "memorySwap" && text === "-1");
+    if (!isValid) throw invalid(`invalid ${attribute} value: ${text}`);
+    return [[name, Number(text)] as const];
+  });
+  const { cpusetcpus: cpusetCpus, cpusetmems: cpusetMems } = attributes;
   return {
+    ...Object.fromEntries(numbers),
+    ...(cpusetCpus && { cpusetCpus }),
+    ...(cpusetMems && { cpusetMems }),
     ...(shmSize > 0 && { shmSize }),
     ...(cgroupParent && { cgroupParent }),
     ...(ulimits.length > 0 && { ulimits }),

@@ -1,10 +1,11 @@
 /** Implements BuildKit's Dockerfile lint rules, with its messages. Pure. */
+import { posix } from "node:path";
 import { parseReference } from "../../base/image-reference.ts";
 import type { DockerfileCommand, ParsedDockerfile, Stage, Written } from "./commands.ts";
-import { commentsAbove } from "./comments.ts";
+import { checkCommentAbove, commentsAbove } from "./comments.ts";
 import type { Instruction } from "./lines.ts";
 import { quotedWords } from "./parse.ts";
-import type { RuleName } from "./rules.ts";
+import type { CheckOptions, RuleName } from "./rules.ts";
 import { nearest } from "../../base/spelling.ts";
 import { hint } from "./suggest.ts";
 import { usageOf } from "./variable-refs.ts";
@@ -44,8 +45,9 @@ export interface CheckedFile {
   readonly given: (name: string) => string | undefined;
   /** By stage index. Only the stages that the build needs are checked. */
   readonly stageBases: ReadonlyMap<number, StageBase>;
-  /** Undefined where there is no .dockerignore. */
+  /** Undefined where there is no .dockerignore, or one with exceptions. */
   readonly ignores: ((path: string) => boolean) | undefined;
+  readonly isEnabled: CheckOptions["isEnabled"];
 }
 
 interface FileCheck extends CheckedFile {
@@ -63,7 +65,8 @@ function similarName({ hints }: FileCheck, name: string, known: ReadonlyMap<stri
 }
 
 type Command = DockerfileCommand & Written;
-type Report = (rule: RuleName, detail: string, at: Pick<Instruction, "first" | "last">) => void;
+/** `cause` is the line of the instruction that can skip the rule, if that is not the reported one. */
+type Report = (rule: RuleName, detail: string, at: Pick<Instruction, "first" | "last">, cause?: number) => void;
 
 export function checkDockerfile(checked: CheckedFile): DockerfileFinding[] {
   const file = {
@@ -74,8 +77,13 @@ export function checkDockerfile(checked: CheckedFile): DockerfileFinding[] {
     hints: dockerfileBudget(),
   };
   const findings: DockerfileFinding[] = [];
-  const report: Report = (rule, detail, { first, last }) => {
+  // An instruction can have many findings and many comments.
+  const decisions = new Map<string, boolean>();
+  const report: Report = (rule, detail, { first, last }, cause = first) => {
     if (findings.length === MAX_FINDINGS) return;
+    const isEnabled = decisions.get(`${rule} ${cause}`) ?? file.isEnabled(rule, checkCommentAbove(file.lines, cause));
+    decisions.set(`${rule} ${cause}`, isEnabled);
+    if (!isEnabled) return;
     if (!findings.some((finding) => finding.rule === rule && finding.detail === detail && finding.first === first)) {
       findings.push({ rule, detail, first, last });
     }
@@ -199,7 +207,7 @@ function checkDescription(
 }
 
 const secret = /(?:_|^)(?:apikey|auth|credentials?|key|password|pword|passwd|secret|token)(?:_|$)/i;
-const harmless = /(?:_|^)public(?:_|$)/i;
+const harmless = /(?:_|^)(?:public|file|version)(?:_|$)/i;
 const scannerArgs = new Set(["BUILDKIT_SBOM_SCAN_CONTEXT", "BUILDKIT_SBOM_SCAN_STAGE"]);
 
 class StageCheck {
@@ -337,7 +345,7 @@ class StageCheck {
     this.#once.set(kind, source);
     if (!before) return;
     const detail = `Multiple ${source.keyword} instructions should not be used in the same stage because only the last one will be used`;
-    this.#report("MultipleInstructionsDisallowed", detail, before);
+    this.#report("MultipleInstructionsDisallowed", detail, before, source.first);
   }
 
   #port(item: string, source: Instruction): void {
@@ -354,8 +362,10 @@ class StageCheck {
   #ignored({ kind, from, sources, source }: Extract<Command, { kind: "copy" | "add" }>): void {
     const { ignores } = this.#file;
     if (!ignores || from !== "") return;
-    for (const path of sources) {
-      if (path === "." || !ignores(path)) continue;
+    for (const path of sources
+      .filter((written) => !/:\/\/|^git@|\$/.test(written))
+      .map((written) => posix.normalize(written))) {
+      if ([".", "./", "/"].includes(path) || !ignores(path)) continue;
       const verb = kind === "add" ? "Add" : "Copy";
       this.#report("CopyIgnoredFile", `Attempting to ${verb} file "${path}" that is excluded by .dockerignore`, source);
     }

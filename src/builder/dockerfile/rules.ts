@@ -36,7 +36,7 @@ const checks = {
 export type RuleName = keyof typeof checks;
 
 /** Rules that only run when enabled explicitly. */
-const experimental: readonly string[] = ["CopyIgnoredFile", "InvalidDefinitionDescription"] satisfies RuleName[];
+const experimental: readonly string[] = ["InvalidDefinitionDescription"] satisfies RuleName[];
 
 export const aboutRule = (name: RuleName): string => checks[name];
 
@@ -47,7 +47,8 @@ export const ruleUrl = (name: RuleName): string =>
     : `${ROOT}${name.replace(/([a-z])([A-Z])|([A-Z])([A-Z][a-z])/g, "$1$3-$2$4").toLowerCase()}/`;
 
 export interface CheckOptions {
-  readonly isEnabled: (rule: RuleName) => boolean;
+  /** `own` is the value of a "# check=" comment above the instruction, which adds to these options. */
+  readonly isEnabled: (rule: RuleName, own?: string) => boolean;
   /** A finding fails the build. */
   readonly fail: boolean;
 }
@@ -58,20 +59,26 @@ const known = ["skip", "error", "experimental"];
  * Parses "# check=skip=…;error=true;experimental=…", or the BUILDKIT_DOCKERFILE_CHECK build argument that overrides it.
  */
 export function readCheckOptions(text: string): CheckOptions {
-  const said = new Map<string, string>();
-  for (const part of text.split(";").filter((piece) => piece.trim() !== "")) {
-    const [, key = "", value] = /^([^=]*)=?([\s\S]*)$/.exec(part.trim()) ?? [];
-    if (!known.includes(key.trim())) {
-      throw invalid(`failed to parse check options: invalid check option ${JSON.stringify(key.trim())}`);
-    }
-    said.set(key.trim(), (value ?? "").trim());
-  }
-  const names = (key: string) => (said.get(key) ?? "").split(",").map((name) => name.trim());
-  const skipped = names("skip");
-  const extra = names("experimental");
-  const has = (all: readonly string[], rule: string) => all.includes("all") || all.includes(rule);
+  const options = optionsIn(text);
+  const unknown = options.keys().find((key) => !known.includes(key));
+  if (unknown !== undefined)
+    throw invalid(`failed to parse check options: invalid check option ${JSON.stringify(unknown)}`);
   return {
-    isEnabled: (rule) => !has(skipped, rule) && (!experimental.includes(rule) || has(extra, rule)),
-    fail: /^(?:1|t|true)$/i.test(said.get("error") ?? ""),
+    isEnabled(rule, own = "") {
+      const lists = (key: string) =>
+        [options, optionsIn(own)].some((all) => all.get(key)?.some((name) => name === "all" || name === rule));
+      return experimental.includes(rule) ? lists("experimental") : !lists("skip");
+    },
+    fail: /^(?:1|t|true)$/i.test(options.get("error")?.join() ?? ""),
   };
+}
+
+function optionsIn(text: string): Map<string, string[]> {
+  const parts = text.split(";").filter((part) => part.trim() !== "");
+  return new Map(
+    parts.map((part) => {
+      const [, key = "", value = ""] = /^([^=]*)=?(.*)$/s.exec(part) ?? [];
+      return [key.trim(), value.split(",").map((name) => name.trim())];
+    }),
+  );
 }

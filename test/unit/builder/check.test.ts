@@ -28,6 +28,7 @@ function found(text: string, ignored: readonly string[] = []): string[] {
     stageBases: grounds,
     ignores,
     given: () => undefined,
+    isEnabled: readCheckOptions(parsed.check ?? "experimental=all").isEnabled,
   });
   return all.map(({ rule, first, detail }) => `${rule} ${first} ${detail}`);
 }
@@ -102,13 +103,32 @@ test("the checks report the same findings and messages as BuildKit", () => {
   assert.deepEqual(ignored, ['CopyIgnoredFile 2 Attempting to Copy file "secret" that is excluded by .dockerignore']);
 });
 
+test("a comment skips checks for the one instruction below it", () => {
+  const lines = (text: string) => found(`# check=error=true\n${text}`).map((finding) => Number(finding.split(" ")[1]));
+  const skip = "# check=skip=SecretsUsedInArgOrEnv";
+  assert.deepEqual(lines(`FROM alpine\n${skip}\nENV A_KEY=1\nENV B_KEY=1`), [5]);
+  assert.deepEqual(lines(`FROM alpine\n${skip} it is a dummy\n# More.\n\nARG A_KEY`), []);
+  assert.deepEqual(lines(`FROM alpine\n${skip}\n#\nENV A_KEY=1`), [5]);
+  assert.deepEqual(lines(`FROM alpine\n${skip}\nMAINTAINER me`), [4]);
+  assert.deepEqual(lines("\n# check=skip=all\nFROM alpine as Base\nMAINTAINER me"), [5]);
+  assert.deepEqual(lines('FROM alpine\nCMD ["a"]\n# check=skip=MultipleInstructionsDisallowed\nCMD ["b"]'), []);
+  assert.deepEqual(lines("FROM alpine\n# check=nonsense\nMAINTAINER me"), [4]);
+  assert.deepEqual(lines("FROM alpine\n# check=experimental=all\nARG A"), [4]);
+});
+
+test("the name of a secret's file or version is no secret", () => {
+  assert.deepEqual(found("FROM alpine\nENV DB_PASSWORD_FILE=/a AUTH_VERSION=2 PUBLIC_KEY=a"), []);
+  assert.equal(found("FROM alpine\nENV PROFILE_PASSWORD=a").length, 1);
+});
+
 test("checks are selected by name, and experimental ones only run on request", () => {
   const all = readCheckOptions("");
   assert.equal(all.isEnabled("StageNameCasing"), true);
-  assert.equal(all.isEnabled("CopyIgnoredFile"), false);
-  const some = readCheckOptions("skip=StageNameCasing, Foo;experimental=CopyIgnoredFile;error=true");
+  assert.equal(all.isEnabled("CopyIgnoredFile"), true);
+  assert.equal(all.isEnabled("InvalidDefinitionDescription"), false);
+  const some = readCheckOptions("skip=StageNameCasing, Foo;experimental=InvalidDefinitionDescription;error=true");
   assert.equal(some.isEnabled("StageNameCasing"), false);
-  assert.equal(some.isEnabled("CopyIgnoredFile"), true);
+  assert.equal(some.isEnabled("InvalidDefinitionDescription"), true);
   assert.equal(some.fail, true);
   assert.equal(readCheckOptions("skip=all").isEnabled("UndefinedVar"), false);
   assert.throws(() => readCheckOptions("foo=Foo"), /failed to parse check options: invalid check option "foo"/);
