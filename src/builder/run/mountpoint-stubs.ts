@@ -3,6 +3,7 @@
  * the step's layer.
  */
 import { errnoOf } from "../../base/errors.ts";
+import { createYielder } from "../../base/yield.ts";
 import type { OpenLayer } from "../../runtime/types.ts";
 import { place, type Raw, rawOf } from "../../runtime/paths/byte-paths.ts";
 import { type Node, Tree } from "../../runtime/paths/tree.ts";
@@ -11,16 +12,25 @@ import { rmdirSync, type Stats, unlinkSync } from "../../runtime/paths/calls.ts"
 const always = ["/dev", "/proc", "/sys", "/etc/hosts", "/etc/hostname", "/etc/resolv.conf"];
 
 /** Call this before the step. It returns the cleanup function to call afterwards. */
-export function recordStubs({ upper, lower }: OpenLayer, targets: readonly string[]): () => void {
+export async function recordStubs(
+  { upper, lower }: OpenLayer,
+  signal: AbortSignal,
+  targets: readonly string[],
+): Promise<() => Promise<void>> {
+  // Each path has a limit on its work, but a step can have any number of mounts.
+  const maybeYield = createYielder(signal);
   const before = new Tree([upper, ...lower], true);
-  const stubs = [...always, ...targets].flatMap((target) => {
+  const stubs: { path: Raw; missingLevels: number }[] = [];
+  for (const target of [...always, ...targets]) {
+    await maybeYield();
     const { path, node } = before.resolve(rawOf(target));
-    return node ? [] : { path, missingLevels: countLevels(path) - before.trail(path).length };
-  });
-  return () => {
+    if (!node) stubs.push({ path, missingLevels: countLevels(path) - before.trail(path).length });
+  }
+  return async () => {
     const layer = new Tree([upper], false);
     const image = new Tree(lower, true);
     for (const stub of stubs) {
+      await maybeYield();
       // The step may have moved a parent and left a symbolic link.
       const { path } = layer.resolve(stub.path);
       const firstMissing = countLevels(path) - stub.missingLevels;
@@ -29,6 +39,7 @@ export function recordStubs({ upper, lower }: OpenLayer, targets: readonly strin
         // A directory that was only copied up to hold a stub is removed too.
         if (level < firstMissing && !isSameDirectory(node.stat, originals[level]?.stat)) break;
         removeIfEmpty(node);
+        await maybeYield();
       }
     }
   };

@@ -2,6 +2,7 @@
 import { join, posix } from "node:path";
 import { invalid, notFound } from "../../base/errors.ts";
 import { hexId } from "../../base/id.ts";
+import { createYielder } from "../../base/yield.ts";
 import type { Mount } from "../../runtime/types.ts";
 import { builtinArgs } from "../builtin-args.ts";
 import type { CacheMounts } from "../cache/cache-mounts.ts";
@@ -34,7 +35,11 @@ export async function prepareMounts(
   const lockOrder = (mount: PlannedMount) =>
     Buffer.from(mount.type === "cache" ? cacheMountName(job.request, mount) : "");
   const ordered = planned.toSorted((a, b) => lockOrder(a).compare(lockOrder(b)));
-  for (const mount of ordered) await makers[mount.type](job, mount, ready, undo, caches);
+  const maybeYield = createYielder(job.signal);
+  for (const mount of ordered) {
+    await maybeYield();
+    await makers[mount.type](job, mount, ready, undo, caches);
+  }
   return ready;
 }
 

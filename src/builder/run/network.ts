@@ -1,5 +1,5 @@
 /** Sets up networking for a RUN step: its own sandbox on the network that the build requested. */
-import { mkdirSync, writeFileSync } from "node:fs";
+import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { notFound, notImplemented } from "../../base/errors.ts";
 import type { ContainerSpec } from "../../runtime/types.ts";
@@ -59,7 +59,6 @@ function writeEtc(
   hostname: string,
   dir: string,
 ): ContainerSpec["etc"] {
-  mkdirSync(dir, { recursive: true, mode: 0o755 });
   const paths = { hosts: join(dir, "hosts"), hostname: join(dir, "hostname"), resolvConf: join(dir, "resolv.conf") };
   writeFileSync(paths.hosts, hosts, { mode: 0o644 });
   writeFileSync(paths.hostname, `${hostname}\n`, { mode: 0o644 });

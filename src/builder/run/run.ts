@@ -1,6 +1,6 @@
 /** Executes a RUN step in a container on an open layer, which becomes an image layer if the command succeeds. */
 
-import { mkdirSync, writeFileSync } from "node:fs";
+import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { orAbort } from "../../base/async.ts";
 import { invalid, messageOf } from "../../base/errors.ts";
@@ -38,7 +38,8 @@ export async function runStep(
   const { runtime } = host.engine;
   const id = hexId();
   await using undo = new AsyncDisposableStack();
-  const dir = join(host.paths.run, "steps", id);
+  // The step can write to its /etc/hosts, so these files must not be in the run directory, which is a small tmpfs.
+  const dir = job.directory();
   undo.defer(() => removeTree(dir));
   const ready = await prepareMounts(job, caches, work.mounts, undo);
   const mounts = [...ready.mounts, ...scriptOf(work, dir)];
@@ -48,7 +49,7 @@ export async function runStep(
   signal.throwIfAborted();
   const layer = await job.work.open(ground.chain, id);
   undo.defer(() => job.work.discard(layer));
-  const clear = recordStubs(layer, [
+  const clear = await recordStubs(layer, signal, [
     ...mounts.map(({ target }) => target),
     ...(request.hasInitFiles ? initFilePaths : []),
   ]);
@@ -79,7 +80,7 @@ export async function runStep(
     throw new BuildFailure({ step: step.id, command: work.args, exitCode, lines: step.lines, ...(why && { why }) });
   }
   removeInitFiles?.();
-  clear();
+  await clear();
   return await job.work.commit(layer, ground.diffIds);
 }
 
@@ -125,7 +126,6 @@ function specOf({ host, request }: BuildJob, work: RunWork, id: string): Omit<Co
 
 function scriptOf({ script }: RunWork, dir: string): Mount[] {
   if (!script) return [];
-  mkdirSync(dir, { recursive: true, mode: 0o755 });
   const source = join(dir, "script");
   writeFileSync(source, script.content, { mode: 0o755 });
   return [{ type: "bind", source, target: script.path, readonly: true, options: [] }];

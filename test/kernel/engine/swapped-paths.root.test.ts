@@ -187,15 +187,19 @@ test("the takeover's copies of trees in use are exact, and their sandbox hides t
   assert.throws(() => execFileSync(program, args, { stdio: "pipe" }), /link\/file.*No such file/);
 });
 
-test("removing a build step's mount points removes nothing of the host (CVE-2024-23652)", () => {
+test("removing a build step's mount points removes nothing of the host (CVE-2024-23652)", async () => {
   const host = makeTree({ stub: "" });
   fs.mkdirSync(join(host, "sub"));
   const upper = makeTree();
   const lower = [makeTree({ "dir/sub/file": "image" })];
-  const removeStubs = recordStubs({ key: "", parent: "", upper, lower }, ["/dir/sub/stub", "/dir/stub", "/new/stub"]);
+  const removeStubs = await recordStubs({ key: "", parent: "", upper, lower }, new AbortController().signal, [
+    "/dir/sub/stub",
+    "/dir/stub",
+    "/new/stub",
+  ]);
   fs.mkdirSync(join(upper, "new/stub"), { recursive: true });
   fs.symlinkSync(host, join(upper, "dir"));
-  removeStubs();
+  await removeStubs();
   assert.deepEqual(fs.readdirSync(host).sort(), ["stub", "sub"]);
   assert.deepEqual(fs.readdirSync(upper), ["dir"]);
 });

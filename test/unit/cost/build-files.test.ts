@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { createHook } from "node:async_hooks";
 import { execFileSync, spawnSync } from "node:child_process";
-import { mkdtempDisposableSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
+import { mkdirSync, mkdtempDisposableSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { crc32 } from "node:zlib";
@@ -16,6 +16,7 @@ import { LayerFileWriter } from "../../../src/builder/files/layer-writer.ts";
 import { Patterns } from "../../../src/builder/files/patterns.ts";
 import { select, selectionLimits } from "../../../src/builder/files/select.ts";
 import { openIfArchive } from "../../../src/builder/run/archive.ts";
+import { recordStubs } from "../../../src/builder/run/mountpoint-stubs.ts";
 import { Tree } from "../../../src/runtime/paths/tree.ts";
 import { tarBlock } from "../../support/tar-blocks.ts";
 
@@ -31,6 +32,20 @@ test("wildcards over looping links can be cancelled, and match a limited number 
     await assert.rejects(search("missing", selectionLimits(AbortSignal.timeout(1))), { name: "TimeoutError" });
     await assert.rejects(search("*", { ...selectionLimits(), memory: new InputBudget(20_000, "full") }), /full/);
   }
+});
+
+test("the mount points of a step below a deep directory are handled between other work", async () => {
+  using layer = scratch();
+  const deep = "d/".repeat(1_500);
+  mkdirSync(join(layer.path, deep), { recursive: true });
+  const targets = Array.from({ length: 1_000 }, (_, index) => `/${deep}${index}`);
+  const open = { key: "", parent: "", upper: layer.path, lower: [] };
+  await assert.rejects(recordStubs(open, AbortSignal.timeout(1), targets), { name: "TimeoutError" });
+  const cancel = new AbortController();
+  const removeStubs = await recordStubs(open, cancel.signal, targets.slice(0, 2));
+  setImmediate(() => cancel.abort());
+  await assert.rejects(removeStubs(), { name: "AbortError" });
+  execFileSync("rm", ["-rf", join(layer.path, "d")]);
 });
 
 test("a large file is copied whole, off the event loop", async ({ signal }) => {
