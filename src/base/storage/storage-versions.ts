@@ -13,6 +13,7 @@ export const formats = {
   network: 1,
   membership: 1,
   "build step": 1,
+  "build sources": 1,
   "unsent log": 1,
   transfers: 1,
   "prune exemptions": 1,
