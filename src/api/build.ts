@@ -89,6 +89,7 @@ function build(builder: Builder, request: ApiRequest): Reply {
     outputs: [{ kind: "image", names }],
     everyStep: true,
     hasInitFiles: true,
+    tagsBases: true,
     signal,
   };
   return jsonStream(buildLines(builder, asked, { quiet: query.bool("q") }), { patient: true });

@@ -3,7 +3,10 @@ import { messageOf, notFound } from "../base/errors.ts";
 import { normalPlatform, runsOn } from "../base/platform.ts";
 import { familiar, withDefaultTag, splitDomain } from "../base/image-reference.ts";
 import { sha256 } from "../runtime/images/content.ts";
-import type { Image, Progress } from "../runtime/types.ts";
+import { parseConfig } from "../runtime/images/manifest.ts";
+import type { BaseImage, Image, Progress } from "../runtime/types.ts";
+import { type BaseLookup, resolveBase } from "./base-cache.ts";
+import type { StepRecords } from "./cache/records.ts";
 import type { ImagePlace, PlanOptions } from "./plan/plan.ts";
 import { formatPlatform, host as hostPlatform, type Platform } from "./plan/platform.ts";
 import { stepId } from "./plan/stage.ts";
@@ -18,12 +21,12 @@ type ImageJob = Pick<BuildJob, "host" | "request" | "signal" | "emit" | "work">;
  * Resolves each image once for all plans of a build. `guests` collects temporary images: untagged ones that were
  * imported from the client for this build only.
  */
-export function imageFinder(job: ImageJob, guests: Set<string>): PlanOptions["image"] {
+export function imageFinder(job: ImageJob, records: StepRecords, guests: Set<string>): PlanOptions["image"] {
   const found = new Map<string, Promise<FoundImage>>();
   return (place, platform, name) => {
     if (place.kind === "built") return builtImage(job, place.images, platform, name ?? "");
     const key = `${formatPlatform(platform)} ${place.kind === "image" ? place.reference : place.digest}`;
-    const known = found.get(key) ?? findImage(job, place, platform, name ?? "", guests);
+    const known = found.get(key) ?? findImage(job, records, place, platform, name ?? "", guests);
     found.set(key, known);
     known.catch(() => {});
     return known;
@@ -52,6 +55,7 @@ async function builtImage(
 
 async function findImage(
   job: ImageJob,
+  records: StepRecords,
   place: Exclude<ImagePlace, { kind: "built" }>,
   platform: Platform,
   called: string,
@@ -67,23 +71,28 @@ async function findImage(
   const step = stepId(-1, 2, `${formatPlatform(platform)} ${name}`);
   emit({ kind: "steps", steps: [{ id: step, name, inputs: [] }] });
   emit({ kind: "started", step, at: host.now() });
-  const find = async (): Promise<Image> => {
+  const find = async (): Promise<BaseImage> => {
     if (place.kind === "layout") {
       const before = new Set((await images.list()).map(({ id }) => id));
       const id = await images.take(place.source, place.digest, { platform: formatPlatform(platform), signal });
       if (!before.has(id)) guests.add(id);
-      const taken = await images.find(id);
-      if (taken) return taken;
-      throw new Error(`${called} was imported from the client but is missing from the image store`);
+      return await job.work.base(id);
     }
-    const here = request.pull ? undefined : await images.find(place.reference, platform);
-    const fits = here && (fitting(here, platform) || !isPlatformRequested(job, platform));
-    return fits ? here : await pull(job, step, place.reference, platform);
+    const here = await images.find(place.reference, platform);
+    const local = here && (fitting(here, platform) || !isPlatformRequested(job, platform)) ? here : undefined;
+    const access = () => accessOf(job, step, reference, platform);
+    if (request.tagsBases) {
+      return await job.work.base(
+        local && !request.pull ? local.id : await pull(job, place.reference, platform, await access()),
+      );
+    }
+    const resolved = await resolveBase({ ...job, records, reference, platform, access }, local);
+    return resolved ?? (await job.work.base(local?.id ?? ""));
   };
   try {
     const found = await find();
     emit({ kind: "ended", step, at: host.now(), cached: false });
-    return { ...(await job.work.base(found.id)), id: found.id, reference, platform: normalPlatform(found) };
+    return { ...found, id: sha256(found.config), reference, platform: normalPlatform(parseConfig(found.config)) };
   } catch (error) {
     emit({ kind: "ended", step, at: host.now(), cached: false, error: messageOf(error) });
     throw error;
@@ -100,25 +109,28 @@ const isPlatformRequested = ({ request }: ImageJob, platform: Platform): boolean
 /** Returns the registry host by which credentials are looked up. */
 export const registryOf = (name: string): string => splitDomain(name).domain;
 
-async function pull(job: ImageJob, step: string, reference: string, platform: Platform): Promise<Image> {
+type Access = Awaited<ReturnType<BaseLookup["access"]>>;
+
+async function accessOf(job: ImageJob, step: string, reference: string, platform: Platform): Promise<Access> {
   const { host, request, signal, emit } = job;
-  const name = withDefaultTag(reference);
-  const auth = await request.client.registryAuth?.(registryOf(name));
+  const auth = await request.client.registryAuth?.(registryOf(reference));
   const startedAt = host.now();
   const onProgress = ({ id, status, progressDetail }: Progress) => {
     if (id === undefined) return;
     const { current = 0, total = 0 } = progressDetail ?? {};
     emit({ kind: "progress", step, id, action: status.toLowerCase(), current, total, startedAt });
   };
-  const options = { platform: formatPlatform(platform), signal, ...(auth && { auth }) };
-  if (!runsOn(hostPlatform(), platform)) {
-    // Pull an image for a foreign platform without its tag, so that the tag keeps naming an image that runs here.
-    const id = await host.engine.runtime.images.pull(name, { ...options, onProgress, unnamed: true });
-    const found = await host.engine.runtime.images.find(id);
-    if (found) return found;
-  }
-  for await (const progress of host.engine.images.pull(name, options)) onProgress(progress);
+  return { platform: formatPlatform(platform), signal, onProgress, ...(auth && { auth }) };
+}
+
+/** Pulls a base into the image store, and returns its ID. */
+async function pull({ host }: ImageJob, reference: string, platform: Platform, access: Access): Promise<string> {
+  const name = withDefaultTag(reference);
+  // Pull an image for a foreign platform without its tag, so that the tag keeps naming an image that runs here.
+  if (!runsOn(hostPlatform(), platform))
+    return await host.engine.runtime.images.pull(name, { ...access, unnamed: true });
+  for await (const progress of host.engine.images.pull(name, access)) access.onProgress?.(progress);
   const found = await host.engine.runtime.images.find(name);
   if (!found) throw new Error(`${familiar(name)} was pulled but is missing from the image store`);
-  return found;
+  return found.id;
 }

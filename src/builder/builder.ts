@@ -21,6 +21,7 @@ import { importedSteps } from "./cache/imported.ts";
 import type { ImportedRecord } from "./cache/inline.ts";
 import { isUncached } from "./cache/keys.ts";
 import { StepRecords } from "./cache/records.ts";
+import { ResolvedSources } from "./cache/resolved-sources.ts";
 import { type CheckJob, checkAll, checkOptionsOf, findings, problemOf, violation } from "./check.ts";
 import { Contexts, contextFiles, ignoredIn, usedBy } from "./context.ts";
 import type { ParsedDockerfile } from "./dockerfile/commands.ts";
@@ -79,7 +80,8 @@ export async function createBuilder({
   const records = new StepRecords(join(paths.root, "steps"), engine.runtime.layers, log);
   await records.load();
   const directories = new CacheMounts(join(paths.root, "mounts"));
-  const host: BuildHost = { engine, log, paths, locks: new KeyedMutex(), now: () => Date.now() };
+  const sources = new ResolvedSources(join(paths.root, "sources.json"), log);
+  const host: BuildHost = { engine, log, paths, sources, locks: new KeyedMutex(), now: () => Date.now() };
   const running = new Map<AbortController, Promise<unknown>>();
   const mirrors = new ContextCache(join(paths.root, "contexts"), host.now);
   const cache = buildCache(host, records, directories, mirrors);
@@ -210,7 +212,7 @@ class Build {
     }
     const guests = new Set<string>();
     await using _ = { [Symbol.asyncDispose]: () => this.#removeTemporaryImages(guests) };
-    const image = imageFinder(this.#common, guests);
+    const image = imageFinder(this.#common, this.#caches.records, guests);
     return await checkAll({ parsed, text, ignored: await ignored, platform: this.#platform, request }, image);
   }
 
@@ -219,7 +221,7 @@ class Build {
     const { parsed, text, ignored } = await this.#source();
     const guests = new Set<string>();
     await using _ = { [Symbol.asyncDispose]: () => this.#removeTemporaryImages(guests) };
-    const image = imageFinder(this.#common, guests);
+    const image = imageFinder(this.#common, this.#caches.records, guests);
     const platform = this.#platform;
     const plan = await planBuild(parsed, { request, platform, image });
     this.#inspect({ parsed, text, ignored, platform, request }, [plan]);
@@ -256,7 +258,7 @@ class Build {
     const several = platforms.length > 1;
     const guests = new Set<string>();
     await using _ = { [Symbol.asyncDispose]: () => this.#removeTemporaryImages(guests) };
-    const image = imageFinder(common, guests);
+    const image = imageFinder(common, this.#caches.records, guests);
     const plans = await Promise.all(
       platforms.map((platform) => planBuild(parsed, { request, platform, several, image })),
     );

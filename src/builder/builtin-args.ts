@@ -1,5 +1,5 @@
 /** Built-in build arguments, which configure the builder whether or not a Dockerfile declares them. Pure. */
-import { invalid } from "../base/errors.ts";
+import { invalid, notImplemented } from "../base/errors.ts";
 import { parseBool } from "../engine/values.ts";
 import type { BuildRequest } from "./types.ts";
 
@@ -14,6 +14,8 @@ export interface BuiltinArgs {
   readonly keepGitDir: boolean;
   /** Produce a multi-platform result even for a single platform. */
   readonly multiPlatform: boolean;
+  /** Builds with the same value stay on the base images of the previous one, unless they pull. "" if unset. */
+  readonly keepBases: string;
 }
 
 export function builtinArgs({ buildArgs }: Pick<BuildRequest, "buildArgs">): BuiltinArgs {
@@ -24,6 +26,7 @@ export function builtinArgs({ buildArgs }: Pick<BuildRequest, "buildArgs">): Bui
     return value;
   };
   const epoch = text("SOURCE_DATE_EPOCH");
+  if (epoch === "context") throw notImplemented("SOURCE_DATE_EPOCH=context");
   if (!/^\d{0,11}$/.test(epoch)) throw invalid(`invalid SOURCE_DATE_EPOCH: ${epoch}`);
   return {
     hostname: text("BUILDKIT_SANDBOX_HOSTNAME") || undefined,
@@ -31,6 +34,7 @@ export function builtinArgs({ buildArgs }: Pick<BuildRequest, "buildArgs">): Bui
     cacheNamespace: text("BUILDKIT_CACHE_MOUNT_NS"),
     keepGitDir: truth("BUILDKIT_CONTEXT_KEEP_GIT_DIR"),
     multiPlatform: truth("BUILDKIT_MULTI_PLATFORM"),
+    keepBases: text("SKEIN_KEEP_BASES"),
   };
 }
 

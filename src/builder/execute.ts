@@ -14,7 +14,7 @@ import type { StepRecord, StepRecords } from "./cache/records.ts";
 import { literally } from "./files/patterns.ts";
 import { isSeeded } from "./plan/mounts.ts";
 import type { BuildPlan, CopyWork, Origin, PlannedMount, StagePlan, StepPlan, Work } from "./plan/types.ts";
-import { copyStep, directoryStep, type Gathered, gather, localSources } from "./run/copy.ts";
+import { copyStep, directoryStep, type Gathered, gather, type LoadedSources, localSources } from "./run/copy.ts";
 import type { BuildJob } from "./run/host.ts";
 import { type RunEnvironment, runStep } from "./run/run.ts";
 
@@ -238,9 +238,10 @@ export class Execution {
         const imported = fresh ? undefined : await this.#borrow(second, work);
         if (imported) return { record: imported, cached: true };
         if (isNameless) keys.shift();
-        keys.push(second);
       }
-      const made = await this.#perform(stage, step, work, files, below);
+      const loaded = await files?.load();
+      if (second !== first) keys.push(loaded ? cacheKeyOf(below.chain, work, [loaded.digest], request) : second);
+      const made = await this.#perform(stage, step, work, loaded, below);
       const createdAt = host.now();
       const about = { parent: below.chain, description: step.description, createdAt };
       const kept = records.add(keys, made, about);
@@ -284,7 +285,13 @@ export class Execution {
     return lacksSetgid(this.#job.host.engine.runtime.layers, record, work);
   }
 
-  #perform({ platform }: StagePlan, step: StepPlan, work: Work, files: Gathered | undefined, below: RunEnvironment) {
+  #perform(
+    { platform }: StagePlan,
+    step: StepPlan,
+    work: Work,
+    files: LoadedSources | undefined,
+    below: RunEnvironment,
+  ) {
     if (work.kind === "run") return runStep(this.#job, this.#caches.directories, step, work, below, platform);
     if (work.kind === "directory") return directoryStep(this.#job, work, below);
     if (!files) throw new Error("no files were gathered");

@@ -215,6 +215,8 @@ export interface BuildRequest {
   readonly everyStep?: boolean;
   /** RUN steps see `/.dockerenv` and `/etc/mtab`, as with the classic builder. */
   readonly hasInitFiles?: boolean;
+  /** Base images are pulled into the image store with their tags, as by the classic builder, not into the cache. */
+  readonly tagsBases?: boolean;
   /** Backpressure hook, called after command output. The command blocks until the returned promise resolves. */
   readonly drained?: () => Promise<void> | undefined;
   /** The layers of `BuildResult.built` are retained until this settles, also without an image that has them. */

@@ -284,6 +284,8 @@ export interface ImageStore {
   sink(reference: string, options: { auth?: RegistryAuth; signal?: AbortSignal }): Promise<BlobSink>;
   /** Lists a repository's tags in its registry. */
   tags(repository: string, options: { auth?: RegistryAuth; signal?: AbortSignal }): Promise<string[]>;
+  /** The digest that a tag has in its registry. This does not count against Docker Hub's pull limit. */
+  resolve(reference: string, options: { auth?: RegistryAuth; signal?: AbortSignal }): Promise<string>;
   /** Inspects an image in its registry without pulling it. */
   distribution(reference: string, options: { auth?: RegistryAuth; signal?: AbortSignal }): Promise<Distribution>;
   /** Pushes a local tag, with all its platforms or only the given one. */
@@ -349,6 +351,13 @@ export interface ImageParts {
 export interface LayerWork {
   /** Opens a base image. Its layers are protected for the job's duration, even if the image is removed. */
   base(imageId: string): Promise<BaseImage>;
+  /** Like `base`, by the digest of a manifest. Undefined if that is no longer stored. */
+  stored(manifestDigest: string): Promise<BaseImage | undefined>;
+  /** Pulls a base without recording an image. To retain it, `keep` its manifest. `size` is that of its files. */
+  pull(
+    reference: string,
+    options: Pick<Parameters<ImageStore["pull"]>[1], "auth" | "platform" | "onProgress" | "signal">,
+  ): Promise<{ base: BaseImage; manifest: Layer["blob"]; size: number }>;
   /** Protects a chain, and a layer's blob, for the job's duration. */
   use(chain: string, layer?: Layer): Promise<void>;
   /**

@@ -15,6 +15,8 @@ export class SourceServer {
   static readonly token = "test-token";
   /** The Authorization header of each request. */
   readonly authorizations: (string | undefined)[] = [];
+  /** What `/tagged` serves. */
+  file = { etag: '"1"', text: "first" };
   readonly #root: string;
   readonly #server = createServer((request, response) => {
     this.#serve(request, response).catch((error) => response.destroy(error));
@@ -66,6 +68,10 @@ export class SourceServer {
     if (path !== pathname && authorization !== wanted) return response.writeHead(403).end();
     if (path === "/redirect") return response.writeHead(302, { location: search.slice(1) }).end();
     if (path === "/gzip") return response.writeHead(200, { "content-encoding": "gzip" }).end(gzipSync("plain"));
+    if (path === "/tagged") {
+      const isKnown = request.headers["if-none-match"] === this.file.etag;
+      return response.writeHead(isKnown ? 304 : 200, { etag: this.file.etag }).end(this.file.text);
+    }
     if (!path.includes(".git/")) return response.end("a web page");
     const env = {
       PATH: process.env.PATH,

@@ -117,7 +117,10 @@ class Planner {
       args,
       stages: needed.map(({ plan }) => plan),
       unused: [...buildArgs.keys()].filter(
-        (name) => !this.#asked.has(name) && !proxies.test(name) && !/^BUILDKIT_|^SOURCE_DATE_EPOCH$/.test(name),
+        (name) =>
+          !this.#asked.has(name) &&
+          !proxies.test(name) &&
+          !/^BUILDKIT_|^(?:SOURCE_DATE_EPOCH|SKEIN_KEEP_BASES)$/.test(name),
       ),
       used: new Map([...this.#used].map(([name, paths]) => [name, paths.has("/") ? undefined : [...paths]])),
     };

@@ -13,15 +13,21 @@ import { Tree } from "../../runtime/paths/tree.ts";
 import { isRemote } from "../plan/stage.ts";
 import type { CopyWork, DirectoryWork } from "../plan/types.ts";
 import { openIfArchive } from "./archive.ts";
-import { fetchRemote } from "./fetch.ts";
+import { resolveRemote } from "./fetch.ts";
 import type { BuildJob } from "./host.ts";
 import { mountLayers } from "./overlay.ts";
 import { modeOf, resolveOwner } from "./owner.ts";
 import type { Fetched } from "./remote.ts";
 import type { RunEnvironment } from "./run.ts";
 
-/** The resolved and fetched files of one COPY. Their digest is part of the cache key. */
+/** The resolved sources of one COPY. Their digest is part of the cache key. */
 export interface Gathered {
+  readonly digest: string;
+  /** Fetches the remote sources. The result has another digest if one of them has changed meanwhile. */
+  load(): Promise<LoadedSources>;
+}
+
+export interface LoadedSources {
   /** In the order of the sources: a later one overwrites an earlier one. */
   readonly parts: readonly Part[];
   readonly digest: string;
@@ -41,19 +47,29 @@ export async function gather(job: BuildJob, work: CopyWork): Promise<Gathered> {
   const nothing = { tree: new Tree([], false), known: () => undefined };
   // Open the origin only for local sources, so that an ADD of URLs requests no files from the client.
   const { tree, known } = local.length > 0 ? await job.source(work.origin) : nothing;
-  const parts: Part[] = [];
-  const remote: string[] = [];
+  const sources: (Part | Awaited<ReturnType<typeof resolveRemote>>)[] = [];
   const limits = selectionLimits(job.signal);
   for (const source of work.sources) {
-    if (isRemote(source)) {
-      const fetched = await fetchRemote(job, source, work);
-      parts.push(partOf(fetched));
-      remote.push(fetched.digest);
-    } else parts.push({ kind: "local", tree, selected: await select(tree, [source], work, limits) });
+    if (isRemote(source)) sources.push(await resolveRemote(job, job.host.sources, source, work));
+    else sources.push({ kind: "local", tree, selected: await select(tree, [source], work, limits) });
   }
-  const selected = parts.flatMap((part) => (part.kind === "local" ? part.selected : []));
-  const options = { known, exclude: new Patterns(work.exclude), signal: job.signal };
-  return { parts, digest: [await digestOf(tree, selected, options), ...remote].join() };
+  const selected = sources.flatMap((source) => ("fetch" in source ? [] : source.selected));
+  const localDigest = await digestOf(tree, selected, {
+    known,
+    exclude: new Patterns(work.exclude),
+    signal: job.signal,
+  });
+  const digestWith = (all: readonly (Part | { digest: string })[]) =>
+    [localDigest, ...all.flatMap((source) => ("digest" in source ? source.digest : []))].join();
+  const load = async () => {
+    const loaded: (Part | Fetched)[] = [];
+    for (const source of sources) loaded.push("fetch" in source ? await source.fetch() : source);
+    return {
+      parts: loaded.map((source) => ("digest" in source ? partOf(source) : source)),
+      digest: digestWith(loaded),
+    };
+  };
+  return { digest: digestWith(sources), load };
 }
 
 function partOf({ name, tree, file }: Fetched): Part {
@@ -67,7 +83,7 @@ function partOf({ name, tree, file }: Fetched): Part {
 export async function copyStep(
   job: BuildJob,
   work: CopyWork,
-  files: Gathered,
+  files: LoadedSources,
   ground: RunEnvironment,
 ): Promise<CommittedLayer> {
   const layer = await job.work.open(ground.chain);

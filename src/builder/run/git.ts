@@ -58,7 +58,20 @@ export async function clone(job: Fetching, repository: Repository): Promise<Fetc
   // The content of .git differs with every clone, so the digest uses the commit and refs instead.
   const exclude = new Patterns(keepGitDir ? [".git"] : []);
   const digest = await digestOf(tree, all, { known: () => undefined, exclude, signal: job.signal });
-  return { name: posix.basename(url, ".git"), digest: digest + history, tree };
+  return { name: posix.basename(url, ".git"), digest: digest + history, version: object, tree };
+}
+
+/** Whether a clone would still get the `version` of an earlier one. A commit ID needs no request to the server. */
+export async function isAtVersion(
+  job: Fetching,
+  { url, ref, checksum }: Repository,
+  version: string,
+): Promise<boolean> {
+  if (ref === version || checksum === version) return true;
+  await using undo = new AsyncDisposableStack();
+  const git = gitIn(job, job.directory(), url, await credentialsOf(job, url, undo));
+  const found = await findRef(git, url, ref || "HEAD");
+  return found ? found.id === version : ref !== "" && version.startsWith(ref);
 }
 
 /** Passes credentials in environment variables, because every user of the host can read a command line. */
@@ -118,7 +131,7 @@ async function fetchRef(git: Git, { url, ref, keepGitDir }: Repository): Promise
       return git("fetch", ...args);
     });
   };
-  const name = /^[0-9a-f]{40}$/.test(ref) ? undefined : await fullName(git, ref || "HEAD");
+  const name = /^[0-9a-f]{40}$/.test(ref) ? undefined : (await findRef(git, url, ref || "HEAD"))?.name;
   if (name !== undefined) {
     await fetch(name === "HEAD" ? name : `+${name}:${name}`);
     return name === "HEAD" ? "FETCH_HEAD" : name;
@@ -138,9 +151,10 @@ async function fetchRef(git: Git, { url, ref, keepGitDir }: Repository): Promise
 }
 
 /** A branch takes precedence over a tag of the same name, as in BuildKit. */
-async function fullName(git: Git, ref: string): Promise<string | undefined> {
-  const listed = await git("ls-remote", "--symref", "--", "origin", ref);
-  const names = listed.split("\n").map((line) => line.split("\t")[1]);
+async function findRef(git: Git, url: string, ref: string): Promise<{ name: string; id: string } | undefined> {
+  const listed = await git("ls-remote", "--symref", "--", url, ref);
+  const ids = new Map([...listed.matchAll(/^(\w+)\t(.+)$/gm)].map(([, id = "", name = ""]) => [name, id]));
+  const name = [ref, `refs/${ref}`, `refs/heads/${ref}`, `refs/tags/${ref}`].find((candidate) => ids.has(candidate));
   const head = ref === "HEAD" ? /^ref: (refs\/\S+)\tHEAD$/m.exec(listed)?.[1] : undefined;
-  return head ?? [ref, `refs/${ref}`, `refs/heads/${ref}`, `refs/tags/${ref}`].find((name) => names.includes(name));
+  return name === undefined ? undefined : { name: head ?? name, id: ids.get(name) ?? "" };
 }

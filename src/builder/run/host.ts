@@ -4,6 +4,7 @@ import type { Logger } from "../../base/log.ts";
 import type { Engine } from "../../engine/types.ts";
 import type { LayerWork } from "../../runtime/types.ts";
 import type { Tree } from "../../runtime/paths/tree.ts";
+import type { ResolvedSources } from "../cache/resolved-sources.ts";
 import type { Origin } from "../plan/types.ts";
 import type { BuildEvent, BuildRequest } from "../types.ts";
 
@@ -18,6 +19,7 @@ export interface BuildHost {
   };
   /** Locks by cache key, so that a step needed by two builds runs once. */
   readonly locks: KeyedMutex;
+  readonly sources: ResolvedSources;
   now(): number;
 }
 

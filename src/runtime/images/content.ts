@@ -38,6 +38,9 @@ export async function addLabels(containerd: Containerd, digest: string, labels: 
 /** The label in which a compressed layer records its diff id, which is the digest of its uncompressed content. */
 export const DIFF_ID_LABEL = "skein.diff-id";
 
+/** The label in which a layer of a build's base records its repository, from which a push can mount it. */
+export const SOURCE_LABEL = "skein.source";
+
 /** Labels a compressed layer with its diff id. The label is only a cache, so a failure to write it is ignored. */
 export async function recordDiffId(containerd: Containerd, digest: string, diffId: string): Promise<void> {
   if (digest !== diffId) await addLabels(containerd, digest, { [DIFF_ID_LABEL]: diffId }).catch(() => {});

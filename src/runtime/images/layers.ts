@@ -33,9 +33,10 @@ import { createdAtOf, commitChain, hasChain, leaseChain } from "./chains.ts";
 import { gcLabels, readBytes, sha256 } from "./content.ts";
 import { archiveLayer } from "./layer-diff.ts";
 import { sendIndex, takeLayer } from "./remote-content.ts";
-import { chainIds } from "./manifest.ts";
+import { chainIds, parseConfig, parseManifest } from "./manifest.ts";
+import { type PullOptions, pullUnrecorded } from "./pull.ts";
 import type { Records } from "./records.ts";
-import { normalise } from "../../base/image-reference.ts";
+import { normalise, parseReference } from "../../base/image-reference.ts";
 import { writeIndex } from "./multi-platform.ts";
 import { viewOf } from "./view.ts";
 import { writeBytes } from "./write.ts";
@@ -46,20 +47,22 @@ export class ContainerdLayers implements Layers {
   readonly #containerd: Containerd;
   readonly #records: Records;
   readonly #log: Logger;
+  readonly #pulls: () => PullOptions;
   /**
    * The layer directories of snapshots, by chain id and creation time. They are cached for a minute, because a lookup
    * costs four fsyncs.
    */
   readonly #directories = new Map<string, Promise<readonly string[]>>();
 
-  constructor(containerd: Containerd, records: Records, log: Logger) {
+  constructor(containerd: Containerd, records: Records, log: Logger, pulls: () => PullOptions) {
+    this.#pulls = pulls;
     this.#containerd = containerd;
     this.#records = records;
     this.#log = log;
   }
 
   async work<T>(job: (work: LayerWork) => Promise<T>): Promise<T> {
-    const work = new Work(this.#containerd, this.#records);
+    const work = new Work(this.#containerd, this.#records, this.#pulls());
     let done: T;
     try {
       done = await job(work);
@@ -133,11 +136,13 @@ const assembled = ({ config, layers }: Omit<ImageParts, "names">): AssembledImag
 class Work implements LayerWork {
   readonly #containerd: Containerd;
   readonly #records: Records;
+  readonly #pulls: PullOptions;
   readonly #chains = new Set<string>();
   readonly #held = new AsyncDisposableStack();
   #opened: Promise<Lease> | undefined;
 
-  constructor(containerd: Containerd, records: Records) {
+  constructor(containerd: Containerd, records: Records, pulls: PullOptions) {
+    this.#pulls = pulls;
     this.#containerd = containerd;
     this.#records = records;
   }
@@ -158,14 +163,39 @@ class Work implements LayerWork {
 
   async base(imageId: string): Promise<BaseImage> {
     const image = (await this.#records.list()).find(({ id }) => id === imageId);
-    if (image) this.#keep(image.manifestDigest);
-    const config = image && (await readBytes(this.#containerd, imageId));
-    if (!image || !config) throw notFound(`No such image: ${imageId}`);
-    const layers = image.manifest.layers.map(({ mediaType, digest, size }, index) => ({
-      diffId: image.layers[index] ?? "",
+    const base = image && (await this.stored(image.manifestDigest));
+    if (!base) throw notFound(`No such image: ${imageId}`);
+    return base;
+  }
+
+  async stored(manifestDigest: string): Promise<BaseImage | undefined> {
+    this.#keep(manifestDigest);
+    const bytes = await readBytes(this.#containerd, manifestDigest);
+    const manifest = bytes && parseManifest(bytes);
+    const config = manifest && (await readBytes(this.#containerd, manifest.config.digest));
+    if (!manifest || !config) return undefined;
+    const diffIds = parseConfig(config).rootfs.diff_ids ?? [];
+    const layers = manifest.layers.map(({ mediaType, digest, size }, index) => ({
+      diffId: diffIds[index] ?? "",
       blob: { mediaType, digest, size },
     }));
-    return { config, layers, chain: chainIds(image.layers).at(-1) ?? "", manifest: image.manifestDigest };
+    return { config, layers, chain: chainIds(diffIds).at(-1) ?? "", manifest: manifestDigest };
+  }
+
+  async pull(reference: string, options: Parameters<LayerWork["pull"]>[1]): ReturnType<LayerWork["pull"]> {
+    const containerd = this.#containerd;
+    const manifest = await pullUnrecorded(containerd, parseReference(reference), await this.#lease(), {
+      ...this.#pulls,
+      ...options,
+    });
+    const base = await this.stored(manifest.digest);
+    if (!base) throw new Error(`${reference} was pulled but is missing from the content store`);
+    const usages = await Promise.all(
+      chainIds(base.layers.map(({ diffId }) => diffId)).map((key) =>
+        containerd.snapshots.usage({ snapshotter: SNAPSHOTTER, key }, containerd.call()),
+      ),
+    );
+    return { base, manifest, size: usages.reduce((sum, { size }) => sum + Number(size), 0) };
   }
 
   /**

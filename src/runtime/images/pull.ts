@@ -1,20 +1,23 @@
 /** `docker pull`: manifest, configuration and layers from a registry, each checked against its digest. */
 import type { Semaphore } from "../../base/async.ts";
+import { memoize } from "../../base/collections/memo.ts";
 import { invalid, messageOf, notFound } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import { formatPlatform, hostPlatform, normalPlatform, parsePlatform } from "../../base/platform.ts";
+import { systemClock } from "../../base/time/clock.ts";
 import { type Containerd, type Lease, withLease } from "../containerd/client.ts";
 import { ifFound } from "../containerd/errors.ts";
 import { type FetchedManifest, RegistryClient } from "../registry/client.ts";
 import type { RegistryRules } from "../registry/registry-config.ts";
 import type { BlobSource, Progress, RegistryAuth } from "../types.ts";
-import { storeImage } from "./assemble.ts";
+import { type AssembledImage, storeImage, storeManifest } from "./assemble.ts";
 import { hasChain } from "./chains.ts";
-import { MAX_STORED_DOCUMENT, readBytes } from "./content.ts";
+import { type Descriptor, MAX_STORED_DOCUMENT, readBytes, SOURCE_LABEL } from "./content.ts";
 import { choose } from "./remote-content.ts";
 import { chainIds, type ManifestDescriptor, parseConfig, parseManifest } from "./manifest.ts";
 import type { Records } from "./records.ts";
 import { familiar, fullName, type Reference, repositoryOf } from "../../base/image-reference.ts";
+import { SharedDownloads } from "./shared-downloads.ts";
 import { unpack } from "./unpack.ts";
 import { writeBlob, writeBytes } from "./write.ts";
 import { parseLimitedJson } from "../../base/budget.ts";
@@ -58,7 +61,7 @@ async function pullFrom(
   options: PullOptions,
 ): Promise<string> {
   const report = options.onProgress ?? (() => {});
-  const tag = reference.digest ?? reference.tag ?? "latest";
+  const tag = tagOf(reference);
   const name = fullName(reference);
   const before = await records.get(name);
   const isOfRepository = (repoDigest: string) => repoDigest.startsWith(`${repositoryOf(reference)}@`);
@@ -109,42 +112,87 @@ export async function takeImage(
   names: readonly string[],
   options: Pick<PullOptions, "platform" | "onProgress" | "signal" | "slots" | "forTask">,
 ): Promise<string> {
-  const report = options.onProgress ?? (() => {});
   const fetched = await choose(source, top, options.platform);
-  const manifest = parseManifest(fetched.bytes);
-  if (manifest.config.size > MAX_STORED_DOCUMENT) throw invalid("the image's configuration is too large");
   return await withLease(containerd, async (lease) => {
-    const over = new AbortController();
-    const signal = options.signal ? AbortSignal.any([options.signal, over.signal]) : over.signal;
-    const shared = { source, containerd, lease, say: report, signal };
-    await fetchBlob({ ...shared, say: () => {} }, manifest.config);
-    const config = await readBytes(containerd, manifest.config.digest);
-    if (!config) throw notFound(`configuration ${manifest.config.digest} is missing`);
-    const diffIds = parseConfig(config).rootfs.diff_ids ?? [];
-    const here = await layersHere(containerd, manifest.layers, diffIds);
-    const known = await records.get(manifest.config.digest);
-    // Docker reports no layer progress for an image that is already complete.
-    const reportLayer = (layer: ManifestDescriptor, status: string) => known || report({ status, id: short(layer) });
-    for (const layer of manifest.layers) reportLayer(layer, here.has(layer) ? "Already exists" : "Pulling fs layer");
-    const fetch = (layer: ManifestDescriptor) => fetchBlob(shared, layer);
-    const downloads = manifest.layers.map(async (layer) => {
-      await (options.slots ? options.slots.run(() => fetch(layer)) : fetch(layer));
-      if (!here.has(layer)) reportLayer(layer, "Download complete");
-    });
-    const all = Promise.all(downloads);
-    // A failed download is reported by `unpack`, when it waits for the next layer.
-    all.catch(() => {});
-    await unpack(containerd, manifest.layers, lease, {
-      diffIds,
-      arrived: (index) => Promise.race([all, downloads[index]]),
-      onLayer: (layer, done) => {
-        if (!here.has(layer)) reportLayer(layer, done ? "Pull complete" : "Extracting");
-      },
-    }).finally(() => over.abort());
-    const parts = { config, configDigest: manifest.config.digest, layers: manifest.layers, diffIds };
+    const isKnown = async (id: string) => (await records.get(id)) !== undefined;
+    const parts = await fetchParts(containerd, source, fetched, lease, { ...options, isKnown });
     if (fetched !== top && names.length > 0) await writeBytes(containerd, top.bytes, { lease });
     return await storeImage(containerd, records, parts, names, lease, fetched, undefined, options.forTask);
   });
+}
+
+/** Pulls an image without recording it, so that only `lease` retains it. Returns its manifest. */
+export function pullUnrecorded(
+  containerd: Containerd,
+  reference: Reference,
+  lease: Lease,
+  options: PullOptions,
+): Promise<Descriptor> {
+  return tryEndpoints(reference, options, async (client) => {
+    const fetched = await choose(client, await client.manifest(tagOf(reference)), options.platform);
+    const layerLabels = { [SOURCE_LABEL]: repositoryOf(reference) };
+    const parts = await fetchParts(containerd, client, fetched, lease, { ...options, layerLabels });
+    return await storeManifest(containerd, parts, lease, fetched);
+  });
+}
+
+interface FetchOptions extends Pick<PullOptions, "onProgress" | "signal" | "slots"> {
+  /** Whether the image with this ID is already complete. */
+  readonly isKnown?: (id: string) => Promise<boolean>;
+  readonly layerLabels?: Record<string, string>;
+}
+
+/** Downloads a manifest's configuration and layers, and unpacks the layers. */
+async function fetchParts(
+  containerd: Containerd,
+  source: BlobSource,
+  fetched: FetchedManifest,
+  lease: Lease,
+  options: FetchOptions,
+): Promise<AssembledImage> {
+  const report = options.onProgress ?? (() => {});
+  const manifest = parseManifest(fetched.bytes);
+  if (manifest.config.size > MAX_STORED_DOCUMENT) throw invalid("the image's configuration is too large");
+  const over = new AbortController();
+  const signal = options.signal ? AbortSignal.any([options.signal, over.signal]) : over.signal;
+  const shared = { source, containerd, lease, say: report, signal };
+  await fetchBlob({ ...shared, say: () => {} }, manifest.config);
+  const config = await readBytes(containerd, manifest.config.digest);
+  if (!config) throw notFound(`configuration ${manifest.config.digest} is missing`);
+  const diffIds = parseConfig(config).rootfs.diff_ids ?? [];
+  const here = await layersHere(containerd, manifest.layers, diffIds);
+  const known = await options.isKnown?.(manifest.config.digest);
+  // Docker reports no layer progress for an image that is already complete.
+  const reportLayer = (layer: ManifestDescriptor, status: string) => known || report({ status, id: short(layer) });
+  for (const layer of manifest.layers) reportLayer(layer, here.has(layer) ? "Already exists" : "Pulling fs layer");
+  const fetch = (layer: ManifestDescriptor) => fetchBlob(shared, layer, options.layerLabels);
+  const downloads = manifest.layers.map(async (layer) => {
+    await (options.slots ? options.slots.run(() => fetch(layer)) : fetch(layer));
+    if (!here.has(layer)) reportLayer(layer, "Download complete");
+  });
+  const all = Promise.all(downloads);
+  // A failed download is reported by `unpack`, when it waits for the next layer.
+  all.catch(() => {});
+  await unpack(containerd, manifest.layers, lease, {
+    diffIds,
+    arrived: (index) => Promise.race([all, downloads[index]]),
+    onLayer: (layer, done) => {
+      if (!here.has(layer)) reportLayer(layer, done ? "Pull complete" : "Extracting");
+    },
+  }).finally(() => over.abort());
+  return { config, configDigest: manifest.config.digest, layers: manifest.layers, diffIds };
+}
+
+const tagOf = ({ digest, tag }: Reference): string => digest ?? tag ?? "latest";
+
+/** Returns the digest that a tag has in its registry, if possible without downloading the manifest. */
+export function resolveTag(reference: Reference, options: PullOptions): Promise<string> {
+  const tag = tagOf(reference);
+  return tryEndpoints(
+    reference,
+    options,
+    async (client) => (await client.digestOf(tag)) ?? (await client.manifest(tag)).digest,
+  );
 }
 
 /** Fetches the manifest of a tag, and returns it with the client of the endpoint that served it. */
@@ -206,7 +254,9 @@ async function layersHere(
   return here;
 }
 
-async function fetchBlob(shared: Shared, blob: ManifestDescriptor): Promise<void> {
+const downloadsInto = memoize((_containerd: Containerd) => new SharedDownloads(systemClock));
+
+async function fetchBlob(shared: Shared, blob: ManifestDescriptor, labels: Record<string, string> = {}): Promise<void> {
   const { source, containerd, lease, say: report, signal } = shared;
   signal.throwIfAborted();
   let reported = 0;
@@ -214,16 +264,25 @@ async function fetchBlob(shared: Shared, blob: ManifestDescriptor): Promise<void
     const seconds = Math.ceil(delayMs / 1_000);
     report({ status: `Retrying in ${seconds} second${seconds === 1 ? "" : "s"}`, id: short(blob) });
   };
-  // The download is lazy, so it never starts for a blob that the content store already has.
-  await writeBlob(containerd, source.blob(blob.digest, blob.size, { signal, onRetry }), {
-    lease,
-    expected: blob.digest,
-    signal,
-    onBytes: (current) => {
-      if (current - reported < 512 * 1024 && current < blob.size) return;
-      reported = current;
-      report({ status: "Downloading", id: short(blob), progressDetail: { current, total: blob.size } });
-    },
+  await downloadsInto(containerd).run(blob.digest, signal, (onProgress) => {
+    async function* download() {
+      for await (const chunk of source.blob(blob.digest, blob.size, { signal, onRetry })) {
+        onProgress();
+        yield chunk;
+      }
+    }
+    // The download is lazy, so it never starts for a blob that the content store already has.
+    return writeBlob(containerd, download(), {
+      lease,
+      labels,
+      expected: blob.digest,
+      signal,
+      onBytes: (current) => {
+        if (current - reported < 512 * 1024 && current < blob.size) return;
+        reported = current;
+        report({ status: "Downloading", id: short(blob), progressDetail: { current, total: blob.size } });
+      },
+    });
   });
 }
 

@@ -5,12 +5,13 @@ import { inParallel, type Semaphore } from "../../base/async.ts";
 import { notFound, SkeinError } from "../../base/errors.ts";
 import { parseReference, type Reference, repositoryOf } from "../../base/image-reference.ts";
 import { type Containerd, withLease } from "../containerd/client.ts";
+import { ifFound } from "../containerd/errors.ts";
 import { RegistryClient } from "../registry/client.ts";
 import type { RegistryRules } from "../registry/registry-config.ts";
 import { hasBlob, mountBlob, putBlob, putManifest, putUnknown } from "../registry/upload.ts";
 import type { Progress, PushedTag, RegistryAuth } from "../types.ts";
 import { isCompressed, knownCompressed, LayerCompression, withOthers } from "./compressed-layers.ts";
-import { type Descriptor, gcLabels, readBlob, readBytes, sha256 } from "./content.ts";
+import { type Descriptor, gcLabels, readBlob, readBytes, sha256, SOURCE_LABEL } from "./content.ts";
 import { type Manifest, type ManifestDescriptor, mediaTypes, parseManifest } from "./manifest.ts";
 import { membersOf } from "./multi-platform.ts";
 import type { Records, StoredImage } from "./records.ts";
@@ -77,7 +78,9 @@ export async function pushImage(
   const push = async ({ layer, id }: (typeof layers)[number]) => {
     const packs = !isAttested && !isCompressed(layer);
     const known = packs ? await knownCompressed(containerd, layer) : layer;
-    const status = known && (await withoutUpload(client, known.digest, othersWith(layer, options.images, reference)));
+    const status =
+      known &&
+      (await withoutUpload(client, known.digest, await othersWith(containerd, layer, options.images, reference)));
     if (known && status) {
       if (packs) packed.set(layer.digest, known);
       report({ status, progressDetail: {}, id });
@@ -142,10 +145,18 @@ export async function pushImage(
 }
 
 /** Other repositories in the same registry that an image with this layer was pulled from or pushed to. */
-function othersWith(layer: Descriptor, images: readonly StoredImage[], target: Reference): string[] {
+async function othersWith(
+  containerd: Containerd,
+  layer: Descriptor,
+  images: readonly StoredImage[],
+  target: Reference,
+): Promise<string[]> {
+  const blob = await ifFound(containerd.content.info({ digest: layer.digest }, containerd.call()));
   const paths = images
     .filter(({ manifest }) => manifest.layers.some(({ digest }) => digest === layer.digest))
-    .flatMap(({ repoDigests }) => repoDigests.map((name) => parseReference(name)))
+    .flatMap(({ repoDigests }) => repoDigests)
+    .concat(blob?.info?.labels[SOURCE_LABEL] ?? [])
+    .map((name) => parseReference(name))
     .filter(({ domain, path }) => domain === target.domain && path !== target.path)
     .map(({ path }) => path);
   return [...new Set(paths)].slice(0, MOUNT_TRIES);

@@ -39,7 +39,7 @@ import { ContainerdLayers } from "./layers.ts";
 import { loadArchive } from "./load.ts";
 import { mediaTypes } from "./manifest.ts";
 import { offerImage, taggedImage } from "./offer.ts";
-import { pullImage, tagsOf, takeImage } from "./pull.ts";
+import { type PullOptions, pullImage, resolveTag, tagsOf, takeImage } from "./pull.ts";
 import { pushImage } from "./push.ts";
 import { Records, type StoredImage } from "./records.ts";
 import { familiar, normalise, parseReference } from "../../base/image-reference.ts";
@@ -92,7 +92,17 @@ export class ContainerdImages implements ImageStore {
   }
 
   layers(): Layers {
-    return new ContainerdLayers(this.#containerd, this.#records, this.#log);
+    return new ContainerdLayers(this.#containerd, this.#records, this.#log, () => this.#pullOptions);
+  }
+
+  get #pullOptions(): PullOptions {
+    return {
+      patient: true,
+      rules: this.#rules,
+      log: this.#log,
+      slots: this.#downloads,
+      attempts: this.#transfers.attempts,
+    };
   }
 
   async list(): Promise<Image[]> {
@@ -293,12 +303,8 @@ export class ContainerdImages implements ImageStore {
 
   async pull(reference: string, options: Parameters<ImageStore["pull"]>[1]): Promise<string> {
     const id = await pullImage(this.#containerd, this.#records, parseReference(reference), {
-      patient: true,
+      ...this.#pullOptions,
       ...options,
-      rules: this.#rules,
-      log: this.#log,
-      slots: this.#downloads,
-      attempts: this.#transfers.attempts,
     });
     this.#log.info("image pulled", { reference, id });
     return id;
@@ -328,6 +334,10 @@ export class ContainerdImages implements ImageStore {
   async tags(repository: string, options: { auth?: RegistryAuth; signal?: AbortSignal }): Promise<string[]> {
     const all = { ...options, rules: this.#rules, log: this.#log, patient: true };
     return await tagsOf(parseReference(repository), all);
+  }
+
+  resolve(reference: string, options: { auth?: RegistryAuth; signal?: AbortSignal }): Promise<string> {
+    return resolveTag(parseReference(reference), { ...this.#pullOptions, ...options });
   }
 
   distribution(reference: string, options: { auth?: RegistryAuth; signal?: AbortSignal }): Promise<Distribution> {

@@ -1,13 +1,15 @@
 /** Private repositories and files, and the options in a repository URL. */
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { PassThrough } from "node:stream";
 import { after, before, test } from "node:test";
+import { nullLogger } from "../../../src/base/log.ts";
+import { ResolvedSources } from "../../../src/builder/cache/resolved-sources.ts";
 import { gitOf } from "../../../src/builder/plan/git-url.ts";
-import { fetchRemote } from "../../../src/builder/run/fetch.ts";
+import { fetchRemote, resolveRemote } from "../../../src/builder/run/fetch.ts";
 import type { BuildClient } from "../../../src/builder/types.ts";
 import { SourceServer } from "../../support/source-server.ts";
 
@@ -121,4 +123,58 @@ test("ssh gets the agent that the client forwards", async (t) => {
   const client: BuildClient = { sshAgent: async (id) => (id === "default" ? new PassThrough() : undefined) };
   assert.equal(await fileAt(`git@127.0.0.1:${server.repository}?tag=v1`, client), "first");
   assert.equal(readFileSync(join(bin, "heard"), "utf8"), "echo\n");
+});
+
+/** Resolves a source as a build does. `hasDownloaded` says whether that has put a file on the disk. */
+async function resolved(url: string, checksum = "") {
+  const work = mkdtempSync(join(root, "build-"));
+  const directory = () => mkdtempSync(join(work, "work-"));
+  const job = {
+    signal: new AbortController().signal,
+    directory,
+    request: { client: {} },
+    host: { paths: { run: root } },
+  };
+  const source = await resolveRemote(job, new ResolvedSources(join(root, "sources.json"), nullLogger), url, {
+    checksum,
+    keepGitDir: false,
+  });
+  return { ...source, hasDownloaded: readdirSync(work, { recursive: true }).some((path) => path.includes("/")) };
+}
+
+test("the digest of an unchanged file or branch needs no download", async () => {
+  await using own = await SourceServer.start("127.0.0.1", root);
+  const changes = {
+    "/tagged": () => Object.assign(own.file, { etag: '"2"', text: "second" }),
+    "/r.git": () => own.commit({ file: "third" }),
+    "/r.git#main:sub": () => own.commit({ "sub/below": "other" }),
+    "/r.git#v1": () => own.git("tag", "--force", "--annotate", "--message=moved", "v1"),
+  };
+  for (const [path, change] of Object.entries(changes)) {
+    const first = await resolved(own.url + path);
+    const second = await resolved(own.url + path);
+    assert.deepEqual([first.hasDownloaded, second.hasDownloaded, second.digest], [true, false, first.digest], path);
+    assert.equal((await second.fetch()).digest, first.digest);
+    change();
+    assert.notEqual((await resolved(own.url + path)).digest, first.digest, path);
+    assert.equal((await resolved(own.url + path)).hasDownloaded, false, path);
+  }
+  await resolved(`${own.url}/no-etag`);
+  assert.equal((await resolved(`${own.url}/no-etag`)).hasDownloaded, true);
+});
+
+test("a checksum or a commit needs no request, and a wrong checksum fails the download", async () => {
+  const commit = server.git("rev-parse", "v1");
+  const file = await resolved(`${server.url}/gzip`);
+  const pinned = () =>
+    Promise.all([resolved(`${server.url}/r.git#${commit}`), resolved(`${server.url}/r.git#v1`, commit)]);
+  const digests = (await pinned()).map(({ digest }) => digest);
+  const requests = server.authorizations.length;
+  assert.deepEqual(
+    (await pinned()).map(({ digest }) => digest),
+    digests,
+  );
+  assert.equal((await resolved(`${server.url}/gzip`, file.digest.replace("gzip:", ""))).digest, file.digest);
+  assert.equal(server.authorizations.length, requests);
+  await assert.rejects((await resolved(`${server.url}/gzip`, "sha256:00")).fetch(), /digest mismatch/);
 });

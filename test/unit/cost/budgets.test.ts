@@ -30,6 +30,7 @@ async function runCapped(group: string): Promise<void> {
 
 test("a Dockerfile that expands without end is refused under a cap", () => runCapped("dockerfiles"));
 test("endless headers, names, documents and tags are refused under a cap", () => runCapped("images"));
+test("the file name in a long URL is found under a cap", () => runCapped("urls"));
 test("a node's endless response is refused under a cap", () => runCapped("nodes"));
 test("patterns, modes and a resolv.conf are parsed or refused under a cap", () => runCapped("patterns"));
 test("the checks and the outline of a Dockerfile have a budget", () => runCapped("checks"));

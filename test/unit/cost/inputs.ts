@@ -16,6 +16,7 @@ import { RegistryClient } from "../../../src/runtime/registry/client.ts";
 import { paxHeader, paxRecord, tarBlock } from "../../support/tar-blocks.ts";
 import { connect } from "node:net";
 import { Patterns } from "../../../src/builder/files/patterns.ts";
+import { resolveRemote } from "../../../src/builder/run/fetch.ts";
 import { modeOf } from "../../../src/builder/run/owner.ts";
 import { parseResolvConf } from "../../../src/network/dns/files.ts";
 import { checkAll } from "../../../src/builder/check.ts";
@@ -74,7 +75,20 @@ const groups: Record<string, () => Promise<void>> = {
     const none = new Map<string, string>();
     const stageBases = new Map([[0, { variables: none, shell: false }]]);
     const file = { text, globals: none, defaults: none, given: () => undefined, stageBases, ignores: undefined };
-    assert.equal(checkDockerfile({ ...file, parsed: parseDockerfile(text) }).length, 1_000);
+    assert.equal(checkDockerfile({ ...file, parsed: parseDockerfile(text), isEnabled: () => true }).length, 1_000);
+  },
+
+  async urls() {
+    const sources = { get: () => undefined } as never;
+    const long = "a".repeat(1 << 20);
+    const job = { request: { client: {} }, directory: () => assert.fail("nothing is downloaded") } as never;
+    for (const path of [long, "a/".repeat(1 << 19), ".git".repeat(1 << 18), "@:".repeat(1 << 19)]) {
+      const { digest } = await resolveRemote(job, sources, `http://127.0.0.1:1/${path}/x`, {
+        checksum: "sha256:0",
+        keepGitDir: false,
+      });
+      assert.equal(digest, "x:sha256:0");
+    }
   },
 
   async patterns() {

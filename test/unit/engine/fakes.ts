@@ -126,6 +126,9 @@ export class FakeRuntime implements Runtime {
       throw notImplemented("sink");
     },
     tags: async () => [],
+    resolve: async () => {
+      throw notImplemented("resolve");
+    },
     distribution: async () => {
       throw notImplemented("distribution");
     },
