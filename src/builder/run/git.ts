@@ -58,7 +58,7 @@ export async function clone(job: Fetching, repository: Repository): Promise<Fetc
   // The content of .git differs with every clone, so the digest uses the commit and refs instead.
   const exclude = new Patterns(keepGitDir ? [".git"] : []);
   const digest = await digestOf(tree, all, { known: () => undefined, exclude, signal: job.signal });
-  return { name: posix.basename(url, ".git"), digest: digest + history, version: object, tree };
+  return { name: posix.basename(url, ".git"), digest: digest + history, version: `${object} ${commit}`, tree };
 }
 
 /** Whether a clone would still get the `version` of an earlier one. A commit ID needs no request to the server. */
@@ -67,11 +67,12 @@ export async function isAtVersion(
   { url, ref, checksum }: Repository,
   version: string,
 ): Promise<boolean> {
-  if (ref === version || checksum === version) return true;
+  const [object = "", commit = ""] = version.split(" ");
+  if ([ref, checksum].some((id) => id === object || id === commit)) return true;
   await using undo = new AsyncDisposableStack();
   const git = gitIn(job, job.directory(), url, await credentialsOf(job, url, undo));
   const found = await findRef(git, url, ref || "HEAD");
-  return found ? found.id === version : ref !== "" && version.startsWith(ref);
+  return found ? found.id === object : ref !== "" && object.startsWith(ref);
 }
 
 /** Passes credentials in environment variables, because every user of the host can read a command line. */

@@ -7,7 +7,7 @@ import type { BuildJob } from "./host.ts";
 export interface Fetched {
   readonly name: string;
   readonly digest: string;
-  /** The server's ETag of a file, or the ID of a repository's commit or tag; "" if there is none. */
+  /** The server's ETag of a file, or the IDs of a repository's ref and its commit; "" if there is none. */
   readonly version: string;
   /** The files of a repository. */
   readonly tree?: Tree;

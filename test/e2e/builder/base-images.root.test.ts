@@ -1,6 +1,8 @@
 /** Where a build gets its base images and remote files, and what it keeps of them. */
 import assert from "node:assert/strict";
 import { before, test } from "node:test";
+import { inside } from "../../../src/lab/host.ts";
+import { runCommand } from "../../../src/lab/process.ts";
 import { BuildClient } from "../../support/build-client.ts";
 import { type EngineHost, skipControl } from "../../support/engine.ts";
 import { startRegistry } from "../../support/registry.ts";
@@ -17,7 +19,7 @@ before(async () => {
 
 const dockerfile = (...lines: string[]) => client.context({ Dockerfile: lines.join("\n") });
 
-test("a build follows its base without tagging it, and has it when the registry is down", skipControl, async () => {
+test("a build follows its base without tagging it, and has it when the registry is down", skipControl, async (t) => {
   await using registry = await startRegistry(host, 5047);
   const base = `${registry.address}/base:1`;
   const docker = (...args: string[]) => client.docker("/", ...args);
@@ -39,7 +41,11 @@ test("a build follows its base without tagging it, and has it when the registry 
   assert.match(await docker("push", `${registry.address}/app`), /Mounted from base/);
   await docker("rmi", `${registry.address}/app`);
   await docker("image", "prune", "--force");
-  await registry[Symbol.asyncDispose]();
+  const nft = (script: string) => runCommand(inside(host.state, ["nft", script]));
+  await nft(
+    "table inet outage { chain in { type filter hook input priority 0; tcp dport 5047 reject with tcp reset; }; }",
+  );
+  t.after(() => nft("delete table inet outage"));
   assert.equal(await version(), "2");
   await docker("builder", "prune", "--force", "--filter=description=pulled from");
   assert.match(await client.failure(dir), /ECONNREFUSED/);

@@ -59,6 +59,14 @@ test("a pull moves to the next endpoint when a mirror lacks a layer or fails to 
   assert.ok(!first.requests.some(({ authorization }) => authorization?.startsWith("Basic")));
 });
 
+test("images that are pulled at the same time download their common layer once", async () => {
+  await using registry = await MockRegistry.start({ public: true });
+  const names = ["a", "b", "c"];
+  const [first] = await Promise.all(names.map((author) => addImage(registry, author, "shared", { author })));
+  await Promise.all(names.map((name) => b.runtime.images.pull(`${registry.host}/${name}:shared`, {})));
+  assert.equal(registry.requests.filter(({ url }) => url.pathname.endsWith(first?.layer.digest ?? "")).length, 1);
+});
+
 test("a layer's retry is shown in the progress", async () => {
   await using registry = await MockRegistry.start({ public: true });
   const { layer } = await addImage(registry, "app", "retried");

@@ -113,7 +113,7 @@ test("a comment skips checks for the one instruction below it", () => {
   assert.deepEqual(lines("\n# check=skip=all\nFROM alpine as Base\nMAINTAINER me"), [5]);
   assert.deepEqual(lines('FROM alpine\nCMD ["a"]\n# check=skip=MultipleInstructionsDisallowed\nCMD ["b"]'), []);
   assert.deepEqual(lines("FROM alpine\n# check=nonsense\nMAINTAINER me"), [4]);
-  assert.deepEqual(lines("FROM alpine\n# check=experimental=all\nARG A"), [4]);
+  assert.deepEqual(lines("FROM alpine\n# check=experimental=all\n# Other.\nARG A"), [5]);
 });
 
 test("the name of a secret's file or version is no secret", () => {

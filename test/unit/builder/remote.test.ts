@@ -166,8 +166,11 @@ test("the digest of an unchanged file or branch needs no download", async () => 
 test("a checksum or a commit needs no request, and a wrong checksum fails the download", async () => {
   const commit = server.git("rev-parse", "v1");
   const file = await resolved(`${server.url}/gzip`);
-  const pinned = () =>
-    Promise.all([resolved(`${server.url}/r.git#${commit}`), resolved(`${server.url}/r.git#v1`, commit)]);
+  server.git("tag", "--annotate", "--message=annotated", "v1-annotated", commit);
+  const pinned = async () => [
+    await resolved(`${server.url}/r.git#${commit}`),
+    await resolved(`${server.url}/r.git#v1-annotated`, commit),
+  ];
   const digests = (await pinned()).map(({ digest }) => digest);
   const requests = server.authorizations.length;
   assert.deepEqual(

@@ -56,12 +56,14 @@ test("a download survives any number of interruptions while it makes progress, b
   const content = "0123456789abcdefghij";
   let step = 1;
   await using there = await registry((request, response) => {
+    if (request.url === "/v2/") return void response.end();
     const from = Number(/\d+/.exec(request.headers.range ?? "")?.[0] ?? 0);
     response.writeHead(from ? 206 : 200, { "content-length": content.length - from }).flushHeaders();
     response.write(content.slice(from, from + step), () => response.socket?.end());
   });
-  const download = async () =>
-    Buffer.concat(await Array.fromAsync(there.client({ attempts: 2 }).blob("sha256:a", content.length)));
+  const client = there.client({ attempts: 2 });
+  await client.connect();
+  const download = async () => Buffer.concat(await Array.fromAsync(client.blob("sha256:a", content.length)));
   assert.equal(String(await download()), content);
   step = 0;
   there.asked.length = 0;
@@ -72,11 +74,13 @@ test("a download survives any number of interruptions while it makes progress, b
 test("a manifest that is cut off is fetched again, and a missing blob is called a blob", async () => {
   await using there = await registry((request, response) => {
     if (request.url?.includes("/blobs/")) response.writeHead(404).end();
-    else if (there.asked.length > 1) response.end(manifest);
+    else if (there.asked.length !== 2) response.end(manifest);
     else response.writeHead(200, { "content-length": manifest.length }).write("{", () => response.socket?.end());
   });
-  assert.equal((await there.client().manifest("1")).bytes.toString(), manifest);
-  await assert.rejects(Array.fromAsync(there.client().blob("sha256:a", 1)), /blob for \S+@sha256:a not found/);
+  const client = there.client();
+  await client.connect();
+  assert.equal((await client.manifest("1")).bytes.toString(), manifest);
+  await assert.rejects(Array.fromAsync(client.blob("sha256:a", 1)), /blob for \S+@sha256:a not found/);
 });
 
 test("an unreachable registry is retried until the caller cancels", async (t) => {
