@@ -7,6 +7,7 @@ import type { Duplex, Readable } from "node:stream";
 import type { Platform } from "../base/platform.ts";
 import type { BaseImage, BlobSink, BlobSource, RegistryAuth } from "../runtime/types.ts";
 import type { DockerfileFinding } from "./dockerfile/check.ts";
+import type { Raw } from "../runtime/paths/byte-paths.ts";
 
 export interface ContextCopies {
   /** Singleflight: concurrent callers with the same `same` key get the same tree. */
@@ -99,7 +100,7 @@ export interface Files {
 export interface FileTree extends AsyncDisposable {
   readonly dir: string;
   /** Returns the digest ("sha256:…") of a file's content, if it was computed while the file was written. */
-  digestOf?(path: string): string | undefined;
+  digestOf?(path: Raw): string | undefined;
 }
 
 /** Where files or a base image come from. `remote` is a URL of an archive, a Dockerfile or a git repository. */

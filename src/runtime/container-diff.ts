@@ -2,7 +2,7 @@
  * Computes `docker diff` from the overlayfs layers. In the upper layer, a 0/0 character device is a whiteout, and an
  * opaque directory hides the contents of the lower layers.
  */
-import { displayPath } from "./paths/byte-paths.ts";
+import { displayPath, type Raw, raw, sliceRaw } from "./paths/byte-paths.ts";
 import { lstatIfAny, type Stats } from "./paths/calls.ts";
 import type { FileChange } from "./types.ts";
 import { walkUpperLayer } from "./upper-layer.ts";
@@ -30,19 +30,19 @@ const scaffold = new Set([
 export async function changesOf(layers: readonly string[]): Promise<FileChange[]> {
   const [upper, ...lower] = layers;
   if (upper === undefined) return [];
-  const found = new Map<string, FileChange["kind"]>();
+  const found = new Map<Raw, FileChange["kind"]>();
   await walkUpperLayer(upper, lower, {
     written(path, entry, original, locate) {
       const below = original();
       if (!below) {
-        if (!scaffold.has(`/${path}`)) found.set(`/${path}`, "added");
-      } else if (!(entry.isDirectory() && sameOwner(lstatIfAny(locate()), below))) found.set(`/${path}`, "modified");
+        if (!scaffold.has(`/${path}`)) found.set(raw`/${path}`, "added");
+      } else if (!(entry.isDirectory() && sameOwner(lstatIfAny(locate()), below))) found.set(raw`/${path}`, "modified");
     },
-    deleted: (path) => found.set(`/${path}`, "deleted"),
+    deleted: (path) => found.set(raw`/${path}`, "deleted"),
   });
   for (const path of [...found.keys()]) {
     for (let slash = path.lastIndexOf("/"); slash > 0; slash = path.lastIndexOf("/", slash - 1)) {
-      const parent = path.slice(0, slash);
+      const parent = sliceRaw(path, 0, slash);
       if (found.has(parent)) break;
       found.set(parent, "modified");
     }

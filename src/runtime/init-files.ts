@@ -4,7 +4,7 @@
  */
 import { errnoOf } from "../base/errors.ts";
 import { chmodSync, chownSync, lstatIfAny, mkdirSync, symlinkSync, unlinkSync, writeExclusive } from "./paths/calls.ts";
-import { place } from "./paths/byte-paths.ts";
+import { place, raw, rawOf } from "./paths/byte-paths.ts";
 import { HeldFile } from "./paths/held-file.ts";
 import { Tree } from "./paths/tree.ts";
 import { findInRoot } from "./paths/open-in-root.ts";
@@ -34,27 +34,27 @@ export function writeInitFiles([upper, ...lower]: readonly string[]): void {
  * follow such a link onto the host when it mounts there.
  */
 function hideLinkedMountPoints(root: HeldFile, image: Tree): void {
-  for (const name of ["dev", "proc", "sys"]) {
+  for (const name of ["dev", "proc", "sys"].map(rawOf)) {
     const isLink = image.child(image.root, name)?.stat.isSymbolicLink();
     if (isLink && !lstatIfAny(root.entry(name))) mkdirSync(root.entry(name), 0o755);
   }
 }
 
 function write(root: HeldFile, image: Tree): void {
-  const marker = root.entry(".dockerenv");
-  if (!lstatIfAny(marker) && !image.child(image.root, ".dockerenv")) writeExclusive(marker, "", 0o755);
-  const [imageEtc, imageMtab] = image.trail("etc/mtab");
-  const isNew = !lstatIfAny(root.entry("etc"));
+  const marker = root.entry(raw`.dockerenv`);
+  if (!lstatIfAny(marker) && !image.child(image.root, raw`.dockerenv`)) writeExclusive(marker, "", 0o755);
+  const [imageEtc, imageMtab] = image.trail(raw`etc/mtab`);
+  const isNew = !lstatIfAny(root.entry(raw`etc`));
   if (imageMtab || (isNew && imageEtc && !imageEtc.stat.isDirectory())) return;
-  if (isNew) mkdirSync(root.entry("etc"));
-  using etc = root.child("etc");
-  if (!etc?.stat.isDirectory() || lstatIfAny(etc.entry("mtab"))) return;
+  if (isNew) mkdirSync(root.entry(raw`etc`));
+  using etc = root.child(raw`etc`);
+  if (!etc?.stat.isDirectory() || lstatIfAny(etc.entry(raw`mtab`))) return;
   if (isNew) {
     const { uid = 0, gid = 0, mode = 0o755 } = imageEtc?.stat ?? {};
     chownSync(etc.self, uid, gid);
     chmodSync(etc.self, mode & 0o7777);
   }
-  symlinkSync(MTAB_TARGET, etc.entry("mtab"));
+  symlinkSync(MTAB_TARGET, etc.entry(raw`mtab`));
 }
 
 /** Writes the files for a build step. The returned function removes those that the step has left unchanged. */
@@ -62,7 +62,7 @@ export function lendInitFiles(layers: readonly [string, ...string[]]): () => voi
   const [upper, ...lower] = layers;
   writeInitFiles(layers);
   return () => {
-    for (const path of initFilesIn(upper).keys()) {
+    for (const path of initFilesIn(upper).keys().map(rawOf)) {
       const file = new Tree([upper], false).find(path, false);
       if (file && !new Tree(lower, true).find(path, false)) unlinkSync(place(file.node.at));
     }
@@ -74,9 +74,9 @@ export function initFilesIn(upper: string): Map<string, number> {
   using root = findInRoot(upper, "/");
   // The container was just removed.
   if (!root) return new Map();
-  using etc = root.child("etc");
-  using mtab = etc?.child("mtab");
-  const marker = lstatIfAny(root.entry(".dockerenv"));
+  using etc = root.child(raw`etc`);
+  using mtab = etc?.child(raw`mtab`);
+  const marker = lstatIfAny(root.entry(raw`.dockerenv`));
   const found = new Map(marker?.isFile() && marker.size === 0 ? [[".dockerenv", 0]] : []);
   return mtab?.linkTarget() === MTAB_TARGET ? found.set("etc/mtab", MTAB_TARGET.length) : found;
 }

@@ -3,6 +3,7 @@ import { createYielder } from "../base/yield.ts";
 import { type FileSize, sizeAt } from "./libc.ts";
 import { constants, listRawNames, lstatLater, statfsLater } from "./paths/calls.ts";
 import { HeldFile } from "./paths/held-file.ts";
+import type { Raw } from "./paths/byte-paths.ts";
 
 const { S_IFDIR, S_IFLNK, S_IFMT, S_IFREG } = constants;
 /** Local file systems, which cannot hang on an unresponsive server: ext4, XFS, Btrfs, ZFS, tmpfs. */
@@ -41,7 +42,7 @@ export async function layerSize(root: string): Promise<number> {
 }
 
 /** Called for one file at a time, so that an unresponsive server blocks only one pool thread. */
-async function remoteSize(directory: HeldFile, name: string): Promise<FileSize | undefined> {
+async function remoteSize(directory: HeldFile, name: Raw): Promise<FileSize | undefined> {
   const stat = await lstatLater(directory.entry(name)).catch(() => undefined);
   if (!stat) return undefined;
   const { mode, size, nlink, dev, ino } = stat;

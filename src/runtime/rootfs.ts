@@ -2,7 +2,7 @@
  * Reads a container's root file system without mounting it, by resolving paths through the overlayfs layer directories.
  * The topmost layer that has a path, or a whiteout for it, wins.
  */
-import { place, type Raw, rawOf } from "./paths/byte-paths.ts";
+import { place, type Raw, raw, rawOf } from "./paths/byte-paths.ts";
 import type { Stats } from "./paths/calls.ts";
 import { HeldFile } from "./paths/held-file.ts";
 import { type PathSource, type ResolveOptions, resolvePath } from "./paths/resolve.ts";
@@ -49,7 +49,7 @@ export function resolveInLayers(
     ...options,
     allowLoop: true,
   });
-  return { path: `/${resolved}`, stat: (entry?.upper ?? entry?.lower)?.stat };
+  return { path: raw`/${resolved}`, stat: (entry?.upper ?? entry?.lower)?.stat };
 }
 
 /** A running container can change the topmost layer, so its files are held by descriptors. */

@@ -1,6 +1,6 @@
 /** Walks a writable layer on descriptors, because its container may be running, and compares it with the image. */
 import { createYielder } from "../base/yield.ts";
-import type { Raw } from "./paths/byte-paths.ts";
+import { type Raw, raw } from "./paths/byte-paths.ts";
 import { type Dirent, type EntryPath, listRawEntries, lstatIfAny, type Stats } from "./paths/calls.ts";
 import { HeldFile } from "./paths/held-file.ts";
 import { isOpaque, isWhiteout, type Node, Tree } from "./paths/tree.ts";
@@ -43,17 +43,17 @@ export async function walkUpperLayer(
       }
       gone.delete(name);
       visitor.written(
-        prefix + name,
+        raw`${prefix}${name}`,
         entry,
         () => original(name)?.stat,
         () => directory.entry(name),
       );
       using child = entry.isDirectory() ? await directory.subdirectory(name) : undefined;
-      if (child) await walk(child, `${prefix}${name}/`, original(name), hidesImage);
+      if (child) await walk(child, raw`${prefix}${name}/`, original(name), hidesImage);
     }
     for (const name of gone) {
       await maybeYield();
-      if (original(name)) visitor.deleted(prefix + name);
+      if (original(name)) visitor.deleted(raw`${prefix}${name}`);
     }
   };
   using root = HeldFile.trusted(upper);

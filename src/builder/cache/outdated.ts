@@ -2,11 +2,10 @@
  * Invalidates the cached steps for which an earlier version of the builder produced a different result. Only these
  * steps are rebuilt; the rest of a cache stays valid.
  */
-import { posix } from "node:path";
 import type { Layers } from "../../runtime/types.ts";
 import { SETGID } from "../files/layer-writer.ts";
 import { hasWildcards } from "../files/patterns.ts";
-import { rawOf } from "../../runtime/paths/byte-paths.ts";
+import { type Raw, rawOf, rawPath } from "../../runtime/paths/byte-paths.ts";
 import { Tree } from "../../runtime/paths/tree.ts";
 import type { CopyWork, Work } from "../plan/types.ts";
 import type { StepRecord } from "./records.ts";
@@ -36,14 +35,14 @@ export async function lacksSetgid(
   const directories = await layers.directories(record.chain);
   const after = new Tree(directories, true);
   const before = new Tree(directories.slice(1), true);
-  const modeOf = (path: string) => {
+  const modeOf = (path: Raw) => {
     const stat = after.find(path, false)?.node.stat;
     return stat?.isDirectory() ? stat.mode : undefined;
   };
   const { path: destination } = after.resolve(rawOf(work.kind === "copy" ? work.dest : work.path));
-  for (let path = destination; path !== "" && path !== "." && !before.find(path, false); path = posix.dirname(path)) {
+  for (let path = destination; path !== "" && path !== "." && !before.find(path, false); path = rawPath.dirname(path)) {
     const own = modeOf(path) ?? SETGID;
-    const parent = modeOf(posix.dirname(path)) ?? 0;
+    const parent = modeOf(rawPath.dirname(path)) ?? 0;
     if (parent & SETGID && !(own & SETGID)) return true;
   }
   verified.add(record);

@@ -5,7 +5,7 @@
 import { createHash, type Hash, hash } from "node:crypto";
 import { createBulkYielder, paced } from "../../base/bulk.ts";
 import { copiedAttributes } from "../../runtime/libc.ts";
-import { place, type Raw, rawOf } from "../../runtime/paths/byte-paths.ts";
+import { place, type Raw, raw, rawChild, rawOf } from "../../runtime/paths/byte-paths.ts";
 import type { Patterns } from "./patterns.ts";
 import type { Selected } from "./select.ts";
 import type { Node, Tree } from "../../runtime/paths/tree.ts";
@@ -33,16 +33,11 @@ export async function digestOf(tree: Tree, selected: readonly Selected[], option
     else if (!stat.isDirectory()) total.update(String(stat.rdev));
     if (!stat.isDirectory()) return;
     for (const name of tree.names(node)) {
-      const below = above === undefined ? name : `${target}/${name}`;
+      const below = above === undefined ? name : raw`${target}/${name}`;
       const excluded = options.exclude.match(below, above);
       const child = tree.child(node, name);
       if (!child || (excluded.matched && !(child.stat.isDirectory() && options.exclude.hasExceptions))) continue;
-      await add(
-        target === "" ? name : `${target}/${name}`,
-        path === "" ? name : `${path}/${name}`,
-        child,
-        excluded.above,
-      );
+      await add(rawChild(target, name), rawChild(path, name), child, excluded.above);
     }
   };
   for (const { target, path, node, parents, above } of selected) {

@@ -3,12 +3,21 @@
  * mount, and a file that keeps its owner and mode is hard-linked instead of copied. Symbolic links in the image are
  * resolved by `Tree`, and every directory that is written to has been verified to be a directory.
  */
-import { posix } from "node:path";
 import { errnoOf, invalid } from "../../base/errors.ts";
 import { type BulkYielder, createBulkYielder } from "../../base/bulk.ts";
 import { copyAttributes, makeNode } from "../../runtime/libc.ts";
 import type { OpenLayer } from "../../runtime/types.ts";
-import { place, type Raw, rawOf, displayPath } from "../../runtime/paths/byte-paths.ts";
+import {
+  displayPath,
+  place,
+  type Raw,
+  raw,
+  rawChild,
+  rawOf,
+  rawPath,
+  sliceRaw,
+  splitRaw,
+} from "../../runtime/paths/byte-paths.ts";
 import { recordHardlinks, sharedFiles } from "./hardlinks.ts";
 import type { Above, Patterns } from "./patterns.ts";
 import type { Selected } from "./select.ts";
@@ -96,12 +105,12 @@ export class LayerFileWriter {
     const contents = async (dir: Node, at: Raw, below: Raw, above: Above | undefined, make: () => void) => {
       for (const name of tree.names(dir)) {
         await maybeYield();
-        const path = below === "" ? name : `${below}/${name}`;
+        const path = rawChild(below, name);
         const excluded = exclude.match(path, above);
         const child = tree.child(dir, name);
         const directory = child?.stat.isDirectory();
         if (!child || (excluded.matched && !(directory && exclude.hasExceptions))) continue;
-        const place = at === "" ? name : `${at}/${name}`;
+        const place = rawChild(at, name);
         if (!directory) {
           make();
           if (this.#copied === MIN_FILES_FOR_SCAN) await this.#scanHardlinks(maybeYield);
@@ -125,9 +134,9 @@ export class LayerFileWriter {
     const above = [...parents, ...(itself && node.stat.isDirectory() ? [{ target: name, node }] : [])];
     for (const parent of above) {
       await maybeYield();
-      this.#directory(posix.join(dir, parent.target), parent.node, options, false);
+      this.#directory(rawPath.join(dir, parent.target), parent.node, options, false);
     }
-    const at = name === "" ? dir : posix.join(dir, name);
+    const at = name === "" ? dir : rawPath.join(dir, name);
     if (!node.stat.isDirectory()) {
       await maybeYield();
       await this.#file(at, node, options, names);
@@ -143,7 +152,7 @@ export class LayerFileWriter {
   write(dest: string, name: string, data: string | Uint8Array, options: Omit<PutOptions, "exclude" | "signal">): void {
     const [dir, last] = this.#destination(dest, rawOf(name), undefined, false, options);
     // The name of a here-document may contain "..".
-    const at = posix.join("/", dir, last).slice(1);
+    const at = sliceRaw(rawPath.join("/", dir, last), 1);
     this.#removeExisting(at);
     const path = this.#path(at);
     writeExclusive(path, data, 0o644);
@@ -162,8 +171,8 @@ export class LayerFileWriter {
   #make(path: Raw, owner: Owner | undefined, mode = 0o755): Raw {
     let at: Raw = "";
     const existing = this.#image.trail(path);
-    for (const [level, part] of path.split("/").filter(Boolean).entries()) {
-      const next = posix.join(at, part);
+    for (const [level, part] of splitRaw(path).filter(Boolean).entries()) {
+      const next = rawPath.join(at, part);
       const found = existing[level];
       if (found && !found.stat.isDirectory()) {
         throw invalid(`cannot create directory /${displayPath(path)}: /${displayPath(next)} is a file`);
@@ -184,7 +193,7 @@ export class LayerFileWriter {
   }
 
   #path(at: Raw): SettledPath {
-    return place(`${this.#upper}/${at}`);
+    return place(raw`${this.#upper}/${at}`);
   }
 
   /**
@@ -203,7 +212,7 @@ export class LayerFileWriter {
     if (whole && there && !there.stat.isDirectory()) throw invalid(`cannot copy to non-directory: ${dest}`);
     if (whole || dest.endsWith("/") || there?.stat.isDirectory())
       return [this.#make(path, made?.owner, made?.mode), target];
-    return [this.#make(parentOf(path), made?.owner, made?.mode), posix.basename(path)];
+    return [this.#make(parentOf(path), made?.owner, made?.mode), rawPath.basename(path)];
   }
 
   /** Copies a directory of the image up into this layer, with its metadata. */
@@ -211,8 +220,8 @@ export class LayerFileWriter {
     if (this.#made.has(dir)) return;
     const existing = this.#image.trail(dir);
     let at: Raw = "";
-    for (const [level, name] of dir.split("/").entries()) {
-      at = level === 0 ? name : `${at}/${name}`;
+    for (const [level, name] of splitRaw(dir).entries()) {
+      at = rawChild(at, name);
       const below = existing[level];
       if (!below?.stat.isDirectory()) throw invalid(`cannot copy to non-directory: /${displayPath(at)}`);
       if (below.at !== `${this.#upper}/${at}`) {
@@ -318,6 +327,6 @@ export class LayerFileWriter {
 }
 
 const parentOf = (path: Raw): Raw => {
-  const parent = posix.dirname(path);
+  const parent = rawPath.dirname(path);
   return parent === "." ? "" : parent;
 };

@@ -1,7 +1,7 @@
 /** Lays out exported files: one directory per platform, or all platforms merged. */
 import { join } from "node:path";
 import { invalid } from "../../base/errors.ts";
-import { type Raw, displayPath } from "../../runtime/paths/byte-paths.ts";
+import { displayPath, type Raw, raw } from "../../runtime/paths/byte-paths.ts";
 import { type Node, Tree } from "../../runtime/paths/tree.ts";
 import { namesIn } from "../../base/storage/file.ts";
 
@@ -15,7 +15,7 @@ export function exportedTree(dir: string, split: boolean): Tree {
     const walk = (parent: Node, above: Raw): void => {
       for (const name of tree.names(parent)) {
         const node = tree.child(parent, name);
-        const path = above + name;
+        const path = raw`${above}${name}`;
         const isDirectory = node?.stat.isDirectory() ?? false;
         const other = seen.get(path);
         if (other && !(isDirectory && other.isDirectory)) {
@@ -23,7 +23,7 @@ export function exportedTree(dir: string, split: boolean): Tree {
           throw invalid(`cannot overwrite ${displayPath(path)} from ${from} with ${to} when split option is disabled`);
         }
         seen.set(path, { platform, isDirectory });
-        if (node && isDirectory) walk(node, `${path}/`);
+        if (node && isDirectory) walk(node, raw`${path}/`);
       }
     };
     walk(tree.root, "");

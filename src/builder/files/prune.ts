@@ -1,7 +1,7 @@
 /** Deletes the files that a .dockerignore excludes. */
 import { removeTree } from "../../base/storage/remove-tree.ts";
 import { createYielder } from "../../base/yield.ts";
-import { place, type Raw } from "../../runtime/paths/byte-paths.ts";
+import { place, type Raw, rawChild } from "../../runtime/paths/byte-paths.ts";
 import type { Patterns } from "./patterns.ts";
 import type { Node, Tree } from "../../runtime/paths/tree.ts";
 import { rmdirSync, unlinkSync } from "../../runtime/paths/calls.ts";
@@ -14,7 +14,7 @@ export async function prune(tree: Tree, excluded: Patterns, signal: AbortSignal)
     let kept = 0;
     for (const name of tree.names(dir)) {
       await maybeYield();
-      const path = at === "" ? name : `${at}/${name}`;
+      const path = rawChild(at, name);
       const child = tree.child(dir, name);
       if (!child) continue;
       const found = excluded.match(path, above);

@@ -1,7 +1,16 @@
 /** Resolves the sources of one COPY or ADD to files and their paths below the destination. */
 import { posix } from "node:path";
 import { notFound, invalid } from "../../base/errors.ts";
-import { type Raw, rawOf, displayPath } from "../../runtime/paths/byte-paths.ts";
+import {
+  displayPath,
+  type Raw,
+  raw,
+  rawChild,
+  rawOf,
+  rawPath,
+  sliceRaw,
+  splitRaw,
+} from "../../runtime/paths/byte-paths.ts";
 import { type Above, hasWildcards, Patterns, partMatcher } from "./patterns.ts";
 import type { Node, Tree } from "../../runtime/paths/tree.ts";
 import { InputBudget } from "../../base/budget.ts";
@@ -60,20 +69,20 @@ export async function select(
 
 async function plain(search: Search, source: string): Promise<Selected[]> {
   const { tree, excluded } = search;
-  const path = rawOf(posix.resolve("/", source)).slice(1);
+  const path = relativeToRoot(source);
   if (!hasWildcards(source)) {
     const found = tree.find(unescaped(path), true);
     if (!found) throw notFound(`${JSON.stringify(`/${displayPath(path)}`)}: not found`);
     return [{ target: nameFor(found.node, unescaped(path)), ...found, parents: [] }];
   }
   // Docker only matches `**` recursively with `--parents`.
-  const parts = path.split("/").map((part) => (part === "**" ? "*" : part));
+  const parts = splitRaw(path).map((part) => (part === "**" ? raw`*` : part));
   const selected: Selected[] = [];
   for (const found of await matches(search, parts)) {
     await search.maybeYield();
     const node = tree.find(found, true);
     if (!node) continue;
-    const name = posix.basename(found);
+    const name = rawPath.basename(found);
     if (!node.node.stat.isDirectory() && (excluded.match(found).matched || excluded.match(name).matched)) continue;
     search.memory.spend(node.path.length);
     selected.push({ target: nameFor(node.node, found), ...node, parents: [] });
@@ -81,8 +90,9 @@ async function plain(search: Search, source: string): Promise<Selected[]> {
   return selected;
 }
 
-const unescaped = (path: Raw): Raw => path.replace(/\\([\s\S])/g, "$1");
-const nameFor = (node: Node, path: Raw): Raw => (node.stat.isDirectory() ? "" : posix.basename(path));
+const relativeToRoot = (source: string): Raw => rawOf(posix.resolve("/", source).slice(1));
+const unescaped = (path: Raw) => path.replace(/\\([\s\S])/g, "$1") as Raw;
+const nameFor = (node: Node, path: Raw): Raw => (node.stat.isDirectory() ? "" : rawPath.basename(path));
 
 /** Returns the paths that match component by component. `**` matches any number of directories. */
 async function matches({ tree, memory, maybeYield }: Search, parts: readonly Raw[], from: Raw = ""): Promise<Raw[]> {
@@ -96,7 +106,9 @@ async function matches({ tree, memory, maybeYield }: Search, parts: readonly Raw
       return;
     }
     if (!hasWildcards(part)) {
-      const next = posix.join(at, unescaped(part));
+      // An escaped ".." has survived normalization. It is taken as a name, which no file has.
+      if (unescaped(part) === "..") return;
+      const next = rawPath.join(at, unescaped(part));
       if (tree.find(next, false)) await walk(next, after);
       return;
     }
@@ -107,7 +119,7 @@ async function matches({ tree, memory, maybeYield }: Search, parts: readonly Raw
     const fits = partMatcher(part);
     for (const name of tree.names(dir)) {
       await maybeYield();
-      const next = at === "" ? name : `${at}/${name}`;
+      const next = rawChild(at, name);
       if (!deep) {
         if (fits(name)) await walk(next, after);
       } else if (after.length === 0) await walk(next, after);
@@ -121,15 +133,15 @@ async function matches({ tree, memory, maybeYield }: Search, parts: readonly Raw
 /** Implements `--parents`: files keep their directories, starting at "/./" if the source contains it. */
 async function withParents(search: Search, source: string): Promise<Selected[]> {
   const pivot = source.indexOf("/./");
-  const top = pivot < 0 ? "" : rawOf(posix.resolve("/", source.slice(0, pivot))).slice(1);
-  const rest = rawOf(posix.resolve("/", pivot < 0 ? source : source.slice(pivot + 3))).slice(1);
+  const top = pivot < 0 ? "" : relativeToRoot(source.slice(0, pivot));
+  const rest = relativeToRoot(pivot < 0 ? source : source.slice(pivot + 3));
   if (top === "" && rest === "") return await withParents(search, "*");
-  const tops = top === "" ? [""] : await matches(search, top.split("/"));
+  const tops: Raw[] = top === "" ? [""] : await matches(search, splitRaw(top));
   const selected: Selected[] = [];
   let hasMatch = false;
   for (const directory of tops) {
     const known = new Map<Raw, Parent>();
-    for (const path of await matches(search, rest.split("/").filter(Boolean), directory)) {
+    for (const path of await matches(search, splitRaw(rest).filter(Boolean), directory)) {
       hasMatch = true;
       const file = await belowTop(search, directory, path, known);
       if (file) selected.push(file);
@@ -152,14 +164,14 @@ async function belowTop(search: Search, top: Raw, path: Raw, known: Map<Raw, Par
   await maybeYield();
   const found = tree.find(path, false);
   if (!found) return undefined;
-  const target = top === "" ? path : path.slice(top.length + 1);
+  const target = top === "" ? path : sliceRaw(path, top.length + 1);
   const parents: Parent[] = [];
   for (const { index } of target.matchAll(/\//g)) {
-    const directory = target.slice(0, index);
+    const directory = sliceRaw(target, 0, index);
     let parent = known.get(directory);
     if (!parent) {
       await maybeYield();
-      const node = tree.find(posix.join(top, directory), true)?.node;
+      const node = tree.find(rawPath.join(top, directory), true)?.node;
       if (!node) continue;
       parent = { target: directory, node, above: excluded.match(directory, parents.at(-1)?.above).above };
       memory.spend(ENTRY_BYTES + node.at.length + 8 * parent.above.length);

@@ -5,7 +5,7 @@ import { promisify } from "node:util";
 import { errnoOf, invalid, messageOf, notImplemented } from "../../base/errors.ts";
 import { removeTree } from "../../base/storage/remove-tree.ts";
 import { proxyEnvironment } from "../../runtime/registry/agents.ts";
-import { place, rawOf } from "../../runtime/paths/byte-paths.ts";
+import { place, raw, rawOf } from "../../runtime/paths/byte-paths.ts";
 import { digestOf } from "../files/digest.ts";
 import { Patterns } from "../files/patterns.ts";
 import { Tree } from "../../runtime/paths/tree.ts";
@@ -38,7 +38,7 @@ export async function clone(job: Fetching, repository: Repository): Promise<Fetc
     throw invalid(`expected checksum to match ${checksum}, got ${commit}`);
   }
   await git("checkout", "--quiet", "--force", "--detach", commit);
-  if (repository.submodules && new Tree([dir], false).find(".gitmodules", false)) {
+  if (repository.submodules && new Tree([dir], false).find(raw`.gitmodules`, false)) {
     await git("submodule", "update", "--quiet", "--init", "--recursive", "--depth=1");
   }
   let history = "";
@@ -54,7 +54,7 @@ export async function clone(job: Fetching, repository: Repository): Promise<Fetc
   const root = found ? job.directory() : dir;
   if (found) renameSync(place(found.node.at), place(rawOf(root)));
   const tree = new Tree([root], false);
-  const all = [{ target: "", node: tree.root, path: "", parents: [] }];
+  const all = [{ target: "", node: tree.root, path: "", parents: [] }] as const;
   // The content of .git differs with every clone, so the digest uses the commit and refs instead.
   const exclude = new Patterns(keepGitDir ? [".git"] : []);
   const digest = await digestOf(tree, all, { known: () => undefined, exclude, signal: job.signal });

@@ -7,6 +7,7 @@ import type { Tree } from "../../runtime/paths/tree.ts";
 import type { ResolvedSources } from "../cache/resolved-sources.ts";
 import type { Origin } from "../plan/types.ts";
 import type { BuildEvent, BuildRequest } from "../types.ts";
+import type { Raw } from "../../runtime/paths/byte-paths.ts";
 
 export interface BuildHost {
   readonly engine: Engine;
@@ -28,7 +29,7 @@ export interface FileSource {
   /** The chain of an image or stage, or the name of a context. */
   readonly id: string;
   /** The digest of a file's content, where it is known without reading it. */
-  known(path: string): string | undefined;
+  known(path: Raw): string | undefined;
 }
 
 /** One build, as its steps see it. */

@@ -6,7 +6,7 @@ import { createYielder } from "../../base/yield.ts";
 import type { Mount } from "../../runtime/types.ts";
 import { builtinArgs } from "../builtin-args.ts";
 import type { CacheMounts } from "../cache/cache-mounts.ts";
-import { exactText, place, type Raw, rawOf, trustedPath } from "../../runtime/paths/byte-paths.ts";
+import { exactText, place, type Raw, raw, rawOf, rawPath, trustedPath } from "../../runtime/paths/byte-paths.ts";
 import { LayerFileWriter } from "../files/layer-writer.ts";
 import { Patterns } from "../files/patterns.ts";
 import type { Node } from "../../runtime/paths/tree.ts";
@@ -66,13 +66,13 @@ async function bind(
   const hold = (directory: Raw): string => held.use(HeldFile.trusted(place(directory))).self;
   const layers = node.layers.map(hold);
   const isDirectory = node.stat.isDirectory();
-  const name = isDirectory ? "" : exactText(posix.basename(node.at));
+  const name = isDirectory ? "" : exactText(rawPath.basename(node.at));
   let source: string;
   if (mount.readonly && name !== undefined) {
     // A read-only bind mount would not protect the source: the runtime creates nested mount points before it makes a
     // bind mount read-only, and a privileged step can remount one. An overlay without an upper directory is never
     // writable; it needs two lower directories.
-    const lower = isDirectory ? layers : [hold(posix.dirname(node.at))];
+    const lower = isDirectory ? layers : [hold(rawPath.dirname(node.at))];
     const { path } = undo.use(mountLayers(run, lower.length > 1 ? lower : [...lower, job.directory()]));
     source = join(path, name);
   } else if (isDirectory) {
@@ -84,7 +84,7 @@ async function bind(
   } else {
     // The step gets a private copy that it may modify.
     const dir = job.directory();
-    await copyInto(job, dir, mount, "file");
+    await copyInto(job, dir, mount, raw`file`);
     source = join(dir, "file");
   }
   mounts.push({ type: "bind", source, target: mount.target, readonly: mount.readonly, options: [] });
@@ -96,10 +96,10 @@ function find({ tree }: FileSource, { source }: PlannedMount): { path: Raw; node
   return found;
 }
 
-async function copyInto(job: BuildJob, dir: string, mount: PlannedMount, fileName?: string): Promise<void> {
+async function copyInto(job: BuildJob, dir: string, mount: PlannedMount, fileName?: Raw): Promise<void> {
   const source = await job.source(mount.origin);
   const found = find(source, mount);
-  const target = found.node.stat.isDirectory() ? "" : (fileName ?? posix.basename(found.path));
+  const target = found.node.stat.isDirectory() ? "" : (fileName ?? rawPath.basename(found.path));
   const composer = new LayerFileWriter({ key: "", parent: "", upper: dir, lower: [] }, { link: false });
   const options = { owner: undefined, mode: undefined, exclude: new Patterns([]), signal: job.signal };
   await composer.put(source.tree, [{ target, ...found, parents: [] }], "/", options);

@@ -8,7 +8,6 @@
  *
  * File names are bytes and need not be UTF-8. In this file a path is a string with one character per byte (`Raw`).
  */
-import { posix } from "node:path";
 import type { Readable } from "node:stream";
 import { conflict, errnoOf, invalid, messageOf, SkeinError } from "../../base/errors.ts";
 import { isMountPoint, removeTree } from "../../base/storage/remove-tree.ts";
@@ -35,12 +34,11 @@ import {
   writeSync,
 } from "../../runtime/paths/calls.ts";
 import { createYielder } from "../../base/yield.ts";
-import type { Raw } from "../../runtime/paths/byte-paths.ts";
+import { joinRaw, type Raw, rawOf, rawOfBytes, rawPath, splitRaw } from "../../runtime/paths/byte-paths.ts";
 import type { HeldFile } from "../../runtime/paths/held-file.ts";
 
 const { S_IFBLK, S_IFCHR, S_IFDIR, S_IFIFO, S_IFMT } = constants;
 
-const raw = (name: Buffer): Raw => name.toString("latin1");
 const bytes = (name: Raw): Buffer => Buffer.from(name, "latin1");
 /** Formats a name for messages. */
 const shownAs = (name: Raw): string => JSON.stringify(bytes(name).toString());
@@ -85,13 +83,13 @@ class Extraction implements Disposable {
 
   constructor(root: string, dir: string, options: ExtractOptions) {
     this.#root = root;
-    this.#dir = raw(Buffer.from(dir));
+    this.#dir = rawOf(dir);
     this.#options = options;
   }
 
   async add({ header, stream }: TarEntry): Promise<void> {
     await this.#maybeYield();
-    const path = this.#inside(header.name, () => `invalid tar header: ${shownAs(raw(header.name))} is outside`);
+    const path = this.#inside(header.name, () => `invalid tar header: ${shownAs(rawOfBytes(header.name))} is outside`);
     try {
       if (path === ".") return;
       const entry = this.#entry(path);
@@ -102,7 +100,7 @@ class Extraction implements Disposable {
       if (error instanceof SkeinError || code === undefined) throw error;
       // Node's message has our /proc/self/fd path; show the user's path instead.
       const why = messageOf(error).replace(/^\w+: ([^,]*),[\s\S]*$/, "$1");
-      throw new SkeinError("internal", `${bytes(posix.join(this.#dir, path)).toString()}: ${why}`, { cause: error });
+      throw new SkeinError("internal", `${bytes(rawPath.join(this.#dir, path)).toString()}: ${why}`, { cause: error });
     }
   }
 
@@ -114,21 +112,21 @@ class Extraction implements Disposable {
   }
 
   #entry(path: Raw): EntryPath {
-    return this.#parentOf(path).entry(posix.basename(path));
+    return this.#parentOf(path).entry(rawPath.basename(path));
   }
 
   /** Normalizes an entry name relative to the target directory, and rejects one that escapes it. */
   #inside(name: Buffer, describe: () => string): Raw {
-    const clean = posix.normalize(raw(name));
+    const clean = rawPath.normalize(rawOfBytes(name));
     if (clean === ".." || clean.startsWith("../")) throw invalid(`${describe()} of ${shownAs(this.#dir)}`);
-    return clean.replace(/^\/+/, "").replace(/\/$/, "") || ".";
+    return joinRaw(splitRaw(clean).filter(Boolean)) || ".";
   }
 
   #parentOf(path: Raw): HeldFile {
-    const parent = posix.dirname(path);
+    const parent = rawPath.dirname(path);
     if (this.#parent?.path !== parent) {
       // The archive need not have entries for parent directories.
-      const open = openInRoot(this.#root, bytes(posix.join(this.#dir, parent)), { make: true });
+      const open = openInRoot(this.#root, bytes(rawPath.join(this.#dir, parent)), { make: true });
       this[Symbol.dispose]();
       this.#parent = { path: parent, open };
     }
@@ -142,7 +140,7 @@ class Extraction implements Disposable {
     const directory = type === "directory";
     if (existing.isDirectory() && directory) return;
     const { noOverwriteDirNonDir } = this.#options;
-    const shown = shownAs(posix.join(this.#dir, path));
+    const shown = shownAs(rawPath.join(this.#dir, path));
     const dest = shownAs(this.#dir);
     if (noOverwriteDirNonDir && existing.isDirectory()) {
       throw invalid(`cannot overwrite directory ${shown} with non-directory ${dest}`);
@@ -150,7 +148,7 @@ class Extraction implements Disposable {
     if (noOverwriteDirNonDir && directory) {
       throw invalid(`cannot overwrite non-directory ${shown} with directory ${dest}`);
     }
-    const place = bytes(posix.join(this.#dir, path)).toString();
+    const place = bytes(rawPath.join(this.#dir, path)).toString();
     // Refuse to replace a mount point. Removing it would detach the mount from a running container, and after the next
     // start the mount would hide the copied file.
     if (isMountPoint(entry, this.#parentOf(path).fd)) {
@@ -218,10 +216,10 @@ class Extraction implements Disposable {
         symlinkSync(header.linkname, entry);
         break;
       case "link": {
-        const names = `${shownAs(raw(header.name))} -> ${shownAs(raw(header.linkname))}`;
+        const names = `${shownAs(rawOfBytes(header.name))} -> ${shownAs(rawOfBytes(header.linkname))}`;
         const target = this.#inside(header.linkname, () => `invalid hardlink ${names}: outside`);
-        using from = openInRoot(this.#root, bytes(posix.join(this.#dir, posix.dirname(target))));
-        linkSync(from.entry(posix.basename(target)), entry);
+        using from = openInRoot(this.#root, bytes(rawPath.join(this.#dir, rawPath.dirname(target))));
+        linkSync(from.entry(rawPath.basename(target)), entry);
         return;
       }
       case "character-device":
@@ -242,10 +240,10 @@ class Extraction implements Disposable {
 
   /** Opens an entry that was just created, unless the container has replaced it with another type of file. */
   #holdCreated(path: Raw, format: number): HeldFile {
-    const file = this.#parentOf(path).child(posix.basename(path));
+    const file = this.#parentOf(path).child(rawPath.basename(path));
     if (file && (file.stat.mode & S_IFMT) === format) return file;
     file?.[Symbol.dispose]();
-    throw conflict(`${shownAs(posix.join(this.#dir, path))} was replaced during the copy`);
+    throw conflict(`${shownAs(rawPath.join(this.#dir, path))} was replaced during the copy`);
   }
 
   [Symbol.dispose](): void {

@@ -1,5 +1,5 @@
 /** Searches a directory tree that may be in use, and stops at the first match. */
-import type { Raw } from "../../runtime/paths/byte-paths.ts";
+import { type Raw, raw } from "../../runtime/paths/byte-paths.ts";
 import { listRawNames, lstatLater, type Stats } from "../../runtime/paths/calls.ts";
 import { HeldFile } from "../../runtime/paths/held-file.ts";
 
@@ -15,12 +15,12 @@ export async function hasFile(
 ): Promise<boolean> {
   const search = async (directory: HeldFile, prefix: Raw): Promise<boolean> => {
     for (const name of await listRawNames(directory.self)) {
-      if (skipped.includes(prefix + name)) continue;
+      if (skipped.includes(raw`${prefix}${name}`)) continue;
       const stat = await lstatLater(directory.entry(name)).catch(() => undefined);
-      if (!stat || ((stat.isFile() || stat.isSymbolicLink()) && matches(prefix + name, stat))) return true;
+      if (!stat || ((stat.isFile() || stat.isSymbolicLink()) && matches(raw`${prefix}${name}`, stat))) return true;
       if (!stat.isDirectory()) continue;
       using child = await directory.subdirectory(name).catch(() => undefined);
-      if (!child || (await search(child, `${prefix}${name}/`))) return true;
+      if (!child || (await search(child, raw`${prefix}${name}/`))) return true;
     }
     return false;
   };

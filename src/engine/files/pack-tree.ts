@@ -9,7 +9,7 @@ import { InputBudget } from "../../base/budget.ts";
 import { createBulkYielder } from "../../base/bulk.ts";
 import { errnoOf, invalid } from "../../base/errors.ts";
 import { copiedAttributes } from "../../runtime/libc.ts";
-import { type Raw, displayPath } from "../../runtime/paths/byte-paths.ts";
+import { displayPath, type Raw, raw } from "../../runtime/paths/byte-paths.ts";
 import { closeSync, constants, fstatSync, listRawNames, readLater, readSync } from "../../runtime/paths/calls.ts";
 import type { HeldFile } from "../../runtime/paths/held-file.ts";
 import { BLOCK } from "../../runtime/tar/header.ts";
@@ -66,7 +66,7 @@ async function* coalesce(parts: AsyncIterable<Buffer>): AsyncGenerator<Buffer, v
   yield Buffer.concat(waiting);
 }
 
-const asPrefix = (path: Raw): Raw => (path === "" || path === "/" ? path : `${path}/`);
+const asPrefix = (path: Raw): Raw => (path === "" || path === "/" ? path : raw`${path}/`);
 
 async function* archiveParts(root: HeldFile, { entry = ".", name = "", emptied = [] }: PackOptions) {
   const maybeYield = createBulkYielder();
@@ -101,7 +101,7 @@ async function* archiveParts(root: HeldFile, { entry = ".", name = "", emptied =
       const names = await listRawNames(file.self).catch((error) =>
         errnoOf(error) === "ENOENT" ? [] : Promise.reject(error),
       );
-      for (const next of names) yield* visit(file, next, asPrefix(path) + next);
+      for (const next of names) yield* visit(file, next, raw`${asPrefix(path)}${next}`);
     } catch (error) {
       // Node's message names a path in /proc/self/fd, so show the path in the archive instead.
       if (!(error instanceof Error && "syscall" in error)) throw error;

@@ -34,21 +34,22 @@ import {
   utimesSync,
 } from "../../runtime/paths/calls.ts";
 import { HeldFile } from "../../runtime/paths/held-file.ts";
-import { rawOf } from "../../runtime/paths/byte-paths.ts";
+import { type Raw, raw, rawOf } from "../../runtime/paths/byte-paths.ts";
 import { packTree } from "./pack-tree.ts";
 import { copyExactMetadata, copyTreeMetadata } from "./exact-metadata.ts";
 
 const run = promisify(execFile);
 /** The staging directory inside a volume that is a separate disk or a host directory. */
-const INSIDE = ".skein-new";
+const INSIDE = raw`.skein-new`;
 /** The name suffix of a completed staging copy. */
-const COMPLETE_SUFFIX = "-whole";
+const COMPLETE_SUFFIX = raw`-whole`;
 const isEmpty = (dir: HeldFile): boolean => isEmptyDirectory(dir.self, /^\.skein-new(\.[0-9a-f]{12})?$/);
 /**
  * The staging directory's name for this host. Tasks on several nodes may populate shared storage concurrently, and must
  * not discard each other's copies.
  */
-const insideForHost = (): string => `${INSIDE}.${createHash("sha256").update(hostname()).digest("hex").slice(0, 12)}`;
+const insideForHost = (): Raw =>
+  rawOf(`${INSIDE}.${createHash("sha256").update(hostname()).digest("hex").slice(0, 12)}`);
 
 interface Copier {
   /** Fills the empty directory `to` with the files of `from`. */
@@ -90,20 +91,22 @@ const descriptorCopier: Copier = {
 };
 
 /** The staging directory next to a volume. */
-const BESIDE = "new";
+const BESIDE = raw`new`;
 /** A symlink whose target names the subpath that the staged files are for. It is absent for the whole volume. */
-const SUBPATH_MARKER = "new-for";
+const SUBPATH_MARKER = raw`new-for`;
 
 interface Staging {
   readonly parent: HeldFile;
-  readonly name: string;
+  readonly name: Raw;
   readonly copier: Copier;
 }
 
 /** Whether a crash interrupted the population of a volume without mount options. */
 export function isPopulateInterrupted(volume: string): boolean {
   using parent = findInRoot(dirname(volume), "/");
-  return [BESIDE, BESIDE + COMPLETE_SUFFIX, SUBPATH_MARKER].some((name) => parent && lstatIfAny(parent.entry(name)));
+  return [BESIDE, raw`${BESIDE}${COMPLETE_SUFFIX}`, SUBPATH_MARKER].some(
+    (name) => parent && lstatIfAny(parent.entry(name)),
+  );
 }
 
 /** Completes or discards an interrupted population. */
@@ -147,7 +150,7 @@ export async function populateIfEmpty(volume: string, from: string, subpath = ""
     using copy = await parent.subdirectory(name);
     if (!copy) throw conflict("failed to populate the volume; another process replaced the staging directory");
     await staging.copier.tree(source, copy);
-    if (isEmpty(destination)) renameSync(parent.entry(name), parent.entry(name + COMPLETE_SUFFIX));
+    if (isEmpty(destination)) renameSync(parent.entry(name), parent.entry(raw`${name}${COMPLETE_SUFFIX}`));
   } finally {
     await finish(staging, destination);
     if (isNoted) unlinkSync(parent.entry(SUBPATH_MARKER));
@@ -156,7 +159,7 @@ export async function populateIfEmpty(volume: string, from: string, subpath = ""
 
 /** Moves a completed copy into the volume. Deletes an incomplete one, or one whose destination is gone. */
 async function finish({ parent, name, copier }: Staging, destination: HeldFile | undefined): Promise<void> {
-  using copy = await parent.subdirectory(name + COMPLETE_SUFFIX);
+  using copy = await parent.subdirectory(raw`${name}${COMPLETE_SUFFIX}`);
   try {
     if (copy && destination) await moveIn(copy, destination, copier);
   } finally {

@@ -1,5 +1,4 @@
 /** The operations of `docker cp` on a root file system. They run in the daemon or in a subprocess. */
-import { posix } from "node:path";
 import type { JobStreams } from "../../base/process/subprocess-job.ts";
 import { errnoOf, invalid, notFound } from "../../base/errors.ts";
 import { rfc3339Nano } from "../time.ts";
@@ -8,7 +7,7 @@ import { type ExtractOptions, extract } from "./extract.ts";
 import { canonicalInRoot, findInRoot, openInRoot } from "../../runtime/paths/open-in-root.ts";
 import { packTree } from "./pack-tree.ts";
 import { constants, type EntryPath, lstatSync, type Stats } from "../../runtime/paths/calls.ts";
-import { rawOf, displayPath } from "../../runtime/paths/byte-paths.ts";
+import { displayPath, rawOf, rawPath } from "../../runtime/paths/byte-paths.ts";
 
 /**
  * An operation on the directory `dir` or its entry `name`. `shown` is the path for messages. With `follow`, the entry
@@ -21,7 +20,7 @@ export type RootfsOperation = { readonly dir: string; readonly shown: string } &
 );
 
 /** Excludes /proc and /sys from a copy of the whole root: many of their files cannot be read. */
-const kernelDirectories = ["proc", "sys"];
+const kernelDirectories = ["proc", "sys"].map(rawOf);
 
 /** `stat` returns the stat document; `resolve` returns the `path` with symlinks resolved. */
 export async function runInRootfs(root: string, job: RootfsOperation, { input, output }: JobStreams): Promise<Json> {
@@ -38,7 +37,7 @@ export async function runInRootfs(root: string, job: RootfsOperation, { input, o
   }
   using parent = openInRoot(root, dir, { shown });
   const name = job.name === "/" ? "." : rawOf(job.name);
-  const path = posix.join(parent.path, name);
+  const path = rawPath.join(parent.path, name);
   const pathBytes = Buffer.from(path, "latin1");
   // A trailing slash requires a directory, or a link to one.
   const isDirectory = statAt(parent.entry(name), shown).isDirectory();

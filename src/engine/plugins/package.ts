@@ -4,7 +4,7 @@
  */
 import { execFile } from "node:child_process";
 import { createHash } from "node:crypto";
-import { join, posix } from "node:path";
+import { join } from "node:path";
 import type { Readable } from "node:stream";
 import { pipeline } from "node:stream/promises";
 import { promisify } from "node:util";
@@ -34,7 +34,7 @@ import {
   type SettledPath,
   statSync,
 } from "../../runtime/paths/calls.ts";
-import { trustedPath } from "../../runtime/paths/byte-paths.ts";
+import { type Raw, raw, rawOfBytes, rawPath, sliceRaw, trustedPath } from "../../runtime/paths/byte-paths.ts";
 import { packTree } from "../files/pack-tree.ts";
 
 const CONFIG_TYPE = "application/vnd.docker.plugin.v1+json";
@@ -84,13 +84,13 @@ export async function buildPlugin(dir: string, archive: Readable): Promise<{ con
   mkdirSync(trustedPath(context));
   await extract(context, "/", archive);
   using unpacked = openInRoot(context, "/");
-  using file = unpacked.child("config.json");
+  using file = unpacked.child(raw`config.json`);
   if (!file?.stat.isFile()) throw invalid("config not found");
   const content = file.read(MAX_CONFIG);
   if (!content) throw invalid(`config.json is larger than ${MAX_CONFIG} bytes`);
   const given = parseConfig(content);
-  if (!lstatIfAny(unpacked.entry("rootfs"))?.isDirectory()) throw invalid("no rootfs found");
-  renameSync(unpacked.entry("rootfs"), trustedPath(rootfs));
+  if (!lstatIfAny(unpacked.entry(raw`rootfs`))?.isDirectory()) throw invalid("no rootfs found");
+  renameSync(unpacked.entry(raw`rootfs`), trustedPath(rootfs));
   await removeTreeLater(context);
   using root = openInRoot(rootfs, "/");
   const layer = await writeBlob(dir, gzipped(archiveStream((out) => packTree(root, out, { name: "." }))));
@@ -143,20 +143,20 @@ export async function openPlugin(
 
 /** Extracts a layer over `root`. With `mayDelete`, its whiteout entries first delete the files of earlier layers. */
 async function applyLayer(root: string, blob: SettledPath, mayDelete: boolean): Promise<void> {
-  const whiteouts: string[] = [];
+  const whiteouts: Raw[] = [];
   const retain = retainedNamesLimit();
   for await (const { header } of mayDelete ? openTar(createReadStream(blob)) : []) {
     if (header.name.includes(WHITEOUT)) retain(header.name.length);
-    const path = posix.resolve("/", header.name.toString("latin1"));
-    if (posix.basename(path).startsWith(WHITEOUT)) whiteouts.push(path);
+    const path = rawPath.resolve("/", rawOfBytes(header.name));
+    if (rawPath.basename(path).startsWith(WHITEOUT)) whiteouts.push(path);
   }
-  const remove = (path: string, names: (name: string, dir: DescriptorPath) => string[]) => {
-    using parent = openInRoot(root, Buffer.from(posix.dirname(path), "latin1"), { make: true });
-    for (const name of names(posix.basename(path), parent.self))
+  const remove = (path: Raw, names: (name: Raw, dir: DescriptorPath) => Raw[]) => {
+    using parent = openInRoot(root, Buffer.from(rawPath.dirname(path), "latin1"), { make: true });
+    for (const name of names(rawPath.basename(path), parent.self))
       if (!["", ".", ".."].includes(name)) removeTree(parent.entry(name));
   };
   for (const path of whiteouts)
-    remove(path, (name, dir) => (name === OPAQUE ? listRawNamesSync(dir) : [name.slice(WHITEOUT.length)]));
+    remove(path, (name, dir) => (name === OPAQUE ? listRawNamesSync(dir) : [sliceRaw(name, WHITEOUT.length)]));
   await extract(root, "/", createReadStream(blob));
   for (const path of whiteouts) remove(path, (name) => [name]);
 }

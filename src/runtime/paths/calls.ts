@@ -4,6 +4,7 @@
  */
 import * as fs from "node:fs";
 import { promisify } from "node:util";
+import type { Raw } from "./byte-paths.ts";
 
 export { closeSync, constants, fchmodSync, fchownSync, ftruncateSync, futimesSync, writeSync } from "node:fs";
 export { fstatSync, readSync } from "node:fs";
@@ -37,7 +38,7 @@ export const linkSync: (from: Unfollowed, to: Unfollowed) => void = fs.linkSync;
 export const renameSync: (from: Unfollowed, to: Unfollowed) => void = fs.renameSync;
 export const symlinkSync: (target: string | Buffer, path: Unfollowed) => void = fs.symlinkSync;
 /** Returns a symlink's target with one character per byte. */
-export const readRawLink = (path: Unfollowed): string => fs.readlinkSync(path, "latin1");
+export const readRawLink = (path: Unfollowed) => fs.readlinkSync(path, "latin1") as Raw;
 /** Returns the descriptor of a new file. Fails if the name exists, even as a dangling symlink. */
 export const createExclusive = (path: Unfollowed, mode: number): number => fs.openSync(path, "wx", mode);
 export const writeExclusive = (path: Unfollowed, data: string | Uint8Array, mode: number): void =>
@@ -66,8 +67,9 @@ export const createReadStream: (
 ) => fs.ReadStream = fs.createReadStream;
 
 // Listings have one character per byte in their names.
+type RawEntry = fs.Dirent & { name: Raw };
 const withTypes = { encoding: "latin1", withFileTypes: true } as const;
-export const listRawNames = (path: Followed): Promise<string[]> => fs.promises.readdir(path, "latin1");
-export const listRawNamesSync = (path: Followed): string[] => fs.readdirSync(path, "latin1");
-export const listRawEntries = (path: Followed): Promise<fs.Dirent[]> => fs.promises.readdir(path, withTypes);
-export const listRawEntriesSync = (path: Followed): fs.Dirent[] => fs.readdirSync(path, withTypes);
+export const listRawNames = (path: Followed) => fs.promises.readdir(path, "latin1") as Promise<Raw[]>;
+export const listRawNamesSync = (path: Followed) => fs.readdirSync(path, "latin1") as Raw[];
+export const listRawEntries = (path: Followed) => fs.promises.readdir(path, withTypes) as Promise<RawEntry[]>;
+export const listRawEntriesSync = (path: Followed) => fs.readdirSync(path, withTypes) as RawEntry[];

@@ -5,7 +5,7 @@
 import { closeSync, constants, fstatSync, open, openSync, readSync, type Stats } from "node:fs";
 import { promisify } from "node:util";
 import { errnoOf, invalid } from "../../base/errors.ts";
-import { type Raw, displayPath } from "./byte-paths.ts";
+import { displayPath, type Raw, rawOfBytes } from "./byte-paths.ts";
 import { type DescriptorPath, type EntryPath, readRawLink, type SettledPath } from "./calls.ts";
 import { systemClock } from "../../base/time/clock.ts";
 import { retryOnError } from "../../base/time/repeat.ts";
@@ -94,7 +94,7 @@ export class HeldFile implements Disposable {
     } catch (error) {
       if (errnoOf(error) !== "EINVAL") ignoreAbsence(error);
       // The link was just replaced. Returning its own name as the target makes the resolver look the name up again.
-      return this.#origin.toString("latin1", this.#origin.lastIndexOf("/") + 1);
+      return rawOfBytes(this.#origin.subarray(this.#origin.lastIndexOf("/") + 1));
     }
   }
 

@@ -3,7 +3,7 @@
  * (a TOCTOU race) cannot make us escape the root.
  */
 import { errnoOf, invalid, notFound, SkeinError } from "../../base/errors.ts";
-import { type Raw, displayPath } from "./byte-paths.ts";
+import { displayPath, type Raw, raw, rawOfBytes } from "./byte-paths.ts";
 import { mkdirSync } from "./calls.ts";
 import { HeldFile } from "./held-file.ts";
 import { type PathSource, type ResolveOptions, resolvePath } from "./resolve.ts";
@@ -35,7 +35,7 @@ export function openInRoot(root: string, path: string | Buffer, options: OpenOpt
   const found = resolveOnDescriptors(root, path, options, held, openChild, checkDirectory);
   if (!found.entry) throw notFound(`Could not find the file ${label}`);
   if (!options.leaf) checkDirectory(found.entry);
-  return Object.assign(HeldFile.trusted(found.entry.self), { path: `/${found.path}` });
+  return Object.assign(HeldFile.trusted(found.entry.self), { path: raw`/${found.path}` });
 }
 
 /** Like `openInRoot`, but returns undefined if the path leads nowhere. */
@@ -51,7 +51,7 @@ export function findInRoot(root: string, path: string | Buffer, options: OpenOpt
 /** Returns the absolute path inside the root to which a path leads, whether or not anything is there. */
 export function canonicalInRoot(root: string, path: string | Buffer, options: Pick<OpenOptions, "shown"> = {}): Raw {
   using held = new DisposableStack();
-  return `/${resolveOnDescriptors(root, path, options, held, (parent, name) => parent.child(name)).path}`;
+  return raw`/${resolveOnDescriptors(root, path, options, held, (parent, name) => parent.child(name)).path}`;
 }
 
 function resolveOnDescriptors(
@@ -62,7 +62,7 @@ function resolveOnDescriptors(
   openChild: PathSource<HeldFile>["child"],
   checkDirectory: (file: HeldFile) => void = () => {},
 ) {
-  const raw = Buffer.from(path).toString("latin1");
+  const wanted = rawOfBytes(Buffer.from(path));
   const source: PathSource<HeldFile> = {
     root: held.use(HeldFile.trusted(root)),
     child: (parent, name, isLinked) => held.use(openChild(parent, name, isLinked)),
@@ -70,10 +70,10 @@ function resolveOnDescriptors(
     checkDirectory,
   };
   try {
-    return resolvePath(source, raw, options);
+    return resolvePath(source, wanted, options);
   } catch (error) {
     throw errnoOf(error) === "ENAMETOOLONG"
-      ? invalid(`file name too long: ${options.shown ?? displayPath(raw)}`)
+      ? invalid(`file name too long: ${options.shown ?? displayPath(wanted)}`)
       : error;
   }
 }

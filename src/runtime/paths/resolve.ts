@@ -3,7 +3,7 @@
  * follows one: an absolute link starts at the tree's root, and ".." stops there. Pure.
  */
 import { invalid } from "../../base/errors.ts";
-import { type Raw, displayPath } from "./byte-paths.ts";
+import { displayPath, joinRaw, type Raw, splitRaw } from "./byte-paths.ts";
 
 /** The number of symlinks that one path may lead through, as in the kernel. */
 const MAX_LINKS = 40;
@@ -82,7 +82,7 @@ export function resolvePath<Entry>(
       continue;
     }
     if (++links > MAX_LINKS) {
-      if (options.allowLoop) return { path: [...names, name].join("/"), entry: undefined };
+      if (options.allowLoop) return { path: joinRaw([...names, name]), entry: undefined };
       throw invalid(`too many levels of symbolic links in ${label}`);
     }
     if (target.startsWith("/")) {
@@ -94,11 +94,10 @@ export function resolvePath<Entry>(
     pendingFromLinks += components.length;
     pending.push(...components);
   }
-  return { path: names.join("/"), entry: isBroken ? undefined : entries.at(-1) };
+  return { path: joinRaw(names), entry: isBroken ? undefined : entries.at(-1) };
 }
 
 const reversedComponents = (path: Raw): Raw[] =>
-  path
-    .split("/")
+  splitRaw(path)
     .filter((name) => name !== "" && name !== ".")
     .reverse();

@@ -3,12 +3,12 @@
  * Symbolic links are resolved in user space and cannot escape the tree. Nodes hold paths rather than descriptors, so
  * no container may be able to write to these directories.
  */
-import { lstatSync, readdirSync, readFileSync, readlinkSync, type Stats } from "node:fs";
+import { lstatSync, readFileSync, type Stats } from "node:fs";
 import { invalid } from "../../base/errors.ts";
 import { OVERLAY_ATTRIBUTES } from "../../kernel/process/user-namespace.ts";
 import { extendedAttribute } from "../libc.ts";
-import { place, type Raw, rawOf } from "./byte-paths.ts";
-import type { EntryPath, SettledPath } from "./calls.ts";
+import { place, type Raw, raw, rawOf, splitRaw } from "./byte-paths.ts";
+import { type EntryPath, listRawNamesSync, readRawLink, type SettledPath } from "./calls.ts";
 import { type PathSource, resolvePath } from "./resolve.ts";
 
 export interface Node {
@@ -35,7 +35,7 @@ export class Tree implements PathSource<Node> {
     const layers = directories.map(rawOf);
     this.directories = directories;
     this.#merged = merged;
-    const at = layers[0] ?? "/var/empty";
+    const at = layers[0] ?? raw`/var/empty`;
     const stat = statOf(at) ?? lstatSync("/");
     this.root = { stat, at, layers };
   }
@@ -45,7 +45,7 @@ export class Tree implements PathSource<Node> {
     const layers: Raw[] = [];
     let first: Stats | undefined;
     for (const layer of dir.layers) {
-      const at = `${layer}/${name}`;
+      const at = raw`${layer}/${name}`;
       const stat = statOf(at);
       if (!stat) continue;
       if (this.#merged && isWhiteout(stat)) break;
@@ -61,7 +61,7 @@ export class Tree implements PathSource<Node> {
   }
 
   linkTarget({ at, stat }: Node): Raw | undefined {
-    return stat.isSymbolicLink() ? readlinkSync(place(at), "latin1") : undefined;
+    return stat.isSymbolicLink() ? readRawLink(place(at)) : undefined;
   }
 
   layerCount(dir: Node): number {
@@ -108,7 +108,7 @@ export class Tree implements PathSource<Node> {
   /** Returns the node of each component of a resolved path, as far as they exist. No link is followed. */
   trail(path: Raw): Node[] {
     const nodes: Node[] = [];
-    for (const name of path.split("/").filter(Boolean)) {
+    for (const name of splitRaw(path).filter(Boolean)) {
       const node = this.child(nodes.at(-1) ?? this.root, name);
       if (!node) break;
       nodes.push(node);
@@ -117,4 +117,4 @@ export class Tree implements PathSource<Node> {
   }
 }
 
-const list = (dir: Raw): Raw[] => readdirSync(place(dir), { encoding: "latin1" });
+const list = (dir: Raw): Raw[] => listRawNamesSync(place(dir));

@@ -1,5 +1,5 @@
 /** Encodes tar headers in the POSIX format. `tar-stream` cannot write names and attributes that are not UTF-8. Pure. */
-import { type Raw, rawOf } from "../paths/byte-paths.ts";
+import { rawOf } from "../paths/byte-paths.ts";
 import { BLOCK, checksum, type RawHeader } from "./header.ts";
 
 const NAME_BYTES = 100;
@@ -48,8 +48,8 @@ export function encodeTarHeader(
   return Buffer.concat([extended, Buffer.from(records, "latin1"), blockPadding(records.length), block]);
 }
 
-/** A record begins with its length, which includes those digits. */
-function encodeRecord(key: Raw, value: Raw): Raw {
+/** A record begins with its length, which includes those digits. All strings have one character per byte. */
+function encodeRecord(key: string, value: string): string {
   const rest = ` ${key}=${value}\n`;
   const digits = String(rest.length + String(rest.length).length).length;
   return `${rest.length + digits}${rest}`;

@@ -16,7 +16,7 @@ import {
   readFileSync,
   renameSync,
 } from "../../runtime/paths/calls.ts";
-import { place, type Raw, rawOf, trustedPath } from "../../runtime/paths/byte-paths.ts";
+import { place, type Raw, raw, rawOf, trustedPath } from "../../runtime/paths/byte-paths.ts";
 
 /** Unlike `existsSync`, true for a dangling symbolic link. */
 export const isThere = (path: string): boolean => lstatIfAny(trustedPath(path)) !== undefined;
@@ -160,7 +160,7 @@ function removeOutdated(from: Raw, to: Raw, since: bigint): void {
   const [original, copy] = [from, to].map((path) => lstatExact(place(path)));
   if (!copy) return;
   if (original?.isDirectory() && copy.isDirectory()) {
-    for (const name of listRawNamesSync(place(to))) removeOutdated(`${from}/${name}`, `${to}/${name}`, since);
+    for (const name of listRawNamesSync(place(to))) removeOutdated(raw`${from}/${name}`, raw`${to}/${name}`, since);
     return;
   }
   // Renaming a directory leaves the ctime of its files unchanged, so compare mode, size and mtime too. Hard links are

@@ -18,6 +18,7 @@ import { bindMount, unmount } from "../../../src/kernel/mounts/mount.ts";
 import { changesOf } from "../../../src/runtime/container-diff.ts";
 import { extendedAttribute, setExtendedAttribute } from "../../../src/runtime/libc.ts";
 import { HeldFile } from "../../../src/runtime/paths/held-file.ts";
+import { rawOf } from "../../../src/runtime/paths/byte-paths.ts";
 
 const scratch = fs.mkdtempSync(join(tmpdir(), "skein-copies-"));
 after(() => removeTree(scratch));
@@ -141,7 +142,7 @@ test("a hard link in a build context cannot name a file outside it", () => {
   const root = makeTree("echo canary > canary");
   const mirror = new ContextCopy(root, () => {});
   const metadata = { mode: 0o644, size: 0, modified: 0n, device: { major: 0, minor: 0 }, attributes: {} };
-  mirror.onStat({ ...metadata, kind: "file", path: "file", link: "../canary" }, 0);
+  mirror.onStat({ ...metadata, kind: "file", path: rawOf("file"), link: rawOf("../canary") }, 0);
   assert.throws(() => mirror.finish(), /not in the context/);
   assert.deepEqual(fs.readdirSync(mirror.files), []);
 });

@@ -7,9 +7,10 @@ import { join } from "node:path";
 import { test } from "node:test";
 import { ContextCopy } from "../../../src/builder/buildkit/sync/context-copy.ts";
 import type { FileStat } from "../../../src/builder/buildkit/sync/transfer.ts";
+import { rawOf } from "../../../src/runtime/paths/byte-paths.ts";
 
 const file = (path: string, size: number): FileStat => ({
-  path,
+  path: rawOf(path),
   kind: "file",
   mode: 0o644,
   size,
@@ -48,7 +49,7 @@ test("interleaved files of all sizes arrive intact, even if the sender reuses it
   mirror.finish();
   for (const [id, bytes] of contents.entries()) {
     assert.ok(readFileSync(join(mirror.files, `${id}`)).equals(bytes), `file ${id}`);
-    assert.equal(mirror.digestOf(`${id}`), `sha256:${createHash("sha256").update(bytes).digest("hex")}`);
+    assert.equal(mirror.digestOf(rawOf(`${id}`)), `sha256:${createHash("sha256").update(bytes).digest("hex")}`);
   }
 });
 

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { decodeText } from "../../../src/builder/dockerfile/encoding.ts";
 import { ignoreLines, Patterns } from "../../../src/builder/files/patterns.ts";
-import { rawOf } from "../../../src/runtime/paths/byte-paths.ts";
+import { raw, rawOf } from "../../../src/runtime/paths/byte-paths.ts";
 
 /** Returns whether a path is excluded, matching directory by directory as a tree walk does. */
 function ignored(text: string, path: string): boolean {
@@ -71,7 +71,7 @@ test("a malformed pattern is refused", () => {
 });
 
 test("a byte that is not UTF-8 is one character of a name", () => {
-  assert.equal(new Patterns(["a?c"]).match("a\xe9c").matched, true);
+  assert.equal(new Patterns(["a?c"]).match(raw`a\xe9c`).matched, true);
 });
 
 test("lines are UTF-8 or marked UTF-16; anything else is refused outside comments", () => {

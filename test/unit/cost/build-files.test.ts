@@ -19,6 +19,7 @@ import { openIfArchive } from "../../../src/builder/run/archive.ts";
 import { recordStubs } from "../../../src/builder/run/mountpoint-stubs.ts";
 import { Tree } from "../../../src/runtime/paths/tree.ts";
 import { tarBlock } from "../../support/tar-blocks.ts";
+import { rawOf } from "../../../src/runtime/paths/byte-paths.ts";
 
 const scratch = () => mkdtempDisposableSync(join(tmpdir(), "skein-build-cost-"));
 
@@ -48,6 +49,14 @@ test("the mount points of a step below a deep directory are handled between othe
   execFileSync("rm", ["-rf", join(layer.path, "d")]);
 });
 
+test("an escaped parent directory in a source selects nothing", async () => {
+  using context = scratch();
+  writeFileSync(join(context.path, "file"), "");
+  const search = (source: string) => select(new Tree([context.path], false), [source], { parents: true, exclude: [] });
+  await assert.rejects(search("\\.\\./file"), /not found/);
+  assert.deepEqual(await search("\\.\\./*"), []);
+});
+
 test("a large file is copied whole, off the event loop", async ({ signal }) => {
   using context = scratch();
   using layer = scratch();
@@ -73,7 +82,7 @@ test("an xz archive cannot ask for gigabytes of memory", { skip }, async ({ sign
   archive[16] = 38;
   archive.writeUInt32LE(crc32(archive.subarray(12, 20)), 20);
   writeFileSync(join(context.path, "archive"), archive);
-  const found = new Tree([context.path], false).find("archive", false);
+  const found = new Tree([context.path], false).find(rawOf("archive"), false);
   assert.ok(found);
   await assert.rejects(openIfArchive(found.node, signal), /Memory usage limit/);
 });

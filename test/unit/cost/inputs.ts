@@ -23,6 +23,7 @@ import { checkAll } from "../../../src/builder/check.ts";
 import { outlineOf } from "../../../src/builder/outline.ts";
 import { encodeCall } from "../../../src/swarm/calls/node-call.ts";
 import { volumeCalls } from "../../../src/swarm/calls/volume-calls.ts";
+import { rawOf } from "../../../src/runtime/paths/byte-paths.ts";
 
 const refusal = { code: "invalid", message: /too (?:large|long)/ };
 const numbered = (count: number, line: (n: number) => string) =>
@@ -94,8 +95,8 @@ const groups: Record<string, () => Promise<void>> = {
   async patterns() {
     assert.throws(() => new Patterns(["[".repeat(1e6)]), /syntax error/);
     assert.throws(() => new Patterns(["?".repeat(2e7)]), refusal);
-    assert.throws(() => new Patterns([`*[${"b".repeat(1e5)}]`]).match("a".repeat(4000)), refusal);
-    assert.throws(() => new Patterns(Array(5_000).fill("?b?")).match("a".repeat(4000)), refusal);
+    assert.throws(() => new Patterns([`*[${"b".repeat(1e5)}]`]).match(rawOf("a".repeat(4000))), refusal);
+    assert.throws(() => new Patterns(Array(5_000).fill("?b?")).match(rawOf("a".repeat(4000))), refusal);
     assert.throws(() => modeOf("+".repeat(2e7)), refusal);
     assert.deepEqual(parseResolvConf(`nameserver ::1\n${"#".repeat(4e6)}\r`).servers, ["::1"]);
   },

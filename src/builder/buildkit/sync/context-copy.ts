@@ -10,7 +10,7 @@ import { writeFileAtomicNoSync } from "../../../base/storage/file.ts";
 import { removeTree } from "../../../base/storage/remove-tree.ts";
 import { bootId } from "../../../base/time/boot-time.ts";
 import { isCopiedAttribute, makeNode, setExtendedAttribute } from "../../../runtime/libc.ts";
-import { place, type Raw, displayPath, trustedPath } from "../../../runtime/paths/byte-paths.ts";
+import { displayPath, place, type Raw, raw, rawOf, sliceRaw, trustedPath } from "../../../runtime/paths/byte-paths.ts";
 import type { FileStat, Receiver } from "./transfer.ts";
 import {
   chmodSync,
@@ -101,7 +101,7 @@ export class ContextCopy implements Receiver {
       if (head !== `${VERSION} ${bootId()}`) return new Map();
       return new Map(
         lines.filter(Boolean).map((line) => {
-          const [path, summary, directory, digest]: [string, string, boolean, string?] = JSON.parse(line);
+          const [path, summary, directory, digest]: [Raw, string, boolean, string?] = JSON.parse(line);
           return [path, { summary, directory, ...(digest && { digest }) }];
         }),
       );
@@ -263,7 +263,7 @@ export class ContextCopy implements Receiver {
    * directories.
    */
   #at(path: Raw): SettledPath {
-    return place(`${Buffer.from(this.files).toString("latin1")}/${path}`);
+    return place(raw`${rawOf(this.files)}/${path}`);
   }
 
   #temporaryOf(id: number): SettledPath {
@@ -272,7 +272,7 @@ export class ContextCopy implements Receiver {
 
   #goneWithParent(path: Raw): boolean {
     const slash = path.lastIndexOf("/");
-    return slash > 0 && !this.#now.get(path.slice(0, slash))?.directory;
+    return slash > 0 && !this.#now.get(sliceRaw(path, 0, slash))?.directory;
   }
 
   #remove(path: Raw, { directory }: Entry): void {

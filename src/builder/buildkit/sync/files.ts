@@ -1,8 +1,7 @@
 /** Exposes the directories that a client offers on its session as the builder's `Files`. */
-import { posix } from "node:path";
 import { invalid } from "../../../base/errors.ts";
 import type { DuplexCall } from "../../../base/grpc/grpc-duplex.ts";
-import { type Raw, rawOf } from "../../../runtime/paths/byte-paths.ts";
+import { type Raw, rawOf, rawPath, sliceRaw, splitRaw } from "../../../runtime/paths/byte-paths.ts";
 import type { ContextCopies, Files, FileTree } from "../../types.ts";
 import type { BuildSession } from "../sessions.ts";
 import { ContextCopy } from "./context-copy.ts";
@@ -95,18 +94,18 @@ async function readOne(call: DuplexCall, path: string, limit: number): Promise<B
 
 /** Finds a path in the client's listing, following symbolic links. */
 function follow<T extends { file: FileStat }>(files: ReadonlyMap<Raw, T>, path: Raw): T | undefined {
-  let rest = path.split("/");
-  let at = "";
+  let rest = splitRaw(path);
+  let at: Raw = "";
   for (let links = 0; links <= MAX_LINKS; ) {
     const [name, ...after] = rest;
     if (name === undefined) return files.get(at);
     rest = after;
-    const next = posix.join("/", at, name).slice(1);
+    const next: Raw = sliceRaw(rawPath.join("/", at, name), 1);
     const found = files.get(next)?.file;
     if (found?.kind === "symlink") {
       links++;
       if (found.link.startsWith("/")) at = "";
-      rest = [...found.link.split("/"), ...after];
+      rest = [...splitRaw(found.link), ...after];
     } else at = next;
   }
   throw invalid(`too many levels of symbolic links in ${path}`);

@@ -8,7 +8,7 @@ import { Packet_PacketType as Kind, PacketSchema } from "#proto/docker/buildkit/
 import { createBulkYielder } from "../../../base/bulk.ts";
 import { invalid, messageOf } from "../../../base/errors.ts";
 import type { DuplexCall } from "../../../base/grpc/grpc-duplex.ts";
-import { place, type Raw } from "../../../runtime/paths/byte-paths.ts";
+import { place, type Raw, rawChild } from "../../../runtime/paths/byte-paths.ts";
 import type { Node, Tree } from "../../../runtime/paths/tree.ts";
 import { createReadStream, readFileSync, readRawLink, type Stats } from "../../../runtime/paths/calls.ts";
 
@@ -77,7 +77,7 @@ function* walk(tree: Tree): Generator<Found> {
     for (const name of tree.names(dir)) {
       const node = tree.child(dir, name);
       if (!node) continue;
-      const path = above === "" ? name : `${above}/${name}`;
+      const path = rawChild(above, name);
       const { dev, ino, nlink } = node.stat;
       const first = nlink > 1 && node.stat.isFile() ? (seen.get(`${dev} ${ino}`) ?? "") : "";
       seen.set(`${dev} ${ino}`, first || path);

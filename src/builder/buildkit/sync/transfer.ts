@@ -8,7 +8,7 @@ import { Packet_PacketType as Kind, type Packet, PacketSchema } from "#proto/doc
 import { createBulkYielder } from "../../../base/bulk.ts";
 import { invalid } from "../../../base/errors.ts";
 import type { DuplexCall } from "../../../base/grpc/grpc-duplex.ts";
-import type { Raw } from "../../../runtime/paths/byte-paths.ts";
+import { type Raw, rawOfBytes, splitRaw } from "../../../runtime/paths/byte-paths.ts";
 import { InputBudget } from "../../../base/budget.ts";
 
 /** The receiver keeps an entry for each file in memory. This allows about two million files. */
@@ -121,12 +121,12 @@ const has = (mode: number, bit: number): boolean => ((mode >>> bit) & 1) === 1;
 function fileStatOf(stat: NonNullable<Packet["stat"]>): FileStat {
   const { mode } = stat;
   return {
-    path: Buffer.from(stat.path).toString("latin1"),
+    path: rawOfBytes(stat.path),
     kind: kinds.find(([bit]) => has(mode, bit))?.[1] ?? "file",
     mode: extraBits.reduce((all, [bit, value]) => (has(mode, bit) ? all | value : all), mode & 0o777),
     size: Number(stat.size),
     modified: stat.modTime,
-    link: Buffer.from(stat.linkname).toString("latin1"),
+    link: rawOfBytes(stat.linkname),
     device: { major: Number(stat.devmajor), minor: Number(stat.devminor) },
     attributes: Object.fromEntries(Object.entries(stat.xattrs).map(([name, value]) => [name, Buffer.from(value)])),
   };
@@ -138,7 +138,7 @@ class Order {
   readonly #open: { readonly dir: Raw; last: Raw }[] = [{ dir: "", last: "" }];
 
   check({ path, kind }: FileStat): void {
-    const parts = path.split("/");
+    const parts = splitRaw(path);
     const name = parts.pop() ?? "";
     const dir = parts.join("/");
     while (this.#open.length > 1 && this.#open.at(-1)?.dir !== dir) this.#open.pop();

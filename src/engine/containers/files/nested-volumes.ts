@@ -9,7 +9,7 @@ import type { EngineContext } from "../../context.ts";
 import { hasFile } from "../../files/find-file.ts";
 import type { ContainerRecord, MountPoint } from "../../store/container-record.ts";
 import type { NestedVolume, WrittenAnonymousVolume } from "../../../swarm/calls/check-calls.ts";
-import { rawOf } from "../../../runtime/paths/byte-paths.ts";
+import { raw, rawOf, rawPath } from "../../../runtime/paths/byte-paths.ts";
 import { lstatIfAny } from "../../../runtime/paths/calls.ts";
 import { findInRoot } from "../../../runtime/paths/open-in-root.ts";
 import { exceptMountPoints } from "./mount-point-files.ts";
@@ -24,7 +24,7 @@ function isWritten(ctx: EngineContext, volume: string, root: string, target: str
   return hasFile(volume, (path, now) => {
     if (!isData(path, now)) return false;
     using parent = findInRoot(root, Buffer.from(`${rawOf(target)}/${posix.dirname(path)}`, "latin1"));
-    const before = parent && lstatIfAny(parent.entry(posix.basename(path)));
+    const before = parent && lstatIfAny(parent.entry(rawPath.basename(path)));
     return !before || now.size !== before.size || now.mtimeMs !== before.mtimeMs;
   });
 }
@@ -50,7 +50,7 @@ function isOnOwnDisk(ctx: EngineContext, { type, name }: MountPoint): boolean {
 async function unusedVolumeBelow(ctx: EngineContext, mounts: readonly MountPoint[], path: string) {
   const below = mounts.filter((mount) => isWithin(mount.target, path) && isOnOwnDisk(ctx, mount));
   for (const { source } of below)
-    if (await hasFile(source, exceptMountPoints(ctx, source), ["lost+found"])) return undefined;
+    if (await hasFile(source, exceptMountPoints(ctx, source), [raw`lost+found`])) return undefined;
   return below[0];
 }
 
