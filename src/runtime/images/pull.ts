@@ -112,7 +112,7 @@ export async function takeImage(
   names: readonly string[],
   options: Pick<PullOptions, "platform" | "onProgress" | "signal" | "slots" | "forTask">,
 ): Promise<string> {
-  const fetched = await choose(source, top, options.platform);
+  const fetched = await chooseImage(source, top, options.platform);
   return await withLease(containerd, async (lease) => {
     const isKnown = async (id: string) => (await records.get(id)) !== undefined;
     const parts = await fetchParts(containerd, source, fetched, lease, { ...options, isKnown });
@@ -129,11 +129,18 @@ export function pullUnrecorded(
   options: PullOptions,
 ): Promise<Descriptor> {
   return tryEndpoints(reference, options, async (client) => {
-    const fetched = await choose(client, await client.manifest(tagOf(reference)), options.platform);
+    const fetched = await chooseImage(client, await client.manifest(tagOf(reference)), options.platform);
     const layerLabels = { [SOURCE_LABEL]: repositoryOf(reference) };
     const parts = await fetchParts(containerd, client, fetched, lease, { ...options, layerLabels });
     return await storeManifest(containerd, parts, lease, fetched);
   });
+}
+
+async function chooseImage(source: BlobSource, top: FetchedManifest, platform?: string): Promise<FetchedManifest> {
+  const fetched = await choose(source, top, platform);
+  if (parseManifest(fetched.bytes).config.size > MAX_STORED_DOCUMENT)
+    throw invalid("the image's configuration is too large");
+  return fetched;
 }
 
 interface FetchOptions extends Pick<PullOptions, "onProgress" | "signal" | "slots"> {
@@ -152,7 +159,6 @@ async function fetchParts(
 ): Promise<AssembledImage> {
   const report = options.onProgress ?? (() => {});
   const manifest = parseManifest(fetched.bytes);
-  if (manifest.config.size > MAX_STORED_DOCUMENT) throw invalid("the image's configuration is too large");
   const over = new AbortController();
   const signal = options.signal ? AbortSignal.any([options.signal, over.signal]) : over.signal;
   const shared = { source, containerd, lease, say: report, signal };
