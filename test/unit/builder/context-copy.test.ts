@@ -7,10 +7,10 @@ import { join } from "node:path";
 import { test } from "node:test";
 import { ContextCopy } from "../../../src/builder/buildkit/sync/context-copy.ts";
 import type { FileStat } from "../../../src/builder/buildkit/sync/transfer.ts";
-import { rawOf } from "../../../src/runtime/paths/byte-paths.ts";
+import { type Raw, rawOf } from "../../../src/runtime/paths/byte-paths.ts";
 
 const file = (path: string, size: number): FileStat => ({
-  path: rawOf(path),
+  path: path as Raw,
   kind: "file",
   mode: 0o644,
   size,

@@ -59,7 +59,8 @@ test("a download survives any number of interruptions while it makes progress, b
     if (request.url === "/v2/") return void response.end();
     const from = Number(/\d+/.exec(request.headers.range ?? "")?.[0] ?? 0);
     response.writeHead(from ? 206 : 200, { "content-length": content.length - from }).flushHeaders();
-    response.write(content.slice(from, from + step), () => response.socket?.end());
+    if (from + step === content.length) response.end(content.slice(from));
+    else response.write(content.slice(from, from + step), () => response.socket?.end());
   });
   const client = there.client({ attempts: 2 });
   await client.connect();
