@@ -2,7 +2,7 @@
 import { hostPlatform, type Platform } from "../../base/platform.ts";
 import type { Containerd, Lease } from "../containerd/client.ts";
 import type { ImageConfig } from "../types.ts";
-import { addLabels, type Descriptor, gcLabels, sha256 } from "./content.ts";
+import { type Descriptor, gcLabels, sha256 } from "./content.ts";
 import { chainIds, mediaTypes, parseManifest } from "./manifest.ts";
 import type { Records } from "./records.ts";
 import { unpack } from "./unpack.ts";
@@ -107,7 +107,6 @@ async function writeConfig(containerd: Containerd, parts: AssembledImage, lease:
   const top = chainIds(parts.diffIds).at(-1);
   const labels = top === undefined ? {} : gcLabels.snapshot(top);
   await writeBytes(containerd, parts.config, { lease, labels });
-  if (top !== undefined) await addLabels(containerd, parts.configDigest, labels);
 }
 
 /** Builds a single-layer image from a blob in the content store (`docker import`). */

@@ -1,7 +1,7 @@
 /** `docker pull`: manifest, configuration and layers from a registry, each checked against its digest. */
 import type { Semaphore } from "../../base/async.ts";
 import { memoize } from "../../base/collections/memo.ts";
-import { invalid, messageOf, notFound } from "../../base/errors.ts";
+import { invalid, messageOf } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import { formatPlatform, hostPlatform, normalPlatform, parsePlatform } from "../../base/platform.ts";
 import { systemClock } from "../../base/time/clock.ts";
@@ -12,7 +12,7 @@ import type { RegistryRules } from "../registry/registry-config.ts";
 import type { BlobSource, Progress, RegistryAuth } from "../types.ts";
 import { type AssembledImage, storeImage, storeManifest } from "./assemble.ts";
 import { hasChain } from "./chains.ts";
-import { type Descriptor, MAX_STORED_DOCUMENT, readBytes, SOURCE_LABEL } from "./content.ts";
+import { type Descriptor, MAX_STORED_DOCUMENT, readBytes, SOURCE_LABEL, sha256 } from "./content.ts";
 import { choose } from "./remote-content.ts";
 import { chainIds, type ManifestDescriptor, parseConfig, parseManifest } from "./manifest.ts";
 import type { Records } from "./records.ts";
@@ -20,7 +20,7 @@ import { familiar, fullName, type Reference, repositoryOf } from "../../base/ima
 import { SharedDownloads } from "./shared-downloads.ts";
 import { unpack } from "./unpack.ts";
 import { writeBlob, writeBytes } from "./write.ts";
-import { parseLimitedJson } from "../../base/budget.ts";
+import { parseLimitedJson, readLimited } from "../../base/budget.ts";
 
 export interface PullOptions {
   readonly auth?: RegistryAuth;
@@ -162,9 +162,8 @@ async function fetchParts(
   const over = new AbortController();
   const signal = options.signal ? AbortSignal.any([options.signal, over.signal]) : over.signal;
   const shared = { source, containerd, lease, say: report, signal };
-  await fetchBlob({ ...shared, say: () => {} }, manifest.config);
-  const config = await readBytes(containerd, manifest.config.digest);
-  if (!config) throw notFound(`configuration ${manifest.config.digest} is missing`);
+  const config =
+    (await readBytes(containerd, manifest.config.digest)) ?? (await fetchConfig(source, manifest.config, signal));
   const diffIds = parseConfig(config).rootfs.diff_ids ?? [];
   const here = await layersHere(containerd, manifest.layers, diffIds);
   const known = await options.isKnown?.(manifest.config.digest);
@@ -187,6 +186,21 @@ async function fetchParts(
     },
   }).finally(() => over.abort());
   return { config, configDigest: manifest.config.digest, layers: manifest.layers, diffIds };
+}
+
+/** The configuration stays in memory until the image is stored, so that it delays the layers by no write to disk. */
+async function fetchConfig(
+  source: BlobSource,
+  { digest, size }: ManifestDescriptor,
+  signal: AbortSignal,
+): Promise<Buffer> {
+  const config = await readLimited(
+    source.blob(digest, size, { signal }),
+    size,
+    `blob ${digest} is larger than its descriptor says`,
+  );
+  if (sha256(config) !== digest) throw invalid(`filesystem layer verification failed for digest ${digest}`);
+  return config;
 }
 
 const tagOf = ({ digest, tag }: Reference): string => digest ?? tag ?? "latest";
