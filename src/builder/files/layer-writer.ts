@@ -48,6 +48,9 @@ const MIN_FILES_FOR_SCAN = 500;
 const LARGE_FILE_BYTES = 4 << 20;
 const largeCopies = new Semaphore(() => 1);
 
+/** A destination is created without yielding, in time that grows with the square of its depth. */
+const MAX_DESTINATION_DEPTH = 256;
+
 export const SETGID = 0o2000;
 
 export interface Owner {
@@ -169,6 +172,10 @@ export class LayerFileWriter {
 
   /** `path` must not contain symbolic links. */
   #make(path: Raw, owner: Owner | undefined, mode = 0o755): Raw {
+    if (splitRaw(path).length > MAX_DESTINATION_DEPTH)
+      throw invalid(
+        `a destination or working directory must not be more than ${MAX_DESTINATION_DEPTH} directories deep`,
+      );
     let at: Raw = "";
     const existing = this.#image.trail(path);
     for (const [level, part] of splitRaw(path).filter(Boolean).entries()) {

@@ -49,6 +49,13 @@ test("the mount points of a step below a deep directory are handled between othe
   execFileSync("rm", ["-rf", join(layer.path, "d")]);
 });
 
+test("the depth of a destination is limited", () => {
+  using layer = scratch();
+  const writer = new LayerFileWriter({ key: "", parent: "", upper: layer.path, lower: [] });
+  writer.directory("/d".repeat(256), undefined);
+  assert.throws(() => writer.directory("/d".repeat(257), undefined), /more than 256 directories deep/);
+});
+
 test("an escaped parent directory in a source selects nothing", async () => {
   using context = scratch();
   writeFileSync(join(context.path, "file"), "");
