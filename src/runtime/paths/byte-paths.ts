@@ -2,15 +2,9 @@
  * File names are bytes and need not be UTF-8, so paths are represented as Latin-1 strings with one character per byte.
  */
 import { posix } from "node:path";
-import type { SettledPath } from "./calls.ts";
+import type { Raw, SettledPath } from "./calls.ts";
 
-declare const rawBrand: unique symbol;
-
-/**
- * Ordinary text is not a `Raw`, because `place` keeps only the low byte of each character: "\u012e\u012e" would become "..".
- * Convert it with `rawOf`.
- */
-export type Raw = (string & { readonly [rawBrand]: true }) | "" | "/" | ".";
+export type { Raw };
 
 /** The functions of `node:path` for raw paths. They only cut and join, so their results are raw too. */
 export const rawPath = posix as unknown as Record<

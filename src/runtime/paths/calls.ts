@@ -4,11 +4,19 @@
  */
 import * as fs from "node:fs";
 import { promisify } from "node:util";
-import type { Raw } from "./byte-paths.ts";
 
 export { closeSync, constants, fchmodSync, fchownSync, ftruncateSync, futimesSync, writeSync } from "node:fs";
 export { fstatSync, readSync } from "node:fs";
 export type { Dirent, Stats } from "node:fs";
+
+declare const rawBrand: unique symbol;
+
+/**
+ * A path with one character per byte; see `byte-paths.ts`.
+ * Ordinary text is not a `Raw`, because `place` keeps only the low byte of each character: "\u012e\u012e" would become "..".
+ * Convert it with `rawOf`.
+ */
+export type Raw = (string & { readonly [rawBrand]: true }) | "" | "/" | ".";
 
 declare const kind: unique symbol;
 /** One name in an open directory. It may become a symlink at any time, so only calls that do not follow one take it. */
