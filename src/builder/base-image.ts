@@ -80,6 +80,8 @@ async function findImage(
     }
     const here = await images.find(place.reference, platform);
     const local = here && (fitting(here, platform) || !isPlatformRequested(job, platform)) ? here : undefined;
+    // An image's ID is not a reference that a registry could resolve.
+    if (local?.id === `sha256:${place.reference.replace("sha256:", "")}`) return await job.work.base(local.id);
     const access = () => accessOf(job, step, reference, platform);
     if (request.tagsBases) {
       return await job.work.base(

@@ -51,6 +51,11 @@ test("a build follows its base without tagging it, and has it when the registry 
   assert.match(await client.failure(dir), /ECONNREFUSED/);
 });
 
+test("a base can be named by its ID", skipControl, async () => {
+  const id = await host.inspect("alpine", "{{.Id}}");
+  await client.build(dockerfile(`FROM ${id}`, `FROM ${id.replace("sha256:", "")}`, "COPY --from=0 /etc/passwd /"));
+});
+
 test("a cached ADD with a checksum needs no server", async () => {
   const checksum = "sha256:a7937b64b8caa58f03721bb6bacf5c78cb235febe0e70b1b84cd99541461a08e";
   let dir: string;
