@@ -11,7 +11,7 @@ import { promisify } from "node:util";
 import { conflict, errnoOf, invalid } from "../../base/errors.ts";
 import { realPath, syncDirectory } from "../../base/storage/file.ts";
 import { removeTreeLater } from "../../base/storage/remove-tree.ts";
-import { rawOf, trustedPath } from "../../runtime/paths/byte-paths.ts";
+import { type Raw, raw, rawOf, trustedPath } from "../../runtime/paths/byte-paths.ts";
 import {
   chmodSync,
   chownSync,
@@ -71,14 +71,14 @@ export async function receiveHostCopy({ root, below, replace }: HostCopy, archiv
   const stagingName = `${STAGING_PREFIX}${randomBytes(6).toString("hex")}`;
   stagingInUse.add(stagingName);
   try {
-    const staging = held.use(openOrCreate(work, stagingName, 0o700, shown));
+    const staging = held.use(openOrCreate(work, rawOf(stagingName), 0o700, shown));
     await extract(staging.self, "/", archive, { shown });
-    const content = held.use(staging.child("content"));
-    if (!content || !lstatIfAny(staging.entry("complete"))) throw invalid(`the copy of ${shown} is incomplete`);
+    const content = held.use(staging.child(raw`content`));
+    if (!content || !lstatIfAny(staging.entry(raw`complete`))) throw invalid(`the copy of ${shown} is incomplete`);
     await promisify(execFile)("sync", ["--file-system", staging.shared]);
     const old = replace ? held.use(parent.child(name)) : undefined;
     if (!old) {
-      moveToVacant(staging.entry("content"), parent.entry(name), content.stat.isDirectory());
+      moveToVacant(staging.entry(raw`content`), parent.entry(name), content.stat.isDirectory());
       syncDirectory(parent.self);
       return "";
     }
@@ -89,8 +89,10 @@ export async function receiveHostCopy({ root, below, replace }: HostCopy, archiv
       chmodSync(content.self, content.stat.mode & 0o100 ? readable | ((readable & 0o444) >> 2) : readable);
     }
     const stamp = `${new Date().toISOString().replace(/[-:]|\.\d+/g, "")}-${stagingName.slice(-6)}`;
-    const kept = [REPLACED_DIRECTORY, stamp].reduce((at, step) => held.use(openOrCreate(at, step, 0o700, shown)), work);
-    swap(staging.entry("content"), parent.entry(name), kept.entry(name));
+    const kept = [REPLACED_DIRECTORY, stamp]
+      .map(rawOf)
+      .reduce((at, step) => held.use(openOrCreate(at, step, 0o700, shown)), work);
+    swap(staging.entry(raw`content`), parent.entry(name), kept.entry(name));
     for (const directory of [kept, parent]) syncDirectory(directory.self);
     const workPath = work === top ? outside : posix.dirname(posix.join(real, below));
     return posix.join(workPath, REPLACED_DIRECTORY, stamp, posix.basename(posix.join(real, below)));
@@ -107,8 +109,9 @@ export async function receiveHostCopy({ root, below, replace }: HostCopy, archiv
   }
 }
 
-function openOrCreate(parent: HeldFile, name: string, mode: number, shown: string): HeldFile {
-  if (!lstatIfAny(parent.entry(name))) mkdirSync(parent.entry(name), mode);
+function openOrCreate(parent: HeldFile, name: Raw, mode: number, shown: string): HeldFile {
+  const entry = parent.entry(name);
+  if (!lstatIfAny(entry)) mkdirSync(entry, mode);
   const child = parent.child(name);
   if (child?.stat.isDirectory()) return child;
   child?.[Symbol.dispose]();
