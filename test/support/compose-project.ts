@@ -14,6 +14,14 @@ const TIMEOUT_MS = 400_000;
 /** An object is written as JSON, which is YAML too. */
 export type ProjectFiles = Readonly<Record<string, string | object>>;
 
+export function writeProjectFiles(directory: string, files: ProjectFiles, mode = 0o644): void {
+  for (const [name, content] of Object.entries(files)) {
+    const path = join(directory, name);
+    mkdirSync(dirname(path), { recursive: true });
+    writeFileSync(path, typeof content === "string" ? content : JSON.stringify(content), { mode });
+  }
+}
+
 export class LabProject implements AsyncDisposable {
   readonly directory: string;
   readonly #root = mkdtempSync(join(tmpdir(), "skein-project-"));
@@ -37,11 +45,7 @@ export class LabProject implements AsyncDisposable {
   }
 
   write(files: ProjectFiles, mode = 0o644): void {
-    for (const [name, content] of Object.entries(files)) {
-      const path = join(this.directory, name);
-      mkdirSync(dirname(path), { recursive: true });
-      writeFileSync(path, typeof content === "string" ? content : JSON.stringify(content), { mode });
-    }
+    writeProjectFiles(this.directory, files, mode);
   }
 
   #command(...words: string[]): string[] {
