@@ -109,6 +109,20 @@ test("every route responds as described", async () => {
   await check("POST jobs/{id}/run", "jobs/s_job/run");
   await check("GET jobs/{id}/runs/{number}", "jobs/s_job/runs/1");
   await check("POST jobs/{id}/stop", "jobs/s_job/stop");
+  for (const action of ["stop", "start", "restart"])
+    await check(`POST services/{id}/${action}`, `services/s_none/${action}`);
+  await check("GET services/{id}/activity", "services/s_web/activity");
+  const oneOff = { Name: "once", Entrypoint: ["sleep", "999"], Tty: true };
+  await check("POST services/{id}/run", "services/s_db/run", oneOff);
+  const container = await eventually("the one-off runs", async () => (await docker("ps -qf name=^once")) || false);
+  const path = `one-offs/${container}`;
+  (await hijackConnection(engine, { method: "POST", path: `/skein/v1/${path}/attach` })).destroy();
+  tried.add("POST /skein/v1/one-offs/{container}/attach");
+  await check("POST one-offs/{container}/resize", `${path}/resize?h=9&w=9`);
+  await check("POST one-offs/{container}/kill", `${path}/kill`);
+  const other = await docker("ps -qf name=s_db");
+  await assert.rejects(docked(`/skein/v1/one-offs/${other}/kill`, {}), /is not a one-off/);
+  await docker("service rm once");
   await check("GET slots", "slots?oldCopies=1");
   await check("GET jobs");
   await check("GET verdicts/{name}", "verdicts/s_job");
