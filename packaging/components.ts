@@ -62,6 +62,8 @@ export const components: Components = {
       zlib1g: "libz.so.1",
     },
   },
+  // Version 5 has another command line.
+  lego: { suites: newest, range: ["4.35", "5"], files: ["lego"], isOptional: true },
   "docker-cli": { suites: newest, range: ["28.5"], files: ["docker"], formerly: "docker.io" },
   "docker-compose": {
     suites: newest,

@@ -63,7 +63,7 @@ test("the release's programs and libraries resolve every symbol, and run", () =>
   const run = (command: string) => outputOf("unshare", ["--mount", "--net", "sh", "-ec", enter, system, command]);
 
   assert.match(run("/lib64/libc.so.6"), /release version 2\.34\./);
-  const programs = ["containerd", "ctr", "runc", "crun", "etcd", "tini-static", "rsync", "docker"];
+  const programs = ["containerd", "ctr", "runc", "crun", "etcd", "tini-static", "rsync", "lego", "docker"];
   for (const name of programs) assert.match(run(`/release/programs/${name} --version`), /\d\.\d+\.\d/, name);
   assert.match(run("/release/programs/containerd-shim-runc-v2 -v"), /Version/);
   for (const name of ["compose", "buildx"]) {
