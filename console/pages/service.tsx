@@ -4,6 +4,7 @@ import type { ServiceView } from "../../src/diagnostics/inspect/types.ts";
 import type { UsageRow } from "../../src/diagnostics/watch/types.ts";
 import type { ServiceRow, TaskRow } from "../../src/diagnostics/rows/types.ts";
 import { useApi } from "../api.ts";
+import { Domains, hasDomains } from "../components/domains.tsx";
 import { matches, parseFilter } from "../filter.ts";
 import { useTopic } from "../subscriptions.ts";
 import { Configuration } from "../components/configuration.tsx";
@@ -147,6 +148,7 @@ function Known({ service }: { readonly service: ServiceRow }) {
           </>
         )}
       </dl>
+      {hasDomains(service) && <Domains serviceId={service.id} />}
       <div class="head">
         <h2>Tasks</h2>
         <span class="push">

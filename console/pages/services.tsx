@@ -1,6 +1,7 @@
 /** The Services page: the replicas, ports, images and networks of all services. */
 import { useState } from "preact/hooks";
 import type { ServiceRow } from "../../src/diagnostics/rows/types.ts";
+import { Domains, hasDomains } from "../components/domains.tsx";
 import { matches, parseFilter } from "../filter.ts";
 import { useTopic } from "../subscriptions.ts";
 import { memo } from "../memo.ts";
@@ -78,6 +79,7 @@ export function ServicesPage() {
           )}
         />
       )}
+      {[...rows.values()].some(hasDomains) && <Domains />}
       {request && <Change wish={request} close={() => setRequest(undefined)} />}
     </>
   );

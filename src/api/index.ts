@@ -30,6 +30,7 @@ import { networkRoutes } from "./networks.ts";
 import { pluginRoutes } from "./plugins.ts";
 import { showRoutes } from "./show.ts";
 import { streamRoutes } from "./streams.ts";
+import { httpsNodeRoutes } from "./swarm/https-node.ts";
 import { ImagePins, imageTransferRoutes } from "./swarm/image-transfer.ts";
 import { allSwarmRoutes, currentIfPossible, swarmHeader } from "./swarm/index.ts";
 import { moveCheckRoutes, type TaskChecker } from "./swarm/move-checks.ts";
@@ -77,6 +78,7 @@ export function apiRoutes(options: ApiOptions): ApiRoute[] {
     ...taskImageRoutes(engine, imageHost),
     ...moveCheckRoutes(engine, options.executor),
     ...volumeTransferRoutes(engine),
+    ...httpsNodeRoutes(engine),
     ...currentIfPossible(() => engine.swarm, networkRoutes(engine)),
     ...volumeRoutes(engine),
     ...hostPathRoutes,

@@ -28,6 +28,13 @@ export const examples: Readonly<Record<string, readonly string[]>> = {
     "skein deploy --dry-run -f compose.yaml -f production.yaml",
     "skein deploy --host ssh://admin@manager-1 --yes",
   ],
+  "skein https": ["skein https enable --email ops@example.com", "skein https ls"],
+  "skein https enable": [
+    "skein https enable --email ops@example.com",
+    "skein https enable --constraint node.role==manager --trusted-proxies 192.0.2.0/24",
+  ],
+  "skein https disable": ["skein https disable"],
+  "skein https ls": ["skein https ls", "skein https ls --json"],
   "skein console": [
     "skein console --change",
     "skein console --listen 127.0.0.1:8443 --address https://console.example.org --users users.yaml",

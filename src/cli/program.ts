@@ -12,6 +12,7 @@ import { doctorCommand } from "./doctor/command.ts";
 import { contextOption, type EngineFlags, hostOption } from "./engine-selection.ts";
 import { addExamples } from "./examples.ts";
 import { flowsCommand } from "./flows.ts";
+import { httpsCommand } from "./https.ts";
 import { jobCommand } from "./jobs.ts";
 import { labCommand } from "./lab.ts";
 import { logsCommand } from "./logs.ts";
@@ -70,6 +71,7 @@ export function createProgram(): Command {
     .addCommand(serviceCommand())
     .addCommand(nodeCommand())
     .addCommand(jobCommand())
+    .addCommand(httpsCommand())
     .addCommand(rebalanceCommand())
     .addCommand(oldCopyCommand())
     .addCommand(swarmCommand())

@@ -6,6 +6,7 @@ import type { Clock } from "../base/time/clock.ts";
 import { changeRoutes } from "./change.ts";
 import { call, type EngineAddress } from "../base/engine-client.ts";
 import { creationRoutes } from "./create.ts";
+import { domainRoutes } from "./domains.ts";
 import { hostRoutes } from "./hosts.ts";
 import { joinRoutes } from "./join.ts";
 import { consoleMoveRoutes } from "./moves.ts";
@@ -71,6 +72,7 @@ export function engineRoutes({ target, clock, nodeAddress = "" }: EngineOptions)
     ...consoleMoveRoutes(target),
     ...consoleVolumeMoveRoutes(target),
     ...consoleSlotRoutes(target),
+    ...domainRoutes(target),
     ...stackRemovalRoutes(target, clock),
     ...stackRoutes(target),
   ];

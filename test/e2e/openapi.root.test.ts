@@ -177,6 +177,21 @@ test("every route responds as described", async () => {
   await check("GET old-copies");
   await check("DELETE old-copies/{id}/{volume}", "old-copies/third/restored");
 
+  // Nothing listens at this CA. The image has no HAProxy, so the proxy keeps waiting for its configuration.
+  const https = { email: "ops@example.com", directory: "https://127.0.0.1:1/", image: "alpine" };
+  await check("GET https/node/ports");
+  await check("GET https/node/paths");
+  await check("POST https/plan", "", https);
+  await check("POST https/enable", "", https);
+  await check("GET https", "https?probe=1");
+  const proxy = await eventually("a proxy has started", async () => {
+    const names = await docker("ps --filter name=skein-https --format {{.Names}}");
+    return /\.(\w+)$/.exec(names)?.[1];
+  });
+  await check("POST https/node/configure", "", { taskId: proxy });
+  await check("GET https/node/sockets", `https/node/sockets?taskId=${proxy}`);
+  await check("POST https/disable");
+
   const all = Object.entries(document.paths).flatMap(([path, methods]) =>
     Object.keys(methods as object).map((method) => `${method.toUpperCase()} ${path}`),
   );

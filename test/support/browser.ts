@@ -25,6 +25,8 @@ export interface Look {
   readonly height?: number;
   /** The proxy for all of the browser's requests, including those to local addresses. */
   readonly proxy?: string;
+  /** The address to which every host name resolves. */
+  readonly resolvesTo?: string;
 }
 
 /** A page cancels its requests when it navigates. */
@@ -62,11 +64,11 @@ export class Browser implements AsyncDisposable {
     assert.ok(failures.length === 0, `requests failed unexpectedly:\n${failures.join("\n")}`);
   }
 
-  static async launch({ dark = false, width = 1280, height = 800, proxy }: Look = {}): Promise<Browser> {
+  static async launch({ dark = false, width = 1280, height = 800, proxy, resolvesTo }: Look = {}): Promise<Browser> {
     const profile = mkdtempSync(join(tmpdir(), "skein-browser-"));
     const context = await chromium.launchPersistentContext(profile, {
       executablePath: join(import.meta.dirname, "chromium"),
-      args: flags,
+      args: [...flags, ...(resolvesTo ? [`--host-resolver-rules=MAP * ${resolvesTo}`] : [])],
       ...(proxy && { proxy: { server: proxy } }),
       colorScheme: dark ? "dark" : "light",
       viewport: { width, height },

@@ -5,6 +5,7 @@ import type { ApiRoute } from "../http/router.ts";
 import { alertRoutes } from "./alerts.ts";
 import { currentCopyRoutes } from "./current-copy.ts";
 import { planRoutes } from "./dry-run.ts";
+import { httpsRoutes } from "./https.ts";
 import { jobRoutes } from "./jobs.ts";
 import { searchRoutes } from "./log-search.ts";
 import type { SwarmApi } from "./lookup.ts";
@@ -51,6 +52,7 @@ export function allSwarmRoutes(api: SwarmApi): ApiRoute[] {
     ...oneOffRoutes(api),
     ...jobRoutes(api),
     ...(api.sendAlert ? alertRoutes(api, api.sendAlert) : []),
+    ...httpsRoutes(api),
     ...verdictRoutes(api),
     ...moveRoutes(api),
     ...volumeMoveRoutes(api),

@@ -8,6 +8,7 @@ import { forbidden, invalid } from "../../base/errors.ts";
 import { randomName } from "../../engine/containers/config/names.ts";
 import { inheritCredentials } from "../../engine/swarm/images/credentials.ts";
 import type { Filters } from "../../engine/types.ts";
+import { httpsWarnings } from "../../swarm/https/validate.ts";
 import { withDefaults } from "../../swarm/specs/defaults.ts";
 import { contentChanges } from "../../swarm/manager/control/versions.ts";
 import { missingCallers, liftedPolicy } from "../../swarm/policy/warnings.ts";
@@ -157,7 +158,11 @@ export function serviceRoutes(api: SwarmApi): ApiRoute[] {
       ];
       const service = await control.createService(spec);
       warnings.push(...dataWarnings({ cluster: control.cluster() }, service, control));
-      warnings.push(...firstStartWarnings(service, control), ...secondWriterWarnings(undefined, service, control));
+      warnings.push(
+        ...firstStartWarnings(service, control),
+        ...httpsWarnings(service, control),
+        ...secondWriterWarnings(undefined, service, control),
+      );
       return json({ ID: service.id, ...(warnings.length && { Warnings: warnings }) }, 201);
     }),
 
@@ -191,6 +196,7 @@ export function serviceRoutes(api: SwarmApi): ApiRoute[] {
       warnings.push(...dataWarnings(before, updated, control), ...twinWarnings(updated, control));
       warnings.push(...secondWriterWarnings(service, updated, control));
       warnings.push(...(await otherVolumeWarnings(api, control, service, updated)));
+      warnings.push(...httpsWarnings(updated, control));
       return json({ Warnings: warnings.length ? warnings : null });
     }),
 

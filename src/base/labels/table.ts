@@ -18,6 +18,8 @@ export interface LabelDefinition {
     | "name"
     | "image record"
     | "addresses"
+    | "domains"
+    | "secret"
     | "callers"
     | "destinations";
   /** The value that applies without the label, if `value` names a parser. */
@@ -150,6 +152,35 @@ export const labelTable = {
     page: "policy.md",
     meanings: { true: "Connections are recorded in the flow log.", false: "Does not switch on the flow log." },
   },
+  "skein.https.[PORT.]domains": {
+    scopes: ["service"],
+    value: "domains",
+    change: "live",
+    needs: "a node with this version of Skein",
+    underDocker: "would serve none of its domains, and renew no certificate",
+    help: "The domains whose HTTPS requests go to this port of the container. The port is required.",
+    page: "https.md",
+    meanings: { "*": "HTTPS requests for {list} go to {port|a port that the label must name}." },
+  },
+  "skein.https.certificate": {
+    scopes: ["service"],
+    value: "secret",
+    change: "at once",
+    help: "The secret with the chain and key for the service's domains. Without it, certificates come from the CA.",
+    page: "reference/https.md",
+    meanings: { "*": "Its domains use the certificate in the secret {value}, which is not renewed automatically." },
+  },
+  "skein.https.network": {
+    scopes: ["network"],
+    value: ["false", "true"],
+    change: "fixed",
+    help: "Marks the network of the HTTPS proxy. `skein https enable` sets it.",
+    page: "reference/https.md",
+    meanings: {
+      true: "Only the HTTPS proxy may connect to services here, and the network has no DNS names.",
+      false: "This is an ordinary network.",
+    },
+  },
   "skein.image.prefetch": {
     scopes: ["service"],
     value: ["true", "false"],
@@ -193,7 +224,8 @@ export const labelTable = {
     page: "stateful.md",
     meanings: {
       true: "Each task stays on the node that has its volumes, and waits if that node is unavailable.",
-      false: "Tasks may move to another node, without their local volumes, unless skein service pin was run.",
+      false:
+        "Tasks may move to another node, without their local volumes, unless skein service pin was run. skein doctor does not advise a pin.",
     },
   },
   "skein.placement.writers": {

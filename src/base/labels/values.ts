@@ -55,6 +55,7 @@ function parseMs(value: string): number | undefined {
 const parseNodeId = (value: string) => (/^[a-z0-9]{25}$/.test(value) ? value : undefined);
 
 const parseName = (value: string) => (/^[a-zA-Z0-9][\w.-]*$/.test(value) ? value : undefined);
+const parseSecretName = (value: string) => (/^[a-zA-Z0-9][\w.-]{0,63}$/.test(value) ? value : undefined);
 
 function parseImageRecord(value: string) {
   const [, id, time = ""] = /^([0-9a-f]{12}) (\d{4}-\S+Z)$/.exec(value) ?? [];
@@ -76,6 +77,7 @@ const parsers = {
   node: parseNodeId,
   name: parseName,
   "image record": parseImageRecord,
+  secret: parseSecretName,
 };
 
 const syntaxes: Record<LabelDefinition["value"] & string, string> = {
@@ -87,6 +89,8 @@ const syntaxes: Record<LabelDefinition["value"] & string, string> = {
   devices: "a list of /dev/PATH[:PATH][:rwm] or VENDOR/CLASS=NAME, separated by commas",
   node: "the full ID of a node",
   name: "the full name of a service or stack",
+  domains: "domain names, separated by commas",
+  secret: "the name of a secret",
   addresses: "IP addresses and subnets, separated by commas",
   callers: "none, or a list of callers such as api, monitoring/prometheus, monitoring/*, /name, container:name or *",
   destinations:

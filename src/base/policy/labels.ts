@@ -1,4 +1,5 @@
 /** Parses the `skein.policy.*` labels of services and networks. docs/policy.md describes them. */
+import { domainLabels, HTTPS_PROXY, isProxyNetwork } from "../net/https-labels.ts";
 import { type PolicyDestination, parseDestination } from "./destinations.ts";
 import { callersOf } from "./identity.ts";
 import { type Labels, syntaxOf } from "../labels/values.ts";
@@ -35,7 +36,13 @@ export interface Policy {
   readonly to: readonly PolicyRule<PolicyDestination>[];
   /** In audit mode, connections that the rules would refuse are recorded and pass. */
   readonly audit: boolean;
+  /** What the service's domains allow on the HTTPS proxy's network. Absent if it has none. */
+  readonly proxied?: readonly PolicyRule<string>[];
 }
+
+/** The policy on one network. On the HTTPS proxy's, `from` labels and audit mode do not apply: only domains open a port. */
+export const policyOn = (policy: Policy, networkLabels: Labels): Policy =>
+  isProxyNetwork(networkLabels) ? { from: policy.proxied ?? [], to: policy.to, audit: false } : policy;
 
 export const noPolicy: Policy = { from: [], to: [], audit: false };
 
@@ -108,7 +115,18 @@ export function parsePolicy(labels: Labels, stack: string): Policy {
     else if (direction === "to") to.push(parseRule(label, value, "to", parseDestination));
     else for (const rules of [from, to]) rules.push(invalidRule(label, `invalid label ${label}`));
   }
-  return { from: from.sort(narrowestFirst), to: to.sort(narrowestFirst), audit: labels[POLICY_MODE_LABEL] === "audit" };
+  const proxied = domainLabels(labels).map(({ label, port }) => ({
+    label,
+    ports: { protocol: "tcp", first: port, last: port } as const,
+    peers: [`/${HTTPS_PROXY}`],
+    text: HTTPS_PROXY,
+  }));
+  return {
+    from: from.sort(narrowestFirst),
+    to: to.sort(narrowestFirst),
+    audit: labels[POLICY_MODE_LABEL] === "audit",
+    ...(proxied.length > 0 && { proxied }),
+  };
 }
 
 /** The directions that labels restricted `before` a change, and no longer do. Audit mode restricts nothing. */

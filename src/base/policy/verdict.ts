@@ -8,11 +8,12 @@ import { ANY_CALLER, callersMatching, serviceWorkload, type Workload, workloadNa
 import {
   formatPorts,
   isDenyNetwork,
-  parsePolicy,
   POLICY_DEFAULT_LABEL,
   type Policy,
   type PolicyProtocol,
   type PolicyRule,
+  parsePolicy,
+  policyOn,
 } from "./labels.ts";
 
 type Labels = Readonly<Record<string, string>>;
@@ -66,7 +67,8 @@ export interface PolicyVerdict {
 export const judge = (call: OverlayCall | OutsideCall): PolicyVerdict =>
   "callee" in call ? judgeOverlay(call) : judgeOutside(call);
 
-function judgeOverlay({ caller, callee, network, port }: OverlayCall): PolicyVerdict {
+function judgeOverlay({ caller, callee: { workload, policy }, network, port }: OverlayCall): PolicyVerdict {
+  const callee = { workload, policy: policyOn(policy, network.labels) };
   const name = workloadName(callee.workload);
   if (callee.policy.from.length > 0) {
     const callers = [ANY_CALLER, ...(caller ? callersMatching(caller) : [])];

@@ -14,6 +14,7 @@ import { readVerdicts, type WaitFlags, waitForRelease } from "../wait.ts";
 import { DockerClients } from "./clients.ts";
 import { type ComposeFlags, inspectClientFile, type LoadedProject, loadProject } from "./compose.ts";
 import { readDataWarnings } from "./data-warnings.ts";
+import { printDomains } from "./domains.ts";
 import { ProjectImages } from "./images.ts";
 import { describeServiceImage, findManagerImage } from "./manager-images.ts";
 import { servicesReplacedAnyway } from "./new-defaults.ts";
@@ -125,6 +126,7 @@ export async function deployProject(target: EngineAddress, flags: DeployFlags): 
   }
   await images.builds.removeUnusedTags(name);
   for (const service of services) await printAddresses(target, service, swarm);
+  await printDomains(target, stack, services);
   if (running.services.length === 0) writeStdout(FIRST_DEPLOY_HINT);
 }
 

@@ -11,6 +11,7 @@ import { parseIfMatching } from "../../base/untrusted-schema.ts";
 import type { EngineContext } from "../../engine/context.ts";
 import { NodeFailure, queryNode, queryNodes } from "../../engine/swarm/node-query.ts";
 import { validityOf } from "../../swarm/ca/certificates.ts";
+import { httpsStatus } from "../../swarm/https/status.ts";
 import type { ControlApi, SwarmNode } from "../../swarm/types.ts";
 import { alertFindings } from "../health/alert-findings.ts";
 import { dataPathPortOf, ownSubject } from "../health/blocked-paths.ts";
@@ -64,7 +65,7 @@ export async function collectFacts(
     dataPathPort: dataPathPortOf(ctx),
     checked: [own, ...others.filter((node) => "facts" in node)],
     unchecked: others.filter((node) => "reason" in node),
-    swarm: control && swarmFacts(control),
+    swarm: control && { ...swarmFacts(control), https: httpsStatus(control, clock.now()) },
     manager,
   };
 }

@@ -6,6 +6,7 @@ import * as z from "zod";
 import type { Network, Node, Service, Task, VolumeMove, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
 import type { NodeFailure } from "../../engine/swarm/node-query.ts";
 import { nestedVolumeList, writtenAnonymousVolume } from "../../swarm/calls/check-calls.ts";
+import type { HttpsStatus } from "../../swarm/https/types.ts";
 import type { FindingSubject } from "../health/findings.ts";
 import type { CheckName, Finding } from "../health/types.ts";
 import type { DoctorReport } from "./types.ts";
@@ -170,6 +171,7 @@ export interface SwarmFacts {
   readonly moves?: readonly VolumeMove[];
   readonly pins?: readonly VolumePin[];
   readonly undeliveredAlerts?: readonly Finding[];
+  readonly https?: HttpsStatus;
   readonly rootExpiresAt: number | undefined;
   /** The validity of the certificates that the managers issued last, by node. */
   readonly certificates: ReadonlyMap<string, { readonly notBefore: number; readonly notAfter: number }>;

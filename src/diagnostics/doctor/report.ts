@@ -3,6 +3,7 @@ import { shown } from "../../base/text.ts";
 import { worstLevel } from "../health/cause-order.ts";
 import { copyFindings } from "../health/copy-findings.ts";
 import { distinctFindings, hostFindings } from "../health/findings.ts";
+import { httpsFindings } from "../health/https-findings.ts";
 import { doctorKinds } from "../health/kinds.ts";
 import { type SwarmSnapshot, serviceStates, storeFindings, swarmFindings } from "../health/swarm-findings.ts";
 import type { CheckName, Finding } from "../health/types.ts";
@@ -75,6 +76,7 @@ function trackedState({ checked, swarm, manager, at }: DoctorFacts): { tracked: 
     ...swarmFindings(snapshot, services),
     ...copyFindings(swarm.nodes, swarm.pins ?? []),
     ...(swarm.undeliveredAlerts ?? []),
+    ...(swarm.https ? httpsFindings(swarm.https) : []),
     ...ofStore,
   ];
   return { tracked, counts: countServices(services) };

@@ -5,6 +5,7 @@
  * direction (`from` or `to`) that was not recorded stay unchanged.
  */
 import { parseIp } from "../../base/net/address.ts";
+import { HTTPS_PROXY } from "../../base/net/https-labels.ts";
 import { parseDestination } from "../../base/policy/destinations.ts";
 import { type Flow, type FlowReport, hasPorts, isWorkload, partyName, portName } from "../../base/policy/flows.ts";
 import { absoluteCaller, callerOf, relativeCaller } from "../../base/policy/identity.ts";
@@ -89,6 +90,8 @@ const peerOf = (direction: Direction, flow: Flow) => (direction === "from" ? flo
 function flowsOf(service: string, direction: Direction, { flows }: FlowReport): Flow[] {
   const own = flows.filter((flow) => {
     const party = direction === "from" ? flow.callee : flow.caller;
+    // `from` labels do not apply on the HTTPS proxy's network.
+    if (flow.network === HTTPS_PROXY) return false;
     if (flow.verdict === "dropped" && isWorkload(flow.caller)) return false;
     // "others" merges the parties beyond the log's limit, so it may include this service.
     const isIt = (party.kind === "service" && party.name === service) || party.kind === "others";

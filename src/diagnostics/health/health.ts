@@ -2,6 +2,7 @@
  * The one list of current problems that `docker info`, `skein show`, `skein watch`, the metrics and the console show.
  */
 import type { EngineContext } from "../../engine/context.ts";
+import { httpsStatus } from "../../swarm/https/status.ts";
 import { isLost } from "../../swarm/manager/tasks.ts";
 import { controlIfAny } from "../../swarm/optional-control.ts";
 import type { ServiceState } from "../rows/rows.ts";
@@ -10,6 +11,7 @@ import { blockedPathFindings, ownSubject } from "./blocked-paths.ts";
 import { copyFindings } from "./copy-findings.ts";
 import { distinctFindings, hostFindings } from "./findings.ts";
 import { gossipDeadText } from "./host-problems.ts";
+import { httpsFindings } from "./https-findings.ts";
 import { serviceStates, storeFindings, swarmFindings } from "./swarm-findings.ts";
 import type { Finding, HostProblem } from "./types.ts";
 
@@ -36,6 +38,7 @@ export function currentFindings(
     ...(control ? swarmFindings(control, services ?? serviceStates(control, control.cluster(), ctx.clock.now())) : []),
     ...(control ? copyFindings(control.nodes(), control.cluster().volumePins) : []),
     ...(control ? alertFindings(control) : []),
+    ...(control ? httpsFindings(httpsStatus(control, ctx.clock.now())) : []),
     ...storeFindings(control?.warnings() ?? []),
   ]);
 }

@@ -163,6 +163,38 @@ export const trackedKinds = {
   ),
   "job-manager-outdated": kind("versions", "bad", "Upgrade Skein on it, or run `docker node demote {name}`."),
   "pin-manager-outdated": kind("versions", "bad", "Upgrade Skein on it, or run `docker node demote {name}`."),
+  "https-manager-outdated": kind("versions", "bad", "Upgrade Skein on it, or run `docker node demote {name}`."),
+  "https-dns": kind(
+    "certificates",
+    "warn",
+    "Point all A and AAAA records of {domain} to the swarm, and allow TCP ports 80 and 443. The certificate follows within two minutes.",
+  ),
+  "https-order": kind(
+    "certificates",
+    "bad",
+    "Check that the leader reaches the CA, and that the CA reaches port 80 of {domain}. `skein https ls` shows the next attempt.",
+  ),
+  "https-overdue": kind(
+    "certificates",
+    "bad",
+    "Check that a proxy runs, that the leader reaches the CA, and that the CA reaches port 80 of {domain}. See `skein https ls`.",
+  ),
+  "https-own-certificate": kind(
+    "certificates",
+    "bad",
+    "Create a secret with a valid chain and key for {domain}, and name it in the label `skein.https.certificate`.",
+  ),
+  "https-duplicate": kind("services", "warn", "Remove {domain} from the labels of one of the two services."),
+  "https-proxy-missing": kind(
+    "services",
+    "bad",
+    "Run `skein https enable`, or `skein https disable` if that is intended.",
+  ),
+  "https-proxy-outdated": kind(
+    "services",
+    "bad",
+    "See `docker service logs skein-https`. `docker service update --force skein-https` replaces the proxies.",
+  ),
   "policy-unenforced": kind(
     "services",
     "warn",
@@ -343,11 +375,20 @@ export const doctorKinds = {
   "clock-skew": kind("clocks", "bad", "Synchronize the clocks, for example with `timedatectl set-ntp true`."),
   "versions-mixed": kind("versions", "warn", "Upgrade the nodes to one version, one at a time and workers first."),
   "policy-caller": kind("services", "warn", "Correct the label, or deploy that service."),
-  "listener-address": kind("listeners", "bad", "Make the program listen on 0.0.0.0."),
+  "listener-address": kind(
+    "listeners",
+    "bad",
+    "Make the program listen on 0.0.0.0; for Next.js, set HOSTNAME=0.0.0.0.",
+  ),
   "listener-missing": kind(
     "listeners",
     "bad",
     "Publish the port on which the program listens, or make it listen on the target port.",
+  ),
+  "port-hides-program": kind(
+    "listeners",
+    "warn",
+    "Publish another port, or stop that program. The label `skein.publish.address` keeps a service's ports off some addresses.",
   ),
   "volume-left": kind("volumes", "warn", "Constrain the service to the node that has the data, or copy the data over."),
   "volume-start-warning": kind(
@@ -358,7 +399,7 @@ export const doctorKinds = {
   "volume-unpinned": kind(
     "volumes",
     "warn",
-    "Run `skein service pin {name}`, or set the label `skein.placement.stay` in its stack file.",
+    "Run `skein service pin {name}`, or set the label `skein.placement.stay` in its stack file. If the data may be left behind, set that label to `false`.",
   ),
   "volume-nested": kind(
     "volumes",

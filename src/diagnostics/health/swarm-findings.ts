@@ -82,6 +82,10 @@ export function swarmFindings(swarm: SwarmSnapshot, services: readonly ServiceSt
       const what = hazardWithout("service-pin", swarm.services());
       return what ? finding("pin-manager-outdated", subjectOf(node), { what, key: "pin" }) : [];
     }),
+    ...managersLacking(nodes, "https").flatMap((node) => {
+      const what = hazardWithout("https", swarm.services());
+      return what ? finding("https-manager-outdated", subjectOf(node), { what, key: "https" }) : [];
+    }),
     // This covers both features, because a manager without `job-schedule` also lacks `schedule-steps`.
     ...managersLacking(nodes, "schedule-steps").flatMap((node) => {
       const what = hazardWithout(

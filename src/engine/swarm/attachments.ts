@@ -3,6 +3,7 @@ import type { NetworkAttachment, Task } from "#proto/docker/swarmkit/objects_pb.
 import { type PortConfig, PortConfig_Protocol, PortConfig_PublishMode } from "#proto/docker/swarmkit/types_pb.js";
 import { formatIp, lastOf, parseCidr } from "../../base/net/address.ts";
 import { invalid } from "../../base/errors.ts";
+import { isProxyNetwork } from "../../base/net/https-labels.ts";
 import { type PublishOptions, publishOptions } from "../../base/net/publish-labels.ts";
 import { serviceWorkload } from "../../base/policy/identity.ts";
 import { liveLabels, labelValue } from "../../base/labels/values.ts";
@@ -27,6 +28,9 @@ export const taskPolicy = ({ serviceAnnotations: service }: Task): TaskPolicy =>
   return { service: name, stack, labels: liveLabels(service?.labels) };
 };
 
+/** A name of its own, so that joining the HTTPS proxy's network renumbers none of the task's other interfaces. */
+const proxyInterface = { "com.docker.network.endpoint.ifname": "https0" };
+
 const plain = (cidr: string): string => cidr.split("/")[0] ?? "";
 
 /** The task's IPv4 addresses outside ingress, and their broadcast addresses. See `ServiceBinding.localAddresses`. */
@@ -49,7 +53,7 @@ function bindingOf(task: Task, attachment: NetworkAttachment, networkId: string,
     id: task.serviceId,
     name: task.serviceAnnotations?.name ?? "",
     vip: plain(vip),
-    aliases: [...attachment.aliases],
+    aliases: isProxyNetwork(attachment.network?.spec?.annotations?.labels) ? [] : [...attachment.aliases],
     ingressPorts: ports
       .filter((port) => port.publishMode === PortConfig_PublishMode.INGRESS)
       .map((port) => ({
@@ -72,6 +76,7 @@ function bindingOf(task: Task, attachment: NetworkAttachment, networkId: string,
 export function taskAttachments(task: Task, loadBalancers: ReadonlyMap<string, string>): TaskAttachment[] {
   const own: TaskAttachment[] = [];
   const ingress: TaskAttachment[] = [];
+  const proxy: TaskAttachment[] = [];
   const seen = new Set<string>();
   for (const attachment of task.networks) {
     const { network } = attachment;
@@ -84,7 +89,8 @@ export function taskAttachments(task: Task, loadBalancers: ReadonlyMap<string, s
     const ipv6 = addresses.find((address) => address.includes(":"));
     const lbAddress = loadBalancers.get(network.id);
     const onIngress = isIngress(network);
-    (onIngress ? ingress : own).push({
+    const onProxyNetwork = isProxyNetwork(spec.labels);
+    (onIngress ? ingress : onProxyNetwork ? proxy : own).push({
       network: spec,
       ...(lbAddress !== undefined && { lbAddress }),
       request: {
@@ -92,13 +98,13 @@ export function taskAttachments(task: Task, loadBalancers: ReadonlyMap<string, s
         aliases: [],
         ...(ipv4 !== undefined && { ipv4 }),
         ...(ipv6 !== undefined && { ipv6 }),
-        driverOptions: { ...attachment.driverAttachmentOpts },
+        driverOptions: { ...(onProxyNetwork && proxyInterface), ...attachment.driverAttachmentOpts },
         ...(task.serviceId !== "" && { service: bindingOf(task, attachment, network.id, onIngress) }),
       },
     });
   }
-  if (predefinedNetwork(task) === "host") refuseOthers(own, ingress);
-  return [...own, ...ingress];
+  if (predefinedNetwork(task) === "host") refuseOthers([...own, ...proxy], ingress);
+  return [...own, ...ingress, ...proxy];
 }
 
 /** Rejects other networks in addition to the host network. Docker has a different message for ingress. */

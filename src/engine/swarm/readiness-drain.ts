@@ -12,6 +12,7 @@ import {
   PortConfig_PublishMode,
   PortConfigSchema,
 } from "#proto/docker/swarmkit/types_pb.js";
+import { domainLabels } from "../../base/net/https-labels.ts";
 import { type Clock, sleep } from "../../base/time/clock.ts";
 import { messageOf, SkeinError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
@@ -155,7 +156,7 @@ async function drain(
   }
 }
 
-/** Waits until the task listens on its published TCP ports. The wait is bounded, because it may never listen. */
+/** Waits until the task listens on its published TCP ports and those of its domains, but not for ever. */
 async function listening(
   { clock, network, log }: TrafficHost,
   task: Task,
@@ -165,7 +166,8 @@ async function listening(
 ): Promise<void> {
   const ports = (task.endpoint?.ports ?? [])
     .filter(({ protocol, targetPort }) => protocol === PortConfig_Protocol.TCP && targetPort > 0)
-    .map(({ targetPort }) => targetPort);
+    .map(({ targetPort }) => targetPort)
+    .concat(domainLabels(task.serviceAnnotations?.labels).map(({ port }) => port));
   if (ports.length === 0) return;
   const until = clock.steady() + LISTEN_TIMEOUT_MS;
   try {

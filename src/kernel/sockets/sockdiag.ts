@@ -206,24 +206,35 @@ export const hasUdpServer = (ns: NetNs): boolean =>
   unconnectedUdp(ns).some(({ family, address }) => !isLocal(family, address));
 
 /** Lists the unconnected UDP sockets from /proc, because sock_diag for UDP is a separate kernel module. */
-function unconnectedUdp(ns: NetNs): { family: number; address: Buffer; port: number }[] {
+function unconnectedUdp(ns: NetNs): { family: number; address: Buffer; port: number; inode: number }[] {
   const tables = ns.run(() => ["udp", "udp6"].map((name) => readFileIfAny(`/proc/thread-self/net/${name}`) ?? ""));
-  return [...tables.join("").matchAll(/^ *\d+: ([0-9A-F]+):([0-9A-F]{4}) 0+:0000 /gm)].map(
-    ([, hex = "", port = ""]) => {
+  return [...tables.join("").matchAll(/^ *\d+: ([0-9A-F]+):([0-9A-F]{4}) 0+:0000 (?:(?: *\S+ ){6} *(\d+))?/gm)].map(
+    ([, hex = "", port = "", inode = ""]) => {
       const address = Buffer.from(hex, "hex");
       // Printed as 32-bit words in host byte order.
       if (endianness() === "LE") address.swap32();
-      return { family: address.length === 4 ? AF_INET : AF_INET6, address, port: Number.parseInt(port, 16) };
+      return {
+        family: address.length === 4 ? AF_INET : AF_INET6,
+        address,
+        port: Number.parseInt(port, 16),
+        inode: Number(inode),
+      };
     },
   );
 }
 
 /** The listening TCP or unconnected UDP sockets of `ns`. A wildcard address is "0.0.0.0" or "::". */
 export function boundSockets(ns: NetNs, protocol: "tcp" | "udp"): { address: string; port: number }[] {
-  if (protocol === "udp") {
-    return unconnectedUdp(ns).map(({ family, address, port }) => ({ address: addressAt(family, address, 0), port }));
-  }
-  return acceptQueues(ns).map(({ address, port }) => ({ address, port }));
+  return socketsWithInodes(ns, protocol).map(({ address, port }) => ({ address, port }));
+}
+
+/** Like `boundSockets`, with the inodes by which their processes can be found. */
+export function socketsWithInodes(ns: NetNs, protocol: "tcp" | "udp"): Omit<AcceptQueue, "waiting">[] {
+  if (protocol === "tcp") return acceptQueues(ns);
+  return unconnectedUdp(ns).map(({ family, address, ...rest }) => ({
+    ...rest,
+    address: addressAt(family, address, 0),
+  }));
 }
 
 export interface AcceptQueue {

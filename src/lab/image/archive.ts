@@ -17,6 +17,7 @@ export interface ImageRecipe {
     Cmd: string[];
     Entrypoint?: string[];
     StopSignal?: string;
+    User?: string;
     Env?: string[];
     ExposedPorts?: Record<string, object>;
     WorkingDir?: string;

@@ -6,12 +6,14 @@
 import { resolve } from "node:path";
 import { isDeepStrictEqual } from "node:util";
 import { contains, isLoopback, parseCidr, parseIp, plainIp } from "../../base/net/address.ts";
+import { isProxyNetwork } from "../../base/net/https-labels.ts";
 import { readFileIfAny } from "../../base/storage/file.ts";
 import { hasKernelFeature } from "../../kernel/feature.ts";
 import type { Core } from "../core.ts";
 import type { GossipCluster } from "../discovery/cluster.ts";
 import { gatewayOf } from "../plan/inputs.ts";
 import { hasEgressRules, sandboxSubject } from "../policy/members.ts";
+import type { NetworkSpec } from "../types.ts";
 import { DnsForwarder } from "./resolver/forwarder.ts";
 import { closeSockets, openSockets } from "./resolver/resolver.ts";
 import { RESOLVER_ADDRESS } from "./resolver/nft-redirect.ts";
@@ -36,6 +38,9 @@ function placesOf(address: string): Upstream["from"][] {
   if (address === RESOLVER_ADDRESS) return ["host"];
   return isLoopback(address) ? ["sandbox", "host"] : ["sandbox"];
 }
+
+/** The networks of the routing mesh and of the HTTPS proxy only bring clients in. They add no names, and no own address. */
+const hasNames = (spec: NetworkSpec | undefined): boolean => !spec?.ingress && !isProxyNetwork(spec?.labels);
 
 const noServicePorts: DesiredDns["servicePorts"] = [];
 
@@ -169,7 +174,13 @@ export class SandboxDns {
       sandbox.kind === "container" &&
       sandbox.endpoints.some(({ networkId, role, ifName }) => {
         const spec = this.#core.networks.get(networkId)?.spec;
-        return role === "user" && ifName !== "" && spec !== undefined && spec.name !== "bridge";
+        return (
+          role === "user" &&
+          ifName !== "" &&
+          spec !== undefined &&
+          spec.name !== "bridge" &&
+          !isProxyNetwork(spec.labels)
+        );
       })
     );
   }
@@ -221,7 +232,7 @@ export class SandboxDns {
     const { networks } = this.#core;
     const seen = endpoints.filter(({ networkId, role }) => {
       const spec = networks.get(networkId)?.spec;
-      return role === "user" && spec !== undefined && spec.name !== "bridge" && !spec.ingress;
+      return role === "user" && spec !== undefined && spec.name !== "bridge" && hasNames(spec);
     });
     return inSearchOrder(seen, networks).map(({ networkId, links }) => ({ id: networkId, links }));
   }
@@ -325,7 +336,7 @@ export class SandboxDns {
   files(sandbox: SandboxState): { hosts: string; resolvConf: string } {
     const { networks } = this.#core;
     const { request, endpoints } = sandbox;
-    const shown = endpoints.filter(({ networkId, role }) => role === "user" && !networks.get(networkId)?.spec.ingress);
+    const shown = endpoints.filter(({ networkId, role }) => role === "user" && hasNames(networks.get(networkId)?.spec));
     const loopback6 = requestedLoopback6(request.sysctls);
     const wantsIpv6 = loopback6 ?? endpoints.some(({ ipv6 }) => ipv6 !== "");
     const bridge = networks.named("bridge")[0];

@@ -3,6 +3,7 @@
  */
 import { plainIp, isLoopback } from "../../base/net/address.ts";
 import { hostOfAddress } from "../../base/net/host-port.ts";
+import { domainLabels, HTTPS_PROXY, isProxyNetwork } from "../../base/net/https-labels.ts";
 import { lacksRoute } from "../../base/net/route-probe.ts";
 import { GOSSIP_PORT, probePort } from "../../base/net/tcp-probe.ts";
 import type { Gossip } from "../../gossip/types.ts";
@@ -49,7 +50,7 @@ type Bound = { readonly address: string; readonly port: number };
  * Lists a sandbox's published ports. `at` is the only address at which a port's traffic arrives, or "" if that is
  * unknown.
  */
-function portsOf({ ports, endpoints }: SandboxState) {
+function portsOf({ ports, endpoints, policy }: SandboxState, proxyNetworkId: string | undefined) {
   const onHost = ports.map(({ protocol, hostPort, containerPort }) => ({
     protocol,
     published: hostPort,
@@ -64,12 +65,27 @@ function portsOf({ ports, endpoints }: SandboxState) {
       at: plainIp(ipv4),
     })),
   );
-  return [...new Map([...onHost, ...onMesh].map((port) => [`${port.published}/${port.protocol}`, port])).values()];
+  const proxied = endpoints
+    .filter(({ networkId }) => networkId === proxyNetworkId)
+    .flatMap(({ ipv4 }) =>
+      domainLabels(policy?.labels).map(({ port }) => ({
+        protocol: "tcp" as const,
+        published: 443,
+        target: port,
+        at: plainIp(ipv4),
+      })),
+    );
+  const published = new Map([...onHost, ...onMesh].map((port) => [`${port.published}/${port.protocol}`, port]));
+  return [...published.values(), ...proxied];
 }
 
 /** Compares a sandbox's published ports with its sockets. SCTP is not checked. Pure. */
-export function compareListeners(sandbox: SandboxState, bound: (protocol: "tcp" | "udp") => Bound[]): PortListeners[] {
-  return [...Map.groupBy(portsOf(sandbox), ({ protocol }) => protocol)].flatMap(([protocol, ports]) => {
+export function compareListeners(
+  sandbox: SandboxState,
+  bound: (protocol: "tcp" | "udp") => Bound[],
+  proxyNetworkId?: string,
+): PortListeners[] {
+  return [...Map.groupBy(portsOf(sandbox, proxyNetworkId), ({ protocol }) => protocol)].flatMap(([protocol, ports]) => {
     if (protocol === "sctp") return [];
     const sockets = bound(protocol)
       .map(({ address, port }) => ({ address: address.replace(/^::ffff:/, ""), port }))
@@ -88,10 +104,13 @@ export function compareListeners(sandbox: SandboxState, bound: (protocol: "tcp" 
  * Compares the published ports of all containers with their sockets, except for tasks that are starting or draining.
  */
 export function listeners(core: Core): PortListeners[] {
+  const proxyNetwork = core.networks.named(HTTPS_PROXY).find(({ spec }) => isProxyNetwork(spec.labels));
   return [...core.sandboxes.values()].flatMap((sandbox) => {
     const ns = sandbox.kind === "container" && core.namespaces.find(sandboxKey(sandbox.id))?.ns;
     const isInService = sandbox.activity === "active" || sandbox.endpoints.every(({ service }) => !service);
-    return ns && isInService ? compareListeners(sandbox, (protocol) => boundSockets(ns, protocol)) : [];
+    return ns && isInService
+      ? compareListeners(sandbox, (protocol) => boundSockets(ns, protocol), proxyNetwork?.spec.id)
+      : [];
   });
 }
 

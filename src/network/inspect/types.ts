@@ -25,6 +25,8 @@ export interface NetworkView {
   /** Probes the gossip ports of a bounded number of hosts. `managers` lists the managers as "host:port". */
   readonly gossipPorts: (managers: readonly string[]) => Promise<GossipPorts>;
   readonly listeners: () => PortListeners[];
+  /** The sockets of the host's programs that these ports hide, or would hide if they were published. */
+  readonly hostListeners: (ports: readonly Pick<PortInfo, "protocol" | "port" | "addresses">[]) => HostListener[];
   readonly resolvers: () => Promise<ResolverCheck>;
 }
 
@@ -38,6 +40,14 @@ export interface GossipPorts {
     readonly udp?: boolean;
     readonly noRoute?: boolean;
   }[];
+}
+
+export interface HostListener {
+  readonly protocol: "tcp" | "udp";
+  readonly address: string;
+  readonly port: number;
+  /** Such as "the program nginx (PID 812)". */
+  readonly program: string;
 }
 
 /** A container's published ports of one protocol, compared with its sockets. */

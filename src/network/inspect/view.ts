@@ -19,6 +19,7 @@ import type { PathMtus } from "../maintenance/path-mtu-probe.ts";
 import type { Repairs } from "../maintenance/repairs.ts";
 import { countedBy, sendersIn } from "../datapath/encryption-stats.ts";
 import { gossipView } from "./gossip.ts";
+import { hostListeners } from "./host-listeners.ts";
 import { backendCounts } from "./metrics.ts";
 import { compareAddresses, linkInfos, localEndpoints, remoteEndpoints } from "./overlay.ts";
 import { checkResolvers, gossipPorts, listeners } from "./probes.ts";
@@ -118,6 +119,8 @@ export class View implements NetworkView {
   readonly gossipPorts = (managers: readonly string[]) => gossipPorts(this.#parts.cluster.gossip, managers);
 
   readonly listeners = () => listeners(this.#parts.core);
+
+  readonly hostListeners: NetworkView["hostListeners"] = hostListeners;
 
   readonly resolvers = () => checkResolvers(this.#parts.core, this.#parts.names);
 

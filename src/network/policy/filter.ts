@@ -5,6 +5,7 @@
  */
 import { memoizeLast } from "../../base/collections/memo.ts";
 import { ANY_CALLER, workloadName } from "../../base/policy/identity.ts";
+import { policyOn } from "../../base/policy/labels.ts";
 import type { PolicySubject } from "../../base/policy/verdict.ts";
 import type { Attached } from "../plan/inputs.ts";
 import {
@@ -39,7 +40,9 @@ const verdicts = verdictChains("ingress");
 const hooked = (family: TrackingFamily, rules: readonly string[]): TablePart =>
   baseChain("frames", "filter", family === "bridge" ? "prerouting" : "forward", FILTER, rules);
 
-const chainOf = memoizeLast(({ workload, policy }: PolicySubject, network: NetworkState, firstEphemeral: number) => {
+const chainOf = memoizeLast((subject: PolicySubject, network: NetworkState, firstEphemeral: number) => {
+  const { workload } = subject;
+  const policy = policyOn(subject.policy, network.spec.labels);
   const subnets = ipFamilies.flatMap((ipFamily) =>
     subnetIn(network, ipFamily.family).map((subnet) => ({ ...ipFamily, subnet })),
   );
@@ -87,7 +90,9 @@ export function filterTable(
     rules: chainOf(sandboxSubject(sandbox), network, ephemeralPorts(sandbox).first),
   }));
   const callers = new Set(
-    judged.flatMap(({ sandbox }) => sandboxSubject(sandbox).policy.from.flatMap(({ peers }) => peers)),
+    judged.flatMap(({ sandbox }) =>
+      policyOn(sandboxSubject(sandbox).policy, network.spec.labels).from.flatMap(({ peers }) => peers),
+    ),
   );
   callers.delete(ANY_CALLER);
   return tableOf(family, TABLE, [

@@ -7,7 +7,7 @@
  */
 import { memoize } from "../../base/collections/memo.ts";
 import type { Workload } from "../../base/policy/identity.ts";
-import { isDenyNetwork, parsePolicy } from "../../base/policy/labels.ts";
+import { isDenyNetwork, parsePolicy, policyOn } from "../../base/policy/labels.ts";
 import type { PolicySubject } from "../../base/policy/verdict.ts";
 import type { NetworkState, SandboxState } from "../state.ts";
 import type { SandboxPolicy } from "../types.ts";
@@ -35,7 +35,7 @@ export const isJudged = (sandbox: SandboxState, { spec }: NetworkState): boolean
 
 /** Whether some connections to the sandbox over this network are refused. */
 export const isClosed = (sandbox: SandboxState, network: NetworkState): boolean =>
-  isJudged(sandbox, network) && !sandboxSubject(sandbox).policy.audit;
+  isJudged(sandbox, network) && !policyOn(sandboxSubject(sandbox).policy, network.spec.labels).audit;
 
 /** Whether this host must keep its containers from using another's identity on the network. */
 export function needsGuards(

@@ -9,6 +9,9 @@ import type { Handlers } from "../../base/grpc/grpc-server.ts";
 import type { Logger } from "../../base/log.ts";
 import { probeTcp } from "../../base/net/tcp-probe.ts";
 import type { Clock } from "../../base/time/clock.ts";
+import { startHttps } from "../https/leader.ts";
+import { runLego } from "../https/lego.ts";
+import { testDomain } from "../https/outside.ts";
 import { moveNodesOf } from "../volumes/move-nodes.ts";
 import type { DataKeys } from "../store/data-keys.ts";
 import type { ObjectStore } from "../store/store.ts";
@@ -121,6 +124,14 @@ export function startLeaderServices(options: LeaderServicesOptions): LeaderServi
     underFreshKey: (work) => freshKeys.use(work),
   });
   const mover = new VolumeMover(store, nodes, clock, log);
+  const https = startHttps({
+    store,
+    control,
+    caller: nodes.caller,
+    authority: { testDomain, obtain: (request) => runLego(nodeId, request) },
+    clock,
+    log,
+  });
   return {
     control,
     handlers: {
@@ -142,7 +153,7 @@ export function startLeaderServices(options: LeaderServicesOptions): LeaderServi
       },
     },
     close() {
-      for (const loop of [...loops, mover]) loop.close();
+      for (const loop of [...loops, https, mover]) loop.close();
       dispatcher.close();
       broker.close();
       stopWatching();

@@ -4,6 +4,7 @@
  */
 import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { labelRequirements } from "../../base/labels/values.ts";
+import { HTTPS_PROXY, isProxyNetwork } from "../../base/net/https-labels.ts";
 import { hasOpenStep, SCHEDULE_LABEL, scheduleOf } from "../manager/jobs/record.ts";
 import { needsPolicy } from "../policy/specs.ts";
 import { nameOf } from "../status/names.ts";
@@ -98,6 +99,17 @@ export const featureTable = {
     help: "as a manager, honours `skein service pin`",
     managerHazard: (service) =>
       service.pinned ? `ignores skein service pin, and could start ${nameOf(service)} without its data` : undefined,
+  },
+  https: {
+    help: "runs the HTTPS proxy and the services behind it; as a manager, gets and delivers certificates",
+    taskObstacle: ({ networks }) =>
+      networks.some(({ network }) => isProxyNetwork(network?.spec?.annotations?.labels))
+        ? "HTTPS not supported"
+        : undefined,
+    managerHazard: (service) =>
+      nameOf(service) === HTTPS_PROXY
+        ? "would neither configure the HTTPS proxies nor renew their certificates"
+        : undefined,
   },
 } satisfies Record<string, FeatureDefinition>;
 

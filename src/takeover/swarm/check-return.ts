@@ -2,8 +2,10 @@
 import { join } from "node:path";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { messageOf } from "../../base/errors.ts";
+import { HTTPS_PROXY } from "../../base/net/https-labels.ts";
 import { readAssignedTasks } from "../../swarm/agent/task-db.ts";
 import { newTask } from "../../swarm/manager/orchestrator/tasks/task.ts";
+import { nameOf } from "../../swarm/status/names.ts";
 import { runningEtcd } from "../../swarm/store/etcd/supervisor.ts";
 import type { Reader } from "../../swarm/store/memory.ts";
 import { isLiveTask, taskName } from "./convert.ts";
@@ -13,6 +15,7 @@ import { localDataFindings } from "./local-data.ts";
 import { readSkeinNode, skeinMembership } from "./skein-node.ts";
 import {
   exclusiveDevices,
+  httpsUnderDocker,
   jobThatWouldStart,
   lostAlerts,
   pinByCommand,
@@ -71,8 +74,10 @@ export function swarmReturnFindings(objects: Reader, ownId: string): TakeoverFin
   const held = objects.all("task").filter((task) => task.desiredState === TaskState.READY && task.waitReason);
   return [
     ...swarmHealth(objects, ownId, members),
+    ...httpsUnderDocker(objects),
     ...objects.all("network").flatMap((network) => skeinOnlyInNetwork(network)),
     ...objects.all("service").flatMap((service) => {
+      if (nameOf(service) === HTTPS_PROXY) return [];
       const slot = { service, slot: 1n, nodeId: "", desiredState: TaskState.RUNNING };
       return [...skeinOnlyInTask(newTask(slot, [], { cluster, wall: 0 })), ...jobThatWouldStart(service, objects)];
     }),

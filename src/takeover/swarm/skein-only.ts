@@ -3,7 +3,10 @@ import type { Network, Service, Task } from "#proto/docker/swarmkit/objects_pb.j
 import { isCdiDevice, isDevicePath } from "../../base/device-name.ts";
 import { findLabel } from "../../base/labels/table.ts";
 import { labelFeatures } from "../../base/labels/values.ts";
+import { domainsOf, HTTPS_PROXY } from "../../base/net/https-labels.ts";
+import { shown } from "../../base/text.ts";
 import { RECEIVER_PREFIX } from "../../swarm/alert-records.ts";
+import { httpsSettings } from "../../swarm/https/records.ts";
 import { networkDualStack } from "../../swarm/manager/allocator/ipv6.ts";
 import { placesToFill } from "../../swarm/manager/jobs/outcome.ts";
 import { isOfCurrentRun, recordOf, scheduleOf } from "../../swarm/manager/jobs/record.ts";
@@ -70,6 +73,17 @@ export function lostAlerts(objects: Reader): TakeoverFinding[] {
   return [
     warn("swarm", "Docker sends no alerts or heartbeats, and their receivers are deleted", "use another monitor"),
   ];
+}
+
+export function httpsUnderDocker(objects: Reader): TakeoverFinding[] {
+  if (objects.byName("service", HTTPS_PROXY)) {
+    const domains = objects.all("service").flatMap(({ spec }) => domainsOf(spec?.annotations?.labels));
+    const problem = `Docker would neither configure this proxy nor renew certificates, so HTTPS would stop working${domains.length > 0 ? ` for ${shown(domains)}` : ""}`;
+    const remedy = "run `skein https disable`, and serve the domains with another proxy, such as Traefik";
+    return [refuse(`service ${HTTPS_PROXY}`, problem, remedy)];
+  }
+  if (!httpsSettings({ internalSecrets: (prefix) => internalSecrets(objects, prefix) })) return [];
+  return [warn("swarm", "Docker does not get the certificates and the account of `skein https`", "none is needed")];
 }
 
 export function pinByCommand(service: Service): TakeoverFinding[] {

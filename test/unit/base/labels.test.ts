@@ -25,13 +25,19 @@ const samples = {
   "image record": "5d1c0e7a9b42 2026-01-31T12:00:00Z",
   devices: "/dev/fuse",
   addresses: "::1",
+  domains: "shop.example.com",
+  secret: "shop-tls",
   callers: "api",
   destinations: "internet",
 };
 const sampleOf = ({ value }: KnownLabel) => (typeof value === "string" ? samples[value] : (value.at(-1) as string));
 /** Each label as users write it, with a value that is not its default. */
 const written = knownLabels.flatMap((known) =>
-  [...new Set(["", "80.", "53/udp."].map((port) => known.name.replace("[PORT.]", port)))].map((label) => ({
+  [
+    ...new Set(
+      (known.value === "domains" ? ["80."] : ["", "80.", "53/udp."]).map((port) => known.name.replace("[PORT.]", port)),
+    ),
+  ].map((label) => ({
     known,
     label,
     value: sampleOf(known),

@@ -77,6 +77,34 @@ function running(labels: object, spec: object = {}): Circumstances {
   return { swarm: { services: [deployedService({ Spec }, "")] } };
 }
 
+test("a service with a domain joins the proxy's network, and conflicts are found before any change", () => {
+  const labels = { "skein.https.80.domains": "a.example.com" };
+  const app = { networks: { default: null }, deploy: { labels } };
+  const proxyNetwork = {
+    Name: "skein-https",
+    Scope: "swarm",
+    Internal: true,
+    Labels: { "skein.https.network": "true" },
+  };
+  const swarm = { swarmId: "swarm", networks: [proxyNetwork] };
+  const { services, networks, problems } = translate({ app, db: { networks: { default: null } } }, { swarm });
+  assert.deepEqual(
+    [Object.keys(services.app.networks), Object.keys(services.db.networks)],
+    [["default", "skein-https"], ["default"]],
+  );
+  assert.deepEqual([networks["skein-https"], problems], [{ name: "skein-https", external: true }, ""]);
+  assert.match(translate({ app }, { swarm: { swarmId: "swarm" } }).problems, /first run: skein https enable/);
+  assert.match(translate({ app, copy: app }, { swarm }).problems, /a\.example\.com is also the domain of app/);
+  const owner = (stack: string) => [
+    deployedService({ Spec: { Name: `${stack}_web`, Labels: { ...labels, "com.docker.stack.namespace": stack } } }, ""),
+  ];
+  assert.match(
+    translate({ app }, { swarm: { ...swarm, services: owner("blog") } }).problems,
+    /in use by service blog_web/,
+  );
+  assert.equal(translate({ app }, { swarm: { ...swarm, services: owner("shop") } }).problems, "");
+});
+
 test("all refusals are reported together, and --ignore drops only the key that it names", () => {
   const app = { cpuset: "0", privileged: false, security_opt: ["apparmor:own"], "x-own": 1, develop: {} };
   const services = { app, db_: { novel: 1, networks: { default: { ipv4_address: "10.0.0.2" } } } };

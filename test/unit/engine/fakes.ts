@@ -363,6 +363,7 @@ export function fakeNetwork(): NetworkController & { readonly sandboxes: Map<str
       ports: () => [],
       gossipPorts: async () => ({ members: 0, peers: [] }),
       listeners: () => [],
+      hostListeners: () => [],
       resolvers: async () => ({ asked: 0, silent: [] }),
     },
     [Symbol.asyncDispose]: async () => {},

@@ -5,6 +5,7 @@ import { keepFilePermissions, translateContents } from "./contents.ts";
 import type { ServiceDraft, StackDraft } from "./draft.ts";
 import type { DeployFindings } from "./findings.ts";
 import { adoptHostnames } from "./host-names.ts";
+import { translateDomains } from "./https.ts";
 import { translateImage } from "./images.ts";
 import { DEPLOY_NODE_LABEL, deployedState, swarmServiceName, type TranslationInputs } from "./inputs.ts";
 import { keyRules } from "./key-table.ts";
@@ -45,6 +46,7 @@ export function translateProject(inputs: TranslationInputs, findings: DeployFind
     translateContainer(service, stack);
     keepFilePermissions(service, stack);
     translateAttachments(service, stack);
+    translateDomains(service, stack);
     translatePorts(service, stack);
     translateMounts(service, stack);
     translateLifecycle(service, stack);

@@ -16,6 +16,7 @@ import {
 import { type Annotations, DriverSchema } from "#proto/docker/swarmkit/types_pb.js";
 import { notFound } from "../../../base/errors.ts";
 import { swarmId } from "../../../base/id.ts";
+import { certificateUpdateProblem, certificateUsers } from "../../https/validate.ts";
 import type { ObjectOf } from "../../store/objects.ts";
 import type { ObjectStore } from "../../store/store.ts";
 import type { Transaction } from "../../store/transaction.ts";
@@ -93,9 +94,12 @@ export function dependencyApi(store: ObjectStore): Half {
     },
     updateSecret: async (id, version, given) => {
       const spec = canonicalMessage(SecretSpecSchema, given);
-      await store.update((tx) =>
-        update(tx, "secret", atVersion(tx, "secret", id, version), spec, () => newSecret(spec)),
-      );
+      await store.update((tx) => {
+        const stored = atVersion(tx, "secret", id, version);
+        const problem = !hasContent(stored, spec) && certificateUpdateProblem(stored, spec.data, tx);
+        if (problem) throw rpcError("InvalidArgument", problem);
+        update(tx, "secret", stored, spec, () => newSecret(spec));
+      });
       return get("secret", id);
     },
     removeSecret: remove("secret"),
@@ -193,5 +197,7 @@ function usersOf(kind: "secret" | "config", id: string, tx: Transaction): string
   const uses = tx
     .all("service")
     .filter((service) => specsOf(service).some((task) => dependenciesOf(task)[`${kind}s`].includes(id)));
-  return uses.map((service) => service.spec?.annotations?.name ?? service.id);
+  return [...new Set([...uses, ...(kind === "secret" ? certificateUsers(id, tx) : [])])].map(
+    (service) => service.spec?.annotations?.name ?? service.id,
+  );
 }

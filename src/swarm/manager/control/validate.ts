@@ -31,6 +31,7 @@ import {
   type Subnet,
 } from "../../../base/net/address.ts";
 import { type PublishedPortSpec, publishProblem } from "../../../base/net/publish-labels.ts";
+import { httpsProblem, proxyNetworkProblem } from "../../https/validate.ts";
 import { containerOf } from "../../specs/image-pin.ts";
 import { networkPolicyProblem, servicePolicyProblem } from "../../policy/validate.ts";
 import { AFTER_LABEL, cycleThrough } from "../../specs/start-order.ts";
@@ -330,6 +331,8 @@ export function checkService(spec: ServiceSpec, store: Reader, serviceId?: strin
   checkSpecAlone(spec, stored);
   const unenforceable = servicePolicyProblem(spec, store);
   if (unenforceable) throw invalidArgument(unenforceable);
+  const unservable = httpsProblem(spec, store, stored);
+  if (unservable) throw invalidArgument(unservable);
   checkStartOrder(spec, store);
   const misused = scheduleProblem(spec, store, stored) ?? accessProblem(spec, store, stored);
   if (misused) throw invalidArgument(misused);
@@ -355,7 +358,8 @@ export function checkNetwork(spec: NetworkSpec, store: Reader, state: AllocatorS
     );
   }
   if (driver === "overlay") checkOverlayOptions(spec.driverConfig?.options ?? {}, state);
-  const unenforceable = labelProblem("network", spec.annotations?.labels) ?? networkPolicyProblem(spec);
+  const unenforceable =
+    labelProblem("network", spec.annotations?.labels) ?? networkPolicyProblem(spec) ?? proxyNetworkProblem(spec);
   if (unenforceable) throw invalidArgument(unenforceable);
   const encryption = requiredEncryptionOf(spec);
   if (encryption && noCapableNode(encryption, store)) {

@@ -1,0 +1,51 @@
+/** Prints the URLs of a deployed project. Neither DNS nor the CA can fail a deploy. */
+import type { EngineAddress } from "../../base/engine-client.ts";
+import { messageOf } from "../../base/errors.ts";
+import { domainsOf } from "../../base/net/https-labels.ts";
+import { printableLine } from "../../base/quoting.ts";
+import { systemClock } from "../../base/time/clock.ts";
+import { pollUntil } from "../../base/time/repeat.ts";
+import type { DomainStatus, HttpsStatus } from "../../swarm/https/types.ts";
+import { domainDetails, readHttpsStatus } from "../https.ts";
+import { writeStderr, writeStdout } from "../output.ts";
+import type { StackDraft } from "./translate/draft.ts";
+
+/** An order takes a few seconds. */
+const WAIT_MS = 30_000;
+
+export function domainLine(status: DomainStatus): string {
+  const until = new Date(status.certificate?.notAfter ?? 0).toISOString().slice(0, 10);
+  const states: Record<DomainStatus["state"], string> = {
+    valid: `certificate valid until ${until}`,
+    pending: "its certificate is not issued yet; see skein https ls",
+    "waiting-for-dns": "its certificate is ordered as soon as DNS leads to this swarm",
+    failed: "no certificate",
+    expired: `certificate expired on ${until}`,
+    duplicate: "not served",
+    disabled: "not served, because HTTPS is disabled",
+  };
+  return `${status.service}: https://${status.domain} (${[states[status.state], ...domainDetails(status)].join("; ")})`;
+}
+
+export async function printDomains(
+  target: EngineAddress,
+  stack: StackDraft,
+  services: readonly string[],
+): Promise<void> {
+  if (stack.services.every(({ source }) => domainsOf(source.deploy.labels).length === 0)) return;
+  let domains: DomainStatus[] = [];
+  const isSettled = ({ proxies, outdatedProxies }: HttpsStatus) =>
+    domains.every(({ state }) => state !== "pending") &&
+    (!proxies || proxies.current + outdatedProxies.length >= proxies.running);
+  try {
+    const read = async () => {
+      const status = await readHttpsStatus(target);
+      domains = status.domains.filter(({ service }) => services.includes(service));
+      return isSettled(status);
+    };
+    await pollUntil(read, { clock: systemClock, delayMs: 1_000, timeoutMs: WAIT_MS });
+  } catch (error) {
+    writeStderr(`warning: failed to read the state of the certificates: ${printableLine(messageOf(error))}\n`);
+  }
+  writeStdout(domains.map((domain) => `${printableLine(domainLine(domain))}\n`).join(""));
+}

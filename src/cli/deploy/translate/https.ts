@@ -1,0 +1,36 @@
+/** Attaches the services that have domains to the HTTPS proxy's network, and finds their conflicts before any change. */
+import { isObject } from "../../../base/collections/object.ts";
+import { domainsOf, HTTPS_PROXY, isProxyNetwork } from "../../../base/net/https-labels.ts";
+import { STACK_LABEL } from "../../../base/policy/identity.ts";
+import type { ServiceDraft, StackDraft } from "./draft.ts";
+
+const domainsIn = ({ source }: ServiceDraft): string[] => domainsOf(source.deploy.labels);
+
+export function translateDomains(service: ServiceDraft, stack: StackDraft): void {
+  const { swarm, project, objects, findings } = stack;
+  const { fields, source } = service;
+  const fail = (problem: string) => findings.fail(`${service.place}.deploy.labels`, problem);
+  const domains = domainsIn(service);
+  if (domains.length === 0) return;
+  // Without a swarm, `--print` shows the file for one that has HTTPS.
+  if (swarm.swarmId !== "" && !swarm.networks.some(({ Labels }) => isProxyNetwork(Labels)))
+    fail("a domain needs HTTPS; first run: skein https enable --email ADDRESS");
+  if (service.usesHostNetwork) fail("a service on the host's network cannot have a domain");
+  if (source.deploy.raw.endpoint_mode === "dnsrr") fail("a service with a domain needs endpoint_mode: vip");
+  for (const domain of domains) {
+    const sibling = stack.services.find((other) => domainsIn(other).includes(domain));
+    if (sibling && sibling !== service) fail(`${domain} is also the domain of ${sibling.name}`);
+    const owner = swarm.services.find(
+      ({ Spec: { Labels } }) => Labels[STACK_LABEL] !== project.name && domainsOf(Labels).includes(domain),
+    );
+    if (owner) fail(`domain ${domain} is already in use by service ${owner.Spec.Name}`);
+  }
+  const own = isObject(fields.networks)
+    ? fields.networks
+    : Object.fromEntries([fields.networks].flat().map((key) => [key, {}]));
+  if (Object.keys(own).some((key) => project.networks[key]?.name === HTTPS_PROXY)) return;
+  // The project may have a network of its own under the plain key.
+  const key = HTTPS_PROXY in project.networks ? `${HTTPS_PROXY}.proxy` : HTTPS_PROXY;
+  objects.networks[key] = { name: HTTPS_PROXY, external: true };
+  fields.networks = { ...own, [key]: {} };
+}

@@ -1,0 +1,11 @@
+/** The route that lists the services' domains. */
+import { call, type EngineAddress } from "../base/engine-client.ts";
+import { valueAt } from "./edit.ts";
+import { type ConsoleRoute, consoleRoute, pageJson } from "./routes.ts";
+
+export const domainRoutes = (target: EngineAddress): ConsoleRoute[] => [
+  consoleRoute("look", "GET", "/api/domains", async ({ signal }) => {
+    const status = await call(target, { path: "/skein/v1/https", signal });
+    return pageJson(valueAt(status, ["domains"]));
+  }),
+];

@@ -1,0 +1,110 @@
+/** Renders the files of HAProxy's configuration. Pure. */
+import { hash } from "node:crypto";
+import { nameOf } from "../status/names.ts";
+import { accountThumbprint } from "./certificate.ts";
+import type { HttpsSettings } from "./records.ts";
+import type { Site } from "./sites.ts";
+
+/** The container's ports, for which HAProxy needs no capability. */
+export const proxyPorts = { http: 8080, https: 8443 } as const;
+export const CHALLENGE_PATH = "/.well-known/acme-challenge/";
+/**
+ * HAProxy listens on an abstract socket with this prefix and the hash of its configuration. A worker closes it when a
+ * reload replaces the worker, so `/proc/net/unix` shows what is being served without an administration port.
+ */
+export const SERVED_SOCKET = "skein-https-";
+/** The client's address is looked for behind this many trusted proxies. */
+const TRUSTED_HOPS = 3;
+
+export interface ProxyConfiguration {
+  readonly hash: string;
+  readonly files: Readonly<Record<string, string>>;
+}
+
+const page = (title: string, text: string) =>
+  `content-type "text/html; charset=utf-8" string "<!doctype html><title>${title}</title><h1>${title}</h1><p>${text}</p>"`;
+
+const common = `global
+  default-path config
+  log stdout format raw daemon
+  hard-stop-after 24h
+  fd-hard-limit 65536
+  tune.bufsize 32768
+  ssl-default-bind-options ssl-min-ver TLSv1.2
+
+defaults
+  mode http
+  log global
+  option dontlognull
+  # A pooled connection would lose a request when its task exits.
+  option http-server-close
+  # A reload would otherwise close idle connections on which a request is already under way.
+  option idle-close-on-response
+  option abortonclose
+  # Each attempt goes to the virtual IP again, and so to any of the tasks.
+  timeout connect 1s
+  retries 5
+  timeout http-request 30s
+  timeout http-keep-alive 2m
+  # These limit silence, not duration.
+  timeout client 1h
+  timeout server 1h
+  timeout tunnel 24h
+  timeout client-fin 30s
+  http-error status 503 ${page("503 Service Unavailable", "This site is not available right now. Please try again later.")} hdr retry-after 10 hdr cache-control no-store
+`;
+
+function frontend({ accountKey, trustedProxies }: Pick<HttpsSettings, "accountKey" | "trustedProxies">): string {
+  const behindProxies = Array.from(
+    { length: trustedProxies.length > 0 ? TRUSTED_HOPS : 0 },
+    (_, hop) => `  http-request set-src req.hdr_ip(x-forwarded-for,-${hop + 1}) if { src -f trusted.list }\n`,
+  );
+  return `frontend web
+  bind :${proxyPorts.http}
+  bind :${proxyPorts.https} ssl crt-list certificates.list strict-sni alpn h2,http/1.1
+  log-format '%ci [%tr] %{+Q+E}[var(txn.host)] "%HM %{+E}HPO %HV" %ST %B %Ta %b %ts'
+${behindProxies.join("")}  http-request set-var(txn.host) req.hdr(host),host_only,rtrim(.)
+  http-request return status 200 content-type text/plain lf-string "%[path,field(-1,/)].${accountThumbprint(accountKey)}" if { path_reg '^${CHALLENGE_PATH.replace(".", "[.]")}[A-Za-z0-9_-]+$' }
+  http-request set-var(txn.backend) var(txn.host),map_str(domains.map)
+  http-request return status 404 ${page("404 Not Found", "No site has this domain.")} unless { var(txn.backend) -m found }
+  http-request redirect location https://%[var(txn.host)]%[pathq] code 308 unless { ssl_fc }
+  http-request del-header '^(forwarded|x[-_]real[-_]ip|x[-_]forwarded[-_](for|host|port|prefix|proto|protocol|scheme|server|ssl))$' -m reg
+  http-request set-header x-forwarded-for %[src]
+  http-request set-header x-real-ip %[src]
+  http-request set-header x-forwarded-proto https
+  http-request set-header x-forwarded-port 443
+  http-request set-header x-forwarded-host %[req.hdr(host)]
+  use_backend %[var(txn.backend)]
+`;
+}
+
+const backendName = ({ service, port }: Site): string => `${nameOf(service)}:${port}`;
+
+const backend = (site: Site): string =>
+  `backend ${backendName(site)}\n${site.address && `  server vip ${site.address}:${site.port}\n`}`;
+
+const lines = (items: readonly string[]): string => items.map((item) => `${item}\n`).join("");
+
+export function proxyConfiguration(
+  settings: Pick<HttpsSettings, "accountKey" | "trustedProxies">,
+  sites: readonly Site[],
+): ProxyConfiguration {
+  const files: Record<string, string> = {};
+  const certificates = sites.flatMap(({ domain, certificate }) => {
+    if (!certificate) return [];
+    const file = `${hash("sha256", certificate.pem).slice(0, 32)}.pem`;
+    files[file] = certificate.pem;
+    return `${file} ${domain}`;
+  });
+  files["certificates.list"] = lines(certificates);
+  files["domains.map"] = lines(sites.map((site) => `${site.domain} ${backendName(site)}`));
+  files["trusted.list"] = lines(settings.trustedProxies);
+  const main = [common, frontend(settings), ...new Set(sites.map(backend))].join("\n");
+  const digest = hash("sha256", JSON.stringify([main, files])).slice(0, 32);
+  files["haproxy.cfg"] = `${main}
+frontend served
+  bind abns@${SERVED_SOCKET}${digest}
+  tcp-request connection reject
+`;
+  return { hash: digest, files };
+}

@@ -1,0 +1,153 @@
+/** The leader's loop that orders and renews certificates, one domain at a time. `orders.ts` has its rules. */
+import { isDeepStrictEqual } from "node:util";
+import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
+import { inParallel } from "../../base/async.ts";
+import { messageOf } from "../../base/errors.ts";
+import { ReconcileLoop } from "../manager/loop.ts";
+import { stateOf } from "../manager/tasks.ts";
+import { accountThumbprint, parseCertificate } from "./certificate.ts";
+import type { HttpsLeader } from "./context.ts";
+import {
+  attemptsAt,
+  isDue,
+  isObsolete,
+  mayTryBlind,
+  renewable,
+  beforeAttempt,
+  afterFailure,
+  afterSuccess,
+} from "./orders.ts";
+import {
+  type DomainRecord,
+  domainRecordName,
+  domainRecords,
+  encodeRecord,
+  type HttpsSettings,
+  storedDomain,
+} from "./records.ts";
+import { enabledSettings, sitesOf } from "./sites.ts";
+
+const TEST_INTERVAL_MS = 60_000;
+/** A new proxy takes a moment to be reachable, so the first failed test is repeated soon, and leads to no order. */
+const SECOND_TEST_MS = 10_000;
+const PARALLEL_TESTS = 16;
+const MAX_ERROR_LENGTH = 600;
+
+interface DomainTest {
+  /** On the steady clock. */
+  readonly repeatAt: number;
+  /** Failed tests in a row. */
+  readonly failures: number;
+}
+
+export class CertificateIssuer {
+  readonly loop: ReconcileLoop;
+  readonly #leader: HttpsLeader;
+  /** The last test of each domain that is due. */
+  readonly #tests = new Map<string, DomainTest>();
+
+  constructor(leader: HttpsLeader) {
+    const { clock, log } = leader;
+    this.#leader = leader;
+    this.loop = new ReconcileLoop({
+      name: "certificate orders",
+      clock,
+      log,
+      debounceMs: 200,
+      work: () => this.#tick(),
+    });
+  }
+
+  /** Each tick makes at most one attempt, so that it decides on the current settings and labels. */
+  async #tick(): Promise<void> {
+    const { control, clock, store } = this.#leader;
+    const settings = enabledSettings(control);
+    if (!settings) return this.#tests.clear();
+    // Stored times are of the wall clock, which timers do not follow.
+    this.loop.markIn(TEST_INTERVAL_MS);
+    const { directory } = settings;
+    const sites = sitesOf(control);
+    const claimed = new Set(sites.map(({ domain }) => domain));
+    for (const [domain, record] of domainRecords(control))
+      if (!claimed.has(domain) && isObsolete(record, clock.now())) await this.#change(domain, () => undefined);
+    for (const { domain, service, record } of sites)
+      if (record.owner !== service.id) await this.#change(domain, (stored) => ({ ...stored, owner: service.id }));
+
+    const automatic = sites.filter(({ secret }) => secret === undefined);
+    const due = new Set(
+      automatic.filter(({ record }) => isDue(record, directory, clock.now())).map(({ domain }) => domain),
+    );
+    for (const domain of this.#tests.keys()) if (!due.has(domain)) this.#tests.delete(domain);
+    for (const { domain, record } of automatic)
+      if (!due.has(domain)) this.loop.markIn(attemptsAt(record, directory).nextAt - clock.now());
+    if (!store.view.tasksOfService(settings.serviceId).some((task) => stateOf(task) === TaskState.RUNNING)) return;
+
+    const untested = [...due].filter((domain) => (this.#tests.get(domain)?.repeatAt ?? 0) <= clock.steady());
+    await inParallel(untested, PARALLEL_TESTS, (domain) => this.#test(domain, settings));
+    const records = domainRecords(control);
+    const tests = [...this.#tests];
+    for (const [, { repeatAt }] of tests) this.loop.markIn(repeatAt - clock.steady());
+    const next =
+      tests.find(([, { failures }]) => failures === 0) ??
+      tests.find(
+        ([domain, { failures }]) => failures > 1 && mayTryBlind(records.get(domain) ?? {}, directory, clock.now()),
+      );
+    if (!next) return;
+    await this.#attempt(next[0], settings, next[1].failures > 0);
+    this.loop.mark();
+  }
+
+  async #test(domain: string, { accountKey }: HttpsSettings): Promise<void> {
+    const { clock, authority } = this.#leader;
+    const startedAt = clock.steady();
+    const dnsProblem = await authority.testDomain(domain, accountThumbprint(accountKey));
+    const failures = dnsProblem ? (this.#tests.get(domain)?.failures ?? 0) + 1 : 0;
+    this.#tests.set(domain, { failures, repeatAt: startedAt + (failures === 1 ? SECOND_TEST_MS : TEST_INTERVAL_MS) });
+    await this.#change(domain, ({ dnsProblem: _, ...stored }) => ({ ...stored, ...(dnsProblem && { dnsProblem }) }));
+  }
+
+  async #attempt(domain: string, settings: HttpsSettings, isBlind: boolean): Promise<void> {
+    const { clock, log } = this.#leader;
+    const { directory } = settings;
+    const before = await this.#change(domain, (stored) => beforeAttempt(stored, directory, isBlind, clock.now()));
+    const outcome = await this.#obtain(domain, settings, before, isBlind).catch((error) => messageOf(error));
+    if (typeof outcome === "string") {
+      const error = outcome.slice(0, MAX_ERROR_LENGTH);
+      await this.#change(domain, (stored) => afterFailure(stored, directory, isBlind, error, clock.now()));
+      log.warn("failed to get a certificate; will retry", { domain, error });
+      return;
+    }
+    // The proxies get the certificate from the store, so none serves one that the next leader would not have.
+    await this.#change(domain, (stored) => afterSuccess(stored, outcome, clock.now()));
+    if (outcome.serial !== before.certificate?.serial)
+      log.info("got a certificate", { domain, serial: outcome.serial });
+  }
+
+  async #obtain(domain: string, settings: HttpsSettings, record: DomainRecord, isBlind: boolean) {
+    const { authority, clock, signal } = this.#leader;
+    const { directory } = settings;
+    const current = renewable(record, directory, clock.now())?.pem;
+    const ask = (usesAri: boolean) => authority.obtain({ settings, domain, current, usesAri, signal });
+    // A CA may refuse an order that names the certificate which it replaces, and accept a plain one.
+    const usesAri = attemptsAt(record, directory).error === "";
+    const text = await ask(usesAri).catch((error) => {
+      if (!current || !usesAri || isBlind || signal.aborted) throw error;
+      return ask(false);
+    });
+    const parsed = parseCertificate(text);
+    if (typeof parsed === "string") throw new Error(`the CA's certificate is not usable: ${parsed}`);
+    if (!parsed.covers(domain)) throw new Error("the CA's certificate is for another domain");
+    return { ...parsed.facts, pem: parsed.pem, directory };
+  }
+
+  /** Rewrites or removes a domain's record, and returns the previous one. Only this loop writes them. */
+  async #change(domain: string, change: (stored: DomainRecord) => DomainRecord | undefined): Promise<DomainRecord> {
+    const { control, signal, store } = this.#leader;
+    signal.throwIfAborted();
+    const stored = storedDomain(store.view, domain);
+    const next = change(stored);
+    if (!isDeepStrictEqual(stored, next))
+      await control.putInternalSecret(domainRecordName(domain), next && encodeRecord(next));
+    return stored;
+  }
+}

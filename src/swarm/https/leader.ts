@@ -1,0 +1,39 @@
+/** Starts the leader's two HTTPS loops. Until HTTPS is enabled, they set no timer and call nobody. */
+import { internalNameOf } from "../store/internal-secrets.ts";
+import type { StoreChange } from "../store/store.ts";
+import type { HttpsLeader } from "./context.ts";
+import { ProxyDelivery } from "./delivery.ts";
+import { CertificateIssuer } from "./issuer.ts";
+import { httpsSettings, SETTINGS_RECORD } from "./records.ts";
+
+export function startHttps(options: Omit<HttpsLeader, "signal">): { close(): void } {
+  const { control, store } = options;
+  const closing = new AbortController();
+  const leader = { ...options, signal: closing.signal };
+  const loops = [new ProxyDelivery(leader).loop, new CertificateIssuer(leader).loop];
+  let proxyId = httpsSettings(control)?.serviceId;
+  const matters = (change: StoreChange): boolean => {
+    if (change.kind === "secret" && internalNameOf(change.object) === SETTINGS_RECORD) {
+      proxyId = httpsSettings(control)?.serviceId;
+      return true;
+    }
+    if (!proxyId) return false;
+    if (change.kind === "task") return change.object.serviceId === proxyId;
+    if (change.kind === "node") return change.object.status?.state !== change.old?.status?.state;
+    return change.kind === "service" || change.kind === "secret";
+  };
+  const mark = () => {
+    for (const loop of loops) loop.mark();
+  };
+  const stopWatching = store.onCommit((changes) => {
+    if (changes.filter(matters).length > 0) mark();
+  });
+  if (proxyId) mark();
+  return {
+    close() {
+      stopWatching();
+      closing.abort();
+      for (const loop of loops) loop.close();
+    },
+  };
+}
