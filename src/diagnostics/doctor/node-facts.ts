@@ -5,6 +5,7 @@
 import { orAbort } from "../../base/async.ts";
 import { splitHostPort } from "../../base/net/host-port.ts";
 import { probePort } from "../../base/net/tcp-probe.ts";
+import { shown } from "../../base/text.ts";
 import { timeLimit } from "../../base/time/clock.ts";
 import type { LocalNode } from "../../swarm/types.ts";
 import type { EngineContext } from "../../engine/context.ts";
@@ -45,7 +46,7 @@ export async function collectNodeFacts(ctx: EngineContext, setupProblems: () => 
     version: VERSION,
     receivedAt,
     host,
-    problems: [...problems, ...setupProblems(), ...natNote(local), ...(await support)],
+    problems: [...problems, ...setupProblems(), ...natNote(local), ...hiddenPrograms(ctx), ...(await support)],
     disks,
     oldCopies: oldCopyTotals(ctx.paths.volumes),
     ...volumes,
@@ -75,6 +76,22 @@ async function supportNote({ runtime, clock }: EngineContext): Promise<HostProbl
     { containerd: running.containerd, [running.runtime]: running.runtimeVersion },
     clock.now(),
   );
+}
+
+/** Publishing a port redirects its packets before they reach a program of the host that listens there. */
+function hiddenPrograms({ network: { view }, registry }: EngineContext): HostProblem[] {
+  const ports = view.ports();
+  const texts = view.hostListeners(ports).map(({ protocol, port, program }) => {
+    const owners = ports
+      .filter((published) => published.protocol === protocol && published.port === port)
+      .flatMap((published) =>
+        published.kind === "mesh"
+          ? published.services.map((name) => `service ${name}`)
+          : `container ${registry.byId(published.container)?.name ?? published.container}`,
+      );
+    return `port ${port}/${protocol} of ${shown(owners)} hides ${program}, which listens on that port of the host`;
+  });
+  return [...new Set(texts)].slice(0, MAX_LISTED).map((what) => problem("port-hides-program", { what }));
 }
 
 function natNote(local: LocalNode | undefined): HostProblem[] {

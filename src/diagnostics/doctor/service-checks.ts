@@ -124,6 +124,8 @@ export function checkVolumes({ swarm, checked }: DoctorFacts): CheckOutcome {
   );
   const byService = Map.groupBy(stateful, ({ serviceId }) => serviceId);
   const findings = swarm.services.flatMap((service) => {
+    // The user has declared that the volumes may be left behind.
+    if (service.spec?.annotations?.labels["skein.placement.stay"] === "false" && !stays(service)) return [];
     const tasks = byService.get(service.id) ?? [];
     const subject = aboutService(service.id, nameOf(service));
     const moved = tasks

@@ -229,6 +229,7 @@ test("these are not findings", () => {
     "a Docker node": { swarm: { nodes: [node("a"), node("b"), docker] } },
     "a path without a verdict": { b: { dataPaths: { total: 1, paths: [{ ...pathTo("a"), state: "unknown" }] } } },
     "a pinned volume": database({ "skein.placement.stay": "true" }),
+    "a volume that may be left behind": database({ "skein.placement.stay": "false" }),
     "a constraint to one node": database({}, ["node.hostname==a"]),
     "an NFS volume": database({}, [], { type: "nfs" }),
   };
