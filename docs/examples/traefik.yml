@@ -1,3 +1,6 @@
+# Two sites behind Traefik, with HTTPS.
+#
+#   ACME_EMAIL=ops@example.com docker stack deploy -c traefik.yml site
 version: "3.9"
 
 services:
@@ -5,15 +8,28 @@ services:
     image: traefik:v3
     command:
       - --entrypoints.web.address=:80
+      - --entrypoints.web.http.redirections.entrypoint.to=websecure
+      - --entrypoints.websecure.address=:443
+      - --entrypoints.websecure.asDefault=true
+      - --entrypoints.websecure.http.tls.certResolver=acme
+      - --certificatesResolvers.acme.acme.email=${ACME_EMAIL:?}
+      - --certificatesResolvers.acme.acme.caServer=${ACME_DIRECTORY:-https://acme-v02.api.letsencrypt.org/directory}
+      - --certificatesResolvers.acme.acme.httpChallenge.entryPoint=web
+      - --certificatesResolvers.acme.acme.storage=/certificates/acme.json
       - --providers.swarm.exposedByDefault=false
       - --providers.swarm.network=site_proxy
       - --providers.swarm.refreshSeconds=2s
     ports:
       - "80:80"
+      - "443:443"
     networks: [proxy]
     volumes:
       - /var/run/docker.sock:/var/run/docker.sock:ro
+      - certificates:/certificates
     deploy:
+      labels:
+        # A pin would keep the sites down with this node. On another one, Traefik orders new certificates.
+        skein.placement.stay: "false"
       placement:
         constraints: [node.role == manager]
 
@@ -40,3 +56,6 @@ services:
 
 networks:
   proxy:
+
+volumes:
+  certificates:
