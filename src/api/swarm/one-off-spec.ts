@@ -52,7 +52,8 @@ const literal = (text: string): string => text.replaceAll("{{", '{{"{{"}}');
 const variableName = (entry: string) => entry.split("=", 1)[0];
 const capability = (name: string) => (/^(?:ALL$|CAP_)/i.test(name) ? name : `CAP_${name}`).toUpperCase();
 
-export function oneOffSpec(service: Service, request: OneOffRequest, name: string): ServiceSpec {
+/** A one-off gets no requests, so it has neither the service's domains nor the HTTPS proxy's network. */
+export function oneOffSpec(service: Service, request: OneOffRequest, name: string, proxyNetworkId = ""): ServiceSpec {
   const task = clone(TaskSpecSchema, service.spec?.task ?? create(TaskSpecSchema));
   const container = containerOf(task);
   if (!container) throw invalid("service does not use container tasks");
@@ -80,7 +81,9 @@ export function oneOffSpec(service: Service, request: OneOffRequest, name: strin
   container.labels = request.Labels;
   container.healthcheck = create(HealthConfigSchema, { test: ["NONE"] });
 
-  task.networks = attachmentConfigs(service).map((attachment) => ({ ...attachment, aliases: [], addresses: [] }));
+  task.networks = attachmentConfigs(service)
+    .filter(({ target }) => target !== proxyNetworkId)
+    .map((attachment) => ({ ...attachment, aliases: [], addresses: [] }));
   task.restart = create(RestartPolicySchema, { condition: RestartPolicy_RestartCondition.NONE });
   task.placement ??= create(PlacementSchema);
   // The command must fit beside the service's own task, even on a node that is fully booked.
@@ -89,7 +92,9 @@ export function oneOffSpec(service: Service, request: OneOffRequest, name: strin
     annotations: {
       name,
       labels: {
-        ...liveLabels(labels),
+        ...Object.fromEntries(
+          Object.entries(liveLabels(labels)).filter(([label]) => !label.startsWith("skein.https.")),
+        ),
         ...Object.fromEntries(Object.entries(labels).filter(([label]) => inheritedLabels.includes(label))),
         [ONE_OFF_LABEL]: nameOf(service),
         ...(labels[STACK_LABEL] && { [ONE_OFF_STACK_LABEL]: labels[STACK_LABEL] }),

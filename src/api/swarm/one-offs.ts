@@ -5,6 +5,7 @@ import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
 import { conflict, forbidden, invalid, unavailable } from "../../base/errors.ts";
 import { swarmId } from "../../base/id.ts";
 import { systemClock } from "../../base/time/clock.ts";
+import { HTTPS_PROXY } from "../../base/net/https-labels.ts";
 import { ONE_OFF_CONTAINER_LABEL } from "../../engine/swarm/container.ts";
 import type { Engine } from "../../engine/types.ts";
 import { byAge } from "../../swarm/manager/orchestrator/tasks/task.ts";
@@ -85,7 +86,7 @@ export function oneOffRoutes(api: SwarmApi): ApiRoute[] {
       if (older.length > 0)
         throw invalid(`a one-off needs every manager upgraded: upgrade Skein on ${older.join(", ")}`);
       const name = body.Name || `${nameOf(service).slice(0, MAX_PREFIX_LENGTH)}-run-${swarmId().slice(-8)}`;
-      const spec = oneOffSpec(service, body, name);
+      const spec = oneOffSpec(service, body, name, control.named("network", HTTPS_PROXY)?.id);
       const task = modelTask(create(ServiceSchema, { spec }));
       const node = await dataNode(api, control, service, task);
       if (node) requireUsable(node, service, task, control);

@@ -4,6 +4,7 @@ import { test } from "node:test";
 import { create } from "@bufbuild/protobuf";
 import { EndpointSpec_ResolutionMode, NetworkSpecSchema, SecretSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
 import { NodeRole } from "#proto/docker/swarmkit/types_pb.js";
+import { oneOffRequest, oneOffSpec } from "../../../src/api/swarm/one-off-spec.ts";
 import { disableHttps, planHttps } from "../../../src/swarm/https/enable.ts";
 import { httpsWarnings } from "../../../src/swarm/https/validate.ts";
 import { promotionObstacle } from "../../../src/swarm/specs/features.ts";
@@ -135,6 +136,16 @@ test("a service that the proxy could not serve is refused, with the remedy", asy
   assert.match(httpsWarnings(shop, control).join(), /not served until/);
   await world.update(shop, ({ annotations }) => delete annotations?.labels["skein.https.3000.domains"]);
   await world.update(shop, () => {}, true);
+});
+
+test("a one-off of a service with a domain claims no domain, and stays off the proxy's network", async (t) => {
+  const world = await httpsWorld(t);
+  const { control } = world;
+  await world.enable();
+  const shop = await world.site("shop", A);
+  const spec = oneOffSpec(shop, oneOffRequest({}, ""), "once", control.named("network", "skein-https")?.id);
+  assert.deepEqual((await control.createService(spec)).spec?.task?.networks, []);
+  assert.equal(world.status().domains.length, 1);
 });
 
 test("an own certificate must be usable, needs no order, and follows its stack's secret", async (t) => {
