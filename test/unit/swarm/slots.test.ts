@@ -1,12 +1,14 @@
 /** The model of docs/internals/slots.md: how a slot is read, and how causes combine. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { create } from "@bufbuild/protobuf";
 import { durationFromMs, timestampFromMs } from "@bufbuild/protobuf/wkt";
-import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
+import { type Service, type Task, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability, type ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
-import { UpdateConfig_FailureAction, UpdateStatus_UpdateState } from "#proto/docker/swarmkit/types_pb.js";
+import { TaskState, UpdateConfig_FailureAction, UpdateStatus_UpdateState } from "#proto/docker/swarmkit/types_pb.js";
 import { storedInputs } from "../../../src/swarm/manager/orchestrator/inputs.ts";
 import { readSlots } from "../../../src/swarm/manager/orchestrator/slots/scaling.ts";
+import { lastHolder } from "../../../src/swarm/manager/orchestrator/tasks/task.ts";
 import { isUpdateWaiting } from "../../../src/swarm/manager/orchestrator/updates/update-status.ts";
 import { containerOf } from "./support/changes.ts";
 import { startFirst, swarm } from "./support/moves.ts";
@@ -143,4 +145,11 @@ test("an update's message counts only if an older manager wrote it", async (t) =
   assert.equal(waits({ waiting: false, message }), false);
   assert.equal(waits({ message }), true);
   assert.equal(waits({ message: "update in progress" }), false);
+});
+
+test("the record of a failed fetch never counts as a slot's last task, even if 0.5 stored it without a mark", () => {
+  const rejected = { state: TaskState.REJECTED, message: "preparing" };
+  const byNode = create(TaskSchema, { status: { ...rejected, appliedBy: "manager" } });
+  const records = [create(TaskSchema, { status: rejected }), create(TaskSchema, { neverHeldSlot: true })];
+  assert.equal(lastHolder([byNode, ...records]), byNode);
 });
