@@ -24,5 +24,6 @@ test("only removeTree removes recursively", () => {
   });
   // Cgroup directories contain no removable files.
   // `skein deploy` removes only its own temporary directory, and also runs on systems without /proc.
-  assert.deepEqual(offenders.sort(), ["cli/deploy/clients.ts", "kernel/process/cgroup.ts"]);
+  // The HTTPS proxy's script runs inside its container, which has no mount of the host.
+  assert.deepEqual(offenders.sort(), ["cli/deploy/clients.ts", "kernel/process/cgroup.ts", "swarm/https/install.ts"]);
 });
