@@ -53,6 +53,13 @@ export const placementHolds: Invariant = (swarm, fail) =>
     if (rival) fail(`${taskName(task)} gets the generic resource of ${taskName(rival)}`);
   });
 
+/** Whether the task is of a Compose project whose file does not choose nodes. */
+function joinsItsReplicas(task: Task): boolean {
+  const { constraints = [], preferences = [], maxReplicas = 0n } = task.spec?.placement ?? {};
+  const isFree = constraints.length + preferences.length === 0 && maxReplicas === 0n;
+  return isFree && task.serviceAnnotations?.labels["skein.compose.node"] !== undefined;
+}
+
 function mayFollowData(swarm: Observer, task: Task): boolean {
   if (mountSourceOf(task) === "") return false;
   if (swarm.intentOf(task).name === JOB) return true;
@@ -61,7 +68,7 @@ function mayFollowData(swarm: Observer, task: Task): boolean {
   if (swarm.intentOf(task).definition.stay && describeSimVolume(machine, mountSourceOf(task))?.files) return true;
   const isRelated = (one: Task) =>
     swarm.slotOf(one) === swarm.slotOf(task) ||
-    (one.serviceId !== task.serviceId && mountSourceOf(one) === mountSourceOf(task));
+    ((one.serviceId !== task.serviceId || joinsItsReplicas(task)) && mountSourceOf(one) === mountSourceOf(task));
   return (
     swarm.didSince(0, "move", "run a job", "restore") ||
     swarm.tasks.values().some((one) => one.id !== task.id && isRelated(one))

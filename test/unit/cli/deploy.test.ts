@@ -323,6 +323,17 @@ test("services that share volumes share a node, and never leave the data behind"
   assert.match(translate(anchored, { swarm }).problems, /paths of here, but the volume shop_data is on there/);
 });
 
+test("separate copies of a volume are named, with a remedy that is not a move", () => {
+  const app = { volumes: [volume("data")] };
+  const volumeNodes = new Map([["shop_data", [HERE, THERE]]]);
+  const swarm = { ...running({ "skein.compose.node": HERE }).swarm, volumeNodes };
+  const advice = /separate copies of shop_data on here, there.*skein service release/;
+  assert.match(translate({ app }, { swarm }).notes, advice);
+  const { problems } = translate({ app: { ...app, scale: 3 } }, { swarm });
+  assert.match(problems, advice);
+  assert.doesNotMatch(problems, /service move/);
+});
+
 test("a renamed service is not deployed beside its former self, whatever its image", () => {
   const Mount = { Type: "volume", Source: "shop_data", Target: "/data/" };
   const deployed = (Name: string, Replicas = 1, mount: object = {}) => {

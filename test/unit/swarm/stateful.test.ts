@@ -671,3 +671,35 @@ test("an update that has waited for a release monitors the new task", async (t) 
   await world.run(1_000);
   assert.match(message(), /^update paused/);
 });
+
+const COMPOSE = { ...STAY, "skein.compose.node": "0".repeat(25) };
+
+test("the replicas of a Compose project join the first one's volume, however they are added", async (t) => {
+  const world = await swarm(t);
+  const nodeCount = async (options: Options) => {
+    const app = await world.deploy({ labels: COMPOSE, mounts: [volume(options.name)], ...options });
+    await world.update(app, scale(3n));
+    assert.equal(world.nodesOf(app).filter(Boolean).length, 3);
+    return new Set(world.nodesOf(app)).size;
+  };
+  assert.equal(await nodeCount({ name: "scaled" }), 1);
+  assert.equal(await nodeCount({ name: "created", replicas: 3 }), 1);
+  assert.equal(await nodeCount({ name: "plain", labels: STAY }), 3);
+  assert.equal(await nodeCount({ name: "placed", constraints: ["node.id!=none"] }), 3);
+  assert.equal(await nodeCount({ name: "own", mounts: [volume("own-{{.Task.Slot}}")] }), 3);
+});
+
+test("replicas of a Compose project that have their own pins keep them, also beside a new volume", async (t) => {
+  const world = await swarm(t);
+  const app = await world.deploy({ labels: STAY, replicas: 2 });
+  const [first, second] = world.nodesOf(app);
+  assert.notEqual(first, second);
+  await world.update(app, (spec) => {
+    Object.assign(spec.annotations?.labels ?? {}, COMPOSE);
+    const mounts = spec.task?.runtime.case === "container" ? spec.task.runtime.value.mounts : [];
+    mounts.push(...mounts.map((mount) => ({ ...mount, source: "new", target: "/new" })));
+  });
+  await world.run(60_000);
+  await world.update(app, scale(3n));
+  assert.deepEqual(world.nodesOf(app), [first, second, first]);
+});

@@ -157,10 +157,16 @@ function placeGroup(group: readonly ServiceDraft[], stack: StackDraft): void {
   const [first] = movable;
   if (!first || volumes.length === 0) return;
   const needsItsNode = checkExternalVolumes(group, volumes, hasOwnPlacement, stack);
-  if ((arePinsEnough && !needsItsNode) || hasOwnPlacement) return;
+  if (hasOwnPlacement) return;
+  const [copies] = sharesOnlyMemory ? [] : volumes.flatMap((name) => separateCopies(name, stack) ?? []);
+  if (arePinsEnough && !needsItsNode) {
+    if (copies && first.existing) findings.note(first.place, `warning: ${copies}`);
+    return;
+  }
   const dataNodes = [...new Set(volumes.flatMap((name) => swarm.volumeNodes.get(name) ?? []))];
   if (dataNodes.length <= 1 || sharesOnlyMemory)
     constrain(`node.id==${dataNodes.sort()[0] ?? nodeForNewVolumes(swarm)}`);
+  else if (copies) findings.fail(first.place, `the users of a volume must share a node, but ${copies}`);
   else {
     const nodes = dataNodes.map((id) => surveyedNodeName(swarm, id)).join(", ");
     findings.fail(
@@ -169,6 +175,17 @@ function placeGroup(group: readonly ServiceDraft[], stack: StackDraft): void {
         "bring it together with skein service move, or choose nodes under deploy.placement",
     );
   }
+}
+
+/** Describes a volume that several nodes have. A move cannot help, because it never replaces a node's copy. */
+function separateCopies(name: string, { swarm }: StackDraft): string | undefined {
+  const nodes = [...new Set(swarm.volumeNodes.get(name))].map((id) => surveyedNodeName(swarm, id));
+  if (nodes.length < 2) return undefined;
+  return (
+    `there are separate copies of ${name} on ${nodes.join(", ")}, and a replica sees only its node's files. ` +
+    "Copy the files that you need into one. Then scale down the replicas that skein service ls lists on the other nodes, " +
+    "and run skein service release SERVICE.SLOT for each; if it lists none, choose the node under deploy.placement"
+  );
 }
 
 function nodeForNewVolumes({ nodes, nodeId }: SwarmSurvey): string {

@@ -100,7 +100,9 @@ function withRenamedDirectories(
     const next = nextTaskOf(after, slot);
     const old = pinnableStorageOf(nextTaskOf(before, slot)).find(({ source }) => source === pin.source);
     const source = old && pinnableStorageOf(next).find((storage) => hasSameHostPath(old, storage))?.source;
-    if (!source || boundBy(result, pin.serviceName, next).some(([bound]) => bound?.source === source)) continue;
+    const isOfOtherReplica = (other: VolumePin) => other.serviceName === pin.serviceName && other.slot !== slot;
+    const bound = boundBy(result, pin.serviceName, next).flat();
+    if (!source || bound.some((other) => other.source === source && !isOfOtherReplica(other))) continue;
     const node = view.get("node", nodeId);
     if (node && !meets(node, constraintsOf(next.spec) ?? [])) continue;
     const shared = result.find((other) => other.source === source && other.nodeId === nodeId);

@@ -17,7 +17,7 @@ import {
 } from "../../volumes/volume-search.ts";
 import { isDesiredRunning } from "../tasks.ts";
 import { constraintsOf, meets } from "./constraints.ts";
-import { allows, boundBy } from "./pins.ts";
+import { allows, boundBy, sharesVolumesWithReplicas } from "./pins.ts";
 
 export interface FirstPinChoice {
   /** Why the operator has to choose. */
@@ -28,15 +28,17 @@ export interface FirstPinChoice {
   readonly unanswered?: readonly Node[];
 }
 
-/** Whether the slot has no pin of its own, and a local volume that no other service's pin locates for it. */
+/** Whether the slot has no pin of its own, and a local volume that no other slot's pin locates for it. */
 export function needsVolumeSearch(task: Task, name: string, pins: readonly VolumePin[]): boolean {
   const bound = boundBy(pins, name, task).flat();
-  if (bound.some((pin) => pin.serviceName === name)) return false;
+  if (bound.some((pin) => pin.serviceName === name && pin.slot === task.slot)) return false;
   return searchedVolumes(task).some(({ source }) => !bound.some((pin) => pin.source === source));
 }
 
 /** Returns the slots that compete for the same copies, in their order. */
 function competingSlots(task: Task, service: Service, pins: readonly VolumePin[], view: Reader): bigint[] {
+  // Whichever of these replicas is placed first must take the copy, because the others follow it.
+  if (sharesVolumesWithReplicas(task)) return [task.slot];
   const volumeNames = (other: Task) => JSON.stringify(searchedVolumes(other).map(({ source }) => source));
   const wanted = volumeNames(task);
   const others = view

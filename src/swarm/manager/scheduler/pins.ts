@@ -24,6 +24,7 @@ import type { Reader } from "../../store/memory.ts";
 import { accessOf } from "../../volumes/access.ts";
 import { isDesiredRunning, isGlobal, isLost, isOnNode } from "../tasks.ts";
 import { hasStarted } from "./data-location.ts";
+import { hasComposeLabel } from "../../specs/compose-services.ts";
 import { isOneOff } from "../../specs/one-off.ts";
 
 /** Bounds the cluster object, which is rewritten with each new pin. */
@@ -93,8 +94,8 @@ export const ownsVolume = (pins: readonly VolumePin[], name: string): boolean =>
 
 /**
  * The pins that bind a slot for one source; any of their nodes will do. The service that first used a volume places its
- * replicas freely, since each node has a volume of that name. Other services follow it. Bind mounts are not followed:
- * unrelated services mount the same socket or log directory.
+ * replicas freely (but see `boundBy`), since each node has a volume of that name. Other services follow it. Bind mounts
+ * are not followed: unrelated services mount the same socket or log directory.
  */
 function pinsOf(pins: readonly VolumePin[], name: string, slot: bigint, source: string): VolumePin[] {
   const all = pins.filter((pin) => pin.source === source);
@@ -104,11 +105,43 @@ function pinsOf(pins: readonly VolumePin[], name: string, slot: bigint, source: 
   return sameSlot ? [sameSlot] : all;
 }
 
-/** The pins that restrict where the task may run, as one list for each of its pinned sources. */
-export const boundBy = (pins: readonly VolumePin[], name: string, task: Task): VolumePin[][] =>
-  pinnedSources(task)
-    .map((source) => pinsOf(pins, name, task.slot, source))
+/**
+ * Whether the task's replicas share their local volumes, as under Compose. That holds for a service of `skein deploy`
+ * whose file does not choose nodes. The command itself adds a constraint for `platform`.
+ */
+export function sharesVolumesWithReplicas({ serviceAnnotations, spec }: Task): boolean {
+  const { constraints = [], preferences = [], maxReplicas = 0n } = spec?.placement ?? {};
+  return (
+    hasComposeLabel(serviceAnnotations) &&
+    preferences.length === 0 &&
+    maxReplicas === 0n &&
+    constraints.every((constraint) => constraint.startsWith("node.platform.arch=="))
+  );
+}
+
+/** The pin of the service's lowest slot for a source, if it has any. */
+const firstReplicaPin = (pins: readonly VolumePin[], name: string, source: string): VolumePin[] =>
+  pins
+    .filter((pin) => pin.source === source && pin.serviceName === name)
+    .sort((a, b) => Number(a.slot - b.slot))
+    .slice(0, 1);
+
+/**
+ * The pins that restrict where the task may run, as one list for each of its pinned sources. A slot that has data of
+ * its own does not follow another replica, which may be on another node.
+ */
+export function boundBy(pins: readonly VolumePin[], name: string, task: Task): VolumePin[][] {
+  const storage = pinnableStorageOf(task);
+  const bound = storage.map(({ source }) => pinsOf(pins, name, task.slot, source));
+  const follows =
+    sharesVolumesWithReplicas(task) && !bound.flat().some((pin) => pin.serviceName === name && pin.slot === task.slot);
+  return storage
+    .map(({ source, isLocalVolume }, at) => {
+      const first = follows && isLocalVolume ? firstReplicaPin(pins, name, source) : [];
+      return first.length > 0 ? first : (bound[at] ?? []);
+    })
     .filter((found) => found.length > 0);
+}
 
 /** Whether the node has every source in `bound`, which is a result of `boundBy`. */
 export const allows = (bound: readonly VolumePin[][], node: Node): boolean =>

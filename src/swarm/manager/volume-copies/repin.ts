@@ -115,7 +115,9 @@ function chooseFirstNode(tx: Transaction, service: Service, slot: bigint, target
   const isOwn = (pin: VolumePin) => pin.serviceName === name && pin.slot === slot && pin.provisional;
   const others = storedPins(tx).filter((pin) => !isOwn(pin));
   if (!allows(boundBy(others, name, task), target)) {
-    throw conflict(`${name}.${slot} follows the pin of another service that uses its volume: repin that one`);
+    throw conflict(
+      `${name}.${slot} follows the pin of another service or replica that uses its volume: repin that one`,
+    );
   }
   if (!meets(target, constraintsOf(task.spec) ?? [])) {
     throw conflict(`node ${nodeNameOf(target)} does not meet the constraints of ${name}`);
