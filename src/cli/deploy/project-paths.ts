@@ -9,6 +9,7 @@ import { formatSize } from "../../base/size.ts";
 import { type PathSummary, summarizePath } from "../../base/storage/path-summary.ts";
 import { count, shown } from "../../base/text.ts";
 import { writeStdout } from "../output.ts";
+import { compareContentOrigins } from "./content-origins.ts";
 import { emptyDirectoryArchive, scanTree, treeArchive } from "./path-archive.ts";
 import { readProjectRecord, type RecordFields, writeProjectRecord } from "./project-record.ts";
 import { summarizeOnNode } from "./survey.ts";
@@ -106,6 +107,8 @@ export async function planProjectPaths(target: EngineAddress, stack: StackDraft,
   const { swarm, findings, location } = stack;
   const choices = parseChoices(flags, spelledDirectory(stack));
   const { own, foreign } = await examinePaths(target, stack, choices);
+  if (findings.problems.size === 0)
+    await compareContentOrigins(stack, (nodeId, paths) => summarizeOnNode(addressOf(target, nodeId, stack), paths));
   const steps = [
     ...own
       .filter(({ local, uses }) => /missing|empty/.test(local.kind) && uses.some((use) => use.mayCreate))

@@ -8,6 +8,8 @@ import { buffer } from "node:stream/consumers";
 import { after, test } from "node:test";
 import { summarizePath } from "../../../src/base/storage/path-summary.ts";
 import { hostAccess, newTies } from "../../../src/cli/deploy/access.ts";
+import { inspectClientFile } from "../../../src/cli/deploy/compose.ts";
+import { compareContentOrigins } from "../../../src/cli/deploy/content-origins.ts";
 import { treeArchive } from "../../../src/cli/deploy/path-archive.ts";
 import { decodeProjectRecord, projectRecordName } from "../../../src/cli/deploy/project-record.ts";
 import { unknownSwarm } from "../../../src/cli/deploy/survey.ts";
@@ -209,6 +211,20 @@ test("empty directories need nothing, settings are copied, and differences are n
   assert.match(await decide(["./d"], {}, {}, {}, true), /^empty .*\n.*has used .* before, but it is missing/);
 });
 
+test("nothing that a service can write is offered for --overwrite, whichever mount shows it", async () => {
+  const local = { site: "1", "data/app.db": "laptop" };
+  const node = { site: "1", "data/app.db": "live", "data/journal": "" };
+  for (const mounts of [["./data"], ["./data:ro", "./data"], [".:ro", "./data"], [".", "./data:ro"]]) {
+    const outcome = await decide(mounts, local, node, {}, true);
+    assert.match(outcome, /keep their data in .*different: \.\/data\/app\.db/);
+    assert.doesNotMatch(outcome, /--overwrite|journal/);
+  }
+  assert.match(
+    await decide([".:ro", "./data"], { ...local, site: "2" }, node, {}, true),
+    /\(different: \.\/site\)\. To replace .*--overwrite/,
+  );
+});
+
 test("a flag covers nested paths, except that --overwrite must name each", async () => {
   const mounts = [".:ro", "./data"];
   const local = { site: "1", "data/rows": "laptop" };
@@ -220,6 +236,52 @@ test("a flag covers nested paths, except that --overwrite must name each", async
   assert.match(await decide(mounts, local, node, { site: "--overwrite" }, true), /^overwrite \.\/site\n/);
   for (const flags of [{ ".": "--overwrite" }, { typo: "--copy" }, { "data/rows": "--use-node" }] as Files[])
     assert.match(await decide(["./data"], local, node, flags, true), /REFUSED.*not one of the relative paths/);
+});
+
+/** The notes for a project with a mounted settings file, a secret, and perhaps a service that writes their directory. */
+async function contentNotes(node: Files, swarm: (nodeDirectory: string) => object, writer = {}) {
+  const directory = tree({ "app.conf": "development", "pw.txt": "development" });
+  const volumes = [{ type: "bind", source: join(directory, "app.conf"), target: "/app.conf", read_only: true }];
+  const services = {
+    app: { volumes, secrets: [{ source: "pw" }] },
+    renew: { volumes: [{ type: "bind", source: directory, target: "/d", read_only: true, ...writer }] },
+  };
+  const findings = new DeployFindings();
+  const secrets = { pw: { name: "shop_pw", file: join(directory, "pw.txt") } };
+  const project = decodeProject({ name: "shop", services, secrets }, findings);
+  const survey = { ...unknownSwarm, nodeId: HERE, nodes, ...swarm(tree(node)) };
+  const fixed = { variables: {}, images: new Map(), fileAt: inspectClientFile, isRemote: true };
+  await compareContentOrigins(translateProject({ ...fixed, project, directory, swarm: survey }, findings), (_, paths) =>
+    Promise.all(paths.map(({ path }) => summarizePath(path, true))),
+  );
+  return [...findings.notes].join("\n");
+}
+
+test("a file that becomes a config or a secret is compared with the node's, until it is deployed", async () => {
+  const production = { "app.conf": "production", "pw.txt": "production" };
+  const underCompose = (directory: string) => {
+    const binds = new Map([
+      ["/app.conf", join(directory, "app.conf")],
+      ["/run/secrets/pw", join(directory, "pw.txt")],
+    ]);
+    return { containers: [{ name: "c", nodeId: HERE, service: "app", replica: 1, volumes: new Map(), binds }] };
+  };
+  for (const swarm of [underCompose, recorded]) {
+    const notes = await contentNotes(production, swarm);
+    assert.match(notes, /app\.conf: warning: .* differs from .*app\.conf on here.*as a config/);
+    assert.match(notes, /pw\.txt: warning: .* differs from .*pw\.txt on here.*as a secret/);
+    assert.doesNotMatch(await contentNotes({ "pw.txt": "development" }, swarm), /differs/);
+  }
+  const ContainerSpec = { Configs: [{ File: { Name: "/app.conf" } }], Secrets: [{ File: { Name: "pw" } }] };
+  const Spec = { Name: "shop_app", Labels: { "skein.compose.node": HERE }, TaskTemplate: { ContainerSpec } };
+  const services = [deployedService({ Spec }, "")];
+  assert.doesNotMatch(await contentNotes(production, (path) => ({ ...underCompose(path), services })), /differs/);
+});
+
+test("a secret whose file a service can write gets a warning that it is a copy", async () => {
+  const warning = /secrets\.pw: warning: this is a copy .*app will not see what renew writes.* with :ro/;
+  assert.match(await contentNotes({}, recorded, { read_only: false }), warning);
+  assert.doesNotMatch(await contentNotes({}, recorded), warning);
 });
 
 const send = (from: string, root: string, below = "", replace = false) =>

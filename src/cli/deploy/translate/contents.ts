@@ -1,5 +1,5 @@
 /** Translates secrets and configs, and turns mounted files of the project into them. */
-import { relative } from "node:path";
+import { posix, relative } from "node:path";
 import { derivedName, followsCompose, type ServiceDraft, type StackDraft, type StackFields } from "./draft.ts";
 import type { ClientFile } from "./inputs.ts";
 import type { ComposeMount } from "./project.ts";
@@ -84,4 +84,32 @@ export function mountAsContent({ source, target, read_only }: ComposeMount, serv
   stack.objects[kind][name] = { name, file: source };
   service.fields[kind].push({ source: name, target, ...permissionsOf(file) });
   return true;
+}
+
+export const contentTarget = (kind: "secrets" | "configs", name: string): string =>
+  posix.resolve(kind === "secrets" ? "/run/secrets" : "/", name);
+
+/** Lists each use of a client's file as a secret or config. It needs all services' mounts to have been translated. */
+export const fileContents = ({ services, objects, inlineFiles }: StackDraft) =>
+  services.flatMap((service) =>
+    (["secrets", "configs"] as const).flatMap((kind) =>
+      service.fields[kind].flatMap(({ source, target }) => {
+        const file = objects[kind][String(source)]?.file;
+        if (typeof file !== "string" || inlineFiles.has(file)) return [];
+        return { service, kind, name: String(source), file, target: contentTarget(kind, String(target ?? source)) };
+      }),
+    ),
+  );
+
+/** Under Compose a secret or config is a mount of its file, and so follows what a service writes there. */
+export function warnOfWrittenContents(stack: StackDraft): void {
+  for (const { service, kind, name, file } of fileContents(stack)) {
+    const writer = stack.paths.find(({ isWritable, clientPath }) => isWritable && isPathWithin(clientPath, file));
+    if (!writer) continue;
+    stack.findings.note(
+      `${kind}.${name}`,
+      `warning: this is a copy of this machine's ${file}, so ${service.name} will not see what ${writer.service.name} ` +
+        `writes there. To share the file, mount ${writer.key} in ${service.name} with :ro instead`,
+    );
+  }
 }

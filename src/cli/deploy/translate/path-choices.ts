@@ -92,6 +92,10 @@ export function fileDifferences(local: PathSummary, node: PathSummary) {
   };
 }
 
+/** Whether a file is data. Only a file that no service can write is a setting, which a client's copy may replace. */
+export const isServiceData = (nodePath: string, writable: readonly string[]): boolean =>
+  writable.some((path) => isPathWithin(path, nodePath));
+
 const isIdentical = (local: PathSummary, node: PathSummary): boolean =>
   local.kind === node.kind &&
   [local, node].every(({ isListed, isRead }) => isListed && isRead) &&
@@ -108,6 +112,8 @@ interface PathCase {
   readonly isSettled: boolean;
   /** Whether the content is too valuable or too private to copy without being asked. */
   readonly needsChoice: boolean;
+  /** The paths of the node that any service of the project can write. */
+  readonly writable: readonly string[];
   readonly nodes: readonly { id: string; found: PathSummary; where: string }[];
   add(action: PathStep["action"], nodeId: string): void;
   fail(text: string): void;
@@ -118,6 +124,7 @@ export function choosePathSteps(all: readonly ExaminedPath[], choices: PathChoic
   const { swarm, findings, location } = stack;
   const steps: PathStep[] = [];
   const refused: ExaminedPath[] = [];
+  const writable = stack.paths.flatMap((use) => (use.isWritable ? use.nodePath : []));
   for (const path of all) {
     const { key, clientPath, nodePath, local, uses } = path;
     if (refused.some((outer) => contains(outer, path))) continue;
@@ -141,6 +148,7 @@ export function choosePathSteps(all: readonly ExaminedPath[], choices: PathChoic
         (!/^\.(?:\/|$)/.test(key) ||
           isWritable(path) ||
           all.some((inner) => contains(path, inner) && isWritable(inner) && hasFiles(inner.local))),
+      writable,
       nodes: [...path.onNodes].flatMap(([id, found]) =>
         typeof found === "string" ? [] : { id, found: isCopiedWithOuter(id) ? local : found, where: placeOn(id) },
       ),
@@ -189,7 +197,8 @@ function overwrite({ path, all, choices, nodes, add, fail }: PathCase): void {
   }
 }
 
-function keepNodeContent({ path, choice, isSettled, needsChoice, nodes, add, fail, note }: PathCase): void {
+function keepNodeContent(decision: PathCase): void {
+  const { path, choice, isSettled, needsChoice, writable, nodes, add, fail, note } = decision;
   const { key, local } = path;
   for (const { id, found, where } of nodes) {
     if (found.kind === "missing" || found.kind === "empty") {
@@ -202,31 +211,41 @@ function keepNodeContent({ path, choice, isSettled, needsChoice, nodes, add, fai
     if (!hasContent(local) || isIdentical(local, found)) continue;
     if (!isSettled && (choice === "--copy" || (!choice && needsChoice))) {
       const word = shellWord(key);
-      fail(
-        `both this machine and ${where} have content; keep the node's with --use-node ${word}, or replace it with --overwrite ${word}`,
-      );
-    } else for (const text of differenceNotes(path, found, where)) note(text);
+      const other = isServiceData(path.nodePath, writable)
+        ? `. It may be the services' data, which --overwrite ${word} would take from them`
+        : `, or replace it with --overwrite ${word}`;
+      fail(`both this machine and ${where} have content; keep the node's with --use-node ${word}${other}`);
+    } else for (const text of differenceNotes(decision, found, where)) note(text);
   }
 }
 
-function differenceNotes(path: ExaminedPath, found: PathSummary, where: string): string[] {
-  const { key, local } = path;
+function differenceNotes({ path, writable }: PathCase, found: PathSummary, where: string): string[] {
+  const { key, local, nodePath } = path;
   const { changed, onlyHere, onlyThere } = fileDifferences(local, found);
+  const isData = (name: string) => isServiceData(posix.join(nodePath, name), writable);
+  const isSetting = (name: string) => !isData(name);
   const named = (names: readonly string[]) => shown(names.map((name) => (name ? `${key}/${name}` : key)));
-  // A service's own files in a writable directory are no difference in settings.
-  const surplus = isWritable(path) ? [] : onlyThere;
-  const parts = [
-    changed.length > 0 && `different: ${named(changed)}`,
-    onlyHere.length > 0 && `only on this machine: ${named(onlyHere)}`,
-    surplus.length > 0 && `only on the node: ${named(surplus)}`,
-  ].filter(Boolean);
+  const describe = (lists: Record<string, readonly string[]>) =>
+    Object.entries(lists)
+      .flatMap(([title, names]) => (names.length > 0 ? `${title}: ${named(names)}` : []))
+      .join("; ");
+  const settings = describe({
+    different: changed.filter(isSetting),
+    "only on this machine": onlyHere.filter(isSetting),
+    "only on the node": onlyThere.filter(isSetting),
+  });
+  const data = describe({ different: changed.filter(isData), "only on this machine": onlyHere.filter(isData) });
   const isPartial = !local.isListed || !found.isListed || !local.isRead || !found.isRead;
   const limit = isPartial ? " Not everything was compared, because of its size or its permissions." : "";
-  if (parts.length === 0) return isPartial ? [`the services use ${where}.${limit}`] : [];
-  return [
-    `warning: the services use ${where}, which differs from this machine's (${parts.join("; ")}). ` +
-      `To replace a file or directory, name it with --overwrite.${limit}`,
-  ];
+  const notes = [
+    settings &&
+      `warning: the services use ${where}, which differs from this machine's (${settings}). ` +
+        `To replace a file or directory, name it with --overwrite.${limit}`,
+    data &&
+      `the services keep their data in ${where}, which differs from this machine's (${data}). ` +
+        `A file that a service can write is not treated as a setting.${limit}`,
+  ].filter(Boolean);
+  return notes.length === 0 && isPartial ? [`the services use ${where}.${limit}`] : notes;
 }
 
 /** No node has content at the path. */

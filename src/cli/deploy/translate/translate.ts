@@ -1,7 +1,7 @@
 /** Translates a Compose project into a stack file. This file does no I/O. */
 import { STACK_LABEL } from "../../../base/policy/identity.ts";
 import { translateContainer } from "./container.ts";
-import { keepFilePermissions, translateContents } from "./contents.ts";
+import { keepFilePermissions, translateContents, warnOfWrittenContents } from "./contents.ts";
 import type { ServiceDraft, StackDraft } from "./draft.ts";
 import type { DeployFindings } from "./findings.ts";
 import { adoptHostnames } from "./host-names.ts";
@@ -58,6 +58,7 @@ export function translateProject(inputs: TranslationInputs, findings: DeployFind
       );
     }
   }
+  warnOfWrittenContents(stack);
   adoptForDisabledServices(stack);
   translatePlacement(stack);
   for (const service of stack.services) adoptHostnames(service, stack);
