@@ -245,7 +245,12 @@ function jobVerdict(service: Service, tasks: readonly Task[], job: JobView): Ser
         return pending("prerequisite", run.reason);
       default: {
         const keepsFailing = run?.state === "retrying" && attempts.length >= REPEATED_CRASHES;
-        return keepsFailing ? failed("crashing", attempts.at(-1), run.reason) : pending("completing", run?.reason);
+        if (keepsFailing) return failed("crashing", attempts.at(-1), run.reason);
+        // A node holds a task that it cannot start yet, such as one whose pinned volume is missing.
+        const held = own.find(
+          (task) => isDesiredRunning(task) && stateOf(task) < TaskState.RUNNING && task.status?.err,
+        );
+        return pending("completing", held?.status?.err ?? run?.reason);
       }
     }
   };

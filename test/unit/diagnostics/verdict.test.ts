@@ -102,6 +102,18 @@ for (const [name, [replicas, change, cause, labels]] of Object.entries(firstDepl
   });
 }
 
+test("a job whose task is held on its node says what it waits for", async (t) => {
+  const world = await swarm(t);
+  world.frozen.add("n1").add("n2");
+  const { id } = await world.create("migrate", 1, { ...running("script"), ...job });
+  await world.run(1_000);
+  const err = "waiting for its files";
+  await world.store.batch(world.store.view.tasksOfService(id), (tx, task) => {
+    tx.update("task", { ...task, status: task.status && { ...task.status, err, held: true } });
+  });
+  assert.partialDeepStrictEqual(await world.wait(5_000), { cause: "completing", reason: err });
+});
+
 test("a one-shot passes again although its exit pauses the update, and is awaited if it is slow", async (t) => {
   const world = await swarm(t);
   const migration = await world.create("migrate", 1, running("script", NONE));
