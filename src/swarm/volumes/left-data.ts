@@ -7,6 +7,7 @@ import type { Service, Task, VolumePin } from "#proto/docker/swarmkit/objects_pb
 import { nextTaskOf } from "../manager/orchestrator/tasks/task.ts";
 import { stays } from "../manager/scheduler/pins.ts";
 import { isDesiredRunning } from "../manager/tasks.ts";
+import { isComposeService } from "../specs/compose-services.ts";
 import { nameOf } from "../status/names.ts";
 import { anonymousPaths, hasSameHostPath, pinnableStorageOf, storageName, type TaskStorage } from "./storage.ts";
 
@@ -23,6 +24,10 @@ function updateWarnings(before: Service, after: Service, slot: bigint, pins: rea
   const name = `${nameOf(after)}.${slot}`;
   const oldStorage = slotStorage(before, slot);
   const newStorage = slotStorage(after, slot);
+  // The earlier Compose file is not enough: an image's VOLUME continues with whichever volume is deployed at its path.
+  const remedy = isComposeService(after)
+    ? `run 'docker service rollback ${nameOf(after)}' before any further update, and undo the change in the Compose file`
+    : "restore the earlier mount";
   return pins.flatMap((pin) => {
     const own = [...oldStorage, ...newStorage].find(({ source }) => source === pin.source);
     const isSameData = (storage: TaskStorage) =>
@@ -40,7 +45,7 @@ function updateWarnings(before: Service, after: Service, slot: bigint, pins: rea
     const state = newMounts.length > 0 ? `is now mounted at ${newMounts.join(" and ")}` : "is no longer mounted";
     return (
       `the data that ${name} had at ${lost.join(" and ")} stays behind in ${dataText(pin)}, which ${state}. ` +
-      "To use it again, restore the earlier mount"
+      `To use it again, ${remedy}`
     );
   });
 }

@@ -37,6 +37,13 @@ test("an update with another volume, path or subpath says where the data stays",
   assert.match(updateTo(mount("/srv/db")), /volume data on n1.*\ndb.1 returns to bind mount \/srv\/db on n2/);
 });
 
+test("a Compose project gets its data back by a rollback, because its earlier file may name no volume", () => {
+  const after = service(mount("other"));
+  Object.assign(after.spec?.annotations?.labels ?? {}, { "skein.compose.node": "n1" });
+  assert.match(leftDataWarnings(service(mount("data")), after, pins).join(), /run 'docker service rollback db'/);
+  assert.match(updateTo(mount("other")), /restore the earlier mount/);
+});
+
 test("an update that keeps the mounts, and one of an unpinned service, gets no warning", () => {
   assert.equal(updateTo(mount("data", "/data/"), mount("more", "/more")), "");
   const unpinned = (source: string) => ({ ...service(mount(source)), pinned: false });
