@@ -12,7 +12,7 @@ import { DATABASE, DatabaseWorld, database, VOLUME } from "./volume-moves/databa
 const SECOND = "app_b";
 const twin = { ...database, twin: true } as const;
 /** Its volume is b_data, and it starts when a test scales it up. */
-const newcomer = { stay: true, mount: "volume", replicas: 0 } as const;
+const newcomer = { stay: true, fromCompose: false, mount: "volume", replicas: 0 } as const;
 
 const pass = ({ cluster }: DatabaseWorld, seconds = 30) => cluster.time.advanceAsync(seconds * 1000);
 const shown = (world: DatabaseWorld, name = SECOND) => world.tasksOf(name).filter(isLive).map(taskError).join("\n");

@@ -144,6 +144,8 @@ export interface Definition extends Rollout {
   readonly serves?: Program["serves"];
   readonly secret?: boolean;
   readonly stay?: boolean;
+  /** By default, a service with `stay` counts as one of `skein deploy`, whose replicas share their volumes. */
+  readonly fromCompose?: boolean;
   readonly multipleWriters?: boolean;
   /** Its public image is another tag of the repository of service a. */
   readonly twin?: boolean;
@@ -223,7 +225,8 @@ export function specOf(name: ServiceName, definition: Definition, Image: string,
     Name: fullName(name),
     Labels: {
       ...stackLabels,
-      ...(definition.stay && { "skein.placement.stay": "true", "skein.compose.node": "0".repeat(25) }),
+      ...(definition.stay && { "skein.placement.stay": "true" }),
+      ...(definition.stay && definition.fromCompose !== false && { "skein.compose.node": "0".repeat(25) }),
       ...(definition.multipleWriters && { "skein.placement.writers": "multiple" }),
       ...(definition.trial === false && { "skein.update.trial": "false" }),
       ...(after && { "skein.after": after }),
