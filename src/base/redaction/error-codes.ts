@@ -9,6 +9,7 @@ export const MASK = "[redacted]";
 const phrases = [
   "^task: non-zero exit \\(\\d{1,3}\\)",
   "out of memory(?: \\(limit [\\d.]{1,7} [KMGT]?i?B\\))?",
+  "exited with status 0",
   "unhealthy container",
   "(?:has CRLF line ends|is built for another architecture)",
   "no suitable node",

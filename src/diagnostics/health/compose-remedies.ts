@@ -7,6 +7,7 @@ import type { Finding } from "./types.ts";
 const edits: ReadonlyMap<string, string> = new Map<ProblemCode, string>([
   ["service-memory", "Raise `mem_limit` or `deploy.resources.limits.memory`"],
   ["service-rerun", "A server must stay in the foreground. If it is meant to run once, set `restart: on-failure`"],
+  ["service-exited", "Give a server `restart: always`, or remove a script's `ports` and `healthcheck`"],
   ["service-resources", "Add a node, or lower `mem_reservation` or `deploy.resources.reservations`"],
   ["service-placement", "Add a node that fits it, or change `deploy.placement`"],
   ["listener-missing", "Make the program listen on the target port, or correct `ports`"],

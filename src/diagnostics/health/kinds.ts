@@ -147,6 +147,11 @@ export const trackedKinds = {
     "bad",
     "If it is meant to run once, run `docker service update --restart-condition on-failure {name}`. A server must stay in the foreground.",
   ),
+  "service-exited": kind(
+    "services",
+    "bad",
+    "Run `docker service update --force {name}`. A server needs the restart condition `any` to return by itself; a script should have no published port or health check.",
+  ),
   "service-tasks": kind("services", "bad", `See ${TASKS} and \`docker service logs {name}\`.`),
   "job-failed": kind("services", "bad", `See ${TASKS} and \`docker service logs {name}\`.`),
   "job-unschedulable": kind(

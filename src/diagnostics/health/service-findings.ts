@@ -29,6 +29,7 @@ function serviceCode(service: ServiceState, why: string, isShort: boolean) {
   if (isRollback(service) && why === verdict.reason) return "update-rolled-back";
   if (isUpdateBlocked(service) && !isShort) return "update-blocked";
   if (verdict.cause === "rerunning") return "service-rerun";
+  if (verdict.cause === "stopped" && why.includes("exited with status 0")) return "service-exited";
   if (/^waiting for (its files:|a choice between|service \S+, which writes)/.test(why)) return "service-start-held";
   if (why.includes("insufficient resources")) return "service-resources";
   if (why.startsWith("no suitable node")) return "service-placement";

@@ -20,7 +20,7 @@ import { serviceStatuses, taskError } from "../../swarm/status/service-status.ts
 import type { NetworkRow, NodeRow, PortRow, ServiceRow, TaskRow } from "./types.ts";
 import { STACK_LABEL } from "../../base/policy/identity.ts";
 import { nameOf, nodeNameOf } from "../../swarm/status/names.ts";
-import { mayComplete } from "../../swarm/manager/orchestrator/tasks/one-shot.ts";
+import { isFinishedScript } from "../../swarm/manager/orchestrator/tasks/one-shot.ts";
 import { jobView } from "../../swarm/manager/jobs/status.ts";
 import { keepsRun } from "../../swarm/manager/jobs/record.ts";
 import type { JobView } from "../../swarm/manager/jobs/types.ts";
@@ -88,10 +88,9 @@ function pinnedImagesOf({ spec, previousSpec }: Service, lookups: SwarmRows): Pi
   return current.length + previous.length > 0 ? { pinnedImages: { current, previous } } : {};
 }
 
-/** Counts the slots whose task exited with status 0 and is not restarted. */
+/** Counts the slots whose script exited with status 0 and is not restarted. */
 function finishedSlots(tasks: readonly Task[]): number {
-  const isFinished = (task: Task | undefined) =>
-    task && stateOf(task) === TaskState.COMPLETE && task.desiredState < TaskState.REMOVE && mayComplete(task);
+  const isFinished = (task: Task | undefined) => task && task.desiredState < TaskState.REMOVE && isFinishedScript(task);
   return [...tasksBySlot(tasks).values()].filter((slot) => isFinished(slot.at(-1))).length;
 }
 

@@ -6,7 +6,7 @@ import { isOfCurrentRun } from "../../swarm/manager/jobs/record.ts";
 import { isInCrashLoop, REPEATED_CRASHES } from "../../swarm/manager/orchestrator/tasks/crashes.ts";
 import { getsNewTask } from "../../swarm/manager/orchestrator/slots/eligibility.ts";
 import { stateSince, storedTimes, type TimeInputs } from "../../swarm/manager/orchestrator/inputs.ts";
-import { completionWindowMs, mayComplete } from "../../swarm/manager/orchestrator/tasks/one-shot.ts";
+import { completionWindowMs, isFinishedScript } from "../../swarm/manager/orchestrator/tasks/one-shot.ts";
 import { hasExitedByItself } from "../../swarm/manager/orchestrator/tasks/restarts.ts";
 import { byAge, isDirty, tasksBySlot } from "../../swarm/manager/orchestrator/tasks/task.ts";
 import {
@@ -52,8 +52,6 @@ const failed = (cause: VerdictCause, task: Task | undefined, reason = task ? exi
   ...(task && { failedTask: task.id }),
 });
 
-const isFinished = (task: Task): boolean => stateOf(task) === TaskState.COMPLETE && mayComplete(task);
-
 /** The progress of a service's current spec across its slots. */
 interface Rollout {
   readonly service: Service;
@@ -87,7 +85,7 @@ export function serviceVerdict(
   const bySlot = slots.map((slot) => (slot.some(isDesiredRunning) ? slot.filter(isDesiredRunning) : slot.slice(-1)));
   const standing = bySlot.flat();
   const done = bySlot.flatMap(
-    (slot) => (slot.every(hasSpec) && slot.find((task) => isUp(task) || isFinished(task))) || [],
+    (slot) => (slot.every(hasSpec) && slot.find((task) => isUp(task) || isFinishedScript(task))) || [],
   );
   const lastExit = (inSlotOf?: Task) =>
     (slots.find((slot) => inSlotOf && slot.includes(inSlotOf)) ?? tasks)
@@ -170,9 +168,9 @@ function updateFailure(cause: "rolled-back" | "update-paused", { service, lastEx
 function taskFailure({ service, time, standing, latest, lastExit }: Rollout): Judgement | undefined {
   // Exit status 0 is no success if the task replaced a long-running server and ended within the trial.
   const hasSucceeded = (task: Task) =>
-    isFinished(task) && (task.oneShot !== false || runTimeMs(task, time.wall) >= trialMs(service));
+    isFinishedScript(task) && (task.oneShot !== false || runTimeMs(task, time.wall) >= trialMs(service));
   const ended = latest.find((task) => {
-    if (isFinished(task)) return !hasSucceeded(task);
+    if (isFinishedScript(task)) return !hasSucceeded(task);
     // A global task (slot 0) that was shut down is no failure, because a new one starts when its node returns.
     return !isDesiredRunning(task) && (hasExitedByItself(task) || task.slot > 0n);
   });
@@ -190,7 +188,7 @@ function taskFailure({ service, time, standing, latest, lastExit }: Rollout): Ju
 
 /** Judges a deploy that has reached every slot. It is ready once its tasks have run long enough, or have completed. */
 function proof({ service, time, done }: Rollout): Judgement {
-  const running = done.filter((task) => !isFinished(task));
+  const running = done.filter((task) => !isFinishedScript(task));
   const ageMs = (task: Task) => time.now - stateSince(task, time);
   if (running.length === 0) {
     // While the update is under way, a one-shot task's exit may still trigger the update's failure action.

@@ -142,12 +142,12 @@ test("a stopped service starts again unless it may be a finished script, still s
     if (servicesToStart(stack, [{ ...exited, ...verdict } as never]).includes("shop_app")) return "start";
     return /--force shop_app/.test([...stack.findings.notes].join()) ? "note" : "nothing";
   };
-  assert.equal(outcome({ ports: server.ports }, {}), "start");
-  assert.equal(outcome({ healthcheck: server.healthcheck }, {}), "start");
-  assert.equal(outcome({}, { state: "failed", cause: "stopped" }), "start");
+  const down = { state: "failed", cause: "stopped" };
+  assert.equal(outcome(server, down), "start");
+  assert.equal(outcome({}, down), "start");
   assert.equal(outcome({}, {}), "note");
-  assert.equal(outcome(server, { serving: [{ tasks: 1 }] }), "note");
-  assert.equal(outcome(server, {}, running({})), "note");
+  assert.equal(outcome(server, { ...down, serving: [{ tasks: 1 }] }), "note");
+  assert.equal(outcome(server, down, running({})), "note");
   assert.equal(outcome(server, { serving: [{ tasks: 2 }] }), "nothing");
   assert.equal(outcome(server, { state: "pending", cause: "starting" }), "nothing");
   assert.equal(outcome(server, {}, running(mark, { Mode: { ReplicatedJob: {} } })), "nothing");

@@ -2,7 +2,11 @@
 import assert from "node:assert/strict";
 import { type TestContext, test } from "node:test";
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
-import { NodeStatus_State, UpdateConfig_FailureAction } from "#proto/docker/swarmkit/types_pb.js";
+import {
+  NodeStatus_State,
+  RestartPolicy_RestartCondition,
+  UpdateConfig_FailureAction,
+} from "#proto/docker/swarmkit/types_pb.js";
 import { nullLogger } from "../../../src/base/log.ts";
 import { startAlerter } from "../../../src/diagnostics/alerts/alerter.ts";
 import type { DeliveryFailure } from "../../../src/diagnostics/alerts/outbox.ts";
@@ -385,3 +389,40 @@ test("a requested stop, a slow start after it and a restart send nothing, but a 
   await world.run(20 * MINUTE);
   assert.deepEqual(world.messages(), ["+db"]);
 });
+
+const onFailure = { restart: { condition: RestartPolicy_RestartCondition.ON_FAILURE } };
+const withPort = { ...container({}, onFailure), endpoint: { ports: [{ targetPort: 80, publishedPort: 8080 }] } };
+const servers = {
+  "a published port": withPort,
+  "a health check": container({ healthcheck: { test: ["CMD", "true"] } }, onFailure),
+  "a port on every node": { ...withPort, mode: { case: "global", value: {} } },
+};
+
+for (const [name, spec] of Object.entries(servers)) {
+  test(`a server with ${name} is down after it has exited with status 0, and a script is not`, async (t) => {
+    const world = await swarm(t);
+    const { control, clock } = world;
+    const web = await world.deploy("web", 1, spec);
+    const script = await world.deploy("script", 1, container({}, onFailure));
+    const verdicts = () =>
+      [web, script].map(
+        (own) =>
+          serviceStates(control, control.cluster(), clock.now(), [control.service(own.id) ?? own])[0]?.verdict.state,
+      );
+    await world.run(20 * MINUTE);
+    for (const { id } of [...world.running(web.id), ...world.running(script.id)]) world.exit(id, 0);
+    await world.run(140_000);
+    assert.deepEqual([world.messages(), verdicts()], [["+web"], ["failed", "ready"]]);
+    const [report] = world.received[0]?.message.problems ?? [];
+    assert.partialDeepStrictEqual(report, { code: "service-exited", level: "bad", why: "exited with status 0" });
+    await world.update(web, ({ task }) => task && task.forceUpdate++);
+    await world.run(3 * MINUTE);
+    assert.deepEqual(
+      [world.messages(), verdicts()],
+      [
+        ["+web", "-web"],
+        ["ready", "ready"],
+      ],
+    );
+  });
+}

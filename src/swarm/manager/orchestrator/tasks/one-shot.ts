@@ -27,12 +27,19 @@ export function oneShotAfter(last: Task | undefined, wall: number): boolean | un
   return changedAt - timestampMs(last.meta?.createdAt) >= MAX_ONE_SHOT_MS ? false : last.oneShot;
 }
 
-/** For how long after its start a running task is expected to complete; 0 for a server. */
-export function completionWindowMs(task: Task): number {
+/** An image's health check is no evidence, because scripts often share the image of a server. */
+function isDeclaredServer(task: Task): boolean {
   const [test = "NONE"] = (task.spec?.runtime.case === "container" && task.spec.runtime.value.healthcheck?.test) || [];
-  const serves = test !== "NONE" || Boolean(task.endpoint?.spec?.ports.length);
-  return mayComplete(task) && !serves ? limitOf(task) : 0;
+  return test !== "NONE" || Boolean(task.endpoint?.spec?.ports.length);
 }
+
+const mayBeScript = (task: Task): boolean => mayComplete(task) && !isDeclaredServer(task);
+
+/** Whether a task has done its work. A server that has exited with status 0 is down instead. */
+export const isFinishedScript = (task: Task): boolean => stateOf(task) === TaskState.COMPLETE && mayBeScript(task);
+
+/** For how long after its start a running task is expected to complete; 0 for a server. */
+export const completionWindowMs = (task: Task): number => (mayBeScript(task) ? limitOf(task) : 0);
 
 export const hasCompletedAsExpected = (task: Task): boolean =>
   task.oneShot === true && mayComplete(task) && stateOf(task) === TaskState.COMPLETE;
