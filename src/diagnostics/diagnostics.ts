@@ -5,6 +5,7 @@ import { createDoctor } from "./doctor/doctor.ts";
 import { SwarmFlowLog } from "./flows/flow-log.ts";
 import { currentFindings } from "./health/health.ts";
 import { hostProblems } from "./health/host-problems.ts";
+import { monitoredProblems } from "./doctor/listeners.ts";
 import type { HostProblem } from "./health/types.ts";
 import { createViews } from "./inspect/view.ts";
 import { metricsOf } from "./metrics/metrics.ts";
@@ -26,7 +27,7 @@ export function createDiagnostics(ctx: EngineContext, setupProblems: () => HostP
   let tracer: Promise<Tracer> | undefined;
   return {
     findings,
-    hostProblems: () => hostProblems(ctx),
+    hostProblems: () => monitoredProblems(ctx),
     sendAlert: alerts.send,
     flows,
     usageHistory: { read: (): HostUsageHistory => ({ ...usageHistory.read(), disk: ctx.diskPressure.fullest }) },
@@ -34,7 +35,7 @@ export function createDiagnostics(ctx: EngineContext, setupProblems: () => HostP
     doctor: createDoctor(ctx, setupProblems),
     watch: new WatchHub(ctx, flows),
     /** Returns all metrics in the Prometheus text format. */
-    metrics: async () => exposition(metricsOf(ctx, await findings())),
+    metrics: async () => exposition(metricsOf(ctx, currentFindings(ctx, await monitoredProblems(ctx)))),
     /** Returns the tracer of `skein trace`, whose code is loaded on first use. */
     tracer() {
       tracer ??= import("./trace/trace.ts").then(({ createTracer }) => createTracer(ctx));

@@ -10,7 +10,8 @@ import type { ControlApi } from "../../swarm/types.ts";
 import { nodeFacts } from "../doctor/facts.ts";
 import { distinctFindings, hostFindings, subjectOf } from "../health/findings.ts";
 import { currentFindings } from "../health/health.ts";
-import { gossipDeadText, hostProblems } from "../health/host-problems.ts";
+import { gossipDeadText } from "../health/host-problems.ts";
+import { monitoredProblems } from "../doctor/listeners.ts";
 import { serviceStates } from "../health/swarm-findings.ts";
 import type { HostProblem } from "../health/types.ts";
 import { sightingsOf } from "./sightings.ts";
@@ -33,7 +34,7 @@ export function alertObserver(ctx: EngineContext): (control: ControlApi) => Prom
     const parse = (response: unknown) => parseNodeResponse(problemList, response).problems;
     const query = { control, clock, parse, path: "/skein/v1/problems", timeoutMs: POLL_TIMEOUT_MS };
     const outcomes = await queryNodes(control.nodes().filter(isReady), (node) =>
-      node.id === ownId ? hostProblems(ctx) : queryNode(node, query),
+      node.id === ownId ? monitoredProblems(ctx) : queryNode(node, query),
     );
     answers = new Map(outcomes.flatMap((outcome) => ("value" in outcome ? [[outcome.node.id, outcome.value]] : [])));
   }

@@ -17,7 +17,7 @@ export function createDoctor(ctx: EngineContext, setupProblems: () => HostProble
   };
   return {
     facts,
-    listeners: async () => (await import("./node-facts.ts")).listenersOf(ctx),
+    listeners: async () => (await import("./listeners.ts")).listenersOf(ctx),
     refusedPorts: async (serviceIds: readonly string[]) =>
       (await import("./refused-ports.ts")).refusedPorts(ctx, serviceIds),
     async report(signal: AbortSignal) {

@@ -16,6 +16,7 @@ import { unsupportedPrograms } from "./program-support.ts";
 import { hostRequirements } from "./requirements.ts";
 import { problem } from "../health/findings.ts";
 import { hostProblems } from "../health/host-problems.ts";
+import { listenersOf } from "./listeners.ts";
 import type { HostProblem } from "../health/types.ts";
 import { nestedVolumes, writtenAnonymousVolumes } from "../../engine/containers/files/nested-volumes.ts";
 import { diskSurvey, isNearlyFull } from "../health/disk-consumers.ts";
@@ -132,30 +133,4 @@ async function disksOf(ctx: EngineContext): Promise<NodeFacts["disks"]> {
   return disks.map((disk) =>
     disk === fullest && isNearlyFull(disk) ? { ...disk, consumers: diskSurvey(ctx).text } : disk,
   );
-}
-
-export function listenersOf({ network, registry }: EngineContext): NodeFacts["listeners"] {
-  const running = network.view.listeners().flatMap((entry) => {
-    const container = registry.byId(entry.sandbox);
-    const isReady = container?.record.state.status === "running" && container.health?.status !== "starting";
-    return isReady ? { ...entry, record: container.record } : [];
-  });
-  const served = new Set(
-    running.filter((container) => container.unserved.length < container.published).map(({ sandbox }) => sandbox),
-  );
-  const failing = running
-    .filter(({ unserved }) => unserved.length > 0)
-    .map(({ sandbox, record, protocol, unserved, sockets }) => {
-      const { "com.docker.swarm.service.id": id, "com.docker.swarm.service.name": name } = record.config.Labels;
-      const isTarget = ({ port }: { port: number }) => Number(unserved.some(({ target }) => target === port));
-      return {
-        container: record.name.replace(/^\//, ""),
-        ...(record.task && id && name && { service: { id, name } }),
-        protocol,
-        isPartial: served.has(sandbox),
-        unserved: unserved.slice(0, MAX_LISTED),
-        sockets: sockets.toSorted((a, b) => isTarget(b) - isTarget(a) || a.port - b.port).slice(0, MAX_LISTED),
-      };
-    });
-  return { published: running.reduce((sum, { published }) => sum + published, 0), failing };
 }

@@ -5,9 +5,9 @@ import { queryNode, queryNodes } from "../../engine/swarm/node-query.ts";
 import { isDesiredRunning } from "../../swarm/manager/tasks.ts";
 import { withComposeRemedy } from "../health/compose-remedies.ts";
 import { subjectOf } from "../health/findings.ts";
+import { listenersOf } from "./listeners.ts";
 import type { Finding } from "../health/types.ts";
 import { nodeFacts } from "./facts.ts";
-import { listenersOf } from "./node-facts.ts";
 import { listenerFindings } from "./service-checks.ts";
 
 const NODE_TIMEOUT_MS = 5_000;

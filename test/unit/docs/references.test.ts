@@ -86,6 +86,9 @@ ${table(trackedKinds)}
 
 ## Found by \`skein doctor\`
 
+These cause no alert and are not in \`skein_problems\`, except for \`listener-address\` and \`listener-missing\` when a service's task
+serves none of its published ports.
+
 ${table(doctorKinds)}
 `;
   assertGenerated("docs/reference/problems.md", page);
