@@ -160,7 +160,11 @@ export const trackedKinds = {
     "Provide a node that fits it, or end the run with `skein job stop {name}` and change the job.",
   ),
   "job-stopped": kind("services", "warn", "If its work is still needed, run `skein job run {name}`."),
-  "job-skipped": kind("services", "warn", "See `skein job ls`. `skein job run {name}` makes up for it."),
+  "job-skipped": kind(
+    "services",
+    "warn",
+    "If `skein job ls` shows a run that hangs, end it with `skein job stop {name}`. Once no run is active, `skein job run {name}` makes up for the skipped one.",
+  ),
   "job-schedule-ambiguous": kind(
     "services",
     "warn",

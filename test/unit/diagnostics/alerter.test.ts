@@ -426,3 +426,16 @@ for (const [name, spec] of Object.entries(servers)) {
     );
   });
 }
+
+test("the message about a job that hangs says why a run was skipped, and how to end the active one", async (t) => {
+  const world = await swarm(t);
+  await world.deploy("backup", 1, {
+    ...container({}, onFailure),
+    annotations: { name: "backup", labels: { "skein.schedule": "* * * * *" } },
+    mode: { case: "replicatedJob", value: { maxConcurrent: 1n, totalCompletions: 1n } },
+  });
+  await world.run(5 * MINUTE);
+  const [report] = world.received[0]?.message.problems ?? [];
+  assert.equal(report?.why, "the previous run was still active");
+  assert.match(report?.remedy ?? "", /`skein job stop backup`.*`skein job run backup`/);
+});
