@@ -35,6 +35,12 @@ export function alertReport(found: Finding, cause?: Finding): AlertReport {
   };
 }
 
+/** Reports a finding whose cause has no report of its own in the message. */
+export function reportWithContext(found: Finding, cause: Finding): AlertReport {
+  const report = alertReport(found);
+  return { ...report, why: [subjectText(alertReport(cause)), report.why].filter(Boolean).join("; ") };
+}
+
 export const messageWith = (problems: readonly AlertReport[], ended: readonly AlertReport[]): AlertMessage => ({
   problems: problems.slice(0, MAX_REPORTS),
   ended: ended.slice(0, MAX_REPORTS),

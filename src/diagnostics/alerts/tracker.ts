@@ -1,7 +1,7 @@
 /** Follows problems over time, and decides when a message is due and what it reports. Pure. */
 import type { AlertMessage, AlertReport, AlertState, TrackedProblem } from "../../swarm/alert-records.ts";
 import type { Finding } from "../health/types.ts";
-import { alertReport, messageWith } from "./messages.ts";
+import { alertReport, messageWith, reportWithContext } from "./messages.ts";
 import type { ProblemSighting } from "./sightings.ts";
 
 /** A problem has ended when it has been absent for this long. A shorter gap only pauses its time. */
@@ -66,10 +66,15 @@ export function trackProblems(
 
   const begun = new Set([...due].flatMap(({ key, posted }) => (posted ? [] : (sightings.get(key)?.finding ?? []))));
   const dueIds = new Set([...begun].map(({ id }) => id));
-  const causes = new Set([...begun].flatMap(causesOf));
-  const reported = inputs.findings
-    .filter((found) => begun.has(found) || causes.has(found) || causesOf(found).some(({ id }) => dueIds.has(id)))
-    .map((found) => alertReport(found, causesOf(found)[0]));
+  // A cause that is not posted, such as a drain, would never be ended. It is only mentioned in the report of its effect.
+  const causes = new Set([...begun].flatMap(causesOf).filter(({ id }) => earlier.get(id)?.posted));
+  const listed = inputs.findings.filter(
+    (found) => begun.has(found) || causes.has(found) || causesOf(found).some(({ id }) => dueIds.has(id)),
+  );
+  const reported = listed.map((found) => {
+    const [cause] = causesOf(found);
+    return cause && !listed.includes(cause) ? reportWithContext(found, cause) : alertReport(found, cause);
+  });
   const next = problems.flatMap((problem): TrackedProblem | [] => {
     const found = sightings.get(problem.key)?.finding;
     if (!due.has(problem)) return problem;

@@ -1,4 +1,5 @@
 /** Sets `causedBy` on findings whose cause is known. Findings that merely occur together are not linked. Pure. */
+import { shellWord } from "../../base/quoting.ts";
 import type { ServiceRow } from "../rows/types.ts";
 import type { Finding } from "./types.ts";
 
@@ -29,8 +30,18 @@ export function withServiceCauses(
       ...prerequisites.flatMap((name) => idsByName.get(name) ?? []),
     ].flatMap((id) => byId.get(id) ?? []);
     const cause = candidates.find(({ level }) => level === "bad") ?? candidates[0];
-    return cause ? { ...found, causedBy: cause.id } : found;
+    return cause ? { ...found, causedBy: cause.id, remedy: remedyGiven(cause, found) } : found;
   });
+}
+
+/** A placement is not at fault if the node that fits it is only unavailable. */
+function remedyGiven(cause: Finding, { code, remedy }: Finding): string {
+  if (code !== "service-placement" || cause.id !== `node/${cause.about}`) return remedy;
+  const action =
+    cause.code === "node-inactive"
+      ? `Run \`docker node update --availability active ${shellWord(cause.name)}\``
+      : `Bring ${cause.name} back`;
+  return `${action}, or provide another node that fits the service.`;
 }
 
 /** Links findings about the same node according to `nodeCauses`, if the doctor's probes found why the node is down. */

@@ -177,6 +177,9 @@ test("a service that stays down after its cause has ended gets its own message",
   await world.control.removeNode("n2", true);
   await world.run(5 * MINUTE);
   assert.deepEqual(world.messages(), ["+n2 +db", "-n2", "+db"]);
+  const [waiting, , alone] = world.received.map(({ message }) => message.problems.at(-1)?.remedy ?? "");
+  assert.match(waiting ?? "", /^Bring n2 back/);
+  assert.match(alone ?? "", /^Change the service's placement/);
 });
 
 test("services that fail one after another within a minute share a message", async (t) => {
@@ -217,7 +220,13 @@ test("slow releases, drains and reboots send nothing, unless a service stays dow
   await world.run(100_000);
   await world.setNode("n2", { availability: DRAIN });
   await world.run(140_000);
-  assert.deepEqual(world.messages(), ["+n2 +db"]);
+  assert.deepEqual(world.messages(), ["+db"]);
+  const [report] = world.received[0]?.message.problems ?? [];
+  assert.match(report?.why ?? "", /^node n2: set to drain; no suitable node/);
+  assert.match(report?.remedy ?? "", /^Run `docker node update --availability active n2`/);
+  await world.setNode("n2", { availability: ACTIVE });
+  await world.run(4 * MINUTE);
+  assert.deepEqual(world.messages(), ["+db", "-db"]);
 });
 
 test("a first start that never ends is posted after a quarter of an hour", async (t) => {
