@@ -28,7 +28,7 @@ const crash = (world: DatabaseWorld) => {
 };
 
 test("a pinned replica keeps its host name through a crash, an update, a rollback, a move and its service's removal", () =>
-  DatabaseWorld.run(1, { a: database }, async (world) => {
+  DatabaseWorld.run(1, { a: { ...database, fromCompose: true } }, async (world) => {
     const name = hostnameOf(runningContainer(world));
     const redeploy = async () => {
       await world.perform({ do: "remove", service: "a" });
@@ -45,7 +45,7 @@ test("a pinned replica keeps its host name through a crash, an update, a rollbac
   }));
 
 test("a new leader records the name of a task that an earlier version started, and restarts nothing", () =>
-  DatabaseWorld.run(2, { a: database }, async (world) => {
+  DatabaseWorld.run(2, { a: { ...database, fromCompose: true } }, async (world) => {
     const container = runningContainer(world);
     const recorded = () => world.cluster.view.all("cluster")[0]?.volumePins[0]?.taskHostname;
     await world.finish(

@@ -196,7 +196,7 @@ test("a stopped service moves, also off a drained node, and only the last ten mo
 
 test("each refusal leaves the task running", async () => {
   const stack = {
-    a: { ...database, constraint: "node.hostname==w1" },
+    a: { ...database, fromCompose: true, constraint: "node.hostname==w1" },
     b: { mount: "volume" },
     c: { stay: true, mount: "directory" },
   } as const;

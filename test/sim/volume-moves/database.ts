@@ -14,7 +14,7 @@ import { SimWorld } from "../world.ts";
 
 export const VOLUME = "uploads";
 export const DATABASE = "app_a";
-export const database = { stay: true, mount: "shared volume" } as const;
+export const database = { stay: true, fromCompose: false, mount: "shared volume" } as const;
 
 const SETTLE_MS = 15 * 60_000;
 
