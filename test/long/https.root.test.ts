@@ -271,22 +271,24 @@ test("two stacks neither resolve nor reach each other, and the proxy reaches onl
   await docker("stack", "rm", "blog");
 });
 
-test("a server that listens only on its host name gets the remedy, and a task without networks keeps its way out", async () => {
+test("a server that listens only on its host name gets the remedy, and a site needs a network of its own", async () => {
   pointTo("next.example.com", "m1");
   const site = ["--label", "skein.https.3000.domains=next.example.com", "--network", "skein-https"];
-  await docker(...create("next", ...site, "--env", "ON_HOSTNAME=1", SITE_IMAGE));
+  assert.match(await refusal(...create("next", ...site, SITE_IMAGE)), /needs an overlay network of its own/);
+  await docker("network", "create", "--driver", "overlay", "sites");
+  await docker(...create("next", ...site, "--network", "sites", "--env", "ON_HOSTNAME=1", SITE_IMAGE));
   await eventually("ls has the remedy", async () =>
     /listens only on [\d.]+:3000.*HOSTNAME=0\.0\.0\.0/.test(await skein("https", "ls")),
   );
   assert.match((await trySkein(lab, "m1", "doctor")).stdout, /next.*port 3000.*HOSTNAME=0\.0\.0\.0/s);
-  assert.match((await inTask("next", "ip route")).stdout, /default via .* dev eth0/);
+  assert.match((await inTask("next", "ip route")).stdout, /default via .* dev eth1/);
   await docker("service", "rm", "next");
 });
 
 test("bad domains and keys are refused, and an own certificate is served", async () => {
   const site = (domains: string, ...more: string[]) =>
     create("own", "--label", `skein.https.3000.domains=${domains}`, ...more, SITE_IMAGE);
-  const joined = ["--network", "skein-https"];
+  const joined = ["--network", "sites", "--network", "skein-https"];
   assert.match(await refusal(...site(SHOP, ...joined)), /already in use by service shop_api/);
   assert.match((await deploy("copy", { "skein.https.3000.domains": SHOP })).stderr, /nothing was deployed.*shop_api/s);
   assert.match(await refusal(...site("a.example.com\n  bind :1", ...joined)), /must be domain names/);

@@ -174,13 +174,7 @@ export class SandboxDns {
       sandbox.kind === "container" &&
       sandbox.endpoints.some(({ networkId, role, ifName }) => {
         const spec = this.#core.networks.get(networkId)?.spec;
-        return (
-          role === "user" &&
-          ifName !== "" &&
-          spec !== undefined &&
-          spec.name !== "bridge" &&
-          !isProxyNetwork(spec.labels)
-        );
+        return role === "user" && ifName !== "" && spec !== undefined && spec.name !== "bridge";
       })
     );
   }

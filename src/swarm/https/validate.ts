@@ -28,9 +28,20 @@ const secretIn = (view: Reader) => (name: string) => {
 const isAttached = (spec: ServiceSpec | undefined, view: Reader): boolean =>
   networkIdsOf(spec).some((id) => isProxyNetwork(view.get("network", id)?.spec?.annotations?.labels));
 
+/** A task that joins an overlay leaves the default bridge, so beside the proxy's network that one does not count. */
+const hasOwnNetwork = (spec: ServiceSpec, view: Reader): boolean =>
+  networkIdsOf(spec).some((id) => {
+    const { name, labels } = view.get("network", id)?.spec?.annotations ?? {};
+    return name !== "bridge" && !isProxyNetwork(labels);
+  });
+
 function* problemsOf(spec: ServiceSpec, view: Reader, stored: Service | undefined): Generator<string> {
   const labels = labelsOf(spec);
   const domains = domainsOf(labels);
+  if (isAttached(spec, view) && !hasOwnNetwork(spec, view) && spec.annotations?.name !== HTTPS_PROXY) {
+    yield `network ${HTTPS_PROXY} only brings the proxy's requests in, so the service also needs an overlay network of its ` +
+      "own: create one with 'docker network create --driver overlay NAME' and add it, or in a stack file also list 'default'";
+  }
   if (domains.length === 0) {
     // A service that loses its last domain may stay on the network, where it can reach nothing.
     const joins = isAttached(spec, view) && ![stored?.spec, stored?.previousSpec].some((old) => isAttached(old, view));

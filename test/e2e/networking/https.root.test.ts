@@ -14,7 +14,9 @@ test("one label gives every node one certificate from one order", async () => {
   await using _names = await serveNames(lab, new Map([["shop.example.com", [lab.host("manager").address]]]));
   using pebble = await startPebble(lab, 14_000);
   await skeinOk(lab, "manager", "https", "enable", "--yes", "--email", "ops@example.com", ...pebble.flags);
-  const site = ["--label", "skein.https.80.domains=shop.example.com", "--network", "skein-https", "skein/hello"];
+  await lab.ok("manager", "network", "create", "--driver", "overlay", "https-shop");
+  const networks = ["--network", "https-shop", "--network", "skein-https"];
+  const site = ["--label", "skein.https.80.domains=shop.example.com", ...networks, "skein/hello"];
   await lab.ok("manager", "service", "create", "--detach", "--no-resolve-image", "--name", "shop", ...site);
 
   const serial = await new Visitor(lab, pebble.root).serial(nodes, "shop.example.com");

@@ -95,6 +95,11 @@ test("a service with a domain joins the proxy's network, and conflicts are found
   assert.deepEqual([networks["skein-https"], problems], [{ name: "skein-https", external: true }, ""]);
   assert.match(translate({ app }, { swarm: { swarmId: "swarm" } }).problems, /first run: skein https enable/);
   assert.match(translate({ app, copy: app }, { swarm }).problems, /a\.example\.com is also the domain of app/);
+  const top = { networks: { proxy: { name: "skein-https", external: true } } };
+  for (const alone of [{ networks: { proxy: null } }, { network_mode: "bridge" }, {}]) {
+    const { problems } = translate({ app: { ...alone, deploy: { labels } } }, { swarm, top });
+    assert.match(problems, /needs an overlay network of its own/);
+  }
   const owner = (stack: string) => [
     deployedService({ Spec: { Name: `${stack}_web`, Labels: { ...labels, "com.docker.stack.namespace": stack } } }, ""),
   ];

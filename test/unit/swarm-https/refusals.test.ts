@@ -7,6 +7,7 @@ import { NodeRole } from "#proto/docker/swarmkit/types_pb.js";
 import { oneOffRequest, oneOffSpec } from "../../../src/api/swarm/one-off-spec.ts";
 import { disableHttps, planHttps } from "../../../src/swarm/https/enable.ts";
 import { httpsWarnings } from "../../../src/swarm/https/validate.ts";
+import { networkIdsOf } from "../../../src/swarm/policy/specs.ts";
 import { promotionObstacle } from "../../../src/swarm/specs/features.ts";
 import { versionOf } from "../../../src/swarm/store/objects.ts";
 import { httpsUnderDocker } from "../../../src/takeover/swarm/skein-only.ts";
@@ -144,7 +145,7 @@ test("a one-off of a service with a domain claims no domain, and stays off the p
   await world.enable();
   const shop = await world.site("shop", A);
   const spec = oneOffSpec(shop, oneOffRequest({}, ""), "once", control.named("network", "skein-https")?.id);
-  assert.deepEqual((await control.createService(spec)).spec?.task?.networks, []);
+  assert.deepEqual(networkIdsOf((await control.createService(spec)).spec), [control.named("network", "own")?.id]);
   assert.equal(world.status().domains.length, 1);
 });
 
@@ -174,4 +175,22 @@ test("an own certificate must be usable, needs no order, and follows its stack's
   await world.run(MINUTE_MS);
   const served = [...world.outside.served.values()].map(({ files }) => Object.values(files).includes(next.pem));
   assert.deepEqual([served, world.outside.orders], [[true, true, true], []]);
+});
+
+test("the proxy's network cannot be a service's only one", async (t) => {
+  const world = await httpsWorld(t);
+  await world.enable();
+  const refusal = /also needs an overlay network of its own/;
+  const task = { runtime: { case: "container", value: { image: "app" } }, networks: [{ target: "skein-https" }] };
+  await assert.rejects(world.site("alone", A, {}, { task }), refusal);
+  const shop = await world.site("shop", A);
+  await assert.rejects(
+    world.update(shop, (spec) => spec.task?.networks.shift()),
+    refusal,
+  );
+  await world.update(shop, ({ annotations }) => delete annotations?.labels["skein.https.3000.domains"]);
+  await assert.rejects(
+    world.update(shop, (spec) => spec.task?.networks.shift()),
+    refusal,
+  );
 });

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import type { TestContext } from "node:test";
 import { create } from "@bufbuild/protobuf";
-import { SecretSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
+import { NetworkSpecSchema, SecretSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
 import { EngineDescriptionSchema } from "#proto/docker/swarmkit/types_pb.js";
 import { nullLogger } from "../../../src/base/log.ts";
 import { sleep } from "../../../src/base/time/clock.ts";
@@ -123,7 +123,10 @@ export async function httpsWorld(t: TestContext) {
   const siteSpec = (name: string, domains: string, labels: Record<string, string> = {}, change: object = {}) =>
     service(1, {
       annotations: { name, labels: { "skein.https.3000.domains": domains, ...labels } },
-      task: { runtime: { case: "container", value: { image: "app" } }, networks: [{ target: "skein-https" }] },
+      task: {
+        runtime: { case: "container", value: { image: "app" } },
+        networks: [{ target: "own" }, { target: "skein-https" }],
+      },
       ...change,
     });
   const status = () => httpsStatus(control, clock.now());
@@ -144,7 +147,11 @@ export async function httpsWorld(t: TestContext) {
       await world.run(MINUTE_MS);
       return await enabling;
     },
-    site: (...args: Parameters<typeof siteSpec>) => control.createService(siteSpec(...args)),
+    async site(...args: Parameters<typeof siteSpec>) {
+      if (!control.named("network", "own"))
+        await control.createNetwork(create(NetworkSpecSchema, { annotations: { name: "own" } }));
+      return await control.createService(siteSpec(...args));
+    },
     secret: (name: string, pem: string, labels = {}) =>
       control.createSecret(create(SecretSpecSchema, { annotations: { name, labels }, data: Buffer.from(pem) })),
     stateOf: (domain: string) => status().domains.find((found) => found.domain === domain),

@@ -28,7 +28,10 @@ export function translateDomains(service: ServiceDraft, stack: StackDraft): void
   const own = isObject(fields.networks)
     ? fields.networks
     : Object.fromEntries([fields.networks].flat().map((key) => [key, {}]));
-  if (Object.keys(own).some((key) => project.networks[key]?.name === HTTPS_PROXY)) return;
+  const names = Object.keys(own).map((key) => objects.networks[key]?.name);
+  if (names.every((name) => name === HTTPS_PROXY || name === "bridge"))
+    fail("a service with a domain needs an overlay network of its own; list one, such as default, under its networks");
+  if (names.includes(HTTPS_PROXY)) return;
   // The project may have a network of its own under the plain key.
   const key = HTTPS_PROXY in project.networks ? `${HTTPS_PROXY}.proxy` : HTTPS_PROXY;
   objects.networks[key] = { name: HTTPS_PROXY, external: true };

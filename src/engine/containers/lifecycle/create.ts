@@ -4,7 +4,6 @@
  */
 import { isIP } from "node:net";
 import { deferred } from "../../../base/async.ts";
-import { isProxyNetwork } from "../../../base/net/https-labels.ts";
 import { createTickQueue } from "../../../base/yield.ts";
 import { cpuPlatform } from "../../../base/cpu-level.ts";
 import { conflict, invalid, messageOf, notFound } from "../../../base/errors.ts";
@@ -296,11 +295,8 @@ function planNetworks(
   const mode = host.NetworkMode;
   if (request.config.NetworkDisabled) return {};
   if (request.task && request.task.attachments.length > 0) {
-    const networks = request.task.attachments.map(({ network }) => network);
-    // A task that would have no network but the HTTPS proxy's keeps the default bridge, and so its way out.
-    const bridge = networks.every(({ labels }) => isProxyNetwork(labels)) ? find("bridge") : undefined;
     return Object.fromEntries(
-      [...(bridge ? [bridge] : []), ...networks].map(({ name, id }) => [name, use(emptySettings(), id)]),
+      request.task.attachments.map(({ network }) => [network.name, use(emptySettings(), network.id)]),
     );
   }
   if (mode.startsWith("container:")) {
