@@ -26,10 +26,12 @@ function domainFinding(status: DomainStatus): Finding | undefined {
   return reason === "" ? undefined : finding(code, subject, { ...failing, isMild: true });
 }
 
-export function httpsFindings({ domains, isProxyMissing, outdatedProxies }: HttpsStatus): Finding[] {
+export function httpsFindings({ domains, isProxyMissing, isProxyDown, outdatedProxies }: HttpsStatus): Finding[] {
   const unserved = shown([...new Set(domains.map(({ domain }) => domain))]);
   const missing = { what: `the HTTPS proxy has been removed, so nothing serves ${unserved}`, key: "https" };
+  const down = { what: `no HTTPS proxy runs, so nothing serves ${unserved}`, key: "https" };
   return [
+    ...(isProxyDown && domains.length > 0 ? [finding("https-proxy-down", theSwarm, down)] : []),
     ...(isProxyMissing && domains.length > 0 ? [finding("https-proxy-missing", theSwarm, missing)] : []),
     ...outdatedProxies.map(({ nodeId, node, reason }) =>
       finding(

@@ -194,6 +194,11 @@ export const trackedKinds = {
     "Create a secret with a valid chain and key for {domain}, and name it in the label `skein.https.certificate`.",
   ),
   "https-duplicate": kind("services", "warn", "Remove {domain} from the labels of one of the two services."),
+  "https-proxy-down": kind(
+    "services",
+    "bad",
+    "See `docker service ps skein-https`. If it has no tasks, no node meets its constraints: change them with `skein https enable --constraint`.",
+  ),
   "https-proxy-missing": kind(
     "services",
     "bad",

@@ -1,6 +1,7 @@
 /** `skein https enable` and `disable`. Any manager runs them, and repeating one completes it. */
 import { generateKeyPairSync } from "node:crypto";
 import type { Node } from "#proto/docker/swarmkit/objects_pb.js";
+import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
 import { NodeStatus_State, PortConfig_Protocol } from "#proto/docker/swarmkit/types_pb.js";
 import { conflict, invalid, messageOf } from "../../base/errors.ts";
 import { isImageReference } from "../../base/image-reference.ts";
@@ -8,6 +9,7 @@ import { HTTPS_PROXY, isProxyNetwork } from "../../base/net/https-labels.ts";
 import { shown } from "../../base/text.ts";
 import { httpsCalls } from "../calls/https-calls.ts";
 import { requiredEncryptionOf } from "../manager/overlay/encryption.ts";
+import { meets, parseConstraints } from "../manager/scheduler/constraints.ts";
 import { networkIdsOf } from "../policy/specs.ts";
 import { hasFeature, managersLacking } from "../specs/features.ts";
 import { isIngress } from "../specs/ingress.ts";
@@ -49,6 +51,22 @@ function checkSwarm(control: ControlApi): void {
   }
 }
 
+/** A global service that no node can run counts as converged, so nothing later would notice that every site is down. */
+function checkConstraints(control: ControlApi, constraints: readonly string[]): void {
+  if (constraints.length === 0) return;
+  const parsed = parseConstraints(constraints);
+  const unfit = new Set(unfitNodes(control).map(({ id }) => id));
+  const canRun = (node: Node) =>
+    node.status?.state === NodeStatus_State.READY &&
+    node.spec?.availability === NodeSpec_Availability.ACTIVE &&
+    !unfit.has(node.id) &&
+    meets(node, parsed);
+  if (control.nodes().some(canRun)) return;
+  throw conflict(
+    `no ready and active node that can run the proxy meets ${constraints.join(", ")}; change a node or the constraints, or remove them with --constraint ""`,
+  );
+}
+
 /** The routing mesh would take the ports from whatever has them on a host. Returns a warning if the node was not checked. */
 async function checkPorts({ caller, accepts, signal }: HttpsManager, node: Node): Promise<string[]> {
   const name = nodeNameOf(node);
@@ -72,6 +90,7 @@ export async function planHttps(manager: HttpsManager, given: GivenOptions): Pro
   const { control } = manager;
   const options = mergedOptions(httpsSettings(control), given);
   checkSwarm(control);
+  checkConstraints(control, options.constraints);
   const isUpdate = proxyService(control) !== undefined;
   // An update takes no port, and must stay possible while a node is in trouble.
   const warnings = isUpdate ? [] : (await Promise.all(control.nodes().map((node) => checkPorts(manager, node)))).flat();

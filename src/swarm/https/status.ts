@@ -43,7 +43,9 @@ function stateOfSite(
   return { state: dnsProblem ? "waiting-for-dns" : error ? "failed" : "pending", reason, ...retry };
 }
 
-export function httpsStatus(swarm: HttpsSource & Pick<ControlApi, "node">, now: number): HttpsStatus {
+const isRunning = (task: Task): boolean => isDesiredRunning(task) && stateOf(task) === TaskState.RUNNING;
+
+export function httpsStatus(swarm: HttpsSource & Pick<ControlApi, "node" | "tasks">, now: number): HttpsStatus {
   const stored = httpsSettings(swarm);
   const settings = enabledSettings(swarm);
   const domains = (stored ? sitesOf(swarm) : []).flatMap((site): DomainStatus[] => {
@@ -70,6 +72,8 @@ export function httpsStatus(swarm: HttpsSource & Pick<ControlApi, "node">, now: 
   return {
     enabled: settings !== undefined,
     isProxyMissing: !settings && Boolean(stored?.serviceId),
+    isProxyDown:
+      settings !== undefined && !swarm.tasks().some((task) => task.serviceId === settings.serviceId && isRunning(task)),
     ...(stored && { options: optionsOf(stored) }),
     proxyServiceId: settings?.serviceId ?? "",
     outdatedProxies: (settings ? outdatedProxies(swarm) : []).map((proxy) => ({
@@ -102,10 +106,7 @@ export async function probedStatus(control: ControlApi, caller: NodeCallers, now
   const status = httpsStatus(control, now);
   const settings = enabledSettings(control);
   if (!settings) return status;
-  const running = Map.groupBy(
-    control.tasks().filter((task) => isDesiredRunning(task) && stateOf(task) === TaskState.RUNNING),
-    ({ serviceId }) => serviceId,
-  );
+  const running = Map.groupBy(control.tasks().filter(isRunning), ({ serviceId }) => serviceId);
   const { hash } = proxyConfiguration(settings, sitesOf(control));
   const ask = ({ nodeId }: Task) => caller(nodeId, signal);
   const proxies = (running.get(settings.serviceId) ?? []).map((task) =>

@@ -46,6 +46,8 @@ export interface HttpsStatus {
   readonly enabled: boolean;
   /** HTTPS was not disabled, but the proxy's service has been removed. */
   readonly isProxyMissing: boolean;
+  /** HTTPS is enabled, but no task of the proxy runs. */
+  readonly isProxyDown: boolean;
   /** Absent if HTTPS was never enabled. */
   readonly options?: HttpsOptions;
   readonly proxyServiceId: string;

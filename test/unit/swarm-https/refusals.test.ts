@@ -2,9 +2,15 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { create } from "@bufbuild/protobuf";
-import { EndpointSpec_ResolutionMode, NetworkSpecSchema, SecretSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
+import {
+  EndpointSpec_ResolutionMode,
+  NetworkSpecSchema,
+  NodeSpec_Availability,
+  SecretSpecSchema,
+} from "#proto/docker/swarmkit/specs_pb.js";
 import { NodeRole } from "#proto/docker/swarmkit/types_pb.js";
 import { oneOffRequest, oneOffSpec } from "../../../src/api/swarm/one-off-spec.ts";
+import { httpsFindings } from "../../../src/diagnostics/health/https-findings.ts";
 import { disableHttps, planHttps } from "../../../src/swarm/https/enable.ts";
 import { httpsWarnings } from "../../../src/swarm/https/validate.ts";
 import { networkIdsOf } from "../../../src/swarm/policy/specs.ts";
@@ -193,4 +199,22 @@ test("the proxy's network cannot be a service's only one", async (t) => {
     world.update(shop, (spec) => spec.task?.networks.shift()),
     refusal,
   );
+});
+
+test("constraints that leave no proxy are refused, and the loss of the last proxy is a finding", async (t) => {
+  const world = await httpsWorld(t);
+  const { serviceId } = await world.enable();
+  await world.site("shop", A);
+  const codes = () => httpsFindings(world.status()).map(({ code }) => code);
+  await assert.rejects(world.enable({ constraints: ["node.labels.edge==true"] }), /no ready.*node\.labels\.edge==true/);
+  assert.deepEqual([world.running(serviceId).length, codes()], [3, []]);
+  await world.enable({ constraints: ["node.hostname==n2"] });
+  const node = world.control.node("n2");
+  assert.ok(node?.spec);
+  await world.control.updateNode("n2", versionOf(node), { ...node.spec, availability: NodeSpec_Availability.DRAIN });
+  await world.run(MINUTE_MS);
+  assert.deepEqual(codes(), ["https-proxy-down"]);
+  await assert.rejects(world.enable(), /no ready and active node/);
+  await world.enable({ constraints: [] });
+  assert.deepEqual(codes(), []);
 });
