@@ -22,7 +22,11 @@ function domainFinding(status: DomainStatus): Finding | undefined {
       isMild: secret !== undefined,
     });
   }
-  const failing = observed(`the CA fails to check or renew the certificate of ${domain}, which is valid until ${end}`);
+  const failing = observed(
+    secret === undefined
+      ? `the CA fails to check or renew the certificate of ${domain}, which is valid until ${end}`
+      : `${domain} depends on an earlier version of secret ${secret}`,
+  );
   return reason === "" ? undefined : finding(code, subject, { ...failing, isMild: true });
 }
 

@@ -3,12 +3,13 @@ import type { Secret, Service } from "#proto/docker/swarmkit/objects_pb.js";
 import { plainIp } from "../../base/net/address.ts";
 import { CERTIFICATE_LABEL, domainLabels, HTTPS_PROXY } from "../../base/net/https-labels.ts";
 import { STACK_LABEL } from "../../base/policy/identity.ts";
+import { nameOf } from "../status/names.ts";
 import type { ControlApi } from "../types.ts";
 import { certificateInSecret } from "./certificate.ts";
 import { type DomainRecord, domainRecords, type HttpsSettings, httpsSettings } from "./records.ts";
 import type { CertificateFacts } from "./types.ts";
 
-export type HttpsSource = Pick<ControlApi, "internalSecrets" | "services" | "service" | "named">;
+export type HttpsSource = Pick<ControlApi, "internalSecrets" | "services" | "service" | "named" | "secrets">;
 
 export interface Site {
   readonly domain: string;
@@ -22,7 +23,7 @@ export interface Site {
   /** The name in the label `skein.https.certificate`. Without it, the certificate comes from the CA. */
   readonly secret: string | undefined;
   readonly certificate: { readonly pem: string; readonly facts: CertificateFacts } | undefined;
-  /** Why the secret cannot be used. */
+  /** Why the secret cannot be used. If there is a certificate nevertheless, it is from an earlier version of the secret. */
   readonly problem: string | undefined;
 }
 
@@ -52,6 +53,24 @@ export function ownCertificate(labels: Labels, domain: string, secretNamed: Secr
   return parsed.covers(domain) ? parsed : `the certificate in secret ${name} is not for ${domain}`;
 }
 
+/** A rollback restores a service's domains, but not the content of its stack's secret. An earlier version may fit them. */
+function servedCertificate(swarm: HttpsSource, labels: Labels, domain: string): Pick<Site, "certificate" | "problem"> {
+  const secretNamed = (name: string) => swarm.named("secret", name);
+  const own = ownCertificate(labels, domain, secretNamed);
+  if (typeof own !== "string") return { certificate: own, problem: undefined };
+  const current = certificateSecret(labels, secretNamed);
+  const [earlier] = swarm
+    .secrets()
+    .flatMap((secret) => {
+      const parsed =
+        current && secret.versionOf === nameOf(current) && secret.spec && certificateInSecret(secret.spec.data);
+      return typeof parsed === "object" && parsed.covers(domain) ? { name: nameOf(secret), parsed } : [];
+    })
+    .sort((a, b) => b.parsed.facts.notAfter - a.parsed.facts.notAfter);
+  const problem = earlier ? `${own}; its earlier version ${earlier.name} is served, but is kept only for 30 days` : own;
+  return { certificate: earlier?.parsed, problem };
+}
+
 const createdAt = ({ meta }: Service): number => Number(meta?.createdAt?.seconds ?? 0n);
 
 /** Returns one site for each domain, sorted by name. */
@@ -72,7 +91,8 @@ export function sitesOf(swarm: HttpsSource, records = domainRecords(swarm)): Sit
     const labels = claim.service.spec?.annotations?.labels ?? {};
     const secret = labels[CERTIFICATE_LABEL];
     const issued = record.certificate && { pem: record.certificate.pem, facts: factsOf(record.certificate) };
-    const found = secret === undefined ? issued : ownCertificate(labels, domain, (name) => swarm.named("secret", name));
+    const found =
+      secret === undefined ? { certificate: issued, problem: undefined } : servedCertificate(swarm, labels, domain);
     const vip = claim.service.endpoint?.virtualIps.find((ip) => ip.networkId === networkId && !ip.addr.includes(":"));
     const site = {
       ...claim,
@@ -80,8 +100,7 @@ export function sitesOf(swarm: HttpsSource, records = domainRecords(swarm)): Sit
       rivals: rivals.filter((rival) => rival !== claim),
       record,
       secret,
-      certificate: typeof found === "string" ? undefined : found,
-      problem: typeof found === "string" ? found : undefined,
+      ...found,
     };
     return [site];
   });

@@ -31,9 +31,9 @@ function stateOfSite(
   now: number,
 ): Pick<DomainStatus, "state" | "reason" | "retryAt"> {
   const { certificate, problem, record, secret } = site;
-  if (problem) return { state: "failed", reason: problem };
+  if (problem && !certificate) return { state: "failed", reason: problem };
   const isExpired = certificate !== undefined && certificate.facts.notAfter < now;
-  if (secret !== undefined) return { state: isExpired ? "expired" : "valid", reason: "" };
+  if (secret !== undefined) return { state: isExpired ? "expired" : "valid", reason: problem ?? "" };
   const { error, nextAt, nextBlindAt } = attemptsAt(record, directory);
   const { dnsProblem } = record;
   const retry = error !== "" && { retryAt: dnsProblem ? Math.max(nextAt, nextBlindAt) : nextAt };

@@ -108,6 +108,8 @@ test("a service with a domain joins the proxy's network, and conflicts are found
     /in use by service blog_web/,
   );
   assert.equal(translate({ app }, { swarm: { ...swarm, services: owner("shop") } }).problems, "");
+  const both = [...owner("blog"), ...(running(labels).swarm?.services ?? [])];
+  assert.equal(translate({ app }, { swarm: { ...swarm, services: both } }).problems, "");
 });
 
 test("all refusals are reported together, and --ignore drops only the key that it names", () => {

@@ -1,9 +1,14 @@
 /** The leader's HTTPS loops, on virtual time. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { create } from "@bufbuild/protobuf";
+import { SecretSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
 import { httpsFindings } from "../../../src/diagnostics/health/https-findings.ts";
 import { disableHttps } from "../../../src/swarm/https/enable.ts";
 import { domainRecords } from "../../../src/swarm/https/records.ts";
+import { rollbackRefusal } from "../../../src/swarm/manager/control/rollback-refusal.ts";
+import { versionOf } from "../../../src/swarm/store/objects.ts";
+import { selfSigned } from "../../support/https/own-certificate.ts";
 import { seedRange } from "../../support/long-form.ts";
 import { random } from "../../support/random.ts";
 import { DAY_MS, httpsWorld, MINUTE_MS, nodeIds, testDomains } from "./world.ts";
@@ -211,6 +216,53 @@ test("a domain moves within a stack when its owner gives it up", async (t) => {
   await world.run(MINUTE_MS);
   assert.match(world.files("domains.map")[0] ?? "", /^a\.example\.com shop_old:3000\n/);
   assert.deepEqual([world.outside.orders.length, codes(world)], [2, []]);
+});
+
+/** Releases other domains, runs `meanwhile`, and rolls back. */
+async function releaseAndRollBack(world: World, name: string, domains: string, meanwhile?: () => Promise<unknown>) {
+  const current = () => world.control.named("service", name) ?? assert.fail();
+  await world.update(current(), ({ annotations }) =>
+    Object.assign(annotations?.labels ?? {}, { "skein.https.3000.domains": domains }),
+  );
+  await meanwhile?.();
+  await world.run(MINUTE_MS);
+  assert.equal(rollbackRefusal(current(), world.store.view), undefined, "the check of an automatic rollback");
+  await world.update(current(), () => {}, true);
+  await world.run(MINUTE_MS);
+}
+
+test("a rollback succeeds although another service has taken a domain, which stays with that service", async (t) => {
+  const world = await httpsWorld(t);
+  await world.enable();
+  await world.site("shop", `${A}, b.example.com`);
+  await world.run(MINUTE_MS);
+  await releaseAndRollBack(world, "shop", A, () => world.site("blog", "b.example.com"));
+  assert.deepEqual(
+    [world.files("domains.map")[0], codes(world)],
+    [`${A} shop:3000\nb.example.com blog:3000\n`, ["https-duplicate"]],
+  );
+});
+
+test("a rollback succeeds although the certificate has changed, and the secret's earlier version is served", async (t) => {
+  const world = await httpsWorld(t);
+  const { control } = world;
+  await world.enable();
+  const from = world.clock.now();
+  const [old, next] = [await selfSigned([A], { from }), await selfSigned(["b.example.com"], { from })];
+  const stack = { "com.docker.stack.namespace": "blog" };
+  const secret = await world.secret("blog_tls", old.pem, stack);
+  await world.site("blog_web", A, { ...stack, "skein.https.certificate": "tls" });
+  const changed = create(SecretSpecSchema, { annotations: secret.spec?.annotations, data: Buffer.from(next.pem) });
+  await control.updateSecret(secret.id, versionOf(secret), changed);
+  await releaseAndRollBack(world, "blog_web", "b.example.com");
+  const served = [...world.outside.served.values()].map(({ files }) => Object.values(files).includes(old.pem));
+  assert.deepEqual([served, codes(world)], [[true, true, true], ["https-own-certificate"]]);
+  assert.match(
+    world.stateOf(A)?.reason ?? "",
+    /is not for a\.example\.com; its earlier version blog_tls\.v1 is served/,
+  );
+  await control.removeSecret(secret.id);
+  assert.equal(world.stateOf(A)?.state, "failed");
 });
 
 for (const seed of seedRange(5, 200)) {

@@ -23,7 +23,9 @@ export function translateDomains(service: ServiceDraft, stack: StackDraft): void
     const owner = swarm.services.find(
       ({ Spec: { Labels } }) => Labels[STACK_LABEL] !== project.name && domainsOf(Labels).includes(domain),
     );
-    if (owner) fail(`domain ${domain} is already in use by service ${owner.Spec.Name}`);
+    // After a rollback, two stacks may claim a domain. That must not block the deploys of either.
+    if (owner && !domainsOf(service.existing?.Labels).includes(domain))
+      fail(`domain ${domain} is already in use by service ${owner.Spec.Name}`);
   }
   const own = isObject(fields.networks)
     ? fields.networks

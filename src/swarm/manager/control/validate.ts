@@ -288,7 +288,7 @@ function checkIngress(spec: ServiceSpec, store: Reader): void {
 /** Why a service cannot be rolled back to a previous spec, which may refer to removed objects. Undefined if it can. */
 export function rollbackProblem(former: ServiceSpec, store: Reader, serviceId: string): string | undefined {
   try {
-    checkService(resolveNetworks(former, store), store, serviceId);
+    checkService(resolveNetworks(former, store), store, serviceId, { isRollback: true });
     return undefined;
   } catch (error) {
     return withoutRpcPrefix(messageOf(error));
@@ -326,12 +326,13 @@ export function checkSpecAlone(spec: ServiceSpec, stored: Service | undefined): 
 }
 
 /** Checks a new spec of a service (`serviceId` undefined = new). */
-export function checkService(spec: ServiceSpec, store: Reader, serviceId?: string): void {
+export function checkService(spec: ServiceSpec, store: Reader, serviceId?: string, { isRollback = false } = {}): void {
   const stored = serviceId === undefined ? undefined : store.get("service", serviceId);
   checkSpecAlone(spec, stored);
   const unenforceable = servicePolicyProblem(spec, store);
   if (unenforceable) throw invalidArgument(unenforceable);
-  const unservable = httpsProblem(spec, store, stored);
+  // A rollback restores the service even if one of its domains cannot be served, which is then a finding.
+  const unservable = !isRollback && httpsProblem(spec, store, stored);
   if (unservable) throw invalidArgument(unservable);
   checkStartOrder(spec, store);
   const misused = scheduleProblem(spec, store, stored) ?? accessProblem(spec, store, stored);
