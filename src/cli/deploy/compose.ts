@@ -10,6 +10,7 @@ import { writeStderr } from "../output.ts";
 import type { ClientRun, DockerClients } from "./clients.ts";
 import type { DeployFindings } from "./translate/findings.ts";
 import type { ClientFile } from "./translate/inputs.ts";
+import { withCertificateSecrets } from "./translate/https.ts";
 import { type ComposeProject, decodeProject } from "./translate/project.ts";
 
 export interface ComposeFlags {
@@ -78,7 +79,11 @@ export async function loadProject(
   const config = await clients.run([...start, "config", "--format=json"], { input, isLocal: true });
   // These warnings name variables that are not set.
   writeStderr(config.stderr);
-  const project = decodeProject(await withBindDefaults(parseConfig(config.stdout), clients), findings);
+  const model = await withCertificateSecrets(parseConfig(config.stdout), async () => {
+    const args = [...start, "--all-resources", "config", "--format=json"];
+    return parseConfig((await clients.run(args, { input, isLocal: true })).stdout);
+  });
+  const project = decodeProject(await withBindDefaults(model, clients), findings);
 
   // Compose does not report its files, so its documented search is repeated. `.env` may configure that search.
   const environment = mayConfigureSearch(flags)

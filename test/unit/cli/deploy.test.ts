@@ -12,6 +12,7 @@ import { servicesToStart } from "../../../src/cli/deploy/stopped.ts";
 import { locateVolumes, unknownSwarm } from "../../../src/cli/deploy/survey.ts";
 import { checkComposeRemains, findConflicts } from "../../../src/cli/deploy/translate/conflicts.ts";
 import { DeployFindings } from "../../../src/cli/deploy/translate/findings.ts";
+import { withCertificateSecrets } from "../../../src/cli/deploy/translate/https.ts";
 import { deployedService, type SwarmSurvey } from "../../../src/cli/deploy/translate/inputs.ts";
 import { decodeProject } from "../../../src/cli/deploy/translate/project.ts";
 import { extendServiceSpec, renderStackFile } from "../../../src/cli/deploy/translate/stack-file.ts";
@@ -110,6 +111,17 @@ test("a service with a domain joins the proxy's network, and conflicts are found
   assert.equal(translate({ app }, { swarm: { ...swarm, services: owner("shop") } }).problems, "");
   const both = [...owner("blog"), ...(running(labels).swarm?.services ?? [])];
   assert.equal(translate({ app }, { swarm: { ...swarm, services: both } }).problems, "");
+});
+
+test("a secret that only a certificate label names is deployed, and other unused secrets are not", async () => {
+  const labels = { "skein.https.80.domains": "a.example.com", "skein.https.certificate": "tls" };
+  const services = { app: { networks: { default: null }, deploy: { labels } } };
+  const tls = { name: "shop_tls", file: "/shop/private" };
+  const secrets = { tls, unused: { name: "shop_unused", file: "/shop/private" } };
+  const config = { name: "shop", services };
+  assert.deepEqual(await withCertificateSecrets(config, async () => ({ secrets })), { ...config, secrets: { tls } });
+  const translated = translate(services, { top: { secrets } });
+  assert.deepEqual([translated.secrets, translated.problems], [{ tls }, ""]);
 });
 
 test("all refusals are reported together, and --ignore drops only the key that it names", () => {

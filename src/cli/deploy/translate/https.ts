@@ -1,10 +1,34 @@
 /** Attaches the services that have domains to the HTTPS proxy's network, and finds their conflicts before any change. */
 import { isObject } from "../../../base/collections/object.ts";
-import { domainsOf, HTTPS_PROXY, isProxyNetwork } from "../../../base/net/https-labels.ts";
+import { CERTIFICATE_LABEL, domainsOf, HTTPS_PROXY, isProxyNetwork } from "../../../base/net/https-labels.ts";
 import { STACK_LABEL } from "../../../base/policy/identity.ts";
+import { valueAt } from "../../../console/edit.ts";
 import type { ServiceDraft, StackDraft } from "./draft.ts";
 
 const domainsIn = ({ source }: ServiceDraft): string[] => domainsOf(source.deploy.labels);
+
+/** Whether the value of a certificate label names this secret, with or without the stack's prefix. */
+const isNamed = (secretName: unknown, stack: unknown, label: unknown): boolean =>
+  typeof label === "string" && (secretName === label || secretName === `${stack}_${label}`);
+
+export const isCertificateSecret = (name: string, { project, services }: StackDraft): boolean =>
+  services.some(({ source }) => isNamed(name, project.name, source.deploy.labels[CERTIFICATE_LABEL]));
+
+/**
+ * Compose omits the secrets that no service mounts. This restores those that a certificate label names, from the model
+ * with all resources. A Compose that is too old to print that model leaves them out.
+ */
+export async function withCertificateSecrets(config: unknown, loadAll: () => Promise<unknown>): Promise<unknown> {
+  const labels = Object.values(valueAt(config, ["services"]) ?? {}).flatMap(
+    (service) => valueAt(service, ["deploy", "labels", CERTIFICATE_LABEL]) ?? [],
+  );
+  if (labels.length === 0 || !isObject(config)) return config;
+  const all = Object.entries(valueAt(await loadAll().catch(() => config), ["secrets"]) ?? {});
+  const named = all.filter(([, secret]) =>
+    labels.some((label) => isNamed(valueAt(secret, ["name"]), config.name, label)),
+  );
+  return { ...config, secrets: { ...Object.fromEntries(named), ...(isObject(config.secrets) && config.secrets) } };
+}
 
 export function translateDomains(service: ServiceDraft, stack: StackDraft): void {
   const { swarm, project, objects, findings } = stack;
