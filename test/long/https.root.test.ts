@@ -260,7 +260,10 @@ test("two stacks neither resolve nor reach each other, and the proxy reaches onl
 
   const own = (await addressOf("shop_api", "shop_default")).replace(/\d+$/, "");
   assert.match((await inTask("shop_api", "grep $(hostname) /etc/hosts")).stdout, new RegExp(`^${own}\\d+\\t\\S+\\n$`));
-  assert.match((await inTask("shop_api", "ip -4 -o address")).stdout, new RegExp(`eth0 +inet ${own}.*https0`, "s"));
+  assert.match(
+    (await inTask("shop_api", "ip -4 -o address")).stdout,
+    new RegExp(`eth0 +inet ${own}.*https0 +inet ${blog.replace(/\d+$/, "")}`, "s"),
+  );
 
   await docker("service", "scale", "--detach", "blog_api=0");
   await eventually("the site is down", async () => {

@@ -324,7 +324,13 @@ export class Sandboxes {
   /** Keeps the gateway interface last: until the container runs, it is renamed to free its name for a later network. */
   #yieldName(sandbox: SandboxState, endpoint: EndpointState, network: NetworkState): void {
     const gateway = sandbox.endpoints.find((e) => e.role === "gateway");
-    if (!gateway || endpoint.ifName === "" || sandbox.activity !== "inactive" || network.spec.driver === "bridge")
+    // A name that was asked for, such as https0, stays with its endpoint.
+    if (
+      !gateway ||
+      !/^eth\d+$/.test(endpoint.ifName) ||
+      sandbox.activity !== "inactive" ||
+      network.spec.driver === "bridge"
+    )
       return;
     const { rtnl } = this.#core.namespaces.get(sandboxKey(sandbox.id));
     const link = rtnl.link(gateway.ifName);
