@@ -39,9 +39,13 @@ test("a name is noted only if different stacks have it on the same network", () 
         task: { networks: [{ target, aliases: [alias] }] },
       },
     });
-  const networks = [create(NetworkSchema, { id: "n1", spec: { annotations: { name: "proxy" } } })];
+  const networks = [
+    create(NetworkSchema, { id: "n1", spec: { annotations: { name: "proxy" } } }),
+    create(NetworkSchema, { id: "n3", spec: { annotations: { labels: { "skein.https.network": "true" } } } }),
+  ];
   const notes = (...services: ReturnType<typeof service>[]) => sharedNameNotes({ services, networks }).join();
   assert.match(notes(service("a", "db", "n1"), service("b", "DB", "n1")), /`db` on network proxy: a_db, b_DB\./);
   assert.equal(notes(service("a", "db", "n1"), service("b", "db", "n2")), "");
+  assert.equal(notes(service("a", "web", "n3"), service("b", "web", "n3")), "");
   assert.equal(notes(service("a", "db", "n1"), service("a", "db", "n1", "a_replica")), "");
 });
