@@ -20,7 +20,15 @@ import type { HttpsManager } from "./context.ts";
 import { chooseEncryption } from "./encryption.ts";
 import { type GivenOptions, mergedOptions } from "./options.ts";
 import { DEFAULT_PROXY_IMAGE, proxyNetworkSpec, proxyPublishedPorts, proxyServiceSpec } from "./proxy-spec.ts";
-import { encodeRecord, type HttpsSettings, httpsSettings, SETTINGS_RECORD } from "./records.ts";
+import {
+  domainRecordName,
+  domainRecords,
+  encodeRecord,
+  type HttpsSettings,
+  httpsSettings,
+  SETTINGS_RECORD,
+} from "./records.ts";
+import { sitesOf } from "./sites.ts";
 import type { HttpsEnabled, HttpsPlan } from "./types.ts";
 
 /** The proxy's service, if `enable` has created it. */
@@ -120,6 +128,22 @@ async function changeSettings(control: ControlApi, change: (stored?: HttpsSettin
   await control.putInternalSecret(SETTINGS_RECORD, encodeRecord(change(stored)), version);
 }
 
+/** Ends the delay after failed orders, for a user who has removed their cause. Returns warnings. */
+async function retryFailedOrders(control: ControlApi): Promise<string[]> {
+  const warnings: string[] = [];
+  for (const { domain } of sitesOf(control).filter(({ record }) => record.attempts?.error)) {
+    // The leader may store a certificate meanwhile, so the write depends on the version that was read.
+    const name = domainRecordName(domain);
+    const version = control.internalSecrets(name).find((secret) => secret.name === name)?.version;
+    const record = domainRecords(control).get(domain);
+    if (!record?.attempts?.error) continue;
+    await control
+      .putInternalSecret(name, encodeRecord({ ...record, attempts: { ...record.attempts, nextAt: 0 } }), version)
+      .catch((error) => warnings.push(`the order for ${domain} is not repeated now: ${messageOf(error)}`));
+  }
+  return warnings;
+}
+
 /** `digest` is the current one of the image's tag, if a registry has it. With it, repeating the command updates HAProxy. */
 export async function enableHttps(manager: HttpsManager, given: GivenOptions, digest: string): Promise<HttpsEnabled> {
   const { control } = manager;
@@ -148,6 +172,7 @@ export async function enableHttps(manager: HttpsManager, given: GivenOptions, di
     accountKey: stored?.accountKey ?? newAccountKey(),
     serviceId,
   }));
+  warnings.push(...(await retryFailedOrders(control)));
   const encryption = requiredEncryptionOf(network.spec) ?? "none";
   return { serviceId, encryption, reason: encryption === "none" ? reason : "", warnings };
 }

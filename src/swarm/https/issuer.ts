@@ -140,7 +140,7 @@ export class CertificateIssuer {
     return { ...parsed.facts, pem: parsed.pem, directory };
   }
 
-  /** Rewrites or removes a domain's record, and returns the previous one. Only this loop writes them. */
+  /** Rewrites or removes a domain's record, and returns the previous one. Besides this loop, only `enable` writes one, to end a delay. */
   async #change(domain: string, change: (stored: DomainRecord) => DomainRecord | undefined): Promise<DomainRecord> {
     const { control, signal, store } = this.#leader;
     signal.throwIfAborted();

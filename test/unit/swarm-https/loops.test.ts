@@ -101,6 +101,18 @@ test("failed orders back off from 15 minutes to a day, also if the domain is rem
   assert.deepEqual([world.stateOf(A)?.reason, codes(world)], ["rate limited", ["https-order"]]);
 });
 
+test("repeating enable retries a failed order at once, and orders nothing else", async (t) => {
+  const world = await httpsWorld(t);
+  await world.enable();
+  world.outside.caError = "connection refused";
+  await world.site("shop", A);
+  await world.run(MINUTE_MS);
+  world.outside.caError = "";
+  await world.enable();
+  await world.enable();
+  assert.deepEqual([world.outside.orders.length, world.stateOf(A)?.state], [2, "valid"]);
+});
+
 test("a leader that is lost during an order costs one more order", async (t) => {
   const world = await httpsWorld(t);
   await world.enable();
