@@ -700,6 +700,8 @@ test("service update: flags add and remove what they name", async () => {
     ...["--host-rm", "friend:10.9.8.7", "--label-rm", "l", "--mount-rm", "/t", "--network-rm", "second"],
     ...["--placement-pref-rm", "spread=node.labels.rack", "--publish-rm", "8100:80", "--secret-rm", "sec"],
     ...["--sysctl-rm", "net.ipv4.ip_default_ttl", "--ulimit-rm", "nofile"],
+    // No task runs this spec, so a rollback would otherwise skip it.
+    ...["--label-add", "skein.update.trial=false"],
     ...["--health-cmd", "true", "--health-interval", "7s", "--health-retries", "7", "--health-start-period", "2s"],
     ...["--health-timeout", "3s", ...sinceCli(25, "--health-start-interval", "9s"), "--replicas", "0", "u"],
   );
