@@ -41,8 +41,11 @@ const shortForm = ["format-1.tar.zst", "release-0.4.0.tar.zst"];
 let listedCommands: string[] | undefined;
 
 test("every stored format has a fixture", () => {
+  // A format that is a single file may have that file as its fixture.
+  const hasFile = (kind: string, version: number) =>
+    readdirSync(FIXTURES).includes(`${kind.replaceAll(" ", "-")}-${version}.json`);
   const missing = Object.entries(formats).filter(
-    ([kind, version]) => !manifests.some((one) => one.formats[kind] === version),
+    ([kind, version]) => !hasFile(kind, version) && !manifests.some((one) => one.formats[kind] === version),
   );
   assert.deepEqual(missing, [], "add one with test/compat/make-fixture.ts");
 });
