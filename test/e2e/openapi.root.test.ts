@@ -40,7 +40,7 @@ test("every route responds as described", async () => {
   async function check(route: string, path = "", body?: object, streamed = 0) {
     const [method = "", template = ""] = route.split(" ");
     const { responses } = document.paths[`/skein/v1/${template}`][method.toLowerCase()];
-    const schema = responses["200"]?.content["application/json"].schema;
+    const schema = responses["200"]?.content?.["application/json"].schema;
     const parser = schema ? z.fromJSONSchema({ ...schema, $defs: document.components.schemas }) : z.undefined();
     const request = { method, path: `/skein/v1/${path || template}`, body };
     const values: unknown[] = streamed > 0 ? [] : [await call(engine, request)];
