@@ -6,6 +6,7 @@
 import type { Service, Task, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
 import type { Logger } from "../../../base/log.ts";
 import type { Clock } from "../../../base/time/clock.ts";
+import { isComposeService } from "../../specs/compose-services.ts";
 import { isGeneratedHostname, mayInspectItself } from "../../specs/generated-hostname.ts";
 import { containerOf } from "../../specs/image-pin.ts";
 import type { Reader } from "../../store/memory.ts";
@@ -17,8 +18,7 @@ import { ReconcileLoop } from "../loop.ts";
 import { lastStarted } from "../orchestrator/tasks/task.ts";
 import { allPins, serviceName, stays } from "./pins.ts";
 
-const keepsHostnames = (service: Service): boolean =>
-  stays(service) && service.spec?.annotations?.labels["skein.compose.node"] !== undefined;
+const keepsHostnames = (service: Service): boolean => stays(service) && isComposeService(service);
 
 const declaredHostname = (task: Task): string => expandedSource(task, containerOf(task.spec)?.hostname ?? "");
 
