@@ -87,8 +87,9 @@ async function withPortWarnings(target: EngineAddress, services: readonly Report
     const warnings = findings
       .filter(({ about }) => about === service.id)
       .map(({ code, what, why, remedy }) => {
-        const patience = code === "listener-missing" ? " If it is only slow to start, give it a health check." : "";
-        return `${what}: ${why}. ${remedy}${patience}`;
+        const slowStartHint =
+          code === "listener-missing" ? " If it is only slow to start, give it a health check." : "";
+        return `${what}: ${why}. ${remedy}${slowStartHint}`;
       });
     return warnings.length > 0 ? { ...service, warnings } : service;
   });

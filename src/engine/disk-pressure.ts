@@ -77,7 +77,7 @@ export class DiskPressure implements Disposable {
     return this.#pressure?.problem;
   }
 
-  /** The result of the last check. File systems are told apart by their size. */
+  /** The result of the last check. File systems are distinguished by their size. */
   get disks(): readonly DataDisk[] {
     return this.#disks;
   }

@@ -15,7 +15,7 @@ const MAX_SOURCES = 2_000;
 
 const resolution = z.looseObject({
   digest: z.string(),
-  /** What tells whether the source has changed since: an ETag, a commit, or the ID of a local image. */
+  /** The validator that detects a change of the source: an ETag, a commit, or the ID of a local image. */
   version: z.string(),
 });
 const schema = z.object({ sources: z.record(z.string(), resolution) });
