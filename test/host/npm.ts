@@ -9,16 +9,19 @@ import {
   chownSync,
   cpSync,
   existsSync,
+  globSync,
   mkdirSync,
   mkdtempSync,
   readFileSync,
   rmSync,
+  symlinkSync,
   writeFileSync,
 } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, test } from "node:test";
 import { commitOf } from "../../src/base/installation.ts";
+import { findProgram } from "../../src/base/process/programs.ts";
 import { archiveOf } from "../../src/lab/image/library.ts";
 import { imageCache } from "../../src/lab/demo.ts";
 import { manual, npmPackage, packageOf, root, version } from "../support/package.ts";
@@ -170,4 +173,18 @@ test("installing another commit replaces the build; a user who cannot write to i
 test("so does the file that `npm pack` makes of a git address", needsGit, () => {
   const { url } = repository();
   assertVersions(installed("packed", join(otherDir, run("npm", "pack", "--silent", url).trim())), "unknown");
+});
+
+test("the client installs and runs with the user's Node.js and the tools that macOS has too", needsGit, () => {
+  const tools = join(dir, "tools");
+  mkdirSync(tools);
+  symlinkSync(process.execPath, join(tools, "node"));
+  for (const name of "cat chown cksum cp cut dirname find id ln mkdir readlink rm".split(" "))
+    symlinkSync(findProgram(name), join(tools, name));
+  const bin = installed("portable", repository().url);
+  for (const path of globSync(join(bin, "../lib/node_modules/skein/node_modules/{node-linux-*,@koromix}")))
+    rmSync(path, { recursive: true });
+  const skein = (...args: string[]) => spawnSync(join(bin, "skein"), args, { env: { PATH: tools }, encoding: "utf8" });
+  assert.equal(skein("--version").stdout, `${version} (commit unknown)\n`);
+  assert.match(skein("hosts", "add", "admin@localhost").stderr, /ssh is not installed/);
 });
