@@ -18,6 +18,7 @@ export const formats = {
   transfers: 1,
   "prune exemptions": 1,
   "pinned directories": 1,
+  logins: 1,
 } as const;
 
 /** Parses a stored document. Throws if its format is newer than this version supports. */
