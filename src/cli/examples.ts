@@ -28,6 +28,13 @@ export const examples: Readonly<Record<string, readonly string[]>> = {
     "skein deploy --dry-run -f compose.yaml -f production.yaml",
     "skein deploy --host ssh://admin@manager-1 --yes",
   ],
+  "skein hosts": ["skein hosts add admin@one admin@two admin@three", "skein hosts upgrade"],
+  "skein hosts add": [
+    "skein hosts add admin@one admin@two admin@three",
+    "skein hosts add --context prod --package packages/ admin@four",
+    "skein hosts add --manager one --advertise-addr one=203.0.113.11 admin@one root@two:2222",
+  ],
+  "skein hosts upgrade": ["skein hosts upgrade", "skein hosts upgrade --package packages/ admin@one admin@two"],
   "skein https": ["skein https enable --email ops@example.com", "skein https ls"],
   "skein https enable": [
     "skein https enable --email ops@example.com",

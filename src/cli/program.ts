@@ -12,6 +12,7 @@ import { doctorCommand } from "./doctor/command.ts";
 import { contextOption, type EngineFlags, hostOption } from "./engine-selection.ts";
 import { addExamples } from "./examples.ts";
 import { flowsCommand } from "./flows.ts";
+import { hostsCommand } from "./hosts/command.ts";
 import { httpsCommand } from "./https.ts";
 import { jobCommand } from "./jobs.ts";
 import { labCommand } from "./lab.ts";
@@ -82,6 +83,7 @@ export function createProgram(): Command {
     .addCommand(policyCommand())
     .addCommand(watchCommand())
     .commandsGroup("Setup and the lab:")
+    .addCommand(hostsCommand())
     .addCommand(takeoverCommand())
     .addCommand(startCommand())
     .addCommand(labCommand())

@@ -37,7 +37,7 @@ export interface WaitReport {
   readonly services: readonly ReportedService[];
 }
 
-function parseTimeout(text: string): number {
+export function parseTimeout(text: string): number {
   const ms = text === "0" ? 0 : parseDuration(text);
   if (ms === undefined || ms < 0) throw new InvalidArgumentError("expected a duration such as 90s or 15m, or 0");
   return ms;

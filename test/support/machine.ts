@@ -116,6 +116,12 @@ function removeCgroup(path: string): void {
 export const prepareMachines = (debian = defaultDebian): string =>
   madeOnce(() => debianTree(debian, debian, included, cached));
 
+/** The file system of a rented server, which has sshd, sudo and a firewall that is turned off. */
+export const serverTree = (): string =>
+  madeOnce(() =>
+    debianTree(`${defaultDebian}-server`, defaultDebian, `${included},openssh-server,sudo,git,curl,ufw`, "apt"),
+  );
+
 export interface Site extends AsyncDisposable {
   /** The machines' gateway and DNS server, on the bridge in its own network namespace. */
   readonly gateway: { readonly address: string; readonly netns: string };
@@ -123,7 +129,9 @@ export interface Site extends AsyncDisposable {
    * Boots a machine with the next address. With cgroup v2 it has only the controllers that this machine has not bound
    * to v1. Debian 13 no longer boots with v1.
    */
-  machine(name: string, cgroups?: 1 | 2, debian?: string): Promise<Machine>;
+  machine(name: string, cgroups?: 1 | 2, debian?: string, base?: string): Promise<Machine>;
+  /** Connects this machine's own network namespace to the bridge, for the test's servers and clients. Returns its address. */
+  connect(): string;
 }
 
 /** `trees` is the directory for the machines' files. Engines inside need it not to be on overlayfs. */
@@ -139,8 +147,14 @@ export async function openSite(subnet: string, { trees: dir = cache } = {}): Pro
   host("ip", "-n", id, "addr", "add", `${gateway.address}/24`, "dev", "switch");
   return {
     gateway,
-    async machine(name, cgroups = 2, debian = defaultDebian) {
-      const base = prepareMachines(debian);
+    connect() {
+      const link = `site${process.pid}`;
+      host("ip", "link", "add", link, "up", "type", "veth", "peer", "name", "outside", "netns", id);
+      host("ip", "-n", id, "link", "set", "outside", "master", "switch", "up");
+      host("ip", "addr", "add", `${net}.254/24`, "dev", link);
+      return `${net}.254`;
+    },
+    async machine(name, cgroups = 2, debian = defaultDebian, base = prepareMachines(debian)) {
       const made = new Machine(`${id}-${name}`, name, `${net}.${11 + machines.length}`, id, cgroups, dir);
       machines.push(made);
       host("cp", "-a", "--reflink=auto", base, made.root);

@@ -28,8 +28,8 @@ const MAX_STDERR = 2_000;
 /** By default sshd allows ten sessions in one login (`MaxSessions`), and the master process uses one of them. */
 const SESSIONS_PER_LOGIN = 9;
 
-/** Returns the arguments of `ssh` for `ssh://[USER@]HOST[:PORT][/SOCKET]`. */
-export function sshArguments(address: string): string[] {
+/** Returns the arguments of `ssh` for `ssh://[USER@]HOST[:PORT][/SOCKET]`. The default command connects to the engine. */
+export function sshArguments(address: string, command?: string): string[] {
   // The error does not quote the address, because it may contain a password.
   const refusal = (why = "expected ssh://[USER@]HOST[:PORT][/SOCKET]") => invalid(`invalid SSH address: ${why}`);
   const url = URL.parse(address);
@@ -52,14 +52,14 @@ export function sshArguments(address: string): string[] {
     ...(url.port ? ["-p", url.port] : []),
     "--",
     url.hostname.replace(/^\[|\]$/g, ""),
-    `docker${socket} system dial-stdio`,
+    command ?? `docker${socket} system dial-stdio`,
   ];
 }
 
 type Done = (error?: Error | null) => void;
 
 /** A stream over the stdin and stdout of one `ssh` process. If `ssh` fails, the stream fails with its message. */
-class SshConnection extends Duplex {
+export class SshConnection extends Duplex {
   readonly #started = Promise.withResolvers<ChildProcessWithoutNullStreams>();
   #child: ChildProcessWithoutNullStreams | undefined;
   #idle: NodeJS.Timeout | undefined;

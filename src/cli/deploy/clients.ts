@@ -25,6 +25,7 @@ import type { SshAgent } from "../../base/net/ssh.ts";
 import { bundledDir, compareVersions, locateProgram } from "../../base/process/programs.ts";
 import { valueAt } from "../../console/edit.ts";
 import { writeStderr } from "../output.ts";
+import { cleanUpOnSignal } from "../signals.ts";
 
 const requirements = {
   "the docker command": { args: ["--version"], version: "27", packageName: "docker-ce-cli", bundledAs: "docker-cli" },
@@ -41,7 +42,6 @@ const requirements = {
     bundledAs: "docker-buildx",
   },
 };
-const endingSignals = ["SIGINT", "SIGTERM", "SIGHUP"] as const;
 
 export interface ClientRun {
   readonly env?: NodeJS.ProcessEnv;
@@ -59,10 +59,7 @@ export class DockerClients implements Disposable {
   readonly #sshRelay = join(this.scratch, "engine");
   readonly #ended = new AbortController();
   readonly #resources = new DisposableStack();
-  readonly #onSignal = (signal: NodeJS.Signals) => {
-    this[Symbol.dispose]();
-    process.kill(process.pid, signal);
-  };
+  readonly #signals = this.#resources.use(cleanUpOnSignal(this));
 
   /**
    * Creates a configuration directory with the user's settings and credentials. Bundled plugins take precedence. Over
@@ -70,7 +67,6 @@ export class DockerClients implements Disposable {
    */
   constructor(target: EngineAddress) {
     if (target.kind === "ssh") this.#relayTo(target.agent);
-    for (const signal of endingSignals) process.on(signal, this.#onSignal);
     const own = resolve(process.env.DOCKER_CONFIG || join(homedir(), ".docker"));
     const plugins = join(this.#config, "cli-plugins");
     mkdirSync(plugins, { recursive: true });
@@ -156,7 +152,7 @@ export class DockerClients implements Disposable {
 
   /** Leaves a signal to the caller's own handler. */
   outlast(signal: NodeJS.Signals): void {
-    process.off(signal, this.#onSignal);
+    this.#signals.except(signal);
   }
 
   /** Whether the user has logged in to this registry. */
@@ -173,7 +169,6 @@ export class DockerClients implements Disposable {
   }
 
   [Symbol.dispose](): void {
-    for (const signal of endingSignals) process.off(signal, this.#onSignal);
     this.#ended.abort();
     this.#resources.dispose();
     rmSync(this.scratch, { recursive: true, force: true });

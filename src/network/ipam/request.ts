@@ -15,25 +15,9 @@ import {
   sizeOf,
   subnetOf,
 } from "../../base/net/address.ts";
+import type { AddressPoolBlock } from "../../base/net/local-pools.ts";
 import { forbidden, invalid, notFound } from "../../base/errors.ts";
 import type { IpamPool } from "../types.ts";
-
-/** An address block that is split into subnets with prefix length `size`. */
-export interface AddressPoolBlock {
-  readonly base: string;
-  readonly size: number;
-}
-
-/** Docker's defaults for local networks, the first of them docker0's. */
-export const defaultLocalPools: readonly AddressPoolBlock[] = [
-  { base: "172.17.0.0/16", size: 16 },
-  { base: "172.18.0.0/16", size: 16 },
-  { base: "172.19.0.0/16", size: 16 },
-  { base: "172.20.0.0/14", size: 16 },
-  { base: "172.24.0.0/14", size: 16 },
-  { base: "172.28.0.0/14", size: 16 },
-  { base: "192.168.0.0/16", size: 20 },
-];
 
 /** A block of unique local IPv6 addresses (RFC 4193) for this host, from which networks get /64s. `seed`: 5 bytes. */
 export function uniqueLocalBlock(seed: Uint8Array): AddressPoolBlock {

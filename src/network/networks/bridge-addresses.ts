@@ -1,7 +1,7 @@
 /** Decides which addresses the daemon's settings ask of an existing default bridge. Pure. */
 import { isDeepStrictEqual } from "node:util";
 import { containsSubnet, type Family, parseCidr } from "../../base/net/address.ts";
-import { type AddressPoolBlock, defaultLocalPools } from "../ipam/request.ts";
+import { type AddressPoolBlock, defaultLocalPools } from "../../base/net/local-pools.ts";
 import type { BridgeAddressSettings, NetworkState } from "../state.ts";
 import type { IpamPool } from "../types.ts";
 

@@ -4,6 +4,7 @@
  */
 import { createHash } from "node:crypto";
 import { type Family, formatSubnet, parseCidr } from "../../base/net/address.ts";
+import { type AddressPoolBlock, defaultLocalPools } from "../../base/net/local-pools.ts";
 import { conflict, forbidden, invalid, notFound, SkeinError } from "../../base/errors.ts";
 import { missingFeature } from "../../kernel/feature.ts";
 import type { Link } from "../../kernel/types.ts";
@@ -12,14 +13,7 @@ import { checkAdvertising } from "../drivers/advertising.ts";
 import { parseBridge } from "../drivers/bridge.ts";
 import { type Parent, parseIpvlan, parseMacvlan } from "../drivers/macvlan.ts";
 import { isDriver } from "../driver-names.ts";
-import {
-  type AddressPoolBlock,
-  completePools,
-  defaultLocalPools,
-  parsePool,
-  type TakenSubnets,
-  uniqueLocalBlock,
-} from "../ipam/request.ts";
+import { completePools, parsePool, type TakenSubnets, uniqueLocalBlock } from "../ipam/request.ts";
 import { ALIAS_PREFIX } from "../plan/types.ts";
 import { bridgesOf } from "../plan/bridges.ts";
 import type { NetworkState } from "../state.ts";

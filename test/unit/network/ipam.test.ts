@@ -2,7 +2,8 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { formatIp, formatSubnet, overlaps, parseCidr, parseIp, type Subnet } from "../../../src/base/net/address.ts";
 import { LeasePool } from "../../../src/network/ipam/pool.ts";
-import { chooseSubnet, completePools, defaultLocalPools, parsePool } from "../../../src/network/ipam/request.ts";
+import { defaultLocalPools } from "../../../src/base/net/local-pools.ts";
+import { chooseSubnet, completePools, parsePool } from "../../../src/network/ipam/request.ts";
 
 const subnet = (text: string): Subnet => {
   const parsed = parseCidr(text);

@@ -1,0 +1,87 @@
+/** Chooses the hosts' addresses from what the probes observed, and writes firewall rules. This file does no I/O. */
+import { isPublicAddress } from "../../base/policy/destinations.ts";
+import type { HostSession } from "./session.ts";
+
+export const MANAGER_PORT = 2377;
+export const swarmPorts = (dataPort: number): string[] => ["7946/tcp", "7946/udp", `${dataPort}/udp`];
+
+/** A present or future node. */
+export interface ProbePeer {
+  readonly name: string;
+  /** Without one, the peer sends no probe. */
+  readonly session: HostSession | undefined;
+  /** The candidates. It is one if the peer is a node, or if the user has chosen it. */
+  readonly addresses: readonly string[];
+  /** The ports that it is about to use. A temporary listener reports what arrives there. */
+  readonly newPorts: readonly string[];
+  /** The TCP ports that it serves already. */
+  readonly servedPorts: readonly string[];
+}
+
+export interface ProbeResults {
+  /** Whether this very peer received the probe or, for a port without a temporary listener, a connection succeeded. */
+  reaches(from: ProbePeer, to: ProbePeer, address: string, port: string): boolean;
+  /** The address from which a peer sends to a destination. */
+  sourceOf(from: ProbePeer, destination: string): string | undefined;
+}
+
+export interface AddressLayout {
+  /** The address of each peer, in their order. */
+  readonly addresses: readonly string[];
+  readonly blocked: readonly { from: string; to: string; address: string; ports: string[] }[];
+}
+
+/** Paths between nodes that do not change are left to `doctor`. */
+export const isProbed = (from: ProbePeer, to: ProbePeer): boolean =>
+  from !== to && from.session !== undefined && from.newPorts.length + to.newPorts.length > 0;
+
+export const sshPortsOf = ({ session }: ProbePeer): string[] => (session ? [`${session.sshPort}/tcp`] : []);
+
+/**
+ * Each address of the first peer stands for a network, in which the others have the address from which they send to it.
+ * The best network is one on which probes arrive between all peers. If firewalls let none through, the SSH ports show
+ * for which network to write rules.
+ */
+export function chooseLayout(peers: readonly ProbePeer[], results: ProbeResults): AddressLayout | undefined {
+  const layouts = (peers[0]?.addresses ?? []).flatMap((anchor) => {
+    const addresses = peers.map((peer, index) => {
+      if (index === 0) return anchor;
+      const source = results.sourceOf(peer, anchor);
+      return peer.addresses.find((address) => peer.addresses.length === 1 || address === source) ?? "";
+    });
+    if (addresses.includes("") || new Set(addresses).size < addresses.length) return [];
+    const paths = peers.flatMap((to, index) =>
+      peers
+        .filter((from) => isProbed(from, to))
+        .map((from) => {
+          const address = addresses[index] ?? "";
+          const isOpen = (port: string) => results.reaches(from, to, address, port);
+          const needed = [...to.newPorts, ...to.servedPorts];
+          const doubt = needed.some(isOpen) ? 0 : sshPortsOf(to).some(isOpen) ? 1 : 2;
+          return { from: from.name, to: to.name, address, ports: needed.filter((port) => !isOpen(port)), doubt };
+        }),
+    );
+    const doubt = paths.reduce((most, path) => Math.max(most, path.doubt), 0);
+    const blocked = paths.filter(({ ports }) => ports.length > 0);
+    return { addresses, blocked, doubt, isPublic: addresses.some(isPublicAddress), isIpv6: anchor.includes(":") };
+  });
+  return layouts.toSorted(
+    (a, b) =>
+      a.doubt - b.doubt || +a.isPublic - +b.isPublic || +a.isIpv6 - +b.isIpv6 || a.blocked.length - b.blocked.length,
+  )[0];
+}
+
+/** The rules are prepended, so that those of a later host precede the denials. */
+export function firewallRules(addresses: readonly string[], dataPort: number): string {
+  const tcp = `${MANAGER_PORT},7946`;
+  const udp = `${dataPort},7946,51872`;
+  return `Admit only the swarm's hosts to TCP ${tcp}, UDP ${udp} and ESP, on every host and in your provider's firewall. With ufw:
+  for host in ${addresses.join(" ")}; do
+    sudo ufw prepend allow proto tcp from $host to any port ${tcp}
+    sudo ufw prepend allow proto udp from $host to any port ${udp}
+    sudo ufw prepend allow proto esp from $host
+  done
+  sudo ufw deny proto tcp to any port ${tcp}
+  sudo ufw deny proto udp to any port ${udp}
+If ufw is inactive, allow your SSH port before you run ufw enable.`;
+}

@@ -1,0 +1,150 @@
+/** Decides each host's role, and describes what `skein hosts add` will do. This file does no I/O. */
+import { invalid } from "../../base/errors.ts";
+import { canonicalIp } from "../../base/net/address.ts";
+import { isPublicAddress } from "../../base/policy/destinations.ts";
+import { count } from "../../base/text.ts";
+import { table } from "../show/table.ts";
+import { firewallRules, MANAGER_PORT, swarmPorts } from "./addresses.ts";
+import { isMember, needsPackage, overlapsOf, overlayPools } from "./checks.ts";
+import type { SurveyedHost } from "./facts.ts";
+import type { ExistingSwarm } from "./swarm.ts";
+
+export interface RoleFlags {
+  readonly manager?: readonly string[];
+  readonly advertiseAddr?: readonly string[];
+}
+
+export type HostStep = "install" | "add to group" | "create swarm" | "join" | "promote";
+
+export interface PlannedHost {
+  readonly host: SurveyedHost;
+  readonly isManager: boolean;
+  readonly steps: readonly HostStep[];
+  /** Empty until the probes have chosen one. */
+  readonly address: string;
+}
+
+export interface SetupPlan {
+  readonly swarm: ExistingSwarm | undefined;
+  /** The host that creates the swarm comes first. */
+  readonly hosts: readonly PlannedHost[];
+  /** The address pool of a new swarm. */
+  readonly pool: string;
+}
+
+export const dataPortOf = (swarm: ExistingSwarm | undefined): number => swarm?.dataPort || 4789;
+
+function hostNamed(hosts: readonly SurveyedHost[], flag: string, given: string): SurveyedHost {
+  const [found, ...more] = hosts.filter(({ name, session: { login } }) =>
+    [name, login, login.replace(/^.*@|:\d+$/g, "")].includes(given),
+  );
+  if (!found || more.length > 0)
+    throw invalid(`${flag}: "${given}" must be the login or name of exactly one listed host`);
+  return found;
+}
+
+function chosenAddresses(hosts: readonly SurveyedHost[], values: readonly string[]): Map<SurveyedHost, string> {
+  return new Map(
+    values.map((value) => {
+      const [, name = "", given = ""] = /^(.+)=(.+)$/.exec(value) ?? [];
+      const address = canonicalIp(given);
+      if (!address) throw invalid(`--advertise-addr: expected HOST=ADDRESS with an IP address, not "${value}"`);
+      const host = hostNamed(hosts, "--advertise-addr", name);
+      if (isMember(host) && host.engine?.address !== address)
+        throw invalid(
+          `--advertise-addr: ${host.name} is a node already, and keeps the address ${host.engine?.address}`,
+        );
+      return [host, address];
+    }),
+  );
+}
+
+export function planHosts(
+  hosts: readonly SurveyedHost[],
+  swarm: ExistingSwarm | undefined,
+  flags: RoleFlags,
+): PlannedHost[] {
+  const addresses = chosenAddresses(hosts, flags.advertiseAddr ?? []);
+  const managers =
+    flags.manager?.map((name) => hostNamed(hosts, "--manager", name)) ??
+    (swarm
+      ? hosts.filter(({ name }) => swarm.pendingManagers.includes(name))
+      : hosts.slice(0, hosts.length >= 3 ? 3 : 1));
+  const founder = swarm ? undefined : managers[0];
+  return [...new Set(founder ? [founder, ...hosts] : hosts)].map((host) => {
+    const wasManager = swarm?.nodes.some(({ id, isManager }) => isManager && id === host.engine?.nodeId) ?? false;
+    const steps: HostStep[] = [];
+    if (needsPackage(host)) steps.push("install");
+    if (host.session.user !== "root" && !host.groups.includes("docker")) steps.push("add to group");
+    if (!isMember(host)) steps.push(host === founder ? "create swarm" : "join");
+    if (managers.includes(host) && !wasManager && host !== founder) steps.push("promote");
+    const address = (isMember(host) ? host.engine?.address : addresses.get(host)) ?? "";
+    return { host, isManager: wasManager || managers.includes(host), steps, address };
+  });
+}
+
+/** The ports on which a host will begin to listen. */
+export const newPortsOf = ({ host, steps }: PlannedHost, swarm: ExistingSwarm | undefined): string[] => [
+  ...(steps.includes("create swarm") || steps.includes("promote") ? [`${MANAGER_PORT}/tcp`] : []),
+  ...(isMember(host) ? [] : swarmPorts(dataPortOf(swarm))),
+];
+
+export const nodeAddresses = ({ swarm, hosts }: SetupPlan): string[] => [
+  ...new Set([...(swarm?.nodes ?? []), ...hosts].flatMap(({ address }) => canonicalIp(address) ?? [])),
+];
+
+function planNotes(plan: SetupPlan): string[] {
+  const { swarm, hosts, pool } = plan;
+  const taking = (...wanted: HostStep[]) =>
+    hosts.filter(({ steps }) => wanted.some((step) => steps.includes(step))).map(({ host }) => host);
+  const notes: string[] = [];
+  if (!swarm && pool !== overlayPools[0]) notes.push(`Overlay networks take their subnets from ${pool}.`);
+  for (const overlap of swarm?.pools.flatMap((cidr) => overlapsOf(taking("join"), cidr, "the swarm's address pool")) ??
+    [])
+    notes.push(`Give new overlay networks a --subnet, because ${overlap}.`);
+  const newManagers = taking("create swarm", "promote").length;
+  const managers = newManagers + (swarm?.nodes.filter(({ isManager }) => isManager).length ?? 0);
+  if (newManagers > 0 && managers % 2 === 0)
+    notes.push(
+      `${managers} managers survive no more failures than ${managers - 1}, because a majority must be running.`,
+    );
+  if (swarm && managers === 1 && swarm.nodes.length + taking("join").length >= 3)
+    notes.push(
+      "The swarm keeps its only manager. Three would survive the loss of one; --manager HOST promotes a listed host.",
+    );
+  const users = taking("add to group").map(({ session }) => session.login);
+  if (users.length > 0) notes.push(`Added to the group docker, which is root access to the host: ${users.join(", ")}.`);
+  const rotating = taking("install")
+    .filter(({ hasSettings }) => !hasSettings)
+    .map(({ name }) => name);
+  if (rotating.length > 0)
+    notes.push(`Each container keeps 3 log files of 10 MB (/etc/skein/skeind.json) on ${rotating.join(", ")}.`);
+  if (taking("install").length > 0)
+    notes.push(
+      "The bundled containerd and runc come from Debian, and are past their upstream support. For production, also install " +
+        "supported releases in /usr/local/bin; Skein then uses those.",
+    );
+  if (taking("create swarm", "join").length > 0 && nodeAddresses(plan).some(isPublicAddress))
+    notes.push(
+      "The swarm uses public addresses, and overlay networks are not encrypted by default. Give each the option " +
+        "encrypted=wireguard (driver_opts in a Compose file), or use a private network or a VPN (docs/reference/layouts.md).",
+      `No firewall is changed. ${firewallRules(nodeAddresses(plan), dataPortOf(swarm))}`,
+    );
+  return notes;
+}
+
+export function setupPlanText(plan: SetupPlan): string {
+  const { swarm, hosts } = plan;
+  const heading = swarm
+    ? `Swarm: ${swarm.id}, with ${count(swarm.nodes.length, "node")}`
+    : "Swarm: a new one. To extend a swarm instead, list one of its hosts too, or use --context.";
+  const rows = hosts.map(({ host, isManager, address, steps }) => [
+    host.name,
+    host.session.login,
+    isManager ? "manager" : "worker",
+    `${address} (${isPublicAddress(address) ? "public" : "private"})`,
+    steps.join(", ") || "none",
+  ]);
+  const notes = planNotes(plan).map((note) => `${note}\n`);
+  return `${heading}\n\n${table(["HOST", "LOGIN", "ROLE", "ADDRESS", "STEPS"], rows)}\n${notes.join("")}`;
+}

@@ -1,0 +1,149 @@
+/** Runs every check of `skein hosts add`, and returns its plan. It changes no host. */
+import { splitHostPort } from "../../base/net/host-port.ts";
+import type { EngineFlags } from "../engine-selection.ts";
+import { writeStderr } from "../output.ts";
+import { chooseLayout, firewallRules, type ProbePeer } from "./addresses.ts";
+import {
+  bridgeProblems,
+  clockProblems,
+  freeOverlayPool,
+  hostObstacle,
+  isMember,
+  nameProblems,
+  needsPackage,
+  overlapsOf,
+  spaceProblems,
+} from "./checks.ts";
+import { measureClock, refuseProblems, type SurveyedHost } from "./facts.ts";
+import { managerLogin } from "./find-swarm.ts";
+import {
+  dataPortOf,
+  newPortsOf,
+  nodeAddresses,
+  type PlannedHost,
+  planHosts,
+  type RoleFlags,
+  type SetupPlan,
+} from "./plan.ts";
+import { probePeers } from "./probe.ts";
+import type { HostSessions } from "./session.ts";
+import { type ExistingSwarm, type ListedNode, readHostEngine } from "./swarm.ts";
+
+/** The flags of both commands. */
+export interface HostsFlags extends EngineFlags {
+  readonly package?: string;
+  readonly ignore?: readonly string[];
+  readonly timeout: number;
+  readonly dryRun?: boolean;
+  readonly yes?: boolean;
+}
+
+export interface PreflightFlags extends HostsFlags, RoleFlags {
+  readonly defaultAddrPool?: string;
+}
+
+/** Returns the problems, or only prints them if `--ignore` names their check. */
+export function unlessIgnored({ ignore }: HostsFlags, check: string, problems: readonly string[]): string[] {
+  if (!ignore?.includes(check)) return problems.map((problem) => `${problem} (or --ignore ${check})`);
+  for (const problem of problems) writeStderr(`warning: ${problem}\n`);
+  return [];
+}
+
+export const obstaclesOf = (hosts: readonly SurveyedHost[], swarm: ExistingSwarm | undefined): string[] =>
+  hosts.flatMap((host) => {
+    const obstacle = hostObstacle(host, swarm);
+    return obstacle ? `${host.session.login} ${obstacle}` : [];
+  });
+
+const servedPorts = (node: ListedNode | undefined): string[] =>
+  node ? ["7946/tcp", ...(node.isReachable ? [`${splitHostPort(node.managerAddress)?.port}/tcp`] : [])] : [];
+
+/** The listed hosts and the other running nodes. One with a known address comes first, and so decides the network. */
+async function peersOf(sessions: HostSessions, hosts: readonly PlannedHost[], swarm: ExistingSwarm | undefined) {
+  const peers: (ProbePeer & { planned?: PlannedHost })[] = [];
+  const login = swarm && managerLogin(swarm);
+  for (const node of swarm?.nodes ?? []) {
+    if (!node.isReady || hosts.some(({ host }) => host.engine?.nodeId === node.id)) continue;
+    const session = login && node.id === swarm?.managerId ? await sessions.open(login) : undefined;
+    peers.push({ name: node.name, session, addresses: [node.address], newPorts: [], servedPorts: servedPorts(node) });
+  }
+  for (const planned of hosts.toSorted((a, b) => +!a.address - +!b.address)) {
+    const { name, session, addresses, engine } = planned.host;
+    peers.push({
+      name,
+      session,
+      planned,
+      addresses: planned.address ? [planned.address] : addresses,
+      newPorts: newPortsOf(planned, swarm),
+      servedPorts: servedPorts(swarm?.nodes.find(({ id }) => id === engine?.nodeId)),
+    });
+  }
+  return peers;
+}
+
+async function referenceClock(hosts: readonly SurveyedHost[], swarm: ExistingSwarm | undefined) {
+  if (!swarm) return hosts[0];
+  return { name: "the manager", clock: await measureClock(async () => (await readHostEngine(swarm.manager)).time) };
+}
+
+export async function planSetup(
+  sessions: HostSessions,
+  hosts: readonly SurveyedHost[],
+  swarm: ExistingSwarm | undefined,
+  flags: PreflightFlags,
+): Promise<SetupPlan> {
+  const joining = hosts.filter((host) => !isMember(host));
+  const reference = await referenceClock(hosts, swarm);
+  const pool = flags.defaultAddrPool ?? swarm?.pools[0] ?? freeOverlayPool(hosts) ?? "";
+  const overlaps = swarm
+    ? swarm.subnets.flatMap(({ cidr, network }) => overlapsOf(joining, cidr, `the overlay network ${network}`))
+    : overlapsOf(hosts, pool, "--default-addr-pool");
+  refuseProblems([
+    ...obstaclesOf(hosts, swarm),
+    ...nameProblems(joining, swarm),
+    ...unlessIgnored(flags, "space", hosts.filter(needsPackage).flatMap(spaceProblems)),
+    ...unlessIgnored(flags, "clocks", reference ? clockProblems(joining, reference) : []),
+    ...unlessIgnored(
+      flags,
+      "ranges",
+      overlaps.map((overlap) => `${overlap}, so containers could not reach it`),
+    ),
+    ...(swarm || pool
+      ? []
+      : ["the hosts' networks leave no range for overlay networks; choose one with --default-addr-pool"]),
+    ...(swarm && flags.defaultAddrPool && !swarm.pools.includes(pool)
+      ? ["--default-addr-pool cannot change an existing swarm"]
+      : []),
+  ]);
+  const roles = planHosts(hosts, swarm, flags);
+  if (roles.every((planned) => newPortsOf(planned, swarm).length === 0)) return { swarm, pool, hosts: roles };
+  refuseProblems(
+    roles.flatMap((planned) =>
+      newPortsOf(planned, swarm)
+        .filter((port) => planned.host.usedPorts.includes(port))
+        .map((port) => `another program uses the port ${port} of ${planned.host.name}; see ss -lnptu there`),
+    ),
+  );
+  const peers = await peersOf(sessions, roles, swarm);
+  const layout = chooseLayout(peers, await probePeers(peers));
+  const otherAddresses = "give each host's address with --advertise-addr HOST=ADDRESS";
+  if (!layout) refuseProblems([`the hosts have no distinct addresses on a common network; ${otherAddresses}`]);
+  const addressOf = (role: PlannedHost) => layout?.addresses[peers.findIndex(({ planned }) => planned === role)] ?? "";
+  const plan = { swarm, pool, hosts: roles.map((role) => ({ ...role, address: addressOf(role) })) };
+  const blocked = (layout?.blocked ?? []).map(
+    ({ from, to, address, ports }) => `${from} cannot reach ${to} at ${address} on ${ports.join(", ")}`,
+  );
+  if (blocked.length > 0)
+    writeStderr(
+      `${firewallRules(nodeAddresses(plan), dataPortOf(swarm))}\nFor another network, or behind NAT, ${otherAddresses}.\n\n`,
+    );
+  refuseProblems([
+    ...unlessIgnored(flags, "ports", blocked),
+    ...unlessIgnored(
+      flags,
+      "ranges",
+      joining.flatMap((host) => bridgeProblems(host, nodeAddresses(plan))),
+    ),
+  ]);
+  return plan;
+}

@@ -1,0 +1,143 @@
+/** Reads and changes a swarm through the Engine API. Tokens travel only in the bodies of requests. */
+import { call, type EngineAddress } from "../../base/engine-client.ts";
+import { invalid, messageOf, unavailable } from "../../base/errors.ts";
+import { anything, bool, dict, int, list, str, struct } from "../../base/go-json.ts";
+import { splitHostPort } from "../../base/net/host-port.ts";
+import { systemClock } from "../../base/time/clock.ts";
+import { formatSeconds } from "../../base/time/duration.ts";
+import { pollUntil, retryOnError } from "../../base/time/repeat.ts";
+
+/** A label of the swarm: the host names that its first `hosts add` has yet to promote, so that a second run finishes. */
+export const PENDING_MANAGERS = "skein-hosts.pending-managers";
+const POLL_MS = 1_000;
+const UPDATE_ATTEMPTS = 10;
+
+const infoShape = struct({
+  DockerRootDir: str,
+  SystemTime: str,
+  Swarm: struct({
+    NodeID: str,
+    NodeAddr: str,
+    LocalNodeState: str,
+    ControlAvailable: bool,
+    RemoteManagers: list(struct({ NodeID: str })),
+  }),
+});
+const versionShape = struct({ Components: list(struct({ Name: str, Version: str })) });
+const nodeShape = struct({
+  ID: str,
+  Spec: struct({ Role: str }),
+  Description: struct({ Hostname: str }),
+  Status: struct({ State: str, Addr: str }),
+  ManagerStatus: struct({ Leader: bool, Reachability: str, Addr: str }),
+});
+const swarmShape = struct({
+  ID: str,
+  DataPathPort: int,
+  DefaultAddrPool: list(str),
+  JoinTokens: struct({ Worker: str }),
+  Spec: struct({ Labels: dict(str), EncryptionConfig: struct({ AutoLockManagers: bool }) }),
+});
+const networkShape = struct({ Name: str, Scope: str, IPAM: struct({ Config: list(struct({ Subnet: str })) }) });
+const objectShape = struct({ Version: struct({ Index: int }), Spec: dict(anything) });
+
+export type HostEngine = Awaited<ReturnType<typeof readHostEngine>>;
+export type ListedNode = Awaited<ReturnType<typeof listNodes>>[number];
+export type ExistingSwarm = Awaited<ReturnType<typeof readExistingSwarm>>;
+
+export async function readHostEngine(target: EngineAddress) {
+  const { Swarm, DockerRootDir, SystemTime } = infoShape(await call(target, { path: "/info" }), "");
+  const { Components } = versionShape(await call(target, { path: "/version" }), "");
+  return {
+    /** Empty if the engine is not Skein. */
+    version: Components.find(({ Name }) => Name === "Skein")?.Version ?? "",
+    dataRoot: DockerRootDir,
+    time: Date.parse(SystemTime),
+    state: Swarm.LocalNodeState,
+    nodeId: Swarm.NodeID,
+    address: Swarm.NodeAddr,
+    isManager: Swarm.ControlAvailable,
+    managerIds: Swarm.RemoteManagers.map(({ NodeID }) => NodeID),
+  };
+}
+
+export async function listNodes(manager: EngineAddress) {
+  return list(nodeShape)(await call(manager, { path: "/nodes" }), "").map(({ ManagerStatus, Status, ...node }) => ({
+    id: node.ID,
+    name: node.Description.Hostname,
+    address: splitHostPort(ManagerStatus.Addr)?.host || Status.Addr,
+    managerAddress: ManagerStatus.Addr,
+    isManager: node.Spec.Role === "manager",
+    isLeader: ManagerStatus.Leader,
+    isReady: Status.State === "ready",
+    isReachable: ManagerStatus.Reachability === "reachable",
+  }));
+}
+
+export async function readExistingSwarm(manager: EngineAddress) {
+  const engine = await readHostEngine(manager);
+  if (!engine.version)
+    throw invalid("the selected engine is not Skein; to convert a Docker swarm, see skein takeover --help");
+  const { ID, DataPathPort, DefaultAddrPool, JoinTokens, Spec } = swarmShape(
+    await call(manager, { path: "/swarm" }),
+    "",
+  );
+  const networks = list(networkShape)(await call(manager, { path: "/networks" }), "");
+  return {
+    id: ID,
+    manager,
+    managerId: engine.nodeId,
+    nodes: await listNodes(manager),
+    dataPort: DataPathPort,
+    pools: DefaultAddrPool,
+    subnets: networks
+      .filter(({ Scope }) => Scope === "swarm")
+      .flatMap(({ Name, IPAM }) => IPAM.Config.map(({ Subnet }) => ({ network: Name, cidr: Subnet }))),
+    workerToken: JoinTokens.Worker,
+    hasAutolock: Spec.EncryptionConfig.AutoLockManagers,
+    pendingManagers: Spec.Labels[PENDING_MANAGERS]?.split(",") ?? [],
+  };
+}
+
+/** Returns what keeps a node from being Ready, and Reachable if it is a manager. */
+export function nodeTrouble({ name, isReady, isManager, isReachable }: ListedNode): string | undefined {
+  if (isManager && !isReachable) return `the manager ${name} is not Reachable`;
+  return isReady ? undefined : `${name} is not Ready`;
+}
+
+/**
+ * Waits until a node works. Its stored status can date from before a restart, so it must also respond to a request
+ * that the manager relays.
+ */
+export async function waitForNode(manager: EngineAddress, id: string, name: string, timeoutMs: number): Promise<void> {
+  let trouble: string | undefined;
+  const check = async () => {
+    const node = (await listNodes(manager)).find((listed) => listed.id === id);
+    const found = node ? nodeTrouble(node) : "the swarm does not list it";
+    if (!found) await call({ kind: "node", via: manager, node: id }, { path: "/version" });
+    return found;
+  };
+  const works = async () => {
+    trouble = await check().catch(messageOf);
+    return trouble === undefined;
+  };
+  if (!(await pollUntil(works, { clock: systemClock, delayMs: POLL_MS, ...(timeoutMs > 0 && { timeoutMs }) })))
+    throw unavailable(
+      `gave up on ${name} after ${formatSeconds(timeoutMs)}: ${trouble}; see journalctl -u skeind there`,
+    );
+}
+
+/** Changes the spec of a node or of the swarm. It retries, because the managers write to these objects too. */
+export async function updateSpec(
+  manager: EngineAddress,
+  path: string,
+  change: (spec: Record<string, unknown>) => object,
+): Promise<void> {
+  const update = async () => {
+    const { Version, Spec } = objectShape(await call(manager, { path }), "");
+    const body = { ...Spec, ...change(Spec) };
+    await call(manager, { method: "POST", path: `${path}/update?version=${Version.Index}`, body });
+  };
+  const shouldRetry = (_error: unknown, attempt: number) => attempt < UPDATE_ATTEMPTS;
+  await retryOnError(update, { clock: systemClock, delayMs: POLL_MS, shouldRetry });
+}
