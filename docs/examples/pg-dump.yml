@@ -34,17 +34,15 @@ services:
     volumes: [data:/var/lib/postgresql/data]
     stop_grace_period: 2m
     deploy:
-      replicas: ${REPLICAS:-1}
+      replicas: ${DB_REPLICAS:-1}
+      restart_policy: { condition: any }
       labels:
         skein.placement.stay: "true"
 
-  # Creates the repository if there is none, and lists this stack's snapshots.
+  # Lists this stack's snapshots.
   repository:
     <<: *job
-    command:
-      - |
-        restic cat config >/dev/null || restic init
-        restic snapshots --host $$SERIES
+    command: [restic snapshots --host $$SERIES]
     deploy:
       <<: *manual
       labels: { skein.schedule: manual }
@@ -62,11 +60,14 @@ services:
           tag=$$(date -u +since-%Y-%m-%dT%H:%M:%SZ)
           psql -qc "alter database \"$$PGDATABASE\" set backup.tag = '$$tag'"
         fi
+        restic cat config --no-lock >/dev/null 2>&1 || restic init # never replaces a repository
         restic unlock # only stale locks
         # pg_dumpall saves the roles, and runs pg_dump for each database. If it fails, restic stores no snapshot.
         restic backup --retry-lock 1h --host $$SERIES --tag $$tag --stdin-filename all.sql --stdin-from-command -- pg_dumpall
         restic forget --retry-lock 1h --host $$SERIES --group-by host,tags --prune \
           --keep-within 7d --keep-daily 7 --keep-weekly 4 --keep-monthly 12
+    # This covers the image's VOLUME, for which `skein deploy` would pin the job to one node.
+    volumes: [{ type: tmpfs, target: /var/lib/postgresql/data }]
     deploy:
       mode: replicated-job
       restart_policy: { condition: none }

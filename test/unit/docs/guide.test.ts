@@ -23,7 +23,8 @@ test("every stack file in the guide is run by a test", () => {
   );
   assert.deepEqual(
     found,
-    guideStacks.map(({ page }) => page),
+    // test/host/journey.ts runs the first one.
+    ["install.md", ...guideStacks.map(({ page }) => page)],
   );
 });
 

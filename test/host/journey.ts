@@ -1,0 +1,230 @@
+/** Runs the commands and files of docs/install.md from a laptop against blank servers. The tests build on each other. */
+import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
+import { join } from "node:path";
+import { after, test } from "node:test";
+import { parse } from "yaml";
+import { singleQuoted } from "../../src/base/quoting.ts";
+import { readPage } from "../support/guide.ts";
+import { Visitor } from "../support/https/client.ts";
+import type { Machine } from "../support/machine.ts";
+import { packageOf, repacked, root, version } from "../support/package.ts";
+import { openWorld } from "../support/rented/world.ts";
+import { despiteErrors, eventually, hold } from "../support/wait.ts";
+
+const DOMAIN = "shop.example.com";
+const NEXT_VERSION = `${version}.1`;
+/** An alert needs two minutes, and may wait another for related problems. */
+const ALERT_TIMEOUT_MS = 6 * 60_000;
+const held = new AsyncDisposableStack();
+after(() => held.disposeAsync());
+const { laptop, rent, records, pebble, chat, bucket } = await openWorld(held, "10.63.41.0/24");
+
+/** All that differs from the page. Docker Hub and DNS are replaced in the servers' settings. */
+const standIns: [string | RegExp, string][] = [
+  ["<this repository>", "file:///srv/skein"],
+  // The laptop has no engine with which to build the package. test/host/images.ts covers that.
+  [/skein hosts \w+/g, "$& --package /srv/packages"],
+  ["skein https enable", `$& --acme-directory ${pebble.directory} --acme-ca /srv/ca.pem`],
+  ["https://s3.example.com/BUCKET", bucket],
+  ["https://ntfy.sh/YOUR-TOPIC", `${chat.url}/topic`],
+];
+
+function blocksUnder(heading: string, language: string): string[] {
+  const section =
+    readPage("install.md")
+      .split(/^## /m)
+      .find((text) => text.startsWith(heading)) ?? "";
+  const blocks = [...section.matchAll(/^```(\w+)\n(.*?)^```/gms)].filter((match) => match[1] === language);
+  assert.ok(blocks.length > 0, `no ${language} block under "${heading}"`);
+  return blocks.map(([, , text]) => text);
+}
+const commandsIn = (block: string) =>
+  block
+    .trim()
+    .split("\n")
+    .map((line) => line.replace(/ +#.*/, ""));
+const withStandIns = (text: string) => standIns.reduce((result, [from, to]) => result.replaceAll(from, to), text);
+
+const typed: string[] = [];
+/** Runs a command on a terminal in the project's directory, after the earlier exports, and answers its question with yes. */
+function type(command: string): Promise<string> {
+  const exports = typed.filter((line) => line.startsWith("export "));
+  typed.push(command);
+  const script = [...exports, "cd ~/shop", withStandIns(command)].join("; ");
+  return laptop.run(`echo y | script -qec ${singleQuoted(script)} /dev/null`);
+}
+async function follow(heading: string): Promise<string> {
+  let output = "";
+  for (const command of blocksUnder(heading, "sh").flatMap(commandsIn)) output += await type(command);
+  return output;
+}
+
+/** The user's own application. A request to /cgi-bin/note?N stores the row N. */
+const application = {
+  Dockerfile: `FROM scratch
+COPY --from=postgres:17 / /
+RUN ln -s /usr/lib/postgresql/*/bin/psql /usr/bin/psql
+COPY --chmod=755 www /www
+STOPSIGNAL SIGKILL
+CMD ["sh", "-c", "until psql $DATABASE_URL -c 'create table if not exists notes (n int)'; do sleep 2; done & exec httpd -f -p 3000 -h /www"]\n`,
+  "www/health": "ok",
+  "www/index.html": "first",
+  "www/cgi-bin/note": `#!/bin/sh\nprintf 'Content-Type: text/plain\\r\\n\\r\\n'\npsql $DATABASE_URL -c "insert into notes values ($QUERY_STRING)"\n`,
+  "www/cgi-bin/notes": `#!/bin/sh\nprintf 'Content-Type: text/plain\\r\\n\\r\\n'\npsql $DATABASE_URL -Atc "select n from notes"\n`,
+};
+
+let servers: Machine[] = [];
+const visitor = new Visitor({ host: (name: string) => servers.find((server) => server.name === name) }, pebble.root);
+const visit = async ({ name }: Machine, path = "/") =>
+  (await visitor.fetch(name, DOMAIN, { path, signal: AbortSignal.timeout(20_000) })).body.trim();
+const until = (what: string, check: () => Promise<unknown>) => eventually(what, despiteErrors(check), ALERT_TIMEOUT_MS);
+const acknowledged: string[] = [];
+let sent = 0;
+
+async function addNote(server: Machine): Promise<true> {
+  const note = String(++sent);
+  assert.equal(await visit(server, `/cgi-bin/note?${note}`), "INSERT 0 1");
+  acknowledged.push(note);
+  return true;
+}
+
+async function assertRows(): Promise<void> {
+  for (const server of servers) await until(`${server.name} stores a note`, () => addNote(server));
+  const stored = (await visit(servers[0], "/cgi-bin/notes")).split("\n");
+  assert.deepEqual(
+    acknowledged.filter((note) => !stored.includes(note)),
+    [],
+  );
+}
+
+/** Returns the pages that visitors of all servers saw during the action, and their errors. */
+async function seenDuring(action: () => Promise<unknown>): Promise<string[]> {
+  const seen = new Set<string>();
+  let isOver = false;
+  const visitors = servers.map(async (server) => {
+    while (!isOver) {
+      seen.add(
+        await addNote(server)
+          .then(() => visit(server))
+          .catch((error) => `${server.name}: ${error}`),
+      );
+      await hold("the pace of a visitor", 500);
+    }
+  });
+  await action().finally(() => (isOver = true));
+  await Promise.all(visitors);
+  return [...seen].sort();
+}
+
+const alerts = (list: "problems" | "ended"): string[] =>
+  chat.bodies("/topic").flatMap((body) => JSON.parse(body)[list].map(({ kind, name }) => `${kind} ${name}`));
+
+async function rentServers(...names: string[]): Promise<void> {
+  for (const server of servers) await server.remove();
+  servers = [];
+  for (const name of names) servers.push(await rent(name));
+  records.set(
+    DOMAIN,
+    servers.map(({ address }) => address),
+  );
+}
+
+test("the README's eight commands give a site with HTTPS, a backup and alerts", async () => {
+  await rentServers("one", "two", "three");
+  const files = {
+    ...application,
+    "pg-dump.yml": readPage("examples/pg-dump.yml"),
+    "compose.yaml": blocksUnder("3.", "yaml")[0],
+    ".env": withStandIns(blocksUnder("3.", "ini")[0]),
+  };
+  for (const [path, text] of Object.entries(files)) laptop.write(`shop/${path}`, text);
+  await follow("1.");
+  await follow("2.");
+  assert.match(await follow("3."), /https:\/\/shop\.example\.com/);
+  await assertRows();
+  await visitor.serial(["one", "two", "three"], DOMAIN);
+  assert.match(await follow("4."), /snapshot \w+ saved/);
+  const [, inReadme] = /## Run it on your servers.*?```sh\n(.*?)```/s.exec(
+    readFileSync(join(root, "README.md"), "utf8"),
+  );
+  assert.deepEqual([typed, typed.length], [commandsIn(inReadme), 8]);
+});
+
+test("the CI workflow releases without a failed request or an alert", async () => {
+  const [workflow] = blocksUnder("Release from CI", "yaml");
+  const secrets = { SSH_KEY: ".ssh/id_ed25519", KNOWN_HOSTS: ".ssh/known_hosts", DOTENV: "shop/.env" };
+  const [, install, deploy] = parse(workflow).jobs.deploy.steps;
+  const variables = Object.entries(deploy.env).map(([name, value]) => {
+    const path = secrets[/secrets\.(\w+)/.exec(value)[1]];
+    return `export ${name}=${singleQuoted(laptop.machine.read(`home/anna/${path}`).trimEnd())}\n`;
+  });
+  laptop.write("shop/www/index.html", "second");
+  await laptop.machine.run("cp -r ~anna/shop ~runner/checkout && rm ~runner/checkout/.env && chown -R runner: ~runner");
+  await laptop.run(withStandIns(install.run), "runner");
+  const database = () => servers[0].run("docker service ps -q shop_db");
+  const before = await database();
+  const seen = await seenDuring(() => laptop.run(`set -e; cd checkout\n${variables.join("")}${deploy.run}`, "runner"));
+  assert.deepEqual([seen, await database(), alerts("problems")], [["first", "second"], before, []]);
+  await assertRows();
+});
+
+test("while a host has no power, the others serve the site and send an alert; no row is lost", async () => {
+  const home = await servers[0].run("docker service ps -f desired-state=running --format '{{.Node}}' shop_db");
+  for (const lost of servers) {
+    const earlier = alerts("problems").length;
+    await lost.cut();
+    const others = servers.filter((server) => server !== lost);
+    await until(`an alert names ${lost.name}`, async () => alerts("problems").includes(`node ${lost.name}`));
+    for (const server of others) {
+      assert.equal(await visit(server), "second");
+      if (lost.name !== home) await addNote(server);
+    }
+    assert.equal(alerts("problems").slice(earlier).includes("service shop_db"), lost.name === home);
+    await lost.boot();
+    await assertRows();
+    await until(
+      "all managers are back",
+      async () => (await lost.run("docker node ls")).match(/Ready .*(Leader|Reachable)/g).length === 3,
+    );
+  }
+  await until("every problem has ended", async () => alerts("ended").length === alerts("problems").length);
+});
+
+test("an upgrade restarts no container, fails no request and sends no alert", async () => {
+  repacked(NEXT_VERSION);
+  laptop.machine.copy(packageOf(NEXT_VERSION), `srv/packages/skein_${NEXT_VERSION}_amd64.deb`);
+  const state = async () => [
+    alerts("problems"),
+    await Promise.all(servers.map((server) => server.run("docker ps -q"))),
+  ];
+  const before = await state();
+  assert.deepEqual(await seenDuring(() => follow("Upgrade Skein")), ["second"]);
+  assert.deepEqual(await state(), before);
+  for (const server of servers)
+    assert.equal(JSON.parse(await server.run("skein version --json")).engine.version, NEXT_VERSION);
+  await assertRows();
+});
+
+test("new hosts restore every row", async () => {
+  await type("skein job run shop_backup");
+  await rentServers("four", "five", "six");
+  await follow("Restore on new hosts");
+  await assertRows();
+  assert.equal(await visit(servers[2]), "second");
+});
+
+test("after the database's host is lost for good, another restores it and continues the backups", async () => {
+  await type("skein job run shop_backup");
+  const home = await servers[0].run("docker service ps -f desired-state=running --format '{{.Node}}' shop_db");
+  await servers.find(({ name }) => name === home).remove();
+  servers = servers.filter(({ name }) => name !== home);
+  await until(`${home} is down`, async () => /Down/.test(await servers[0].run("docker node ls")));
+  await type(`export DOCKER_HOST=ssh://admin@${servers[0].name}`);
+  const [, block] = /## After losing a node.*?```sh\n(.*?)```/s.exec(readPage("backups.md"));
+  for (const command of commandsIn(block)) await type(command);
+  await assertRows();
+  await type("skein deploy");
+  assert.match(await type("skein job run shop_backup"), /snapshot \w+ saved/);
+  await assertRows();
+});

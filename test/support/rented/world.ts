@@ -1,0 +1,54 @@
+/** A laptop and servers, with local stand-ins for Docker Hub, DNS, a CA, S3, a chat and Skein's repository. */
+import { spawn } from "node:child_process";
+import { cpSync, mkdirSync, mkdtempSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { basename, join } from "node:path";
+import { removeTree } from "../../../src/base/storage/remove-tree.ts";
+import { alertReceiver } from "../alerts.ts";
+import { cloneWorkingTree } from "../clone.ts";
+import { dumpImagesArchive, s3Programs } from "../dump-images.ts";
+import { serveNames, startPebble } from "../https/authority.ts";
+import { httpsArchive } from "../https/images.ts";
+import { openSite } from "../machine.ts";
+import { PackageProxy } from "../package-proxy.ts";
+import { packageOf, version } from "../package.ts";
+import { serveArchives } from "./mirror.ts";
+import { Workstation } from "./servers.ts";
+
+export async function openWorld(held: AsyncDisposableStack, subnet: string) {
+  const deb = packageOf(version);
+  const archives = [await dumpImagesArchive(), await httpsArchive("proxy")];
+  const site = held.use(await openSite(subnet));
+  const outside = site.connect();
+  /** The servers of a lab's tests need only its gateway. */
+  const asLab = { lab: { spec: { gateway: outside, hosts: [] } } };
+  const records = new Map<string, string[]>();
+  held.use(await serveNames(asLab, records));
+  const pebble = held.use(await startPebble(asLab, 14_000));
+  const chat = held.use(await alertReceiver(asLab));
+  held.use(await serveArchives(outside, 5000, archives));
+  const storage = held.adopt(mkdtempSync(join(tmpdir(), "skein-s3-")), removeTree);
+  mkdirSync(join(storage, "s3/bucket"), { recursive: true });
+  const s3 = ["--addr", `${outside}:9000`, "--auth-key", "KEY-ID,SECRET-KEY", "--config", "", "--cache-dir", storage];
+  held.use(spawn(join(s3Programs(), "bin/rclone"), ["serve", "s3", ...s3, join(storage, "s3")], { stdio: "ignore" }));
+
+  const laptop = await Workstation.boot(site);
+  const { root } = laptop.machine;
+  await laptop.machine.run("useradd -m -s /bin/bash runner");
+  held.use(new PackageProxy(site.gateway.netns, site.gateway.address)).configure(root, ["home/anna", "home/runner"]);
+  cloneWorkingTree(join(root, "srv/skein"));
+  cpSync(deb, join(root, "srv/packages", basename(deb)));
+  cpSync(pebble.caFile, join(root, "srv/ca.pem"));
+  await laptop.machine.run(`set -e
+    chmod -R a+rX /srv && git config --system safe.directory '*' && update-ca-certificates
+    echo export NODE_EXTRA_CA_CERTS=/etc/ssl/certs/ca-certificates.crt >/etc/profile.d/certificates.sh
+    echo nameserver ${outside} >/etc/resolv.conf`);
+
+  async function rent(name: string) {
+    const server = await laptop.rent(name);
+    await server.run(`echo nameserver ${outside} >/etc/resolv.conf && mkdir /etc/docker &&
+      echo '{ "registry-mirrors": ["http://${outside}:5000"] }' >/etc/docker/daemon.json`);
+    return server;
+  }
+  return { laptop, rent, records, pebble, chat, bucket: `http://${outside}:9000/bucket` };
+}
