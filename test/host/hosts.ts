@@ -27,7 +27,7 @@ await laptop.machine.run("mkdir /srv/old /srv/new /srv/broken && ln -s /opt/skei
 laptop.machine.copy(oldPackage, "srv/old");
 laptop.machine.copy(packageOf(version), "srv/new");
 bundles(join(laptop.machine.root, "opt/skein"));
-const servers = [await laptop.rent("one"), await laptop.rent("two"), await laptop.rent("three")];
+const servers = [await laptop.rent("one"), await laptop.rent("two"), await laptop.rent("three")] as const;
 const [first, second, third] = servers;
 
 const onAll = (command: string) => Promise.all(servers.map((server) => server.run(command)));
@@ -95,7 +95,7 @@ test("a blocked port stops it, and the printed rules open it to the swarm only",
   );
   const output = await refused(`${ADD} --yes`, /one cannot reach three at \S+ on 2377\/tcp, 7946\/tcp, 4789\/udp/);
   await assertBlank();
-  await third.run(`set -e\n${/With ufw:\n(.*?)\nIf ufw/s.exec(output)[1]}`);
+  await third.run(`set -e\n${/With ufw:\n(.*?)\nIf ufw/s.exec(output)?.[1]}`);
   await laptop.run(`${ADD} --dry-run`);
   assert.equal((await laptop.attempt("timeout 2 bash -c 'true >/dev/tcp/three/2377'")).code, 124);
 });
@@ -182,9 +182,9 @@ test("a 0.5 swarm with autolock is upgraded while its containers run, also from 
   assert.deepEqual(await kept(), before);
   // 0.5 has no such route.
   assert.deepEqual(await onAll("skein alerts ls"), ["no receivers", "no receivers", "no receivers"]);
-  const [, keeper, file] = /^(\w+): saved the swarm's state in (\S+)/m.exec(output);
+  const [, keeper, file] = /^(\w+): saved the swarm's state in (\S+)/m.exec(output) ?? [];
   const check = `tar -tf ${file} swarm/etcd/data/member/snap/db >/dev/null && stat -c '%U %a' ${file}`;
-  assert.equal(await servers.find(({ name }) => name === keeper).run(check), "root 600");
+  assert.equal(await servers.find(({ name }) => name === keeper)?.run(check), "root 600");
   assert.match(await laptop.run(UPGRADE), /Upgraded 0 hosts/);
 });
 

@@ -30,14 +30,11 @@ const standIns: [string | RegExp, string][] = [
   ["https://ntfy.sh/YOUR-TOPIC", `${chat.url}/topic`],
 ];
 
-function blocksUnder(heading: string, language: string): string[] {
-  const section =
-    readPage("install.md")
-      .split(/^## /m)
-      .find((text) => text.startsWith(heading)) ?? "";
+function blockUnder(heading: string, language: string, page = readPage("install.md")): string {
+  const section = page.split(/^## /m).find((text) => text.startsWith(heading)) ?? "";
   const blocks = [...section.matchAll(/^```(\w+)\n(.*?)^```/gms)].filter((match) => match[1] === language);
-  assert.ok(blocks.length > 0, `no ${language} block under "${heading}"`);
-  return blocks.map(([, , text]) => text);
+  assert.equal(blocks.length, 1, `${language} blocks under "${heading}"`);
+  return blocks[0]?.[2] ?? "";
 }
 const commandsIn = (block: string) =>
   block
@@ -54,9 +51,9 @@ function type(command: string): Promise<string> {
   const script = [...exports, "cd ~/shop", withStandIns(command)].join("; ");
   return laptop.run(`echo y | script -qec ${singleQuoted(script)} /dev/null`);
 }
-async function follow(heading: string): Promise<string> {
+async function follow(heading: string, page?: string): Promise<string> {
   let output = "";
-  for (const command of blocksUnder(heading, "sh").flatMap(commandsIn)) output += await type(command);
+  for (const command of commandsIn(blockUnder(heading, "sh", page))) output += await type(command);
   return output;
 }
 
@@ -75,7 +72,12 @@ CMD ["sh", "-c", "until psql $DATABASE_URL -c 'create table if not exists notes 
 };
 
 let servers: Machine[] = [];
-const visitor = new Visitor({ host: (name: string) => servers.find((server) => server.name === name) }, pebble.root);
+const firstServer = () => servers[0] ?? assert.fail("no server is left");
+const databaseHost = () => firstServer().run("docker service ps -f desired-state=running --format '{{.Node}}' shop_db");
+const visitor = new Visitor(
+  { host: (name: string) => servers.find((server) => server.name === name) } as never,
+  pebble.root,
+);
 const visit = async ({ name }: Machine, path = "/") =>
   (await visitor.fetch(name, DOMAIN, { path, signal: AbortSignal.timeout(20_000) })).body.trim();
 const until = (what: string, check: () => Promise<unknown>) => eventually(what, despiteErrors(check), ALERT_TIMEOUT_MS);
@@ -91,7 +93,7 @@ async function addNote(server: Machine): Promise<true> {
 
 async function assertRows(): Promise<void> {
   for (const server of servers) await until(`${server.name} stores a note`, () => addNote(server));
-  const stored = (await visit(servers[0], "/cgi-bin/notes")).split("\n");
+  const stored = (await visit(firstServer(), "/cgi-bin/notes")).split("\n");
   assert.deepEqual(
     acknowledged.filter((note) => !stored.includes(note)),
     [],
@@ -118,7 +120,9 @@ async function seenDuring(action: () => Promise<unknown>): Promise<string[]> {
 }
 
 const alerts = (list: "problems" | "ended"): string[] =>
-  chat.bodies("/topic").flatMap((body) => JSON.parse(body)[list].map(({ kind, name }) => `${kind} ${name}`));
+  chat
+    .bodies("/topic")
+    .flatMap((body) => JSON.parse(body)[list].map(({ kind, name }: Record<string, string>) => `${kind} ${name}`));
 
 async function rentServers(...names: string[]): Promise<void> {
   for (const server of servers) await server.remove();
@@ -135,8 +139,8 @@ test("the README's eight commands give a site with HTTPS, a backup and alerts", 
   const files = {
     ...application,
     "pg-dump.yml": readPage("examples/pg-dump.yml"),
-    "compose.yaml": blocksUnder("3.", "yaml")[0],
-    ".env": withStandIns(blocksUnder("3.", "ini")[0]),
+    "compose.yaml": blockUnder("3.", "yaml"),
+    ".env": withStandIns(blockUnder("3.", "ini")),
   };
   for (const [path, text] of Object.entries(files)) laptop.write(`shop/${path}`, text);
   await follow("1.");
@@ -145,24 +149,26 @@ test("the README's eight commands give a site with HTTPS, a backup and alerts", 
   await assertRows();
   await visitor.serial(["one", "two", "three"], DOMAIN);
   assert.match(await follow("4."), /snapshot \w+ saved/);
-  const [, inReadme] = /## Run it on your servers.*?```sh\n(.*?)```/s.exec(
-    readFileSync(join(root, "README.md"), "utf8"),
-  );
+  const inReadme = blockUnder("Run it on your servers", "sh", readFileSync(join(root, "README.md"), "utf8"));
   assert.deepEqual([typed, typed.length], [commandsIn(inReadme), 8]);
 });
 
 test("the CI workflow releases without a failed request or an alert", async () => {
-  const [workflow] = blocksUnder("Release from CI", "yaml");
-  const secrets = { SSH_KEY: ".ssh/id_ed25519", KNOWN_HOSTS: ".ssh/known_hosts", DOTENV: "shop/.env" };
+  const workflow = blockUnder("Release from CI", "yaml");
+  const secrets: Record<string, string> = {
+    SSH_KEY: ".ssh/id_ed25519",
+    KNOWN_HOSTS: ".ssh/known_hosts",
+    DOTENV: "shop/.env",
+  };
   const [, install, deploy] = parse(workflow).jobs.deploy.steps;
   const variables = Object.entries(deploy.env).map(([name, value]) => {
-    const path = secrets[/secrets\.(\w+)/.exec(value)[1]];
+    const path = secrets[/secrets\.(\w+)/.exec(String(value))?.[1] ?? ""];
     return `export ${name}=${singleQuoted(laptop.machine.read(`home/anna/${path}`).trimEnd())}\n`;
   });
   laptop.write("shop/www/index.html", "second");
   await laptop.machine.run("cp -r ~anna/shop ~runner/checkout && rm ~runner/checkout/.env && chown -R runner: ~runner");
   await laptop.run(withStandIns(install.run), "runner");
-  const database = () => servers[0].run("docker service ps -q shop_db");
+  const database = () => firstServer().run("docker service ps -q shop_db");
   const before = await database();
   const seen = await seenDuring(() => laptop.run(`set -e; cd checkout\n${variables.join("")}${deploy.run}`, "runner"));
   assert.deepEqual([seen, await database(), alerts("problems")], [["first", "second"], before, []]);
@@ -170,7 +176,7 @@ test("the CI workflow releases without a failed request or an alert", async () =
 });
 
 test("while a host has no power, the others serve the site and send an alert; no row is lost", async () => {
-  const home = await servers[0].run("docker service ps -f desired-state=running --format '{{.Node}}' shop_db");
+  const home = await databaseHost();
   for (const lost of servers) {
     const earlier = alerts("problems").length;
     await lost.cut();
@@ -185,7 +191,7 @@ test("while a host has no power, the others serve the site and send an alert; no
     await assertRows();
     await until(
       "all managers are back",
-      async () => (await lost.run("docker node ls")).match(/Ready .*(Leader|Reachable)/g).length === 3,
+      async () => (await lost.run("docker node ls")).match(/Ready .*(Leader|Reachable)/g)?.length === 3,
     );
   }
   await until("every problem has ended", async () => alerts("ended").length === alerts("problems").length);
@@ -211,18 +217,17 @@ test("new hosts restore every row", async () => {
   await rentServers("four", "five", "six");
   await follow("Restore on new hosts");
   await assertRows();
-  assert.equal(await visit(servers[2]), "second");
+  assert.equal(await visit(firstServer()), "second");
 });
 
 test("after the database's host is lost for good, another restores it and continues the backups", async () => {
   await type("skein job run shop_backup");
-  const home = await servers[0].run("docker service ps -f desired-state=running --format '{{.Node}}' shop_db");
-  await servers.find(({ name }) => name === home).remove();
+  const home = await databaseHost();
+  await servers.find(({ name }) => name === home)?.remove();
   servers = servers.filter(({ name }) => name !== home);
-  await until(`${home} is down`, async () => /Down/.test(await servers[0].run("docker node ls")));
-  await type(`export DOCKER_HOST=ssh://admin@${servers[0].name}`);
-  const [, block] = /## After losing a node.*?```sh\n(.*?)```/s.exec(readPage("backups.md"));
-  for (const command of commandsIn(block)) await type(command);
+  await until(`${home} is down`, async () => /Down/.test(await firstServer().run("docker node ls")));
+  await type(`export DOCKER_HOST=ssh://admin@${firstServer().name}`);
+  await follow("After losing a node", readPage("backups.md"));
   await assertRows();
   await type("skein deploy");
   assert.match(await type("skein job run shop_backup"), /snapshot \w+ saved/);

@@ -180,7 +180,7 @@ test("the client installs and runs with the user's Node.js and the tools that ma
   mkdirSync(tools);
   symlinkSync(process.execPath, join(tools, "node"));
   for (const name of "cat chown cksum cp cut dirname find id ln mkdir readlink rm".split(" "))
-    symlinkSync(findProgram(name), join(tools, name));
+    symlinkSync(findProgram(name) ?? assert.fail(name), join(tools, name));
   const bin = installed("portable", repository().url);
   for (const path of globSync(join(bin, "../lib/node_modules/skein/node_modules/{node-linux-*,@koromix}")))
     rmSync(path, { recursive: true });

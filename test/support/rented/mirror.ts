@@ -7,7 +7,7 @@ import { createServer, type Server } from "node:http";
 const OCI = "application/vnd.oci.image";
 
 export async function serveArchives(address: string, port: number, archives: readonly string[]): Promise<Server> {
-  const contents = new Map<string, { mediaType: string; digest: string; body: Buffer }>();
+  const contents = new Map<string, { mediaType: string; digest: string; body: Buffer } | undefined>();
   const store = (type: string, body: Buffer) => {
     const descriptor = {
       mediaType: `${OCI}.${type}`,

@@ -23,7 +23,7 @@ export class Workstation {
     const copy = (from: string, to: string) =>
       cpSync(from, join(machine.root, "usr/local", to), { recursive: true, dereference: true });
     copy(process.execPath, "bin/node");
-    copy(join(realpathSync(findProgram("npm")), "../.."), "lib/node_modules/npm");
+    copy(join(realpathSync(findProgram("npm") ?? "npm"), "../.."), "lib/node_modules/npm");
     copy(join(bundledDir(), "docker"), "bin/docker");
     copy(join(bundledDir(), "cli-plugins"), "lib/docker/cli-plugins");
     await machine.run(
@@ -53,7 +53,7 @@ export class Workstation {
     const home = join(this.machine.root, "home/anna");
     mkdirSync(dirname(join(home, path)), { recursive: true });
     writeFileSync(join(home, path), text);
-    execFileSync("chown", ["-R", `--reference=${home}`, join(home, path.split("/")[0])]);
+    execFileSync("chown", ["-R", `--reference=${home}`, join(home, path.replace(/\/.*/, ""))]);
   }
 
   async rent(name: string): Promise<Machine> {

@@ -21,7 +21,7 @@ export async function openWorld(held: AsyncDisposableStack, subnet: string) {
   const site = held.use(await openSite(subnet));
   const outside = site.connect();
   /** The servers of a lab's tests need only its gateway. */
-  const asLab = { lab: { spec: { gateway: outside, hosts: [] } } };
+  const asLab = { lab: { spec: { gateway: outside, hosts: [] } } } as never;
   const records = new Map<string, string[]>();
   held.use(await serveNames(asLab, records));
   const pebble = held.use(await startPebble(asLab, 14_000));

@@ -13,7 +13,7 @@ import {
   hostObstacle,
   nameProblems,
 } from "../../../src/cli/hosts/checks.ts";
-import { parseSurvey } from "../../../src/cli/hosts/facts.ts";
+import { parseSurvey, type SurveyedHost } from "../../../src/cli/hosts/facts.ts";
 import { readLogins, rememberLogin } from "../../../src/cli/hosts/logins.ts";
 import { packagesFor } from "../../../src/cli/hosts/packages.ts";
 import { planHosts, setupPlanText } from "../../../src/cli/hosts/plan.ts";
@@ -24,21 +24,24 @@ const scratch = mkdtempSync(join(tmpdir(), "skein-hosts-test-"));
 after(() => rmSync(scratch, { recursive: true }));
 
 /** The first line with a key counts. */
-const hostOf = (name: string, lines = "", more = {}) => ({
-  ...parseSurvey(`${lines}\nname ${name}\nsystem Linux\ncpu x86_64 64\nglibc 2.36\nformat deb`),
-  session: { login: `admin@${name}.example.com:2222`, user: "admin" },
-  ...more,
-});
+const hostOf = (name: string, lines = "", more = {}) =>
+  ({
+    ...parseSurvey(`${lines}\nname ${name}\nsystem Linux\ncpu x86_64 64\nglibc 2.36\nformat deb`),
+    session: { login: `admin@${name}.example.com:2222`, user: "admin" },
+    ...more,
+  }) as SurveyedHost;
 const memberOf = (name: string) =>
   hostOf(name, "running\ngroups admin docker", { engine: { state: "active", nodeId: name, address: "10.0.0.1" } });
-const swarmOf = (pendingManagers: string[] = []) => ({
-  nodes: [
-    { id: "a", name: "a", isManager: true, isReady: true },
-    { id: "b", name: "b", isManager: false },
-  ],
-  pendingManagers,
-});
-const stepsOf = (...args) => planHosts(...args).map(({ host, steps }) => `${host.name}: ${steps.slice(-2).join(", ")}`);
+const swarmOf = (pendingManagers: string[] = []) =>
+  ({
+    nodes: [
+      { id: "a", name: "a", isManager: true, isReady: true },
+      { id: "b", name: "b", isManager: false },
+    ],
+    pendingManagers,
+  }) as never;
+const stepsOf = (...args: Parameters<typeof planHosts>) =>
+  planHosts(...args).map(({ host, steps }) => `${host.name}: ${steps.slice(-2).join(", ")}`);
 
 test("a login can be no option of ssh, and its password is not repeated", () => {
   assert.deepEqual(["a@b:22", "ssh://a@b/run/docker.sock", "a@[::1]"].map(parseLogin), ["a@b:22", "a@b", "a@[::1]"]);
@@ -59,9 +62,9 @@ test("an unfit host is refused with the reason", () => {
     ["docker\ninstalled deb", /skein takeover check/],
     ["installed deb", /systemctl start skeind/],
     ["membership", /the state of a swarm/],
-  ])
-    assert.match(hostObstacle(hostOf("a", lines), undefined), reason);
-  assert.match(hostObstacle(memberOf("c"), swarmOf()), /another swarm/);
+  ] as const)
+    assert.match(hostObstacle(hostOf("a", lines), undefined) ?? "", reason);
+  assert.match(hostObstacle(memberOf("c"), swarmOf()) ?? "", /another swarm/);
   for (const host of [hostOf("c"), hostOf("c", "installed deb\nunfinished"), { ...memberOf("a"), hasDocker: true }])
     assert.equal(hostObstacle(host, swarmOf()), undefined);
 });
@@ -124,6 +127,7 @@ test("an existing swarm's roles change only by a flag, or to finish its creation
 test("the plan warns of root access and old runtimes, and of public addresses if there are any", () => {
   const textAt = (address: string) =>
     setupPlanText({
+      swarm: undefined,
       pool: "10.0.0.0/8",
       hosts: planHosts([hostOf("a")], undefined, { advertiseAddr: [`a=${address}`] }),
     });
@@ -137,17 +141,18 @@ test("the plan warns of root access and old runtimes, and of public addresses if
 test("the addresses come from the best network that was seen to work", () => {
   const peers = [1, 2].map((last) => ({
     name: `h${last}`,
-    session: { sshPort: 22 },
+    session: { sshPort: 22 } as never,
     addresses: [`203.0.113.${last}`, "192.168.122.1", `10.0.0.${last}`],
     newPorts: ["7946/tcp", "4789/udp"],
     servedPorts: [],
   }));
   const chosen = (open: RegExp) => {
-    const { addresses, blocked } = chooseLayout(peers, {
-      reaches: (_from, _to, address, port) => open.test(`${address} ${port}`),
-      sourceOf: (from, destination) =>
-        from.addresses.find((address) => address.slice(0, 3) === destination.slice(0, 3)),
-    });
+    const { addresses, blocked } =
+      chooseLayout(peers, {
+        reaches: (_from, _to, address, port) => open.test(`${address} ${port}`),
+        sourceOf: (from, destination) =>
+          from.addresses.find((address) => address.slice(0, 3) === destination.slice(0, 3)),
+      }) ?? assert.fail("no layout");
     return `${addresses[1]} ${blocked[0]?.ports ?? "open"}`;
   };
   assert.equal(chosen(/./), "10.0.0.2 open");
@@ -158,11 +163,12 @@ test("the addresses come from the best network that was seen to work", () => {
 });
 
 test("each host gets the newest package of its format and architecture, if that is intact", () => {
-  const [amd, arm] = ["amd64", "arm64"].map(fileNames);
+  const amd = fileNames("amd64");
+  const arm = fileNames("arm64");
   for (const name of [amd.deb, amd.tar, arm.rpm, arm.tar, "skein_0.1.0_arm64.deb"])
     writeFileSync(join(scratch, name), name);
   const chosen = (lines: string, path = scratch) =>
-    [...packagesFor([hostOf("a", lines)], path).values()][0].path.slice(scratch.length + 1);
+    [...packagesFor([hostOf("a", lines)], path).values()][0]?.path.slice(scratch.length + 1);
   assert.deepEqual(
     ["", "installed tar", "cpu aarch64 64", "cpu aarch64 64\nformat rpm"].map((lines) => chosen(lines)),
     [amd.deb, amd.tar, arm.tar, arm.rpm],
@@ -180,7 +186,7 @@ test("each host gets the newest package of its format and architecture, if that 
 test("an upgrade takes the workers first and the leader last", () => {
   const nodes = [..."abc"].map((name) => ({ name, isManager: name !== "c", isLeader: name === "a" }));
   assert.deepEqual(
-    inUpgradeOrder(nodes).map(({ name }) => name),
+    inUpgradeOrder(nodes as never).map(({ name }) => name),
     ["c", "b", "a"],
   );
 });
