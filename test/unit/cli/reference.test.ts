@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { readFileSync, writeFileSync } from "node:fs";
 import { test } from "node:test";
 import type { Command } from "commander";
-import { describeCommands } from "../../../src/cli/describe.ts";
+import { type CommandDescription, describeCommands } from "../../../src/cli/describe.ts";
 import { examples } from "../../../src/cli/examples.ts";
 import { createProgram } from "../../../src/cli/program.ts";
 import { helpText, readSettings } from "../../../src/daemon/settings.ts";
@@ -52,31 +52,49 @@ test("skeind --help has examples, with flags that exist", () => {
   }
 });
 
+const row = (term = "", description = "") => `| \`${term}\` | ${description} |\n`;
+const JSON_ROW = row("--json", "print JSON");
+const nameOf = (path: readonly string[]) => ["skein", ...path].join(" ");
+
 function reference(introduction: string): string {
   const program = createProgram();
   const byPath = new Map(commandsOf(program));
-  const sections = describeCommands(program)
-    .slice(1)
-    .map(({ args, options, path, runs, summary }) => {
-      const name = ["skein", ...path].join(" ");
-      const head = `${"#".repeat(path.length + 1)} ${name}\n\n${summary[0]?.toUpperCase()}${summary.slice(1)}.\n`;
-      if (!runs) return head;
-      const described = byPath.get(name)?.registeredArguments.map(({ description }, at) => [args[at], description]);
-      // The page's introduction describes the connection options once.
-      const own = options.filter(
-        ({ flags, description }) => !introduction.includes(`| \`${flags}\` | ${description} |`),
-      );
-      const synopsis = [name, own.length < options.length && "[connection]", own.length > 0 && "[options]", ...args];
-      const rows = [...(described ?? []), ...own.map(({ flags, description }) => [flags, description])]
-        .filter(([, description]) => description)
-        .map(([flags, description]) => `| \`${flags}\` | ${description} |\n`);
-      return [
-        head,
-        `\`${synopsis.filter(Boolean).join(" ")}\`\n`,
-        ...(rows.length > 0 ? [`| Argument or option | Description |\n|---|---|\n${rows.join("")}`] : []),
-        `\`\`\`sh\n${examples[name]?.join("\n")}\n\`\`\`\n`,
-      ].join("\n");
-    });
+  const commands = describeCommands(program).slice(1);
+  const optionRows = ({ options }: CommandDescription) =>
+    options.map(({ flags, description }) => row(flags, description));
+  /** The page's introduction describes the connection options and the plain `--json` once. */
+  const isGeneral = (line: string) => line === JSON_ROW || introduction.includes(line);
+  const rowsOf = (command: CommandDescription) => [
+    ...(byPath.get(nameOf(command.path))?.registeredArguments ?? []).flatMap(({ description }, at) =>
+      description ? [row(command.args[at], description)] : [],
+    ),
+    ...optionRows(command).filter((line) => !isGeneral(line)),
+  ];
+  /** The rows that all subcommands of a group have. They are listed once, under the group. */
+  const sharedRows = (group: string) => {
+    const [first = [], ...others] = commands.filter(({ path }) => nameOf(path.slice(0, -1)) === group).map(rowsOf);
+    return others.length > 0 ? first.filter((line) => others.every((rows) => rows.includes(line))) : [];
+  };
+  const table = (title: string, rows: readonly string[]) =>
+    rows.length > 0 ? [`| ${title} | Description |\n|---|---|\n${rows.join("")}`] : [];
+  const sections = commands.flatMap((command) => {
+    const { args, path, runs, summary } = command;
+    const name = nameOf(path);
+    const head = `${"#".repeat(path.length + 1)} ${name}\n\n${summary[0]?.toUpperCase()}${summary.slice(1)}.\n`;
+    const shared = table("For every subcommand", sharedRows(name));
+    if (!runs) return [head, ...shared];
+    const options = optionRows(command);
+    const synopsis = [
+      name,
+      options.some((line) => introduction.includes(line)) && "[connection]",
+      options.includes(JSON_ROW) && "[--json]",
+      !options.every(isGeneral) && "[options]",
+      ...args,
+    ];
+    const inherited = sharedRows(nameOf(path.slice(0, -1)));
+    const own = rowsOf(command).filter((line) => !inherited.includes(line));
+    return [head, `\`${synopsis.filter(Boolean).join(" ")}\`\n`, ...table("Argument or option", own), ...shared];
+  });
   return sections.join("\n");
 }
 

@@ -342,11 +342,15 @@ function tables(): [string, string] {
     const key = flagOnly
       ? "—"
       : `\`${(kind === "list" || kind === "map") && alias ? alias : name}\`: ${json[kind]}${reloads ? " ↻" : ""}`;
-    return `| ${flag}${given ? ` ${given}` : ""} | ${key} | ${fallback ?? ""} | ${help} |`;
+    return `| ${flag}${given ? ` ${given}` : ""} | ${key} | ${fallback ?? ""} | ${help.replace("; may be repeated", "")} |`;
   });
-  const fixed = fixedSettings.map(({ name, alias, kind, accepted: taken, why }) => {
-    const words = taken.map((text) => (text === "*" ? "any" : text === "" ? "empty" : `\`${text}\``)).join(", ");
-    return `| \`${kind === "list" || kind === "map" ? (alias ?? name) : name}\` | ${words || "none"} | ${why} |`;
+  const alike = Map.groupBy(fixedSettings, ({ accepted, why }) => {
+    const words = accepted.map((text) => (text === "*" ? "any" : text === "" ? "empty" : `\`${text}\``)).join(", ");
+    return `${words || "none"} | ${why}`;
+  });
+  const fixed = [...alike].map(([cells, group]) => {
+    const keys = group.map(({ name, alias, kind }) => (kind === "list" || kind === "map" ? (alias ?? name) : name));
+    return `| \`${keys.join("`, `")}\` | ${cells} |`;
   });
   return [
     ["| Flag | Key in the file | Default | Description |", "|---|---|---|---|", ...rows].join("\n"),

@@ -6,7 +6,10 @@ import { assertGenerated } from "../../support/generated.ts";
 import { generateOpenApi } from "../../support/openapi.ts";
 import { fakeBuilder, fakeBuildkit, testHost } from "../engine/fakes.ts";
 
-test("docs/openapi.json and docs/reference/api.md describe exactly the routes that the daemon serves", async () => {
+/** The steps that managers ask of nodes, which no user calls. */
+const betweenNodes = /\/v1\/(?:transfers|images|https\/node)\b/;
+
+test("docs/openapi.json describes exactly the routes that the daemon serves, and docs/reference/api.md those for users", async () => {
   const document = generateOpenApi();
   const paths = document.paths as Record<string, Record<string, { summary: string; "x-remote"?: true }>>;
   const operations = Object.entries(paths).flatMap(([path, methods]) =>
@@ -29,7 +32,9 @@ test("docs/openapi.json and docs/reference/api.md describe exactly the routes th
     "each route needs a comment above it",
   );
   assertGenerated("docs/openapi.json", `${JSON.stringify(document, undefined, 1)}\n`);
-  const rows = operations.map((one) => `| \`${one.route}\` | ${one.summary} | ${"x-remote" in one ? "yes" : ""} |`);
+  const rows = operations
+    .filter(({ route }) => !betweenNodes.test(route))
+    .map((one) => `| \`${one.route}\` | ${one.summary} | ${"x-remote" in one ? "yes" : ""} |`);
   const page = `# API
 
 The daemon serves these routes next to Docker's, on the same sockets. [openapi.json](../openapi.json) has their parameters and
@@ -39,7 +44,8 @@ response schemas. Both files are generated: \`npm test -- unit/docs --update\`. 
 curl --unix-socket /run/skein/docker.sock http://skein/skein/v1/status
 \`\`\`
 
-A manager can call the remote routes on [any other node](../internals/protocols.md#reverse-tunnels).
+A manager can call the remote routes on [any other node](../internals/protocols.md#reverse-tunnels). Those under \`transfers\`, \`images\` and
+\`https/node\` are Skein's own requests to a node, and only openapi.json lists them.
 
 | Route | Purpose | Remote |
 |---|---|---|

@@ -4,16 +4,15 @@ import { basename, relative } from "node:path";
 import { test } from "node:test";
 import { knownLabels } from "../../../src/base/labels/table.ts";
 import { syntaxOf } from "../../../src/base/labels/values.ts";
-import { doctorKinds, trackedKinds } from "../../../src/diagnostics/health/kinds.ts";
 import { keyRows } from "../../../src/cli/deploy/translate/key-table.ts";
-import { assertGenerated, assertGeneratedSection } from "../../support/generated.ts";
+import { doctorKinds, trackedKinds } from "../../../src/diagnostics/health/kinds.ts";
 import { knownFeatures } from "../../../src/swarm/specs/feature-table.ts";
+import { assertGenerated, assertGeneratedSection } from "../../support/generated.ts";
 
 const changes = {
   "replaces tasks": "replaces the tasks",
   live: "reaches running tasks without a restart",
   "new tasks": "applies to new tasks",
-  "at once": "applies at once, without a restart",
   fixed: "is impossible after the network was created",
 };
 
@@ -24,13 +23,13 @@ test("docs/reference/labels.md matches the label table", () => {
       const fallback = typeof value === "string" ? rest.default : value[0];
       return [
         `## \`${name}\`\n\n${help} See [${basename(page)}](${relative("reference", page)}).\n`,
-        `- **On:** ${scopes.map((scope) => `${scope}s`).join(", ")}`,
+        ...(scopes.join() === "service" ? [] : [`- **On:** ${scopes.map((scope) => `${scope}s`).join(", ")}`]),
         `- **Value:**${choices.length > 0 ? "" : ` ${syntaxOf(value).replaceAll("*", "\\*")}`}`,
         ...choices.map((line) => line.replace(/\{port\|(.*?)\}/, "$1")),
         ...(fallback ? [`- **Default:** \`${fallback}\``] : []),
-        `- **A change** ${changes[change]}.`,
+        ...(change === "at once" ? [] : [`- **A change** ${changes[change]}.`]),
         ...(feature || needs ? [`- **Tasks need** ${needs ?? `a node with the feature \`${feature}\``}.`] : []),
-        `- **Docker** ignores it${underDocker ? `, and ${underDocker}` : ""}.`,
+        ...(underDocker ? [`- **Docker** ${underDocker}.`] : []),
       ].join("\n");
     },
   );
@@ -40,6 +39,8 @@ This page is generated: \`npm test -- unit/docs --update\`.
 
 Set a service's labels with \`--label\` or under \`deploy.labels\` in a stack file. \`[PORT.]\` is optional, and limits a label to one
 port, such as \`5432.\` or \`53/udp.\`; policy labels also take a range, such as \`8000-8100.\`.
+
+Unless its entry says otherwise, a label belongs on a service, and a change applies at once, without a restart. Docker ignores all of them.
 
 Skein's managers refuse a label with an invalid value, one that is set on the wrong kind of object, and one that looks like a
 misspelling of those below. A label that an object already has does not block its update. Docker's managers check nothing: a node
