@@ -6,15 +6,23 @@ import { accountThumbprint, parseCertificate } from "../../src/swarm/https/certi
 import { mayTryBlind, renewable } from "../../src/swarm/https/orders.ts";
 import { domainRecords, httpsSettings, outdatedProxies } from "../../src/swarm/https/records.ts";
 
-const stored = JSON.parse(readFileSync(new URL("fixtures/https-1.json", import.meta.url), "utf8"));
-const swarm = {
-  internalSecrets: (prefix: string) =>
-    Object.keys(stored)
-      .filter((name) => name.startsWith(prefix))
-      .map((name) => ({ name, data: Buffer.from(JSON.stringify(stored[name])), version: 1n })),
-};
+function swarmOf(fixture: string) {
+  const stored = JSON.parse(readFileSync(new URL(`fixtures/${fixture}.json`, import.meta.url), "utf8"));
+  return {
+    internalSecrets: (prefix: string) =>
+      Object.keys(stored)
+        .filter((name) => name.startsWith(prefix))
+        .map((name) => ({ name, data: Buffer.from(JSON.stringify(stored[name])), version: 1n })),
+  };
+}
+
+test("a stored domain keeps the copy of its own certificate", () => {
+  const parsed = parseCertificate(domainRecords(swarmOf("https-2")).get("a.example.com")?.ownCertificate?.pem ?? "");
+  assert.ok(typeof parsed === "object" && parsed.covers("a.example.com"));
+});
 
 test("stored HTTPS records keep the account, the certificates and the retry times", () => {
+  const swarm = swarmOf("https-1");
   const { accountKey = "", directory = "", trustedProxies } = httpsSettings(swarm) ?? {};
   assert.match(accountThumbprint(accountKey), /^[\w-]{43}$/);
   assert.deepEqual([trustedProxies, outdatedProxies(swarm)[0]?.nodeId], [["192.0.2.0/24"], "n1"]);

@@ -23,20 +23,21 @@ const settingsRecord = z.looseObject({
 });
 export type HttpsSettings = z.infer<typeof settingsRecord>;
 
+const storedCertificate = z.looseObject({
+  /** The chain and the key. */
+  pem: z.string(),
+  serial: z.string(),
+  issuer: z.string(),
+  notBefore: z.number(),
+  notAfter: z.number(),
+});
+
 const domainRecord = z.looseObject({
   /** The ID of the service that keeps the domain while another one claims it too. */
   owner: z.string().optional(),
-  certificate: z
-    .looseObject({
-      /** The chain and the key. */
-      pem: z.string(),
-      directory: z.string(),
-      serial: z.string(),
-      issuer: z.string(),
-      notBefore: z.number(),
-      notAfter: z.number(),
-    })
-    .optional(),
+  certificate: storedCertificate.extend({ directory: z.string() }).optional(),
+  /** A copy of the user's certificate that is being served. It stays in service until a valid one replaces it. */
+  ownCertificate: storedCertificate.optional(),
   /** The dealings with one CA. They are written before each order, so that the next leader keeps to the limits. */
   attempts: z
     .looseObject({
