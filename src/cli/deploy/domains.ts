@@ -1,4 +1,4 @@
-/** Prints the URLs of a deployed project. Neither DNS nor the CA can fail a deploy. */
+/** Prints the URLs of a deployed project. Neither DNS nor the CA can fail a deploy, but a domain that another service keeps does. */
 import type { EngineAddress } from "../../base/engine-client.ts";
 import { messageOf } from "../../base/errors.ts";
 import { domainsOf } from "../../base/net/https-labels.ts";
@@ -48,4 +48,9 @@ export async function printDomains(
     writeStderr(`warning: failed to read the state of the certificates: ${printableLine(messageOf(error))}\n`);
   }
   writeStdout(domains.map((domain) => `${printableLine(domainLine(domain))}\n`).join(""));
+  if (domains.every(({ state }) => state !== "duplicate")) return;
+  writeStderr(
+    "skein: another service keeps a domain; remove its label, or deploy with --prune if it is no longer in the file\n",
+  );
+  process.exitCode = 1;
 }
