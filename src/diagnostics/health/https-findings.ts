@@ -25,7 +25,7 @@ function domainFinding(status: DomainStatus): Finding | undefined {
   const failing = observed(
     secret === undefined
       ? `the CA fails to check or renew the certificate of ${domain}, which is valid until ${end}`
-      : `${domain} depends on an earlier version of secret ${secret}`,
+      : `${domain} is not served with secret ${secret}, but with a certificate that is valid until ${end}`,
   );
   return reason === "" ? undefined : finding(code, subject, { ...failing, isMild: true });
 }

@@ -27,9 +27,11 @@ export function parseCertificate(text: string): ParsedCertificate | string {
     const privateKey = createPrivateKey(keyText);
     if (!["rsa", "ec"].includes(privateKey.asymmetricKeyType ?? "")) return "its key is neither RSA nor ECDSA";
     if (!leaf.checkPrivateKey(privateKey)) return "its key does not belong to its first certificate";
+    if (/sha1|md5/i.test(leaf.signatureAlgorithm ?? ""))
+      return `it is signed with ${leaf.signatureAlgorithm}, which clients refuse`;
     const cert = chain.map(String).join("");
     const key = String(privateKey.export({ type: "pkcs8", format: "pem" }));
-    // OpenSSL refuses weak keys and signatures only when it loads them for a server.
+    // OpenSSL refuses weak keys only when it loads them for a server.
     createSecureContext({ cert, key, ciphers: "DEFAULT:@SECLEVEL=2" });
     const facts = {
       serial: leaf.serialNumber,

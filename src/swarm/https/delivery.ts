@@ -7,8 +7,8 @@ import { backoffDelay } from "../../base/time/backoff.ts";
 import { httpsCalls } from "../calls/https-calls.ts";
 import { ReconcileLoop } from "../manager/loop.ts";
 import { isDesiredRunning, stateOf } from "../manager/tasks.ts";
-import { type ProxyConfiguration, proxyConfiguration } from "./haproxy.ts";
 import type { HttpsLeader } from "./context.ts";
+import { type ProxyConfiguration, proxyConfiguration } from "./haproxy.ts";
 import { encodeRecord, outdatedProxies, PROXIES_RECORD } from "./records.ts";
 import { enabledSettings, sitesOf } from "./sites.ts";
 
@@ -55,7 +55,7 @@ export class ProxyDelivery {
     const proxies = tasks.map((task) => ({ task, state: this.#proxies.get(task.id) ?? fresh() }));
     this.#proxies = new Map(proxies.map(({ task, state }) => [task.id, state]));
     if (!settings) return;
-    const wanted = proxyConfiguration(settings, sitesOf(control));
+    const wanted = proxyConfiguration(settings, sitesOf(control, clock.now()));
     for (const { task, state } of proxies) {
       if (state.isBusy) continue;
       const waitMs = Math.max(state.notBefore, state.served === wanted.hash ? state.compareAt : 0) - clock.steady();

@@ -28,7 +28,7 @@ import {
   httpsSettings,
   SETTINGS_RECORD,
 } from "./records.ts";
-import { sitesOf } from "./sites.ts";
+import { domainClaims } from "./sites.ts";
 import type { HttpsEnabled, HttpsPlan } from "./types.ts";
 
 /** The proxy's service, if `enable` has created it. */
@@ -96,7 +96,8 @@ async function checkPorts({ caller, accepts, signal }: HttpsManager, node: Node)
 /** Throws if HTTPS cannot be enabled. It changes nothing. */
 export async function planHttps(manager: HttpsManager, given: GivenOptions): Promise<HttpsPlan> {
   const { control } = manager;
-  const options = mergedOptions(httpsSettings(control), given);
+  const stored = httpsSettings(control);
+  const options = mergedOptions(stored, given);
   checkSwarm(control);
   checkConstraints(control, options.constraints);
   const isUpdate = proxyService(control) !== undefined;
@@ -109,9 +110,12 @@ export async function planHttps(manager: HttpsManager, given: GivenOptions): Pro
     );
   }
   const directory = await manager.readDirectory(options);
-  if (typeof directory === "string")
-    warnings.push(`failed to read the CA's terms from ${options.directory}: ${directory}`);
-  else if (directory.externalAccountRequired)
+  if (typeof directory === "string") {
+    const failure = `failed to read the CA's terms from ${options.directory}: ${directory}`;
+    if (stored && (stored.directory !== options.directory || stored.directoryCa !== options.directoryCa))
+      throw invalid(`${failure}; the CA was not changed`);
+    warnings.push(failure);
+  } else if (directory.externalAccountRequired)
     throw invalid("this CA needs an external account binding, which is not supported");
   const terms = typeof directory === "string" ? "" : (directory.termsOfService ?? "");
   return { options, image: options.image || DEFAULT_PROXY_IMAGE, isUpdate, terms, warnings };
@@ -131,7 +135,7 @@ async function changeSettings(control: ControlApi, change: (stored?: HttpsSettin
 /** Ends the delay after failed orders, for a user who has removed their cause. Returns warnings. */
 async function retryFailedOrders(control: ControlApi): Promise<string[]> {
   const warnings: string[] = [];
-  for (const { domain } of sitesOf(control).filter(({ record }) => record.attempts?.error)) {
+  for (const { domain } of domainClaims(control).filter(({ record }) => record.attempts?.error)) {
     // The leader may store a certificate meanwhile, so the write depends on the version that was read.
     const name = domainRecordName(domain);
     const version = control.internalSecrets(name).find((secret) => secret.name === name)?.version;

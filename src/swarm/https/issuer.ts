@@ -8,14 +8,14 @@ import { stateOf } from "../manager/tasks.ts";
 import { accountThumbprint, parseCertificate } from "./certificate.ts";
 import type { HttpsLeader } from "./context.ts";
 import {
+  afterFailure,
+  afterSuccess,
   attemptsAt,
+  beforeAttempt,
   isDue,
   isObsolete,
   mayTryBlind,
   renewable,
-  beforeAttempt,
-  afterFailure,
-  afterSuccess,
 } from "./orders.ts";
 import {
   type DomainRecord,
@@ -25,7 +25,7 @@ import {
   type HttpsSettings,
   storedDomain,
 } from "./records.ts";
-import { enabledSettings, sitesOf } from "./sites.ts";
+import { enabledSettings, type Site, sitesOf } from "./sites.ts";
 
 const TEST_INTERVAL_MS = 60_000;
 /** A new proxy takes a moment to be reachable, so the first failed test is repeated soon, and leads to no order. */
@@ -66,12 +66,8 @@ export class CertificateIssuer {
     // Stored times are of the wall clock, which timers do not follow.
     this.loop.markIn(TEST_INTERVAL_MS);
     const { directory } = settings;
-    const sites = sitesOf(control);
-    const claimed = new Set(sites.map(({ domain }) => domain));
-    for (const [domain, record] of domainRecords(control))
-      if (!claimed.has(domain) && isObsolete(record, clock.now())) await this.#change(domain, () => undefined);
-    for (const { domain, service, record } of sites)
-      if (record.owner !== service.id) await this.#change(domain, (stored) => ({ ...stored, owner: service.id }));
+    const sites = sitesOf(control, clock.now());
+    await this.#record(sites);
 
     const automatic = sites.filter(({ secret }) => secret === undefined);
     const due = new Set(
@@ -97,6 +93,27 @@ export class CertificateIssuer {
     this.loop.mark();
   }
 
+  /** Stores each domain's owner and a copy of its own certificate, and removes what no domain needs any more. */
+  async #record(sites: readonly Site[]): Promise<void> {
+    const { control, clock } = this.#leader;
+    const claimed = new Set(sites.map(({ domain }) => domain));
+    for (const domain of domainRecords(control).keys()) {
+      if (claimed.has(domain)) continue;
+      await this.#change(domain, ({ ownCertificate: _, ...stored }) =>
+        isObsolete(stored, clock.now()) ? undefined : stored,
+      );
+    }
+    for (const { domain, service, certificate, record } of sites) {
+      const own = certificate?.pem === record.certificate?.pem ? undefined : certificate;
+      if (record.owner === service.id && record.ownCertificate?.pem === own?.pem) continue;
+      await this.#change(domain, ({ ownCertificate: _, ...stored }) => ({
+        ...stored,
+        owner: service.id,
+        ...(own && { ownCertificate: { ...own.facts, pem: own.pem } }),
+      }));
+    }
+  }
+
   async #test(domain: string, { accountKey }: HttpsSettings): Promise<void> {
     const { clock, authority } = this.#leader;
     const startedAt = clock.steady();
@@ -107,13 +124,17 @@ export class CertificateIssuer {
   }
 
   async #attempt(domain: string, settings: HttpsSettings, isBlind: boolean): Promise<void> {
-    const { clock, log } = this.#leader;
+    const { clock, control, log } = this.#leader;
     const { directory } = settings;
     const before = await this.#change(domain, (stored) => beforeAttempt(stored, directory, isBlind, clock.now()));
     const outcome = await this.#obtain(domain, settings, before, isBlind).catch((error) => messageOf(error));
     if (typeof outcome === "string") {
       const error = outcome.slice(0, MAX_ERROR_LENGTH);
-      await this.#change(domain, (stored) => afterFailure(stored, directory, isBlind, error, clock.now()));
+      // A failure says nothing about settings that `enable` has stored meanwhile.
+      const isCurrent = isDeepStrictEqual(settings, enabledSettings(control));
+      await this.#change(domain, (stored) =>
+        isCurrent ? afterFailure(stored, directory, isBlind, error, clock.now()) : before,
+      );
       log.warn("failed to get a certificate; will retry", { domain, error });
       return;
     }

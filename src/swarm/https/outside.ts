@@ -80,6 +80,6 @@ export async function readDirectory({ directory, directoryCa }: HttpsOptions) {
     const parsed = body.trimStart().startsWith("{") ? acmeDirectory.safeParse(JSON.parse(body)).data : undefined;
     return parsed ? (parsed.meta ?? {}) : `it is no ACME directory (status ${response.statusCode})`;
   } catch (error) {
-    return messageOf(error);
+    return messageOf(error).replace(/; if the root CA is installed locally.*/, " (a private CA needs --acme-ca)");
   }
 }

@@ -11,6 +11,11 @@ import type { CertificateFacts } from "./types.ts";
 
 export type HttpsSource = Pick<ControlApi, "internalSecrets" | "services" | "service" | "named" | "secrets">;
 
+interface Certificate {
+  readonly pem: string;
+  readonly facts: CertificateFacts;
+}
+
 export interface Site {
   readonly domain: string;
   readonly service: Service;
@@ -22,8 +27,8 @@ export interface Site {
   readonly record: DomainRecord;
   /** The name in the label `skein.https.certificate`. Without it, the certificate comes from the CA. */
   readonly secret: string | undefined;
-  readonly certificate: { readonly pem: string; readonly facts: CertificateFacts } | undefined;
-  /** Why the secret cannot be used. If there is a certificate nevertheless, it is from an earlier version of the secret. */
+  readonly certificate: Certificate | undefined;
+  /** Why the certificate that the labels ask for is not served, and which one is served instead. */
   readonly problem: string | undefined;
 }
 
@@ -33,6 +38,7 @@ export function enabledSettings(swarm: HttpsSource): HttpsSettings | undefined {
   return settings && swarm.service(settings.serviceId) ? settings : undefined;
 }
 
+type Claim = Omit<Site, "certificate" | "problem">;
 type Labels = Readonly<Record<string, string>>;
 type SecretLookup = (name: string) => Secret | undefined;
 
@@ -53,28 +59,60 @@ export function ownCertificate(labels: Labels, domain: string, secretNamed: Secr
   return parsed.covers(domain) ? parsed : `the certificate in secret ${name} is not for ${domain}`;
 }
 
+function fromRecord(stored: DomainRecord["ownCertificate"]): Certificate | undefined {
+  if (!stored) return undefined;
+  const { pem, serial, issuer, notBefore, notAfter } = stored;
+  return { pem, facts: { serial, issuer, notBefore, notAfter } };
+}
+
 /** A rollback restores a service's domains, but not the content of its stack's secret. An earlier version may fit them. */
-function servedCertificate(swarm: HttpsSource, labels: Labels, domain: string): Pick<Site, "certificate" | "problem"> {
-  const secretNamed = (name: string) => swarm.named("secret", name);
-  const own = ownCertificate(labels, domain, secretNamed);
-  if (typeof own !== "string") return { certificate: own, problem: undefined };
-  const current = certificateSecret(labels, secretNamed);
-  const [earlier] = swarm
+const earlierVersions = (swarm: HttpsSource, current: Secret, domain: string) =>
+  swarm
     .secrets()
     .flatMap((secret) => {
-      const parsed =
-        current && secret.versionOf === nameOf(current) && secret.spec && certificateInSecret(secret.spec.data);
-      return typeof parsed === "object" && parsed.covers(domain) ? { name: nameOf(secret), parsed } : [];
+      const certificate = secret.versionOf === nameOf(current) && secret.spec && certificateInSecret(secret.spec.data);
+      const fits = typeof certificate === "object" && certificate.covers(domain);
+      return fits ? { name: `its earlier version ${nameOf(secret)}`, certificate } : [];
     })
-    .sort((a, b) => b.parsed.facts.notAfter - a.parsed.facts.notAfter);
-  const problem = earlier ? `${own}; its earlier version ${earlier.name} is served, but is kept only for 30 days` : own;
-  return { certificate: earlier?.parsed, problem };
+    .sort((a, b) => b.certificate.facts.notAfter - a.certificate.facts.notAfter);
+
+/**
+ * A domain is served with the certificate that its labels ask for, or else with a valid one that it has had. No other
+ * secret is considered, because its key was not meant for the proxies.
+ */
+function servedCertificate(
+  swarm: HttpsSource,
+  { service, domain, record }: Claim,
+  now: number,
+): Pick<Site, "certificate" | "problem"> {
+  const labels = service.spec?.annotations?.labels ?? {};
+  const isValid = ({ facts }: Certificate) => facts.notBefore <= now && now <= facts.notAfter;
+  const secretNamed = (name: string) => swarm.named("secret", name);
+  const issued = fromRecord(record.certificate);
+  const desired = CERTIFICATE_LABEL in labels ? ownCertificate(labels, domain, secretNamed) : issued;
+  const found =
+    typeof desired === "string"
+      ? { certificate: undefined, problem: desired }
+      : { certificate: desired, problem: undefined };
+  if (found.certificate && isValid(found.certificate)) return found;
+  const secret = certificateSecret(labels, secretNamed);
+  const fallback = [
+    ...(secret ? earlierVersions(swarm, secret, domain) : []),
+    { name: "the previous certificate", certificate: fromRecord(record.ownCertificate) },
+    { name: "the CA's certificate", certificate: issued },
+  ].find(({ certificate }) => certificate && isValid(certificate));
+  if (!fallback) return found;
+  const invalid = secret
+    ? `the certificate in secret ${nameOf(secret)} has expired or is not valid yet`
+    : "the CA has issued no valid certificate yet";
+  return { certificate: fallback.certificate, problem: `${found.problem ?? invalid}; ${fallback.name} is served` };
 }
 
 const createdAt = ({ meta }: Service): number => Number(meta?.createdAt?.seconds ?? 0n);
 
-/** Returns one site for each domain, sorted by name. */
-export function sitesOf(swarm: HttpsSource, records = domainRecords(swarm)): Site[] {
+/** Returns the winning claim of each domain, sorted by name. */
+export function domainClaims(swarm: HttpsSource): Claim[] {
+  const records = domainRecords(swarm);
   const networkId = swarm.named("network", HTTPS_PROXY)?.id;
   const claims = swarm
     .services()
@@ -84,15 +122,12 @@ export function sitesOf(swarm: HttpsSource, records = domainRecords(swarm)): Sit
       ),
     )
     .sort((a, b) => createdAt(a.service) - createdAt(b.service) || a.service.id.localeCompare(b.service.id));
-  const sites = [...Map.groupBy(claims, ({ domain }) => domain)].flatMap(([domain, rivals]): Site[] => {
+  const sites = [...Map.groupBy(claims, ({ domain }) => domain)].flatMap(([domain, rivals]): Claim[] => {
     const record = records.get(domain) ?? {};
     const claim = rivals.find(({ service }) => service.id === record.owner) ?? rivals[0];
     if (!claim) return [];
     const labels = claim.service.spec?.annotations?.labels ?? {};
     const secret = labels[CERTIFICATE_LABEL];
-    const issued = record.certificate && { pem: record.certificate.pem, facts: factsOf(record.certificate) };
-    const found =
-      secret === undefined ? { certificate: issued, problem: undefined } : servedCertificate(swarm, labels, domain);
     const vip = claim.service.endpoint?.virtualIps.find((ip) => ip.networkId === networkId && !ip.addr.includes(":"));
     const site = {
       ...claim,
@@ -100,16 +135,11 @@ export function sitesOf(swarm: HttpsSource, records = domainRecords(swarm)): Sit
       rivals: rivals.filter((rival) => rival !== claim),
       record,
       secret,
-      ...found,
     };
     return [site];
   });
   return sites.sort((a, b) => (a.domain < b.domain ? -1 : 1));
 }
 
-const factsOf = ({ serial, issuer, notBefore, notAfter }: CertificateFacts): CertificateFacts => ({
-  serial,
-  issuer,
-  notBefore,
-  notAfter,
-});
+export const sitesOf = (swarm: HttpsSource, now: number): Site[] =>
+  domainClaims(swarm).map((claim) => ({ ...claim, ...servedCertificate(swarm, claim, now) }));

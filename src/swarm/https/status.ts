@@ -37,9 +37,9 @@ function stateOfSite(
   const { error, nextAt, nextBlindAt } = attemptsAt(record, directory);
   const { dnsProblem } = record;
   const retry = error !== "" && { retryAt: dnsProblem ? Math.max(nextAt, nextBlindAt) : nextAt };
-  const reason = [dnsProblem, error].filter(Boolean).join("; ");
+  const reason = [problem, dnsProblem, error].filter(Boolean).join("; ");
   // Behind NAT the test always fails, which does not matter as long as the CA succeeds.
-  if (certificate) return { state: isExpired ? "expired" : "valid", reason: error && reason, ...retry };
+  if (certificate) return { state: isExpired ? "expired" : "valid", reason: (problem ?? error) && reason, ...retry };
   return { state: dnsProblem ? "waiting-for-dns" : error ? "failed" : "pending", reason, ...retry };
 }
 
@@ -48,7 +48,7 @@ const isRunning = (task: Task): boolean => isDesiredRunning(task) && stateOf(tas
 export function httpsStatus(swarm: HttpsSource & Pick<ControlApi, "node" | "tasks">, now: number): HttpsStatus {
   const stored = httpsSettings(swarm);
   const settings = enabledSettings(swarm);
-  const domains = (stored ? sitesOf(swarm) : []).flatMap((site): DomainStatus[] => {
+  const domains = (stored ? sitesOf(swarm, now) : []).flatMap((site): DomainStatus[] => {
     const { domain, certificate, secret } = site;
     const claimOf = ({ service, port }: Site["rivals"][number]) => ({
       domain,
@@ -107,7 +107,7 @@ export async function probedStatus(control: ControlApi, caller: NodeCallers, now
   const settings = enabledSettings(control);
   if (!settings) return status;
   const running = Map.groupBy(control.tasks().filter(isRunning), ({ serviceId }) => serviceId);
-  const { hash } = proxyConfiguration(settings, sitesOf(control));
+  const { hash } = proxyConfiguration(settings, sitesOf(control, now));
   const ask = ({ nodeId }: Task) => caller(nodeId, signal);
   const proxies = (running.get(settings.serviceId) ?? []).map((task) =>
     ask(task)(httpsCalls.configure, { taskId: task.id }).catch(() => undefined),

@@ -16,7 +16,7 @@ import { nameOf } from "../status/names.ts";
 import { isInternalSecret } from "../store/internal-secrets.ts";
 import type { Reader } from "../store/memory.ts";
 import { certificateInSecret } from "./certificate.ts";
-import { certificateSecret, enabledSettings, type HttpsSource, ownCertificate, sitesOf } from "./sites.ts";
+import { certificateSecret, domainClaims, enabledSettings, type HttpsSource, ownCertificate } from "./sites.ts";
 
 const labelsOf = (spec: ServiceSpec | undefined) => spec?.annotations?.labels ?? {};
 
@@ -106,7 +106,7 @@ export function certificateUpdateProblem(secret: Secret, data: Uint8Array, view:
 export function httpsWarnings(service: Service, swarm: HttpsSource): string[] {
   if (domainsOf(labelsOf(service.spec)).length === 0) return [];
   if (!enabledSettings(swarm)) return [`the domains of ${nameOf(service)} are not served until 'skein https enable'`];
-  return sitesOf(swarm).flatMap(({ domain, service: owner, rivals }) =>
+  return domainClaims(swarm).flatMap(({ domain, service: owner, rivals }) =>
     rivals.some((rival) => rival.service.id === service.id)
       ? `domain ${domain} stays with service ${nameOf(owner)} until that service gives it up`
       : [],

@@ -3,15 +3,14 @@ import "reflect-metadata";
 import { KeyObject, randomBytes } from "node:crypto";
 import * as x509 from "@peculiar/x509";
 
-const ecdsa = { name: "ECDSA", namedCurve: "P-256", hash: "SHA-256" };
-
 export async function selfSigned(
   domains: readonly string[],
-  { from = Date.now() - 3_600_000, days = 90, rsaBits = 0 } = {},
+  { from = Date.now() - 3_600_000, days = 90, rsaBits = 0, hash = "SHA-256" } = {},
 ): Promise<{ cert: string; key: string; pem: string }> {
+  const ecdsa = { name: "ECDSA", namedCurve: "P-256", hash };
   const rsa = {
     name: "RSASSA-PKCS1-v1_5",
-    hash: "SHA-256",
+    hash,
     modulusLength: rsaBits,
     publicExponent: Uint8Array.of(1, 0, 1),
   };

@@ -1,6 +1,6 @@
 /** The leader's HTTPS loops, on virtual time. */
 import assert from "node:assert/strict";
-import { test } from "node:test";
+import { type TestContext, test } from "node:test";
 import { create } from "@bufbuild/protobuf";
 import { SecretSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
 import { httpsFindings } from "../../../src/diagnostics/health/https-findings.ts";
@@ -111,6 +111,16 @@ test("repeating enable retries a failed order at once, and orders nothing else",
   await world.enable();
   await world.enable();
   assert.deepEqual([world.outside.orders.length, world.stateOf(A)?.state], [2, "valid"]);
+});
+
+test("an order that fails with settings that have been corrected meanwhile is repeated at once", async (t) => {
+  const world = await httpsWorld(t);
+  await world.enable();
+  world.outside.caError = "invalid contact";
+  await world.site("shop", A);
+  await world.run(2_000);
+  await world.enable({ email: "corrected@example.com" });
+  assert.equal(world.outside.orders.length, 2);
 });
 
 test("a leader that is lost during an order costs one more order", async (t) => {
@@ -274,7 +284,99 @@ test("a rollback succeeds although the certificate has changed, and the secret's
     /is not for a\.example\.com; its earlier version blog_tls\.v1 is served/,
   );
   await control.removeSecret(secret.id);
-  assert.equal(world.stateOf(A)?.state, "failed");
+  assert.match(world.stateOf(A)?.reason ?? "", /; the previous certificate is served/);
+});
+
+/** The service `shop` with the certificate in the secret `first`. */
+async function ownSite(t: TestContext) {
+  const world = await httpsWorld(t);
+  const { control } = world;
+  await world.enable();
+  const addSecret = async (name: string, startDays = 0) => {
+    const { pem } = await selfSigned([A], { from: world.clock.now() + startDays * DAY_MS });
+    await world.secret(name, pem);
+    return pem;
+  };
+  const first = await addSecret("first");
+  const { id } = await world.site("shop", A, { "skein.https.certificate": "first" });
+  await world.run(MINUTE_MS);
+  const current = () => control.service(id) ?? assert.fail();
+  return Object.assign(world, {
+    first,
+    addSecret,
+    removeFirst: () => control.removeSecret(control.named("secret", "first")?.id ?? ""),
+    removeSite: () => control.removeService(id),
+    isServed: (pem: string) =>
+      [...world.outside.served.values()].every(({ files }) => Object.values(files).includes(pem)),
+    isFirstStored: () => JSON.stringify([...domainRecords(control)]).includes(JSON.stringify(first)),
+    async useSecret(name: string | undefined) {
+      await world.update(current(), ({ annotations }) => {
+        assert.ok(annotations);
+        annotations.labels = { "skein.https.3000.domains": A, ...(name && { "skein.https.certificate": name }) };
+      });
+      await world.run(MINUTE_MS);
+    },
+    async rollBack() {
+      await world.update(current(), () => {}, true);
+      await world.run(MINUTE_MS);
+    },
+  });
+}
+
+test("an own certificate is served until the CA has issued one, and its key is dropped then", async (t) => {
+  const world = await ownSite(t);
+  world.outside.wrongDns.add(A);
+  await world.useSecret(undefined);
+  await world.removeFirst();
+  world.changeLeader();
+  await world.run(MINUTE_MS);
+  assert.deepEqual([world.isServed(world.first), codes(world)], [true, ["https-order"]]);
+  assert.match(world.stateOf(A)?.reason ?? "", /the previous certificate is served; no address/);
+  world.outside.wrongDns.clear();
+  await world.run(2 * MINUTE_MS);
+  assert.deepEqual([world.isServed(world.first), world.isFirstStored(), codes(world)], [false, false, []]);
+});
+
+for (const next of [undefined, "second"]) {
+  test(`a rollback to a removed secret keeps the certificate of ${next ? "the newer secret" : "the CA"}`, async (t) => {
+    const world = await ownSite(t);
+    await world.addSecret("second");
+    await world.useSecret(next);
+    const before = world.files("certificates.list");
+    await world.removeFirst();
+    await world.rollBack();
+    assert.deepEqual([world.files("certificates.list"), codes(world)], [before, ["https-own-certificate"]]);
+  });
+}
+
+test("a certificate that has expired or is not valid yet replaces no valid one", async (t) => {
+  const world = await ownSite(t);
+  await world.addSecret("expired", -100);
+  const early = await world.addSecret("early", 1);
+  for (const name of ["expired", "early"]) {
+    await world.useSecret(name);
+    assert.deepEqual([world.isServed(world.first), codes(world)], [true, ["https-own-certificate"]], name);
+  }
+  await world.pass(DAY_MS, DAY_MS);
+  assert.deepEqual([world.isServed(early), codes(world)], [true, []]);
+});
+
+test("the copy of an own key is removed with its domain", async (t) => {
+  const world = await ownSite(t);
+  await world.useSecret(undefined);
+  await world.useSecret("first");
+  assert.ok(world.isFirstStored());
+  await world.removeSite();
+  await world.run(MINUTE_MS);
+  assert.deepEqual([world.isFirstStored(), domainRecords(world.control).size], [false, 1]);
+});
+
+test("a CA that cannot be read does not replace the stored one, and an outage of that one blocks no update", async (t) => {
+  const world = await httpsWorld(t);
+  await world.enable();
+  Object.assign(world.manager, { readDirectory: async () => "connection refused" });
+  await assert.rejects(world.enable({ directory: "https://typo.example/dir" }), /refused; the CA was not changed/);
+  await world.enable();
 });
 
 for (const seed of seedRange(5, 200)) {

@@ -93,6 +93,7 @@ test("a certificate is reduced to its chain and key, and an error never quotes i
     [other.cert + own.pem, /does not belong to its first certificate/],
     [own.pem.replace(/\n.{8}/, "\n"), /cannot be loaded/],
     [weak.pem, /key too small/],
+    [(await selfSigned(["a.example"], { hash: "SHA-1" })).pem, /signed with ecdsa-with-SHA1/],
   ] as const;
   for (const [text, message] of refused) {
     assert.match(String(parseCertificate(text)), message);
