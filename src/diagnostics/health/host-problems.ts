@@ -22,7 +22,7 @@ export async function hostProblems(ctx: EngineContext): Promise<HostProblem[]> {
     ...(local ? [...membershipProblems(local), ...addressProblems(local)] : []),
     ...(gossip ? gossipProblems(gossip) : []),
     ...platformProblems(ctx),
-    ...networkProblems(ctx.network),
+    ...networkProblems(ctx.network, gossip),
     ...settingProblems(ctx),
     ...storageProblems(ctx),
     ...memoryProblems(ctx),
@@ -88,7 +88,7 @@ function gossipProblems({ keys, members, health, counters, dropped }: GossipView
   return found;
 }
 
-function networkProblems(network: EngineContext["network"]): HostProblem[] {
+function networkProblems(network: EngineContext["network"], gossip: GossipView | undefined): HostProblem[] {
   const found = network.obstacles().map((what) => problem("host-firewall", { what }));
   for (const { code, what } of network.firewallDifferences()) found.push(problem(code, { what }));
   for (const { host, mtu, expected } of network.paths()) {
@@ -101,8 +101,9 @@ function networkProblems(network: EngineContext["network"]): HostProblem[] {
   if (strangers > 0) {
     const sources = from.map(({ host, packets }) => `${host} (${packets})`).join(", ");
     const what = `${strangers} VXLAN packets came from hosts outside of the swarm and were dropped${sources && `: ${sources}`}`;
-    // Senders are remembered for an hour, so an empty list means that the packets are no longer arriving.
-    found.push(problem("vxlan-stranger", { what, isMild: from.length === 0 }));
+    // Senders are remembered for an hour. A node that returns sends before gossip knows it, and is admitted afterwards.
+    const members = new Set(gossip?.members.map(({ address }) => address));
+    found.push(problem("vxlan-stranger", { what, isMild: from.every(({ host }) => members.has(host)) }));
   }
   if (elsewhere > 0) {
     const what = `${elsewhere} VXLAN packets were dropped: they arrived on an interface without the data path address`;

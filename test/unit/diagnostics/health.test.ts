@@ -134,6 +134,12 @@ const problems: [string, RegExp, Record<string, object>][] = [
   ["resolver-failed", /resolver failed: it hangs/, { network: { resolverProblem: () => "it hangs" } }],
 ];
 
+test("packets that a node sent just before its return are no problem", async () => {
+  const early = tunnels({ strangers: 1, from: [{ host: "192.0.2.9", packets: 1 }] });
+  await using host = await hostWith({ ...early, gossip: { members: [member("192.0.2.9", "alive")] } });
+  assert.deepEqual(await host.diagnostics.findings(), []);
+});
+
 test("docker info, show, watch, the metrics and the doctor report the same problems", async () => {
   for (const [code, text, faults] of problems) {
     await using host = await hostWith(faults);
