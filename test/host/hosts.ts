@@ -161,6 +161,8 @@ test("an upgrade does not begin without a manager, and stops at a host that fail
     `${UPGRADE} --package /srv/broken`,
     /the previous version was restored.*stopped at \w+, before \w+, \w+/s,
   );
+  await eventually("it is back", async () => !/Unreachable|Down|Unknown/.test(await first.run("docker node ls")));
+  await refused(`${UPGRADE} --package /srv/broken`, /the previous version was restored/);
   assert.equal((await daemons()).filter((pid, index) => pid !== before[index]).length, 1);
   assert.deepEqual(await onAll("docker info -f '{{.Swarm.LocalNodeState}}'"), ["active", "active", "active"]);
 });

@@ -118,6 +118,18 @@ test("another target exports the packages", async () => {
   sh(`cd ${clone}/packages && sha256sum --check SHA256SUMS`);
 });
 
+test("skein hosts builds its package with that target for a user who is not root, and only once", async () => {
+  rmSync(join(clone, "packages"), { recursive: true, force: true });
+  const script = `process.getuid = () => 1000;
+    const { packagesFor, packagesText } = await import("./src/cli/hosts/packages.ts");
+    console.log(packagesText(packagesFor([{ architecture: "amd64", formats: ["deb"] }])))`;
+  for (const builds of [true, false]) {
+    const { stdout, stderr } = await inClone(`${process.execPath} -e '${script}'`);
+    assert.equal(stdout.trim(), `Package: ${clone}/packages/skein_${version}_amd64.deb`, stderr.slice(-4000));
+    assert.equal(stderr.includes("exporting to client"), builds);
+  }
+});
+
 test("the console's image serves its page and has a working docker CLI", async () => {
   mkdirSync(join(dir, "bin"));
   cpSync(process.execPath, join(dir, "bin/node"));

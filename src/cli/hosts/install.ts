@@ -13,14 +13,16 @@ const PROGRESS_STEPS = 4;
 
 const installCommands: Record<string, string> = {
   // A new server may still be installing its updates, and its package lists may be stale.
-  // After a failed upgrade, apt knows a later version than the one that runs.
   deb: `export DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1
-    set -- install -qq --reinstall --allow-downgrades --no-remove --no-install-recommends -o DPkg::Lock::Timeout=600 -o Dpkg::Use-Pty=0
+    set -- install -qq --reinstall --no-remove --no-install-recommends -o DPkg::Lock::Timeout=600 -o Dpkg::Use-Pty=0
     apt-get "$@" --download-only "$file" || apt-get -qq update
     apt-get "$@" -o Dpkg::Options::=--force-confold "$file"`,
   rpm: 'rpm -U --force "$file"',
   tar: 'tar -xf "$file" && ./skein-*/install',
 };
+
+/** apt cannot reinstall a package whose configuration has failed. */
+const REPEAT_DEB = 'DEBIAN_FRONTEND=noninteractive dpkg --force-confold --install "$file"';
 
 const WRITE_SETTINGS = `mkdir -p /etc/skein
 echo ${singleQuoted(JSON.stringify(rotatedLogs, null, 2))} >/etc/skein/skeind.json.new
@@ -50,7 +52,7 @@ daemon() { systemctl show --property=MainPID --value skeind.service; }
 before=$(daemon)
 release=$(readlink /usr/lib/skein/current || true)
 status=0
-(${installCommands[format]}) >log 2>&1 || status=$?
+(${host.isUnfinished ? REPEAT_DEB : installCommands[format]}) >log 2>&1 || status=$?
 # A host's policy can keep packages from starting services.
 [ $status != 0 ] || [ "$(daemon)" != "$before" ] || systemctl restart skeind.service >>log 2>&1 || status=$?
 ${unlockKey && unlockScript(unlockKey)}

@@ -75,8 +75,8 @@ function builtPackages(hosts: readonly SurveyedHost[]): PackageName[] {
   const current = built().filter(isCurrent);
   if (hosts.every((host) => packageFor(host, current))) return current;
   const options = [
-    ...["--arch", ...new Set(hosts.map(({ architecture }) => architecture))],
     ...["--format", ...new Set(hosts.flatMap(({ formats }) => formats.slice(0, 1)))],
+    ...["--arch", ...new Set(hosts.map(({ architecture }) => architecture))],
   ];
   writeStderr("Building the package, which takes a few minutes.\n");
   const [program, ...args] = buildCommand(options);
