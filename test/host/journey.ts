@@ -194,7 +194,10 @@ test("while a host has no power, the others serve the site and send an alert; no
       async () => (await lost.run("docker node ls")).match(/Ready .*(Leader|Reachable)/g)?.length === 3,
     );
   }
-  await until("every problem has ended", async () => alerts("ended").length === alerts("problems").length);
+  await until("the nodes' problems have ended", async () =>
+    servers.every(({ name }) => alerts("ended").includes(`node ${name}`)),
+  );
+  assert.doesNotMatch(chat.bodies("/topic").join(), /VXLAN/);
 });
 
 test("an upgrade restarts no container, fails no request and sends no alert", async () => {
@@ -226,7 +229,7 @@ test("after the database's host is lost for good, another restores it and contin
   await servers.find(({ name }) => name === home)?.remove();
   servers = servers.filter(({ name }) => name !== home);
   await until(`${home} is down`, async () => /Down/.test(await firstServer().run("docker node ls")));
-  await type(`export DOCKER_HOST=ssh://admin@${firstServer().name}`);
+  await type(`docker context update new --docker host=ssh://admin@${firstServer().name}`);
   await follow("After losing a node", readPage("backups.md"));
   await assertRows();
   await type("skein deploy");
