@@ -215,24 +215,22 @@ test("an upgrade restarts no container, fails no request and sends no alert", as
   await assertRows();
 });
 
+test("after the database's host is lost for good, another restores it, and a new host replaces it", async () => {
+  await type("skein job run shop_backup");
+  if ((await databaseHost()) !== "one") await type("skein service move shop_db one");
+  await servers.shift()?.remove();
+  await until("one is down", async () => /Down/.test(await firstServer().run("docker node ls")));
+  await follow("When a host fails");
+  await assertRows();
+  servers.push(await rent("spare"));
+  await follow("Adding", readPage("reference/hosts.md"));
+  await assertRows();
+});
+
 test("new hosts restore every row", async () => {
   await type("skein job run shop_backup");
   await rentServers("four", "five", "six");
   await follow("Restore on new hosts");
   await assertRows();
   assert.equal(await visit(firstServer()), "second");
-});
-
-test("after the database's host is lost for good, another restores it and continues the backups", async () => {
-  await type("skein job run shop_backup");
-  const home = await databaseHost();
-  await servers.find(({ name }) => name === home)?.remove();
-  servers = servers.filter(({ name }) => name !== home);
-  await until(`${home} is down`, async () => /Down/.test(await firstServer().run("docker node ls")));
-  await type(`docker context update new --docker host=ssh://admin@${firstServer().name}`);
-  await follow("After losing a node", readPage("backups.md"));
-  await assertRows();
-  await type("skein deploy");
-  assert.match(await type("skein job run shop_backup"), /snapshot \w+ saved/);
-  await assertRows();
 });

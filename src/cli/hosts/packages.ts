@@ -82,7 +82,7 @@ function builtPackages(hosts: readonly SurveyedHost[]): PackageName[] {
   const [program, ...args] = buildCommand(options);
   if (spawnSync(program, args, { cwd: packageRoot, stdio: ["ignore", 2, 2] }).status === 0) return built();
   throw new SkeinError("unavailable", "failed to build the package; no host was changed", {
-    hint: `it needs a local Docker with buildx, or on Debian: sudo ${join(packageRoot, "bin/setup")} package ${options.join(" ")}`,
+    hint: `name one with --package, start a local Docker with buildx, or on Debian run: sudo ${join(packageRoot, "bin/setup")} package ${options.join(" ")}`,
   });
 }
 
