@@ -60,12 +60,15 @@ export class DockerClients implements Disposable {
   readonly #ended = new AbortController();
   readonly #resources = new DisposableStack();
   readonly #signals = this.#resources.use(cleanUpOnSignal(this));
+  readonly #onExit = () => this[Symbol.dispose]();
 
   /**
    * Creates a configuration directory with the user's settings and credentials. Bundled plugins take precedence. Over
    * SSH, the clients and this process share one login to `target` until this object is disposed.
    */
   constructor(target: EngineAddress) {
+    // `using` covers neither an error in this constructor nor an uncaught one.
+    process.on("exit", this.#onExit);
     if (target.kind === "ssh") this.#relayTo(target.agent);
     const own = resolve(process.env.DOCKER_CONFIG || join(homedir(), ".docker"));
     const plugins = join(this.#config, "cli-plugins");
@@ -169,6 +172,7 @@ export class DockerClients implements Disposable {
   }
 
   [Symbol.dispose](): void {
+    process.off("exit", this.#onExit);
     this.#ended.abort();
     this.#resources.dispose();
     rmSync(this.scratch, { recursive: true, force: true });

@@ -1,0 +1,23 @@
+/** The temporary directory of `skein deploy`, which may hold secrets. */
+import assert from "node:assert/strict";
+import { mkdtempDisposableSync, readdirSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { test } from "node:test";
+import { runCommand } from "../../../src/lab/process.ts";
+
+const endings = {
+  "an unreadable configuration": { config: import.meta.filename, code: "", prints: /ENOTDIR/ },
+  "an uncaught error": { config: "none", code: 'throw new Error("unexpected")', prints: /Error: unexpected/ },
+};
+
+for (const [name, { config, code, prints }] of Object.entries(endings)) {
+  test(`the temporary directory is removed after ${name}`, async () => {
+    using directory = mkdtempDisposableSync(join(tmpdir(), "skein-clients-"));
+    const script = `import { DockerClients } from "${import.meta.resolve("../../../src/cli/deploy/clients.ts")}";
+      new DockerClients({ kind: "unix" }); ${code}`;
+    const variables = [`TMPDIR=${directory.path}`, `DOCKER_CONFIG=${config}`];
+    assert.match((await runCommand(["env", ...variables, process.execPath, "--eval", script])).stderr, prints);
+    assert.deepEqual(readdirSync(directory.path), []);
+  });
+}
