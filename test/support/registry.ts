@@ -1,7 +1,7 @@
 /** Runs Debian's docker-registry on a lab host, on loopback or on an address that other hosts can reach. */
 import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { terminate, startDetached } from "../../src/base/process/process.ts";
+import { childrenOf, isAlive, processRef, signal, startDetached } from "../../src/base/process/process.ts";
 import { inside } from "../../src/lab/host.ts";
 import { runCommand } from "../../src/lab/process.ts";
 import type { EngineHost } from "./engine.ts";
@@ -56,7 +56,10 @@ export async function startRegistry(
     blob: (digest) => `${files}/docker/registry/v2/blobs/sha256/${digest.slice(7, 9)}/${digest.slice(7)}/data`,
     pulls: () => readFileSync(join(dir, "log"), "utf8").match(/"GET \S+\/manifests\//g)?.length ?? 0,
     async [Symbol.asyncDispose]() {
-      await terminate(outer, "SIGTERM", 3_000);
+      // nsenter passes no signal on to its child, and exits after it.
+      const [server] = isAlive(outer) ? childrenOf(outer.pid).map(processRef) : [];
+      if (server) signal(server, "SIGKILL");
+      await eventually("the registry has exited", () => !isAlive(outer));
     },
   };
 }
