@@ -1,12 +1,13 @@
 /** Routes for the resources of individual nodes: usage history, devices, volumes and images. */
+
+import { call, type EngineAddress } from "../base/engine-client.ts";
 import { SkeinError } from "../base/errors.ts";
 import { anything, dict, int, list, optional, str, struct } from "../base/go-json.ts";
-import { recordAudit } from "./audit.ts";
-import { call, type EngineAddress } from "../base/engine-client.ts";
-import { queryAcrossNodes } from "./node-queries.ts";
-import { type ConsoleRoute, pageJson, type PageRequest, consoleRoute } from "./routes.ts";
-import type { NodeImage, ListedVolume, NodeDevices, ResourceUsers } from "./types.ts";
 import { STACK_LABEL } from "../base/policy/identity.ts";
+import { recordAudit } from "./audit.ts";
+import { queryAcrossNodes } from "./node-queries.ts";
+import { type ConsoleRoute, consoleRoute, type PageRequest, pageJson } from "./routes.ts";
+import type { ListedVolume, NodeDevices, NodeImage, ResourceUsers } from "./types.ts";
 
 const SERVICE_LABEL = "com.docker.swarm.service.name";
 /** The timeout for measuring the sizes of a node's volumes, which reads all their directories. */
@@ -76,8 +77,11 @@ async function volumesInSpecs(target: EngineAddress, signal: AbortSignal): Promi
   });
   const users = new Map<string, Set<string>>();
   for (const { Spec } of servicesShape(services, "")) {
-    for (const { Source } of Spec.TaskTemplate.ContainerSpec.Mounts)
-      users.set(Source, (users.get(Source) ?? new Set<string>()).add(Spec.Name));
+    // `skein deploy` names a replica's volume in a branch of a template.
+    for (const name of Spec.TaskTemplate.ContainerSpec.Mounts.flatMap(({ Source }) =>
+      Source.split(/\{\{(?:if|else).*?\}\}/),
+    ))
+      users.set(name, (users.get(name) ?? new Set<string>()).add(Spec.Name));
   }
   return users;
 }

@@ -165,3 +165,9 @@ test("pruning spares a database at 0 replicas on a node that is cut off, until i
     await perform(world, { do: "prune", host: "w1" });
     assert.deepEqual(left(), [false, false]);
   }));
+
+test("the scaled replicas of a Compose project join the first one's volume", () =>
+  DatabaseWorld.run(1, { a: database, b: { stay: true, mount: "volume" } }, async (world) => {
+    await perform(world, { do: "scale", service: "b", replicas: 3 });
+    assert.equal(world.tasksOf("app_b").filter(isUp).length, 3);
+  }));

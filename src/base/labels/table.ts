@@ -302,6 +302,18 @@ export const labelTable = {
       v2: "Connections to {port|its ports} start with a PROXY protocol header.",
     },
   },
+  // Earlier managers would refuse an unknown label under skein.placement.
+  "skein.replica.volumes": {
+    scopes: ["service"],
+    value: ["separate", "shared"],
+    change: "new tasks",
+    help: "Whether the new replicas of a pinned service join the first one's local volumes. `skein deploy` sets it.",
+    page: "reference/compose.md",
+    meanings: {
+      separate: "A new replica may start on another node, where a volume of the same name has other files.",
+      shared: "A new replica starts on the node where the first one has its volumes.",
+    },
+  },
   "skein.run.service": {
     ...oneOff,
     value: "name",

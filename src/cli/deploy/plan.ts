@@ -13,6 +13,7 @@ import { hostAccess, newTies } from "./access.ts";
 import type { PathPlan } from "./project-paths.ts";
 import { type DeployedService, deployedSpec, type SwarmSurvey, surveyedNodeName } from "./translate/inputs.ts";
 import { deployedMounts } from "./translate/paths.ts";
+import { firstReplicaVolume } from "./translate/replica-volumes.ts";
 
 type ComparedService = StackComparison<PlanView>["services"][number];
 type ServicePort = DeployedService["Endpoint"]["Ports"][number];
@@ -96,9 +97,12 @@ export function planLines(plan: DeployPlan): string[] {
 function volumeLines({ comparison: { services }, swarm }: DeployPlan): string[] {
   const volumes = (side: "before" | "after") =>
     new Set(
-      services
-        .flatMap((service) => deployedSpec(service[side], "").TaskTemplate.ContainerSpec.Mounts)
-        .flatMap(({ Type, Source }) => (Type === "volume" && Source ? Source : [])),
+      services.flatMap((service) => {
+        const isScaled = Number(valueAt(service[side], ["Mode", "Replicated", "Replicas"])) > 1;
+        return deployedSpec(service[side], "")
+          .TaskTemplate.ContainerSpec.Mounts.filter(({ Type, Source }) => Type === "volume" && Source)
+          .flatMap(({ Source }) => [firstReplicaVolume(Source), ...(isScaled ? [Source] : [])]);
+      }),
     );
   const before = volumes("before");
   const after = volumes("after");
@@ -111,9 +115,8 @@ function volumeLines({ comparison: { services }, swarm }: DeployPlan): string[] 
         ? row("use", `volume ${name} on ${[...new Set(nodes)].join(", ")}`)
         : row("create", `volume ${name}`);
     });
-  // When a service gains replicas, its volume becomes the first branch of a template.
-  const isKept = (name: string) => after.has(name) || after.values().some((source) => source.includes(`}}${name}{{`));
-  return [...added, ...[...before].filter((name) => !isKept(name)).map((name) => row("left over", `volume ${name}`))];
+  const left = [...before].filter((name) => !after.has(firstReplicaVolume(name)));
+  return [...added, ...left.map((name) => row("left over", `volume ${name}`))];
 }
 
 function pathLines({ comparison: { services }, paths }: DeployPlan): string[] {

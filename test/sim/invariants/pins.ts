@@ -3,7 +3,15 @@ import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { isGlobal } from "../scenario/workload.ts";
 import { allOf, type Invariant, isLive, isUp, type Observer, reasonOf, taskName } from "./observer.ts";
-import { awaitsItsData, containerSpecOf, isHeldBack, isPaused, meetsConstraints, mountSourceOf } from "./specs.ts";
+import {
+  awaitsItsData,
+  containerSpecOf,
+  isHeldBack,
+  isPaused,
+  joinsItsReplicas,
+  meetsConstraints,
+  mountSourceOf,
+} from "./specs.ts";
 
 /** Longer than any request takes. */
 const REQUEST_MS = 60_000;
@@ -48,6 +56,32 @@ const waitsForDataAreShown: Invariant = (swarm, fail) =>
   }, fail);
 
 export const deploysKeepPinnedSlotsRunning = allOf(replacementsCanRun, waitsForDataAreShown);
+
+/** A new replica that shares a local volume goes to a node where another replica has it, never to an empty copy. */
+export const newReplicasJoinSharedVolumes: Invariant = (swarm, fail) => {
+  const storedPins = () => swarm.view.all("cluster")[0]?.volumePins ?? [];
+  // An assignment writes its own pin, so it is judged by the pins before its commit.
+  let earlierPins = storedPins();
+  let latestPins = earlierPins;
+  swarm.onAssignment((task) => {
+    const service = swarm.view.get("service", task.serviceId);
+    if (!service || !joinsItsReplicas(task) || !wasPinnedSince(swarm, service, swarm.decidedSince)) return;
+    const { definition } = swarm.intentOf(task);
+    if (isGlobal(definition) || (definition.mount !== "volume" && definition.mount !== "shared volume")) return;
+    const replicas = earlierPins.filter(
+      ({ serviceName, source }) => serviceName === task.serviceAnnotations?.name && source === mountSourceOf(task),
+    );
+    const hasData = replicas.some(({ provisional }) => !provisional);
+    if (hasData && !replicas.some(({ nodeId }) => nodeId === task.nodeId))
+      fail(`${taskName(task)} is assigned to ${task.nodeId}, where no replica has volume ${mountSourceOf(task)}`);
+  });
+  const remember = () => {
+    earlierPins = latestPins;
+    latestPins = storedPins();
+  };
+  swarm.cluster.commits.on(remember);
+  swarm.cluster.restored.on(remember);
+};
 
 /** Whether the service names exactly this task's image. A tag may have moved on to another. */
 function needsImageOf(service: Service, task: Task, id: string): boolean {

@@ -1,7 +1,8 @@
 /** Tasks are where their specs allow, and spread as Docker spreads them. */
-import { describeSimVolume } from "../fakes/directories.ts";
+
 import { isDeepStrictEqual } from "node:util";
 import type { Node, Task } from "#proto/docker/swarmkit/objects_pb.js";
+import { describeSimVolume } from "../fakes/directories.ts";
 import { hostNameOf } from "../fakes/hardware.ts";
 import { JOB } from "../scenario/workload.ts";
 import {
@@ -21,6 +22,7 @@ import {
   awaitsItsData,
   fits,
   isOutdated,
+  joinsItsReplicas,
   meetsConstraints,
   missingBindSource,
   mountSourceOf,
@@ -52,13 +54,6 @@ export const placementHolds: Invariant = (swarm, fail) =>
       others.find((one) => isDeepStrictEqual(one.assignedGenericResources, task.assignedGenericResources));
     if (rival) fail(`${taskName(task)} gets the generic resource of ${taskName(rival)}`);
   });
-
-/** Whether the task is of a Compose project whose file does not choose nodes. */
-function joinsItsReplicas(task: Task): boolean {
-  const { constraints = [], preferences = [], maxReplicas = 0n } = task.spec?.placement ?? {};
-  const isFree = constraints.length + preferences.length === 0 && maxReplicas === 0n;
-  return isFree && task.serviceAnnotations?.labels["skein.compose.node"] !== undefined;
-}
 
 function mayFollowData(swarm: Observer, task: Task): boolean {
   if (mountSourceOf(task) === "") return false;

@@ -10,7 +10,7 @@ import {
 } from "#proto/docker/swarmkit/types_pb.js";
 import { gpus, hostNameOf, isArm } from "../fakes/hardware.ts";
 import { hasPlugin, PLUGIN } from "../fakes/machine.ts";
-import { constraints, DEFAULT_MONITOR_S, isGlobal, rollbackOf, hasSingleWriter } from "../scenario/workload.ts";
+import { constraints, DEFAULT_MONITOR_S, hasSingleWriter, isGlobal, rollbackOf } from "../scenario/workload.ts";
 import {
   hasExited,
   hasFailed,
@@ -233,3 +233,6 @@ export const drainDeadlineOf = (node: Node | undefined): number =>
 
 /** Docker gives up a node this long after its last heartbeat. */
 export const RETURN_MS = 15_000;
+
+export const joinsItsReplicas = ({ serviceAnnotations }: Task): boolean =>
+  serviceAnnotations?.labels["skein.replica.volumes"] === "shared";

@@ -1,8 +1,9 @@
 /** Services as a user describes them, their Engine API specs, and what their containers do. */
+
+import { WRITES_NOTHING } from "../fakes/disk.ts";
 import { SHARED_DEVICE } from "../fakes/engine.ts";
 import { PLUGIN, type Program } from "../fakes/machine.ts";
 import { REGISTRY } from "../fakes/registry.ts";
-import { WRITES_NOTHING } from "../fakes/disk.ts";
 
 export const STACK = "app";
 export const stackLabels = { "com.docker.stack.namespace": STACK };
@@ -220,13 +221,18 @@ export function specOf(name: ServiceName, definition: Definition, Image: string,
     job: { ReplicatedJob: { MaxConcurrent: definition.maxConcurrent ?? replicas, TotalCompletions: replicas } },
     "global job": { GlobalJob: {} },
   };
+  const isComposed = definition.stay && definition.fromCompose !== false;
+  const isPlacedByFile = definition.constraint || definition.spreadOverZones || (!mode && definition.maxPerNode);
   const file = { Name: "key", UID: "0", GID: "0", Mode: 0o444 };
   return {
     Name: fullName(name),
     Labels: {
       ...stackLabels,
       ...(definition.stay && { "skein.placement.stay": "true" }),
-      ...(definition.stay && definition.fromCompose !== false && { "skein.compose.node": "0".repeat(25) }),
+      ...(isComposed && {
+        "skein.compose.node": "0".repeat(25),
+        "skein.replica.volumes": isPlacedByFile ? "separate" : "shared",
+      }),
       ...(definition.multipleWriters && { "skein.placement.writers": "multiple" }),
       ...(definition.trial === false && { "skein.update.trial": "false" }),
       ...(after && { "skein.after": after }),

@@ -73,6 +73,9 @@ const volume = (source: string, read_only = false) => ({ type: "volume", source,
 const bind = (source: string, read_only = true) => ({ type: "bind", source, target: "/target", read_only });
 const server = { healthcheck: { test: ["CMD", "true"] }, ports: [{ target: 80, published: "80" }] };
 
+const ANONYMOUS = "shop_app_data-75d4be79";
+const perSlot = (first: string) => `{{if eq .Task.Slot "1"}}${first}{{else}}${ANONYMOUS}-{{.Task.Slot}}{{end}}`;
+
 function running(labels: object, spec: object = {}): Circumstances {
   const Spec = { Name: "shop_app", Labels: { "com.docker.stack.namespace": "shop", ...labels }, ...spec };
   return { swarm: { services: [deployedService({ Spec }, "")] } };
@@ -328,7 +331,11 @@ test("services that share volumes share a node, and never leave the data behind"
   const app = { volumes: [volume("data")] };
   const pair = translate({ app, twin: app, reader: { volumes: [volume("data", true)] } }).services;
   assert.equal(pair.twin.deploy.labels["skein.placement.writers"], "multiple");
-  assert.deepEqual(pair.reader.deploy.labels, { "skein.compose.node": HERE, "skein.placement.stay": "true" });
+  assert.deepEqual(pair.reader.deploy.labels, {
+    "skein.compose.node": HERE,
+    "skein.placement.stay": "true",
+    "skein.replica.volumes": "shared",
+  });
   assert.equal(pair.app.deploy.placement, undefined);
 
   const swarm = { volumeNodes: new Map([["shop_data", [THERE]]]) };
@@ -340,6 +347,41 @@ test("services that share volumes share a node, and never leave the data behind"
   const anchored = { app, backup: { volumes: [volume("data"), bind("/srv")] } };
   assert.deepEqual(translate(anchored).services.app.deploy.placement.constraints, [`node.id==${HERE}`]);
   assert.match(translate(anchored, { swarm }).problems, /paths of here, but the volume shop_data is on there/);
+});
+
+test("a spec says which volumes further replicas share, unless that would change a deployed service", () => {
+  const sharing = (app: object, circumstances: Circumstances = {}) => {
+    const { services, volumes } = translate({ app }, { imageVolumes: ["/data"], ...circumstances });
+    return [services.app.deploy.labels["skein.replica.volumes"], volumes[ANONYMOUS].name];
+  };
+  const deployed = (Source: string, labels = {}) =>
+    running(
+      { "skein.compose.node": HERE, ...labels },
+      {
+        Mode: { Replicated: { Replicas: 1 } },
+        TaskTemplate: { ContainerSpec: { Mounts: [{ Type: "volume", Source, Target: "/data" }] } },
+      },
+    );
+  const declared = ["shared", perSlot(ANONYMOUS)];
+  assert.deepEqual(sharing({ platform: "linux/amd64" }), declared);
+  assert.deepEqual(sharing({}, deployed(perSlot(ANONYMOUS), { "skein.replica.volumes": "shared" })), declared);
+  assert.deepEqual(sharing({}, deployed(ANONYMOUS)), [undefined, ANONYMOUS]);
+  assert.deepEqual(sharing({ scale: 2 }, deployed(ANONYMOUS)), declared);
+  for (const placement of [{ constraints: ["node.platform.arch==x86_64"] }, { max_replicas_per_node: 1 }])
+    assert.deepEqual(sharing({ deploy: { placement } }), ["separate", perSlot(ANONYMOUS)]);
+  for (const deploy of [
+    { mode: "global" },
+    { mode: "replicated-job" },
+    { labels: { "skein.placement.stay": "false" } },
+  ])
+    assert.equal(sharing({ deploy })[1], ANONYMOUS);
+});
+
+test("a single replica's anonymous volume decides the node of the services that it shares another with", () => {
+  const app = { volumes: [volume("logs")] };
+  const swarm = { volumeNodes: new Map([[ANONYMOUS, [THERE]]]) };
+  const { services } = translate({ app, other: app }, { swarm, imageVolumes: ["/data"] });
+  assert.deepEqual(services.other.deploy.placement.constraints, [`node.id==${THERE}`]);
 });
 
 test("separate copies of a volume are named, with a remedy that is not a move", () => {
@@ -398,10 +440,10 @@ test("an image's volume gets a lasting name, or continues Compose's once that ha
   };
   const beside = (...containers: (typeof stopped)[]) =>
     translate({ app: {} }, { imageVolumes: ["/data/"], swarm: { containers } });
-  assert.deepEqual(Object.values(beside().volumes), [{ name: "shop_app_data-75d4be79" }]);
+  assert.deepEqual(Object.values(beside().volumes), [{ name: perSlot(ANONYMOUS) }]);
   assert.deepEqual(
     [Object.values(beside(stopped).volumes), beside(stopped).problems],
-    [[{ name: "0abc".repeat(16) }], ""],
+    [[{ name: perSlot("0abc".repeat(16)) }], ""],
   );
   assert.match(beside({ ...stopped, isRunning: true }).problems, /Compose on there.*anonymous.*docker stop shop-app-1/);
   assert.match(
@@ -591,7 +633,7 @@ test("a profile that is enabled after Compose's containers are gone finds its an
   const containers = [{ ...stopped, service: "app", replica: 1, volumes: new Map([["/data", name]]) }];
   const { stack } = translate({ web: {} }, { swarm: { containers } });
   const later = translate({ app: {} }, { swarm: { adoptedVolumes: stack.adoptions }, imageVolumes: ["/data"] });
-  assert.deepEqual(Object.values(later.volumes), [{ name }]);
+  assert.deepEqual(Object.values(later.volumes), [{ name: perSlot(name) }]);
 });
 
 test("names that a swarm cannot use are changed, and stay distinct", () => {
@@ -663,12 +705,12 @@ test("only the anonymous volumes of the reporting node are adopted", () => {
   ] as const) {
     const { problems, stack, volumes } = outcome(name, [...holders]);
     assert.match(problems, problem);
-    assert.deepEqual([stack.adoptions.size, Object.values(volumes)], [0, [{ name: "shop_app_data-75d4be79" }]]);
+    assert.deepEqual([stack.adoptions.size, Object.values(volumes)], [0, [{ name: perSlot(ANONYMOUS) }]]);
   }
   const elsewhere = { deploy: { placement: { constraints: ["node.hostname != there"] } } };
   assert.match(outcome(anonymous, [THERE], elsewhere).problems, /exclude that node/);
   const moved = outcome(anonymous, [HERE], {}, adopted.stack.adoptions);
-  assert.deepEqual([moved.problems, Object.values(moved.volumes)], ["", [{ name: anonymous }]]);
+  assert.deepEqual([moved.problems, Object.values(moved.volumes)], ["", [{ name: perSlot(anonymous) }]]);
 });
 
 test("pinned replicas keep the host names of Compose's containers, unless the file or the service needs another", () => {

@@ -64,3 +64,17 @@ test("an image's volume is named if it is the only storage, or is about to be co
   const lookups = { node: () => undefined, volumes: () => ({ volumeMoves: [], volumePins: [] }) };
   assert.deepEqual(serviceData(service(), tasks(), lookups), { data: "pinned", anonymousPaths: ["/var/db"] });
 });
+
+test("scaling a Compose service warns unless it declares which volumes its replicas share", () => {
+  const scaleTo = (replicas: bigint, labels: object) => {
+    const after = service(mount("data"));
+    Object.assign(after.spec?.annotations?.labels ?? {}, labels);
+    Object.assign(after.spec ?? {}, { mode: { case: "replicated", value: { replicas } } });
+    return leftDataWarnings(service(mount("data")), after, pins).join();
+  };
+  const earlier = { "skein.compose.node": "n1" };
+  assert.match(scaleTo(2n, earlier), /set `scale` in the Compose file/);
+  assert.equal(scaleTo(1n, earlier), "");
+  assert.equal(scaleTo(2n, { ...earlier, "skein.replica.volumes": "shared" }), "");
+  assert.equal(scaleTo(2n, {}), "");
+});

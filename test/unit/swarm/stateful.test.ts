@@ -19,15 +19,15 @@ import {
   UpdateConfigSchema,
 } from "#proto/docker/swarmkit/types_pb.js";
 import { moveEventOf } from "../../../src/engine/swarm/events.ts";
+import { checkPromotable, managerPlugin } from "../../../src/swarm/manager/control/roles.ts";
 import { releaseSlot, writePins } from "../../../src/swarm/manager/control/stay.ts";
+import { pinnedResources } from "../../../src/swarm/manager/dispatcher/pinned-resources.ts";
 import { MAX_PINS } from "../../../src/swarm/manager/scheduler/pins.ts";
 import { stateOf } from "../../../src/swarm/manager/tasks.ts";
 import { taskError } from "../../../src/swarm/status/service-status.ts";
-import { startFirstWarnings } from "../../../src/swarm/volumes/start-first-warning.ts";
 import { versionOf } from "../../../src/swarm/store/objects.ts";
+import { startFirstWarnings } from "../../../src/swarm/volumes/start-first-warning.ts";
 import { createWorld, service } from "./support/world.ts";
-import { checkPromotable, managerPlugin } from "../../../src/swarm/manager/control/roles.ts";
-import { pinnedResources } from "../../../src/swarm/manager/dispatcher/pinned-resources.ts";
 
 const { DRAIN, ACTIVE } = NodeSpec_Availability;
 const STAY = { "skein.placement.stay": "true" };
@@ -672,7 +672,7 @@ test("an update that has waited for a release monitors the new task", async (t) 
   assert.match(message(), /^update paused/);
 });
 
-const COMPOSE = { ...STAY, "skein.compose.node": "0".repeat(25) };
+const COMPOSE = { ...STAY, "skein.replica.volumes": "shared" };
 
 test("the replicas of a Compose project join the first one's volume, however they are added", async (t) => {
   const world = await swarm(t);
@@ -685,7 +685,7 @@ test("the replicas of a Compose project join the first one's volume, however the
   assert.equal(await nodeCount({ name: "scaled" }), 1);
   assert.equal(await nodeCount({ name: "created", replicas: 3 }), 1);
   assert.equal(await nodeCount({ name: "plain", labels: STAY }), 3);
-  assert.equal(await nodeCount({ name: "placed", constraints: ["node.id!=none"] }), 3);
+  assert.equal(await nodeCount({ name: "placed", constraints: ["node.id!=none"] }), 1);
   assert.equal(await nodeCount({ name: "own", mounts: [volume("own-{{.Task.Slot}}")] }), 3);
 });
 

@@ -103,6 +103,16 @@ export const isBackupJob = ({ source }: ServiceDraft): boolean =>
 export const mustComplete = ({ name }: ServiceDraft, { services }: StackDraft): boolean =>
   services.some(({ source }) => source.depends_on[name]?.condition === "service_completed_successfully");
 
+/**
+ * A service that others wait to complete becomes a job where possible. An existing service cannot change its mode, and a
+ * job cannot have update settings. Those stay services that run once, which `skein.after` can wait for too.
+ */
+export function becomesJob(service: ServiceDraft, stack: StackDraft): boolean {
+  const { mode, update_config, rollback_config } = service.source.deploy;
+  if (!service.getsDefaults || mode || update_config || rollback_config) return false;
+  return service.existing ? "ReplicatedJob" in service.existing.Mode : mustComplete(service, stack);
+}
+
 export function hasHealthCheck({ source: { healthcheck }, image }: ServiceDraft): boolean {
   if (healthcheck.disable || healthcheck.test[0] === "NONE") return false;
   return healthcheck.test.length > 0 || image.config?.hasHealthCheck === true;

@@ -4,9 +4,10 @@
  */
 import { posix } from "node:path";
 import { int, optional, struct } from "../../../base/go-json.ts";
-import { labelValue, type Labels } from "../../../base/labels/values.ts";
+import { type Labels, labelValue } from "../../../base/labels/values.ts";
 import { isSocketMount, type StackDraft } from "./draft.ts";
 import type { DeployedService } from "./inputs.ts";
+import { firstReplicaVolume } from "./replica-volumes.ts";
 
 type Spec = DeployedService["Spec"];
 
@@ -16,8 +17,8 @@ const keepsRunning = ({ Mode }: Spec): boolean =>
 
 const allowsOtherWriters = (labels: Labels): boolean => labelValue(labels, "skein.placement.writers") === "multiple";
 
-const mountKey = (type: string, ...paths: string[]): string =>
-  JSON.stringify([type, ...paths.map((path) => posix.resolve("/", path))]);
+const mountKey = (type: string, source: string, ...paths: string[]): string =>
+  JSON.stringify([type, ...[firstReplicaVolume(source), ...paths].map((path) => posix.resolve("/", path))]);
 
 const writesTo = (spec: Spec, key: string): boolean =>
   keepsRunning(spec) &&

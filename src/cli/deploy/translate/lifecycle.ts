@@ -1,5 +1,8 @@
 /** Translates when a service starts, restarts and is replaced. */
+
+import { stackServiceKey } from "../../../base/compose-names.ts";
 import {
+  becomesJob,
   hasHealthCheck,
   isSocketMount,
   mustComplete,
@@ -7,7 +10,6 @@ import {
   type StackDraft,
   type StackFields,
 } from "./draft.ts";
-import { stackServiceKey } from "../../../base/compose-names.ts";
 
 /** The engine's default monitoring period. The CLI sends 0 instead for any `update_config` that does not set one. */
 const DEFAULT_MONITOR = "5s";
@@ -15,19 +17,16 @@ const DEFAULT_MONITOR = "5s";
 /** Runs after the mounts and ports have been translated. */
 export function translateLifecycle(service: ServiceDraft, stack: StackDraft): void {
   const { source, deploy, existing, getsDefaults } = service;
-  // A service that others wait to complete becomes a job where possible. An existing service cannot change its mode,
-  // and a job cannot have update settings. Those stay services that run once, which `skein.after` can wait for too.
-  const mayBeJob = !source.deploy.mode && !source.deploy.update_config && !source.deploy.rollback_config;
-  const wantsJob = existing ? "ReplicatedJob" in existing.Mode : mustComplete(service, stack);
-  if (getsDefaults && mayBeJob && wantsJob) deploy.mode = "replicated-job";
-  if (getsDefaults && mayBeJob && wantsJob && existing && !mustComplete(service, stack))
+  const isJob = becomesJob(service, stack);
+  if (isJob) deploy.mode = "replicated-job";
+  if (isJob && existing && !mustComplete(service, stack))
     stack.findings.note(
       service.place,
       `remains a job; to make it a server, first run docker service rm ${existing.Name}`,
     );
   if (source.scale !== undefined) deploy.replicas = service.replicas;
 
-  const runsOnce = getsDefaults && (mustComplete(service, stack) || (mayBeJob && wantsJob));
+  const runsOnce = getsDefaults && (mustComplete(service, stack) || isJob);
   const policy = source.deploy.restart_policy ?? restartPolicy(service, runsOnce, stack);
   deploy.restart_policy = policy;
 

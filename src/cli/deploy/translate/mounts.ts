@@ -15,6 +15,7 @@ import { type ComposeContainer, deployedState, surveyedNodeName } from "./inputs
 import { allowedNodeIds } from "./nodes.ts";
 import { bindDevice, usePath } from "./paths.ts";
 import { type ComposeMount, volumeAt } from "./project.ts";
+import { keepsFirstSlot, type ReplicaVolumes, volumePerSlot } from "./replica-volumes.ts";
 
 /** The name prefix of the configs that record which anonymous volume a service has taken over from Compose. */
 export const ADOPTION_PREFIX = "adopted-volume";
@@ -164,13 +165,12 @@ function nameAnonymousVolume(target: string, service: ServiceDraft, stack: Stack
     stack.findings.note(place, "continues with the anonymous volume of Compose's container");
   }
   name ||= swarm.adoptedVolumes.get(record) ?? key;
+  const isPerSlot = service.replicas > 1 || (service.takesNewDefaults && keepsFirstSlot(service, stack));
   stack.objects.volumes[key] = {
-    name: service.replicas > 1 && !name.includes("{{") ? perSlot(key, [[1, name]]) : name,
+    name: isPerSlot && !name.includes("{{") ? volumePerSlot(key, [[1, name]]) : name,
   };
   return key;
 }
-
-type ReplicaVolumes = readonly (readonly [replica: number, name: string])[];
 
 const reportedVolumes = (owner: string, target: string, { swarm }: StackDraft) =>
   swarm.containers.flatMap((container) => {
@@ -217,13 +217,8 @@ function checkReportedVolumes(
   }
 }
 
-function perSlot(key: string, names: ReplicaVolumes): string {
-  const cases = names.map(([slot, name]) => `if eq .Task.Slot "${slot}"}}${name}{{else`);
-  return `{{${cases.join(" ")}}}${key}-{{.Task.Slot}}{{end}}`;
-}
-
 const adoptedName = (key: string, names: ReplicaVolumes): string =>
-  names.length === 1 && names[0] ? names[0][1] : perSlot(key, names);
+  names.length === 1 && names[0] ? names[0][1] : volumePerSlot(key, names);
 
 /** Records the anonymous volumes of services that are not enabled, whose containers may be gone by the time they are. */
 export function adoptForDisabledServices(stack: StackDraft): void {

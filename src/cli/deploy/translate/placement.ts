@@ -3,6 +3,7 @@
  * written for a single host, where all containers see the same volumes and paths.
  */
 import { splitReference } from "../../../base/image-reference.ts";
+import { networkFileSystems } from "../../../base/storage/network-file-systems.ts";
 import {
   choosesItsNodes,
   isBackupJob,
@@ -13,7 +14,7 @@ import {
   type StackDraft,
 } from "./draft.ts";
 import { DEPLOY_NODE_LABEL, type SwarmSurvey, surveyedNodeName } from "./inputs.ts";
-import { networkFileSystems } from "../../../base/storage/network-file-systems.ts";
+import { declaresSharing, firstReplicaVolume, SHARING_LABEL } from "./replica-volumes.ts";
 
 /** Nodes report their architecture as `uname` does. */
 const nodeArchitectures: Readonly<Record<string, string>> = { amd64: "x86_64", arm64: "aarch64" };
@@ -76,10 +77,12 @@ function areTwins(first: ServiceDraft, second: ServiceDraft): boolean {
 /** The names of the volumes that all of a service's replicas share, and that exist on one node only. */
 function localVolumes(service: ServiceDraft, { project, objects }: StackDraft): string[] {
   return service.storage.flatMap(({ type, source }) => {
-    const name = type === "volume" && objects.volumes[source]?.name;
+    const declared = type === "volume" && objects.volumes[source]?.name;
+    if (typeof declared !== "string") return [];
+    const name = service.replicas <= 1 && declaresSharing(service) ? firstReplicaVolume(declared) : declared;
     const volume = project.volumes[source];
     const isLocal = (volume?.driver || "local") === "local" && !networkFileSystems.test(volume?.driver_opts.type ?? "");
-    return typeof name === "string" && isLocal && !name.includes("{{") ? name : [];
+    return isLocal && !name.includes("{{") ? name : [];
   });
 }
 
@@ -130,6 +133,11 @@ function placeGroup(group: readonly ServiceDraft[], stack: StackDraft): void {
   const anchor = movable.find((service) => usesHostPath(service, stack));
   const chosen = new Set(group.flatMap(({ source }) => source.deploy.placement.constraints));
   constrain(...chosen);
+  for (const service of group.filter(canPin).filter(declaresSharing)) {
+    if (!service.storage.some(({ type }) => type === "volume")) continue;
+    const isPlacedByFile = chosen.size > 0 || Object.keys(service.source.deploy.placement.raw).length > 0;
+    service.labels[SHARING_LABEL] = isPlacedByFile ? "separate" : "shared";
+  }
   if (anchor) {
     checkHomeNode(anchor, volumes, stack);
     constrain(`node.id==${anchor.homeNodeId}`);

@@ -19,13 +19,12 @@ import {
 } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { labelValue } from "../../../base/labels/values.ts";
-import { deviceOf, isBindPath, isPluginVolume, pinnableStorageOf } from "../../volumes/storage.ts";
+import { isOneOff } from "../../specs/one-off.ts";
 import type { Reader } from "../../store/memory.ts";
 import { accessOf } from "../../volumes/access.ts";
+import { deviceOf, isBindPath, isPluginVolume, pinnableStorageOf } from "../../volumes/storage.ts";
 import { isDesiredRunning, isGlobal, isLost, isOnNode } from "../tasks.ts";
 import { hasStarted } from "./data-location.ts";
-import { hasComposeLabel } from "../../specs/compose-services.ts";
-import { isOneOff } from "../../specs/one-off.ts";
 
 /** Bounds the cluster object, which is rewritten with each new pin. */
 export const MAX_PINS = 5_000;
@@ -105,19 +104,8 @@ function pinsOf(pins: readonly VolumePin[], name: string, slot: bigint, source: 
   return sameSlot ? [sameSlot] : all;
 }
 
-/**
- * Whether the task's replicas share their local volumes, as under Compose. That holds for a service of `skein deploy`
- * whose file does not choose nodes. The command itself adds a constraint for `platform`.
- */
-export function sharesVolumesWithReplicas({ serviceAnnotations, spec }: Task): boolean {
-  const { constraints = [], preferences = [], maxReplicas = 0n } = spec?.placement ?? {};
-  return (
-    hasComposeLabel(serviceAnnotations) &&
-    preferences.length === 0 &&
-    maxReplicas === 0n &&
-    constraints.every((constraint) => constraint.startsWith("node.platform.arch=="))
-  );
-}
+export const sharesVolumesWithReplicas = ({ serviceAnnotations }: Task): boolean =>
+  labelValue(serviceAnnotations?.labels, "skein.replica.volumes") === "shared";
 
 /** The pin of the service's lowest slot for a source, if it has any. */
 const firstReplicaPin = (pins: readonly VolumePin[], name: string, source: string): VolumePin[] =>

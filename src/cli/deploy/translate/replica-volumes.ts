@@ -1,0 +1,33 @@
+/**
+ * Under Compose, replicas share a named volume, and each has its own anonymous ones. A spec must say both even for a
+ * single replica, because `docker service scale` changes only the count.
+ */
+import { valueAt } from "../../../console/edit.ts";
+import { becomesJob, isBackupJob, type ServiceDraft, type StackDraft } from "./draft.ts";
+
+export const SHARING_LABEL = "skein.replica.volumes";
+
+export type ReplicaVolumes = readonly (readonly [replica: number, name: string])[];
+
+/** A template that gives these replicas their volumes, and any other one a name derived from `key`. */
+export function volumePerSlot(key: string, names: ReplicaVolumes): string {
+  const cases = names.map(([slot, name]) => `if eq .Task.Slot "${slot}"}}${name}{{else`);
+  return `{{${cases.join(" ")}}}${key}-{{.Task.Slot}}{{end}}`;
+}
+
+/** The first replica's volume in a result of `volumePerSlot`. Any other name is returned as it is. */
+export const firstReplicaVolume = (name: string): string =>
+  /^\{\{if eq \.Task\.Slot "1"\}\}([\w.-]+)\{\{else/.exec(name)?.[1] ?? name;
+
+/** Whether the spec says which volumes its replicas share. A deployed one begins to with a restart or with more replicas. */
+export function declaresSharing({ takesNewDefaults, existing, replicas }: ServiceDraft): boolean {
+  const gainsReplicas = replicas > 1 && replicas > Number(valueAt(existing, ["Mode", "Replicated", "Replicas"]));
+  return takesNewDefaults || gainsReplicas || existing?.Labels[SHARING_LABEL] !== undefined;
+}
+
+/** Whether a single replica is always slot 1. A job's is not, and an unpinned service may keep any when it scales down. */
+export function keepsFirstSlot(service: ServiceDraft, stack: StackDraft): boolean {
+  const { mode, labels } = service.source.deploy;
+  const isPinned = labels["skein.placement.stay"] !== "false" && !isBackupJob(service);
+  return isPinned && !becomesJob(service, stack) && ["", "replicated"].includes(mode);
+}
