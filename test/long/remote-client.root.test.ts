@@ -1,12 +1,14 @@
 /** `skein` on a laptop: an unprivileged user runs the package's files, and reaches a swarm through OpenSSH's server. */
 import assert from "node:assert/strict";
 import { execFileSync, spawn } from "node:child_process";
+import { hash, randomBytes } from "node:crypto";
 import { once } from "node:events";
-import { mkdirSync, writeFileSync } from "node:fs";
+import { globSync, mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { after, before, test } from "node:test";
 import { runCommand } from "../../src/lab/process.ts";
+import { writeProjectFiles } from "../support/compose-project.ts";
 import { TestLab } from "../support/lab.ts";
 import { type Laptop, startLaptop, UID } from "../support/laptop.ts";
 import { eventually } from "../support/wait.ts";
@@ -150,6 +152,37 @@ test("a Compose project that no node can see is built and deployed", async () =>
   assert.equal((await lab.in("worker-1", "curl", "-s", "127.0.0.1:8080/{built,mounted}")).stdout, "built\nmounted\n");
   const second = await deploy(file, "--context", "prod", "deploy");
   assert.match(second.stdout, /Nothing needs to change/, second.stderr);
+});
+
+test("a directory is copied to the node in the deploy's one login, and replaced only on request", async () => {
+  const app = { image: "busybox", init: true, restart: "always", command: "sleep 1d", volumes: ["./data:/data"] };
+  // The file exceeds SSH's window of 2 MiB.
+  const large = randomBytes(4 << 20).toString("hex");
+  writeProjectFiles(join(home, "wiki"), {
+    "compose.yaml": { services: { app } },
+    "data/large": large,
+    "data/page": "1",
+  });
+  const directory = join(lab.host("manager").stateDir, "wiki");
+  const deploy = (...args: string[]) => {
+    const command = ["/mnt/skein/bin/skein", "-c", "prod", "deploy", "--yes", "--node-directory", directory, ...args];
+    const variables = ["SKEIN_PROGRAMS=/mnt/clients", "TMPDIR=/mnt"];
+    return runCommand(asUser("env", "-C", "wiki", ...variables, ...command), { timeoutMs: 300_000 });
+  };
+  const pageAfter = async (...args: string[]) => {
+    logins = 0;
+    const { code, stderr } = await deploy(...args);
+    assert.deepEqual({ code, logins }, { code: 0, logins: 1 }, stderr);
+    return await docker("exec wiki_app.1 cat /data/page");
+  };
+  assert.match((await deploy()).stderr, /--copy/);
+  assert.equal(await pageAfter("--copy", "./data"), "1");
+  assert.equal(await docker("exec wiki_app.1 sha256sum /data/large"), `${hash("sha256", large)}  /data/large`);
+  writeProjectFiles(join(home, "wiki"), { "data/page": "2" });
+  assert.equal(await pageAfter("--copy", "./data"), "1");
+  assert.equal(await pageAfter("--overwrite", "./data/page"), "2");
+  await nothingIsLeft();
+  assert.deepEqual(globSync("skein-deploy-*", { cwd: home }), []);
 });
 
 test("a deploy with many builds works with ControlMaster, and uses a master that is running", async () => {

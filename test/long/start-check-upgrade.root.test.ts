@@ -3,13 +3,10 @@ import assert from "node:assert/strict";
 import { existsSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
-import { childrenOf, processRef, startDetached, terminate } from "../../src/base/process/process.ts";
-import { daemonCommand, inside, respondsToPing, startDaemon } from "../../src/lab/host.ts";
-import { hostOf } from "../../src/lab/lab.ts";
-import { saveState } from "../../src/lab/state.ts";
 import { earlierDaemon } from "../support/earlier-version.ts";
 import { TestLab } from "../support/lab.ts";
-import { eventually, HANG_TIMEOUT_MS } from "../support/wait.ts";
+import { switchDaemon } from "../support/switch-daemon.ts";
+import { eventually } from "../support/wait.ts";
 
 const WORKER = "worker-1";
 const olderDaemon = earlierDaemon("98cdb596");
@@ -19,17 +16,7 @@ const containers = (volume: string, ...flags: string[]) =>
   lab.ok(WORKER, "ps", "-q", ...flags, "--filter", `volume=${volume}`);
 
 async function switchVersion(name: string, version: "0.4" | "current"): Promise<void> {
-  const { host, state } = hostOf(lab.lab, name);
-  assert.ok(state.daemon && (await terminate(state.daemon, "SIGTERM", HANG_TIMEOUT_MS)));
-  if (version === "current") lab.lab.state.running[name] = await startDaemon(host, state);
-  else {
-    const outer = startDetached(inside(state, [olderDaemon, ...daemonCommand(host).slice(1)]), host.logFile);
-    await eventually("the older daemon responds", () => respondsToPing(host.socket));
-    const [daemon] = childrenOf(outer.pid).map(processRef);
-    assert.ok(daemon);
-    lab.lab.state.running[name] = { ...state, daemon };
-  }
-  saveState(lab.lab.state);
+  await switchDaemon(lab, name, version === "current" ? undefined : olderDaemon);
   await eventually("both nodes are ready", async () => {
     return (await lab.try("manager", "node", "ls", "--format", "{{.Status}}")).stdout.trim() === "Ready\nReady";
   });
