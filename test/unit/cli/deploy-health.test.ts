@@ -97,3 +97,10 @@ test("only a change that replaces all tasks, or a failure that leaves none, admi
   assert.ok(!isReplaced({ TaskTemplate: { RestartPolicy: { Condition: "any" } } }, {}));
   assert.ok(!isReplaced({ Labels: { a: "b" }, Mode: { Replicated: { Replicas: 2 } } }, { starts: 1 }));
 });
+
+test("the plan warns if a failing check can end a service permanently", () => {
+  const warns = (app: object) => /may then stay down/.test(translate(app).notes);
+  for (const restart of ["no", "on-failure:3"])
+    assert.ok(warns({ restart, healthcheck: check }) && !warns({ restart }));
+  for (const restart of ["", "on-failure", "always"]) assert.ok(!warns({ restart, healthcheck: check }));
+});

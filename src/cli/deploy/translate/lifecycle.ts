@@ -29,6 +29,12 @@ export function translateLifecycle(service: ServiceDraft, stack: StackDraft): vo
   const runsOnce = getsDefaults && (mustComplete(service, stack) || isJob);
   const policy = source.deploy.restart_policy ?? restartPolicy(service, runsOnce, stack);
   deploy.restart_policy = policy;
+  if (getsDefaults && !runsOnce && hasHealthCheck(service) && (policy?.condition === "none" || policy?.max_attempts))
+    stack.findings.note(
+      `${service.place}.restart`,
+      "warning: unlike Compose, a swarm stops an unhealthy task, and with limited restarts the service may then stay " +
+        "down; for a server, use unless-stopped without a restart_policy",
+    );
 
   const names = [...prerequisites(service, policy?.condition === "none", stack)]
     .map((name) => stackServiceKey(stack.project, name))
