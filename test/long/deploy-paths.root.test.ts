@@ -82,6 +82,23 @@ describe("a project's paths", { concurrency: 2 }, () => {
     assert.equal(await onHost("manager", "cat /srv/skein/shop/.skein-replaced/*/data/rows"), "live");
   });
 
+  test("are overwritten only once their writer has stopped, which also returns after a failed copy", async () => {
+    const command = ["sh", "-c", "trap 'printf saved >/data/dump; exit' TERM; sleep 9999 & wait"];
+    await using project = await laptop("dump", { ...file(["./data:/data"], { command }), "data/dump": "first" });
+    const dump = async () => (await project.tryShell("docker exec dump_app.1 cat /data/dump")).stdout;
+    await onHost("manager", "mkdir /srv/dump && mount -n -t tmpfs -o size=1m dump /srv/dump");
+    await project.deploy("--yes", "--node-directory=/srv/dump", "--copy=data");
+    project.write({ "data/dump": "backup" });
+    const plan = await project.deploy("--yes", "--overwrite=data/dump");
+    assert.equal(await dump(), "backup");
+    assert.match(plan, /stop +service dump_app during the copy/);
+    assert.equal(await onHost("manager", `cat ${/is kept as (\S+)/.exec(plan)?.[1]}`), "saved");
+
+    project.write({ "data/dump": "x".repeat(3 << 20) });
+    assert.match((await project.tryDeploy("--yes", "--overwrite=data/dump")).stderr, /no space/i);
+    await eventually("the writer runs again", async () => (await dump()) === "saved");
+  });
+
   test("stay where Compose had them, also once its containers and the stack are gone", async () => {
     await using first = await laptop("kept", file(["./data:/data", "../shared:/shared"]));
     await first.shell(

@@ -20,7 +20,7 @@ import { describeServiceImage, findManagerImage } from "./manager-images.ts";
 import { servicesReplacedAnyway } from "./new-defaults.ts";
 import { addressLine, continuingJobs, type DeployPlan, planHasChanges, planLines } from "./plan.ts";
 import { checkPullFlag, type ImageFlags } from "./pull-policy.ts";
-import { resumeServices } from "./resume.ts";
+import { resumeServices, stopServices } from "./resume.ts";
 import {
   chosenNodeDirectory,
   type PathFlags,
@@ -113,11 +113,19 @@ export async function deployProject(target: EngineAddress, flags: DeployFlags): 
       throw conflict(`the stack ${name} has changed since the plan was made, so nothing was deployed; deploy again`);
   }
   await images.setTags();
-  await withProjectPaths(target, stack, paths, async () => {
-    if (hasChanges) await applyPlan(session, stack, plan);
-    else if (flags.withRegistryAuth) await storeCredentials(target, clients, stack, plan);
-  });
-  await resumeServices(target, stack.project, plan.resumed ?? []);
+  const { resumed = [] } = plan;
+  try {
+    await stopServices(target, stack.project, paths.writers);
+    await withProjectPaths(target, stack, paths, async () => {
+      if (hasChanges) await applyPlan(session, stack, plan);
+      else if (flags.withRegistryAuth) await storeCredentials(target, clients, stack, plan);
+    });
+  } catch (error) {
+    const wereRunning = paths.writers.filter((writer) => !resumed.includes(writer));
+    await resumeServices(target, stack.project, wereRunning);
+    throw error;
+  }
+  await resumeServices(target, stack.project, [...resumed, ...paths.writers]);
 
   const services = plan.comparison.services.map((service) => service.name);
   if ((await waitForRelease(target, name, flags, services)).result !== "ready") {

@@ -18,6 +18,7 @@ import { isCommonPath, type StackDraft } from "./translate/draft.ts";
 import { type ProjectRecord, surveyedNodeName } from "./translate/inputs.ts";
 import {
   choosePathSteps,
+  deployedWriters,
   type ExaminedPath,
   listProjectPaths,
   type PathFlag,
@@ -41,6 +42,8 @@ export interface PathPlan {
   readonly steps: readonly PathStep[];
   /** The deployed services that must get new tasks, because the old ones keep the files that were replaced. */
   readonly restarts: readonly string[];
+  /** Those of them that stop before the copies, because they could write over the new files or into the old ones. */
+  readonly writers: readonly string[];
 }
 
 function parseChoices({ copy, useNode, overwrite }: PathFlags, directory: string): PathChoices {
@@ -149,6 +152,8 @@ export async function planProjectPaths(target: EngineAddress, stack: StackDraft,
     );
     return isAffected || swarm.record?.pendingRestarts.includes(existing.Name) ? existing.Name : [];
   });
+  const writers = restarts.filter((name) => replaced.some((path) => deployedWriters(path, stack).includes(name)));
+  for (const name of writers) rows.push(["stop", `service ${name} during the copy, because it can write there`]);
 
   const relative = stack.paths.filter(({ key }) => isRelativeKey(key));
   const users = relative.length > 0 ? relative.map(({ service }) => service) : stack.services.slice(0, 1);
@@ -160,6 +165,7 @@ export async function planProjectPaths(target: EngineAddress, stack: StackDraft,
     rows,
     steps: steps.filter(({ action }) => action !== "use" && action !== "empty"),
     restarts,
+    writers,
   };
 }
 

@@ -1,11 +1,16 @@
-/** Starts the services that `skein compose stop` has stopped, as `compose up` would. */
+/** Stops services for a copy, and starts the stopped ones, as `compose up` would. */
 import type { EngineAddress } from "../../base/engine-client.ts";
 import { messageOf } from "../../base/errors.ts";
 import { projectMembers } from "../compose/members.ts";
 import { serviceControl } from "../compose/service-control.ts";
-import { startInOrder } from "../compose/transitions.ts";
+import { startInOrder, stopInOrder } from "../compose/transitions.ts";
 import { writeStderr } from "../output.ts";
 import type { ComposeProject } from "./translate/project.ts";
+
+export async function stopServices(target: EngineAddress, project: ComposeProject, names: readonly string[]) {
+  const members = projectMembers(project).filter(({ name }) => names.includes(name));
+  await stopInOrder(serviceControl(target, {}), members);
+}
 
 /**
  * Runs after the specs were updated, so that the old version does not start first. A failure is only printed, because

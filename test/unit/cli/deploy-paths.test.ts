@@ -147,10 +147,20 @@ test("an edited mount and --node-directory win over the deployed path", () => {
 type Files = Record<string, string>;
 
 /** Returns the steps, such as "copy ./data", and then the problems and the notes. `node` is undefined if it is down. */
-async function decide(mounts: string[], local: Files, node: Files | undefined, flags: Files = {}, isDeployed = false) {
+async function decide(
+  mounts: string[],
+  local: Files,
+  node: Files | undefined,
+  flags: Files = {},
+  isDeployed = false,
+  leftOver: string[] = [],
+) {
   const directory = tree(local);
   const nodeDirectory = tree(node);
-  const swarm = isDeployed ? deployed(mounts.map((mount) => join(nodeDirectory, mount.split(":")[0] ?? ""))) : {};
+  const swarm = isDeployed
+    ? deployed(mounts.map((mount) => join(nodeDirectory, mount.split(":")[0] ?? "")))
+    : { services: [] };
+  for (const path of leftOver) swarm.services.push(...deployed([join(nodeDirectory, path)], "shop_tool").services);
   const stack = translate(mounts, { directory, nodeDirectory, swarm });
   stack.findings.notes.clear();
   const choices = new Map(Object.entries(flags).map(([path, flag]) => [join(directory, path), flag as never]));
@@ -223,6 +233,15 @@ test("nothing that a service can write is offered for --overwrite, whichever mou
     await decide([".:ro", "./data"], { ...local, site: "2" }, node, {}, true),
     /\(different: \.\/site\)\. To replace .*--overwrite/,
   );
+});
+
+test("--overwrite spares the data of a deployed service that the deploy does not include", async () => {
+  const node = { "site/index": "1", "site/uploads/photo": "live" };
+  const overwrite = (path: string, leftOver: string) =>
+    decide(["./site:ro"], { "site/index": "2" }, node, { [path]: "--overwrite" }, true, [leftOver]);
+  assert.match(await overwrite("site", "site/uploads"), /^REFUSED.*data of shop_tool/);
+  assert.match(await overwrite("site/index", "site"), /^REFUSED.*data of shop_tool/);
+  assert.match(await overwrite("site/index", "site/uploads"), /^overwrite/);
 });
 
 test("a flag covers nested paths, except that --overwrite must name each", async () => {

@@ -3,13 +3,14 @@
  * starts empty. This file does no I/O.
  */
 import { posix } from "node:path";
+import { ONE_OFF_LABEL, STACK_LABEL } from "../../../base/policy/identity.ts";
 import { shellWord } from "../../../base/quoting.ts";
 import { type PathSummary, signaturesDiffer } from "../../../base/storage/path-summary.ts";
 import { shown } from "../../../base/text.ts";
 import { isPathWithin } from "./contents.ts";
 import type { PathUse, StackDraft } from "./draft.ts";
 import { surveyedNodeName } from "./inputs.ts";
-import { isRelativeKey, nodesOfService } from "./paths.ts";
+import { deployedMounts, isRelativeKey, nodesOfService } from "./paths.ts";
 
 export type PathFlag = "--copy" | "--use-node" | "--overwrite";
 /** The user's choices, by the client's absolute path. */
@@ -172,18 +173,35 @@ export function choosePathSteps(all: readonly ExaminedPath[], choices: PathChoic
       (hasContent(local) && !decision.isSettled && decision.choice !== "--use-node" && decision.nodes.length === 0);
     for (const text of unknown) (isNeeded ? decision.fail : decision.note)(text);
     if (decision.nodes.length === 0 || (unknown.length > 0 && isNeeded)) continue;
-    if (decision.choice === "--overwrite") overwrite(decision);
+    if (decision.choice === "--overwrite") overwrite(decision, stack);
     else if (decision.nodes.some(({ found }) => hasContent(found) || found.kind === "other")) keepNodeContent(decision);
     else if (unknown.length === 0 || !decision.isSettled) fillVacantPath(decision, stack);
   }
   return steps;
 }
 
-function overwrite({ path, all, choices, nodes, add, fail }: PathCase): void {
+/**
+ * The deployed services that can write at, below or around a path of the node, whatever the file says now. A mount
+ * around it counts only within the project, because another stack's file manager may mount all of /srv.
+ */
+export function deployedWriters(nodePath: string, { swarm, project }: StackDraft): string[] {
+  return swarm.services.flatMap(({ Spec }) => {
+    const isOwn = Spec.Labels[STACK_LABEL] === project.name;
+    const writes = deployedMounts(Spec).some(
+      ({ path, isWritable }) => isWritable && (isPathWithin(nodePath, path) || (isOwn && isPathWithin(path, nodePath))),
+    );
+    return writes && !Spec.Labels[ONE_OFF_LABEL] ? Spec.Name : [];
+  });
+}
+
+function overwrite({ path, all, choices, nodes, add, fail }: PathCase, stack: StackDraft): void {
   if (!hasContent(path.local)) {
     fail("--overwrite needs content on this machine");
     return;
   }
+  const outsiders = deployedWriters(path.nodePath, stack).filter(
+    (name) => !stack.services.some(({ existing }) => existing?.Name === name),
+  );
   for (const { id, found, where } of nodes) {
     if (isIdentical(path.local, found)) continue;
     const data = all.find((inner) => {
@@ -193,6 +211,11 @@ function overwrite({ path, all, choices, nodes, add, fail }: PathCase): void {
     });
     if (found.kind === "other") fail(`${where} is a dangling link or a special file, which is not overwritten`);
     else if (data) fail(`--overwrite would also replace the data in ${data.key}; name only the paths to replace`);
+    else if (outsiders.length > 0)
+      fail(
+        `--overwrite would replace data of ${shown(outsiders)}, which this deploy does not include; ` +
+          "name only the paths to replace, add its --profile, or remove it first",
+      );
     else add(hasContent(found) ? "overwrite" : "copy", id);
   }
 }
