@@ -99,6 +99,24 @@ describe("a project's paths", { concurrency: 2 }, () => {
     await eventually("the writer runs again", async () => (await dump()) === "saved");
   });
 
+  test("are used by their writer after an overwrite, even if a failed job holds its update back", async () => {
+    const app = {
+      ...sleeper,
+      volumes: ["./data:/data"],
+      depends_on: { job: { condition: "service_completed_successfully" } },
+    };
+    const files = (command: string) => ({
+      "compose.yaml": { services: { app, job: { image: "busybox", command } } },
+      "data/log": command,
+    });
+    await using project = await laptop("held", files("true"));
+    await project.deploy("--yes", "--copy=data");
+    project.write(files("false"));
+    assert.equal((await project.tryDeploy("--yes", "--overwrite=data")).code, 1);
+    const log = async () => (await project.tryShell("docker exec held_app.1 cat /data/log")).stdout;
+    await eventually("the writer has the new directory", async () => (await log()) === "false");
+  });
+
   test("stay where Compose had them, also once its containers and the stack are gone", async () => {
     await using first = await laptop("kept", file(["./data:/data", "../shared:/shared"]));
     await first.shell(
