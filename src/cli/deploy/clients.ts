@@ -175,7 +175,8 @@ export class DockerClients implements Disposable {
     process.off("exit", this.#onExit);
     this.#ended.abort();
     this.#resources.dispose();
-    rmSync(this.scratch, { recursive: true, force: true });
+    // rmSync gives up silently if an entry disappears meanwhile, as the socket of an exiting ssh does.
+    while (existsSync(this.scratch)) rmSync(this.scratch, { recursive: true, force: true });
   }
 }
 
