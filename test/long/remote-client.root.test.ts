@@ -136,7 +136,7 @@ test("a Compose project that no node can see is built and deployed", async () =>
   mkdirSync(join(home, "shop"));
   write("Dockerfile", "FROM busybox\nCOPY built /www/\nCMD exec httpd -f -h /www");
   for (const name of ["built", "mounted"]) write(name, `${name}\n`);
-  assert.match((await deploy(".:/www", "-H", address, "deploy", "--yes")).stderr, /and not on the nodes/);
+  assert.match((await deploy(".:/www", "-H", address, "deploy", "--yes")).stderr, /has none; copy it with --copy/);
 
   const file = "./mounted:/www/mounted:ro";
   const unconfirmed = await deploy(file, "-H", address, "deploy");
