@@ -38,7 +38,7 @@ export function planContext(addresses: readonly string[], wanted: string | undef
   const isTaken = (candidate: string) => contexts.some(({ name }) => name === candidate);
   if (wanted !== undefined && isTaken(wanted))
     throw conflict(
-      `the Docker context ${wanted} leads to another engine; choose another --context-name, or run docker context rm ${wanted}`,
+      `the Docker context ${wanted} leads to another engine. To extend its swarm, use --context ${wanted}; otherwise choose another --context-name`,
     );
   let name = wanted ?? DEFAULT_NAME;
   for (let number = 2; isTaken(name); number++) name = `${DEFAULT_NAME}-${number}`;
