@@ -4,18 +4,9 @@
  */
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import {
-  existsSync,
-  mkdirSync,
-  mkdtempSync,
-  readdirSync,
-  readFileSync,
-  rmSync,
-  symlinkSync,
-  writeFileSync,
-} from "node:fs";
+import { existsSync, mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
 import { createServer } from "node:net";
-import { homedir, tmpdir } from "node:os";
+import { homedir } from "node:os";
 import { join, resolve } from "node:path";
 import { text } from "node:stream/consumers";
 import { parseJsonIfValid } from "../../base/collections/object.ts";
@@ -25,7 +16,7 @@ import type { SshAgent } from "../../base/net/ssh.ts";
 import { bundledDir, compareVersions, locateProgram } from "../../base/process/programs.ts";
 import { valueAt } from "../../console/edit.ts";
 import { writeStderr } from "../output.ts";
-import { cleanUpOnSignal } from "../signals.ts";
+import { CommandScratch } from "../scratch.ts";
 
 const requirements = {
   "the docker command": { args: ["--version"], version: "27", packageName: "docker-ce-cli", bundledAs: "docker-cli" },
@@ -53,23 +44,21 @@ export interface ClientRun {
 }
 
 export class DockerClients implements Disposable {
+  readonly #directory = new CommandScratch("skein-deploy-");
   /** A private directory, which may hold secrets. */
-  readonly scratch = mkdtempSync(join(tmpdir(), "skein-deploy-"));
+  readonly scratch = this.#directory.path;
   readonly #config = join(this.scratch, "config");
   readonly #sshRelay = join(this.scratch, "engine");
   readonly #ended = new AbortController();
-  readonly #resources = new DisposableStack();
-  readonly #signals = this.#resources.use(cleanUpOnSignal(this));
-  readonly #onExit = () => this[Symbol.dispose]();
+  readonly #resources = this.#directory.resources;
 
   /**
    * Creates a configuration directory with the user's settings and credentials. Bundled plugins take precedence. Over
    * SSH, the clients and this process share one login to `target` until this object is disposed.
    */
   constructor(target: EngineAddress) {
-    // `using` covers neither an error in this constructor nor an uncaught one.
-    process.on("exit", this.#onExit);
     if (target.kind === "ssh") this.#relayTo(target.agent);
+    this.#resources.defer(() => this.#ended.abort());
     const own = resolve(process.env.DOCKER_CONFIG || join(homedir(), ".docker"));
     const plugins = join(this.#config, "cli-plugins");
     mkdirSync(plugins, { recursive: true });
@@ -155,7 +144,7 @@ export class DockerClients implements Disposable {
 
   /** Leaves a signal to the caller's own handler. */
   outlast(signal: NodeJS.Signals): void {
-    this.#signals.except(signal);
+    this.#directory.outlast(signal);
   }
 
   /** Whether the user has logged in to this registry. */
@@ -172,11 +161,7 @@ export class DockerClients implements Disposable {
   }
 
   [Symbol.dispose](): void {
-    process.off("exit", this.#onExit);
-    this.#ended.abort();
-    this.#resources.dispose();
-    // rmSync gives up silently if an entry disappears meanwhile, as the socket of an exiting ssh does.
-    while (existsSync(this.scratch)) rmSync(this.scratch, { recursive: true, force: true });
+    this.#directory[Symbol.dispose]();
   }
 }
 

@@ -1,7 +1,5 @@
 /** Runs scripts on hosts through the user's `ssh`, with one login for each host. */
 import { once } from "node:events";
-import { mkdtempSync, rmSync } from "node:fs";
-import { tmpdir } from "node:os";
 import { join } from "node:path";
 import type { Duplex } from "node:stream";
 import { text } from "node:stream/consumers";
@@ -10,7 +8,7 @@ import { type EngineAddress, LOCAL_SOCKET } from "../../base/engine-client.ts";
 import { forbidden, invalid, messageOf, unavailable } from "../../base/errors.ts";
 import { SshConnection, sshArguments } from "../../base/net/ssh.ts";
 import { readSecret } from "../secret-input.ts";
-import { cleanUpOnSignal } from "../signals.ts";
+import { CommandScratch } from "../scratch.ts";
 
 const MARKER = "skein-script";
 /**
@@ -109,23 +107,20 @@ export class HostSession implements Disposable {
 }
 
 export class HostSessions implements Disposable {
-  readonly #directory = mkdtempSync(join(tmpdir(), "skein-hosts-"));
+  readonly #directory = new CommandScratch("skein-hosts-");
   readonly #sessions = new Map<string, HostSession>();
-  readonly #signals = cleanUpOnSignal(this);
 
   /** Call this for one host at a time, because `ssh` may ask about a host key or for a password. */
   async open(login: string): Promise<HostSession> {
     const known = this.#sessions.get(login);
     if (known) return known;
-    const session = new HostSession(login, join(this.#directory, String(this.#sessions.size)));
-    this.#sessions.set(login, session);
+    const session = new HostSession(login, join(this.#directory.path, String(this.#sessions.size)));
+    this.#sessions.set(login, this.#directory.resources.use(session));
     await session.logIn();
     return session;
   }
 
   [Symbol.dispose](): void {
-    this.#signals[Symbol.dispose]();
-    for (const session of this.#sessions.values()) session[Symbol.dispose]();
-    rmSync(this.#directory, { recursive: true, force: true });
+    this.#directory[Symbol.dispose]();
   }
 }
