@@ -57,7 +57,8 @@ export async function receiveHostCopy({ root, below, replace }: HostCopy, archiv
   if (real === "/") throw invalid("the root directory cannot receive a copy");
   const shown = posix.join(root, below);
   const outside = posix.dirname(real);
-  mkdirWithParents(trustedPath(outside), 0o755);
+  // On the client, a directory above the mount may be all that protects its files. A container needs no access to it.
+  mkdirWithParents(trustedPath(outside), 0o700);
 
   using held = new DisposableStack();
   const top = held.use(HeldFile.trusted(outside));

@@ -344,6 +344,14 @@ test("a copy that is cut off at any block, or whose source changes, leaves the n
   assert.deepEqual([fs.readdirSync(node), read(node, "data/rows")], [["data"], "live"]);
 });
 
+test("the directories that a copy creates above its mount are closed to the node's other users", async () => {
+  const node = tree();
+  fs.chmodSync(node, 0o755);
+  await send(tree({ key: "secret" }), join(node, "shop/private/tls"));
+  const modes = ["", "shop", "shop/private"].map((path) => fs.statSync(join(node, path)).mode & 0o777);
+  assert.deepEqual(modes, [0o755, 0o700, 0o700]);
+});
+
 test("a link at a mounted path is followed, and one that a container can create is not", async () => {
   const from = tree({ file: "new" });
   const node = tree({ "disk/": "", "host/file": "host" });
