@@ -24,8 +24,6 @@ import { type Placement, placeTasks } from "./place.ts";
 const EARLY_FAILURE_MS = FAILURE_WINDOW_MS / MAX_FAILURES;
 /** Without a health check, even a release that crashes on startup is RUNNING for a moment. */
 const STARTUP_MS = 10_000;
-/** A task's status may still have been on its way to the store when its successor was planned. */
-const STATUS_LAG_MS = 5_000;
 
 const byCreation = (a: Task, b: Task): number => timestampMs(a.meta?.createdAt) - timestampMs(b.meta?.createdAt);
 
@@ -86,10 +84,8 @@ function locationAfter(task: Task, known: DataLocation | undefined, wall: number
  * Whether the tasks `before` had ended when `task` was planned, so that its inherited location reflects them. It may also
  * reflect a task that has since been deleted with its node, and computing it again would bring an older location back.
  */
-function hadAllEnded(before: readonly Task[], task: Task): boolean {
-  const plannedAt = timestampMs(task.meta?.createdAt) - STATUS_LAG_MS;
-  return before.every((other) => isOver(other) && timestampMs(other.meta?.updatedAt) < plannedAt);
-}
+const hadAllEnded = (before: readonly Task[], { dataLocation }: Task): boolean =>
+  before.every((other) => isOver(other) && !dataLocation?.unfinishedTaskIds.includes(other.id));
 
 /** Where a slot with these tasks, oldest first, has its data. */
 export function dataLocationOf(tasks: readonly Task[], wall: number): DataLocation | undefined {
@@ -110,7 +106,8 @@ export function locationForVersion(
   before: readonly Task[],
 ): DataLocation | undefined {
   const isSameVersion = before.at(-1)?.specVersion?.index === (specVersion?.index ?? 0n);
-  return location && !isSameVersion ? { ...location, failures: 0 } : location;
+  const unfinishedTaskIds = before.filter((task) => !isOver(task)).map(({ id }) => id);
+  return location && { ...location, unfinishedTaskIds, failures: isSameVersion ? location.failures : 0 };
 }
 
 /** Updates the location of a pending task: a predecessor may have started since the task was created. */
