@@ -5,7 +5,8 @@ import { setTimeout as delay } from "node:timers/promises";
 import type { HostSpec } from "../../src/lab/spec.ts";
 import { timed } from "./rows.ts";
 
-const agent = new Agent({ keepAlive: true });
+/** Closes idle connections before the daemon does, which would reset a request that is sent at that moment. */
+const agent = new Agent({ keepAlive: true, timeout: 60_000 });
 
 export interface Answered {
   readonly ms: number;
