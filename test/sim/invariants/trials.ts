@@ -191,11 +191,17 @@ export const hasCertainlyPassed = (swarm: Observer, service: Service): boolean =
 export const mayAwaitTrial = (swarm: Observer, service: Service): boolean =>
   isCautious(swarm, service) && !hasCertainlyPassed(swarm, service);
 
-/** Whether the task had certainly been running, and not in a crash loop, at that time. */
+/** Whether the task had certainly been running, and in no crash loop that is faster than a trial, at that time. */
 export function workedAt(swarm: Observer, task: Task, at: number): boolean {
   const { running, ended, givenUp } = swarm.timesOf(task);
   if (running >= at || ended <= at || givenUp < at || task.status?.ending || swarm.predatesRestore(task)) return false;
   const exits = swarm.neighboursOf(task).before.filter(hasExited);
+  const service = swarm.view.get("service", task.serviceId);
+  const outlastsTrial = (other: Task) =>
+    service !== undefined &&
+    swarm.isPrompt(swarm.timesOf(other).created) &&
+    runningMs(swarm, other) > Math.max(MIN_RECOVERY_MS, trialMs(swarm, service)) + UNNOTICED_MS;
+  if (exits.slice(-2).every(outlastsTrial)) return true;
   const longest = Math.max(...exits.map((other) => swarm.timesOf(other).ended - swarm.timesOf(other).created));
   const since = Math.max(running, Math.min(at, swarm.cluster.slowUntil));
   return exits.length < 2 || at - since > Math.max(MIN_RECOVERY_MS, 2 * longest) + MARGIN_MS;

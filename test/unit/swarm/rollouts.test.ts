@@ -5,6 +5,7 @@ import { create } from "@bufbuild/protobuf";
 import { ServiceProofsSchema, type Service } from "#proto/docker/swarmkit/objects_pb.js";
 import {
   Mount_Type,
+  PortConfig_PublishMode,
   RestartPolicy_RestartCondition,
   TaskState,
   UpdateConfig_FailureAction,
@@ -166,6 +167,31 @@ test("the failure of a slot that was already broken counts once the working slot
   await deploy("v2");
   assert.deepEqual(running(), ["v2", "v2"]);
   assert.match(message(), /^update paused/);
+});
+
+test("a slot whose crashes are further apart than the trial goes first, and is the batch", async (t) => {
+  const { deploy, crash, running, stored } = await serviceOf(t, 2, container({}, restart({})));
+  for (const ms of [10_000, 18_000, 10_000]) await crash(2n, ms);
+  await deploy("broken");
+  assert.deepEqual([running(), stored().rollout?.batch], [["app"], ["2"]]);
+});
+
+test("a kept version has its own target port, and stays when that version is deployed again", async (t) => {
+  const ports = [{ publishedPort: 8080, targetPort: 80, publishMode: PortConfig_PublishMode.HOST }];
+  const { world, web, crash, inSlot } = await serviceOf(t, 2, { ...container({}, restart({})), endpoint: { ports } });
+  async function release(image: string, targetPort: number) {
+    await world.update(web, (spec) => {
+      containerOf(spec).image = image;
+      Object.assign(spec.endpoint?.ports[0] ?? {}, { targetPort });
+    });
+    await world.run(20_000);
+  }
+  await release("broken", 81);
+  for (const _ of [1, 2]) await crash(2n, 70_000);
+  const kept = inSlot(2n);
+  assert.deepEqual([image(kept), kept.endpoint?.ports[0]?.targetPort], ["app", 80]);
+  await release("app", 80);
+  assert.equal(inSlot(2n).id, kept.id);
 });
 
 test("the earlier file again needs a new task to pass its trial", async (t) => {

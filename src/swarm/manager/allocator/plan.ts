@@ -273,8 +273,21 @@ export function planTask(task: Task, store: Reader, state: AllocatorState, now: 
     message: "pending task scheduling",
     err: "",
   };
-  const endpoint: Endpoint | undefined = service?.endpoint;
+  const endpoint = task.keptVersion ? withTargetPortsOf(task, service?.endpoint) : service?.endpoint;
   return { ...task, status, networks, endpoint };
+}
+
+/** Leads each published port to the port on which the version of `task` listens. */
+export function withTargetPortsOf(task: Task, endpoint: Endpoint | undefined): Endpoint | undefined {
+  if (!endpoint?.spec) return endpoint;
+  const retarget = (port: PortConfig): PortConfig => {
+    const own = task.endpoint?.spec?.ports.find(
+      ({ protocol, publishedPort }) => protocol === port.protocol && publishedPort === port.publishedPort,
+    );
+    return own?.publishedPort ? { ...port, targetPort: own.targetPort } : port;
+  };
+  const spec = { ...endpoint.spec, ports: endpoint.spec.ports.map(retarget) };
+  return { ...endpoint, spec, ports: endpoint.ports.map(retarget) };
 }
 
 /**

@@ -12,10 +12,10 @@ import { mayStillRun } from "../moves/failover.ts";
 import { isOutdated, isUp, updateOf } from "../slots/causes.ts";
 import { getsNewTask } from "../slots/eligibility.ts";
 import { isOccupied, type OccupiedSlot, type Slot, taskOf } from "../slots/slot.ts";
-import { isInCrashLoop } from "../tasks/crashes.ts";
+import { keepsCrashingWithin } from "../tasks/crashes.ts";
 import { isOfVersion } from "../tasks/task.ts";
 import { dataWait } from "../updates/excluded-data.ts";
-import { isOnTrial } from "./record.ts";
+import { isOnTrial, trialMs } from "./record.ts";
 
 /** How long a stateless start-first predecessor keeps running beside a successor that is on trial. */
 const OVERLAP_MS = 5_000;
@@ -30,9 +30,13 @@ export function isInBatch(slot: Slot, world: OrchestratorInputs): boolean {
   return !task || !dataWait(task, world);
 }
 
+/** Where the old tasks outlast a trial, a new one that does not is the release's fault. */
+const failsEveryTrial = (task: Task, world: OrchestratorInputs): boolean =>
+  keepsCrashingWithin(task, trialMs(world.service), world);
+
 /** Whether the slot's current task is running, or is restarting an earlier version, and does not keep crashing. */
 export function isWorking(slot: Slot, world: OrchestratorInputs): boolean {
-  if (!isOccupied(slot) || isInCrashLoop(slot.current, world)) return false;
+  if (!isOccupied(slot) || failsEveryTrial(slot.current, world)) return false;
   const { current } = slot;
   return stateOf(current) === TaskState.RUNNING || (current.keptVersion && !isRefused(current) && !isOver(current));
 }
@@ -40,7 +44,7 @@ export function isWorking(slot: Slot, world: OrchestratorInputs): boolean {
 /** Whether the slot works and has yet to be updated. One whose task has just ended for the first time counts too. */
 export function isWorkingAndOutdated(slot: Slot, world: OrchestratorInputs): boolean {
   if (slot.phase !== "interrupted") return slot.update === "due" && isWorking(slot, world);
-  return updateOf(slot.last, world) === "due" && !isInCrashLoop(slot.last, world);
+  return updateOf(slot.last, world) === "due" && !failsEveryTrial(slot.last, world);
 }
 
 /** The working slots that may be updated only once they get a place in the batch, or the trial is passed. */

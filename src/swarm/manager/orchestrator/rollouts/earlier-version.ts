@@ -10,6 +10,7 @@ import { PlacementSchema, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { memoize } from "../../../../base/collections/memo.ts";
 import { containerOf } from "../../../specs/image-pin.ts";
 import { prerequisitesOf } from "../../../specs/start-order.ts";
+import { withTargetPortsOf } from "../../allocator/plan.ts";
 import { dependenciesOf } from "../../dispatcher/assignments.ts";
 import { runTimeMs, wasRunning } from "../../scheduler/data-location.ts";
 import { stays } from "../../scheduler/pins.ts";
@@ -38,7 +39,7 @@ const constraintsIn = (spec: TaskSpec | undefined): string[] => spec?.placement?
 
 /**
  * Returns the new `task` with the slot's earlier version if that must be kept, and otherwise unchanged. The labels,
- * ports and networks are always the service's current ones.
+ * published ports and networks are always the service's current ones.
  */
 export function withEarlierVersion(
   task: Task,
@@ -56,6 +57,7 @@ export function withEarlierVersion(
   const kept: Task = {
     ...task,
     spec: { ...spec, networks: task.spec?.networks ?? [], placement: placement && { ...placement, constraints } },
+    endpoint: withTargetPortsOf(model, task.endpoint),
     specVersion: model.specVersion,
     keptVersion: true,
   };

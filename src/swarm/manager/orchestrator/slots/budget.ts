@@ -177,6 +177,7 @@ function updateQueue(slots: readonly Slot[], run: UpdateRun, world: Orchestrator
   const downForMove: Slot[] = [];
   const broken: Slot[] = [];
   const onTrial: Slot[] = [];
+  const unstable: Slot[] = [];
   const drained: Slot[] = [];
   const others: Slot[] = [];
   const restarting: Slot[] = [];
@@ -191,6 +192,7 @@ function updateQueue(slots: readonly Slot[], run: UpdateRun, world: Orchestrator
     else if (isInBatch(slot, world)) onTrial.push(slot);
     // The checks that precede a stop (`fetch-first.ts`) protect only a running task.
     else if (stateOf(task) !== TaskState.RUNNING) restarting.push(slot);
+    else if (isInCrashLoop(task, world)) unstable.push(slot);
     else if (isDrained(world.node(task.nodeId))) drained.push(slot);
     else others.push(slot);
   }
@@ -198,6 +200,7 @@ function updateQueue(slots: readonly Slot[], run: UpdateRun, world: Orchestrator
     ...downForMove,
     ...oldestMemberLast(broken),
     ...oldestMemberLast(onTrial),
+    ...oldestMemberLast(unstable),
     ...drained,
     ...oldestMemberLast(others),
     ...restarting,

@@ -37,3 +37,7 @@ export function crashStreak(task: Task, world: TimeInputs): CrashStreak | undefi
 
 export const isInCrashLoop = (task: Task, world: TimeInputs): boolean =>
   (crashStreak(task, world)?.count ?? 0) >= REPEATED_CRASHES;
+
+/** Whether the slot is in a crash loop whose last task did not run for `ms`. */
+export const keepsCrashingWithin = (task: Task, ms: number, world: TimeInputs): boolean =>
+  isInCrashLoop(task, world) && (crashStreak(task, world)?.ranMs ?? 0) < Math.max(ms, MIN_RECOVERY_MS);
