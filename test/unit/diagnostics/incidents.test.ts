@@ -4,7 +4,7 @@ import { type TestContext, test } from "node:test";
 import { create } from "@bufbuild/protobuf";
 import { VolumeMove_Phase, VolumeMoveSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
-import { NodeStatus_State, UpdateConfig_FailureAction } from "#proto/docker/swarmkit/types_pb.js";
+import { NodeStatus_State, Mount_Type, UpdateConfig_FailureAction } from "#proto/docker/swarmkit/types_pb.js";
 import { withMissingNodes } from "../../../src/api/swarm/missing-logs.ts";
 import { AsyncQueue } from "../../../src/base/async.ts";
 import { createLogger } from "../../../src/base/log.ts";
@@ -209,4 +209,19 @@ test("a service whose task waits for its lost node is not said to be starting", 
   await world.run(1_000);
   const found = swarmFindings(world.control, world.states()).find(({ name }) => name === "db");
   assert.deepEqual([found?.level, found?.what, found?.causedBy], ["bad", "does not run", "node/n2"]);
+});
+
+test("an automatic rollback logs that it skips a release that ran on a volume", async (t) => {
+  const world = await swarm(t);
+  const mounts = [{ type: Mount_Type.VOLUME, source: "data", target: "/data" }];
+  const db = await world.deploy("db", 1, { ...container({ mounts }), update: {} });
+  for (const failureAction of [UpdateConfig_FailureAction.PAUSE, UpdateConfig_FailureAction.ROLLBACK]) {
+    await world.run(10_000);
+    await world.update(db, (spec) => {
+      Object.assign(containerOf(spec), { image: "broken", env: [`RELEASE=${failureAction}`] });
+      Object.assign(spec.update ?? {}, { failureAction });
+    });
+  }
+  await world.run(10_000);
+  assert.match(world.logged.join("\n"), /"rollback skips a release" service=db .*volume data/);
 });

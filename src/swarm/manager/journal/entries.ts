@@ -19,6 +19,7 @@ import { nameOf, nodeNameOf } from "../../status/names.ts";
 import type { Reader } from "../../store/memory.ts";
 import type { StoreChange } from "../../store/store.ts";
 import { recordOf } from "../jobs/record.ts";
+import { skippedVersionWarnings } from "../orchestrator/rollouts/rollback-target.ts";
 import { specVersionKey } from "../orchestrator/rollouts/version.ts";
 import { isRolledBack } from "../orchestrator/updates/update-status.ts";
 import { exitReason, hasBegunMove, isJob, isLost, isRefused, stateOf } from "../tasks.ts";
@@ -90,7 +91,10 @@ function* serviceEntries(service: Service, old: Service | undefined): Generator<
   const failed = { ...fields, failedImage: failure?.image, reason: failure?.error || message };
   if (state === UpdateStatus_UpdateState.COMPLETED) yield info("update completed", fields);
   if (state === UpdateStatus_UpdateState.PAUSED) yield warning("update paused", failed);
-  if (state === UpdateStatus_UpdateState.ROLLBACK_STARTED) yield warning("rollback started", failed);
+  if (state === UpdateStatus_UpdateState.ROLLBACK_STARTED) {
+    yield warning("rollback started", failed);
+    for (const reason of skippedVersionWarnings(old)) yield warning("rollback skips a release", { ...fields, reason });
+  }
   if (state === UpdateStatus_UpdateState.ROLLBACK_PAUSED)
     yield warning("rollback paused", { ...fields, reason: message });
   if (state === UpdateStatus_UpdateState.ROLLBACK_COMPLETED) yield info("rollback completed", fields);
