@@ -1684,4 +1684,27 @@ export const regressions: Record<string, Scenario> = {
       { fault: "partition", host: "w1", seconds: 4 },
     ],
   },
+  "a release that exits with 0 before it is healthy has not begun": {
+    seed: 5200040,
+    stack: {
+      a: { replicas: 3, program: "server", healthCheck: true, mount: "nfs", failureRatio: 0.5 },
+      b: {
+        program: "cannot start",
+        healthCheck: true,
+        mount: "volume per slot",
+        onFailure: "continue",
+        reserve: "gpu",
+        after: true,
+        label: "skein.balance=local",
+      },
+    },
+    steps: [
+      { fault: "partition", host: "a", seconds: 20, wait: 1 },
+      { fault: "partition", host: "a", seconds: 4, wait: 0.05 },
+      { do: "edit and deploy", service: "a", change: { program: "slow one-shot" }, wait: 15 },
+      { fault: "leader change", wait: 0 },
+      { fault: "partition", host: "a", seconds: 4 },
+      { do: "edit and deploy", service: "a", change: { program: "slow one-shot" }, wait: 40 },
+    ],
+  },
 };

@@ -34,6 +34,8 @@ export const pinnedSlotsKeepTheirHostNames: Invariant = (swarm, fail) => {
   swarm.onTask((task, old) => {
     const container = swarm.containers.get(task.id);
     if (!container || swarm.timesOf(task).running !== swarm.now || old?.status?.state === task.status?.state) return;
+    // As under Compose, a container on the host's network has its node's name.
+    if (swarm.intentOf(task).definition.network === "host") return;
     const name = hostnameOf(container);
     const earlier = expected.get(task.id);
     if (earlier && earlier !== name) fail(`${taskName(task)} has the host name ${name} instead of ${earlier}`);

@@ -73,6 +73,8 @@ const unreachedSlotsContinue: Invariant = (swarm, fail) => {
   onReplacement(swarm, (task, replaced, service) => {
     if (!isOutdated(replaced, service) || swarm.isFailedFetch(task) || !isCautious(swarm, service)) return;
     if (!passed.has(`${service.id} ${replaced.specVersion?.index}`) || !isProtected(swarm, service)) return;
+    // A task that is never restarted ends with its node, as on Docker. Only the update fills its slot again.
+    if (swarm.intentOf(replaced).definition.restart === "none" && !swarm.isAvailable(replaced.nodeId)) return;
     const { before, after } = swarm.neighboursOf(replaced);
     const since = swarm.timesOf(before.findLast((other) => !isSameVersion(other, replaced)) ?? replaced).created;
     const isReached =

@@ -2,7 +2,6 @@
 import type { Rollout, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { timestampMs } from "../../defaults.ts";
-import { wasRunning } from "../../scheduler/data-location.ts";
 import { isDesiredRunning, stateOf } from "../../tasks.ts";
 import { hasWorkedFor, type OrchestratorInputs, stateSince } from "../inputs.ts";
 import { isOutdated, isUp } from "../slots/causes.ts";
@@ -39,7 +38,7 @@ export function observeTrial(slots: readonly Slot[], world: OrchestratorInputs):
     ),
   );
   const running = tasks.filter((task) => isDesiredRunning(task) && isUp(task, world) && !task.status?.ending);
-  const begun = rollout.begun || tasks.some(wasRunning);
+  const begun = rollout.begun || tasks.some((task) => stateOf(task) === TaskState.RUNNING);
   const hasSucceeded = isEverywhere && tasks.some((task) => stateOf(task) === TaskState.COMPLETE);
   if (hasSucceeded || hasAnyPassed(running, world)) {
     return { rollout: passed({ ...rollout, begun }), awaitsRunningTask: false };
