@@ -127,7 +127,12 @@ async function measureCell(lab: TestLab, { fault, setting, replicas }: MatrixCel
         for (const file of files) writeFileSync(join(world, file), "");
       },
       clear: (file) => rmSync(join(world, file)),
-      decided: () => eventually(`${name} is decided`, async () => /paused|completed/.test(await updateState())),
+      decided: () =>
+        eventually(`${name} is decided`, async () => /paused|completed/.test(await updateState())).catch(
+          async (cause) => {
+            throw new Error(await docker("service", "ps", "--no-trunc", name), { cause });
+          },
+        ),
       pause: delay,
     });
   }
