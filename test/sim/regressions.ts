@@ -1707,4 +1707,18 @@ export const regressions: Record<string, Scenario> = {
       { do: "edit and deploy", service: "a", change: { program: "slow one-shot" }, wait: 40 },
     ],
   },
+  "a rollback to the same version does not undo its passed trial": {
+    seed: 5200248,
+    stack: {
+      a: { replicas: 4, mount: "tmpfs", reserve: "cpu", constraint: "node.hostname==w1", onFailure: "continue" },
+    },
+    historyLimit: 1,
+    steps: [
+      { do: "edit and deploy", service: "a", change: { reserve: "gpu", port: "host" }, wait: 4 },
+      { do: "edit and deploy", service: "a", change: { reserve: "memory", platform: "amd64" }, wait: 15 },
+      { do: "deploy" },
+      { do: "rollback", service: "a", wait: 1 },
+      { do: "edit and deploy", service: "a", change: { readsHostPath: true }, wait: 40 },
+    ],
+  },
 };

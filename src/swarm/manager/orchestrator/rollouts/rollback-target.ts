@@ -59,6 +59,9 @@ function isHeldBack(service: Service, view: Reader): boolean {
 export function rolledBack(service: Service, message: string, wall: number, view: Reader): Service {
   const left = service.specVersion?.index ?? 0n;
   const state = UpdateStatus_UpdateState.ROLLBACK_STARTED;
+  const specVersion = service.previousSpecVersion?.index ?? 0n;
+  const last = rolloutOf(service, view);
+  const staysPassed = last.passed && service.previousSpec && continuesRollout(service.spec, service.previousSpec);
   return {
     ...service,
     spec: service.previousSpec,
@@ -68,7 +71,7 @@ export function rolledBack(service: Service, message: string, wall: number, view
     skipped: undefined,
     undoneVersion: left > service.undoneVersion ? left : service.undoneVersion,
     proofs: undefined,
-    rollout: nextRollout(service.previousSpecVersion?.index ?? 0n, rolloutOf(service, view), left + 1n),
+    rollout: staysPassed ? { ...last, specVersion } : nextRollout(specVersion, last, left + 1n),
     updateStatus: create(UpdateStatusSchema, { state, message, startedAt: timestampFromMs(wall) }),
   };
 }
