@@ -2,6 +2,8 @@
 import type { Operator, Scenario, StackService } from "../support/operator.ts";
 
 const dependent = { replicas: 2, volumes: ["$SHARED:/world:ro"], environment: { NODE: "{{.Node.Hostname}}" } };
+/** A busy node reports an exit late, and the update would complete before that. */
+const monitor = "10s";
 const quickCheck = { test: "test -e /tmp/healthy", interval: "1s", retries: 5, start_period: "1ms" };
 const updateIs = (state: string) => `docker service inspect -f '{{.UpdateStatus.State}}' $WEB | grep ${state}`;
 const failed = (count: number) => `[ $(docker service ps $WEB | grep -c Failed) -ge ${count} ]`;
@@ -10,7 +12,7 @@ const bothReplaced = { running: { web: "v2 v2" }, stopped: { web: 2 }, outages: 
 /** The release v2 pauses because of one file. Another stops v1, and then v2 starts to work. */
 const onlyTheNewWorks = (name: string, newFault: string, oldFault: string, more: StackService = {}): Scenario => ({
   name,
-  given: (o) => o.stack({ web: { ...dependent, ...more } }),
+  given: (o) => o.stack({ web: { ...dependent, update: { monitor }, ...more } }),
   async when(o: Operator) {
     await o.start(`touch $SHARED/${newFault}-v2; TAG=v2 deploy`);
     await o.until(updateIs("paused"));
@@ -29,7 +31,7 @@ export const changingWorlds: readonly Scenario[] = [
   onlyTheNewWorks("workers that exit when their queue is empty are updated", "idle", "idle"),
   {
     name: "a forced update during a database's outage rolls back to the completed release",
-    given: (o) => o.stack({ web: { ...dependent, update: { failure_action: "rollback" } } }),
+    given: (o) => o.stack({ web: { ...dependent, update: { monitor, failure_action: "rollback" } } }),
     async when(o) {
       await o.run("TAG=v2 deploy");
       await o.start("touch $SHARED/refuses-v1 $SHARED/down");
