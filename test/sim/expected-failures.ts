@@ -8,4 +8,30 @@ interface ExpectedFailure {
   readonly scenario: Scenario;
 }
 
-export const expectedFailures: readonly ExpectedFailure[] = [];
+export const expectedFailures: readonly ExpectedFailure[] = [
+  {
+    name: "a deploy's retry of the batch replaces a task that ends only later",
+    invariant: "everyStopHasACause",
+    message: /restart condition none, after a deploy during its trial/,
+    scenario: {
+      seed: 5300290,
+      stack: {
+        a: { replicas: 2, onFailure: "rollback", rollback: { monitor: 1 } },
+        b: { replicas: 4, healthCheck: true, startFirst: true, monitor: 20, restart: "none" },
+      },
+      secondWorker: true,
+      fastClock: "m2",
+      historyLimit: 1,
+      steps: [
+        { do: "rebuild and update --image", service: "b" },
+        {
+          do: "edit and deploy",
+          service: "a",
+          change: { program: "server", healthCheck: true, startFirst: false },
+          wait: 1,
+        },
+        { do: "drain", host: "m1" },
+      ],
+    },
+  },
+];

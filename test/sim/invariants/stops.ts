@@ -89,8 +89,10 @@ export const everyStopHasACause: Invariant = (swarm, fail) => {
     // The slot's last attempt was a release that has been withdrawn, so the slot is still due for the current spec.
     const lastAttempt = swarm.neighboursOf(replaced).after.at(-2);
     const isDue = lastAttempt !== undefined && !isWanted(replaced) && differsFromSpec(lastAttempt, service);
+    const when =
+      !isSameVersion(replaced, service) && mayAwaitTrial(swarm, service) ? ", after a deploy during its trial" : "";
     if (neverRestarts(replaced) && !isReleased && !isDue)
-      fail(`${taskName(replaced)} is replaced under the restart condition none`);
+      fail(`${taskName(replaced)} is replaced under the restart condition none${when}`);
     if (!mustStopAtOnce(swarm, replaced) && !isOnDrainedNode(swarm, replaced) && !isRebalanced(replaced))
       fail(`${taskName(replaced)} gets a successor without a cause`);
   });

@@ -37,7 +37,7 @@ import {
   rolloutOf,
   wasJustWanted,
 } from "./specs.ts";
-import { isCautious, mayAwaitTrial, workedAt } from "./trials.ts";
+import { isCertainlyOnTrial, isCautious, mayAwaitTrial, workedAt } from "./trials.ts";
 
 const { COMPLETED, ROLLBACK_COMPLETED, ROLLBACK_STARTED } = UpdateStatus_UpdateState;
 
@@ -237,8 +237,11 @@ function isUnready(swarm: Observer, other: Service): boolean {
   const isStarting = (slot: Task[]) =>
     !slot.some((task) => mayRun(task) || swarm.wasJustRefused(task)) &&
     slot.some((task) => isLive(task) && (swarm.containers.get(task.id)?.startedAt ?? Infinity) < swarm.decidedSince);
+  // A paused update is no obstacle once it has passed its trial and runs everywhere.
+  const isLeftBehind = (task: Task) => isUp(task) && isOutdated(task, other) && swarm.isAvailable(task.nodeId);
+  const isStuck = isCertainlyOnTrial(swarm, other) || swarm.view.tasksOfService(other.id).some(isLeftBehind);
   return (
-    recent.every((one) => one && (isRollingOut(one) || isPaused(one))) ||
+    recent.every((one) => one && (isRollingOut(one) || (isPaused(one) && isStuck))) ||
     !tasks.some(mayRun) ||
     swarm.slotsOf(other).some(isStarting)
   );
