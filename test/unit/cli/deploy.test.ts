@@ -384,6 +384,14 @@ test("a single replica's anonymous volume decides the node of the services that 
   assert.deepEqual(services.other.deploy.placement.constraints, [`node.id==${THERE}`]);
 });
 
+test("the plan warns if a job writes to the volume of a running service that waits for it", () => {
+  const app = { volumes: [volume("data")], depends_on: { job: { condition: "service_completed_successfully" } } };
+  const notes = (mount: object) =>
+    translate({ app, job: { volumes: [mount] } }, running({ "skein.compose.node": HERE })).notes;
+  assert.match(notes(volume("data")), /while job writes to data.*skein compose stop app/);
+  for (const mount of [volume("data", true), volume("logs")]) assert.doesNotMatch(notes(mount), /compose stop/);
+});
+
 test("separate copies of a volume are named, with a remedy that is not a move", () => {
   const app = { volumes: [volume("data")] };
   const volumeNodes = new Map([["shop_data", [HERE, THERE]]]);

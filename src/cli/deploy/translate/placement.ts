@@ -36,6 +36,7 @@ export function translatePlacement(stack: StackDraft): void {
   for (const group of volumeGroups(stack)) placeGroup(group, stack);
   for (const service of stack.services) {
     warnOfAnyHost(service, stack);
+    warnOfJobBesideWriter(service, stack);
     constrainPlatform(service, stack);
   }
 }
@@ -54,6 +55,22 @@ function warnOfAnyHost(service: ServiceDraft, { swarm, findings }: StackDraft): 
     "warning: it uses its host's addresses, and may run on any node; to choose one, add a constraint such as " +
       `node.hostname==${surveyedNodeName(swarm, homeNodeId)} under deploy.placement`,
   );
+}
+
+/** Compose stops a changed service before it runs the job that the service waits for. A swarm keeps it serving. */
+function warnOfJobBesideWriter(service: ServiceDraft, { services, findings }: StackDraft): void {
+  const written = ({ storage }: ServiceDraft) =>
+    storage.flatMap((mount) => (mount.isWritable && mount.source && !isSocketMount(mount) ? mount.source : []));
+  for (const job of services) {
+    if (service.source.depends_on[job.name]?.condition !== "service_completed_successfully") continue;
+    const shared = written(job).find((source) => written(service).includes(source));
+    if (!shared || !service.existing) continue;
+    findings.note(
+      service.place,
+      `warning: unlike under Compose, its old task keeps running while ${job.name} writes to ${shared}; ` +
+        `if two writers are unsafe, first run skein compose stop ${service.name}`,
+    );
+  }
 }
 
 const canPin = (service: ServiceDraft): boolean =>
@@ -180,7 +197,7 @@ function placeGroup(group: readonly ServiceDraft[], stack: StackDraft): void {
     findings.fail(
       first.place,
       `the users of ${volumes.join(", ")} must share a node, but there is data on ${nodes}; ` +
-        "bring it together with skein service move, or choose nodes under deploy.placement",
+        "bring it together with skein service move",
     );
   }
 }
