@@ -107,6 +107,15 @@ test("a damaged upload is not installed", async () => {
   await refused(`${ADD} --yes`, /uploaded 100 %.*the uploaded file has another checksum/s);
   await first.run("rm /usr/local/sbin/cat");
   await assertBlank();
+  await first.run("mkdir /var/tmp/skein-package.left");
+  await refused(`head -c 9999 /srv/old/* >skein_0.5.0_amd64.deb && ${ADD} --yes --package .`, /the package is damaged/);
+  assert.doesNotMatch(await first.run("ls /var/tmp"), /skein-package/);
+});
+
+test("it does not begin while another run installs", async () => {
+  await second.run("systemd-run --unit other flock /run/skein-package.lock sleep 9999");
+  await refused(`${ADD} --yes`, /another run is still installing on root@two/);
+  await second.run("systemctl stop other");
 });
 
 test("a second run completes an interrupted one, and a third changes nothing", async () => {

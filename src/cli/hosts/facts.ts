@@ -6,6 +6,8 @@ import { type HostEngine, readHostEngine } from "./swarm.ts";
 
 /** It is in the release's directory, so an installation by hand removes it. */
 export const INSTALLED_CHECKSUM = "/usr/lib/skein/current/package.sha256";
+/** An installation holds it, also after its client has gone. */
+export const INSTALL_LOCK = "/run/skein-package.lock";
 
 /** Prints lines of the form `KEY VALUE`. */
 const SURVEY = `set +e; exec 2>/dev/null
@@ -23,6 +25,7 @@ if dpkg-query -S /usr/lib/skein/files >/dev/null; then
 elif rpm -qf /usr/lib/skein/files >/dev/null; then echo "installed rpm"
 elif [ -e /usr/lib/skein/install ]; then echo "installed tar"
 fi
+[ ! -e ${INSTALL_LOCK} ] || flock --shared --nonblock ${INSTALL_LOCK} true || echo installing
 echo "checksum $(cat ${INSTALLED_CHECKSUM})"
 systemctl --quiet is-active skeind.service && echo running
 { has dockerd || [ -e /snap/docker/current ]; } && echo docker
@@ -63,6 +66,7 @@ export function parseSurvey(output: string) {
     formats: has("installed") ? [first("installed")] : [...all("format").flat(), "tar"],
     hasPackage: has("installed"),
     isUnfinished: has("unfinished"),
+    isInstalling: has("installing"),
     checksum: first("checksum"),
     isRunning: has("running"),
     hasDocker: has("docker"),
@@ -101,6 +105,8 @@ export async function measureClock(read: () => Promise<number>): Promise<ClockOf
 async function surveyHost(session: HostSession): Promise<SurveyedHost> {
   await session.becomeRoot();
   const facts = parseSurvey(await session.run("check the system", SURVEY));
+  if (facts.isInstalling)
+    throw invalid(`another run is still installing on ${session.login}; repeat this when it has ended`);
   const clock = await measureClock(async () => 1000 * Number(await session.run("read the clock", "date +%s.%N")));
   return { ...facts, session, clock, engine: facts.isRunning ? await readHostEngine(session.engine) : undefined };
 }

@@ -4,7 +4,7 @@ import { basename } from "node:path";
 import { singleQuoted } from "../../base/quoting.ts";
 import { formatSize } from "../../base/size.ts";
 import { print } from "../follow.ts";
-import { INSTALLED_CHECKSUM, type SurveyedHost } from "./facts.ts";
+import { INSTALL_LOCK, INSTALLED_CHECKSUM, type SurveyedHost } from "./facts.ts";
 import type { HostPackage } from "./packages.ts";
 
 /** The driver is named too, because another one from Docker's daemon.json would reject these options. */
@@ -14,6 +14,7 @@ const PROGRESS_STEPS = 4;
 const installCommands: Record<string, string> = {
   // A new server may still be installing its updates, and its package lists may be stale.
   deb: `export DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1
+    dpkg-deb --fsys-tarfile "$file" >/dev/null || { echo "the package is damaged; copy or build it again"; exit 1; }
     set -- install -qq --reinstall --no-remove --no-install-recommends -o DPkg::Lock::Timeout=600 -o Dpkg::Use-Pty=0
     apt-get "$@" --download-only "$file" || apt-get -qq update
     apt-get "$@" -o Dpkg::Options::=--force-confold "$file"`,
@@ -47,6 +48,10 @@ cd "$directory"
 file=./${basename(path)}
 cat >"$file"
 echo "${checksum}  $file" | sha256sum --check --status || { echo "the uploaded file has another checksum" >&2; exit 1; }
+exec 9>${INSTALL_LOCK}
+flock --wait 5 9 || { echo "another run is installing" >&2; exit 1; }
+# A power failure leaves its upload behind.
+find /var/tmp/ -maxdepth 1 -name 'skein-package.*' -user root ! -path "$directory" -exec rm -rf {} +
 ${host.hasSettings || host.isRunning ? "" : WRITE_SETTINGS}
 daemon() { systemctl show --property=MainPID --value skeind.service; }
 before=$(daemon)
