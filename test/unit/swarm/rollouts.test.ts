@@ -194,6 +194,27 @@ test("a kept version has its own target port, and stays when that version is dep
   assert.equal(inSlot(2n).id, kept.id);
 });
 
+test("no version is kept on nodes or ports that its own spec did not allow", async (t) => {
+  const ports = [{ publishedPort: 8080, targetPort: 80, publishMode: PortConfig_PublishMode.HOST }];
+  const placement = { constraints: ["node.labels.public!=true"] };
+  const changes: [string, (spec: NonNullable<Service["spec"]>) => unknown][] = [
+    ["app", (spec) => spec.task?.placement?.constraints.push("node.labels.slow!=true")],
+    ["broken", (spec) => spec.task?.placement?.constraints.pop()],
+    ["broken", (spec) => Object.assign(spec.endpoint?.ports[0] ?? {}, { publishedPort: 8081 })],
+  ];
+  for (const [expected, change] of changes) {
+    const given = structuredClone({ ...container({}, { ...restart({}), placement }), endpoint: { ports } });
+    const { world, web, crash, inSlot } = await serviceOf(t, 2, given);
+    await world.update(web, (spec) => {
+      containerOf(spec).image = "broken";
+      change(spec);
+    });
+    await world.run(20_000);
+    await crash(2n, 10_000);
+    assert.equal(image(inSlot(2n)), expected, String(change));
+  }
+});
+
 test("the earlier file again needs a new task to pass its trial", async (t) => {
   const { world, deploy, stored } = await serviceOf(t, 3);
   await deploy("broken");

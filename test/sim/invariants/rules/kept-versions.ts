@@ -42,12 +42,21 @@ function mayKeepForOtherReason(swarm: Observer, task: Task, service: Service): b
 const hasItsNetworks = (task: Task, { spec }: Service): boolean =>
   (task.spec?.networks ?? []).every(({ target }) => spec?.task?.networks.some((network) => network.target === target));
 
+/** No deploy has allowed the task's version on other nodes, networks or ports. */
+const staysWithinItsSpec = (task: Task, { spec }: Service): boolean =>
+  (task.spec?.placement?.constraints ?? []).every((text) => spec?.task?.placement?.constraints.includes(text)) &&
+  (spec?.task?.networks ?? []).every(({ target }) => task.spec?.networks.some((own) => own.target === target)) &&
+  (spec?.endpoint?.ports ?? []).every(({ publishedPort }) =>
+    task.endpoint?.spec?.ports.some((own) => own.publishedPort === publishedPort),
+  );
+
 function canRunAgain(swarm: Observer, task: Task, service: Service): boolean {
   const { image = "", imagePin, registryImage, secrets = [] } = containerSpecOf(task.spec) ?? {};
   return (
     Boolean(image.includes("@") || imagePin || registryImage?.digest) &&
     secrets.every(({ secretId }) => swarm.view.get("secret", secretId)) &&
-    hasItsNetworks(task, service)
+    hasItsNetworks(task, service) &&
+    staysWithinItsSpec(task, service)
   );
 }
 
@@ -125,6 +134,7 @@ const keptVersionsAreJustified: Invariant = (swarm, fail) =>
     if (passedAt(swarm, service) < swarm.decidedSince) return refuse("although the rollout has passed");
     const last = swarm.neighboursOf(task).before.findLast((other) => isSameVersion(other, task));
     if (last && !hasItsNetworks(last, service)) return refuse("although the service has left one of its networks");
+    if (last && !staysWithinItsSpec(last, service)) return refuse("on nodes, networks or ports that it never had");
     const [crashed, restart] = swarm.neighboursOf(task).before.slice(-2);
     if (!crashed || !restart || !hasExited(crashed) || !hasExited(restart) || swarm.predatesRestore(crashed)) return;
     const { created, running, ended, givenUp } = swarm.timesOf(restart);

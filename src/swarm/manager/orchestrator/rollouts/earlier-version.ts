@@ -5,7 +5,7 @@
  */
 import { create } from "@bufbuild/protobuf";
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
-import type { TaskSpec } from "#proto/docker/swarmkit/specs_pb.js";
+import type { EndpointSpec, TaskSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import { PlacementSchema, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { memoize } from "../../../../base/collections/memo.ts";
 import { containerOf } from "../../../specs/image-pin.ts";
@@ -86,7 +86,7 @@ function duringTrial(model: Task, world: OrchestratorInputs): EarlierVersion | u
   const { service } = world;
   if (!isOnTrial(world) || service.startHold !== "" || model.desiredState === TaskState.REMOVE) return undefined;
   if (taskVersionKey(service, model) === specVersionKey(service.spec)) return undefined;
-  if (hasStoppedWorking(model, world) || !canRunAgain(model, world)) return undefined;
+  if (hasStoppedWorking(model, world) || !canRunAgain(model, world) || wouldBeExposed(model, world)) return undefined;
   // The earlier version would initialize the empty volume, perhaps in a format that the new one cannot open.
   if (!isUpdatePaused(service) && isReleasedForUpdate(model, world)) return undefined;
   const staysOnNode =
@@ -112,6 +112,19 @@ function canRunAgain(task: Task, { service, view }: OrchestratorInputs): boolean
     secrets.every((id) => view.get("secret", id)) &&
     configs.every((id) => view.get("config", id)) &&
     (task.spec?.networks ?? []).every(({ target }) => networks.has(target))
+  );
+}
+
+/** Whether the spec would take the task's version, with its secrets and volumes, to nodes, networks or ports that it never had. */
+function wouldBeExposed({ spec: own, endpoint }: Task, { service: { spec } }: OrchestratorInputs): boolean {
+  const portsOf = (published: EndpointSpec | undefined) =>
+    published?.ports.map(({ publishedPort, protocol }) => `${publishedPort}/${protocol}`) ?? [];
+  const networksOf = (task: TaskSpec | undefined) => task?.networks.map(({ target }) => target) ?? [];
+  const exceeds = (some: readonly string[], others: readonly string[]) => some.some((item) => !others.includes(item));
+  return (
+    exceeds(constraintsIn(own), constraintsIn(spec?.task)) ||
+    exceeds(networksOf(spec?.task), networksOf(own)) ||
+    exceeds(portsOf(spec?.endpoint), portsOf(endpoint?.spec))
   );
 }
 
