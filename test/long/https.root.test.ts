@@ -310,7 +310,52 @@ test("bad domains and keys are refused, and an own certificate is served", async
   await new Visitor(lab, own.cert).serial(nodes, "own.example.com");
   assert.deepEqual([await visitor.serial(nodes, SHOP), pebble.orders()], [serial, orders]);
   assert.match(await refusal("secret", "rm", "good"), /in use by the following service: own/);
+});
+
+test("a site keeps a valid certificate on its way to the CA, and in a rollback to a removed secret", async () => {
+  const domain = "own.example.com";
+  const either = new Visitor(lab, pebble.root, readFileSync(join(scratch, "good"), "utf8"));
+  const delivered = (reason: RegExp) =>
+    eventually(`the proxies are current, and ${reason}`, async () => {
+      const list = await skein("https", "ls");
+      return reason.test(list) && list.includes("3 of 3 running proxies");
+    });
+  const own = await either.serial(nodes, domain);
+  await docker(...update("--label-rm", "skein.https.certificate", "own"));
+  await docker("secret", "rm", "good");
+  await delivered(/the previous certificate is served/);
+  assert.equal(await either.serial(nodes, domain), own);
+
+  pointTo(domain, "m1");
+  const issued = await visitor.serial(nodes, domain);
+  await docker("service", "rollback", "--detach", "own");
+  await delivered(/secret good does not exist; the CA's certificate is served/);
+  assert.equal(await visitor.serial(nodes, domain), issued);
   await docker("service", "rm", "own");
+});
+
+test("enable refuses constraints that leave no proxy, and a CA that it cannot read", async () => {
+  assert.match((await enable("--yes", "--constraint", "node.labels.edge==true")).stderr, /no ready and active node/);
+  assert.match((await enable("--yes", "--acme-ca", "")).stderr, /needs --acme-ca\); the CA was not changed/);
+  assert.equal(await visitor.serial(nodes, SHOP), serial);
+});
+
+test("a domain that another service keeps blocks no rollback, but fails a deploy", async () => {
+  const domain = "kept.example.com";
+  pointTo(domain, "m1");
+  await setDomains("m1", domain);
+  await visitor.serial(nodes, domain);
+  await setDomains("m1");
+  const site = ["--label", `skein.https.3000.domains=${domain}`, "--network", "sites", "--network", "skein-https"];
+  await docker(...create("keeper", ...site, "--env", "NAME=keeper", SITE_IMAGE));
+  const isKept = despiteErrors(async () => (await visitor.fetch("m1", domain)).body.includes('"keeper"'));
+  await eventually("the domain has moved", isKept);
+  await docker("service", "rollback", "--detach", "shop_api");
+  assert.equal((await statusOf(domain)).service, "keeper");
+  const { code, stdout, stderr } = await deploy("shop", { "skein.https.3000.domains": `${SHOP},${domain}` });
+  assert.match(stdout + stderr, /not served; service keeper has this domain.*another service keeps a domain/s);
+  assert.equal(code, 1);
+  await docker("service", "rm", "keeper");
 });
 
 test("wrong DNS fails no deploy and causes one order, and a correction is noticed", async () => {
@@ -344,7 +389,7 @@ test("no key is in an API response, a log or a support bundle", async () => {
     ...nodes.map((node) => readFileSync(lab.host(node).logFile, "utf8")),
   ];
   for (const output of outputs) assert.ok(!output.includes(key) && !output.includes("PRIVATE KEY"));
-  assert.equal(await docker("secret", "ls", "--format", "{{.Name}}"), "bad\ngood");
+  assert.equal(await docker("secret", "ls", "--format", "{{.Name}}"), "bad");
 });
 
 test("twenty domain changes and a renewal lose no POST or WebSocket, and neither does a release lose a POST", async (t) => {
