@@ -2,9 +2,13 @@
  * The HTTPS proxy beside Traefik, in front of the same service on one swarm: requests per second over reused
  * connections, and the POSTs that fail during releases of a server that exits abruptly. Needs root and micromamba.
  *
+ * The proxies take turns. The client and the server share the CPUs with them, so the CPU time that each proxy uses
+ * for a request is printed too.
+ *
  * The arguments are the seconds of each round, and the number of rounds.
  */
 import { Agent } from "node:https";
+import { loadavg } from "node:os";
 import { serveNames, startPebble } from "../test/support/https/authority.ts";
 import { skeinOk, Visitor } from "../test/support/https/client.ts";
 import { httpsArchive, SITE_IMAGE } from "../test/support/https/images.ts";
@@ -15,9 +19,10 @@ import { median } from "./support/table.ts";
 
 const DOMAIN = "shop.example.com";
 const CLIENTS = 32;
-const [seconds = 10, rounds = 3] = process.argv.slice(2).map(Number);
+const RELEASES = 3;
+const [seconds = 3, rounds = 7] = process.argv.slice(2).map(Number);
 
-await using lab = await TestLab.up("bench-https", "10.48.2.0/24", { hosts: 2, images: [] });
+await using lab = await TestLab.up("bhttps", "10.48.2.0/24", { hosts: 2, images: [] });
 await lab.swarm();
 const docker = (...args: string[]) => lab.ok("manager", ...args);
 const create = (name: string, ...args: string[]) =>
@@ -73,22 +78,38 @@ async function requestsPerSecond(visitor: Visitor): Promise<number> {
   return served / seconds;
 }
 
-const medians: number[] = [];
-const rates = new Map<Visitor, number[]>();
-for (let round = 0; round < rounds; round++) {
-  for (const visitor of Object.values(visitors))
-    rates.set(visitor, [...(rates.get(visitor) ?? []), await requestsPerSecond(visitor)]);
-}
-for (const [name, visitor] of Object.entries(visitors)) {
-  const { sent, failures } = await duringPosts(visitor, Array(8).fill("manager"), DOMAIN, async () => {
-    for (let round = 0; round < rounds; round++)
-      await docker("service", "update", "--quiet", "--force", "--no-resolve-image", "shop");
-  });
-  const measured = rates.get(visitor) ?? [];
-  medians.push(median(measured));
-  console.log(
-    `${name}: ${measured.map(Math.round).join(", ")} requests/s; ${failures.length} of ${sent} POSTs failed in ${rounds} releases`,
+/** The CPU time of all processes in the manager's task of a service. */
+async function cpuSeconds(service: string): Promise<number> {
+  const id = await docker("ps", "--quiet", "--filter", `label=com.docker.swarm.service.name=${service}`);
+  return Number(
+    await docker("exec", id, "sh", "-c", "cat /proc/[0-9]*/stat | awk '{ t += $14 + $15 } END { print t / 100 }'"),
   );
 }
-const [ours = 0, theirs = 0] = medians;
-console.log(`ratio of requests per second: ${(ours / theirs).toFixed(2)}; the goals are ≥ 1, and no failed POST`);
+
+async function compareRates(): Promise<void> {
+  const proxies = [
+    { service: "skein-https", visitor: visitors.Skein, rates: [] as number[] },
+    { service: "traefik", visitor: visitors.Traefik, rates: [] as number[] },
+  ];
+  // The first round warms up the client and the server.
+  for (const { visitor } of proxies) await requestsPerSecond(visitor);
+  const before = await Promise.all(proxies.map(({ service }) => cpuSeconds(service)));
+  for (let round = 0; round < rounds; round++)
+    for (const { visitor, rates } of proxies) rates.push(await requestsPerSecond(visitor));
+  for (const [index, { service, rates }] of proxies.entries()) {
+    const requests = rates.reduce((sum, rate) => sum + rate * seconds, 0);
+    const micros = (((await cpuSeconds(service)) - (before[index] ?? 0)) / requests) * 1e6;
+    console.log(`${service}: ${rates.map(Math.round).join(", ")} requests/s; ${Math.round(micros)} µs of CPU each`);
+  }
+  const [ours = 0, theirs = 0] = proxies.map(({ rates }) => median(rates));
+  console.log(`ratio of the medians: ${(ours / theirs).toFixed(2)} (goal: ≥ 1); load average ${loadavg()[0]}`);
+}
+
+await compareRates();
+for (const [name, visitor] of Object.entries(visitors)) {
+  const { sent, failures } = await duringPosts(visitor, Array(8).fill("manager"), DOMAIN, async () => {
+    for (let release = 0; release < RELEASES; release++)
+      await docker("service", "update", "--quiet", "--force", "--no-resolve-image", "shop");
+  });
+  console.log(`${name}: ${failures.length} of ${sent} POSTs failed in ${RELEASES} releases`);
+}
