@@ -134,7 +134,7 @@ test("a stop outlasts a reboot of every node and a forced update, is no problem,
   await eventually("a one-off runs", () => project.shell("skein compose run --rm --no-deps db cat /data/row"));
   assert.doesNotMatch(await replicas(), /[1-9]\//);
   assert.doesNotMatch((await project.tryShell("skein doctor --json")).stdout, /shop_/);
-  assert.match(await project.deploy("--yes"), /start +shop_db, which skein compose stop has stopped/);
+  assert.match(await project.deploy("--yes"), /start +shop_db, which is stopped/);
   assert.equal(await lab.ok("manager", "exec", "shop_db.1", "cat", "/settings", "/data/row"), "secondrow");
 });
 

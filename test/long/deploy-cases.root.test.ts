@@ -7,7 +7,7 @@ import { once } from "node:events";
 import { readFileSync } from "node:fs";
 import { type AddressInfo, connect } from "node:net";
 import { pipeline } from "node:stream";
-import { after, before, describe, test as defineTest } from "node:test";
+import { after, before, test as defineTest, describe } from "node:test";
 import { createServer } from "node:tls";
 import { terminate } from "../../src/base/process/process.ts";
 import { hostOf } from "../../src/lab/lab.ts";
@@ -113,6 +113,41 @@ describe("skein deploy", { concurrency: true }, () => {
     await untilRunning("again_app");
     assert.equal(await tasks(), first);
     assert.match(stdout, /continue +job again_migrate/);
+  });
+
+  test("stops a replaced service while a job writes to its volume, and recovers from a failed job", async () => {
+    const file = (version: string) => {
+      const log = (event: string) => `echo ${event} ${version} >>/data/log`;
+      const volumes = ["data:/data"];
+      const script = `sleep 3; ${log("migrate")}; [ ${version} != broken ]`;
+      const migrate = { image: "busybox", volumes, command: ["sh", "-c", script] };
+      const app = {
+        ...sleeper,
+        ...onNode("manager"),
+        volumes,
+        command: ["sh", "-c", `trap '${log("stop")}; exit' TERM; ${log("start")}; sleep 9999 & wait`],
+        depends_on: { migrate: { condition: "service_completed_successfully" } },
+      };
+      return { "compose.yaml": { services: { migrate, app }, volumes: { data: {} } } };
+    };
+    await using project = await LabProject.create(lab, "store", file("1"));
+    const newEvents = () => project.shell("docker exec store_app.1 sh -c 'cat /data/log; rm /data/log'");
+    await project.deploy("--yes");
+    assert.match(await project.deploy(), /Nothing needs to change/);
+    assert.equal(await newEvents(), "migrate 1\nstart 1\n");
+
+    project.write(file("2"));
+    const plan = await project.deploy("--yes");
+    assert.equal(await newEvents(), "stop 1\nmigrate 2\nstart 2\n");
+    assert.match(plan, /stop +service store_app during store_migrate/);
+
+    project.write(file("broken"));
+    const { code, stderr } = await project.tryDeploy("--yes");
+    assert.equal(code, 1);
+    assert.match(stderr, /store_app stays stopped/);
+    project.write(file("2"));
+    await project.deploy("--yes");
+    assert.equal(await newEvents(), "stop 2\nmigrate broken\nmigrate 2\nstart 2\n");
   });
 
   test("sends builds, files and secrets over TLS, and asks before it sends a writable directory", async () => {

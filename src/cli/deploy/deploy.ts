@@ -16,11 +16,10 @@ import { type ComposeFlags, inspectClientFile, type LoadedProject, loadProject }
 import { readDataWarnings } from "./data-warnings.ts";
 import { printDomains } from "./domains.ts";
 import { ProjectImages } from "./images.ts";
+import { findJobWriters } from "./job-writers.ts";
 import { describeServiceImage, findManagerImage } from "./manager-images.ts";
 import { servicesReplacedAnyway } from "./new-defaults.ts";
 import { addressLine, continuingJobs, type DeployPlan, planHasChanges, planLines } from "./plan.ts";
-import { checkPullFlag, type ImageFlags } from "./pull-policy.ts";
-import { resumeServices, stopServices } from "./resume.ts";
 import {
   chosenNodeDirectory,
   type PathFlags,
@@ -28,6 +27,8 @@ import {
   planProjectPaths,
   withProjectPaths,
 } from "./project-paths.ts";
+import { checkPullFlag, type ImageFlags } from "./pull-policy.ts";
+import { reportStillStopped, resumeAfterJobs, resumeServices, stopServices } from "./resume.ts";
 import { runStackCli, storeCredentials, withoutUpdates } from "./stack-cli.ts";
 import { servicesToStart } from "./stopped.ts";
 import { filterQuery, readDecoded, surveySwarm, unknownSwarm } from "./survey.ts";
@@ -113,22 +114,14 @@ export async function deployProject(target: EngineAddress, flags: DeployFlags): 
       throw conflict(`the stack ${name} has changed since the plan was made, so nothing was deployed; deploy again`);
   }
   await images.setTags();
-  const { resumed = [] } = plan;
-  try {
-    await stopServices(target, stack.project, paths.writers);
-    await withProjectPaths(target, stack, paths, async () => {
-      if (hasChanges) await applyPlan(session, stack, plan);
-      else if (flags.withRegistryAuth) await storeCredentials(target, clients, stack, plan);
-    });
-  } catch (error) {
-    const wereRunning = paths.writers.filter((writer) => !resumed.includes(writer));
-    await resumeServices(target, stack.project, wereRunning);
-    throw error;
-  }
-  await resumeServices(target, stack.project, [...resumed, ...paths.writers]);
+  await applyWithWritersStopped({ ...session, paths }, stack, plan);
 
   const services = plan.comparison.services.map((service) => service.name);
-  if ((await waitForRelease(target, name, flags, services)).result !== "ready") {
+  const [{ result }] = await Promise.all([
+    waitForRelease(target, name, flags, services),
+    ...(plan.jobWriters ?? []).map((writer) => resumeAfterJobs(target, stack.project, writer, flags.timeout)),
+  ]);
+  if (result !== "ready") {
     process.exitCode = 1;
     return;
   }
@@ -136,6 +129,34 @@ export async function deployProject(target: EngineAddress, flags: DeployFlags): 
   for (const service of services) await printAddresses(target, service, swarm);
   await printDomains(target, stack, services);
   if (running.services.length === 0) writeStdout(FIRST_DEPLOY_HINT);
+}
+
+/** Copies the paths and applies the plan. Afterwards, only the services that must wait for a job are still stopped. */
+async function applyWithWritersStopped(session: PlanningSession, stack: StackDraft, plan: DeployPlan): Promise<void> {
+  const { target, clients, flags, paths } = session;
+  const { resumed = [], jobWriters = [] } = plan;
+  const writers = [...paths.writers, ...jobWriters.map(({ name }) => name)];
+  let held: typeof jobWriters = [];
+  const resume = (names: readonly string[]) =>
+    resumeServices(
+      target,
+      stack.project,
+      names.filter((name) => !held.some((writer) => writer.name === name)),
+    );
+  try {
+    await stopServices(target, stack.project, writers);
+    await withProjectPaths(target, stack, paths, async () => {
+      // From here on, a job may run even if the deploy fails.
+      held = jobWriters;
+      if (planHasChanges(plan)) await applyPlan(session, stack, plan);
+      else if (flags.withRegistryAuth) await storeCredentials(target, clients, stack, plan);
+    });
+  } catch (error) {
+    await resume(writers.filter((writer) => !resumed.includes(writer)));
+    held.forEach(reportStillStopped);
+    throw error;
+  }
+  await resume([...resumed, ...writers]);
 }
 
 function translate(session: DeploySession, swarm: SwarmSurvey, images: Map<string, ServiceImage>) {
@@ -218,7 +239,7 @@ async function makePlan(
   const comparison = await compareDeploy(target, running, (engine) =>
     runStackCli(clients, stack, [...started, ...paths.restarts], engine),
   );
-  return {
+  const plan: DeployPlan = {
     comparison: comparison as DeployPlan["comparison"],
     swarm,
     networks: running.networks,
@@ -232,6 +253,7 @@ async function makePlan(
     failed: verdicts.filter(({ state }) => state === "failed").map(({ name }) => name),
     completing: verdicts.filter(({ cause }) => cause === "completing").map(({ name }) => name),
   };
+  return { ...plan, jobWriters: findJobWriters(stack, plan) };
 }
 
 function showPlan({ target, loaded, findings }: DeploySession, plan: DeployPlan, running: RunningStack): void {

@@ -18,6 +18,14 @@ import { firstReplicaVolume } from "./translate/replica-volumes.ts";
 type ComparedService = StackComparison<PlanView>["services"][number];
 type ServicePort = DeployedService["Endpoint"]["Ports"][number];
 
+/** A service that is stopped while the `jobs` write to its data. */
+export interface JobWriter {
+  readonly name: string;
+  readonly jobs: readonly string[];
+  /** All the services that it waits for, directly or not. */
+  readonly prerequisites: readonly string[];
+}
+
 export interface DeployPlan {
   readonly comparison: StackComparison<PlanView>;
   readonly swarm: SwarmSurvey;
@@ -32,12 +40,13 @@ export interface DeployPlan {
   readonly failed: readonly string[];
   /** The services whose running tasks have yet to complete. */
   readonly completing: readonly string[];
+  readonly jobWriters?: readonly JobWriter[];
   readonly paths?: PathPlan;
   /** The managers' warnings about data, by service. */
   readonly warnings?: ReadonlyMap<string, readonly string[]>;
 }
 
-const isJobSpec = (spec: unknown): boolean =>
+export const isJobSpec = (spec: unknown): boolean =>
   Object.keys(deployedSpec(spec, "").Mode).some((mode) => mode.endsWith("Job"));
 export const runsAtDeploy = (spec: unknown): boolean => isJobSpec(spec) && !valueAt(spec, ["Labels", "skein.schedule"]);
 
@@ -73,11 +82,14 @@ export function planLines(plan: DeployPlan): string[] {
     ...comparison.contents.map(({ kind, name, isNew }) => row(isNew ? "create" : "change", `${kind} ${name}`)),
     ...volumeLines(plan),
     ...pathLines(plan),
+    ...(plan.jobWriters ?? []).map(({ name, jobs }) =>
+      row("stop", `service ${name} during ${jobs.join(" and ")}, because they write to the same data`),
+    ),
     ...comparison.services.flatMap((service) => [
       ...serviceLines(service, isDeployed, plan),
       ...consequenceLines(service, plan),
     ]),
-    ...(plan.resumed ?? []).map((name) => row("start", `${name}, which skein compose stop has stopped`)),
+    ...(plan.resumed ?? []).map((name) => row("start", `${name}, which is stopped`)),
     ...specs.flatMap(({ Name, Labels, EndpointSpec }) =>
       EndpointSpec.Ports.map((port) => {
         const addresses = boundAddresses(Labels, port)?.join(", ") ?? "all addresses";

@@ -7,6 +7,7 @@ import { parse } from "yaml";
 import { TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeDescriptionSchema } from "#proto/docker/swarmkit/types_pb.js";
 import { expand } from "../../../src/base/template.ts";
+import { findJobWriters } from "../../../src/cli/deploy/job-writers.ts";
 import { planLines, specChanges } from "../../../src/cli/deploy/plan.ts";
 import { servicesToStart } from "../../../src/cli/deploy/stopped.ts";
 import { locateVolumes, unknownSwarm } from "../../../src/cli/deploy/survey.ts";
@@ -384,12 +385,42 @@ test("a single replica's anonymous volume decides the node of the services that 
   assert.deepEqual(services.other.deploy.placement.constraints, [`node.id==${THERE}`]);
 });
 
-test("the plan warns if a job writes to the volume of a running service that waits for it", () => {
-  const app = { volumes: [volume("data")], depends_on: { job: { condition: "service_completed_successfully" } } };
-  const notes = (mount: object) =>
-    translate({ app, job: { volumes: [mount] } }, running({ "skein.compose.node": HERE })).notes;
-  assert.match(notes(volume("data")), /while job writes to data.*skein compose stop app/);
-  for (const mount of [volume("data", true), volume("logs")]) assert.doesNotMatch(notes(mount), /compose stop/);
+test("only a replaced or stopped service that waits for a job, and writes to its data, stops during it", () => {
+  const depends_on = { job: { condition: "service_completed_successfully" } };
+  const stops = ({ app = {}, mount = volume("data"), Image = "new", resumed = [] as string[] }) => {
+    const { stack } = translate(
+      { app: { volumes: [volume("data")], depends_on, ...app }, job: { volumes: [mount] }, between: { depends_on } },
+      running({ "skein.compose.node": HERE }),
+    );
+    const [before, after] = ["old", Image].map((Image) => ({ TaskTemplate: { ContainerSpec: { Image } } }));
+    const services = [
+      { name: "shop_app", before, after },
+      { name: "shop_job", after: { Mode: { ReplicatedJob: {} } } },
+    ];
+    return findJobWriters(stack, { comparison: { services }, completing: [], resumed } as never).length > 0;
+  };
+  assert.ok(stops({}));
+  assert.ok(stops({ Image: "old", resumed: ["shop_app"] }));
+  assert.ok(stops({ app: { depends_on: { between: { condition: "service_started" } } } }));
+  assert.ok(stops({ app: { volumes: [bind("/data/db", false)] }, mount: bind("/data", false) }));
+  assert.ok(!stops({ Image: "old" }));
+  assert.ok(!stops({ app: { depends_on: {} } }));
+  assert.ok(!stops({ app: { deploy: { labels: { "skein.placement.writers": "multiple" } } } }));
+  for (const mount of [volume("data", true), volume("logs")]) assert.ok(!stops({ mount }));
+});
+
+test("a twin's tasks overlap on its private volume only if the file allows several writers", () => {
+  const orders = (labels: object) => {
+    const config = { order: "start-first" };
+    const twin = { volumes: [volume("logs")], deploy: { labels, update_config: config, rollback_config: config } };
+    const { services } = translate({ app: { ...twin, volumes: [volume("data"), volume("logs")] }, twin });
+    return [services.app, services.twin].flatMap(({ deploy }) => [
+      deploy.update_config.order,
+      deploy.rollback_config.order,
+    ]);
+  };
+  assert.deepEqual(orders({}), ["stop-first", "stop-first", "start-first", "start-first"]);
+  assert.deepEqual(orders({ "skein.placement.writers": "multiple" }), Array(4).fill("start-first"));
 });
 
 test("separate copies of a volume are named, with a remedy that is not a move", () => {

@@ -126,6 +126,9 @@ const commonPaths =
 
 export const isCommonPath = (path: string): boolean => commonPaths.test(path);
 
+export const writtenData = ({ storage }: ServiceDraft): DraftMount[] =>
+  storage.filter((mount) => mount.isWritable && mount.source && !isSocketMount(mount) && !isCommonPath(mount.source));
+
 /** Whether a bind mount works on any node. A deployed service loses its tie only when its tasks are replaced. */
 export function isPortableMount({ type, source }: DraftMount, service: ServiceDraft, { swarm }: StackDraft): boolean {
   if (type !== "bind" || !isCommonPath(source)) return false;

@@ -12,6 +12,7 @@ import {
   isSocketMount,
   type ServiceDraft,
   type StackDraft,
+  writtenData,
 } from "./draft.ts";
 import { DEPLOY_NODE_LABEL, type SwarmSurvey, surveyedNodeName } from "./inputs.ts";
 import { declaresSharing, firstReplicaVolume, SHARING_LABEL } from "./replica-volumes.ts";
@@ -30,13 +31,11 @@ export function translatePlacement(stack: StackDraft): void {
     );
     if (!hasData || !canPin(service)) continue;
     service.labels["skein.placement.stay"] = "true";
-    if (stack.services.some((sibling) => sibling !== service && areTwins(service, sibling)))
-      service.labels["skein.placement.writers"] = "multiple";
+    allowTwins(service, stack);
   }
   for (const group of volumeGroups(stack)) placeGroup(group, stack);
   for (const service of stack.services) {
     warnOfAnyHost(service, stack);
-    warnOfJobBesideWriter(service, stack);
     constrainPlatform(service, stack);
   }
 }
@@ -57,18 +56,25 @@ function warnOfAnyHost(service: ServiceDraft, { swarm, findings }: StackDraft): 
   );
 }
 
-/** Compose stops a changed service before it runs the job that the service waits for. A swarm keeps it serving. */
-function warnOfJobBesideWriter(service: ServiceDraft, { services, findings }: StackDraft): void {
-  const written = ({ storage }: ServiceDraft) =>
-    storage.flatMap((mount) => (mount.isWritable && mount.source && !isSocketMount(mount) ? mount.source : []));
-  for (const job of services) {
-    if (service.source.depends_on[job.name]?.condition !== "service_completed_successfully") continue;
-    const shared = written(job).find((source) => written(service).includes(source));
-    if (!shared || !service.existing) continue;
+/**
+ * Lets twins run together. The label would also let a service's old and new task overlap, so a service that has data of
+ * its own is given the stop-first order that its pin no longer enforces.
+ */
+function allowTwins(service: ServiceDraft, { services, findings }: StackDraft): void {
+  const twins = services.filter((sibling) => sibling !== service && areTwins(service, sibling));
+  if (twins.length === 0) return;
+  service.labels["skein.placement.writers"] = "multiple";
+  const { deploy } = service.source;
+  if ("skein.placement.writers" in deploy.labels || deploy.labels["skein.placement.stay"] === "false") return;
+  const shared = twins.flatMap(writtenData).map(({ source }) => source);
+  const own = writtenData(service).find(({ source }) => !shared.includes(source));
+  for (const key of ["update_config", "rollback_config"] as const) {
+    if (!own || deploy[key]?.order !== "start-first") continue;
+    service.deploy[key] = { ...deploy[key], order: "stop-first" };
     findings.note(
       service.place,
-      `warning: unlike under Compose, its old task keeps running while ${job.name} writes to ${shared}; ` +
-        `if two writers are unsafe, first run skein compose stop ${service.name}`,
+      `is replaced stop-first, because it writes to ${own.target}; ` +
+        "if several writers are safe, set skein.placement.writers=multiple under deploy.labels",
     );
   }
 }
