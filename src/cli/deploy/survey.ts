@@ -5,7 +5,7 @@
 import { Semaphore } from "../../base/async.ts";
 import { call, type EngineAddress, EngineRefusal, engineRequest } from "../../base/engine-client.ts";
 import { messageOf, unavailable } from "../../base/errors.ts";
-import { anything, bool, type Decoder, dict, list, str, struct } from "../../base/go-json.ts";
+import { anything, bool, type Decoder, dict, int, list, str, struct } from "../../base/go-json.ts";
 import { type PathSummary, summarizePath } from "../../base/storage/path-summary.ts";
 import type { StatefulSlotList } from "../../swarm/volumes/slot-views.ts";
 import { readProjectRecord } from "./project-record.ts";
@@ -28,6 +28,7 @@ const node = struct({
     Hostname: str,
     Engine: struct({ Labels: dict(str), Plugins: list(struct({ Type: str, Name: str })) }),
     Platform: struct({ OS: str, Architecture: str }),
+    Resources: struct({ MemoryBytes: int }),
   }),
   Spec: struct({ Availability: str, Role: str, Labels: dict(str) }),
   Status: struct({ Addr: str, State: str }),
@@ -141,6 +142,7 @@ export async function surveySwarm(
       address: Status.Addr,
       acceptsTasks: Status.State === "ready" && Spec.Availability === "active",
       runsDocker: !Description.Engine.Plugins.some(({ Type, Name }) => Type === "Manager" && Name === "skein"),
+      memoryBytes: Description.Resources.MemoryBytes,
       traits: {
         role: Spec.Role,
         labels: Spec.Labels,

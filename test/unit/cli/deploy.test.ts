@@ -423,6 +423,17 @@ test("a twin's tasks overlap on its private volume only if the file allows sever
   assert.deepEqual(orders({ "skein.placement.writers": "multiple" }), Array(4).fill("start-first"));
 });
 
+test("new services that reserve more memory than their only node has are refused", () => {
+  const swarm = { nodes: nodes.map((node) => ({ ...node, memoryBytes: 100 * 2 ** 20 })) };
+  const problems = (mebibytes: number, volumes: object[]) => {
+    const app = { mem_reservation: String(mebibytes * 2 ** 20), volumes };
+    return translate({ app, db: app }, { swarm }).problems;
+  };
+  assert.match(problems(60, [bind("/data")]), /here has 20 MiB less memory than is reserved for app, db/);
+  assert.equal(problems(50, [bind("/data")]), "");
+  assert.equal(problems(60, []), "");
+});
+
 test("separate copies of a volume are named, with a remedy that is not a move", () => {
   const app = { volumes: [volume("data")] };
   const volumeNodes = new Map([["shop_data", [HERE, THERE]]]);

@@ -1,11 +1,12 @@
 /** Finds what would stop a deploy halfway or harm its data: Compose's containers, and names and ports in use. */
+
+import { swarmNetworkName } from "../../../base/compose-names.ts";
 import { containerLabelProblem, labelProblem } from "../../../base/labels/validate.ts";
 import { STACK_LABEL } from "../../../base/policy/identity.ts";
 import { shellWord } from "../../../base/quoting.ts";
-import type { StackDraft } from "./draft.ts";
+import { mustComplete, type ServiceDraft, type StackDraft } from "./draft.ts";
 import { surveyedNodeName, swarmServiceName } from "./inputs.ts";
 import { checkLeftOverWriters } from "./left-over-writers.ts";
-import { swarmNetworkName } from "../../../base/compose-names.ts";
 import { isPredefinedNetwork } from "./networks.ts";
 
 /**
@@ -17,6 +18,30 @@ export function findConflicts(stack: StackDraft, removed: readonly string[], lef
   checkNames(stack);
   checkPorts(stack, removed);
   checkExternalObjects(stack);
+  checkReservedMemory(stack);
+}
+
+/** Under Compose a reservation is a soft limit, so a working project may reserve more than its node has. */
+function checkReservedMemory(stack: StackDraft): void {
+  const { project, services, swarm, findings } = stack;
+  const reserved = ({ source, replicas }: ServiceDraft) =>
+    replicas * (source.deploy.resources.reservations.memory || source.mem_reservation);
+  const servers = services.filter(
+    (service) => reserved(service) > 0 && !mustComplete(service, stack) && !service.source.deploy.mode.endsWith("-job"),
+  );
+  for (const { id, name, memoryBytes } of swarm.nodes) {
+    const tied = servers.filter(
+      ({ constraints }) => swarm.nodes.length === 1 || constraints.includes(`node.id==${id}`),
+    );
+    const total = tied.reduce((sum, service) => sum + reserved(service), 0);
+    if (!memoryBytes || total <= memoryBytes || tied.every(({ existing }) => existing)) continue;
+    findings.fail(
+      `project ${project.name}`,
+      `${name} has ${Math.ceil((total - memoryBytes) / 2 ** 20)} MiB less memory than is reserved for ` +
+        `${tied.map((service) => service.name).join(", ")}. Unlike Compose, a swarm starts only the tasks that fit; ` +
+        "lower mem_reservation or deploy.resources.reservations",
+    );
+  }
 }
 
 export function checkComposeRemains({ project, swarm, findings }: StackDraft): void {

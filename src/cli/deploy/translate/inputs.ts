@@ -1,6 +1,7 @@
 /** The inputs for translating a Compose project: what is known about the swarm, the images and the client's files. */
-import { bool, type Decoded, dict, int, list, str, struct, anything } from "../../../base/go-json.ts";
+
 import { stackServiceKey } from "../../../base/compose-names.ts";
+import { anything, bool, type Decoded, dict, int, list, str, struct } from "../../../base/go-json.ts";
 import type { ComposeProject } from "./project.ts";
 
 /** The label of the services that `skein deploy` has created. Its value is the ID of the node of the first deploy. */
@@ -82,6 +83,7 @@ export interface SurveyedNode {
   readonly address: string;
   /** Whether the node is ready, and neither drained nor paused. */
   readonly acceptsTasks: boolean;
+  readonly memoryBytes?: number;
   readonly runsDocker?: boolean;
   /** What else constraints can refer to. */
   readonly traits?: {
