@@ -154,7 +154,8 @@ export async function upgradeHosts(logins: readonly string[], flags: HostsFlags)
   );
   if (flags.dryRun) return;
   if (upgrades.length > 0) {
-    print(`Read the changelog first. The swarm's state is saved on ${keeper.name}, and containers keep running.`);
+    print(`Read the changelog first. The swarm's state is saved on ${keeper.name}.`);
+    print("Containers keep running, unless a host is so busy that its restart outlasts the heartbeat timeout (15 s).");
     if (!flags.yes) await confirmChange(`Upgrade ${count(upgrades.length, "host")} in this order?`);
   }
   for (const { engine, session } of hosts) rememberLogin(swarm.id, engine?.nodeId ?? "", session.login);
