@@ -77,6 +77,11 @@ if (dashes < 0 && files.some((file) => basename(file) === "systemd.ts")) {
 if (dashes < 0 && files.some((file) => file.includes("newer"))) newerDocker();
 if (dashes < 0 && files.some((file) => file.includes("firewall"))) unpackedUfw();
 if (dashes < 0 && files.some((file) => basename(file) === "migration.ts")) await postgresArchive();
+if (dashes < 0 && files.some((file) => basename(file) === "https.ts")) {
+  // The module downloads its programs when it is loaded.
+  const { httpsArchive } = await import("../support/https/images.ts");
+  await httpsArchive("proxy");
+}
 for (const name of ["SKEIN_LAB_DOCKERD", FLAGS_VARIABLE]) {
   if (process.env[name]) made += `export ${name}='${process.env[name]}'\n`;
 }
