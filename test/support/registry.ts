@@ -59,6 +59,8 @@ export async function startRegistry(
       // nsenter passes no signal on to its child, and exits after it.
       const [server] = isAlive(outer) ? childrenOf(outer.pid).map(processRef) : [];
       if (server) signal(server, "SIGKILL");
+      // If a test has paused the registry, nsenter has stopped too, and does not continue with it.
+      signal(outer, "SIGCONT");
       await eventually("the registry has exited", () => !isAlive(outer));
     },
   };
