@@ -220,13 +220,20 @@ scenario(
   },
 );
 
+scenario("a kept version obeys an added constraint", {}, async (world) => {
+  const isOnWorker = world.original[0]?.nodeId === "w1";
+  await world.release({ mistyped: true, constraint: isOnWorker ? "node.role==manager" : "node.hostname==w1" });
+  await world.crash();
+  assert.match(world.original[0]?.nodeId ?? "", isOnWorker ? /^m/ : /^w1$/);
+});
+
 scenario(
-  "a kept version has the current constraints, until a rollback",
+  "a version is not kept on a node that its own constraints exclude, and a rollback restores it",
   { constraint: "node.hostname==w1" },
   async (world) => {
     await world.release({ mistyped: true, constraint: "node.role==manager" });
     await world.crash();
-    assert.match(world.original[0]?.nodeId ?? "", /^m/);
+    assert.equal(world.original.length, 0);
     await world.perform(rollback);
     assert.equal(world.original[0]?.nodeId, "w1");
   },
