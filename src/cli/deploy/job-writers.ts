@@ -15,7 +15,9 @@ const contains = (outer: DraftMount, inner: DraftMount): boolean =>
     : outer.source === inner.source;
 
 const writeSameData = (first: ServiceDraft, second: ServiceDraft): boolean =>
-  writtenData(first).some((one) => writtenData(second).some((other) => contains(one, other) || contains(other, one)));
+  writtenData(first).some((mount) =>
+    writtenData(second).some((other) => contains(mount, other) || contains(other, mount)),
+  );
 
 /** A service that is stopped already counts too, because a failed or interrupted deploy leaves it so. */
 export function findJobWriters(stack: StackDraft, plan: DeployPlan): JobWriter[] {

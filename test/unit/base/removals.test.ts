@@ -23,7 +23,13 @@ test("only removeTree removes recursively", () => {
     return own.some((pattern) => pattern.test(code));
   });
   // Cgroup directories contain no removable files.
-  // `skein deploy` removes only its own temporary directory, and also runs on systems without /proc.
+  // A command removes only its own temporary directory, and also runs on systems without /proc.
+  // The installation script removes its upload on a host that may not have Skein.
   // The HTTPS proxy's script runs inside its container, which has no mount of the host.
-  assert.deepEqual(offenders.sort(), ["cli/deploy/clients.ts", "kernel/process/cgroup.ts", "swarm/https/install.ts"]);
+  assert.deepEqual(offenders.sort(), [
+    "cli/hosts/install.ts",
+    "cli/scratch.ts",
+    "kernel/process/cgroup.ts",
+    "swarm/https/install.ts",
+  ]);
 });
