@@ -239,6 +239,18 @@ scenario(
   },
 );
 
+scenario(
+  "a version that has lost its pin does not start on another node's empty volume",
+  { mount: "volume", stay: true },
+  async (world) => {
+    const host = world.original[0]?.nodeId ?? assert.fail("the first release does not run");
+    await world.release({ mistyped: true, stay: false });
+    inject(world.cluster, { fault: "power loss", host, seconds: 60 });
+    await world.pass(50);
+    assert.equal(world.original.length, 0);
+  },
+);
+
 for (const [mount, expected] of [
   ["nfs", 0],
   ["volume per slot", 1],

@@ -90,6 +90,10 @@ export const ruleMutations: readonly RuleMutation[] = [
   ),
   mutation("4: one that has run for a minute does not", KEPT, "runTimeMs(task, wall) < MIN_KEPT_RUN_MS", "true", 35),
   mutation("4: its networks must exist", KEPT, "networks.has(target)", "true", 55),
+  mutation("4: it keeps its constraints", KEPT, "exceeds(constraintsIn(own), constraintsIn(spec?.task))", "false", 91),
+  mutation("4: it joins no network", KEPT, "exceeds(networksOf(spec?.task), networksOf(own))", "false", 95),
+  mutation("4: it gains no port", KEPT, "exceeds(portsOf(spec?.endpoint), portsOf(endpoint?.spec))", "false", 99),
+  mutation("4: it keeps its pin", KEPT, "hasLostItsPin(model, world)", "false", 103),
   mutation(
     "4: it keeps nothing on data that a new process has started on",
     STARTED,

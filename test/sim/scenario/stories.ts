@@ -60,4 +60,11 @@ export const stories: readonly Story[] = [
   { service: { startFirst: true, monitor: 20 }, steps: [good(25)] },
   { service: { startFirst: true, network: "host" }, steps: [good()] },
   { service: { replicas: 3, monitor: 20, trial: false }, steps: [good()] },
+  {
+    service: { constraint: "node.hostname==w1" },
+    steps: [release({ mistyped: true, constraint: "node.role==manager" }), crashes()],
+  },
+  { service: {}, steps: [release({ mistyped: true, network: true }), crashes()] },
+  { service: {}, steps: [release({ mistyped: true, port: "host" }), crashes()] },
+  { service: { mount: "volume", stay: true }, steps: [release({ mistyped: true, stay: false }), crashes()] },
 ];

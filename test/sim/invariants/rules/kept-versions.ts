@@ -42,8 +42,11 @@ function mayKeepForOtherReason(swarm: Observer, task: Task, service: Service): b
 const hasItsNetworks = (task: Task, { spec }: Service): boolean =>
   (task.spec?.networks ?? []).every(({ target }) => spec?.task?.networks.some((network) => network.target === target));
 
+const hasPinLabel = (annotations: Task["serviceAnnotations"]) => annotations?.labels["skein.placement.stay"] === "true";
+
 /** No deploy has allowed the task's version on other nodes, networks or ports. */
-const staysWithinItsSpec = (task: Task, { spec }: Service): boolean =>
+const staysWithinItsSpec = (task: Task, { spec, pinned }: Service): boolean =>
+  (!hasPinLabel(task.serviceAnnotations) || hasPinLabel(spec?.annotations) || pinned || spec?.mode.case === "global") &&
   (task.spec?.placement?.constraints ?? []).every((text) => spec?.task?.placement?.constraints.includes(text)) &&
   (spec?.task?.networks ?? []).every(({ target }) => task.spec?.networks.some((own) => own.target === target)) &&
   (spec?.endpoint?.ports ?? []).every(({ publishedPort }) =>

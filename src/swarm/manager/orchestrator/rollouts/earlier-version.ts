@@ -8,12 +8,13 @@ import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import type { EndpointSpec, TaskSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import { PlacementSchema, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { memoize } from "../../../../base/collections/memo.ts";
+import { labelValue } from "../../../../base/labels/values.ts";
 import { containerOf } from "../../../specs/image-pin.ts";
 import { prerequisitesOf } from "../../../specs/start-order.ts";
 import { withTargetPortsOf } from "../../allocator/plan.ts";
 import { dependenciesOf } from "../../dispatcher/assignments.ts";
 import { runTimeMs, wasRunning } from "../../scheduler/data-location.ts";
-import { stays } from "../../scheduler/pins.ts";
+import { canBePinned, stays } from "../../scheduler/pins.ts";
 import { isDesiredRunning, isGlobal, isJob, isOnNode, stateOf } from "../../tasks.ts";
 import { isOutdated, isToLeaveNode, updateObstacle } from "../slots/causes.ts";
 import { isEligible } from "../slots/eligibility.ts";
@@ -87,6 +88,7 @@ function duringTrial(model: Task, world: OrchestratorInputs): EarlierVersion | u
   if (!isOnTrial(world) || service.startHold !== "" || model.desiredState === TaskState.REMOVE) return undefined;
   if (taskVersionKey(service, model) === specVersionKey(service.spec)) return undefined;
   if (hasStoppedWorking(model, world) || !canRunAgain(model, world) || wouldBeExposed(model, world)) return undefined;
+  if (hasLostItsPin(model, world)) return undefined;
   // The earlier version would initialize the empty volume, perhaps in a format that the new one cannot open.
   if (!isUpdatePaused(service) && isReleasedForUpdate(model, world)) return undefined;
   const staysOnNode =
@@ -127,6 +129,12 @@ function wouldBeExposed({ spec: own, endpoint }: Task, { service: { spec } }: Or
     exceeds(portsOf(spec?.endpoint), portsOf(endpoint?.spec))
   );
 }
+
+/** A release that no longer needs a volume also drops the label. The task's version could then start on an empty volume. */
+const hasLostItsPin = (task: Task, { service }: OrchestratorInputs): boolean =>
+  labelValue(task.serviceAnnotations?.labels, "skein.placement.stay") === "true" &&
+  canBePinned(service) &&
+  !stays(service);
 
 /** The record lacks the tasks of a rollout that has passed, and those that have started since the last plan. */
 const knownStarts = memoize(({ service, rollout, view }: OrchestratorInputs) => {
