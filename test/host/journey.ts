@@ -6,98 +6,25 @@ import { after, test } from "node:test";
 import { parse } from "yaml";
 import { singleQuoted } from "../../src/base/quoting.ts";
 import { readPage } from "../support/guide.ts";
-import { Visitor } from "../support/https/client.ts";
-import type { Machine } from "../support/machine.ts";
 import { packageOf, repacked, root, version } from "../support/package.ts";
-import { openWorld } from "../support/rented/world.ts";
+import { blockUnder, commandsIn, DOMAIN, openShop } from "../support/rented/shop.ts";
 import { despiteErrors, eventually, hold } from "../support/wait.ts";
 
-const DOMAIN = "shop.example.com";
 const NEXT_VERSION = `${version}.1`;
 /** An alert needs two minutes, and may wait another for related problems. */
 const ALERT_TIMEOUT_MS = 6 * 60_000;
 const held = new AsyncDisposableStack();
 after(() => held.disposeAsync());
-const { laptop, rent, records, pebble, chat, bucket } = await openWorld(held, "10.63.41.0/24");
+const shop = await openShop(held, "10.63.41.0/24");
+const { laptop, rent, chat, servers, rentServers, withStandIns, typed, type, follow } = shop;
+const { visitor, visit, addNote, alerts } = shop;
 
-/** All that differs from the page. Docker Hub and DNS are replaced in the servers' settings. */
-const standIns: [string | RegExp, string][] = [
-  ["<this repository>", "file:///srv/skein"],
-  // The laptop has no engine with which to build the package. test/host/images.ts covers that.
-  [/skein hosts \w+/g, "$& --package /srv/packages"],
-  ["skein https enable", `$& --acme-directory ${pebble.directory} --acme-ca /srv/ca.pem`],
-  ["https://s3.example.com/BUCKET", bucket],
-  ["https://ntfy.sh/YOUR-TOPIC", `${chat.url}/topic`],
-];
-
-function blockUnder(heading: string, language: string, page = readPage("install.md")): string {
-  const section = page.split(/^## /m).find((text) => text.startsWith(heading)) ?? "";
-  const blocks = [...section.matchAll(/^```(\w+)\n(.*?)^```/gms)].filter((match) => match[1] === language);
-  assert.equal(blocks.length, 1, `${language} blocks under "${heading}"`);
-  return blocks[0]?.[2] ?? "";
-}
-const commandsIn = (block: string) =>
-  block
-    .trim()
-    .split("\n")
-    .map((line) => line.replace(/ +#.*/, ""));
-const withStandIns = (text: string) => standIns.reduce((result, [from, to]) => result.replaceAll(from, to), text);
-
-const typed: string[] = [];
-/** Runs a command on a terminal in the project's directory, after the earlier exports, and answers its question with yes. */
-function type(command: string): Promise<string> {
-  const exports = typed.filter((line) => line.startsWith("export "));
-  typed.push(command);
-  const script = [...exports, "cd ~/shop", withStandIns(command)].join("; ");
-  return laptop.run(`echo y | script -qec ${singleQuoted(script)} /dev/null`);
-}
-async function follow(heading: string, page?: string): Promise<string> {
-  let output = "";
-  for (const command of commandsIn(blockUnder(heading, "sh", page))) output += await type(command);
-  return output;
-}
-
-/** The user's own application. A request to /cgi-bin/note?N stores the row N. */
-const application = {
-  Dockerfile: `FROM scratch
-COPY --from=postgres:17 / /
-RUN ln -s /usr/lib/postgresql/*/bin/psql /usr/bin/psql
-COPY --chmod=755 www /www
-STOPSIGNAL SIGKILL
-CMD ["sh", "-c", "until psql $DATABASE_URL -c 'create table if not exists notes (n int)'; do sleep 2; done & exec httpd -f -p 3000 -h /www"]\n`,
-  "www/health": "ok",
-  "www/index.html": "first",
-  "www/cgi-bin/note": `#!/bin/sh\nprintf 'Content-Type: text/plain\\r\\n\\r\\n'\npsql $DATABASE_URL -c "insert into notes values ($QUERY_STRING)"\n`,
-  "www/cgi-bin/notes": `#!/bin/sh\nprintf 'Content-Type: text/plain\\r\\n\\r\\n'\npsql $DATABASE_URL -Atc "select n from notes"\n`,
-};
-
-let servers: Machine[] = [];
 const firstServer = () => servers[0] ?? assert.fail("no server is left");
 const databaseHost = () => firstServer().run("docker service ps -f desired-state=running --format '{{.Node}}' shop_db");
-const visitor = new Visitor(
-  { host: (name: string) => servers.find((server) => server.name === name) } as never,
-  pebble.root,
-);
-const visit = async ({ name }: Machine, path = "/") =>
-  (await visitor.fetch(name, DOMAIN, { path, signal: AbortSignal.timeout(20_000) })).body.trim();
 const until = (what: string, check: () => Promise<unknown>) => eventually(what, despiteErrors(check), ALERT_TIMEOUT_MS);
-const acknowledged: string[] = [];
-let sent = 0;
-
-async function addNote(server: Machine): Promise<true> {
-  const note = String(++sent);
-  assert.equal(await visit(server, `/cgi-bin/note?${note}`), "INSERT 0 1");
-  acknowledged.push(note);
-  return true;
-}
-
 async function assertRows(): Promise<void> {
   for (const server of servers) await until(`${server.name} stores a note`, () => addNote(server));
-  const stored = (await visit(firstServer(), "/cgi-bin/notes")).split("\n");
-  assert.deepEqual(
-    acknowledged.filter((note) => !stored.includes(note)),
-    [],
-  );
+  assert.deepEqual(await shop.lostNotes(firstServer()), []);
 }
 
 /** Returns the pages that visitors of all servers saw during the action, and their errors. */
@@ -119,30 +46,8 @@ async function seenDuring(action: () => Promise<unknown>): Promise<string[]> {
   return [...seen].sort();
 }
 
-const alerts = (list: "problems" | "ended"): string[] =>
-  chat
-    .bodies("/topic")
-    .flatMap((body) => JSON.parse(body)[list].map(({ kind, name }: Record<string, string>) => `${kind} ${name}`));
-
-async function rentServers(...names: string[]): Promise<void> {
-  for (const server of servers) await server.remove();
-  servers = [];
-  for (const name of names) servers.push(await rent(name));
-  records.set(
-    DOMAIN,
-    servers.map(({ address }) => address),
-  );
-}
-
 test("the README's eight commands give a site with HTTPS, a backup and alerts", async () => {
   await rentServers("one", "two", "three");
-  const files = {
-    ...application,
-    "pg-dump.yml": readPage("examples/pg-dump.yml"),
-    "compose.yaml": blockUnder("3.", "yaml"),
-    ".env": withStandIns(blockUnder("3.", "ini")),
-  };
-  for (const [path, text] of Object.entries(files)) laptop.write(`shop/${path}`, text);
   await follow("1.");
   await follow("2.");
   assert.match(await follow("3."), /https:\/\/shop\.example\.com/);

@@ -15,7 +15,7 @@ import { packageOf, version } from "../package.ts";
 import { serveArchives } from "./mirror.ts";
 import { Workstation } from "./servers.ts";
 
-export async function openWorld(held: AsyncDisposableStack, subnet: string) {
+export async function openWorld(held: AsyncDisposableStack, subnet: string, certificateSeconds?: number) {
   const deb = packageOf(version);
   const archives = [await dumpImagesArchive(), await httpsArchive("proxy")];
   const site = held.use(await openSite(subnet));
@@ -24,7 +24,7 @@ export async function openWorld(held: AsyncDisposableStack, subnet: string) {
   const asLab = { lab: { spec: { gateway: outside, hosts: [] } } } as never;
   const records = new Map<string, string[]>();
   held.use(await serveNames(asLab, records));
-  const pebble = held.use(await startPebble(asLab, 14_000));
+  const pebble = held.use(await startPebble(asLab, 14_000, certificateSeconds));
   const chat = held.use(await alertReceiver(asLab));
   held.use(await serveArchives(outside, 5000, archives));
   const storage = held.adopt(mkdtempSync(join(tmpdir(), "skein-s3-")), removeTree);

@@ -1,0 +1,125 @@
+/** The site of docs/install.md: its project on the laptop, its operator's commands, and its visitors. */
+import assert from "node:assert/strict";
+import { singleQuoted } from "../../../src/base/quoting.ts";
+import { readPage } from "../guide.ts";
+import { Visitor } from "../https/client.ts";
+import type { Machine } from "../machine.ts";
+import { openWorld } from "./world.ts";
+
+export const DOMAIN = "shop.example.com";
+
+export function blockUnder(heading: string, language: string, page = readPage("install.md")): string {
+  const section = page.split(/^## /m).find((text) => text.startsWith(heading)) ?? "";
+  const blocks = [...section.matchAll(/^```(\w+)\n(.*?)^```/gms)].filter((match) => match[1] === language);
+  assert.equal(blocks.length, 1, `${language} blocks under "${heading}"`);
+  return blocks[0]?.[2] ?? "";
+}
+
+export const commandsIn = (block: string) =>
+  block
+    .trim()
+    .split("\n")
+    .map((line) => line.replace(/ +#.*/, ""));
+
+/** The user's own application. A request to /cgi-bin/note?N stores the row N. */
+export const application = {
+  Dockerfile: `FROM scratch
+COPY --from=postgres:17 / /
+RUN ln -s /usr/lib/postgresql/*/bin/psql /usr/bin/psql
+COPY --chmod=755 www /www
+STOPSIGNAL SIGKILL
+CMD ["sh", "-c", "until psql $DATABASE_URL -c 'create table if not exists notes (n int)'; do sleep 2; done & exec httpd -f -p 3000 -h /www"]\n`,
+  "www/health": "ok",
+  "www/index.html": "first",
+  "www/cgi-bin/note": `#!/bin/sh\nprintf 'Content-Type: text/plain\\r\\n\\r\\n'\npsql $DATABASE_URL -c "insert into notes values ($QUERY_STRING)"\n`,
+  "www/cgi-bin/notes": `#!/bin/sh\nprintf 'Content-Type: text/plain\\r\\n\\r\\n'\npsql $DATABASE_URL -Atc "select n from notes"\n`,
+};
+
+export async function openShop(held: AsyncDisposableStack, subnet: string, certificateSeconds?: number) {
+  const world = await openWorld(held, subnet, certificateSeconds);
+  const { laptop, rent, records, pebble, chat, bucket } = world;
+  /** All that differs from the page. Docker Hub and DNS are replaced in the servers' settings. */
+  const standIns: [string | RegExp, string][] = [
+    ["<this repository>", "file:///srv/skein"],
+    // The laptop has no engine with which to build the package. test/host/images.ts covers that.
+    [/skein hosts \w+/g, "$& --package /srv/packages"],
+    ["skein https enable", `$& --acme-directory ${pebble.directory} --acme-ca /srv/ca.pem`],
+    ["https://s3.example.com/BUCKET", bucket],
+    ["https://ntfy.sh/YOUR-TOPIC", `${chat.url}/topic`],
+  ];
+
+  const withStandIns = (text: string) => standIns.reduce((result, [from, to]) => result.replaceAll(from, to), text);
+
+  const typed: string[] = [];
+  /** Runs a command on a terminal in the project's directory, after the earlier exports, and answers its question with yes. */
+  function type(command: string): Promise<string> {
+    const exports = typed.filter((line) => line.startsWith("export "));
+    typed.push(command);
+    const script = [...exports, "cd ~/shop", withStandIns(command)].join("; ");
+    return laptop.run(`echo y | script -qec ${singleQuoted(script)} /dev/null`);
+  }
+  async function follow(heading: string, page?: string): Promise<string> {
+    let output = "";
+    for (const command of commandsIn(blockUnder(heading, "sh", page))) output += await type(command);
+    return output;
+  }
+
+  const servers: Machine[] = [];
+  const visitor = new Visitor(
+    { host: (name: string) => servers.find((server) => server.name === name) } as never,
+    pebble.root,
+  );
+  const visit = async ({ name }: Machine, path = "/") =>
+    (await visitor.fetch(name, DOMAIN, { path, signal: AbortSignal.timeout(20_000) })).body.trim();
+  const acknowledged: string[] = [];
+  let sent = 0;
+
+  async function addNote(server: Machine): Promise<true> {
+    const note = String(++sent);
+    assert.equal(await visit(server, `/cgi-bin/note?${note}`), "INSERT 0 1");
+    acknowledged.push(note);
+    return true;
+  }
+
+  async function lostNotes(server: Machine): Promise<string[]> {
+    const expected = [...acknowledged];
+    const stored = new Set((await visit(server, "/cgi-bin/notes")).split("\n"));
+    return expected.filter((note) => !stored.has(note));
+  }
+
+  const alerts = (list: "problems" | "ended"): string[] =>
+    chat
+      .bodies("/topic")
+      .flatMap((body) => JSON.parse(body)[list].map(({ kind, name }: Record<string, string>) => `${kind} ${name}`));
+
+  async function rentServers(...names: string[]): Promise<void> {
+    for (const server of servers.splice(0)) await server.remove();
+    for (const name of names) servers.push(await rent(name));
+    records.set(
+      DOMAIN,
+      servers.map(({ address }) => address),
+    );
+  }
+
+  const files = {
+    ...application,
+    "pg-dump.yml": readPage("examples/pg-dump.yml"),
+    "compose.yaml": blockUnder("3.", "yaml"),
+    ".env": withStandIns(blockUnder("3.", "ini")),
+  };
+  for (const [path, text] of Object.entries(files)) laptop.write(`shop/${path}`, text);
+  return {
+    ...world,
+    servers,
+    rentServers,
+    withStandIns,
+    typed,
+    type,
+    follow,
+    visitor,
+    visit,
+    addNote,
+    lostNotes,
+    alerts,
+  };
+}
