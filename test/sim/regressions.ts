@@ -1721,4 +1721,31 @@ export const regressions: Record<string, Scenario> = {
       { do: "edit and deploy", service: "a", change: { readsHostPath: true }, wait: 40 },
     ],
   },
+  "a retry of the batch waits for another broken slot's turn": {
+    seed: 6000057,
+    stack: { a: { replicas: 4, healthCheck: true, attempts: 1, port: "host", network: true, serves: "clients" } },
+    steps: [
+      { do: "edit and deploy", service: "a", change: { program: "crashes while starting" }, wait: 0 },
+      { do: "edit and deploy", service: "a", change: {} },
+      { do: "deploy" },
+      { do: "rollback", service: "a" },
+    ],
+  },
+  "a release applies to all replicas that share the volume": {
+    seed: 6000092,
+    stack: { a: { mount: "shared volume", stay: true } },
+    steps: [
+      { fault: "late disk", host: "a", seconds: 45 },
+      { do: "scale", service: "a", replicas: 3 },
+      { do: "release", service: "a" },
+    ],
+  },
+  "a predecessor that survives a withdrawn release keeps its used attempts": {
+    seed: 6000095,
+    stack: { a: { replicas: 1, program: "worker", startFirst: true, attempts: 1 } },
+    steps: [
+      { do: "edit and deploy", service: "a", change: { mistyped: false, program: "crashes while starting" }, wait: 2 },
+      { do: "deploy the first file", wait: 0.5 },
+    ],
+  },
 };

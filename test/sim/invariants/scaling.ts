@@ -32,6 +32,11 @@ export const slotsAreFilled: Invariant = (swarm, fail) =>
       const last = slot.at(-1) as Task;
       if (isFinal(swarm, last)) return true;
       const overlapping = slot.filter((task) => swarm.timesOf(task).ended >= swarm.timesOf(last).created);
+      // So does a return to the predecessor's spec, which gives that task no fresh attempts.
+      const { givenUp } = swarm.timesOf(last);
+      const [then = service] = swarm.services.between(service.id, givenUp, givenUp);
+      const isSurvivor = (task: Task) => !differsFromSpec(task, then) && swarm.timesOf(task).givenUp > givenUp;
+      if (overlapping.some((task) => isSurvivor(task) && isFinal(swarm, task))) return true;
       const hasEnded = overlapping.some((task) => differsFromSpec(task, service) && isFinal(swarm, task));
       return isPaused(service) && last.startFirst && hasEnded;
     };

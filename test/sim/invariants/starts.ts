@@ -4,7 +4,7 @@ import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import type { SimContainer } from "../fakes/machine.ts";
 import { hasSingleWriter } from "../scenario/workload.ts";
 import { allOf, type Invariant, isLive, reasonOf, taskName } from "./observer.ts";
-import { containerSpecOf, meetsConstraints, mountSourceOf } from "./specs.ts";
+import { containerSpecOf, joinsItsReplicas, meetsConstraints, mountSourceOf } from "./specs.ts";
 
 /** Longer than the runtime takes from the check to the start of the process. */
 const START_MS = 1_000;
@@ -18,13 +18,13 @@ const pinnedTasksAwaitTheirDisk: Invariant = (swarm, fail) => {
     swarm.running.flatMap((container) => {
       const task = swarm.taskOf(container);
       const lostAt = swarm.cluster.host(container.host).machine.unmounted.get(mountSourceOf(task)) ?? Infinity;
-      // A release gives up the slot's data, and resets the node's record.
+      // A release gives up the slot's data, also for the replicas that share it, and resets the node's record.
       const isReleased = swarm.operator.history.some(
         (operation) =>
           operation.do === "release" &&
           operation.at >= lostAt - START_MS &&
           task.serviceAnnotations?.name === `app_${operation.service}` &&
-          task.slot === BigInt(operation.slot ?? 1),
+          (task.slot === BigInt(operation.slot ?? 1) || joinsItsReplicas(task)),
       );
       if (isReleased) return [];
       const isBare = swarm.intentOf(task).definition.stay && (container.startedAt ?? 0) > lostAt + START_MS;

@@ -82,6 +82,10 @@ const batchesFailOrRetry: Invariant = (swarm, fail) => {
     const slots = Math.max(replicasOf(service), swarm.slotHistoriesOf(service).length);
     if (failed.length / slots > rolloutOf(swarm, service).failureRatio)
       return [`the update goes on after the exit of ${failed.map(taskName).join(", ")} in its batch`];
+    // A retry needs a turn, and other broken slots may have them all.
+    const isStarting = (task: Task) =>
+      isWanted(task) && task.nodeId !== "" && !isUp(task) && isSameVersion(task, service);
+    if (swarm.view.tasksOfService(service.id).filter(isStarting).length >= rolloutOf(swarm, service).turns) return [];
     const isIdle = (tasks: Task[]) => tasks.every((task) => !isWanted(task) && swarm.timesOf(task).created < since);
     return members.length > 0 && members.every(isIdle) && swarm.now > since + rolloutOf(swarm, service).delayMs
       ? [`the deploy does not retry the batch, for which ${taskName(waiting)} waits`]
