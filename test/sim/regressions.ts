@@ -1748,4 +1748,15 @@ export const regressions: Record<string, Scenario> = {
       { do: "deploy the first file", wait: 0.5 },
     ],
   },
+  "a slot whose failed successor was deleted leaves the batch when it is removed": {
+    seed: 6001686,
+    stack: { a: { replicas: 4, healthCheck: true, mount: "volume", startFirst: true, rollback: { parallelism: 1 } } },
+    historyLimit: 0,
+    steps: [
+      { do: "edit and deploy", service: "a", change: { program: "never healthy" }, wait: 40 },
+      { do: "scale", service: "a", replicas: 1 },
+      { do: "edit and deploy", service: "a", change: { program: "crashes while starting", mistyped: false }, wait: 40 },
+      { do: "rollback", service: "a" },
+    ],
+  },
 };

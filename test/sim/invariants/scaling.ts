@@ -32,11 +32,9 @@ export const slotsAreFilled: Invariant = (swarm, fail) =>
       const last = slot.at(-1) as Task;
       if (isFinal(swarm, last)) return true;
       const overlapping = slot.filter((task) => swarm.timesOf(task).ended >= swarm.timesOf(last).created);
-      // So does a return to the predecessor's spec, which gives that task no fresh attempts.
-      const { givenUp } = swarm.timesOf(last);
-      const [then = service] = swarm.services.between(service.id, givenUp, givenUp);
-      const isSurvivor = (task: Task) => !differsFromSpec(task, then) && swarm.timesOf(task).givenUp > givenUp;
-      if (overlapping.some((task) => isSurvivor(task) && isFinal(swarm, task))) return true;
+      // A predecessor that has outlasted its successor gets no fresh attempts from a return to its spec.
+      const isSurvivor = (task: Task) => swarm.timesOf(task).givenUp > swarm.timesOf(last).givenUp;
+      if (last.startFirst && overlapping.some((task) => isSurvivor(task) && isFinal(swarm, task))) return true;
       const hasEnded = overlapping.some((task) => differsFromSpec(task, service) && isFinal(swarm, task));
       return isPaused(service) && last.startFirst && hasEnded;
     };
