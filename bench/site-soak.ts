@@ -27,6 +27,10 @@ await using held = new AsyncDisposableStack();
 const shop = await openShop(held, "10.63.43.0/24", CERTIFICATE_SECONDS);
 await shop.rentServers("one", "two", "three");
 const [steady, ...rebooted] = shop.servers as [Machine, Machine, Machine];
+for (const server of shop.servers) {
+  server.download("nftables");
+  await server.run("apt-get install -y nftables");
+}
 const served = (server: Machine) =>
   eventually(
     `${server.name} stores a note`,

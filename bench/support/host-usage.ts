@@ -9,7 +9,7 @@ const daemons = {
 };
 
 const inEachNamespace = (command: string) =>
-  `for ns in /proc/1/ns/net /var/run/docker/netns/*; do nsenter --net=$ns ${command}; done | wc -l`;
+  `for ns in /proc/1/ns/net /run/skein/netns/*; do nsenter --net=$ns ${command}; done | wc -l`;
 const megabytes = (paths: string) => `du -cxsm ${paths} | tail -1 | cut -f1`;
 
 /** Each command prints one number. */
@@ -23,7 +23,7 @@ const probes: Record<string, string> = {
   processes: "ps -e --no-headers | wc -l",
   mounts: `wc -l </proc/${daemons.skeind}/mountinfo`,
   cgroups: "find /sys/fs/cgroup -type d | wc -l",
-  "network namespaces": "ls /var/run/docker/netns/ | wc -l",
+  "network namespaces": "ls /run/skein/netns/ | wc -l",
   links: inEachNamespace("ip -o link"),
   "permanent neighbours": inEachNamespace("ip neigh show nud permanent"),
   "forwarding entries": inEachNamespace("bridge fdb show"),
@@ -37,7 +37,7 @@ const probes: Record<string, string> = {
   "all data, MiB": megabytes("/var/lib/skein"),
 };
 
-/** A figure that could not be read is NaN. */
+/** The host needs `nft`. A figure that could not be read is NaN. */
 export async function hostUsage(host: Machine): Promise<Record<string, number>> {
   const script = Object.values(probes).map((command) => `echo "=$({ ${command}; } 2>/dev/null)"`);
   const lines = (await host.run(script.join("\n"))).split("\n");
