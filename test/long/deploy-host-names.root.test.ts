@@ -45,7 +45,7 @@ test("the name of Compose's container outlasts a crash, an update and the remova
 
   project.write(file({ environment: { RELEASE: "2" } }));
   await project.deploy("--yes");
-  await project.shell("docker stack rm --detach=false queue");
+  await project.shell("skein compose stop && docker stack rm queue");
   await eventually("the network is gone", async () => !(await project.shell("docker network ls")).includes("queue"));
   await project.deploy("--yes");
   assert.deepEqual(await namesAfter(5, "manager", "queue"), names);

@@ -98,7 +98,8 @@ export const dailySteps: readonly DailyStep[] = [
     name: "a second row, and down",
     before: (project) => project.publish("3"),
     compose: "docker compose run --rm web store two && docker compose down",
-    skein: "skein compose run --rm web store two && docker stack rm --detach=false NAME",
+    // The CLI's `stack rm --detach=false` counts an ended task again in each poll, so it can return early or never.
+    skein: "skein compose run --rm web store two && skein compose stop && docker stack rm NAME",
     ...isDown,
   },
   { name: "up after down", ...up, ...sees("web2 text2 one two", "2", "new", "new"), difference: keepsHostname },
