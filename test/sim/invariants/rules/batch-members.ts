@@ -46,7 +46,8 @@ export class BatchMembers {
       // A start-first successor that was cancelled has replaced nothing.
       if (!isWanted(last) && (!hasExited(last) || before.some(isWanted))) continue;
       // Scaling down cannot mark a successor that the history limit has deleted.
-      if (before.at(-1)?.desiredState === TaskState.REMOVE) continue;
+      if (before.some((task) => task.desiredState === TaskState.REMOVE && swarm.timesOf(task).givenUp > joinedAt))
+        continue;
       const isOutOfReach = (task: Task) =>
         task.desiredState === TaskState.REMOVE ||
         (task.nodeId !== "" && !swarm.isAvailable(task.nodeId, swarm.now - joinedAt)) ||
