@@ -4,8 +4,11 @@ import { type Deferred, deferred } from "../../base/async.ts";
 import { conflict, notFound } from "../../base/errors.ts";
 import { DuplexChannel } from "../../base/grpc/grpc-duplex.ts";
 
-/** A client opens its session concurrently with its build request, so either may arrive first. */
-const WAIT_MS = 5000;
+/**
+ * A client opens its session concurrently with its build request, so either may arrive first. Over SSH, each is a
+ * process that a busy host can take many seconds to start.
+ */
+const WAIT_MS = 60_000;
 
 export interface SessionOptions {
   readonly id: string;
