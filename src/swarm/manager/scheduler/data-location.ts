@@ -94,7 +94,14 @@ export function dataLocationOf(tasks: readonly Task[], wall: number): DataLocati
     // The scheduler updates a location only when it places the task. Until then, a predecessor may start elsewhere.
     const mayBeOutdated = task.nodeId === "" && location && location.nodeId !== task.dataLocation?.nodeId;
     if (mayBeOutdated && !hadAllEnded(tasks.slice(0, index), task)) continue;
-    location = locationAfter(task, task.dataLocation ?? location, wall);
+    // A start-first successor may have been placed while its predecessor was still starting on a new node.
+    const hasMovedSince = (other: Task) =>
+      isDesiredRunning(other) &&
+      other.nodeId === location?.nodeId &&
+      other.nodeId !== task.dataLocation?.nodeId &&
+      other.dataLocation?.nodeId === task.dataLocation?.nodeId;
+    const isStale = task.startFirst && tasks.slice(0, index).some(hasMovedSince);
+    location = locationAfter(task, isStale ? location : (task.dataLocation ?? location), wall);
   }
   return location;
 }
@@ -159,13 +166,15 @@ export function placeWithData(
   if (!location || location.failures >= MAX_FAILURES || writtenSources(task).length === 0) return undefined;
   const info = allowed.find(({ node }) => node.id === location.nodeId);
   if (!info || isForcedToSpread(task, info, view)) return undefined;
-  const earlier = [...info.tasks.values()].filter(
-    (other) => other.serviceId === task.serviceId && other.slot === task.slot,
-  );
+  const replicas = [...info.tasks.values()].filter((other) => other.serviceId === task.serviceId);
+  const earlier = replicas.filter((other) => other.slot === task.slot);
   // A start-first update: preferring this node would give the volume two writers.
   if (earlier.some(isDesiredRunning)) return undefined;
   // The task starts after these have stopped, so it can have their host ports and reservations.
-  const stopping = task.desiredState === TaskState.READY || !task.startFirst ? earlier : [];
+  const own = task.desiredState === TaskState.READY || !task.startFirst ? earlier : [];
+  // Another replica that is being replaced in the same way needs its room only once.
+  const waiting = new Set(replicas.flatMap(({ slot, desiredState }) => (desiredState === TaskState.READY ? slot : [])));
+  const stopping = [...own, ...replicas.filter((other) => !isDesiredRunning(other) && waiting.has(other.slot))];
   for (const { id } of stopping) info.remove(id);
   const { placements } = placeTasks([task], all, now, [info]);
   for (const other of stopping) info.add(other);
