@@ -152,7 +152,8 @@ async function measureCell(lab: TestLab, { fault, setting, replicas }: MatrixCel
   const observed = (await rounds()).slice(skipped);
   await Promise.all([docker("service", "rm", name), docker("rm", "--force", client)]);
   return {
-    kept: working(observed.at(-1)),
+    // In a handover, two tasks of one replica respond.
+    kept: Math.min(working(observed.at(-1)), replicas),
     wasDown: observed.some((round, index) => round.length === 0 && observed[index + 1]?.length === 0),
   };
 }
