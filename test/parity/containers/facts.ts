@@ -27,6 +27,7 @@ export function flatten(path: string, value: unknown): [string, string][] {
 
 const generated: readonly (readonly [RegExp, string])[] = [
   [/\b[0-9a-f]{64}\b/g, "ID"],
+  [/(?<=\/build\/work\/)\w+/g, "BUILD"],
   [/\b[0-9a-f]{12}\b/g, "SHORT-ID"],
   [/\b[0-9a-z]{25}\b/g, "SWARM-ID"],
   [/\b2\d{3}-\d\d-\d\dT[\d:.]+Z/g, "TIME"],

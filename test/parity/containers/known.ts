@@ -45,7 +45,7 @@ export const fromDocker: readonly Known[] = [
     cases: /^build$/,
     lines: [
       /(env HOSTNAME|sysctl kernel\.hostname|text \/etc\/host(s|name)): .*buildkitsandbox.* ≠ .*SHORT-ID.*/,
-      /mount \/etc\/\S+ source: .*\/build\/steps\/ID\/\S+ ≠ .*/,
+      /mount \/etc\/\S+ source: .*\/build\/work\/BUILD\/SHORT-ID\/\S+ ≠ .*/,
     ],
   },
   {

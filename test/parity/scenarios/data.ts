@@ -58,7 +58,9 @@ export const data: readonly Scenario[] = [
     name: "docker restart is used on a database's container",
     given: (o) => o.stack({ db }),
     async when(o) {
-      await o.run("on worker-1 docker restart $(on worker-1 containers $DB)");
+      // Docker's agent may remove the network between the stop and the start.
+      const orLostNetwork = o.swarm.engine === "docker" ? " || true" : "";
+      await o.run(`on worker-1 docker restart $(on worker-1 containers $DB)${orLostNetwork}`);
       await o.until("on worker-1 docker exec $(on worker-1 containers $DB | head -1) ping -c 1 tasks.$DB");
     },
     wanted: { running: { db: "v1" }, data: { data: ["v1 v1"] }, overlaps: [] },
