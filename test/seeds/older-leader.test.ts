@@ -14,6 +14,12 @@ const releases = { "0.5": "2274cd1c", "0.4": "98cdb596" };
 /** Each leader applies its own rules to a rollout. The tests of failed releases below assert what must hold regardless. */
 const ignored = ["theTrialHolds", "aRolloutGetsOneBatch", "brokenSlotsGoFirst", "theRollbackTargetHolds"];
 
+/** The invariants of features that a release does not have. */
+const lacking: Record<string, string[]> = {
+  "0.5": ["pinnedSlotsKeepTheirHostNames"],
+  "0.4": ["pinnedSlotsKeepTheirHostNames", "unreachedSlotsKeepTheirVersion"],
+};
+
 const web: Definition = { replicas: 4, healthCheck: true, delay: 3 };
 const release = (change: Definition = {}): Step => ({ do: "edit and deploy", service: "a", change });
 const failing = release({ program: "crashes while starting", onFailure: "rollback" });
@@ -63,7 +69,10 @@ for (const [version, commit] of Object.entries(releases)) {
           term = first;
           const elections: Step[] = Array(4).fill({ fault: "leader change", wait: 4 + wait });
           const begun = steps.map((step) => (step === steps.at(-1) ? { ...step, wait } : step));
-          const { violations, log } = await simulate({ seed, stack, steps: [...begun, ...elections] }, { ignored });
+          const { violations, log } = await simulate(
+            { seed, stack, steps: [...begun, ...elections] },
+            { ignored: [...ignored, ...(lacking[version] ?? [])] },
+          );
           assert.deepEqual(violations, []);
           assert.equal(term - first, 5, "five leaders");
           assert.ok(
