@@ -1,8 +1,9 @@
 /** Checks what only a comparison of several runs can show. Each scenario runs under all invariants as well. */
 import assert from "node:assert/strict";
 import fc from "fast-check";
-import { isUp, isWanted, type Observer } from "./invariants/observer.ts";
-import { releaseIn } from "./invariants/specs.ts";
+import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
+import { isSameVersion, isUp, isWanted, type Observer } from "./invariants/observer.ts";
+import { isFinal, isOutdated, releaseIn } from "./invariants/specs.ts";
 import { settledScenarios } from "./scenario/changing-worlds.ts";
 import type { Scenario } from "./scenario/types.ts";
 import { simulate } from "./simulate.ts";
@@ -15,7 +16,15 @@ function outcomeOf(swarm: Observer) {
   const wanted = swarm.view.tasksOfService(service.id).filter(isWanted);
   const working = wanted.filter((task) => isUp(task) && swarm.outside.keepsRunning(swarm.containers.get(task.id)));
   const created = swarm.historyOf(service.id).filter((task) => !swarm.isFailedFetch(task));
+  const changedAt = swarm.services.lastBecame(service.id, (stored) => isSameVersion(service, stored));
+  const wasSpared = (task: Task) =>
+    !isOutdated(task, service) &&
+    swarm.timesOf(task).ended < changedAt &&
+    isFinal(swarm, task) &&
+    created.some((other) => isOutdated(other, service) && swarm.timesOf(other).created > swarm.timesOf(task).created);
   return {
+    // Their restart policy has ended them, and a return to their version replaces nothing.
+    ended: swarm.slotHistoriesOf(service).filter((slot) => wasSpared(slot.at(-1) as Task)).length,
     working: working.map(({ spec }) => releaseIn(spec)).sort(),
     spec: releaseIn(service.spec?.task),
     target: releaseIn(service.previousSpec?.task),
@@ -46,7 +55,7 @@ export async function compareRuns(scenario: Scenario): Promise<Violation | undef
       return { invariant: "historyDecidesNothing", message };
     }
     const without = unprotected.outcomes[at]?.working.length ?? 0;
-    if (outcome.working.length < without) {
+    if (outcome.working.length + outcome.ended < without) {
       const message = `after step ${at + 1}, ${outcome.working.length} replicas work, and ${without} without the rules`;
       return { invariant: "theRulesCostNoReplica", message };
     }

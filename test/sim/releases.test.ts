@@ -251,6 +251,30 @@ scenario(
   },
 );
 
+for (const [label, change] of [
+  ["skein.placement.stay", { stay: true }],
+  ["skein.policy.from", { label: "skein.policy.from=none" }],
+] as const) {
+  scenario(
+    `a rollback keeps the label ${label} of a spec that it skips`,
+    { mount: "volume", network: true },
+    async (world) => {
+      await world.release({ mistyped: true, ...change });
+      await world.release({ onFailure: "rollback" });
+      assert.equal(releaseIn(world.service.spec?.task), FIRST);
+      assert.ok(world.service.spec?.annotations?.labels[label]);
+    },
+  );
+}
+
+scenario("a fix whose batch has no node names the way forward", { replicas: 3, port: "host" }, async (world) => {
+  await world.release(crashing);
+  const host = ["m1", "m2", "w1"].find((id) => world.original.every(({ nodeId }) => nodeId !== id)) ?? "";
+  await world.perform({ do: "drain", host });
+  await world.release({ program: "server" });
+  assert.match(world.original.map(({ waitReason }) => waitReason).join(), /skein\.update\.trial=false/);
+});
+
 for (const [mount, expected] of [
   ["nfs", 0],
   ["volume per slot", 1],

@@ -33,7 +33,7 @@ interface Entry {
 export const hasPublishLabels = (labels: Labels): boolean =>
   Object.keys(labels).some((label) => label.startsWith(PREFIX));
 
-function publishLabels(labels: Labels): [string, string][] {
+export function publishLabels(labels: Labels): [string, string][] {
   return Object.entries(labels)
     .filter(([label]) => label.startsWith(PREFIX))
     .sort(([a], [b]) => (a < b ? -1 : 1));

@@ -71,6 +71,11 @@ function shouldFindItsNode(swarm: Observer, task: Task): boolean {
   const { definition } = swarm.intentOf(task);
   // It chooses the zone first, without regard to failures.
   if (task.spec?.placement?.preferences.length) return false;
+  // A restore may have put the slot's data on another node.
+  const hasDataHere = swarm.view
+    .all("cluster")[0]
+    ?.volumePins.some((pin) => !pin.provisional && pin.nodeId === task.nodeId && pin.source === mountSourceOf(task));
+  if (definition.stay && hasDataHere && swarm.didSince(0, "run a job")) return false;
   const needsThatNode =
     reasonOf(task).includes(special.path) ||
     (definition.program === "works on one node" && !definition.stay && swarm.containers.has(task.id));

@@ -252,7 +252,13 @@ export class Observer {
   /** `stay` is also set while the service has the command's pin. */
   intentOf(object: Task | Service): Intent {
     const isTask = "slot" in object;
-    const intent = this.operator.intentOf((isTask ? object.serviceAnnotations : object.spec?.annotations)?.labels);
+    const labels = (isTask ? object.serviceAnnotations : object.spec?.annotations)?.labels;
+    let intent = this.operator.intentOf(labels);
+    // A rollback target takes the pin of a spec that it skips.
+    if (labels?.["skein.placement.stay"] === "true" && !intent.definition.stay) {
+      const multipleWriters = labels["skein.placement.writers"] === "multiple";
+      intent = { ...intent, definition: { fromCompose: false, ...intent.definition, stay: true, multipleWriters } };
+    }
     const service = isTask ? this.view.get("service", object.serviceId) : object;
     return service?.pinned
       ? {

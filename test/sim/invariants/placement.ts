@@ -154,6 +154,8 @@ export const refusalsAreTrue: Invariant = (swarm, fail) =>
         // The search before a first pin waits 4 s for the host's former node, and the task keeps its status meanwhile.
         if (swarm.intentOf(task).definition.stay && swarm.didSince(swarm.now - 8_000, "rejoin")) return [];
         const node = swarm.view.all("node").find(({ id }) => (task.nodeId || id) === id && fits(swarm, task, id));
+        // It waits as long for a node that has just returned.
+        if (node && swarm.intentOf(task).definition.stay && !swarm.isAvailable(node.id, 4_000)) return [];
         return node ? `${taskName(task)} has ${reasonOf(task)}, although ${node.id} could take it` : [];
       }),
     fail,

@@ -201,6 +201,7 @@ test("no version is kept on nodes or ports that its own spec did not allow", asy
     ["app", (spec) => spec.task?.placement?.constraints.push("node.labels.slow!=true")],
     ["broken", (spec) => spec.task?.placement?.constraints.pop()],
     ["broken", (spec) => Object.assign(spec.endpoint?.ports[0] ?? {}, { publishedPort: 8081 })],
+    ["broken", (spec) => Object.assign(spec.annotations?.labels ?? {}, { "skein.publish.address": "0.0.0.0" })],
   ];
   for (const [expected, change] of changes) {
     const given = structuredClone({ ...container({}, { ...restart({}), placement }), endpoint: { ports } });

@@ -17,7 +17,7 @@ import {
   replicasOf,
   taskName,
 } from "../observer.ts";
-import { awaitsItsData, isOutdated, isPaused, isRollingOut, rolloutOf } from "../specs.ts";
+import { awaitsItsData, isOutdated, isPaused, isRollingOut, meetsConstraints, rolloutOf } from "../specs.ts";
 import { hasCertainlyPassed, isCautious, rolloutBeganAt, serviceBefore, wasBroken, wasCutOff } from "../trials.ts";
 import { BatchMembers, hasKeptWorking, isProtected } from "./batch-members.ts";
 
@@ -140,6 +140,8 @@ function brokenSlots(swarm: Observer, service: Service): Task[][] {
       slot.every(({ id, desiredState }) => desiredState < TaskState.REMOVE || id !== slot.at(-1)?.id);
     if (!isPresent || last.desiredState === TaskState.REMOVE || !swarm.view.get("task", (slot.at(-1) as Task).id))
       return false;
+    const isExcluded = !meetsConstraints(service.spec?.task, swarm.view.get("node", last.nodeId));
+    if (last.slot === 0n && isExcluded) return false;
     const reachedAt = Math.min(
       swarm.now,
       ...slot.slice(slot.indexOf(last) + 1).map((task) => swarm.timesOf(task).created),

@@ -5,7 +5,7 @@ import type { SimContainer, SimMount } from "../../fakes/machine.ts";
 import { prerequisiteOf } from "../../scenario/workload.ts";
 import { onReplacement } from "../causes.ts";
 import { allOf, hasExited, type Invariant, isSameVersion, type Observer, REACTION_MS, taskName } from "../observer.ts";
-import { containerSpecOf, isOutdated, isPaused, isStateful, mountSourceOf, rolloutOf } from "../specs.ts";
+import { containerSpecOf, isFinal, isOutdated, isPaused, isStateful, mountSourceOf, rolloutOf } from "../specs.ts";
 import {
   continuesRollout,
   hasCertainlyPassed,
@@ -87,6 +87,8 @@ const unreachedSlotsContinue: Invariant = (swarm, fail) => {
     if (!passed.has(`${service.id} ${replaced.specVersion?.index}`) || !isProtected(swarm, service)) return;
     // A task that is never restarted ends with its node, as on Docker. Only the update fills its slot again.
     if (swarm.intentOf(replaced).definition.restart === "none" && !swarm.isAvailable(replaced.nodeId)) return;
+    // A slot whose restarts have ended is broken, so rule 3 gives it a turn outside the batch.
+    if (isFinal(swarm, replaced) && !swarm.recentServices(service.id).every(isPaused)) return;
     const { before, after } = swarm.neighboursOf(replaced);
     const since = swarm.timesOf(before.findLast((other) => !isSameVersion(other, replaced)) ?? replaced).created;
     const isReached =

@@ -54,6 +54,11 @@ export const theRollbackTargetHolds: Invariant = (swarm, fail) =>
     if (!old?.previousSpec || isSameVersion(service, old) || isRollingBack(service)) return;
     const target = service.previousSpecVersion?.index;
     const release = releaseIn(old.spec?.task);
+    for (const [label, value] of Object.entries(old.spec?.annotations?.labels ?? {})) {
+      const protects = label.startsWith("skein.policy.") || `${label}=${value}` === "skein.placement.stay=true";
+      if (protects && !mayBeHeldBack(swarm, old) && service.previousSpec?.annotations?.labels[label] !== value)
+        fail(`a rollback would remove the label ${label} of the previous spec`);
+    }
     const whySkipped = target !== old.previousSpecVersion?.index && reasonToSkip(swarm, old, service);
     if (whySkipped) fail(`${release} becomes the rollback target, although it has not passed and ${whySkipped}`);
     const whyTaken = target !== old.specVersion?.index && reasonToTake(swarm, old, service);

@@ -3,12 +3,14 @@
  * reasons: the update waits for a pinned slot's data, it waits for `skein.after`, or the rollout has not passed its trial.
  * This module is pure.
  */
+import { isDeepStrictEqual } from "node:util";
 import { create } from "@bufbuild/protobuf";
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import type { EndpointSpec, TaskSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import { PlacementSchema, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { memoize } from "../../../../base/collections/memo.ts";
 import { labelValue } from "../../../../base/labels/values.ts";
+import { publishLabels } from "../../../../base/net/publish-labels.ts";
 import { containerOf } from "../../../specs/image-pin.ts";
 import { prerequisitesOf } from "../../../specs/start-order.ts";
 import { withTargetPortsOf } from "../../allocator/plan.ts";
@@ -117,8 +119,11 @@ function canRunAgain(task: Task, { service, view }: OrchestratorInputs): boolean
   );
 }
 
-/** Whether the spec would take the task's version, with its secrets and volumes, to nodes, networks or ports that it never had. */
-function wouldBeExposed({ spec: own, endpoint }: Task, { service: { spec } }: OrchestratorInputs): boolean {
+/** Whether the spec would take the task's version, with its secrets and volumes, to nodes, networks, ports or addresses that it never had. */
+function wouldBeExposed(
+  { spec: own, endpoint, serviceAnnotations }: Task,
+  { service: { spec } }: OrchestratorInputs,
+): boolean {
   const portsOf = (published: EndpointSpec | undefined) =>
     published?.ports.map(({ publishedPort, protocol }) => `${publishedPort}/${protocol}`) ?? [];
   const networksOf = (task: TaskSpec | undefined) => task?.networks.map(({ target }) => target) ?? [];
@@ -126,7 +131,8 @@ function wouldBeExposed({ spec: own, endpoint }: Task, { service: { spec } }: Or
   return (
     exceeds(constraintsIn(own), constraintsIn(spec?.task)) ||
     exceeds(networksOf(spec?.task), networksOf(own)) ||
-    exceeds(portsOf(spec?.endpoint), portsOf(endpoint?.spec))
+    exceeds(portsOf(spec?.endpoint), portsOf(endpoint?.spec)) ||
+    !isDeepStrictEqual(publishLabels(serviceAnnotations?.labels ?? {}), publishLabels(spec?.annotations?.labels ?? {}))
   );
 }
 

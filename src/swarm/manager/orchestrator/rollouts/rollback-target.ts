@@ -7,6 +7,9 @@ import { timestampFromMs } from "@bufbuild/protobuf/wkt";
 import { type Service, SkippedVersionsSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import type { ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import { UpdateStatus_UpdateState, UpdateStatusSchema } from "#proto/docker/swarmkit/types_pb.js";
+import { labelValue } from "../../../../base/labels/values.ts";
+import { isPolicyLabel } from "../../../../base/policy/labels.ts";
+import { hasPolicyLabels } from "../../../policy/specs.ts";
 import type { Reader } from "../../../store/memory.ts";
 import { storageName } from "../../../volumes/storage.ts";
 import { isDesiredRunning } from "../../tasks.ts";
@@ -29,10 +32,26 @@ export function rollbackTargetAfter(service: Service, next: ServiceSpec, view: R
   const written = started.filter((start) => !continues && start.specVersion > (previousSpecVersion?.index ?? 0n));
   const sources = new Set([...(skipped?.sources ?? []), ...written.map(({ source }) => source)]);
   return {
-    previousSpec: next === previousSpec ? previousSpec : withEnoughReplicas(previousSpec, spec),
+    previousSpec: next === previousSpec ? previousSpec : withEnoughReplicas(withProtections(previousSpec, spec), spec),
     previousSpecVersion,
     skipped: create(SkippedVersionsSchema, { sources: [...sources].slice(0, MAX_NAMED_SOURCES) }),
   };
+}
+
+/**
+ * Gives the target the skipped spec's network policy and pin. Both took effect at once, also on the target's tasks, and
+ * a rollback to the skipped spec would have kept them.
+ */
+function withProtections(target: ServiceSpec, skipped: ServiceSpec | undefined): ServiceSpec {
+  const current = skipped?.annotations?.labels ?? {};
+  const isPinned = (labels = {}) => labelValue(labels, "skein.placement.stay") === "true";
+  const gainsPin = isPinned(current) && !isPinned(target.annotations?.labels);
+  const isCarried = ([label]: [string, string]) =>
+    isPolicyLabel(label) ? hasPolicyLabels(current) : gainsPin && label.startsWith("skein.placement.");
+  if (!target.annotations) return target;
+  const own = Object.entries(target.annotations.labels).filter((entry) => !isCarried(entry));
+  const labels = Object.fromEntries([...own, ...Object.entries(current).filter(isCarried)]);
+  return { ...target, annotations: { ...target.annotations, labels } };
 }
 
 /**

@@ -6,7 +6,7 @@
 import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState, UpdateConfig_FailureAction } from "#proto/docker/swarmkit/types_pb.js";
 import { durationMs, timestampMs, UPDATE_MONITOR_MS } from "../../defaults.ts";
-import { isDesiredRunning, isOver, slotOf, stateOf } from "../../tasks.ts";
+import { isDesiredRunning, isOver, isRefused, slotOf, stateOf } from "../../tasks.ts";
 import { isOutdated, isUp, updateObstacle } from "../slots/causes.ts";
 import { hasPassed, type OrchestratorInputs, stateSince } from "../inputs.ts";
 import { hasCompletedAsExpected } from "../tasks/one-shot.ts";
@@ -206,7 +206,10 @@ export class UpdateRun {
 
   /** Whether working slots have waited for the trial for long enough, or will, to tell the user. */
   showsTrial(slots: readonly Slot[], world: OrchestratorInputs): boolean {
-    const isTrying = (slot: Slot) => isInBatch(slot, world) && this.turnOf(slot, world) !== "starting";
+    const lacksNode = (slot: Slot) =>
+      isOccupied(slot) && isRefused(slot.current) && slot.current.desiredState === TaskState.RUNNING;
+    const isTrying = (slot: Slot) =>
+      isInBatch(slot, world) && (this.turnOf(slot, world) !== "starting" || lacksNode(slot));
     if (!slots.some(isTrying) || slotsAwaitingTrial(slots, world).length === 0) return false;
     const lastTurnAt = maxOf(
       [...this.#turns.values()].flatMap((turn) => ("endedAt" in turn ? turn.endedAt : [])),
