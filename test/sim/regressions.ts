@@ -1881,4 +1881,22 @@ export const regressions: Record<string, Scenario> = {
       { do: "restore" },
     ],
   },
+  "a change of a lost node does not restart its failover delay": {
+    seed: 6005588,
+    stack: { a: { mount: "volume", stay: true } },
+    secondWorker: true,
+    steps: [
+      { fault: "partition", host: "a", seconds: 90, wait: 20 },
+      { do: "release", hold: true, service: "a", wait: 0 },
+      { do: "run a job", service: "a", access: "replace" },
+      { do: "back up" },
+      { fault: "power loss", host: "a", seconds: 90, wait: 20 },
+      { do: "release", hold: true, service: "a", wait: 0 },
+      { do: "run a job", service: "a", access: "replace" },
+      { fault: "partition", host: "a", seconds: 90, wait: 20 },
+      { do: "release", hold: true, service: "a", wait: 0 },
+      { do: "run a job", service: "a", access: "replace", wait: 0 },
+      { do: "restore" },
+    ],
+  },
 };

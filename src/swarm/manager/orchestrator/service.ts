@@ -8,6 +8,7 @@ import { isOutdated, isToLeaveNode } from "./slots/causes.ts";
 import { type FetchInputs, type FetchState, stepsAfterFetching } from "./fetching/fetch-first.ts";
 import type { OrchestratorInputs } from "./inputs.ts";
 import { jobSteps } from "./jobs.ts";
+import { rememberLostNodes } from "./moves/failover.ts";
 import { readSlots } from "./slots/scaling.ts";
 import { isOccupied, type Slot } from "./slots/slot.ts";
 import { UpdateRun } from "./updates/update-run.ts";
@@ -37,6 +38,7 @@ export function planService(
 ): ServicePlan {
   const { service, view, wall } = world;
   const actions = new Actions();
+  rememberLostNodes(world);
   const slots = isJob(service) ? [] : readSlots(world);
   const { rollout, awaitsRunningTask } = observeTrial(slots, world);
   if (!isJob(service)) actions.setRollout(service, rollout);

@@ -39,6 +39,14 @@ function failoverDelayMs(task: Task, world: OrchestratorInputs): number {
 const downSince = (node: Node, world: OrchestratorInputs): number =>
   world.since(`${node.id} down`, timestampMs(node.meta?.updatedAt));
 
+/** `world.since` forgets a time that one plan does not ask for. A later change of the node would then restart the delay. */
+export function rememberLostNodes(world: OrchestratorInputs): void {
+  for (const task of world.view.tasksOfService(world.service.id)) {
+    const node = isOnNode(task) && world.node(task.nodeId);
+    if (node && isLost(node)) downSince(node, world);
+  }
+}
+
 /** A task is assumed to run until it reports otherwise, or its node has been down for the failover delay. */
 export function mayStillRun(task: Task, world: OrchestratorInputs): boolean {
   const node = world.node(task.nodeId);

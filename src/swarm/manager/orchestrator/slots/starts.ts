@@ -31,8 +31,7 @@ export interface StartDecision {
 export function decideStart(task: Task, stopped: readonly Task[], world: OrchestratorInputs): StartDecision {
   const predecessors = stopped.filter((other) => byAge(other, task) < 0);
   const since = world.since(task.id, createdAt(task));
-  // Ask about each one: `world.since` forgets a time that a plan has not used, and that wait would begin again.
-  const [predecessor] = predecessors.filter((other) => isAwaited(other, world));
+  const predecessor = predecessors.find((other) => isAwaited(other, world));
   if (predecessor) {
     const isShown = task.waitReason !== "" || hasPassed(since + EXPLAIN_WAIT_MS, world);
     return { mayStart: false, ...(isShown && { reason: { for: "predecessor", predecessor } }) };
