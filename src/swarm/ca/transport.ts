@@ -79,7 +79,6 @@ export async function transferConnection(
 
 function managerOf(rootPem: string, name: string, nodeId?: string): PeerVerifier {
   return (socket) => {
-    // Read the chain only once: Node.js returns it only to the first caller.
     const chain = peerCertificateChain(socket);
     const reason = verifyChain(chain, rootPem, Date.now(), "server");
     if (reason) return reason;

@@ -2,10 +2,13 @@ import "reflect-metadata";
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { generateKeyPairSync, X509Certificate } from "node:crypto";
+import { once } from "node:events";
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import type { AddressInfo } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { test } from "node:test";
+import { connect, createServer } from "node:tls";
 import { create } from "@bufbuild/protobuf";
 import * as x509 from "@peculiar/x509";
 import { ClusterSchema } from "#proto/docker/swarmkit/objects_pb.js";
@@ -18,6 +21,7 @@ import {
   identityOf,
   issuerOf,
   keyMatches,
+  peerCertificateChain,
   signCsr,
   splitPem,
   validityOf,
@@ -148,6 +152,23 @@ test("an openssl root issues certificates with its exact subject, and can be cro
   assert.deepEqual(subjectOf(crossed), subjectOf(own.certPem));
   assert.equal(verifyChain(chain, own.certPem), undefined);
   assert.equal(verifyChain(chain, old.certPem), undefined);
+});
+
+test("reading a peer's chain leaves its certificates with the connection, which frees them", async () => {
+  const root = await createRootCa();
+  const { csrPem, keyPem } = await createCsr();
+  const leaf = await signCsr({ root, csrPem, cn: "n", ou: "swarm-manager", o: "c" });
+  const crossed = await crossSign(root.certPem, await createRootCa());
+  for (const chain of [[leaf, root.certPem], [leaf, crossed], [leaf]]) {
+    await using server = createServer({ cert: chain.join(""), key: keyPem });
+    await once(server.listen(0, "127.0.0.1"), "listening");
+    const { port } = server.address() as AddressInfo;
+    await using socket = connect({ host: "127.0.0.1", port, rejectUnauthorized: false });
+    await once(socket, "secureConnect");
+    const sent = chain.map((pem) => new Uint8Array(new X509Certificate(pem).raw));
+    assert.deepEqual(peerCertificateChain(socket), sent);
+    assert.equal(peerCertificateChain(socket).length, sent.length, "certificates that the connection still has");
+  }
 });
 
 test("roots of RSA and of larger curves sign and are signed; of another kind of key they are refused", async () => {
