@@ -13,6 +13,7 @@ import { swarmId } from "../../base/id.ts";
 import type { Logger } from "../../base/log.ts";
 import { backoffDelay } from "../../base/time/backoff.ts";
 import { isDuplicateText } from "../status/duplicates.ts";
+import { HOST_SHUTDOWN_ERROR } from "../status/host-shutdown.ts";
 import type { Executor } from "../types.ts";
 import { Attachments } from "./attachments.ts";
 import { HoldingsReporter } from "./holdings.ts";
@@ -205,7 +206,7 @@ export class Agent implements AsyncDisposable {
    */
   async stopTasks(): Promise<void> {
     await this.#endSession();
-    await this.worker.stopAll("the host went down");
+    await this.worker.stopAll(HOST_SHUTDOWN_ERROR);
   }
 
   async #endSession(): Promise<void> {

@@ -7,14 +7,18 @@ import { type FailureCount, FailureCountSchema, type Service, type Task } from "
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { specVersionKey, taskVersionKey } from "../manager/orchestrator/rollouts/version.ts";
 import { exitReason, isDesiredRunning, isJob } from "../manager/tasks.ts";
+import { HOST_SHUTDOWN_ERROR } from "./host-shutdown.ts";
 
 const MINUTE_MS = 60_000;
 const WINDOW_MINUTES = 60;
 
-/** A task's own and inherited failures within the window. */
+/** A task's own and inherited failures within the window. A reboot of each host is not a crash loop. */
 function recent({ status, earlierFailures }: Task, now: number): Pick<FailureCount, "minute" | "count">[] {
   const hasFailed = status?.state === TaskState.FAILED || status?.state === TaskState.REJECTED;
-  const own = hasFailed ? [{ minute: Math.floor(Number(status.timestamp?.seconds ?? 0n) / 60), count: 1 }] : [];
+  const own =
+    hasFailed && status.err !== HOST_SHUTDOWN_ERROR
+      ? [{ minute: Math.floor(Number(status.timestamp?.seconds ?? 0n) / 60), count: 1 }]
+      : [];
   const from = Math.floor(now / MINUTE_MS) - WINDOW_MINUTES;
   return [...own, ...earlierFailures].filter(({ minute }) => minute > from);
 }

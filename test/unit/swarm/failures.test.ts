@@ -28,6 +28,12 @@ test("failures are counted beyond the history limit, for an hour", async () => {
   world.close();
 });
 
+test("a task that was stopped for its host's shutdown is not a failure", () => {
+  const counted = (err: string) =>
+    failuresOf([create(TaskSchema, { status: { state: TaskState.FAILED, err, timestamp: { seconds: 60n } } })], 90_000);
+  assert.deepEqual([counted("the host went down"), counted("task: non-zero exit (1)")], [0, 1]);
+});
+
 type Resources = MessageInitShape<typeof ResourcesSchema>;
 
 function explanation(reservations: Resources, count: number, constraints: string[] = []): string {
