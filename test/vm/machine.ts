@@ -6,7 +6,7 @@
  * Under QEMU emulation, programs run 6 times slower and start 35 times slower. In user mode, the kernel is a process on
  * this machine, and only system calls are slower.
  */
-import { spawn } from "node:child_process";
+import { execFileSync, spawn } from "node:child_process";
 import { mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -65,6 +65,12 @@ const MEMORY = 6144;
 /** The timeout for powering off after the command has finished. */
 const POWER_OFF_TIMEOUT_MS = 60_000;
 
+function compileXstateLibrary(dir: string): string {
+  const library = join(dir, "xstate.so");
+  execFileSync("gcc", ["-shared", "-fPIC", "-O2", "-Wl,-z,now", "-o", library, join(import.meta.dirname, "xstate.c")]);
+  return library;
+}
+
 const commands: Readonly<Record<Kernel["machine"], (options: MachineOptions, files: Files) => string[]>> = {
   emulated: ({ kernel, memory = MEMORY }, { initramfs, console, status }) => [
     "qemu-system-x86_64",
@@ -82,6 +88,7 @@ const commands: Readonly<Record<Kernel["machine"], (options: MachineOptions, fil
   // Pin to one CPU: every system call switches between processes, which costs several times more across CPUs.
   "user-mode": ({ kernel, memory = MEMORY }, { initramfs, console, dir }) => [
     ...["sh", "-c", 'exec taskset -c "$(($(nproc) - 1))" "$@" 3>"$0"', console],
+    ...["env", `LD_PRELOAD=${compileXstateLibrary(dir)}`],
     ...[kernel.image, `mem=${memory}M`, `initrd=${initramfs}`, "rdinit=/init", "quiet", "panic=-1", `uml_dir=${dir}`],
     ...["con=null", "con0=null,fd:3", "con1=fd:0,fd:1"],
   ],
