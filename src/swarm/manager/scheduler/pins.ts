@@ -17,7 +17,7 @@ import {
   type VolumePin,
   VolumePinSchema,
 } from "#proto/docker/swarmkit/objects_pb.js";
-import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
+import { type Annotations, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { labelValue } from "../../../base/labels/values.ts";
 import { isOneOff } from "../../specs/one-off.ts";
 import type { Reader } from "../../store/memory.ts";
@@ -35,6 +35,9 @@ export const serviceName = (service: Service): string => service.spec?.annotatio
 export const canBePinned = (service: Service): boolean =>
   !isGlobal(service) && accessOf(service.spec?.annotations) === "none" && !isOneOff(service.spec?.annotations);
 
+export const hasPinLabel = (annotations: Annotations | undefined): boolean =>
+  labelValue(annotations?.labels, "skein.placement.stay") === "true";
+
 /** How a service was pinned: by `skein service pin`, or by the label `skein.placement.stay`. */
 export type PinOrigin = "command" | "label";
 
@@ -42,7 +45,7 @@ export type PinOrigin = "command" | "label";
 export function pinnedBy(service: Service): PinOrigin[] {
   if (!canBePinned(service)) return [];
   const origins: PinOrigin[] = service.pinned ? ["command"] : [];
-  if (labelValue(service.spec?.annotations?.labels, "skein.placement.stay") === "true") origins.push("label");
+  if (hasPinLabel(service.spec?.annotations)) origins.push("label");
   return origins;
 }
 

@@ -3,7 +3,6 @@ import { timestampFromMs } from "@bufbuild/protobuf/wkt";
 import type { Node, Service, Task, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
 import { Mount_Type, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { pushAll } from "../../../base/collections/list.ts";
-import { labelValue } from "../../../base/labels/values.ts";
 import type { Logger } from "../../../base/log.ts";
 import type { Clock } from "../../../base/time/clock.ts";
 import { containerOf } from "../../specs/image-pin.ts";
@@ -26,14 +25,15 @@ import { type NodeInfo, NodeSet } from "./nodes.ts";
 import {
   allows,
   boundBy,
+  hasPinLabel,
   pinnedSources,
   requiredData,
   requiredVolumes,
   serviceName,
   stays,
   storedPins,
-  withinLimit,
   withPins,
+  withinLimit,
 } from "./pins.ts";
 import { PinnedPlacer, type PinnedPlacement } from "./pinned-placement.ts";
 import { book, type Placement } from "./place.ts";
@@ -331,7 +331,7 @@ function pin(
   if (service?.stopped || holdOn(tx, task, node.id)) return undefined;
   if (isAccessTask(task)) return admitJob(tx, task, node.id, wall);
   // The service was removed a moment ago. Without it, nothing protects the task's data.
-  if (!service) return labelValue(task.serviceAnnotations?.labels, "skein.placement.stay") === "true" ? undefined : {};
+  if (!service) return hasPinLabel(task.serviceAnnotations) ? undefined : {};
   if (!stays(service)) return { startWarning: secondWriterWarning(task, service, node.id, tx) };
   const name = serviceName(service);
   const before = storedPins(tx);

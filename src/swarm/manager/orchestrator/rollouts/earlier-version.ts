@@ -9,14 +9,13 @@ import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import type { EndpointSpec, TaskSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import { PlacementSchema, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { memoize } from "../../../../base/collections/memo.ts";
-import { labelValue } from "../../../../base/labels/values.ts";
 import { publishLabels } from "../../../../base/net/publish-labels.ts";
 import { containerOf } from "../../../specs/image-pin.ts";
 import { prerequisitesOf } from "../../../specs/start-order.ts";
 import { withTargetPortsOf } from "../../allocator/plan.ts";
 import { dependenciesOf } from "../../dispatcher/assignments.ts";
 import { runTimeMs, wasRunning } from "../../scheduler/data-location.ts";
-import { canBePinned, stays } from "../../scheduler/pins.ts";
+import { canBePinned, hasPinLabel, stays } from "../../scheduler/pins.ts";
 import { isDesiredRunning, isGlobal, isJob, isOnNode, stateOf } from "../../tasks.ts";
 import { isOutdated, isToLeaveNode, updateObstacle } from "../slots/causes.ts";
 import { isEligible } from "../slots/eligibility.ts";
@@ -138,9 +137,7 @@ function wouldBeExposed(
 
 /** A release that no longer needs a volume also drops the label. The task's version could then start on an empty volume. */
 const hasLostItsPin = (task: Task, { service }: OrchestratorInputs): boolean =>
-  labelValue(task.serviceAnnotations?.labels, "skein.placement.stay") === "true" &&
-  canBePinned(service) &&
-  !stays(service);
+  hasPinLabel(task.serviceAnnotations) && canBePinned(service) && !stays(service);
 
 /** The record lacks the tasks of a rollout that has passed, and those that have started since the last plan. */
 const knownStarts = memoize(({ service, rollout, view }: OrchestratorInputs) => {

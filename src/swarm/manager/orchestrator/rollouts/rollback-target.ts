@@ -7,11 +7,11 @@ import { timestampFromMs } from "@bufbuild/protobuf/wkt";
 import { type Service, SkippedVersionsSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import type { ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import { UpdateStatus_UpdateState, UpdateStatusSchema } from "#proto/docker/swarmkit/types_pb.js";
-import { labelValue } from "../../../../base/labels/values.ts";
 import { isPolicyLabel } from "../../../../base/policy/labels.ts";
 import { hasPolicyLabels } from "../../../policy/specs.ts";
 import type { Reader } from "../../../store/memory.ts";
 import { storageName } from "../../../volumes/storage.ts";
+import { hasPinLabel } from "../../scheduler/pins.ts";
 import { isDesiredRunning } from "../../tasks.ts";
 import { isOfVersion } from "../tasks/task.ts";
 import { tasksKeptWithData } from "../updates/excluded-data.ts";
@@ -44,8 +44,7 @@ export function rollbackTargetAfter(service: Service, next: ServiceSpec, view: R
  */
 function withProtections(target: ServiceSpec, skipped: ServiceSpec | undefined): ServiceSpec {
   const current = skipped?.annotations?.labels ?? {};
-  const isPinned = (labels = {}) => labelValue(labels, "skein.placement.stay") === "true";
-  const gainsPin = isPinned(current) && !isPinned(target.annotations?.labels);
+  const gainsPin = hasPinLabel(skipped?.annotations) && !hasPinLabel(target.annotations);
   const isCarried = ([label]: [string, string]) =>
     isPolicyLabel(label) ? hasPolicyLabels(current) : gainsPin && label.startsWith("skein.placement.");
   if (!target.annotations) return target;
