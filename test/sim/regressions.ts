@@ -1,6 +1,26 @@
 /** Scenarios that once violated an invariant, by the behaviour that they check. */
 import type { Scenario } from "./scenario/types.ts";
 
+/** `wait` decides whether a lost node returns during the failover delay that follows the restore. */
+const restoredWithLostNodes = (wait: number): Scenario => ({
+  seed: 6005588,
+  stack: { a: { mount: "volume", stay: true } },
+  secondWorker: true,
+  steps: [
+    { fault: "partition", host: "a", seconds: 90, wait: 20 },
+    { do: "release", hold: true, service: "a", wait: 0 },
+    { do: "run a job", service: "a", access: "replace" },
+    { do: "back up" },
+    { fault: "power loss", host: "a", seconds: 90, wait: 20 },
+    { do: "release", hold: true, service: "a", wait: 0 },
+    { do: "run a job", service: "a", access: "replace", wait },
+    { fault: "partition", host: "a", seconds: 90, wait: 20 },
+    { do: "release", hold: true, service: "a", wait: 0 },
+    { do: "run a job", service: "a", access: "replace", wait: 0 },
+    { do: "restore" },
+  ],
+});
+
 export const regressions: Record<string, Scenario> = {
   "the proof of a rebuilt image waits for the node's report after an election": {
     seed: 48,
@@ -1863,40 +1883,6 @@ export const regressions: Record<string, Scenario> = {
       { do: "rebalance" },
     ],
   },
-  "the wait for one predecessor does not restart another's failover delay": {
-    seed: 6005588,
-    stack: { a: { mount: "volume", stay: true } },
-    secondWorker: true,
-    steps: [
-      { fault: "partition", host: "a", seconds: 90, wait: 20 },
-      { do: "release", hold: true, service: "a", wait: 0 },
-      { do: "run a job", service: "a", access: "replace" },
-      { do: "back up" },
-      { fault: "power loss", host: "a", seconds: 90, wait: 20 },
-      { do: "release", hold: true, service: "a", wait: 0 },
-      { do: "run a job", service: "a", access: "replace" },
-      { fault: "partition", host: "a", seconds: 90, wait: 20 },
-      { do: "release", hold: true, service: "a", wait: 0 },
-      { do: "run a job", service: "a", access: "replace", wait: 0 },
-      { do: "restore" },
-    ],
-  },
-  "a change of a lost node does not restart its failover delay": {
-    seed: 6005588,
-    stack: { a: { mount: "volume", stay: true } },
-    secondWorker: true,
-    steps: [
-      { fault: "partition", host: "a", seconds: 90, wait: 20 },
-      { do: "release", hold: true, service: "a", wait: 0 },
-      { do: "run a job", service: "a", access: "replace" },
-      { do: "back up" },
-      { fault: "power loss", host: "a", seconds: 90, wait: 20 },
-      { do: "release", hold: true, service: "a", wait: 0 },
-      { do: "run a job", service: "a", access: "replace" },
-      { fault: "partition", host: "a", seconds: 90, wait: 20 },
-      { do: "release", hold: true, service: "a", wait: 0 },
-      { do: "run a job", service: "a", access: "replace", wait: 0 },
-      { do: "restore" },
-    ],
-  },
+  "the wait for one predecessor does not restart another's failover delay": restoredWithLostNodes(15),
+  "a change of a lost node does not restart its failover delay": restoredWithLostNodes(0),
 };

@@ -168,7 +168,7 @@ export const theBudgetIsUsed: Invariant = (swarm, fail) =>
       if (isUpdate && isOutdated(task, service)) return false;
       const restMs = Math.max(delayMs, task.origin?.requestedAt ? monitorMs : 0);
       const changedAt = swarm.services.lastBecame(service.id, (one) => isSameVersion(service, one));
-      // A leader cannot tell the age of a timestamp from a faster clock, so it counts from when a move first needs it.
+      // A leader cannot determine the age of a timestamp from a faster clock, so it counts from when a move first needs it.
       const isAhead =
         Number(task.status?.appliedAt?.seconds) * 1000 > (swarm.cluster.leader?.process.now() ?? Infinity);
       if (isAhead && swarm.didSince(swarm.now - restMs, "drain", "rebalance")) return true;
