@@ -206,8 +206,10 @@ export class NetworkDb implements Delegate {
         this.#roster.onSuspicion(member, change);
         break;
       case "failed":
-      case "left":
         this.#roster.gone(member.name, change);
+        break;
+      case "left":
+        this.#roster.left(member);
         break;
     }
   }

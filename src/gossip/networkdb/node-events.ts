@@ -68,10 +68,18 @@ export class NodeEventHandler {
     if (this.#core.peers.get(name)?.status === "active") this.#core.options.onNode({ kind, name, address });
   }
 
-  /** Handles a node that failed or left, as reported by memberlist or by the node itself. */
+  /** Handles a node that failed, or that announced itself that it leaves. */
   gone(name: string, status: Exclude<PeerStatus, "active">): void {
     this.#replaced.delete(name);
     this.#gone(name, status, status);
+  }
+
+  /** Handles memberlist's report that a node left, which a restarted node also spreads about its earlier name. */
+  left({ name, address, port }: KnownMember): void {
+    this.#replaced.delete(name);
+    const others = [...this.#replaced].map((other) => this.#core.list?.live(other));
+    const hasSuccessor = others.some((other) => other?.address === address && other.port === port);
+    this.#gone(name, "left", hasSuccessor ? "replaced" : "left");
   }
 
   /** Called every second. */

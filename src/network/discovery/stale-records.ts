@@ -1,7 +1,7 @@
 /**
  * Expires stale gossip records (`tables.ts`). A node that gossip declared dead, or that returned under another name, is
  * probably only restarting its daemon while its containers keep running. Its records stay until the host has synced
- * without them or fails to return. As long as the host's kernel responds to probes, its tasks keep their connections.
+ * without them, leaves or fails to return. While the host's kernel responds to probes, its tasks keep their connections.
  */
 import type { Clock } from "../../base/time/clock.ts";
 import type { Gossip, NodeEvent, TableEvent } from "../../gossip/types.ts";
@@ -70,11 +70,12 @@ export class StaleRecords {
   }
 
   /** Handles a node event. The database deletes a failed node's entries itself, one event each. */
-  node({ kind, name }: NodeEvent): void {
+  node({ kind, name, address }: NodeEvent): void {
     if (kind === "join") {
       this.#replaced.delete(name);
       this.#downAt.delete(name);
     }
+    if (kind === "left") this.#dropHost(name, address);
     if (kind !== "failed" && kind !== "replaced") return;
     (kind === "failed" ? this.#lost : this.#replaced).add(name);
     this.#judgeSoon();
@@ -109,6 +110,17 @@ export class StaleRecords {
   close(): void {
     this.#cancel?.();
     this.#cancel = undefined;
+  }
+
+  /** A host that leaves takes the records of its earlier daemons along: its kernel responds, but it will not sync. */
+  #dropHost(name: string, address: string): void {
+    const { tables, changed } = this.#options;
+    this.#lost.delete(name);
+    for (const [networkId, network] of tables) {
+      for (const record of network.staleRecords()) {
+        if (record.ownerAddress === address) changed(networkId, record.key, network.drop(record));
+      }
+    }
   }
 
   #isWithheld(owner: string): boolean {

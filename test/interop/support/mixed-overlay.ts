@@ -144,7 +144,9 @@ export function overlayTests(lab: () => MixedLab, otherHost: Host): void {
       });
       await eventually(`the names of ${host} are gone`, async () => {
         const all = await Promise.all(others.map((other) => lab().ask(other, scene.box(other), gone)));
-        return all.every((answers) => [...answers.values()].every((found) => found.length === 0));
+        const known = all.map((answers) => [...answers].filter(([, found]) => found.length > 0));
+        assert.deepEqual(known, [[], []]);
+        return true;
       });
       await eventually("it is down", async () => (await lab().nodes()).includes(`[${host}] Down Active`));
       const id = await lab().manage("node", "ls", "--quiet", "--filter", `name=${host}`);

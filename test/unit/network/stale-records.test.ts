@@ -106,6 +106,27 @@ test("a host that rejoined under another name counts as synced only after the ta
   assert.ok(lasts() <= 300);
 });
 
+for (const [kind, name] of [
+  ["replaced", "new"],
+  ["failed", "new"],
+  ["failed", "old"],
+] as const) {
+  test(`the records of a ${kind} node go when its host leaves under the ${name} name, before it has synced`, () => {
+    const { clock, stale, tables, kernel, entryNodes } = setUp();
+    kernel.responds = true;
+    stale.node({ kind, name: "old", address: host });
+    stale.keep(event("delete"));
+    stale.node({ kind: "join", name, address: host });
+    stale.node({ kind: "left", name: "other", address: "192.0.2.3" });
+    assert.equal(tables.peers().length, 1);
+    stale.node({ kind: "left", name, address: host });
+    assert.equal(tables.peers().length, 0);
+    assert.equal(stale.covers(event("delete", name)), false);
+    clock.advance(200);
+    assert.equal(entryNodes.byNode().size, 0);
+  });
+}
+
 test("a host that is back after a while has time to join its networks", () => {
   const { clock, stale, lasts, peers, tables } = setUp();
   stale.node({ kind: "failed", name: "old", address: host });
