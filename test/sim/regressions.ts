@@ -1885,4 +1885,23 @@ export const regressions: Record<string, Scenario> = {
   },
   "the wait for one predecessor does not restart another's failover delay": restoredWithLostNodes(15),
   "a change of a lost node does not restart its failover delay": restoredWithLostNodes(0),
+  "a pending task keeps its data's location when the last writer is deleted before an older task": {
+    seed: 7001700,
+    stack: { a: { replicas: 4 }, b: { replicas: 2, mount: "volume" } },
+    historyLimit: 0,
+    steps: [
+      { do: "drain", host: "w1" },
+      { fault: "daemon restart", host: "m2", seconds: 45, wait: 0 },
+      { do: "activate", host: "w1", wait: 1 },
+      { do: "rebalance", wait: 4 },
+      { fault: "reset", host: "w1" },
+      { do: "drain", host: "w1", wait: 0 },
+      { do: "activate", host: "w1", wait: 1 },
+      { do: "rebalance" },
+      { do: "drain", host: "a", wait: 0 },
+      { do: "drain", host: "m1" },
+      { do: "activate", host: "m1", wait: 1 },
+      { do: "rebalance" },
+    ],
+  },
 };

@@ -70,7 +70,7 @@ function supersedes(task: Task, { failures, neverWorked }: DataLocation, wall: n
 function locationAfter(task: Task, known: DataLocation | undefined, wall: number): DataLocation | undefined {
   const sources = writtenSources(task);
   if (sources.length === 0) return known;
-  const here = create(DataLocationSchema, { nodeId: task.nodeId, sources });
+  const here = create(DataLocationSchema, { nodeId: task.nodeId, sources, writerCreatedAt: task.meta?.createdAt });
   if (!known) return hasStarted(task) ? locationAfter(task, { ...here, neverWorked: true }, wall) : undefined;
   if (known.nodeId !== task.nodeId) return supersedes(task, known, wall) ? here : known;
   const hasFailed = failedWithin(task, EARLY_FAILURE_MS, wall);
@@ -81,19 +81,24 @@ function locationAfter(task: Task, known: DataLocation | undefined, wall: number
 }
 
 /**
- * Whether the tasks `before` had ended when `task` was planned, so that its inherited location reflects them. It may also
- * reflect a task that has since been deleted with its node, and computing it again would bring an older location back.
+ * Whether `location`, computed from the tasks `before`, replaces the one that a pending task inherited. A predecessor may
+ * have started or failed since. But the last writer may also have been deleted, which brings an older location back.
  */
-const hadAllEnded = (before: readonly Task[], { dataLocation }: Task): boolean =>
-  before.every((other) => isOver(other) && !dataLocation?.unfinishedTaskIds.includes(other.id));
+function isNewer(location: DataLocation, { dataLocation: inherited }: Task, before: readonly Task[]): boolean {
+  if (location.nodeId === inherited?.nodeId) return false;
+  const writer = timestampMs(inherited?.writerCreatedAt);
+  return (
+    timestampMs(location.writerCreatedAt) >= writer ||
+    before.some(({ meta }) => timestampMs(meta?.createdAt) === writer)
+  );
+}
 
 /** Where a slot with these tasks, oldest first, has its data. */
 export function dataLocationOf(tasks: readonly Task[], wall: number): DataLocation | undefined {
   let location: DataLocation | undefined;
   for (const [index, task] of tasks.entries()) {
-    // The scheduler updates a location only when it places the task. Until then, a predecessor may start elsewhere.
-    const mayBeOutdated = task.nodeId === "" && location && location.nodeId !== task.dataLocation?.nodeId;
-    if (mayBeOutdated && !hadAllEnded(tasks.slice(0, index), task)) continue;
+    // The scheduler updates a location only when it places the task.
+    if (task.nodeId === "" && location && isNewer(location, task, tasks.slice(0, index))) continue;
     // A start-first successor may have been placed while its predecessor was still starting on a new node.
     const hasMovedSince = (other: Task) =>
       isDesiredRunning(other) &&
@@ -113,8 +118,7 @@ export function locationForVersion(
   before: readonly Task[],
 ): DataLocation | undefined {
   const isSameVersion = before.at(-1)?.specVersion?.index === (specVersion?.index ?? 0n);
-  const unfinishedTaskIds = before.filter((task) => !isOver(task)).map(({ id }) => id);
-  return location && { ...location, unfinishedTaskIds, failures: isSameVersion ? location.failures : 0 };
+  return location && { ...location, failures: isSameVersion ? location.failures : 0 };
 }
 
 /** Updates the location of a pending task: a predecessor may have started since the task was created. */
@@ -123,9 +127,8 @@ export function withCurrentLocation(task: Task, slotOf: (task: Task) => readonly
   const before = slotOf(task)
     .filter((other) => byCreation(other, task) < 0)
     .sort(byCreation);
-  if (task.dataLocation && hadAllEnded(before, task)) return task;
   const dataLocation = locationForVersion(dataLocationOf(before, wall), task, before);
-  return dataLocation && dataLocation.nodeId !== task.dataLocation?.nodeId ? { ...task, dataLocation } : task;
+  return dataLocation && isNewer(dataLocation, task, before) ? { ...task, dataLocation } : task;
 }
 
 /**

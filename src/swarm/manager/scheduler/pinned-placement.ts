@@ -103,7 +103,8 @@ export class PinnedPlacer {
     const move = placingMove(pending, this.#view);
     if (!move) return this.#placeUnpinned(pending, all, now);
     const nodeId = dataNodeOf(move);
-    const task = { ...pending, dataLocation: create(DataLocationSchema, { nodeId, sources: move.volumes }) };
+    const moved = { nodeId, sources: move.volumes, writerCreatedAt: pending.meta?.createdAt };
+    const task = { ...pending, dataLocation: create(DataLocationSchema, moved) };
     const home = all.find(({ node }) => node.id === nodeId);
     if (!home || isDrained(home.node) || !meets(home.node, constraintsOf(task.spec) ?? [])) {
       return this.#placeUnpinned(task, all, now);
