@@ -125,6 +125,20 @@ export function overlayTests(lab: () => MixedLab, otherHost: Host): void {
       const before = await tasksOn(others);
       await Promise.all(hosts.map((host) => lab().crash(host, scene.box(host))));
       report(lab(), `after kill -9 of ${hosts}`, await agreed(lab(), scene));
+      // A restarted daemon answers from its cache, so agreement does not show that it has rejoined gossip.
+      for (const host of HOSTS) {
+        await eventually(`${host} has its gossip peers again`, async () => {
+          const peers = await lab().ok(
+            host,
+            "network",
+            "inspect",
+            "-f",
+            "{{range .Peers}}{{.IP}} {{end}}",
+            scene.network,
+          );
+          return new Set(peers.trim().split(" ")).size === HOSTS.length;
+        });
+      }
       assert.deepEqual(await tasksOn(others), before, "no task was restarted on the other hosts");
     });
   }
