@@ -119,7 +119,7 @@ export async function listenManager(
       refused.warn({ peer, reason });
       socket.destroy();
     };
-    const leaf = socket.getPeerX509Certificate()?.raw;
+    const leaf = socket.getPeerCertificate()?.raw;
     if (!leaf) {
       const leave = unauthenticated.enter(
         socket.remoteAddress ?? "",
