@@ -39,7 +39,10 @@ for (const variant of dockerVariants.toReversed()) {
 
     async function assertPinnedServiceStarts(name: keyof typeof pinned): Promise<void> {
       await host.docker(`service create -d --name pinned --no-resolve-image ${pinned[name]}`, IDLE);
-      const task = await eventually("a task runs", async () => (await host.docker("ps -q -f name=pinned")) || false);
+      const task = await eventually("a task runs", async () => {
+        const id = await host.docker("ps -q -f name=pinned");
+        return id || assert.fail(`${variant.title}: ${await host.docker("service ps --no-trunc pinned")}`);
+      });
       assert.equal(await host.docker(`exec ${task}`, "cat /which"), name);
       await host.docker("service rm pinned");
       await eventually("the task is gone", async () => (await host.docker("ps -aq -f name=pinned")) === "");
