@@ -295,7 +295,10 @@ export function identityOf(certificate: string | Uint8Array): Identity {
 /** The most certificates that are read from a peer. No node presents a longer chain. */
 const MAX_CHAIN = 5;
 
-/** The peer's certificate and its issuers as DER, leaf first. Empty if it presented none. */
+/**
+ * The peer's certificate and its issuers as DER, leaf first. Empty if it presented none. Do not use
+ * `getPeerX509Certificate` for this: it removes the issuers from the connection and never frees them.
+ */
 export function peerCertificateChain(socket: TLSSocket): Uint8Array[] {
   const chain: Uint8Array[] = [];
   let next = socket.getPeerCertificate(true);

@@ -119,6 +119,7 @@ export async function listenManager(
       refused.warn({ peer, reason });
       socket.destroy();
     };
+    // `getPeerX509Certificate` would leak every further certificate that the peer has sent.
     const leaf = socket.getPeerCertificate()?.raw;
     if (!leaf) {
       const leave = unauthenticated.enter(
