@@ -55,7 +55,8 @@ export function dockerdOf(root: string, command?: readonly string[]): ProcessRef
     (dir) =>
       basename(readNulSeparated(`${dir}/cmdline`)[0] ?? "") === "dockerd" &&
       isHostDockerd(dir) &&
-      (readNulSeparated(`${dir}/cmdline`).join("\0") === command?.join("\0") ||
+      // `command` has the program's real path, and the process may have been started by another name.
+      (readNulSeparated(`${dir}/cmdline`).slice(1).join("\0") === command?.slice(1).join("\0") ||
         readdirSync(`${dir}/fd`).some((fd) => opens(`${dir}/fd/${fd}`))),
   )[0];
 }
