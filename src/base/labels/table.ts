@@ -235,7 +235,7 @@ export const labelTable = {
     help: "Whether several tasks may safely write to a pinned volume at once. `skein service pin --multiple-writers` says so without a label.",
     page: "stateful.md",
     meanings: {
-      single: "If the service is pinned, it updates stop-first, and its first start waits for an identical service.",
+      single: "If the service is pinned, it updates stop-first, and does not start beside an identical service.",
       multiple: "Several tasks may write to its pinned volumes at once, also in a start-first update.",
     },
   },

@@ -8,7 +8,7 @@ import type { ObjectStore } from "../../store/store.ts";
 import { ReconcileLoop } from "../loop.ts";
 import { isDesiredRunning } from "../tasks.ts";
 import { possibleTwins } from "./start-checks.ts";
-import { needsSingleWriter } from "./writers.ts";
+import { mustWriteAlone } from "./writers.ts";
 
 const DEBOUNCE_MS = 500;
 
@@ -24,7 +24,7 @@ function withCurrentTwins(id: string, view: Reader): Task | undefined {
   const startCheck = {
     ...task.startCheck,
     possibleTwins: possibleTwins(task, service, node, view),
-    needsSingleWriter: needsSingleWriter(service),
+    needsSingleWriter: mustWriteAlone(task, service),
   };
   return equals(StartCheckSchema, startCheck, task.startCheck) ? undefined : { ...task, startCheck };
 }

@@ -31,7 +31,7 @@ import {
 import { isDesiredRunning, isOnNode, stateOf } from "../tasks.ts";
 import { referenceTo } from "../volume-copies/advice.ts";
 import { allPins, stays } from "./pins.ts";
-import { hasEverStarted, needsSingleWriter, possibleWriters, writerInputs } from "./writers.ts";
+import { hasEverStarted, mustWriteAlone, possibleWriters, writerInputs } from "./writers.ts";
 
 /** Bounds a task on a node with many databases of one image. Those that would hold the task are never left out. */
 const MAX_NEAR_TWINS = 16;
@@ -85,7 +85,7 @@ export const startCheckFor = (task: Task, service: Service, node: Node, view: Re
   create(StartCheckSchema, {
     directories: pinnedDirectories(task, node, allPins(view)),
     possibleTwins: possibleTwins(task, service, node, view),
-    needsSingleWriter: needsSingleWriter(service),
+    needsSingleWriter: mustWriteAlone(task, service),
     isProvisional: hasOnlyProvisionalPins(task, node, allPins(view)),
     isFirstStart: !hasEverStarted(service, writerInputs(view, allPins(view))),
     override: `skein service repin --force ${nameOf(service)}.${task.slot} ${referenceTo(node, view)}`,

@@ -60,10 +60,11 @@ export const allowsMultipleWriters = (service: Service): boolean =>
  * Whether a pinned service writes to storage and has not allowed multiple writers. It is then updated stop-first,
  * whatever its spec says, and it waits for its twins.
  */
-export const needsSingleWriter = memoize((service: Service): boolean => {
-  if (!stays(service) || allowsMultipleWriters(service)) return false;
-  return writtenStorage(modelTask(service)).length > 0;
-});
+export const needsSingleWriter = memoize((service: Service): boolean => mustWriteAlone(modelTask(service), service));
+
+/** The same for one task, which may be of an earlier version, with mounts that its service no longer has. */
+export const mustWriteAlone = (task: Task, service: Service): boolean =>
+  stays(service) && !allowsMultipleWriters(service) && writtenStorage(task).length > 0;
 
 const programKey = memoize(({ spec }: Task): string => {
   const { image = "", command = [], args = [] } = containerOf(spec) ?? {};
@@ -253,7 +254,7 @@ class TwinRule {
 /** By node ID, why the task cannot start on the nodes that it could otherwise be placed on. */
 export function twinWaits(task: Task, service: Service, swarm: WriterInputs): Map<string, string> {
   const waits = new Map<string, string>();
-  if (!needsSingleWriter(service)) return waits;
+  if (!mustWriteAlone(task, service)) return waits;
   const rule = new TwinRule(task, service, swarm);
   if (!rule.mayWait) return waits;
   const bound = boundBy(swarm.pins, nameOf(service), task);
@@ -319,7 +320,7 @@ export interface PossibleWriter {
 
 /** Returns the tasks that write on the node, or are about to, with the same program and mount target but another source. */
 export function possibleWriters(task: Task, service: Service, nodeId: string, view: Reader): PossibleWriter[] {
-  if (!needsSingleWriter(service)) return [];
+  if (!mustWriteAlone(task, service)) return [];
   const swarm = writerInputs(view, allPins(view));
   const rule = new TwinRule(task, service, swarm);
   const mayReturn = rule.mayWait ? swarm.services().filter(hasMounts) : [];
