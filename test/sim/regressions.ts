@@ -1904,4 +1904,27 @@ export const regressions: Record<string, Scenario> = {
       { do: "rebalance" },
     ],
   },
+  "a waiting twin does not start when its service drops the mount": {
+    seed: 8003998,
+    stack: { a: { mount: "shared volume", stay: true }, b: { mount: "shared volume", stay: true, twin: true } },
+    steps: [
+      { do: "update --force", service: "a" },
+      { do: "change the volume", service: "a" },
+      { do: "change the volume", service: "a", wait: 0 },
+      { do: "scale", service: "a", replicas: 0, wait: 0.05 },
+      { do: "deploy", wait: 15 },
+      { do: "edit and deploy", service: "a", change: { mount: "socket" } },
+    ],
+  },
+  "a broken slot's failure counts if a restart gave it the new version": {
+    seed: 8004027,
+    stack: { a: { replicas: 4, healthCheck: true, mount: "volume", monitor: 1 } },
+    steps: [
+      { do: "edit and deploy", service: "a", change: { mistyped: false, program: "crashes while starting" }, wait: 30 },
+      { outside: "the new version starts to work", service: "a", wait: 4 },
+      { outside: "the old versions stop working", service: "a", how: "exits", wait: 4 },
+      { fault: "power loss", host: "a", seconds: 10, wait: 2 },
+      { do: "edit and deploy", service: "a", change: { mistyped: false, program: "works on one node" }, wait: 2 },
+    ],
+  },
 };

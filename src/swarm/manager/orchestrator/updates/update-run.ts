@@ -24,7 +24,7 @@ import {
   updateConfigOf,
   withFailure,
 } from "./update-status.ts";
-import { dataWait, dataWaitText } from "./excluded-data.ts";
+import { dataWaitText } from "./excluded-data.ts";
 import { rolledBack, skippedVersionWarnings } from "../rollouts/rollback-target.ts";
 import { maxOf } from "../../../../base/collections/list.ts";
 import { isInBatch, isStillUnplaced, isWorkingAndOutdated, slotsAwaitingTrial } from "../rollouts/batch.ts";
@@ -58,8 +58,8 @@ export class UpdateRun {
   /** The slots whose turn has come, and waits for the image. */
   readonly #fetching = new Set<string>();
   readonly #rejectedSlots = new Set<string>();
-  /** The keys of the slots that have waited for their data, and have not had a turn since. */
-  readonly #awaitedData = new Set<string>();
+  /** The keys of the slots that had yet to be updated in an earlier plan. */
+  readonly #pending = new Set<string>();
   readonly #failedTasks = new Set<string>();
   readonly #failedSlots = new Set<string>();
   /** The keys of the slots outside the batch that did not work when their turn came. */
@@ -158,9 +158,9 @@ export class UpdateRun {
 
   /** Takes note of what the new tasks did since the last plan. Returns the failure action, if that ends the run. */
   observe(slots: readonly Slot[], world: OrchestratorInputs): ServiceEdit | undefined {
-    this.#followDataWaits(slots, world);
     const byKey = new Map(slots.map((slot) => [slot.key, slot]));
     this.#adoptReplacements(byKey, world);
+    this.#followPendingSlots(slots, world);
     const exits = this.#exitsInBatch(slots, world);
     for (const [key, turn] of this.#turns) {
       if (turn.state === "over") continue;
@@ -219,13 +219,15 @@ export class UpdateRun {
   }
 
   /**
-   * Releasing a pin replaces the waiting task outside the orchestrator. Count that as the slot's turn, and monitor it.
+   * A slot can get the new version outside a turn, as when it restarts or its pin is released. Count that as the slot's
+   * turn, and monitor it.
    */
-  #followDataWaits(slots: readonly Slot[], world: OrchestratorInputs): void {
-    for (const slot of slots.filter(isOccupied)) {
-      if (slot.update === "waiting" && dataWait(slot.current, world)) this.#awaitedData.add(slot.key);
-      if (slot.update !== "none" || !this.#awaitedData.delete(slot.key)) continue;
-      if (!this.hasHadTurn(slot) && isOfVersion(world.service, slot.current)) this.beginTurn(slot.current);
+  #followPendingSlots(slots: readonly Slot[], world: OrchestratorInputs): void {
+    for (const slot of slots) {
+      if (isPending(slot)) this.#pending.add(slot.key);
+      if (!isOccupied(slot) || slot.update !== "none" || !this.#pending.delete(slot.key)) continue;
+      if (!this.hasHadTurn(slot) && isOfVersion(world.service, slot.current))
+        this.beginTurn(slot.current, isOnTrial(world) && !isInBatch(slot, world));
     }
   }
 
