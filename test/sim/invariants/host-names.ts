@@ -36,6 +36,8 @@ export const pinnedSlotsKeepTheirHostNames: Invariant = (swarm, fail) => {
     if (!container || swarm.timesOf(task).running !== swarm.now || old?.status?.state === task.status?.state) return;
     // As under Compose, a container on the host's network has its node's name.
     if (swarm.intentOf(task).definition.network === "host") return;
+    // A program with the Docker socket may find its own container by its host name.
+    if (swarm.intentOf(task).definition.mount === "socket") return;
     const name = hostnameOf(container);
     const earlier = expected.get(task.id);
     if (earlier && earlier !== name) fail(`${taskName(task)} has the host name ${name} instead of ${earlier}`);

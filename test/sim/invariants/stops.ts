@@ -123,7 +123,12 @@ function isCounted(swarm: Observer, turn: Turn, against: Turn, service: Service)
 export const theBudgetHolds: Invariant = (swarm, fail) => {
   /** By service, since the operator's last change. */
   const taken = new Map<string, Turn[]>();
-  swarm.onService((service, old) => isSameVersion(service, old) || taken.delete(service.id));
+  swarm.onService((service, old) => {
+    const moves = (taken.get(service.id) ?? []).filter(({ cause }) => cause !== "update");
+    if (!isSameVersion(service, old)) taken.delete(service.id);
+    // As on Docker, the delay lies between the turns of one update. A node that returns afterwards begins another.
+    else if (service.updateStatus?.completedAt) taken.set(service.id, moves);
+  });
   onReplacement(swarm, (task, replaced, service) => {
     const earlier = taken.get(service.id) ?? [];
     const isRetry = swarm.neighboursOf(replaced).after.some((one) => one.id !== task.id && isSameVersion(one, task));
@@ -168,10 +173,12 @@ export const theBudgetIsUsed: Invariant = (swarm, fail) =>
       if (isUpdate && isOutdated(task, service)) return false;
       const restMs = Math.max(delayMs, task.origin?.requestedAt ? monitorMs : 0);
       const changedAt = swarm.services.lastBecame(service.id, (one) => isSameVersion(service, one));
-      // A leader cannot determine the age of a timestamp from a faster clock, so it counts from when a move first needs it.
+      // A leader cannot determine the age of a timestamp from a faster clock, so it counts from when a move needs it:
+      // the move's request, or the return of the task's node.
       const isAhead =
         Number(task.status?.appliedAt?.seconds) * 1000 > (swarm.cluster.leader?.process.now() ?? Infinity);
-      if (isAhead && swarm.didSince(swarm.now - restMs, "drain", "rebalance")) return true;
+      const from = swarm.now - restMs;
+      if (isAhead && (swarm.didSince(from, "drain", "rebalance") || swarm.wasLost(task.nodeId, from))) return true;
       return swarm.now < Math.max(Math.min(running, ended, givenUp), swarm.cluster.slowUntil, changedAt) + restMs;
     };
     const slots = [...Map.groupBy(swarm.historyOf(service.id), (task) => swarm.slotOf(task)).values()];

@@ -20,8 +20,8 @@ const OVERLAP_MS = 5_000;
 const runningSuccessorOf = (swarm: Observer, task: Task, service: Service): Task | undefined =>
   swarm.neighboursOf(task).after.find((other) => isUp(other) && isSameVersion(other, service));
 
-const mayOverlap = (swarm: Observer, service: Service, ...tasks: Task[]): boolean =>
-  !tasks.some(isStateful) && swarm.intentOf(service).definition.network !== "host";
+const mayOverlap = (swarm: Observer, ...tasks: Task[]): boolean =>
+  tasks.every((task) => !isStateful(task) && swarm.intentOf(task).definition.network !== "host");
 
 /** During a trial, a stateless start-first predecessor still runs for 5 s more. */
 const predecessorsOverlap: Invariant = (swarm, fail) =>
@@ -30,7 +30,7 @@ const predecessorsOverlap: Invariant = (swarm, fail) =>
     if (!service || !old || !isUp(old) || task.desiredState !== TaskState.SHUTDOWN || !isOutdated(task, service))
       return;
     const successor = runningSuccessorOf(swarm, task, service);
-    if (!successor || !mayOverlap(swarm, service, task, successor) || !wasWorking(swarm, task)) return;
+    if (!successor || !mayOverlap(swarm, task, successor) || !wasWorking(swarm, task)) return;
     if (task.move || successor.failoverOf || !swarm.isAvailable(task.nodeId) || mustStopAtOnce(swarm, task)) return;
     if (!isCautious(swarm, service) || !isCertainlyOnTrial(swarm, service)) return;
     if (!workedAt(swarm, task, rolloutBeganAt(swarm, service))) return;
@@ -47,7 +47,7 @@ const overlapsEnd: Invariant = (swarm, fail) =>
     return swarm.view.tasksOfService(service.id).flatMap((task) => {
       const successor = isUp(task) && isOutdated(task, service) && runningSuccessorOf(swarm, task, service);
       if (!successor || successor.status?.ending || !swarm.isAvailable(successor.nodeId)) return [];
-      const overlaps = !hasPassed && hasTrials(swarm, service) && mayOverlap(swarm, service, task, successor);
+      const overlaps = !hasPassed && hasTrials(swarm, service) && mayOverlap(swarm, task, successor);
       const since = Math.max(swarm.timesOf(successor).running, swarm.cluster.slowUntil);
       if (overlaps && (awaitsReport(swarm, successor) || swarm.now < since + OVERLAP_MS)) return [];
       return `${taskName(task)} keeps running beside its successor`;
