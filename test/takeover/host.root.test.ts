@@ -135,7 +135,8 @@ for (const variant of dockerVariants.toReversed()) {
       const changed = withoutIds(await host.listing());
       const webId = await host.docker("inspect -f {{.Id}} web");
 
-      assert.match(await convert(lab, "host", "back"), /kept as unused\.before-skein/);
+      const output = await convert(lab, "host", "back");
+      assert.match(output, /kept as unused\.before-skein/);
       await host.docker("rm unused.before-skein");
       assert.deepEqual(withoutIds(await host.listing()).slice(0, 3), changed.slice(0, 3));
       assert.equal(await host.docker("inspect -f {{.Id}} web"), webId);
@@ -152,7 +153,9 @@ for (const variant of dockerVariants.toReversed()) {
         "67108864,2",
       );
       await assertPinnedServiceStarts("old");
-      await assertPinnedServiceStarts("later");
+      // With containerd's image store, Docker 28 finds a digest only in the repository from which it was pulled.
+      if (output.includes(`Docker will pull ${pinned.later} `)) assert.match(variant.title, /containerd/);
+      else await assertPinnedServiceStarts("later");
       assert.doesNotMatch(await sh("nft list tables; ip link; ip rule; iptables-save"), /skein|veth-ingress|5100/);
     });
 
