@@ -12,6 +12,9 @@ export interface ParsedCertificate {
   covers(domain: string): boolean;
 }
 
+/** Browsers support no other curves in a certificate. */
+const curves = ["prime256v1", "secp384r1"];
+
 const pemBlocks = (text: string, type: string): string[] =>
   text.match(new RegExp(`-----BEGIN ${type}-----[A-Za-z0-9+/=\\s]+-----END ${type}-----`, "g")) ?? [];
 
@@ -26,6 +29,8 @@ export function parseCertificate(text: string): ParsedCertificate | string {
     if (!leaf) return "it contains no certificate in PEM";
     const privateKey = createPrivateKey(keyText);
     if (!["rsa", "ec"].includes(privateKey.asymmetricKeyType ?? "")) return "its key is neither RSA nor ECDSA";
+    const curve = privateKey.asymmetricKeyDetails?.namedCurve;
+    if (curve && !curves.includes(curve)) return `its key uses the curve ${curve}, but browsers need P-256 or P-384`;
     if (!leaf.checkPrivateKey(privateKey)) return "its key does not belong to its first certificate";
     if (/sha1|md5/i.test(leaf.signatureAlgorithm ?? ""))
       return `it is signed with ${leaf.signatureAlgorithm}, which clients refuse`;

@@ -1,5 +1,6 @@
 /** The pure parts of HTTPS. */
 import assert from "node:assert/strict";
+import { generateKeyPairSync } from "node:crypto";
 import { test } from "node:test";
 import { labelProblem } from "../../../src/base/labels/validate.ts";
 import { domainsOf } from "../../../src/base/net/https-labels.ts";
@@ -85,6 +86,8 @@ test("a certificate is reduced to its chain and key, and an error never quotes i
   ];
   const parsed = parseCertificate(`comment\r\n${own.key.replaceAll("\n", "\r\n")}text\n${own.cert}${other.cert}`);
   assert.equal(typeof parsed === "object" && parsed.pem, own.cert + other.cert + own.key);
+  const keyOnCurve = (namedCurve: string) =>
+    generateKeyPairSync("ec", { namedCurve }).privateKey.export({ type: "pkcs8", format: "pem" });
   const refused = [
     [own.cert, /exactly one unencrypted private key/],
     [own.pem + other.key, /exactly one/],
@@ -92,6 +95,9 @@ test("a certificate is reduced to its chain and key, and an error never quotes i
     [own.key, /no certificate/],
     [other.cert + own.pem, /does not belong to its first certificate/],
     [own.pem.replace(/\n.{8}/, "\n"), /cannot be loaded/],
+    [own.cert + keyOnCurve("secp256k1"), /curve secp256k1/],
+    [own.cert + keyOnCurve("P-521"), /curve secp521r1/],
+    [own.cert + keyOnCurve("P-384"), /does not belong/],
     [weak.pem, /key too small/],
     [(await selfSigned(["a.example"], { hash: "SHA-1" })).pem, /signed with ecdsa-with-SHA1/],
   ] as const;
