@@ -6,11 +6,13 @@ import { ServiceProofsSchema, type Service } from "#proto/docker/swarmkit/object
 import {
   Mount_Type,
   PortConfig_PublishMode,
+  PortConfigSchema,
   RestartPolicy_RestartCondition,
   TaskState,
   UpdateConfig_FailureAction,
   UpdateConfig_UpdateOrder,
 } from "#proto/docker/swarmkit/types_pb.js";
+import { skippedVersionWarnings } from "../../../src/swarm/manager/orchestrator/rollouts/rollback-target.ts";
 import { specVersionKey } from "../../../src/swarm/manager/orchestrator/rollouts/version.ts";
 import { taskError } from "../../../src/swarm/status/service-status.ts";
 import { NodeSpec_Availability, SecretSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
@@ -213,6 +215,45 @@ test("no version is kept on nodes or ports that its own spec did not allow", asy
     await world.run(20_000);
     await crash(2n, 10_000);
     assert.equal(image(inSlot(2n)), expected, String(change));
+  }
+});
+
+test("a rollback that skips a release says so, and reopens no port that the release has closed", async (t) => {
+  const LOCAL = { "skein.publish.8080.address": "127.0.0.1" };
+  const ADMIN = { "skein.publish.9000.address": "10.0.0.1" };
+  const both = ["8080:80", "9000:80"];
+  // The ports and labels of the skipped release, the ports of the next one, and the expected ports and labels.
+  const cases = [
+    [["8080:80"], {}, ["8080:80"], ["8080:80"], {}],
+    [[], {}, [], [], {}],
+    [[], {}, both, both, ADMIN],
+    [both, LOCAL, both, both, { ...ADMIN, ...LOCAL }],
+    [["8080:3000", "9000:3000", "7000:70"], {}, [], both, ADMIN],
+    [["8081:80"], { "skein.publish.8081.address": "127.0.0.1" }, [], both, ADMIN],
+  ] as const;
+  const portsOf = (texts: readonly string[]) =>
+    texts.map((text) => {
+      const [publishedPort = 0, targetPort = 0] = text.split(":").map(Number);
+      return create(PortConfigSchema, { publishedPort, targetPort, publishMode: PortConfig_PublishMode.HOST });
+    });
+  for (const [skippedPorts, skippedLabels, nextPorts, ports, labels] of cases) {
+    const given = { ...container({}), annotations: { name: "web", labels: ADMIN }, endpoint: { ports: portsOf(both) } };
+    const { world, web, stored } = await serviceOf(t, 1, given);
+    async function fail(published: readonly string[], ownLabels: object) {
+      await world.update(web, (spec) => {
+        Object.assign(containerOf(spec), { image: "broken", env: [`PORTS=${published}`, ...containerOf(spec).env] });
+        Object.assign(spec.endpoint ?? {}, { ports: portsOf(published) });
+        Object.assign(spec.annotations ?? {}, { labels: ownLabels });
+      });
+      await world.run(20_000);
+    }
+    await fail(skippedPorts, skippedLabels);
+    assert.deepEqual(skippedVersionWarnings(stored()), []);
+    await fail(nextPorts, {});
+    const { previousSpec } = stored();
+    assert.equal(containerIn(previousSpec?.task)?.image, "app");
+    assert.deepEqual([previousSpec?.endpoint?.ports, previousSpec?.annotations?.labels], [portsOf(ports), labels]);
+    assert.match(skippedVersionWarnings(stored()).join(), /skips a release that had not passed its trial/);
   }
 });
 

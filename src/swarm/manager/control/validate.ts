@@ -30,7 +30,7 @@ import {
   parseIpv4Subnet,
   type Subnet,
 } from "../../../base/net/address.ts";
-import { type PublishedPortSpec, publishProblem } from "../../../base/net/publish-labels.ts";
+import { publishProblem } from "../../../base/net/publish-labels.ts";
 import { httpsProblem, proxyNetworkProblem } from "../../https/validate.ts";
 import { containerOf } from "../../specs/image-pin.ts";
 import { networkPolicyProblem, servicePolicyProblem } from "../../policy/validate.ts";
@@ -39,6 +39,7 @@ import type { Reader } from "../../store/memory.ts";
 import { checkTemplates } from "../../specs/templates.ts";
 import { driverName, isAllocated, isKnownDriver, isNodeLocal, VNI_OPTION } from "../allocator/drivers.ts";
 import { isIpv6Config } from "../allocator/ipv6.ts";
+import { publishedPortSpec } from "../../specs/published-ports.ts";
 import { isIngressPort } from "../allocator/plan.ts";
 import type { AllocatorState } from "../allocator/state.ts";
 import { PREDEFINED_LABEL } from "../bootstrap.ts";
@@ -178,11 +179,6 @@ function checkUpdate(what: string, config: UpdateConfig | undefined): void {
   }
 }
 
-const protocols = {
-  [PortConfig_Protocol.TCP]: "tcp",
-  [PortConfig_Protocol.UDP]: "udp",
-  [PortConfig_Protocol.SCTP]: "sctp",
-} as const;
 const portName = (port: PortConfig) => `${PortConfig_Protocol[port.protocol]}/${port.publishedPort}`;
 
 function checkEndpoint(spec: ServiceSpec): void {
@@ -199,15 +195,9 @@ function checkEndpoint(spec: ServiceSpec): void {
     if (seen.has(portName(port))) throw invalidArgument("EndpointSpec: duplicate published ports provided");
     seen.add(portName(port));
   }
-  const problem = publishProblem(spec.annotations?.labels ?? {}, ports.map(publishedPort));
+  const problem = publishProblem(spec.annotations?.labels ?? {}, ports.map(publishedPortSpec));
   if (problem !== undefined) throw invalidArgument(problem);
 }
-
-const publishedPort = (port: PortConfig): PublishedPortSpec => ({
-  protocol: protocols[port.protocol],
-  publishedPort: port.publishedPort,
-  mode: isIngressPort(port) ? "ingress" : "host",
-});
 
 /** Throws if another service publishes the same port. */
 function checkPortConflicts(spec: ServiceSpec, store: Reader, serviceId: string | undefined): void {

@@ -49,16 +49,23 @@ function reasonToTake(swarm: Observer, service: Service, next: Service): string 
   return hasBegun ? "has begun and not failed" : undefined;
 }
 
+const publishes = (spec: Service["spec"]): boolean => Boolean(spec?.endpoint?.ports.length);
+
 export const theRollbackTargetHolds: Invariant = (swarm, fail) =>
   swarm.onService((service, old) => {
     if (!old?.previousSpec || isSameVersion(service, old) || isRollingBack(service)) return;
     const target = service.previousSpecVersion?.index;
     const release = releaseIn(old.spec?.task);
     for (const [label, value] of Object.entries(old.spec?.annotations?.labels ?? {})) {
-      const protects = label.startsWith("skein.policy.") || `${label}=${value}` === "skein.placement.stay=true";
+      const protects =
+        label.startsWith("skein.policy.") ||
+        `${label}=${value}` === "skein.placement.stay=true" ||
+        (label === "skein.publish.address" && publishes(service.previousSpec));
       if (protects && !mayBeHeldBack(swarm, old) && service.previousSpec?.annotations?.labels[label] !== value)
         fail(`a rollback would remove the label ${label} of the previous spec`);
     }
+    if (publishes(service.previousSpec) && ![old.spec, service.spec].some(publishes) && !mayBeHeldBack(swarm, old))
+      fail("a rollback would reopen a port that the previous spec has closed");
     const whySkipped = target !== old.previousSpecVersion?.index && reasonToSkip(swarm, old, service);
     if (whySkipped) fail(`${release} becomes the rollback target, although it has not passed and ${whySkipped}`);
     const whyTaken = target !== old.specVersion?.index && reasonToTake(swarm, old, service);

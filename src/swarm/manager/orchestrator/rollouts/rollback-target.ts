@@ -7,15 +7,13 @@ import { timestampFromMs } from "@bufbuild/protobuf/wkt";
 import { type Service, SkippedVersionsSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import type { ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import { UpdateStatus_UpdateState, UpdateStatusSchema } from "#proto/docker/swarmkit/types_pb.js";
-import { isPolicyLabel } from "../../../../base/policy/labels.ts";
-import { hasPolicyLabels } from "../../../policy/specs.ts";
 import type { Reader } from "../../../store/memory.ts";
 import { storageName } from "../../../volumes/storage.ts";
-import { hasPinLabel } from "../../scheduler/pins.ts";
 import { isDesiredRunning } from "../../tasks.ts";
 import { isOfVersion } from "../tasks/task.ts";
 import { tasksKeptWithData } from "../updates/excluded-data.ts";
 import { awaitsPrerequisites } from "../updates/prerequisites.ts";
+import { withCarriedSettings } from "./carried-settings.ts";
 import { continuesRollout, hasTrials, nextRollout, rolloutOf } from "./record.ts";
 
 const MAX_NAMED_SOURCES = 5;
@@ -29,37 +27,13 @@ export function rollbackTargetAfter(service: Service, next: ServiceSpec, view: R
   if (passed || (begun && !failed && !continues) || !previousSpec || !hasTrials(service)) {
     return { previousSpec: spec, previousSpecVersion: specVersion, skipped: undefined };
   }
-  const written = started.filter((start) => !continues && start.specVersion > (previousSpecVersion?.index ?? 0n));
+  const written = started.filter((start) => start.specVersion > (previousSpecVersion?.index ?? 0n));
   const sources = new Set([...(skipped?.sources ?? []), ...written.map(({ source }) => source)]);
   return {
-    previousSpec: next === previousSpec ? previousSpec : withEnoughReplicas(withProtections(previousSpec, spec), spec),
+    previousSpec: next === previousSpec ? previousSpec : withCarriedSettings(previousSpec, spec, next),
     previousSpecVersion,
-    skipped: create(SkippedVersionsSchema, { sources: [...sources].slice(0, MAX_NAMED_SOURCES) }),
+    skipped: continues ? skipped : create(SkippedVersionsSchema, { sources: [...sources].slice(0, MAX_NAMED_SOURCES) }),
   };
-}
-
-/**
- * Gives the target the skipped spec's network policy and pin. Both took effect at once, also on the target's tasks, and
- * a rollback to the skipped spec would have kept them.
- */
-function withProtections(target: ServiceSpec, skipped: ServiceSpec | undefined): ServiceSpec {
-  const current = skipped?.annotations?.labels ?? {};
-  const gainsPin = hasPinLabel(skipped?.annotations) && !hasPinLabel(target.annotations);
-  const isCarried = ([label]: [string, string]) =>
-    isPolicyLabel(label) ? hasPolicyLabels(current) : gainsPin && label.startsWith("skein.placement.");
-  if (!target.annotations) return target;
-  const own = Object.entries(target.annotations.labels).filter((entry) => !isCarried(entry));
-  const labels = Object.fromEntries([...own, ...Object.entries(current).filter(isCarried)]);
-  return { ...target, annotations: { ...target.annotations, labels } };
-}
-
-/**
- * Raises the target's replica count to that of the skipped spec. Docker would roll back to the skipped spec, and the
- * older target may have far fewer replicas.
- */
-function withEnoughReplicas(target: ServiceSpec | undefined, skipped: ServiceSpec | undefined) {
-  if (target?.mode.case !== "replicated" || skipped?.mode.case !== "replicated") return target;
-  return skipped.mode.value.replicas > target.mode.value.replicas ? { ...target, mode: skipped.mode } : target;
 }
 
 /**
@@ -96,7 +70,9 @@ export function rolledBack(service: Service, message: string, wall: number, view
 
 /** What a rollback of this service has to report. */
 export function skippedVersionWarnings({ skipped }: Service): string[] {
-  if (!skipped?.sources.length) return [];
+  if (!skipped) return [];
+  if (skipped.sources.length === 0)
+    return ["the rollback skips a release that had not passed its trial; deploy its changes again if you need them"];
   const storage = skipped.sources.map(storageName).join(", ");
   return [`the rollback skips a release that ran on ${storage} and may have changed the data`];
 }
