@@ -14,11 +14,13 @@ import {
   nameProblems,
 } from "../../../src/cli/hosts/checks.ts";
 import { parseSurvey, type SurveyedHost } from "../../../src/cli/hosts/facts.ts";
+import { settledReport } from "../../../src/cli/hosts/final-check.ts";
 import { readLogins, rememberLogin } from "../../../src/cli/hosts/logins.ts";
 import { packagesFor } from "../../../src/cli/hosts/packages.ts";
 import { planHosts, setupPlanText } from "../../../src/cli/hosts/plan.ts";
 import { parseLogin } from "../../../src/cli/hosts/session.ts";
 import { inUpgradeOrder } from "../../../src/cli/hosts/upgrade.ts";
+import { VirtualClock } from "../../support/virtual-clock.ts";
 
 const scratch = mkdtempSync(join(tmpdir(), "skein-hosts-test-"));
 after(() => rmSync(scratch, { recursive: true }));
@@ -199,4 +201,18 @@ test("a reinstalled host's login leaves its former swarm, and a newer file is le
   assert.equal(JSON.stringify(readLogins(path)), '{"new":{"n2":"a@c","n3":"a@b"}}');
   writeFileSync(path, '{"format":2}');
   assert.throws(() => rememberLogin("new", "n4", "a@d", path), /later version/);
+});
+
+test("the final check gives a new node a minute to start its tasks, and does not wait for warnings to end", async () => {
+  async function finalLevel(levelAt: (ms: number) => string) {
+    const clock = new VirtualClock();
+    const began = clock.steady();
+    const check = async () => ({ findings: [{ level: levelAt(clock.steady() - began) }] }) as never;
+    const report = settledReport(check, clock);
+    await clock.advanceAsync(600_000);
+    return (await report).findings[0]?.level;
+  }
+  assert.equal(await finalLevel((ms) => (ms < 30_000 ? "bad" : "warn")), "warn");
+  assert.equal(await finalLevel((ms) => (ms < 90_000 ? "bad" : "warn")), "bad");
+  assert.equal(await finalLevel((ms) => (ms === 0 ? "warn" : "bad")), "warn");
 });
