@@ -1927,4 +1927,13 @@ export const regressions: Record<string, Scenario> = {
       { do: "edit and deploy", service: "a", change: { mistyped: false, program: "works on one node" }, wait: 2 },
     ],
   },
+  "a slot that restarts its kept version is not broken for the next rollout": {
+    seed: 9200219,
+    stack: { a: { replicas: 4, healthCheck: true, monitor: 1 } },
+    steps: [
+      { do: "edit and deploy", service: "a", change: { mistyped: false, program: "server" }, wait: 2 },
+      { outside: "the old versions stop working", service: "a", how: "exits", wait: 4 },
+      { do: "edit and deploy", service: "a", change: { mistyped: false, program: "cannot start" }, wait: 2 },
+    ],
+  },
 };

@@ -6,7 +6,7 @@ import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import type { TaskSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import { NodeStatus_State, TaskState, UpdateStatus_UpdateState } from "#proto/docker/swarmkit/types_pb.js";
 import { hasExited, hasFailed, isPlaced, isUp, type Observer, REACTION_MS, stateOf } from "./observer.ts";
-import { containerSpecOf, isRollingBack, isStateful, releaseIn, rolloutOf, taskLabelsIn } from "./specs.ts";
+import { containerSpecOf, isOutdated, isRollingBack, isStateful, releaseIn, rolloutOf, taskLabelsIn } from "./specs.ts";
 
 const { COMPLETED, ROLLBACK_STARTED, ROLLBACK_COMPLETED } = UpdateStatus_UpdateState;
 
@@ -208,6 +208,14 @@ export function workedAt(swarm: Observer, task: Task, at: number): boolean {
   const since = Math.max(running, Math.min(at, swarm.cluster.slowUntil));
   return exits.length < 2 || at - since > Math.max(MIN_RECOVERY_MS, 2 * longest) + MARGIN_MS;
 }
+
+/** The states of its service that the task's creation may have been decided in. */
+export const servicesAtCreation = (swarm: Observer, task: Task): (Service | undefined)[] =>
+  swarm.services.between(task.serviceId, swarm.timesOf(task).created - REACTION_MS, swarm.timesOf(task).created);
+
+/** Whether the task was created with another version than the spec's. */
+export const isKept = (swarm: Observer, task: Task): boolean =>
+  servicesAtCreation(swarm, task).every((service) => service && isOutdated(task, service));
 
 /** Whether the slot, given by all its tasks, has certainly not worked at any moment from `since` to `until`. */
 export function wasBroken(swarm: Observer, slot: readonly Task[], since: number, until = swarm.now): boolean {

@@ -18,7 +18,15 @@ import {
   taskName,
 } from "../observer.ts";
 import { awaitsItsData, isOutdated, isPaused, isRollingOut, meetsConstraints, rolloutOf } from "../specs.ts";
-import { hasCertainlyPassed, isCautious, rolloutBeganAt, serviceBefore, wasBroken, wasCutOff } from "../trials.ts";
+import {
+  hasCertainlyPassed,
+  isCautious,
+  isKept,
+  rolloutBeganAt,
+  serviceBefore,
+  wasBroken,
+  wasCutOff,
+} from "../trials.ts";
 import { BatchMembers, hasKeptWorking, isProtected } from "./batch-members.ts";
 
 const deployedAt = (swarm: Observer, service: Service): number =>
@@ -146,6 +154,8 @@ function brokenSlots(swarm: Observer, service: Service): Task[][] {
       swarm.now,
       ...slot.slice(slot.indexOf(last) + 1).map((task) => swarm.timesOf(task).created),
     );
+    // Rule 4 is still restarting it. If that counted as broken, a single crash would cost a replica.
+    if (isKept(swarm, last) && swarm.timesOf(last).ended >= since - REACTION_MS) return false;
     return (
       isInReach(swarm, last, service) &&
       !wasCutOff(swarm, last, since) &&

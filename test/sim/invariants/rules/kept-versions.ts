@@ -7,6 +7,8 @@ import { onReplacement } from "../causes.ts";
 import { allOf, hasExited, type Invariant, isSameVersion, type Observer, REACTION_MS, taskName } from "../observer.ts";
 import { containerSpecOf, isFinal, isOutdated, isPaused, isStateful, mountSourceOf, rolloutOf } from "../specs.ts";
 import {
+  isKept,
+  servicesAtCreation,
   continuesRollout,
   hasCertainlyPassed,
   isCautious,
@@ -20,14 +22,6 @@ import { BatchMembers, isProtected } from "./batch-members.ts";
 
 /** A restart with the kept version must be `Running` for this long. */
 const RECOVERY_MS = 60_000;
-
-/** The states of its service that the task's creation may have been decided in. */
-const servicesAtCreation = (swarm: Observer, task: Task): (Service | undefined)[] =>
-  swarm.services.between(task.serviceId, swarm.timesOf(task).created - REACTION_MS, swarm.timesOf(task).created);
-
-/** Whether the task was created with another version than the spec's. */
-const isKept = (swarm: Observer, task: Task): boolean =>
-  servicesAtCreation(swarm, task).every((service) => service && isOutdated(task, service));
 
 /** `skein.after` and the wait for a pinned slot's data keep earlier versions by their own rules. */
 function mayKeepForOtherReason(swarm: Observer, task: Task, service: Service): boolean {
