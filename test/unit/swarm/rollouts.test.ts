@@ -248,7 +248,8 @@ test("a rollback that skips a release says so, and reopens no port that the rele
       await world.run(20_000);
     }
     await fail(skippedPorts, skippedLabels);
-    assert.deepEqual(skippedVersionWarnings(stored()), []);
+    await world.update(web, (spec) => Object.assign(spec.mode.value ?? {}, { replicas: 2n }));
+    assert.deepEqual([skippedVersionWarnings(stored()), stored().previousSpec?.endpoint?.ports], [[], portsOf(both)]);
     await fail(nextPorts, {});
     const { previousSpec } = stored();
     assert.equal(containerIn(previousSpec?.task)?.image, "app");

@@ -64,7 +64,9 @@ export const theRollbackTargetHolds: Invariant = (swarm, fail) =>
       if (protects && !mayBeHeldBack(swarm, old) && service.previousSpec?.annotations?.labels[label] !== value)
         fail(`a rollback would remove the label ${label} of the previous spec`);
     }
-    if (publishes(service.previousSpec) && ![old.spec, service.spec].some(publishes) && !mayBeHeldBack(swarm, old))
+    const staysClosed =
+      ![old.spec, service.spec].some(publishes) && !mayBeSameRelease(old.spec?.task, service.spec?.task);
+    if (staysClosed && publishes(service.previousSpec) && !mayBeHeldBack(swarm, old))
       fail("a rollback would reopen a port that the previous spec has closed");
     const whySkipped = target !== old.previousSpecVersion?.index && reasonToSkip(swarm, old, service);
     if (whySkipped) fail(`${release} becomes the rollback target, although it has not passed and ${whySkipped}`);

@@ -10,9 +10,9 @@ import { hasPolicyLabels } from "../../../policy/specs.ts";
 import { publishedPortSpec } from "../../../specs/published-ports.ts";
 import { hasPinLabel } from "../../scheduler/pins.ts";
 
-/** `next` is the spec that replaces the skipped one. */
-export const withCarriedSettings = (target: ServiceSpec, skipped: ServiceSpec | undefined, next: ServiceSpec) =>
-  withEnoughReplicas(withoutClosedPorts(withProtections(target, skipped), skipped, next), skipped);
+/** The ports of `reopened` do not count as closed. */
+export const withCarriedSettings = (target: ServiceSpec, skipped: ServiceSpec | undefined, reopened: ServiceSpec) =>
+  withEnoughReplicas(withoutClosedPorts(withProtections(target, skipped), skipped, reopened), skipped);
 
 /** Carries the network policy and the pin. Both took effect at once, also on the target's tasks. */
 function withProtections(target: ServiceSpec, skipped: ServiceSpec | undefined): ServiceSpec {
@@ -32,13 +32,13 @@ const isSamePort = (a: PortConfig, b: PortConfig): boolean =>
   (a.publishedPort !== 0 || a.targetPort === b.targetPort);
 
 /**
- * Removes the ports that the skipped spec has closed and `next` does not reopen, and carries the addresses of the others.
+ * Removes the ports that the skipped spec has closed, and carries the addresses of the others.
  * A port that has only got another number is not closed.
  */
-function withoutClosedPorts(target: ServiceSpec, skipped: ServiceSpec | undefined, next: ServiceSpec): ServiceSpec {
+function withoutClosedPorts(target: ServiceSpec, skipped: ServiceSpec | undefined, reopened: ServiceSpec): ServiceSpec {
   const { annotations, endpoint } = target;
   if (!annotations || !endpoint) return target;
-  const open = [skipped, next].flatMap((spec) => spec?.endpoint?.ports ?? []);
+  const open = [skipped, reopened].flatMap((spec) => spec?.endpoint?.ports ?? []);
   const added = open.filter((port) => !endpoint.ports.some((own) => isSamePort(own, port)));
   const ports = endpoint.ports.filter(
     (own) =>

@@ -29,8 +29,10 @@ export function rollbackTargetAfter(service: Service, next: ServiceSpec, view: R
   }
   const written = started.filter((start) => start.specVersion > (previousSpecVersion?.index ?? 0n));
   const sources = new Set([...(skipped?.sources ?? []), ...written.map(({ source }) => source)]);
+  // A rollback of the release that closed a port reopens it, also after that release was scaled or deployed again.
+  const target = withCarriedSettings(previousSpec, spec, continues ? previousSpec : next);
   return {
-    previousSpec: next === previousSpec ? previousSpec : withCarriedSettings(previousSpec, spec, next),
+    previousSpec: next === previousSpec ? previousSpec : target,
     previousSpecVersion,
     skipped: continues ? skipped : create(SkippedVersionsSchema, { sources: [...sources].slice(0, MAX_NAMED_SOURCES) }),
   };
