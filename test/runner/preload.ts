@@ -3,13 +3,18 @@
  * reports what keeps the process alive after the last one.
  */
 import { writeSync } from "node:fs";
+import { relative } from "node:path";
 import { after, beforeEach } from "node:test";
 import { ownLabs } from "../../src/lab/owner.ts";
 import { encodeEvent } from "./events.ts";
+import { folderOf, root } from "./tiers.ts";
 import "../support/programs.ts";
 
-/** Includes the file's own `after` hooks, which run later than this one and take a lab down. */
-const graceMs = 120_000;
+/**
+ * Includes the file's own `after` hooks, which run later than this one and take a lab down. Those of the part `host` delete
+ * several gigabytes of machines.
+ */
+const graceMs = folderOf(relative(root, process.argv[1] ?? root)) === "host" ? 600_000 : 120_000;
 
 ownLabs();
 
