@@ -154,8 +154,6 @@ function brokenSlots(swarm: Observer, service: Service): Task[][] {
       swarm.now,
       ...slot.slice(slot.indexOf(last) + 1).map((task) => swarm.timesOf(task).created),
     );
-    // Rule 4 is still restarting it. If that counted as broken, a single crash would cost a replica.
-    if (isKept(swarm, last) && swarm.timesOf(last).ended >= since - REACTION_MS) return false;
     return (
       isInReach(swarm, last, service) &&
       !wasCutOff(swarm, last, since) &&
@@ -175,8 +173,11 @@ const brokenSlotsComeFirst: Invariant = (swarm, fail) =>
       swarm
         .historyOf(service.id)
         .some((task) => swarm.isFailedFetch(task) && swarm.slotOf(task) === swarm.slotOf(slot[0] as Task));
+    // If a slot that rule 4 is still restarting went first, a single crash would cost a replica.
+    const isRestarting = (task: Task) =>
+      isKept(swarm, task) && swarm.timesOf(task).ended >= rolloutBeganAt(swarm, service) - REACTION_MS;
     const last = brokenSlots(swarm, service)
-      .find((slot) => !hasHadTurn(slot))
+      .find((slot) => !hasHadTurn(slot) && !isRestarting(slot.at(-1) as Task))
       ?.at(-1);
     if (last && last.waitReason === "") fail(`${taskName(replaced)} is updated before the broken ${taskName(last)}`);
   });
