@@ -27,10 +27,10 @@ export interface CommandDescription {
 }
 
 /** Returns an option's description with its choices and default, like `--help`. */
-function described({ description, defaultValue, argChoices }: Option): string {
+function described({ description, defaultValue, defaultValueDescription, argChoices }: Option): string {
   const more = [
     argChoices && `choices: ${argChoices.join(", ")}`,
-    defaultValue && !Array.isArray(defaultValue) && `default: ${defaultValue}`,
+    defaultValue && !Array.isArray(defaultValue) && `default: ${defaultValueDescription ?? defaultValue}`,
   ].filter(Boolean);
   return more.length > 0 ? `${description} (${more.join("; ")})` : description;
 }
@@ -46,12 +46,14 @@ export function describeCommands(command: Command, path: readonly string[] = [])
       return arg.required ? `<${name}>` : `[${name}]`;
     }),
     choices: command.registeredArguments[0]?.argChoices ?? [],
-    options: command.options.map((option) => ({
-      flags: option.flags,
-      long: option.long ?? option.flags,
-      description: described(option),
-      choices: option.argChoices ?? [],
-    })),
+    options: command.options
+      .filter((option) => !option.hidden)
+      .map((option) => ({
+        flags: option.flags,
+        long: option.long ?? option.flags,
+        description: described(option),
+        choices: option.argChoices ?? [],
+      })),
     children: children.map((child) => child.name()),
     runs: children.length === 0 || command.options.length > 0,
   };

@@ -29,6 +29,22 @@ test("every --help page ends with its examples", () => {
   }
 });
 
+test("the reference, the manual page and completion offer the options of --help, with the same defaults", () => {
+  const program = createProgram();
+  const byPath = new Map(commandsOf(program));
+  for (const { path, options } of describeCommands(program)) {
+    const command = byPath.get(nameOf(path)) as Command;
+    const help = command.createHelp();
+    const visible = help.visibleOptions(command).filter(({ long }) => long !== "--help");
+    const defaultIn = (text = "") => /default: "?([^")[]+)/.exec(text)?.[1];
+    assert.deepEqual(
+      options.map(({ flags, description }) => [flags, defaultIn(description)]),
+      visible.map((option) => [option.flags, defaultIn(help.optionDescription(option))]),
+      nameOf(path),
+    );
+  }
+});
+
 test("the parser accepts every example", () => {
   for (const example of Object.values(examples).flat()) {
     const program = createProgram();
