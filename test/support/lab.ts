@@ -4,7 +4,7 @@ import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { provisionImages } from "../../src/lab/demo.ts";
 import { docker, dockerOk } from "../../src/lab/docker.ts";
-import { inside } from "../../src/lab/host.ts";
+import { inside, TIMEOUT_SCALE } from "../../src/lab/host.ts";
 import type { Collection } from "../../src/lab/image/library.ts";
 import { down, hostOf, type Lab, up } from "../../src/lab/lab.ts";
 import { type ProcessOutput, runCommand } from "../../src/lab/process.ts";
@@ -77,6 +77,15 @@ export class TestLab implements AsyncDisposable {
     );
   }
 
+  /** Engines wait 20 s for a join, which an emulated machine exceeds. They then continue it in the background. */
+  async joinSwarm(host: string, ...args: string[]): Promise<void> {
+    await this.ok(host, "swarm", "join", ...args).catch(async (error) => {
+      if (TIMEOUT_SCALE === 1 || !/will continue in the background/.test(error.message)) throw error;
+      const state = () => this.ok(host, "info", "--format", "{{.Swarm.LocalNodeState}}");
+      await eventually(`${host} has joined`, async () => (await state()) === "active");
+    });
+  }
+
   /** Forms a swarm of all hosts, with the first as its manager. */
   async swarm(): Promise<void> {
     const [manager, ...workers] = this.lab.spec.hosts;
@@ -84,15 +93,14 @@ export class TestLab implements AsyncDisposable {
     await dockerOk(manager, ["swarm", "init", "--advertise-addr", manager.address]);
     const token = await dockerOk(manager, ["swarm", "join-token", "-q", "worker"]);
     for (const worker of workers) {
-      await dockerOk(worker, [
-        "swarm",
-        "join",
+      await this.joinSwarm(
+        worker.name,
         "--token",
         token,
         "--advertise-addr",
         worker.address,
         `${manager.address}:2377`,
-      ]);
+      );
       if (this.lab.state.engines[worker.name] === "dockerd") await this.hasIngress(worker.name);
     }
     await eventually("all nodes are ready", async () => {

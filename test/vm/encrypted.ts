@@ -49,7 +49,7 @@ export function encryptedSuite(options: EncryptedPair): void {
   const enter = async (host: string) => {
     const token = await lab.ok("manager", "swarm", "join-token", "-q", "worker");
     const manager = at("manager").includes(":") ? `[${at("manager")}]` : at("manager");
-    await lab.ok(host, "swarm", "join", "--token", token, ...places(host), `${manager}:2377`);
+    await lab.joinSwarm(host, "--token", token, ...places(host), `${manager}:2377`);
   };
 
   before(async () => {

@@ -5,7 +5,6 @@
 import assert from "node:assert/strict";
 import { rmSync } from "node:fs";
 import { hasKernelFeature } from "../../../src/kernel/feature.ts";
-import { TIMEOUT_SCALE } from "../../../src/lab/host.ts";
 import { down, up } from "../../../src/lab/lab.ts";
 import type { EngineKind } from "../../../src/lab/state.ts";
 import { provisionImages } from "../../../src/lab/demo.ts";
@@ -115,12 +114,7 @@ export class MixedLab extends TestLab {
     const token = await this.manage("swarm", "join-token", "-q", "worker");
     const address = this.host(host).address;
     const to = this.host("manager").address;
-    await this.ok(host, "swarm", "join", "--token", token, "--advertise-addr", address, to).catch(async (error) => {
-      // Engines wait 20 s for a join, which an emulated machine exceeds.
-      if (TIMEOUT_SCALE === 1 || !/will continue in the background/.test(error.message)) throw error;
-      const state = () => this.ok(host, "info", "--format", "{{.Swarm.LocalNodeState}}");
-      await eventually(`${host} has joined`, async () => (await state()) === "active");
-    });
+    await this.joinSwarm(host, "--token", token, "--advertise-addr", address, to);
     if (this.engineOf(host) === "dockerd") await this.hasIngress(host);
   }
 

@@ -94,7 +94,7 @@ before(async () => {
     ["worker-2", "10.188.0.50"],
   ] as const) {
     const own = ["--advertise-addr", at, "--data-path-addr", dataAddress[host]];
-    await lab.ok(host, "swarm", "join", "--token", token, ...own, `${address}:2377`);
+    await lab.joinSwarm(host, "--token", token, ...own, `${address}:2377`);
   }
 });
 after(async () => {

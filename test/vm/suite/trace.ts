@@ -19,12 +19,7 @@ before(async () => {
   lab = await TestLab.up("trvm", "10.156.1.0/24", { names: ["alpha", "beta"] });
   const hostNs = (name: string) => held.use(openNetNs(lab.host(name).netnsPath));
   ns = { between: held.use(insertMiddlebox(lab, "beta")), alpha: hostNs("alpha"), beta: hostNs("beta") };
-  // On a slow machine the join outlasts the CLI's wait, and continues in the background.
-  await lab.swarm().catch((error: Error) => assert.match(error.message, /Timeout was reached/));
-  await eventually(
-    "beta joins",
-    async () => (await lab.ok("beta", "info", "--format", "{{.Swarm.LocalNodeState}}")) === "active",
-  );
+  await lab.swarm();
   for (const [net, option] of Object.entries({ esp: "encrypted", wg: "encrypted=wireguard" })) {
     await lab.ok("alpha", "network", "create", "--driver", "overlay", "--attachable", "--opt", option, net);
     for (const host of ["alpha", "beta"])
