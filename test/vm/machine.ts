@@ -74,11 +74,15 @@ function compileXstateLibrary(dir: string): string {
 const commands: Readonly<Record<Kernel["machine"], (options: MachineOptions, files: Files) => string[]>> = {
   emulated: ({ kernel, memory = MEMORY }, { initramfs, console, status }) => [
     "qemu-system-x86_64",
-    ...["-accel", "tcg,thread=multi", "-smp", "2", "-cpu", "max", "-m", String(memory)],
+    // Keeping a second CPU coherent costs more than it gains. So do AVX and five-level paging, which this model lacks.
+    ...["-accel", "tcg", "-smp", "1", "-cpu", "Westmere", "-m", String(memory)],
     ...["-nodefaults", "-no-user-config", "-no-reboot", "-display", "none"],
     ...["-kernel", kernel.image, "-initrd", initramfs],
     // On a busy host, the timer interrupt arrives too late for the kernel's boot check.
-    ...["-append", "no_timer_check console=ttyS0 quiet panic=-1 rdinit=/init mitigations=off"],
+    ...[
+      "-append",
+      "no_timer_check console=ttyS0 quiet panic=-1 rdinit=/init mitigations=off norandmaps init_on_alloc=0",
+    ],
     ...["-serial", `file:${console}`],
     ...["-virtfs", "local,path=/,mount_tag=host,security_model=none,readonly=on,multidevs=remap"],
     ...["-device", "virtio-serial-pci"],
