@@ -76,6 +76,9 @@ const commands: Readonly<Record<Kernel["machine"], (options: MachineOptions, fil
     "qemu-system-x86_64",
     // Keeping a second CPU coherent costs more than it gains. So do AVX and five-level paging, which this model lacks.
     ...["-accel", "tcg", "-smp", "1", "-cpu", "Westmere", "-m", String(memory)],
+    // While the machine works, its clock advances by 1 ns per instruction, however slow the emulation or busy the host is.
+    // The engines' own timeouts, which no test can scale, then expire as on a small real machine.
+    ...["-icount", "shift=0"],
     ...["-nodefaults", "-no-user-config", "-no-reboot", "-display", "none"],
     ...["-kernel", kernel.image, "-initrd", initramfs],
     // On a busy host, the timer interrupt arrives too late for the kernel's boot check.
