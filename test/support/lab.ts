@@ -91,6 +91,7 @@ export class TestLab implements AsyncDisposable {
     const [manager, ...workers] = this.lab.spec.hosts;
     assert.ok(manager);
     await dockerOk(manager, ["swarm", "init", "--advertise-addr", manager.address]);
+    if (this.lab.state.engines[manager.name] === "dockerd") await this.hasIngress(manager.name);
     const token = await dockerOk(manager, ["swarm", "join-token", "-q", "worker"]);
     for (const worker of workers) {
       await this.joinSwarm(
