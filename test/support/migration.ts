@@ -244,6 +244,10 @@ export async function runMigration(
   log("prepare");
   for (const host of names) await takeover(host, "prepare");
   for (const host of [dbHost, lastHost]) await convert(host, "run");
+  // Docker can refuse a demotion while it is still removing another manager. Repeating one changes nothing.
+  await node("demote", second);
+  const isWorker = async () => (await attempt(first, `node inspect -f '{{.ManagerStatus}}' ${second}`)) === "<nil>";
+  await eventually(`${second} is demoted`, isWorker, SETTLE_MS);
   await setManagers("demote");
   for (const host of [second, third, first]) await convert(host, "run");
   await setManagers("promote");
