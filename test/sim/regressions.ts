@@ -1936,4 +1936,12 @@ export const regressions: Record<string, Scenario> = {
       { do: "edit and deploy", service: "a", change: { mistyped: false, program: "cannot start" }, wait: 2 },
     ],
   },
+  "a global slot whose node is paused as its turn begins keeps that turn": {
+    seed: 486941322,
+    stack: { a: { mode: "global", replicas: 2, mount: "volume" } },
+    steps: [
+      { do: "update --force", service: "a", wait: 0 },
+      { do: "pause", host: "m2" },
+    ],
+  },
 };

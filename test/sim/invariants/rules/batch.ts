@@ -115,11 +115,17 @@ const trialsDoNotStall: Invariant = (swarm, fail) => {
       return created >= since && hasExited(task) && ended < givenUp && !isOutdated(task, service);
     };
     const isOutOfReach = ({ slot, nodeId }: Task) => slot === 0n && !swarm.isAvailable(nodeId, 0);
+    // A pause that coincides with the slot's turn leaves it down. Another turn would exceed the parallelism.
+    const isCaughtInTurn = (task: Task) =>
+      isWanted(task) &&
+      task.status?.state === TaskState.PENDING &&
+      isSameVersion(task, service) &&
+      swarm.neighboursOf(task).before.length > 0;
     const holdsNothingUp = (slot: Task[]) => {
       const last = slot.at(-1) as Task;
       if (waiting.some(({ id }) => id === last.id) || last.desiredState === TaskState.REMOVE) return true;
       const hasRecovered = swarm.outside.keepsRunning(swarm.containers.get(last.id));
-      return isOutOfReach(last) || (slot.some(hasFailedSince) && !hasRecovered);
+      return (isOutOfReach(last) && !isCaughtInTurn(last)) || (slot.some(hasFailedSince) && !hasRecovered);
     };
     const isStalled = waiting.length > 0 && swarm.slotHistoriesOf(service).every(holdsNothingUp);
     return isStalled ? [`${taskName(waiting[0] as Task)} waits, although no slot is on trial`] : [];
