@@ -11,6 +11,7 @@ import { madeOnce } from "../support/fixture-cache.ts";
 import { callFrom, createGuardedService } from "../support/guarded-service.ts";
 import { boxImage } from "../support/machine.ts";
 import { builtPackage, root } from "../support/package.ts";
+import { emulation } from "../vm/emulation.ts";
 
 const TIMEOUT_MS = 3_600_000;
 const tools =
@@ -84,7 +85,7 @@ test("the arm64 release runs an overlay service with a policy", { timeout: TIMEO
   outputOf("sh", ["-c", "find . | busybox cpio -o -H newc >../initramfs"], tree);
 
   const qemu = [
-    ...["-machine", "virt", "-cpu", "cortex-a72", "-accel", "tcg,thread=multi", "-smp", "2", "-m", "4096"],
+    ...["-machine", "virt", "-cpu", "cortex-a72", ...emulation, "-m", "4096"],
     ...["-nodefaults", "-no-user-config", "-no-reboot", "-display", "none", "-serial", "stdio"],
     ...["-kernel", globSync(`${base}/boot/vmlinuz-*`)[0] ?? "", "-initrd", join(dir, "initramfs")],
     ...["-append", "console=ttyAMA0 quiet panic=-1 mitigations=off"],

@@ -11,6 +11,7 @@ import { mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from "node
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { errnoOf } from "../../src/base/errors.ts";
+import { emulation } from "./emulation.ts";
 import { writeInitramfs } from "./initramfs.ts";
 import type { Kernel } from "./kernel.ts";
 
@@ -74,11 +75,8 @@ function compileXstateLibrary(dir: string): string {
 const commands: Readonly<Record<Kernel["machine"], (options: MachineOptions, files: Files) => string[]>> = {
   emulated: ({ kernel, memory = MEMORY }, { initramfs, console, status }) => [
     "qemu-system-x86_64",
-    // Keeping a second CPU coherent costs more than it gains. So do AVX and five-level paging, which this model lacks.
-    ...["-accel", "tcg", "-smp", "1", "-cpu", "Westmere", "-m", String(memory)],
-    // While the machine works, its clock advances by 1 ns per instruction, however slow the emulation or busy the host is.
-    // The engines' own timeouts, which no test can scale, then expire as on a small real machine.
-    ...["-icount", "shift=0"],
+    // This model lacks AVX and five-level paging, which are slow to emulate.
+    ...[...emulation, "-cpu", "Westmere", "-m", String(memory)],
     ...["-nodefaults", "-no-user-config", "-no-reboot", "-display", "none"],
     ...["-kernel", kernel.image, "-initrd", initramfs],
     // On a busy host, the timer interrupt arrives too late for the kernel's boot check.
