@@ -24,6 +24,7 @@ jobs:
           persist-credentials: false
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: npm test
+      - run: npm test -- test/sim/
 
   # The README's commands, as a sudo user on an Ubuntu that has Docker.
   start:

@@ -6,8 +6,8 @@ export const root = resolve(import.meta.dirname, "../..");
 
 /** Each folder of the extended tier is one of its named parts. */
 export const tiers = {
-  default: ["unit", "sim", "tutorials"],
-  integration: ["kernel", "swarm", "e2e", "interop", "console", "compat", "encryption"],
+  default: ["unit", "tutorials"],
+  integration: ["sim", "kernel", "swarm", "e2e", "interop", "console", "compat", "encryption"],
   extended: ["clients", "parity", "host", "takeover", "seeds", "long", "history", "vm"],
 } satisfies Record<string, string[]>;
 

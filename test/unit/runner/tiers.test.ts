@@ -45,8 +45,10 @@ test("the integration tier includes encryption and both compatibility checks", (
     );
 });
 
-test("a slow file starts first, then the daemons outside of labs, the virtual machine and the labs", () => {
-  const [slow, ...jobs] = jobsOf(filesOf("integration", []), {});
+test("a slow file starts first, then the daemons outside of labs, the virtual machine, the labs and the simulation", () => {
+  const [slow, ...all] = jobsOf(filesOf("integration", []), {});
+  const jobs = all.filter(({ name }) => !isInProcess(name));
+  assert.deepEqual(new Set(all.slice(jobs.length).map(({ name }) => folderOf(name))), new Set(["sim"]));
   assert.match(slow?.name ?? "", /backward-compat/);
   const areLabs = jobs.map(({ name, needsImages }) => needsImages || folderOf(name) === "e2e");
   assert.match(jobs[areLabs.indexOf(true)]?.name ?? "", /encrypted-short/);
