@@ -1944,4 +1944,18 @@ export const regressions: Record<string, Scenario> = {
       { do: "pause", host: "m2" },
     ],
   },
+  "a service that moves onto a volume is warned of a writer that the same deploy is stopping": {
+    seed: 9500734,
+    stack: { a: { mount: "shared volume", stay: true }, b: { mount: "volume", stay: true, twin: true } },
+    historyLimit: 0,
+    steps: [
+      { do: "edit and deploy", service: "a", change: { program: "worker" } },
+      { do: "change the volume", service: "b", wait: 0 },
+      { do: "scale", service: "a", replicas: 0, wait: 0.05 },
+      { do: "scale", service: "a", replicas: 1, wait: 15 },
+      { do: "deploy the first file" },
+      { do: "scale", service: "b", replicas: 0, wait: 4 },
+      { do: "deploy", wait: 15 },
+    ],
+  },
 };

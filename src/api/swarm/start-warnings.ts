@@ -3,6 +3,7 @@
  * pinned service keeps each slot on the node that has the slot's volumes.
  */
 import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
+import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { shown } from "../../base/text.ts";
 import { systemClock } from "../../base/time/clock.ts";
 import { nextTaskOf } from "../../swarm/manager/orchestrator/tasks/task.ts";
@@ -17,7 +18,7 @@ import {
   twinWait,
   writtenStorage,
 } from "../../swarm/manager/scheduler/writers.ts";
-import { isDesiredRunning, isInvalid, isJob, isOver } from "../../swarm/manager/tasks.ts";
+import { isDesiredRunning, isInvalid, isJob, isOnNode, isOver } from "../../swarm/manager/tasks.ts";
 import { isScaledToZero } from "../../swarm/manager/volume-moves/first-restore.ts";
 import { nameOf } from "../../swarm/status/names.ts";
 import type { ControlApi } from "../../swarm/types.ts";
@@ -79,8 +80,11 @@ function secondWriters(service: Service, control: ControlApi): string[] {
   const due = control
     .services()
     .filter((other) => !placedServices.has(other.id) && !isJob(other) && !isScaledToZero(other));
+  // A task that an update replaces writes until it has stopped. The node itself waits for one that is removed.
+  const stopping = control.tasks().filter((task) => task.desiredState === TaskState.SHUTDOWN && isOnNode(task));
+  const neighbours = [...placed, ...stopping].filter(({ nodeId }) => nodes.has(nodeId));
   const found = new Map<string, string>();
-  for (const other of [...placed.filter(({ nodeId }) => nodes.has(nodeId)), ...due.map((other) => modelTask(other))]) {
+  for (const other of [...neighbours, ...due.map((other) => modelTask(other))]) {
     const source = other.serviceId === service.id ? undefined : commonStorage(first, other);
     const owner = source === undefined ? undefined : control.service(other.serviceId);
     if (!source || !owner || allowsMultipleWriters(owner)) continue;
