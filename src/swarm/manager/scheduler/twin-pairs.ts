@@ -76,7 +76,9 @@ function pairAfter(before: Service | undefined, after: Service, other: Service, 
   const comesFirst = { firstId: after.id, secondId: other.id };
   const arrives = !before || gainsStorage || isScaledToZero(before);
   if (!pair && !arrives && isInUse(before, view)) {
-    if (!isInUse(other, view)) return create(TwinPairSchema, { ...comesFirst, unsettledChanges: 1 });
+    // If this change makes the two identical, the deploy has reached both, as below.
+    const isSettled = isSameWorkload(own, theirs) && !isSameWorkload(modelTask(before), own);
+    if (!isInUse(other, view)) return create(TwinPairSchema, { ...comesFirst, unsettledChanges: isSettled ? 0 : 1 });
     return commonMount(modelTask(before), theirs)
       ? create(TwinPairSchema, { ...comesLast, sideBySide: true })
       : undefined;
