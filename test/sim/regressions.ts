@@ -1958,4 +1958,29 @@ export const regressions: Record<string, Scenario> = {
       { do: "deploy", wait: 15 },
     ],
   },
+  "a new twin keeps waiting if the same deploy has changed the running one, and that is rolled back": {
+    seed: 9500444,
+    stack: {
+      a: { mount: "shared volume", stay: true, onFailure: "rollback" },
+      b: { mount: "shared volume", stay: true, onFailure: "rollback", twin: true },
+    },
+    steps: [
+      { do: "remove", service: "a" },
+      { do: "edit all and deploy", wait: 0 },
+      { do: "update --force", service: "a", wait: 4 },
+      { fault: "late disk", host: "a", seconds: 1 },
+      { do: "scale", service: "a", replicas: 1 },
+    ],
+  },
+  "the delay after a failed task is no wait for the slot's former node": {
+    seed: 9500950,
+    stack: { a: { replicas: 4, healthCheck: true, delay: 3, onFailure: "continue", rollback: { parallelism: 1 } } },
+    steps: [
+      { do: "edit and deploy", service: "a", change: { program: "server", mistyped: false }, wait: 40 },
+      { fault: "partition", host: "a", seconds: 45 },
+      { do: "rollback", service: "a" },
+      { do: "edit and deploy", service: "a", change: { program: "crashes while starting", mistyped: false }, wait: 40 },
+      { do: "drain", host: "a" },
+    ],
+  },
 };

@@ -4,6 +4,7 @@ import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { isOnDrainedNode, isRebalanced, mustStopAtOnce, onReplacement, onTurn, wasWorking } from "./causes.ts";
 import {
+  hasExited,
   type Invariant,
   isDown,
   isLive,
@@ -27,9 +28,11 @@ export const lostNodesBlockNoUpdate: Invariant = (swarm, fail) =>
       const last = slot.at(-1) as Task;
       // A slot whose task is stopping on a responding node has an ordinary turn.
       const running = slot.filter((task) => stateOf(task) === TaskState.RUNNING);
+      // Once a later task has started and exited, the slot waits for its restart, and no longer for that node.
+      const hasGoneOn = slot.slice(slot.indexOf(running.at(-1) as Task) + 1).some(hasExited);
       return (
         isOnLostNode(last) ||
-        (last.desiredState === TaskState.READY && running.length > 0 && running.every(isOnLostNode))
+        (last.desiredState === TaskState.READY && running.length > 0 && running.every(isOnLostNode) && !hasGoneOn)
       );
     };
     const slots = swarm.slotsOf(service);
