@@ -24,6 +24,8 @@ export interface Found {
 
 const IPPROTO_UDP = 17;
 const IPPROTO_ESP = 50;
+/** In immediate mode, each packet takes the room of the largest possible one. */
+const BUFFER_KIB = 65_536;
 
 export class Wire {
   readonly #switch: Switch;
@@ -39,7 +41,9 @@ export class Wire {
   /** Captures the bridge's traffic until `count` is called. */
   async capture(): Promise<{ count(): Promise<Found> } & AsyncDisposable> {
     const file = join(this.#switch.dir, `capture${this.#captures++}`);
-    await this.#switch.run(`tcpdump -i ${this.#switch.device} -U -w ${file} >/dev/null 2>&1 & echo $! >${file}.pid`);
+    // Without immediate mode, the kernel holds packets back for a second, and the last ones are lost when tcpdump is stopped.
+    const tcpdump = `tcpdump -i ${this.#switch.device} --immediate-mode -B ${BUFFER_KIB} -U -w ${file}`;
+    await this.#switch.run(`${tcpdump} >/dev/null 2>&1 & echo $! >${file}.pid`);
     for (;;) {
       const { out } = await this.#switch.run(`test -s ${file} && echo there; sleep 0.1`);
       if (out.includes("there")) break;
