@@ -76,6 +76,8 @@ export class Renewer {
       return;
     }
     const pause = Math.max(MINUTE_MS, (validity().notAfter - clock.now()) / 2);
+    // Either clock ends the pause: the machine may sleep, and a wall clock that is ahead may be corrected.
+    this.#due = clock.now() + pause;
     this.#forcedAt = Math.min(this.#forcedAt, clock.steady() + pause);
   }
 

@@ -110,6 +110,29 @@ describe("renewal", () => {
     await instance.close();
   });
 
+  it("renews a certificate that was due when it was issued, after the machine has slept", async () => {
+    const clock = new VirtualClock(1_000 * day);
+    const minute = 60_000;
+    let issuedAt = clock.now();
+    const instance = new Renewer({
+      // A certificate for one hour is backdated by another, so half of its life is over.
+      validity: () => ({ notBefore: issuedAt - 60 * minute, notAfter: issuedAt + 60 * minute }),
+      renew: async () => {
+        issuedAt = clock.now();
+      },
+      unsatisfied: () => false,
+      clock,
+      log: nullLogger,
+      random: () => 0,
+    });
+    instance.start();
+    await clock.advanceAsync(minute);
+    clock.set(40 * minute);
+    await clock.advanceAsync(minute);
+    assert.ok(clock.now() - issuedAt <= minute);
+    await instance.close();
+  });
+
   it("retries until the certificate has the required role", async () => {
     let wanted = 3;
     const { clock, instance, times } = renewer(
