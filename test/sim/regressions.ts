@@ -1983,4 +1983,12 @@ export const regressions: Record<string, Scenario> = {
       { do: "drain", host: "a" },
     ],
   },
+  "added replicas avoid the nodes between which their volume is being moved": {
+    seed: 792328725,
+    stack: { a: { grace: 10, mount: "volume" } },
+    steps: [
+      { do: "move volumes off", host: "w1" },
+      { do: "scale", service: "a", replicas: 4 },
+    ],
+  },
 };

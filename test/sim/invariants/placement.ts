@@ -65,7 +65,7 @@ function mayFollowData(swarm: Observer, task: Task): boolean {
     swarm.slotOf(one) === swarm.slotOf(task) ||
     ((one.serviceId !== task.serviceId || joinsItsReplicas(task)) && mountSourceOf(one) === mountSourceOf(task));
   return (
-    swarm.didSince(0, "move", "run a job", "restore") ||
+    swarm.didSince(0, "move", "move volumes off", "run a job", "restore") ||
     swarm.tasks.values().some((one) => one.id !== task.id && isRelated(one))
   );
 }
