@@ -141,7 +141,12 @@ export async function runMigration(
       /^\S+ ([1-9])\/\1/.test(line) && (!line.startsWith("shop_client") || line.endsWith("5/5"));
     return lines.length === 10 && lines.every(isFull);
   };
-  const settled = () => eventually("all services have their replicas", isConverged, SETTLE_MS);
+  const listTasks = () =>
+    docker("stack ps --no-trunc --format '{{.Name}} {{.Node}} {{.DesiredState}} {{.CurrentState}} {{.Error}}' shop");
+  const settled = () =>
+    eventually("all services have their replicas", isConverged, SETTLE_MS).catch(async (error) =>
+      assert.fail(`${error.message}\n${await listTasks()}`),
+    );
   const hasManagers = async (count: number) => {
     const states = (await attempt(first, "node ls --format '{{.Status}} {{.ManagerStatus}}'"))?.split("\n") ?? [];
     if (states.filter((state) => /^Ready (Leader|Reachable)/.test(state)).length !== count) return false;
@@ -183,9 +188,7 @@ export async function runMigration(
     const after = (await containersElsewhere(host)).join("\n");
     const stopped = before.filter((id) => !after.includes(id));
     if (stopped.length === 0) return;
-    const format = "{{.Name}} {{.Node}} {{.DesiredState}} {{.CurrentState}} {{.Error}}";
-    const tasks = await docker(`stack ps --no-trunc --format '${format}' shop`);
-    assert.fail(`${verb} on ${host} stopped containers elsewhere: ${stopped.join(", ")}\n${tasks}`);
+    assert.fail(`${verb} on ${host} stopped containers elsewhere: ${stopped.join(", ")}\n${await listTasks()}`);
   };
   const tally = async (file: string) => {
     const read = `docker exec $(docker ps -q -f name=shop_client) sh -c 'cat /tally/${file} 2>/dev/null; true'`;
