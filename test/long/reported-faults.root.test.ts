@@ -68,6 +68,13 @@ test("lookups of a service wait for a dead upstream, by a search domain (moby 32
   await assertNamed(name, "tasks.api:8080", /tasks\.api\.server3.*DNS server 10\.175\.0\.99/);
 });
 
+test("a firewall drops the lookup of a service's name with a search domain", async () => {
+  const { name } = await client("--dns-search=server3", "--dns-option=ndots:2");
+  using host = openNetNs(lab.host("b").netnsPath);
+  using _ = filterIn(host, "forward", "udp dport 53 drop");
+  await assertNamed(name, "tasks.api:8080", /The lookup of tasks\.api\.server3 .*`udp dport 53 drop`/);
+});
+
 test("a name is only in the host's /etc/hosts (swarm-cronjob 115)", async () => {
   await onHost(`echo ${outside.intranet} nas >/run/hosts; mount -n --bind /run/hosts /etc/hosts`);
   await assertNamed((await client()).name, "nas:443", /only in the host's \/etc\/hosts/);

@@ -34,6 +34,6 @@ export async function traceLookup(
   if (verdict.status !== "broken" || verdict.cause === "policy") return { steps: [] };
   const steps = observedSteps(path);
   if (!isObserved && !routeFault(path, trail)) return { steps };
-  const sentence = `The lookup of ${name} at DNS server ${server.host} fails. ${verdict.sentence}`;
+  const sentence = `The lookup of ${silentServer.name ?? name} at DNS server ${server.host} fails. ${verdict.sentence}`;
   return { steps, verdict: { ...verdict, sentence } };
 }

@@ -56,7 +56,7 @@ interface Answer {
   readonly failures: readonly string[];
   readonly isLearned?: boolean;
   readonly isConfined?: boolean;
-  readonly silentServer?: SourcePlan["silentServer"];
+  readonly silentServer?: { readonly address: string; readonly isFromHost: boolean } | undefined;
 }
 
 const queryFor = (name: string, type: "A" | "AAAA") =>
@@ -207,7 +207,7 @@ export async function lookUpName(asked: string, scope: LookupScope): Promise<Nam
           lookup: "silent",
           failure: [...four.failures, ...bypass].join(", and "),
           name,
-          silentServer: four.silentServer,
+          silentServer: four.silentServer && { ...four.silentServer, name },
         };
       if (addresses.length === 0) continue;
       const notes = four.failures.map(

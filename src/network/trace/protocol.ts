@@ -104,8 +104,11 @@ const planResponse = struct({
   servers: list(str),
   /** What the DNS servers did, if the lookup failed. */
   failure: str,
-  /** The first DNS server that did not respond, and whether it is queried from the host's namespace. */
-  silentServer: optional(struct({ address: ip, isFromHost: bool })),
+  /**
+   * The first DNS server that did not respond, whether it is queried from the host's namespace, and the name that it was
+   * asked for, with any search domain. Nodes before 0.6.0 send no name.
+   */
+  silentServer: optional(struct({ address: ip, isFromHost: bool, name: optional(str) })),
   /** The service or container that has the name, if the source's /etc/hosts gives it an address too. */
   hiddenByHostsFile: str,
   /** The source has only internal networks, so its lookups are not forwarded. */
