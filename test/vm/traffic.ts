@@ -28,7 +28,11 @@ export async function boxes(lab: TestLab, net: string, hosts: readonly string[])
     const name = boxOf(net, host);
     await lab.ok(host, "create", "--name", name, "--network", net, "skein/box", "sleep", "1000000");
     // Docker allows 20 s for attaching a container, which may be too short on a busy machine.
-    await eventually(`${name} runs`, async () => (await lab.try(host, "start", name)).code === 0);
+    await eventually(`${name} runs`, async () => {
+      const { code, stderr } = await lab.try(host, "start", name);
+      assert.equal(code, 0, stderr);
+      return true;
+    });
   }
 }
 
