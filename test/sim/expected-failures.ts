@@ -34,4 +34,17 @@ export const expectedFailures: readonly ExpectedFailure[] = [
       ],
     },
   },
+  {
+    name: "a drain reports a task as moved while the report of its crash still waits for the store",
+    invariant: "reportedSuccessIsTrue",
+    message: /where it has not worked, while the store is slow/,
+    scenario: {
+      seed: 9,
+      stack: { a: { replicas: 3, program: "crashes while starting" } },
+      steps: [
+        { fault: "slow store", seconds: 45, wait: 1 },
+        { do: "drain", host: "m2" },
+      ],
+    },
+  },
 ];
