@@ -33,7 +33,8 @@ get() { { printf 'GET / HTTP/1.0\\r\\n\\r\\n' >&3 && read -r -t $TIMEOUT line <&
 for target in $TARGETS; do until get $target; do read -t 1 -u 9; done; done
 while :; do
   for target in $TARGETS; do
-    if get $target 2>/tmp/error; then result=ok; else result="FAILED $(cat /tmp/error)"; fi
+    SECONDS=0 line=
+    if get $target 2>/tmp/error; then result=ok; else result="FAILED with status $? after $SECONDS s: $line$(cat /tmp/error)"; fi
     printf '%(%T)T %s %s\\n' -1 "$target" "$result" >>/tally/requests
   done
   read -t $PAUSE -u 9
