@@ -166,12 +166,17 @@ test("network policy", { timeout: (isLong ? 3_600_000 : 900_000) * TIMEOUT_SCALE
         "Docker accepts peer records with an identity",
       );
       world.release(visitor);
-      await world.label("visitor", { from: "none" });
+      await world.startLabelling("visitor", { from: "none" });
       const errors = () => world.docker("service", "ps", "--no-trunc", "--format={{.Error}}", "visitor");
       await eventually("the replacement is pending", async () =>
         /network policy not supported on 1 node/.test(await errors()),
       );
+      await eventually(
+        "the unprotected task has stopped",
+        async () => !(await lab.ok("c", "ps", "-qf", "name=visitor")),
+      );
       await world.docker("service", "rm", "visitor");
+      await world.enforced();
     },
   );
 
