@@ -66,9 +66,11 @@ describe("root rotation under several managers", { skip }, () => {
         );
         roots.add((await first.cluster()).root.certPem);
         for (const [at, { child }] of managers.entries()) {
+          // A write that a change of leader interrupts may leave its secret, so each attempt has its own name.
+          let attempts = 0;
           await eventually(
             `manager ${at} writes`,
-            despiteErrors(() => done(child.ask("write", `after-${round}`))),
+            despiteErrors(() => done(child.ask("write", `after-${round}-${at}-${attempts++}`))),
           );
         }
       }
