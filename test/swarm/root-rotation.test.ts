@@ -39,17 +39,21 @@ describe("root rotation under several managers", { skip }, () => {
 
   after(() => Promise.all(managers.map((manager) => manager.end())));
 
-  it("each manager writes after each rotation", async () => {
+  it("each manager writes after each rotation", async (t) => {
     const [first] = managers;
     assert.ok(first);
     const roots = new Set([(await first.cluster()).root.certPem]);
     const written = { ok: 0, refused: 0 };
+    const reasons = new Set<string>();
     let over = false;
     const writers = managers.map(async ({ child }, at) => {
       for (let n = 0; !over; n++) {
         await child.ask("write", `w-${at}-${n}`).then(
           () => written.ok++,
-          () => written.refused++,
+          (error) => {
+            written.refused++;
+            reasons.add(error.message.split("\n")[0]);
+          },
         );
         await hold("the pace of the writes", 50);
       }
@@ -80,6 +84,8 @@ describe("root rotation under several managers", { skip }, () => {
     }
     assert.equal(roots.size, rotations + 1);
     // A write may coincide with a leadership transfer.
-    assert.ok(written.refused < written.ok / 4, `${written.ok} written, ${written.refused} refused`);
+    const summary = [`${written.ok} written, ${written.refused} refused`, ...reasons].join("\n");
+    t.diagnostic(summary);
+    assert.ok(written.refused < written.ok / 4, summary);
   });
 });
