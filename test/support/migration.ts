@@ -144,6 +144,12 @@ export async function runMigration(
   };
   const listTasks = () =>
     docker("stack ps --no-trunc --format '{{.Name}} {{.Node}} {{.DesiredState}} {{.CurrentState}} {{.Error}}' shop");
+  /** When and where each server ran, to compare with the time of a failed request. */
+  const serverHistory = async () => {
+    const format = "{{.ID}} on {{.NodeID}}: created {{.CreatedAt}}, {{.Status.State}} {{.Status.Timestamp}}";
+    const times = await docker(`inspect --type task -f '${format}' $(docker service ps -q shop_web shop_api)`);
+    return `${await docker("node ls")}\n${await docker("service ps shop_web shop_api")}\n${times}`;
+  };
   const settled = () =>
     eventually("all services have their replicas", isConverged, SETTLE_MS).catch(async (error) =>
       assert.fail(`${error.message}\n${await listTasks()}`),
@@ -215,11 +221,9 @@ export async function runMigration(
       "rows were lost",
     );
     assert.doesNotMatch(await site.sh(dbHost, `${db} cat /data/starts`), /OVERLAP/);
-    assert.deepEqual(
-      requests.filter((line) => !line.endsWith(" ok")),
-      [],
-      `of ${requests.length} requests`,
-    );
+    const failed = requests.filter((line) => !line.endsWith(" ok"));
+    if (failed.length > 0)
+      assert.fail([`of ${requests.length} requests, these failed:`, ...failed, await serverHistory()].join("\n"));
     for (const host of names)
       assert.match(await site.sh(host, "docker version --format '{{json .Server}}'"), engine, host);
     log(`${requests.length} requests and ${acknowledged.length} rows, none lost`);
