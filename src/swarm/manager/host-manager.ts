@@ -213,6 +213,7 @@ export class HostManager implements Manager {
       acceptVolumes: this.#options.acceptVolumes,
       gossipHosts: this.#options.gossipHosts,
       checkStore: () => this.#health.checkStore(),
+      isStoreRestarting: () => this.#replica.member?.isRestarting ?? false,
       dataKeys: this.#keys.dataKeys,
       view: () => this.#replica.opened?.store.view,
       leaderServices: () => leadership.leaderServices,

@@ -108,7 +108,7 @@ export function startLeaderServices(options: LeaderServicesOptions): LeaderServi
     startJournal(store, clock, log),
     new KeyManager(store, clusterId, clock, log),
     new Signing(store, clusterId, authorities, clock, log),
-    new RootRotator(store, clusterId, clock, log),
+    new RootRotator(store, clusterId, options.probe, clock, log),
     membership,
     freshKeys,
   ];

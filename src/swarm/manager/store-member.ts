@@ -151,6 +151,10 @@ export class StoreMember {
     return (this.#standing?.current.leader ?? 0n) !== 0n;
   }
 
+  get isRestarting(): boolean {
+    return this.#etcd?.isRestarting ?? false;
+  }
+
   /** Sets the known member nodes. */
   setPeers(nodeIds: readonly string[]): void {
     this.#etcd?.setPeers(nodeIds);

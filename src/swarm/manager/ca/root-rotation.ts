@@ -3,6 +3,9 @@
  * old one, signs all new certificates, and every node is instructed to renew. Once all nodes report a certificate from
  * the new root, it replaces the old one and the join tokens are regenerated. A node that is down blocks the rotation
  * until it returns or is removed.
+ *
+ * After a rotation, the managers restart their etcd in turn to load the new root. The next rotation renews no certificate
+ * before that is over: an etcd that is two roots behind has to restart at once, and several would lose the quorum.
  */
 
 import { createHash } from "node:crypto";
@@ -19,7 +22,10 @@ import type { Logger } from "../../../base/log.ts";
 import { isIssuedBy, issuerOf } from "../../ca/certificates.ts";
 import { createToken } from "../../ca/token.ts";
 import type { ObjectStore } from "../../store/store.ts";
+import { isStoreRestarting, type Probe } from "../leadership/store-health.ts";
 import { ReconcileLoop } from "../loop.ts";
+
+const RESTART_POLL_MS = 500;
 
 const text = (bytes: Uint8Array | undefined) => new TextDecoder().decode(bytes);
 
@@ -49,13 +55,15 @@ function usesIssuer(node: Node, issuer: { subject: Uint8Array; publicKey: Uint8A
 export class RootRotator {
   readonly #store: ObjectStore;
   readonly #clusterId: string;
+  readonly #probe: Probe;
   readonly #log: Logger;
   readonly #loop: ReconcileLoop;
   readonly #stopWatching: () => void;
 
-  constructor(store: ObjectStore, clusterId: string, clock: Clock, log: Logger) {
+  constructor(store: ObjectStore, clusterId: string, probe: Probe, clock: Clock, log: Logger) {
     this.#store = store;
     this.#clusterId = clusterId;
+    this.#probe = probe;
     this.#log = log;
     this.#loop = new ReconcileLoop({ name: "root rotation", clock, log, debounceMs: 100, work: () => this.#tick() });
     this.#stopWatching = store.onCommit((changes) => {
@@ -76,6 +84,11 @@ export class RootRotator {
 
   #rotation() {
     return this.#store.view.get("cluster", this.#clusterId)?.rootCa?.rootRotation;
+  }
+
+  async #isAnyStoreRestarting(): Promise<boolean> {
+    const addrs = this.#store.view.all("node").flatMap(({ managerStatus }) => managerStatus?.addr || []);
+    return (await Promise.all(addrs.map((addr) => isStoreRestarting(this.#probe, addr)))).includes(true);
   }
 
   async #tick(): Promise<void> {
@@ -100,6 +113,7 @@ export class RootRotator {
         certificate?.status?.state === IssuanceStatus_State.ISSUED && (chain === "" || !isIssuedBy(chain, rootPem))
       );
     });
+    if (toRenew.length > 0 && (await this.#isAnyStoreRestarting())) return this.#loop.markIn(RESTART_POLL_MS);
     await this.#store.batch(toRenew, (tx, { id }) => {
       const node = tx.get("node", id);
       if (node?.certificate?.status?.state !== IssuanceStatus_State.ISSUED) return;

@@ -72,7 +72,7 @@ export class StoreReplica {
   }
 
   /** Undefined until etcd is being started. */
-  get member(): Pick<Member, "peerPort" | "hasLeader" | "prepareForPeers"> | undefined {
+  get member(): Pick<Member, "peerPort" | "hasLeader" | "isRestarting" | "prepareForPeers"> | undefined {
     return this.#member;
   }
 

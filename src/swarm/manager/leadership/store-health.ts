@@ -9,10 +9,12 @@ import { responsiveLimit } from "../../../base/time/responsive-time.ts";
 import type { ProbeLink } from "./probes.ts";
 
 export const STORE_SERVICE = "Store";
+/** This check fails with FAILED_PRECONDITION from the moment that a restart of etcd is planned until it is over. */
+export const STORE_RESTART_SERVICE = "StoreRestart";
 const PROBE_MS = 2_000;
 const POLL_MS = 3_000;
 
-/** Creates a probe of another manager. `service` is `STORE_SERVICE` to check its etcd, or "" to check only its port. */
+/** Creates a probe of another manager. `service` is one of the above, or "" to check only its port. */
 export function healthProbe(channel: Channel, service: string, clock: Clock): ProbeLink {
   const health = channel.client(Health);
   const ask = async () => {
@@ -22,6 +24,8 @@ export function healthProbe(channel: Channel, service: string, clock: Clock): Pr
   return { check: ask, close: () => channel.close() };
 }
 
+export type Probe = (addr: string, service: string) => ProbeLink;
+
 /** Runs one check, and closes the connection. */
 export async function probeOnce(link: ProbeLink): Promise<void> {
   try {
@@ -30,6 +34,13 @@ export async function probeOnce(link: ProbeLink): Promise<void> {
     link.close();
   }
 }
+
+/** Whether the manager says that its etcd is restarting. One that does not respond says no such thing. */
+export const isStoreRestarting = (probe: Probe, addr: string): Promise<boolean> =>
+  probeOnce(probe(addr, STORE_RESTART_SERVICE)).then(
+    () => false,
+    (error) => grpcCodeOf(error) === status.FAILED_PRECONDITION,
+  );
 
 export interface PeerFaultsOptions {
   /** The managers that are unreachable, or all others while there is no leader. */

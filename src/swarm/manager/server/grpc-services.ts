@@ -6,6 +6,7 @@ import { HealthCheckResponse_ServingStatus } from "#proto/docker/swarmkit/health
 import { memoize } from "../../../base/collections/memo.ts";
 import type { Clock } from "../../../base/time/clock.ts";
 import { errnoOf, messageOf, SkeinError } from "../../../base/errors.ts";
+import { GrpcError, status } from "../../../base/grpc/grpc.ts";
 import { addService, type CallContext, type Server } from "../../../base/grpc/grpc-server.ts";
 import type { Logger } from "../../../base/log.ts";
 import { type Identity, MANAGER_OU } from "../../ca/certificates.ts";
@@ -23,7 +24,7 @@ import { noLeaderNow } from "../leadership/errors.ts";
 import { addRoutedService, type Destination } from "../leadership/forward.ts";
 import type { LeaderLink } from "../leadership/leader-link.ts";
 import type { LeaderPoll } from "../leadership/leader-poll.ts";
-import { STORE_SERVICE } from "../leadership/store-health.ts";
+import { STORE_RESTART_SERVICE, STORE_SERVICE } from "../leadership/store-health.ts";
 import { refusalLog } from "./rejection-log.ts";
 import type { LeaderServices, LeaderHandlers } from "../leader-services.ts";
 import type { SplitDetector } from "../split-brain/detector.ts";
@@ -58,6 +59,7 @@ export interface PortOptions {
   readonly acceptVolumes: ManagerOptions["acceptVolumes"];
   /** Throws unless this host's etcd works. */
   readonly checkStore: () => Promise<void>;
+  readonly isStoreRestarting: () => boolean;
   readonly credentials: NodeCredentials;
   readonly dataKeys: DataKeys;
   /** The store's objects, once it is open. */
@@ -175,6 +177,8 @@ function directHandlers(options: PortOptions, direct: Authorizer): ServiceHandle
     health: {
       check: async ({ service }) => {
         if (service === STORE_SERVICE) await options.checkStore();
+        if (service === STORE_RESTART_SERVICE && options.isStoreRestarting())
+          throw new GrpcError(status.FAILED_PRECONDITION, "etcd is restarting");
         const serving = service !== "Raft" || options.leaderServices() !== undefined;
         const { NOT_SERVING, SERVING } = HealthCheckResponse_ServingStatus;
         return { status: serving ? SERVING : NOT_SERVING };

@@ -266,6 +266,11 @@ export class EtcdSupervisor {
     return this.#options.clock.steady() < this.#settledAt;
   }
 
+  /** Whether a planned restart is ahead or under way. */
+  get isRestarting(): boolean {
+    return this.#rootsDue !== undefined || this.settling;
+  }
+
   async #reloadRoots(): Promise<void> {
     const running = this.#running;
     if (!running || this.#stopping || running.roots === this.#roots()) return;
