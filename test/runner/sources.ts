@@ -37,5 +37,7 @@ export const sizeOf = (file: string): number =>
   modulesOf(file).reduce((sum, module) => sum + (module.startsWith("test/support/") ? 0 : textOf(module).length), 0);
 
 /** Whether a line of the file begins with `// @tag`. */
-export const hasTag = (file: string, tag: "isolated" | "user-mode" | "default-runtime" | "slow"): boolean =>
-  new RegExp(`^// @${tag}\\b`, "m").test(textOf(file));
+export const hasTag = (
+  file: string,
+  tag: "isolated" | "user-mode" | "slowed-clock" | "default-runtime" | "slow",
+): boolean => new RegExp(`^// @${tag}\\b`, "m").test(textOf(file));

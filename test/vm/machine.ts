@@ -23,6 +23,8 @@ export interface MachineOptions {
   readonly interactive?: boolean;
   /** Memory in MB, which also holds the files written inside. */
   readonly memory?: number;
+  /** Whether the clock of a user-mode machine runs slowly (slow-clock.c). */
+  readonly slowClock?: boolean;
   readonly signal?: AbortSignal;
 }
 
@@ -66,9 +68,9 @@ const MEMORY = 6144;
 /** The timeout for powering off after the command has finished. */
 const POWER_OFF_TIMEOUT_MS = 60_000;
 
-function compileXstateLibrary(dir: string): string {
-  const library = join(dir, "xstate.so");
-  execFileSync("gcc", ["-shared", "-fPIC", "-O2", "-Wl,-z,now", "-o", library, join(import.meta.dirname, "xstate.c")]);
+function compileLibrary(dir: string, name: string): string {
+  const library = join(dir, `${name}.so`);
+  execFileSync("gcc", ["-shared", "-fPIC", "-O2", "-Wl,-z,now", "-o", library, join(import.meta.dirname, `${name}.c`)]);
   return library;
 }
 
@@ -91,9 +93,9 @@ const commands: Readonly<Record<Kernel["machine"], (options: MachineOptions, fil
     ...["-chardev", `file,id=status,path=${status}`, "-device", "virtserialport,chardev=status,name=status"],
   ],
   // Pin to one CPU: every system call switches between processes, which costs several times more across CPUs.
-  "user-mode": ({ kernel, memory = MEMORY }, { initramfs, console, dir }) => [
+  "user-mode": ({ kernel, memory = MEMORY, slowClock }, { initramfs, console, dir }) => [
     ...["sh", "-c", 'exec taskset -c "$(($(nproc) - 1))" "$@" 3>"$0"', console],
-    ...["env", `LD_PRELOAD=${compileXstateLibrary(dir)}`],
+    ...["env", `LD_PRELOAD=${compileLibrary(dir, "xstate")} ${slowClock ? compileLibrary(dir, "slow-clock") : ""}`],
     ...[kernel.image, `mem=${memory}M`, `initrd=${initramfs}`, "rdinit=/init", "quiet", "panic=-1", `uml_dir=${dir}`],
     ...["con=null", "con0=null,fd:3", "con1=fd:0,fd:1"],
   ],

@@ -11,6 +11,7 @@ import { globSync } from "node:fs";
 import { basename, join } from "node:path";
 import { imageCache } from "../../src/lab/demo.ts";
 import { archiveOf } from "../../src/lab/image/library.ts";
+import { hasTag } from "../runner/sources.ts";
 import { applyFlags, FLAGS_VARIABLE } from "../support/flags.ts";
 import { newerDocker } from "../support/newer-docker.ts";
 import { packageOf, version } from "../support/package.ts";
@@ -93,6 +94,7 @@ process.exit(
   await runInMachine({
     kernel,
     command: prepare + made + (engines ? warmUp : "") + command,
+    slowClock: dashes < 0 && files.some((file) => hasTag(file, "slowed-clock")),
     signal: interrupted.signal,
     interactive: dashes >= 0,
   }),

@@ -1,5 +1,7 @@
 /** docs/migrate.md on a kernel where Docker's virtual IPs, routing mesh and encrypted networks work. */
 // @user-mode
+// @slowed-clock
+import { readFileSync } from "node:fs";
 import { test } from "node:test";
 import { TestLab } from "../../support/lab.ts";
 import { migrationHosts, runMigration } from "../../support/migration.ts";
@@ -8,5 +10,12 @@ import { labSite } from "../../support/migration-lab.ts";
 test("a swarm goes to Skein and back under load, and loses no request and no row", async () => {
   const hosts = { names: migrationHosts, dockerd: migrationHosts, images: [] };
   await using lab = await TestLab.up("rfvm", "10.170.0.0/24", hosts);
-  await runMigration(labSite(lab, true), (step) => console.log(new Date().toISOString(), step));
+  await runMigration(labSite(lab, true), (step) => console.log(new Date().toISOString(), step)).catch((error) => {
+    // A host that gossip takes for dead loses its names and routes, so this explains most failed requests.
+    for (const { name, logFile } of lab.lab.spec.hosts) {
+      const lines = readFileSync(logFile, "utf8").match(/^.*(memberlist|gossip|networkdb).*$/gim) ?? [];
+      for (const line of lines) console.log(`${name}: ${line}`);
+    }
+    throw error;
+  });
 });
