@@ -220,10 +220,13 @@ test("an SA that has used half of its sequence numbers is recreated, and no pack
   const { spi, reqid, key } = await state();
   const id = `src ${h1.address} dst ${h2.address} proto esp spi ${spi}`;
   const add = `ip xfrm state add ${id} reqid ${reqid} mode transport aead 'rfc4106(gcm(aes))' ${key} 64`;
-  const { code, out } = await h1.run(`ip xfrm state delete ${id} && ${add} replay-oseq 0x80000001`);
-  assert.equal(code, 0, out);
   await using capture = await wire.capture();
+  // The daemon would restore the deleted SA, or recreate the worn one before the flood has begun.
+  h1.signal("SIGSTOP");
+  const { code, out } = await h1.run(`ip xfrm state delete ${id} && ${add} replay-oseq 0x80000001`);
   const stop = await flood();
+  h1.signal("SIGCONT");
+  assert.equal(code, 0, out);
   await hold("traffic flows", 500);
   await h1.call("reconcile");
   assert.ok((await state()).sent < 2 ** 31);
