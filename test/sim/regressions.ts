@@ -1991,4 +1991,24 @@ export const regressions: Record<string, Scenario> = {
       { do: "scale", service: "a", replicas: 4 },
     ],
   },
+  "a task from before a paused rollback passes no trial": {
+    seed: 592494786,
+    stack: { a: { replicas: 2 } },
+    historyLimit: 0,
+    steps: [
+      { do: "update --force", service: "a" },
+      {
+        do: "edit and deploy",
+        service: "a",
+        change: { program: "server", healthCheck: true, startFirst: true },
+        wait: 1,
+      },
+      { do: "drain", host: "w1" },
+      { do: "activate", host: "w1" },
+      { do: "edit and deploy", service: "a", change: { program: "works on one node" }, wait: 40 },
+      { do: "edit and deploy", service: "a", change: { program: "server" }, wait: 4 },
+      { do: "rollback", service: "a" },
+      { do: "edit and deploy", service: "a", change: { program: "server" }, wait: 40 },
+    ],
+  },
 };

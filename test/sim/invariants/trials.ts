@@ -6,7 +6,7 @@ import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import type { TaskSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import { NodeStatus_State, TaskState, UpdateStatus_UpdateState } from "#proto/docker/swarmkit/types_pb.js";
 import { hasExited, hasFailed, isPlaced, isUp, type Observer, REACTION_MS, stateOf } from "./observer.ts";
-import { containerSpecOf, isOutdated, isRollingBack, isStateful, releaseIn, rolloutOf, taskLabelsIn } from "./specs.ts";
+import { containerSpecOf, isOutdated, isStateful, releaseIn, rolloutOf, taskLabelsIn } from "./specs.ts";
 
 const { COMPLETED, ROLLBACK_STARTED, ROLLBACK_COMPLETED } = UpdateStatus_UpdateState;
 
@@ -154,8 +154,8 @@ export function passedAt(swarm: Observer, service: Service): number {
   const changedAt = swarm.services.lastBecame(service.id, (stored) => hasTrials(swarm, stored ?? service));
   const hasLasted = (task: Task) => {
     if (!isUp(task) || task.status?.ending || !isOfRollout(swarm, task, service)) return false;
-    // A task from before a rollback does not show that its spec can still start.
-    if (isRollingBack(service) && swarm.timesOf(task).created < since) return false;
+    // A task from before a rollback, even a paused one, does not show that its spec can still start.
+    if (swarm.timesOf(task).created < since) return false;
     const container = swarm.containers.get(task.id);
     if (container?.status !== "running" || container.health === "unhealthy") return false;
     if (awaitsReport(swarm, task) || !swarm.isAvailable(task.nodeId, MARGIN_MS)) return false;
